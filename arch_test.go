@@ -35,6 +35,8 @@ func levels() map[string]int {
 		"api/helloworld": 1, // the exercise's gRPC service, generated
 		"api/parley/v1":  1, // the typed gRPC service, generated
 
+		"internal/transcript": 1, // a conversation as a document
+
 		"account":  2, // who may do what
 		"watch":    2, // new messages to their readers
 		"wire/mux": 2, // both ends of a framed connection
@@ -249,6 +251,8 @@ func foldsText() map[string]string {
 		"transport/rpc/login.go":   "HTTP schemes",
 		"transport/web/guard.go":   "domain names",
 		"account/password.go":      "passwords",
+
+		"internal/transcript/time.go": "weekdays",
 	}
 }
 
