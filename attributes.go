@@ -17,8 +17,24 @@ type Attributes string
 const (
 	AttrKind = "kind" // one of the kinds below; none: an ordinary message
 	AttrRe   = "re"   // the ID of the message that this one is about
-	AttrName = "name" // how a program wants to be shown, beside its user
+	AttrName = "name" // how a program wants to be shown, beside its room or user
+
+	// AttrKey names an alert of a webhook. While the alert fires, the cluster makes a new message with its key
+	// an edit. A message that repeats the text is not stored; without AttrFiring, only for 15 seconds.
+	AttrKey = "key"
+	// AttrFiring has two numbers, such as "2 1798156800000": how many alerts of the message fire, and when
+	// the newest one began, in milliseconds since 1970.
+	AttrFiring = "firing"
+
+	// Only the cluster sets these. It ignores them in a new message.
+	AttrCalls  = "calls"  // the members that a message in a room calls, or Everybody, with spaces between them
+	AttrEdited = "edited" // in History: the ID of the edit whose text the message has
+	AttrAgain  = "again"  // the edit adds alerts, so it counts as a new message
+	AttrHook   = "hook"   // the ID of the webhook's token
 )
+
+// Everybody stands for all members of a room, as in "@all". No user has this name.
+const Everybody = "all"
 
 // The kinds of messages.
 const (
@@ -26,6 +42,9 @@ const (
 	KindAction    = "action"    // what the sender does, as with /me
 	KindReaction  = "reaction"  // the body is a sign, such as 👍, for the message in AttrRe
 	KindRedaction = "redaction" // takes the message in AttrRe back
+	// KindEdit has a new text for the sender's message in AttrRe. A message has at most 20 edits. An edit
+	// with the present text has no effect. If the message is taken back, its edits lose their bodies.
+	KindEdit = "edit"
 
 	// Only the cluster makes these.
 	KindRedacted = "redacted" // a message that was taken back; it has no body
@@ -48,10 +67,26 @@ func MakeAttributes(values map[string]string) Attributes {
 
 // Get returns the value of a key, or "".
 func (a Attributes) Get(key string) string {
-	if a == "" {
-		return ""
+	for line := range strings.Lines(string(a)) {
+		if k, value, _ := strings.Cut(line, "="); k == key {
+			return strings.TrimSuffix(value, "\n")
+		}
 	}
-	return a.Map()[key]
+	return ""
+}
+
+// With returns the attributes with these values in place of the present ones. "" removes a key.
+func (a Attributes) With(changes map[string]string) Attributes {
+	values := make(map[string]string)
+	maps.Copy(values, a.Map())
+	maps.Copy(values, changes)
+	return MakeAttributes(values)
+}
+
+// Calls returns whether the message calls a member of its room, who is given by the name as created.
+func (a Attributes) Calls(user string) bool {
+	called := strings.Fields(a.Get(AttrCalls))
+	return slices.Contains(called, user) || slices.Contains(called, Everybody)
 }
 
 // Kind returns the kind of the message, "" for an ordinary message.

@@ -193,11 +193,22 @@ type Token struct {
 	Room    string    // the only room that it can be used for; "": no such limit
 	Label   string    // tells people what the token is for; UTF-8, at most 64 bytes
 	Expires time.Time // in the cluster's time; zero: never
+	Maker   string    // in the list of a room's webhooks: the user who has made it
 }
 
 // IsHook returns whether the token is one for a webhook: it can only send, and only to one
-// room. It stays valid when its user is disabled.
+// room. It belongs to the room, and speaks in the name of the room. It stays valid when its maker leaves,
+// or is disabled or deleted. A kick or a ban of the maker ends it.
 func (t *Token) IsHook() bool { return t.Scope == ScopeSend && t.Room != "" }
+
+// Issue sets the hash of a new token that a user makes, and returns its text. See [NewToken].
+func (t *Token) Issue(user string) (text Secret) {
+	if t.IsHook() {
+		user = t.Room
+	}
+	text, t.Hash = NewToken(user)
+	return text
+}
 
 // Invite describes an invitation. Its code is not stored; see [NewInvite].
 type Invite struct {
@@ -231,8 +242,8 @@ type SetPassword struct {
 	Current, New Secret
 }
 
-// AddToken adds a token that [NewToken] has made. It needs a login with a password, or
-// an administrator.
+// AddToken adds a token that [Token.Issue] has made. It needs a login with a password, or
+// an administrator. The maker of a webhook must be able to speak in its room.
 //
 // Result: [CodeOK], [CodeTooManyTokens], [CodePermissionDenied],
 // [CodeUnauthenticated], [CodeNoSuchUser].
@@ -248,6 +259,7 @@ type AddToken struct {
 type RevokeToken struct {
 	User string
 	ID   TokenID
+	Room string // only webhooks of this room; a moderator revokes those of others, too
 }
 
 // SetDisabled disables a user, or enables it again. It needs an administrator.
@@ -315,7 +327,10 @@ type GetPolicy struct{}
 //
 // Result: [CodeOK] with Tokens, [CodePermissionDenied], [CodeUnauthenticated],
 // [CodeNoSuchUser].
-type Tokens struct{ User string }
+type Tokens struct {
+	User string
+	Room string // in their place, all webhooks of this room, of which the user must be a member
+}
 
 // Invites asks for the invitations that have uses left, in the order of their IDs. It
 // needs an administrator.

@@ -167,7 +167,7 @@ type Message struct {
 	// no command or query takes it.
 	Number uint64
 	To     string    // the name of a room, or "" in the mailbox of a user
-	From   string    // the sender's name as given, "" for an anonymous sender
+	From   string    // the sender's name as created; of a webhook, its room; "" for an anonymous sender
 	Body   string    // UTF-8 text
 	Time   time.Time // when the leader accepted it; never decreases within a mailbox
 	// Attributes say what kind of message it is. Most messages have none.

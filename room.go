@@ -30,6 +30,8 @@ type RoomSettings struct {
 	Moderated    bool   // only moderators and owners can speak
 	KeepMessages uint32 // maximum number of kept messages; 0 means the maximum of the cluster
 	KeepDays     uint32 // messages are deleted after so many days; 0: never because of their age
+
+	ModeratorsCallAll bool // "@all" calls the members only if a moderator or an owner says it
 }
 
 // Room describes a room.
@@ -149,13 +151,13 @@ type Conversation struct {
 	Name      string
 	Active    MessageID // the latest message; of a room without messages, its creation
 	Last      Message   // the beginning of the latest message, or a zero Message
-	Unread    int       // messages of others after ReadUpTo; it counts up to 100
-	Mentioned bool      // one of these has the user's name
+	Unread    int       // messages of others after ReadUpTo and after the user's last one; it counts up to 100
+	Mentioned bool      // one of these calls the user; see AttrCalls
 	ReadUpTo  MessageID
 }
 
 // History asks for messages that a room keeps, or that a user keeps of the talk with another
-// person. The oldest one comes first.
+// person. The oldest one comes first. Each has its newest text, see [AttrEdited], and edits are left out.
 //
 // Result: [CodeOK] with Messages and More, [CodeNoSuchUser], [CodePermissionDenied] if the
 // reader is no member.
@@ -165,6 +167,7 @@ type History struct {
 	Before MessageID // only messages before it; 0: no such limit
 	After  MessageID // only messages after it. 0: the last messages before Before
 	Limit  int       // maximum number of messages; 0 means the maximum of the service
+	AsSent bool      // messages have their first texts, and edits are messages of their own, as in a watch
 }
 
 func (CreateRoom) command() {}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/name"
 )
 
 // Cluster is the service of a node without checks, and what the node knows about accounts.
@@ -135,7 +136,7 @@ func (auth *Authorizer) Login(ctx context.Context, c parley.Credentials) (svc pa
 		id = s.identity()
 		id.Ticket = auth.newTicket(s)
 	}
-	if err == nil && c.User != "" && s.actor != nil && !s.self(c.User) {
+	if err == nil && c.User != "" && s.actor != nil && !s.self(c.User) && !name.IsRoom(s.key) {
 		err = errWrong // a token of somebody else
 	}
 	auth.metrics.login(err)
@@ -176,7 +177,7 @@ func (auth *Authorizer) byName(ctx context.Context, c parley.Credentials) (*serv
 		return nil, parley.Identity{}, errWrong
 	case a.Disabled:
 		return nil, parley.Identity{}, errDisabled
-	case a.Key == "":
+	case a.Key == "" || name.IsRoom(a.Key):
 		return nil, parley.Identity{}, parley.Errorf(parley.CodeNoSuchUser, "no user is named %.80q", c.User)
 	}
 	return &service{auth: auth, address: c.Address}, parley.Identity{User: a.Name, Incarnation: a.Incarnation}, nil
@@ -301,10 +302,9 @@ func (auth *Authorizer) byToken(ctx context.Context, c parley.Credentials) (*ser
 		return nil, err
 	case t == nil:
 		return nil, errWrong
-	case !t.IsHook():
-		if err := auth.checkEnabled(ctx, a); err != nil {
-			return nil, err
-		}
+	}
+	if err := auth.checkEnabled(ctx, a); err != nil {
+		return nil, err
 	}
 	return &service{
 		auth: auth, address: c.Address, key: a.Key, protected: a.Protected, token: true, scope: t.Scope, room: t.Room, label: t.Label, expires: t.Expires,

@@ -126,6 +126,8 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns s
 		return s.permitReading(q.User)
 	case parley.Tokens:
 		switch {
+		case q.Room != "":
+			return s.permitReading(q.User)
 		case s.admin():
 			return parley.Result{}, ""
 		case s.anonymous():

@@ -88,16 +88,17 @@ func (s *service) vouched(a *parley.Account) bool {
 	}
 	for i := range a.Tokens {
 		if t := &a.Tokens[i]; uint64(t.Hash.ID()) == s.actor.Credential {
-			return s.auth.alive(t) && (!a.Disabled || t.IsHook())
+			return s.auth.alive(t) && !a.Disabled
 		}
 	}
 	return false
 }
 
-// findToken returns the valid token with a hash, or nil.
+// findToken returns the valid token with a hash, or nil. The token of a webhook is valid only for its room,
+// and not for its maker.
 func (auth *Authorizer) findToken(a *parley.Account, h parley.Hash) *parley.Token {
 	for i := range a.Tokens {
-		if t := &a.Tokens[i]; t.Hash == h && auth.alive(t) { // the hash is random, so the time of this comparison tells nothing
+		if t := &a.Tokens[i]; t.Hash == h && auth.alive(t) && t.IsHook() == name.IsRoom(a.Key) { // the hash is random, so the time of this comparison tells nothing
 			return t
 		}
 	}

@@ -284,12 +284,13 @@ func newStage(t *testing.T, policy parley.Policy, about string) *stage {
 			s.as[name] = s.login(s.creds[name])
 		}
 	}
+	s.must(admin, parley.CreateRoom{Name: "#room", By: about})
+	s.must(s.as["ann"], parley.SetRole{Room: "#room", Role: parley.RoomMember})
 	for column, token := range map[string]parley.Token{
 		"snd": {Scope: parley.ScopeSend}, "rd": {Scope: parley.ScopeRead}, "ful": {}, "rev": {},
 		"exp": {Expires: time.Now().Add(time.Hour)}, "hk": {Scope: parley.ScopeSend, Room: "#room"},
 	} {
-		var text parley.Secret
-		text, token.Hash = parley.NewToken("ann")
+		text := token.Issue("ann")
 		s.must(s.as["ann"], parley.AddToken{User: "ann", Token: token})
 		s.creds[column] = parley.Credentials{Token: text}
 		s.as[column] = s.login(s.creds[column])
@@ -297,7 +298,9 @@ func newStage(t *testing.T, policy parley.Policy, about string) *stage {
 			s.must(admin, parley.RevokeToken{User: "ann", ID: token.Hash.ID()})
 		}
 	}
-	s.must(admin, parley.CreateRoom{Name: "#room", By: about})
+	if about != "ann" { // her webhook stays
+		s.must(s.as["ann"], parley.SetRole{Room: "#room", Role: parley.RoomNobody})
+	}
 	later := time.Now().Add(time.Hour)
 	fake.Clock = func() time.Time { return later }
 	s.must(admin, parley.SetPolicy{Policy: policy})
@@ -483,8 +486,9 @@ func TestTokenForOneRoom(t *testing.T) {
 	ann := s.as["ann"]
 	s.must(ann, parley.CreateRoom{Name: "#other", By: "ann"})
 	for scope, allowed := range map[parley.Scope]string{parley.ScopeSend: "send", parley.ScopeRead: "read"} {
-		text, hash := parley.NewToken("ann")
-		s.must(ann, parley.AddToken{User: "ann", Token: parley.Token{Hash: hash, Scope: scope, Room: "#Room"}})
+		token := parley.Token{Scope: scope, Room: "#Room"}
+		text := token.Issue("ann")
+		s.must(ann, parley.AddToken{User: "ann", Token: token})
 		bot := s.login(parley.Credentials{Token: text})
 		for room, here := range map[string]bool{"#room": true, "#other": false, "bob": false} {
 			sent, err := parley.Do(s.ctx, bot, parley.Request{Command: parley.Send{To: room}})

@@ -54,6 +54,7 @@ func readPolicy(r *reader) parley.Policy {
 
 // login has the password and the tokens of a user. Nobody can act without a login as a user that has
 // one. A user without a password has a login only while it is disabled.
+// The login of a room has only its webhooks, and does not count among the accounts.
 // A login in the state does not change, it is replaced.
 type login struct {
 	incarnation parley.Incarnation
@@ -67,9 +68,13 @@ type login struct {
 type token struct {
 	hash    parley.Hash
 	scope   parley.Scope
-	room    string // as given; "": not for one room only
+	room    string // folded; "": not for one room only
 	label   string
 	expires int64 // time of the state; 0: never
+
+	// In the login of a room.
+	maker  string // folded name
+	member member // what the maker is in the room, or was before leaving it; without the read marker
 }
 
 // The keys of bucketRecords. Rooms and members have others; see roomKey and memberKey.
@@ -100,7 +105,7 @@ func readLogin(payload string) (*login, bool) {
 		l.tokens = append(l.tokens, readToken(&r))
 	}
 	if l.verifier == "" {
-		return l, r.done() && l.incarnation != 0 && l.disabled && l.protected == 0 && l.changed == 0 && len(l.tokens) == 0
+		return l, r.done() && l.incarnation != 0 && l.protected == 0 && l.changed == 0
 	}
 	return l, r.done() && l.incarnation != 0 && l.protected != 0 && l.changed >= l.protected
 }
@@ -110,7 +115,8 @@ func (l *login) clone() *login {
 	c := *l
 	c.verifier, c.tokens = strings.Clone(l.verifier), slices.Clone(l.tokens)
 	for i := range c.tokens {
-		c.tokens[i].room, c.tokens[i].label = strings.Clone(c.tokens[i].room), strings.Clone(c.tokens[i].label)
+		t := &c.tokens[i]
+		t.room, t.label, t.maker = strings.Clone(t.room), strings.Clone(t.label), strings.Clone(t.maker)
 	}
 	return &c
 }
@@ -118,13 +124,20 @@ func (l *login) clone() *login {
 func (t *token) append(dst []byte) []byte {
 	dst = append(append(dst, t.hash[:]...), byte(t.scope))
 	dst = appendString(appendString(dst, t.room), t.label)
-	return binary.BigEndian.AppendUint64(dst, uint64(t.expires))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(t.expires))
+	if t.isHook() {
+		dst = binary.AppendUvarint(append(appendString(dst, t.maker), byte(t.member.role)), t.member.since)
+	}
+	return dst
 }
 
 func readToken(r *reader) (t token) {
 	copy(t.hash[:], r.bytes(uint64(len(t.hash))))
 	t.scope = parley.Scope(r.byte())
 	t.room, t.label, t.expires = r.string(maxName), r.string(maxLabel), r.int64()
+	if t.isHook() {
+		t.maker, t.member.role, t.member.since = r.string(maxName), parley.RoomRole(r.small(uint64(parley.RoomOwner))), r.uvarint()
+	}
 	if t.scope > parley.ScopeRead || t.expires < 0 || !utf8.ValidString(t.label) {
 		r.fail()
 	}
@@ -155,8 +168,11 @@ func readInvite(payload string) (v invite, ok bool) {
 func (v *verifier) keyedRecord(key, payload string) bool {
 	switch {
 	case strings.HasPrefix(key, "u"):
-		v.accounts++
 		l, ok := readLogin(payload)
+		if !isRoom(key[1:]) {
+			v.accounts++
+			ok = ok && (l.verifier != "" || l.disabled && len(l.tokens) == 0)
+		}
 		box := v.directory.get(key[1:])
 		return ok && box != nil && box.incarnation == l.incarnation
 	case strings.HasPrefix(key, "i") && len(key) == len(inviteKey(parley.Hash{})):
@@ -205,7 +221,7 @@ const maxLogins = 1 << 14
 // login returns the login of a user, or nil if everybody can act as the user. It keeps decoded
 // logins in a cache, because every message needs the login of its sender.
 func (st *state) login(name string) *login {
-	if st.accounts == 0 {
+	if st.accounts == 0 && !isRoom(name) {
 		return nil
 	}
 	l, ok := st.logins[name]
@@ -239,7 +255,9 @@ func (st *state) dropLogin(name string) {
 	if st.login(name) == nil {
 		return
 	}
-	st.accounts--
+	if !isRoom(name) {
+		st.accounts--
+	}
 	st.putRecord(loginKey(name), "")
 	st.keepLogin(name, nil)
 }

@@ -3,16 +3,19 @@ package fsm
 import (
 	"cmp"
 	"encoding/binary"
+	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/name"
 )
 
 // actor is who makes a command; see parley.Actor.
 type actor struct {
 	kind        actorKind
-	name        string // folded
+	name        string // folded; of a webhook, its room
 	incarnation parley.Incarnation
 	credential  uint64
 }
@@ -72,7 +75,7 @@ func (a *actor) fill(as *parley.Actor) (rep reply) {
 		a.kind = asAdmin
 	default:
 		a.kind, a.incarnation, a.credential = asUser, as.Incarnation, as.Credential
-		a.name, _, rep = foldName(as.User, parley.CodeUnauthenticated)
+		a.name, _, rep = folded(parley.CodeUnauthenticated, as.User, name.Parse)
 		if a.incarnation == 0 && rep.code == parley.CodeOK {
 			rep = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
 		}
@@ -108,7 +111,7 @@ func (o *op) appendAccount(dst []byte) []byte {
 	case opAddToken:
 		dst = a.token.append(appendString(dst, o.name))
 	case opRevokeToken:
-		dst = binary.BigEndian.AppendUint64(appendString(dst, o.name), uint64(a.id))
+		dst = appendString(binary.BigEndian.AppendUint64(appendString(dst, o.name), uint64(a.id)), a.token.room)
 	case opSetDisabled:
 		dst = appendBool(appendString(dst, o.name), a.disabled)
 	case opSetPolicy:
@@ -136,7 +139,7 @@ func (o *op) readAccount(r *reader) (known bool) {
 	case opAddToken:
 		o.name, a.token = readName(r), readToken(r)
 	case opRevokeToken:
-		o.name, a.id = readName(r), parley.TokenID(r.int64())
+		o.name, a.id, a.token.room = readName(r), parley.TokenID(r.int64()), r.string(maxName)
 	case opSetDisabled:
 		o.name, a.disabled = readName(r), r.bool()
 	case opSetPolicy:
@@ -182,20 +185,24 @@ func (o *op) fillAccount(c parley.Command) (rep reply) {
 		return o.fillUser(opStorePassword, c.User)
 	case parley.AddToken:
 		t := c.Token
-		a.token = token{hash: t.Hash, scope: t.Scope, room: t.Room, label: t.Label, expires: stampOf(t.Expires)}
+		a.token = token{hash: t.Hash, scope: t.Scope, label: t.Label, expires: stampOf(t.Expires)}
 		switch {
-		case len(t.Label) > maxLabel || !utf8.ValidString(t.Label):
+		case len(t.Label) > maxLabel || !utf8.ValidString(t.Label) || strings.ContainsFunc(t.Label, unicode.IsControl):
 			return reply{code: parley.CodeBadRequest, reason: reasonTokenLabel}
 		case t.Scope > parley.ScopeRead:
 			return reply{code: parley.CodeBadRequest, reason: reasonScope}
 		case t.Room != "":
-			if _, _, rep := foldRoom(t.Room, parley.CodeBadRequest); rep.code != parley.CodeOK || t.Scope == parley.ScopeFull {
+			if a.token.room, _, rep = foldRoom(t.Room, parley.CodeBadRequest); rep.code != parley.CodeOK || t.Scope == parley.ScopeFull {
 				return reply{code: parley.CodeBadRequest, reason: reasonTokenRoom}
 			}
 		}
 		return o.fillUser(opAddToken, c.User)
 	case parley.RevokeToken:
-		a.id = c.ID
+		if a.id = c.ID; c.Room != "" {
+			if a.token.room, _, rep = foldRoom(c.Room, parley.CodeNoSuchUser); rep.code != parley.CodeOK {
+				return rep
+			}
+		}
 		return o.fillUser(opRevokeToken, c.User)
 	case parley.SetDisabled:
 		a.disabled = c.Disabled

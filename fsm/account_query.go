@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -35,10 +36,10 @@ func (f *FSM) UsersWithoutPassword() uint64 {
 // has changed, queries see the change.
 func (f *FSM) Revision() uint64 { return f.revision.Load() }
 
-// Account returns the credentials of a user. It is for the node only, because it has
+// Account returns the credentials of a user or a room. It is for the node only, because it has
 // hashes.
 func (f *FSM) Account(name string) (a parley.Account, err error) {
-	key, _, rep := foldName(name, parley.CodeNoSuchUser)
+	key, rep := foldConversation(name)
 	if rep.code != parley.CodeOK {
 		return parley.Account{}, nil
 	}
@@ -49,7 +50,7 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 			a.Key, a.Incarnation = key, user.incarnation
 			_, a.Name = st.directory.names(user)
 		}
-		if known = a.Key == "" || st.accounts == 0; !known {
+		if known = a.Key == "" || st.accounts == 0 && !isRoom(key); !known {
 			payload, known = st.changedRecord(loginKey(key))
 		}
 	}, func(tx *bbolt.Tx) (r parley.Result, err error) {
@@ -68,14 +69,28 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 }
 
 func (f *FSM) listTokens(q parley.Tokens) parley.Result {
-	a, err := f.Account(q.User)
+	if q.Room != "" {
+		if _, _, rep := foldRoom(q.Room, parley.CodeNoSuchUser); rep.code != parley.CodeOK {
+			return rep.result()
+		}
+		if _, _, refusal := f.Audience(q.Room, q.User); refusal.Code != parley.CodeOK {
+			return refusal
+		}
+	}
+	a, err := f.Account(cmp.Or(q.Room, q.User))
 	switch {
 	case err != nil:
 		return parley.Refusal(err)
 	case a.Key == "":
 		return parley.Result{Code: parley.CodeNoSuchUser}
 	}
-	return parley.Result{Tokens: a.PublicTokens()}
+	tokens := a.PublicTokens()
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	for i, t := range tokens {
+		tokens[i].Room, tokens[i].Maker = cmp.Or(f.st.shownName("", t.Room), t.Room), cmp.Or(f.st.shownName("", t.Maker), t.Maker)
+	}
+	return parley.Result{Tokens: tokens}
 }
 
 // CheckUser returns the refusal that a new user would get now, or CodeOK. So nobody hashes a
@@ -109,7 +124,7 @@ func fillAccount(a *parley.Account, payload string) error {
 	}
 	a.Verifier, a.Changed, a.Protected, a.Disabled = l.verifier, l.changed, parley.MessageID(l.protected), l.disabled
 	for _, t := range l.tokens {
-		a.Tokens = append(a.Tokens, parley.Token{Hash: t.hash, Scope: t.scope, Room: t.room, Label: t.label, Expires: timeOf(t.expires)})
+		a.Tokens = append(a.Tokens, parley.Token{Hash: t.hash, Scope: t.scope, Room: t.room, Label: t.label, Expires: timeOf(t.expires), Maker: t.maker})
 	}
 	return nil
 }

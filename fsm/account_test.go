@@ -41,11 +41,11 @@ func (s *script) account(w []string) parley.Command {
 		return parley.StorePassword{User: w[1], Verifier: w[2], Was: s.credential(w[3]), Rehash: len(w) > 4}
 	case "token": // USER HASH SCOPE UNTIL [ROOM]
 		return parley.AddToken{User: w[1], Token: parley.Token{Hash: hash(w[2]), Scope: parley.Scope(s.num(w[3])), Label: "of " + w[1], Expires: until(w[4]), Room: strings.Join(w[5:], "")}}
-	case "revoke": // USER HASH, _ for all
+	case "revoke": // USER HASH [ROOM], _ for all
 		if w[2] == "" {
 			return parley.RevokeToken{User: w[1]}
 		}
-		return parley.RevokeToken{User: w[1], ID: hash(w[2]).ID()}
+		return parley.RevokeToken{User: w[1], ID: hash(w[2]).ID(), Room: strings.Join(w[3:], "")}
 	case "disable", "enable": // USER
 		return parley.SetDisabled{User: w[1], Disabled: w[0] == "disable"}
 	case "policy": // AUTH REGISTRATION TOKENS INVITES

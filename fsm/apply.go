@@ -128,16 +128,15 @@ func send(st *state, o *op) reply {
 	if box == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	size, lim, drop := uint64(len(o.text)), &st.limits, 0
 	r := st.rooms[o.name]
-	if r != nil {
-		if rep := r.speak(o.speaker(), o.redacts()); rep.code != parley.CodeOK {
-			return rep
-		}
+	if rep, done := st.prepare(o, box, r); done {
+		return rep
 	}
+	size, lim, drop := uint64(len(o.text)), &st.limits, 0
 	switch body := len(o.text) - o.from - o.attr; {
 	case uint64(body) > lim.BodyBytes:
 		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: lim.BodyBytes, size: clip(body)}
+	case r != nil && o.edits != 0: // refuseEdit has found space for it
 	case r != nil && size <= lim.MailboxBytes: // a room drops its oldest messages instead
 		drop = st.mustDrop(box, r, 1, size)
 	default:
@@ -181,6 +180,28 @@ func send(st *state, o *op) reply {
 	return reply{reason: reasonMessage, value: o.pos}
 }
 
+// prepare completes a message with what only the state knows. r is nil if the mailbox is that of a user. It
+// returns done if the reply is the answer, and nothing is to be stored.
+func (st *state) prepare(o *op, box *mailbox, r *room) (rep reply, done bool) {
+	if r != nil {
+		if rep := r.speak(st.senderIn(r, o), o.redacts()); rep.code != parley.CodeOK {
+			return rep, true
+		}
+		st.chooseCalled(o, r)
+	}
+	hook := isRoom(o.as.name)
+	if hook {
+		st.signHook(o)
+	}
+	switch kind := o.attributes().Kind(); {
+	case kind == parley.KindEdit:
+		return st.prepareEdit(o)
+	case hook && kind == parley.KindNotice && o.attributes().Get(parley.AttrKey) != "":
+		return st.prepareKeyed(o, box)
+	}
+	return reply{}, false
+}
+
 func ack(st *state, o *op) reply {
 	box := st.directory.get(o.name)
 	if box == nil {
@@ -199,7 +220,11 @@ func ack(st *state, o *op) reply {
 // public returns the message as readers see it. pos is its position in the log.
 func (m *message) public(pos uint64) parley.Message {
 	msg := parley.Message{ID: parley.MessageID(pos &^ copies), Number: m.id, From: m.text[:m.from], Time: time.Unix(0, m.time).UTC()}
-	if m.redacted {
+	switch {
+	case m.redacted && m.edits != 0: // readers must not show it as one more message that was taken back
+		msg.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: parley.MessageID(m.edits).String()})
+		return msg
+	case m.redacted:
 		msg.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedacted})
 		return msg
 	}

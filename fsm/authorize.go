@@ -17,6 +17,9 @@ func authorize(st *state, o *op) reply {
 	if o.as.kind == asUser && !st.valid(&o.as) {
 		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
 	}
+	if isRoom(o.as.name) && o.kind != opRefuse && (o.kind != opSend || o.name != o.as.name || o.redacts()) { // a webhook only speaks
+		return reply{code: parley.CodePermissionDenied, reason: reasonRoom}
+	}
 	switch o.kind {
 	case opSend:
 		return authorizeSend(st, o)
@@ -36,18 +39,18 @@ func (st *state) valid(a *actor) bool {
 	if l == nil || l.incarnation != a.incarnation {
 		return false
 	}
-	if l.changed == a.credential {
+	if l.changed == a.credential && !isRoom(a.name) {
 		return !l.disabled
 	}
 	t := l.token(parley.TokenID(a.credential))
-	return t != nil && !expired(t.expires, st.now) && (!l.disabled || t.isHook())
+	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isHook() == isRoom(a.name)
 }
-
-// isHook is [parley.Token.IsHook].
-func (t *token) isHook() bool { return t.scope == parley.ScopeSend && t.room != "" }
 
 // token returns the token with an ID, or nil.
 func (l *login) token(id parley.TokenID) *token {
+	if l == nil {
+		return nil
+	}
 	for i := range l.tokens {
 		if l.tokens[i].hash.ID() == id {
 			return &l.tokens[i]
@@ -237,12 +240,20 @@ func addToken(st *state, o *op) reply {
 		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
 	}
 	t, now := o.account.token, *was
+	if old := was.token(t.hash.ID()); old != nil && old.isHook() { // the maker's list must keep it
+		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
+	}
 	// Expired tokens are deleted here.
 	now.tokens = slices.DeleteFunc(slices.Clone(was.tokens), func(old token) bool {
 		return old.hash.ID() == t.hash.ID() || expired(old.expires, st.now)
 	})
 	if limit := uint64(st.policy.WithDefaults().Tokens); uint64(len(now.tokens)) >= limit {
 		return reply{code: parley.CodeTooManyTokens, reason: reasonTokens, value: limit}
+	}
+	if t.isHook() {
+		if rep := st.addHook(o.name, t); rep.code != parley.CodeOK {
+			return rep
+		}
 	}
 	now.tokens = append(now.tokens, t)
 	st.putLogin(o.name, &now)
@@ -253,16 +264,19 @@ func revokeToken(st *state, o *op) reply {
 	if st.directory.get(o.name) == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	was, id := st.login(o.name), o.account.id
-	if id != 0 && (was == nil || was.token(id) == nil) {
+	if o.account.token.room != "" {
+		return revokeHook(st, o)
+	}
+	id := o.account.id
+	ended := st.removeTokens(o.name, func(t token) bool { return id == 0 || t.hash.ID() == id })
+	if id != 0 && len(ended) == 0 {
 		return reply{code: parley.CodeNoSuchToken}
 	}
-	if was == nil || len(was.tokens) == 0 {
-		return reply{}
+	for _, copy := range ended {
+		if copy.isHook() {
+			st.removeTokens(copy.room, func(t token) bool { return t.hash == copy.hash })
+		}
 	}
-	now := *was
-	now.tokens = slices.DeleteFunc(slices.Clone(was.tokens), func(t token) bool { return id == 0 || t.hash.ID() == id })
-	st.putLogin(o.name, &now)
 	return reply{}
 }
 

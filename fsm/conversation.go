@@ -64,55 +64,77 @@ func mark(st *state, o *op) reply {
 }
 
 // attributes returns the attributes of a message that is sent.
-func (o *op) attributes() map[string]string {
-	return parley.Attributes(o.text[o.from : o.from+o.attr]).Map()
+func (o *op) attributes() parley.Attributes { return parley.Attributes(o.text[o.from : o.from+o.attr]) }
+
+// said returns the body of a message that is applied.
+func (o *op) said() string { return o.text[o.from+o.attr:] }
+
+// setAttributes changes attributes of a message that is applied.
+func (o *op) setAttributes(changes map[string]string) {
+	a := string(o.attributes().With(changes))
+	o.text, o.attr = o.text[:o.from]+a+o.said(), len(a)
 }
 
 // redacts returns whether a message takes another one back.
-func (o *op) redacts() bool {
-	return o.attr > 0 && o.attributes()[parley.AttrKind] == parley.KindRedaction
-}
+func (o *op) redacts() bool { return o.attributes().Kind() == parley.KindRedaction }
 
-// findRedacted returns the position of the message that o takes back, or 0 if o is no redaction.
-// The sender of a message may take it back, and a moderator of the room.
-func findRedacted(st *state, o *op) (pos uint64, refusal reply) {
-	if !o.redacts() {
-		return 0, reply{}
+// findSubject returns the message that o edits or takes back, as the sender of o keeps it. pos is 0 if
+// there is none. Redactions cannot be taken back, because they would fill a full disk.
+func (st *state) findSubject(o *op) (box *mailbox, pos uint64, m parley.Message) {
+	id, _ := parley.ParseMessageID(o.attributes().Get(parley.AttrRe))
+	if box = st.mailboxOf(o.speaker(), o.name); isRoom(o.as.name) {
+		box = st.directory.get(o.name)
 	}
-	values := o.attributes()
-	id, _ := parley.ParseMessageID(values[parley.AttrRe])
-	by := o.speaker()
-	sender, box := st.directory.get(by), st.mailboxOf(by, o.name)
-	notFound := reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
-	if sender == nil || box == nil {
-		return 0, notFound
+	if box == nil {
+		return nil, 0, m
 	}
 	i := st.directory.upTo(box, uint64(id)) - 1
 	if i < 0 || st.directory.position(box, i)&^copies != uint64(id) {
-		return 0, notFound
+		return nil, 0, m
 	}
-	text := ""
-	h := st.message(st.directory.position(box, i), &text)
-	kind := parley.Attributes(text[h.from : int(h.from)+int(h.attr)]).Map()[parley.AttrKind]
-	if h.redacted || st.redacted[st.directory.position(box, i)] || kind == parley.KindRedaction { // else they would fill a full disk
-		return 0, notFound
+	pos = st.directory.position(box, i)
+	switch m = st.publicAt(pos); m.Attributes.Kind() {
+	case parley.KindRedacted, parley.KindRedaction, parley.KindEdit:
+		return nil, 0, m
 	}
-	author := text[:h.from]
-	own := author == o.text[:o.from] && uint64(id) > uint64(sender.incarnation) // not of an earlier user of that name
-	if r := st.rooms[o.name]; !own && (r == nil || r.members[by].role < parley.RoomModerator) {
-		return 0, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
-	}
-	return uint64(id), reply{}
+	return box, pos, m
 }
 
-// redact takes a message back that findRedacted has found. Everybody who keeps it loses its text.
-func (st *state) redact(o *op, pos uint64) {
+// isAuthor returns whether the sender of o has sent m. An earlier user of that name is somebody else, and
+// so is another webhook of the room.
+func (st *state) isAuthor(o *op, m parley.Message) bool {
+	return m.From == o.text[:o.from] && uint64(m.ID) > uint64(st.directory.get(o.speaker()).incarnation) &&
+		m.Attributes.Get(parley.AttrHook) == o.attributes().Get(parley.AttrHook)
+}
+
+// findRedacted returns the ID of the message that o takes back, or 0 if o is no redaction.
+// The sender of a message may take it back, and a moderator of the room.
+func findRedacted(st *state, o *op) (id uint64, refusal reply) {
+	if !o.redacts() {
+		return 0, reply{}
+	}
+	_, pos, m := st.findSubject(o)
+	if pos == 0 {
+		return 0, reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
+	}
+	if r := st.rooms[o.name]; !st.isAuthor(o, m) && (r == nil || r.members[o.speaker()].role < parley.RoomModerator) {
+		return 0, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
+	}
+	return uint64(m.ID), reply{}
+}
+
+// redact takes a message back that findRedacted has found. Everybody who keeps it loses its text, and
+// those of its edits.
+func (st *state) redact(o *op, id uint64) {
 	by := o.speaker()
+	versions := append([]link{{pos: id}}, st.links[st.mailboxOf(by, o.name).incarnation].editsOf(id)...)
 	for copy, name := range [...]string{0: o.name, copyReceived: talkName(o.name, by), copySent: talkName(by, o.name)} {
-		pos := pos | uint64(copy)
-		if box := st.directory.get(name); box != nil && st.directory.has(box, pos) && !st.redacted[pos] {
-			st.redacted[pos] = true
-			st.active.redacted = append(st.active.redacted, pos)
+		for _, v := range versions {
+			pos := v.pos&^copies | uint64(copy)
+			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) && !st.redacted[pos] {
+				st.redacted[pos] = true
+				st.active.redacted = append(st.active.redacted, pos)
+			}
 		}
 	}
 }
@@ -171,17 +193,11 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 	r := parley.Result{More: len(all) > limit}
 	for _, c := range all[:min(len(all), limit)] {
 		out := parley.Conversation{Name: c.shown, ReadUpTo: parley.MessageID(c.read &^ copies), Active: parley.MessageID(c.last &^ copies)}
-		page := f.history(parley.History{Of: c.conversation, By: user, Limit: max(1, min(c.unread, mostUnread))})
+		page := f.history(parley.History{Of: c.conversation, By: user, Limit: max(1, min(c.unread, mostUnread)), AsSent: true})
 		if !page.Code.IsAnswer() {
 			return page
 		}
-		for _, m := range page.Messages {
-			if k := m.Attributes.Kind(); m.From == self || m.ID <= out.ReadUpTo || k == parley.KindReaction || k == parley.KindRedaction {
-				continue
-			}
-			out.Unread++
-			out.Mentioned = out.Mentioned || name.Mentions(m.Body, user)
-		}
+		out.Unread, out.Mentioned = countUnread(page.Messages, self, out.ReadUpTo)
 		if n := len(page.Messages); n > 0 {
 			out.Last = page.Messages[n-1]
 			out.Last.Body = excerpt(out.Last.Body)
@@ -189,6 +205,30 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 		r.Conversations = append(r.Conversations, out)
 	}
 	return r
+}
+
+// countUnread returns how many of these messages are new for a user, and whether one of them calls the user.
+func countUnread(messages []parley.Message, user string, read parley.MessageID) (n int, called bool) {
+	calls := make(map[parley.MessageID]bool) // of each unread message
+	for _, m := range messages {
+		switch kind := m.Attributes.Kind(); {
+		case m.ID <= read, kind == parley.KindReaction, kind == parley.KindRedaction, kind == parley.KindRedacted:
+		case kind == parley.KindEdit:
+			id, _ := parley.ParseMessageID(m.Attributes.Get(parley.AttrRe))
+			if _, unread := calls[id]; m.From != user && m.Body != "" && (unread || id > read || m.Attributes.Get(parley.AttrAgain) != "") {
+				calls[id] = m.Attributes.Calls(user)
+			}
+		case m.From != user:
+			calls[m.ID] = m.Attributes.Calls(user)
+		case kind != parley.KindNotice: // a person who answers has read, but a person's script has not
+			read = m.ID
+			clear(calls)
+		}
+	}
+	for _, c := range calls {
+		called = called || c
+	}
+	return len(calls), called
 }
 
 // excerpt returns the beginning of a text.
@@ -240,7 +280,7 @@ func (f *FSM) MaySend(q parley.MaySend) parley.Result {
 		return parley.Result{Code: parley.CodeNoSuchUser}
 	}
 	if r := f.st.rooms[to]; r != nil {
-		return r.speak(from, false).result()
+		return r.speak(r.members[from], false).result()
 	}
 	return parley.Result{}
 }

@@ -60,7 +60,8 @@ const (
 	costName    = 48
 	costSession = 160
 	costReply   = 16
-	costMessage = 500 // 100 on disk. But each needs 16 bytes of memory, which is more scarce
+	costMessage = 500             // 100 on disk. But each needs 16 bytes of memory, which is more scarce
+	costEdit    = 2 * costMessage // beside its message, for 32 bytes in links
 )
 
 // newDelta returns an empty delta. All nodes apply the same entries. The random share

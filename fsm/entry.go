@@ -80,7 +80,9 @@ func (o *op) fill(r parley.Request) (rep reply) {
 		if rep := checkTexts(c); rep.code != parley.CodeOK {
 			return rep
 		}
-		if c.From != "" {
+		if isRoom(o.as.name) {
+			c.From = r.As.User
+		} else if c.From != "" {
 			from, err := name.User(c.From)
 			if err != nil {
 				return reply{code: parley.CodeBadText, reason: reasonFrom}
@@ -89,6 +91,7 @@ func (o *op) fill(r parley.Request) (rep reply) {
 				o.sender = from.Key
 			}
 		}
+		c.Attributes = loggedAttributes(c)
 		o.text, o.from, o.attr, o.body = c.From+string(c.Attributes), len(c.From), len(c.Attributes), c.Body
 		o.kind = opSend
 		o.name, rep = foldConversation(c.To)
@@ -121,6 +124,18 @@ func (o *op) fillUser(kind opKind, name string) (rep reply) {
 	o.kind = kind
 	o.name, _, rep = foldName(name, parley.CodeNoSuchUser)
 	return rep
+}
+
+// loggedAttributes returns the attributes of a message for the log. No client can forge those of the cluster.
+func loggedAttributes(c parley.Send) parley.Attributes {
+	calls := ""
+	if kind := c.Attributes.Kind(); isRoom(c.To) && kind != parley.KindReaction && kind != parley.KindRedaction {
+		calls = candidates(c.Body)
+	}
+	if calls == "" && c.Attributes == "" {
+		return ""
+	}
+	return c.Attributes.With(map[string]string{parley.AttrCalls: calls, parley.AttrEdited: "", parley.AttrAgain: "", parley.AttrHook: ""})
 }
 
 func checkTexts(c parley.Send) reply {

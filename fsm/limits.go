@@ -38,6 +38,9 @@ const (
 	maxAllTalks    = 500_000   // of all users; each needs 400 bytes of memory
 	maxBans        = 1000      // of one room; the names need not be those of users, so nothing else limits them
 	maxKeepDays    = 36500
+	maxEdits       = 20   // of one message
+	maxKeys        = 4000 // messages of a room that parley.AttrKey finds: the newest ones
+	maxHooks       = 256  // of one room
 )
 
 // The shares. What a client stores is counted, and everybody has a share of each limit. A share says how
@@ -111,6 +114,26 @@ func (a *actor) newMemberShare(messages uint64, few bool) uint64 {
 		share = max(share, 100)
 	}
 	return a.share(share)
+}
+
+// editShare is how many bytes all edits in a room or a talk can have. They are beside its other messages.
+// New members leave three quarters to the others.
+func (st *state) editShare(o *op, box *mailbox) uint64 {
+	limit := st.limits.MailboxBytes
+	if r := st.rooms[o.name]; r != nil {
+		if m := st.senderIn(r, o); m.role < parley.RoomModerator && st.isNew(box, st.directory.upTo(box, m.since)) {
+			limit /= 4
+		}
+	}
+	return o.as.share(limit)
+}
+
+// hookShare is the share of a member in maxHooks. A quarter is for moderators.
+func hookShare(role parley.RoomRole) uint64 {
+	if role < parley.RoomModerator {
+		return maxHooks - maxHooks/4
+	}
+	return maxHooks
 }
 
 // NoTalks as Limits.TalkMessages keeps no messages between people after they were read.

@@ -15,20 +15,40 @@ type head struct {
 	from uint8              // length of the sender's name in the text
 	attr uint16             // length of the attributes in the text
 
+	// These stay when a message is taken back, because links is made of them. At most one is not 0.
+	edits uint64 // the ID of the message that this one edits
+	key   uint64 // a hash of the webhook and parley.AttrKey
+
 	redacted bool // the sender has taken it back
 }
 
 const flagRedacted = 0x80 // in the byte with the length of the sender's name, which has at most maxName
 
+// Flags in the number with the length of the attributes. Each says that a number follows.
+const (
+	flagEdits = 1 << 16
+	flagKey   = 1 << 17
+)
+
 // maxHead is the maximum length of an encoded head.
-const maxHead = 3*binary.MaxVarintLen64 + 8 + 1 + 3
+const maxHead = 4*binary.MaxVarintLen64 + 8 + 1 + 3
 
 func (h *head) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(h.box))
 	dst = binary.AppendUvarint(dst, h.id)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.time))
 	dst = binary.AppendUvarint(dst, h.end)
-	return binary.AppendUvarint(append(dst, h.from), uint64(h.attr)) // a new message is not redacted
+	if dst = append(dst, h.from); h.redacted {
+		dst[len(dst)-1] |= flagRedacted
+	}
+	switch attr := uint64(h.attr); {
+	case h.edits != 0:
+		return binary.AppendUvarint(binary.AppendUvarint(dst, attr|flagEdits), h.edits)
+	case h.key != 0:
+		return binary.AppendUvarint(binary.AppendUvarint(dst, attr|flagKey), h.key)
+	default:
+		return binary.AppendUvarint(dst, attr)
+	}
 }
 
 // redact overwrites the text of an encoded message, without the sender's name.
@@ -37,8 +57,8 @@ func redact(payload []byte) {
 	if !ok || h.redacted {
 		return
 	}
-	flags := len(payload) - len(text) - len(binary.AppendUvarint(nil, uint64(h.attr))) - 1
-	payload[flags] |= flagRedacted
+	h.redacted = true
+	h.append(payload[:0])
 	clear(text[h.from:])
 }
 
@@ -65,5 +85,13 @@ func readHead(payload []byte) (h head, text []byte, ok bool) {
 	h.from, h.redacted, payload = payload[n]&^flagRedacted, payload[n]&flagRedacted != 0, payload[n+1:]
 	attr, n := uvarint(payload)
 	h.attr, payload = uint16(attr), payload[n:]
-	return h, payload, n > 0 && attr == uint64(h.attr) && int(h.from)+int(h.attr) <= len(payload)
+	flags := attr - uint64(h.attr)
+	switch k = 0; flags {
+	case flagEdits:
+		h.edits, k = uvarint(payload)
+	case flagKey:
+		h.key, k = uvarint(payload)
+	}
+	payload = payload[k:]
+	return h, payload, n > 0 && (flags == 0 || h.edits|h.key != 0) && int(h.from)+int(h.attr) <= len(payload)
 }

@@ -30,7 +30,7 @@ const (
 	opStoreUser     opKind = 12 // name, shown; verifier, invite
 	opStorePassword opKind = 13 // name; verifier, was, rehash
 	opAddToken      opKind = 14 // name; token
-	opRevokeToken   opKind = 15 // name; id
+	opRevokeToken   opKind = 15 // name; id, token.room
 	opSetPolicy     opKind = 16 // none; policy
 	opAddInvite     opKind = 17 // none; invite, left
 	opRevokeInvite  opKind = 18 // none; id
@@ -60,6 +60,8 @@ type op struct {
 	text   string // a message: the sender's name, the attributes and the body
 	body   string // while a message is encoded: the body, which is not in text yet
 	sender string // folded name of the sender, if it differs from the name in text
+
+	edits, key uint64 // while a message is applied: see head
 
 	id        parley.MessageID
 	rooms     bool // see parley.Ack

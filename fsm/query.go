@@ -70,7 +70,7 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 	case parley.Invites:
 		r = f.listInvites(q)
 	case parley.Tokens:
-		r, about = f.listTokens(q), q.User
+		r, about = f.listTokens(q), cmp.Or(q.Room, q.User)
 	case parley.ShowRoom:
 		r, about = f.showRoom(q), q.Name
 	case parley.Inbox:
@@ -137,7 +137,7 @@ func (f *FSM) history(q parley.History) parley.Result {
 	if q.Limit > 0 {
 		m.limit = min(q.Limit, pageMessages)
 	}
-	return f.query(func(st *state) { m.lookAtHistory(st, name, reader, uint64(q.Before)) }, m.read)
+	return f.query(func(st *state) { m.lookAtHistory(st, name, reader, uint64(q.Before), q.AsSent) }, m.read)
 }
 
 // mailbox is one page of a mailbox, or of the conversations of a user.
@@ -162,6 +162,7 @@ type item struct {
 	redacted bool   // taken back since the last checkpoint
 	missing  bool   // the last message that the room has dropped
 	recent   []byte // a copy of the message, if it is in the active delta and fits the page
+	edit     *item  // the newest one, if the page shows its text
 }
 
 // look copies from memory what the page needs.
@@ -271,7 +272,7 @@ func (p *page) addTalk(st *state, talk *mailbox, firstUnread uint64) {
 }
 
 // lookAtHistory copies from memory what a page of a room's history needs, or of a talk's.
-func (p *page) lookAtHistory(st *state, name, reader string, before uint64) {
+func (p *page) lookAtHistory(st *state, name, reader string, before uint64, asSent bool) {
 	box, to := st.directory.get(name), ""
 	switch r := st.rooms[name]; {
 	case !isRoom(name):
@@ -296,10 +297,21 @@ func (p *page) lookAtHistory(st *state, name, reader string, before uint64) {
 	if before != 0 {
 		end = max(i, st.directory.upTo(box, before-1))
 	}
+	var l links // without links, edits are messages like all others
+	if !asSent {
+		l = st.links[box.incarnation]
+	}
+	i, end = i-l.editsIn(box, i), end-l.editsIn(box, end)
 	if p.after == 0 { // the last ones
 		i = max(i, end-p.limit)
 	}
-	p.add(st, box, i, end, to)
+	for p.rest = end - i; i < end && len(p.items) < p.limit; i++ {
+		it := item{pos: st.directory.position(box, l.place(box, i)), to: to}
+		if newest := l.newest(it.pos); newest != it.pos {
+			it.edit = &item{pos: newest}
+		}
+		p.items = append(p.items, it)
+	}
 	if p.newest = p.after == 0; p.newest {
 		slices.Reverse(p.items)
 	}
@@ -324,12 +336,14 @@ func (p *page) copyRecent(st *state) {
 	p.older, p.now = st.older, st.now
 	var copied []byte
 	for i := range p.items {
-		it := &p.items[i]
-		it.redacted = st.redacted[it.pos]
-		if it.pos >= st.active.from && len(copied) <= pageBytes+pageMessages*(4+maxHead) {
-			from := len(copied)
-			copied = append(copied, st.active.mail.find(it.pos)...)
-			it.recent = copied[from:]
+		fits := len(copied) <= pageBytes+2*pageMessages*(4+maxHead)
+		for it := &p.items[i]; it != nil; it = it.edit {
+			it.redacted = st.redacted[it.pos]
+			if it.pos >= st.active.from && fits {
+				from := len(copied)
+				copied = append(copied, st.active.mail.find(it.pos)...)
+				it.recent = copied[from:]
+			}
 		}
 	}
 }
@@ -343,15 +357,22 @@ func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 		if size > pageBytes { // of the first message alone; copyRecent may have copied no other
 			break
 		}
-		msg, err := p.message(mail, i)
+		var edit message
+		msg, err := p.message(mail, &it)
+		if err == nil && it.edit != nil {
+			edit, err = p.message(mail, it.edit)
+		}
 		if err != nil {
 			return parley.Result{}, err
 		}
-		if size += len(msg.text); size > pageBytes && i > 0 {
+		if size += len(msg.text) + len(edit.text); size > pageBytes && i > 0 {
 			break
 		}
 		r.Messages = append(r.Messages, msg.public(it.pos))
 		r.Messages[i].To = it.to
+		if it.edit != nil && !msg.redacted {
+			r.Messages[i] = edited(r.Messages[i], edit.public(it.edit.pos))
+		}
 		if it.missing {
 			r.Messages[i].Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindMissing})
 		}
@@ -363,10 +384,10 @@ func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 	return r, nil
 }
 
-// message returns the i-th message of the page.
-func (p *page) message(mail *bbolt.Cursor, i int) (msg message, err error) {
+// message returns a message of the page.
+func (p *page) message(mail *bbolt.Cursor, it *item) (msg message, err error) {
 	var text []byte
-	switch it := p.items[i]; {
+	switch {
 	case it.missing:
 		return message{head: head{time: p.now}}, nil
 	case it.recent != nil:
@@ -376,7 +397,7 @@ func (p *page) message(mail *bbolt.Cursor, i int) (msg message, err error) {
 	default:
 		msg.head, text, err = txMessage(mail, it.pos)
 	}
-	msg.redacted = msg.redacted || p.items[i].redacted
+	msg.redacted = msg.redacted || it.redacted
 	msg.text = string(text)
 	return msg, err
 }

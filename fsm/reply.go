@@ -59,6 +59,13 @@ const (
 	reasonAttributes reason = 47
 	reasonNoMessage  reason = 48
 	reasonNotSender  reason = 49
+	reasonNotAuthor  reason = 70
+	reasonNoEdit     reason = 71
+	reasonEdits      reason = 72
+	reasonEditBytes  reason = 73
+	reasonHooks      reason = 74
+	reasonNoHook     reason = 75
+	reasonTokenTaken reason = 76
 
 	reasonRooms       reason = 40
 	reasonRoomsOfUser reason = 41
@@ -130,8 +137,15 @@ var reasonTexts = map[reason]string{
 	reasonFrom:    fmt.Sprintf("the sender must have a name that a user can have: at most %d bytes, and no spaces; only webhooks call themselves as they like", maxName),
 	reasonNotUTF8: "the text is not valid UTF-8",
 
-	reasonNoMessage:  "the message to take back is not there, or is no longer kept",
+	reasonNoMessage:  "the message to edit or take back is not there, or is no longer kept",
 	reasonNotSender:  "only the sender of a message or a moderator of the room can take it back",
+	reasonNotAuthor:  "only the author of a message can edit it",
+	reasonNoEdit:     "an edit needs a text, and reactions cannot be edited: take the message back instead",
+	reasonEdits:      "limit of {value} edits of a message reached: send a new message",
+	reasonEditBytes:  "there is no space for more edits: limit {value} bytes; send a new message",
+	reasonHooks:      "limit of {value} webhooks of a room reached: revoke one",
+	reasonNoHook:     "the room has no such webhook, or another user has made it: then only a moderator can revoke it",
+	reasonTokenTaken: "there is another token with this ID: make a new one",
 	reasonAttributes: "the attributes of the message are malformed, have more than 512 bytes, or have a kind that only the cluster uses",
 
 	reasonLogin:      parley.NeedsLogin.Detail,
@@ -141,7 +155,7 @@ var reasonTexts = map[reason]string{
 	reasonSender:     "this sender needs a login, because the user of that name has a password or is disabled",
 	reasonPassword:   "the user needs a password",
 	reasonInvite:     "the invitation code is missing, unknown, used up or expired",
-	reasonTokenLabel: fmt.Sprintf("the label of a token must be valid UTF-8: limit %d bytes", maxLabel),
+	reasonTokenLabel: fmt.Sprintf("the label of a token must be one line of valid UTF-8: limit %d bytes", maxLabel),
 	reasonTokenRoom:  "a token for a room needs the name of a room, such as #ops, and the scope send-only or read-only",
 	reasonScope:      "the scope of the token is unknown",
 	reasonPolicy:     fmt.Sprintf("the policy has an unknown mode, or too many tokens for each user: limit %d", maxTokens),

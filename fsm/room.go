@@ -129,14 +129,17 @@ func (r *roomOp) appendSettings(dst []byte) []byte {
 	if r.settings.Moderated {
 		flags |= 2
 	}
+	if r.settings.ModeratorsCallAll {
+		flags |= 4
+	}
 	dst = append(appendBool(dst, r.settings.InviteOnly), flags)
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.settings.KeepMessages)), uint64(r.settings.KeepDays))
 }
 
 func readSettings(r *reader) parley.RoomSettings {
-	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.small(3)
+	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.small(7)
 	return parley.RoomSettings{
-		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0,
+		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsCallAll: flags&4 != 0,
 		KeepMessages: uint32(r.small(1<<32 - 1)), KeepDays: uint32(r.small(1<<32 - 1)),
 	}
 }
@@ -175,7 +178,11 @@ func performRoom(st *state, o *op) reply {
 	case r == nil:
 		return reply{code: parley.CodeNoSuchUser}
 	case o.kind == opSetRole:
-		return setRole(st, o, r, role)
+		rep := setRole(st, o, r, role)
+		if user := cmp.Or(o.room.user, o.room.by); rep.code == parley.CodeOK && user != o.room.by {
+			st.followMaker(o.name, user, o.room.role)
+		}
+		return rep
 	case o.kind == opSetRoom:
 		settings := o.room.settings
 		keeps := settings.KeepMessages == r.settings.KeepMessages && settings.KeepDays == r.settings.KeepDays
@@ -196,6 +203,7 @@ func performRoom(st *state, o *op) reply {
 		for user := range r.members {
 			st.putMember(o.name, r, user, member{})
 		}
+		st.removeHooks(o.name, func(token) bool { return true })
 		delete(st.rooms, o.name)
 		if st.made[r.maker]--; st.made[r.maker] <= 0 {
 			delete(st.made, r.maker)
@@ -298,8 +306,8 @@ func mayChange(r *room, by, was, role parley.RoomRole, self bool) bool {
 
 // speak returns a refusal if a user cannot speak in the room. redacts says that the user only
 // deletes a message.
-func (r *room) speak(user string, redacts bool) reply {
-	switch role := r.members[user].role; {
+func (r *room) speak(user member, redacts bool) reply {
+	switch role := user.role; {
 	case role < parley.RoomMember:
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
 	case r.settings.Moderated && role < parley.RoomModerator && !redacts:
@@ -309,21 +317,18 @@ func (r *room) speak(user string, redacts bool) reply {
 }
 
 // mustDrop returns how many of the oldest messages a room must drop, so that new ones of this size fit.
+// Edits do not count.
 func (st *state) mustDrop(box *mailbox, r *room, messages, size uint64) int {
 	most := st.limits.MailboxMessages
 	if keep := uint64(r.settings.KeepMessages); keep > 0 {
 		most = min(most, keep)
 	}
-	n := int(max(box.unread()+messages, most) - most)
-	for dropped := box.acked; ; n++ {
-		if n > 0 {
-			dropped = st.endOf(box, n-1)
-		}
-		if box.sent-dropped+size <= st.limits.MailboxBytes {
-			break
+	_, bytes := st.withoutEdits(box, int(box.unread()))
+	for n := st.links[box.incarnation].over(box, most-messages); ; n++ {
+		if _, dropped := st.withoutEdits(box, n); bytes-dropped+size <= st.limits.MailboxBytes {
+			return n
 		}
 	}
-	return n
 }
 
 // pushOut refuses a message if it would push out too much that was said before its sender has joined the room.
@@ -333,14 +338,15 @@ func (st *state) mustDrop(box *mailbox, r *room, messages, size uint64) int {
 // somebody can be many members. It counts parts of the room, by messages or by bytes, whatever is more: many
 // short messages can be as much as a few long ones.
 func (st *state) pushOut(o *op, r *room, box *mailbox, drop int) reply {
-	m := r.members[o.speaker()]
+	m := st.senderIn(r, o)
 	before := st.directory.upTo(box, m.since)
 	n := min(drop, before)
 	if n == 0 || m.role >= parley.RoomModerator || !st.isNew(box, before) {
 		return reply{}
 	}
-	kept, bytes := box.unread(), box.sent-box.acked
-	part := max(partOfRoom(uint64(n), kept), partOfRoom(st.endOf(box, n-1)-box.acked, bytes))
+	kept, bytes := st.withoutEdits(box, int(box.unread()))
+	lost, lostBytes := st.withoutEdits(box, n)
+	part := max(partOfRoom(lost, kept), partOfRoom(lostBytes, bytes))
 	hour := uint64(st.now / int64(time.Hour))
 	if hour == r.pushed.hour {
 		part += r.pushed.part
@@ -410,7 +416,7 @@ func (f *FSM) StaleRooms(max int) (names []string) {
 	}, func(tx *bbolt.Tx) (parley.Result, error) {
 		mail := tx.Bucket(bucketMail.name).Cursor()
 		for _, o := range rooms {
-			m, err := o.page.message(mail, 0)
+			m, err := o.page.message(mail, &o.page.items[0])
 			if err != nil || len(names) == max {
 				return parley.Result{}, err
 			}
@@ -552,7 +558,8 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	}
 	box := f.st.directory.get(key)
 	_, shown := f.st.directory.names(box)
-	out := &parley.Room{Name: shown, Settings: r.settings, Messages: box.unread(), Bytes: box.sent - box.acked}
+	out := &parley.Room{Name: shown, Settings: r.settings}
+	out.Messages, out.Bytes = f.st.withoutEdits(box, int(box.unread()))
 	out.Members = make([]parley.RoomMembership, 0, len(r.members))
 	inside := q.All || r.members[by].role >= parley.RoomMember // others do not see who is invited or banned
 	for user, m := range r.members {

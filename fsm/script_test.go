@@ -130,6 +130,9 @@ func (s *script) line(line string) string {
 	case "say": // KIND RE FROM TO TEXT
 		values := map[string]string{parley.AttrKind: w[1], parley.AttrRe: parley.MessageID(s.pos(w[2])).String()}
 		r.Command = parley.Send{From: w[3], To: w[4], Body: strings.Join(w[5:], " "), Attributes: parley.MakeAttributes(values)}
+	case "alert": // #ROOM KEY FIRING/NEWEST TEXT
+		values := map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrKey: w[2], parley.AttrFiring: strings.ReplaceAll(w[3], "/", " ")}
+		r.Command = parley.Send{To: w[1], Body: strings.Join(w[4:], " "), Attributes: parley.MakeAttributes(values)}
 	case "mark":
 		r.Command = parley.Mark{User: w[1], Conversation: w[2], UpTo: parley.MessageID(s.pos(w[3]))}
 	case "ackrooms":
@@ -225,8 +228,8 @@ func (s *script) other(w []string) string {
 			return "no room is stale"
 		}
 		return s.apply(&b)
-	case "history": // BY #ROOM AFTER BEFORE LIMIT
-		return s.result(s.f.history(parley.History{By: w[1], Of: w[2], After: parley.MessageID(s.pos(w[3])), Before: parley.MessageID(s.pos(w[4])), Limit: int(s.num(w[5]))}))
+	case "history", "assent": // BY #ROOM AFTER BEFORE LIMIT
+		return s.result(s.f.history(parley.History{By: w[1], Of: w[2], After: parley.MessageID(s.pos(w[3])), Before: parley.MessageID(s.pos(w[4])), Limit: int(s.num(w[5])), AsSent: w[0] == "assent"}))
 	case "watched": // USER AFTER
 		return s.result(s.f.Watched(w[1], parley.MessageID(s.pos(w[2])), 0, 0))
 	case "invites":
@@ -253,7 +256,7 @@ func (s *script) other(w []string) string {
 func (s *script) settings(w []string) parley.RoomSettings {
 	messages, days, _ := strings.Cut(w[1], "/")
 	return parley.RoomSettings{
-		InviteOnly: w[0] == "invite", Moderated: w[0] == "moderated", KeepMessages: uint32(s.num(messages)), KeepDays: uint32(s.num(cmp.Or(days, "0"))), Topic: strings.Join(w[2:], " "),
+		InviteOnly: w[0] == "invite", Moderated: w[0] == "moderated", ModeratorsCallAll: w[0] == "calm", KeepMessages: uint32(s.num(messages)), KeepDays: uint32(s.num(cmp.Or(days, "0"))), Topic: strings.Join(w[2:], " "),
 	}
 }
 

@@ -38,6 +38,8 @@ type state struct {
 	joined   map[string][]string        // rooms of each user; also those to which the user is invited
 	made     map[parley.Incarnation]int // how many rooms each user has created, and nobody has deleted
 	talks
+	links    allLinks
+	edits    uint64            // in all links
 	redacted map[uint64]bool   // positions of messages that were taken back since the last start
 	logins   map[string]*login // cache; see login
 	revision *atomic.Uint64    // counts changes of accounts and of the policy
@@ -54,8 +56,8 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		db: db, directory: c.directory, older: newDelta(0), active: newDelta(1),
 		raftMeta: c.raftMeta, counts: c.counts, policyMeta: c.policyMeta, limits: c.limits,
 		nodes: c.nodes, rooms: c.rooms, members: c.members, history: c.history, joined: c.joined, made: c.made, talks: c.talks,
-		redacted: make(map[uint64]bool),
-		logins:   make(map[string]*login), revision: revision, version: version,
+		links: c.links, edits: c.edits, redacted: make(map[uint64]bool),
+		logins: make(map[string]*login), revision: revision, version: version,
 	}
 	version.Store(c.version)
 	st.older.raftMeta, st.older.stored = c.raftMeta, true
@@ -145,13 +147,14 @@ func (st *state) addName(c *change) {
 func (st *state) addMail(box *mailbox, pos uint64, o *op) message {
 	box.last++
 	box.sent += uint64(len(o.text))
-	m := message{head{box: box.incarnation, id: box.last, time: st.now, end: box.sent, from: uint8(o.from), attr: uint16(o.attr)}, o.text}
+	m := message{head{box: box.incarnation, id: box.last, time: st.now, end: box.sent, from: uint8(o.from), attr: uint16(o.attr), edits: o.edits, key: o.key}, o.text}
 	st.active.mail.add(pos, m.head, m.text)
 	st.directory.push(box, pos)
 	st.unread++
 	st.text += uint64(len(m.text))
 	if st.directory.keeps(box) {
 		st.history += space(1, uint64(len(m.text)))
+		st.edits += st.links.add(pos, &m.head, uint64(len(m.text)))
 	}
 	return m
 }
@@ -177,6 +180,7 @@ func (st *state) removeMail(box *mailbox, n int, end uint64) {
 			st.active.bytes += costRead
 		}
 	}
+	st.dropLinks(box, n)
 	st.directory.drop(box, n)
 	st.unread -= uint64(n)
 	st.text -= end - box.acked
@@ -193,7 +197,7 @@ func space(messages, bytes uint64) uint64 { return bytes + costMessage*messages 
 // needs. So nobody loses history because others have filled the space.
 func (st *state) excess(o *op, keeps bool, box boxNumbers, size uint64) (excess, limit uint64) {
 	size = space(1, size)
-	used := st.history
+	used := st.history + costEdit*st.edits
 	if !keeps {
 		used = space(st.unread, st.text) - st.history
 	}
@@ -246,6 +250,14 @@ func (st *state) message(pos uint64, text *string) (h head) {
 		st.err = err
 	}
 	return h
+}
+
+// publicAt returns a message that a mailbox has, as readers see it.
+func (st *state) publicAt(pos uint64) parley.Message {
+	var m message
+	m.head = st.message(pos, &m.text)
+	m.redacted = m.redacted || st.redacted[pos]
+	return m.public(pos)
 }
 
 // changeNodes returns a map of the nodes that may be changed.

@@ -72,6 +72,12 @@ func (st *state) keepCopy(o *op, user, other, shown string, pos uint64) *message
 		numbers = box.boxNumbers
 	}
 	excess, _ := st.excess(o, true, numbers, size)
+	if o.edits != 0 { // refuseEdit has found space for it
+		if box == nil {
+			return nil
+		}
+		return new(st.addMail(box, pos, o))
+	}
 	if box == nil {
 		if st.talks.count >= o.as.share(maxAllTalks) || excess > 0 {
 			return nil
@@ -82,7 +88,7 @@ func (st *state) keepCopy(o *op, user, other, shown string, pos uint64) *message
 		box = st.addMailbox(name, shown, parley.Incarnation(pos))
 		st.talks.add(user, other)
 	}
-	n := int(max(box.unread()+1, st.limits.TalkMessages) - st.limits.TalkMessages)
+	n := st.links[box.incarnation].over(box, st.limits.TalkMessages-1)
 	if excess > 0 {
 		older := st.oldest(box, excess)
 		if older == 0 {

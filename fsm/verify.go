@@ -26,6 +26,8 @@ type contents struct {
 	history   uint64
 	joined    map[string][]string
 	made      map[parley.Incarnation]int
+	links     allLinks
+	edits     uint64
 	talks
 }
 
@@ -33,7 +35,7 @@ func newContents() contents {
 	return contents{
 		nodes: make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
 		directory: newDirectory(), rooms: make(map[string]*room), joined: make(map[string][]string),
-		made: make(map[parley.Incarnation]int), talks: talks{talksOf: make(map[string][]string)},
+		links: make(allLinks), made: make(map[parley.Incarnation]int), talks: talks{talksOf: make(map[string][]string)},
 	}
 }
 
@@ -242,6 +244,7 @@ func (v *verifier) mail(key []byte, h head, size uint64) bool {
 	v.directory.push(box, pos)
 	if v.directory.keeps(box) {
 		v.history += space(1, size)
+		v.edits += v.links.add(pos, &h, size)
 	}
 	return pos < position(v.index+1, 0)
 }

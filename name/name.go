@@ -62,7 +62,7 @@ func User(s string) (Name, error) {
 		return Name{}, ErrIsRoom
 	case strings.ContainsAny(n.Key, "#!@:$*?") || strings.ContainsRune("&+%~-.", rune(n.Key[0])): // IRC gives them a meaning
 		return Name{}, ErrUser
-	case n.Key == "all" || n.Key == "here":
+	case reserved(n.Key):
 		return Name{}, ErrReserved
 	}
 	return n, nil
@@ -102,27 +102,8 @@ func Key(s string) string {
 // Same returns whether two names mean the same user or room.
 func Same(a, b string) bool { return a == b || Key(a) == Key(b) }
 
-// Mentions returns whether a text has the name of a user, given by its key, as a word.
-func Mentions(text, key string) bool {
-	if !isASCII(key) {
-		text = norm.NFKC.String(apostrophes.Replace(text))
-	}
-	text = ignored.Replace(strings.ToLower(strings.ReplaceAll(text, "İ", "i\u0307"))) // ToLower makes it an i
-	inWord := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
-	for end := 0; ; {
-		i := strings.Index(text[end:], key)
-		if i < 0 {
-			return false
-		}
-		begin := end + i
-		end = begin + len(key)
-		last, _ := utf8.DecodeLastRuneInString(text[:begin])
-		next, _ := utf8.DecodeRuneInString(text[end:])
-		if !inWord(last) && !inWord(next) {
-			return true
-		}
-	}
-}
+// reserved returns whether a key stands for all members of a room.
+func reserved(key string) bool { return key == "all" || key == "here" }
 
 // check checks what users and rooms have in common.
 func check(s string) (n Name, err error) {

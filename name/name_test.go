@@ -78,16 +78,22 @@ func TestSame(t *testing.T) {
 	}
 }
 
-func TestMentions(t *testing.T) {
-	for _, c := range []struct {
-		text, name string
-		want       bool
-	}{
-		{"ha", "ha", true}, {"Ha, look", "ha", true}, {"ask (ha)!", "ha", true}, {"haha", "ha", false}, {"that", "ha", false}, {"haha ha", "ha", true},
-		{"mİke, look", "mike", false}, {"mİke, look", "mİke", true}, {"ΓΙΏΡΓΟΣ!", "Γιώργος", true}, {"ask Լևոն", "Լևոն", true}, {"В’ячеслав?", "В'ячеслав", true},
+func TestCalls(t *testing.T) {
+	for text, want := range map[string]string{
+		"it will do": "", "will: look": "will", "no\nWill, look": "will", "I will, soon": "", "all: build": "", "here, look": "",
+		"ask @ann.": "ann.|ann", "(@Ann)": "ann)|ann", "@ann's": "ann's|ann", "@ann-marie": "ann-marie", "*@ann*": "ann",
+		"@ann,@bob": "ann bob", "@ann/@bob": "ann/|ann bob", "@ALL!": "all", "@here": "all", "@allen": "allen",
+		"bob@ann.org": "", "https://a.example/?x=@ann": "", "a.example/@ann": "", "ann://x": "",
+		"`@ann`": "", "```\nann: 1\n@ann\n```": "", "a ` b\n@ann `": "ann",
+		"mİke, look": "mi\u0307ke", "@ΓΙΏΡΓΟΣ!": "γιώργοσ", "@田中さん": "田中さん|田中さ|田中|田",
+		strings.Repeat("a: 1\n", 999) + "@ann": "ann" + strings.Repeat(" a", maxTries),
 	} {
-		if got := Mentions(c.text, Key(c.name)); got != c.want {
-			t.Errorf("%q mentions %s: %v", c.text, c.name, got)
+		var got []string
+		for keys := range Calls(text) {
+			got = append(got, strings.Join(keys, "|"))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%.50q calls %q, want %q", text, got, want)
 		}
 	}
 }

@@ -127,6 +127,7 @@ type AdminToken struct {
 	Scope   string     `json:"scope"`
 	Room    string     `json:"room,omitempty"`
 	Label   string     `json:"label"`
+	Maker   string     `json:"maker,omitempty"` // in the list of a room's webhooks
 	Expires *time.Time `json:"expires,omitempty"`
 }
 
@@ -134,7 +135,7 @@ type AdminToken struct {
 func DescribeTokens(tokens []parley.Token) []AdminToken {
 	list := []AdminToken{}
 	for _, t := range tokens {
-		d := AdminToken{ID: t.Hash.ID().String(), Scope: t.Scope.String(), Room: t.Room, Label: t.Label}
+		d := AdminToken{ID: t.Hash.ID().String(), Scope: t.Scope.String(), Room: t.Room, Label: t.Label, Maker: t.Maker}
 		if !t.Expires.IsZero() {
 			d.Expires = &t.Expires
 		}

@@ -53,7 +53,7 @@ func appendAccountCommand(b []byte, c parley.Command) ([]byte, bool) {
 	case parley.AddToken:
 		return appendToken(appendRaw(append(b, cmdAddToken), c.User), &c.Token), true
 	case parley.RevokeToken:
-		return binary.AppendUvarint(appendRaw(append(b, cmdRevokeToken), c.User), uint64(c.ID)), true
+		return appendRaw(binary.AppendUvarint(appendRaw(append(b, cmdRevokeToken), c.User), uint64(c.ID)), c.Room), true
 	case parley.SetDisabled:
 		return appendBool(appendRaw(append(b, cmdSetDisabled), c.User), c.Disabled), true
 	case parley.SetPolicy:
@@ -87,7 +87,7 @@ func (d *fields) accountCommand(number byte, r *parley.Request) bool {
 	case cmdAddToken:
 		r.Command = parley.AddToken{User: d.raw(), Token: d.token()}
 	case cmdRevokeToken:
-		r.Command = parley.RevokeToken{User: d.raw(), ID: parley.TokenID(d.uvarint())}
+		r.Command = parley.RevokeToken{User: d.raw(), ID: parley.TokenID(d.uvarint()), Room: d.raw()}
 	case cmdSetDisabled:
 		r.Command = parley.SetDisabled{User: d.raw(), Disabled: d.bool()}
 	case cmdSetPolicy:
@@ -110,11 +110,11 @@ func (d *fields) accountCommand(number byte, r *parley.Request) bool {
 
 func appendToken(b []byte, t *parley.Token) []byte {
 	b = append(append(b, t.Hash[:]...), byte(t.Scope))
-	return appendTime(appendRaw(appendRaw(b, t.Room), t.Label), t.Expires)
+	return appendRaw(appendTime(appendRaw(appendRaw(b, t.Room), t.Label), t.Expires), t.Maker)
 }
 
 func (d *fields) token() parley.Token {
-	return parley.Token{Hash: d.hash(), Scope: parley.Scope(d.byte()), Room: d.raw(), Label: d.raw(), Expires: d.time()}
+	return parley.Token{Hash: d.hash(), Scope: parley.Scope(d.byte()), Room: d.raw(), Label: d.raw(), Expires: d.time(), Maker: d.raw()}
 }
 
 func appendInvite(b []byte, i *parley.Invite) []byte {

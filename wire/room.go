@@ -14,17 +14,20 @@ func appendRoomSettings(b []byte, s *parley.RoomSettings) []byte {
 	if s.Moderated {
 		flags |= 2
 	}
+	if s.ModeratorsCallAll {
+		flags |= 4
+	}
 	b = append(appendBool(appendRaw(b, s.Topic), s.InviteOnly), flags)
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(s.KeepMessages)), uint64(s.KeepDays))
 }
 
 func (d *fields) roomSettings() parley.RoomSettings {
 	topic, inviteOnly, flags := d.raw(), d.bool(), d.byte()
-	if flags > 3 {
+	if flags > 7 {
 		d.fail("unknown settings of a room")
 	}
 	return parley.RoomSettings{
-		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0,
+		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsCallAll: flags&4 != 0,
 		KeepMessages: d.uint32(), KeepDays: d.uint32(),
 	}
 }

@@ -191,7 +191,7 @@ func appendQuery(b []byte, q parley.Query) ([]byte, bool) {
 	case parley.History:
 		b = appendRaw(appendRaw(append(b, queryHistory), q.Of), q.By)
 		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(q.Before)), uint64(q.After))
-		return binary.AppendVarint(b, int64(q.Limit)), true
+		return appendBool(binary.AppendVarint(b, int64(q.Limit)), q.AsSent), true
 	case parley.Conversations:
 		b = binary.AppendUvarint(appendRaw(append(b, queryConversations), q.User), uint64(q.Before))
 		return binary.AppendVarint(b, int64(q.Limit)), true
@@ -202,7 +202,7 @@ func appendQuery(b []byte, q parley.Query) ([]byte, bool) {
 	case parley.GetPolicy:
 		return append(b, queryPolicy), true
 	case parley.Tokens:
-		return appendRaw(append(b, queryTokens), q.User), true
+		return appendRaw(appendRaw(append(b, queryTokens), q.User), q.Room), true
 	case parley.Invites:
 		return binary.AppendUvarint(append(b, queryInvites), uint64(q.After)), true
 	}
@@ -224,7 +224,7 @@ func (d *fields) query() (parley.Query, bool) {
 	case queryShowRoom:
 		return parley.ShowRoom{Name: d.raw(), By: d.raw()}, true
 	case queryHistory:
-		return parley.History{Of: d.raw(), By: d.raw(), Before: d.messageID(), After: d.messageID(), Limit: d.int()}, true
+		return parley.History{Of: d.raw(), By: d.raw(), Before: d.messageID(), After: d.messageID(), Limit: d.int(), AsSent: d.bool()}, true
 	case queryConversations:
 		return parley.Conversations{User: d.raw(), Before: d.messageID(), Limit: d.int()}, true
 	case queryPresence:
@@ -234,7 +234,7 @@ func (d *fields) query() (parley.Query, bool) {
 	case queryPolicy:
 		return parley.GetPolicy{}, true
 	case queryTokens:
-		return parley.Tokens{User: d.raw()}, true
+		return parley.Tokens{User: d.raw(), Room: d.raw()}, true
 	case queryInvites:
 		return parley.Invites{After: parley.TokenID(d.uvarint())}, true
 	}

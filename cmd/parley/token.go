@@ -20,7 +20,10 @@ func newTokenCmd(a *app) *cobra.Command {
 		Use:   "token",
 		Short: "Create, list and revoke tokens for programs",
 		Long: `A token lets a program act as a user, within its scope, until the token expires or is
-revoked. Programs pass it in PARLEY_TOKEN or --token-file.`,
+revoked. Programs pass it in PARLEY_TOKEN or --token-file.
+
+A send-only token for one room is a webhook. It belongs to the room, and speaks in the name of
+the room. It stays when its maker leaves, and ends with a kick or a ban of its maker.`,
 		Args: usageOfCommands,
 		RunE: showHelp,
 	}
@@ -77,11 +80,10 @@ func newTokenIssueCmd(a *app) *cobra.Command {
 				t.Expires = time.Now().Add(expires)
 			}
 			return q.about(cmd, func(ctx context.Context, user string, c *client.Client, s session) error {
-				text, hash := parley.NewToken(user)
-				t.Hash = hash
+				text := t.Issue(user)
 				_, err := s.Do(ctx, parley.AddToken{User: user, Token: t})
-				answer := map[string]any{"user": user, "id": hash.ID().String(), "token": string(text)}
-				if t.Room == "" || t.Scope != parley.ScopeSend {
+				answer := map[string]any{"user": user, "id": t.Hash.ID().String(), "token": string(text)}
+				if !t.IsHook() {
 					return q.answer(err, answer, "%s", string(text))
 				}
 				scheme := map[bool]string{false: "http", true: "https"}[q.usesTLS()]
@@ -103,13 +105,14 @@ func newTokenIssueCmd(a *app) *cobra.Command {
 
 func newTokenListCmd(a *app) *cobra.Command {
 	q := &question{app: a}
+	var room string
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List a user's tokens",
+		Short: "List a user's tokens, or the webhooks of a room",
 		Args:  exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return q.about(cmd, func(ctx context.Context, user string, c *client.Client, _ session) error {
-				r, err := parley.Ask(ctx, c, parley.Tokens{User: user})
+				r, err := parley.Ask(ctx, c, parley.Tokens{User: user, Room: room})
 				if err != nil {
 					return err
 				}
@@ -122,6 +125,7 @@ func newTokenListCmd(a *app) *cobra.Command {
 		},
 	}
 	q.add(cmd)
+	cmd.Flags().StringVar(&room, "room", "", "list the webhooks of this `room`, and who has made them")
 	return cmd
 }
 
@@ -133,7 +137,11 @@ func printTokens(out io.Writer, tokens []server.AdminToken) error {
 		if t.Expires != nil {
 			expires = t.Expires.Format(time.RFC3339)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", t.ID, strings.TrimSpace(t.Scope+" "+visible(t.Room)), expires, visible(t.Label))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s", t.ID, strings.TrimSpace(t.Scope+" "+visible(t.Room)), expires, visible(t.Label))
+		if t.Maker != "" {
+			fmt.Fprintf(w, "\tmade by %s", visible(t.Maker))
+		}
+		fmt.Fprintln(w)
 	}
 	return w.Flush()
 }
@@ -141,6 +149,7 @@ func printTokens(out io.Writer, tokens []server.AdminToken) error {
 func newTokenRevokeCmd(a *app) *cobra.Command {
 	q := &question{app: a}
 	var all bool
+	var room string
 	cmd := &cobra.Command{
 		Use:   "revoke [ID]",
 		Short: "Revoke a token",
@@ -157,12 +166,13 @@ func newTokenRevokeCmd(a *app) *cobra.Command {
 				}
 			}
 			return q.about(cmd, func(ctx context.Context, user string, _ *client.Client, s session) error {
-				_, err := s.Do(ctx, parley.RevokeToken{User: user, ID: id})
+				_, err := s.Do(ctx, parley.RevokeToken{User: user, ID: id, Room: room})
 				return q.answer(err, map[string]any{"user": user}, "revoked")
 			})
 		},
 	}
 	q.add(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "revoke all tokens of the user")
+	cmd.Flags().StringVar(&room, "room", "", "only webhooks of this `room`; a moderator can revoke those of others")
 	return cmd
 }

@@ -23,8 +23,7 @@ func (c *chat) SetPassword(ctx context.Context, in *parleyv1.SetPasswordRequest)
 
 // IssueToken creates a token on this node and stores its hash. A retry stores the same hash.
 func (c *chat) IssueToken(ctx context.Context, in *parleyv1.IssueTokenRequest) (*parleyv1.IssueTokenResponse, error) {
-	text, hash := parley.NewToken(in.GetUser())
-	t := parley.Token{Hash: hash, Label: in.GetLabel(), Room: in.GetRoom()}
+	t := parley.Token{Label: in.GetLabel(), Room: in.GetRoom()}
 	switch in.GetScope() {
 	case parleyv1.Scope_SCOPE_UNSPECIFIED, parleyv1.Scope_SCOPE_FULL:
 		t.Scope = parley.ScopeFull
@@ -40,20 +39,21 @@ func (c *chat) IssueToken(ctx context.Context, in *parleyv1.IssueTokenRequest) (
 			return nil, newStatus(parley.CodeBadRequest, "expires must be after 1970 and before 2262")
 		}
 	}
+	text := t.Issue(in.GetUser())
 	if _, err := c.g.do(ctx, parley.AddToken{User: in.GetUser(), Token: t}, nil); err != nil {
 		return nil, err
 	}
-	return &parleyv1.IssueTokenResponse{Token: string(text), TokenId: hash.ID().String()}, nil
+	return &parleyv1.IssueTokenResponse{Token: string(text), TokenId: t.Hash.ID().String()}, nil
 }
 
 func (c *chat) ListTokens(ctx context.Context, in *parleyv1.ListTokensRequest) (*parleyv1.ListTokensResponse, error) {
-	r, err := c.g.get(ctx, parley.Tokens{User: in.GetUser()})
+	r, err := c.g.get(ctx, parley.Tokens{User: in.GetUser(), Room: in.GetRoom()})
 	if err != nil {
 		return nil, err
 	}
 	out := &parleyv1.ListTokensResponse{}
 	for _, t := range r.Tokens {
-		shown := &parleyv1.Token{TokenId: t.Hash.ID().String(), Label: t.Label, Room: t.Room, Scope: toScope(t.Scope)}
+		shown := &parleyv1.Token{TokenId: t.Hash.ID().String(), Label: t.Label, Room: t.Room, Scope: toScope(t.Scope), Maker: t.Maker}
 		if !t.Expires.IsZero() {
 			shown.Expires = timestamppb.New(t.Expires)
 		}
@@ -75,7 +75,7 @@ func toScope(s parley.Scope) parleyv1.Scope {
 }
 
 func (c *chat) RevokeToken(ctx context.Context, in *parleyv1.RevokeTokenRequest) (*parleyv1.RevokeTokenResponse, error) {
-	cmd := parley.RevokeToken{User: in.GetUser()}
+	cmd := parley.RevokeToken{User: in.GetUser(), Room: in.GetRoom()}
 	if in.GetTokenId() != "" {
 		var err error
 		if cmd.ID, err = parley.ParseTokenID(in.GetTokenId()); err != nil {

@@ -9,11 +9,11 @@ import (
 )
 
 func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
-	return parley.RoomSettings{Topic: s.GetTopic(), InviteOnly: s.GetInviteOnly(), Hidden: s.GetHidden(), Moderated: s.GetModerated(), KeepMessages: s.GetKeepMessages(), KeepDays: s.GetKeepDays()}
+	return parley.RoomSettings{Topic: s.GetTopic(), InviteOnly: s.GetInviteOnly(), Hidden: s.GetHidden(), Moderated: s.GetModerated(), KeepMessages: s.GetKeepMessages(), KeepDays: s.GetKeepDays(), ModeratorsCallAll: s.GetModeratorsCallAll()}
 }
 
 func toSettings(s parley.RoomSettings) *parleyv1.RoomSettings {
-	return &parleyv1.RoomSettings{Topic: s.Topic, InviteOnly: s.InviteOnly, Hidden: s.Hidden, Moderated: s.Moderated, KeepMessages: s.KeepMessages, KeepDays: s.KeepDays}
+	return &parleyv1.RoomSettings{Topic: s.Topic, InviteOnly: s.InviteOnly, Hidden: s.Hidden, Moderated: s.Moderated, KeepMessages: s.KeepMessages, KeepDays: s.KeepDays, ModeratorsCallAll: s.ModeratorsCallAll}
 }
 
 func (c *chat) CreateRoom(ctx context.Context, in *parleyv1.CreateRoomRequest) (*parleyv1.CreateRoomResponse, error) {
@@ -82,7 +82,7 @@ func (c *chat) History(ctx context.Context, in *parleyv1.HistoryRequest) (*parle
 	if err != nil {
 		return nil, err
 	}
-	r, err := c.g.get(ctx, parley.History{Of: in.GetConversation(), By: in.GetBy(), Before: before, After: after, Limit: limit(in.GetPageSize())})
+	r, err := c.g.get(ctx, parley.History{Of: in.GetConversation(), By: in.GetBy(), Before: before, After: after, Limit: limit(in.GetPageSize()), AsSent: in.GetAsSent()})
 	if err != nil {
 		return nil, err
 	}

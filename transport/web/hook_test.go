@@ -15,8 +15,7 @@ func TestHook(t *testing.T) {
 	w.call("CreateUser", `{"name":"ann","password":"correct horse"}`, 200, "")
 	w.call("CreateRoom", `{"name":"#ops"}`, 200, "", "Authorization", basic("correct horse"))
 	token := func(t parley.Token) string {
-		text, hash := parley.NewToken("ann")
-		t.Hash = hash
+		text := t.Issue("ann")
 		r, err := parley.Do(w.ctx, w.auth.Admin(), parley.Request{Command: parley.AddToken{User: "ann", Token: t}})
 		if err = errors.Join(err, r.Err()); err != nil {
 			w.Fatal(err)
@@ -46,7 +45,7 @@ func TestHook(t *testing.T) {
 			continue
 		}
 		got := <-sent
-		if got.From != "ann" || got.To != "#ops" || got.Body != c.text || got.Attributes.Kind() != parley.KindNotice || got.Attributes.Get(parley.AttrName) != c.name {
+		if got.From != "#ops" || got.To != "#ops" || got.Body != c.text || got.Attributes.Kind() != parley.KindNotice || got.Attributes.Get(parley.AttrName) != c.name {
 			t.Errorf("%s: got %+v, want %q from %s", c.what, got, c.text, c.name)
 		}
 	}

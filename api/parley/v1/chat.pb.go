@@ -383,9 +383,12 @@ type Message struct {
 	// "action": what the sender does. "reaction": the body is a sign for the message in
 	// attribute "re". "redaction": the message in "re" was taken back. "redacted": this message
 	// was taken back, and has no body. "missing": older messages of the room are no longer kept.
+	// "edit": the body is the new text of the message in "re", or empty if that was taken back.
 	Kind string `protobuf:"bytes,7,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Small additions. "re": the id of the message that this one is about. "name": how a
-	// program wants to be shown, beside its user. Others are passed on.
+	// program wants to be shown, beside its room or user. "calls": the members that the message
+	// calls, or "all", with spaces between them. "edited": the id of the edit whose text the message
+	// has. "again": this edit adds alerts, and counts as a new message. Others are passed on.
 	Attributes    map[string]string `protobuf:"bytes,8,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -820,7 +823,7 @@ type SendRequest struct {
 	// Makes a retry safe.
 	Once *Once `protobuf:"bytes,4,opt,name=once,proto3" json:"once,omitempty"`
 	// As in Message. "redaction" takes back the message in attribute "re": the sender of that
-	// message can do it, and a moderator of the room.
+	// message can do it, and a moderator of the room. "edit" replaces its text: the sender can do it, 20 times.
 	Kind string `protobuf:"bytes,5,opt,name=kind,proto3" json:"kind,omitempty"`
 	// As in Message. At most 512 bytes with the kind.
 	Attributes    map[string]string `protobuf:"bytes,6,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -1659,7 +1662,9 @@ type Token struct {
 	// When the token expires. Absent: never.
 	Expires *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires,proto3" json:"expires,omitempty"`
 	// The only room that the token can be used for.
-	Room          string `protobuf:"bytes,5,opt,name=room,proto3" json:"room,omitempty"`
+	Room string `protobuf:"bytes,5,opt,name=room,proto3" json:"room,omitempty"`
+	// In the list of a room's webhooks: the user who has made it.
+	Maker         string `protobuf:"bytes,6,opt,name=maker,proto3" json:"maker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1729,11 +1734,20 @@ func (x *Token) GetRoom() string {
 	return ""
 }
 
+func (x *Token) GetMaker() string {
+	if x != nil {
+		return x.Maker
+	}
+	return ""
+}
+
 // ListTokensRequest names a user.
 type ListTokensRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user.
-	User          string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// Lists all webhooks of this room instead. The user must be a member.
+	Room          string `protobuf:"bytes,2,opt,name=room,proto3" json:"room,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1771,6 +1785,13 @@ func (*ListTokensRequest) Descriptor() ([]byte, []int) {
 func (x *ListTokensRequest) GetUser() string {
 	if x != nil {
 		return x.User
+	}
+	return ""
+}
+
+func (x *ListTokensRequest) GetRoom() string {
+	if x != nil {
+		return x.Room
 	}
 	return ""
 }
@@ -1827,7 +1848,9 @@ type RevokeTokenRequest struct {
 	// The user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	// The id of the token. Empty: all tokens of the user.
-	TokenId       string `protobuf:"bytes,2,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
+	TokenId string `protobuf:"bytes,2,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
+	// Only webhooks of this room. A moderator revokes those of others, too.
+	Room          string `protobuf:"bytes,3,opt,name=room,proto3" json:"room,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1872,6 +1895,13 @@ func (x *RevokeTokenRequest) GetUser() string {
 func (x *RevokeTokenRequest) GetTokenId() string {
 	if x != nil {
 		return x.TokenId
+	}
+	return ""
+}
+
+func (x *RevokeTokenRequest) GetRoom() string {
+	if x != nil {
+		return x.Room
 	}
 	return ""
 }
@@ -2422,9 +2452,11 @@ type RoomSettings struct {
 	// Messages are deleted after so many days. 0: never because of their age.
 	KeepDays uint32 `protobuf:"varint,5,opt,name=keep_days,json=keepDays,proto3" json:"keep_days,omitempty"`
 	// Only moderators and owners can speak.
-	Moderated     bool `protobuf:"varint,6,opt,name=moderated,proto3" json:"moderated,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Moderated bool `protobuf:"varint,6,opt,name=moderated,proto3" json:"moderated,omitempty"`
+	// "@all" calls the members only if a moderator or an owner says it.
+	ModeratorsCallAll bool `protobuf:"varint,7,opt,name=moderators_call_all,json=moderatorsCallAll,proto3" json:"moderators_call_all,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *RoomSettings) Reset() {
@@ -2495,6 +2527,13 @@ func (x *RoomSettings) GetKeepDays() uint32 {
 func (x *RoomSettings) GetModerated() bool {
 	if x != nil {
 		return x.Moderated
+	}
+	return false
+}
+
+func (x *RoomSettings) GetModeratorsCallAll() bool {
+	if x != nil {
+		return x.ModeratorsCallAll
 	}
 	return false
 }
@@ -3271,7 +3310,10 @@ type HistoryRequest struct {
 	// Maximum number of messages. 0: the maximum of the node.
 	PageSize uint32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The reader. Only for clients without a login.
-	By            string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	// Messages have their first texts, and edits are messages of their own. Otherwise, each message has
+	// its newest text, and edits are left out.
+	AsSent        bool `protobuf:"varint,6,opt,name=as_sent,json=asSent,proto3" json:"as_sent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3339,6 +3381,13 @@ func (x *HistoryRequest) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *HistoryRequest) GetAsSent() bool {
+	if x != nil {
+		return x.AsSent
+	}
+	return false
 }
 
 // HistoryResponse has a page of messages.
@@ -3935,20 +3984,23 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04room\x18\x05 \x01(\tR\x04room\"E\n" +
 	"\x12IssueTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x19\n" +
-	"\btoken_id\x18\x02 \x01(\tR\atokenId\"\xaa\x01\n" +
+	"\btoken_id\x18\x02 \x01(\tR\atokenId\"\xc0\x01\n" +
 	"\x05Token\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12&\n" +
 	"\x05scope\x18\x02 \x01(\x0e2\x10.parley.v1.ScopeR\x05scope\x12\x14\n" +
 	"\x05label\x18\x03 \x01(\tR\x05label\x124\n" +
 	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x12\n" +
-	"\x04room\x18\x05 \x01(\tR\x04room\"'\n" +
+	"\x04room\x18\x05 \x01(\tR\x04room\x12\x14\n" +
+	"\x05maker\x18\x06 \x01(\tR\x05maker\";\n" +
 	"\x11ListTokensRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\">\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
+	"\x04room\x18\x02 \x01(\tR\x04room\">\n" +
 	"\x12ListTokensResponse\x12(\n" +
-	"\x06tokens\x18\x01 \x03(\v2\x10.parley.v1.TokenR\x06tokens\"C\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x10.parley.v1.TokenR\x06tokens\"W\n" +
 	"\x12RevokeTokenRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x19\n" +
-	"\btoken_id\x18\x02 \x01(\tR\atokenId\"\x15\n" +
+	"\btoken_id\x18\x02 \x01(\tR\atokenId\x12\x12\n" +
+	"\x04room\x18\x03 \x01(\tR\x04room\"\x15\n" +
 	"\x13RevokeTokenResponse\"\x12\n" +
 	"\x10GetTicketRequest\"+\n" +
 	"\x11GetTicketResponse\x12\x16\n" +
@@ -3979,7 +4031,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fpeer_address\x18\x05 \x01(\tR\vpeerAddress\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x1c\n" +
-	"\treachable\x18\b \x01(\bR\treachable\"\xbd\x01\n" +
+	"\treachable\x18\b \x01(\bR\treachable\"\xed\x01\n" +
 	"\fRoomSettings\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1f\n" +
 	"\vinvite_only\x18\x02 \x01(\bR\n" +
@@ -3987,7 +4039,8 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\rkeep_messages\x18\x03 \x01(\rR\fkeepMessages\x12\x16\n" +
 	"\x06hidden\x18\x04 \x01(\bR\x06hidden\x12\x1b\n" +
 	"\tkeep_days\x18\x05 \x01(\rR\bkeepDays\x12\x1c\n" +
-	"\tmoderated\x18\x06 \x01(\bR\tmoderated\"I\n" +
+	"\tmoderated\x18\x06 \x01(\bR\tmoderated\x12.\n" +
+	"\x13moderators_call_all\x18\a \x01(\bR\x11moderatorsCallAll\"I\n" +
 	"\n" +
 	"RoomMember\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12'\n" +
@@ -4033,13 +4086,14 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\bsettings\x18\x02 \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\x12/\n" +
 	"\amembers\x18\x03 \x03(\v2\x15.parley.v1.RoomMemberR\amembers\x12\x1a\n" +
 	"\bmessages\x18\x04 \x01(\x04R\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\"\x8f\x01\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\"\xa8\x01\n" +
 	"\x0eHistoryRequest\x12\"\n" +
 	"\fconversation\x18\x01 \x01(\tR\fconversation\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\tR\x05after\x12\x1b\n" +
 	"\tpage_size\x18\x04 \x01(\rR\bpageSize\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"y\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\x12\x17\n" +
+	"\aas_sent\x18\x06 \x01(\bR\x06asSent\"y\n" +
 	"\x0fHistoryResponse\x12.\n" +
 	"\bmessages\x18\x01 \x03(\v2\x12.parley.v1.MessageR\bmessages\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\"\n" +

@@ -1,0 +1,172 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"time"
+
+	"github.com/parley-chat/parley"
+)
+
+// A webhook is a token in the login of a room, and speaks in the name of the room. The login of its maker
+// has a copy, with which nobody can log in. So the maker's limit counts it, and the maker's list shows it.
+// See ADR 88.
+
+// isHook is [parley.Token.IsHook].
+func (t *token) isHook() bool { return t.scope == parley.ScopeSend && t.room != "" }
+
+// tokenOf returns the token with which the actor has logged in, or nil.
+func (st *state) tokenOf(a *actor) *token {
+	if a.kind != asUser {
+		return nil
+	}
+	return st.login(a.name).token(parley.TokenID(a.credential))
+}
+
+// senderIn returns what the sender of a message is in a room. A webhook counts as the member who has made it.
+func (st *state) senderIn(r *room, o *op) member {
+	if o.as.name == o.name {
+		return st.tokenOf(&o.as).member
+	}
+	return r.members[o.speaker()]
+}
+
+// tokens returns a copy of the tokens of a user or a room.
+func (st *state) tokens(name string) []token {
+	if l := st.login(name); l != nil {
+		return slices.Clone(l.tokens)
+	}
+	return nil
+}
+
+// addHook adds a webhook to its room. The maker must be able to speak there.
+func (st *state) addHook(maker string, t token) reply {
+	r := st.rooms[t.room]
+	if r == nil {
+		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
+	}
+	t.maker, t.member = maker, r.members[maker]
+	if rep := r.speak(t.member, false); rep.code != parley.CodeOK {
+		return rep
+	}
+	hooks := slices.DeleteFunc(st.tokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
+	if share := hookShare(t.member.role); uint64(len(hooks)) >= share {
+		return reply{code: parley.CodeTooManyTokens, reason: reasonHooks, value: share}
+	}
+	if st.login(t.room).token(t.hash.ID()) != nil {
+		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
+	}
+	st.putHooks(t.room, append(hooks, t))
+	return reply{}
+}
+
+func (st *state) putHooks(room string, hooks []token) {
+	st.putLogin(room, &login{incarnation: st.directory.get(room).incarnation, tokens: hooks})
+}
+
+// removeHooks ends the webhooks of a room for which ends is true, and returns whether there were any.
+func (st *state) removeHooks(room string, ends func(token) bool) bool {
+	ended := st.removeTokens(room, ends)
+	for _, t := range ended {
+		st.removeTokens(t.maker, func(copy token) bool { return copy.hash == t.hash && copy.room == room })
+	}
+	return len(ended) > 0
+}
+
+// removeTokens removes tokens from one login, and returns them.
+func (st *state) removeTokens(name string, ends func(token) bool) []token {
+	ended := slices.DeleteFunc(st.tokens(name), func(t token) bool { return !ends(t) })
+	if len(ended) > 0 {
+		now := *st.login(name)
+		now.tokens = slices.DeleteFunc(st.tokens(name), ends)
+		st.putLogin(name, &now)
+	}
+	return ended
+}
+
+// madeBy returns whether a user has made a webhook. An earlier user of that name does not count.
+func (st *state) madeBy(t *token, user string) bool {
+	box := st.directory.get(user)
+	return t.maker == user && (box == nil || t.member.since > uint64(box.incarnation))
+}
+
+// revokeHook ends a webhook of a room, or all of them. Moderators can end those of others.
+func revokeHook(st *state, o *op) reply {
+	room, id := o.account.token.room, o.account.id
+	r := st.rooms[room]
+	moderates := r != nil && r.members[o.name].role >= parley.RoomModerator
+	if !st.removeHooks(room, func(t token) bool { return (id == 0 || t.hash.ID() == id) && (moderates || st.madeBy(&t, o.name)) }) && id != 0 {
+		return reply{code: parley.CodeNoSuchToken, reason: reasonNoHook}
+	}
+	return reply{}
+}
+
+// followMaker changes the webhooks of a user to whom somebody gives a role. A kick or a ban ends them.
+func (st *state) followMaker(room, user string, role parley.RoomRole) {
+	made := func(t token) bool { return st.madeBy(&t, user) }
+	switch hooks := st.tokens(room); {
+	case role <= parley.RoomBanned:
+		st.removeHooks(room, made)
+	case role >= parley.RoomMember && slices.ContainsFunc(hooks, made):
+		for i := range hooks {
+			if made(hooks[i]) {
+				hooks[i].member.role = role
+			}
+		}
+		st.putHooks(room, hooks)
+	}
+}
+
+// signHook adds to a message which webhook sends it.
+func (st *state) signHook(o *op) {
+	t := st.tokenOf(&o.as)
+	program := cmp.Or(o.attributes().Get(parley.AttrName), t.label)
+	o.setAttributes(map[string]string{parley.AttrHook: t.hash.ID().String(), parley.AttrName: program})
+}
+
+// retryWindow is the time in which a message with the same key and text is a retry. Alertmanager tries
+// again after a second, or after the timeout of 10 s that the docs propose.
+const retryWindow = 15 * time.Second
+
+// prepareKeyed makes a webhook's message an edit if the alert with its key still fires. It returns
+// done if the room has the text already.
+func (st *state) prepareKeyed(o *op, box *mailbox) (rep reply, done bool) {
+	values := o.attributes().Map()
+	sum := fnv.New64a()
+	sum.Write([]byte(values[parley.AttrHook] + values[parley.AttrKey]))
+	o.key = sum.Sum64() | 1
+	l := st.links[box.incarnation]
+	pos := l.withKey(o.key)
+	if pos == 0 || !st.isAuthor(o, st.publicAt(pos)) { // also if it was taken back
+		return reply{}, false
+	}
+	last := st.publicAt(l.newest(pos))
+	before := last.Attributes.Get(parley.AttrFiring)
+	if last.Body == o.said() && before == values[parley.AttrFiring] && (before != "" || timeOf(st.now).Sub(last.Time) < retryWindow) {
+		return reply{reason: reasonMessage, value: uint64(last.ID)}, true
+	}
+	was, now := readFiring(before), readFiring(values[parley.AttrFiring])
+	if was.alerts == 0 {
+		return reply{}, false
+	}
+	changes := map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: parley.MessageID(pos).String()}
+	if now.alerts > was.alerts || now.alerts > 0 && now.newest > was.newest {
+		changes[parley.AttrAgain] = "true"
+	}
+	edit := *o
+	edit.edits, edit.key = pos, 0
+	if edit.setAttributes(changes); st.refuseEdit(&edit, box).code == parley.CodeOK { // otherwise it is a new message
+		*o = edit
+	}
+	return reply{}, false
+}
+
+// firing is the value of parley.AttrFiring.
+type firing struct{ alerts, newest int64 }
+
+func readFiring(value string) (f firing) {
+	fmt.Sscanf(value, "%d %d", &f.alerts, &f.newest) //nolint:errcheck // what is missing is 0
+	return f
+}
