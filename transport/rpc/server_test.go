@@ -272,9 +272,10 @@ func TestUnreadAnswers(t *testing.T) {
 		}
 	} // and never reads
 	w.eventually("answers are made", func() bool { return answered.Load() >= most-1 })
-	time.Sleep(100 * time.Millisecond)    // for more, if there is a bug
-	if n := answered.Load(); n > most+1 { // the client's kernel and library take the first one
-		t.Errorf("%d answers were made, the limit is %d", n, most)
+	time.Sleep(100 * time.Millisecond) // for more, if there is a bug
+	// The share is half of the memory, and what began below that. Early answers can have the space of later calls.
+	if n, limit := int64(answered.Load()), w.gateway.cfg.Memory.Size()/2/answerSpace+1; n > limit {
+		t.Errorf("%d answers were made, the limit is %d", n, limit)
 	}
 	cancel()
 	conn.Close()
