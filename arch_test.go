@@ -29,11 +29,12 @@ func levels() map[string]int {
 		".":              0, // the vocabulary
 		"internal/local": 0, // starts and stops node processes
 
-		"wire":           1, // bytes and values
-		"fsm":            1, // deterministic state
-		"certs":          1, // the private authority
-		"api/helloworld": 1, // the exercise's gRPC service, generated
-		"api/parley/v1":  1, // the typed gRPC service, generated
+		"wire":            1, // bytes and values
+		"fsm":             1, // deterministic state
+		"internal/markup": 1, // marks in texts
+		"certs":           1, // the private authority
+		"api/helloworld":  1, // the exercise's gRPC service, generated
+		"api/parley/v1":   1, // the typed gRPC service, generated
 
 		"internal/transcript": 1, // a conversation as a document
 
@@ -92,8 +93,8 @@ func gateways() map[string][]string {
 		"transport/classic": {".", "transport", "wire", "internal/fair", "internal/pause"},
 		"transport/framed":  {".", "transport", "wire", "wire/mux"},
 		"transport/rpc":     {".", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause"},
-		"transport/irc":     {".", "name", "transport", "wire", "internal/fair", "internal/pause"},
-		"transport/web":     {".", "transport", "transport/rpc", "api/parley/v1"},
+		"transport/irc":     {".", "name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause"},
+		"transport/web":     {".", "name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup"},
 	}
 }
 

@@ -44,6 +44,7 @@ func (v *server) serveClients(ln net.Listener, chats []net.Listener) {
 	pages := web.New(web.Config{
 		Calls: calls, Login: login, Nodes: v.clientAddresses, Origins: v.s.WebOrigins,
 		IdleTimeout: v.s.IdleTimeout, MaxFrame: v.s.maxFrame(), Logger: v.log, Kill: v.kill(),
+		MaxBody: int(v.s.Node.Limits.BodyBytes), Memory: b.Memory,
 	})
 	frames := framed.New(v.s.Node.Name, mux.ServerConfig{
 		Service: v.auth.Anonymous, Login: v.auth.Login, Leadership: v.node.Leadership,

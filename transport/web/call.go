@@ -49,6 +49,9 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request) {
 func (g *Gateway) refuse(w http.ResponseWriter, e callError) {
 	g.limitWrite(w)
 	w.Header().Set("Content-Type", "application/json")
+	if e.retryable() {
+		w.Header().Set("Retry-After", "1")
+	}
 	w.WriteHeader(e.status)
 	json.NewEncoder(w).Encode(e) //nolint:errcheck // the client has gone
 }
@@ -124,6 +127,14 @@ type callError struct {
 	Reason  string `json:"reason,omitempty"`
 	Message string `json:"message"`
 	Applied string `json:"applied,omitempty"` // whether a failed command has taken effect: "no" or "unknown"
+
+	// For programs that are made for Slack.
+	OK    *bool  `json:"ok,omitempty"`
+	Error string `json:"error,omitempty"`
+}
+
+func (e callError) retryable() bool {
+	return e.status == http.StatusTooManyRequests || e.status == http.StatusServiceUnavailable
 }
 
 func toError(err error) callError {

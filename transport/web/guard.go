@@ -25,7 +25,7 @@ func (g *Gateway) guard(next http.Handler) http.Handler {
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")
 		sites := g.sites(r)
-		if !knownHost(r.Host, sites[1:]) {
+		if !needsToken(r) && !knownHost(r.Host, sites[1:]) {
 			// The name may belong to another site, which has changed its address to that of this node.
 			g.refuse(w, callError{status: http.StatusMisdirectedRequest, Code: "permission_denied", Reason: "UNKNOWN_HOST",
 				Message: "this node is not known as " + r.Host + ": use its IP address or the name in --client-advertise, or set --web-origin"})
@@ -48,6 +48,13 @@ func (g *Gateway) guard(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// needsToken reports whether a request does nothing without a token. No other site has one, so any name
+// of the node will do.
+func needsToken(r *http.Request) bool {
+	path := r.URL.EscapedPath()
+	return r.Method == http.MethodPost && (strings.HasPrefix(path, "/hooks/") || strings.HasPrefix(path, "/api/"))
 }
 
 // sites returns where browsers find the page, for example https://n1.example.org:3000. The first

@@ -1,143 +1,190 @@
 package web
 
 import (
+	"bufio"
 	"cmp"
+	"compress/gzip"
 	"context"
-	"encoding/json"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
-	"net/url"
-	"regexp"
+	"os"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/rpc"
+	"github.com/parley-chat/parley/transport/web/internal/post"
 )
 
-// serveHook posts into a room what monitoring and build systems send to Slack's incoming
-// webhooks. The token in the URL can be used for that room only. The sender is the user who has
-// made the token. The program's own name is an attribute, so it cannot pass for another user.
+const (
+	maxPost          = 8 << 20   // bytes after decompression: about 15,000 alerts of Alertmanager
+	maxPostOfUnknown = 512 << 10 // if the token is in the body, so that anybody can have sent it
+	smallPost        = 64 << 10  // larger posts take turns at one processor
+	postCopies       = 4         // how many times its size a post needs of memory
+)
+
+// program is a request of a program that posts a message: to a webhook, or to a method for bots.
+// Its methods return statuses of gRPC.
+type program struct {
+	g *Gateway
+	w http.ResponseWriter
+	r *http.Request
+
+	token string
+	id    parley.Identity
+	post  post.Post
+	sum   [sha256.Size]byte // of the body
+	held  int64             // of Config.Memory
+}
+
+// serveHook posts into a room what monitoring and build systems send to Slack's incoming webhooks, or what
+// Alertmanager sends to its own ones.
 func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
-	token := r.PathValue("token")
-	_, id, err := g.cfg.Login(r.Context(), parley.Credentials{Token: parley.Secret(token), Address: rpc.SourceOf(r.Context()).Share()})
-	if err == nil && id.Room == "" {
-		err = parley.Errorf(parley.CodePermissionDenied, "a webhook needs a token for one room: parley token issue --room '#ROOM' --scope send-only")
-	}
-	if err != nil {
-		g.refuse(w, toError(rpc.StatusOf(err)))
+	p := &program{g: g, w: w, r: r}
+	defer p.release()
+	if err := p.hook(); err != nil {
+		g.refuse(w, forProgram(err))
 		return
 	}
-	err = g.cfg.Calls.Invoke(withAuthorization(r.Context(), []string{"Bearer " + token}), "Send", func(ctx context.Context, in proto.Message) error {
-		b, err := g.readBody(ctx, w, r)
-		if err != nil {
-			return err
-		}
-		post, err := parsePost(b)
-		proto.Merge(in, &parleyv1.SendRequest{
-			To: id.Room, Body: post.String(), Kind: parley.KindNotice,
-			Attributes: map[string]string{parley.AttrName: cmp.Or(post.Username, id.Label)},
-		})
+	g.limitWrite(w)
+	io.WriteString(w, "ok") //nolint:errcheck // the client has gone. Alertmanager takes no other text for success
+}
+
+func (p *program) hook() error {
+	if err := p.login(p.r.PathValue("token")); err != nil {
 		return err
-	}, func(proto.Message) {
-		g.limitWrite(w)
-		io.WriteString(w, "ok") //nolint:errcheck // the client has gone
+	}
+	if p.id.Room == "" { // in a URL, another token would give away too much
+		return refusal(parley.CodePermissionDenied, "a webhook needs a token for one room: parley token issue --room '#ROOM' --scope send-only")
+	}
+	if err := p.read(maxPost); err != nil {
+		return err
+	}
+	_, err := p.send(p.id.Room, parley.KindNotice, p.post.Thread)
+	return err
+}
+
+func refusal(code parley.Code, format string, args ...any) error {
+	return rpc.StatusOf(parley.Errorf(code, format, args...))
+}
+
+func (p *program) address() string { return rpc.SourceOf(p.r.Context()).Share() }
+
+func (p *program) release() { p.g.cfg.Memory.Release(p.address(), p.held) }
+
+// login checks a token. It waits for an election, because many programs never try again.
+func (p *program) login(token string) (err error) {
+	if p.token = token; token == "" {
+		return refusal(parley.CodeUnauthenticated, "the token is missing: send the header Authorization: Bearer TOKEN")
+	}
+	ctx, cancel := context.WithTimeout(p.r.Context(), p.g.cfg.RequestTimeout)
+	defer cancel()
+	transport.Retry(ctx, func() error { //nolint:errcheck // the last attempt says more than the timeout
+		if _, p.id, err = p.g.cfg.Login(ctx, parley.Credentials{Token: parley.Secret(token), Address: p.address()}); parley.CodeOf(err) == parley.CodeOverloaded {
+			return nil
+		}
+		return err
 	})
 	if err != nil {
-		g.refuse(w, toError(err))
+		return rpc.StatusOf(err)
 	}
+	return nil
 }
 
-// post is a message to Slack, as far as it has text.
-type post struct {
-	Text, Username string
-	Blocks         blocks
-	Attachments    []struct {
-		Pretext, Title, Text, Fallback string
-		Link                           string `json:"title_link"`
-		Fields                         []struct{ Title, Value string }
-		Blocks                         blocks
+// read reads the post, which has at most limit bytes.
+func (p *program) read(limit int64) error {
+	control := http.NewResponseController(p.w)
+	control.SetReadDeadline(time.Now().Add(p.g.cfg.RequestTimeout)) //nolint:errcheck // every connection has deadlines
+	body, err := p.body(limit)
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return refusal(parley.CodeOverloaded, "the request did not arrive within %v", p.g.cfg.RequestTimeout)
+	case errors.As(err, new(*http.MaxBytesError)):
+		return refusal(parley.CodeBodyTooLarge, "the request is too large: limit %d bytes; for Alertmanager, set max_alerts", limit)
+	case errors.As(err, new(*parley.Error)):
+		return rpc.StatusOf(err)
+	case err != nil:
+		return refusal(parley.CodeBadRequest, "cannot read the request: %v", err)
 	}
-}
-
-// blocks are texts with a layout.
-type blocks []struct {
-	Text   struct{ Text string }
-	Fields []struct{ Text string }
-}
-
-// parsePost reads JSON, which can be the field "payload" of a form.
-func parsePost(b []byte) (p post, err error) {
-	if form, ok := strings.CutPrefix(string(b), "payload="); ok {
-		text, err := url.QueryUnescape(form)
-		if err != nil {
-			return p, fmt.Errorf("the field payload is malformed: %w", err)
+	control.SetReadDeadline(time.Time{}) //nolint:errcheck // as above; the call may take longer
+	if len(body) > smallPost {
+		if err := p.g.parsing.Acquire(p.r.Context(), p.address(), 1); err != nil {
+			return refusal(parley.CodeOverloaded, "%v", err)
 		}
-		b = []byte(text)
+		defer p.g.parsing.Release(p.address(), 1)
 	}
-	if err := json.Unmarshal(b, &p); err != nil {
-		return p, fmt.Errorf("this is no JSON for Slack's incoming webhooks: %w", err)
+	p.sum = sha256.Sum256(body)
+	if p.post, err = post.Parse(body, p.r.Header.Get("Content-Type"), p.g.cfg.MaxBody); err != nil {
+		return refusal(parley.CodeBadRequest, "%v", err)
 	}
-	if p.String() == "" {
-		return p, errors.New("the message has no text")
-	}
-	return p, nil
+	return nil
 }
 
-// String returns the text, with a line for each part.
-func (p post) String() string {
-	var lines []string
-	add := func(parts ...string) bool {
-		line := strings.TrimSpace(strings.Join(parts, " "))
-		if line != "" {
-			lines = append(lines, line)
-		}
-		return line != ""
-	}
-	if !p.Blocks.add(add) { // otherwise the text is for clients that cannot show blocks
-		add(p.Text)
-	}
-	for _, a := range p.Attachments {
-		before := len(lines)
-		add(a.Pretext)
-		add(a.Title, a.Link)
-		add(a.Text)
-		for _, f := range a.Fields {
-			add(strings.TrimPrefix(f.Title+": "+f.Value, ": "))
-		}
-		a.Blocks.add(add)
-		if len(lines) == before {
-			add(a.Fallback)
+// body returns the body of the request, decompressed.
+func (p *program) body(limit int64) (b []byte, err error) {
+	raw := bufio.NewReader(http.MaxBytesReader(p.w, p.r.Body, limit))
+	body := io.NopCloser(raw)
+	if magic, _ := raw.Peek(2); string(magic) == "\x1f\x8b" {
+		if body, err = gzip.NewReader(raw); err != nil {
+			return nil, err
 		}
 	}
-	return plain(strings.Join(lines, "\n"))
+	return io.ReadAll(io.TeeReader(http.MaxBytesReader(p.w, body, limit), p))
 }
 
-// add calls f with each text. It returns false if there is none.
-func (b blocks) add(f func(...string) bool) (added bool) {
-	for _, block := range b {
-		added = f(block.Text.Text) || added
-		for _, field := range block.Fields {
-			added = f(field.Text) || added
-		}
+// Write takes memory for a part of the body.
+func (p *program) Write(part []byte) (int, error) {
+	n := postCopies * int64(len(part))
+	if !p.g.cfg.Memory.TryAcquire(p.address(), n) {
+		return 0, parley.Errorf(parley.CodeOverloaded, "%v", p.g.cfg.Memory.Refusal(p.address(), n))
 	}
-	return added
+	p.held += n
+	return len(part), nil
 }
 
-var (
-	slackLink   = regexp.MustCompile(`<((?:https?://|mailto:)[^<>|\s]+)(?:\|([^<>]*))?>`)
-	slackEscape = strings.NewReplacer("&lt;", "<", "&gt;", ">", "&amp;", "&")
-)
+// send sends the post, and returns the ID of the message. re is the ID of the message that it answers or edits.
+func (p *program) send(to, kind, re string) (id string, err error) {
+	if p.post.Text == "" {
+		return "", refusal(parley.CodeBadText, "the message has no text, title, field or picture")
+	}
+	attributes := map[string]string{parley.AttrName: cmp.Or(p.post.Name, p.id.Label, "bot"), parley.AttrFiring: p.post.Firing}
+	if _, err := parley.ParseMessageID(re); err == nil { // an answer to something else is still a message
+		attributes[parley.AttrRe] = re
+	}
+	switch group := sha256.Sum256([]byte(p.post.Group)); {
+	case p.post.Group != "":
+		attributes[parley.AttrKey] = hex.EncodeToString(group[:8])
+	case strings.HasPrefix(p.r.UserAgent(), "Alertmanager/"): // it repeats a post whose answer was lost; others mean what they repeat
+		attributes[parley.AttrKey] = hex.EncodeToString(p.sum[:8])
+	}
+	ctx := withAuthorization(context.WithoutCancel(p.r.Context()), []string{"Bearer " + p.token}) // some senders wait for no answer
+	err = p.g.cfg.Calls.Invoke(ctx, "Send", func(_ context.Context, in proto.Message) error {
+		proto.Merge(in, &parleyv1.SendRequest{To: to, Body: p.post.Text, Kind: kind, Attributes: attributes})
+		return nil
+	}, func(out proto.Message) { id = out.(*parleyv1.SendResponse).GetMessageId() })
+	return id, err
+}
 
-// plain replaces Slack's form of links, <https://example.org|text>, and of special characters.
-func plain(text string) string {
-	text = slackLink.ReplaceAllStringFunc(text, func(link string) string {
-		parts := slackLink.FindStringSubmatch(link)
-		return strings.TrimSpace(parts[2] + " " + parts[1])
-	})
-	return slackEscape.Replace(text)
+// slackErrors are Slack's names for the reasons of refusals.
+var slackErrors = map[string]string{
+	"UNAUTHENTICATED": "invalid_auth", "PERMISSION_DENIED": "restricted_action", "NO_SUCH_USER": "channel_not_found",
+	"BAD_REQUEST": "invalid_payload", "BAD_TEXT": "no_text", "BODY_TOO_LARGE": "msg_too_long", "MAILBOX_FULL": "ratelimited",
+	"UNSUPPORTED": "unknown_method",
+}
+
+// forProgram returns a refusal in Slack's words. All that a retry can mend has status 503, which most
+// senders repeat.
+func forProgram(err error) callError {
+	e := toError(err)
+	if e.OK, e.Error = new(false), slackErrors[e.Reason]; e.Error == "" {
+		e.status, e.Error = http.StatusServiceUnavailable, "service_unavailable"
+	}
+	return e
 }

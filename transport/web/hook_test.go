@@ -1,66 +1,143 @@
 package web
 
 import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/parleytest"
 )
 
-func TestHook(t *testing.T) {
-	w := newWorld(t, Config{})
+// newRoom returns a world in which ann has the room #ops, a webhook for it, and a token of her own.
+func newRoom(t *testing.T) (w *world, hook, own string) {
+	w = newWorld(t, Config{})
 	w.call("CreateUser", `{"name":"ann","password":"correct horse"}`, 200, "")
 	w.call("CreateRoom", `{"name":"#ops"}`, 200, "", "Authorization", basic("correct horse"))
-	token := func(t parley.Token) string {
+	issue := func(t parley.Token) string {
 		text := t.Issue("ann")
 		r, err := parley.Do(w.ctx, w.auth.Admin(), parley.Request{Command: parley.AddToken{User: "ann", Token: t}})
 		if err = errors.Join(err, r.Err()); err != nil {
 			w.Fatal(err)
 		}
-		return "/hooks/" + string(text)
+		return string(text)
 	}
-	hook := token(parley.Token{Scope: parley.ScopeSend, Room: "#ops", Label: "alerts"})
-	unlimited := token(parley.Token{})
-	sent := make(chan parley.Send, 1)
-	w.fake.OnStart(func(r parley.Request) (none parleytest.Fault) {
-		sent <- r.Command.(parley.Send)
-		return none
-	})
-	for _, c := range []struct{ what, post, name, text string }{
-		{"text", `{"text":"disk &lt;full&gt;\n<https://a.example/1|n1> 1 < 2 > 0"}`, "alerts", "disk <full>\nn1 https://a.example/1 1 < 2 > 0"},
-		{"form", "payload=" + url.QueryEscape(`{"text":"a+b","username":"ci"}`), "ci", "a+b"},
-		{"Alertmanager", `{"channel":"#other","username":"Alertmanager","attachments":[{"title":"[FIRING:1] Disk","title_link":"http://am:9093",
-			"text":"","fallback":"[FIRING:1] Disk | http://am:9093","color":"danger","mrkdwn_in":["text"],
-			"fields":[{"title":"node","value":"n1","short":true}]}]}`, "Alertmanager", "[FIRING:1] Disk http://am:9093\nnode: n1"},
-		{"blocks", `{"text":"short","blocks":[{"type":"header","text":{"type":"plain_text","text":"Down"}},{"type":"divider"},
-			{"type":"section","fields":[{"type":"mrkdwn","text":"*n1*"}]}]}`, "alerts", "Down\n*n1*"},
-		{"fallback", `{"attachments":[{"fallback":"build failed"}]}`, "alerts", "build failed"},
+	return w, issue(parley.Token{Scope: parley.ScopeSend, Room: "#ops", Label: "alerts"}), issue(parley.Token{Scope: parley.ScopeSend})
+}
+
+// post posts to a webhook, and returns the history of its room.
+func (w *world) post(hook, body string, headers ...string) []parley.Message {
+	w.Helper()
+	if r, answer := w.do("POST", "/hooks/"+hook, body, headers...); r.StatusCode != 200 || answer != "ok" {
+		w.Fatalf("%.200q: %s %s", body, r.Status, answer)
+	}
+	r, err := parley.Ask(w.ctx, w.fake, parley.History{Of: "#ops", By: "ann"})
+	if err != nil {
+		w.Fatal(err)
+	}
+	return r.Messages
+}
+
+func zipped(text string) string {
+	var b bytes.Buffer
+	z := gzip.NewWriter(&b)
+	z.Write([]byte(text))
+	z.Close()
+	return b.String()
+}
+
+// TestHookTakesAllForms has the ways to wrap a message. test/testdata/hooks has the messages of real senders.
+func TestHookTakesAllForms(t *testing.T) {
+	w, hook, _ := newRoom(t)
+	for _, c := range []struct{ post, text, name, kind string }{
+		{post: `{"text":"disk &lt;full&gt;\n<https://a.example/1|n1> 1 < 2 > 0"}`, text: "disk <full>\n[n1](https://a.example/1) 1 < 2 > 0"},
+		{post: "\ufeff" + `{"text":1.50,"username":"a\tb"}`, text: "1.50", name: "a b"},
+		{post: `{"text":true,"username":"x` + strings.Repeat("ä", 250) + `"}`, text: "true", name: "x" + strings.Repeat("ä", 39)},
+		{post: "{\"text\":\"a\n\x1b[31mC:\\Windows\xff\",}", text: "a\nC:\\Windows\ufffd"},
+		{post: `{"text":"x","blocks":{"text":[]},"attachments":[null,{"fields":{}},[]]}`, text: "x"},
+		{post: `{"attachments":[{"fallback":"build failed"}]}`, text: "build failed"},
+		{post: `{"attachments":{"image_url":"https://a.example/p.png"}}`, text: "[picture](https://a.example/p.png)"},
+		{post: `{"text":"12:100:3 fe80::a:b :x::green_book: :nothing:"}`, text: "12:100:3 fe80::a:b ❌📗 :nothing:"},
+		{post: zipped(`{"text":"small"}`), text: "small"},
+		{post: "a=1&payload=" + url.QueryEscape(`{"text":"a+b c"}`), text: "a+b c"},
+		{post: `payload={"text": "R&D: 95% of C++"}`, text: "R&D: 95% of C++"},
+		{post: `payload=%7B"text":"95%+full%21"%7D&a=1`, text: "95% full!"},
+		{post: "--b\r\nContent-Disposition: form-data; name=payload\r\n\r\n{\"text\":\"part\"}\r\n--b--\r\n", kind: "multipart/form-data; boundary=b", text: "part"},
+		{post: `{"text":"` + strings.Repeat(`db is down\n`, 100_000) + `"}`, text: strings.Repeat("db is down\n", 5950) + "… cut here: 94050 more lines with 1034549 bytes missing"},
 	} {
-		r, answer := w.do("POST", hook, c.post)
-		if r.StatusCode != 200 || answer != "ok" {
-			t.Errorf("%s: %s %s", c.what, r.Status, answer)
-			continue
-		}
-		got := <-sent
-		if got.From != "#ops" || got.To != "#ops" || got.Body != c.text || got.Attributes.Kind() != parley.KindNotice || got.Attributes.Get(parley.AttrName) != c.name {
-			t.Errorf("%s: got %+v, want %q from %s", c.what, got, c.text, c.name)
+		all := w.post(hook, c.post, "Content-Type", c.kind, "Host", "parley:3000")
+		if m := all[len(all)-1]; m.From != "#ops" || m.Body != c.text || m.Attributes.Get(parley.AttrName) != cmp.Or(c.name, "alerts") {
+			t.Errorf("%.200q: got %q from %s %q, want %.200q", c.post, m.Body[max(0, len(m.Body)-200):], m.From, m.Attributes, c.text)
 		}
 	}
-	for _, c := range []struct {
-		path, post string
-		status     int
-		want       string
-	}{
-		{"/hooks/wrong", `{"text":"x"}`, 401, "UNAUTHENTICATED"},
-		{unlimited, `{"text":"x"}`, 403, "a token for one room"}, // in a URL, it would give away too much
-		{hook, `{"text":""}`, 400, "no text"},
-		{hook, `x`, 400, "no JSON"},
-	} {
-		if r, answer := w.do("POST", c.path, c.post); r.StatusCode != c.status || !strings.Contains(answer, c.want) {
-			t.Errorf("%s %s: %s %s, want %d %s", c.path, c.post, r.Status, answer, c.status, c.want)
+}
+
+func TestProgramsHearWhyTheyAreRefused(t *testing.T) {
+	w, hook, own := newRoom(t)
+	refused := func(path, post string, status int, want string) {
+		t.Helper()
+		r, answer := w.do("POST", path, post)
+		var e callError
+		if json.Unmarshal([]byte(answer), &e); r.StatusCode != status || e.Error != want || e.Message == "" || (r.Header.Get("Retry-After") != "") != (status == 503) {
+			t.Errorf("%.20s %.200q: %s %s, want %d %s", path, post, r.Status, answer, status, want)
+		}
+	}
+	refused("/hooks/wrong", `{"text":"x"}`, 401, "invalid_auth")
+	refused("/hooks/"+own, `{"text":"x"}`, 403, "restricted_action")
+	refused("/hooks/"+hook, `{"text":" "}`, 400, "no_text")
+	refused("/hooks/"+hook, `x`, 400, "invalid_payload")
+	refused("/api/chat.postMessage", zipped(strings.Repeat(" ", maxPostOfUnknown+1)), 200, "msg_too_long")
+	refused("/api/chat.postMessage", "text=x&channel=ops", 200, "invalid_auth")
+	refused("/api/chat.postMessage", "text=x&channel=other&token="+hook, 200, "channel_not_found")
+	refused("/api/chat.postMessage", "text=x&channel=other&token="+own, 200, "channel_not_found")
+	refused("/api/chat.update", "text=x&channel=ops&ts=1.2&token="+hook, 200, "message_not_found")
+	refused("/api/chat.delete", "", 200, "unknown_method")
+
+	w.call("Send", `{"to":"#ops","body":"typed"}`, 200, "", "Authorization", basic("correct horse"))
+	typed := w.post(hook, `{"text":"x"}`)[0].ID.String()
+	for _, token := range []string{hook, own} {
+		refused("/api/chat.update", "text=x&channel=ops&ts="+typed+"&token="+token, 200, "cant_update_message")
+	}
+	if err := w.memory.Acquire(w.ctx, "", w.memory.Size()); err != nil { // so all posts have returned theirs
+		t.Fatal(err)
+	}
+	refused("/hooks/"+hook, `{"text":"x"}`, 503, "service_unavailable")
+}
+
+// TestTextsGoOnAfterTheLastEdit: an alert and a bot begin a new message after 20 edits.
+func TestTextsGoOnAfterTheLastEdit(t *testing.T) {
+	w, hook, _ := newRoom(t)
+	alert := func(status string, n int) string {
+		return fmt.Sprintf(`{"version":"4","groupKey":"g","alerts":[{"status":%q,"labels":{"n":%d}}]}`, status, n)
+	}
+	for n := range 21 {
+		if all := w.post(hook, alert("firing", n)); len(all) != 1 || !strings.Contains(all[0].Body, fmt.Sprint("n=", n)) {
+			t.Fatalf("after %d edits: %+v", n, all)
+		}
+	}
+	all := w.post(hook, alert("resolved", 0))
+	if len(all) != 2 || !strings.Contains(all[1].Body, "RESOLVED") {
+		t.Fatalf("resolved: %+v", all)
+	}
+	for m, same := range map[parley.MessageID]bool{all[0].ID: false, all[1].ID: true} {
+		_, answer := w.do("POST", "/api/chat.update", fmt.Sprintf(`{"channel":"#OPS","ts":"%v","text":"new"}`, m), "Authorization", "Bearer "+hook)
+		if !strings.Contains(answer, `"ok":true`) || strings.Contains(answer, m.String()) != same {
+			t.Errorf("edit of %v: %s", m, answer)
+		}
+	}
+}
+
+func TestOnlyAlertmanagerRepeatsByMistake(t *testing.T) {
+	for agent, want := range map[string]int{"Alertmanager/0.35.0": 1, "curl/8": 2} {
+		w, hook, _ := newRoom(t)
+		w.post(hook, `{"text":"x"}`, "User-Agent", agent)
+		if got := len(w.post(hook, `{"text":"x"}`, "User-Agent", agent)); got != want {
+			t.Errorf("%s: %d messages, want %d", agent, got, want)
 		}
 	}
 }

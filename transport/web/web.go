@@ -1,5 +1,5 @@
 // Package web is the gateway for HTTP/1.1. It serves the chat page, parley.v1 as JSON, a
-// WebSocket with new messages, and webhooks.
+// WebSocket with new messages, webhooks, and Slack's methods for bots.
 //
 // [rpc.Gateway] makes the calls, so JSON and gRPC have the same methods, limits and errors.
 package web
@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/rpc"
 )
@@ -43,6 +44,10 @@ type Config struct {
 	WriteTimeout time.Duration
 	// MaxFrame is the maximum size of a request in bytes; default 128 KiB.
 	MaxFrame int
+	// MaxBody is the maximum size of a message's text in bytes. Longer posts of programs are cut. Default 64 KiB.
+	MaxBody int
+	// Memory is for the posts of programs; see [transport.Budget]. nil: no limit.
+	Memory *fair.Semaphore
 	// Logger; nil: none.
 	Logger *slog.Logger
 }
@@ -54,6 +59,7 @@ type Gateway struct {
 	conns   *transport.Listener
 	running sync.WaitGroup
 	drain   func()
+	parsing *fair.Semaphore
 }
 
 // maxHeader is the maximum size of a request's header. net/http adds 4 KiB.
@@ -65,12 +71,15 @@ func New(cfg Config) *Gateway {
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 90*time.Second)
 	cfg.WriteTimeout = cmp.Or(cfg.WriteTimeout, 10*time.Second)
 	cfg.MaxFrame = cmp.Or(cfg.MaxFrame, 128<<10)
+	cfg.MaxBody = cmp.Or(cfg.MaxBody, 64<<10)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	g := &Gateway{cfg: cfg, conns: transport.NewListener()}
+	g := &Gateway{cfg: cfg, conns: transport.NewListener(), parsing: fair.NewSemaphore(1, "large posts")}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /parley.v1.ChatService/{method}", g.serveCall)
 	mux.HandleFunc("GET /watch", g.serveWatch)
 	mux.HandleFunc("POST /hooks/{token}", g.serveHook)
+	mux.HandleFunc("POST /hooks/{token}/", g.serveHook) // some senders add a path
+	mux.HandleFunc("POST /api/{method}", g.serveBot)
 	if cfg.Kill != nil {
 		mux.HandleFunc("GET /kill", g.serveKill)
 		mux.HandleFunc("POST /kill", g.serveKill)

@@ -68,7 +68,7 @@ func newSecure(t *testing.T, cfg Config, server *tls.Config) *world {
 	w.auth = account.New(account.Config{Cluster: w.fake})
 	cfg.Login = w.auth.Login
 	calls := rpc.New(rpc.Config{Service: w.auth.Anonymous, NodeID: "n1", Login: w.auth.Login, CommandTimeout: patience, Memory: w.memory, Metrics: w.metrics})
-	cfg.Calls = calls
+	cfg.Calls, cfg.Memory = calls, w.memory
 	cfg.Nodes = func() []string { return []string{"n1.example.org:3000", "n2.example.org:3000"} }
 	gateway := New(cfg)
 	serving, cancelServing := context.WithCancel(context.Background())

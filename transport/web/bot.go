@@ -1,0 +1,70 @@
+package web
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"strings"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/name"
+)
+
+// serveBot serves two methods of Slack: https://docs.slack.dev/reference/methods/chat.postMessage and
+// chat.update. The ts of a message is its ID.
+func (g *Gateway) serveBot(w http.ResponseWriter, r *http.Request) {
+	p := &program{g: g, w: w, r: r}
+	defer p.release()
+	method := r.PathValue("method")
+	channel, ts, err := p.bot(method)
+	if err != nil {
+		e := forProgram(err)
+		if method == "chat.update" && channel != "" { // the cluster has refused the edit
+			e.Error = cmp.Or(editErrors[e.Reason], e.Error)
+		}
+		if !e.retryable() {
+			e.status = http.StatusOK // libraries for Slack read the body only then
+		}
+		g.refuse(w, e)
+		return
+	}
+	g.limitWrite(w)
+	w.Header().Set("Content-Type", "application/json")
+	json.NewEncoder(w).Encode(map[string]any{"ok": true, "channel": channel, "ts": ts}) //nolint:errcheck // the client has gone
+}
+
+var editErrors = map[string]string{"BAD_REQUEST": "message_not_found", "PERMISSION_DENIED": "cant_update_message"}
+
+func (p *program) bot(method string) (channel, ts string, err error) {
+	if method != "chat.postMessage" && method != "chat.update" {
+		return "", "", refusal(parley.CodeUnsupported, "there is no method %.80q: use chat.postMessage or chat.update", method)
+	}
+	if _, token, _ := strings.Cut(p.r.Header.Get("Authorization"), " "); token != "" {
+		if err = p.login(token); err == nil {
+			err = p.read(maxPost)
+		}
+	} else if err = p.read(maxPostOfUnknown); err == nil {
+		err = p.login(p.post.Token)
+	}
+	if err != nil {
+		return "", "", err
+	}
+	channel = cmp.Or(p.post.Channel, p.id.User)
+	to, person := strings.CutPrefix(channel, "@")
+	if !person && !name.IsRoom(to) {
+		to = "#" + to
+	}
+	switch {
+	case p.id.Room == "" && p.post.Channel == "":
+		return "", "", refusal(parley.CodeNoSuchUser, "the channel is missing: name a room, such as #ops, or a user, such as @ann")
+	case p.id.Room != "" && !name.Same(to, p.id.Room):
+		return "", "", refusal(parley.CodeNoSuchUser, "the channel is %.80q, but the token is only for %s", channel, p.id.Room)
+	case method == "chat.update":
+		if _, err = p.send(to, parley.KindEdit, p.post.TS); toError(err).Reason != "MAILBOX_FULL" {
+			return channel, p.post.TS, err
+		}
+		p.post.Thread = p.post.TS // the message takes no more edits, and the text must not be lost
+	}
+	ts, err = p.send(to, parley.KindNotice, p.post.Thread)
+	return channel, ts, err
+}

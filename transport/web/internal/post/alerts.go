@@ -1,0 +1,106 @@
+package post
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+// alerts adds a group of alerts, and returns the value of parley.AttrFiring. The format is that of
+// https://prometheus.io/docs/alerting/latest/configuration/#webhook_config, which Grafana uses, too.
+//
+// What all alerts have in common stands first. Then each alert has a line, the firing ones first.
+func (w *writer) alerts(m gjson.Result) (firing string) {
+	labels, notes := m.Get("commonLabels"), m.Get("commonAnnotations")
+	commonLabels, commonNotes := keys(labels), keys(notes)
+	var fire, resolved writer
+	var count, newest int64
+	for a := range values(m.Get("alerts")) {
+		own := row(pairs(a.Get("labels"), commonLabels), annotations(a.Get("annotations"), commonNotes, " · "))
+		if a.Get("status").String() == "resolved" {
+			resolved.line("• " + row(own, "resolved"+when(" ", a.Get("endsAt"))))
+			continue
+		}
+		source := ""
+		if url := text(a.Get("generatorURL")); url != "" && count < maxSources {
+			source = link("source", url)
+		}
+		fire.line("• " + row(own, "firing"+when(" since ", a.Get("startsAt")), source))
+		count, newest = count+1, max(newest, a.Get("startsAt").Time().UnixMilli())
+	}
+	state, more := "[RESOLVED]", max(m.Get("truncatedAlerts").Int(), 0)
+	if count > 0 || m.Get("status").String() == "firing" {
+		count = max(count+more, 1)
+		state = fmt.Sprintf("[FIRING:%d]", count)
+	}
+	title := cmp.Or(text(labels.Get("alertname")), text(m.Get("groupLabels.alertname")), text(m.Get("receiver")))
+	w.line(bold(link(state+" "+escape(title), text(m.Get("externalURL")))))
+	w.line(annotations(notes, nil, "\n"))
+	w.line(pairs(labels, map[string]bool{"alertname": true}))
+	w.line(fire.String() + resolved.String())
+	if more > 0 {
+		w.line(fmt.Sprintf("• and %d more", more))
+	}
+	return fmt.Sprint(count, newest)
+}
+
+// maxSources is how many alerts have a link to their query. These links are long, and would push the
+// names of machines out of a large group.
+const maxSources = 3
+
+// keys returns the first keys of an object.
+func keys(object gjson.Result) map[string]bool {
+	all := make(map[string]bool)
+	object.ForEach(func(key, _ gjson.Result) bool {
+		all[key.Str] = true
+		return len(all) < maxFields
+	})
+	return all
+}
+
+// pairs returns labels as key=value, without those that are shown elsewhere.
+func pairs(labels gjson.Result, shown map[string]bool) string {
+	var b strings.Builder
+	for key, value := range labels.ForEach {
+		if key.Str != "" && !shown[key.Str] {
+			b.WriteString(escape(key.Str+"="+text(value)) + " ")
+		}
+	}
+	return strings.TrimSpace(b.String())
+}
+
+// annotations returns the summary, and then all other annotations, without those that are shown elsewhere.
+func annotations(notes gjson.Result, shown map[string]bool, between string) string {
+	var summary string
+	var b strings.Builder
+	for key, value := range notes.ForEach {
+		switch s := strings.TrimSpace(text(value)); {
+		case s == "" || shown[key.Str]:
+		case key.Str == "summary":
+			summary = s
+		case key.Str == "description", key.Str == "message":
+			b.WriteString(between + s)
+		case strings.HasPrefix(s, "http") && !strings.Contains(s, " "):
+			b.WriteString(between + link(strings.TrimSuffix(key.Str, "_url"), s))
+		default:
+			b.WriteString(between + key.Str + ": " + s)
+		}
+	}
+	return strings.TrimPrefix(summary+b.String(), between)
+}
+
+// row joins the parts that are not empty.
+func row(parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " · ")
+}
+
+// when returns a time after some words, or "" if there is none.
+func when(words string, v gjson.Result) string {
+	if v.Time().Unix() <= 0 {
+		return ""
+	}
+	return words + v.Time().UTC().Format(timeLayout)
+}

@@ -1,0 +1,214 @@
+package post
+
+import (
+	"cmp"
+	"encoding/json"
+	"iter"
+	"strconv"
+	"strings"
+
+	"github.com/tidwall/gjson"
+)
+
+// writer collects the lines of a message, in Slack's markup. The shapes are those of
+// https://docs.slack.dev/reference/block-kit and of its legacy attachments.
+type writer struct{ strings.Builder }
+
+// line adds a line, unless it is empty.
+func (w *writer) line(text string) {
+	if strings.TrimSpace(text) != "" {
+		w.WriteString(strings.Trim(text, "\n"))
+		w.WriteByte('\n')
+	}
+}
+
+func (w *writer) message(m gjson.Result) {
+	w.withBlocks(cmp.Or(text(m.Get("text")), fromMarkdown(text(m.Get("markdown_text")))), m)
+	for a := range each(m.Get("attachments")) {
+		w.attachment(a)
+	}
+	if w.Len() == 0 { // old senders put the fields of an attachment into the message itself
+		w.attachment(m)
+	} else {
+		w.fields(m)
+	}
+}
+
+// withBlocks adds the blocks of v. summary says the same for clients without blocks. So it is left out,
+// unless the blocks have only additions, such as buttons, or only the summary calls people.
+func (w *writer) withBlocks(summary string, v gjson.Result) {
+	var blocks writer
+	complete := false
+	for b := range each(v.Get("blocks")) {
+		before := blocks.Len()
+		complete = blocks.block(b) && blocks.Len() > before || complete
+	}
+	if !complete || call.MatchString(summary) && !call.MatchString(blocks.String()) {
+		w.line(summary)
+	}
+	w.line(blocks.String())
+}
+
+func (w *writer) attachment(a gjson.Result) {
+	get := func(key string) string { return text(a.Get(key)) }
+	w.line(get("pretext"))
+	w.line(link(get("author_name"), get("author_link")))
+	before := w.Len()
+	w.line(bold(link(get("title"), get("title_link"))))
+	w.line(text(a))
+	w.fields(a)
+	summary := ""
+	if w.Len() == before && !strings.Contains(w.String()[max(0, before-4096):], get("fallback")) {
+		summary = get("fallback")
+	}
+	w.withBlocks(summary, a)
+	if url := get("image_url"); url != "" || w.Len() == before {
+		w.line(picture("", cmp.Or(url, get("thumb_url"))))
+	}
+	w.line(join(a.Get("actions"), " · ", element))
+	w.line(get("footer"))
+}
+
+func (w *writer) fields(a gjson.Result) {
+	for f := range each(a.Get("fields")) {
+		title, value := text(f.Get("title")), cmp.Or(join(f.Get("value"), ", ", text), text(f))
+		if title != "" && value != "" {
+			title = strings.TrimSuffix(title, ":") + ":"
+		}
+		w.line(strings.TrimSpace(bold(title) + " " + value))
+	}
+}
+
+// block adds a block, and returns whether it is of a kind that has the message itself.
+func (w *writer) block(b gjson.Result) (main bool) {
+	switch kind := b.Get("type").String(); kind {
+	case "header":
+		w.line(bold(text(b.Get("text"))))
+	case "markdown":
+		w.line(fromMarkdown(text(b.Get("text"))))
+		return true
+	case "rich_text":
+		w.line(rich(b, 0))
+		return true
+	case "table":
+		for row := range each(b.Get("rows")) {
+			w.line(join(row, " | ", func(cell gjson.Result) string { return rich(cell, 0) }))
+		}
+	case "image":
+		w.line(element(b))
+	case "context":
+		w.line(cmp.Or(join(b.Get("elements"), " ", text), join(b.Get("elements"), " ", element))) // pictures beside texts are icons
+	default: // section, actions, video, and those that Slack will add
+		w.line(link(text(b.Get("title")), cmp.Or(text(b.Get("title_url")), text(b.Get("video_url")))))
+		w.line(text(b.Get("text")))
+		w.fields(b)
+		w.line(element(b.Get("accessory")))
+		w.line(join(b.Get("elements"), " · ", element))
+		return kind == "section"
+	}
+	return false
+}
+
+// element returns a text, a picture or a button.
+func element(e gjson.Result) string {
+	if url := cmp.Or(text(e.Get("image_url")), text(e.Get("slack_file.url"))); url != "" {
+		return picture(cmp.Or(text(e.Get("title")), text(e.Get("alt_text"))), url)
+	}
+	return link(cmp.Or(text(e.Get("text")), text(e.Get("alt_text"))), text(e.Get("url")))
+}
+
+// picture returns a link to a picture. No node and no browser fetches it unasked.
+func picture(title, url string) string {
+	if url == "" {
+		return ""
+	}
+	return link(cmp.Or(title, "picture"), url)
+}
+
+// rich returns a part of a block of the type rich_text.
+func rich(e gjson.Result, depth int) string {
+	if depth > 4 { // Slack has no more
+		return ""
+	}
+	get := func(key string) string { return escape(text(e.Get(key))) }
+	inner := func(e gjson.Result) string { return rich(e, depth+1) }
+	switch parts := e.Get("elements"); get("type") {
+	case "rich_text":
+		return join(parts, "\n", func(e gjson.Result) string { return strings.TrimSuffix(inner(e), "\n") })
+	case "rich_text_list":
+		n, ordered := 0, get("style") == "ordered"
+		return join(parts, "\n", func(item gjson.Result) string {
+			if n++; ordered {
+				return strconv.Itoa(n) + ". " + inner(item)
+			}
+			return "• " + inner(item)
+		})
+	case "rich_text_quote":
+		return "> " + strings.ReplaceAll(join(parts, "", inner), "\n", "\n> ")
+	case "rich_text_preformatted":
+		return "```\n" + join(parts, "", inner) + "\n```"
+	case "emoji":
+		return ":" + get("name") + ":"
+	case "user", "usergroup":
+		return "<@" + get("user_id") + get("usergroup_id") + ">"
+	case "channel":
+		return "#" + get("channel_id")
+	case "broadcast":
+		return "<!" + get("range") + ">"
+	case "date":
+		return "<!date^" + get("timestamp") + "^|" + get("fallback") + ">"
+	default:
+		s := link(get("text"), get("url")) + join(parts, "", inner)
+		for _, style := range [...][2]string{{"code", "`"}, {"strike", "~"}, {"italic", "_"}, {"bold", "*"}} {
+			if e.Get("style." + style[0]).Bool() {
+				s = marked(s, style[1])
+			}
+		}
+		return s
+	}
+}
+
+// each yields the values of a list. Any other value is a list of one. A form has its lists as texts.
+func each(v gjson.Result) iter.Seq[gjson.Result] {
+	if s := strings.TrimSpace(v.Str); strings.HasPrefix(s, "[") && json.Valid([]byte(s)) {
+		v = gjson.Parse(s)
+	}
+	return values(v)
+}
+
+func values(v gjson.Result) iter.Seq[gjson.Result] {
+	return func(yield func(gjson.Result) bool) {
+		if v.IsArray() {
+			v.ForEach(func(_, e gjson.Result) bool { return yield(e) })
+		} else if v.Type != gjson.Null {
+			yield(v)
+		}
+	}
+}
+
+// join returns the texts that show makes of the values of a list. It leaves out empty ones.
+func join(list gjson.Result, between string, show func(gjson.Result) string) string {
+	var b strings.Builder
+	for e := range values(list) {
+		s := show(e)
+		if s != "" && b.Len() > 0 {
+			b.WriteString(between)
+		}
+		b.WriteString(s)
+	}
+	return b.String()
+}
+
+// text returns a text, a number or a truth value, also from the field "text" of an object.
+func text(v gjson.Result) string {
+	if v.IsObject() {
+		v = v.Get("text")
+	}
+	switch v.Type {
+	case gjson.JSON:
+		return ""
+	case gjson.Number:
+		return v.Raw
+	}
+	return v.String()
+}
