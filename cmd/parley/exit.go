@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -77,6 +78,10 @@ func didYouMean(word string, known []string) string {
 	similar := c.SuggestionsFor(word)
 	if len(similar) == 0 {
 		return ""
+	}
+	otherStart := func(s string) bool { return !strings.HasPrefix(word, s[:1]) } // people seldom mistype the first letter
+	if likely := slices.DeleteFunc(slices.Clone(similar), otherStart); len(likely) > 0 {
+		similar = likely
 	}
 	return "; did you mean " + strings.Join(similar, " or ") + "?"
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/markup"
 )
 
 // jsonMessage is a message in the output of --json.
@@ -191,7 +192,12 @@ func printMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
 
 // said returns a message as people read it, with its sender.
 func said(m parley.Message) string {
+	if m.Body = markup.Plain(&m); m.Attributes.Get(parley.AttrEdited) != "" {
+		m.Body += " (edited)"
+	}
 	switch m.Attributes.Kind() {
+	case parley.KindEdit:
+		return sender(m) + " corrected: " + visible(cmp.Or(m.Body, "(taken back)"))
 	case parley.KindAction:
 		return "* " + sender(m) + " " + visible(m.Body)
 	case parley.KindReaction:

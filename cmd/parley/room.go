@@ -381,6 +381,7 @@ func newRoomShowCmd(a *app) *cobra.Command {
 func newHistoryCmd(a *app) *cobra.Command {
 	q := &question{app: a}
 	var before, after string
+	var ids, edits bool
 	find := ""
 	limit := 50
 	cmd := &cobra.Command{
@@ -388,11 +389,11 @@ func newHistoryCmd(a *app) *cobra.Command {
 		Short: "Show what was said in a room, or with another user",
 		Long: `History prints messages that a room keeps, the oldest first. Only members can read them.
 With the name of another user, it prints what the two have said to each other.
-With --json, each line has the id of a message for --before and --after.`,
+With --ids or --json, each message has its ID, for --before, --after and 'parley edit'.`,
 		Example: "  parley history '#ops' --user ann --limit 20\n  parley history bob --user ann",
 		Args:    exactly(aRoom + " or the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			query := parley.History{Of: args[0], By: q.login.user}
+			query := parley.History{Of: args[0], By: q.login.user, AsSent: edits}
 			for _, id := range []struct {
 				flag, text string
 				to         *parley.MessageID
@@ -418,6 +419,9 @@ With --json, each line has the id of a message for --before and --after.`,
 					return err
 				}
 				for _, m := range append(missing, messages...) {
+					if ids && !q.json {
+						fmt.Fprint(q.stdout, m.ID, " ")
+					}
 					if err := printMessage(q.stdout, m, m.To, q.json); err != nil {
 						return err
 					}
@@ -430,6 +434,8 @@ With --json, each line has the id of a message for --before and --after.`,
 	f := cmd.Flags()
 	f.IntVar(&limit, "limit", limit, "maximum `number` of messages")
 	f.StringVar(&find, "find", "", "only messages with this `text`; reads all that the room keeps, and ignores case")
+	f.BoolVar(&ids, "ids", false, "print the ID before each message")
+	f.BoolVar(&edits, "edits", false, "print the first text of each message, and each edit")
 	f.StringVar(&before, "before", "", "only messages before the one with this `id`")
 	f.StringVar(&after, "after", "", "only messages after the one with this `id`")
 	return cmd

@@ -118,7 +118,7 @@ func sender(m parley.Message) string {
 	if program := m.Attributes.Get(parley.AttrName); program != "" {
 		name += " (" + visible(program) + ")"
 	}
-	if strings.HasPrefix(m.To, "#") {
+	if strings.HasPrefix(m.To, "#") && m.From != m.To { // a webhook has the name of its room
 		return visible(m.To) + " " + name
 	}
 	return name

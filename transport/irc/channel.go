@@ -63,7 +63,7 @@ func (c *conn) joinRoom(name string) {
 	defer r.done()
 	why := cause{conn: c, source: c.nick}
 	// The history tells whether the user is a member. Then joining needs no entry in the log.
-	result, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1})
+	result, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1, AsSent: true})
 	isMember := result.Code == parley.CodeOK
 	if err == nil && result.Code == parley.CodeNoSuchUser {
 		result, err = r.change(c, parley.CreateRoom{Name: name, By: c.nick}, why)

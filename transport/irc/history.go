@@ -149,7 +149,7 @@ type history struct {
 }
 
 func (h *history) page(before, after parley.MessageID, limit int) (parley.Result, error) {
-	r, err := h.c.get(parley.History{Of: h.of, By: h.c.nick, Before: before, After: after, Limit: limit})
+	r, err := h.c.get(parley.History{Of: h.of, By: h.c.nick, Before: before, After: after, Limit: limit, AsSent: true})
 	if err == nil {
 		err = r.Err()
 	}
@@ -246,6 +246,8 @@ func isEvent(m *parley.Message) bool {
 	switch m.Attributes.Kind() {
 	case parley.KindReaction, parley.KindRedaction, parley.KindRedacted:
 		return true
+	case parley.KindEdit:
+		return m.Body == "" // its message was taken back
 	}
 	return false
 }

@@ -142,6 +142,9 @@ func nickOf(from string) string {
 	if from == "" {
 		return "*anonymous"
 	}
+	if room, isHook := strings.CutPrefix(from, "#"); isHook { // clients take a nick with # for a channel
+		return "*" + strings.TrimPrefix(nickOf(room), "*")
+	}
 	if from[0] == ':' || strings.ContainsFunc(from, func(r rune) bool { return r == '!' || r == '@' || unicode.IsSpace(r) || !unicode.IsPrint(r) }) {
 		return "*" + strings.Map(func(r rune) rune {
 			if r == '!' || r == '@' || unicode.IsSpace(r) || !unicode.IsPrint(r) {

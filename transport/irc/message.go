@@ -13,6 +13,7 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/markup"
 )
 
 const (
@@ -276,7 +277,7 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 	if re := values[parley.AttrRe]; re != "" && values[parley.AttrKind] != parley.KindRedaction {
 		l.addTags(map[string]string{"+draft/reply": re})
 	}
-	before, after := "", ""
+	before, text, after := "", markup.Plain(msg), ""
 	switch kind := values[parley.AttrKind]; kind {
 	case parley.KindNotice:
 		l.command = "NOTICE"
@@ -298,6 +299,14 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 			l.params = append(l.params, clean(msg.Body))
 		}
 		return only(l)
+	case parley.KindEdit:
+		if msg.Body == "" { // its message was taken back
+			return only()
+		}
+		if values[parley.AttrName]+values[parley.AttrHook] != "" { // no bot must answer a program
+			l.command = "NOTICE"
+		}
+		text = "(correction) " + text
 	case parley.KindRedacted:
 		return only()
 	case parley.KindMissing:
@@ -312,7 +321,7 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 	}
 	size := maxBody - len(": "+l.source+" "+l.command+" "+to+" :\r\n") - len(before) - len(after)
 	multiline := c.has(capMultiline) && c.has(capBatch) && before == ""
-	parts := splitText(msg.Body, parseCuts(values[attrCuts]), max(size, 64), multiline)
+	parts := splitText(text, parseCuts(values[attrCuts]), max(size, 64), multiline)
 	if multiline && len(parts) > 1 {
 		return manyLines(l, to, parts)
 	}
@@ -333,7 +342,7 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 func (c *conn) follow(msg *parley.Message, old bool) {
 	c.g.mu.RLock()
 	r := c.rooms[fold(msg.To)]
-	known := r != nil && (old || len(r.members) > quietRoom || r.role(msg.From) >= parley.RoomMember)
+	known := r != nil && (old || msg.From == msg.To || len(r.members) > quietRoom || r.role(msg.From) >= parley.RoomMember)
 	if known && !old {
 		quit, absent := r.quit[fold(msg.From)]
 		known = !absent || msg.ID <= quit

@@ -30,7 +30,7 @@ func (c *conn) rename(nick string) error {
 	}
 	var joined []string
 	for _, name := range c.roomNames() {
-		r, err := next.get(parley.History{Of: name, By: next.nick, Limit: 1}) // as in joinRoom
+		r, err := next.get(parley.History{Of: name, By: next.nick, Limit: 1, AsSent: true}) // as in joinRoom
 		if err == nil && r.Code == parley.CodePermissionDenied {
 			r, err = next.do(parley.SetRole{Room: name, By: next.nick, Role: parley.RoomMember})
 		}

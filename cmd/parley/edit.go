@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/name"
+)
+
+func newEditCmd(a *app) *cobra.Command {
+	q := &question{app: a}
+	cmd := &cobra.Command{
+		Use:   "edit ROOM|USER [MESSAGE] TEXT",
+		Short: "Correct one of your messages",
+		Long: `Edit replaces the text of your last message in a room or to a user. For another message, give
+its ID, which 'parley history --ids' shows.
+
+Readers see that the message was edited. 'parley history --edits' shows the earlier texts.
+A message can be edited 20 times.`,
+		Example: "  parley edit '#ops' 'db-2 is down' --user ann",
+		Args:    cobra.MatchAll(atLeast(aRoom+" or the user's name", "the new text"), atMost(3)),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			to, text := args[0], args[len(args)-1]
+			id, err := parley.ParseMessageID(args[1])
+			switch {
+			case len(args) == 3 && err != nil:
+				return usagef("%s; put a text of several words in quotes", parley.Refusal(err).Detail)
+			case len(args) == 2 && err == nil && text[0] <= '9': // some words have 13 letters, too
+				return usagef("parley edit: the new text is missing after the ID of the message")
+			}
+			return q.about(cmd, func(ctx context.Context, user string, c *client.Client, s session) (err error) {
+				if len(args) == 2 {
+					if id, err = lastSaid(ctx, c, to, user); err != nil {
+						return err
+					}
+				}
+				edit := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: id.String()})
+				_, err = s.Do(ctx, parley.Send{From: user, To: to, Body: text, Attributes: edit})
+				return q.answer(err, map[string]any{"to": to, "id": id}, "edited %v in %s", id, visible(to))
+			})
+		},
+	}
+	q.add(cmd)
+	return cmd
+}
+
+// lastSaid returns the last message of a user in a conversation that can be edited.
+func lastSaid(ctx context.Context, s parley.Service, conversation, user string) (parley.MessageID, error) {
+	for q := (parley.History{Of: conversation, By: user}); ; {
+		r, err := parley.Ask(ctx, s, q)
+		if err != nil {
+			return 0, err
+		}
+		if len(r.Messages) == 0 {
+			return 0, parley.Errorf(parley.CodeBadRequest, "%s has no message of %s to edit", conversation, user)
+		}
+		for _, m := range slices.Backward(r.Messages) {
+			if name.Same(m.From, user) && slices.Contains([]string{"", parley.KindAction, parley.KindNotice}, m.Attributes.Kind()) {
+				return m.ID, nil
+			}
+		}
+		q.Before = r.Messages[0].ID
+	}
+}
