@@ -110,11 +110,22 @@ function about({ name, settings = {} }, role) {
     make('h3', { id: 'outside' }), make('ul', { ariaLabel: 'Not in the room' }),
     leads && make('form', { className: 'ask', onsubmit: submits(({ user }) => invite(name, user)) },
       make('input', { name: 'user', placeholder: 'Invite somebody', ariaLabel: 'Name of somebody to invite', required: true, autocomplete: 'off' })),
+    atLeast(role, 'MEMBER') && webhooks(name, leads),
     make('h3', {}, 'Messages'),
     make('p', {}, keeps(settings)),
     leads && settingsForm(name, settings),
     atLeast(role, 'MEMBER') && make('p', {}, make('button', { type: 'button', className: 'quiet', onclick: () => leave(name) }, `Leave ${name}`)),
   ];
+}
+
+// webhooks lists the programs that post into a room, and who has made each webhook.
+function webhooks(room, leads) {
+  const section = $('#hooks')?.room === room ? $('#hooks') : Object.assign(make('div', { id: 'hooks' }), { room }), { user } = login;
+  const end = (tokenId, label) => confirm(`End the webhook ${label}? Its program cannot post here any more.`) && call('RevokeToken', { user, room, tokenId }).then(drawAbout);
+  callOnce('ListTokens', { user, room }).then(({ tokens }) => !tokens ? section.replaceChildren() : section.replaceChildren(make('h3', {}, 'Webhooks'),
+    make('ul', {}, tokens.map(({ tokenId, label = tokenId, maker }) => make('li', {}, make('span', { className: 'name' }, label), make('small', {}, `made by ${maker}`),
+      (leads || isMe(maker)) && make('button', { className: 'icon', type: 'button', ariaLabel: `End the webhook ${label}`, onclick: () => end(tokenId, label) }, icon('close')))))), () => {});
+  return section;
 }
 
 const keeps = ({ keepDays, keepMessages }) =>
@@ -150,13 +161,13 @@ function openRoles(user, role, mine) {
     make('button', { type: 'button', popovertarget: 'menu', onclick: () => set(name, to) }, words)));
 }
 
-function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', inviteOnly, hidden, moderated }) {
+function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', inviteOnly, hidden, moderated, moderatorsCallAll }) {
   const field = (words, properties) => make('label', {}, words, make('input', properties));
   const tick = (words, name, checked) => make('label', { className: 'tick' }, make('input', { type: 'checkbox', name, checked: Boolean(checked) }), words);
   const save = ({ topic, keepMessages, keepDays, ...ticks }) => change('SetRoom', {
     name, settings: {
       topic, keepMessages: Number(keepMessages), keepDays: Number(keepDays),
-      inviteOnly: Boolean(ticks.inviteOnly), hidden: Boolean(ticks.hidden), moderated: Boolean(ticks.moderated),
+      inviteOnly: Boolean(ticks.inviteOnly), hidden: Boolean(ticks.hidden), moderated: Boolean(ticks.moderated), moderatorsCallAll: Boolean(ticks.moderatorsCallAll),
     },
   });
   return make('details', {}, make('summary', {}, 'Settings'),
@@ -167,6 +178,7 @@ function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', invi
       tick('Only who is invited can join', 'inviteOnly', inviteOnly),
       tick('Others do not see this room', 'hidden', hidden),
       tick('Only owners and moderators can write', 'moderated', moderated),
+      tick('Only owners and moderators can call @all', 'moderatorsCallAll', moderatorsCallAll),
       make('button', { className: 'go' }, 'Save')));
 }
 

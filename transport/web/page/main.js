@@ -2,9 +2,9 @@
 
 import { drawNodes, openAbout } from './about.js';
 import { basic, call, check, cluster, command, login, Refusal, watch } from './cluster.js';
-import { address, count, create, isForYou, isRoom, join, known, loadRooms, named, partner, place, select, setLoaded } from './rooms.js';
+import { address, author, count, create, isForYou, isRoom, join, known, loadRooms, named, partner, place, select, setLoaded } from './rooms.js';
 import { arrived, draw, openTalk } from './talk.js';
-import { $, capital, load, make, save } from './text.js';
+import { $, bare, capital, load, make, save } from './text.js';
 import { hint, logged, openOutbox, writeTo } from './write.js';
 
 const chat = $('#chat'), enter = $('#enter'), form = $('form', enter);
@@ -202,9 +202,9 @@ for (const event of ['pointerdown', 'keydown']) addEventListener(event, () => re
 let offered = false;
 
 function notify(message) {
-  const { id, from = 'Somebody', to, body } = message;
+  const { id, to } = message, from = author(message) || 'Somebody', body = bare(message.body);
   try {
-    const title = isRoom(to ?? '') ? `${from} in ${to}` : from;
+    const title = isRoom(to ?? '') && to !== message.from ? `${from} in ${to}` : from;
     new Notification(title, { body, tag: id }).onclick = () => { // one for all tabs
       focus();
       location.hash = address(partner(message));

@@ -1,7 +1,7 @@
 // The list of rooms and people: what is new, what there is to find, and what can be started.
 
 import { call, callOnce, cluster, command, login } from './cluster.js';
-import { $, clean, fill, icon, make, save, soon } from './text.js';
+import { $, bare, clean, fill, icon, make, save, soon } from './text.js';
 
 // The user's conversations. Each has the fields of ListConversations. The cluster gives each room and
 // each user one name, so the page only compares texts.
@@ -44,13 +44,17 @@ const plain = text => text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&');
 export const named = async (name, by = login.user, options = {}) =>
   (await call('History', { conversation: name, by, pageSize: 1 }, options)).conversation;
 
-// mentions reports whether a text has the user's name as a word.
-export const mentions = text =>
-  like(`(?<![\\p{L}\\p{N}])${plain(login.user)}(?![\\p{L}\\p{N}])`).test(text);
+// callsMe reports whether a message in a room calls the user. The cluster has decided that.
+export const callsMe = ({ from, attributes }) => !isMe(from) && (attributes?.calls ?? '').split(' ').some(name => name === 'all' || isMe(name));
+
+// isNews reports whether a message counts as unread. An edit does if it adds alerts.
+const isNews = ({ kind, attributes }) => !['reaction', 'redaction', 'redacted', 'edit'].includes(kind) || Boolean(attributes?.again);
 
 // isForYou reports whether a message is more for the user than for others.
-export const isForYou = ({ from, to, kind, body = '' }) =>
-  !isMe(from) && kind !== 'redaction' && (isRoom(to ?? '') ? mentions(body) : kind !== 'reaction');
+export const isForYou = message => !isMe(message.from) && isNews(message) && (!isRoom(message.to ?? '') || callsMe(message));
+
+// author returns the name to show for a message. A webhook has the name of its room, and one of its own.
+export const author = ({ from = '', attributes }) => attributes?.name ? `${from} (${attributes.name})` : from;
 
 // loaded is fulfilled when the list has come, which says what the user has read.
 export const { promise: loaded, resolve: setLoaded } = Promise.withResolvers();
@@ -89,7 +93,8 @@ export function select(name) {
 // count takes note of a new message. seen tells whether the user is looking at it.
 export function count(message, seen) {
   listed = message.id;
-  if (['reaction', 'redaction'].includes(message.kind)) return;
+  if (message.kind === 'edit' || message.kind === 'redaction') return recount();
+  if (!isNews(message)) return;
   const name = partner(message);
   if (!known(name)) conversations.set(name, { name, unread: 0, stranger: !isRoom(name) });
   const conversation = known(name);
@@ -97,9 +102,20 @@ export function count(message, seen) {
   conversation.last = message;
   if (!seen && !isMe(message.from)) {
     conversation.unread++;
-    conversation.mentioned ||= mentions(message.body ?? '');
+    conversation.mentioned ||= callsMe(message);
   }
+  if (isMe(message.from) && message.kind !== 'notice') read(name, message.id); // perhaps on another device
   update();
+}
+
+// recount asks the cluster what is unread, because only the cluster knows what a changed message was.
+let recounting = 0;
+function recount() {
+  recounting ||= setTimeout(async () => {
+    await sendMarks();
+    recounting = 0;
+    loadPage('', callOnce).catch(() => {});
+  }, 300 + 700 * Math.random());
 }
 
 // read takes note that the user has seen a conversation up to a message.
@@ -115,9 +131,14 @@ export function read(name, id) {
 const marks = new Map();
 let listed = '', acknowledged = '';
 
-function report() {
-  for (const [conversation, upTo] of marks) call('Mark', { user: login.user, conversation, upTo }).catch(() => {}); // the user may have left
+function sendMarks() {
+  const calls = [...marks].map(([conversation, upTo]) => call('Mark', { user: login.user, conversation, upTo }));
   marks.clear();
+  return Promise.allSettled(calls); // the user may have left
+}
+
+function report() {
+  sendMarks();
   // Only the mailbox keeps the messages of senders who are no users, so these must be read first.
   const waits = [...conversations.values()].some(({ stranger, unread }) => stranger && unread);
   if (document.hidden || waits || listed === acknowledged) return;
@@ -249,8 +270,9 @@ export const sigil = name => isRoom(name) ? make('i', { className: 'sigil' }, '#
   : make('i', { className: isHere(name) ? 'sigil here' : 'sigil', role: 'img', ariaLabel: isHere(name) ? 'here' : 'away' });
 
 // line returns a message as one line, for lists.
-export function line({ kind, from, to, body = '' }) {
-  const who = isMe(from) ? 'You' : isRoom(to ?? '') ? from : '';
+export function line(message) {
+  const { kind, from, to } = message, body = bare(message.body);
+  const who = isMe(from) ? 'You' : isRoom(to ?? '') ? author(message) : '';
   if (kind === 'redacted' || kind === 'redaction') return `${who || from} took a message back`;
   if (kind === 'action') return `${from} ${body}`.slice(0, 200);
   return ((who && `\u2068${who}\u2069: `) + body).slice(0, 200); // in Arabic or Hebrew, the name stays in its place

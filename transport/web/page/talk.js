@@ -1,14 +1,15 @@
 // The open conversation: its messages, and the way through all that is kept.
 
 import { call, login } from './cluster.js';
-import { address, create, isMe, isRoom, isStranger, join, known, loaded, mentions, partner, read } from './rooms.js';
-import { $, day, fill, icon, list, make, rich, soon, time } from './text.js';
-import { answer, drop, outbox, send } from './write.js';
+import { address, author, callsMe, create, isMe, isRoom, isStranger, join, known, loaded, partner, read } from './rooms.js';
+import { $, bare, day, fill, icon, list, make, rich, soon, time } from './text.js';
+import { answer, drop, edit, outbox, send } from './write.js';
 
 const log = $('.log'), newest = $('#newest');
 
 const page = 100; // messages to load at a time
 const most = ({ name }) => isStranger(name) ? 10 * page : 4 * page; // messages to hold and to draw
+const beforeAll = '0000000000002'; // an id
 const together = 5 * 60e3;
 const reactions = { __proto__: null, '👍': 'Thumbs up', '🙏': 'Thank you', '🎉': 'Party', '👀': 'I am looking' };
 
@@ -45,8 +46,7 @@ export function arrived(message) {
   const own = talks.get(name);
   if (!own) return false;
   own.refused = null; // a sender without a history can still write
-  const old = message.kind === 'redaction' && own.messages.find(({ id }) => id === message.attributes?.re);
-  if (old) Object.assign(old, { kind: 'redacted', body: '' });
+  amend(own, message);
   own.end = message.id;
   if (!own.newer) {
     if (message.id > own.messages.at(-1)?.id) own.messages.push(message); // add sorts them all
@@ -55,6 +55,14 @@ export function arrived(message) {
   }
   draw();
   return own === talk && looking();
+}
+
+// amend changes the message that an edit or a redaction is about.
+function amend(talk, { id, kind, body, attributes }) {
+  const old = (kind === 'edit' || kind === 'redaction') && talk.messages.find(({ id }) => id === attributes?.re);
+  if (!old || old.kind === 'redacted' || old.attributes?.edited > id) return;
+  if (kind === 'redaction') Object.assign(old, { kind: 'redacted', body: '', attributes: {} });
+  else Object.assign(old, { body, attributes: { ...old.attributes, calls: attributes.calls, edited: id } });
 }
 
 // showMoves says who has joined the open room, and who has left it.
@@ -86,6 +94,7 @@ async function loadAfter(talk, id) {
 function add(talk, messages) {
   const all = new Map([...talk.messages, ...messages].map(message => [message.id, message]));
   talk.messages = [...all.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
+  for (const message of talk.messages) amend(talk, message); // the watch can be faster than the history
 }
 
 function dropOld(talk) {
@@ -111,7 +120,7 @@ async function latest(talk) {
 async function jump(talk, id) {
   if (!talk.messages.some(message => message.id === id)) {
     const { messages: before = [] } = await history(talk, { before: id });
-    const { messages: after, newer } = await loadAfter(talk, before.at(-1)?.id ?? '0000000000002');
+    const { messages: after, newer } = await loadAfter(talk, before.at(-1)?.id ?? beforeAll);
     Object.assign(talk, { messages: [...before, ...after], older: true, newer });
   }
   drawNow();
@@ -164,7 +173,7 @@ newest.addEventListener('click', async () => {
 // see marks the conversation as read if the user looks at its end.
 function see() {
   const last = talk.messages.at(-1);
-  if (last && looking()) read(talk.name, last.id);
+  if (last && looking()) read(talk.name, [last.id, known(talk.name)?.last?.id ?? ''].sort()[1]); // the history has no edits
 }
 
 addEventListener('focus', () => {
@@ -198,7 +207,7 @@ function rows(talk) {
   const gone = new Set(talk.messages.filter(({ attributes }) => attributes?.of === 'reaction').map(({ attributes }) => attributes.re));
   const shown = talk.messages.filter(({ id, kind }) => !silent(kind) && !gone.has(id));
   const ids = new Set(shown.map(({ id }) => id));
-  const waiting = outbox.filter(({ to, kind, id, logged }) => to === talk.name && !silent(kind) && !ids.has(id ?? logged));
+  const waiting = outbox.filter(({ to, kind, id, logged, failed }) => to === talk.name && (!silent(kind) || kind === 'edit' && failed) && !ids.has(id ?? logged));
   const all = [...shown, ...waiting], newestOwn = all.findLast(({ id, from }) => id && isMe(from));
   const marks = reactionsTo(talk.messages);
   const moves = Map.groupBy(talk.moves, ({ after }) => after);
@@ -236,7 +245,7 @@ function rows(talk) {
 }
 
 // silent reports whether a message changes another one, instead of being shown itself.
-const silent = kind => kind === 'reaction' || kind === 'redaction';
+const silent = kind => ['reaction', 'redaction', 'edit'].includes(kind);
 
 const divider = (kind, words) => ({ key: words, look: '', draw: () => make('li', { className: `mid ${kind}` }, make('span', {}, words)) });
 
@@ -259,7 +268,7 @@ const when = ({ time }) => new Date(time ?? Date.now());
 
 // follows reports whether a message continues what its sender has just said.
 const follows = (message, previous) => previous && message.kind !== 'action' && previous.kind !== 'action' &&
-  message.from === previous.from && when(message) - when(previous) < together;
+  author(message) === author(previous) && when(message) - when(previous) < together;
 
 // reactionsTo returns for each message the reactions to it: the ids by name, by emoji.
 function reactionsTo(messages) {
@@ -276,19 +285,20 @@ const isLong = body => body.length + 80 * body.split('\n').length > 4000;
 function row(message, more, newestOwn, marks = new Map()) {
   const { id, kind, from = '', attributes, failed } = message, mine = isMe(from);
   const answered = attributes?.re && talk.messages.find(({ id }) => id === attributes.re);
-  message.tome ??= !mine && mentions(message.body ?? '');
-  const names = ['msg', more && 'more', mine && 'mine', message.tome && 'tome', !id && 'sending', id && id === talk.aim && 'aim',
+  const waiting = id && outbox.findLast(entry => entry.kind === 'edit' && entry.attributes.re === id && !entry.id && !entry.failed), kept = id && !waiting;
+  const names = ['msg', more && 'more', mine && 'mine', callsMe(message) && 'tome', !kept && 'sending', id && id === talk.aim && 'aim',
     isLong(message.body ?? '') && 'long', kind === 'action' && 'act', kind === 'redacted' && 'gone'].filter(Boolean).join(' ');
   const counts = kind === 'redacted' ? [] : [...marks].slice(0, 20).map(([emoji, by]) => [emoji, by.size, by.has(login.user)]);
   return {
     key: id ?? message.session + message.sequence,
-    look: [names, newestOwn, counts, message.time, kind, answered && `answers ${answered.kind}`, failed, !id && waitingWord()].join(),
+    look: [names, newestOwn, counts, message.time, kind, attributes?.edited, waiting?.sequence, answered && `answers ${answered.kind} ${answered.attributes?.edited}`, failed, !kept && waitingWord()].join(),
     draw: () => make('li', { className: names },
       kind !== 'action' && make('b', { className: 'who' }, make('bdi', {}, from), attributes?.name && make('bdi', {}, ` (${attributes.name})`)),
       make('div', { className: 'text' },
         attributes?.re && make('a', { className: 're', href: address(talk.name, attributes.re) },
-          icon('re'), make('span', { className: 'sr' }, 'Answer to '), answered ? [make('b', {}, answered.from), ' ', answered.body || 'a message that was taken back'] : 'an earlier message'),
-        words(message),
+          icon('re'), make('span', { className: 'sr' }, 'Answer to '), answered ? [make('b', {}, author(answered)), ' ', bare(answered.body) || 'a message that was taken back'] : 'an earlier message'),
+        words({ ...message, body: (waiting || message).body }),
+        attributes?.edited && firstText(message),
         failed && make('p', { className: 'wrong' }, failed, ' ',
           make('button', { type: 'button', onclick: () => { drop(message); send({ to: message.to, body: message.body, kind, attributes }); } }, 'Send again'), ' ',
           make('button', { type: 'button', onclick: () => drop(message) }, 'Remove')),
@@ -296,7 +306,7 @@ function row(message, more, newestOwn, marks = new Map()) {
           make('li', {}, make('button', { type: 'button', ariaPressed: pressed, ariaLabel: `${reactions[emoji] ?? emoji}, ${n}${pressed ? ', with yours' : ''}`, onclick: () => react(message, emoji) },
             emoji, ' ', make('span', {}, n)))))),
       make('div', { className: 'when' },
-        !failed && (newestOwn || !id) && sign(id),
+        !failed && (newestOwn || !kept) && sign(kept),
         message.time && make('a', { href: address(talk.name, id) }, time(message.time)),
         id && talk.name && make('button', { className: 'icon do', type: 'button', ariaLabel: 'Answer, react and more', popovertarget: 'menu', onclick: () => openMenu(message) }, icon('dots')))),
   };
@@ -309,11 +319,23 @@ const sign = kept => make('button', { className: 'kept', type: 'button', popover
   make('span', { className: 'trio', ariaHidden: true }, make('i'), make('i'), make('i')),
   make('span', { className: 'word' }, kept ? 'Kept' : waitingWord()));
 
-function words({ kind, from, body = '' }) {
+// firstText says that a message was edited, and shows on request what it said at first.
+function firstText({ id }) {
+  const here = talk, text = make('p');
+  const ontoggle = async () => {
+    const range = { asSent: true, pageSize: 1 }, { messages: [before] = [] } = await history(here, { ...range, before: id });
+    const { messages: [first] = [] } = await history(here, { ...range, after: before?.id ?? beforeAll });
+    text.textContent = first?.id === id ? `At first: ${first.body ?? ''}` : 'The first text is no longer kept.';
+  };
+  return make('details', { className: 'edited', ontoggle }, make('summary', {}, 'edited'), text);
+}
+
+function words(message) {
+  const { kind, from, body = '' } = message;
   if (kind === 'redacted') return make('p', {}, 'took this message back');
   if (kind === 'action') return make('p', { dir: 'auto' }, make('b', {}, make('bdi', {}, from)), ' ', body);
   return rich(body, name => {
-    if (name[0] === '@' && isMe(name.slice(1))) return make('mark', {}, name);
+    if (name[0] === '@' && callsMe(message) && (isMe(name.slice(1)) || /^@(all|here)$/.test(name))) return make('mark', {}, name);
     if (/^#\p{L}/u.test(name)) return make('a', { href: address(name) }, name);
   });
 }
@@ -347,6 +369,15 @@ function react(message, emoji) {
 // what it was.
 const takeBack = (id, of = 'message') => send({ to: talk.name, kind: 'redaction', body: '', attributes: { re: id, of } });
 
+const canEdit = ({ from, kind }) => isMe(from) && !silent(kind) && kind !== 'redacted';
+
+$('#text').addEventListener('keydown', event => {
+  const last = event.key === 'ArrowUp' && !event.target.value && talk.messages.findLast(canEdit);
+  if (!last) return;
+  event.preventDefault();
+  edit(last);
+});
+
 function openMenu(message) {
   const menu = $('#menu');
   const item = (words, onclick) => make('button', { type: 'button', onclick: () => { menu.hidePopover(); onclick(); } }, words);
@@ -354,6 +385,7 @@ function openMenu(message) {
     make('p', { className: 'marks' }, Object.entries(reactions).map(([emoji, ariaLabel]) =>
       Object.assign(item(emoji, () => react(message, emoji)), { ariaLabel }))),
     item('Answer', () => answer(message)),
+    canEdit(message) ? item('Edit', () => edit(message)) : '',
     item('Copy link', () => {
       const link = new URL(address(talk.name, message.id), location);
       if (navigator.clipboard) navigator.clipboard.writeText(link);

@@ -59,50 +59,96 @@ export function fill(list, rows) {
 
 const controls = element => [...element.querySelectorAll('a, button, input, summary')];
 
-// The parts of a text that are more than text: code, links, and names of rooms and people.
-const block = /```(?:\w*\n)?([^]*?)```/;
-const part = /`([^`\n]+)`|\b(https?:\/\/[^\s<>"\u2066-\u2069]+)|(?<![\p{L}\p{N}/&#@])([#@][\p{L}\p{N}][^\s#@,*?!:;/()<>"'\u2066-\u2069]*)/gu;
+// The parts of a text that are more than text. Marks count only at the borders of words, so
+// "rm *.tmp *.log" and __init__ stay. Package markup has the same rules.
+const block = /(```(?:\w*\n)?)([^]*?)(\n?```)/;
+const lead = /^(?:(> ?)(?![>=])|( {0,8}[-*•] )|( {0,8}\d{1,3}\. ))/;
+const part = new RegExp([
+  /`(?<code>[^`\n]+)`/,
+  /\[(?<label>(?:[^[\]\n]|\[[^[\]\n]*\])+)\]\((?<target>(?:https?:\/\/|mailto:)[^\s()]+)\)/,
+  /<(?<target2>https?:\/\/[^\s<>|]+)\|(?<label2>[^<>\n]+)>/,
+  /\b(?<url>https?:\/\/[^\s<>"\u2066-\u2069]+)/,
+  /(?<![\p{L}\p{N}/&#@])(?<name>[#@][\p{L}\p{N}][^\s#@,*?!:;/()<>"'\u2066-\u2069]*)/u,
+  /(?<=^|[\s(["'])(?<mark>\*\*|[*_~])(?![\s./]|\k<mark>)(?<inner>(?:`[^`\n]+`|(?![\s(["']\k<mark>)[^`\n]){1,2000}?)(?<![\s/]|\k<mark>)\k<mark>(?=$|[\s.,;:!?)\]"'])/,
+].map(({ source }) => source).join('|'), 'gu');
 
 // The rest of a message with more parts is plain text. Otherwise, one message with thousands of
 // parts could stop the page of everybody who sees it.
 const maxParts = 200;
 
+// typed returns an element that knows the marks that were typed around it.
+const typed = (element, open, close = '') => (Object.assign(element.dataset, { open, close }), element);
+
 // rich returns the paragraphs of a text. link(name) returns an element for #room or @name, or
 // nothing if there is none.
 export function rich(text, link) {
-  const pieces = text.split(block);
-  return (pieces.length > maxParts ? [text] : pieces).map((piece, i) => {
-    if (i % 2) return make('pre', { tabIndex: 0 }, make('code', {}, piece.replace(/\n$/, '')));
-    piece = piece.replace(/^\n|\n$/g, '');
-    return piece && make('p', { dir: 'auto' }, inline(piece, link));
-  }).filter(Boolean);
+  const all = text.split(block), pieces = all.length > 2 * maxParts ? [text] : all, budget = { parts: maxParts, link };
+  return pieces.flatMap((piece, i) => {
+    if (i % 4 === 2) return typed(make('pre', { tabIndex: 0 }, make('code', {}, piece)), pieces[i - 1], pieces[i + 1]);
+    return i % 4 ? [] : paragraphs(piece.replace(/^\n|\n$/g, ''), budget);
+  });
 }
 
-function inline(text, link) {
+// paragraphs returns a text without blocks of code as paragraphs, quotes and lists.
+function paragraphs(text, budget) {
+  const groups = [];
+  for (const line of text ? text.split('\n') : []) {
+    const [mark = '', quote, bullet] = budget.parts > maxParts / 2 && lead.exec(line) || [];
+    const tag = quote ? 'blockquote' : bullet ? 'ul' : mark ? 'ol' : 'p';
+    if (mark) budget.parts--;
+    if (groups.at(-1)?.tag !== tag) groups.push({ tag, lines: [] });
+    groups.at(-1).lines.push([mark, line.slice(mark.length)]);
+  }
+  return groups.map(({ tag, lines }) => make(tag, { dir: 'auto' }, tag === 'p' ? inline(lines.map(line => line[1]).join('\n'), budget)
+    : lines.map(([mark, words]) => typed(make(tag === 'blockquote' ? 'p' : 'li', tag === 'ol' ? { value: parseInt(mark) } : {}, inline(words, budget)), mark))));
+}
+
+const anchor = (href, words) => make('a', { href, title: href, target: '_blank', rel: 'noopener noreferrer' }, words);
+
+function inline(text, budget) {
   const nodes = [];
   let end = 0;
-  const add = (match, length, node) => {
-    if (!node) return;
-    nodes.push(text.slice(end, match.index), node);
-    end = match.index + length;
-  };
-  let parts = 0;
-  for (const match of text.matchAll(part)) {
-    if (++parts > maxParts) break;
-    const [, code, url, name] = match;
-    if (code) add(match, match[0].length, make('code', {}, code));
+  for (const { 0: whole, index, groups } of text.matchAll(part)) {
+    if (budget.parts-- <= 0) break;
+    const { code, label2, target2, label = label2, target = target2, url, name, mark, inner } = groups;
+    const add = (node, { length } = whole) => {
+      if (!node) return;
+      nodes.push(text.slice(end, index), node);
+      end = index + length;
+    };
+    if (code) add(typed(make('code', {}, code), '`', '`'));
+    if (mark) add(typed(make({ _: 'em', '~': 's' }[mark] ?? 'strong', {}, inline(inner, budget)), mark, mark));
+    if (target && URL.canParse(target)) { // a label that looks like an address must not hide another one
+      const poses = /^(?:https?:|www\.|[\w.-]+\.[a-z]{2,}(?:\/|$))/i.test(label.trim()) && new URL(target).host !== label;
+      add(poses ? anchor(target, whole) : typed(anchor(target, label), ...label2 ? [`<${target}|`, '>'] : ['[', `](${target})`]));
+    }
     if (url) {
-      const address = trimEnd(url, url.includes('(') ? '.,;:!?\'"*' : '.,;:!?\'"*)]');
-      if (URL.canParse(address)) add(match, address.length, make('a', { href: address, target: '_blank', rel: 'noopener noreferrer' }, address.replace(/^https?:\/\//, '')));
+      const address = trimEnd(url, url.includes('(') ? '.,;:!?\'"*' : '.,;:!?\'"*)]'), [scheme] = /^\w+:../.exec(url);
+      if (URL.canParse(address)) add(typed(anchor(address, address.slice(scheme.length)), scheme), address);
     }
-    if (name) {
-      const known = trimEnd(name, '.-');
-      add(match, known.length, link(known));
-    }
+    if (name) add(budget.link(trimEnd(name, '.-')), trimEnd(name, '.-'));
   }
   nodes.push(text.slice(end));
   return nodes;
 }
+
+// bare returns the beginning of a text without its marks, for lists and notifications.
+export const bare = (text = '') => rich(text.slice(0, 500), () => {}).flatMap(block => block.matches('p') ? block : [...block.children]).map(line => line.textContent).join(' ');
+
+// Copying gives the text as it was typed. A part of code stays without its marks, for the shell.
+addEventListener('copy', event => {
+  const selection = getSelection(), words = String(selection).trim();
+  if (!words || !event.target.closest?.('.log')) return;
+  const range = selection.getRangeAt(0).cloneRange(), start = range.startContainer.parentElement;
+  if (start.closest('code')?.textContent.includes(words)) return;
+  for (let around = start; around?.closest('.text') && around.textContent.trim() === words; around = around.parentElement) range.selectNode(around);
+  const copy = range.cloneContents(), each = (selector, act) => copy.querySelectorAll(selector).forEach(act);
+  each('button, .sr, .edited', element => element.remove());
+  each('[data-open]', element => element.textContent && (element.prepend(element.dataset.open), element.append(element.dataset.close)));
+  each('p, li, pre, .who, .re', element => element.append('\n'));
+  event.clipboardData.setData('text/plain', copy.textContent.trimEnd());
+  event.preventDefault();
+});
 
 // trimEnd is no regular expression, because those need quadratic time for a long row of dots.
 function trimEnd(text, characters) {

@@ -5,8 +5,8 @@
 // once, also if several tabs send them.
 
 import { call, login, Refusal } from './cluster.js';
-import { address, isMe, join, leave, loaded, look, named, setRole, setTopic } from './rooms.js';
-import { $, capital, fill, list, load, make, save } from './text.js';
+import { address, author, isMe, join, leave, loaded, look, named, setRole, setTopic } from './rooms.js';
+import { $, bare, capital, fill, list, load, make, save } from './text.js';
 
 // The messages that the log does not show yet, the oldest first. Each one has the fields of a
 // message. A majority has it when it has an id. If it was not sent, failed says why.
@@ -105,7 +105,7 @@ async function renumber() {
 /* The text field */
 
 const form = $('#write'), field = $('#text');
-let to = '', answered = null;
+let to = '', answered = null, edited = null;
 
 // writeTo makes a conversation the one in which the user writes.
 export function writeTo(name) {
@@ -122,11 +122,21 @@ export function writeTo(name) {
 
 // answer makes the next message an answer to this one.
 export function answer(message) {
-  answered = message;
+  if (edited) field.value = load('draft.' + to) ?? '';
+  [answered, edited] = [message, null];
   $('#answer').hidden = !message;
   if (!message) return;
-  $('#answer .re').replaceChildren(make('b', {}, message.from), ' ', message.body);
+  $('#answer .re').replaceChildren(make('b', {}, author(message)), ' ', bare(message.body));
   field.focus();
+}
+
+// edit puts the text of a message into the field. The draft comes back afterwards.
+export function edit(message) {
+  answer(message);
+  $('#answer b').textContent = 'Editing';
+  edited = message;
+  field.value = message.body ?? '';
+  typed();
 }
 
 const commands = {
@@ -162,6 +172,10 @@ function say(message) {
 async function submit() {
   const text = field.value.trim(), [, name, words] = /^\/([a-z]+)(?:\s+([^]*))?$/.exec(text) ?? [];
   if (!text) return;
+  if (edited) {
+    if (text !== edited.body) send({ to, kind: 'edit', body: text, attributes: { re: edited.id } });
+    return answer(null);
+  }
   if (name && !commands[name]) return hint(`There is no command /${name}. To send the text, begin with //.`);
   hint('');
   field.value = '';
@@ -180,7 +194,7 @@ export const hint = (...words) => $('#hint').replaceChildren(...words);
 
 // typed keeps the draft, gives the field its height, and shows the commands after a slash.
 function typed() {
-  save('draft.' + to, field.value || null);
+  if (!edited) save('draft.' + to, field.value || null);
   if (!CSS.supports('field-sizing', 'content')) {
     field.style.height = 'auto';
     field.style.height = field.scrollHeight + 'px';
@@ -226,6 +240,7 @@ form.addEventListener('submit', event => {
   submit();
 });
 field.addEventListener('keydown', event => {
+  if (event.key === 'Escape') answer(null);
   if (event.key !== 'Enter' || event.shiftKey || event.isComposing || matchMedia('(pointer: coarse)').matches) return;
   event.preventDefault();
   submit();
