@@ -320,7 +320,7 @@ type Refuse struct{ Code Code }
 
 // GetPolicy asks for the policy of the cluster.
 //
-// Result: [CodeOK] with Policy.
+// Result: [CodeOK] with Policy and MaxBody.
 type GetPolicy struct{}
 
 // Tokens asks for the tokens of a user.

@@ -323,6 +323,9 @@ type Result struct {
 	Activity *Activity // Status
 
 	Conversations []Conversation // Conversations
+	Profile       *Profile       // GetProfile
+	Rooms         []RoomSummary  // Rooms
+	MaxBody       uint64         // GetPolicy: the maximum size of a message's body in bytes
 
 	Policy  *Policy  // GetPolicy
 	Tokens  []Token  // Tokens

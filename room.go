@@ -41,6 +41,16 @@ type Room struct {
 	Members  []RoomMembership // sorted by name; members also see users who are invited or banned
 	Messages uint64           // kept messages
 	Bytes    uint64           // of their texts
+	// Removed are users who have not left by themselves, as far as the node remembers since its start.
+	// Only members and these users see that.
+	Removed []string
+}
+
+// RoomSummary describes a room for users who look for one.
+type RoomSummary struct {
+	Name     string
+	Settings RoomSettings
+	Members  uint32
 }
 
 // RoomMembership is the role of a user in a room.
@@ -95,6 +105,8 @@ type Rooms struct {
 	Limit   int
 	By      string // also hidden rooms of this user. The [Service] of a login sets it
 	All     bool   // also all other hidden rooms. The [Service] of a login sets it
+
+	Summaries bool // the result also has Rooms, and at most 100 names
 }
 
 // ShowRoom asks for the description of a room.

@@ -113,6 +113,11 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns s
 			return s.permitRoom(q.Of, parley.ScopeRead), ""
 		}
 		return s.permitReading(q.By)
+	case parley.GetProfile: // it can have secrets of devices
+		if refusal := s.permitScope(parley.ScopeFull); refusal.Code != parley.CodeOK {
+			return refusal, ""
+		}
+		return s.permitReading(q.User)
 	case parley.Conversations:
 		return s.permitReading(q.User)
 	case parley.Presence:

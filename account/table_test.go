@@ -27,6 +27,8 @@ Send             L   +   +   +   P   +   L   L   P
 MaySend          L   +   +   +   P   +   L   L   P
 Ack              L   +   P   P   +   +   L   L   P
 Mark             L   +   P   P   +   +   L   L   P
+SetProfile       L   +   P   P   P   +   L   L   P
+GetProfile       L   +   P   P   P   +   L   L   P
 OpenSession      +   +   +   +   +   +   +   +   +
 SetPassword      L   +   P   P   P   +   L   L   +
 AddToken         L   +   P   P   P   P   P   P   +
@@ -66,6 +68,8 @@ Send             +   +   P
 MaySend          +   +   P
 Ack              +   +   P
 Mark             +   +   P
+SetProfile       +   +   P
+GetProfile       +   +   P
 OpenSession      +   +   +
 SetPassword      +   +   +
 AddToken         L   P   14
@@ -104,6 +108,8 @@ Send             +   +   +   +   P   +   L   L   P
 MaySend          +   +   +   +   P   +   L   L   P
 Ack              L   +   P   P   +   +   L   L   P
 Mark             L   +   P   P   +   +   L   L   P
+SetProfile       L   +   P   P   P   +   L   L   P
+GetProfile       L   +   P   P   P   +   L   L   P
 OpenSession      +   +   +   +   +   +   +   +   +
 SetPassword      L   +   P   P   P   +   L   L   +
 AddToken         L   +   P   P   P   P   P   P   +
@@ -142,6 +148,8 @@ Send             +   L   +   L   P   L   L   L   P   P
 MaySend          +   L   +   L   P   L   L   L   P   P
 Ack              L   L   P   P   L   L   L   L   P   P
 Mark             L   L   P   P   L   L   L   L   P   P
+SetProfile       L   L   P   P   P   L   L   L   P   P
+GetProfile       L   L   P   P   P   L   L   L   P   P
 OpenSession      +   +   +   +   +   +   +   +   +   +
 SetPassword      L   L   P   P   P   L   L   L   P   +
 AddToken         L   L   P   P   P   P   P   P   P   +
@@ -180,6 +188,8 @@ Send             +   +   P
 MaySend          +   +   P
 Ack              L   P   P
 Mark             L   P   P
+SetProfile       L   P   P
+GetProfile       L   P   P
 OpenSession      +   +   +
 SetPassword      L   P   +
 AddToken         L   P   14
@@ -367,6 +377,8 @@ func (s *stage) command(svc parley.Service, row string) parley.Command {
 		return parley.Send{To: "bob", Body: "hello"}
 	case "Ack":
 		return parley.Ack{User: s.about, UpTo: 1}
+	case "SetProfile":
+		return parley.SetProfile{User: s.about, Item: "muted:bob", Value: "yes"}
 	case "Mark":
 		return parley.Mark{User: s.about, Conversation: "bob", UpTo: 1}
 	case "CreateRoom":
@@ -407,6 +419,8 @@ func (s *stage) query(row string) parley.Query {
 		return parley.Users{}
 	case "Inbox":
 		return parley.Inbox{User: s.about}
+	case "GetProfile":
+		return parley.GetProfile{User: s.about}
 	case "MaySend":
 		return parley.MaySend{To: "bob"}
 	case "Presence":

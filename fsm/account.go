@@ -179,6 +179,8 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		v.invites++
 		_, ok := readInvite(payload)
 		return ok
+	case strings.HasPrefix(key, "p"):
+		return v.profileRecord(key, payload)
 	case strings.HasPrefix(key, "r"), strings.HasPrefix(key, "m"):
 		return v.roomRecord(key, payload)
 	}

@@ -53,6 +53,8 @@ func perform(st *state, o *op) reply {
 		st.limits = *o.limits
 	case opSetVersion:
 		st.version.Store(max(st.version.Load(), o.version))
+	case opSetProfile:
+		return setProfile(st, o)
 	case opMark:
 		return mark(st, o)
 	case opTrimRoom:
@@ -109,6 +111,7 @@ func remove(st *state, o *op) reply {
 	st.events = append(st.events, Event{Kind: EventDeleted, Key: o.name, Incarnation: box.incarnation})
 	st.removeMailbox(box)
 	st.leaveRooms(o.name)
+	st.dropProfile(o.name)
 	for _, other := range slices.Clone(st.talksOf[o.name]) {
 		st.removeTalk(o.name, other)
 	}

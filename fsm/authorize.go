@@ -23,7 +23,7 @@ func authorize(st *state, o *op) reply {
 	switch o.kind {
 	case opSend:
 		return authorizeSend(st, o)
-	case opAck, opMark, opDelete, opStorePassword, opAddToken, opRevokeToken:
+	case opAck, opMark, opSetProfile, opDelete, opStorePassword, opAddToken, opRevokeToken:
 		return authorizeOwner(st, o)
 	case opSetDisabled, opSetPolicy, opAddInvite, opRevokeInvite:
 		if o.as.kind != asAdmin {
@@ -102,11 +102,11 @@ func (st *state) nameSender(o *op) {
 
 // authorizeOwner checks commands about one user. Only that user may make them, or an
 // administrator. If the policy says AuthOpen and the user has no password, everybody may.
-// Administrators cannot say what a user has read.
+// Administrators cannot say what a user has read, or change a profile.
 func authorizeOwner(st *state, o *op) reply {
 	open := st.policy.Auth == parley.AuthOpen && o.kind != opAddToken && st.login(o.name) == nil
 	switch {
-	case o.as.kind == asAdmin && o.kind != opAck && o.kind != opMark, o.as.kind == asUser && o.as.name == o.name:
+	case o.as.kind == asAdmin && o.kind != opAck && o.kind != opMark && o.kind != opSetProfile, o.as.kind == asUser && o.as.name == o.name:
 		return reply{}
 	case o.as.kind == asAdmin, o.as.kind == asUser && !open:
 		return reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}

@@ -208,6 +208,8 @@ func (c *clients) command() parley.Command {
 	case 21, 22:
 		values := map[string]string{parley.AttrKind: choose(c, parley.KindRedaction, parley.KindReaction, c.text), parley.AttrRe: c.id().String()}
 		return parley.Send{From: c.name(), To: c.name(), Body: choose(c, "", c.body()), Attributes: parley.MakeAttributes(values)}
+	case 28:
+		return parley.SetProfile{User: c.name(), Item: choose(c, "key", c.text), Value: choose(c, "", c.body())}
 	case 24:
 		return parley.SetDisabled{User: c.name(), Disabled: c.roll(2) == 1}
 	case 23:

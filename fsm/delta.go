@@ -58,6 +58,7 @@ const (
 	costChange  = 128
 	costRead    = 8
 	costName    = 48
+	costItem    = 64
 	costSession = 160
 	costReply   = 16
 	costMessage = 500             // 100 on disk. But each needs 16 bytes of memory, which is more scarce

@@ -99,6 +99,8 @@ func (o *op) fill(r parley.Request) (rep reply) {
 	case parley.Ack:
 		o.id, o.rooms = c.UpTo, c.Rooms
 		return o.fillUser(opAck, c.User)
+	case parley.SetProfile:
+		return o.fillProfile(c)
 	case parley.Mark:
 		if o.conversation, rep = foldConversation(c.Conversation); rep.code != parley.CodeOK {
 			return rep

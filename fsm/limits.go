@@ -38,9 +38,12 @@ const (
 	maxAllTalks    = 500_000   // of all users; each needs 400 bytes of memory
 	maxBans        = 1000      // of one room; the names need not be those of users, so nothing else limits them
 	maxKeepDays    = 36500
-	maxEdits       = 20   // of one message
-	maxKeys        = 4000 // messages of a room that parley.AttrKey finds: the newest ones
-	maxHooks       = 256  // of one room
+	maxItemKey     = 128      // bytes of a key in a profile
+	maxProfile     = 64 << 10 // bytes of a user's profile
+	maxProfiles    = 64 << 20 // bytes of all profiles, which are in memory
+	maxEdits       = 20       // of one message
+	maxKeys        = 4000     // messages of a room that parley.AttrKey finds: the newest ones
+	maxHooks       = 256      // of one room
 )
 
 // The shares. What a client stores is counted, and everybody has a share of each limit. A share says how
@@ -74,6 +77,14 @@ func (a *actor) memberShare(role parley.RoomRole) uint64 {
 		return a.share(maxMembers / 2)
 	}
 	return a.share(maxMembers)
+}
+
+// profileShare is the share of a profile of this size in maxProfiles. Large profiles leave a half to small ones.
+func (a *actor) profileShare(size uint64) uint64 {
+	if size > maxProfile/16 {
+		return a.share(maxProfiles / 2)
+	}
+	return a.share(maxProfiles)
 }
 
 // senderShare is the share of a sender in a limit for the unread messages of a user. used is how much

@@ -41,6 +41,8 @@ const (
 
 	opMark     opKind = 22 // name, conversation, id
 	opTrimRoom opKind = 23 // name
+
+	opSetProfile opKind = 27 // name, item
 )
 
 // op is one command of an entry.
@@ -74,6 +76,7 @@ type op struct {
 	as        actor
 	account   *accountOp
 	room      *roomOp
+	item      *profileItem
 }
 
 // position combines the index of an entry and the number of a command in it. It increases
@@ -105,6 +108,8 @@ func (o *op) append(dst []byte) []byte {
 		dst = appendString(dst, o.name)
 		dst = binary.AppendUvarint(dst, uint64(o.id))
 		dst = appendBool(dst, o.rooms)
+	case opSetProfile:
+		dst = appendString(appendString(appendString(dst, o.name), o.item.key), o.item.value)
 	case opMark:
 		dst = binary.AppendUvarint(appendString(appendString(dst, o.name), o.conversation), uint64(o.id))
 	case opDelete, opTrimRoom:
@@ -159,6 +164,11 @@ func (o *op) read(r *reader) (known bool) {
 	case opAck:
 		o.name = readName(r)
 		o.id, o.rooms = parley.MessageID(r.uvarint()), r.bool()
+	case opSetProfile:
+		o.name, o.item = readName(r), &profileItem{r.string(maxItemKey), r.string(maxProfile)}
+		if o.item.key == "" {
+			r.fail()
+		}
 	case opMark:
 		o.name, o.conversation = readName(r), readName(r)
 		o.id = parley.MessageID(r.uvarint())

@@ -62,7 +62,7 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 		r.Session = parley.NewSessionID(f.Applied())
 	case parley.GetPolicy:
 		policy := f.Policy()
-		r.Policy = &policy
+		r.Policy, r.MaxBody = &policy, f.Limits().BodyBytes
 	case parley.Users:
 		r = f.listUsers(q)
 	case parley.Rooms:
@@ -79,6 +79,8 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 		r, about = f.conversations(q), q.User
 	case parley.History:
 		r, about = f.history(q), q.Of
+	case parley.GetProfile:
+		r, about = f.getProfile(q), q.User
 	case parley.MaySend:
 		r, about = f.MaySend(q), q.To
 	default:

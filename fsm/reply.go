@@ -67,6 +67,10 @@ const (
 	reasonNoHook     reason = 75
 	reasonTokenTaken reason = 76
 
+	reasonItemKey  reason = 105
+	reasonProfile  reason = 106
+	reasonProfiles reason = 107
+
 	reasonRooms       reason = 40
 	reasonRoomsOfUser reason = 41
 	reasonRoomMembers reason = 42
@@ -120,6 +124,10 @@ var reasonTexts = map[reason]string{
 	reasonNameRoom:     name.ErrRoom.Error(),
 	reasonNameScripts:  name.ErrScripts.Error(),
 	reasonNameReserved: name.ErrReserved.Error(),
+
+	reasonItemKey:  fmt.Sprintf("a key in a profile must be valid UTF-8 with 1 to %d bytes", maxItemKey),
+	reasonProfile:  fmt.Sprintf("limit of %d bytes in the profile of a user reached: delete an item", maxProfile),
+	reasonProfiles: "limit of {value} bytes in the profiles of all users reached: delete an item",
 
 	reasonRooms:       "limit of {value} rooms reached",
 	reasonRoomsOfUser: "limit of {value} rooms for each user reached: leave one",

@@ -51,6 +51,11 @@ func (r *room) set(user string, m member) {
 	}
 }
 
+// size returns the number of members, without users who are invited or banned.
+func (r *room) size() int {
+	return r.count[parley.RoomMember] + r.count[parley.RoomModerator] + r.count[parley.RoomOwner]
+}
+
 type member struct {
 	role  parley.RoomRole
 	since uint64 // position of the command that made the user a member
@@ -277,7 +282,7 @@ func setRole(st *state, o *op, r *room, by parley.RoomRole) reply {
 	case was.role <= parley.RoomBanned && role > parley.RoomBanned && len(st.joined[user]) >= most:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: uint64(most)}
 	}
-	if role == parley.RoomMember && r.count[parley.RoomMember]+r.count[parley.RoomModerator]+r.count[parley.RoomOwner] == 0 {
+	if role == parley.RoomMember && r.size() == 0 {
 		role = parley.RoomOwner // otherwise nobody could ever moderate the room again
 	}
 	now := member{role, was.since, was.read}
@@ -285,6 +290,9 @@ func setRole(st *state, o *op, r *room, by parley.RoomRole) reply {
 		now.since, now.read = o.pos, o.pos
 	}
 	st.putMember(o.name, r, user, now)
+	if was.role >= parley.RoomMember && role < parley.RoomMember {
+		st.noteDeparture(o.name, user, !self)
+	}
 	return reply{}
 }
 
@@ -515,7 +523,13 @@ func (r *room) hiddenFrom(user string, all bool) bool {
 	return r.settings.Hidden && !all && r.members[user].role < parley.RoomInvited
 }
 
+// pageSummaries is how many summaries of rooms fit into a frame.
+const pageSummaries = 100
+
 func (f *FSM) listRooms(q parley.Rooms) parley.Result {
+	if q.Summaries && (q.Limit <= 0 || q.Limit > pageSummaries) {
+		q.Limit = pageSummaries
+	}
 	// If hidden rooms fill a page, the next one is long: a listing must not take a search for
 	// each of them.
 	for limit := q.Limit; ; limit = 0 {
@@ -528,9 +542,25 @@ func (f *FSM) listRooms(q parley.Rooms) parley.Result {
 			r.Names, r.More = r.Names[:q.Limit], true
 		}
 		if len(r.Names) > 0 || !r.More {
+			if q.Summaries {
+				r.Rooms = f.summaries(q, r.Names)
+			}
 			return r
 		}
 	}
+}
+
+// summaries describes those of the rooms that the user still sees.
+func (f *FSM) summaries(q parley.Rooms, names []string) (all []parley.RoomSummary) {
+	by := name.Key(q.By)
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	for _, room := range names {
+		if r := f.st.rooms[name.Key(room)]; r != nil && !r.hiddenFrom(by, q.All) {
+			all = append(all, parley.RoomSummary{Name: room, Settings: r.settings, Members: uint32(r.size())})
+		}
+	}
+	return all
 }
 
 // visible removes the rooms that are hidden from a user.
@@ -565,6 +595,11 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	for user, m := range r.members {
 		if inside || m.role >= parley.RoomMember || user == by {
 			out.Members = append(out.Members, parley.RoomMembership{User: user, Role: m.role})
+		}
+	}
+	for _, user := range f.st.removedFrom(key) {
+		if inside || user == by {
+			out.Removed = append(out.Removed, f.st.shownName(user, user))
 		}
 	}
 	f.mu.RUnlock() // nobody must wait while 100,000 names are sorted

@@ -133,6 +133,8 @@ func (s *script) line(line string) string {
 	case "alert": // #ROOM KEY FIRING/NEWEST TEXT
 		values := map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrKey: w[2], parley.AttrFiring: strings.ReplaceAll(w[3], "/", " ")}
 		r.Command = parley.Send{To: w[1], Body: strings.Join(w[4:], " "), Attributes: parley.MakeAttributes(values)}
+	case "setprofile": // USER KEY VALUE
+		r.Command = parley.SetProfile{User: w[1], Item: w[2], Value: w[3]}
 	case "mark":
 		r.Command = parley.Mark{User: w[1], Conversation: w[2], UpTo: parley.MessageID(s.pos(w[3]))}
 	case "ackrooms":
@@ -214,6 +216,8 @@ func (s *script) other(w []string) string {
 		return s.result(s.f.inbox(q))
 	case "tokens":
 		return s.tokens(w[1])
+	case "profile":
+		return s.result(s.f.getProfile(parley.GetProfile{User: w[1]}))
 	case "rooms":
 		return s.result(s.f.listRooms(parley.Rooms{}))
 	case "show":
@@ -311,6 +315,9 @@ func (s *script) result(r parley.Result) string {
 	}
 	for _, c := range r.Conversations {
 		fmt.Fprintf(&b, "  %s unread=%d mentioned=%v read=%d last: %s\n", c.Name, c.Unread, c.Mentioned, c.ReadUpTo>>16, c.Last.Body)
+	}
+	if r.Profile != nil {
+		fmt.Fprintf(&b, "  %.20q\n", r.Profile.Items)
 	}
 	if r.Room != nil {
 		fmt.Fprintf(&b, "  %s %+v kept=%d/%d\n", r.Room.Name, r.Room.Settings, r.Room.Messages, r.Room.Bytes)

@@ -37,6 +37,7 @@ type state struct {
 	history  uint64                     // space of the messages that rooms and talks keep
 	joined   map[string][]string        // rooms of each user; also those to which the user is invited
 	made     map[parley.Incarnation]int // how many rooms each user has created, and nobody has deleted
+	profiles profiles
 	talks
 	links    allLinks
 	edits    uint64            // in all links
@@ -44,6 +45,8 @@ type state struct {
 	logins   map[string]*login // cache; see login
 	revision *atomic.Uint64    // counts changes of accounts and of the policy
 	version  *atomic.Uint64    // see FSM.Version
+
+	departures []departure // the latest ones since the last start
 
 	events []Event // of the batch that is being applied
 	err    error   // a storage error: the state must not be used any more
@@ -56,7 +59,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		db: db, directory: c.directory, older: newDelta(0), active: newDelta(1),
 		raftMeta: c.raftMeta, counts: c.counts, policyMeta: c.policyMeta, limits: c.limits,
 		nodes: c.nodes, rooms: c.rooms, members: c.members, history: c.history, joined: c.joined, made: c.made, talks: c.talks,
-		links: c.links, edits: c.edits, redacted: make(map[uint64]bool),
+		links: c.links, edits: c.edits, redacted: make(map[uint64]bool), profiles: c.profiles,
 		logins: make(map[string]*login), revision: revision, version: version,
 	}
 	version.Store(c.version)

@@ -28,12 +28,14 @@ type contents struct {
 	made      map[parley.Incarnation]int
 	links     allLinks
 	edits     uint64
+	profiles  profiles
 	talks
 }
 
 func newContents() contents {
 	return contents{
-		nodes: make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
+		profiles: profiles{of: make(map[string]profile)},
+		nodes:    make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
 		directory: newDirectory(), rooms: make(map[string]*room), joined: make(map[string][]string),
 		links: make(allLinks), made: make(map[parley.Incarnation]int), talks: talks{talksOf: make(map[string][]string)},
 	}

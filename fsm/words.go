@@ -71,6 +71,8 @@ func (o *op) does() string {
 			return fmt.Sprintf("acknowledges the messages of %s and the user's rooms up to %v", o.name, o.id)
 		}
 		return fmt.Sprintf("acknowledges the messages of %s up to %v", o.name, o.id)
+	case opSetProfile: // a value can be a secret of a device
+		return fmt.Sprintf("sets %q in the profile of %s to %d bytes", o.item.key, o.name, len(o.item.value))
 	case opMark:
 		return fmt.Sprintf("marks %s as read by %s up to %v", o.conversation, o.name, o.id)
 	case opDelete:

@@ -16,6 +16,7 @@ func TestWords(t *testing.T) {
 	b := everyOp()
 	b.Add(parley.Request{Command: parley.Mark{User: "ann", Conversation: "#ops", UpTo: 1 << 40}})
 	b.Add(parley.Request{Command: parley.Send{To: "#ops", Body: "👍", Attributes: "kind=reaction\nre=000000001c000\n"}})
+	b.Add(parley.Request{Command: parley.SetProfile{User: "ann", Item: "device", Value: "a key"}})
 	b.AddTrimRoom("#ops")
 	entry := b.Encode(epoch)
 	stamp, commands, err := Words(entry, 5)

@@ -160,7 +160,7 @@ func (d *dice) secret() parley.Secret { return parley.Secret(d.text()) }
 func (d *dice) command() parley.Command {
 	expires := time.Unix(0, int64(d.number()>>1))
 	settings := parley.RoomSettings{Topic: d.text(), Hidden: d.roll(2) == 1, KeepMessages: uint32(d.number()), KeepDays: uint32(d.number())}
-	switch d.roll(22) {
+	switch d.roll(23) {
 	case 0:
 		return parley.Send{From: d.text(), To: d.text(), Body: d.text(), Attributes: parley.Attributes(d.text())}
 	case 1:
@@ -203,12 +203,14 @@ func (d *dice) command() parley.Command {
 		return parley.Mark{User: d.text(), Conversation: d.text(), UpTo: parley.MessageID(d.number())}
 	case 20:
 		return parley.Refuse{Code: parley.Code(d.number())}
+	case 21:
+		return parley.SetProfile{User: d.text(), Item: d.text(), Value: d.text()}
 	}
 	return parley.Send{From: "bob", To: "ann", Body: "hello"}
 }
 
 func (d *dice) query() parley.Query {
-	switch d.roll(11) {
+	switch d.roll(13) {
 	case 0:
 		return parley.Inbox{User: d.text(), After: parley.MessageID(d.number()), Limit: int(d.number())}
 	case 1:
@@ -231,6 +233,8 @@ func (d *dice) query() parley.Query {
 		return parley.Presence{Conversation: d.text(), By: d.text(), Writing: d.roll(2) == 1}
 	case 10:
 		return parley.MaySend{From: d.text(), To: d.text()}
+	case 11:
+		return parley.GetProfile{User: d.text()}
 	}
 	return parley.Invites{After: parley.TokenID(d.number())}
 }

@@ -135,6 +135,8 @@ func sizeOf(c parley.Command) int {
 	switch c := c.(type) {
 	case parley.Send:
 		size += len(c.From) + len(c.Body) + len(c.Attributes)
+	case parley.SetProfile:
+		size += len(c.Item) + len(c.Value)
 	case parley.Mark:
 		size += len(c.Conversation)
 	case parley.CreateRoom:

@@ -66,6 +66,8 @@ func Run(t *testing.T, newService func(t *testing.T) parley.Service) {
 			"EndedContext":       checkEndedContext,
 			"Status":             checkStatus,
 			"Rooms":              checkRooms,
+			"Profile":            checkProfile,
+			"Removed":            checkRemoved,
 		}
 		for name, check := range checks {
 			if strings.HasPrefix(name, "Watch") {

@@ -64,6 +64,10 @@ func checkRooms(s *suite) {
 	if got := s.get(parley.Rooms{Pattern: "^" + room + "$"}).Names; !slices.Contains(got, room) {
 		s.Errorf("rooms: %q", got)
 	}
+	summary := parley.RoomSummary{Name: room, Settings: parley.RoomSettings{Topic: "a topic"}, Members: 1}
+	if got := s.get(parley.Rooms{Pattern: "^" + room + "$", Summaries: true}).Rooms; !slices.Contains(got, summary) {
+		s.Errorf("summaries: %+v", got)
+	}
 	s.ok(parley.SetRoom{Name: room, By: ann, Settings: parley.RoomSettings{Hidden: true}})
 	for by, want := range map[string]int{ann: 1, bob: 0, cy: 0, "": 0} { // bob is banned
 		if got := s.get(parley.Rooms{Pattern: "^" + room + "$", By: by}).Names; len(got) != want {
@@ -78,6 +82,36 @@ func checkRooms(s *suite) {
 	s.want(parley.CodePermissionDenied, parley.DeleteRoom{Name: room, By: ann})
 	s.ok(parley.DeleteRoom{Name: room, By: cy})
 	s.want(parley.CodeNoSuchUser, parley.Send{From: ann, To: room, Body: "gone"})
+}
+
+// checkProfile: a device learns what another one has stored, and that it has joined a room.
+func checkProfile(s *suite) {
+	ann, _ := s.create("ann")
+	before := s.get(parley.GetProfile{User: ann}).Profile
+	s.ok(parley.SetProfile{User: ann, Item: "muted:#ops", Value: "yes"})
+	s.ok(parley.CreateRoom{Name: "#" + s.name("room"), By: ann})
+	after := s.get(parley.GetProfile{User: ann}).Profile
+	if before == nil || after == nil || after.Items["muted:#ops"] != "yes" || after.Rooms == before.Rooms {
+		s.Errorf("the profile was %+v, and is %+v", before, after)
+	}
+}
+
+// checkRemoved: members learn whether a user has left or was removed. Others do not.
+func checkRemoved(s *suite) {
+	ann, _ := s.create("ann")
+	bob, _ := s.create("bob")
+	room := "#" + s.name("room")
+	s.ok(parley.CreateRoom{Name: room, By: ann})
+	for _, by := range []string{ann, bob} {
+		s.ok(parley.SetRole{Room: room, By: bob, Role: parley.RoomMember})
+		s.ok(parley.SetRole{Room: room, By: by, User: bob, Role: parley.RoomNobody})
+		for _, reader := range []string{ann, bob, ""} {
+			r := s.get(parley.ShowRoom{Name: room, By: reader}).Room
+			if r == nil || slices.Contains(r.Removed, bob) != (by == ann && reader != "") {
+				s.Errorf("%s has ended the membership of %s, and %q is shown %+v", by, bob, reader, r)
+			}
+		}
+	}
 }
 
 // wants checks the next message.

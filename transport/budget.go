@@ -87,8 +87,11 @@ var _ parley.Subscriber = client{}
 // next attempt has none, so it holds up nobody.
 func (c client) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	places := fair.Places(0)
-	if send, ok := r.Command.(parley.Send); ok {
-		places = fair.Places(len(send.Body) + len(send.Attributes))
+	switch cmd := r.Command.(type) {
+	case parley.Send:
+		places = fair.Places(len(cmd.Body) + len(cmd.Attributes))
+	case parley.SetProfile:
+		places = fair.Places(len(cmd.Item) + len(cmd.Value))
 	}
 	c.b.awaitLeader(ctx)
 	if err := c.b.Commands.Acquire(ctx, c.who, places); err != nil {

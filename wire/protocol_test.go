@@ -51,7 +51,7 @@ func TestPageHasEveryKind(t *testing.T) {
 		"GetPolicy": queryPolicy, "Tokens": queryTokens, "Invites": queryInvites,
 		"Users": queryUsers, "Inbox": queryInbox, "Status": queryStatus, "OpenSession": queryOpenSession,
 		"CreateRoom": cmdCreateRoom, "SetRoom": cmdSetRoom, "DeleteRoom": cmdDeleteRoom, "SetRole": cmdSetRole,
-		"Rooms": queryRooms, "ShowRoom": queryShowRoom, "History": queryHistory,
+		"Rooms": queryRooms, "ShowRoom": queryShowRoom, "History": queryHistory, "SetProfile": cmdSetProfile, "GetProfile": queryProfile,
 	} {
 		if row = fmt.Sprintf("\n| %d | %s |", n, row); !strings.Contains(text, row) {
 			t.Errorf("no row %q", row[1:])
@@ -62,6 +62,7 @@ func TestPageHasEveryKind(t *testing.T) {
 		"more": hasMore, "messages": hasMessages, "unread": hasUnread, "last": hasLast, "nodes": hasNodes,
 		"policy": hasPolicy, "tokens": hasTokens, "invites": hasInvites, "index": hasIndex, "room": hasRoom,
 		"conversations": hasConversations, "activity": hasActivity, "writing": hasWriting,
+		"profile": hasProfile, "rooms": hasRooms, "max body": hasMaxBody,
 	} {
 		if row = fmt.Sprintf("\n| 0x%03x | %s |", bit, row); !strings.Contains(text, row) {
 			t.Errorf("no row %q", row[1:])

@@ -2,6 +2,8 @@ package wire
 
 import (
 	"encoding/binary"
+	"maps"
+	"slices"
 
 	"github.com/parley-chat/parley"
 )
@@ -38,7 +40,7 @@ func appendRoom(b []byte, r *parley.Room) []byte {
 	for _, m := range r.Members {
 		b = append(appendText(b, m.User), byte(m.Role))
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(b, r.Messages), r.Bytes)
+	return appendNames(binary.AppendUvarint(binary.AppendUvarint(b, r.Messages), r.Bytes), r.Removed)
 }
 
 func (d *fields) room() *parley.Room {
@@ -46,7 +48,7 @@ func (d *fields) room() *parley.Room {
 	for range d.count(2) {
 		r.Members = append(r.Members, parley.RoomMembership{User: d.text(), Role: parley.RoomRole(d.byte())})
 	}
-	r.Messages, r.Bytes = d.uvarint(), d.uvarint()
+	r.Messages, r.Bytes, r.Removed = d.uvarint(), d.uvarint(), d.names()
 	return r
 }
 
@@ -74,4 +76,40 @@ func (d *fields) conversations() []parley.Conversation {
 		all = append(all, c)
 	}
 	return all
+}
+
+func appendSummaries(b []byte, all []parley.RoomSummary) []byte {
+	b = binary.AppendUvarint(b, uint64(len(all)))
+	for _, r := range all {
+		b = binary.AppendUvarint(appendRoomSettings(appendText(b, r.Name), &r.Settings), uint64(r.Members))
+	}
+	return b
+}
+
+func (d *fields) summaries() (all []parley.RoomSummary) {
+	for range d.count(7) {
+		all = append(all, parley.RoomSummary{Name: d.text(), Settings: d.roomSettings(), Members: d.uint32()})
+	}
+	return all
+}
+
+func appendProfile(b []byte, p *parley.Profile) []byte {
+	b = binary.AppendUvarint(b, uint64(len(p.Items)))
+	for _, key := range slices.Sorted(maps.Keys(p.Items)) {
+		b = appendText(appendText(b, key), p.Items[key])
+	}
+	return binary.AppendUvarint(b, p.Rooms)
+}
+
+func (d *fields) profile() *parley.Profile {
+	p, previous := &parley.Profile{Items: make(map[string]string)}, ""
+	for range d.count(2) {
+		key := d.text()
+		if key <= previous {
+			d.fail("a profile whose keys are not sorted")
+		}
+		p.Items[key], previous = d.text(), key
+	}
+	p.Rooms = d.uvarint()
+	return p
 }

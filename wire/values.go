@@ -18,6 +18,7 @@ const (
 	cmdDeleteRoom = 20
 	cmdSetRole    = 21
 	cmdMark       = 22
+	cmdSetProfile = 27
 
 	queryUsers       = 1
 	queryInbox       = 2
@@ -30,6 +31,7 @@ const (
 	queryConversations = 11
 	queryPresence      = 12
 	queryMaySend       = 13
+	queryProfile       = 17
 )
 
 // The bits of the fields that a Result has. The fields follow in this order.
@@ -53,6 +55,9 @@ const (
 	hasConversations
 	hasActivity
 	hasWriting
+	hasProfile
+	hasRooms
+	hasMaxBody
 	hasUnknown // this bit and all above it
 )
 
@@ -94,6 +99,8 @@ func appendRequest(b []byte, r *parley.Request) ([]byte, bool) {
 	case parley.SetRole:
 		b = appendRaw(appendRaw(appendRaw(append(b, cmdSetRole), c.Room), c.By), c.User)
 		return append(b, byte(c.Role)), true
+	case parley.SetProfile:
+		return appendRaw(appendRaw(appendRaw(append(b, cmdSetProfile), c.User), c.Item), c.Value), true
 	case parley.Mark:
 		return binary.AppendUvarint(appendRaw(appendRaw(append(b, cmdMark), c.User), c.Conversation), uint64(c.UpTo)), true
 	}
@@ -127,6 +134,8 @@ func (d *fields) request(r *parley.Request) bool {
 		r.Command = parley.DeleteRoom{Name: d.raw(), By: d.raw()}
 	case cmdSetRole:
 		r.Command = parley.SetRole{Room: d.raw(), By: d.raw(), User: d.raw(), Role: parley.RoomRole(d.byte())}
+	case cmdSetProfile:
+		r.Command = parley.SetProfile{User: d.raw(), Item: d.raw(), Value: d.raw()}
 	case cmdMark:
 		r.Command = parley.Mark{User: d.raw(), Conversation: d.raw(), UpTo: d.messageID()}
 	default:
@@ -185,7 +194,7 @@ func appendQuery(b []byte, q parley.Query) ([]byte, bool) {
 		return append(b, queryOpenSession), true
 	case parley.Rooms:
 		b = appendRaw(appendRaw(append(b, queryRooms), q.Pattern), q.After)
-		return appendRaw(binary.AppendVarint(b, int64(q.Limit)), q.By), true
+		return appendBool(appendRaw(binary.AppendVarint(b, int64(q.Limit)), q.By), q.Summaries), true
 	case parley.ShowRoom:
 		return appendRaw(appendRaw(append(b, queryShowRoom), q.Name), q.By), true
 	case parley.History:
@@ -197,6 +206,8 @@ func appendQuery(b []byte, q parley.Query) ([]byte, bool) {
 		return binary.AppendVarint(b, int64(q.Limit)), true
 	case parley.Presence:
 		return appendBool(appendRaw(appendRaw(append(b, queryPresence), q.Conversation), q.By), q.Writing), true
+	case parley.GetProfile:
+		return appendRaw(append(b, queryProfile), q.User), true
 	case parley.MaySend:
 		return appendRaw(appendRaw(append(b, queryMaySend), q.From), q.To), true
 	case parley.GetPolicy:
@@ -220,7 +231,7 @@ func (d *fields) query() (parley.Query, bool) {
 	case queryOpenSession:
 		return parley.OpenSession{}, true
 	case queryRooms:
-		return parley.Rooms{Pattern: d.raw(), After: d.raw(), Limit: d.int(), By: d.raw()}, true
+		return parley.Rooms{Pattern: d.raw(), After: d.raw(), Limit: d.int(), By: d.raw(), Summaries: d.bool()}, true
 	case queryShowRoom:
 		return parley.ShowRoom{Name: d.raw(), By: d.raw()}, true
 	case queryHistory:
@@ -229,6 +240,8 @@ func (d *fields) query() (parley.Query, bool) {
 		return parley.Conversations{User: d.raw(), Before: d.messageID(), Limit: d.int()}, true
 	case queryPresence:
 		return parley.Presence{Conversation: d.raw(), By: d.raw(), Writing: d.bool()}, true
+	case queryProfile:
+		return parley.GetProfile{User: d.raw()}, true
 	case queryMaySend:
 		return parley.MaySend{From: d.raw(), To: d.raw()}, true
 	case queryPolicy:
@@ -268,6 +281,9 @@ func resultHas(r *parley.Result) uint64 {
 	set(hasConversations, len(r.Conversations) > 0)
 	set(hasActivity, r.Activity != nil)
 	set(hasWriting, len(r.Writing) > 0)
+	set(hasProfile, r.Profile != nil)
+	set(hasRooms, len(r.Rooms) > 0)
+	set(hasMaxBody, r.MaxBody != 0)
 	return has
 }
 
@@ -318,6 +334,15 @@ func appendResult(b []byte, r *parley.Result) []byte {
 	}
 	if has&hasWriting != 0 {
 		b = appendNames(b, r.Writing)
+	}
+	if has&hasProfile != 0 {
+		b = appendProfile(b, r.Profile)
+	}
+	if has&hasRooms != 0 {
+		b = appendSummaries(b, r.Rooms)
+	}
+	if has&hasMaxBody != 0 {
+		b = binary.AppendUvarint(b, r.MaxBody)
 	}
 	return b
 }
@@ -373,6 +398,15 @@ func (d *fields) result(r *parley.Result) {
 	}
 	if has&hasWriting != 0 {
 		r.Writing = d.names()
+	}
+	if has&hasProfile != 0 {
+		r.Profile = d.profile()
+	}
+	if has&hasRooms != 0 {
+		r.Rooms = d.summaries()
+	}
+	if has&hasMaxBody != 0 {
+		r.MaxBody = d.uvarint()
 	}
 	if d.bad == "" && resultHas(r) != has {
 		d.fail("a result with an empty field")

@@ -251,7 +251,7 @@ func TestReadOnlyToken(t *testing.T) {
 		"spy > QUIT :buy this", "spy < ERROR *", "owl < :spy!~spy@user/spy QUIT :Quit: ", "owl .", "elk .")
 }
 
-// TestBanElsewhere: a ban must not look as if the user had left, whatever program has sent it.
+// TestBanElsewhere: a removal or a ban must not look as if the user had left, whatever program has sent it.
 func TestBanElsewhere(t *testing.T) {
 	s := &script{t: t, clients: make(map[string]*client)}
 	for _, l := range []string{
@@ -259,6 +259,14 @@ func TestBanElsewhere(t *testing.T) {
 		"gil > JOIN #calm", "gil < *JOIN #calm", "gil < * 353 *", "gil < * 366 *",
 		"guy > JOIN #calm", "guy < *JOIN #calm", "guy < * 353 *", "guy < * 366 *", "gil < *JOIN #calm",
 	} {
+		s.step(l)
+	}
+	call(t, "", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy"})
+	for _, l := range []string{
+		"guy < :n1.parley KICK #calm guy removed", "gil < :n1.parley KICK #calm guy removed",
+		"guy > JOIN #calm", "guy < *JOIN #calm", "guy < * 353 *", "guy < * 366 *", "gil < *JOIN #calm",
+	} {
+		s.at = l
 		s.step(l)
 	}
 	call(t, "", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy", "role": "ROOM_ROLE_BANNED"})

@@ -235,7 +235,7 @@ func (r *room) update(now *parley.Room, why cause) {
 	if !known {
 		return
 	}
-	given, taken := r.tellMembers(members, roles, why)
+	given, taken := r.tellMembers(members, roles, now.Removed, why)
 	for _, flag := range roomFlags {
 		switch was, is := flag.value(&was), flag.value(&now.Settings); {
 		case !*was && *is:
@@ -261,7 +261,7 @@ func (m *modes) add(sign, user string) {
 
 // tellMembers tells who has joined and who has left. It returns the modes that users were given, and
 // those that were taken from them. old and roles are the previous members.
-func (r *room) tellMembers(old []parley.RoomMembership, roles map[string]parley.RoomRole, why cause) (given, taken modes) {
+func (r *room) tellMembers(old []parley.RoomMembership, roles map[string]parley.RoomRole, removed []string, why cause) (given, taken modes) {
 	complete := len(old) < maxShown && len(r.members) < maxShown
 	quiet := !complete || max(len(old), len(r.members)) > quietRoom
 	for _, m := range r.members {
@@ -298,6 +298,8 @@ func (r *room) tellMembers(old []parley.RoomMembership, roles map[string]parley.
 	for _, m := range old {
 		switch role, left := roles[fold(m.User)]; {
 		case !left:
+		case role >= parley.RoomMember && slices.Contains(removed, m.User) && fold(why.kicked) != fold(m.User):
+			r.part(m.User, quiet, cause{kicked: m.User, reason: "removed"}) // by another program, or at another node
 		case role >= parley.RoomMember:
 			r.part(m.User, quiet, why)
 		case role == parley.RoomBanned && !quiet:

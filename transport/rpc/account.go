@@ -114,5 +114,19 @@ func (c *chat) GetPolicy(ctx context.Context, _ *parleyv1.GetPolicyRequest) (*pa
 	return &parleyv1.GetPolicyResponse{
 		PasswordRequired:   r.Policy.Auth == parley.AuthRequired,
 		InvitationRequired: r.Policy.Registration == parley.RegistrationInvite,
+		MaxBodyBytes:       uint32(r.MaxBody),
 	}, nil
+}
+
+func (c *chat) SetProfile(ctx context.Context, in *parleyv1.SetProfileRequest) (*parleyv1.SetProfileResponse, error) {
+	_, err := c.g.do(ctx, parley.SetProfile{User: in.GetUser(), Item: in.GetKey(), Value: in.GetValue()}, in.GetOnce())
+	return &parleyv1.SetProfileResponse{}, err
+}
+
+func (c *chat) GetProfile(ctx context.Context, in *parleyv1.GetProfileRequest) (*parleyv1.GetProfileResponse, error) {
+	r, err := c.g.get(ctx, parley.GetProfile{User: in.GetUser()})
+	if err != nil {
+		return nil, err
+	}
+	return &parleyv1.GetProfileResponse{Items: r.Profile.Items, Rooms: r.Profile.Rooms}, nil
 }

@@ -48,11 +48,14 @@ func (c *chat) ListRooms(ctx context.Context, in *parleyv1.ListRoomsRequest) (*p
 	if err != nil {
 		return nil, newStatus(parley.CodeBadRequest, err.Error())
 	}
-	r, err := c.g.get(ctx, parley.Rooms{Pattern: in.GetPattern(), After: after, Limit: limit(in.GetPageSize()), By: in.GetBy()})
+	r, err := c.g.get(ctx, parley.Rooms{Pattern: in.GetPattern(), After: after, Limit: limit(in.GetPageSize()), By: in.GetBy(), Summaries: in.GetSummaries()})
 	if err != nil {
 		return nil, err
 	}
 	out := &parleyv1.ListRoomsResponse{Names: r.Names}
+	for _, room := range r.Rooms {
+		out.Rooms = append(out.Rooms, &parleyv1.RoomSummary{Name: room.Name, Settings: toSettings(room.Settings), Members: room.Members})
+	}
 	if r.More && len(r.Names) > 0 {
 		out.NextPageToken = pageToken(r.Names[len(r.Names)-1])
 	}
@@ -65,7 +68,7 @@ func (c *chat) GetRoom(ctx context.Context, in *parleyv1.GetRoomRequest) (*parle
 		return nil, err
 	}
 	out := &parleyv1.GetRoomResponse{
-		Name: r.Room.Name, Messages: r.Room.Messages, Bytes: r.Room.Bytes, Settings: toSettings(r.Room.Settings),
+		Name: r.Room.Name, Messages: r.Room.Messages, Bytes: r.Room.Bytes, Settings: toSettings(r.Room.Settings), Removed: r.Room.Removed,
 	}
 	for _, m := range r.Room.Members {
 		out.Members = append(out.Members, &parleyv1.RoomMember{User: m.User, Role: parleyv1.RoomRole(m.Role)})

@@ -2070,8 +2070,10 @@ type GetPolicyResponse struct {
 	PasswordRequired bool `protobuf:"varint,1,opt,name=password_required,json=passwordRequired,proto3" json:"password_required,omitempty"`
 	// A new user needs an invitation code.
 	InvitationRequired bool `protobuf:"varint,2,opt,name=invitation_required,json=invitationRequired,proto3" json:"invitation_required,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The maximum size of a message's body in bytes.
+	MaxBodyBytes  uint32 `protobuf:"varint,3,opt,name=max_body_bytes,json=maxBodyBytes,proto3" json:"max_body_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetPolicyResponse) Reset() {
@@ -2116,6 +2118,13 @@ func (x *GetPolicyResponse) GetInvitationRequired() bool {
 		return x.InvitationRequired
 	}
 	return false
+}
+
+func (x *GetPolicyResponse) GetMaxBodyBytes() uint32 {
+	if x != nil {
+		return x.MaxBodyBytes
+	}
+	return 0
 }
 
 // ClusterStatusRequest asks for the nodes.
@@ -3043,7 +3052,9 @@ type ListRoomsRequest struct {
 	// The next_page_token of the previous page. Empty: the first page.
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// The user that asks, who also sees hidden rooms of their own. Ignored after a login.
-	By            string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
+	// The answer also has rooms, and at most 100 names.
+	Summaries     bool `protobuf:"varint,5,opt,name=summaries,proto3" json:"summaries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3106,6 +3117,13 @@ func (x *ListRoomsRequest) GetBy() string {
 	return ""
 }
 
+func (x *ListRoomsRequest) GetSummaries() bool {
+	if x != nil {
+		return x.Summaries
+	}
+	return false
+}
+
 // ListRoomsResponse has a page of names.
 type ListRoomsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3113,6 +3131,8 @@ type ListRoomsResponse struct {
 	Names []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
 	// For the next page. Empty: this is the last one.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// The same rooms, if the request asks for summaries.
+	Rooms         []*RoomSummary `protobuf:"bytes,3,rep,name=rooms,proto3" json:"rooms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3161,6 +3181,77 @@ func (x *ListRoomsResponse) GetNextPageToken() string {
 	return ""
 }
 
+func (x *ListRoomsResponse) GetRooms() []*RoomSummary {
+	if x != nil {
+		return x.Rooms
+	}
+	return nil
+}
+
+// RoomSummary describes a room for users who look for one.
+type RoomSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name as created.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The settings.
+	Settings *RoomSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The number of members.
+	Members       uint32 `protobuf:"varint,3,opt,name=members,proto3" json:"members,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoomSummary) Reset() {
+	*x = RoomSummary{}
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoomSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoomSummary) ProtoMessage() {}
+
+func (x *RoomSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoomSummary.ProtoReflect.Descriptor instead.
+func (*RoomSummary) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *RoomSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RoomSummary) GetSettings() *RoomSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *RoomSummary) GetMembers() uint32 {
+	if x != nil {
+		return x.Members
+	}
+	return 0
+}
+
 // GetRoomRequest names a room.
 type GetRoomRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3174,7 +3265,7 @@ type GetRoomRequest struct {
 
 func (x *GetRoomRequest) Reset() {
 	*x = GetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3186,7 +3277,7 @@ func (x *GetRoomRequest) String() string {
 func (*GetRoomRequest) ProtoMessage() {}
 
 func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3199,7 +3290,7 @@ func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomRequest.ProtoReflect.Descriptor instead.
 func (*GetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetRoomRequest) GetName() string {
@@ -3228,14 +3319,17 @@ type GetRoomResponse struct {
 	// Number of kept messages.
 	Messages uint64 `protobuf:"varint,4,opt,name=messages,proto3" json:"messages,omitempty"`
 	// Bytes of their texts.
-	Bytes         uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Users who have not left by themselves, as far as the node remembers since its start. Only
+	// members and these users see that.
+	Removed       []string `protobuf:"bytes,6,rep,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetRoomResponse) Reset() {
 	*x = GetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3247,7 +3341,7 @@ func (x *GetRoomResponse) String() string {
 func (*GetRoomResponse) ProtoMessage() {}
 
 func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3260,7 +3354,7 @@ func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomResponse.ProtoReflect.Descriptor instead.
 func (*GetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetRoomResponse) GetName() string {
@@ -3298,6 +3392,13 @@ func (x *GetRoomResponse) GetBytes() uint64 {
 	return 0
 }
 
+func (x *GetRoomResponse) GetRemoved() []string {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
 // HistoryRequest asks for a page of a conversation's messages.
 type HistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3320,7 +3421,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3433,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3345,7 +3446,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HistoryRequest) GetConversation() string {
@@ -3405,7 +3506,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3417,7 +3518,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3430,7 +3531,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *HistoryResponse) GetMessages() []*Message {
@@ -3469,7 +3570,7 @@ type ListConversationsRequest struct {
 
 func (x *ListConversationsRequest) Reset() {
 	*x = ListConversationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3481,7 +3582,7 @@ func (x *ListConversationsRequest) String() string {
 func (*ListConversationsRequest) ProtoMessage() {}
 
 func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3494,7 +3595,7 @@ func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsRequest.ProtoReflect.Descriptor instead.
 func (*ListConversationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListConversationsRequest) GetUser() string {
@@ -3537,7 +3638,7 @@ type Conversation struct {
 
 func (x *Conversation) Reset() {
 	*x = Conversation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3549,7 +3650,7 @@ func (x *Conversation) String() string {
 func (*Conversation) ProtoMessage() {}
 
 func (x *Conversation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3562,7 +3663,7 @@ func (x *Conversation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversation.ProtoReflect.Descriptor instead.
 func (*Conversation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Conversation) GetName() string {
@@ -3613,7 +3714,7 @@ type ListConversationsResponse struct {
 
 func (x *ListConversationsResponse) Reset() {
 	*x = ListConversationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3625,7 +3726,7 @@ func (x *ListConversationsResponse) String() string {
 func (*ListConversationsResponse) ProtoMessage() {}
 
 func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3638,7 +3739,7 @@ func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsResponse.ProtoReflect.Descriptor instead.
 func (*ListConversationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListConversationsResponse) GetConversations() []*Conversation {
@@ -3672,7 +3773,7 @@ type MarkRequest struct {
 
 func (x *MarkRequest) Reset() {
 	*x = MarkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3785,7 @@ func (x *MarkRequest) String() string {
 func (*MarkRequest) ProtoMessage() {}
 
 func (x *MarkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3798,7 @@ func (x *MarkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRequest.ProtoReflect.Descriptor instead.
 func (*MarkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *MarkRequest) GetUser() string {
@@ -3737,7 +3838,7 @@ type MarkResponse struct {
 
 func (x *MarkResponse) Reset() {
 	*x = MarkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3749,7 +3850,7 @@ func (x *MarkResponse) String() string {
 func (*MarkResponse) ProtoMessage() {}
 
 func (x *MarkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3762,7 +3863,7 @@ func (x *MarkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkResponse.ProtoReflect.Descriptor instead.
 func (*MarkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
 }
 
 // GetPresenceRequest names a conversation.
@@ -3780,7 +3881,7 @@ type GetPresenceRequest struct {
 
 func (x *GetPresenceRequest) Reset() {
 	*x = GetPresenceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +3893,7 @@ func (x *GetPresenceRequest) String() string {
 func (*GetPresenceRequest) ProtoMessage() {}
 
 func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +3906,7 @@ func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceRequest.ProtoReflect.Descriptor instead.
 func (*GetPresenceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GetPresenceRequest) GetConversation() string {
@@ -3842,7 +3943,7 @@ type GetPresenceResponse struct {
 
 func (x *GetPresenceResponse) Reset() {
 	*x = GetPresenceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3854,7 +3955,7 @@ func (x *GetPresenceResponse) String() string {
 func (*GetPresenceResponse) ProtoMessage() {}
 
 func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3867,7 +3968,7 @@ func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceResponse.ProtoReflect.Descriptor instead.
 func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GetPresenceResponse) GetHere() []string {
@@ -3882,6 +3983,217 @@ func (x *GetPresenceResponse) GetWriting() []string {
 		return x.Writing
 	}
 	return nil
+}
+
+// SetProfileRequest has one item of a profile.
+type SetProfileRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// 1 to 128 bytes. The chat page has "favourite:" or "muted:" before the name of a conversation.
+	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// Empty: the item is deleted. The chat page has "yes".
+	Value string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	// Makes a retry safe.
+	Once          *Once `protobuf:"bytes,4,opt,name=once,proto3" json:"once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetProfileRequest) Reset() {
+	*x = SetProfileRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetProfileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetProfileRequest) ProtoMessage() {}
+
+func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetProfileRequest.ProtoReflect.Descriptor instead.
+func (*SetProfileRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *SetProfileRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *SetProfileRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SetProfileRequest) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *SetProfileRequest) GetOnce() *Once {
+	if x != nil {
+		return x.Once
+	}
+	return nil
+}
+
+// SetProfileResponse confirms the item.
+type SetProfileResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetProfileResponse) Reset() {
+	*x = SetProfileResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetProfileResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetProfileResponse) ProtoMessage() {}
+
+func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
+func (*SetProfileResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
+}
+
+// GetProfileRequest names a user.
+type GetProfileRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user.
+	User          string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetProfileRequest) Reset() {
+	*x = GetProfileRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetProfileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetProfileRequest) ProtoMessage() {}
+
+func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
+func (*GetProfileRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *GetProfileRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+// GetProfileResponse is what the cluster keeps for all devices of a user.
+type GetProfileResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The values by their keys.
+	Items map[string]string `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Changes when the user joins or leaves a room. Then call ListConversations again.
+	Rooms         uint64 `protobuf:"varint,2,opt,name=rooms,proto3" json:"rooms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetProfileResponse) Reset() {
+	*x = GetProfileResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetProfileResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetProfileResponse) ProtoMessage() {}
+
+func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
+func (*GetProfileResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *GetProfileResponse) GetItems() map[string]string {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *GetProfileResponse) GetRooms() uint64 {
+	if x != nil {
+		return x.Rooms
+	}
+	return 0
 }
 
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
@@ -4005,10 +4317,11 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10GetTicketRequest\"+\n" +
 	"\x11GetTicketResponse\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"\x12\n" +
-	"\x10GetPolicyRequest\"q\n" +
+	"\x10GetPolicyRequest\"\x97\x01\n" +
 	"\x11GetPolicyResponse\x12+\n" +
 	"\x11password_required\x18\x01 \x01(\bR\x10passwordRequired\x12/\n" +
-	"\x13invitation_required\x18\x02 \x01(\bR\x12invitationRequired\"2\n" +
+	"\x13invitation_required\x18\x02 \x01(\bR\x12invitationRequired\x12$\n" +
+	"\x0emax_body_bytes\x18\x03 \x01(\rR\fmaxBodyBytes\"2\n" +
 	"\x14ClusterStatusRequest\x12\x1a\n" +
 	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xd7\x01\n" +
 	"\x15ClusterStatusResponse\x12\x12\n" +
@@ -4068,25 +4381,32 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04role\x18\x03 \x01(\x0e2\x13.parley.v1.RoomRoleR\x04role\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12#\n" +
 	"\x04once\x18\x05 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x11\n" +
-	"\x0fSetRoleResponse\"x\n" +
+	"\x0fSetRoleResponse\"\x96\x01\n" +
 	"\x10ListRoomsRequest\x12\x18\n" +
 	"\apattern\x18\x01 \x01(\tR\apattern\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12\x0e\n" +
-	"\x02by\x18\x04 \x01(\tR\x02by\"Q\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\x12\x1c\n" +
+	"\tsummaries\x18\x05 \x01(\bR\tsummaries\"\x7f\n" +
 	"\x11ListRoomsResponse\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"4\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12,\n" +
+	"\x05rooms\x18\x03 \x03(\v2\x16.parley.v1.RoomSummaryR\x05rooms\"p\n" +
+	"\vRoomSummary\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
+	"\bsettings\x18\x02 \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\x12\x18\n" +
+	"\amembers\x18\x03 \x01(\rR\amembers\"4\n" +
 	"\x0eGetRoomRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\xbd\x01\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\"\xd7\x01\n" +
 	"\x0fGetRoomResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\x12/\n" +
 	"\amembers\x18\x03 \x03(\v2\x15.parley.v1.RoomMemberR\amembers\x12\x1a\n" +
 	"\bmessages\x18\x04 \x01(\x04R\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\"\xa8\x01\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x18\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xa8\x01\n" +
 	"\x0eHistoryRequest\x12\"\n" +
 	"\fconversation\x18\x01 \x01(\tR\fconversation\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
@@ -4125,7 +4445,22 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\awriting\x18\x03 \x01(\bR\awriting\"C\n" +
 	"\x13GetPresenceResponse\x12\x12\n" +
 	"\x04here\x18\x01 \x03(\tR\x04here\x12\x18\n" +
-	"\awriting\x18\x02 \x03(\tR\awriting*X\n" +
+	"\awriting\x18\x02 \x03(\tR\awriting\"t\n" +
+	"\x11SetProfileRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\tR\x05value\x12#\n" +
+	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
+	"\x12SetProfileResponse\"'\n" +
+	"\x11GetProfileRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\"\xa4\x01\n" +
+	"\x12GetProfileResponse\x12>\n" +
+	"\x05items\x18\x01 \x03(\v2(.parley.v1.GetProfileResponse.ItemsEntryR\x05items\x12\x14\n" +
+	"\x05rooms\x18\x02 \x01(\x04R\x05rooms\x1a8\n" +
+	"\n" +
+	"ItemsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*X\n" +
 	"\x05Scope\x12\x15\n" +
 	"\x11SCOPE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -4144,7 +4479,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\x85\x0e\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\x9b\x0f\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -4175,7 +4510,11 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\aHistory\x12\x19.parley.v1.HistoryRequest\x1a\x1a.parley.v1.HistoryResponse\x12^\n" +
 	"\x11ListConversations\x12#.parley.v1.ListConversationsRequest\x1a$.parley.v1.ListConversationsResponse\x12L\n" +
 	"\vGetPresence\x12\x1d.parley.v1.GetPresenceRequest\x1a\x1e.parley.v1.GetPresenceResponse\x127\n" +
-	"\x04Mark\x12\x16.parley.v1.MarkRequest\x1a\x17.parley.v1.MarkResponse\x12R\n" +
+	"\x04Mark\x12\x16.parley.v1.MarkRequest\x1a\x17.parley.v1.MarkResponse\x12I\n" +
+	"\n" +
+	"SetProfile\x12\x1c.parley.v1.SetProfileRequest\x1a\x1d.parley.v1.SetProfileResponse\x12I\n" +
+	"\n" +
+	"GetProfile\x12\x1c.parley.v1.GetProfileRequest\x1a\x1d.parley.v1.GetProfileResponse\x12R\n" +
 	"\rClusterStatus\x12\x1f.parley.v1.ClusterStatusRequest\x1a .parley.v1.ClusterStatusResponseB6Z4github.com/parley-chat/parley/api/parley/v1;parleyv1b\x06proto3"
 
 var (
@@ -4191,7 +4530,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -4243,39 +4582,45 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*SetRoleResponse)(nil),           // 47: parley.v1.SetRoleResponse
 	(*ListRoomsRequest)(nil),          // 48: parley.v1.ListRoomsRequest
 	(*ListRoomsResponse)(nil),         // 49: parley.v1.ListRoomsResponse
-	(*GetRoomRequest)(nil),            // 50: parley.v1.GetRoomRequest
-	(*GetRoomResponse)(nil),           // 51: parley.v1.GetRoomResponse
-	(*HistoryRequest)(nil),            // 52: parley.v1.HistoryRequest
-	(*HistoryResponse)(nil),           // 53: parley.v1.HistoryResponse
-	(*ListConversationsRequest)(nil),  // 54: parley.v1.ListConversationsRequest
-	(*Conversation)(nil),              // 55: parley.v1.Conversation
-	(*ListConversationsResponse)(nil), // 56: parley.v1.ListConversationsResponse
-	(*MarkRequest)(nil),               // 57: parley.v1.MarkRequest
-	(*MarkResponse)(nil),              // 58: parley.v1.MarkResponse
-	(*GetPresenceRequest)(nil),        // 59: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),       // 60: parley.v1.GetPresenceResponse
-	nil,                               // 61: parley.v1.Message.AttributesEntry
-	nil,                               // 62: parley.v1.SendRequest.AttributesEntry
-	(*timestamppb.Timestamp)(nil),     // 63: google.protobuf.Timestamp
+	(*RoomSummary)(nil),               // 50: parley.v1.RoomSummary
+	(*GetRoomRequest)(nil),            // 51: parley.v1.GetRoomRequest
+	(*GetRoomResponse)(nil),           // 52: parley.v1.GetRoomResponse
+	(*HistoryRequest)(nil),            // 53: parley.v1.HistoryRequest
+	(*HistoryResponse)(nil),           // 54: parley.v1.HistoryResponse
+	(*ListConversationsRequest)(nil),  // 55: parley.v1.ListConversationsRequest
+	(*Conversation)(nil),              // 56: parley.v1.Conversation
+	(*ListConversationsResponse)(nil), // 57: parley.v1.ListConversationsResponse
+	(*MarkRequest)(nil),               // 58: parley.v1.MarkRequest
+	(*MarkResponse)(nil),              // 59: parley.v1.MarkResponse
+	(*GetPresenceRequest)(nil),        // 60: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),       // 61: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),         // 62: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),        // 63: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),         // 64: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),        // 65: parley.v1.GetProfileResponse
+	nil,                               // 66: parley.v1.Message.AttributesEntry
+	nil,                               // 67: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 68: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 69: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	63, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	61, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	69, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	66, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,  // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,  // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,  // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	62, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	67, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,  // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,  // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,  // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	0,  // 9: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	63, // 10: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	69, // 10: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,  // 11: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	63, // 12: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	69, // 12: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	25, // 13: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	37, // 14: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	36, // 15: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	63, // 16: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	69, // 16: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,  // 17: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,  // 18: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	38, // 19: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
@@ -4285,67 +4630,75 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	3,  // 23: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
 	2,  // 24: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
 	3,  // 25: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
-	38, // 26: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
-	39, // 27: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
-	4,  // 28: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
-	4,  // 29: parley.v1.Conversation.last:type_name -> parley.v1.Message
-	55, // 30: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
-	3,  // 31: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
-	5,  // 32: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,  // 33: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,  // 34: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11, // 35: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13, // 36: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15, // 37: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17, // 38: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	19, // 39: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	21, // 40: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	23, // 41: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	26, // 42: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	28, // 43: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	30, // 44: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	32, // 45: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	40, // 46: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	42, // 47: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	44, // 48: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	46, // 49: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	48, // 50: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	50, // 51: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	52, // 52: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	54, // 53: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	59, // 54: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	57, // 55: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	34, // 56: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,  // 57: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,  // 58: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10, // 59: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12, // 60: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14, // 61: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16, // 62: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18, // 63: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	20, // 64: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	22, // 65: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	24, // 66: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	27, // 67: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	29, // 68: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	31, // 69: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	33, // 70: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	41, // 71: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	43, // 72: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	45, // 73: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	47, // 74: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	49, // 75: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	51, // 76: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	53, // 77: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	56, // 78: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	60, // 79: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	58, // 80: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	35, // 81: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	57, // [57:82] is the sub-list for method output_type
-	32, // [32:57] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	50, // 26: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
+	38, // 27: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
+	38, // 28: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
+	39, // 29: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
+	4,  // 30: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
+	4,  // 31: parley.v1.Conversation.last:type_name -> parley.v1.Message
+	56, // 32: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
+	3,  // 33: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
+	3,  // 34: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
+	68, // 35: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	5,  // 36: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,  // 37: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,  // 38: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11, // 39: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13, // 40: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15, // 41: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17, // 42: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	19, // 43: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	21, // 44: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	23, // 45: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	26, // 46: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	28, // 47: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	30, // 48: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	32, // 49: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	40, // 50: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	42, // 51: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	44, // 52: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	46, // 53: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	48, // 54: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	51, // 55: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	53, // 56: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	55, // 57: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	60, // 58: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	58, // 59: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	62, // 60: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	64, // 61: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	34, // 62: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,  // 63: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,  // 64: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10, // 65: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12, // 66: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14, // 67: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16, // 68: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18, // 69: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	20, // 70: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	22, // 71: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	24, // 72: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	27, // 73: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	29, // 74: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	31, // 75: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	33, // 76: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	41, // 77: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	43, // 78: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	45, // 79: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	47, // 80: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	49, // 81: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	52, // 82: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	54, // 83: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	57, // 84: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	61, // 85: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	59, // 86: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	63, // 87: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	65, // 88: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	35, // 89: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	63, // [63:90] is the sub-list for method output_type
+	36, // [36:63] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -4359,7 +4712,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   60,
+			NumMessages:   66,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -126,6 +126,8 @@ const (
 	ChatService_ListConversations_FullMethodName = "/parley.v1.ChatService/ListConversations"
 	ChatService_GetPresence_FullMethodName       = "/parley.v1.ChatService/GetPresence"
 	ChatService_Mark_FullMethodName              = "/parley.v1.ChatService/Mark"
+	ChatService_SetProfile_FullMethodName        = "/parley.v1.ChatService/SetProfile"
+	ChatService_GetProfile_FullMethodName        = "/parley.v1.ChatService/GetProfile"
 	ChatService_ClusterStatus_FullMethodName     = "/parley.v1.ChatService/ClusterStatus"
 )
 
@@ -219,6 +221,11 @@ type ChatServiceClient interface {
 	// Mark says up to which message a user has read a conversation. It never moves back. Errors:
 	// NO_SUCH_USER, PERMISSION_DENIED if the user is no member.
 	Mark(ctx context.Context, in *MarkRequest, opts ...grpc.CallOption) (*MarkResponse, error)
+	// SetProfile stores an item for all devices of a user, such as that a room is muted. A profile
+	// has up to 64 KiB. Errors: NO_SUCH_USER, BAD_TEXT, MAILBOX_FULL.
+	SetProfile(ctx context.Context, in *SetProfileRequest, opts ...grpc.CallOption) (*SetProfileResponse, error)
+	// GetProfile returns all items of a user. Error: NO_SUCH_USER.
+	GetProfile(ctx context.Context, in *GetProfileRequest, opts ...grpc.CallOption) (*GetProfileResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error)
@@ -481,6 +488,26 @@ func (c *chatServiceClient) Mark(ctx context.Context, in *MarkRequest, opts ...g
 	return out, nil
 }
 
+func (c *chatServiceClient) SetProfile(ctx context.Context, in *SetProfileRequest, opts ...grpc.CallOption) (*SetProfileResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetProfileResponse)
+	err := c.cc.Invoke(ctx, ChatService_SetProfile_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) GetProfile(ctx context.Context, in *GetProfileRequest, opts ...grpc.CallOption) (*GetProfileResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetProfileResponse)
+	err := c.cc.Invoke(ctx, ChatService_GetProfile_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chatServiceClient) ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClusterStatusResponse)
@@ -581,6 +608,11 @@ type ChatServiceServer interface {
 	// Mark says up to which message a user has read a conversation. It never moves back. Errors:
 	// NO_SUCH_USER, PERMISSION_DENIED if the user is no member.
 	Mark(context.Context, *MarkRequest) (*MarkResponse, error)
+	// SetProfile stores an item for all devices of a user, such as that a room is muted. A profile
+	// has up to 64 KiB. Errors: NO_SUCH_USER, BAD_TEXT, MAILBOX_FULL.
+	SetProfile(context.Context, *SetProfileRequest) (*SetProfileResponse, error)
+	// GetProfile returns all items of a user. Error: NO_SUCH_USER.
+	GetProfile(context.Context, *GetProfileRequest) (*GetProfileResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error)
@@ -665,6 +697,12 @@ func (UnimplementedChatServiceServer) GetPresence(context.Context, *GetPresenceR
 }
 func (UnimplementedChatServiceServer) Mark(context.Context, *MarkRequest) (*MarkResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Mark not implemented")
+}
+func (UnimplementedChatServiceServer) SetProfile(context.Context, *SetProfileRequest) (*SetProfileResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetProfile not implemented")
+}
+func (UnimplementedChatServiceServer) GetProfile(context.Context, *GetProfileRequest) (*GetProfileResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetProfile not implemented")
 }
 func (UnimplementedChatServiceServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
@@ -1115,6 +1153,42 @@ func _ChatService_Mark_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChatService_SetProfile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetProfileRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).SetProfile(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_SetProfile_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).SetProfile(ctx, req.(*SetProfileRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_GetProfile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetProfileRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).GetProfile(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_GetProfile_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).GetProfile(ctx, req.(*GetProfileRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChatService_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClusterStatusRequest)
 	if err := dec(in); err != nil {
@@ -1231,6 +1305,14 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Mark",
 			Handler:    _ChatService_Mark_Handler,
+		},
+		{
+			MethodName: "SetProfile",
+			Handler:    _ChatService_SetProfile_Handler,
+		},
+		{
+			MethodName: "GetProfile",
+			Handler:    _ChatService_GetProfile_Handler,
 		},
 		{
 			MethodName: "ClusterStatus",

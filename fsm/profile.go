@@ -1,0 +1,135 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/parley-chat/parley"
+)
+
+// profiles has the items that clients keep for each user. bucketRecords has a record for each item,
+// so a small command never writes a large profile again.
+type profiles struct {
+	of    map[string]profile // by folded name
+	space uint64
+}
+
+type profile struct {
+	items []profileItem // sorted by key
+	space uint64
+}
+
+type profileItem struct{ key, value string }
+
+func profileKey(user, key string) string { return "p" + user + "\x00" + key }
+
+func (it profileItem) space() uint64 {
+	if it.value == "" {
+		return 0
+	}
+	return costItem + uint64(len(it.key)+len(it.value))
+}
+
+// find returns the place of a key, and the space that its item uses. That is 0 if there is no such item.
+func (p profile) find(key string) (i int, space uint64) {
+	i, found := slices.BinarySearchFunc(p.items, key, func(it profileItem, key string) int { return strings.Compare(it.key, key) })
+	if !found {
+		return i, 0
+	}
+	return i, p.items[i].space()
+}
+
+// set stores an item, or deletes it if it has no value. The strings are kept.
+func (all *profiles) set(user string, it profileItem) {
+	p := all.of[user]
+	i, was := p.find(it.key)
+	if was > 0 {
+		p.items = slices.Delete(p.items, i, i+1)
+	}
+	if it.value != "" {
+		p.items = slices.Insert(p.items, i, it)
+	}
+	if len(p.items) < cap(p.items)/2 { // deleted items count no longer, so they must free their memory
+		p.items = slices.Clone(p.items)
+	}
+	p.space += it.space() - was
+	all.space += it.space() - was
+	if all.of[user] = p; len(p.items) == 0 {
+		delete(all.of, user)
+	}
+}
+
+func (o *op) fillProfile(c parley.SetProfile) reply {
+	switch {
+	case c.Item == "" || len(c.Item) > maxItemKey || !utf8.ValidString(c.Item):
+		return reply{code: parley.CodeBadText, reason: reasonItemKey}
+	case len(c.Value) > maxProfile:
+		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
+	case !utf8.ValidString(c.Value):
+		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
+	}
+	o.item = &profileItem{c.Item, c.Value}
+	return o.fillUser(opSetProfile, c.User)
+}
+
+func setProfile(st *state, o *op) reply {
+	p := st.profiles.of[o.name]
+	_, was := p.find(o.item.key)
+	more := max(o.item.space(), was) - was
+	switch share := o.as.profileShare(p.space + more); {
+	case st.directory.get(o.name) == nil:
+		return reply{code: parley.CodeNoSuchUser}
+	case more == 0:
+	case st.limits.DiskFull:
+		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
+	case p.space+more > maxProfile:
+		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
+	case st.profiles.space+more > share:
+		return reply{code: parley.CodeMailboxFull, reason: reasonProfiles, value: share}
+	}
+	st.putItem(o.name, profileItem{strings.Clone(o.item.key), strings.Clone(o.item.value)})
+	return reply{}
+}
+
+func (st *state) putItem(user string, it profileItem) {
+	st.profiles.set(strings.Clone(user), it)
+	st.putPlain(profileKey(user, it.key), it.value)
+}
+
+// dropProfile deletes the profile of a deleted user.
+func (st *state) dropProfile(user string) {
+	for _, it := range slices.Backward(st.profiles.of[user].items) {
+		st.putItem(user, profileItem{key: it.key})
+	}
+}
+
+// profileRecord adds a record of a checkpoint to the contents.
+func (c *contents) profileRecord(key, payload string) bool {
+	user, item, _ := strings.Cut(key[1:], "\x00")
+	c.profiles.set(user, profileItem{item, payload})
+	return c.directory.get(user) != nil && item != "" && payload != ""
+}
+
+func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
+	user, _, rep := foldName(q.User, parley.CodeNoSuchUser)
+	if rep.code != parley.CodeOK {
+		return rep.result()
+	}
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	box := f.st.directory.get(user)
+	if box == nil {
+		return parley.Result{Code: parley.CodeNoSuchUser}
+	}
+	p := &parley.Profile{Items: make(map[string]string)}
+	for _, it := range f.st.profiles.of[user].items {
+		p.Items[it.key] = it.value
+	}
+	for _, room := range f.st.joined[user] {
+		if m := f.st.rooms[room].members[user]; m.role >= parley.RoomMember {
+			p.Rooms += m.since * (m.since | 1) // with a plain sum, one new room could make up for two old ones
+		}
+	}
+	return parley.Result{Profile: p, Incarnation: box.incarnation}
+}
