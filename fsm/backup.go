@@ -1,102 +1,214 @@
 package fsm
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"os"
-	"time"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/disk"
 )
 
-// A backup is a checkpoint file in an envelope:
+// A backup has the records of a checkpoint, in chunks. See ADR 90.
 //
-//	"parley backup 1\n", length of the checkpoint 8, checkpoint, SHA-256 of all that 32
+//	backup: backupMagic, backupHead, chunks, a chunkHead of zeros, SHA-256 of all that
+//	chunk:  chunkHead, name of the bucket, keys and values; each of these with its length
 //
-// The checkpoint has checksums of its own, but not for its free pages. With the SHA-256, every
-// changed byte is found without reading the records.
-const backupMagic = "parley backup 1\n"
+// A backup that continues an older one has only the heads of the chunks that the older one lists.
+const backupMagic = "parley backup 2\n"
 
-// Backup writes the newest checkpoint as a backup. Later checkpoints go on meanwhile.
-func (f *FSM) Backup(w io.Writer) (err error) {
-	meta, r, err := f.snaps.Open(checkpointID)
+type backupHead struct {
+	Version, Index uint64 // of the state
+	Time           int64
+	Base           backupSum // of the backup that this one continues; zero: none
+	BaseTime       int64
+}
+
+type chunkHead struct {
+	ID   chunkID
+	Size uint32 // 0: an older backup has the chunk
+}
+
+type (
+	backupSum [sha256.Size]byte
+	chunkID   [20]byte // the beginning of the chunk's SHA-256
+)
+
+// BackupSummary is what a node must know of a backup to continue it.
+type BackupSummary struct {
+	Head   backupHead
+	Sum    backupSum
+	Chunks []byte // their IDs, in order
+}
+
+func (s *BackupSummary) chunkIDs() (ids []chunkID) {
+	for id := range slices.Chunk(s.Chunks, len(chunkID{})) {
+		if len(id) == len(chunkID{}) {
+			ids = append(ids, chunkID(id))
+		}
+	}
+	return ids
+}
+
+// Backup writes the newest checkpoint as a backup. Later checkpoints go on meanwhile. The backup
+// continues an older one, unless since is zero.
+func (f *FSM) Backup(w io.Writer, since BackupSummary) error {
+	if since.Head.Index > f.Applied() {
+		return parley.Errorf(parley.CodeBadRequest, "the older backup is not of this cluster: make a backup without --since")
+	}
+	r, err := f.snaps.stream(func(tx *bbolt.Tx, out io.Writer) error { return writeBackup(out, tx, since) })
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.Close()) }()
-	sum := sha256.New()
-	out := io.MultiWriter(w, sum)
-	if _, err := out.Write(binary.BigEndian.AppendUint64([]byte(backupMagic), uint64(meta.Size))); err != nil {
-		return err
+	defer r.Close()
+	if _, err = io.Copy(w, r); errors.Is(err, ErrDamaged) {
+		f.fail(err)
 	}
-	if n, err := io.Copy(out, r); err != nil || n != meta.Size {
-		return errors.Join(err, fmt.Errorf("fsm: the backup ended after %d of %d bytes", n, meta.Size))
-	}
-	_, err = w.Write(sum.Sum(nil))
 	return err
 }
 
-// ReadBackup reads a backup to its end and writes the checkpoint in it to w. The error is
-// ErrDamaged if a byte has changed, or if there are too few or too many.
-func ReadBackup(r io.Reader, w io.Writer) error {
+func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary) error {
+	meta := newVerifier()
+	if err := tx.Bucket(bucketMeta.name).ForEach(func(k, v []byte) error { return meta.value(bucketMeta, k, v) }); err != nil {
+		return err
+	}
 	sum := sha256.New()
-	in := io.TeeReader(r, sum)
-	head := make([]byte, len(backupMagic)+8)
-	switch _, err := io.ReadFull(in, head); {
-	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
-		return err
-	case err != nil || string(head[:len(backupMagic)]) != backupMagic:
-		return damaged("this is no backup: it does not begin with %q", backupMagic)
+	w := chunkWriter{out: bufio.NewWriter(io.MultiWriter(out, sum)), known: make(map[chunkID]bool)}
+	for _, id := range since.chunkIDs() {
+		w.known[id] = true
 	}
-	size := binary.BigEndian.Uint64(head[len(backupMagic):])
-	if size > 1<<62 {
-		return damaged("the backup has a wrong length")
-	}
-	if n, err := io.CopyN(w, in, int64(size)); err != nil {
-		if errors.Is(err, io.EOF) {
-			return damaged("the end of the backup is missing: it has %d of %d bytes", n, size)
-		}
+	w.write([]byte(backupMagic))
+	w.write(backupHead{meta.version, meta.index, meta.now, since.Sum, since.Head.Time})
+	if err := walkTx(tx, w.add); err != nil {
 		return err
 	}
-	want := sum.Sum(nil)
-	end, err := io.ReadAll(io.LimitReader(r, sha256.Size+1))
-	switch {
-	case err != nil:
+	w.endChunk()
+	w.write(chunkHead{})
+	if err := w.out.Flush(); err != nil {
 		return err
-	case len(end) < sha256.Size:
-		return damaged("the end of the backup is missing")
-	case !bytes.Equal(end, want):
-		return damaged("the backup does not match its checksum")
 	}
-	return nil
+	_, err := out.Write(sum.Sum(nil))
+	return err
 }
 
-// BackupInfo describes a backup.
-type BackupInfo struct {
-	Time    time.Time `json:"time"` // of the newest command in it
-	Users   uint64    `json:"users"`
-	Version uint64    `json:"version"` // of the state
-}
-
-// VerifyBackup checks a backup: its checksum, and everything in the checkpoint, as at the start
-// of a node. It needs as much memory as a node.
-func VerifyBackup(path string) (info BackupInfo, err error) {
-	f, err := os.Open(path)
+// walkTx is walkFile for the checkpoint as a transaction sees it. It reads the file, because the kernel does
+// not read ahead for the memory map of bbolt.
+func walkTx(tx *bbolt.Tx, visit recordVisitor) error {
+	f, err := os.Open(tx.DB().Path())
 	if err != nil {
-		return info, err
+		return err
 	}
 	defer f.Close()
-	var size counter
-	if err := ReadBackup(f, &size); err != nil {
-		return info, fmt.Errorf("%s: %w", path, err)
-	}
-	c, err := verifyPages(io.NewSectionReader(f, int64(len(backupMagic)+8), int64(size)), int64(size))
+	file, err := disk.ReadBoltTx(f, tx)
 	if err != nil {
-		return info, fmt.Errorf("%s: %w", path, err)
+		return err
 	}
-	return BackupInfo{time.Unix(0, c.now).UTC(), c.mailboxes - uint64(len(c.rooms)) - c.talks.count, c.version}, nil
+	return walkFile(file, visit)
+}
+
+// chunkWriter cuts records into chunks.
+type chunkWriter struct {
+	out    *bufio.Writer
+	known  map[chunkID]bool // by the older backup
+	bucket bucket
+	chunk  []byte
+	err    error // out keeps its first error, so the last write has it, too
+}
+
+// Sizes of chunks. The last record can end after maxChunk.
+const minChunk, usualChunk, maxChunk = 2 << 10, 16 << 10, 64 << 10
+
+// add adds a record. Its key decides whether it ends the chunk. So a record that is added or deleted
+// does not change all chunks after its own.
+func (w *chunkWriter) add(b bucket, key, value []byte) error {
+	if _, err := b.open(key, value); err != nil {
+		return err
+	}
+	if !bytes.Equal(b.name, w.bucket.name) {
+		w.endChunk()
+	}
+	if w.bucket = b; len(w.chunk) == 0 {
+		w.chunk = appendString(w.chunk, b.name)
+	}
+	w.chunk = appendString(appendString(w.chunk, key), value)
+	if n := len(w.chunk); n >= maxChunk || n >= minChunk && int(b.sum(key, nil)%usualChunk) < len(key)+len(value) {
+		w.endChunk()
+	}
+	return w.err
+}
+
+func (w *chunkWriter) endChunk() {
+	if len(w.chunk) == 0 {
+		return
+	}
+	sum := sha256.Sum256(w.chunk)
+	if id := chunkID(sum[:]); w.known[id] {
+		w.write(chunkHead{ID: id})
+	} else {
+		w.write(chunkHead{id, uint32(len(w.chunk))})
+		w.write(w.chunk)
+	}
+	w.chunk = w.chunk[:0]
+}
+
+func (w *chunkWriter) write(v any) { w.err = binary.Write(w.out, binary.BigEndian, v) }
+
+// ReadBackup reads a backup to its end. The error is ErrDamaged if a byte has changed, or if there are too
+// few or too many.
+func ReadBackup(r io.Reader) (BackupSummary, error) {
+	return readBackup(r, func(chunkHead, int64) {})
+}
+
+// readBackup also calls found with each chunk that the backup has, and with the offset of its data.
+func readBackup(r io.Reader, found func(c chunkHead, offset int64)) (s BackupSummary, err error) {
+	defer func() {
+		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+			err = damaged("the end of the backup is missing")
+		}
+	}()
+	var offset counter
+	sum := sha256.New()
+	in := io.TeeReader(bufio.NewReaderSize(r, maxChunk), io.MultiWriter(sum, &offset))
+	if magic, err := io.ReadAll(io.LimitReader(in, int64(len(backupMagic)))); err != nil {
+		return s, err
+	} else if string(magic) != backupMagic {
+		return s, damaged("this is no backup: it does not begin with %q", backupMagic)
+	}
+	if err := binary.Read(in, binary.BigEndian, &s.Head); err != nil {
+		return s, err
+	}
+	for {
+		var c chunkHead
+		if err := binary.Read(in, binary.BigEndian, &c); err != nil {
+			return s, err
+		}
+		if c == (chunkHead{}) {
+			break
+		}
+		if s.Chunks = append(s.Chunks, c.ID[:]...); c.Size > 0 {
+			found(c, int64(offset))
+		}
+		if _, err := io.CopyN(io.Discard, in, int64(c.Size)); err != nil {
+			return s, err
+		}
+	}
+	s.Sum = backupSum(sum.Sum(nil))
+	switch end, err := io.ReadAll(io.LimitReader(in, sha256.Size+1)); {
+	case err != nil:
+		return s, err
+	case len(end) < sha256.Size:
+		return s, io.EOF
+	case !bytes.Equal(end, s.Sum[:]):
+		return s, damaged("the backup does not match its checksum")
+	}
+	return s, nil
 }
 
 // counter counts the bytes that are written to it.
@@ -105,17 +217,4 @@ type counter int64
 func (c *counter) Write(p []byte) (int, error) {
 	*c += counter(len(p))
 	return len(p), nil
-}
-
-// CopyBackup makes the checkpoint in a backup the state in a new directory.
-func CopyBackup(to, path string) error {
-	in, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	if err := newCheckpoint(to, func(out io.Writer) error { return ReadBackup(in, out) }); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	return nil
 }

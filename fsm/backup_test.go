@@ -3,9 +3,12 @@ package fsm
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,7 +32,7 @@ func TestBackup(t *testing.T) {
 			l.checkpoint()
 		}
 		return backup.Write(p)
-	})); err != nil {
+	}), BackupSummary{}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -39,8 +42,8 @@ func TestBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 		to := filepath.Join(t.TempDir(), "state")
-		info, verified := VerifyBackup(path)
-		if copied = CopyBackup(to, path); verified != nil || copied != nil {
+		info, verified := Chain{path}.Verify(func(parley.Message) {})
+		if copied = (Chain{path}).Restore(to); verified != nil || copied != nil {
 			return verified, copied
 		}
 		if info.Users != 5 || !info.Time.Equal(epoch) {
@@ -75,3 +78,82 @@ func TestBackup(t *testing.T) {
 type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+// backUp writes a backup that continues the last one of a chain. It returns the longer chain, and the backup.
+func backUp(l *logger, chain Chain) (Chain, []byte) {
+	l.t.Helper()
+	var since BackupSummary
+	if len(chain) > 0 {
+		older, _ := os.ReadFile(chain[len(chain)-1])
+		var err error
+		if since, err = ReadBackup(bytes.NewReader(older)); err != nil {
+			l.t.Fatal(err)
+		}
+	}
+	l.checkpoint()
+	var b bytes.Buffer
+	path := filepath.Join(l.t.TempDir(), "backup")
+	if err := errors.Join(l.f.Backup(&b, since), os.WriteFile(path, b.Bytes(), 0o600)); err != nil {
+		l.t.Fatal(err)
+	}
+	return append(slices.Clone(chain), path), b.Bytes()
+}
+
+// TestBackupChain: a backup since an older one is small, also if old records change. Its chain has the whole state.
+func TestBackupChain(t *testing.T) {
+	l := newLogger(t, start(t, Config{}))
+	var ids []parley.MessageID
+	for i := range 3000 {
+		l.cmd(parley.CreateUser{Name: fmt.Sprint("u", i)})
+		ids = append(ids, l.cmd(parley.Send{From: "u0", To: fmt.Sprint("u", i/100), Body: strings.Repeat("x", 1000)}).Message)
+	}
+	chain, full := backUp(l, nil)
+	if len(full) < restoreBytes {
+		t.Fatalf("%d bytes are restored in one transaction", len(full))
+	}
+	redaction := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedaction, parley.AttrRe: ids[1500].String()})
+	for _, c := range []parley.Command{
+		parley.Send{To: "u7", Body: "new"}, parley.Ack{User: "u0", UpTo: ids[2]},
+		parley.Send{From: "u0", To: "u15", Attributes: redaction}, parley.DeleteUser{Name: "u2000"},
+	} {
+		if r := l.cmd(c); r.Code != parley.CodeOK {
+			t.Fatal(r)
+		}
+		var next []byte
+		if chain, next = backUp(l, chain); len(next) > len(full)/50 {
+			t.Errorf("after %+v, the backup has %d bytes, and the full one %d", c, len(next), len(full))
+		}
+	}
+	dir := t.TempDir()
+	if err := slices.Concat(chain[2:], chain[:2]).Restore(dir); err != nil {
+		t.Fatal(err)
+	}
+	if mustDigest(t, start(t, Config{Dir: dir})) != mustDigest(t, l.f) {
+		t.Error("the restored state has another digest")
+	}
+
+	other := newLogger(t, start(t, Config{}))
+	other.cmd(parley.CreateUser{Name: "ann"})
+	foreign, _ := backUp(other, nil)
+	for want, c := range map[string]Chain{
+		chain[1] + " continues a backup": chain[1:],
+		chain[3] + " continues a backup": slices.Concat(chain[:2], chain[3:]),
+		"are both full backups":          slices.Concat(chain, foreign),
+	} {
+		if err := c.Restore(t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}
+
+// TestBackupHasNothingDeleted: the free pages of a checkpoint have deleted texts, and a backup must not.
+func TestBackupHasNothingDeleted(t *testing.T) {
+	l := newLogger(t, start(t, Config{}))
+	l.cmd(parley.CreateUser{Name: "ann"})
+	l.cmd(parley.Send{To: "ann", Body: "a secret"})
+	_, before := backUp(l, nil)
+	l.cmd(parley.DeleteUser{Name: "ann"})
+	if _, after := backUp(l, nil); !bytes.Contains(before, []byte("a secret")) || bytes.Contains(after, []byte("a secret")) {
+		t.Error("only the first backup must have the text")
+	}
+}

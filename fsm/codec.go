@@ -9,7 +9,7 @@ import (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // appendString appends the length of a string and the string.
-func appendString(dst []byte, s string) []byte {
+func appendString[S string | []byte](dst []byte, s S) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(s)))
 	return append(dst, s...)
 }

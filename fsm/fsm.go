@@ -20,6 +20,7 @@
 //   - apply.go, authorize.go: what each command does, and who may do it
 //   - state.go, directory.go, delta.go, recent.go: the state in memory
 //   - checkpoint.go, write.go, record.go, verify.go: the checkpoint file
+//   - backup.go, chain.go: writing and reading backups
 //   - query.go, users.go, account_query.go: queries
 //   - raft.go, snapshot.go: the interfaces of Raft
 package fsm

@@ -34,22 +34,15 @@ func Copy(to, from string) error {
 		return err
 	}
 	defer in.Close()
-	return newCheckpoint(to, func(out io.Writer) error {
-		_, err := io.Copy(out, in)
-		return err
-	})
-}
-
-// newCheckpoint makes a directory with a checkpoint file, which write writes.
-func newCheckpoint(dir string, write func(io.Writer) error) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := os.MkdirAll(to, 0o700); err != nil {
 		return err
 	}
-	out, err := os.OpenFile(filepath.Join(dir, checkpointName), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	out, err := os.OpenFile(filepath.Join(to, checkpointName), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
-	return errors.Join(write(out), out.Sync(), out.Close(), disk.Sync(dir))
+	_, err = io.Copy(out, in)
+	return errors.Join(err, out.Sync(), out.Close(), disk.Sync(to))
 }
 
 // A new generation must begin after all log indexes that the cluster has ever used. The recovered

@@ -111,16 +111,29 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	st := newStream(s, tx)
-	if s.streams == nil {
-		s.streams = make(map[*stream]struct{})
-	}
-	s.streams[st] = struct{}{}
-	return snapshotMeta(m, checkpointID, tx.Size()), st, nil
+	meta := snapshotMeta(m, checkpointID, tx.Size())
+	return meta, s.newStream(tx, func(tx *bbolt.Tx, out io.Writer) error {
+		_, err := tx.WriteTo(out)
+		return err
+	}), nil
 }
 
-// stream reads the checkpoint file as it is in a transaction. Its goroutine ends at
-// the end of the file, with Close or with abort.
+// stream returns what write makes of the checkpoint.
+func (s *snapshots) stream(write func(*bbolt.Tx, io.Writer) error) (*stream, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil, ErrClosed
+	}
+	tx, _, err := s.begin()
+	if err != nil {
+		return nil, err
+	}
+	return s.newStream(tx, write), nil
+}
+
+// stream reads the checkpoint as it is in a transaction. Its goroutine ends at
+// the end of the data, with Close or with abort.
 type stream struct {
 	*io.PipeReader
 	snaps *snapshots
@@ -130,16 +143,17 @@ type stream struct {
 
 var errAborted = errors.New("fsm: the state was replaced while its snapshot was being sent")
 
-// newStream starts a stream, which ends the transaction.
-func newStream(s *snapshots, tx *bbolt.Tx) *stream {
+// newStream starts a stream, which ends the transaction. The lock is held.
+func (s *snapshots) newStream(tx *bbolt.Tx, write func(*bbolt.Tx, io.Writer) error) *stream {
 	st := &stream{snaps: s, done: make(chan struct{})}
 	st.PipeReader, st.out = io.Pipe()
+	if s.streams == nil {
+		s.streams = make(map[*stream]struct{})
+	}
+	s.streams[st] = struct{}{}
 	go func() {
 		defer close(st.done)
-		err := disk.CatchPanic(func() error {
-			_, err := tx.WriteTo(st.out)
-			return err
-		})
+		err := disk.CatchPanic(func() error { return write(tx, st.out) })
 		st.out.CloseWithError(errors.Join(err, tx.Rollback())) // nil means EOF
 	}()
 	return st

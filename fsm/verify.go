@@ -85,13 +85,15 @@ func (p *progress) ReadAt(b []byte, at int64) (int, error) {
 }
 
 func verifyPages(f io.ReaderAt, size int64) (*contents, error) {
-	v := &verifier{
-		contents: newContents(), meta: make(map[string]bool), boxes: make(map[parley.Incarnation]*mailbox),
-	}
-	if err := v.file(f, size); err != nil {
+	file, err := disk.ReadBolt(f, size)
+	if err != nil {
 		return nil, err
 	}
-	return &v.contents, nil
+	v := newVerifier()
+	if err := walkFile(file, v.value); err != nil {
+		return nil, err
+	}
+	return &v.contents, v.complete()
 }
 
 // verifier checks the records of a checkpoint and collects the contents.
@@ -100,18 +102,28 @@ type verifier struct {
 	found counts                          // must be equal to counts in the end
 	meta  map[string]bool                 // keys that were found in bucket meta
 	boxes map[parley.Incarnation]*mailbox // by their incarnation
-	sum   uint32                          // of the checksums of all values
 
 	accounts, invites uint64 // numbers that were found
 }
 
-func (v *verifier) file(f io.ReaderAt, size int64) error {
-	file, err := disk.ReadBolt(f, size)
-	if err != nil {
-		return err
-	}
+func newVerifier() *verifier {
+	return &verifier{contents: newContents(), meta: make(map[string]bool), boxes: make(map[parley.Incarnation]*mailbox)}
+}
+
+// recordVisitor is called with a record of a checkpoint, and checks its checksum.
+type recordVisitor func(b bucket, key, value []byte) error
+
+// walkFile calls visit with all records of a checkpoint, and checks its pages.
+func walkFile(file *disk.BoltFile, visit recordVisitor) error {
+	var sum uint32 // of the checksums of all values
 	walk := func(b bucket) error {
-		return file.Walk(string(b.name), func(key, value []byte) error { return v.value(b, key, value) })
+		return file.Walk(string(b.name), func(key, value []byte) error {
+			err := visit(b, key, value)
+			if err == nil {
+				sum += checksum(value)
+			}
+			return err
+		})
 	}
 	if err := walk(bucketMeta); err != nil { // its first key has the version, and another version can have other buckets
 		return err
@@ -129,10 +141,10 @@ func (v *verifier) file(f io.ReaderAt, size int64) error {
 			return err
 		}
 	}
-	if file.Sequence(string(bucketMeta.name)) != stamp(file.Tx(), v.sum) {
+	if file.Sequence(string(bucketMeta.name)) != stamp(file.Tx(), sum) {
 		return damaged("some pages are older versions")
 	}
-	return v.complete()
+	return nil
 }
 
 func (v *verifier) value(b bucket, key, value []byte) error {
@@ -140,7 +152,6 @@ func (v *verifier) value(b bucket, key, value []byte) error {
 	if err != nil {
 		return err
 	}
-	v.sum += checksum(value)
 	ok, err := v.record(b, key, payload)
 	if err == nil && !ok {
 		err = b.malformed(key)

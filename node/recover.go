@@ -19,7 +19,7 @@ import (
 type RecoverConfig struct {
 	Dir          string           // data directory of a node that does not run; with Backup, it may be missing
 	Name         string           // name of that node
-	Backup       string           // file from Node.Backup to use instead of the data in Dir; "" means none
+	Backup       fsm.Chain        // files from Node.Backup to use instead of the data in Dir, or nil
 	RevokeTokens bool             // revoke the tokens of all users
 	Clock        func() time.Time // default time.Now
 	// Confirm is called before anything changes, with the time of the newest entry in the data.
@@ -34,7 +34,7 @@ func Recover(cfg RecoverConfig) (previous string, err error) {
 	if cfg.Clock == nil {
 		cfg.Clock = time.Now
 	}
-	if _, err := os.Stat(cfg.Dir); err != nil && cfg.Backup == "" {
+	if _, err := os.Stat(cfg.Dir); err != nil && cfg.Backup == nil {
 		return "", err
 	}
 	d, err := store.OpenDir(cfg.Dir, cfg.Name)
@@ -42,7 +42,7 @@ func Recover(cfg RecoverConfig) (previous string, err error) {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, d.GiveToOwner(), d.Close()) }()
-	if d.Fresh && cfg.Backup == "" {
+	if d.Fresh && cfg.Backup == nil {
 		return "", fmt.Errorf("%s has no data of a cluster", cfg.Dir)
 	}
 	next, previous, err := d.Replace()
@@ -61,8 +61,8 @@ func (cfg *RecoverConfig) fill(next, d *store.Dir) (err error) {
 	if err != nil {
 		return err
 	}
-	if cfg.Backup != "" {
-		err = fsm.CopyBackup(statePath, cfg.Backup)
+	if cfg.Backup != nil {
+		err = cfg.Backup.Restore(statePath)
 	} else {
 		var from string
 		if from, err = d.StatePath(); err == nil {
@@ -77,7 +77,7 @@ func (cfg *RecoverConfig) fill(next, d *store.Dir) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if cfg.Backup == "" {
+	if cfg.Backup == nil {
 		if err := replay(f, d); err != nil {
 			return err
 		}
@@ -134,15 +134,15 @@ func replay(f *fsm.FSM, d *store.Dir) (err error) {
 }
 
 // Backup writes a copy of the state, which has every command that any node acknowledged before the
-// call. ctx limits the time until the first byte is written.
-func (n *Node) Backup(ctx context.Context, w io.Writer) error {
+// call. ctx limits the time until the first byte is written. For since, see [fsm.FSM.Backup].
+func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary) error {
 	if err := n.waitReadIndex(ctx, true); err != nil {
 		return err
 	}
 	if err := n.fsm.Checkpoint(ctx); err != nil {
 		return err
 	}
-	return n.fsm.Backup(w)
+	return n.fsm.Backup(w, since)
 }
 
 // Generation returns the generation of this node's data. It is 0 before the first recovery.

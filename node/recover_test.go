@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
 )
 
 // TestRecover recovers a cluster twice from the same copy of a node's data. Each time, the new
@@ -141,7 +142,7 @@ func TestRestoreBackup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(c.follower().Backup(deadline(t, patience), out), out.Close()); err != nil {
+	if err := errors.Join(c.follower().Backup(deadline(t, patience), out, fsm.BackupSummary{}), out.Close()); err != nil {
 		t.Fatal(err)
 	}
 	must(t, c.leader(), parley.Send{To: "ann", Body: "lost"})
@@ -153,7 +154,7 @@ func TestRestoreBackup(t *testing.T) {
 	}
 	for _, name := range []string{"n1", "n2"} {
 		dir := filepath.Join(c.dir, name)
-		previous, err := Recover(RecoverConfig{Dir: dir, Name: name, Backup: path})
+		previous, err := Recover(RecoverConfig{Dir: dir, Name: name, Backup: fsm.Chain{path}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
 )
 
 // TestRecoverKeepsOwner: root recovers the data of another user, and that user can open all files.
@@ -25,7 +26,7 @@ func TestRecoverKeepsOwner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(c.leader().Backup(deadline(t, patience), out), out.Close()); err != nil {
+	if err := errors.Join(c.leader().Backup(deadline(t, patience), out, fsm.BackupSummary{}), out.Close()); err != nil {
 		t.Fatal(err)
 	}
 	c.stop("n1")
@@ -50,8 +51,8 @@ func TestRecoverKeepsOwner(t *testing.T) {
 	}{
 		{RecoverConfig{Dir: data, Confirm: func(time.Time) error { return no }}, no},
 		{RecoverConfig{Dir: data}, nil},
-		{RecoverConfig{Dir: data, Backup: backup}, nil},
-		{RecoverConfig{Dir: empty, Backup: backup}, nil},
+		{RecoverConfig{Dir: data, Backup: fsm.Chain{backup}}, nil},
+		{RecoverConfig{Dir: empty, Backup: fsm.Chain{backup}}, nil},
 	} {
 		test.cfg.Name = "n1"
 		if _, err := Recover(test.cfg); !errors.Is(err, test.want) {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/fsm"
 )
 
 // AdminArgs are the arguments of an administrator's action. Each action uses some of them.
@@ -74,17 +75,20 @@ func (a AdminArgs) LogValue() slog.Value {
 // adminAction is one thing that an administrator can do. Its result becomes JSON.
 type adminAction func(ctx context.Context, a AdminArgs) (result any, err error)
 
+// backupAction writes a backup.
+type backupAction func(ctx context.Context, w io.Writer, since fsm.BackupSummary) error
+
 // adminServer runs the actions of administrators. A request is POST /v1/ACTION with
 // AdminArgs as JSON. Requests come from a Unix socket that only root and the node's user
 // can open. With --admin-listen, they also come over TLS, with an administrator's
 // certificate. The log has one line for each action: who, what, and the result.
 //
-// POST /v1/backup returns a backup instead of JSON. A client that has stored the backup posts
-// "backup-done". Under /debug/pprof/ are Go's profiles.
+// POST /v1/backup returns a backup instead of JSON. Its argument is the summary of an older backup, or nothing.
+// A client that has stored the backup posts "backup-done". Under /debug/pprof/ are Go's profiles.
 type adminServer struct {
 	log     *slog.Logger
 	actions map[string]adminAction
-	backup  func(ctx context.Context, w io.Writer) error
+	backup  backupAction
 	closing context.Context // ends backups when the node stops
 	server  *http.Server
 	socket  string         // path; "" if there is none
@@ -95,10 +99,11 @@ type adminServer struct {
 const (
 	adminConns   = 64               // maximum connections of administrators on other hosts
 	adminBody    = 64 << 10         // maximum bytes of a request
+	summaryBody  = 256 << 20        // of a request for a backup; enough for a state of 128 GiB
 	AdminTimeout = 30 * time.Second // maximum time of an action
 )
 
-func newAdminServer(log *slog.Logger, actions map[string]adminAction, backup func(context.Context, io.Writer) error) *adminServer {
+func newAdminServer(log *slog.Logger, actions map[string]adminAction, backup backupAction) *adminServer {
 	closing, stop := context.WithCancel(context.Background())
 	a := &adminServer{log: log, actions: actions, backup: backup, closing: closing}
 	a.server = &http.Server{
@@ -211,7 +216,11 @@ func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who str
 	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
 	defer cancel()
 	out := &backupWriter{out: w, conn: http.NewResponseController(w), closing: a.closing}
-	err := a.backup(ctx, out)
+	var since fsm.BackupSummary
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, summaryBody)).Decode(&since)
+	if err == nil || errors.Is(err, io.EOF) {
+		err = a.backup(ctx, out, since)
+	}
 	outcome := "ok"
 	if err != nil {
 		outcome = err.Error()

@@ -39,6 +39,10 @@ func TestBackupCommands(t *testing.T) {
 		t.Errorf("verify without the end: status %d, %s", status, out)
 	}
 
+	must(t, s, parley.Send{To: "ann", Body: "later"})
+	next := filepath.Join(dir, "next")
+	wantAdmin(t, rest[1], "admin", "backup", "--since", file, next)
+
 	n := rest[0]
 	for _, other := range others(c, n) {
 		other.Kill()
@@ -50,14 +54,14 @@ func TestBackupCommands(t *testing.T) {
 	if err := os.RemoveAll(n.Data); err != nil {
 		t.Fatal(err)
 	}
-	restore := func(file string) (status int, out string) {
-		status, out, errs := parleyCmd(t, "restore", file, "--data", n.Data, "--name", n.Name)
+	restore := func(files ...string) (status int, out string) {
+		status, out, errs := parleyCmd(t, append([]string{"restore", "--data", n.Data, "--name", n.Name}, files...)...)
 		return status, out + errs
 	}
 	if status, out := restore(cut); status != 1 || !strings.Contains(out, "the end of the backup is missing") {
 		t.Errorf("restore without the end: status %d, %s", status, out)
 	}
-	if status, out := restore(file); status != 0 || !strings.Contains(out, "Passwords, invitations and tokens will be those of that time") {
+	if status, out := restore(file, next); status != 0 || !strings.Contains(out, "Passwords, invitations and tokens will be those of that time") {
 		t.Fatalf("restore: status %d, %s", status, out)
 	}
 	if err := n.Start(); err != nil {
@@ -65,7 +69,7 @@ func TestBackupCommands(t *testing.T) {
 	}
 	eventually(t, func() error { return n.Ready(t.Context()) })
 	r, err := newClient(t, n.Client).Get(t.Context(), parley.Inbox{User: "ann"})
-	if err != nil || len(r.Messages) != 1 || r.Messages[0].Body != "kept" {
+	if err != nil || len(r.Messages) != 2 || r.Messages[0].Body != "kept" || r.Messages[1].Body != "later" {
 		t.Errorf("after the restore: %+v, %v", r, err)
 	}
 }

@@ -80,7 +80,7 @@ func (r *adminRemote) do(ctx context.Context, act string, args server.AdminArgs,
 const maxAnswer = 16 << 20
 
 // post runs an administrative action on the node and returns its answer.
-func (r *adminRemote) post(ctx context.Context, act string, args server.AdminArgs) (io.ReadCloser, error) {
+func (r *adminRemote) post(ctx context.Context, act string, args any) (io.ReadCloser, error) {
 	client, base, err := r.client()
 	if err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/server"
@@ -22,40 +23,76 @@ serve clients. The copy has everything that the cluster has acknowledged before.
   parley admin backup /backup/$(date +%F).parley
   parley admin backup - | ssh host 'cat > parley.backup'
 
+With --since, it writes only what has changed since an older backup, which may be such a one
+itself. 'parley restore' then needs all of them, back to the full backup.
+
+  parley admin backup --since 1200.parley 1205.parley
+
 An existing file is replaced when the new backup is complete. The file has the messages and
 the hashes of passwords, so protect it. See also 'parley backup verify' and 'parley restore'.`
 
 // backupCmd returns the command that makes a backup.
 func (r *adminRemote) backupCmd() *cobra.Command {
-	return &cobra.Command{
+	var older string
+	cmd := &cobra.Command{
 		Use:   "backup FILE|-",
 		Short: "Write a backup to a file, or to stdout",
 		Long:  backupHelp,
 		Args:  exactly("a file for the backup, or - for stdout"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] == "-" { // without JSON, because stdout is the backup
+			ctx, path := cmd.Context(), args[0]
+			if path == "-" { // without JSON, because stdout is the backup
 				if isTerminal(r.stdout) {
 					return usagef("stdout is a terminal: name a file, or send the backup to another program")
 				}
-				return r.confirmBackup(cmd.Context(), r.receiveBackup(cmd.Context(), r.stdout))
+				return r.confirmBackup(ctx, r.receiveBackup(ctx, r.stdout, older))
 			}
-			err := r.confirmBackup(cmd.Context(), r.backupTo(cmd.Context(), args[0]))
+			if sameFile(path, older) {
+				return usagef("--since: the new backup needs %s, and would replace it: name another file for the new one", older)
+			}
+			err := r.confirmBackup(ctx, r.backupTo(ctx, path, older))
 			if err != nil || !r.json {
 				return r.withJSON(r.json, err)
 			}
-			return printJSON(r.stdout, map[string]string{"backup": args[0]})
+			return printJSON(r.stdout, map[string]string{"backup": path})
 		},
 	}
+	cmd.Flags().StringVar(&older, "since", "", "write only what has changed since the backup in this `file`")
+	return cmd
 }
 
-// receiveBackup copies a backup from the node and checks that it is complete.
-func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer) error {
-	answer, err := r.post(ctx, "backup", server.AdminArgs{})
+func sameFile(a, b string) bool {
+	x, _ := os.Stat(a)
+	y, _ := os.Stat(b)
+	return os.SameFile(x, y) // false if one is missing
+}
+
+// summarize returns the summary of the backup in a file, or a zero summary if path is "".
+func summarize(path string) (s fsm.BackupSummary, err error) {
+	if path == "" {
+		return s, nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return s, err
+	}
+	defer f.Close()
+	return fsm.ReadBackup(f)
+}
+
+// receiveBackup copies a backup from the node and checks that it is complete. older is the file that
+// it continues, or "".
+func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer, older string) error {
+	since, err := summarize(older)
+	if err != nil {
+		return fmt.Errorf("--since %s: %w", older, err)
+	}
+	answer, err := r.post(ctx, "backup", since)
 	if err != nil {
 		return err
 	}
 	defer answer.Close()
-	if err := fsm.ReadBackup(io.TeeReader(answer, out), io.Discard); err != nil {
+	if _, err := fsm.ReadBackup(io.TeeReader(answer, out)); err != nil {
 		return fmt.Errorf("the backup is not complete, try again: %w", err)
 	}
 	return nil
@@ -75,13 +112,13 @@ func (r *adminRemote) confirmBackup(ctx context.Context, err error) error {
 }
 
 // backupTo writes a backup to a file. The file appears when the backup is complete.
-func (r *adminRemote) backupTo(ctx context.Context, path string) error {
+func (r *adminRemote) backupTo(ctx context.Context, path, older string) error {
 	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.part") // only for this user
 	if err != nil {
 		return err
 	}
 	defer os.Remove(temp.Name()) // fails after the rename
-	if err := errors.Join(r.receiveBackup(ctx, temp), temp.Sync(), temp.Close()); err != nil {
+	if err := errors.Join(r.receiveBackup(ctx, temp, older), temp.Sync(), temp.Close()); err != nil {
 		return err
 	}
 	return disk.Rename(temp.Name(), path)
@@ -91,19 +128,20 @@ func newBackupCmd(a *app) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "backup",
-		Short: "Check a backup",
-		Long:  "Backup checks backups. To make one, use 'parley admin backup'. To use one, use 'parley restore'.",
+		Short: "Check a backup, or export messages from it",
+		Long:  "Backup reads backups. To make one, use 'parley admin backup'. To use one, use 'parley restore'.",
 		Args:  usageOfCommands,
 		RunE:  showHelp,
 	}
 	verify := &cobra.Command{
-		Use:   "verify FILE",
+		Use:   "verify FILE...",
 		Short: "Check that a backup is complete and not damaged",
 		Long: `Verify reads a whole backup and checks every byte and every record. It needs no cluster, but
-as much memory as a node. The exit status is 0 if 'parley restore' can use the backup.`,
-		Args: exactly("the file with the backup"),
+as much memory as a node. The exit status is 0 if 'parley restore' can use the backup.
+A backup that was made with --since needs all backups that it continues.`,
+		Args: atLeast("the file with the backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			info, err := fsm.VerifyBackup(args[0])
+			info, err := fsm.Chain(args).Verify(func(parley.Message) {})
 			switch {
 			case err != nil:
 				return a.withJSON(asJSON, err)
@@ -116,6 +154,6 @@ as much memory as a node. The exit status is 0 if 'parley restore' can use the b
 		},
 	}
 	verify.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
-	cmd.AddCommand(verify)
+	cmd.AddCommand(verify, newExportCmd(a))
 	return cmd
 }

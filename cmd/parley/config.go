@@ -43,9 +43,15 @@ func getenv(name string) string {
 	return value
 }
 
-// meansAnother returns whether 'parley serve' has another flag of this name, such as --members. Then
+// onlyTyped is the annotation of a flag whose name means something else in other commands.
+const onlyTyped = "only-typed"
+
+// meansAnother returns whether another flag has this name, such as --members of 'parley serve'. Then
 // the environment and the first part of the config file are for that one.
 func meansAnother(cmd *cobra.Command, f *pflag.Flag) bool {
+	if _, ok := f.Annotations[onlyTyped]; ok {
+		return true
+	}
 	serve, _, err := cmd.Root().Find([]string{"serve"})
 	if err != nil {
 		return false

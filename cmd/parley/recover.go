@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -43,7 +42,8 @@ First stop all nodes for good. Everything that the cluster has stored after the 
 lost. Then start this node as before, and the others with --join and empty data
 directories.
 
-Passwords, tokens and invitations are those of the backup.
+A backup that was made with --since needs all backups that it continues. Name them in any
+order. Passwords, tokens and invitations are those of the newest one.
 
 On a terminal, the command asks before it changes anything. If the data directory has
 data, it stays there until you delete it.`
@@ -51,12 +51,12 @@ data, it stays there until you delete it.`
 func newRestoreCmd(a *app) *cobra.Command {
 	var cfg node.RecoverConfig
 	cmd := &cobra.Command{
-		Use:   "restore FILE",
+		Use:   "restore FILE...",
 		Short: "Begin a new cluster with a backup",
 		Long:  restoreHelp,
-		Args:  exactly("the file with the backup"),
+		Args:  atLeast("the file with the backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			cfg.Backup = args[0]
+			cfg.Backup = args
 			return a.recover("restore", cfg)
 		},
 	}
@@ -75,9 +75,13 @@ func (a *app) recover(command string, cfg node.RecoverConfig) error {
 	if cfg.Dir == "" || cfg.Name == "" {
 		return usagef("parley %s: --data and --name are needed: the data directory and the name of the node", command)
 	}
+	source := cfg.Dir
+	if cfg.Backup != nil {
+		source = "the backup"
+	}
 	cfg.Confirm = func(newest time.Time) error {
 		fmt.Fprintf(a.stderr, "The newest entry in %s is of %s. Later messages and changes are lost, also acknowledged ones.\n",
-			visible(cmp.Or(cfg.Backup, cfg.Dir)), newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
+			visible(source), newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
 		fmt.Fprintln(a.stderr, "This begins a new cluster. Nodes of the old one end when they meet it.")
 		if cfg.RevokeTokens {
 			fmt.Fprintln(a.stderr, "Passwords and invitations will be those of that time. All tokens will be revoked.")

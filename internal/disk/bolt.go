@@ -7,6 +7,8 @@ import (
 	"hash/fnv"
 	"io"
 	"slices"
+
+	"go.etcd.io/bbolt"
 )
 
 // BoltFile reads a bbolt file without bbolt, and checks every page that it reads.
@@ -74,18 +76,26 @@ func ReadBolt(r io.ReaderAt, size int64) (*BoltFile, error) {
 	if _, err := io.Copy(io.Discard, io.NewSectionReader(r, 0, int64(f.pages)*f.pageSize)); err != nil {
 		return nil, err
 	}
+	return f, f.readBuckets(root)
+}
+
+// ReadBoltTx is ReadBolt for a file that bbolt has opened, as a read transaction sees it. bbolt does not
+// change these pages until the transaction ends.
+func ReadBoltTx(r io.ReaderAt, tx *bbolt.Tx) (*BoltFile, error) {
+	pageSize := int64(tx.DB().Info().PageSize)
+	f := &BoltFile{r: r, pageSize: pageSize, tx: uint64(tx.ID()), pages: uint64(tx.Size() / pageSize)}
+	return f, f.readBuckets(uint64(tx.Cursor().Bucket().Root()))
+}
+
+func (f *BoltFile) readBuckets(root uint64) error {
 	f.seen = make([]uint64, f.pages/64+1)
-	err = f.walk(root, nil, func(flags uint32, key, value []byte) error {
+	return f.walk(root, nil, func(flags uint32, key, value []byte) error {
 		if flags != bucketElement || len(value) < bucketLen {
 			return damaged("%q is not a bucket", key)
 		}
 		f.buckets = append(f.buckets, bucket{string(key), order.Uint64(value), order.Uint64(value[8:]), bytes.Clone(value[bucketLen:])})
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return f, nil
 }
 
 // readMeta checks both meta pages and returns the root page of the newer one.
