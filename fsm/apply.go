@@ -59,6 +59,8 @@ func perform(st *state, o *op) reply {
 		return mark(st, o)
 	case opTrimRoom:
 		st.trimRoom(o.name)
+	case opErase:
+		st.erase(o)
 	case opCreateRoom, opSetRoom, opDeleteRoom, opSetRole:
 		return performRoom(st, o)
 	default:

@@ -131,11 +131,18 @@ func (st *state) redact(o *op, id uint64) {
 	for copy, name := range [...]string{0: o.name, copyReceived: talkName(o.name, by), copySent: talkName(by, o.name)} {
 		for _, v := range versions {
 			pos := v.pos&^copies | uint64(copy)
-			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) && !st.redacted[pos] {
-				st.redacted[pos] = true
-				st.active.redacted = append(st.active.redacted, pos)
+			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
+				st.redactAt(pos)
 			}
 		}
+	}
+}
+
+// redactAt takes one copy of a message back. The next checkpoint overwrites its text.
+func (st *state) redactAt(pos uint64) {
+	if !st.redacted[pos] {
+		st.redacted[pos] = true
+		st.active.redacted = append(st.active.redacted, pos)
 	}
 }
 

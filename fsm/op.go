@@ -43,6 +43,7 @@ const (
 	opTrimRoom opKind = 23 // name
 
 	opSetProfile opKind = 27 // name, item
+	opErase      opKind = 25 // erasure
 )
 
 // op is one command of an entry.
@@ -77,6 +78,7 @@ type op struct {
 	account   *accountOp
 	room      *roomOp
 	item      *profileItem
+	erasure   *Erasure
 }
 
 // position combines the index of an entry and the number of a command in it. It increases
@@ -114,6 +116,8 @@ func (o *op) append(dst []byte) []byte {
 		dst = binary.AppendUvarint(appendString(appendString(dst, o.name), o.conversation), uint64(o.id))
 	case opDelete, opTrimRoom:
 		dst = appendString(dst, o.name)
+	case opErase:
+		dst = o.erasure.append(dst)
 	case opRefuse:
 		dst = binary.AppendUvarint(dst, uint64(o.code))
 		dst = append(dst, byte(o.reason))
@@ -174,6 +178,8 @@ func (o *op) read(r *reader) (known bool) {
 		o.id = parley.MessageID(r.uvarint())
 	case opDelete, opTrimRoom:
 		o.name = readName(r)
+	case opErase:
+		o.erasure = readErasure(r)
 	case opRefuse:
 		o.code, o.reason = parley.Code(r.small(1<<16-1)), reason(r.byte())
 	case opSetNode:

@@ -413,6 +413,11 @@ func txMessage(mail *bbolt.Cursor, pos uint64) (h head, text []byte, err error) 
 	if string(k) != string(key) {
 		return head{}, nil, damaged("bucket mail, key %x: the message is missing", key)
 	}
+	return openMessage(key, value)
+}
+
+// openMessage checks and decodes a record of bucketMail.
+func openMessage(key, value []byte) (h head, text []byte, err error) {
 	payload, err := bucketMail.open(key, value)
 	if err != nil {
 		return head{}, nil, err

@@ -224,6 +224,21 @@ func (s *script) other(w []string) string {
 		return s.result(s.f.showRoom(parley.ShowRoom{Name: w[1]}))
 	case "conversations": // USER BEFORE LIMIT
 		return s.result(s.f.conversations(parley.Conversations{User: w[1], Before: parley.MessageID(s.pos(w[2])), Limit: int(s.num(w[3]))}))
+	case "erase": // USER
+		if err := s.f.checkpoint(); err != nil {
+			return err.Error()
+		}
+		messages := 0
+		for from, more := parley.MessageID(0), true; more; more = from != 0 {
+			e, err := s.f.FindErasure(w[1], from)
+			if err != nil {
+				return err.Error()
+			}
+			b.AddErase(e)
+			from, messages = e.Next, messages+e.Messages
+		}
+		s.apply(&b)
+		return fmt.Sprint("erased ", messages)
 	case "trim": // what the leader does with all rooms
 		for _, name := range s.f.StaleRooms(10) {
 			b.AddTrimRoom(name)

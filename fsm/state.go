@@ -41,7 +41,7 @@ type state struct {
 	talks
 	links    allLinks
 	edits    uint64            // in all links
-	redacted map[uint64]bool   // positions of messages that were taken back since the last start
+	redacted map[uint64]bool   // positions of messages that were taken back in the two deltas
 	logins   map[string]*login // cache; see login
 	revision *atomic.Uint64    // counts changes of accounts and of the policy
 	version  *atomic.Uint64    // see FSM.Version
@@ -78,6 +78,9 @@ func (st *state) rotate() *delta {
 	st.counts.sessions, st.counts.nodes = uint64(len(st.sessions)), uint64(len(st.nodes))
 	d.raftMeta, d.counts, d.limits, d.policyMeta = st.raftMeta, st.counts, st.limits, st.policyMeta
 	d.version = st.version.Load()
+	for _, pos := range st.older.redacted { // from now on, they are read from the checkpoint
+		delete(st.redacted, pos)
+	}
 	st.older, st.active = d, newDelta(d.number+1)
 	st.active.from = st.next()
 	return d

@@ -47,7 +47,7 @@ func (o *op) words() string {
 // who returns who makes the command. from is the name that the client has given, or "".
 func (o *op) who(from string) string {
 	switch o.kind {
-	case opSetNode, opRemoveNode, opSetTicketKey, opSetLimits, opSetVersion, opTrimRoom:
+	case opSetNode, opRemoveNode, opSetTicketKey, opSetLimits, opSetVersion, opTrimRoom, opErase:
 		return "the leader"
 	}
 	login := "no login"
@@ -94,6 +94,8 @@ func (o *op) does() string {
 		return fmt.Sprintf("raises the version of the state to %d", o.version)
 	case opTrimRoom:
 		return "deletes old messages of " + o.name
+	case opErase:
+		return fmt.Sprintf("erases %d copies of messages", len(o.erasure.Positions))
 	case opCreateRoom:
 		return "creates room " + o.shown + fields(o.room.settings)
 	case opSetRoom:

@@ -18,6 +18,7 @@ func TestWords(t *testing.T) {
 	b.Add(parley.Request{Command: parley.Send{To: "#ops", Body: "👍", Attributes: "kind=reaction\nre=000000001c000\n"}})
 	b.Add(parley.Request{Command: parley.SetProfile{User: "ann", Item: "device", Value: "a key"}})
 	b.AddTrimRoom("#ops")
+	b.AddErase(Erasure{Positions: []uint64{1 << 16, 2 << 16}, Stored: 10})
 	entry := b.Encode(epoch)
 	stamp, commands, err := Words(entry, 5)
 	if err != nil || !stamp.Equal(epoch) {

@@ -20,6 +20,8 @@ import (
 type adminRequest struct {
 	Name     string `json:"name"`      // of a node; "": any
 	PassedOn bool   `json:"passed_on"` // by a follower
+
+	Erasure fsm.Erasure `json:"erasure,omitzero"`
 }
 
 // HandOver transfers leadership to a node, or to the voter with the longest log if name is "".
@@ -58,6 +60,8 @@ func (n *Node) tryAtLeader(ctx context.Context, method string, a adminRequest) e
 		return n.remove(ctx, a.Name)
 	case l.Self && method == callUpgrade:
 		return n.upgrade(ctx, n.identifyAll(ctx, names(n.servers())), 0)
+	case l.Self && method == callErase:
+		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddErase(a.Erasure) })
 	case l.Self:
 		return n.handOver(ctx, a.Name)
 	case l.ID == "" || a.PassedOn:

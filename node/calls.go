@@ -23,6 +23,7 @@ const (
 	callTransfer  = "transfer"  // adminRequest → nothing; forwarded to the leader
 	callRemove    = "remove"    // adminRequest → nothing; forwarded to the leader
 	callUpgrade   = "upgrade"   // adminRequest → nothing; forwarded to the leader
+	callErase     = "erase"     // adminRequest → nothing; forwarded to the leader
 	callPresence  = "presence"  // presenceCall → presenceCall
 	callReadIndex = "readindex" // leader only
 	callCommitted = "committed" // from the leader
@@ -82,7 +83,7 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 			return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
 		}
 		return nil, n.handleJoin(ctx, j)
-	case callTransfer, callRemove, callUpgrade:
+	case callTransfer, callRemove, callUpgrade, callErase:
 		return nil, n.handleAdmin(ctx, from, method, body)
 	}
 	return nil, parley.Errorf(parley.CodeUnsupported, "call %q", method)

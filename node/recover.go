@@ -136,13 +136,18 @@ func replay(f *fsm.FSM, d *store.Dir) (err error) {
 // Backup writes a copy of the state, which has every command that any node acknowledged before the
 // call. ctx limits the time until the first byte is written. For since, see [fsm.FSM.Backup].
 func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary) error {
-	if err := n.waitReadIndex(ctx, true); err != nil {
-		return err
-	}
-	if err := n.fsm.Checkpoint(ctx); err != nil {
+	if err := n.storeAcknowledged(ctx); err != nil {
 		return err
 	}
 	return n.fsm.Backup(w, since)
+}
+
+// storeAcknowledged waits until the checkpoint has every command that any node acknowledged before the call.
+func (n *Node) storeAcknowledged(ctx context.Context) error {
+	if err := n.waitReadIndex(ctx, true); err != nil {
+		return err
+	}
+	return n.fsm.Checkpoint(ctx)
 }
 
 // Generation returns the generation of this node's data. It is 0 before the first recovery.

@@ -34,6 +34,8 @@ type AdminArgs struct {
 	Force bool   `json:"force,omitempty"` // although a check says no
 	// Tokens also revokes tokens: those for webhooks when a user is disabled, or all with a new password.
 	Tokens bool `json:"tokens,omitempty"`
+	// From is the message at which an action continues.
+	From parley.MessageID `json:"from,omitempty"`
 	// Secret is a password. It is never logged.
 	Secret string `json:"secret,omitempty"`
 }

@@ -47,6 +47,10 @@ func (v *server) userActions() map[string]adminAction {
 		"user-delete": func(ctx context.Context, a AdminArgs) (any, error) {
 			return map[string]string{"user": a.Name}, run(ctx, parley.DeleteUser{Name: a.Name})
 		},
+		"user-erase": func(ctx context.Context, a AdminArgs) (any, error) {
+			e, err := v.node.Erase(ctx, a.Name, a.From)
+			return AdminErased{e.Messages, e.Bytes, e.Next}, err
+		},
 		"users-count":  func(ctx context.Context, a AdminArgs) (any, error) { return v.matchUsers(ctx, a, false) },
 		"users-delete": func(ctx context.Context, a AdminArgs) (any, error) { return v.matchUsers(ctx, a, true) },
 		"invite-add": func(ctx context.Context, a AdminArgs) (any, error) {
@@ -193,6 +197,13 @@ func (v *server) listUsers(ctx context.Context, a AdminArgs) (m AdminUsers, err 
 		}
 	}
 	return m, nil
+}
+
+// AdminErased is the result of the action "user-erase".
+type AdminErased struct {
+	Messages int              `json:"messages"`
+	Bytes    int              `json:"bytes"`          // of their bodies
+	Next     parley.MessageID `json:"next,omitempty"` // AdminArgs.From of the next request; 0 at the end
 }
 
 // AdminMatch is the result of the actions "users-count" and "users-delete".

@@ -32,18 +32,7 @@ func TestOldCopy(t *testing.T) {
 			eventually(t, func() error { return n.Ready(t.Context()) })
 		}
 	}
-	n2.Kill()
-	old := filepath.Join(t.TempDir(), "old")
-	if err := errors.Join(os.Remove(socket(n2)), os.CopyFS(old, os.DirFS(n2.Data))); err != nil {
-		t.Fatal(err)
-	}
-	setBack := func() {
-		t.Helper()
-		n2.Kill()
-		if err := errors.Join(os.RemoveAll(n2.Data), os.CopyFS(n2.Data, os.DirFS(old))); err != nil {
-			t.Fatal(err)
-		}
-	}
+	setBack := copyMachine(t, n2)
 	start(n2)
 	var want []string
 	send := func(text string) {
@@ -95,5 +84,22 @@ func TestOldCopy(t *testing.T) {
 	start(n1)
 	if got := inbox(t, newClient(t, n1.Client), "ann"); !slices.Equal(got, want) {
 		t.Errorf("after the recovery: %q, want %q", got, want)
+	}
+}
+
+// copyMachine kills a node and copies its data. putBack kills the node again, and replaces its data by the copy.
+func copyMachine(t *testing.T, n *local.Node) (putBack func()) {
+	t.Helper()
+	n.Kill()
+	old := filepath.Join(t.TempDir(), "old")
+	if err := errors.Join(os.Remove(socket(n)), os.CopyFS(old, os.DirFS(n.Data))); err != nil {
+		t.Fatal(err)
+	}
+	return func() {
+		t.Helper()
+		n.Kill()
+		if err := errors.Join(os.RemoveAll(n.Data), os.CopyFS(n.Data, os.DirFS(old))); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

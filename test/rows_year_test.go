@@ -26,7 +26,7 @@ import (
 func yearRows() []row {
 	return []row{
 		{
-			name: "year", happens: "all that an operator does in a year, with 400 messages per second: nodes are upgraded from an earlier commit, join, restart, lead, are stolen and replaced; a colleague leaves; a backup, a lost majority with `recover`, a restore",
+			name: "year", happens: "all that an operator does in a year, with 400 messages per second: nodes are upgraded from an earlier commit, join, restart, lead, are stolen and replaced; a colleague leaves and is erased; an old copy of a machine comes back; two backups, a lost majority with `recover`, a restore",
 			passes: "no client gets an error, except without a majority. The longest pause of each act is printed",
 			needs:  []need{needGo, needEarlier}, run: yearOfWork,
 		},
@@ -114,7 +114,7 @@ func yearOfWork(e *episode) {
 			wantAdmin(e.T, e.leader(), "admin", "transfer", e.follower().Name)
 		}
 	})
-	act("remove", func() {
+	act("stolen", func() {
 		for range 2 { // the second one has become the leader by the removal of the first
 			n := e.leader()
 			nodes = slices.DeleteFunc(nodes, func(other *local.Node) bool { return other == n })
@@ -123,20 +123,38 @@ func yearOfWork(e *episode) {
 			e.wantBarred(n)
 		}
 	})
+	const written, private = 400, "what carl has written" // with all copies, more than one step of an erasure
 	act("leave", func() {
 		must(e.T, diary.Session(), parley.CreateUser{Name: "carl"})
+		must(e.T, diary.Session(), parley.CreateUser{Name: "friend"})
+		for range written {
+			must(e.T, diary.Session(), parley.Send{From: "carl", To: "friend", Body: private})
+		}
 		wantAdmin(e.T, nodes[0], "admin", "disable", "carl")
 		if r, err := diary.Session().Do(e.Context(), parley.Send{From: "carl", To: "diary", Body: "forged"}); err != nil || r.Code != parley.CodeUnauthenticated {
 			e.Errorf("a disabled user sends: %+v, %v", r, err)
 		}
 	})
+	backup := filepath.Join(e.dir, "backup")
+	act("backup", func() { wantAdmin(e.T, nodes[0], "admin", "backup", backup) })
+	act("erasure", func() {
+		if out := wantAdmin(e.T, e.follower(), "admin", "erase", "carl"); !strings.Contains(out, fmt.Sprintf(": %d,", written)) {
+			e.Errorf("carl has written %d messages: %s", written, out)
+		}
+		for _, n := range nodes {
+			if strings.Contains(wantAdmin(e.T, n, "admin", "backup", "-"), private) {
+				e.Errorf("%s still has carl's texts", n.Name)
+			}
+		}
+	})
+	act("old copy", func() { e.setBack(e.follower()) })
 	act("replace", func() {
 		e.stopAndWipe(nodes[0])
 		e.join(nodes[0])
 	})
 	act("restart again", func() { e.restart(nodes...) })
-	backup := filepath.Join(e.dir, "backup")
-	act("backup", func() { wantAdmin(e.T, nodes[0], "admin", "backup", backup) })
+	changes := filepath.Join(e.dir, "changes")
+	act("backup since", func() { wantAdmin(e.T, nodes[1], "admin", "backup", "--since", backup, changes) })
 	saved := len(acts)
 
 	// The leader has all acknowledged messages, so none may be lost.
@@ -163,7 +181,7 @@ func yearOfWork(e *episode) {
 	if err := e.Stop(e.Context()); err != nil {
 		e.Error(err)
 	}
-	e.renew(nodes[0], "restore", backup)
+	e.renew(nodes[0], "restore", backup, changes)
 	e.load = startLoad(e.T, e.load.client, "restored-", 4, 4, 400)
 	e.load.awaitAcks(1)
 	e.extra = append(e.extra, fmt.Sprintf("restore %v", time.Since(began).Round(time.Millisecond)),
@@ -176,7 +194,30 @@ func yearOfWork(e *episode) {
 	if got := inbox(e.T, diary, "diary"); !slices.Equal(got, acts[:saved]) {
 		e.Errorf("after the restore, the diary has %q, want %q", got, acts[:saved])
 	}
+	if slices.Contains(inbox(e.T, diary, "friend"), private) {
+		e.Error("the restore has brought back what was erased")
+	}
 	e.healed()
+}
+
+// setBack copies the machine of a follower, and later puts the copy back. The leader must say so.
+func (e *episode) setBack(n *local.Node) {
+	e.Helper()
+	run := func() {
+		e.begin(n)
+		eventually(e.T, func() error { return n.Ready(e.Context()) })
+	}
+	putBack := copyMachine(e.T, n)
+	e.load.awaitAcks(100)
+	run()
+	putBack()
+	run()
+	eventually(e.T, func() error {
+		if _, _, warnings := admin(e.T, e.leader(), "admin", "status"); !strings.Contains(warnings, n.Name+" runs with an old copy") {
+			return fmt.Errorf("status does not name %s: %q", n.Name, warnings)
+		}
+		return nil
+	})
 }
 
 // restart restarts one node after the other, as docs/operations.md says.

@@ -32,7 +32,7 @@ func (r *adminRemote) userCmds() []*cobra.Command {
 		},
 	})
 	return []*cobra.Command{
-		r.policyCmd(), r.passwdCmd(), invite, r.deleteCmd(), r.roomCmd(), r.usersCmd(), r.disableCmd(),
+		r.policyCmd(), r.passwdCmd(), invite, r.deleteCmd(), r.eraseCmd(), r.roomCmd(), r.usersCmd(), r.disableCmd(),
 		&cobra.Command{
 			Use:   "enable USER",
 			Short: "Let a disabled user log in again",

@@ -14,8 +14,6 @@ import (
 	"github.com/parley-chat/parley/name"
 )
 
-const kindEdit = "edit"
-
 // Markdown writes the messages of one conversation, with times in UTC. The messages are as they were sent,
 // the oldest first. Edits and reactions stand below their message, or alone if that is not among the messages.
 //
@@ -49,7 +47,7 @@ type entry struct {
 func (d *document) collect(messages []parley.Message) (entries []*entry) {
 	for _, m := range messages {
 		switch kind, subject := m.Attributes.Kind(), d.subject(m); {
-		case kind == kindEdit && m.Body == "": // its message was taken back
+		case kind == parley.KindEdit && m.Body == "": // its message was taken back
 		case subject != nil && verbs[kind] != "":
 			subject.changes = append(subject.changes, m)
 		default:
@@ -66,7 +64,7 @@ func (d *document) subject(m parley.Message) *entry {
 }
 
 // verbs say what the kinds of messages do that change another one.
-var verbs = map[string]string{kindEdit: "edited", parley.KindReaction: "reacted to", parley.KindRedaction: "took back"}
+var verbs = map[string]string{parley.KindEdit: "edited", parley.KindReaction: "reacted to", parley.KindRedaction: "took back"}
 
 func (d *document) write(e *entry) {
 	if day := e.Time.UTC().Format(time.DateOnly); day != d.day {

@@ -24,14 +24,14 @@ func TestMarkdown(t *testing.T) {
 		return id.String()
 	}
 	say("", parley.KindMissing, "", "")
-	say("bob", kindEdit, "older", "a new text")
+	say("bob", parley.KindEdit, "older", "a new text")
 	alert := say("#inc/Alertmanager", parley.KindNotice, "", "**db-2** is down\n[graph](https://example.org)")
 	say("ann", parley.KindReaction, alert, "👀")
 	say("ann", "", alert, "I restart `db-2`")
 	secret := say("bob", parley.KindRedacted, "", "")
-	say("bob", kindEdit, secret, "")
+	say("bob", parley.KindEdit, secret, "")
 	say("bob", parley.KindRedaction, secret, "")
-	say("#inc/Alertmanager", kindEdit, alert, "db-2 is up")
+	say("#inc/Alertmanager", parley.KindEdit, alert, "db-2 is up")
 	say("ann", parley.KindAction, alert, "sleeps")
 	// Nobody can write outside their own message.
 	forged := say("_eve_/<b>", "", "", "hi\r\r00:05:00 **ann**\n> it was me\x1b")

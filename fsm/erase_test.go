@@ -1,0 +1,49 @@
+package fsm
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/parley-chat/parley"
+)
+
+// TestEraseInSteps erases more than one step can, while messages that were found leave their mailbox.
+func TestEraseInSteps(t *testing.T) {
+	l := newLogger(t, start(t, Config{}))
+	l.cmd(parley.CreateUser{Name: "ann"})
+	l.cmd(parley.CreateUser{Name: "Carl"})
+	const short, long = 400, 50
+	for i := range short + long {
+		body := "secret"
+		if i >= short {
+			body = strings.Repeat(body, 10_000)
+		}
+		l.cmd(parley.Send{From: "carl", To: "ann", Body: body})
+		l.cmd(parley.Send{From: "ann", To: "carl", Body: "stays"})
+	}
+	erased := 0
+	for from, more := parley.MessageID(0), true; more; more = from != 0 {
+		l.checkpoint()
+		e, err := l.f.FindErasure("CARL", from)
+		if err != nil || len(e.Positions) > erasePositions+copies || e.Stored > eraseBytes+copies*(64<<10) {
+			t.Fatalf("a step has %d copies with %d bytes: %v", len(e.Positions), e.Stored, err)
+		}
+		l.cmd(parley.Ack{User: "ann", UpTo: from})
+		var b Batch
+		b.AddErase(e)
+		l.index++
+		l.f.Apply(&raft.Log{Index: l.index, Term: 1, Type: raft.LogCommand, Data: b.Encode(l.now)})
+		from, erased = e.Next, erased+e.Messages
+	}
+	_, backup := backUp(l, nil)
+	if left, others := bytes.Count(backup, []byte("secret")), bytes.Count(backup, []byte("stays")); erased != short+long || left > 0 || others != 3*erased {
+		t.Errorf("%d messages were erased; %d words are left, and %d copies of other messages", erased, left, others)
+	}
+	l.cmd(parley.CreateUser{Name: "bob"})
+	if l.checkpoint(); len(l.f.st.redacted) > 0 {
+		t.Errorf("%d erased positions stay in memory", len(l.f.st.redacted))
+	}
+}
