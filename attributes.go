@@ -18,6 +18,7 @@ const (
 	AttrKind = "kind" // one of the kinds below; none: an ordinary message
 	AttrRe   = "re"   // the ID of the message that this one is about
 	AttrName = "name" // how a program wants to be shown, beside its room or user
+	AttrTags = "tags" // the tags of an IRC client, for other IRC clients
 
 	// AttrKey names an alert of a webhook. While the alert fires, the cluster makes a new message with its key
 	// an edit. A message that repeats the text is not stored; without AttrFiring, only for 15 seconds.
@@ -51,7 +52,10 @@ const (
 	KindMissing  = "missing"  // older messages of the room are no longer kept
 )
 
-const maxAttributes = 512 // bytes
+const (
+	maxAttributes = 512  // bytes, without those of the tags
+	maxTags       = 4096 // as IRC allows
+)
 
 // MakeAttributes returns the attributes with these keys and values. It leaves out empty
 // values.
@@ -119,5 +123,5 @@ func (a Attributes) Valid() bool {
 		}
 	}
 	kind := values[AttrKind]
-	return len(a) <= maxAttributes && MakeAttributes(values) == a && kind != KindRedacted && kind != KindMissing
+	return len(a)-min(len(values[AttrTags]), maxTags) <= maxAttributes && MakeAttributes(values) == a && kind != KindRedacted && kind != KindMissing
 }

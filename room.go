@@ -1,5 +1,7 @@
 package parley
 
+import "time"
+
 // A room is a mailbox that has members and keeps its messages. Its name begins with #.
 // Send to the name of a room to speak in it. [Service.Watch] of a user also shows what is
 // said in the user's rooms.
@@ -37,6 +39,7 @@ type RoomSettings struct {
 // Room describes a room.
 type Room struct {
 	Name     string
+	Created  time.Time
 	Settings RoomSettings
 	Members  []RoomMembership // sorted by name; members also see users who are invited or banned
 	Messages uint64           // kept messages
@@ -86,7 +89,8 @@ type DeleteRoom struct {
 }
 
 // SetRole changes the role of a user in a room. Users join with [RoomMember] and leave with
-// [RoomNobody]. Who joins a room without members becomes its owner.
+// [RoomNobody]. Who joins a room without members becomes its owner. The last owner who leaves a room
+// with InviteOnly stays invited.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied].
 type SetRole struct {
@@ -116,6 +120,9 @@ type ShowRoom struct {
 	Name string
 	By   string // as in Rooms
 	All  bool   // as in Rooms
+	// Also names users that the answer must not leave out, if the room has over 1,000. It is for the
+	// gateways of a node: no protocol carries it.
+	Also []string
 }
 
 // Mark says that a user has read a conversation up to a message. It never moves back.

@@ -24,6 +24,7 @@ type room struct {
 	members  map[string]member         // by folded name; also users who are invited or banned
 	count    [parley.RoomOwner + 1]int // members with each role
 	maker    parley.Incarnation        // of the user that has created the room; 0: an administrator
+	created  int64                     // in seconds since 1970
 	pushed   pushed
 }
 
@@ -54,6 +55,13 @@ func (r *room) set(user string, m member) {
 // size returns the number of members, without users who are invited or banned.
 func (r *room) size() int {
 	return r.count[parley.RoomMember] + r.count[parley.RoomModerator] + r.count[parley.RoomOwner]
+}
+
+// closesWithout returns whether a room could stay closed for ever if a user with this role leaves.
+func (r *room) closesWithout(role parley.RoomRole) bool {
+	lastOwner := role == parley.RoomOwner && r.count[role] == 1
+	lastOfAll := role >= parley.RoomMember && r.size()+r.count[parley.RoomInvited] == 1
+	return r.settings.InviteOnly && (lastOwner || lastOfAll)
 }
 
 type member struct {
@@ -232,7 +240,7 @@ func createRoom(st *state, o *op) reply {
 	case len(st.joined[o.room.by]) >= maxRoomsOfUser:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: maxRoomsOfUser}
 	}
-	r := &room{settings: o.room.settings, members: make(map[string]member)}
+	r := &room{settings: o.room.settings, members: make(map[string]member), created: st.now / int64(time.Second)}
 	if o.room.by != "" {
 		r.maker = st.directory.get(o.room.by).incarnation
 		if st.made[r.maker] >= maxRoomsMade {
@@ -282,8 +290,11 @@ func setRole(st *state, o *op, r *room, by parley.RoomRole) reply {
 	case was.role <= parley.RoomBanned && role > parley.RoomBanned && len(st.joined[user]) >= most:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: uint64(most)}
 	}
-	if role == parley.RoomMember && r.size() == 0 {
+	switch {
+	case role == parley.RoomMember && r.size() == 0:
 		role = parley.RoomOwner // otherwise nobody could ever moderate the room again
+	case role == parley.RoomNobody && self && r.closesWithout(was.role):
+		role = parley.RoomInvited
 	}
 	now := member{role, was.since, was.read}
 	if was.role < parley.RoomMember {
@@ -446,7 +457,7 @@ func memberKey(room, user string) string { return "m" + room + "\x00" + user }
 // putRoom stores the settings of a room.
 func (st *state) putRoom(name string, r *room) {
 	payload := (&roomOp{settings: r.settings}).appendSettings(nil)
-	for _, v := range [...]uint64{uint64(r.maker), r.pushed.hour, r.pushed.part} {
+	for _, v := range [...]uint64{uint64(r.maker), r.pushed.hour, r.pushed.part, uint64(r.created)} {
 		payload = binary.AppendUvarint(payload, v)
 	}
 	st.putPlain(roomKey(name), string(payload))
@@ -506,6 +517,7 @@ func (c *contents) roomRecord(key, payload string) bool {
 	if !isMember {
 		known.settings = readSettings(&r)
 		known.maker, known.pushed = parley.Incarnation(r.uvarint()), pushed{r.uvarint(), r.uvarint()}
+		known.created = int64(r.uvarint())
 		c.made[known.maker]++
 		return key[0] == 'r' && r.done()
 	}
@@ -588,7 +600,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	}
 	box := f.st.directory.get(key)
 	_, shown := f.st.directory.names(box)
-	out := &parley.Room{Name: shown, Settings: r.settings}
+	out := &parley.Room{Name: shown, Created: time.Unix(r.created, 0).UTC(), Settings: r.settings}
 	out.Messages, out.Bytes = f.st.withoutEdits(box, int(box.unread()))
 	out.Members = make([]parley.RoomMembership, 0, len(r.members))
 	inside := q.All || r.members[by].role >= parley.RoomMember // others do not see who is invited or banned
@@ -605,14 +617,18 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	f.mu.RUnlock() // nobody must wait while 100,000 names are sorted
 	byName := func(a, b parley.RoomMembership) int { return strings.Compare(a.User, b.User) }
 	if len(out.Members) > maxShown {
+		named := map[string]bool{by: true}
+		for _, user := range q.Also {
+			named[name.Key(user)] = true
+		}
 		rank := func(m parley.RoomMembership) int {
-			if m.User == by {
+			if named[m.User] {
 				return -1
 			}
 			return int(parley.RoomOwner - m.Role)
 		}
 		slices.SortFunc(out.Members, func(a, b parley.RoomMembership) int { return cmp.Or(rank(a)-rank(b), byName(a, b)) })
-		out.Members = out.Members[:maxShown]
+		out.Members = out.Members[:min(len(out.Members), maxShown+len(q.Also))]
 	}
 	slices.SortFunc(out.Members, byName)
 	f.mu.RLock()

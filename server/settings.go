@@ -60,5 +60,5 @@ func DefaultSettings() Settings {
 // maxFrame returns the maximum size of a client's request and of its answer. A
 // message has its names and numbers beside the body.
 func (s *Settings) maxFrame() int {
-	return max(wire.DefaultMaxFrame, int(s.Node.Limits.BodyBytes)+4<<10)
+	return max(wire.DefaultMaxFrame, int(s.Node.Limits.BodyBytes)+8<<10)
 }

@@ -40,7 +40,8 @@ func appendRoom(b []byte, r *parley.Room) []byte {
 	for _, m := range r.Members {
 		b = append(appendText(b, m.User), byte(m.Role))
 	}
-	return appendNames(binary.AppendUvarint(binary.AppendUvarint(b, r.Messages), r.Bytes), r.Removed)
+	b = appendNames(binary.AppendUvarint(binary.AppendUvarint(b, r.Messages), r.Bytes), r.Removed)
+	return appendTime(b, r.Created)
 }
 
 func (d *fields) room() *parley.Room {
@@ -48,7 +49,7 @@ func (d *fields) room() *parley.Room {
 	for range d.count(2) {
 		r.Members = append(r.Members, parley.RoomMembership{User: d.text(), Role: parley.RoomRole(d.byte())})
 	}
-	r.Messages, r.Bytes, r.Removed = d.uvarint(), d.uvarint(), d.names()
+	r.Messages, r.Bytes, r.Removed, r.Created = d.uvarint(), d.uvarint(), d.names(), d.time()
 	return r
 }
 
