@@ -61,28 +61,30 @@ func (c *conn) joinRoom(name string) {
 	c.flood.tokens-- // one command can name many rooms
 	r := c.g.useRoom(name)
 	defer r.done()
-	why := cause{conn: c, source: c.nick}
 	// The history tells whether the user is a member. Then joining needs no entry in the log.
 	result, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1, AsSent: true})
-	isMember := result.Code == parley.CodeOK
 	if err == nil && result.Code == parley.CodeNoSuchUser {
-		result, err = r.change(c, parley.CreateRoom{Name: name, By: c.nick}, why)
+		result, err = c.do(parley.CreateRoom{Name: name, By: c.nick})
 	}
-	switch {
-	case err != nil:
-	case isMember:
-		result, err = r.refresh(c, why)
-	case result.Code == parley.CodePermissionDenied, result.Code == parley.CodeNameTaken: // somebody has created it just now
-		result, err = r.change(c, parley.SetRole{Room: name, By: c.nick, Role: parley.RoomMember}, why)
+	if err == nil && (result.Code == parley.CodePermissionDenied || result.Code == parley.CodeNameTaken) { // somebody has created it just now
+		result, err = c.setOwnRole(r, parley.RoomMember, "")
+	}
+	if err == nil && result.Code == parley.CodeOK {
+		result, err = r.look(c, question{})
 	}
 	if err != nil || result.Code != parley.CodeOK {
 		c.notJoined(name, result, err)
 		return
 	}
-	r.admit(c, why, "*")
+	r.admit(c, c, c.markerOnJoin(name))
 	for _, k := range c.otherClients() {
-		r.admit(k, cause{}, "*")
+		r.admit(c, k, k.markerOnJoin(name))
 	}
+}
+
+// setOwnRole joins a room, or leaves it.
+func (c *conn) setOwnRole(r *room, role parley.RoomRole, reason string) (parley.Result, error) {
+	return r.do(c, parley.SetRole{Room: r.key, By: c.nick, Role: role}, roleSet{Room: r.key, User: c.nick, Role: role, By: c.nick, Reason: reason})
 }
 
 // otherClients returns the other clients of the same user on this node.
@@ -147,8 +149,11 @@ func (c *conn) leaveRoom(name, reason string) {
 	if reason != "" && c.maySend("PART", name).command != "" {
 		reason = ""
 	}
-	result, err := r.change(c, parley.SetRole{Room: name, By: c.nick, Role: parley.RoomNobody}, cause{conn: c, source: c.nick, reason: reason})
-	if err != nil || result.Code != parley.CodeOK && result.Code != parley.CodeNoSuchUser {
+	result, err := c.setOwnRole(r, parley.RoomNobody, reason)
+	if err == nil && result.Code != parley.CodeOK {
+		r.look(c, question{}) //nolint:errcheck // the room may be deleted, or the user banned
+	}
+	if (err != nil || result.Code != parley.CodeOK) && c.joined(name) != nil {
 		c.failed("PART", result, err, name)
 	}
 }
@@ -168,20 +173,20 @@ func (c *conn) member(name string) *room {
 }
 
 // operated returns a room in which the client has the rights of an operator. Otherwise it answers
-// with an error, and returns nil. The caller must call done.
-func (c *conn) operated(name string) *room {
+// with an error, and returns nil. The caller must call done. The room knows the roles of the users.
+func (c *conn) operated(name string, users ...string) *room {
 	r := c.member(name)
 	if r == nil {
 		return nil
 	}
-	result, err := r.refresh(c, cause{})
+	result, err := r.look(c, question{users: users})
 	c.g.mu.RLock()
-	role, complete := r.role(c.nick), len(r.members) < maxShown
+	role := r.role(c.nick)
 	c.g.mu.RUnlock()
 	switch {
 	case err != nil:
 		c.failed("MODE", result, err, name)
-	case role < parley.RoomModerator && complete:
+	case role < parley.RoomModerator:
 		c.reply(c.numeric(errChanOPrivsNeeded, name, "You're not channel operator"))
 	default:
 		return r
@@ -204,7 +209,7 @@ func (c *conn) topic(m *ircmsg.Message) error {
 	if len(m.Params) == 1 {
 		r := c.g.useRoom(name)
 		defer r.done()
-		result, err := r.refresh(c, cause{})
+		result, err := r.look(c, question{})
 		c.g.mu.RLock()
 		defer c.g.mu.RUnlock()
 		switch {
@@ -243,7 +248,7 @@ func (c *conn) configure(command string, r *room, change func(*parley.RoomSettin
 	settings := r.settings
 	c.g.mu.RUnlock()
 	change(&settings)
-	result, err := r.change(c, parley.SetRoom{Name: r.name, By: c.nick, Settings: settings}, cause{conn: c, source: c.nick})
+	result, err := r.do(c, parley.SetRoom{Name: r.key, By: c.nick, Settings: settings}, roomSet{r.key, settings, c.nick})
 	return c.changed(command, r, result, err)
 }
 
@@ -280,11 +285,9 @@ func (c *conn) names(m *ircmsg.Message) error {
 func (c *conn) namesOf(name string) {
 	r := c.g.useRoom(name)
 	defer r.done()
-	if c.joined(name) == nil {
-		if result, err := r.refresh(c, cause{}); err != nil || result.Code != parley.CodeOK {
-			c.reply(c.numeric(rplEndOfNames, name, "End of /NAMES list"))
-			return
-		}
+	if result, _ := r.look(c, question{presence: true}); result.Room == nil && c.joined(name) == nil {
+		c.reply(c.numeric(rplEndOfNames, name, "End of /NAMES list"))
+		return
 	}
 	c.g.mu.RLock()
 	defer c.g.mu.RUnlock()
@@ -388,7 +391,7 @@ func (c *conn) invite(m *ircmsg.Message) error {
 		return nil
 	}
 	defer r.done()
-	if result, err := r.refresh(c, cause{}); err != nil {
+	if result, err := r.look(c, question{users: []string{nick}}); err != nil {
 		c.failed("INVITE", result, err, name)
 		return nil
 	}
@@ -407,7 +410,7 @@ func (c *conn) invite(m *ircmsg.Message) error {
 			c.reply(refusal)
 			return nil
 		}
-	case !c.setRole("INVITE", r, nick, parley.RoomInvited, cause{conn: c, source: c.nick}):
+	case !c.setRole("INVITE", r, roleSet{User: nick, Role: parley.RoomInvited}):
 		return nil
 	}
 	c.reply(c.numeric(rplInviting, nick, r.name))
@@ -418,8 +421,6 @@ func (c *conn) invite(m *ircmsg.Message) error {
 		notice := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice})
 		c.say(parley.Send{From: c.nick, To: nick, Body: "You are invited to " + r.name + ".", Attributes: notice}, sent{shown: true}) //nolint:errcheck // the invitation is valid anyway
 	}
-	c.g.mu.Lock()
-	defer c.g.mu.Unlock()
 	p := &passed{From: c.nick, Command: "INVITE", Params: []string{nick, r.name}}
 	c.g.deliver(p, c)
 	c.g.tell(event{Line: p})
@@ -427,10 +428,11 @@ func (c *conn) invite(m *ircmsg.Message) error {
 }
 
 // setRole changes the role of another user. It returns false if that was refused.
-func (c *conn) setRole(command string, r *room, nick string, role parley.RoomRole, why cause) bool {
-	result, err := r.change(c, parley.SetRole{Room: r.name, By: c.nick, User: nick, Role: role}, why)
+func (c *conn) setRole(command string, r *room, f roleSet) bool {
+	f.Room, f.By = r.key, c.nick
+	result, err := r.do(c, parley.SetRole{Room: f.Room, By: f.By, User: f.User, Role: f.Role}, f)
 	if err == nil && result.Code == parley.CodeNoSuchUser {
-		c.reply(c.numeric(errNoSuchNick, nick, "No such nick/channel"))
+		c.reply(c.numeric(errNoSuchNick, f.User, "No such nick/channel"))
 		return false
 	}
 	return c.changed(command, r, result, err)
@@ -441,20 +443,21 @@ func (c *conn) kick(m *ircmsg.Message) error {
 	if len(m.Params) > 2 && m.Params[2] != "" {
 		reason = ircmsg.TruncateUTF8Safe(m.Params[2], maxTopic)
 	}
-	r := c.operated(m.Params[0])
+	nicks := strings.Split(m.Params[1], ",")
+	r := c.operated(m.Params[0], nicks...)
 	if r == nil {
 		return nil
 	}
 	defer r.done()
-	for _, nick := range upTo(c, maxTargets, "KICK", strings.Split(m.Params[1], ",")) {
+	for _, nick := range upTo(c, maxTargets, "KICK", nicks) {
 		c.g.mu.RLock()
-		role, complete := r.role(nick), len(r.members) < maxShown
+		role := r.role(nick)
 		c.g.mu.RUnlock()
-		if role < parley.RoomMember && complete {
+		if role < parley.RoomMember {
 			c.reply(c.numeric(errUserNotInChannel, nick, r.name, "They aren't on that channel"))
 			continue
 		}
-		c.setRole("KICK", r, nick, parley.RoomNobody, cause{conn: c, source: c.nick, kicked: nick, reason: reason})
+		c.setRole("KICK", r, roleSet{User: nick, Kick: true, Reason: reason})
 	}
 	return nil
 }

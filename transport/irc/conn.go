@@ -1,6 +1,7 @@
 package irc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -42,7 +43,9 @@ type conn struct {
 	negotiating bool // CAP END has not come yet
 	registered  bool
 	began       time.Time
-	nick        string // the name of the user; it never changes after the registration
+	nick        string       // the name of the user; it never changes after the registration
+	key         string       // the folded nick, after the registration
+	written     atomic.Value // the nick as the client knows it, a string; see profile.Nick
 	username    string
 	realname    string
 	userModes   string
@@ -62,7 +65,7 @@ type conn struct {
 	multiline multiline
 	goodbye   string // the reason of a QUIT
 
-	// Gateway.mu protects these.
+	// These are a part of the picture.
 	user        *user // nil before the registration
 	rooms       map[string]*room
 	joinedAfter map[string]parley.MessageID // room.last when the client joined
@@ -145,7 +148,7 @@ func (c *conn) end(drain context.Context, err error) {
 		c.goodbye = "Connection closed"
 	}
 	c.cancel(err)
-	c.g.leave(c)
+	c.g.apply(nil, left{c})
 	c.mail.stop()
 	c.memory.Settle(0)
 	if q := quit(""); errors.As(err, &q) {
@@ -218,7 +221,7 @@ const (
 // loud returns whether a command costs more than others.
 func loud(m *ircmsg.Message) bool {
 	switch m.Command {
-	case "JOIN", "PART", "TOPIC", "KICK", "AWAY", "SETNAME", "LIST":
+	case "JOIN", "PART", "TOPIC", "KICK", "AWAY", "SETNAME", "NICK", "LIST", "NAMES":
 		return true
 	case "MODE":
 		return len(m.Params) > 2
@@ -392,11 +395,13 @@ func (c *conn) send(l line) { c.out.add(l.append(nil, capability(c.caps.Load()))
 
 // numeric returns a numeric reply, or another line whose first parameter is the client's nick.
 func (c *conn) numeric(code string, params ...string) line {
-	nick := "*"
-	if c.registered {
-		nick = c.nick
-	}
-	return line{source: c.g.server, command: code, params: append([]string{nick}, params...)}
+	return line{source: c.g.server, command: code, params: append([]string{c.shownNick()}, params...)}
+}
+
+// shownNick returns the nick as lines to the client have it.
+func (c *conn) shownNick() string {
+	nick, _ := c.written.Load().(string)
+	return cmp.Or(nick, "*")
 }
 
 // fail answers with a failure that has no numeric.

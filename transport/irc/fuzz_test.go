@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ergochat/irc-go/ircmsg"
@@ -76,7 +77,7 @@ func FuzzCommands(f *testing.F) {
 				break
 			}
 		}
-		g.leave(c)
+		g.apply(nil, left{c})
 		c.mail.stop()
 		c.out.close(t.Context())
 		c.cancel(nil)
@@ -92,7 +93,9 @@ func FuzzCommands(f *testing.F) {
 
 // TestNodeDies: users of a dead node have time to connect to another one. Others see a QUIT only of
 // those who do not.
-func TestNodeDies(t *testing.T) {
+func TestNodeDies(t *testing.T) { synctest.Test(t, testNodeDies) }
+
+func testNodeDies(t *testing.T) {
 	fake := parleytest.NewFake()
 	defer fake.Close()
 	for _, name := range []string{"reader", "fast", "slow"} {
@@ -118,7 +121,7 @@ func TestNodeDies(t *testing.T) {
 	tell := func(node string, names ...string) {
 		n := news{All: true}
 		for _, name := range names {
-			n.Events = append(n.Events, event{User: &profile{Name: name}})
+			n.Events = append(n.Events, event{Here: &userHere{profile: profile{Name: name}}})
 		}
 		body, err := json.Marshal(n)
 		if err != nil {
@@ -137,18 +140,10 @@ func TestNodeDies(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range 2 { // time passes
-		g.mu.Lock()
-		g.peers["n2"].heard = g.peers["n2"].heard.Add(-absence * 2 / 3)
-		for _, u := range g.users {
-			if !u.gone.IsZero() {
-				u.gone = u.gone.Add(-absence * 2 / 3)
-			}
-		}
-		g.mu.Unlock()
-		g.tick()
-		tell("n3", "fast")
-	}
+	time.Sleep(absence * 2 / 3)
+	tell("n3", "fast")
+	time.Sleep(absence * 2 / 3)
+	g.apply(nil, left{c})
 	c.mail.stop()
 	c.out.close(t.Context())
 	p.mu.Lock()

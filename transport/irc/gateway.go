@@ -50,29 +50,20 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Gateway serves IRC connections. It has no goroutines of its own. Timers refresh the rooms
+// Gateway serves IRC connections. It has no goroutines of its own. Timers look at the rooms
 // that have clients on this node, and tell the other gateways who is here.
 type Gateway struct {
 	cfg     Config
 	log     *slog.Logger
-	server  string // the source of messages from the server
 	started time.Time
-	polls   *semaphore.Weighted // limits the refreshes that timers start
+	open    atomic.Int64        // all connections
+	alone   atomic.Bool         // the leader is missing, and the clients know it
+	polls   *semaphore.Weighted // limits the looks that timers start
 
-	// mu is held only for moments: nothing that waits happens under it.
-	mu    sync.RWMutex
-	users map[string]*user // who is here, on all nodes, by folded name
-	peers map[string]*peer // the gateways of the other nodes, by node
-	timer *time.Timer      // of the next tick; nil: nobody is here
-	// monitors are the clients that want to know whether a user is here, by folded name.
-	monitors map[string]map[*conn]struct{}
-	rooms    map[string]*room // with clients on this node, by folded name
-	conns    int              // registered clients
-	alone    bool             // the leader is missing, and the clients know it
+	picture
 
-	past      []past       // users who have left, the oldest one first
-	mostUsers int          // maximum of users so far
-	open      atomic.Int64 // all connections
+	telling sync.Mutex       // locked after picture.mu
+	peers   map[string]*peer // the gateways of the other nodes, by node
 }
 
 // New returns a gateway.
@@ -80,10 +71,12 @@ func New(cfg Config) *Gateway {
 	cfg.CommandTimeout = cmp.Or(cfg.CommandTimeout, transport.DefaultCommandTimeout)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 2*time.Minute)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	return &Gateway{
-		cfg: cfg, log: cfg.Logger, server: cfg.Node + serverSuffix, started: time.Now(), polls: semaphore.NewWeighted(4),
-		users: make(map[string]*user), peers: make(map[string]*peer), monitors: make(map[string]map[*conn]struct{}), rooms: make(map[string]*room),
+	g := &Gateway{cfg: cfg, log: cfg.Logger, started: time.Now(), polls: semaphore.NewWeighted(4), peers: make(map[string]*peer)}
+	g.picture = picture{
+		server: cfg.Node + serverSuffix, tell: g.tellPeers, onTick: g.tick,
+		users: make(map[string]*user), guests: make(map[string]*guest), rooms: make(map[string]*room), monitors: make(map[string]map[*conn]struct{}),
 	}
+	return g
 }
 
 // Protocol is what a [transport.Server] needs to serve IRC clients.
@@ -100,54 +93,3 @@ const serverSuffix = ".parley"
 
 // fold returns the key of a user or a room, as the cluster has it.
 func fold(s string) string { return name.Key(s) }
-
-// lineOf returns a line that a user has caused. Gateway.mu is held.
-func (g *Gateway) lineOf(name, command string, params ...string) line {
-	l := line{source: g.maskLocked(name), command: command, params: params, account: g.accountLocked(name)}
-	if u := g.users[fold(name)]; u != nil && u.Bot {
-		l.tags = map[string]string{"bot": ""}
-	}
-	return l
-}
-
-// hostPrefix and the name of a user are the host of the user. Clients ban hosts, so no two users have the
-// same. The address of a user is nobody's business.
-const hostPrefix = "user/"
-
-// mask returns the source of what a user does: nick!username@host.
-func (g *Gateway) mask(name string) string {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	return g.maskLocked(name)
-}
-
-func (g *Gateway) maskLocked(name string) string {
-	username, _ := g.personLocked(name)
-	return name + "!" + username + "@" + hostPrefix + name
-}
-
-// personLocked returns the username and the real name of a user, if an IRC client has said them.
-func (g *Gateway) personLocked(name string) (username, realname string) {
-	if u := g.users[fold(name)]; u != nil {
-		return u.Username, u.Realname
-	}
-	return "~u", name
-}
-
-// serverOf returns the server that a user is connected to. Gateway.mu is held.
-func (g *Gateway) serverOf(name string) string {
-	if u := g.users[fold(name)]; u != nil && len(u.conns) == 0 {
-		for node := range u.nodes {
-			return node + serverSuffix
-		}
-	}
-	return g.server
-}
-
-// accountLocked returns the name of a user who is here with a login, and else "".
-func (g *Gateway) accountLocked(name string) string {
-	if u := g.users[fold(name)]; u != nil && u.Protected != 0 {
-		return u.Name
-	}
-	return ""
-}

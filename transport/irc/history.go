@@ -397,14 +397,7 @@ func (c *conn) markread(m *ircmsg.Message) error {
 		}
 		h.setMarker(t)
 	}
-	upTo := parley.MessageID(0)
-	err := c.eachConversation(func(v parley.Conversation) bool {
-		if fold(v.Name) != fold(h.of) {
-			return true
-		}
-		upTo = v.ReadUpTo
-		return false
-	})
+	upTo, err := h.readUpTo()
 	if err != nil {
 		c.fail("MARKREAD", "INTERNAL_ERROR", h.of, "The read timestamp could not be found: "+err.Error())
 		return nil
@@ -419,6 +412,26 @@ func (c *conn) markread(m *ircmsg.Message) error {
 		}
 	}
 	return nil
+}
+
+// readUpTo returns the read marker as the cluster has it.
+func (h *history) readUpTo() (upTo parley.MessageID, err error) {
+	err = h.c.eachConversation(func(v parley.Conversation) bool {
+		if fold(v.Name) != fold(h.of) {
+			return true
+		}
+		upTo = v.ReadUpTo
+		return false
+	})
+	return upTo, err
+}
+
+// markerOnJoin returns the read marker of a room, if the client wants it.
+func (c *conn) markerOnJoin(room string) string {
+	if !c.has(capReadMarker) {
+		return ""
+	}
+	return (&history{c: c, of: room}).marker(0)
 }
 
 // setMarker remembers the time of a read marker as a client has set it. The cluster stores the

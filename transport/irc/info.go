@@ -85,7 +85,7 @@ func (c *conn) lusers(*ircmsg.Message) error {
 	g := c.g
 	g.mu.RLock()
 	all, most, rooms, unknown := len(g.users), g.mostUsers, len(g.rooms), int(g.open.Load())-g.conns
-	here, invisible, others := 0, 0, len(g.peers)
+	here, invisible := 0, 0
 	for _, u := range g.users {
 		if u.Hidden {
 			invisible++
@@ -95,6 +95,9 @@ func (c *conn) lusers(*ircmsg.Message) error {
 		}
 	}
 	g.mu.RUnlock()
+	g.telling.Lock()
+	others := len(g.peers)
+	g.telling.Unlock()
 	c.reply(c.numeric(rplLuserClient, fmt.Sprintf("There are %d users and %d invisible on %d servers", all-invisible, invisible, others+1)))
 	c.reply(c.numeric(rplLuserOp, "0", "operator(s) online"))
 	c.reply(c.numeric(rplLuserUnknown, fmt.Sprint(unknown), "unknown connection(s)"))

@@ -110,10 +110,10 @@ func (c *conn) setNick(m *ircmsg.Message) error {
 	}
 	nick := m.Params[0]
 	switch {
-	case c.registered && nick == c.nick:
-		return nil
-	case c.registered && fold(nick) == fold(c.nick):
-		c.reply(c.numeric(errNoNickChange, "your user is written "+c.nick))
+	case c.registered && fold(nick) == c.key:
+		if written, err := name.User(nick); err == nil {
+			c.g.apply(c, profileSet(func(p *profile) { p.Nick = written.Shown }))
+		}
 		return nil
 	case c.registered && c.protected != 0:
 		c.reply(c.numeric(errNoNickChange, "your nick is the name of your user: connect again to be another user"))
@@ -260,14 +260,7 @@ func (c *conn) protect(m *ircmsg.Message) error {
 	}
 	c.reply(done)
 	c.reply(c.numeric(rplLoggedIn, c.g.mask(c.nick), c.nick, "You are now logged in as "+c.nick))
-	c.g.mu.Lock()
-	defer c.g.mu.Unlock()
-	now := c.user.profile
-	now.Protected = c.protected
-	c.g.update(c.user, now, c)
-	if c.has(capAccountNotify) {
-		c.reply(c.g.lineOf(c.nick, "ACCOUNT", c.nick))
-	}
+	c.g.apply(c, profileSet(func(p *profile) { p.Protected = c.protected }))
 	return nil
 }
 

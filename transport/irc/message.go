@@ -141,7 +141,7 @@ func (c *conn) say(send parley.Send, mine sent) (parley.Result, error) {
 	if m.sent = append(m.sent, mine); len(m.sent) > 100 { // the cluster keeps no talks, so the watch does not bring them
 		m.sent = m.sent[1:]
 	}
-	c.g.sent(c.user, send.To, r.Message)
+	c.g.apply(c, spoke{send.To, r.Message})
 	return r, nil
 }
 
@@ -192,19 +192,6 @@ func (c *conn) notSent(command, to string, r parley.Result, err error) line {
 	return c.numeric(rplTryAgain, command, "the message to "+name+" was refused: "+r.Err().Error())
 }
 
-// sent remembers the last message of a user, and the last one to a room or a user that has clients
-// here.
-func (g *Gateway) sent(from *user, to string, id parley.MessageID) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	from.active = time.Now()
-	if r := g.rooms[fold(to)]; r != nil {
-		r.last, from.said = max(r.last, id), max(from.said, id)
-	} else if u := g.users[fold(to)]; u != nil {
-		u.last = max(u.last, id)
-	}
-}
-
 // maySend returns a refusal if the client cannot send to a user or a room, and else an empty line.
 // Nobody gets a line of the client that the cluster does not store before this.
 func (c *conn) maySend(command, to string) line {
@@ -220,15 +207,15 @@ func (c *conn) passOn(m *ircmsg.Message, to, text string) line {
 	if refusal := c.maySend(m.Command, to); refusal.command != "" {
 		return refusal
 	}
-	c.g.mu.Lock()
-	defer c.g.mu.Unlock()
 	p := &passed{From: c.nick, Command: m.Command, Params: []string{to}, Tags: m.ClientOnlyTags()}
 	p.ID = fmt.Sprintf("%s-%x-%s", c.g.cfg.Node, c.g.started.UnixMilli(), newBatch())
+	c.g.mu.RLock()
 	if r := c.rooms[fold(to)]; r != nil {
 		p.Params[0] = r.name
 	} else if u := c.g.users[fold(to)]; u != nil {
-		p.Params[0] = u.Name
+		p.Params[0] = u.nick()
 	}
+	c.g.mu.RUnlock()
 	if text != "" {
 		p.Params = append(p.Params, text)
 	}
@@ -265,7 +252,7 @@ func (c *conn) echo(msg *parley.Message, mine sent) {
 func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 	only := func(lines ...line) iter.Seq[line] { return slices.Values(lines) }
 	values := msg.Attributes.Map()
-	to, from := cmp.Or(msg.To, c.nick), nickOf(msg.From)
+	to, from := cmp.Or(msg.To, c.shownNick()), nickOf(msg.From)
 	c.g.mu.RLock()
 	l := c.g.lineOf(from, "PRIVMSG")
 	if u := c.g.users[fold(from)]; u != nil && msg.ID < u.Protected { // anybody can have sent it
@@ -335,28 +322,4 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 			l.id = "" // two lines with one ID would be one message
 		}
 	}
-}
-
-// follow makes sure that the client is in the room of a message, and knows its sender. The user
-// may have joined elsewhere. The sender of an old message may have left since.
-func (c *conn) follow(msg *parley.Message, old bool) {
-	c.g.mu.RLock()
-	r := c.rooms[fold(msg.To)]
-	known := r != nil && (old || msg.From == msg.To || len(r.members) > quietRoom || r.role(msg.From) >= parley.RoomMember)
-	if known && !old {
-		quit, absent := r.quit[fold(msg.From)]
-		known = !absent || msg.ID <= quit
-	}
-	c.g.mu.RUnlock()
-	if known {
-		return
-	}
-	r = c.g.useRoom(msg.To)
-	defer r.done()
-	if _, err := r.refresh(c, cause{}); err == nil {
-		r.admit(c, cause{}, "*")
-	}
-	c.g.mu.Lock()
-	defer c.g.mu.Unlock()
-	r.returned(msg.From)
 }

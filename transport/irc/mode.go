@@ -86,7 +86,12 @@ func (c *conn) roomMode(name, modes string, params []string) {
 	if len(flags)+len(roles) == 0 {
 		return
 	}
-	r := c.operated(name)
+	var users []string
+	for _, change := range roles {
+		nick, _ := maskedNick(change.who)
+		users = append(users, nick)
+	}
+	r := c.operated(name, users...)
 	if r == nil {
 		return
 	}
@@ -116,7 +121,6 @@ func (c *conn) roleMode(r *room, m roleChange) {
 	was := r.role(nick)
 	c.g.mu.RUnlock()
 	role := parley.RoomNobody
-	why := cause{conn: c, source: c.nick}
 	switch m.sign {
 	case "o":
 		if was < parley.RoomMember {
@@ -128,7 +132,7 @@ func (c *conn) roleMode(r *room, m roleChange) {
 		}
 	case "b":
 		if m.on {
-			role, why.kicked, why.reason = parley.RoomBanned, nick, "banned"
+			role = parley.RoomBanned
 		} else if was != parley.RoomBanned {
 			return
 		}
@@ -140,7 +144,7 @@ func (c *conn) roleMode(r *room, m roleChange) {
 			return
 		}
 	}
-	c.setRole("MODE", r, nick, role, why)
+	c.setRole("MODE", r, roleSet{User: nick, Role: role})
 }
 
 // maskedNick returns the nick in a mask that means one user, by the nick or by the host.
@@ -209,13 +213,11 @@ func (c *conn) userMode(m *ircmsg.Message) {
 				taken += sign
 			}
 		}
-		c.g.mu.Lock()
-		now := c.user.profile
-		now.Bot, now.Hidden = strings.Contains(c.userModes, "B"), strings.Contains(c.userModes, "i")
-		c.g.update(c.user, now, c)
-		c.g.mu.Unlock()
+		c.g.apply(c, profileSet(func(p *profile) {
+			p.Bot, p.Hidden = strings.Contains(c.userModes, "B"), strings.Contains(c.userModes, "i")
+		}))
 		if signs := signed(given, taken); signs != "" {
-			c.reply(line{source: c.g.mask(c.nick), command: "MODE", params: []string{c.nick, signs}})
+			c.reply(line{source: c.g.mask(c.nick), command: "MODE", params: []string{c.shownNick(), signs}})
 		}
 		if unknown {
 			c.reply(c.numeric(errUModeUnknownFlag, "Unknown MODE flag"))

@@ -11,21 +11,14 @@ import (
 // The gateways tell each other what their clients do. Nothing of it is in the log, and nothing
 // depends on it but what people see at once.
 
-// event is one of: a user is here, a user has left, a client has changed a room, a line that
-// nobody keeps.
+// event is a fact for the other gateways, or a line that nobody keeps. One field is set.
 type event struct {
-	User *profile `json:",omitempty"`
-	Was  string   `json:",omitempty"` // the nick that User has given up for this one
-
-	Left   string `json:",omitempty"` // the name of a user without clients on the node
-	Said   uint64 `json:",omitempty"` // see user.said
-	Reason string `json:",omitempty"` // "": the user may be back soon
-
-	Room   string `json:",omitempty"` // with Reason, too
-	Source string `json:",omitempty"`
-	Kicked string `json:",omitempty"`
-
-	Line *passed `json:",omitempty"`
+	Here *userHere `json:",omitempty"`
+	Left *userLeft `json:",omitempty"`
+	Nick *nickSet  `json:",omitempty"`
+	Role *roleSet  `json:",omitempty"`
+	Room *roomSet  `json:",omitempty"`
+	Line *passed   `json:",omitempty"`
 }
 
 // passed is a line of a client for others, who are its first parameter.
@@ -43,7 +36,7 @@ type news struct {
 	Events []event
 }
 
-// peer is the gateway of another node. Gateway.mu protects it.
+// peer is the gateway of another node. Gateway.telling protects it.
 type peer struct {
 	queue   []event   // it does not know them yet
 	all     bool      // it has to know everything. Then there is no queue
@@ -59,14 +52,16 @@ const (
 	peerTimeout = 5 * time.Second
 )
 
-// tell queues an event for all other nodes. Gateway.mu is held.
-func (g *Gateway) tell(e event) {
+// tellPeers queues an event for all other nodes.
+func (g *Gateway) tellPeers(e event) {
+	g.telling.Lock()
+	defer g.telling.Unlock()
 	for node, p := range g.peers {
 		switch {
 		case p.all:
 			continue // a tick begins to send everything
-		case e.Line != nil && len(p.queue) >= maxEvents:
-			continue // lines can be long, and nobody misses one
+		case (e.Line != nil || e.Nick != nil) && len(p.queue) >= maxEvents:
+			continue // these can be long, and nobody misses one
 		case len(p.queue) >= maxQueue:
 			p.queue, p.all = nil, true
 			continue
@@ -76,7 +71,7 @@ func (g *Gateway) tell(e event) {
 	}
 }
 
-// start makes sure that send runs. Gateway.mu is held.
+// start makes sure that send runs. Gateway.telling is held.
 func (g *Gateway) start(node string, p *peer) {
 	if !p.sending {
 		p.sending = true
@@ -84,48 +79,52 @@ func (g *Gateway) start(node string, p *peer) {
 	}
 }
 
-// tellUser tells the other nodes that a user has a client here. Gateway.mu is held.
-func (g *Gateway) tellUser(u *user) {
-	p := u.profile
-	g.tell(event{User: &p})
-}
-
 // send sends the queue to a node. It ends when the queue is empty, or when the node does not answer.
 func (g *Gateway) send(node string, p *peer) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for {
-		n := news{Run: g.run(), All: p.all}
-		if p.all {
-			p.queue, p.all = nil, false
-			for _, u := range g.users {
-				if len(u.conns) > 0 {
-					here := u.profile
-					p.queue = append(p.queue, event{User: &here})
-				}
-			}
-		}
-		most, began := min(len(p.queue), maxEvents), time.Now()
-		n.Events, p.queue = p.queue[:most:most], p.queue[most:]
-		g.mu.Unlock()
+	for more := true; more; {
+		n, began := g.nextNews(p), time.Now()
 		run, err := g.call(node, n)
-		g.mu.Lock()
+		g.telling.Lock()
 		if err != nil {
 			g.log.Debug("cannot tell another node who is here, retrying", "node", node, "error", err)
-			if p.queue, p.all = nil, true; p.heard.After(began) { // it has just started
-				continue
+			p.queue, p.all, more = nil, true, p.heard.After(began) // then it has just started
+		} else {
+			if run != p.run {
+				p.run, p.all = run, !n.All
 			}
-			p.sending = false
-			return
+			more = len(p.queue) > 0 || p.all
 		}
-		if run != p.run {
-			p.run, p.all = run, !n.All
-		}
-		if len(p.queue) == 0 && !p.all {
-			p.sending = false
-			return
+		p.sending = more
+		g.telling.Unlock()
+	}
+}
+
+// nextNews takes the events for one call from the queue.
+func (g *Gateway) nextNews(p *peer) news {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	g.telling.Lock()
+	defer g.telling.Unlock()
+	n := news{Run: g.run(), All: p.all}
+	if p.all {
+		p.queue, p.all = nil, false
+		for _, u := range g.users {
+			if len(u.conns) > 0 {
+				p.queue = append(p.queue, event{Here: &userHere{profile: u.profile}})
+			}
 		}
 	}
+	most := min(len(p.queue), maxEvents)
+	n.Events, p.queue = p.queue[:most:most], p.queue[most:]
+	return n
+}
+
+// peer returns the gateway of a node. Gateway.telling is held.
+func (g *Gateway) peer(node string) *peer {
+	if g.peers[node] == nil {
+		g.peers[node] = &peer{all: true}
+	}
+	return g.peers[node]
 }
 
 func (g *Gateway) call(node string, n news) (run string, err error) {
@@ -145,19 +144,15 @@ func (g *Gateway) HandleCall(node string, body []byte) ([]byte, error) {
 	if err := json.Unmarshal(body, &n); err != nil {
 		return nil, parley.Errorf(parley.CodeBadRequest, "news from %s: %v", node, err)
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	p := g.peers[node]
-	if p == nil {
-		p = &peer{all: true}
-		g.peers[node] = p
-	}
+	g.telling.Lock()
+	p := g.peer(node)
 	if p.heard = time.Now(); p.run != n.Run { // it has started again, and knows nothing
 		p.run, p.queue, p.all = n.Run, nil, true
 		g.start(node, p)
 	}
+	g.telling.Unlock()
 	if n.All {
-		g.lostNode(node, p.heard)
+		g.apply(nil, nodeLost{node, time.Now()})
 	}
 	for _, e := range n.Events {
 		g.hear(node, &e)
@@ -167,47 +162,23 @@ func (g *Gateway) HandleCall(node string, body []byte) ([]byte, error) {
 
 func (g *Gateway) run() string { return g.started.Format(time.RFC3339Nano) }
 
-// hear applies an event of another node. Gateway.mu is held.
+// hear applies an event of another node.
 func (g *Gateway) hear(node string, e *event) {
-	if e.Was != "" {
-		if old := g.users[fold(e.Was)]; old != nil {
-			g.changeNick(old, e.User.Name, nil)
-			if delete(old.nodes, node); len(old.conns)+len(old.nodes) == 0 {
-				g.depart(old, "")
-			}
-		}
-	}
 	switch {
-	case e.User != nil:
-		u := g.users[fold(e.User.Name)]
-		if u == nil {
-			u = g.arrive(*e.User)
-		} else {
-			g.update(u, *e.User, nil)
-		}
-		u.nodes[node], u.gone = struct{}{}, time.Time{}
-	case e.Left != "":
-		if u := g.users[fold(e.Left)]; u != nil {
-			u.said = max(u.said, parley.MessageID(e.Said))
-			delete(u.nodes, node)
-			g.lost(u, e.Reason, time.Now())
-		}
-	case e.Room != "":
-		if r := g.rooms[fold(e.Room)]; r != nil {
-			r.hurry(cause{source: e.Source, kicked: e.Kicked, reason: e.Reason})
-		}
+	case e.Here != nil:
+		e.Here.node = node
+		g.apply(nil, e.Here)
+	case e.Left != nil:
+		e.Left.node = node
+		g.apply(nil, e.Left)
+	case e.Nick != nil:
+		g.apply(nil, e.Nick)
+	case e.Role != nil:
+		g.apply(nil, e.Role)
+	case e.Room != nil:
+		g.apply(nil, e.Room)
 	case e.Line != nil && len(e.Line.Params) > 0:
 		g.deliver(e.Line, nil)
-	}
-}
-
-// lostNode is called when a node has no clients that this one knows of. Gateway.mu is held.
-func (g *Gateway) lostNode(node string, at time.Time) {
-	for _, u := range g.users {
-		if _, there := u.nodes[node]; there {
-			delete(u.nodes, node)
-			g.lost(u, "", at)
-		}
 	}
 }
 
@@ -218,61 +189,57 @@ func (g *Gateway) tick() {
 	if g.cfg.Nodes != nil {
 		nodes = g.cfg.Nodes()
 	}
-	now := time.Now()
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	g.checkLeader()
-	for node, p := range g.peers {
-		if now.Sub(p.heard) > 3*heartbeat {
-			g.lostNode(node, p.heard)
-		}
-	}
-	for _, u := range g.users {
-		if !u.gone.IsZero() && now.Sub(u.gone) >= absence {
-			g.depart(u, "Connection lost")
-		}
-	}
-	if len(g.users) == 0 {
-		g.timer, g.alone = nil, false
-		return
-	}
+	g.mu.RLock()
+	busy := g.conns > 0
+	g.mu.RUnlock()
+	var silent []nodeLost
+	g.telling.Lock()
 	for _, node := range nodes {
-		p := g.peers[node]
-		if p == nil && node != g.cfg.Node {
-			p = &peer{all: true}
-			g.peers[node] = p
-		}
-		if p != nil && g.conns > 0 {
-			g.start(node, p)
+		if node != g.cfg.Node && busy {
+			g.start(node, g.peer(node))
 		}
 	}
-	g.timer.Reset(heartbeat)
+	for node, p := range g.peers {
+		if !p.heard.IsZero() && time.Since(p.heard) > 3*heartbeat {
+			silent = append(silent, nodeLost{node, p.heard})
+		}
+	}
+	g.telling.Unlock()
+	for _, f := range silent {
+		g.apply(nil, f)
+	}
+	g.apply(nil, timePassed{})
 }
 
 // checkLeader tells the clients when this node loses or finds the other nodes. The clients stay, because
-// many would not connect again for minutes. Gateway.mu is held.
+// many would not connect again for minutes.
 func (g *Gateway) checkLeader() {
 	if g.cfg.Leadership == nil {
 		return
 	}
 	leader, _ := g.cfg.Leadership()
-	if g.alone == (leader.Missing > 0) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	alone := leader.Missing > 0 && g.conns > 0
+	if g.alone.Swap(alone) == alone {
 		return
 	}
-	g.alone = !g.alone
 	text := "This node has found the other nodes again."
-	if g.alone {
+	if alone {
 		text = "This node has lost the other nodes. New messages come when it finds them again, or when you connect to another node."
 	}
 	for _, u := range g.users {
 		for c := range u.conns {
-			c.send(line{source: g.server, command: "NOTICE", params: []string{c.nick, text}})
+			c.send(c.numeric("NOTICE", text))
 		}
 	}
 }
 
-// deliver gives a line to the clients of this node that it is for. Gateway.mu is held.
+// deliver gives a line to the clients of this node that it is for.
 func (g *Gateway) deliver(p *passed, except *conn) line {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
 	l := g.lineOf(p.From, p.Command, p.Params...)
 	l.id = p.ID
 	l.addTags(p.Tags)

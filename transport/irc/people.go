@@ -39,7 +39,7 @@ func (c *conn) who(m *ircmsg.Message) error {
 		r := c.g.useRoom(mask)
 		defer r.done()
 		if c.joined(mask) == nil {
-			if result, err := r.refresh(c, cause{}); err != nil || result.Code != parley.CodeOK {
+			if result, err := r.look(c, question{}); err != nil || result.Code != parley.CodeOK {
 				break // for example, because the room is hidden
 			}
 		}
@@ -114,7 +114,7 @@ func (c *conn) whoReply(fields, channel string, role parley.RoomRole, name strin
 	}
 	server := c.g.serverOf(name)
 	if fields == "" {
-		return c.numeric(rplWhoReply, channel, username, hostPrefix+name, server, name, flags, "0 "+realname)
+		return c.numeric(rplWhoReply, channel, username, hostPrefix+name, server, c.g.nickLocked(name), flags, "0 "+realname)
 	}
 	fields, token, _ := strings.Cut(fields, ",")
 	if account == "" {
@@ -123,7 +123,7 @@ func (c *conn) whoReply(fields, channel string, role parley.RoomRole, name strin
 	var params []string
 	for _, f := range []struct{ letter, value string }{ // in this order, whatever the client writes
 		{"t", cmp.Or(token, "0")}, {"c", channel}, {"u", username}, {"i", "255.255.255.255"}, {"h", hostPrefix + name}, {"s", server},
-		{"n", name}, {"f", flags}, {"d", "0"}, {"l", "0"}, {"a", account}, {"o", "n/a"}, {"r", realname},
+		{"n", c.g.nickLocked(name)}, {"f", flags}, {"d", "0"}, {"l", "0"}, {"a", account}, {"o", "n/a"}, {"r", realname},
 	} {
 		if strings.Contains(fields, f.letter) {
 			params = append(params, f.value)
@@ -148,12 +148,12 @@ func (c *conn) whois(m *ircmsg.Message) error {
 		c.reply(c.numeric(rplEndOfWhois, asked, "End of /WHOIS list"))
 		return nil
 	}
-	nick = name
 	c.g.mu.RLock()
 	defer c.g.mu.RUnlock()
+	nick = c.g.nickLocked(name)
 	u := c.g.users[fold(nick)]
 	username, realname := c.g.personLocked(nick)
-	c.reply(c.numeric(rplWhoisUser, nick, username, hostPrefix+nick, "*", realname))
+	c.reply(c.numeric(rplWhoisUser, nick, username, hostPrefix+name, "*", realname))
 	var channels []string
 	for key, r := range c.g.rooms {
 		hidden := r.settings.Hidden || u != nil && u.Hidden
@@ -223,11 +223,11 @@ func (c *conn) ison(m *ircmsg.Message) error {
 // isHere returns the name of a user who has a client on some node, and else "".
 func (c *conn) isHere(nick string) string {
 	c.g.mu.RLock()
-	u := c.g.users[fold(nick)]
-	c.g.mu.RUnlock()
-	if u != nil {
+	if u := c.g.users[fold(nick)]; u != nil {
+		defer c.g.mu.RUnlock()
 		return u.Name
 	}
+	c.g.mu.RUnlock()
 	if !canBeNick(nick) {
 		return ""
 	}
@@ -249,46 +249,17 @@ func (c *conn) userhost(m *ircmsg.Message) error {
 			if u.Away != "" {
 				sign = "-"
 			}
-			found = append(found, u.Name+"="+sign+u.Username+"@"+hostPrefix+u.Name)
+			found = append(found, u.nick()+"="+sign+u.Username+"@"+hostPrefix+u.Name)
 		}
 	}
 	c.reply(c.numeric(rplUserHost, strings.Join(found, " ")))
 	return nil
 }
 
-// notifyMonitors tells the clients that wait for a user. Gateway.mu is held.
-func (g *Gateway) notifyMonitors(name, code string) {
-	shown := name
-	if code == rplMonOnline {
-		shown = g.maskLocked(name)
-	}
-	for c := range g.monitors[fold(name)] {
-		c.send(c.numeric(code, shown))
-	}
-}
-
-// unmonitor ends the wait for a user. Gateway.mu is held.
-func (g *Gateway) unmonitor(c *conn, name string) {
-	if delete(g.monitors[fold(name)], c); len(g.monitors[fold(name)]) == 0 {
-		delete(g.monitors, fold(name))
-	}
-}
-
 func (c *conn) monitor(m *ircmsg.Message) error {
-	c.g.mu.Lock()
-	defer c.g.mu.Unlock()
 	var names []string
 	if len(m.Params) > 1 {
 		names = strings.FieldsFunc(m.Params[1], func(r rune) bool { return r == ',' })
-	}
-	status := func(names []string) {
-		for _, name := range names {
-			if u := c.g.users[fold(name)]; u != nil {
-				c.reply(c.numeric(rplMonOnline, c.g.maskLocked(u.Name)))
-			} else {
-				c.reply(c.numeric(rplMonOffline, name))
-			}
-		}
 	}
 	is := func(name string) func(string) bool { return func(s string) bool { return fold(s) == fold(name) } }
 	sub := strings.ToUpper(m.Params[0])
@@ -296,40 +267,35 @@ func (c *conn) monitor(m *ircmsg.Message) error {
 		c.reply(c.numeric(errNeedMoreParams, m.Command, "Not enough parameters: use + or - with nicks, or C, L, S"))
 		return nil
 	}
+	f := monitoring{conn: c, names: slices.Clone(c.monitored)}
+	var refused []string
 	switch sub {
 	case "+":
-		for i, name := range names {
-			if !canBeNick(name) || slices.ContainsFunc(c.monitored, is(name)) {
-				continue
+		for _, name := range names {
+			switch {
+			case !canBeNick(name) || slices.ContainsFunc(f.names, is(name)):
+			case len(f.names) >= maxMonitored:
+				refused = append(refused, name)
+			default:
+				f.names, f.report = append(f.names, name), append(f.report, name)
 			}
-			if len(c.monitored) >= maxMonitored {
-				c.reply(c.numeric(errMonListIsFull, fmt.Sprint(maxMonitored), strings.Join(names[i:], ","), "Monitor list is full."))
-				break
-			}
-			c.monitored = append(c.monitored, name)
-			if c.g.monitors[fold(name)] == nil {
-				c.g.monitors[fold(name)] = make(map[*conn]struct{})
-			}
-			c.g.monitors[fold(name)][c] = struct{}{}
-			status([]string{name})
 		}
 	case "-":
 		for _, name := range names {
-			c.monitored = slices.DeleteFunc(c.monitored, is(name))
-			c.g.unmonitor(c, name)
+			f.names = slices.DeleteFunc(f.names, is(name))
 		}
 	case "C":
-		for _, name := range c.monitored {
-			c.g.unmonitor(c, name)
-		}
-		c.monitored = nil
+		f.names = nil
 	case "L":
 		for part := range slices.Chunk(c.monitored, 5) {
 			c.reply(c.numeric(rplMonList, strings.Join(part, ",")))
 		}
 		c.reply(c.numeric(rplEndOfMonList, "End of MONITOR list"))
 	case "S":
-		status(c.monitored)
+		f.report = f.names
+	}
+	if c.g.apply(c, f); refused != nil {
+		c.reply(c.numeric(errMonListIsFull, fmt.Sprint(maxMonitored), strings.Join(refused, ","), "Monitor list is full."))
 	}
 	return nil
 }
@@ -342,40 +308,13 @@ func (c *conn) away(m *ircmsg.Message) error {
 	if text != "" {
 		text = cmp.Or(c.says(text), "away")
 	}
-	c.g.mu.Lock()
-	defer c.g.mu.Unlock()
-	now := c.user.profile
-	now.Away = text
-	c.g.update(c.user, now, c)
+	c.g.apply(c, profileSet(func(p *profile) { p.Away = text }))
 	if text == "" {
 		c.reply(c.numeric(rplUnaway, "You are no longer marked as being away"))
 	} else {
 		c.reply(c.numeric(rplNowAway, "You have been marked as being away"))
 	}
 	return nil
-}
-
-// awayLine returns the line that says whether a user is away. Gateway.mu is held.
-func (g *Gateway) awayLine(u *user) line {
-	l := g.lineOf(u.Name, "AWAY")
-	if u.Away != "" {
-		l.params = []string{u.Away}
-	}
-	return l
-}
-
-// tellJoined tells the clients in a room that a user has joined. Gateway.mu is held.
-func (r *room) tellJoined(name string, why cause) {
-	r.tell(r.visible(r.joining(name), name), why)
-	u := r.g.users[fold(name)]
-	if u == nil || u.Away == "" {
-		return
-	}
-	for c := range r.conns {
-		if c.has(capAwayNotify) {
-			r.show(c, r.visible(r.g.awayLine(u), name), why)
-		}
-	}
 }
 
 func (c *conn) setname(m *ircmsg.Message) error {
@@ -388,11 +327,10 @@ func (c *conn) setname(m *ircmsg.Message) error {
 		c.fail("SETNAME", "CANNOT_CHANGE_REALNAME", "The token of this login can only read")
 		return nil
 	}
-	c.g.mu.Lock()
-	defer c.g.mu.Unlock()
-	now := c.user.profile
-	c.realname, now.Realname = name, name
-	c.g.update(c.user, now, c)
+	c.realname = name
+	c.g.apply(c, profileSet(func(p *profile) { p.Realname = name }))
+	c.g.mu.RLock()
+	defer c.g.mu.RUnlock()
 	if c.has(capSetname) {
 		c.reply(c.g.lineOf(c.nick, "SETNAME", name))
 	}

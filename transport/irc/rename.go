@@ -1,7 +1,9 @@
 package irc
 
 import (
+	"maps"
 	"slices"
+	"time"
 
 	"github.com/parley-chat/parley"
 )
@@ -28,7 +30,7 @@ func (c *conn) rename(nick string) error {
 	if !ok || err != nil {
 		return err
 	}
-	var joined []string
+	roles := make(map[string]parley.RoomRole)
 	for _, name := range c.roomNames() {
 		r, err := next.get(parley.History{Of: name, By: next.nick, Limit: 1, AsSent: true}) // as in joinRoom
 		if err == nil && r.Code == parley.CodePermissionDenied {
@@ -37,17 +39,21 @@ func (c *conn) rename(nick string) error {
 		if err != nil || r.Code != parley.CodeOK {
 			continue
 		}
-		joined = append(joined, name)
-		if c.owns(name) { // only owners can pass their rights on
-			c.do(parley.SetRole{Room: name, By: c.nick, User: next.nick, Role: parley.RoomOwner}) //nolint:errcheck // then the new user is a member
+		roles[fold(name)] = parley.RoomMember
+		if !c.owns(name) { // only owners can pass their rights on
+			continue
+		}
+		if r, err := c.do(parley.SetRole{Room: name, By: c.nick, User: next.nick, Role: parley.RoomOwner}); err == nil && r.Code == parley.CodeOK {
+			roles[fold(name)] = parley.RoomOwner
 		}
 	}
 	if _, err := next.conversations(); err != nil {
 		return quit(err.Error())
 	}
-	next.registered = true
+	next.registered, next.key = true, fold(next.nick)
 	c.mail.stop()
-	c.g.replace(c, next, joined)
+	c.g.apply(next, replaced{c, roles})
+	c.answer.lines, next.answer = append(c.answer.lines, next.answer.lines...), answer{}
 	next.mail.start()
 	return renamed{next}
 }
@@ -59,34 +65,62 @@ func (c *conn) owns(name string) bool {
 	return r != nil && r.role(c.nick) == parley.RoomOwner
 }
 
-// replace puts a client in the place of another one, which had another nick.
-func (g *Gateway) replace(c, next *conn, joined []string) {
-	g.mu.Lock()
-	c.reply(g.lineOf(c.nick, "NICK", next.nick))
-	g.changeNick(c.user, next.nick, c)
-	now := next.profile()
-	g.tell(event{User: &now, Was: c.nick})
-	for key, r := range c.rooms {
-		if slices.Contains(joined, r.name) {
-			r.conns[next] = struct{}{}
-			next.rooms[key], next.joinedAfter[key] = r, r.last
-		} else {
-			c.reply(r.parting(next.nick, cause{})) // the client would still show the room
+// replaced says that a client takes the place of an old one, which had another nick.
+type replaced struct {
+	old   *conn
+	roles map[string]parley.RoomRole // see nickSet
+}
+
+func (f replaced) change(p *picture) {
+	old, next := f.old, p.by
+	p.show(next, p.lineOf(old.nick, "NICK", next.nick))
+	rooms, monitored := maps.Clone(old.rooms), old.monitored
+	for _, r := range rooms {
+		r.using++ // the client may be the only one
+	}
+	left{old}.change(p)
+	nick := nickSet{Was: old.nick, Now: next.profile(), Roles: f.roles}
+	p.tell(event{Nick: &nick})
+	nick.change(p)
+	entered{next}.change(p)
+	changed := slices.DeleteFunc(slices.Clone(monitored), func(name string) bool { return fold(name) != old.key && fold(name) != next.key })
+	monitoring{next, monitored, changed}.change(p)
+	for _, r := range rooms {
+		if role := r.role(next.nick); role < parley.RoomMember {
+			p.show(next, r.parting(next.nick, roleSet{}))
+		} else if r.add(next); role == parley.RoomMember && r.role(old.nick) > role {
+			p.show(next, r.lineBy("", "MODE", r.name, "-o", next.nick))
+		}
+		r.using--
+		r.forget()
+	}
+}
+
+// nickSet says that a client has left a user, and is about to enter as another one.
+type nickSet struct {
+	Was   string
+	Now   profile
+	Roles map[string]parley.RoomRole // of the new user in the rooms that it has joined, by folded name
+}
+
+func (f nickSet) change(p *picture) {
+	old, key := p.users[fold(f.Was)], fold(f.Now.Name)
+	roles := make(map[*room]parley.RoomRole)
+	for _, r := range p.rooms {
+		if r.role(f.Was) >= parley.RoomMember {
+			roles[r] = max(f.Roles[r.key], r.members[key].Role)
 		}
 	}
-	next.monitored, c.monitored = c.monitored, nil
-	for _, name := range next.monitored {
-		delete(g.monitors[fold(name)], c)
-		g.monitors[fold(name)][next] = struct{}{}
+	if old != nil && !old.gone.IsZero() && !p.isHere(key) { // otherwise both are here, and the new one joins
+		p.tellNeighbours(old.Name, p.lineOf(old.Name, "NICK", f.Now.Name), 0)
+		p.depart(old, "")
+		p.arrive(f.Now, roles).gone = time.Now() // until the client has entered
+		for r := range roles {                   // as the clients see it now
+			r.members[key] = parley.RoomMembership{User: f.Now.Name, Role: r.role(f.Was)}
+		}
 	}
-	g.mu.Unlock()
-	g.leave(c)
-	g.enter(next)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(c.user.conns) > 0 { // other clients of the old user, who is still here
-		g.tellUser(c.user)
-	} else if len(c.user.nodes) == 0 {
-		g.depart(c.user, "")
+	for r, role := range roles {
+		r.told[key] = time.Now()
+		r.setRole(key, roleSet{User: f.Now.Name, Role: role})
 	}
 }

@@ -29,8 +29,8 @@ func (c *conn) welcome() error {
 	if err != nil {
 		return quit(err.Error())
 	}
-	c.registered, c.password = true, ""
-	c.g.enter(c)
+	c.registered, c.key, c.password = true, fold(c.nick), ""
+	c.g.apply(c, entered{c})
 	for _, l := range []line{
 		c.numeric(rplWelcome, "Welcome to the Parley chat, "+c.nick),
 		c.numeric(rplYourHost, "Your host is "+c.g.server+", running version "+c.g.version()),
@@ -98,10 +98,10 @@ func (c *conn) back(v parley.Conversation) {
 	r := c.g.useRoom(v.Name)
 	defer r.done()
 	c.g.mu.RLock()
-	known := r.known && r.role(c.nick) >= parley.RoomMember
+	known := len(r.conns) > 0 && r.role(c.nick) >= parley.RoomMember
 	c.g.mu.RUnlock()
 	if !known {
-		if _, err := r.refresh(c, cause{}); err != nil {
+		if _, err := r.look(c, question{}); err != nil {
 			return // a message in the room tries again
 		}
 	}
@@ -109,5 +109,5 @@ func (c *conn) back(v parley.Conversation) {
 	if c.has(capReadMarker) {
 		marker = (&history{c: c, of: v.Name}).marker(v.ReadUpTo)
 	}
-	r.admit(c, cause{}, marker)
+	r.admit(nil, c, marker)
 }

@@ -1,0 +1,174 @@
+package irc
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/name"
+)
+
+// This file talks with the cluster about rooms, and makes facts of its answers. picture.mu is not held.
+
+const (
+	// minPoll and maxPoll are the limits of the time between two looks at a room. The time
+	// is short after something has happened in the room.
+	minPoll, maxPoll = 2 * time.Second, 16 * time.Second
+	// pollRate is the maximum number of such looks of a node in a second. The time between
+	// them is longer if there are many rooms.
+	pollRate = 100
+	// factDelay is how long a poll waits for the facts of other gateways, which know who has made a change.
+	factDelay = 250 * time.Millisecond
+)
+
+// do runs a command that changes the room. If it succeeds, the fact is true.
+func (r *room) do(c *conn, cmd parley.Command, f fact) (parley.Result, error) {
+	r.changing.Lock()
+	defer r.changing.Unlock()
+	result, err := c.do(cmd)
+	if err == nil && result.Code == parley.CodeOK {
+		r.p.apply(c, f)
+	}
+	return result, err
+}
+
+// question is what a look asks beside the settings and the members of a room.
+type question struct {
+	presence bool     // who has an open client; all nodes are asked
+	users    []string // the roles of these users, however large the room is
+}
+
+// look brings the room up to date, with the rights of a client. The result is that of [parley.ShowRoom].
+func (r *room) look(c *conn, q question) (parley.Result, error) {
+	seen, result, err := r.ask(c, q)
+	r.learn(seen)
+	return result, err
+}
+
+// ask is the first half of a look. The fact is nil if the cluster has said nothing about the room.
+func (r *room) ask(c *conn, q question) (*roomSeen, parley.Result, error) {
+	f := &roomSeen{room: r, asked: time.Now(), asker: c.key, named: keysOf(q.users)}
+	r.p.mu.RLock()
+	first := r.asked.IsZero()
+	for key := range r.members {
+		if r.p.isHere(key) {
+			f.named[key] = true
+		}
+	}
+	r.p.mu.RUnlock()
+	if q.presence || first {
+		present, err := c.get(parley.Presence{Conversation: r.key, By: c.nick})
+		if err != nil {
+			return nil, present, err
+		}
+		if present.Code == parley.CodeOK { // only members may know
+			f.present = keysOf(present.Names)
+			maps.Copy(f.named, f.present)
+		}
+	}
+	result, err := c.get(parley.ShowRoom{Name: r.key, By: c.nick, Also: slices.Collect(maps.Keys(f.named))})
+	if err != nil || result.Room == nil && result.Code != parley.CodeNoSuchUser {
+		return nil, result, err
+	}
+	if f.found = result.Room; f.found != nil {
+		f.members = make(map[string]parley.RoomMembership, len(f.found.Members))
+		for _, m := range f.found.Members {
+			f.members[fold(m.User)] = m
+		}
+	}
+	return f, result, nil
+}
+
+// learn is the second half of a look.
+func (r *room) learn(f *roomSeen) {
+	if f != nil {
+		r.changing.Lock()
+		defer r.changing.Unlock()
+		r.p.apply(nil, f)
+	}
+}
+
+func keysOf(names []string) map[string]bool {
+	keys := make(map[string]bool, len(names))
+	for _, name := range names {
+		keys[fold(name)] = true
+	}
+	return keys
+}
+
+// admit takes a client into the room, if its user is a member. by is as for picture.apply.
+func (r *room) admit(by, c *conn, marker string) {
+	r.p.apply(by, admitted{r, c, marker})
+	r.polling.Do(func() { c.g.pollLater(r, minPoll, time.Now()) })
+}
+
+// pollLater looks at a room from time to time, as long as it is in the picture. wait is the time between the last
+// poll and the next one, unless something happens in the room.
+func (g *Gateway) pollLater(r *room, wait time.Duration, last time.Time) {
+	time.AfterFunc(minPoll, func() {
+		g.mu.RLock()
+		forgotten, least := g.rooms[r.key] != r, time.Duration(len(g.rooms))*time.Second/pollRate
+		g.mu.RUnlock()
+		if r.active.Swap(false) {
+			wait = minPoll
+		}
+		switch {
+		case forgotten:
+		case time.Since(last) < max(wait, least):
+			g.pollLater(r, wait, last)
+		default:
+			g.poll(r)
+			g.pollLater(r, min(2*wait, maxPoll), time.Now())
+		}
+	})
+}
+
+// poll looks at a room with the rights of one of its clients. If the room is gone for that client, the next one asks.
+func (g *Gateway) poll(r *room) {
+	g.mu.RLock()
+	conns := slices.Collect(maps.Keys(r.conns))
+	g.mu.RUnlock()
+	for i, c := range conns {
+		g.polls.Acquire(context.Background(), 1)         //nolint:errcheck // the context never ends
+		seen, _, _ := r.ask(c, question{presence: true}) // after an error, the next poll may succeed
+		g.polls.Release(1)
+		if i == 0 {
+			time.Sleep(factDelay)
+		}
+		if r.learn(seen); seen == nil || seen.found != nil {
+			return
+		}
+	}
+}
+
+// follow makes sure that the client is in the room of a message. The user may have joined elsewhere.
+func (c *conn) follow(msg *parley.Message, old bool) {
+	from := fold(msg.From)
+	c.g.mu.RLock()
+	r := c.rooms[fold(msg.To)]
+	known := r != nil && (old || r.isQuiet() || isMember(r.members[from]) && c.g.isHere(from))
+	c.g.mu.RUnlock()
+	switch {
+	case r == nil:
+		r = c.g.useRoom(msg.To)
+		defer r.done()
+		if _, err := r.look(c, question{}); err == nil {
+			r.admit(nil, c, c.markerOnJoin(msg.To))
+		}
+	case !known && !name.IsRoom(from):
+		r.checkSender(c)
+	}
+}
+
+// checkSender looks at the room because somebody speaks who is not listed. A person's JOIN should come before
+// the message. Scripts are never listed, so all their messages together cause one look in a second.
+func (r *room) checkSender(c *conn) {
+	r.checking.Lock()
+	defer r.checking.Unlock()
+	if r.active.Store(true); time.Since(r.checked) >= time.Second {
+		r.look(c, question{presence: true}) //nolint:errcheck // then the JOIN comes with a poll
+		r.checked = time.Now()
+	}
+}

@@ -1,0 +1,138 @@
+package irc
+
+import (
+	"sync"
+	"time"
+)
+
+// picture is what the clients of this node were told about users and rooms.
+//
+// Everybody may read it under mu.RLock. Only apply changes it, with one fact at a time. A fact changes the picture
+// and queues the lines for the clients in one step, so the clients always agree with the picture.
+// Facts have three sources:
+//   - A client of this node has done something. The fact says who and why, and the other gateways get it, too.
+//   - Another gateway tells such a fact (peers.go). It can be late, or get lost.
+//   - The cluster has answered a look at a room (look.go). This finds what other programs have done, and repairs
+//     lost facts. It names no author, and never overrules a fact that came after the question.
+//
+// The facts about users are in presence.go and rename.go, those about rooms in room.go.
+type picture struct {
+	server string      // the source of lines without an author
+	tell   func(event) // queues a fact for the other gateways
+	onTick func()      // is called each heartbeat, as long as somebody is here
+
+	mu     sync.RWMutex // nothing waits under it
+	by     *conn        // during apply: see there
+	ticker *time.Timer  // nil: nobody is here
+
+	// The keys are folded names.
+	users    map[string]*user              // with an IRC client on some node
+	guests   map[string]*guest             // with other clients only
+	rooms    map[string]*room              // with clients on this node
+	monitors map[string]map[*conn]struct{} // the clients that want to know whether a user is here
+
+	conns     int    // registered clients
+	past      []past // users who have left, the oldest one first
+	mostUsers int    // maximum of users so far
+}
+
+// fact is something that has happened to users or rooms.
+type fact interface{ change(*picture) }
+
+// apply changes the picture. by is the client whose handler calls it, or nil. This client gets its lines as the answer
+// to its command.
+func (p *picture) apply(by *conn, f fact) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.by = by
+	f.change(p)
+	p.by = nil
+}
+
+// show gives a line about the current fact to a client.
+func (p *picture) show(c *conn, l line) {
+	if c == p.by {
+		c.reply(l)
+	} else {
+		c.send(l)
+	}
+}
+
+// isHere returns whether a user, by folded name, has an open client. picture.mu is held.
+func (p *picture) isHere(key string) bool { return p.users[key] != nil || p.guests[key] != nil }
+
+// clientsOf returns the clients that a user has on this node. picture.mu is held.
+func (p *picture) clientsOf(name string) map[*conn]struct{} {
+	if u := p.users[fold(name)]; u != nil {
+		return u.conns
+	}
+	return nil
+}
+
+// nickLocked returns a name as its user wants it to be written.
+func (p *picture) nickLocked(name string) string {
+	if u := p.users[fold(name)]; u != nil {
+		return u.nick()
+	}
+	return name
+}
+
+// lineOf returns a line that a user has caused. picture.mu is held.
+func (p *picture) lineOf(name, command string, params ...string) line {
+	l := line{source: p.maskLocked(name), command: command, params: params, account: p.accountLocked(name)}
+	if u := p.users[fold(name)]; u != nil && u.Bot {
+		l.tags = map[string]string{"bot": ""}
+	}
+	return l
+}
+
+// hostPrefix and the name of a user are the host of the user. Clients ban hosts, so no two users have the
+// same. The address of a user is nobody's business.
+const hostPrefix = "user/"
+
+// mask returns the source of what a user does: nick!username@host.
+func (p *picture) mask(name string) string {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.maskLocked(name)
+}
+
+func (p *picture) maskLocked(name string) string {
+	username, _ := p.personLocked(name)
+	return p.nickLocked(name) + "!" + username + "@" + hostPrefix + name
+}
+
+// personLocked returns the username and the real name of a user, if an IRC client has said them.
+func (p *picture) personLocked(name string) (username, realname string) {
+	if u := p.users[fold(name)]; u != nil {
+		return u.Username, u.Realname
+	}
+	return "~u", name
+}
+
+// serverOf returns the server that a user is connected to. picture.mu is held.
+func (p *picture) serverOf(name string) string {
+	if u := p.users[fold(name)]; u != nil && len(u.conns) == 0 {
+		for node := range u.nodes {
+			return node + serverSuffix
+		}
+	}
+	return p.server
+}
+
+// accountLocked returns the name of a user who is here with a login, and else "".
+func (p *picture) accountLocked(name string) string {
+	if u := p.users[fold(name)]; u != nil && u.Protected != 0 {
+		return u.Name
+	}
+	return ""
+}
+
+// awayLine returns the line that says whether a user is away. picture.mu is held.
+func (p *picture) awayLine(u *user) line {
+	l := p.lineOf(u.Name, "AWAY")
+	if u.Away != "" {
+		l.params = []string{u.Away}
+	}
+	return l
+}
