@@ -168,10 +168,12 @@ func send(st *state, o *op) reply {
 		if rep := st.pushOut(o, r, box, drop); rep.code != parley.CodeOK {
 			return rep
 		}
-		st.dropOldest(box, drop) // only now, because nothing refuses the message any more
 	}
-	if redacted != 0 {
+	if redacted != 0 { // first, because a redaction can push out its message, whose edits stay
 		st.redact(o, redacted)
+	}
+	if drop > 0 {
+		st.dropOldest(box, drop) // only now, because nothing refuses the message any more
 	}
 	m := st.addMail(box, o.pos, o)
 	msg := m.public(o.pos)

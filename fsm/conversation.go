@@ -94,8 +94,12 @@ func (st *state) findSubject(o *op) (box *mailbox, pos uint64, m parley.Message)
 	}
 	pos = st.directory.position(box, i)
 	switch m = st.publicAt(pos); m.Attributes.Kind() {
-	case parley.KindRedacted, parley.KindRedaction, parley.KindEdit:
+	case parley.KindRedacted, parley.KindRedaction:
 		return nil, 0, m
+	case parley.KindEdit: // it is taken back with its message, or alone if it has outlived that
+		if !o.redacts() || m.Body == "" || st.directory.upTo(box, st.message(pos, nil).edits) > 0 {
+			return nil, 0, m
+		}
 	}
 	return box, pos, m
 }
@@ -200,7 +204,7 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 	r := parley.Result{More: len(all) > limit}
 	for _, c := range all[:min(len(all), limit)] {
 		out := parley.Conversation{Name: c.shown, ReadUpTo: parley.MessageID(c.read &^ copies), Active: parley.MessageID(c.last &^ copies)}
-		page := f.history(parley.History{Of: c.conversation, By: user, Limit: max(1, min(c.unread, mostUnread)), AsSent: true})
+		page := f.lastMessages(c.conversation, user, c.unread)
 		if !page.Code.IsAnswer() {
 			return page
 		}
@@ -212,6 +216,19 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 		r.Conversations = append(r.Conversations, out)
 	}
 	return r
+}
+
+// lastMessages returns the end of a conversation with so many unread messages and edits. Edits can fill a
+// page, for example when alerts are resolved. They must not hide the unread messages before them.
+func (f *FSM) lastMessages(conversation, user string, unread int) parley.Result {
+	page := f.history(parley.History{Of: conversation, By: user, Limit: max(1, min(unread, mostUnread)), AsSent: true})
+	rest := unread - len(page.Messages)
+	if rest <= 0 || !slices.ContainsFunc(page.Messages, func(m parley.Message) bool { return m.Attributes.Kind() == parley.KindEdit }) {
+		return page
+	}
+	older := f.history(parley.History{Of: conversation, By: user, Limit: min(rest, mostUnread), Before: page.Messages[0].ID})
+	older.Messages = append(older.Messages, page.Messages...)
+	return older
 }
 
 // countUnread returns how many of these messages are new for a user, and whether one of them calls the user.
@@ -235,7 +252,7 @@ func countUnread(messages []parley.Message, user string, read parley.MessageID) 
 	for _, c := range calls {
 		called = called || c
 	}
-	return len(calls), called
+	return min(len(calls), mostUnread), called
 }
 
 // excerpt returns the beginning of a text.

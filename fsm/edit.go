@@ -36,6 +36,9 @@ func (st *state) refuseEdit(o *op, box *mailbox) reply {
 	if len(l.editsOf(o.edits)) >= maxEdits {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEdits, value: maxEdits}
 	}
+	if len(l.versions)-l.versionsUpTo(o.edits) >= maxLaterEdits {
+		return reply{code: parley.CodeMailboxFull, reason: reasonLaterEdits, value: maxLaterEdits}
+	}
 	if share := st.editShare(o, box); l.editBytes(len(l.edits))+size > share {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: share}
 	}

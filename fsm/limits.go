@@ -42,6 +42,7 @@ const (
 	maxProfile     = 64 << 10 // bytes of a user's profile
 	maxProfiles    = 64 << 20 // bytes of all profiles, which are in memory
 	maxEdits       = 20       // of one message
+	maxLaterEdits  = 10_000   // of later messages; an edit moves them in links.versions, also when a node starts
 	maxKeys        = 4000     // messages of a room that parley.AttrKey finds: the newest ones
 	maxHooks       = 256      // of one room
 )

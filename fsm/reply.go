@@ -65,6 +65,7 @@ const (
 	reasonEditBytes  reason = 73
 	reasonHooks      reason = 74
 	reasonNoHook     reason = 75
+	reasonLaterEdits reason = 89
 	reasonTokenTaken reason = 76
 
 	reasonItemKey  reason = 105
@@ -150,6 +151,7 @@ var reasonTexts = map[reason]string{
 	reasonNotAuthor:  "only the author of a message can edit it",
 	reasonNoEdit:     "an edit needs a text, and reactions cannot be edited: take the message back instead",
 	reasonEdits:      "limit of {value} edits of a message reached: send a new message",
+	reasonLaterEdits: "the message is too old to edit, because later ones have {value} edits: send a new message",
 	reasonEditBytes:  "there is no space for more edits: limit {value} bytes; send a new message",
 	reasonHooks:      "limit of {value} webhooks of a room reached: revoke one",
 	reasonNoHook:     "the room has no such webhook, or another user has made it: then only a moderator can revoke it",

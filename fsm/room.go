@@ -343,7 +343,8 @@ func (st *state) mustDrop(box *mailbox, r *room, messages, size uint64) int {
 		most = min(most, keep)
 	}
 	_, bytes := st.withoutEdits(box, int(box.unread()))
-	for n := st.links[box.incarnation].over(box, most-messages); ; n++ {
+	l := st.links[box.incarnation]
+	for n := l.over(box, most-messages); ; n = l.place(box, n-l.editsIn(box, n)) + 1 {
 		if _, dropped := st.withoutEdits(box, n); bytes-dropped+size <= st.limits.MailboxBytes {
 			return n
 		}

@@ -1,0 +1,20 @@
+package fsm
+
+import "testing"
+
+// TestEditsMoveLittleOfTheIndex: else a stranger could edit a room from its end, and slow down each start of a node.
+func TestEditsMoveLittleOfTheIndex(t *testing.T) {
+	s := newScript(t)
+	s.line("create ann")
+	s.line("room ann #ops open 0")
+	st := s.f.st
+	box := st.directory.get("#ops")
+	for i := range uint64(maxLaterEdits) {
+		st.links.add(position(maxLaterEdits+2+i, 0), &head{box: box.incarnation, edits: position(2+i, 0)}, 1)
+	}
+	for index, want := range map[uint64]reason{1: reasonLaterEdits, 2: 0} {
+		if rep := st.refuseEdit(&op{name: "#ops", edits: position(index, 0)}, box); rep.reason != want {
+			t.Errorf("edit of message %d: %+v", index, rep)
+		}
+	}
+}
