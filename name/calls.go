@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"golang.org/x/text/unicode/norm"
 )
 
 // maxTries is how many names Calls checks for each of its two forms. The leader does this for all
@@ -36,14 +38,23 @@ func Calls(text string) iter.Seq[[]string] {
 
 func keysOf(names []string) (keys []string) {
 	for _, s := range names {
-		switch n, err := User(s); err {
-		case nil:
-			keys = append(keys, n.Key)
-		case ErrReserved:
+		if key := uncheckedKey(s); reserved(key) {
 			keys = append(keys, "all")
+		} else if key != "" && len(key) <= Max && !strings.ContainsFunc(key, func(r rune) bool { return r <= ' ' || r == ',' || r == '@' }) {
+			keys = append(keys, key)
 		}
 	}
 	return keys
+}
+
+// uncheckedKey returns the key of a name, if the name is valid. To check that takes much longer, and a
+// short text can have a hundred names.
+func uncheckedKey(s string) string {
+	if isASCII(s) {
+		return strings.ToLower(s)
+	}
+	s = strings.ReplaceAll(norm.NFKC.String(apostrophes.Replace(s)), "İ", "i\u0307") // ToLower would lose the dot
+	return ignored.Replace(norm.NFKC.String(strings.ToLower(s)))
 }
 
 // withoutCode replaces what stands between two marks by a space.
@@ -86,6 +97,7 @@ func afterAt(text string) iter.Seq[[]string] {
 // beginnings returns the beginnings of a word that can be a name, the longest first. "ann-marie" does not
 // begin with the name ann, but "ann's" does.
 func beginnings(word string) (names []string) {
+	word = word[:min(len(word), 2*Max)]
 	if i := strings.IndexAny(word, "@,:!?*"); i >= 0 {
 		word = word[:i]
 	}
@@ -108,7 +120,7 @@ func beforeColon(text string) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		for line := range strings.Lines(text) {
 			i := strings.IndexAny(line, ":, ")
-			if i <= 0 || line[i] == ' ' || strings.HasPrefix(line[i:], "://") || reserved(strings.ToLower(line[:i])) {
+			if i <= 0 || i > Max || line[i] == ' ' || strings.HasPrefix(line[i:], "://") || reserved(strings.ToLower(line[:i])) {
 				continue
 			}
 			if !yield([]string{line[:i]}) {

@@ -83,7 +83,7 @@ func TestCalls(t *testing.T) {
 		"it will do": "", "will: look": "will", "no\nWill, look": "will", "I will, soon": "", "all: build": "", "here, look": "",
 		"ask @ann.": "ann.|ann", "(@Ann)": "ann)|ann", "@ann's": "ann's|ann", "@ann-marie": "ann-marie", "*@ann*": "ann",
 		"@ann,@bob": "ann bob", "@ann/@bob": "ann/|ann bob", "@ALL!": "all", "@here": "all", "@allen": "allen",
-		"bob@ann.org": "", "https://a.example/?x=@ann": "", "a.example/@ann": "", "ann://x": "",
+		"@ann，all": "ann", "bob@ann.org": "", "https://a.example/?x=@ann": "", "a.example/@ann": "", "ann://x": "",
 		"`@ann`": "", "```\nann: 1\n@ann\n```": "", "a ` b\n@ann `": "ann",
 		"mİke, look": "mi\u0307ke", "@ΓΙΏΡΓΟΣ!": "γιώργοσ", "@田中さん": "田中さん|田中さ|田中|田",
 		strings.Repeat("a: 1\n", 999) + "@ann": "ann" + strings.Repeat(" a", maxTries),
@@ -122,6 +122,9 @@ func TestAllOfUnicode(t *testing.T) {
 
 func checkStable(t *testing.T, given string, n Name) {
 	t.Helper()
+	if key := uncheckedKey(given); key != n.Key {
+		t.Errorf("%q has the key %q, but calls %q", given, n.Key, key)
+	}
 	if again, err := Parse(n.Shown); again != n || err != nil {
 		t.Errorf("%q is shown as %q, which is the name %q, %v", given, n.Shown, again, err)
 	}
