@@ -371,3 +371,16 @@ func TestLongTexts(t *testing.T) {
 	}
 	w.allRead("u")
 }
+
+func TestEditIsMarked(t *testing.T) {
+	w := newWorld(t, classic.Config{})
+	w.run(parley.CreateUser{Name: "u"})
+	w.run(parley.Send{From: "u", To: "u", Body: "db-1"})
+	r, err := parley.Ask(t.Context(), w.fake, parley.History{Of: "u", By: "u"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	edit := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: r.Messages[0].ID.String()})
+	w.run(parley.Send{From: "u", To: "u", Body: "db-2", Attributes: edit})
+	w.dial().ask("connect", "u", "string db-1", "string (correction) db-2", "ok")
+}

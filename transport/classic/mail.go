@@ -98,7 +98,11 @@ func (m *mail) show(ctx context.Context, msg *parley.Message) error {
 			return err
 		}
 	}
-	frames := wire.AppendClassicText(nil, frameText, msg.Body)
+	text := msg.Body
+	if msg.Attributes.Kind() == parley.KindEdit && text != "" {
+		text = "(correction) " + text
+	}
+	frames := wire.AppendClassicText(nil, frameText, text)
 	if err := m.c.out.add(ctx, frames, &mark{svc: m.svc, user: m.user, id: msg.ID, inc: m.incarnation, turn: m.c.answers.Load()}); err != nil {
 		return err
 	}
