@@ -25,6 +25,7 @@ func (g *Gateway) serveBot(w http.ResponseWriter, r *http.Request) {
 		if !e.retryable() {
 			e.status = http.StatusOK // libraries for Slack read the body only then
 		}
+		e.Message, e.Detail = "", e.Message
 		g.refuse(w, e)
 		return
 	}
@@ -43,8 +44,8 @@ func (p *program) bot(method string) (channel, ts string, err error) {
 		if err = p.login(token); err == nil {
 			err = p.read(maxPost)
 		}
-	} else if err = p.read(maxPostOfUnknown); err == nil {
-		err = p.login(p.post.Token)
+	} else {
+		err = p.read(maxPostOfUnknown)
 	}
 	if err != nil {
 		return "", "", err

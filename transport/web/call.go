@@ -125,12 +125,13 @@ type callError struct {
 	status  int
 	Code    string `json:"code"`
 	Reason  string `json:"reason,omitempty"`
-	Message string `json:"message"`
+	Message string `json:"message,omitempty"`
 	Applied string `json:"applied,omitempty"` // whether a failed command has taken effect: "no" or "unknown"
 
 	// For programs that are made for Slack.
-	OK    *bool  `json:"ok,omitempty"`
-	Error string `json:"error,omitempty"`
+	OK     *bool  `json:"ok,omitempty"`
+	Error  string `json:"error,omitempty"`
+	Detail string `json:"detail,omitempty"` // for bots, in the place of Message: their libraries expect an object there
 }
 
 func (e callError) retryable() bool {

@@ -98,7 +98,7 @@ func (p *program) login(token string) (err error) {
 	return nil
 }
 
-// read reads the post, which has at most limit bytes.
+// read reads the post, which has at most limit bytes. If there is no login yet, the post must have the token.
 func (p *program) read(limit int64) error {
 	control := http.NewResponseController(p.w)
 	control.SetReadDeadline(time.Now().Add(p.g.cfg.RequestTimeout)) //nolint:errcheck // every connection has deadlines
@@ -114,6 +114,11 @@ func (p *program) read(limit int64) error {
 		return refusal(parley.CodeBadRequest, "cannot read the request: %v", err)
 	}
 	control.SetReadDeadline(time.Time{}) //nolint:errcheck // as above; the call may take longer
+	if p.token == "" {                   // first, so strangers cannot keep the parser busy
+		if err := p.login(post.Token(body, p.r.Header.Get("Content-Type"))); err != nil {
+			return err
+		}
+	}
 	if len(body) > smallPost {
 		if err := p.g.parsing.Acquire(p.r.Context(), p.address(), 1); err != nil {
 			return refusal(parley.CodeOverloaded, "%v", err)

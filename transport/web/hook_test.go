@@ -63,6 +63,10 @@ func TestHookTakesAllForms(t *testing.T) {
 		{post: `{"attachments":[{"fallback":"build failed"}]}`, text: "build failed"},
 		{post: `{"attachments":{"image_url":"https://a.example/p.png"}}`, text: "[picture](https://a.example/p.png)"},
 		{post: `{"text":"12:100:3 fe80::a:b :x::green_book: :nothing:"}`, text: "12:100:3 fe80::a:b ❌📗 :nothing:"},
+		{post: `{"text":"C:\users` + strings.Repeat("\n1", 2000) + `"}`, text: `C:\users` + strings.Repeat("\n1", 2000)},
+		{post: `{"text":"down<!here><@ann><@bob> @channel <https://a.example | a>"}`, text: "down @here @ann @bob @channel [a](https://a.example)"},
+		{post: `{"text":"@channel, a@channel.org @channel/lib","link_names":"1"}`, text: "@all, a@channel.org @channel/lib"},
+		{post: `text=a%5Cn%09"%0Ab&attachments={"title":"lone"}`, text: "a\\n\t\"\nb\n*lone*"},
 		{post: zipped(`{"text":"small"}`), text: "small"},
 		{post: "a=1&payload=" + url.QueryEscape(`{"text":"a+b c"}`), text: "a+b c"},
 		{post: `payload={"text": "R&D: 95% of C++"}`, text: "R&D: 95% of C++"},
@@ -83,7 +87,8 @@ func TestProgramsHearWhyTheyAreRefused(t *testing.T) {
 		t.Helper()
 		r, answer := w.do("POST", path, post)
 		var e callError
-		if json.Unmarshal([]byte(answer), &e); r.StatusCode != status || e.Error != want || e.Message == "" || (r.Header.Get("Retry-After") != "") != (status == 503) {
+		if json.Unmarshal([]byte(answer), &e); r.StatusCode != status || e.Error != want || e.Message+e.Detail == "" || (e.Message == "") != strings.HasPrefix(path, "/api/") ||
+			(r.Header.Get("Retry-After") != "") != (status == 503) {
 			t.Errorf("%.20s %.200q: %s %s, want %d %s", path, post, r.Status, answer, status, want)
 		}
 	}
@@ -96,6 +101,8 @@ func TestProgramsHearWhyTheyAreRefused(t *testing.T) {
 	refused("/api/chat.postMessage", "text=x&channel=other&token="+hook, 200, "channel_not_found")
 	refused("/api/chat.postMessage", "text=x&channel=other&token="+own, 200, "channel_not_found")
 	refused("/api/chat.update", "text=x&channel=ops&ts=1.2&token="+hook, 200, "message_not_found")
+	refused("/api/chat.postMessage", `{"token":"wrong","text":}`, 200, "invalid_auth") // before it is parsed
+	refused("/api/chat.postMessage", `{"token":"`+hook+`"}`, 200, "no_text")
 	refused("/api/chat.delete", "", 200, "unknown_method")
 
 	w.call("Send", `{"to":"#ops","body":"typed"}`, 200, "", "Authorization", basic("correct horse"))

@@ -27,7 +27,7 @@ type Post struct {
 	Name string // of the program: one line of at most maxName bytes, or ""
 
 	// Fields of Slack's methods for bots.
-	Token, Channel, Thread, TS string
+	Channel, Thread, TS string
 
 	// Of Alertmanager's own format.
 	Group  string // the same for all posts about one group of alerts
@@ -44,8 +44,8 @@ func Parse(body []byte, contentType string, maxText int) (Post, error) {
 		return Post{}, err
 	}
 	p := Post{
-		Name:  m.Get("username").String(),
-		Token: m.Get("token").String(), Channel: m.Get("channel").String(), Thread: m.Get("thread_ts").String(), TS: m.Get("ts").String(),
+		Name:    m.Get("username").String(),
+		Channel: m.Get("channel").String(), Thread: m.Get("thread_ts").String(), TS: m.Get("ts").String(),
 	}
 	var w writer
 	if group := m.Get("groupKey"); group.Exists() && m.Get("alerts").IsArray() {
@@ -53,9 +53,17 @@ func Parse(body []byte, contentType string, maxText int) (Post, error) {
 	} else {
 		w.message(m)
 	}
-	p.Text = finish(w.String(), maxText)
+	p.Text = finish(w.String(), maxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
 	p.Name = strings.Join(strings.FieldsFunc(prefix(p.Name, maxName), func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
 	return p, nil
+}
+
+// Token returns the field "token" of a post, or "". It takes much less time than Parse can.
+func Token(body []byte, contentType string) string {
+	if body = trim(body); bytes.HasPrefix(body, []byte("{")) {
+		return gjson.GetBytes(body, "token").Str
+	}
+	return form(body, contentType)["token"]
 }
 
 // message returns the JSON object in a body.
@@ -65,7 +73,7 @@ func message(body []byte, contentType string) (gjson.Result, error) {
 		if payload, ok := fields["payload"]; ok {
 			body = trim([]byte(payload))
 		} else if len(fields) > 0 {
-			body, _ = json.Marshal(fields) // texts cannot fail
+			body = object(fields)
 		} else {
 			return gjson.Result{}, errors.New(`this is no JSON object, and no form with one in its field payload: send {"text": "…"}`)
 		}
@@ -76,6 +84,17 @@ func message(body []byte, contentType string) (gjson.Result, error) {
 	}
 	return gjson.ParseBytes(body), nil
 }
+
+// object returns fields as JSON that needs repair. json.Marshal can make a text six times as large.
+func object(fields map[string]string) []byte {
+	b := []byte("{")
+	for key, value := range fields {
+		b = fmt.Appendf(b, `"%s":"%s",`, quote(key), quote(value))
+	}
+	return append(b, '}')
+}
+
+var quote = strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace
 
 func trim(b []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\ufeff"))) }
 
@@ -91,13 +110,20 @@ func repair(b []byte) []byte {
 			out = append(bytes.TrimRight(out, ", \t\r\n"), c)
 		case !inText || c >= ' ' && c != '\\':
 			out = append(out, c)
-		case c == '\\' && i+1 < len(b) && strings.IndexByte(`"\/bfnrtu`, b[i+1]) >= 0:
+		case c == '\\' && i+1 < len(b) && (strings.IndexByte(`"\/bfnrt`, b[i+1]) >= 0 || b[i+1] == 'u' && hasHex(b[i+2:], 4)):
 			out, i = append(out, c, b[i+1]), i+1
-		case len(out) < 2*len(b): // the caller has memory for that much
+		case c == '\n':
+			out = append(out, `\n`...)
+		case len(out) < 2*len(b)+4096: // the caller has memory for that much
 			out = fmt.Appendf(out, `\u%04x`, c)
 		}
 	}
 	return out
+}
+
+// hasHex returns whether b begins with n hexadecimal digits.
+func hasHex(b []byte, n int) bool {
+	return len(b) >= n && len(bytes.Trim(b[:n], "0123456789abcdefABCDEF")) == 0
 }
 
 // maxFields is how many fields of a form are read.
@@ -132,13 +158,12 @@ func form(body []byte, contentType string) map[string]string {
 
 // unescape is url.QueryUnescape, but keeps a % that begins no code, as in "95% full".
 func unescape(b []byte) string {
-	const digits = "0123456789abcdefABCDEF"
 	var out strings.Builder
 	for i := 0; i < len(b); i++ {
 		switch c := b[i]; {
 		case c == '+':
 			out.WriteByte(' ')
-		case c == '%' && i+2 < len(b) && len(bytes.Trim(b[i+1:i+3], digits)) == 0:
+		case c == '%' && hasHex(b[i+1:], 2):
 			code, _ := strconv.ParseUint(string(b[i+1:i+3]), 16, 8)
 			out.WriteByte(byte(code))
 			i += 2
@@ -153,10 +178,10 @@ func unescape(b []byte) string {
 func prefix(text string, n int) string { return strings.ToValidUTF8(text[:min(len(text), n)], "") }
 
 // finish turns Slack's markup into a text of at most limit bytes. It cuts at the end of a line, and says
-// how much is missing.
-func finish(slack string, limit int) string {
+// how much is missing. linkNames is that of fromSlack.
+func finish(slack string, limit int, linkNames bool) string {
 	shown := min(len(slack), 6*limit) // to convert megabytes would take long
-	text, rest := fromSlack(strings.ToValidUTF8(slack[:shown], "\ufffd")), slack[shown:]
+	text, rest := fromSlack(strings.ToValidUTF8(slack[:shown], "\ufffd"), linkNames), slack[shown:]
 	if text := strings.TrimSpace(text); len(text) <= limit && rest == "" {
 		return text
 	}

@@ -170,7 +170,7 @@ func rich(e gjson.Result, depth int) string {
 
 // each yields the values of a list. Any other value is a list of one. A form has its lists as texts.
 func each(v gjson.Result) iter.Seq[gjson.Result] {
-	if s := strings.TrimSpace(v.Str); strings.HasPrefix(s, "[") && json.Valid([]byte(s)) {
+	if s := strings.TrimSpace(v.Str); strings.IndexAny(s, "[{") == 0 && json.Valid([]byte(s)) {
 		v = gjson.Parse(s)
 	}
 	return values(v)

@@ -16,6 +16,8 @@ import (
 var (
 	special  = regexp.MustCompile(`<((?:[a-z]+://|mailto:|[@#!])[^<>|\n]+)(?:\|([^<>]*))?>`)
 	call     = regexp.MustCompile(`<@|<!(?:here|channel|everyone)`)
+	joined   = regexp.MustCompile(`([\pL\pN>])(` + call.String() + `|<!subteam)`)
+	everyone = regexp.MustCompile(`(^|[\s(*_])@(?:channel|everyone)($|[^\w/-])`)
 	emojis   = regexp.MustCompile(`(?:^|[^\w:/=])(?::[\w+-]+:)+`) // not in 12:100:3 or fe80::a:b
 	oneEmoji = regexp.MustCompile(`:[^:]+:`)
 	colours  = regexp.MustCompile(`\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)|\([A-Z])`) // ECMA-48
@@ -26,10 +28,16 @@ var (
 	unescapeText = strings.NewReplacer("&amp;", "&", "&lt;", "<", "&gt;", ">", "\r\n", "\n", "\r", "\n").Replace
 )
 
-// fromSlack turns Slack's markup into that of a message.
-func fromSlack(text string) string {
+// fromSlack turns Slack's markup into that of a message. With linkNames, a bare @channel calls people, too.
+func fromSlack(text string, linkNames bool) string {
 	text = markup.OutsideCode(colours.ReplaceAllString(text, ""), func(text string) string {
 		text = strong.ReplaceAllString(text, "$1*$2*$3") // Grafana and others send Markdown as Slack's markup
+		if strings.Contains(text, "<") {
+			text = joined.ReplaceAllString(text, "$1 $2") // Grafana sends <@ann><@bob>, and ann@bob would be a mail address
+		}
+		if linkNames {
+			text = everyone.ReplaceAllString(text, "$1@all$2")
+		}
 		return emojis.ReplaceAllStringFunc(text, func(row string) string { return oneEmoji.ReplaceAllStringFunc(row, showEmoji) })
 	})
 	return unescapeText(special.ReplaceAllStringFunc(text, showSpecial))
@@ -63,7 +71,7 @@ func showSpecial(whole string) string {
 	case word[0] == '@', word[0] == '#':
 		return word[:1] + strings.TrimPrefix(cmp.Or(label, word), word[:1])
 	}
-	return markup.Link(label, target)
+	return markup.Link(label, strings.TrimSpace(target)) // Sentry has spaces around the |
 }
 
 const timeLayout = "2006-01-02 15:04 UTC"
