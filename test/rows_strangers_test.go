@@ -147,7 +147,7 @@ func hearNothing(e *episode) {
 // uploadSlowly sends long messages over slow connections. A refusal must be one that clients retry.
 func uploadSlowly(e *episode) {
 	const clients, patience = 24, 20 * time.Second
-	must(e.T, newClientOf(e.T, e.load.client).Session(), parley.CreateUser{Name: "uploads", Password: usersPassword})
+
 	var uploads, refused atomic.Int64
 	var all sync.WaitGroup
 	creds := insecure.NewCredentials()
@@ -331,7 +331,7 @@ func (e *episode) createStays(withTLS bool) client.Config {
 // prepareAttacks creates the users, and the room of the strangers.
 func (e *episode) prepareAttacks() {
 	setup := newClientOf(e.T, e.load.client).Session()
-	for _, name := range []string{"comes", "guessed"} {
+	for _, name := range []string{"comes", "guessed", "uploads"} {
 		must(e.T, setup, parley.CreateUser{Name: name, Password: usersPassword})
 	}
 	for i := range strangersUsers {
