@@ -38,7 +38,16 @@ func openDB(path string) (db *bbolt.DB, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
+	disk.ReleasePages(db) // bbolt has looked at all of them
 	return db, nil
+}
+
+// ReleasePages is [disk.ReleasePages] for the checkpoint.
+func (f *FSM) ReleasePages() {
+	f.mu.RLock()
+	db := f.st.db
+	f.mu.RUnlock()
+	disk.ReleasePages(db)
 }
 
 // createDB creates an empty checkpoint as a temporary file and renames it. A crash leaves

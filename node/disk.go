@@ -41,6 +41,8 @@ func (n *Node) housekeeping(ctx context.Context) {
 	for ok := true; ok; ok = pause.For(ctx, time.Second) {
 		n.measureDisk()
 		_ = n.store.FlushCommitted() // an error ends the node
+		n.store.ReleasePages()
+		n.fsm.ReleasePages()
 		n.checkReplaced(ctx)
 		n.logWarnings(logged, time.Now())
 		n.activity.tick(time.Now())

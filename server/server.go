@@ -77,6 +77,7 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 		}
 		return err
 	}
+	go limitGarbage(running)
 	go srv.notifySystemd(running)
 	log.Info("serving", "version", BuildVersion().Version,
 		"clients", s.ClientListen, "peers", s.PeerListen, "ops", srv.ops.ln.Addr().String())

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -169,9 +170,17 @@ func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	})
 }
 
+// ReleasePages is [disk.ReleasePages] for the log. raft-boltdb has no method that returns its database.
+func (s *Store) ReleasePages() {
+	if db := reflect.ValueOf(s.bolt).Elem().FieldByName("conn"); db.IsValid() && db.Type() == reflect.TypeFor[*bbolt.DB]() {
+		disk.ReleasePages((*bbolt.DB)(db.UnsafePointer()))
+	}
+}
+
 // scan checks every entry of the log, and that none is missing. Terms must not
 // decrease, and the stored term must not be less than those of the log.
 func (s *Store) scan() error {
+	defer s.ReleasePages()
 	first, last, err := s.log.inBolt()
 	if err != nil {
 		return err
