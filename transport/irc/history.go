@@ -149,6 +149,10 @@ type history struct {
 }
 
 func (h *history) page(before, after parley.MessageID, limit int) (parley.Result, error) {
+	// A search can take hundreds of pages before it writes a line. The node may have closed the connection meanwhile.
+	if err := h.c.nc.SetReadDeadline(time.Time{}); err != nil {
+		return parley.Result{}, err
+	}
 	r, err := h.c.get(parley.History{Of: h.of, By: h.c.nick, Before: before, After: after, Limit: limit, AsSent: true})
 	if err == nil {
 		err = r.Err()
