@@ -1,6 +1,7 @@
 package test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,6 +17,20 @@ func TestBackupCommands(t *testing.T) {
 	s := newClient(t, c.Servers()...).Session()
 	must(t, s, parley.CreateUser{Name: "ann"})
 	must(t, s, parley.Send{To: "ann", Body: "kept"})
+	must(t, s, parley.CreateRoom{Name: "#ops", By: "ann"})
+	first := must(t, s, parley.Send{From: "ann", To: "#ops", Body: "0"}).Message
+	editor := newClient(t, c.Servers()...)
+	session, err := parley.Ask(t.Context(), editor, parley.OpenSession{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	edit := func(seq uint64) parley.Request {
+		re := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: first.String()})
+		return parley.Request{Session: session.Session, Seq: seq, Command: parley.Send{From: "ann", To: "#ops", Body: fmt.Sprint(seq), Attributes: re}}
+	}
+	for _, seq := range []uint64{1, 2, 1} {
+		eventually(t, func() error { _, err := parley.Do(t.Context(), editor, edit(seq)); return err })
+	}
 	dir := t.TempDir()
 	file := filepath.Join(dir, "backup")
 	rest := others(c, leader(t, c))
@@ -71,5 +86,18 @@ func TestBackupCommands(t *testing.T) {
 	r, err := newClient(t, n.Client).Get(t.Context(), parley.Inbox{User: "ann"})
 	if err != nil || len(r.Messages) != 2 || r.Messages[0].Body != "kept" || r.Messages[1].Body != "later" {
 		t.Errorf("after the restore: %+v, %v", r, err)
+	}
+	editor = newClient(t, n.Client)
+	parley.Do(t.Context(), editor, edit(1)) // a late retry must have no effect
+	must(t, editor.Session(), edit(3).Command)
+	for asSent, want := range map[bool]string{true: "0123", false: "3"} {
+		r, err := editor.Get(t.Context(), parley.History{Of: "#ops", By: "ann", AsSent: asSent})
+		got := ""
+		for _, m := range r.Messages {
+			got += m.Body
+		}
+		if got != want {
+			t.Errorf("texts of an edited message after the restore: %q, %v, want %q", got, err, want)
+		}
 	}
 }

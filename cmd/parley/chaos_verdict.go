@@ -113,7 +113,7 @@ func (c *chaosFlags) verdict(report chaos.Report, err error) error {
 		n    int
 	}{
 		{"sent", out.Sent}, {"acknowledged", out.Acknowledged}, {"delivered", out.Delivered}, {"lost", out.Lost},
-		{"duplicated", out.Duplicated}, {"reordered", out.Reordered}, {"phantom", out.Phantom}, {"in rooms", out.RoomDelivered}, {"elections", out.Elections},
+		{"duplicated", out.Duplicated}, {"reordered", out.Reordered}, {"phantom", out.Phantom}, {"in rooms", out.RoomDelivered}, {"edits", out.Edits}, {"elections", out.Elections},
 	} {
 		row(r.name, r.n)
 		b.WriteString("\n")

@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/name"
 )
 
 // A Stream is the messages of one sender to one mailbox. They are numbered from 1 on in
@@ -28,6 +29,7 @@ type Verdict struct {
 	Sent         int `json:"sent"`
 	Acknowledged int `json:"acknowledged"`
 	Delivered    int `json:"delivered"` // messages that at least one reader has seen
+	Edits        int `json:"edits"`     // those of them that are edits
 
 	Lost       int `json:"lost"`       // acknowledged, and seen by no reader of the mailbox
 	Duplicated int `json:"duplicated"` // deliveries of a message that the reader had seen before
@@ -68,6 +70,8 @@ type stream struct {
 	state []state
 	ids   []parley.MessageID // as the sender or the first reader got them; 0: not known
 	acked []uint64           // Log.clock when it was acknowledged; only for mailboxes that are created several times
+
+	subject parley.MessageID // an acknowledged message for the next edits; 0: none
 }
 
 // state of one message
@@ -111,13 +115,18 @@ func (l *Log) Send(s Stream) (n uint64) {
 // called for one message of a stream after the other.
 func (l *Log) Start(ctx context.Context, session *parley.Session, s Stream, done func(error)) {
 	n := l.Send(s)
-	body := Body(s, n)
-	session.Start(ctx, parley.Send{From: s.From, To: s.To, Body: body}, func(r parley.Result, err error) {
+	body, edit := Body(s, n), l.edit(s, n)
+	session.Start(ctx, parley.Send{From: s.From, To: s.To, Body: body, Attributes: edit}, func(r parley.Result, err error) {
 		if err == nil {
 			err = r.Err()
 		}
 		if err == nil {
 			l.Acknowledge(s, n, r.Message)
+			if edit == "" {
+				l.mu.Lock()
+				l.streams[s].subject = r.Message
+				l.mu.Unlock()
+			}
 			done(nil)
 			return
 		}
@@ -126,6 +135,23 @@ func (l *Log) Start(ctx context.Context, session *parley.Session, s Stream, done
 		}
 		done(fmt.Errorf("send %q: %w", body, err))
 	})
+}
+
+// edit returns the attributes that make message n of a stream an edit, or "". In a room, two of eight messages edit
+// an earlier one. They follow each other, because the cluster ignores an edit with the present text: that would
+// hide a duplicate of a single edit.
+func (l *Log) edit(s Stream, n uint64) parley.Attributes {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	st := l.streams[s]
+	subject := st.subject
+	if !name.IsRoom(s.To) || subject == 0 || n%8 < 6 {
+		return ""
+	}
+	if n%8 == 7 {
+		st.subject = 0
+	}
+	return parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: subject.String()})
 }
 
 // Acknowledge records that a message was acknowledged. It must be delivered, with this ID.

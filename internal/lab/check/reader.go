@@ -90,6 +90,9 @@ func (r *Reader) Deliver(m parley.Message) {
 	}
 	if st.state[n-1]&seen == 0 {
 		r.first(st, s, n, m.ID)
+		if m.Attributes.Kind() == parley.KindEdit {
+			l.counts.Edits++
+		}
 	}
 	p := r.progress(s, n)
 	if p.seen[n-1] {
