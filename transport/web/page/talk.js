@@ -266,9 +266,9 @@ function moved(moves) {
 // when returns the time of a message. The cluster decides it, so a waiting message has none yet.
 const when = ({ time }) => new Date(time ?? Date.now());
 
-// follows reports whether a message continues what its sender has just said.
+// follows reports whether a message continues what its sender has just said. Each alert stands for itself.
 const follows = (message, previous) => previous && message.kind !== 'action' && previous.kind !== 'action' &&
-  author(message) === author(previous) && when(message) - when(previous) < together;
+  author(message) === author(previous) && !isRoom(message.from ?? '') && when(message) - when(previous) < together;
 
 // reactionsTo returns for each message the reactions to it: the ids by name, by emoji.
 function reactionsTo(messages) {
