@@ -55,6 +55,10 @@ sbom: ## what the program is made of, as CycloneDX JSON: parley.cdx.json
 e2e: ## clusters of real processes
 	$(GO) test -count=1 -v ./test/
 
+.PHONY: senders
+senders: ## the real Alertmanager and slack-go post to a cluster whose nodes die
+	cd test/senders && ./build.sh && $(GO) test -mod=mod -count=1 -v .
+
 .PHONY: chaos
 chaos: ## kill nodes under load for a minute
 	$(GO) run ./cmd/parley chaos

@@ -1,0 +1,281 @@
+// Package senders lets real programs post to a cluster. It is a module of its own, because Alertmanager needs
+// minutes to build, and Parley must not depend on these programs. Run it with make senders.
+package senders
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/slack-go/slack"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+)
+
+func TestSlackGo(t *testing.T) {
+	r := newRoom(t)
+	api := slack.New(r.token, slack.OptionAPIURL("http://"+r.Nodes()[0].Client+"/api/"))
+	channel, ts, err := api.PostMessage("#ops", slack.MsgOptionText("deploying", false), slack.MsgOptionUsername("Argo"))
+	check(t, err)
+	block := slack.NewSectionBlock(slack.NewTextBlockObject("mrkdwn", "*deployed*", false, false), nil, nil)
+	_, _, _, err = api.UpdateMessage(channel, ts, slack.MsgOptionBlocks(block))
+	check(t, err)
+	_, _, err = api.PostMessage(channel, slack.MsgOptionTS(ts), slack.MsgOptionAttachments(slack.Attachment{Text: "took 3 s"}))
+	check(t, err)
+	all := r.history(false)
+	if len(all) != 2 || all[0].Body != "*deployed*" || all[0].Attributes.Get(parley.AttrName) != "Argo" ||
+		all[1].Body != "took 3 s" || all[1].Attributes.Get(parley.AttrRe) != ts {
+		t.Errorf("the room has %+v", all)
+	}
+	if _, _, err = api.PostMessage("#other", slack.MsgOptionText("x", false)); fmt.Sprint(err) != "channel_not_found" {
+		t.Errorf("a post to another room: %v", err)
+	}
+}
+
+// TestAlertChangesInPlace: people see one message, while each node and Alertmanager are killed.
+func TestAlertChangesInPlace(t *testing.T) {
+	r := newRoom(t)
+	am := r.startAlertmanager("webhook_configs: [{url: %q, timeout: 10s}]")
+	var alerts []alert
+	shows := func(state string) {
+		t.Helper()
+		am.post(alerts)
+		wait.Until(t, state, func() bool {
+			all := r.history(false)
+			if len(all) > 1 {
+				t.Fatalf("more than one message: %+v", all)
+			}
+			return len(all) == 1 && strings.Contains(all[0].Body, state)
+		})
+	}
+	more := func() {
+		alerts = append(alerts, alert{Labels: map[string]string{"alertname": "DiskFull", "instance": fmt.Sprint("db-", len(alerts))}, StartsAt: time.Now()})
+		shows(fmt.Sprintf("[FIRING:%d]", len(alerts)))
+	}
+	more()
+	for _, n := range r.Nodes() {
+		n.Kill()
+		more()
+		r.restart(n)
+	}
+	am.kill()
+	am.start()
+	more()
+	for i := range alerts {
+		alerts[i].EndsAt = time.Now()
+	}
+	r.leader().Kill()
+	shows("[RESOLVED]")
+	t.Logf("1 message with %d edits", len(r.history(true))-1)
+}
+
+// TestNoAlertIsLostOrDoubled sends alerts for Slack, and kills the leader while they arrive.
+func TestNoAlertIsLostOrDoubled(t *testing.T) {
+	const kills, each = 8, 250
+	r := newRoom(t)
+	am := r.startAlertmanager("slack_configs: [{api_url: %q, channel: any, timeout: 10s}]")
+	for round := range kills {
+		var alerts []alert
+		for i := range each {
+			alerts = append(alerts, alert{Labels: map[string]string{"alertname": fmt.Sprint("A", round*each+i)}, EndsAt: time.Now().Add(time.Hour)})
+		}
+		leader := r.leader()
+		r.victim.Store(leader)
+		am.post(alerts)
+		<-leader.Exited()
+		r.restart(leader)
+	}
+	wait.Until(t, "Alertmanager has an answer to each alert", func() bool {
+		return am.count("notification_latency_seconds_count")-am.count("notification_requests_failed_total") >= kills*each
+	})
+	all, texts := r.history(true), make(map[string]bool)
+	for _, m := range all {
+		texts[m.Body] = true
+	}
+	retries := am.count("notification_requests_failed_total")
+	if t.Logf("%d messages, %d different ones, %d kills, %d retries", len(all), len(texts), kills, retries); len(all) != kills*each || len(texts) != len(all) || retries < kills {
+		t.Fail()
+	}
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// room is a cluster with the room #ops, and a webhook for it.
+type room struct {
+	*local.Cluster
+	t      *testing.T
+	client *client.Client
+	token  string
+	victim atomic.Pointer[local.Node] // dies when the next post is stored, before Alertmanager has the answer
+}
+
+func newRoom(t *testing.T) *room {
+	c, err := local.Run(t.Context(), local.Config{Binary: built(t, "parley"), Dir: t.TempDir()})
+	check(t, err)
+	t.Cleanup(c.Close)
+	r := &room{Cluster: c, t: t}
+	do := func(cfg client.Config, commands ...parley.Command) *client.Client {
+		cfg.Servers = c.Servers()
+		cl, err := client.New(cfg)
+		check(t, err)
+		t.Cleanup(func() { cl.Close() })
+		for _, command := range commands {
+			result, err := cl.Session().Do(t.Context(), command)
+			check(t, errors.Join(err, result.Err()))
+		}
+		return cl
+	}
+	ann, token := parley.Credentials{User: "ann", Password: "correct horse"}, parley.Token{Scope: parley.ScopeSend, Room: "#ops"}
+	r.token = string(token.Issue(ann.User))
+	do(client.Config{}, parley.CreateUser{Name: ann.User, Password: ann.Password})
+	r.client = do(client.Config{Credentials: client.Static(ann)}, parley.CreateRoom{Name: "#ops"}, parley.AddToken{User: ann.User, Token: token})
+	return r
+}
+
+// built returns the path of a program that build.sh has made.
+func built(t *testing.T, name string) string {
+	path, _ := filepath.Abs(filepath.Join("bin", name))
+	if _, err := os.Stat(path); err != nil {
+		t.Fatalf("%v: run make senders", err)
+	}
+	return path
+}
+
+func (r *room) history(asSent bool) (all []parley.Message) {
+	for q := (parley.History{Of: "#ops", After: 1, AsSent: asSent}); ; q.After = all[len(all)-1].ID {
+		page, err := parley.Ask(r.t.Context(), r.client, q)
+		check(r.t, err)
+		if all = append(all, page.Messages...); !page.More {
+			return all
+		}
+	}
+}
+
+func (r *room) leader() (n *local.Node) {
+	wait.Until(r.t, "a leader", func() bool {
+		status, _ := r.client.Get(r.t.Context(), parley.Status{})
+		for _, m := range status.Nodes {
+			if m.Role == parley.RoleLeader {
+				n = r.Node(m.ID)
+			}
+		}
+		return n != nil
+	})
+	return n
+}
+
+func (r *room) restart(n *local.Node) {
+	check(r.t, n.Start())
+	check(r.t, r.WaitReady(r.t.Context()))
+}
+
+// balance returns an address that leads to the nodes in turn, as a name with several addresses does.
+func (r *room) balance() string {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	check(r.t, err)
+	r.t.Cleanup(func() { ln.Close() })
+	go func() {
+		for i := 0; ; i++ {
+			nc, err := ln.Accept()
+			if err != nil {
+				return
+			}
+			go r.forward(nc, r.Servers()[i%3])
+		}
+	}()
+	return ln.Addr().String()
+}
+
+func (r *room) forward(nc net.Conn, address string) {
+	defer nc.Close()
+	node, err := net.Dial("tcp", address)
+	if err != nil {
+		return
+	}
+	defer node.Close()
+	go io.Copy(node, nc)
+	for answer := make([]byte, 4096); ; {
+		n, err := node.Read(answer)
+		if err != nil {
+			return
+		}
+		if victim := r.victim.Swap(nil); victim != nil {
+			victim.SendKill()
+			return
+		}
+		nc.Write(answer[:n])
+	}
+}
+
+type alertmanager struct {
+	t            *testing.T
+	dir, address string
+	cmd          *exec.Cmd
+}
+
+type alert struct {
+	Labels   map[string]string `json:"labels"`
+	StartsAt time.Time         `json:"startsAt,omitzero"`
+	EndsAt   time.Time         `json:"endsAt,omitzero"`
+}
+
+// startAlertmanager starts one with a receiver, in which %q is the URL of the webhook.
+func (r *room) startAlertmanager(receiver string) *alertmanager {
+	port, err := local.FreePort("127.0.0.1", nil)
+	check(r.t, err)
+	am := &alertmanager{t: r.t, dir: r.t.TempDir(), address: fmt.Sprint("127.0.0.1:", port)}
+	config := "route: {receiver: ops, group_by: [alertname], group_wait: 0s, group_interval: 1s}\nreceivers: [{name: ops, " + receiver + "}]"
+	check(r.t, os.WriteFile(filepath.Join(am.dir, "alertmanager.yml"), fmt.Appendf(nil, config, "http://"+r.balance()+"/hooks/"+r.token), 0o600))
+	am.start()
+	r.t.Cleanup(am.kill)
+	return am
+}
+
+func (am *alertmanager) start() {
+	am.cmd = exec.Command(built(am.t, "alertmanager"), "--web.listen-address", am.address, "--cluster.listen-address=", "--log.level=error")
+	am.cmd.Dir, am.cmd.Stderr = am.dir, os.Stderr
+	check(am.t, am.cmd.Start())
+}
+
+func (am *alertmanager) kill() {
+	am.cmd.Process.Kill()
+	am.cmd.Wait()
+}
+
+func (am *alertmanager) post(alerts []alert) {
+	body, _ := json.Marshal(alerts)
+	wait.Until(am.t, "Alertmanager takes alerts", func() bool {
+		r, err := http.Post("http://"+am.address+"/api/v2/alerts", "application/json", bytes.NewReader(body))
+		return err == nil && r.Body.Close() == nil && r.StatusCode == http.StatusOK
+	})
+}
+
+// count returns a metric about the posts for Slack.
+func (am *alertmanager) count(metric string) (n int) {
+	r, err := http.Get("http://" + am.address + "/metrics")
+	check(am.t, err)
+	defer r.Body.Close()
+	page, _ := io.ReadAll(r.Body)
+	_, value, _ := strings.Cut(string(page), "alertmanager_"+metric+`{integration="slack"} `)
+	fmt.Sscan(value, &n)
+	return n
+}
