@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"slices"
+	"sort"
 )
 
 // recentMail has the messages since the last checkpoint, in the order of the log and in
@@ -100,8 +101,8 @@ func (r *recentMail) search(pos uint64) (k int, b *mailBlock, i int) {
 		return 0, nil, 0
 	}
 	b = r.blocks[k]
-	i, found = slices.BinarySearchFunc(b.spots, pos, func(s spot, pos uint64) int { return cmp.Compare(s.pos, pos) })
-	if !found {
+	i = sort.Search(len(b.spots), func(i int) bool { return b.spots[i].pos >= pos }) // unlike BinarySearchFunc, it is inlined
+	if i == len(b.spots) || b.spots[i].pos != pos {
 		return 0, nil, 0
 	}
 	return k, b, i

@@ -10,7 +10,7 @@ import (
 )
 
 // write writes a delta to the checkpoint, with the index of its last entry. It writes
-// the keys in order, which is faster. It never deletes through a cursor, because a cursor
+// the keys in order, which is faster. It seeks each key that it deletes, because a cursor
 // skips keys when its bucket shrinks.
 func (d *delta) write(tx *bbolt.Tx) error {
 	meta := tx.Bucket(bucketMeta.name)
@@ -87,19 +87,22 @@ func (w *writer) put(b *bbolt.Bucket, in bucket, key, value []byte) {
 	}
 }
 
-func (w *writer) delete(b *bbolt.Bucket, key []byte) {
-	if w.err == nil {
-		w.sum -= checksum(b.Get(key))
-		w.err = b.Delete(key)
+func (w *writer) delete(b *bbolt.Bucket, key []byte) { w.deleteAt(b.Cursor(), key) }
+
+func (w *writer) deleteAt(c *bbolt.Cursor, key []byte) {
+	if found, value := c.Seek(key); w.err == nil && string(found) == string(key) {
+		w.sum -= checksum(value)
+		w.err = c.Delete()
 	}
 }
 
 // mail deletes the messages that are no longer unread, and appends the new ones.
 func (w *writer) mail(b *bbolt.Bucket, d *delta) {
 	slices.Sort(d.read) // no other goroutine uses it
-	for _, pos := range d.read {
+	c := b.Cursor()
+	for _, pos := range slices.Backward(d.read) { // bbolt moves all keys of a page after the deleted one
 		w.key = mailKey(w.key[:0], pos)
-		w.delete(b, w.key)
+		w.deleteAt(c, w.key)
 	}
 	b.FillPercent = 1 // no key will be inserted between these
 	d.mail.all(func(pos uint64, value []byte) {

@@ -317,8 +317,9 @@ func (l *log) moveSegment(full segment) error {
 	return l.stage.release(full)
 }
 
-// moveBytes is about how much one transaction moves. Votes wait for it.
-const moveBytes = 1 << 20
+// moveBytes is about how much one transaction moves. Votes wait for it. Each transaction also writes the
+// last entries of the previous one again, so smaller ones cost more.
+const moveBytes = 2 << 20
 
 // moveSome moves entries up to an index to raft-boltdb, in one transaction. It returns
 // false if there were none.
