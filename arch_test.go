@@ -92,7 +92,7 @@ func gateways() map[string][]string {
 	return map[string][]string{
 		"transport/classic": {".", "transport", "wire", "internal/fair", "internal/pause"},
 		"transport/framed":  {".", "transport", "wire", "wire/mux"},
-		"transport/rpc":     {".", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause"},
+		"transport/rpc":     {".", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause", "internal/transcript"},
 		"transport/irc":     {".", "name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause"},
 		"transport/web":     {".", "name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup"},
 	}
@@ -244,7 +244,7 @@ func foldsText() map[string]string {
 		"certs/certs.go":           "domain names",
 		"cmd/parley/adminusers.go": "yes and no",
 		"cmd/parley/chatline.go":   "commands",
-		"cmd/parley/room.go":       "words to search for",
+		"fsm/matcher.go":           "words to search for",
 		"fsm/pattern.go":           "patterns",
 		"fsm/words.go":             "names of fields",
 		"transport/irc/history.go": "commands",

@@ -315,9 +315,9 @@ type Result struct {
 	Names    []string  // Users, Rooms, Presence; History: the name of the conversation as created
 	Writing  []string  // Presence: who writes a message now
 	More     bool      // there is a next page after the last item
-	Messages []Message // Inbox, History
+	Messages []Message // Inbox, History, Search
 	Unread   uint64    // Inbox: number of all unread messages
-	Last     MessageID // Inbox
+	Last     MessageID // Inbox, Search
 	Nodes    []Node    // Status
 	Room     *Room     // ShowRoom
 	Activity *Activity // Status

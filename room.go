@@ -189,6 +189,24 @@ type History struct {
 	AsSent bool      // messages have their first texts, and edits are messages of their own, as in a watch
 }
 
+// Search asks for messages in all rooms and talks that a user can read. The newest one comes first. Each
+// is as [History] shows it. Reactions are not found, and neither are texts that were replaced or taken back.
+//
+// A node searches for a tenth of a second. If More is set, ask again with Last as Before, also if there
+// were no messages.
+//
+// Result: [CodeOK] with Messages, More and Last, [CodeBadPattern], or a refusal of In as for History.
+type Search struct {
+	By     string    // the reader. The [Service] of a login sets it
+	Words  []string  // a body has all of them, in any case, also as parts of words; at most 16 of 256 bytes
+	From   string    // only of this user, or of a webhook with this AttrName; "": of all
+	In     string    // only in this conversation; "": in all
+	Since  time.Time // only from this time on
+	Until  time.Time // only before this time; zero: no such limit
+	Before MessageID // only messages before it; 0: no such limit
+	Limit  int       // maximum number of messages; 0 means the maximum of the service
+}
+
 func (CreateRoom) command() {}
 func (SetRoom) command()    {}
 func (DeleteRoom) command() {}
@@ -215,4 +233,5 @@ func (ShowRoom) query()      {}
 func (History) query()       {}
 func (Conversations) query() {}
 func (Presence) query()      {}
+func (Search) query()        {}
 func (MaySend) query()       {}

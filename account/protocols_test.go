@@ -186,7 +186,7 @@ var rpcRows = map[string]string{
 	"IssueToken": "AddToken", "ListTokens": "Tokens", "RevokeToken": "RevokeToken", "GetPolicy": "GetPolicy", "ClusterStatus": "Status",
 	"GetTicket": "GetTicket", "CreateRoom": "CreateRoom", "SetRoom": "SetRoom", "DeleteRoom": "DeleteRoom", "SetRole": "SetRole",
 	"ListRooms": "Rooms", "GetRoom": "ShowRoom", "History": "History", "Mark": "Mark", "ListConversations": "Conversations", "GetPresence": "Presence",
-	"SetProfile": "SetProfile", "GetProfile": "GetProfile",
+	"SetProfile": "SetProfile", "GetProfile": "GetProfile", "Search": "Search",
 }
 
 // authorize puts a column's credentials into a call's metadata.
@@ -259,6 +259,8 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 		_, err = c.SetProfile(ctx, &parleyv1.SetProfileRequest{User: "ann", Key: "muted:bob", Value: "yes"})
 	case "GetProfile":
 		_, err = c.GetProfile(ctx, &parleyv1.GetProfileRequest{User: "ann"})
+	case "Search":
+		_, err = c.Search(ctx, &parleyv1.SearchRequest{Query: "in:#room", By: "ann"})
 	case "Mark":
 		_, err = c.Mark(ctx, &parleyv1.MarkRequest{User: "ann", Conversation: "bob"})
 	case "GetPresence":

@@ -1,6 +1,7 @@
 package account
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -30,7 +31,10 @@ func (s *service) Get(ctx context.Context, q parley.Query) (r parley.Result, err
 	if refusal.Code != parley.CodeOK {
 		return refusal, nil
 	}
-	if _, tells := q.(parley.Presence); tells { // others hear of it, so the answer is too late for the check
+	// For these, the answer is too late for the check. Others hear of a presence, and the time that a
+	// search takes tells what it has found.
+	switch q.(type) {
+	case parley.Presence, parley.Search:
 		if err := s.mayRead(concerns, 0); err != nil {
 			return refused(err)
 		}
@@ -73,6 +77,9 @@ func (s *service) setReader(q parley.Query) parley.Query {
 		return q
 	case parley.History:
 		q.By = by(q.By)
+		return q
+	case parley.Search:
+		q.By, q.In = by(q.By), cmp.Or(q.In, s.room)
 		return q
 	case parley.Presence:
 		q.By = by(q.By)
@@ -118,6 +125,8 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns s
 			return refusal, ""
 		}
 		return s.permitReading(q.User)
+	case parley.Search:
+		return s.permitQuery(parley.History{Of: q.In, By: q.By})
 	case parley.Conversations:
 		return s.permitReading(q.User)
 	case parley.Presence:

@@ -54,6 +54,7 @@ SetRole          L   +   +   P   P   +   L   L   +
 Rooms            L   +   +   P   +   +   L   L   +
 ShowRoom         L   +   +   P   +   +   L   L   +
 History          L   +   P   P   +   +   L   L   P
+Search           L   +   P   P   +   +   L   L   P
 Presence         L   +   P   P   +   +   L   L   P
 Watch            L   +   P   P   +   +   L   L   P
 `
@@ -95,6 +96,7 @@ SetRole          +   +   +
 Rooms            +   +   +
 ShowRoom         +   +   +
 History          +   P   P
+Search           +   P   P
 Presence         +   P   P
 Watch            +   +   P
 `
@@ -135,6 +137,7 @@ SetRole          L   +   +   P   P   +   L   L   +
 Rooms            +   +   +   P   +   +   L   L   +
 ShowRoom         +   +   +   P   +   +   L   L   +
 History          L   +   P   P   +   +   L   L   P
+Search           L   +   P   P   +   +   L   L   P
 Presence         L   +   P   P   +   +   L   L   P
 Watch            L   +   P   P   +   +   L   L   P
 `
@@ -175,6 +178,7 @@ SetRole          L   L   +   P   P   L   L   L   P   +
 Rooms            +   L   +   P   L   L   L   L   P   +
 ShowRoom         +   L   +   P   L   L   L   L   P   +
 History          L   L   P   P   L   L   L   L   P   P
+Search           L   L   P   P   L   L   L   L   P   P
 Presence         L   L   P   P   L   L   L   L   P   P
 Watch            L   L   P   P   L   L   L   L   P   P
 `
@@ -215,6 +219,7 @@ SetRole          L   +   +
 Rooms            +   +   +
 ShowRoom         +   +   +
 History          L   P   P
+Search           L   P   P
 Presence         L   P   P
 Watch            L   P   P
 `
@@ -421,6 +426,8 @@ func (s *stage) query(row string) parley.Query {
 		return parley.Inbox{User: s.about}
 	case "GetProfile":
 		return parley.GetProfile{User: s.about}
+	case "Search":
+		return parley.Search{In: "#room", By: s.about}
 	case "MaySend":
 		return parley.MaySend{To: "bob"}
 	case "Presence":

@@ -21,7 +21,7 @@
 //   - state.go, directory.go, delta.go, recent.go: the state in memory
 //   - checkpoint.go, write.go, record.go, verify.go: the checkpoint file
 //   - backup.go, chain.go: writing and reading backups
-//   - query.go, users.go, account_query.go: queries
+//   - query.go, users.go, account_query.go, search.go: queries
 //   - raft.go, snapshot.go: the interfaces of Raft
 package fsm
 

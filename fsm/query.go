@@ -81,6 +81,8 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 		r, about = f.history(q), q.Of
 	case parley.GetProfile:
 		r, about = f.getProfile(q), q.User
+	case parley.Search:
+		r, about = f.search(q, searchTime), q.In
 	case parley.MaySend:
 		r, about = f.MaySend(q), q.To
 	default:

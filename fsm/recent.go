@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"sort"
 )
@@ -123,6 +124,21 @@ func (r *recentMail) all(fn func(pos uint64, value []byte)) {
 		for i, s := range b.spots {
 			if !s.removed {
 				fn(s.pos, b.value(i))
+			}
+		}
+	}
+}
+
+// before yields the messages before a position, the newest first.
+func (r *recentMail) before(pos uint64) iter.Seq2[uint64, []byte] {
+	return func(yield func(uint64, []byte) bool) {
+		n := sort.Search(len(r.blocks), func(k int) bool { return r.blocks[k].spots[0].pos >= pos })
+		for _, b := range slices.Backward(r.blocks[:n]) {
+			n := sort.Search(len(b.spots), func(i int) bool { return b.spots[i].pos >= pos })
+			for i, s := range slices.Backward(b.spots[:n]) {
+				if !s.removed && !yield(s.pos, b.value(i)) {
+					return
+				}
 			}
 		}
 	}

@@ -210,7 +210,7 @@ func (d *dice) command() parley.Command {
 }
 
 func (d *dice) query() parley.Query {
-	switch d.roll(13) {
+	switch d.roll(14) {
 	case 0:
 		return parley.Inbox{User: d.text(), After: parley.MessageID(d.number()), Limit: int(d.number())}
 	case 1:
@@ -235,6 +235,8 @@ func (d *dice) query() parley.Query {
 		return parley.MaySend{From: d.text(), To: d.text()}
 	case 11:
 		return parley.GetProfile{User: d.text()}
+	case 12:
+		return parley.Search{By: d.text(), Words: []string{d.text()}, From: d.text(), In: d.text(), Before: parley.MessageID(d.number()), Limit: int(d.number())}
 	}
 	return parley.Invites{After: parley.TokenID(d.number())}
 }

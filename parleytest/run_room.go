@@ -46,6 +46,18 @@ func checkRooms(s *suite) {
 		s.Errorf("the last message: %q", got)
 	}
 
+	var found []string
+	for q, more := (parley.Search{By: bob, From: ann}), true; more; {
+		r := s.get(q)
+		for _, m := range r.Messages {
+			found = append(found, m.Body)
+		}
+		q.Before, more = r.Last, r.More
+	}
+	if !slices.Equal(found, []string{"3", "2", "1"}) {
+		s.Errorf("search: %q", found)
+	}
+
 	s.ok(parley.SetRole{Room: room, By: ann, User: bob, Role: parley.RoomBanned})
 	say(ann, room, "5")
 	say(ann, bob, "6")

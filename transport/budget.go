@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"math"
+	"runtime"
 	"runtime/debug"
 	"time"
 
@@ -24,6 +25,8 @@ type Budget struct {
 	// Queries are those that are being answered. Raft has no priority over them, so it would wait
 	// for their goroutines if there were many.
 	Queries *fair.Semaphore
+	// Searches have a part of the processors. They are no Queries, because they wait much longer.
+	Searches *fair.Turns
 	// MaxConns is how many connections the memory limit allows. It is for what each one needs in any case.
 	MaxConns int
 
@@ -39,6 +42,8 @@ const (
 
 	maxCommands = 2048
 	maxQueries  = 64
+
+	maxSearchers = 4 // addresses that wait; with more, the processors rest between searches
 )
 
 // NewBudget returns the budget of a node.
@@ -53,6 +58,7 @@ func NewBudget(leadership parley.Leadership) *Budget {
 		Memory:     fair.NewBudget(limit/memoryPart, "bytes of the memory for clients"),
 		Commands:   fair.NewSemaphore(maxCommands, "pending commands"),
 		Queries:    fair.NewSemaphore(maxQueries, "pending queries"),
+		Searches:   fair.NewTurns(fair.NewShare(runtime.GOMAXPROCS(0)/4, maxSearchers)),
 		leadership: leadership,
 	}
 }
@@ -111,11 +117,21 @@ func (c client) Get(ctx context.Context, q parley.Query) (parley.Result, error) 
 	default:
 		c.b.awaitLeader(ctx)
 	}
+	if q, ok := q.(parley.Search); ok {
+		return c.search(ctx, q)
+	}
 	if err := c.b.Queries.Acquire(ctx, c.who, 1); err != nil {
 		return parley.Result{}, parley.Errorf(parley.CodeOverloaded, "canceled before the query had begun: %v", err)
 	}
 	defer c.b.Queries.Release(c.who, 1)
 	return c.svc.Get(ctx, q)
+}
+
+func (c client) search(ctx context.Context, q parley.Search) (r parley.Result, err error) {
+	if canceled := c.b.Searches.Do(ctx, c.who, func() { r, err = c.svc.Get(ctx, q) }); canceled != nil {
+		return r, parley.Errorf(parley.CodeOverloaded, "canceled while others were searching: %v", canceled)
+	}
+	return r, err
 }
 
 // Watch implements [parley.Service].

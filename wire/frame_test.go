@@ -80,6 +80,7 @@ func samples() []sample {
 		{"get rooms", Frame{Kind: KindGet, ID: 7, Query: parley.Rooms{Pattern: "^#o", After: "#a", Limit: 10, By: "ann"}}},
 		{"get room", Frame{Kind: KindGet, ID: 7, Query: parley.ShowRoom{Name: "#ops", By: "ann"}}},
 		{"do set profile", do(parley.SetProfile{User: "ann", Item: "muted:#ops", Value: "yes"})},
+		{"get search", Frame{Kind: KindGet, ID: 7, Query: parley.Search{By: "ann", Words: []string{"db-2", "down"}, From: "bob", In: "#ops", Since: msgs[0].Time, Before: id, Limit: 50}}},
 		{"get profile", Frame{Kind: KindGet, ID: 7, Query: parley.GetProfile{User: "ann"}}},
 		{"result profile", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Profile: &parley.Profile{Items: map[string]string{"a": "1", "b": "2"}, Rooms: 9}}}},
 		{"result summaries", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Rooms: []parley.RoomSummary{{Name: "#ops", Members: 3}}}}},

@@ -51,7 +51,7 @@ func TestPageHasEveryKind(t *testing.T) {
 		"GetPolicy": queryPolicy, "Tokens": queryTokens, "Invites": queryInvites,
 		"Users": queryUsers, "Inbox": queryInbox, "Status": queryStatus, "OpenSession": queryOpenSession,
 		"CreateRoom": cmdCreateRoom, "SetRoom": cmdSetRoom, "DeleteRoom": cmdDeleteRoom, "SetRole": cmdSetRole,
-		"Rooms": queryRooms, "ShowRoom": queryShowRoom, "History": queryHistory, "SetProfile": cmdSetProfile, "GetProfile": queryProfile,
+		"Rooms": queryRooms, "ShowRoom": queryShowRoom, "History": queryHistory, "SetProfile": cmdSetProfile, "GetProfile": queryProfile, "Search": querySearch,
 	} {
 		if row = fmt.Sprintf("\n| %d | %s |", n, row); !strings.Contains(text, row) {
 			t.Errorf("no row %q", row[1:])

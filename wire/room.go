@@ -3,6 +3,7 @@ package wire
 import (
 	"encoding/binary"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/parley-chat/parley"
@@ -113,4 +114,23 @@ func (d *fields) profile() *parley.Profile {
 	}
 	p.Rooms = d.uvarint()
 	return p
+}
+
+func appendSearch(b []byte, q *parley.Search) []byte {
+	b = appendTime(appendTime(appendRaw(appendRaw(appendRaw(b, q.By), q.From), q.In), q.Since), q.Until)
+	b = binary.AppendVarint(binary.AppendUvarint(b, uint64(q.Before)), int64(q.Limit))
+	words := q.Words[:min(len(q.Words), math.MaxUint8)] // far more than a node accepts
+	b = append(b, byte(len(words)))
+	for _, w := range words {
+		b = appendRaw(b, w)
+	}
+	return b
+}
+
+func (d *fields) search() parley.Search {
+	q := parley.Search{By: d.raw(), From: d.raw(), In: d.raw(), Since: d.time(), Until: d.time(), Before: d.messageID(), Limit: d.int()}
+	for range d.byte() {
+		q.Words = append(q.Words, d.raw())
+	}
+	return q
 }

@@ -32,6 +32,7 @@ const (
 	queryPresence      = 12
 	queryMaySend       = 13
 	queryProfile       = 17
+	querySearch        = 18
 )
 
 // The bits of the fields that a Result has. The fields follow in this order.
@@ -208,6 +209,8 @@ func appendQuery(b []byte, q parley.Query) ([]byte, bool) {
 		return appendBool(appendRaw(appendRaw(append(b, queryPresence), q.Conversation), q.By), q.Writing), true
 	case parley.GetProfile:
 		return appendRaw(append(b, queryProfile), q.User), true
+	case parley.Search:
+		return appendSearch(append(b, querySearch), &q), true
 	case parley.MaySend:
 		return appendRaw(appendRaw(append(b, queryMaySend), q.From), q.To), true
 	case parley.GetPolicy:
@@ -242,6 +245,8 @@ func (d *fields) query() (parley.Query, bool) {
 		return parley.Presence{Conversation: d.raw(), By: d.raw(), Writing: d.bool()}, true
 	case queryProfile:
 		return parley.GetProfile{User: d.raw()}, true
+	case querySearch:
+		return d.search(), true
 	case queryMaySend:
 		return parley.MaySend{From: d.raw(), To: d.raw()}, true
 	case queryPolicy:

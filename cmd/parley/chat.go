@@ -335,7 +335,7 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 		return "ok: " + visible(cmp.Or(r.Settings.Topic, "no topic")), nil
 	case "history":
-		messages, err := history(ctx, c, parley.History{Of: cmd.user, By: c.name()}, cmp.Or(cmd.limit, 20), "")
+		messages, err := history(ctx, c, parley.History{Of: cmd.user, By: c.name()}, cmp.Or(cmd.limit, 20))
 		for _, m := range messages {
 			c.screen.message(m)
 		}

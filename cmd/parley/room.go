@@ -382,7 +382,6 @@ func newHistoryCmd(a *app) *cobra.Command {
 	q := &question{app: a}
 	var before, after string
 	var ids, edits bool
-	find := ""
 	limit := 50
 	cmd := &cobra.Command{
 		Use:   "history ROOM|USER",
@@ -410,7 +409,7 @@ With --ids or --json, each message has its ID, for --before, --after and 'parley
 				return usagef("--limit: %d is less than 1", limit)
 			}
 			return q.askAsUser(cmd, func(ctx context.Context, c *client.Client, _ session) error {
-				messages, err := history(ctx, c, query, limit, find)
+				messages, err := history(ctx, c, query, limit)
 				if err != nil {
 					return err
 				}
@@ -433,7 +432,6 @@ With --ids or --json, each message has its ID, for --before, --after and 'parley
 	q.add(cmd)
 	f := cmd.Flags()
 	f.IntVar(&limit, "limit", limit, "maximum `number` of messages")
-	f.StringVar(&find, "find", "", "only messages with this `text`; reads all that the room keeps, and ignores case")
 	f.BoolVar(&ids, "ids", false, "print the ID before each message")
 	f.BoolVar(&edits, "edits", false, "print the first text of each message, and each edit")
 	f.StringVar(&before, "before", "", "only messages before the one with this `id`")
@@ -441,14 +439,10 @@ With --ids or --json, each message has its ID, for --before, --after and 'parley
 	return cmd
 }
 
-// history returns up to limit messages that contain a text, with as many queries as that takes.
-func history(ctx context.Context, s parley.Service, q parley.History, limit int, find string) (all []parley.Message, err error) {
-	find = strings.ToLower(find)
-	other := func(m parley.Message) bool { return !strings.Contains(strings.ToLower(m.Body), find) }
-	for len(all) < limit {
-		if q.Limit = limit - len(all); find != "" {
-			q.Limit = 0
-		}
+// history returns up to limit messages, with as many queries as that takes.
+func history(ctx context.Context, s parley.Service, q parley.History, limit int) ([]parley.Message, error) {
+	var pages [][]parley.Message
+	for q.Limit = limit; q.Limit > 0; {
 		r, err := parley.Ask(ctx, s, q)
 		if err != nil {
 			return nil, err
@@ -456,19 +450,13 @@ func history(ctx context.Context, s parley.Service, q parley.History, limit int,
 		if len(r.Messages) == 0 {
 			break
 		}
-		first, last := r.Messages[0].ID, r.Messages[len(r.Messages)-1].ID
-		found := slices.DeleteFunc(r.Messages, other)
-		if q.After != 0 { // forwards
-			all = append(all, found...)
-			all = all[:min(len(all), limit)]
-			q.After = last
+		if q.Limit -= len(r.Messages); q.After != 0 { // forwards
+			pages, q.After = append(pages, r.Messages), r.Messages[len(r.Messages)-1].ID
 		} else { // backwards from the end
-			all = append(found, all...)
-			all = all[max(0, len(all)-limit):]
-			q.Before = first
+			pages, q.Before = slices.Insert(pages, 0, r.Messages), r.Messages[0].ID
 		}
 	}
-	return all, nil
+	return slices.Concat(pages...), nil
 }
 
 // missingAfter returns what a watch shows if a conversation no longer keeps the messages after q.After. It returns nothing
@@ -477,11 +465,11 @@ func missingAfter(ctx context.Context, s parley.Service, q parley.History) ([]pa
 	if q.After == 0 {
 		return nil, nil
 	}
-	next, err := history(ctx, s, q, 1, "")
+	next, err := history(ctx, s, q, 1)
 	if err != nil || len(next) == 0 || next[0].Number == 1 {
 		return nil, err
 	}
-	kept, err := history(ctx, s, parley.History{Of: q.Of, By: q.By, Before: q.After + 1}, 1, "")
+	kept, err := history(ctx, s, parley.History{Of: q.Of, By: q.By, Before: q.After + 1}, 1)
 	if err != nil || len(kept) > 0 { // the oldest messages go first
 		return nil, err
 	}

@@ -32,3 +32,11 @@ func onDescriptor(f *os.File, call func(fd int) error) error {
 	})
 	return errors.Join(outer, err)
 }
+
+// willNeed says that mapped memory will be read soon. It is harmless for any other address.
+func willNeed(address, size uintptr) {
+	const most = 128 << 10 // for some disks, the kernel ignores the rest of a call
+	for done := uintptr(0); done < size; done += most {
+		unix.Syscall(unix.SYS_MADVISE, address+done, most, unix.MADV_WILLNEED) //nolint:errcheck // only advice
+	}
+}

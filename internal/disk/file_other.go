@@ -9,3 +9,5 @@ func Allocate(f *os.File, size int64) error { return f.Truncate(size) }
 
 // SyncData makes what was written to a file durable.
 func SyncData(f *os.File) error { return f.Sync() }
+
+func willNeed(address, size uintptr) {}

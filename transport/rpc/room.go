@@ -3,9 +3,11 @@ package rpc
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/internal/transcript"
 )
 
 func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
@@ -92,6 +94,30 @@ func (c *chat) History(ctx context.Context, in *parleyv1.HistoryRequest) (*parle
 	out := &parleyv1.HistoryResponse{More: r.More, Conversation: strings.Join(r.Names, "")}
 	for _, m := range r.Messages {
 		out.Messages = append(out.Messages, toMessage(m))
+	}
+	return out, nil
+}
+
+func (c *chat) Search(ctx context.Context, in *parleyv1.SearchRequest) (*parleyv1.SearchResponse, error) {
+	zone := time.FixedZone("", 60*int(in.GetUtcOffsetMinutes()%(24*60)))
+	q, err := transcript.ParseSearch(in.GetQuery(), time.Now().In(zone))
+	if err != nil {
+		return nil, newStatus(parley.CodeBadPattern, err.Error())
+	}
+	if q.Before, err = parseMessageID(in.GetBefore()); err != nil {
+		return nil, err
+	}
+	q.By, q.Limit = in.GetBy(), limit(in.GetPageSize())
+	r, err := c.g.get(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	out := &parleyv1.SearchResponse{}
+	for _, m := range r.Messages {
+		out.Messages = append(out.Messages, toMessage(m))
+	}
+	if r.More {
+		out.NextBefore = r.Last.String()
 	}
 	return out, nil
 }

@@ -4196,6 +4196,144 @@ func (x *GetProfileResponse) GetRooms() uint64 {
 	return 0
 }
 
+// SearchRequest says what to find.
+type SearchRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Words, also parts of words, in any case. A message has all of them. Quotes keep words together.
+	// The filters are from:ann, in:#ops, since:monday and until:14:00. At most 16 words and 1 KiB.
+	Query string `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	// next_before of the previous answer. Empty: begin with the newest message.
+	Before string `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
+	// Maximum number of messages. 0 means 256, which is also the limit.
+	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The reader. Only for clients without a login.
+	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
+	// The zone of the times in the query, in minutes east of UTC.
+	UtcOffsetMinutes int32 `protobuf:"zigzag32,5,opt,name=utc_offset_minutes,json=utcOffsetMinutes,proto3" json:"utc_offset_minutes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SearchRequest) Reset() {
+	*x = SearchRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchRequest) ProtoMessage() {}
+
+func (x *SearchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
+func (*SearchRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *SearchRequest) GetQuery() string {
+	if x != nil {
+		return x.Query
+	}
+	return ""
+}
+
+func (x *SearchRequest) GetBefore() string {
+	if x != nil {
+		return x.Before
+	}
+	return ""
+}
+
+func (x *SearchRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *SearchRequest) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *SearchRequest) GetUtcOffsetMinutes() int32 {
+	if x != nil {
+		return x.UtcOffsetMinutes
+	}
+	return 0
+}
+
+// SearchResponse has what one call has found.
+type SearchResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The messages as in History, but the newest first.
+	Messages []*Message `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	// Where to go on, also if there are no messages. Empty: everything was searched.
+	NextBefore    string `protobuf:"bytes,2,opt,name=next_before,json=nextBefore,proto3" json:"next_before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchResponse) Reset() {
+	*x = SearchResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchResponse) ProtoMessage() {}
+
+func (x *SearchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
+func (*SearchResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *SearchResponse) GetMessages() []*Message {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+func (x *SearchResponse) GetNextBefore() string {
+	if x != nil {
+		return x.NextBefore
+	}
+	return ""
+}
+
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
 
 const file_parley_v1_chat_proto_rawDesc = "" +
@@ -4460,7 +4598,17 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*X\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x98\x01\n" +
+	"\rSearchRequest\x12\x14\n" +
+	"\x05query\x18\x01 \x01(\tR\x05query\x12\x16\n" +
+	"\x06before\x18\x02 \x01(\tR\x06before\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x0e\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\x12,\n" +
+	"\x12utc_offset_minutes\x18\x05 \x01(\x11R\x10utcOffsetMinutes\"a\n" +
+	"\x0eSearchResponse\x12.\n" +
+	"\bmessages\x18\x01 \x03(\v2\x12.parley.v1.MessageR\bmessages\x12\x1f\n" +
+	"\vnext_before\x18\x02 \x01(\tR\n" +
+	"nextBefore*X\n" +
 	"\x05Scope\x12\x15\n" +
 	"\x11SCOPE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -4479,7 +4627,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\x9b\x0f\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\xda\x0f\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -4507,7 +4655,8 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\aSetRole\x12\x19.parley.v1.SetRoleRequest\x1a\x1a.parley.v1.SetRoleResponse\x12F\n" +
 	"\tListRooms\x12\x1b.parley.v1.ListRoomsRequest\x1a\x1c.parley.v1.ListRoomsResponse\x12@\n" +
 	"\aGetRoom\x12\x19.parley.v1.GetRoomRequest\x1a\x1a.parley.v1.GetRoomResponse\x12@\n" +
-	"\aHistory\x12\x19.parley.v1.HistoryRequest\x1a\x1a.parley.v1.HistoryResponse\x12^\n" +
+	"\aHistory\x12\x19.parley.v1.HistoryRequest\x1a\x1a.parley.v1.HistoryResponse\x12=\n" +
+	"\x06Search\x12\x18.parley.v1.SearchRequest\x1a\x19.parley.v1.SearchResponse\x12^\n" +
 	"\x11ListConversations\x12#.parley.v1.ListConversationsRequest\x1a$.parley.v1.ListConversationsResponse\x12L\n" +
 	"\vGetPresence\x12\x1d.parley.v1.GetPresenceRequest\x1a\x1e.parley.v1.GetPresenceResponse\x127\n" +
 	"\x04Mark\x12\x16.parley.v1.MarkRequest\x1a\x17.parley.v1.MarkResponse\x12I\n" +
@@ -4530,7 +4679,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -4598,29 +4747,31 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*SetProfileResponse)(nil),        // 63: parley.v1.SetProfileResponse
 	(*GetProfileRequest)(nil),         // 64: parley.v1.GetProfileRequest
 	(*GetProfileResponse)(nil),        // 65: parley.v1.GetProfileResponse
-	nil,                               // 66: parley.v1.Message.AttributesEntry
-	nil,                               // 67: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 68: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 69: google.protobuf.Timestamp
+	(*SearchRequest)(nil),             // 66: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 67: parley.v1.SearchResponse
+	nil,                               // 68: parley.v1.Message.AttributesEntry
+	nil,                               // 69: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 70: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 71: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	69, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	66, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	71, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	68, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,  // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,  // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,  // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	67, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	69, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,  // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,  // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,  // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	0,  // 9: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	69, // 10: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	71, // 10: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,  // 11: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	69, // 12: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	71, // 12: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	25, // 13: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	37, // 14: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	36, // 15: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	69, // 16: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	71, // 16: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,  // 17: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,  // 18: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	38, // 19: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
@@ -4639,66 +4790,69 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	56, // 32: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
 	3,  // 33: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
 	3,  // 34: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	68, // 35: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	5,  // 36: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,  // 37: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,  // 38: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11, // 39: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13, // 40: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15, // 41: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17, // 42: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	19, // 43: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	21, // 44: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	23, // 45: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	26, // 46: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	28, // 47: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	30, // 48: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	32, // 49: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	40, // 50: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	42, // 51: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	44, // 52: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	46, // 53: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	48, // 54: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	51, // 55: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	53, // 56: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	55, // 57: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	60, // 58: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	58, // 59: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	62, // 60: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	64, // 61: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	34, // 62: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,  // 63: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,  // 64: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10, // 65: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12, // 66: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14, // 67: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16, // 68: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18, // 69: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	20, // 70: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	22, // 71: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	24, // 72: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	27, // 73: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	29, // 74: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	31, // 75: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	33, // 76: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	41, // 77: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	43, // 78: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	45, // 79: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	47, // 80: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	49, // 81: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	52, // 82: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	54, // 83: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	57, // 84: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	61, // 85: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	59, // 86: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	63, // 87: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	65, // 88: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	35, // 89: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	63, // [63:90] is the sub-list for method output_type
-	36, // [36:63] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	70, // 35: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	4,  // 36: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	5,  // 37: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,  // 38: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,  // 39: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11, // 40: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13, // 41: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15, // 42: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17, // 43: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	19, // 44: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	21, // 45: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	23, // 46: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	26, // 47: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	28, // 48: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	30, // 49: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	32, // 50: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	40, // 51: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	42, // 52: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	44, // 53: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	46, // 54: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	48, // 55: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	51, // 56: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	53, // 57: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	66, // 58: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	55, // 59: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	60, // 60: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	58, // 61: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	62, // 62: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	64, // 63: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	34, // 64: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,  // 65: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,  // 66: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10, // 67: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12, // 68: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14, // 69: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16, // 70: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18, // 71: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	20, // 72: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	22, // 73: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	24, // 74: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	27, // 75: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	29, // 76: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	31, // 77: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	33, // 78: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	41, // 79: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	43, // 80: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	45, // 81: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	47, // 82: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	49, // 83: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	52, // 84: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	54, // 85: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	67, // 86: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	57, // 87: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	61, // 88: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	59, // 89: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	63, // 90: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	65, // 91: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	35, // 92: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	65, // [65:93] is the sub-list for method output_type
+	37, // [37:65] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -4712,7 +4866,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   66,
+			NumMessages:   68,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

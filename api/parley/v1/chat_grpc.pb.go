@@ -123,6 +123,7 @@ const (
 	ChatService_ListRooms_FullMethodName         = "/parley.v1.ChatService/ListRooms"
 	ChatService_GetRoom_FullMethodName           = "/parley.v1.ChatService/GetRoom"
 	ChatService_History_FullMethodName           = "/parley.v1.ChatService/History"
+	ChatService_Search_FullMethodName            = "/parley.v1.ChatService/Search"
 	ChatService_ListConversations_FullMethodName = "/parley.v1.ChatService/ListConversations"
 	ChatService_GetPresence_FullMethodName       = "/parley.v1.ChatService/GetPresence"
 	ChatService_Mark_FullMethodName              = "/parley.v1.ChatService/Mark"
@@ -211,6 +212,10 @@ type ChatServiceClient interface {
 	// another user. The oldest one comes first. Errors: NO_SUCH_USER, PERMISSION_DENIED if the
 	// reader is no member.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
+	// Search finds messages in all rooms and talks that a user can read. The newest one comes first.
+	// A call searches for a tenth of a second, and says where to go on. Errors: BAD_PATTERN, and
+	// those of History.
+	Search(ctx context.Context, in *SearchRequest, opts ...grpc.CallOption) (*SearchResponse, error)
 	// ListConversations returns the rooms of a user, and the people with whom the user has
 	// talked. The one with the latest message comes first. Error: NO_SUCH_USER.
 	ListConversations(ctx context.Context, in *ListConversationsRequest, opts ...grpc.CallOption) (*ListConversationsResponse, error)
@@ -458,6 +463,16 @@ func (c *chatServiceClient) History(ctx context.Context, in *HistoryRequest, opt
 	return out, nil
 }
 
+func (c *chatServiceClient) Search(ctx context.Context, in *SearchRequest, opts ...grpc.CallOption) (*SearchResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SearchResponse)
+	err := c.cc.Invoke(ctx, ChatService_Search_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chatServiceClient) ListConversations(ctx context.Context, in *ListConversationsRequest, opts ...grpc.CallOption) (*ListConversationsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListConversationsResponse)
@@ -598,6 +613,10 @@ type ChatServiceServer interface {
 	// another user. The oldest one comes first. Errors: NO_SUCH_USER, PERMISSION_DENIED if the
 	// reader is no member.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
+	// Search finds messages in all rooms and talks that a user can read. The newest one comes first.
+	// A call searches for a tenth of a second, and says where to go on. Errors: BAD_PATTERN, and
+	// those of History.
+	Search(context.Context, *SearchRequest) (*SearchResponse, error)
 	// ListConversations returns the rooms of a user, and the people with whom the user has
 	// talked. The one with the latest message comes first. Error: NO_SUCH_USER.
 	ListConversations(context.Context, *ListConversationsRequest) (*ListConversationsResponse, error)
@@ -688,6 +707,9 @@ func (UnimplementedChatServiceServer) GetRoom(context.Context, *GetRoomRequest) 
 }
 func (UnimplementedChatServiceServer) History(context.Context, *HistoryRequest) (*HistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method History not implemented")
+}
+func (UnimplementedChatServiceServer) Search(context.Context, *SearchRequest) (*SearchResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Search not implemented")
 }
 func (UnimplementedChatServiceServer) ListConversations(context.Context, *ListConversationsRequest) (*ListConversationsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConversations not implemented")
@@ -1099,6 +1121,24 @@ func _ChatService_History_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChatService_Search_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SearchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).Search(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_Search_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).Search(ctx, req.(*SearchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChatService_ListConversations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListConversationsRequest)
 	if err := dec(in); err != nil {
@@ -1293,6 +1333,10 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "History",
 			Handler:    _ChatService_History_Handler,
+		},
+		{
+			MethodName: "Search",
+			Handler:    _ChatService_Search_Handler,
 		},
 		{
 			MethodName: "ListConversations",

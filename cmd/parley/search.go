@@ -1,0 +1,99 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/transcript"
+	"github.com/parley-chat/parley/name"
+)
+
+func newSearchCmd(a *app) *cobra.Command {
+	q := &question{app: a}
+	var limit uint
+	var ids bool
+	cmd := &cobra.Command{
+		Use:   "search WORDS...",
+		Short: "Find messages in all your rooms and talks",
+		Long: `Search prints the messages that have all the words, the newest first. It also finds parts of
+words, and ignores case. Double quotes keep words together. These words are filters:
+
+  from:ann       what this user or this webhook has said
+  in:#ops        in this room; in:bob is the talk with bob
+  since:monday   from this time on
+  until:14:00    before this time
+
+A time is ` + transcript.TimeExamples + `.`,
+		Example: "  parley search 'db-2 timeout' --user ann\n  parley search '\"no route\" from:bob in:#ops since:monday' --user ann",
+		Args:    atLeast("the text to find"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			query, err := transcript.ParseSearch(strings.Join(args, " "), time.Now())
+			if err != nil {
+				return usagef("%w", err)
+			}
+			query.By, query.Limit = q.login.user, int(limit)
+			return q.askAsUser(cmd, func(_ context.Context, c *client.Client, _ session) error {
+				return q.search(cmd.Context(), paged{c, &q.remote}, query, ids)
+			})
+		},
+	}
+	q.add(cmd)
+	cmd.Flags().UintVar(&limit, "limit", 50, "maximum `number` of messages (0 = all)")
+	cmd.Flags().BoolVar(&ids, "ids", false, "print the ID before each message")
+	return cmd
+}
+
+// search prints messages as the cluster finds them.
+func (q *question) search(ctx context.Context, s parley.Service, query parley.Search, ids bool) error {
+	for found, limit := 0, query.Limit; ; {
+		r, err := parley.Ask(ctx, s, query)
+		if err != nil {
+			return err
+		}
+		for _, m := range r.Messages {
+			if !q.json && !name.IsRoom(m.To) { // all talks are in one list
+				m.From += " to " + m.To
+			}
+			if err := q.printKept(m, ids); err != nil {
+				return err
+			}
+		}
+		switch found += len(r.Messages); {
+		case r.More && (limit == 0 || found < limit):
+			query.Before, query.Limit = r.Last, max(limit-found, 0)
+			continue
+		case r.More:
+			fmt.Fprintf(q.stderr, "parley: these are the newest %d; --limit 0 prints all\n", found)
+		case found == 0:
+			fmt.Fprintln(q.stderr, "parley: nothing found")
+		}
+		return nil
+	}
+}
+
+// printKept prints a message of a room or a talk, perhaps after its ID.
+func (q *question) printKept(m parley.Message, withID bool) error {
+	if withID && !q.json {
+		fmt.Fprint(q.stdout, m.ID, " ")
+	}
+	return printMessage(q.stdout, m, m.To, q.json)
+}
+
+// paged is a client for commands that read any number of pages. --timeout counts for each page.
+type paged struct {
+	*client.Client
+	remote *remote
+}
+
+// Get implements [parley.Service].
+func (p paged) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
+	ctx, cancel := p.remote.limit(ctx, p.Client)
+	defer cancel()
+	return p.Client.Get(ctx, q)
+}

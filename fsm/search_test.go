@@ -1,0 +1,113 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unicode"
+
+	"github.com/parley-chat/parley"
+)
+
+// TestSearchAgreesWithHistory compares a search with reading all that its user can read. Messages are edited,
+// taken back and dropped, in memory and in the checkpoint. Answers end at any place.
+func TestSearchAgreesWithHistory(t *testing.T) {
+	t.Parallel()
+	users, words := []string{"ann", "Bob", "cy"}, []string{"DB-2", "db-21.example.org", "Timeout", "СЕРВЕР", "сервер", "x*9000"}
+	places := append([]string{"#all", "#few", "#secret"}, users...)
+	found := 0
+	for seed := range uint64(4) {
+		s, rng := newScript(t), rand.New(rand.NewPCG(seed, 0))
+		pick := func(all ...string) string { return all[rng.IntN(len(all))] }
+		for _, line := range []string{
+			"create ann", "create Bob", "create cy", "room ann #all open 0", "room Bob #few open 5", "room cy #secret invite 0",
+			"role Bob #all _ member", "role ann #few _ member", "role cy #secret ann invited",
+		} {
+			s.line(line)
+		}
+		sent := []string{"1 ann #all"}
+		for range 600 {
+			text := pick(words...) + " " + pick(words...)
+			switch n := rng.IntN(100); {
+			case n < 50:
+				ends := pick(users...) + " " + pick(places...)
+				s.line("send " + ends + " " + text)
+				sent = append(sent, fmt.Sprint(s.l.index, " ", ends))
+			case n < 80:
+				s.line("say " + pick("edit", "edit", "edit", "reaction", "redaction") + " " + pick(sent...) + " " + text)
+			case n < 87:
+				s.line(pick("checkpoint", "time 1m", "time 1m", "ack ann 9999", "role Bob #all _ "+pick("member", "nobody")))
+			default:
+				q := parley.Search{By: pick(users...), Words: strings.Fields(pick("", "db-2", "OUT 21", "Серв")), From: pick("", "", "bob"), Limit: rng.IntN(4)}
+				if rng.IntN(4) == 0 {
+					q.Since, q.Until = s.l.now.Add(-5*time.Minute), s.l.now
+				}
+				got, want := searchAll(t, s.f, q, time.Duration(rng.IntN(2))*time.Hour), readAndCompare(s.f, q, places)
+				if found += len(got); !slices.Equal(got, want) {
+					t.Fatalf("seed %d, %+v:\n got %.30v\nwant %.30v", seed, q, got, want)
+				}
+			}
+		}
+	}
+	if found < 1000 {
+		t.Errorf("only %d messages were found", found)
+	}
+}
+
+func TestSearchFindsMoreEditsThanItNotes(t *testing.T) {
+	s := newScript(t)
+	s.line("create ann")
+	s.line("room ann #ops open 0")
+	const n = 2 * maxEdited
+	for range n {
+		s.line("send ann #ops firing")
+	}
+	for i := range n {
+		s.line(fmt.Sprintf("say edit %d ann #ops resolved", 3+i))
+	}
+	q := parley.Search{By: "ann", Words: []string{"resolved"}, Before: parley.MessageID(position(3+n, 0))}
+	if got := searchAll(t, s.f, q, time.Hour); len(got) != n {
+		t.Errorf("found %d of %d", len(got), n)
+	}
+}
+
+// searchAll returns the messages of all answers. each is the time for one.
+func searchAll(t *testing.T, f *FSM, q parley.Search, each time.Duration) (all []parley.Message) {
+	for {
+		r := f.search(q, each)
+		if r.Code != parley.CodeOK || r.More && q.Before != 0 && r.Last >= q.Before {
+			t.Fatalf("%+v: %v, goes on before %v", q, r.Err(), r.Last)
+		}
+		if all, q.Before = append(all, r.Messages...), r.Last; !r.More {
+			return all
+		}
+	}
+}
+
+func readAndCompare(f *FSM, q parley.Search, conversations []string) (all []parley.Message) {
+	for _, c := range conversations {
+		h := parley.History{Of: c, By: q.By}
+		for page := f.history(h).Messages; len(page) > 0; page = f.history(h).Messages {
+			all, h.Before = append(all, page...), page[0].ID
+		}
+	}
+	slices.SortFunc(all, func(a, b parley.Message) int { return cmp.Compare(b.ID, a.ID) })
+	return slices.DeleteFunc(all, func(m parley.Message) bool {
+		lacks := func(w string) bool { return !strings.Contains(strings.ToLower(m.Body), strings.ToLower(w)) }
+		return m.Attributes.Kind() != "" || q.From != "" && !strings.EqualFold(m.From, q.From) ||
+			m.Time.Before(q.Since) || !q.Until.IsZero() && !m.Time.Before(q.Until) || slices.ContainsFunc(q.Words, lacks)
+	})
+}
+
+func TestFoldChangesOnlyCapitals(t *testing.T) {
+	var m matcher
+	for r := range rune(0x80) {
+		if got := string(m.fold([]byte(strings.Repeat(string(r), 9)))); got != strings.Repeat(string(unicode.ToLower(r)), 9) {
+			t.Errorf("%q becomes %q", r, got)
+		}
+	}
+}

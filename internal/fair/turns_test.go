@@ -1,0 +1,23 @@
+package fair
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+func TestAddressesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turns, done := NewTurns(NewShare(1, 100)), make(chan string)
+		for _, who := range []string{"greedy", "greedy", "greedy", "other"} {
+			go turns.Do(t.Context(), who, func() { done <- who })
+			synctest.Wait()
+		}
+		if got := []string{<-done, <-done, <-done, <-done}; slices.Index(got, "other") != 1 {
+			t.Errorf("the order: %q", got)
+		}
+		if synctest.Wait(); len(turns.lanes) > 0 {
+			t.Errorf("lanes are left: %v", turns.lanes)
+		}
+	})
+}
