@@ -13,6 +13,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/transcript"
 )
 
 // screen reads the lines of a chat and shows its output, on a terminal or in a pipe.
@@ -335,7 +336,7 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 		return "ok: " + visible(cmp.Or(r.Settings.Topic, "no topic")), nil
 	case "history":
-		messages, err := history(ctx, c, parley.History{Of: cmd.user, By: c.name()}, cmp.Or(cmd.limit, 20))
+		messages, err := history(ctx, c, parley.History{Of: cmd.user, By: c.name(), Limit: cmp.Or(cmd.limit, 20)}, transcript.Period{})
 		for _, m := range messages {
 			c.screen.message(m)
 		}

@@ -43,6 +43,15 @@ func visible(s string) string {
 	return b.String()
 }
 
+// visibleWithTabs is visible for a line of a log or a program, in which tabs stay.
+func visibleWithTabs(line string) string {
+	parts := strings.Split(line, "\t")
+	for i := range parts {
+		parts[i] = visible(parts[i])
+	}
+	return strings.Join(parts, "\t")
+}
+
 // maxMarks is how many marks one letter can have. No language needs more, and thousands could stop a
 // terminal.
 const maxMarks = 10
