@@ -124,7 +124,7 @@ func runChat(ctx context.Context, a *app, r *remote) error {
 			return backend{}, err
 		}
 		return backend{
-			Service: c, session: session{parley.NewSession(c)}, node: c.Node, close: func() { c.Close() },
+			Service: c, session: newSession(c), node: c.Node, close: func() { c.Close() },
 			limit: func(ctx context.Context) (context.Context, context.CancelFunc) { return r.limit(ctx, c) },
 			receive: func(ctx context.Context, user string) iter.Seq2[parley.Message, error] {
 				return c.Receive(ctx, user, 0)
@@ -140,6 +140,15 @@ func runChat(ctx context.Context, a *app, r *remote) error {
 		return err
 	}
 	ch := &chat{backend: first, screen: scr, connectAs: connectAs, login: &r.login, token: token}
+	if c, ok := scr.(*console); ok {
+		c.t.AutoCompleteCallback = func(line string, pos int, key rune) (string, int, bool) {
+			if key != '\t' {
+				return "", 0, false
+			}
+			typed := ch.complete(here, line[:pos])
+			return typed + line[pos:], len(typed), true
+		}
+	}
 	err = ch.run(here, r.login.user)
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -184,10 +193,15 @@ func (c *chat) run(ctx context.Context, user string) error {
 }
 
 func (c *chat) parse(line string) (chatCommand, error) {
-	if text := strings.TrimSpace(line); c.speaks && text != "" && text[0] != '/' {
+	if text := strings.TrimSpace(line); c.speaks && text != "" && (text[0] != '/' || isPastedLog(text)) {
 		return chatCommand{verb: "say", user: c.opened, text: text}, nil
 	}
 	return parseChat(line)
+}
+
+// isPastedLog reports whether a text that begins with a slash is no command, because it has several lines.
+func isPastedLog(text string) bool {
+	return strings.Contains(text, "\n") && !strings.HasPrefix(text, "/send ")
 }
 
 // open opens a conversation, or closes it. It returns whether lines without a slash go there, which

@@ -22,7 +22,7 @@ func newTestChat(t *testing.T, f *parleytest.Fake, in io.Reader, out io.Writer) 
 	c := &chat{
 		screen: &pipe{in: in, out: out}, login: &loginFlags{},
 		backend: backend{
-			Service: f, session: session{parley.NewSession(f)}, close: func() {},
+			Service: f, session: newSession(f), close: func() {},
 			limit: func(ctx context.Context) (context.Context, context.CancelFunc) {
 				return context.WithTimeout(ctx, wait.Timeout)
 			},
@@ -34,7 +34,7 @@ func newTestChat(t *testing.T, f *parleytest.Fake, in io.Reader, out io.Writer) 
 	}
 	c.connectAs = func(parley.Credentials) (backend, error) {
 		next := c.backend
-		next.session = session{parley.NewSession(f)}
+		next.session = newSession(f)
 		return next, nil
 	}
 	return c

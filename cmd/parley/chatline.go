@@ -38,7 +38,8 @@ help               show this list
 quit               leave
 
 On a terminal, 'join' also opens the room, and 'join USER' a talk with a user. Then each
-line is said there, and commands begin with a slash: /leave, /help.`
+line is said there, and commands begin with a slash: /leave, /help. Tab completes
+commands and names.`
 
 // chatVerbs has the arguments of each chat command.
 func chatVerbs() map[string]string {

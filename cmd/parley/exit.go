@@ -101,6 +101,15 @@ func usageOfCommands(cmd *cobra.Command, args []string) error {
 	return usagef("there is no command %q%s", args[0], didYouMean(args[0], known))
 }
 
+// usageOfFlags returns the error for a wrong flag. After a misspelled command, all its flags are unknown, so
+// the error names the command.
+func usageOfFlags(cmd *cobra.Command, err error) error {
+	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && cmd.ValidateArgs(args) != nil {
+		return usageOfCommands(cmd, args)
+	}
+	return &usageError{err}
+}
+
 // aRoom names an argument. A shell takes an unquoted # for a comment.
 const aRoom = "the room ('#ops' in quotes)"
 

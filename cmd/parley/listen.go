@@ -177,7 +177,7 @@ func acknowledge(ctx context.Context, c *client.Client, user string, upTo parley
 	return res.Err()
 }
 
-// printMessage prints a message on one line. to is its user or room.
+// printMessage prints a message. It has one line, unless w is a terminal. to is its user or room.
 func printMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
 	if asJSON {
 		attributes := m.Attributes.Map()
@@ -186,22 +186,26 @@ func printMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
 			ID: m.ID, Number: m.Number, From: m.From, To: to, Body: m.Body, Time: m.Time, Kind: m.Attributes.Kind(), Attributes: attributes,
 		})
 	}
-	_, err := fmt.Fprintf(w, "%s %s\n", m.Time.Local().Format(time.DateTime), said(m))
+	show := visible
+	if isTerminal(w) {
+		show = visibleLines
+	}
+	_, err := fmt.Fprintf(w, "%s %s\n", m.Time.Local().Format(time.DateTime), said(m, show))
 	return err
 }
 
-// said returns a message as people read it, with its sender.
-func said(m parley.Message) string {
+// said returns a message as people read it, with its sender. show makes its body safe to print.
+func said(m parley.Message, show func(string) string) string {
 	if m.Body = markup.Plain(&m); m.Attributes.Get(parley.AttrEdited) != "" {
 		m.Body += " (edited)"
 	}
 	switch m.Attributes.Kind() {
 	case parley.KindEdit:
-		return sender(m) + " corrected: " + visible(cmp.Or(m.Body, "(taken back)"))
+		return sender(m) + " corrected: " + show(cmp.Or(m.Body, "(taken back)"))
 	case parley.KindAction:
-		return "* " + sender(m) + " " + visible(m.Body)
+		return "* " + sender(m) + " " + show(m.Body)
 	case parley.KindReaction:
-		return sender(m) + " reacted: " + visible(m.Body)
+		return sender(m) + " reacted: " + show(m.Body)
 	case parley.KindRedaction:
 		return sender(m) + " took a message back"
 	case parley.KindRedacted:
@@ -209,5 +213,5 @@ func said(m parley.Message) string {
 	case parley.KindMissing:
 		return "older messages of " + visible(m.To) + " are no longer kept"
 	}
-	return sender(m) + ": " + visible(m.Body)
+	return sender(m) + ": " + show(m.Body)
 }

@@ -112,7 +112,7 @@ func TestSaid(t *testing.T) {
 		"#ops ann took a message back":              "kind=redaction\nre=0000000000001\n",
 		"older messages of #ops are no longer kept": "kind=missing\n",
 	} {
-		if got := said(parley.Message{From: "ann", To: "#ops", Body: "hi", Attributes: attributes}); got != want {
+		if got := said(parley.Message{From: "ann", To: "#ops", Body: "hi", Attributes: attributes}, visible); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -84,7 +84,7 @@ func newRootCmd(a *app) *cobra.Command {
 	}
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	root.PersistentFlags().String("config", "", "TOML `file` with values for flags that are not given")
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &usageError{err} })
+	root.SetFlagErrorFunc(usageOfFlags)
 	for _, group := range []struct {
 		title    string
 		commands []*cobra.Command

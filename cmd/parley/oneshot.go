@@ -11,6 +11,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/name"
 )
 
 // question has the flags and the output of a one-shot command.
@@ -50,22 +51,35 @@ func newCreateCmd(a *app) *cobra.Command {
 		Short: "Create a user",
 		Long: `Create creates a user. The password is in PARLEY_PASSWORD or --password-file. On a
 terminal, create asks for a password if the cluster requires one. An invitation code
-is in PARLEY_INVITE or --invite-file.`,
+is in PARLEY_INVITE or --invite-file.
+
+If --user names somebody else, PARLEY_PASSWORD is the password of that user. Then the
+password of the new user is in PARLEY_NEW_PASSWORD.`,
 		Args: exactly("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			user := parley.CreateUser{Name: args[0]}
 			var err error
-			if user.Password, err = secret(q.login.passwordFile, passwordEnv); err != nil {
+			file, env := q.login.passwordFile, passwordEnv
+			if q.login.user != "" && !name.Same(q.login.user, user.Name) {
+				file, env = "", newPasswordEnv
+			}
+			if user.Password, err = secret(file, env); err != nil {
 				return err
 			}
 			if user.Invite, err = secret(inviteFile, inviteEnv); err != nil {
 				return err
 			}
 			return q.ask(cmd, anonymous, func(ctx context.Context, c *client.Client, s session) error {
-				if err := q.askPassword(ctx, c, &user); err != nil {
+				if err := q.askPassword(ctx, c, &user, env); err != nil {
 					return err
 				}
 				res, err := s.Do(ctx, user)
+				switch {
+				case parley.CodeOf(err) == parley.CodePasswordNeeded:
+					err = fmt.Errorf("%w; set %s", err, env)
+				case err == nil && env == newPasswordEnv && user.Password == "":
+					fmt.Fprintf(q.stderr, "parley: %s has no password, because %s is not set\n", visible(user.Name), env)
+				}
 				return q.answer(err, map[string]any{"user": args[0], "incarnation": res.Incarnation}, "created %s", visible(args[0]))
 			})
 		},
@@ -80,7 +94,7 @@ func anonymous(c *client.Config) { c.Credentials = client.Static(parley.Credenti
 
 // askPassword asks for the password of a new user on a terminal, if the cluster requires
 // one and none is given.
-func (q *question) askPassword(ctx context.Context, c *client.Client, user *parley.CreateUser) error {
+func (q *question) askPassword(ctx context.Context, c *client.Client, user *parley.CreateUser, env string) error {
 	if user.Password != "" || q.login.ask == nil {
 		return nil
 	}
@@ -88,7 +102,7 @@ func (q *question) askPassword(ctx context.Context, c *client.Client, user *parl
 	if err != nil || r.Policy == nil || r.Policy.Auth == parley.AuthOpen {
 		return err
 	}
-	user.Password, err = q.login.newPassword("Password for "+visible(user.Name)+": ", "", passwordEnv)
+	user.Password, err = q.login.newPassword("Password for "+visible(user.Name)+": ", "", env)
 	return err
 }
 
@@ -175,7 +189,7 @@ func newSendCmd(a *app) *cobra.Command {
 		Short: "Send a message to a user or a room",
 		Long: `Send sends a message to a user, or to all members of a room ('#ops'). The words of the
 text are joined by single spaces. Without a text, or with '-', send reads it from
-standard input and removes a newline at its end.
+standard input and removes a newline at its end. An empty text is an error.
 
 If there is no answer, the exit status is 3, and the error says whether the message was
 not sent, or may still be delivered.`,
@@ -184,6 +198,9 @@ not sent, or may still be delivered.`,
 			text, err := textToSend(a.stdin, args[1:])
 			if err != nil {
 				return err
+			}
+			if strings.TrimSpace(text) == "" {
+				return usagef("parley send: the text is empty, so nothing was sent")
 			}
 			if from == "" && strings.HasPrefix(args[0], "#") { // anybody can send to a user
 				if err := q.needUser(); err != nil {

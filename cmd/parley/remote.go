@@ -34,6 +34,7 @@ func (r *remote) add(cmd *cobra.Command, timeout string) {
 	f.DurationVar(&r.timeout, "timeout", 10*time.Second, timeout)
 	f.BoolVar(&r.tls, "tls", false, "use TLS, and trust the authorities of the system")
 	r.login.add(cmd)
+	r.addCompletion(cmd)
 	f.StringVar(&r.ca, "ca", "", "use TLS, and trust the authorities in this `file`; usually ca.pem of the cluster")
 }
 
@@ -141,5 +142,5 @@ func (r *remote) use(ctx context.Context, change func(*client.Config), f func(co
 	defer c.Close()
 	limited, cancel := r.limit(ctx, c)
 	defer cancel()
-	return r.login.addHint(f(limited, c, session{parley.NewSession(c)}))
+	return r.login.addHint(f(limited, c, newSession(c)))
 }

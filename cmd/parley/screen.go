@@ -59,7 +59,7 @@ func (p *pipe) note(string) {}
 
 func (p *pipe) message(m parley.Message) error {
 	if m.To != "" || m.Attributes.Kind() != "" {
-		return p.print(said(m))
+		return p.print(said(m, visible))
 	}
 	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, sender(m), visible(m.Body)))
 }
@@ -155,6 +155,7 @@ func readLine(br *bufio.Reader) (string, error) {
 // console is a screen on a terminal. term.Terminal does line editing and history.
 type console struct {
 	t      *term.Terminal
+	pastes *pastes
 	in     int // file descriptor
 	out    io.Writer
 	before *term.State
@@ -174,11 +175,11 @@ var _ screen = (*console)(nil)
 
 func openConsole(ctx context.Context, in, out *os.File, hangUp func()) (*console, error) {
 	c := &console{in: int(in.Fd()), out: out, hangUp: hangUp, color: os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"}
+	c.pastes = &pastes{keys: bufio.NewReader(typedKeys(ctx, in, hangUp))}
 	c.t = term.NewTerminal(struct {
 		io.Reader
 		io.Writer
-	}{typedKeys(ctx, in, hangUp), out}, "")
-	c.t.AutoCompleteCallback = completeVerb
+	}{c.pastes, out}, "")
 	resize := func() {
 		if width, height, err := term.GetSize(int(out.Fd())); err == nil && width > 0 {
 			_ = c.t.SetSize(width, height)
@@ -190,12 +191,14 @@ func openConsole(ctx context.Context, in, out *os.File, hangUp func()) (*console
 	if c.before, err = term.MakeRaw(c.in); err != nil {
 		return nil, err
 	}
+	c.t.SetBracketedPasteMode(true)
 	c.unwind = onResize(resize)
 	return c, nil
 }
 
 func (c *console) close() {
 	c.unwind()
+	c.t.SetBracketedPasteMode(false)
 	_, _ = io.WriteString(c.out, "\r\x1b[K") // no prompt is left behind
 	_ = term.Restore(c.in, c.before)
 }
@@ -208,7 +211,7 @@ func (c *console) lines(context.Context) iter.Seq2[string, error] {
 				c.hangUp()
 				return
 			}
-			if !yield(line, nil) {
+			if !yield(c.pastes.expand(line)) {
 				return
 			}
 		}
@@ -282,8 +285,7 @@ func (c *console) message(m parley.Message) error {
 	if time.Since(at) > 12*time.Hour {
 		format = time.DateTime
 	}
-	text := said(m)
-	name := strings.TrimSuffix(text, visible(m.Body))
+	text, name := said(m, visibleLines), said(m, func(string) string { return "" })
 	if c.color {
 		text = string(c.t.Escape.Cyan) + at.Format(format) + " " + name + string(c.t.Escape.Reset) + text[len(name):]
 	} else {
@@ -302,7 +304,7 @@ func (c *console) identity(user string) {
 func (c *console) open(conversation string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conversation = conversation
+	c.conversation, c.pastes.speaks = conversation, conversation != ""
 	c.prompt()
 	return true
 }
@@ -348,21 +350,4 @@ func (c *console) prompt() {
 		node += " " + c.conversation
 	}
 	c.t.SetPrompt(visible(node) + "> ")
-}
-
-// completeVerb completes a command when Tab is pressed.
-func completeVerb(line string, pos int, key rune) (string, int, bool) {
-	if key != '\t' || line == "" || strings.Contains(line[:pos], " ") {
-		return "", 0, false
-	}
-	var match []string
-	for verb := range chatVerbs() {
-		if strings.HasPrefix(verb, line[:pos]) {
-			match = append(match, verb)
-		}
-	}
-	if len(match) != 1 {
-		return "", 0, false
-	}
-	return match[0] + " " + line[pos:], len(match[0]) + 1, true
 }

@@ -9,11 +9,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/rogpeppe/go-internal/testscript"
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
@@ -25,7 +27,7 @@ import (
 
 // terminal is a pseudo-terminal with a program on it.
 type terminal struct {
-	t   *testing.T
+	t   testing.TB
 	f   *os.File
 	cmd *exec.Cmd
 	out string // not yet expected
@@ -33,7 +35,7 @@ type terminal struct {
 }
 
 // onTerminal starts a program on a terminal of its own.
-func onTerminal(t *testing.T, program string, args ...string) *terminal {
+func onTerminal(t testing.TB, program string, args ...string) *terminal {
 	t.Helper()
 	f, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
 	if err != nil {
@@ -66,7 +68,7 @@ func onTerminal(t *testing.T, program string, args ...string) *terminal {
 	return &terminal{t: t, f: f, cmd: cmd}
 }
 
-func control(t *testing.T, f *os.File, do func(fd int) error) {
+func control(t testing.TB, f *os.File, do func(fd int) error) {
 	t.Helper()
 	raw, err := f.SyscallConn()
 	if err == nil {
@@ -269,11 +271,32 @@ func TestConsoleSaysTroubleOnce(t *testing.T) {
 	}
 }
 
-func TestCompleteVerb(t *testing.T) {
-	for _, c := range []struct{ line, want string }{{"cr", "create "}, {"li", "list "}, {"c", ""}, {"l", ""}, {"x", ""}, {"", ""}, {"send a", ""}} {
-		line, pos, ok := completeVerb(c.line, len(c.line), '\t')
-		if ok != (c.want != "") || line != c.want || pos != len(c.want) {
-			t.Errorf("%q: %q %d %v", c.line, line, pos, ok)
-		}
+// TestTerminalScript runs testdata/terminal.txtar. There, "terminal" starts parley with arguments, "type" has
+// keys as in a Go string, "paste" has a number of times and such a string, and "see" waits for a pattern.
+func TestTerminalScript(t *testing.T) {
+	t.Parallel()
+	f := parleytest.NewFake()
+	t.Cleanup(func() { f.Close() })
+	servers := serveFake(t, f)
+	var p *terminal
+	keys := func(ts *testscript.TestScript, text string) string {
+		keys, err := strconv.Unquote(`"` + text + `"`)
+		ts.Check(err)
+		return keys
 	}
+	cmds := scriptCmds()
+	cmds["terminal"] = func(ts *testscript.TestScript, _ bool, args []string) {
+		p = onTerminal(ts.Value("t").(testing.TB), "parley", append(args, "--servers", servers)...)
+	}
+	cmds["type"] = func(ts *testscript.TestScript, _ bool, args []string) { p.send(keys(ts, args[0])) }
+	cmds["see"] = func(_ *testscript.TestScript, _ bool, args []string) { p.expect(args[0]) }
+	cmds["paste"] = func(ts *testscript.TestScript, _ bool, args []string) {
+		times, err := strconv.Atoi(args[0])
+		ts.Check(err)
+		p.send(pasteBegin + strings.Repeat(keys(ts, args[1]), times) + pasteEnd)
+	}
+	testscript.Run(t, testscript.Params{Files: []string{"testdata/terminal.txtar"}, RequireExplicitExec: true, Cmds: cmds, Setup: func(env *testscript.Env) error {
+		env.Values["t"], env.Vars = env.T(), append(env.Vars, patience, "PARLEY_SERVERS="+servers)
+		return os.WriteFile(filepath.Join(env.WorkDir, "long.log"), bytes.Repeat([]byte("disk full\n"), 17_000), 0o600)
+	}})
 }

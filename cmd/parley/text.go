@@ -52,6 +52,16 @@ func visibleWithTabs(line string) string {
 	return strings.Join(parts, "\t")
 }
 
+// visibleLines is visible for a text that may have several lines. All but the first are indented, so that
+// none can pass for a message of somebody else.
+func visibleLines(text string) string {
+	lines := strings.Split(strings.ReplaceAll(strings.TrimRight(text, "\r\n"), "\r\n", "\n"), "\n")
+	for i := range lines {
+		lines[i] = visibleWithTabs(lines[i])
+	}
+	return strings.Join(lines, "\n  | ")
+}
+
 // maxMarks is how many marks one letter can have. No language needs more, and thousands could stop a
 // terminal.
 const maxMarks = 10

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/name"
+)
+
+// completeTimeout is how long a person waits after Tab if the cluster does not answer.
+const completeTimeout = 3 * time.Second
+
+// namesAfter returns names that begin with a prefix, in any case. kinds has USER, ROOM or both, as in a
+// help text. A room is found without its #, too. Without an answer, there are no names.
+func namesAfter(ctx context.Context, s parley.Service, by, kinds, prefix string) (names []string) {
+	ctx, cancel := context.WithTimeout(ctx, completeTimeout)
+	defer cancel()
+	if strings.Contains(kinds, "ROOM") {
+		r, _ := s.Get(ctx, parley.Rooms{Pattern: "(?i)^#" + regexp.QuoteMeta(strings.TrimPrefix(prefix, "#")), By: by})
+		names = r.Names
+	}
+	if strings.Contains(kinds, "USER") && !name.IsRoom(prefix) {
+		r, _ := s.Get(ctx, parley.Users{Pattern: "(?i)^" + regexp.QuoteMeta(prefix)})
+		names = append(names, r.Names...)
+	}
+	return names
+}
+
+// addCompletion lets shells complete --user, and the arguments that the help text calls USER or ROOM.
+func (r *remote) addCompletion(cmd *cobra.Command) {
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		if kinds := strings.Fields(cmd.Use)[1:]; len(args) < len(kinds) && cmd.Name() != "create" {
+			return r.completeName(cmd, kinds[len(args)], prefix), cobra.ShellCompDirectiveNoFileComp
+		}
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	_ = cmd.RegisterFlagCompletionFunc("user", func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		return r.completeName(cmd, "USER", prefix), cobra.ShellCompDirectiveNoFileComp
+	})
+}
+
+// shellSyntax finds what could mean something to a shell. Strangers choose names, so such a name is not offered.
+var shellSyntax = regexp.MustCompile(`[^\pL\pM\pN#._-]`)
+
+func (r *remote) completeName(cmd *cobra.Command, kinds, prefix string) []string {
+	if loadSettings(cmd) != nil {
+		return nil
+	}
+	c, err := r.dial(nil)
+	if err != nil {
+		return nil
+	}
+	defer c.Close()
+	return slices.DeleteFunc(namesAfter(cmd.Context(), c, r.login.user, kinds, strings.TrimLeft(prefix, `'"\`)), shellSyntax.MatchString)
+}
+
+// maxChoices is how many names a chat shows after Tab.
+const maxChoices = 20
+
+// complete returns what was typed with its last word completed. If there are several ways, it shows them.
+func (c *chat) complete(ctx context.Context, typed string) string {
+	word := typed[strings.LastIndexByte(typed, ' ')+1:]
+	var choices []string
+	switch {
+	case word == typed && (!c.speaks || strings.HasPrefix(word, "/")):
+		word = strings.TrimPrefix(word, "/")
+		choices = slices.DeleteFunc(slices.Sorted(maps.Keys(chatVerbs())), func(verb string) bool { return !strings.HasPrefix(verb, word) })
+	case strings.HasPrefix(word, "@"):
+		word = word[1:]
+		choices = namesAfter(ctx, c, c.name(), "USER", word)
+	default:
+		choices = namesAfter(ctx, c, c.name(), "USER|ROOM", word)
+	}
+	before := strings.TrimSuffix(typed, word)
+	switch len(choices) {
+	case 0:
+		return typed
+	case 1:
+		return before + choices[0] + " "
+	}
+	if common := commonPrefix(choices); len(common) > len(word) {
+		typed = before + common
+	}
+	if len(choices) > maxChoices {
+		choices = append(choices[:maxChoices], "…")
+	}
+	c.screen.note(strings.Join(choices, "  "))
+	return typed
+}
+
+func commonPrefix(words []string) string {
+	first, last := slices.Min(words), slices.Max(words)
+	for i, r := range first {
+		if !strings.HasPrefix(last[i:], string(r)) {
+			return first[:i]
+		}
+	}
+	return first
+}
