@@ -87,6 +87,10 @@ mutants: ## plant bugs, and check that a test catches each one; MUTANT=name plan
 bench: ## the benchmarks of all packages
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
+.PHONY: bench-search
+bench-search: ## search in ten million messages, in three minutes on a quiet machine
+	cd test && $(GO) test -run '^TestSearchSpeed$$' -count=1 -v -timeout 30m -searched 10000000
+
 .PHONY: bench-peers
 bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet machine
 	cd bench && $(GO) run -mod=mod .

@@ -8,7 +8,7 @@ import (
 )
 
 // bucket is a bucket of the checkpoint file. Each value begins with a CRC32C of the bucket's
-// name, the key and the rest of the value. Every read checks it.
+// name, the key and the rest of the value. It is checked before a value is shown or applied.
 type bucket struct {
 	name []byte
 	seed uint32 // checksum of the name

@@ -188,9 +188,12 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 	}
 	for key, value := first(); key != nil; key, value = c.Prev() {
 		s.ahead.Before(value)
-		h, text, err := openMessage(key, value)
-		if err != nil || !s.scan(binary.BigEndian.Uint64(key), &h, text) {
-			return r, err
+		h, text, ok := readHead(value[4:]) // the history checks the checksums of candidates
+		if !ok {
+			return r, bucketMail.malformed(key)
+		}
+		if !s.scan(binary.BigEndian.Uint64(key), &h, text) {
+			return r, nil
 		}
 	}
 	s.before = 0

@@ -111,3 +111,23 @@ func TestFoldChangesOnlyCapitals(t *testing.T) {
 		}
 	}
 }
+
+func BenchmarkSearch(b *testing.B) {
+	const rooms, messages = 200, 1 << 19
+	w := newWorld(b, 1)
+	for i := range rooms {
+		w.batch.Add(parley.Request{Command: parley.CreateRoom{Name: fmt.Sprint("#r", i), By: w.name(0)}})
+	}
+	const text = "The database answers again after the deploy of orders-api on web-17.example.org. Priya checks why disk 3 is full, see INC-4711."
+	for range messages / 4096 {
+		for range 4096 {
+			w.batch.Add(parley.Request{Command: parley.Send{From: w.name(0), To: fmt.Sprint("#r", w.rng.IntN(rooms)), Body: text[w.rng.IntN(50) : 70+w.rng.IntN(50)]}})
+		}
+		w.apply(w.encode())
+		w.checkpoint()
+	}
+	for b.Loop() {
+		w.f.search(parley.Search{By: w.name(0), Words: []string{"db-2", "timeout"}}, time.Hour)
+	}
+	b.ReportMetric(float64(b.Elapsed())/float64(b.N)/messages, "ns/message")
+}

@@ -77,7 +77,7 @@ const nextFrame = `new Promise(done => {
 // checkView checks what the page shows, in all sizes and colours. steps lead to it in each size.
 func (p person) checkView(name string, steps ...chromedp.Action[chromedp.Void]) {
 	p.t.Helper()
-	for _, size := range [][2]int64{{320, 640}, {390, 844}, {1440, 940}} {
+	for _, size := range [][2]int64{{320, 640}, {390, 844}, {820, 1180}, {1440, 940}} {
 		p.do(chromedp.EmulateViewport(size[0], size[1]), script(nextFrame))
 		p.do(steps...)
 		tree, err := chromedp.Call(p.tab, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
