@@ -26,7 +26,7 @@ import (
 const (
 	maxPost          = 8 << 20   // bytes after decompression: about 15,000 alerts of Alertmanager
 	maxPostOfUnknown = 512 << 10 // if the token is in the body, so that anybody can have sent it
-	smallPost        = 64 << 10  // larger posts take turns at one processor
+	smallPost        = 64 << 10  // such a post never waits for a larger one
 	postCopies       = 4         // how many times its size a post needs of memory
 )
 
@@ -119,12 +119,14 @@ func (p *program) read(limit int64) error {
 			return err
 		}
 	}
+	parser := p.g.smallPosts
 	if len(body) > smallPost {
-		if err := p.g.parsing.Acquire(p.r.Context(), p.address(), 1); err != nil {
-			return refusal(parley.CodeOverloaded, "%v", err)
-		}
-		defer p.g.parsing.Release(p.address(), 1)
+		parser = p.g.largePosts
 	}
+	if err := parser.Acquire(p.r.Context(), p.address(), 1); err != nil {
+		return refusal(parley.CodeOverloaded, "%v", err)
+	}
+	defer parser.Release(p.address(), 1)
 	p.sum = sha256.Sum256(body)
 	if p.post, err = post.Parse(body, p.r.Header.Get("Content-Type"), p.g.cfg.MaxBody); err != nil {
 		return refusal(parley.CodeBadRequest, "%v", err)

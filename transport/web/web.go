@@ -59,7 +59,8 @@ type Gateway struct {
 	conns   *transport.Listener
 	running sync.WaitGroup
 	drain   func()
-	parsing *fair.Semaphore
+
+	smallPosts, largePosts *fair.Semaphore // one of each is parsed at a time, so that Raft has a processor
 }
 
 // maxHeader is the maximum size of a request's header. net/http adds 4 KiB.
@@ -73,7 +74,8 @@ func New(cfg Config) *Gateway {
 	cfg.MaxFrame = cmp.Or(cfg.MaxFrame, 128<<10)
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, 64<<10)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	g := &Gateway{cfg: cfg, conns: transport.NewListener(), parsing: fair.NewSemaphore(1, "large posts")}
+	g := &Gateway{cfg: cfg, conns: transport.NewListener()}
+	g.smallPosts, g.largePosts = fair.NewSemaphore(1, "posts"), fair.NewSemaphore(1, "large posts")
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /parley.v1.ChatService/{method}", g.serveCall)
 	mux.HandleFunc("GET /watch", g.serveWatch)
