@@ -1,4 +1,4 @@
-# The image of one Parley node: the static binary and nothing else.
+# The image of one Parley node: the static binary, and no other program.
 #
 # It is built from golang:1.26. Where that image cannot be pulled,
 # deploy/base-image.sh makes a stand-in from the Go toolchain of this machine.
@@ -30,6 +30,8 @@ RUN mkdir -p /out/program/bin /out/state/data /out/state/certs \
 
 FROM scratch
 COPY --from=build /out/program/ /
+# The authorities that sign the certificates of push services.
+COPY --from=build /etc/ssl/certs/ /etc/ssl/certs/
 COPY --from=build --chown=65532:65532 /out/state/ /
 USER 65532:65532
 WORKDIR /data

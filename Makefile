@@ -79,6 +79,10 @@ matrix: ## each fault of the matrix once; ROW=names with commas (ROW=list lists 
 hostile: ## strangers attack a cluster in all ways: row strangers of the matrix
 	@$(MAKE) --no-print-directory matrix ROW=strangers
 
+.PHONY: push
+push: ## alerts in real time: dying leaders, urgent messages, 1,000 devices, Chromium; two minutes on a quiet machine
+	cd test && $(GO) test -run '^TestPush' -count=1 -v -long
+
 .PHONY: mutants
 mutants: ## plant bugs, and check that a test catches each one; MUTANT=name plants one
 	$(GO) run ./internal/lab/mutants -mutant '$(MUTANT)'

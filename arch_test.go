@@ -39,6 +39,7 @@ func levels() map[string]int {
 		"internal/transcript": 1, // a conversation as a document
 
 		"account":  2, // who may do what
+		"push":     2, // alerts to the devices of users
 		"watch":    2, // new messages to their readers
 		"wire/mux": 2, // both ends of a framed connection
 
@@ -63,18 +64,19 @@ func levels() map[string]int {
 		"examples/go": 5, // how to use the gRPC services
 
 		// The laboratory: only what tests need.
-		"internal/lab/wait":       -1, // how tests wait for events
-		"internal/lab/overlay":    -1, // other programs from the same source
-		"internal/lab/pages":      -1, // bbolt files with wrong page numbers
-		"internal/lab/netns":      0,  // networks of namespaces, whose links can be cut
-		"internal/lab/proxy":      0,  // TCP connections with faults
-		"internal/lab/faultfs":    0,  // disks with faults
-		"internal/lab/check":      1,  // the checkers
-		"internal/lab/bench/load": 1,  // what load generators share
-		"internal/lab/chaos":      2,  // load, failures and verdict
-		"internal/lab/bench":      2,  // measured load, over interfaces
-		"internal/lab/sim":        4,  // simulated clusters with faults
-		"internal/lab/mutants":    5,  // plants bugs
+		"internal/lab/wait":        -1, // how tests wait for events
+		"internal/lab/overlay":     -1, // other programs from the same source
+		"internal/lab/pages":       -1, // bbolt files with wrong page numbers
+		"internal/lab/pushservice": -1, // checks and decrypts Web Push
+		"internal/lab/netns":       0,  // networks of namespaces, whose links can be cut
+		"internal/lab/proxy":       0,  // TCP connections with faults
+		"internal/lab/faultfs":     0,  // disks with faults
+		"internal/lab/check":       1,  // the checkers
+		"internal/lab/bench/load":  1,  // what load generators share
+		"internal/lab/chaos":       2,  // load, failures and verdict
+		"internal/lab/bench":       2,  // measured load, over interfaces
+		"internal/lab/sim":         4,  // simulated clusters with faults
+		"internal/lab/mutants":     5,  // plants bugs
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 )
@@ -27,12 +28,19 @@ const (
 	// the newest one began, in milliseconds since 1970.
 	AttrFiring = "firing"
 
+	// AttrUrgent, with any value, asks for a confirmation. Until then the message rings each minute, for the
+	// members that it calls, or for all if it calls none. The sender needs a login.
+	AttrUrgent = "urgent"
+
 	// Only the cluster sets these. It ignores them in a new message.
 	AttrCalls  = "calls"  // the members that a message in a room calls, or Everybody, with spaces between them
 	AttrEdited = "edited" // in History: the ID of the edit whose text the message has
 	AttrAgain  = "again"  // the edit adds alerts, so it counts as a new message
 	AttrHook   = "hook"   // the ID of the webhook's token
 )
+
+// UrgentFor is how long an urgent message rings at most.
+const UrgentFor = 30 * time.Minute
 
 // Everybody stands for all members of a room, as in "@all". No user has this name.
 const Everybody = "all"
@@ -46,6 +54,8 @@ const (
 	// KindEdit has a new text for the sender's message in AttrRe. A message has at most 20 edits. An edit
 	// with the present text has no effect. If the message is taken back, its edits lose their bodies.
 	KindEdit = "edit"
+	// KindConfirm confirms the urgent message in AttrRe. The sender needs a login. The body becomes "confirmed".
+	KindConfirm = "confirm"
 
 	// Only the cluster makes these.
 	KindRedacted = "redacted" // a message that was taken back; it has no body
@@ -95,6 +105,15 @@ func (a Attributes) Calls(user string) bool {
 
 // Kind returns the kind of the message, "" for an ordinary message.
 func (a Attributes) Kind() string { return a.Get(AttrKind) }
+
+// IsText returns whether a message stands for itself, other than reactions or edits.
+func (a Attributes) IsText() bool {
+	kind := a.Kind()
+	return kind == "" || kind == KindNotice || kind == KindAction
+}
+
+// Urgent returns whether a message asks for a confirmation; see [AttrUrgent].
+func (a Attributes) Urgent() bool { return a.Get(AttrUrgent) != "" }
 
 // Map returns all values by their keys.
 func (a Attributes) Map() map[string]string {

@@ -114,6 +114,9 @@ type Policy struct {
 	Registration RegistrationMode
 	Tokens       uint32 // maximum number of tokens for each user; 0: 32
 	Invites      uint32 // maximum number of invitations with uses left; 0: 10,000
+
+	PushHosts PushHosts // "": the cluster sends no alerts
+	PushText  bool      // alerts have the beginning of the text, not only who wrote and where
 }
 
 // WithDefaults returns the policy with the default for every limit that is 0.

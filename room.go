@@ -34,6 +34,7 @@ type RoomSettings struct {
 	KeepDays     uint32 // messages are deleted after so many days; 0: never because of their age
 
 	ModeratorsCallAll bool // "@all" calls the members only if a moderator or an owner says it
+	ModeratorsUrgent  bool // only moderators and owners can send urgent messages
 }
 
 // Room describes a room.

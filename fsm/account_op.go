@@ -212,6 +212,9 @@ func (o *op) fillAccount(c parley.Command) (rep reply) {
 		if c.Policy.Auth > parley.AuthRequired || c.Policy.Registration > parley.RegistrationInvite || c.Policy.Tokens > maxTokens {
 			return reply{code: parley.CodeBadRequest, reason: reasonPolicy}
 		}
+		if !c.Policy.PushHosts.Valid() {
+			return reply{code: parley.CodeBadRequest, reason: reasonPushHosts}
+		}
 	case parley.AddInvite:
 		o.kind, a.invite = opAddInvite, c.Invite.Hash
 		a.left = invite{uses: max(c.Invite.Uses, 1), expires: stampOf(c.Invite.Expires)}

@@ -55,6 +55,8 @@ func perform(st *state, o *op) reply {
 		st.version.Store(max(st.version.Load(), o.version))
 	case opSetProfile:
 		return setProfile(st, o)
+	case opProgress:
+		st.storeProgress(o.progress)
 	case opMark:
 		return mark(st, o)
 	case opTrimRoom:
@@ -121,7 +123,7 @@ func remove(st *state, o *op) reply {
 }
 
 func send(st *state, o *op) reply {
-	if st.limits.DiskFull && (!o.redacts() || len(o.text) > o.from+o.attr) {
+	if st.limits.DiskFull && (!o.redacts() || len(o.text) > o.from+o.attr) && st.confirms(o) == 0 {
 		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
 	}
 	st.nameSender(o)
@@ -184,6 +186,7 @@ func send(st *state, o *op) reply {
 	if r == nil {
 		st.keepTalks(o, box)
 	}
+	st.noteMessage(o)
 	return reply{reason: reasonMessage, value: o.pos}
 }
 
@@ -191,7 +194,7 @@ func send(st *state, o *op) reply {
 // returns done if the reply is the answer, and nothing is to be stored.
 func (st *state) prepare(o *op, box *mailbox, r *room) (rep reply, done bool) {
 	if r != nil {
-		if rep := r.speak(st.senderIn(r, o), o.redacts()); rep.code != parley.CodeOK {
+		if rep := r.speak(st.senderIn(r, o), o.redacts() || st.confirms(o) != 0); rep.code != parley.CodeOK {
 			return rep, true
 		}
 		st.chooseCalled(o, r)
@@ -201,12 +204,16 @@ func (st *state) prepare(o *op, box *mailbox, r *room) (rep reply, done bool) {
 		st.signHook(o)
 	}
 	switch kind := o.attributes().Kind(); {
+	case o.attributes().Urgent():
+		rep = st.refuseUrgent(o, r)
+	case kind == parley.KindConfirm:
+		rep = st.refuseConfirmation(o)
 	case kind == parley.KindEdit:
 		return st.prepareEdit(o)
 	case hook && kind == parley.KindNotice && o.attributes().Get(parley.AttrKey) != "":
 		return st.prepareKeyed(o, box)
 	}
-	return reply{}, false
+	return rep, rep.code != parley.CodeOK
 }
 
 func ack(st *state, o *op) reply {

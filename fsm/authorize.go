@@ -166,7 +166,10 @@ func performAccount(st *state, o *op) reply {
 	case opSetDisabled:
 		return setDisabled(st, o)
 	case opSetPolicy:
-		st.policy = a.policy
+		was := st.alerting()
+		if st.policy = a.policy; st.alerting() != was {
+			st.restartAlerts()
+		}
 		st.revision.Add(1)
 	case opAddInvite:
 		key := inviteKey(a.invite)
@@ -198,6 +201,7 @@ func storePassword(st *state, o *op) reply {
 	}
 	if now.verifier == "" {
 		now.protected, now.changed = o.pos, o.pos
+		st.dropDevices(o.name)
 	} else if !o.account.rehash {
 		now.changed = o.pos
 	}
@@ -272,7 +276,11 @@ func revokeToken(st *state, o *op) reply {
 	if id != 0 && len(ended) == 0 {
 		return reply{code: parley.CodeNoSuchToken}
 	}
+	if id == 0 && o.as.kind == asAdmin { // the account may have been stolen
+		st.dropDevices(o.name)
+	}
 	for _, copy := range ended {
+		st.dropItem(o.name, parley.ItemDevice+copy.hash.ID().String())
 		if copy.isHook() {
 			st.removeTokens(copy.room, func(t token) bool { return t.hash == copy.hash })
 		}

@@ -79,7 +79,8 @@ func (o *op) setAttributes(changes map[string]string) {
 func (o *op) redacts() bool { return o.attributes().Kind() == parley.KindRedaction }
 
 // findSubject returns the message that o edits or takes back, as the sender of o keeps it. pos is 0 if
-// there is none. Redactions cannot be taken back, because they would fill a full disk.
+// there is none. Redactions cannot be taken back, because they would fill a full disk. Nor can confirmations, because
+// others rely on them.
 func (st *state) findSubject(o *op) (box *mailbox, pos uint64, m parley.Message) {
 	id, _ := parley.ParseMessageID(o.attributes().Get(parley.AttrRe))
 	if box = st.mailboxOf(o.speaker(), o.name); isRoom(o.as.name) {
@@ -94,7 +95,7 @@ func (st *state) findSubject(o *op) (box *mailbox, pos uint64, m parley.Message)
 	}
 	pos = st.directory.position(box, i)
 	switch m = st.publicAt(pos); m.Attributes.Kind() {
-	case parley.KindRedacted, parley.KindRedaction:
+	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm:
 		return nil, 0, m
 	case parley.KindEdit: // it is taken back with its message, or alone if it has outlived that
 		if !o.redacts() || m.Body == "" || st.directory.upTo(box, st.message(pos, nil).edits) > 0 {
@@ -144,6 +145,7 @@ func (st *state) redact(o *op, id uint64) {
 
 // redactAt takes one copy of a message back. The next checkpoint overwrites its text.
 func (st *state) redactAt(pos uint64) {
+	st.closeUrgent(parley.MessageID(pos &^ copies))
 	if !st.redacted[pos] {
 		st.redacted[pos] = true
 		st.active.redacted = append(st.active.redacted, pos)
@@ -236,14 +238,14 @@ func countUnread(messages []parley.Message, user string, read parley.MessageID) 
 	calls := make(map[parley.MessageID]bool) // of each unread message
 	for _, m := range messages {
 		switch kind := m.Attributes.Kind(); {
-		case m.ID <= read, kind == parley.KindReaction, kind == parley.KindRedaction, kind == parley.KindRedacted:
+		case m.ID <= read, kind == parley.KindReaction, kind == parley.KindConfirm, kind == parley.KindRedaction, kind == parley.KindRedacted:
 		case kind == parley.KindEdit:
 			id, _ := parley.ParseMessageID(m.Attributes.Get(parley.AttrRe))
 			if _, unread := calls[id]; m.From != user && m.Body != "" && (unread || id > read || m.Attributes.Get(parley.AttrAgain) != "") {
 				calls[id] = m.Attributes.Calls(user)
 			}
 		case m.From != user:
-			calls[m.ID] = m.Attributes.Calls(user)
+			calls[m.ID] = m.Attributes.Calls(user) || m.Attributes.Urgent()
 		case kind != parley.KindNotice: // a person who answers has read, but a person's script has not
 			read = m.ID
 			clear(calls)

@@ -59,6 +59,7 @@ const (
 	costRead    = 8
 	costName    = 48
 	costItem    = 64
+	costDevice  = 1024 // beside its item, for the notes about its alerts
 	costSession = 160
 	costReply   = 16
 	costMessage = 500             // 100 on disk. But each needs 16 bytes of memory, which is more scarce

@@ -91,6 +91,10 @@ func (o *op) fill(r parley.Request) (rep reply) {
 				o.sender = from.Key
 			}
 		}
+		if c.Attributes.Kind() == parley.KindConfirm { // it has no text of its sender, because nobody can take it back
+			c.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindConfirm, parley.AttrRe: c.Attributes.Get(parley.AttrRe)})
+			c.Body = "confirmed" // for clients that show only bodies
+		}
 		c.Attributes = loggedAttributes(c)
 		o.text, o.from, o.attr, o.body = c.From+string(c.Attributes), len(c.From), len(c.Attributes), c.Body
 		o.kind = opSend
@@ -146,6 +150,8 @@ func checkTexts(c parley.Send) reply {
 		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: maxText, size: clip(len(c.Body))}
 	case !utf8.ValidString(c.Body):
 		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
+	case c.Attributes.Urgent() && !c.Attributes.IsText():
+		return reply{code: parley.CodeBadText, reason: reasonUrgentKind}
 	case !c.Attributes.Valid():
 		return reply{code: parley.CodeBadText, reason: reasonAttributes}
 	}

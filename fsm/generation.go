@@ -99,6 +99,7 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	st.generation = index
 	conf := raft.Configuration{Servers: []raft.Server{server}}
 	st.raftMeta = raftMeta{index: index, term: 1, confIndex: index, conf: string(raft.EncodeConfiguration(conf))}
+	st.restartAlerts() // the previous cluster has sent them
 	f.applied.advance(index)
 	return nil
 }
@@ -121,6 +122,9 @@ func (st *state) revokeTokens() error {
 				return bucketRecords.malformed(k)
 			}
 			if len(l.tokens) > 0 {
+				for _, t := range l.tokens {
+					st.dropItem(name, parley.ItemDevice+t.hash.ID().String())
+				}
 				l.tokens = nil
 				revoked[name] = l
 			}

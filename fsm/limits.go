@@ -41,6 +41,8 @@ const (
 	maxItemKey     = 128      // bytes of a key in a profile
 	maxProfile     = 64 << 10 // bytes of a user's profile
 	maxProfiles    = 64 << 20 // bytes of all profiles, which are in memory
+	maxDevices     = 10       // of one user
+	maxUrgent      = 10_000   // open urgent messages in the cluster
 	maxEdits       = 20       // of one message
 	maxLaterEdits  = 10_000   // of later messages; an edit moves them in links.versions, also when a node starts
 	maxKeys        = 4000     // messages of a room that parley.AttrKey finds: the newest ones
@@ -138,6 +140,18 @@ func (st *state) editShare(o *op, box *mailbox) uint64 {
 		}
 	}
 	return o.as.share(limit)
+}
+
+// urgentShare is how many open urgent messages one sender can have, if the cluster has so many. A half of
+// maxUrgent is for senders who have none.
+func urgentShare(open int) uint64 {
+	switch {
+	case open < maxUrgent/2:
+		return 20
+	case open < maxUrgent:
+		return 1
+	}
+	return 0
 }
 
 // hookShare is the share of a member in maxHooks. A quarter is for moderators.

@@ -42,7 +42,8 @@ const (
 	opMark     opKind = 22 // name, conversation, id
 	opTrimRoom opKind = 23 // name
 
-	opSetProfile opKind = 27 // name, item
+	opSetProfile opKind = 27 // name, item, shown
+	opProgress   opKind = 30 // progress
 	opErase      opKind = 25 // erasure
 )
 
@@ -55,7 +56,7 @@ type op struct {
 	answered uint64
 
 	name         string // folded name of the user or the room that the command is about
-	shown        string // shown name of a new user or room
+	shown        string // shown name of a new user or room; host of a device
 	conversation string // folded name of the room or the other user
 
 	from   int    // length of the sender's name in text
@@ -78,6 +79,7 @@ type op struct {
 	account   *accountOp
 	room      *roomOp
 	item      *profileItem
+	progress  *Progress
 	erasure   *Erasure
 }
 
@@ -112,6 +114,9 @@ func (o *op) append(dst []byte) []byte {
 		dst = appendBool(dst, o.rooms)
 	case opSetProfile:
 		dst = appendString(appendString(appendString(dst, o.name), o.item.key), o.item.value)
+		dst = appendString(dst, o.shown)
+	case opProgress:
+		dst = o.progress.append(dst)
 	case opMark:
 		dst = binary.AppendUvarint(appendString(appendString(dst, o.name), o.conversation), uint64(o.id))
 	case opDelete, opTrimRoom:
@@ -170,9 +175,11 @@ func (o *op) read(r *reader) (known bool) {
 		o.id, o.rooms = parley.MessageID(r.uvarint()), r.bool()
 	case opSetProfile:
 		o.name, o.item = readName(r), &profileItem{r.string(maxItemKey), r.string(maxProfile)}
-		if o.item.key == "" {
+		if o.shown = r.string(maxNodeText); o.item.key == "" {
 			r.fail()
 		}
+	case opProgress:
+		o.progress = readProgress(r)
 	case opMark:
 		o.name, o.conversation = readName(r), readName(r)
 		o.id = parley.MessageID(r.uvarint())

@@ -11,8 +11,9 @@ import (
 // profiles has the items that clients keep for each user. bucketRecords has a record for each item,
 // so a small command never writes a large profile again.
 type profiles struct {
-	of    map[string]profile // by folded name
-	space uint64
+	of      map[string]profile // by folded name
+	devices map[string]int     // how many each user has; users without one are left out
+	space   uint64
 }
 
 type profile struct {
@@ -28,7 +29,11 @@ func (it profileItem) space() uint64 {
 	if it.value == "" {
 		return 0
 	}
-	return costItem + uint64(len(it.key)+len(it.value))
+	size := costItem + uint64(len(it.key)+len(it.value))
+	if it.isDevice() {
+		size += costDevice
+	}
+	return size
 }
 
 // find returns the place of a key, and the space that its item uses. That is 0 if there is no such item.
@@ -38,6 +43,14 @@ func (p profile) find(key string) (i int, space uint64) {
 		return i, 0
 	}
 	return i, p.items[i].space()
+}
+
+// get returns the value of an item, or "".
+func (p profile) get(key string) string {
+	if i, space := p.find(key); space > 0 {
+		return p.items[i].value
+	}
+	return ""
 }
 
 // set stores an item, or deletes it if it has no value. The strings are kept.
@@ -58,6 +71,9 @@ func (all *profiles) set(user string, it profileItem) {
 	if all.of[user] = p; len(p.items) == 0 {
 		delete(all.of, user)
 	}
+	if all.devices[user] = len(p.devices()); all.devices[user] == 0 {
+		delete(all.devices, user)
+	}
 }
 
 func (o *op) fillProfile(c parley.SetProfile) reply {
@@ -70,10 +86,16 @@ func (o *op) fillProfile(c parley.SetProfile) reply {
 		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
 	}
 	o.item = &profileItem{c.Item, c.Value}
+	if rep := o.checkItem(); rep.code != parley.CodeOK {
+		return rep
+	}
 	return o.fillUser(opSetProfile, c.User)
 }
 
 func setProfile(st *state, o *op) reply {
+	if rep := st.refuseDevice(o); rep.code != parley.CodeOK {
+		return rep
+	}
 	p := st.profiles.of[o.name]
 	_, was := p.find(o.item.key)
 	more := max(o.item.space(), was) - was
@@ -93,14 +115,23 @@ func setProfile(st *state, o *op) reply {
 }
 
 func (st *state) putItem(user string, it profileItem) {
-	st.profiles.set(strings.Clone(user), it)
+	was := st.alerting()
+	if st.profiles.set(strings.Clone(user), it); st.alerting() != was {
+		st.restartAlerts()
+	}
 	st.putPlain(profileKey(user, it.key), it.value)
+}
+
+func (st *state) dropItem(user, key string) {
+	if st.profiles.of[user].get(key) != "" {
+		st.putItem(user, profileItem{key: key})
+	}
 }
 
 // dropProfile deletes the profile of a deleted user.
 func (st *state) dropProfile(user string) {
 	for _, it := range slices.Backward(st.profiles.of[user].items) {
-		st.putItem(user, profileItem{key: it.key})
+		st.dropItem(user, it.key)
 	}
 }
 
@@ -122,7 +153,7 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 	if box == nil {
 		return parley.Result{Code: parley.CodeNoSuchUser}
 	}
-	p := &parley.Profile{Items: make(map[string]string)}
+	p := &parley.Profile{Items: make(map[string]string), PushKey: f.st.publicPushKey()}
 	for _, it := range f.st.profiles.of[user].items {
 		p.Items[it.key] = it.value
 	}

@@ -20,7 +20,7 @@ func newBucket(name string) bucket {
 
 // The buckets and their keys.
 var (
-	bucketRecords   = newBucket("accounts")                                                                         // loginKey, inviteKey, roomKey, memberKey and profileKey
+	bucketRecords   = newBucket("accounts")                                                                         // loginKey, inviteKey, roomKey, memberKey, profileKey and keyAlerts
 	bucketMail      = newBucket("mail")                                                                             // mailKey
 	bucketMeta      = newBucket("meta")                                                                             // see below
 	bucketNodes     = newBucket("nodes")                                                                            // node ID

@@ -68,6 +68,19 @@ const (
 	reasonLaterEdits reason = 89
 	reasonTokenTaken reason = 76
 
+	reasonPushHosts    reason = 120
+	reasonDevice       reason = 121
+	reasonDeviceHost   reason = 122
+	reasonDevices      reason = 123
+	reasonQuiet        reason = 124
+	reasonUrgentLogin  reason = 125
+	reasonUrgentRole   reason = 126
+	reasonUrgentAll    reason = 127
+	reasonUrgentKind   reason = 128
+	reasonUrgentOpen   reason = 129
+	reasonConfirmLogin reason = 130
+	reasonNotUrgent    reason = 131
+
 	reasonItemKey  reason = 105
 	reasonProfile  reason = 106
 	reasonProfiles reason = 107
@@ -125,6 +138,19 @@ var reasonTexts = map[reason]string{
 	reasonNameRoom:     name.ErrRoom.Error(),
 	reasonNameScripts:  name.ErrScripts.Error(),
 	reasonNameReserved: name.ErrReserved.Error(),
+
+	reasonPushHosts:    fmt.Sprintf("push hosts must be like browsers, ntfy.example.org, 10.0.0.5:8080 or *.example.org, in small letters, and have at most %d bytes", parley.MaxPushHosts),
+	reasonDevice:       "a device must be JSON of at most 2048 bytes, with an http or https URL as its endpoint, and with valid keys or none",
+	reasonDeviceHost:   "the cluster may not send alerts to this host: an administrator can allow it with 'parley admin policy push-hosts'",
+	reasonDevices:      "limit of {value} devices for each user reached: remove one with 'parley notify remove'",
+	reasonQuiet:        "quiet hours must be two times and a time zone, such as 22:00-07:00 Europe/Berlin",
+	reasonUrgentLogin:  "an urgent message needs a login with a password or a token: set a password with 'parley passwd'",
+	reasonUrgentRole:   "only moderators and owners can send urgent messages in this room",
+	reasonUrgentAll:    "only moderators and owners can call everybody in this room: name somebody with @ in an urgent message",
+	reasonUrgentKind:   "a message of this kind cannot be urgent",
+	reasonUrgentOpen:   "limit of {value} urgent messages without a confirmation for each sender reached: confirm one, or wait until it has rung for 30 minutes",
+	reasonConfirmLogin: "a confirmation needs a login with a password or a full token: set a password with 'parley passwd'",
+	reasonNotUrgent:    "this conversation has no urgent message with this ID",
 
 	reasonItemKey:  fmt.Sprintf("a key in a profile must be valid UTF-8 with 1 to %d bytes", maxItemKey),
 	reasonProfile:  fmt.Sprintf("limit of %d bytes in the profile of a user reached: delete an item", maxProfile),

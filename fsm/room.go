@@ -145,14 +145,17 @@ func (r *roomOp) appendSettings(dst []byte) []byte {
 	if r.settings.ModeratorsCallAll {
 		flags |= 4
 	}
+	if r.settings.ModeratorsUrgent {
+		flags |= 8
+	}
 	dst = append(appendBool(dst, r.settings.InviteOnly), flags)
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.settings.KeepMessages)), uint64(r.settings.KeepDays))
 }
 
 func readSettings(r *reader) parley.RoomSettings {
-	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.small(7)
+	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.small(15)
 	return parley.RoomSettings{
-		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsCallAll: flags&4 != 0,
+		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsCallAll: flags&4 != 0, ModeratorsUrgent: flags&8 != 0,
 		KeepMessages: uint32(r.small(1<<32 - 1)), KeepDays: uint32(r.small(1<<32 - 1)),
 	}
 }
@@ -323,13 +326,13 @@ func mayChange(r *room, by, was, role parley.RoomRole, self bool) bool {
 	return by == parley.RoomModerator && was < parley.RoomModerator && role < parley.RoomMember
 }
 
-// speak returns a refusal if a user cannot speak in the room. redacts says that the user only
-// deletes a message.
-func (r *room) speak(user member, redacts bool) reply {
+// speak returns a refusal if a user cannot speak in the room. silent says that the user only
+// deletes or confirms a message.
+func (r *room) speak(user member, silent bool) reply {
 	switch role := user.role; {
 	case role < parley.RoomMember:
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
-	case r.settings.Moderated && role < parley.RoomModerator && !redacts:
+	case r.settings.Moderated && role < parley.RoomModerator && !silent:
 		return reply{code: parley.CodePermissionDenied, reason: reasonModerated}
 	}
 	return reply{}

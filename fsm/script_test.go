@@ -133,6 +133,10 @@ func (s *script) line(line string) string {
 	case "alert": // #ROOM KEY FIRING/NEWEST TEXT
 		values := map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrKey: w[2], parley.AttrFiring: strings.ReplaceAll(w[3], "/", " ")}
 		r.Command = parley.Send{To: w[1], Body: strings.Join(w[4:], " "), Attributes: parley.MakeAttributes(values)}
+	case "urgent": // FROM TO TEXT
+		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " "), Attributes: "urgent=true\n"}
+	case "pushhosts":
+		r.Command = parley.SetPolicy{Policy: parley.Policy{PushHosts: parley.PushHosts(w[1])}}
 	case "setprofile": // USER KEY VALUE
 		r.Command = parley.SetProfile{User: w[1], Item: w[2], Value: w[3]}
 	case "mark":
@@ -216,6 +220,11 @@ func (s *script) other(w []string) string {
 		return s.result(s.f.inbox(q))
 	case "tokens":
 		return s.tokens(w[1])
+	case "progress": // UPTO KEY NOTE
+		b.AddProgress(Progress{UpTo: parley.MessageID(s.pos(w[1])), Key: w[2], Notes: []Item{{w[3], w[3]}}})
+		return s.apply(&b)
+	case "alerts":
+		return s.alerts()
 	case "profile":
 		return s.result(s.f.getProfile(parley.GetProfile{User: w[1]}))
 	case "rooms":
@@ -275,7 +284,7 @@ func (s *script) other(w []string) string {
 func (s *script) settings(w []string) parley.RoomSettings {
 	messages, days, _ := strings.Cut(w[1], "/")
 	return parley.RoomSettings{
-		InviteOnly: w[0] == "invite", Moderated: w[0] == "moderated", ModeratorsCallAll: w[0] == "calm", KeepMessages: uint32(s.num(messages)), KeepDays: uint32(s.num(cmp.Or(days, "0"))), Topic: strings.Join(w[2:], " "),
+		InviteOnly: w[0] == "invite", Moderated: w[0] == "moderated", ModeratorsCallAll: w[0] == "calm", ModeratorsUrgent: w[0] == "serene", KeepMessages: uint32(s.num(messages)), KeepDays: uint32(s.num(cmp.Or(days, "0"))), Topic: strings.Join(w[2:], " "),
 	}
 }
 

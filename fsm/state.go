@@ -39,6 +39,7 @@ type state struct {
 	made     map[parley.Incarnation]int // how many rooms each user has created, and nobody has deleted
 	profiles profiles
 	talks
+	alerts
 	links    allLinks
 	edits    uint64            // in all links
 	redacted map[uint64]bool   // positions of messages that were taken back in the two deltas
@@ -59,13 +60,14 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		db: db, directory: c.directory, older: newDelta(0), active: newDelta(1),
 		raftMeta: c.raftMeta, counts: c.counts, policyMeta: c.policyMeta, limits: c.limits,
 		nodes: c.nodes, rooms: c.rooms, members: c.members, history: c.history, joined: c.joined, made: c.made, talks: c.talks,
-		links: c.links, edits: c.edits, redacted: make(map[uint64]bool), profiles: c.profiles,
+		links: c.links, edits: c.edits, redacted: make(map[uint64]bool), profiles: c.profiles, alerts: c.alerts,
 		logins: make(map[string]*login), revision: revision, version: version,
 	}
 	version.Store(c.version)
 	st.older.raftMeta, st.older.stored = c.raftMeta, true
 	st.older.from, st.active.from = st.next(), st.next()
 	st.loadSessions(c.sessions)
+	st.loadNews()
 	return st
 }
 
@@ -134,6 +136,7 @@ func (st *state) removeMailbox(box *mailbox) {
 	c.deleted = true
 	st.addName(c)
 	st.dropLogin(c.name)
+	st.closeUrgentIn(c.name)
 	st.directory.remove(box)
 	st.mailboxes--
 }

@@ -30,11 +30,13 @@ type contents struct {
 	edits     uint64
 	profiles  profiles
 	talks
+	alerts
 }
 
 func newContents() contents {
 	return contents{
-		profiles: profiles{of: make(map[string]profile)},
+		profiles: profiles{of: make(map[string]profile), devices: make(map[string]int)},
+		alerts:   alerts{notes: make(map[string]string)},
 		nodes:    make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
 		directory: newDirectory(), rooms: make(map[string]*room), joined: make(map[string][]string),
 		links: make(allLinks), made: make(map[parley.Incarnation]int), talks: talks{talksOf: make(map[string][]string)},

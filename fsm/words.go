@@ -92,6 +92,15 @@ func (o *op) does() string {
 		return "sets the limits" + fields(*o.limits)
 	case opSetVersion:
 		return fmt.Sprintf("raises the version of the state to %d", o.version)
+	case opProgress:
+		p := o.progress
+		if p.Key != "" {
+			return "sets the keys for Web Push"
+		}
+		return "stores the progress of alerts" + fields(struct {
+			UpTo        parley.MessageID
+			Notes, Gone int
+		}{p.UpTo, len(p.Notes), len(p.Gone)})
 	case opTrimRoom:
 		return "deletes old messages of " + o.name
 	case opErase:

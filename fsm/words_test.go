@@ -17,6 +17,8 @@ func TestWords(t *testing.T) {
 	b.Add(parley.Request{Command: parley.Mark{User: "ann", Conversation: "#ops", UpTo: 1 << 40}})
 	b.Add(parley.Request{Command: parley.Send{To: "#ops", Body: "👍", Attributes: "kind=reaction\nre=000000001c000\n"}})
 	b.Add(parley.Request{Command: parley.SetProfile{User: "ann", Item: "device", Value: "a key"}})
+	b.AddProgress(Progress{Key: "a key"})
+	b.AddProgress(Progress{UpTo: 1 << 40, Notes: []Item{{"k", "v"}}, Gone: []Gone{{"ann", Item{"device:1", "a key"}}}})
 	b.AddTrimRoom("#ops")
 	b.AddErase(Erasure{Positions: []uint64{1 << 16, 2 << 16}, Stored: 10})
 	entry := b.Encode(epoch)

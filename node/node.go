@@ -10,6 +10,7 @@
 //	hub            delivers events to watches; its goroutine runs only while there are events (package watch)
 //	follow         keeps track of who leads (leader.go)
 //	lead           the leader's duties: limits, nodes, learners, old messages of rooms (duties.go)
+//	alert          the leader sends alerts to the devices of users (alerts.go, package push)
 //	boot           bootstraps or joins, then ends (boot.go)
 //	crashes        starts an election when the leader has crashed (crash.go)
 //	housekeeping   bounds the log, and watches the space on the disk (disk.go)
@@ -36,6 +37,7 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/node/internal/link"
 	"github.com/parley-chat/parley/node/internal/store"
+	"github.com/parley-chat/parley/push"
 	"github.com/parley-chat/parley/watch"
 )
 
@@ -67,6 +69,7 @@ type Node struct {
 	proposer    *proposer
 	notices     *notices
 	hub         *watch.Hub
+	push        *push.Sender
 	lists       *fair.Share // of the processors, for pages of names
 	overviews   *fair.Share // the same for lists of conversations and of members
 	reads       *rounds     // of this node as the leader
@@ -261,6 +264,7 @@ func (n *Node) start(empty bool) {
 	n.asks = &rounds{n: n, find: func() (uint64, error) { return n.askLeader(ctx) }}
 	n.proposer = newProposer(n)
 	n.notices = newNotices(n)
+	n.push = push.New(push.Config{State: n.fsm, Now: n.Now, Logger: n.log, Metrics: n.meters.reg})
 	n.meters.watch(n)
 	n.refreshLeader()
 	n.bar()
@@ -269,6 +273,7 @@ func (n *Node) start(empty bool) {
 	n.background(func() { n.notices.run(ctx) })
 	n.background(func() { n.follow(ctx) })
 	n.background(func() { n.lead(ctx) })
+	n.background(func() { n.alert(ctx) })
 	n.background(func() { n.crashes(ctx) })
 	n.background(func() { n.housekeeping(ctx) })
 	n.background(func() { n.askPeers(ctx) })

@@ -137,6 +137,8 @@ func sizeOf(c parley.Command) int {
 		size += len(c.From) + len(c.Body) + len(c.Attributes)
 	case parley.SetProfile:
 		size += len(c.Item) + len(c.Value)
+	case parley.SetPolicy:
+		size += len(c.Policy.PushHosts)
 	case parley.Mark:
 		size += len(c.Conversation)
 	case parley.CreateRoom:

@@ -30,6 +30,7 @@ const (
 	oldCopy
 	nodeLags
 	certificateEnds
+	alertsFail
 	diskSlow
 	clockWrong
 	chatOpen
@@ -43,6 +44,9 @@ func (n *Node) warnings() (all []warning) {
 	}
 	for _, text := range n.cfg.Warnings() {
 		all = append(all, warning{certificateEnds, text})
+	}
+	for _, text := range n.push.Warnings() {
+		all = append(all, warning{alertsFail, text})
 	}
 	if text := n.diskWarning(); text != "" {
 		all = append(all, warning{diskFull, text})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -92,6 +93,8 @@ type AdminPolicy struct {
 	Registration string `json:"registration"`
 	Tokens       uint32 `json:"tokens"`
 	Invites      uint32 `json:"invites"`
+	PushHosts    string `json:"push_hosts"`
+	PushText     bool   `json:"push_text"`
 	// WithoutPassword is how many users cannot log in where passwords are required.
 	WithoutPassword uint64 `json:"users_without_password"`
 }
@@ -274,7 +277,7 @@ func (v *server) policy(ctx context.Context, a AdminArgs) (any, error) {
 			return nil, err
 		}
 	}
-	return AdminPolicy{p.Auth.String(), p.Registration.String(), p.Tokens, p.Invites, v.node.UsersWithoutPassword()}, nil
+	return AdminPolicy{p.Auth.String(), p.Registration.String(), p.Tokens, p.Invites, string(p.PushHosts), p.PushText, v.node.UsersWithoutPassword()}, nil
 }
 
 func setPolicy(p *parley.Policy, key, value string) error {
@@ -293,9 +296,15 @@ func setPolicy(p *parley.Policy, key, value string) error {
 		p.Tokens = uint32(number)
 	case key == "invites" && isNumber:
 		p.Invites = uint32(number)
+	case key == "push-hosts" && value == "none":
+		p.PushHosts = ""
+	case key == "push-hosts":
+		p.PushHosts = parley.PushHosts(strings.Join(strings.Fields(strings.ReplaceAll(value, ",", " ")), " "))
+	case key == "push-text" && (value == "on" || value == "off"):
+		p.PushText = value == "on"
 	default:
 		return parley.Errorf(parley.CodeBadRequest,
-			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N", key, value)
+			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, push-hosts HOSTS or none, push-text on or off", key, value)
 	}
 	return nil
 }

@@ -127,12 +127,14 @@ func (d *fields) invite() parley.Invite {
 
 func appendPolicy(b []byte, p *parley.Policy) []byte {
 	b = append(b, byte(p.Auth), byte(p.Registration))
+	b = appendBool(appendRaw(b, string(p.PushHosts)), p.PushText)
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(p.Tokens)), uint64(p.Invites))
 }
 
 func (d *fields) policy() parley.Policy {
 	return parley.Policy{
 		Auth: parley.AuthMode(d.byte()), Registration: parley.RegistrationMode(d.byte()),
+		PushHosts: parley.PushHosts(d.raw()), PushText: d.bool(),
 		Tokens: d.uint32(), Invites: d.uint32(),
 	}
 }

@@ -31,7 +31,7 @@ func samples() []sample {
 		{ID: id + 1},
 	}
 	hash := parley.Hash{1, 2, 3, 4, 5, 6, 7, 8, 31: 32}
-	policy := parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, Tokens: 8, Invites: 300}
+	policy := parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, Tokens: 8, Invites: 300, PushHosts: "browsers", PushText: true}
 	room := parley.Room{
 		Name: "#ops", Settings: parley.RoomSettings{Topic: "disks", InviteOnly: true, KeepMessages: 300},
 		Members: []parley.RoomMembership{{User: "ann", Role: parley.RoomOwner}}, Messages: 2, Bytes: 300,
@@ -82,7 +82,7 @@ func samples() []sample {
 		{"do set profile", do(parley.SetProfile{User: "ann", Item: "muted:#ops", Value: "yes"})},
 		{"get search", Frame{Kind: KindGet, ID: 7, Query: parley.Search{By: "ann", Words: []string{"db-2", "down"}, From: "bob", In: "#ops", Since: msgs[0].Time, Before: id, Limit: 50}}},
 		{"get profile", Frame{Kind: KindGet, ID: 7, Query: parley.GetProfile{User: "ann"}}},
-		{"result profile", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Profile: &parley.Profile{Items: map[string]string{"a": "1", "b": "2"}, Rooms: 9}}}},
+		{"result profile", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Profile: &parley.Profile{Items: map[string]string{"a": "1", "b": "2"}, Rooms: 9, PushKey: "k"}}}},
 		{"result summaries", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Rooms: []parley.RoomSummary{{Name: "#ops", Members: 3}}}}},
 		{"result max body", Frame{Kind: KindResult, ID: 7, Result: parley.Result{MaxBody: 65536}}},
 		{"do mark", do(parley.Mark{User: "ann", Conversation: "#ops", UpTo: id})},

@@ -20,17 +20,20 @@ func appendRoomSettings(b []byte, s *parley.RoomSettings) []byte {
 	if s.ModeratorsCallAll {
 		flags |= 4
 	}
+	if s.ModeratorsUrgent {
+		flags |= 8
+	}
 	b = append(appendBool(appendRaw(b, s.Topic), s.InviteOnly), flags)
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(s.KeepMessages)), uint64(s.KeepDays))
 }
 
 func (d *fields) roomSettings() parley.RoomSettings {
 	topic, inviteOnly, flags := d.raw(), d.bool(), d.byte()
-	if flags > 7 {
+	if flags > 15 {
 		d.fail("unknown settings of a room")
 	}
 	return parley.RoomSettings{
-		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsCallAll: flags&4 != 0,
+		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsCallAll: flags&4 != 0, ModeratorsUrgent: flags&8 != 0,
 		KeepMessages: d.uint32(), KeepDays: d.uint32(),
 	}
 }
@@ -100,7 +103,7 @@ func appendProfile(b []byte, p *parley.Profile) []byte {
 	for _, key := range slices.Sorted(maps.Keys(p.Items)) {
 		b = appendText(appendText(b, key), p.Items[key])
 	}
-	return binary.AppendUvarint(b, p.Rooms)
+	return appendText(binary.AppendUvarint(b, p.Rooms), p.PushKey)
 }
 
 func (d *fields) profile() *parley.Profile {
@@ -112,7 +115,7 @@ func (d *fields) profile() *parley.Profile {
 		}
 		p.Items[key], previous = d.text(), key
 	}
-	p.Rooms = d.uvarint()
+	p.Rooms, p.PushKey = d.uvarint(), d.text()
 	return p
 }
 

@@ -253,19 +253,23 @@ func (r *adminRemote) policyCmd() *cobra.Command {
   registration open|invite    whether new users need an invitation code
   tokens N                    maximum number of tokens of a user
   invites N                   maximum number of unused invitations
+  push-hosts HOST...|none     the only hosts to which the cluster sends alerts, such as
+                              ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
+                              the push services of the known browsers
+  push-text on|off            whether alerts have the text, or only who wrote and where
 
 'auth required' locks out users without a password. The command says how many there
 are. On a terminal, it asks first.`,
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 0 && len(args) != 2 {
+			if len(args) == 1 || len(args) > 2 && args[0] != "push-hosts" {
 				return usagef("parley admin policy: give both KEY and VALUE, or none")
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var a server.AdminArgs
-			if len(args) == 2 {
-				a = server.AdminArgs{Key: args[0], Value: args[1]}
+			if len(args) > 0 {
+				a = server.AdminArgs{Key: args[0], Value: strings.Join(args[1:], " ")}
 			}
 			requires, asks := a.Key == "auth" && a.Value == parley.AuthRequired.String(), isTerminal(r.stdin)
 			if requires && asks {
@@ -278,6 +282,9 @@ are. On a terminal, it asks first.`,
 					fmt.Fprintf(r.stderr, "warning: %s\n", lockout(p))
 				}
 				_, err := fmt.Fprintf(r.stdout, "auth %s\nregistration %s\ntokens %d\ninvites %d\n", p.Auth, p.Registration, p.Tokens, p.Invites)
+				if err == nil {
+					_, err = fmt.Fprintf(r.stdout, "push-hosts %s\npush-text %s\n", cmp.Or(p.PushHosts, "none"), map[bool]string{true: "on", false: "off"}[p.PushText])
+				}
 				return err
 			})
 		},

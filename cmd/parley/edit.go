@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"iter"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -50,19 +51,31 @@ A message can be edited 20 times.`,
 
 // lastSaid returns the last message of a user in a conversation that can be edited.
 func lastSaid(ctx context.Context, s parley.Service, conversation, user string) (parley.MessageID, error) {
-	for q := (parley.History{Of: conversation, By: user}); ; {
-		r, err := parley.Ask(ctx, s, q)
-		if err != nil {
-			return 0, err
+	for m, err := range backward(ctx, s, conversation, user) {
+		if err != nil || name.Same(m.From, user) && m.Attributes.IsText() {
+			return m.ID, err
 		}
-		if len(r.Messages) == 0 {
-			return 0, parley.Errorf(parley.CodeBadRequest, "%s has no message of %s to edit", conversation, user)
-		}
-		for _, m := range slices.Backward(r.Messages) {
-			if name.Same(m.From, user) && slices.Contains([]string{"", parley.KindAction, parley.KindNotice}, m.Attributes.Kind()) {
-				return m.ID, nil
+	}
+	return 0, parley.Errorf(parley.CodeBadRequest, "%s has no message of %s to edit", conversation, user)
+}
+
+// backward yields the history of a conversation, the newest message first.
+func backward(ctx context.Context, s parley.Service, conversation, user string) iter.Seq2[parley.Message, error] {
+	return func(yield func(parley.Message, error) bool) {
+		for q := (parley.History{Of: conversation, By: user}); ; {
+			r, err := parley.Ask(ctx, s, q)
+			if err != nil {
+				yield(parley.Message{}, err)
 			}
+			if len(r.Messages) == 0 {
+				return
+			}
+			for _, m := range slices.Backward(r.Messages) {
+				if !yield(m, nil) {
+					return
+				}
+			}
+			q.Before = r.Messages[0].ID
 		}
-		q.Before = r.Messages[0].ID
 	}
 }

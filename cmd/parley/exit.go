@@ -19,6 +19,7 @@ const (
 	exitRefused     = 1   // the cluster refused, or this machine failed
 	exitUsage       = 2   // the command line, environment or config file is wrong
 	exitNoAnswer    = 3   // no quorum, or no node reachable
+	exitUnconfirmed = 4   // an urgent message was sent, but nobody has confirmed it in time
 	exitInterrupted = 130 // Ctrl-C before the command was done
 )
 

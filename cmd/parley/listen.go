@@ -199,7 +199,12 @@ func said(m parley.Message, show func(string) string) string {
 	if m.Body = markup.Plain(&m); m.Attributes.Get(parley.AttrEdited) != "" {
 		m.Body += " (edited)"
 	}
+	if m.Attributes.Urgent() {
+		m.Body = "(urgent) " + m.Body
+	}
 	switch m.Attributes.Kind() {
+	case parley.KindConfirm:
+		return sender(m) + " confirmed an urgent message"
 	case parley.KindEdit:
 		return sender(m) + " corrected: " + show(cmp.Or(m.Body, "(taken back)"))
 	case parley.KindAction:

@@ -69,7 +69,7 @@ Every flag can also be an environment variable or a line of the TOML file --conf
 takes precedence over the environment, and the environment over the file.
 
 Exit status: 0 done, 1 refused or failed, 2 wrong usage, 3 no quorum or no node
-reachable, 130 interrupted.`
+reachable, 4 not confirmed in time, 130 interrupted.`
 
 func newRootCmd(a *app) *cobra.Command {
 	root := &cobra.Command{
@@ -91,7 +91,7 @@ func newRootCmd(a *app) *cobra.Command {
 	}{
 		{"Chat:", []*cobra.Command{
 			newChatCmd(a), newSendCmd(a), newListenCmd(a), newRoomCmd(a), newHistoryCmd(a), newSearchCmd(a), newEditCmd(a), newListCmd(a),
-			newCreateCmd(a), newDeleteCmd(a), newPasswdCmd(a), newTokenCmd(a),
+			newConfirmCmd(a), newNotifyCmd(a), newCreateCmd(a), newDeleteCmd(a), newPasswdCmd(a), newTokenCmd(a),
 		}},
 		{"Run a cluster:", []*cobra.Command{
 			newDevCmd(a), newServeCmd(a), newStatusCmd(a), newHealthCmd(a), newCertsCmd(a), newAdminCmd(a), newMemberCmd(a),

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -184,6 +185,8 @@ const maxText = 16 << 20
 func newSendCmd(a *app) *cobra.Command {
 	q := &question{app: a}
 	var from string
+	var urgent bool
+	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "send USER|ROOM [TEXT...]",
 		Short: "Send a message to a user or a room",
@@ -192,8 +195,14 @@ text are joined by single spaces. Without a text, or with '-', send reads it fro
 standard input and removes a newline at its end. An empty text is an error.
 
 If there is no answer, the exit status is 3, and the error says whether the message was
-not sent, or may still be delivered.`,
-		Args: atLeast("the user's name, or " + aRoom + ","),
+not sent, or may still be delivered.
+
+An urgent message rings on the devices of its readers each minute, until one of them runs
+'parley confirm' or presses a button, for 30 minutes at most. If it calls members with
+@name, it rings only for them. With --wait, the exit status is 0 after a confirmation,
+and 4 without one.`,
+		Example: "  parley send '#ops' 'db-1 is down' --urgent --wait 5m || parley send boss 'nobody answers' --urgent",
+		Args:    atLeast("the user's name, or " + aRoom + ","),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			text, err := textToSend(a.stdin, args[1:])
 			if err != nil {
@@ -201,6 +210,12 @@ not sent, or may still be delivered.`,
 			}
 			if strings.TrimSpace(text) == "" {
 				return usagef("parley send: the text is empty, so nothing was sent")
+			}
+			switch {
+			case wait < 0 || wait > 0 && !urgent:
+				return usagef("--wait needs --urgent, and a time such as 5m")
+			case urgent:
+				return q.sendUrgent(cmd, args[0], text, wait)
 			}
 			if from == "" && strings.HasPrefix(args[0], "#") { // anybody can send to a user
 				if err := q.needUser(); err != nil {
@@ -214,6 +229,8 @@ not sent, or may still be delivered.`,
 		},
 	}
 	q.add(cmd)
+	cmd.Flags().BoolVar(&urgent, "urgent", false, "ring until somebody confirms the message; needs a login")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "with --urgent: maximum `time` to wait for a confirmation")
 	cmd.Flags().StringVar(&from, "from", "", "`name` of the sender (default: --user)")
 	return cmd
 }

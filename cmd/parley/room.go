@@ -42,7 +42,6 @@ kick and ban users, and change most settings.`,
 // roomSettings are the flags with the settings of a room.
 type roomSettings struct {
 	topic, join string
-	callAll     string
 	hidden      bool
 	moderated   bool
 	keep, days  uint32
@@ -54,7 +53,8 @@ func (s *roomSettings) add(cmd *cobra.Command) {
 	f.StringVar(&s.join, "join", "open", "`who` can join: open (everybody) or invite (users who were invited)")
 	f.BoolVar(&s.hidden, "hidden", false, "only members and invited users see that there is the room")
 	f.BoolVar(&s.moderated, "moderated", false, "only moderators and owners can speak")
-	f.StringVar(&s.callAll, "call-all", "members", "`who` can call everybody with @all: members or moderators")
+	f.String("call-all", "members", "`who` can call everybody with @all: members or moderators")
+	f.String("send-urgent", "members", "`who` can send urgent messages: members or moderators")
 	f.Uint32Var(&s.keep, "keep-messages", 0, "maximum `number` of kept messages; then the oldest one goes (0 = the maximum of the cluster)")
 	f.Uint32Var(&s.days, "keep-days", 0, "`number` of days after which a message is deleted (0 = never because of its age)")
 }
@@ -83,11 +83,13 @@ func (s *roomSettings) change(cmd *cobra.Command, old parley.RoomSettings) (parl
 		}
 		old.InviteOnly = s.join == "invite"
 	}
-	if f.Changed("call-all") {
-		if s.callAll != "members" && s.callAll != "moderators" {
-			return old, usagef("--call-all: %q is neither members nor moderators", s.callAll)
+	for flag, only := range map[string]*bool{"call-all": &old.ModeratorsCallAll, "send-urgent": &old.ModeratorsUrgent} {
+		if who := f.Lookup(flag).Value.String(); f.Changed(flag) {
+			if who != "members" && who != "moderators" {
+				return old, usagef("--%s: %q is neither members nor moderators", flag, who)
+			}
+			*only = who == "moderators"
 		}
-		old.ModeratorsCallAll = s.callAll == "moderators"
 	}
 	return old, nil
 }
@@ -348,6 +350,9 @@ func newRoomShowCmd(a *app) *cobra.Command {
 					if r.Settings.ModeratorsCallAll {
 						join += ", call-all moderators"
 					}
+					if r.Settings.ModeratorsUrgent {
+						join += ", send-urgent moderators"
+					}
 					if n := r.Settings.KeepMessages; n > 0 {
 						join += fmt.Sprintf(", keep-messages %d", n)
 					}
@@ -368,7 +373,7 @@ func newRoomShowCmd(a *app) *cobra.Command {
 				}
 				return printJSON(q.stdout, map[string]any{
 					"room": r.Name, "topic": r.Settings.Topic, "join": join, "hidden": r.Settings.Hidden, "moderated": r.Settings.Moderated, "keep_messages": r.Settings.KeepMessages, "keep_days": r.Settings.KeepDays,
-					"messages": r.Messages, "bytes": r.Bytes, "members": members, "moderators_call_all": r.Settings.ModeratorsCallAll,
+					"messages": r.Messages, "bytes": r.Bytes, "members": members, "moderators_call_all": r.Settings.ModeratorsCallAll, "moderators_urgent": r.Settings.ModeratorsUrgent,
 				})
 			})
 		},

@@ -64,7 +64,7 @@ func (d *document) subject(m parley.Message) *entry {
 }
 
 // verbs say what the kinds of messages do that change another one.
-var verbs = map[string]string{parley.KindEdit: "edited", parley.KindReaction: "reacted to", parley.KindRedaction: "took back"}
+var verbs = map[string]string{parley.KindEdit: "edited", parley.KindReaction: "reacted to", parley.KindRedaction: "took back", parley.KindConfirm: "confirmed"}
 
 func (d *document) write(e *entry) {
 	if day := e.Time.UTC().Format(time.DateOnly); day != d.day {
@@ -81,6 +81,9 @@ func (d *document) write(e *entry) {
 		head += fmt.Sprintf(" answered %s (%s)", sender(subject.Message), d.when(subject.Message))
 	case e.Attributes.Get(parley.AttrRe) != "":
 		head += " " + cmp.Or(verbs[kind], "answered") + " an earlier message"
+	}
+	if e.Attributes.Urgent() {
+		head += " (urgent)"
 	}
 	d.paragraph("%s", head)
 	d.quote("", e.Message)
@@ -126,7 +129,7 @@ func (d *document) quote(indent string, m parley.Message) {
 	if m.Attributes.Kind() == parley.KindAction {
 		body = "/me " + body
 	}
-	if body == "" {
+	if body == "" || m.Attributes.Kind() == parley.KindConfirm {
 		return
 	}
 	if active.MatchString(body) {

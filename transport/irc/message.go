@@ -300,6 +300,9 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 		l = line{source: c.g.server, command: "NOTICE", params: []string{to, "Older messages of " + to + " are no longer kept."}, time: msg.Time}
 		return only(l)
 	}
+	if msg.Attributes.Urgent() {
+		text = "(urgent) " + text
+	}
 	if old && !c.has(capServerTime) {
 		before += "[" + msg.Time.Local().Format("Jan 2 15:04") + "] "
 	}

@@ -11,11 +11,11 @@ import (
 )
 
 func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
-	return parley.RoomSettings{Topic: s.GetTopic(), InviteOnly: s.GetInviteOnly(), Hidden: s.GetHidden(), Moderated: s.GetModerated(), KeepMessages: s.GetKeepMessages(), KeepDays: s.GetKeepDays(), ModeratorsCallAll: s.GetModeratorsCallAll()}
+	return parley.RoomSettings{Topic: s.GetTopic(), InviteOnly: s.GetInviteOnly(), Hidden: s.GetHidden(), Moderated: s.GetModerated(), KeepMessages: s.GetKeepMessages(), KeepDays: s.GetKeepDays(), ModeratorsCallAll: s.GetModeratorsCallAll(), ModeratorsUrgent: s.GetModeratorsUrgent()}
 }
 
 func toSettings(s parley.RoomSettings) *parleyv1.RoomSettings {
-	return &parleyv1.RoomSettings{Topic: s.Topic, InviteOnly: s.InviteOnly, Hidden: s.Hidden, Moderated: s.Moderated, KeepMessages: s.KeepMessages, KeepDays: s.KeepDays, ModeratorsCallAll: s.ModeratorsCallAll}
+	return &parleyv1.RoomSettings{Topic: s.Topic, InviteOnly: s.InviteOnly, Hidden: s.Hidden, Moderated: s.Moderated, KeepMessages: s.KeepMessages, KeepDays: s.KeepDays, ModeratorsCallAll: s.ModeratorsCallAll, ModeratorsUrgent: s.ModeratorsUrgent}
 }
 
 func (c *chat) CreateRoom(ctx context.Context, in *parleyv1.CreateRoomRequest) (*parleyv1.CreateRoomResponse, error) {

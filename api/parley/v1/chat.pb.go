@@ -2464,8 +2464,10 @@ type RoomSettings struct {
 	Moderated bool `protobuf:"varint,6,opt,name=moderated,proto3" json:"moderated,omitempty"`
 	// "@all" calls the members only if a moderator or an owner says it.
 	ModeratorsCallAll bool `protobuf:"varint,7,opt,name=moderators_call_all,json=moderatorsCallAll,proto3" json:"moderators_call_all,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Only moderators and owners can send urgent messages.
+	ModeratorsUrgent bool `protobuf:"varint,8,opt,name=moderators_urgent,json=moderatorsUrgent,proto3" json:"moderators_urgent,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RoomSettings) Reset() {
@@ -2543,6 +2545,13 @@ func (x *RoomSettings) GetModerated() bool {
 func (x *RoomSettings) GetModeratorsCallAll() bool {
 	if x != nil {
 		return x.ModeratorsCallAll
+	}
+	return false
+}
+
+func (x *RoomSettings) GetModeratorsUrgent() bool {
+	if x != nil {
+		return x.ModeratorsUrgent
 	}
 	return false
 }
@@ -4147,7 +4156,9 @@ type GetProfileResponse struct {
 	// The values by their keys.
 	Items map[string]string `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Changes when the user joins or leaves a room. Then call ListConversations again.
-	Rooms         uint64 `protobuf:"varint,2,opt,name=rooms,proto3" json:"rooms,omitempty"`
+	Rooms uint64 `protobuf:"varint,2,opt,name=rooms,proto3" json:"rooms,omitempty"`
+	// The applicationServerKey with which a browser subscribes to alerts. Empty if the cluster sends none.
+	PushKey       string `protobuf:"bytes,3,opt,name=push_key,json=pushKey,proto3" json:"push_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4194,6 +4205,13 @@ func (x *GetProfileResponse) GetRooms() uint64 {
 		return x.Rooms
 	}
 	return 0
+}
+
+func (x *GetProfileResponse) GetPushKey() string {
+	if x != nil {
+		return x.PushKey
+	}
+	return ""
 }
 
 // SearchRequest says what to find.
@@ -4482,7 +4500,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fpeer_address\x18\x05 \x01(\tR\vpeerAddress\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x1c\n" +
-	"\treachable\x18\b \x01(\bR\treachable\"\xed\x01\n" +
+	"\treachable\x18\b \x01(\bR\treachable\"\x9a\x02\n" +
 	"\fRoomSettings\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1f\n" +
 	"\vinvite_only\x18\x02 \x01(\bR\n" +
@@ -4491,7 +4509,8 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x06hidden\x18\x04 \x01(\bR\x06hidden\x12\x1b\n" +
 	"\tkeep_days\x18\x05 \x01(\rR\bkeepDays\x12\x1c\n" +
 	"\tmoderated\x18\x06 \x01(\bR\tmoderated\x12.\n" +
-	"\x13moderators_call_all\x18\a \x01(\bR\x11moderatorsCallAll\"I\n" +
+	"\x13moderators_call_all\x18\a \x01(\bR\x11moderatorsCallAll\x12+\n" +
+	"\x11moderators_urgent\x18\b \x01(\bR\x10moderatorsUrgent\"I\n" +
 	"\n" +
 	"RoomMember\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12'\n" +
@@ -4591,10 +4610,11 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
 	"\x12SetProfileResponse\"'\n" +
 	"\x11GetProfileRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\"\xa4\x01\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\"\xbf\x01\n" +
 	"\x12GetProfileResponse\x12>\n" +
 	"\x05items\x18\x01 \x03(\v2(.parley.v1.GetProfileResponse.ItemsEntryR\x05items\x12\x14\n" +
-	"\x05rooms\x18\x02 \x01(\x04R\x05rooms\x1a8\n" +
+	"\x05rooms\x18\x02 \x01(\x04R\x05rooms\x12\x19\n" +
+	"\bpush_key\x18\x03 \x01(\tR\apushKey\x1a8\n" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

@@ -1,0 +1,37 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func (s *script) alerts() string {
+	a := s.f.Alerts()
+	slices.Sort(a.News)
+	out := fmt.Sprintf("on=%v key=%s up to %d news=%q notes=%v\n", a.On, a.Key, a.UpTo.Index(), a.News, s.f.AlertNotes())
+	for _, u := range a.Urgent {
+		out += fmt.Sprintf("  urgent %d in %q from %s calls=%s\n", u.ID.Index(), u.Mailbox, u.From, u.Calls)
+	}
+	return out
+}
+
+func TestDevicesAndUrgentMessagesHaveLimits(t *testing.T) {
+	s := newScript(t)
+	s.line("register ann v")
+	s.line("as admin pushhosts ntfy.test")
+	fill := func(format string, limit int) {
+		t.Helper()
+		for i := range limit + 1 {
+			if got := s.line("as ann 1.0 1.0 " + fmt.Sprintf(format, i)); strings.HasPrefix(got, "ok") != (i < limit) {
+				t.Fatalf("%s: %s", fmt.Sprintf(format, i), got)
+			}
+		}
+	}
+	for range 2 { // devices can be replaced, and urgent messages end
+		fill(`setprofile ann device:%d {"endpoint":"https://ntfy.test/"}`, maxDevices)
+		fill("urgent ann ann %d", 20)
+		s.line("time 30m")
+	}
+}

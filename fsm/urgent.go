@@ -1,0 +1,128 @@
+package fsm
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/parley-chat/parley"
+)
+
+// Urgent is an urgent message that nobody has confirmed. It rings even if its room has dropped it.
+type Urgent struct {
+	ID      parley.MessageID
+	Time    time.Time
+	Mailbox string // see Alerts
+	From    string
+	Calls   string // the value of parley.AttrCalls
+}
+
+// Rings returns whether the message is not too old to ring.
+func (u *Urgent) Rings(now time.Time) bool { return now.Sub(u.Time) < parley.UrgentFor }
+
+func urgentKey(id parley.MessageID) string { return keyUrgent + id.String() }
+
+func (u *Urgent) append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, uint64(u.Time.UnixNano()))
+	return appendString(appendString(appendString(dst, u.Mailbox), u.From), u.Calls)
+}
+
+func readUrgent(id parley.MessageID, payload string) (Urgent, bool) {
+	r := reader{s: payload}
+	u := Urgent{id, timeOf(r.int64()), r.string(maxTalkName), r.string(maxName), r.string(maxAttr)}
+	return u, r.done()
+}
+
+func (a *alerts) findUrgent(id parley.MessageID) (int, bool) {
+	return slices.BinarySearchFunc(a.urgent, id, func(u Urgent, id parley.MessageID) int { return cmp.Compare(u.ID, id) })
+}
+
+// refuseUrgent returns why the sender of a message must not make it urgent. r is nil for a message to a user.
+func (st *state) refuseUrgent(o *op, r *room) reply {
+	if o.as.kind != asUser {
+		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentLogin}
+	}
+	if r != nil && st.senderIn(r, o).role < parley.RoomModerator {
+		if r.settings.ModeratorsUrgent {
+			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
+		}
+		if r.settings.ModeratorsCallAll && o.attributes().Get(parley.AttrCalls) == "" {
+			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentAll}
+		}
+	}
+	st.expireUrgent()
+	own := uint64(0)
+	for i := range st.urgent {
+		if st.urgent[i].From == o.text[:o.from] {
+			own++
+		}
+	}
+	if share := urgentShare(len(st.urgent)); own >= share {
+		return reply{code: parley.CodeMailboxFull, reason: reasonUrgentOpen, value: share}
+	}
+	return reply{}
+}
+
+func (st *state) openUrgent(o *op) {
+	u := Urgent{parley.MessageID(o.pos), timeOf(st.now), st.ringsIn(o), o.text[:o.from], o.attributes().Get(parley.AttrCalls)}
+	payload := string(u.append(nil))
+	u, _ = readUrgent(u.ID, payload) // now it shares no memory with the log entry
+	st.urgent = append(st.urgent, u)
+	st.putPlain(urgentKey(u.ID), payload)
+}
+
+// closeUrgent ends the ringing of a message, if it is urgent and open.
+func (st *state) closeUrgent(id parley.MessageID) {
+	if i, open := st.findUrgent(id); open {
+		st.urgent = slices.Delete(st.urgent, i, i+1)
+		st.putPlain(urgentKey(id), "")
+	}
+}
+
+// closeUrgentIn ends the ringing of all messages of a deleted mailbox.
+func (st *state) closeUrgentIn(mailbox string) {
+	for _, u := range slices.Backward(st.urgent) {
+		if u.Mailbox == mailbox {
+			st.closeUrgent(u.ID)
+		}
+	}
+}
+
+func (st *state) expireUrgent() {
+	for len(st.urgent) > 0 && !st.urgent[0].Rings(timeOf(st.now)) {
+		st.putPlain(urgentKey(st.urgent[0].ID), "")
+		st.urgent = st.urgent[1:]
+	}
+}
+
+// confirms returns the open urgent message that o confirms, or 0.
+func (st *state) confirms(o *op) parley.MessageID {
+	if o.attributes().Kind() != parley.KindConfirm {
+		return 0
+	}
+	id, _ := parley.ParseMessageID(o.attributes().Get(parley.AttrRe))
+	i, open := st.findUrgent(id)
+	if !open {
+		return 0
+	}
+	u, by := &st.urgent[i], o.speaker()
+	switch {
+	case isRoom(o.name) && u.Mailbox == o.name, u.Mailbox == talkName(by, o.name), u.Mailbox == talkName(o.name, by):
+		return id
+	case u.Mailbox == by && u.From == st.shownName(by, o.name): // no talk keeps the message
+		return id
+	}
+	return 0
+}
+
+// refuseConfirmation returns why o cannot confirm a message. More people can confirm one, also when it rings no longer.
+func (st *state) refuseConfirmation(o *op) reply {
+	if o.as.kind != asUser || st.sendsOnly(o) {
+		return reply{code: parley.CodePermissionDenied, reason: reasonConfirmLogin}
+	}
+	if _, pos, m := st.findSubject(o); st.confirms(o) == 0 && (pos == 0 || !m.Attributes.Urgent()) {
+		return reply{code: parley.CodeBadRequest, reason: reasonNotUrgent}
+	}
+	return reply{}
+}

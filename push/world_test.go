@@ -1,0 +1,188 @@
+package push
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/lab/pushservice"
+)
+
+// world is a state, a leader and a push service, in virtual time. Ann, Bob and Cy have logins and are in #Ops.
+// Bob and Cy have devices. Tests act in the middle between two steps.
+type world struct {
+	*testing.T
+	state   *fsm.FSM
+	sender  *Sender
+	service *pushservice.Service
+	actors  map[string]*parley.Actor
+	crash   func()
+	seen    int // alerts
+
+	mu     sync.Mutex
+	other  http.HandlerFunc // answers for all hosts but push.test
+	refuse func() bool      // a command of the leader
+}
+
+func inWorld(t *testing.T, test func(*world)) {
+	synctest.Test(t, func(t *testing.T) {
+		state, err := fsm.NewInMemory(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := &world{T: t, state: state, service: pushservice.New(t), actors: map[string]*parley.Actor{"admin": {Admin: true}}}
+		w.sender = New(Config{State: state, Now: time.Now, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: w})
+		w.policy("push.test other.test", true)
+		w.do("admin", parley.CreateRoom{Name: "#Ops"})
+		w.lead()
+		defer func() { w.crash() }()
+		time.Sleep(stepEvery / 2)
+		w.join("Ann", "Bob", "Cy")
+		w.subscribe("Bob", "push.test")
+		w.subscribe("Cy", "push.test")
+		test(w)
+	})
+}
+
+func (w *world) lead() {
+	ctx, cancel := context.WithCancel(w.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ctx.Err() == nil {
+			_ = w.sender.Run(ctx, w.store)
+		}
+	})
+	w.crash = func() { cancel(); running.Wait() }
+}
+
+func (w *world) store(p fsm.Progress) error {
+	w.mu.Lock()
+	refused := w.refuse != nil && w.refuse()
+	w.mu.Unlock()
+	if refused {
+		return errors.New("leadership lost")
+	}
+	var b fsm.Batch
+	b.AddProgress(p)
+	return w.apply(&b).Err()
+}
+
+func (w *world) apply(b *fsm.Batch) parley.Result {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.state.Apply(&raft.Log{Index: w.state.Applied() + 1, Data: b.Encode(time.Now())}).([]parley.Result)[0]
+}
+
+func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
+	w.mu.Lock()
+	serve := w.other
+	w.mu.Unlock()
+	if r.URL.Host == "push.test" {
+		serve = w.service.ServeHTTP
+	}
+	answer := httptest.NewRecorder()
+	serve(answer, r)
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	return answer.Result(), nil
+}
+
+func (w *world) serveOther(h http.HandlerFunc) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.other = h
+}
+
+func (w *world) do(user string, c parley.Command) parley.Result {
+	w.Helper()
+	var b fsm.Batch
+	r, answered := b.Add(parley.Request{As: w.actors[user], Command: c})
+	if !answered {
+		r = w.apply(&b)
+	}
+	if r.Code != parley.CodeOK {
+		w.Fatalf("%+v: %v", c, r.Err())
+	}
+	return r
+}
+
+func (w *world) policy(hosts parley.PushHosts, text bool) {
+	w.do("admin", parley.SetPolicy{Policy: parley.Policy{PushHosts: hosts, PushText: text}})
+}
+
+func (w *world) join(users ...string) {
+	for _, user := range users {
+		made := w.do("", parley.StoreUser{Name: user, Verifier: "hash"}).Incarnation
+		w.actors[user] = &parley.Actor{User: user, Incarnation: made, Credential: uint64(made)}
+		w.do(user, parley.SetRole{Room: "#ops", By: user, Role: parley.RoomMember})
+	}
+}
+
+func (w *world) profile(user string) *parley.Profile {
+	r, _ := w.state.Get(parley.GetProfile{User: user})
+	return r.Profile
+}
+
+func (w *world) set(user, item, value string) {
+	w.do(user, parley.SetProfile{User: user, Item: item, Value: value})
+}
+
+const phone = parley.ItemDevice + "phone"
+
+func (w *world) subscribe(user, host string) {
+	w.set(user, phone, w.service.Subscribe("https://"+host, user, w.profile(user).PushKey))
+}
+
+// say sends a message. attributes are of the form key=value, and sorted.
+func (w *world) say(from, to, text string, attributes ...string) parley.MessageID {
+	w.Helper()
+	return w.do(from, parley.Send{From: from, To: to, Body: text, Attributes: parley.Attributes(strings.Join(append(attributes, ""), "\n"))}).Message
+}
+
+// pass lets time pass, and returns the alerts of that time.
+func (w *world) pass(seconds int) []pushservice.Alert {
+	time.Sleep(time.Duration(seconds) * time.Second)
+	synctest.Wait()
+	alerts := w.service.Alerts()[w.seen:]
+	w.seen += len(alerts)
+	return alerts
+}
+
+// want lets time pass, in which exactly these alerts must arrive.
+func (w *world) want(seconds int, want ...string) []pushservice.Alert {
+	w.Helper()
+	alerts := w.pass(seconds)
+	var got []string
+	for _, a := range alerts {
+		got = append(got, fmt.Sprintf("%s < %s: %s", a.Device, a.Title, a.Body))
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		w.Fatalf("at %s: got %q, want %q", time.Now().UTC().Format(time.TimeOnly), got, want)
+	}
+	return alerts
+}
+
+// wantIdle checks that the leader has no notes left, and writes nothing.
+func (w *world) wantIdle() {
+	w.Helper()
+	w.want(70)
+	before := w.state.Applied()
+	if w.want(70); w.state.Applied() != before || len(w.state.AlertNotes()) > 0 {
+		w.Errorf("%d entries while idle; notes: %q", w.state.Applied()-before, w.state.AlertNotes())
+	}
+}

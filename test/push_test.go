@@ -1,0 +1,178 @@
+package test
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/lab/pushservice"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+)
+
+// Alerts take real seconds and minutes. So most of this needs -long: make push. Package push has the rules in
+// virtual time.
+
+// phones is a cluster that may call a push service.
+type phones struct {
+	*pushservice.Service
+	t        *testing.T
+	cluster  *local.Cluster
+	session  *parley.Session
+	url, key string
+}
+
+func startPhones(t *testing.T, args ...string) *phones {
+	p := &phones{Service: pushservice.New(t), t: t}
+	server := httptest.NewServer(p)
+	t.Cleanup(server.Close)
+	p.url, p.cluster = server.URL, startCluster(t, 3, args...)
+	wantAdmin(t, p.cluster.Nodes()[0], "admin", "policy", "push-hosts", server.Listener.Addr().String())
+	c := newClient(t, p.cluster.Servers()...)
+	p.session = c.Session()
+	must(t, p.session, parley.CreateUser{Name: "caller"})
+	must(t, p.session, parley.CreateRoom{Name: "#ops", By: "caller"})
+	wait.Until(t, "the cluster has its keys", func() bool {
+		if r, err := parley.Ask(t.Context(), c, parley.GetProfile{User: "caller"}); err == nil {
+			p.key = r.Profile.PushKey
+		}
+		return p.key != ""
+	})
+	return p
+}
+
+// addMembers adds users with devices to #ops.
+func (p *phones) addMembers(n int) (users []string) {
+	for i := range n {
+		user := fmt.Sprint("u", i)
+		must(p.t, p.session, parley.CreateUser{Name: user})
+		must(p.t, p.session, parley.SetRole{Room: "#ops", By: user, Role: parley.RoomMember})
+		must(p.t, p.session, parley.SetProfile{User: user, Item: parley.ItemDevice + "1", Value: p.Subscribe(p.url, user, p.key)})
+		users = append(users, user)
+	}
+	return users
+}
+
+func (p *phones) await(alerts int) []pushservice.Alert {
+	p.t.Helper()
+	eventuallyFor(p.t, time.Minute+patience, func() error {
+		if got := len(p.Alerts()); got < alerts {
+			return fmt.Errorf("%d of %d alerts", got, alerts)
+		}
+		return nil
+	})
+	return p.Alerts()
+}
+
+func TestPushUrgentWaits(t *testing.T) {
+	t.Parallel()
+	p := startPhones(t)
+	p.addMembers(1)
+	password := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(password, []byte("a long password"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run := func(user string, node int, args ...string) string {
+		status, out, _ := parleyCmd(t, append(args, "--user", user, "--password-file", password, "--timeout", "1m", "--servers", p.cluster.Nodes()[node].Client)...)
+		return fmt.Sprintf("status %d: %s", status, strings.TrimSpace(out))
+	}
+	want := func(got, want string) {
+		t.Helper()
+		if t.Log(got); got != want {
+			t.Fatalf("want %q", want)
+		}
+	}
+	for _, user := range []string{"ann", "bob"} {
+		must(t, p.session, parley.CreateUser{Name: user, Password: "a long password"})
+		run(user, 0, "room", "join", "#ops")
+	}
+	want(run("ann", 0, "send", "bob", "db-1 is down", "--urgent", "--wait", "100ms"), "status 4: no confirmation came within 100ms")
+
+	ended := make(chan string, 1)
+	go func() { ended <- run("ann", 0, "send", "#ops", "db-1 is down", "--urgent", "--wait", "5m") }()
+	first := p.await(1)[0]
+	if first.Title != "Urgent: ann in #ops" || first.Renotify || strings.Contains(first.Body, "db-1") {
+		t.Errorf("the first alert: %+v", first)
+	}
+	if *matrixLong {
+		second := p.await(2)[1]
+		if t.Logf("repeated after %.0f s", second.Time.Sub(first.Time).Seconds()); second.Tag != first.Tag || !second.Renotify {
+			t.Errorf("the second alert: %+v", second)
+		}
+		if err := leader(t, p.cluster).Restart(); err != nil { // the sender waits on
+			t.Fatal(err)
+		}
+		waitReady(t, p.cluster)
+	}
+	want(run("bob", 1, "confirm", "#ops", first.Tag), "status 0: confirmed "+first.Tag)
+	want(wait.For(t, "the sender ends", ended), "status 0: confirmed by bob")
+}
+
+// TestPushWhileLeadersDie calls each of 300 users once. The leader is killed every 2 s, until all are told.
+func TestPushWhileLeadersDie(t *testing.T) {
+	if t.Parallel(); !*matrixLong {
+		t.Skip("needs -long: make push")
+	}
+	p := startPhones(t, "--heartbeat-timeout", "250ms")
+	users, tags, told := p.addMembers(300), make(map[string]string), make(map[string]bool)
+	began, kills := time.Now(), 0
+	for calls, crashes := time.Tick(100*time.Millisecond), time.Tick(2*time.Second); len(told) < len(users); {
+		select {
+		case <-crashes:
+			if err := leader(t, p.cluster).Restart(); err != nil {
+				t.Fatal(err)
+			}
+			if kills++; kills > 100 {
+				t.Fatalf("%d of %d users were told", len(told), len(users))
+			}
+		case <-calls:
+			if i := len(tags); i < len(users) {
+				call := parley.Send{From: "caller", To: []string{users[i], "#ops"}[i%2], Body: "@" + users[i]}
+				tags[users[i]] = must(t, p.session, call).Message.String()
+			}
+		}
+		for _, a := range p.Alerts() {
+			if told[a.Device] = true; a.Tag != tags[a.Device] || a.Renotify {
+				t.Fatalf("%+v, want tag %s", a, tags[a.Device])
+			}
+		}
+	}
+	t.Logf("%d kills in %.0f s: all %d users were told; %d repeats, each with the tag of the first", kills, time.Since(began).Seconds(), len(users), len(p.Alerts())-len(users))
+}
+
+// TestPushToThousand measures, so it needs a quiet machine.
+func TestPushToThousand(t *testing.T) {
+	if !*matrixLong {
+		t.Skip("needs -long: make push")
+	}
+	p := startPhones(t)
+	users := p.addMembers(1000)
+	p99 := func(until func() bool) time.Duration {
+		var took []time.Duration
+		for pace := time.Tick(2 * time.Millisecond); len(took) == 0 || !until(); <-pace {
+			began := time.Now()
+			must(t, p.session, parley.Send{From: "caller", To: "#ops", Body: "an ordinary message"})
+			took = append(took, time.Since(began))
+		}
+		slices.Sort(took)
+		return took[len(took)*99/100]
+	}
+	due := time.Now().Add(10 * time.Second)
+	must(t, p.session, parley.Send{From: "caller", To: "#ops", Body: "@all"})
+	calm := p99(func() bool { return time.Since(due) > 0 })
+	busy := p99(func() bool { return len(p.Alerts()) >= len(users) || time.Since(due) > patience })
+	took, told := time.Since(due), make(map[string]bool)
+	for _, a := range p.Alerts() {
+		told[a.Device] = true
+	}
+	t.Logf("%d devices were told %.1f s after the alert was due; p99 of messages %v, calm %v: %.2f ×", len(told), took.Seconds(), busy, calm, float64(busy)/float64(calm))
+	if len(told) < len(users) || took > 10*time.Second || busy > calm*3/2 {
+		t.Error("want all of them within 10 s, and at most 1.5 ×")
+	}
+}
