@@ -144,7 +144,7 @@ func (p person) markup(row int, ready string) (html string) {
 		html, err = chromedp.Run(p.tab, chromedp.Evaluate[string](fmt.Sprintf(`{
 			const row = document.querySelectorAll('#log .msg')[%d].querySelector(%q).closest('.msg');
 			[row.querySelector('.who').textContent + (row.matches('.tome') ? ', calls the reader' : '') + (row.querySelector('.edited') ? ', edited' : ''),
-				...[...row.querySelectorAll('.text > :not(.edited)')].map(part => part.outerHTML.replace(/ (?!href)[\w-]+="[^"]*"/g, ''))].join('\n')
+				...[...row.querySelectorAll(':is(.text, .long) > :not(.edited, .long, button)')].map(part => part.outerHTML.replace(/ (?!href)[\w-]+="[^"]*"/g, ''))].join('\n')
 		}`, row, ready)))
 		return err
 	})

@@ -1,9 +1,9 @@
-// What there is to know: about a conversation, about the user, and about the nodes.
+// What there is to know: about a conversation, and about the nodes.
 
-import { basic, call, callAll, callOnce, check, cluster, login } from './cluster.js';
-import { address, change, isHere, isMe, isRoom, known, leave, line, setRole, sigil, title } from './rooms.js';
-import { showMoves } from './talk.js';
-import { $, capital, day, fill, icon, load, make, number, save, time } from './text.js';
+import { call, callAll, callOnce, check, cluster, login } from './cluster.js';
+import { address, change, choose, has, isHere, isMe, isRoom, known, leave, namesAfter, setRole, sigil, title } from './rooms.js';
+import { draw, showMoves } from './talk.js';
+import { $, capital, complete, field, fill, icon, load, make, markdown, number, save, submits, time } from './text.js';
 import { checkOutside, hint, invite } from './write.js';
 
 const chat = $('#chat');
@@ -24,6 +24,7 @@ export function openAbout(conversation) {
   if (name && conversation === name) return;
   name = conversation;
   present = [];
+  invited.textContent = invitees.value = '';
   $('#topic').textContent = '';
   $('.talk h2 .sigil').replaceWith(sigil(name));
   $('.talk h2 .name').textContent = title(name);
@@ -45,6 +46,8 @@ fold.addEventListener('click', () => {
   drawAbout();
 });
 
+$('.talk h2').addEventListener('click', () => fold.click());
+
 let room = null, members = [], drawMembers = () => {};
 let present = []; // who was there in the room when the page last asked
 
@@ -63,10 +66,10 @@ addEventListener('presence', ({ detail: { conversation, here } }) => {
 });
 
 // compare shows who has joined and left since the members of the same room were loaded before.
-function compare(before, now) {
+function compare(before, { members: now = [], removed = [] }) {
   const names = members => members.filter(({ role }) => atLeast(role, 'MEMBER')).map(({ user }) => user);
   const [old, current] = [names(before), names(now)];
-  if (now.length <= quietRoom) showMoves(current.filter(name => !old.includes(name)), old.filter(name => !current.includes(name)));
+  if (now.length <= quietRoom) showMoves(current.filter(name => !old.includes(name)), old.filter(name => !current.includes(name)), removed);
 }
 
 async function drawAbout() {
@@ -75,17 +78,19 @@ async function drawAbout() {
   const kept = room?.name === name ? room : null; // without a majority, there is no answer
   const answer = cluster.alone || !isRoom(name) ? kept : await call('GetRoom', { name, by: login.user }).catch(() => null);
   if (here !== name) return;
-  if (room && room.name === answer?.name) compare(members, answer.members ?? []);
+  if (room && room.name === answer?.name) compare(members, answer);
   room = answer;
   members = room?.members ?? [];
   const role = members.find(({ user }) => isMe(user))?.role;
   const leads = atLeast(role, 'MODERATOR');
   if (known(name)) known(name).leads = leads;
+  draw();
   $('#topic').textContent = room?.settings?.topic ?? '';
   if (!open) return;
   panel.replaceChildren(
     make('header', { className: 'top' }, make('h2', {}, 'About')),
-    make('div', { className: 'rows' }, room?.settings?.topic && make('p', {}, room.settings.topic), name && search(), room && about(room, role)));
+    make('div', { className: 'rows' }, room?.settings?.topic && make('p', {}, room.settings.topic), name && (!isRoom(name) || atLeast(role, 'MEMBER')) && ticks(name),
+      room ? about(room, role) : name && !isRoom(name) && saveForm(name)));
   if (room) drawMembers();
 }
 
@@ -105,18 +110,33 @@ function about({ name, settings = {} }, role) {
     show('outside', 'Not in the room');
   };
   return [
-    make('h3', { id: 'here' }), make('ul', { ariaLabel: 'Here' }),
-    make('h3', { id: 'away' }), make('ul', { ariaLabel: 'Away' }),
-    make('h3', { id: 'outside' }), make('ul', { ariaLabel: 'Not in the room' }),
-    leads && make('form', { className: 'ask', onsubmit: submits(({ user }) => invite(name, user)) },
-      make('input', { name: 'user', placeholder: 'Invite somebody', ariaLabel: 'Name of somebody to invite', required: true, autocomplete: 'off' })),
-    atLeast(role, 'MEMBER') && webhooks(name, leads),
+    leads && inviteForm,
     make('h3', {}, 'Messages'),
     make('p', {}, keeps(settings)),
     leads && settingsForm(name, settings),
+    atLeast(role, 'MEMBER') && saveForm(name),
     atLeast(role, 'MEMBER') && make('p', {}, make('button', { type: 'button', className: 'quiet', onclick: () => leave(name) }, `Leave ${name}`)),
+    make('h3', { id: 'here' }), make('ul', { ariaLabel: 'Here' }),
+    make('h3', { id: 'away' }), make('ul', { ariaLabel: 'Away' }),
+    make('h3', { id: 'outside' }), make('ul', { ariaLabel: 'Not in the room' }),
+    atLeast(role, 'MEMBER') && webhooks(name, leads),
   ];
 }
+
+const tick = (words, name, checked, onchange) => make('label', { className: 'tick' }, make('input', { type: 'checkbox', name, checked: Boolean(checked), onchange }), words);
+
+const ticks = name => make('p', { className: 'ticks' }, [['favourite', 'Favourite'], ['muted', 'Mute']].map(([quality, words]) =>
+  tick(words, quality, has(quality, name), ({ target }) => choose(quality, name, target.checked))));
+
+// Each invitation draws the panel again, and this form stays.
+const invitees = make('input', { id: 'invitees', name: 'names', placeholder: 'Invite people', ariaLabel: 'Names of people to invite', required: true, autocomplete: 'off' });
+const suggested = make('ul', { className: 'commands', ariaLabel: 'Suggestions' }), invited = make('p', { id: 'invited', className: 'soft', role: 'status' });
+const inviteForm = make('form', { className: 'ask' }, invitees, suggested, make('button', { className: 'go' }, 'Invite'), invited);
+inviteForm.onsubmit = submits(async ({ names }) => {
+  invitees.value = '';
+  invited.textContent = await invite(name, names);
+});
+complete(invitees, suggested, word => word && namesAfter(word.replace(/^@/, '')));
 
 // webhooks lists the programs that post into a room, and who has made each webhook.
 function webhooks(room, leads) {
@@ -162,8 +182,6 @@ function openRoles(user, role, mine) {
 }
 
 function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', inviteOnly, hidden, moderated, moderatorsCallAll }) {
-  const field = (words, properties) => make('label', {}, words, make('input', properties));
-  const tick = (words, name, checked) => make('label', { className: 'tick' }, make('input', { type: 'checkbox', name, checked: Boolean(checked) }), words);
   const save = ({ topic, keepMessages, keepDays, ...ticks }) => change('SetRoom', {
     name, settings: {
       topic, keepMessages: Number(keepMessages), keepDays: Number(keepDays),
@@ -182,69 +200,23 @@ function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', invi
       make('button', { className: 'go' }, 'Save')));
 }
 
-// submits returns a handler that gives the fields of a form to act.
-const submits = act => event => {
-  event.preventDefault();
-  return act(Object.fromEntries(new FormData(event.target)));
-};
-
-// search returns a form that finds a text in everything that the conversation keeps.
-function search() {
-  const results = make('ul', { className: 'results', ariaLabel: 'Found messages' });
-  const state = make('p', { className: 'soft', role: 'status' });
-  const find = async event => {
-    event.preventDefault();
-    const here = name, words = event.target.words.value.toLowerCase();
-    results.replaceChildren();
-    state.textContent = 'Searching…';
-    for (let before = '', page; results.isConnected && here === name; before = page[0].id) {
-      page = (await call('History', { conversation: here, before, by: login.user })).messages ?? [];
-      if (!page.length) break;
-      const found = page.filter(({ body = '' }) => body.toLowerCase().includes(words)).reverse();
-      results.append(...found.map(message => make('li', {}, make('a', { href: address(here, message.id) },
-        make('small', {}, day(message.time), ' ', time(message.time)), line(message)))));
-      if (results.children.length >= 100) break;
-    }
-    const n = results.children.length;
-    state.textContent = n >= 100 ? 'These are the newest.' : n ? '' : `Nobody wrote “${event.target.words.value}”.`;
+// saveForm saves a conversation as a document, for example for a post-mortem.
+function saveForm(conversation) {
+  const download = async ({ since }) => {
+    const wanted = ({ time }) => !since || new Date(time) >= new Date(since);
+    let all = [];
+    do {
+      const { messages } = await call('History', { conversation, before: all[0]?.id, asSent: true, by: login.user });
+      if (!messages) break;
+      all = messages.concat(all);
+    } while (wanted(all[0]));
+    if (all[0]?.number > 1) all.unshift({ id: '', kind: 'missing', time: all[0].time });
+    const href = URL.createObjectURL(new Blob([markdown(conversation, all.filter(wanted))], { type: 'text/markdown' }));
+    make('a', { href, download: title(conversation) + '.md' }).click();
+    setTimeout(URL.revokeObjectURL, 60e3, href);
   };
-  return [make('form', { className: 'ask', role: 'search', onsubmit: find },
-    make('input', { name: 'words', type: 'search', placeholder: 'Find in messages', ariaLabel: `Find in the messages of ${name}`, required: true })), state, results];
-}
-
-/* The user */
-
-const account = $('#account');
-account.addEventListener('beforetoggle', drawAccount);
-
-function drawAccount() {
-  const choose = async ({ newPassword }) => {
-    let answer = 'The password is saved. Use it with your name on other devices.';
-    try {
-      await call('SetPassword', { user: login.user, currentPassword: login.password, newPassword }, { header: basic(login.user, login.password) });
-    } catch (refusal) {
-      if (refusal.reason !== 'UNAUTHENTICATED') throw refusal;
-      answer = 'Your name has already got a password, elsewhere or in another tab. It stays.';
-    }
-    delete login.password;
-    save('login', login);
-    drawAccount();
-    account.prepend(make('p', { className: 'ask', role: 'status' }, answer));
-  };
-  account.replaceChildren(
-    login.password ? make('form', { className: 'ask', onsubmit: submits(choose) },
-      make('input', { autocomplete: 'username', value: login.user, hidden: true }),
-      make('label', {}, 'To use this name on another device, choose a password.',
-        make('input', { name: 'newPassword', type: 'password', minLength: 8, required: true, autocomplete: 'new-password' })),
-      make('button', { className: 'go' }, 'Save password')) : '',
-    make('button', { type: 'button', onclick: logOut }, login.password ? 'Log out and give up this name' : 'Log out'));
-}
-
-async function logOut() {
-  // Without a majority, the token stays valid, but nobody has it any more.
-  if (login.tokenId) await callOnce('RevokeToken', { user: login.user, tokenId: login.tokenId }).catch(() => {});
-  for (const key of Object.keys(localStorage)) if (key.startsWith('parley.')) localStorage.removeItem(key);
-  location.replace('/');
+  return make('details', { id: 'save' }, make('summary', {}, 'Save as Markdown'), make('form', { className: 'ask', onsubmit: submits(download) },
+    field('Since (empty: everything)', { name: 'since', type: 'datetime-local' }), make('button', { className: 'go' }, 'Save')));
 }
 
 /* The nodes */

@@ -1,10 +1,10 @@
 // The page begins here: who the user is, what the address shows, and where new messages go.
 
 import { drawNodes, openAbout } from './about.js';
-import { basic, call, check, cluster, command, login, Refusal, watch } from './cluster.js';
-import { address, author, count, create, isForYou, isRoom, join, known, loadRooms, named, partner, place, select, setLoaded } from './rooms.js';
+import { basic, call, callOnce, check, cluster, command, login, Refusal, watch } from './cluster.js';
+import { address, author, count, create, isForYou, isRoom, join, known, loadProfile, loadRooms, named, partner, place, select, setLoaded } from './rooms.js';
 import { arrived, draw, openTalk } from './talk.js';
-import { $, bare, capital, load, make, save } from './text.js';
+import { $, bare, button, capital, field, load, make, save, submits } from './text.js';
 import { hint, logged, openOutbox, writeTo } from './write.js';
 
 const chat = $('#chat'), enter = $('#enter'), form = $('form', enter);
@@ -62,6 +62,8 @@ async function signUp(user) {
   remember({ password: secret }); // until the user has chosen one
 }
 
+const noPassword = 'No password yet? On your first device, press your name below the list, and choose one.';
+
 // useName logs in as a user that exists, if it has no password.
 async function useName(user) {
   const authorization = basic(user, '');
@@ -70,7 +72,7 @@ async function useName(user) {
   } catch {
     askPassword(true);
     password.focus();
-    return `${user} needs a password. Type it, or choose another name.`;
+    return `The name ${user} was made on another device. Type its password, or choose another name. ${noPassword}`;
   }
 }
 
@@ -89,7 +91,7 @@ async function logIn(user, secret) {
       return logIn(user, secret);
     }
     if (refusal.reason !== 'UNAUTHENTICATED') throw refusal;
-    return `This is not the password of ${user}. An administrator can set a new one.${closed ? ' New users need an invitation link.' : ''}`;
+    return `This is not the password of ${user}. ${noPassword} An administrator can set a new one, too.${closed ? ' New users need an invitation link.' : ''}`;
   }
 }
 
@@ -98,13 +100,64 @@ function remember(identity) {
   save('login', login);
 }
 
+/* The password and the devices */
+
+const account = $('#account');
+account.addEventListener('beforetoggle', () => drawAccount());
+
+function drawAccount(news) {
+  const chosen = login.tokenId && !login.password;
+  const secret = (words, name, autocomplete) => field(words, { name, autocomplete, type: 'password', minLength: 8, required: true });
+  const ask = make('form', { className: 'ask', onsubmit: submits(fields => saving = setPassword(fields)) },
+    make('input', { autocomplete: 'username', value: login.user, hidden: true }),
+    chosen && secret('Old password', 'currentPassword', 'current-password'),
+    secret(chosen ? 'New password' : 'To use this name on another device, choose a password.', 'newPassword', 'new-password'),
+    make('button', { className: 'go' }, 'Save password'));
+  account.replaceChildren(news ? make('p', { className: 'ask', role: 'status' }, news) : '',
+    ...chosen ? [make('details', {}, make('summary', {}, 'Change password'), ask), button('Log out other devices', logOutOthers)] : [ask],
+    button(login.password ? 'Log out and give up this name' : 'Log out', logOut));
+}
+
+let saving; // a first password ends a login by name, so forget waits for the next login
+
+async function setPassword({ currentPassword = login.password ?? '', newPassword }) {
+  const { user } = login;
+  let news = 'The password is saved. Use it with your name on other devices.';
+  try {
+    await call('SetPassword', { user, currentPassword, newPassword }, { header: basic(user, currentPassword) });
+    if (!login.tokenId) await logIn(user, newPassword);
+  } catch (refusal) {
+    if (refusal.reason !== 'UNAUTHENTICATED') throw refusal;
+    if (!login.password) throw new Refusal({ message: 'the old password is wrong' });
+    news = 'Your name has already got a password, elsewhere or in another tab. It stays.';
+  }
+  remember({ password: undefined });
+  hint('');
+  drawAccount(news);
+}
+
+async function logOutOthers() {
+  const { user } = login, { tokens = [] } = await call('ListTokens', { user });
+  const others = tokens.filter(({ label, tokenId }) => label === 'browser' && tokenId !== login.tokenId);
+  for (const { tokenId } of others) await call('RevokeToken', { user, tokenId }).catch(refusal => refusal.reason === 'NO_SUCH_TOKEN' || Promise.reject(refusal));
+  drawAccount('All other browsers are logged out. To log out IRC clients and terminals, change your password.');
+}
+
+async function logOut() {
+  // Without a majority, the token stays valid, but nobody has it any more.
+  if (login.tokenId) await callOnce('RevokeToken', { user: login.user, tokenId: login.tokenId }).catch(() => {});
+  for (const key of Object.keys(localStorage)) if (key.startsWith('parley.')) localStorage.removeItem(key);
+  location.replace('/');
+}
+
 /* The chat */
 
 async function start(entered = false) {
+  const { authorization } = login, ended = refusal => forget(refusal, authorization);
   $('#me').textContent = login.user;
   route();
   try {
-    await openOutbox(draw);
+    await Promise.all([openOutbox(draw), loadProfile()]);
     const last = await loadRooms();
     if (entered) await join('#lobby').catch(() => create('#lobby')).catch(() => {}); // some may not
     for (const message of (await loadMail()).filter(message => !known(partner(message)))) {
@@ -112,9 +165,9 @@ async function start(entered = false) {
       count(message, false);
     }
     setLoaded();
-    watch(last, receive, forget);
+    watch(last, receive, ended);
   } catch (refusal) {
-    forget(refusal);
+    ended(refusal);
   }
 }
 
@@ -130,10 +183,11 @@ async function loadMail() {
 }
 
 // forget goes back to the entrance if the login has ended, or if the cluster is a new one.
-async function forget(refusal) {
+async function forget(refusal, authorization) {
   if (!['UNAUTHENTICATED', 'NO_SUCH_USER', 'BAD_REQUEST'].includes(refusal.reason)) return hint(`${capital(refusal.message)}.`);
+  await saving?.catch(() => {});
   // Another tab may have logged in again. Only this browser knows a password that the page has made.
-  const current = load('login')?.authorization === login.authorization;
+  const current = load('login')?.authorization === authorization;
   if (current && !(login.password && !await logIn(login.user, login.password).catch(refusal => refusal))) save('login', { user: login.user });
   location.reload();
 }
@@ -149,6 +203,7 @@ function receive(message) {
 
 function route() {
   const status = location.pathname === '/status';
+  $('#wait').hidden = true;
   $('#status').hidden = !status;
   if (status) check();
   invitation = location.hash.startsWith('#invite=') ? location.hash.slice(8) : '';
@@ -164,9 +219,12 @@ function route() {
   writeTo(name);
   openAbout(name);
   openTalk(name, id);
-  if (!matchMedia('(pointer: coarse)').matches) $('#text').focus();
+  focusField();
 }
 addEventListener('popstate', route);
+
+const focusField = () => matchMedia('(pointer: coarse)').matches || $('#text').focus();
+addEventListener('hashchange', () => $(':target') && focusField()); // a room such as #status has the name of an element, which takes the focus
 
 // A link within the page needs no node: the one that served the page may be dead.
 addEventListener('click', event => {

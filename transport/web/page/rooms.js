@@ -1,7 +1,7 @@
 // The list of rooms and people: what is new, what there is to find, and what can be started.
 
 import { call, callOnce, cluster, command, login } from './cluster.js';
-import { $, bare, clean, fill, icon, make, save, soon } from './text.js';
+import { $, bare, button, capital, clean, complete, day, fill, icon, make, save, soon, submits, time } from './text.js';
 
 // The user's conversations. Each has the fields of ListConversations. The cluster gives each room and
 // each user one name, so the page only compares texts.
@@ -50,8 +50,11 @@ export const callsMe = ({ from, attributes }) => !isMe(from) && (attributes?.cal
 // isNews reports whether a message counts as unread. An edit does if it adds alerts.
 const isNews = ({ kind, attributes }) => !['reaction', 'redaction', 'redacted', 'edit'].includes(kind) || Boolean(attributes?.again);
 
+// isPersonal reports whether all in a conversation is for the user.
+const isPersonal = name => !isRoom(name) && !has('muted', name);
+
 // isForYou reports whether a message is more for the user than for others.
-export const isForYou = message => !isMe(message.from) && isNews(message) && (!isRoom(message.to ?? '') || callsMe(message));
+export const isForYou = message => !isMe(message.from) && isNews(message) && (callsMe(message) || isPersonal(partner(message)));
 
 // author returns the name to show for a message. A webhook has the name of its room, and one of its own.
 export const author = ({ from = '', attributes }) => attributes?.name ? `${from} (${attributes.name})` : from;
@@ -83,6 +86,37 @@ async function loadPage(before, ask = call) {
 
 // The user may have read something on another device or in another tab.
 loaded.then(() => addEventListener('focus', () => cluster.alone || loadPage('', callOnce).catch(() => {})));
+
+// The profile is the same on all devices of the user.
+let profile = {}, choices = 0;
+export const has = (quality, name) => Boolean(profile.items?.[`${quality}:${name}`]);
+
+// choose makes a conversation a favourite or muted, or no longer.
+export async function choose(quality, name, on) {
+  const key = `${quality}:${name}`, value = on ? 'yes' : '';
+  await call('SetProfile', { user: login.user, key, value });
+  choices++;
+  profile.items = { ...profile.items, [key]: value };
+  update();
+}
+
+// loadProfile also finds out whether the user has joined or left rooms elsewhere.
+export async function loadProfile(ask = call) {
+  const asked = choices, { items, rooms = '0' } = await ask('GetProfile', { user: login.user });
+  if (asked !== choices) return;
+  const moved = profile.rooms && profile.rooms !== rooms, outside = isRoom(open) && !known(open);
+  profile = { items, rooms };
+  update();
+  if (!moved) return;
+  const missing = new Set([...conversations.keys()].filter(isRoom));
+  for (let before = '', page; before !== undefined;) {
+    ({ page, nextBefore: before } = await loadPage(before));
+    for (const { name } of page) missing.delete(name);
+  }
+  for (const name of missing) look(name); // a new message may only have moved it to an earlier page
+  if (outside && known(open)) dispatchEvent(new Event('popstate'));
+}
+loaded.then(() => setInterval(() => document.hidden || cluster.alone || loadProfile(callOnce).catch(() => {}), 4000));
 
 // select marks the conversation that is open.
 export function select(name) {
@@ -127,6 +161,11 @@ export function read(name, id) {
   update();
 }
 
+$('#read').addEventListener('click', () => {
+  for (const { name, unread, last } of conversations.values()) if (unread) read(name, last.id);
+  report();
+});
+
 // The cluster learns every few seconds what the user has read, and what the list has shown.
 const marks = new Map();
 let listed = '', acknowledged = '';
@@ -160,7 +199,7 @@ export const isHere = name => isMe(name) || Date.now() - seen.get(name) < 40e3;
 export async function look(conversation, writing = false) {
   const own = known(conversation);
   const answer = cluster.alone ? null : await callOnce('GetPresence', { conversation, by: login.user, writing }).catch(({ reason }) => {
-    if (reason === 'PERMISSION_DENIED' && own && own === known(conversation)) remove(conversation);
+    if (isRoom(conversation) && /PERMISSION_DENIED|NO_SUCH_USER/.test(reason) && own && own === known(conversation)) remove(conversation);
   });
   if (!answer) return [];
   const { here = [], writing: writers = [] } = answer;
@@ -177,7 +216,7 @@ setInterval(() => {
   for (const { name } of people.slice(0, 10)) look(name);
 }, 30e3);
 
-// remove takes a room off the list after a moderator has removed the user. If the room is open, the
+// remove takes a room off the list when the user is no longer in it. If the room is open, the
 // page shows how to join it.
 function remove(room) {
   conversations.delete(room);
@@ -215,8 +254,8 @@ export async function leave(room) {
   location.hash = '';
 }
 
-export async function create(room) {
-  await command('CreateRoom', { name: room, by: login.user });
+export async function create(room, settings) {
+  await command('CreateRoom', { name: room, by: login.user, settings });
   enlist(room);
   location.hash = address(room);
 }
@@ -228,26 +267,32 @@ export async function setTopic(name, topic) {
 
 /* What is shown */
 
-const forYou = conversation => conversation.unread > 0 && (conversation.mentioned || !isRoom(conversation.name));
+const forYou = conversation => conversation.unread > 0 && (conversation.mentioned || isPersonal(conversation.name));
 
 const find = $('#find');
-const sought = () => find.value.trim().replace(/\s+/g, '-'); // no name has a space
+const asName = text => text.trim().replace(/\s+/g, '-'); // no name has a space
+const sought = () => asName(find.value);
 
+// partOf returns the part of the list in which a conversation stands.
+const partOf = one => has('favourite', one.name) ? 'favourites' : forYou(one) ? 'mine' : has('muted', one.name) ? 'muted' : 'rooms';
+const unreadIn = one => has('muted', one.name) && !forYou(one) ? 0 : one.unread;
 
 const byTime = (a, b) => (a.last?.id ?? '') < (b.last?.id ?? '') ? 1 : -1;
 
 const update = soon(() => {
-  const words = like(plain(sought().replace(/^@/, '')));
-  const shown = [...conversations.values()].filter(({ name }) => words.test(name));
-  shown.sort(byTime);
-  fill($('#mine'), shown.filter(forYou).map(row));
-  fill($('#rooms'), shown.filter(conversation => !forYou(conversation)).map(row));
+  const words = like(plain(sought()).replace(/^@/, '^(?!#).*'));
+  const shown = [...conversations.values()].filter(({ name }) => sought() !== '#' && words.test(name));
+  const parts = Map.groupBy(shown.sort(byTime), partOf);
+  for (const id of ['favourites', 'mine', 'rooms', 'muted']) fill($('#' + id), parts.get(id)?.map(row) ?? []);
+  $('#browse').hidden = Boolean(sought());
+  $('#read').hidden = Boolean(sought()) || !shown.some(unreadIn);
+  for (const tick of document.querySelectorAll('.ticks input')) tick.checked = has(tick.name, open);
   const waiting = [...conversations.values()].filter(forYou).length;
   document.title = (waiting ? `(${waiting}) ` : '') + (open ? `${open} · ` : '') + 'Parley';
 });
 
 function row(conversation) {
-  const { name, last, unread } = conversation;
+  const { name, last } = conversation, unread = unreadIn(conversation);
   const words = last ? line(last) : '', you = forYou(conversation), current = name === open;
   const count = unread > 99 ? '99+' : unread;
   return {
@@ -280,52 +325,123 @@ export function line(message) {
 
 /* Finding and starting */
 
-let asked = 0;
+const quoted = text => text.replace(/[!-/:-@[-`{-~]/g, '\\$&'); // for a pattern of the cluster
+
+// namesAfter returns the rooms or the users that begin with a text, for complete. sign is put before each.
+// Those that the user has seen come first, unless the text is a whole name.
+export async function namesAfter(text, sign = '') {
+  const request = { pattern: '(?i)^' + quoted(text), pageSize: 20 }, begins = like('^' + plain(text));
+  const { names = [] } = await (isRoom(text) ? callOnce('ListRooms', { ...request, by: login.user }) : callOnce('ListUsers', request)).catch(() => ({}));
+  const near = [...seen.keys(), ...conversations.keys()].filter(name => !isStranger(name) && !isMe(name) && isRoom(name) === isRoom(text) && begins.test(name));
+  return [...new Set([...names.filter(name => name.length === text.length), ...near, ...names])].map(name => [sign + name]);
+}
+
+complete(find, $('#filters'), word => {
+  const [, filter, text] = /^(from:|in:)@?(.*)/.exec(word) ?? [];
+  return filter && namesAfter(filter === 'in:' ? text || '#' : text, filter);
+});
+
+let turn = 0; // of the latest search
+const tell = (...words) => $('#searching').replaceChildren(...words);
+
+function seek(text) {
+  find.value = text;
+  search();
+}
 
 async function search() {
   update();
-  const words = sought(), turn = ++asked;
-  if (!words) return offer([]);
+  const words = sought(), mine = ++turn;
+  for (const list of ['#found', '#hits', '#searching']) $(list).replaceChildren();
+  $('#others').textContent = words === '#' ? 'All open rooms' : 'Not in your list';
   await new Promise(resolve => setTimeout(resolve, 150)); // the next key may follow
-  if (turn !== asked) return;
-  // Names that begin with the text come first. Otherwise, 20 longer names could hide the one that the user has typed.
-  const text = words.replace(/^@/, '').replace(/[!-/:-@[-`{-~]/g, '\\$&');
-  const lists = await Promise.all(['(?i)^#?' + text, '(?i)' + text].flatMap(pattern => [
-    words.startsWith('@') ? {} : call('ListRooms', { pattern, pageSize: 20, by: login.user }),
-    words.startsWith('#') ? {} : call('ListUsers', { pattern, pageSize: 20 }),
-  ]));
-  if (turn === asked) offer([...new Set(lists.flatMap(({ names = [] }) => names))], words);
+  if (!words || mine !== turn) return;
+  try {
+    await (words === '#' ? browse(mine) : Promise.all([words.length <= 64 && findNames(mine, words), words !== '@' && findMessages(mine)]));
+  } catch (refusal) {
+    if (mine === turn) tell(`${capital(refusal.message)}.`);
+  }
 }
 
-function offer(names, words = '') {
-  const room = '#' + words.replace(/^#/, ''), exists = like(`^${plain(room)}$`);
-  const found = names.filter(name => !known(name) && !isMe(name)).map(name => ({
-    key: name, look: '', draw: () => make('li', {}, make('a', { className: 'row', href: address(name) }, ...label(name))),
-  }));
-  if (words && !words.startsWith('@') && ![...names, ...conversations.keys()].some(name => exists.test(name))) {
-    found.push({
-      key: '+', look: room, draw: () => make('li', {}, make('button', { className: 'row start', type: 'button', onclick: () => create(room) },
-        icon('plus'), make('span', { className: 'name' }, 'Start ' + room))),
-    });
+async function browse(mine, pageToken) {
+  tell();
+  const { rooms = [], nextPageToken } = await call('ListRooms', { summaries: true, pageToken, by: login.user });
+  if (mine !== turn) return;
+  offer(rooms.filter(({ settings }) => !settings.inviteOnly));
+  if (nextPageToken) tell(button('More rooms', () => browse(mine, nextPageToken)));
+}
+
+async function findNames(mine, words) {
+  // Names that begin with the text come first. Otherwise, 20 longer names could hide the one that the user has typed.
+  const text = quoted(words.replace(/^@/, ''));
+  const lists = await Promise.all(['(?i)^#?' + text, '(?i)' + text].flatMap(pattern => [
+    words.startsWith('@') ? {} : call('ListRooms', { pattern, pageSize: 20, summaries: true, by: login.user }),
+    words.startsWith('#') ? {} : call('ListUsers', { pattern, pageSize: 20 }),
+  ]));
+  if (mine !== turn) return;
+  const all = new Map(lists.flatMap(({ rooms, names = [] }) => rooms ?? names.map(name => ({ name }))).map(one => [one.name, one]));
+  offer([...all.values()].filter(({ name }) => !known(name) && !isMe(name)));
+  const exists = like(`^${plain(words)}$`);
+  if (isRoom(words) && ![...all.keys()].some(name => exists.test(name))) {
+    $('#found').append(make('li', {}, button([icon('plus'), make('span', { className: 'name' }, 'Start ' + words)], () => create(words), 'row start')));
   }
-  fill($('#found'), found);
+}
+
+// offer shows people, and rooms with their size and topic.
+const offer = all => $('#found').append(...all.map(({ name, settings, members = 0 }) => Object.assign(make('li', {},
+  make('a', { className: 'row', href: address(name) }, label(name),
+    settings && make('small', {}, [`${members} ${members === 1 ? 'member' : 'members'}`, known(name) && 'joined', settings.topic].filter(Boolean).join(' · ')))), { key: name })));
+
+// findMessages shows messages as the cluster finds them, 30 at a time.
+async function findMessages(mine, before = '') {
+  const query = find.value, utcOffsetMinutes = -new Date().getTimezoneOffset();
+  const words = query.match(/\S*["“„][^"“”]+["“”]?|\S+/g).filter(word => !/^(from|in|since|until):/.test(word)).map(word => word.replace(/["“„”]/g, ''));
+  const pattern = like(`(${words.filter(Boolean).map(plain).join('|') || '(?!)'})`);
+  tell('Searching…');
+  for (let pageSize = 30; pageSize > 0 && before !== undefined;) {
+    const { messages = [], nextBefore } = await call('Search', { query, before, pageSize, utcOffsetMinutes, by: login.user });
+    if (mine !== turn) return;
+    $('#hits').append(...messages.map(message => hit(message, pattern)));
+    pageSize -= messages.length;
+    before = nextBefore;
+  }
+  tell(before ? button('Older messages', () => findMessages(mine, before)) : $('#hits li') ? '' : 'No message in your rooms and talks has this.',
+    make('span', {}, 'Filters: from:ann in:#ops since:yesterday'));
+}
+
+// hit shows the part of a message around the first word that was found.
+function hit(message, pattern) {
+  const { id, body = '' } = message, name = partner(message), start = Math.max(0, body.search(pattern) - 40);
+  const text = (start ? '…' : '') + body.slice(start, start + 120) + (body.length > start + 120 ? '…' : '');
+  return make('li', {}, make('a', { className: 'row hit', href: address(name, id) },
+    make('small', {}, make('bdi', {}, author(message)), name !== message.from && ` ${isRoom(name) ? 'in' : 'to'} ${name}`, ` · ${day(message.time)} `, time(message.time)),
+    make('p', { dir: 'auto' }, text.split(pattern).map((part, i) => i % 2 ? make('mark', {}, part) : part))));
 }
 
 find.addEventListener('input', search);
-$('#add').addEventListener('click', () => find.focus());
-$('.list').addEventListener('click', event => {
-  if (!event.target.closest('.row') || !find.value) return;
-  find.value = '';
-  search();
+$('#clear').addEventListener('click', () => seek(''));
+$('#chat').addEventListener('click', ({ target }) => {
+  const sign = target.closest('#browse, #start > button')?.value;
+  if (sign) {
+    $('#start').hidePopover();
+    seek(sign);
+    find.focus();
+  } else if (find.value && target.closest('.row:not(.hit)')) setTimeout(seek, 0, ''); // after the link was followed
 });
+$('#start form').addEventListener('submit', submits(async ({ room, inviteOnly }) => {
+  await create(asName(room).replace(/^#?/, '#'), { inviteOnly: Boolean(inviteOnly) });
+  $('#start').hidePopover();
+  $('#start form').reset();
+}));
 
 const isSought = row => like(`^#?${plain(sought().replace(/^[#@]/, ''))}$`).test(row.parentElement.key);
 
 // The arrow keys go through the rows. Enter opens the one that the user has typed, or the first one.
 $('.list').addEventListener('keydown', event => {
-  const rows = [...$('.list').querySelectorAll('.row')], at = rows.indexOf(document.activeElement);
+  const rows = [...$('.list').querySelectorAll('.row:not([hidden])')], at = rows.indexOf(document.activeElement);
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
   if (event.target === find && event.key === 'Enter') (rows.find(isSought) ?? rows[0])?.click();
+  else if (event.key === 'Escape' && find.value) seek('');
   else if (step) (rows[at + step] ?? find).focus();
   else return;
   event.preventDefault();

@@ -2,8 +2,8 @@
 
 import { call, login } from './cluster.js';
 import { address, author, callsMe, create, isMe, isRoom, isStranger, join, known, loaded, partner, read } from './rooms.js';
-import { $, bare, day, fill, icon, list, make, rich, soon, time } from './text.js';
-import { answer, drop, edit, outbox, send } from './write.js';
+import { $, bare, button, day, fill, icon, isLog, list, make, rich, soon, time } from './text.js';
+import { answer, drop, edit, outbox, prefill, send } from './write.js';
 
 const log = $('.log'), newest = $('#newest');
 
@@ -65,12 +65,13 @@ function amend(talk, { id, kind, body, attributes }) {
   else Object.assign(old, { body, attributes: { ...old.attributes, calls: attributes.calls, edited: id } });
 }
 
-// showMoves says who has joined the open room, and who has left it.
-export function showMoves(joined, left) {
+// showMoves says who has joined the open room, who has left it, and who was removed.
+export function showMoves(joined, left, removed) {
   const after = known(talk.name)?.last?.id ?? '', time = new Date().toISOString();
   const add = (users, has) => talk.moves.push(...users.filter(user => !isMe(user)).map(user => ({ after, user, has, time })));
   add(joined, 'joined');
-  add(left, 'left');
+  add(left.filter(user => !removed.includes(user)), 'left');
+  add(left.filter(user => removed.includes(user)), 'was removed');
   draw();
 }
 
@@ -112,6 +113,7 @@ async function latest(talk) {
     talk.older = messages.length > 0;
     add(talk, messages);
   } catch (refusal) {
+    talk.room = await call('GetRoom', { name: talk.name, by: login.user }).catch(() => null);
     if (!talk.messages.length) talk.refused = refusal.reason;
   }
   draw();
@@ -212,7 +214,7 @@ function rows(talk) {
   const marks = reactionsTo(talk.messages);
   const moves = Map.groupBy(talk.moves, ({ after }) => after);
   const rows = [];
-  let today, speaker, since = talk.since; // speaker is the previous message if it may be continued
+  let today, speaker, since = talk.since; // speaker is the first message of the row that may be continued
   const begin = date => {
     if (date === today) return;
     rows.push(divider('day', today = date));
@@ -233,14 +235,16 @@ function rows(talk) {
       rows.push(divider('since', 'New since you left'));
       since = speaker = null;
     }
-    rows.push(row(message, follows(message, speaker), message === newestOwn, marks.get(message.id)));
-    speaker = message;
+    if (!follows(message, speaker)) speaker = message;
+    rows.push(row(message, speaker !== message, message === newestOwn, marks.get(message.id)));
     if (moves.has(message.id)) {
       rows.push(moved(moves.get(message.id)));
       speaker = null;
     }
   }
   if (!all.length && !talk.older) rows.push(divider('', 'Nothing has been said here yet.'));
+  else if (!all.length && !isStranger(talk.name)) rows.push(divider('loading', 'Loading…'));
+  if (!all.length && !talk.older && known(talk.name)?.leads) rows.push({ ...divider('', button('Invite people', () => prefill('/invite '))), key: 'invite' });
   return rows;
 }
 
@@ -254,11 +258,11 @@ function moved(moves) {
   const last = new Map(moves.map(({ user, has }) => [user, has])); // who left can be back
   const who = has => {
     const names = [...last.keys()].filter(user => last.get(user) === has);
-    return names.length > 0 && `${list(names.length > 3 ? [...names.slice(0, 2), `${names.length - 2} others`] : names)} ${has}`;
+    return names.length > 0 && `${list(names.length > 3 ? [...names.slice(0, 2), `${names.length - 2} others`] : names)} ${names.length > 1 ? has.replace('was', 'were') : has}`;
   };
   return {
     key: 'moves' + moves[0].after, look: moves.length,
-    draw: () => make('li', { className: 'mid' }, make('details', {}, make('summary', {}, [who('joined'), who('left')].filter(Boolean).join(', ')),
+    draw: () => make('li', { className: 'mid' }, make('details', {}, make('summary', {}, ['joined', 'left', 'was removed'].map(who).filter(Boolean).join(', ')),
       make('p', {}, moves.map(({ user, has, time: when }, i) => [i ? ', ' : '', `${user} ${has} `, time(when)]).flat()))),
   };
 }
@@ -280,14 +284,37 @@ function reactionsTo(messages) {
   return marks;
 }
 
-const isLong = body => body.length + 80 * body.split('\n').length > 4000;
+// folded returns the elements of a text, with only ten lines in sight if it has more.
+function folded(message, elements) {
+  const { body = '' } = message, lines = body.trim().split('\n').filter(line => !/^```\w*$/.test(line)).length;
+  if (lines <= 10 && body.length < 1500) return elements;
+  const show = open => {
+    message.open = toggle.ariaExpanded = open;
+    toggle.ariaLabel = open ? 'Show less' : lines > 10 ? `Show all ${lines} lines` : 'Show all';
+  };
+  const text = make('div', { className: 'long' }, elements), toggle = button('', () => {
+    const { top } = text.getBoundingClientRect();
+    show(!message.open);
+    if (message.open) log.scrollTop += text.getBoundingClientRect().top - top; // the log grows upwards
+    else toggle.scrollIntoView({ block: 'nearest' });
+  });
+  show(Boolean(message.open));
+  return [text, toggle];
+}
+
+// A finger cannot hover, so a tap shows the time of a message.
+log.addEventListener('click', ({ target }) => {
+  if (target.closest('a, button, summary') || !getSelection().isCollapsed) return;
+  $('.tapped')?.classList.remove('tapped');
+  target.closest('.msg')?.classList.add('tapped');
+});
 
 function row(message, more, newestOwn, marks = new Map()) {
   const { id, kind, from = '', attributes, failed } = message, mine = isMe(from);
   const answered = attributes?.re && talk.messages.find(({ id }) => id === attributes.re);
   const waiting = id && outbox.findLast(entry => entry.kind === 'edit' && entry.attributes.re === id && !entry.id && !entry.failed), kept = id && !waiting;
   const names = ['msg', more && 'more', mine && 'mine', callsMe(message) && 'tome', !kept && 'sending', id && id === talk.aim && 'aim',
-    isLong(message.body ?? '') && 'long', kind === 'action' && 'act', kind === 'redacted' && 'gone'].filter(Boolean).join(' ');
+    kind === 'action' && 'act', kind === 'redacted' && 'gone'].filter(Boolean).join(' ');
   const counts = kind === 'redacted' ? [] : [...marks].slice(0, 20).map(([emoji, by]) => [emoji, by.size, by.has(login.user)]);
   return {
     key: id ?? message.session + message.sequence,
@@ -297,10 +324,11 @@ function row(message, more, newestOwn, marks = new Map()) {
       make('div', { className: 'text' },
         attributes?.re && make('a', { className: 're', href: address(talk.name, attributes.re) },
           icon('re'), make('span', { className: 'sr' }, 'Answer to '), answered ? [make('b', {}, author(answered)), ' ', bare(answered.body) || 'a message that was taken back'] : 'an earlier message'),
-        words({ ...message, body: (waiting || message).body }),
+        folded(message, words({ ...message, body: (waiting || message).body })),
         attributes?.edited && firstText(message),
         failed && make('p', { className: 'wrong' }, failed, ' ',
           make('button', { type: 'button', onclick: () => { drop(message); send({ to: message.to, body: message.body, kind, attributes }); } }, 'Send again'), ' ',
+          !kind && button('Change', () => { drop(message); prefill(message.body); }), ' ',
           make('button', { type: 'button', onclick: () => drop(message) }, 'Remove')),
         counts.length > 0 && make('ul', { className: 'marks', ariaLabel: 'Reactions' }, counts.map(([emoji, n, pressed]) =>
           make('li', {}, make('button', { type: 'button', ariaPressed: pressed, ariaLabel: `${reactions[emoji] ?? emoji}, ${n}${pressed ? ', with yours' : ''}`, onclick: () => react(message, emoji) },
@@ -334,6 +362,7 @@ function words(message) {
   const { kind, from, body = '' } = message;
   if (kind === 'redacted') return make('p', {}, 'took this message back');
   if (kind === 'action') return make('p', { dir: 'auto' }, make('b', {}, make('bdi', {}, from)), ' ', body);
+  if (isLog(body)) return make('pre', {}, make('code', {}, body));
   return rich(body, name => {
     if (name[0] === '@' && callsMe(message) && (isMe(name.slice(1)) || /^@(all|here)$/.test(name))) return make('mark', {}, name);
     if (/^#\p{L}/u.test(name)) return make('a', { href: address(name) }, name);
@@ -341,12 +370,12 @@ function words(message) {
 }
 
 // outside is shown instead of a conversation that the user cannot read.
-function outside({ name, refused }) {
+function outside({ name, refused, room }) {
   const [why, what, go] = refused === 'NO_SUCH_USER' && isRoom(name) ? [`There is no room ${name}.`, `Start ${name}`, create]
     : refused === 'NO_SUCH_USER' ? [`Nobody here is called ${name}.`]
-      : [`You are not in ${name}.`, `Join ${name}`, join];
+      : [room?.removed?.some(isMe) ? `You were removed from ${name}.` : `You are not in ${name}.`, `Join ${name}`, join];
   return {
-    key: refused, look: name,
+    key: refused, look: why,
     draw: () => make('li', { className: 'mid outside' }, make('p', {}, why),
       what && make('button', { className: 'go', type: 'button', onclick: () => go(name).then(() => reopen(name)) }, what)),
   };

@@ -2,6 +2,12 @@
 
 export const $ = (selector, from = document) => from.querySelector(selector);
 
+// This module runs first. Browsers that cannot even read it get the same sentence from style.css.
+if (!(Promise.withResolvers && Map.groupBy && AbortSignal.any && document.body.showPopover && CSS.supports('color: light-dark(red, red)'))) {
+  $('#wait').classList.add('old');
+  throw new Error('this browser is too old');
+}
+
 // clean returns a text of others without what would spoil the page: characters that reverse the
 // letters after them, so that a text could look like another one, and more than ten marks on one
 // letter. A browser needs minutes to show thousands of them.
@@ -18,6 +24,15 @@ export function make(tag, properties = {}, ...children) {
   element.append(...children.flat().filter(child => child || child === 0));
   return element;
 }
+
+export const button = (words, onclick, className = '') => make('button', { type: 'button', className, onclick }, words);
+export const field = (words, properties) => make('label', {}, words, make('input', properties));
+
+// submits returns a handler that gives the fields of a form to act.
+export const submits = act => event => {
+  event.preventDefault();
+  return act(Object.fromEntries(new FormData(event.target)));
+};
 
 export function icon(name) {
   const svg = document.createElementNS('http://www.w3.org/2000/svg', 'svg');
@@ -59,6 +74,42 @@ export function fill(list, rows) {
 
 const controls = element => [...element.querySelectorAll('a, button, input, summary')];
 
+// complete offers in a list how the last word in a field can go on. suggest gets that word and the text
+// before it, and returns pairs of a whole word and a remark. Tab or Enter takes one.
+export function complete(input, list, suggest) {
+  let choices = [], at = 0;
+  const typed = () => input.value.slice(0, input.selectionStart), word = () => typed().split(/[\s,]/).at(-1);
+  const take = choice => {
+    input.setRangeText(choice + ' ', input.selectionStart - word().length, input.selectionStart, 'end');
+    input.focus();
+    input.dispatchEvent(new Event('input'));
+  };
+  const show = (all, i = 0) => {
+    [choices, at] = [all.slice(0, 6), i];
+    list.replaceChildren(...choices.map(([choice, remark], i) =>
+      make('li', { ariaCurrent: i === at }, button([make('b', {}, choice), ' ', remark], () => take(choice)))));
+  };
+  (input.form ?? list).addEventListener('mousedown', event => event.target.closest('button') && event.preventDefault()); // the field keeps the focus
+  input.addEventListener('blur', () => show([]));
+  input.form?.addEventListener('submit', () => show([]));
+  input.addEventListener('input', async () => {
+    const text = typed();
+    show(choices.filter(([choice]) => word() && choice.toLowerCase().startsWith(word().toLowerCase()))); // until the answer comes
+    const all = await suggest(word(), text.slice(0, text.length - word().length));
+    if (text === typed()) show(all || []);
+  });
+  input.addEventListener('keydown', event => {
+    const { key } = event, step = { ArrowDown: 1, ArrowUp: choices.length - 1 }[key];
+    if (!choices.length || event.isComposing || event.shiftKey) return;
+    if (step) show(choices, (at + step) % choices.length);
+    else if (key === 'Tab' || key === 'Enter' && choices[at][0] !== word()) take(choices[at][0]);
+    else if (key === 'Escape') show([]);
+    else return;
+    event.preventDefault();
+    event.stopImmediatePropagation();
+  }, { capture: true });
+}
+
 // The parts of a text that are more than text. Marks count only at the borders of words, so
 // "rm *.tmp *.log" and __init__ stay. Package markup has the same rules.
 const block = /(```(?:\w*\n)?)([^]*?)(\n?```)/;
@@ -87,6 +138,12 @@ export function rich(text, link) {
     if (i % 4 === 2) return typed(make('pre', { tabIndex: 0 }, make('code', {}, piece)), pieces[i - 1], pieces[i + 1]);
     return i % 4 ? [] : paragraphs(piece.replace(/^\n|\n$/g, ''), budget);
   });
+}
+
+// isLog reports whether a text is the output of a program: more than ten lines, and hardly any marks.
+export function isLog(text) {
+  const lines = text.trim().split('\n'), written = lines.filter(line => !line || lead.test(line));
+  return lines.length > 10 && written.length < lines.length / 4 && !/```|^\*\*?\w|\]\(http/m.test(text);
 }
 
 // paragraphs returns a text without blocks of code as paragraphs, quotes and lists.
@@ -155,6 +212,38 @@ function trimEnd(text, characters) {
   let end = text.length;
   while (characters.includes(text[end - 1])) end--;
   return text.slice(0, end);
+}
+
+// markdown returns messages as they were sent as a document. It is that of package transcript, and a test
+// compares the two. A node does not write it, because it holds no answer of that size for a client.
+export function markdown(title, messages) {
+  const verbs = { __proto__: null, edit: 'edited', reaction: 'reacted to', redaction: 'took back' }, entries = new Map(), lineEnd = /\r\n?|\n/g;
+  const escape = (text = '') => text.replace(lineEnd, ' ').replace(/[\\`*_~<&[\]]/g, '\\$&');
+  const sender = ({ from = '(anonymous)', attributes: { name } = {} }) => escape(!name ? from : from[0] === '#' ? `(program) ${name.trim()}` : `${from} (${name})`);
+  const when = ({ time }) => time.slice(time.startsWith(day) ? 11 : 0, 19).replace('T', ' ');
+  const quote = ({ kind, body = '' }, indent = '') => {
+    if (kind === 'action') body = '/me ' + body;
+    const fence = /<[^ \t\n\f\r]|!\[|\]:|\]\((?!http)/.test(body) && ['``', ...body.match(/`+/g) ?? []].sort().at(-1) + '`';
+    return body && (fence ? `${fence}\n${body}\n${fence}` : body).split(lineEnd).map(line => `\n${indent}> ${line}`).join(fence ? '' : '  ');
+  };
+  for (const message of messages.filter(({ kind, body }) => kind !== 'edit' || body)) {
+    const subject = verbs[message.kind] && entries.get(message.attributes?.re);
+    if (subject) subject.changes.push(message);
+    else entries.set(message.id, { ...message, changes: [] });
+  }
+  const parts = [`# ${escape(title)}`];
+  let day;
+  for (const entry of entries.values()) {
+    const { kind, time, attributes: { re } = {} } = entry, subject = entries.get(re);
+    if (!time.startsWith(day)) parts.push(`## ${format({ weekday: 'long', timeZone: 'UTC' })(new Date(time))}, ${day = time.slice(0, 10)} (UTC)`);
+    const does = kind === 'redacted' ? ' (taken back)' : subject ? ` answered ${sender(subject)} (${when(subject)})` : re ? ` ${verbs[kind] ?? 'answered'} an earlier message` : '';
+    parts.push(kind === 'missing' ? 'Older messages are no longer kept.' : `${when(entry)} **${sender(entry)}**${does}${quote(entry)}`);
+    for (const change of entry.changes) {
+      parts.push(`- ${when(change)} ${sender(change)} ` + (change.kind === 'reaction' ? `reacted: ${escape(change.body)}` : `${verbs[change.kind]} this message${quote(change, '  ')}`));
+    }
+  }
+  if (!entries.size) parts.push('No messages.');
+  return parts.join('\n\n').replace(/[^\P{Cc}\n\t]/gu, c => '\\x' + c.charCodeAt().toString(16).padStart(2, '0')) + '\n';
 }
 
 const format = options => new Intl.DateTimeFormat('en-GB', options).format;

@@ -5,8 +5,8 @@
 // once, also if several tabs send them.
 
 import { call, login, Refusal } from './cluster.js';
-import { address, author, isMe, join, leave, loaded, look, named, setRole, setTopic } from './rooms.js';
-import { $, bare, capital, fill, list, load, make, save } from './text.js';
+import { address, author, choose, create, has, isMe, isRoom, join, leave, loaded, look, named, namesAfter, setRole, setTopic } from './rooms.js';
+import { $, bare, button, capital, complete, list, load, make, save } from './text.js';
 
 // The messages that the log does not show yet, the oldest first. Each one has the fields of a
 // message. A majority has it when it has an id. If it was not sent, failed says why.
@@ -142,11 +142,25 @@ export function edit(message) {
 const commands = {
   __proto__: null,
   me: ['waves', 'says what you do', words => say({ kind: 'action', body: words })],
-  join: ['#room', 'joins a room', room => join(room).then(() => { location.hash = address(room); })],
+  join: ['#room', 'joins a room, or starts it', enter],
   leave: ['', 'leaves this room', () => leave(to)],
-  invite: ['Ann', 'invites somebody to this room', user => invite(to, user)],
+  invite: ['Ann Ben', 'invites people to this room', async names => hint(await invite(to, names))],
+  mute: ['', 'mutes this room, or ends that', () => choose('muted', to, !has('muted', to))],
   topic: ['One incident at a time', 'says what this room is about', words => setTopic(to, words)],
 };
+
+complete(field, $('#commands'), (word, before) => {
+  if (!before && word[0] === '/') return Object.entries(commands).filter(([name]) => name.startsWith(word.slice(1))).map(([name, [words, what]]) => ['/' + name, `${words} – ${what}`]);
+  if (word[0] === '@') return !/^@(all|here)$/.test(word) && namesAfter(word.slice(1), '@');
+  if (before === '/join ' && /^#./.test(word)) return namesAfter(word).then(names => names[0]?.[0].length === word.length ? names : [[word, '– a new room'], ...names]);
+  return (isRoom(word) || word && /^\/(invite|join) /.test(before)) && namesAfter(word);
+});
+
+// enter is /join, as on the terminal: it starts a room that does not exist, and opens the talk with a person.
+async function enter(name) {
+  if (isRoom(name)) await join(name).catch(refusal => refusal.reason === 'NO_SUCH_USER' ? create(name) : Promise.reject(refusal));
+  location.hash = address(await named(name.replace(/^@/, '')));
+}
 
 // checkOutside throws a Refusal if a user is a member of a room.
 export async function checkOutside(room, user) {
@@ -156,22 +170,61 @@ export async function checkOutside(room, user) {
   }
 }
 
-// invite lets somebody join a room, and tells them.
-export async function invite(room, user) {
-  user = await named(user);
-  await checkOutside(room, user);
-  await setRole(room, 'INVITED', user);
-  send({ to: user, body: `I invite you to ${room}.` });
+// invite lets the people in a text join a room, and tells them. It returns what has happened, in words.
+export async function invite(room, text) {
+  const invited = [], failed = [];
+  for (const typed of new Set(text.match(/[^\s,@]+/g))) {
+    try {
+      const names = (await namesAfter(typed)).flat();
+      const user = names.length === 1 ? names[0] : await named(typed).catch(refusal => {
+        throw names.length ? new Refusal({ message: `“${typed}” begins several names, such as ${list(names.slice(0, 3))}` }) : refusal;
+      });
+      await checkOutside(room, user);
+      await setRole(room, 'INVITED', user);
+      send({ to: user, body: `I invite you to ${room}.` });
+      invited.push(user);
+    } catch ({ message }) {
+      failed.push(` ${capital(message)}.`);
+    }
+  }
+  return `You have invited ${list(invited) || 'nobody'}.${failed.join('')}`;
 }
 
 function say(message) {
   send({ to, ...message, ...(answered && { attributes: { re: answered.id } }) });
   answer(null);
+  if (login.password) offerPassword();
+}
+
+// Only this browser can use a name until its user has chosen a password.
+function offerPassword() {
+  const said = (load('said') ?? 0) + 1;
+  save('said', said);
+  if (said >= 3 && said % 50 < 10) hint('Your name works only in this browser. ', button('Choose a password', () => $('.me').click()));
+}
+
+// prefill puts a text into the field, before the draft.
+export function prefill(text) {
+  field.value = text + field.value;
+  field.focus();
+  typed();
+}
+
+let maxBody = Infinity;
+loaded.then(async () => {
+  maxBody = (await call('GetPolicy')).maxBodyBytes;
+  typed();
+});
+
+// tooLong returns why the text in the field cannot be sent, or ''.
+function tooLong() {
+  const { length } = new TextEncoder().encode(field.value.trim());
+  return length > maxBody ? `This text has ${length.toLocaleString('en')} bytes, and a message can have ${maxBody.toLocaleString('en')}. Shorten it, or send it in parts.` : '';
 }
 
 async function submit() {
   const text = field.value.trim(), [, name, words] = /^\/([a-z]+)(?:\s+([^]*))?$/.exec(text) ?? [];
-  if (!text) return;
+  if (!text || tooLong()) return;
   if (edited) {
     if (text !== edited.body) send({ to, kind: 'edit', body: text, attributes: { re: edited.id } });
     return answer(null);
@@ -192,24 +245,14 @@ async function submit() {
 
 export const hint = (...words) => $('#hint').replaceChildren(...words);
 
-// typed keeps the draft, gives the field its height, and shows the commands after a slash.
+// typed keeps the draft, gives the field its height, and says if the text is too long.
 function typed() {
   if (!edited) save('draft.' + to, field.value || null);
   if (!CSS.supports('field-sizing', 'content')) {
     field.style.height = 'auto';
     field.style.height = field.scrollHeight + 'px';
   }
-  const start = /^\/[a-z]*$/.test(field.value) ? field.value.slice(1) : null;
-  const fitting = Object.entries(commands).filter(([name]) => start != null && name.startsWith(start));
-  fill($('#commands'), fitting.map(([name, [words, what]]) => ({
-    key: name, look: '', draw: () => make('li', {}, make('button', { type: 'button', onclick: () => complete(name) }, make('b', {}, `/${name} ${words}`), ` ${what}`)),
-  })));
-}
-
-function complete(name) {
-  field.value = `/${name} `;
-  field.focus();
-  typed();
+  $('#limit').textContent = tooLong();
 }
 
 /* Who else writes */
@@ -243,6 +286,6 @@ field.addEventListener('keydown', event => {
   if (event.key === 'Escape') answer(null);
   if (event.key !== 'Enter' || event.shiftKey || event.isComposing || matchMedia('(pointer: coarse)').matches) return;
   event.preventDefault();
-  submit();
+  form.requestSubmit();
 });
 $('#answer button').addEventListener('click', () => answer(null));

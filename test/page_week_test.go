@@ -1,0 +1,249 @@
+package test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/cdproto/page"
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/parley-chat/parley"
+)
+
+// TestDailyUse has a step for each of the small things that a team needs of the page every day.
+func TestDailyUse(t *testing.T) {
+	t.Parallel()
+	browser, c := startBrowser(t), startCluster(t, 1)
+	furnish(t, c)
+	address := c.Nodes()[0].Client
+	d := day{open(t, browser, address), browser, address, newClient(t, address).Session()}
+	d.do(chromedp.EmulateViewport(1440, 940))
+	d.enter("Mara")
+	for _, step := range []struct {
+		name string
+		run  func(day)
+	}{
+		{"search", day.search}, {"markdown", day.markdown}, {"times", day.times}, {"names", day.names},
+		{"rooms of another device", day.roomsAppear}, {"browse", day.browse}, {"list", day.list}, {"limit", day.limit},
+		{"logs", day.logs}, {"join", day.join}, {"passwords", day.passwords}, {"loading and old browsers", day.loading},
+	} {
+		t.Run(step.name, func(t *testing.T) {
+			d.t = t
+			step.run(d)
+		})
+	}
+}
+
+// day is Mara at her desk.
+type day struct {
+	person
+	browser context.Context
+	address string
+	others  *parley.Session // other people, and Mara's other devices
+}
+
+// newRoom starts a room in the page.
+func (d day) newRoom(name string) {
+	d.t.Helper()
+	d.do(click("#add"), chromedp.KeyEvent(name+"\r"))
+	d.writesTo("#" + name)
+}
+
+func (d day) search() {
+	d.do(typeInto("#find", "ORDERS datab from:pri"))
+	d.sees("#filters", "from:Priya")
+	d.do(chromedp.KeyEvent(kb.Tab))
+	d.sees("#hits li:first-child", "starts the orders database")
+	d.checkView("search", toList)
+	d.do(click("#hits li:last-child a"))
+	d.sees("#log .aim", "The orders database does not answer")
+	d.do(click("#clear"), typeInto("#find", "hurry"))
+	d.sees("#hits", "No hurry")
+	d.do(chromedp.KeyEvent(" since:soon"))
+	d.sees("#searching", "is not a time")
+	d.do(chromedp.KeyEvent(kb.Escape))
+}
+
+// markdown compares the document of the page with that of the terminal.
+func (d day) markdown() {
+	say := func(body string, attributes parley.Attributes) string {
+		return must(d.t, d.others, parley.Send{From: "Jonas", To: "#incidents", Body: body, Attributes: attributes}).Message.String()
+	}
+	id := say("<img src=x> ````\n\t\x1b[2J"+strings.Repeat(" ", 65_000), "name=cron_job\n") // so the history has two pages
+	say("two\nlines", parley.Attributes("kind=edit\nre="+id+"\n"))
+	say("*", "kind=reaction\nre=0000000000002\n")
+	d.do(script(`location.hash = '#incidents'; URL.createObjectURL = blob => (window.saved = blob, 'data:,'); null`))
+	d.sees("#about", "Leave #incidents")
+	d.do(script(`document.querySelector('#save form').requestSubmit()`))
+	d.until(`window.saved`)
+	got, err := chromedp.Run(d.tab, chromedp.Evaluate[string](`saved.text()`, chromedp.EvalAwaitPromise))
+	if _, want, _ := parleyCmd(d.t, "history", "#incidents", "--format", "markdown", "--user", "Mara", "--servers", d.address); err != nil || got != want {
+		d.t.Errorf("the page saves, %v:\n%s\nthe terminal prints:\n%s", err, got, want)
+	}
+}
+
+// times lets somebody speak every three minutes.
+func (d day) times() {
+	d.newRoom("slow")
+	d.do(chromedp.EmulateViewport(390, 844), script(`import('/talk.js').then(({ arrived }) => [0, 3, 6, 9].forEach(minute =>
+		arrived({ id: 'v00000000000' + minute, from: 'Jonas', to: '#slow', body: 'minute ' + minute, time: '2026-01-05T12:0' + minute + ':00Z' })))`))
+	d.until(`[...log.querySelectorAll('.msg:not(.more) .text')].map(text => text.textContent).join() === 'minute 0,minute 6'`)
+	const timeIsVisible = `log.querySelector('.more time').checkVisibility({ opacityProperty: true })`
+	d.until("!" + timeIsVisible)
+	d.do(click(".more .text"))
+	d.until(timeIsVisible)
+	d.picture("tapped.png")
+	d.do(chromedp.EmulateViewport(1440, 940))
+}
+
+func (d day) names() {
+	d.newRoom("names")
+	d.do(chromedp.KeyEvent("ask @jo"))
+	d.sees("#commands", "@Jonas")
+	d.do(chromedp.KeyEvent(kb.Tab + "in #inc"))
+	d.sees("#commands", "#incidents")
+	d.do(chromedp.KeyEvent(kb.Tab), click(".send"))
+	d.wantMessages("ask @Jonas in #incidents")
+	d.do(typeInto("#text", "/invite pri @Jonas, nemo tom"))
+	d.sees("#commands", "Tomasz")
+	d.do(click(".send"))
+	d.sees("#hint", `You have invited Priya, Jonas and Tomasz. No user is named "nemo".`)
+	d.sees("#outside + ul", "Tomasz")
+	d.until(`invitees.offsetTop < here.offsetTop`)
+	d.do(typeInto("#invitees", "an"))
+	d.sees("#invitees + ul", "Anouk")
+	d.picture("invite.png")
+	d.do(click("#invitees + ul button"), click("#invitees ~ .go"))
+	d.sees("#invited", "You have invited Anouk.")
+}
+
+func (d day) roomsAppear() {
+	must(d.t, d.others, parley.SetRole{Room: "#release-2.4", By: "Mara"})
+	must(d.t, d.others, parley.CreateRoom{Name: "#silent", By: "Mara"})
+	d.sees("#rooms", "silent")
+	d.until(`!document.querySelector('.list [href="#release-2.4"]')`)
+}
+
+func (d day) browse() {
+	must(d.t, d.others, parley.CreateRoom{Name: "#coffee", By: "Jonas", Settings: parley.RoomSettings{Topic: "At ten"}})
+	must(d.t, d.others, parley.CreateRoom{Name: "#closed", By: "Jonas", Settings: parley.RoomSettings{InviteOnly: true}})
+	d.do(click("#browse"))
+	d.sees("#found li:first-child", "1 member · At ten")
+	d.checkView("browse", toList)
+	d.do(click("#found a"), click(".outside .go"))
+	d.writesTo("#coffee")
+}
+
+func (d day) list() {
+	for room, quality := range map[string]string{"#operations": "muted", "#incidents": "favourite"} {
+		d.do(script(fmt.Sprintf(`location.hash = %q`, room)))
+		d.sees("#about", "Leave "+room)
+		d.do(click(".ticks [name=" + quality + "]"))
+	}
+	d.do(script(`location.hash = '#lobby'`))
+	d.sees("#favourites", "incidents")
+	d.sees("#muted", "operations")
+	must(d.t, d.others, parley.Send{From: "Jonas", To: "#operations", Body: "noise"})
+	must(d.t, d.others, parley.Send{From: "Jonas", To: "#incidents", Body: "news"})
+	d.do(script(`Object.keys(localStorage).forEach(key => key === 'parley.login' || delete localStorage[key])`), chromedp.Reload()) // as on another device
+	d.sees("#favourites .new", "incidents")
+	d.sees("#muted .row:not(.new)", "operations")
+	d.picture("favourites.png")
+	d.do(click("#read"))
+	d.until(`!document.querySelector('.list .new')`)
+	d.until(`import('/cluster.js').then(({ call }) => call('ListConversations', { user: 'Mara' })).then(all => all.conversations.every(one => !one.unread))`)
+}
+
+func (d day) limit() {
+	d.newRoom("limit")
+	d.do(script(`text.value = 'ä '.repeat(21845)`), chromedp.KeyEvent("xy"))
+	d.sees("#limit", "has 65,537 bytes, and a message can have 65,536")
+	d.do(click(".send"), chromedp.KeyEvent(kb.Backspace), click(".send"))
+	d.wantMessages(strings.Repeat("ä ", 21845) + "x")
+}
+
+func (d day) logs() {
+	d.newRoom("logs")
+	d.sees("#log button", "Invite people")
+	must(d.t, d.others, parley.Send{From: "Mara", To: "#logs", Body: strings.Repeat("02:13:58 db-2 postgres[4127]: out of memory\n", 40)})
+	const lines = `Math.floor(log.querySelector('.long').clientHeight / parseFloat(getComputedStyle(log.querySelector('pre')).lineHeight))`
+	d.until(lines + ` === 10`)
+	d.checkView("log")
+	d.do(click(".long + button"))
+	d.until(lines + ` >= 40`)
+}
+
+// join is as on the terminal. testMembers has the words for a removal.
+func (d day) join() {
+	d.do(typeInto("#text", "/join #db\r"))
+	d.writesTo("#db")
+	d.do(script(`text.value = '/join jonas'`), click(".send"))
+	d.writesTo("Jonas")
+}
+
+func (d day) passwords() {
+	desk, phone := open(d.t, d.browser, d.address), open(d.t, d.browser, d.address)
+	desk.enter("Noor")
+	phone.do(typeInto("#name", "Noor\r"))
+	phone.sees("#wrong", "was made on another device")
+	desk.do(chromedp.KeyEvent("one\rtwo\rthree\r"), click("#hint button"), typeInto("[name=newPassword]", "first password\r"))
+	desk.sees("#account", "The password is saved")
+	phone.do(typeInto("#password", "first password\r"))
+	phone.writesTo("#lobby")
+
+	desk.do(click("#account summary"), typeInto("[name=currentPassword]", "first password?"), typeInto("[name=newPassword]", "second password\r"))
+	desk.sees("#refused", "The old password is wrong")
+	desk.picture("password.png")
+	desk.do(typeInto("[name=currentPassword]", kb.End+kb.Backspace+"\r"), click("#account details:not([open]) + button"))
+	phone.sees("#wrong", "Your login has ended")
+	phone.do(typeInto("#name", "\r"), typeInto("#password", "second password\r"))
+	phone.writesTo("#lobby")
+
+	// Mara was created without a password.
+	d.do(script(`window.before = true`), click(".me"), typeInto("[name=newPassword]", "her first one\r"))
+	d.until(`!window.before && !chat.hidden`)
+}
+
+func (d day) loading() {
+	for lacks, want := range map[string]string{"Promise.withResolvers": "needs a browser of 2024", "window.Intl": "Loading Parley"} { // without Intl, the page never starts
+		p := open(d.t, d.browser, d.address)
+		if _, err := chromedp.Call(p.tab, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: "delete " + lacks}); err != nil {
+			d.t.Fatal(err)
+		}
+		p.do(chromedp.Reload())
+		p.until(fmt.Sprintf(`document.body.innerText.includes(%q)`, want))
+	}
+}
+
+// toList shows the list, also on a phone.
+var toList = script(`document.querySelector('.talk .back').click()`)
+
+func typeInto(selector, keys string) chromedp.Action[chromedp.Void] {
+	return chromedp.SendKeys(chromedp.CSS(selector), keys)
+}
+
+// until waits until an expression is true in the page.
+func (p person) until(expression string) {
+	p.t.Helper()
+	eventually(p.t, func() error {
+		if ok, err := chromedp.Run(p.tab, chromedp.Evaluate[bool]("Promise.resolve("+expression+").then(Boolean)", chromedp.EvalAwaitPromise)); !ok {
+			shown, _ := chromedp.Run(p.tab, chromedp.Evaluate[string](`document.body.innerText`))
+			return fmt.Errorf("not true: %s, %v; the page shows %.1500q", expression, err, shown)
+		}
+		return nil
+	})
+}
+
+// sees waits until a visible element has a text in it.
+func (p person) sees(selector, text string) {
+	p.t.Helper()
+	p.until(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(one => one.checkVisibility() && one.textContent.includes(%q))`, selector, text))
+}
+
+func (p person) writesTo(conversation string) {
+	p.t.Helper()
+	p.until(fmt.Sprintf(`document.activeElement.placeholder === 'Write to %s'`, conversation))
+}
