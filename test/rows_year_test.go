@@ -97,6 +97,7 @@ func yearOfWork(e *episode) {
 		e.extra = append(e.extra, fmt.Sprintf("%s %v", name, e.longestGap(do).Round(time.Millisecond)))
 	}
 	nodes := slices.Clone(e.Nodes()) // the members; a node that was removed is not there
+	follower := func() *local.Node { return nodes[(slices.Index(nodes, e.leader())+1)%len(nodes)] }
 
 	act("upgrade", func() {
 		for _, program := range []string{program, earlier, program} {
@@ -138,7 +139,7 @@ func yearOfWork(e *episode) {
 	backup := filepath.Join(e.dir, "backup")
 	act("backup", func() { wantAdmin(e.T, nodes[0], "admin", "backup", backup) })
 	act("erasure", func() {
-		if out := wantAdmin(e.T, e.follower(), "admin", "erase", "carl"); !strings.Contains(out, fmt.Sprintf(": %d,", written)) {
+		if out := wantAdmin(e.T, follower(), "admin", "erase", "carl"); !strings.Contains(out, fmt.Sprintf(": %d,", written)) {
 			e.Errorf("carl has written %d messages: %s", written, out)
 		}
 		for _, n := range nodes {
@@ -147,7 +148,7 @@ func yearOfWork(e *episode) {
 			}
 		}
 	})
-	act("old copy", func() { e.setBack(e.follower()) })
+	act("old copy", func() { e.setBack(follower()) })
 	act("replace", func() {
 		e.stopAndWipe(nodes[0])
 		e.join(nodes[0])
