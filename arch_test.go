@@ -25,6 +25,7 @@ func levels() map[string]int {
 		"internal/pause": -1, // waits, for everybody
 		"internal/fair":  -1, // a part of the processors for expensive work
 		"internal/disk":  -1, // files that stay whole, for log and state
+		"internal/photo": -1, // removes where a picture was taken
 
 		".":              0, // the vocabulary
 		"internal/local": 0, // starts and stops node processes
@@ -40,6 +41,7 @@ func levels() map[string]int {
 
 		"account":  2, // who may do what
 		"push":     2, // alerts to the devices of users
+		"files":    2, // the bytes of files, on all nodes
 		"watch":    2, // new messages to their readers
 		"wire/mux": 2, // both ends of a framed connection
 

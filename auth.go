@@ -1,6 +1,7 @@
 package parley
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -117,6 +118,11 @@ type Policy struct {
 
 	PushHosts PushHosts // "": the cluster sends no alerts
 	PushText  bool      // alerts have the beginning of the text, not only who wrote and where
+
+	// Maximum bytes, or [NoFiles].
+	FileSize     int64 // of a file; 0: 25 MB
+	FilesPerUser int64 // of the files in a user's messages; 0: 1 GB
+	Files        int64 // of all files; 0: 20 GiB
 }
 
 // WithDefaults returns the policy with the default for every limit that is 0.
@@ -127,6 +133,7 @@ func (p Policy) WithDefaults() Policy {
 	if p.Invites == 0 {
 		p.Invites = 10_000
 	}
+	p.FileSize, p.FilesPerUser, p.Files = cmp.Or(p.FileSize, 25e6), cmp.Or(p.FilesPerUser, 1e9), cmp.Or(p.Files, 20<<30)
 	return p
 }
 

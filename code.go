@@ -43,6 +43,9 @@ const (
 	CodeTooManyTokens    Code = 17
 	CodeNoSuchToken      Code = 18 // or no such invitation
 	CodeTooManyInvites   Code = 19
+	CodeUploadAgain      Code = 20 // the message names no upload of its sender that a majority of the nodes has
+	CodeNoSuchFile       Code = 21
+	CodeFileLost         Code = 22 // the message is there, but the backup did not have its file
 )
 
 // Errors. A retry with the same session and number can help, except after
@@ -67,6 +70,7 @@ var codeNames = map[Code]string{
 	CodeUnauthenticated: "unauthenticated", CodePermissionDenied: "permission denied",
 	CodePasswordNeeded: "password needed", CodeBadPassword: "bad password", CodeInviteNeeded: "invitation needed",
 	CodeTooManyTokens: "too many tokens", CodeNoSuchToken: "no such token", CodeTooManyInvites: "too many invitations",
+	CodeUploadAgain: "upload again", CodeNoSuchFile: "no such file", CodeFileLost: "file lost",
 	CodeNotLeader: "not leader", CodeNoQuorum: "no quorum", CodeOverloaded: "overloaded",
 	CodeShuttingDown: "shutting down", CodeInterrupted: "interrupted", CodeOutOfOrder: "out of order",
 	CodeBadRequest: "bad request", CodeUnsupported: "unsupported", CodeOutcomeUnknown: "outcome unknown",

@@ -223,7 +223,9 @@ type DeleteUser struct{ Name string }
 // Send appends a message to a mailbox.
 //
 // Result: [CodeOK] with Message, [CodeNoSuchUser], [CodeMailboxFull],
-// [CodeBodyTooLarge], [CodeBadText].
+// [CodeBodyTooLarge], [CodeBadText], [CodeUploadAgain].
+//
+// Without a session, later commands can overtake a message with a file.
 type Send struct {
 	From string // shown to the reader; may be ""
 	To   string

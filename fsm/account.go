@@ -41,12 +41,16 @@ func readPolicyMeta(payload string) (m policyMeta, ok bool) {
 func appendPolicy(dst []byte, p parley.Policy) []byte {
 	dst = append(dst, byte(p.Auth), byte(p.Registration))
 	dst = appendBool(appendString(dst, string(p.PushHosts)), p.PushText)
+	for _, limit := range [...]int64{p.FileSize, p.FilesPerUser, p.Files} {
+		dst = binary.AppendUvarint(dst, uint64(limit))
+	}
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.Tokens)), uint64(p.Invites))
 }
 
 func readPolicy(r *reader) parley.Policy {
 	p := parley.Policy{Auth: parley.AuthMode(r.byte()), Registration: parley.RegistrationMode(r.byte())}
 	p.PushHosts, p.PushText = parley.PushHosts(strings.Clone(r.string(parley.MaxPushHosts))), r.bool()
+	p.FileSize, p.FilesPerUser, p.Files = int64(r.uvarint()), int64(r.uvarint()), int64(r.uvarint())
 	p.Tokens, p.Invites = uint32(r.small(maxTokens)), uint32(r.small(1<<32-1))
 	if p.Auth > parley.AuthRequired || p.Registration > parley.RegistrationInvite {
 		r.fail() // a newer version wrote it
@@ -185,6 +189,8 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		return v.alertsRecord(key, payload)
 	case strings.HasPrefix(key, "p"):
 		return v.profileRecord(key, payload)
+	case strings.HasPrefix(key, "f"):
+		return v.fileRecord(key, payload)
 	case strings.HasPrefix(key, "r"), strings.HasPrefix(key, "m"):
 		return v.roomRecord(key, payload)
 	}

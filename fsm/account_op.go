@@ -215,6 +215,9 @@ func (o *op) fillAccount(c parley.Command) (rep reply) {
 		if !c.Policy.PushHosts.Valid() {
 			return reply{code: parley.CodeBadRequest, reason: reasonPushHosts}
 		}
+		if c.Policy.FileSize > parley.MaxFileSize {
+			return reply{code: parley.CodeBadRequest, reason: reasonFilePolicy}
+		}
 	case parley.AddInvite:
 		o.kind, a.invite = opAddInvite, c.Invite.Hash
 		a.left = invite{uses: max(c.Invite.Uses, 1), expires: stampOf(c.Invite.Expires)}

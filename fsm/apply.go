@@ -139,6 +139,11 @@ func send(st *state, o *op) reply {
 	if rep, done := st.prepare(o, box, r); done {
 		return rep
 	}
+	if o.file != nil {
+		if rep := st.refuseFile(o); rep.code != parley.CodeOK {
+			return rep
+		}
+	}
 	size, lim, drop := uint64(len(o.text)), &st.limits, 0
 	switch body := len(o.text) - o.from - o.attr; {
 	case uint64(body) > lim.BodyBytes:

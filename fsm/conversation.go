@@ -146,6 +146,7 @@ func (st *state) redact(o *op, id uint64) {
 // redactAt takes one copy of a message back. The next checkpoint overwrites its text.
 func (st *state) redactAt(pos uint64) {
 	st.closeUrgent(parley.MessageID(pos &^ copies))
+	st.dropFile(pos)
 	if !st.redacted[pos] {
 		st.redacted[pos] = true
 		st.active.redacted = append(st.active.redacted, pos)

@@ -37,12 +37,13 @@ func digest(tx *bbolt.Tx) (string, error) {
 	var head []byte
 	for _, b := range buckets {
 		err := tx.Bucket(b.name).ForEach(func(k, v []byte) error {
-			if string(b.name) == string(bucketMeta.name) && string(k) == string(keyRaft) {
-				return nil
-			}
 			payload, err := b.open(k, v)
 			if err != nil {
 				return err
+			}
+			if string(b.name) == string(bucketMeta.name) && string(k) == string(keyRaft) { // answers depend only on confIndex
+				m, _ := readRaftMeta(payload)
+				payload = binary.AppendUvarint(nil, m.confIndex)
 			}
 			head = appendString(head[:0], string(b.name))
 			head = appendString(head, string(k))

@@ -51,7 +51,12 @@ type Batch struct {
 // session, Add appends the refusal instead. The refusal must take its number in the
 // session, and a retry must get it again.
 func (b *Batch) Add(r parley.Request) (answer parley.Result, answered bool) {
-	o := op{session: r.Session, seq: r.Seq, answered: r.Answered}
+	return b.AddCounted(r, nil)
+}
+
+// AddCounted is Add with the file that a message names. It is nil if the leader has found none.
+func (b *Batch) AddCounted(r parley.Request, file *Counted) (answer parley.Result, answered bool) {
+	o := op{session: r.Session, seq: r.Seq, answered: r.Answered, file: file}
 	if rep := o.fill(r); rep.code != parley.CodeOK {
 		if o.session == (parley.SessionID{}) || !rep.code.IsAnswer() {
 			return rep.result(), true
@@ -80,6 +85,9 @@ func (o *op) fill(r parley.Request) (rep reply) {
 		if rep := checkTexts(c); rep.code != parley.CodeOK {
 			return rep
 		}
+		if rep := checkFile(c.Attributes, o.file); rep.code != parley.CodeOK {
+			return rep
+		}
 		if isRoom(o.as.name) {
 			c.From = r.As.User
 		} else if c.From != "" {
@@ -95,7 +103,7 @@ func (o *op) fill(r parley.Request) (rep reply) {
 			c.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindConfirm, parley.AttrRe: c.Attributes.Get(parley.AttrRe)})
 			c.Body = "confirmed" // for clients that show only bodies
 		}
-		c.Attributes = loggedAttributes(c)
+		c.Attributes = loggedAttributes(c, o.file)
 		o.text, o.from, o.attr, o.body = c.From+string(c.Attributes), len(c.From), len(c.Attributes), c.Body
 		o.kind = opSend
 		o.name, rep = foldConversation(c.To)
@@ -133,7 +141,7 @@ func (o *op) fillUser(kind opKind, name string) (rep reply) {
 }
 
 // loggedAttributes returns the attributes of a message for the log. No client can forge those of the cluster.
-func loggedAttributes(c parley.Send) parley.Attributes {
+func loggedAttributes(c parley.Send, file *Counted) parley.Attributes {
 	calls := ""
 	if kind := c.Attributes.Kind(); isRoom(c.To) && kind != parley.KindReaction && kind != parley.KindRedaction {
 		calls = candidates(c.Body)
@@ -141,7 +149,7 @@ func loggedAttributes(c parley.Send) parley.Attributes {
 	if calls == "" && c.Attributes == "" {
 		return ""
 	}
-	return c.Attributes.With(map[string]string{parley.AttrCalls: calls, parley.AttrEdited: "", parley.AttrAgain: "", parley.AttrHook: ""})
+	return c.Attributes.With(describeFile(map[string]string{parley.AttrCalls: calls, parley.AttrEdited: "", parley.AttrAgain: "", parley.AttrHook: ""}, file))
 }
 
 func checkTexts(c parley.Send) reply {

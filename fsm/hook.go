@@ -153,11 +153,14 @@ func (st *state) prepareKeyed(o *op, box *mailbox) (rep reply, done bool) {
 	}
 	changes := map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: parley.MessageID(pos).String()}
 	if now.alerts > was.alerts || now.alerts > 0 && now.newest > was.newest {
+		if o.file != nil { // the new alerts may be only in the file, and edits have none
+			return reply{}, false
+		}
 		changes[parley.AttrAgain] = "true"
 	}
 	edit := *o
-	edit.edits, edit.key = pos, 0
-	if edit.setAttributes(changes); st.refuseEdit(&edit, box).code == parley.CodeOK { // otherwise it is a new message
+	edit.edits, edit.key, edit.file = pos, 0, nil
+	if edit.setAttributes(describeFile(changes, nil)); st.refuseEdit(&edit, box).code == parley.CodeOK { // otherwise it is a new message
 		*o = edit
 	}
 	return reply{}, false

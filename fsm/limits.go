@@ -154,6 +154,19 @@ func urgentShare(open int) uint64 {
 	return 0
 }
 
+// fileShare is the share of a sender in Policy.Files. own is what the sender uses. The last quarter is for users
+// with a login and few files. Webhooks do not get it, because one user can make many rooms.
+func (a *actor) fileShare(p parley.Policy, own fileUse) int64 {
+	if a.kind == asUser && !isRoom(a.name) && own.bytes < p.FilesPerUser/16 && own.messages < fileMessages(p.FilesPerUser)/16 {
+		return p.Files
+	}
+	return p.Files - p.Files/4
+}
+
+// fileMessages is how many kept messages can have a file, under a limit of so many bytes. Each needs up to 400
+// bytes of memory.
+func fileMessages(limit int64) int64 { return max(1000, limit/100_000) }
+
 // hookShare is the share of a member in maxHooks. A quarter is for moderators.
 func hookShare(role parley.RoomRole) uint64 {
 	if role < parley.RoomModerator {

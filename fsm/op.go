@@ -42,6 +42,8 @@ const (
 	opMark     opKind = 22 // name, conversation, id
 	opTrimRoom opKind = 23 // name
 
+	opFile opKind = 34 // file, then the opSend that names it
+
 	opSetProfile opKind = 27 // name, item, shown
 	opProgress   opKind = 30 // progress
 	opErase      opKind = 25 // erasure
@@ -78,6 +80,7 @@ type op struct {
 	as        actor
 	account   *accountOp
 	room      *roomOp
+	file      *Counted
 	item      *profileItem
 	progress  *Progress
 	erasure   *Erasure
@@ -93,6 +96,9 @@ func position(index uint64, n int) uint64 { return index<<16 | uint64(n)<<2 }
 func (o *op) append(dst []byte) []byte {
 	if o.as.kind != anonymous {
 		dst = o.as.append(append(dst, byte(opAs)))
+	}
+	if o.file != nil && o.kind == opSend {
+		dst = binary.AppendUvarint(appendFile(append(dst, byte(opFile)), o.file.File), o.file.Configuration)
 	}
 	dst = append(dst, byte(o.kind))
 	if o.session == (parley.SessionID{}) {
@@ -153,6 +159,12 @@ func (o *op) read(r *reader) (known bool) {
 	if o.kind == opAs {
 		o.as = readActor(r)
 		o.kind = opKind(r.byte())
+	}
+	if o.kind == opFile {
+		o.file = &Counted{readFile(r), r.uvarint()}
+		if o.kind = opKind(r.byte()); o.kind != opSend {
+			r.fail()
+		}
 	}
 	switch r.byte() {
 	case 0:

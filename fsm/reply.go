@@ -85,6 +85,14 @@ const (
 	reasonProfile  reason = 106
 	reasonProfiles reason = 107
 
+	reasonUploadAgain reason = 135
+	reasonNoFiles     reason = 136
+	reasonFileSize    reason = 137
+	reasonFilesOfUser reason = 138
+	reasonFiles       reason = 139
+	reasonFileKind    reason = 140
+	reasonFilePolicy  reason = 141
+
 	reasonRooms       reason = 40
 	reasonRoomsOfUser reason = 41
 	reasonRoomMembers reason = 42
@@ -183,6 +191,14 @@ var reasonTexts = map[reason]string{
 	reasonNoHook:     "the room has no such webhook, or another user has made it: then only a moderator can revoke it",
 	reasonTokenTaken: "there is another token with this ID: make a new one",
 	reasonAttributes: "the attributes of the message are malformed, have more than 512 bytes, or have a kind that only the cluster uses",
+
+	reasonUploadAgain: "the sender has no such upload, it is older than 2 hours, or too few nodes have it: upload the file again",
+	reasonNoFiles:     "an administrator has turned files off",
+	reasonFileSize:    "the file is too large: limit {value} bytes (policy file-size)",
+	reasonFilesOfUser: "limit of {value} bytes or {size} files for each user reached (policy files-per-user): take back messages with files",
+	reasonFiles:       "limit of {value} bytes or {size} files of all users reached (policy files): take back messages with files, or ask an administrator",
+	reasonFileKind:    "only a new message can have a file, and no edit, reaction or redaction",
+	reasonFilePolicy:  "the policy file-size is too large: limit 1 GiB",
 
 	reasonLogin:      parley.NeedsLogin.Detail,
 	reasonStale:      parley.LoginEnded.Detail,

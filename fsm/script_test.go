@@ -137,6 +137,12 @@ func (s *script) line(line string) string {
 		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " "), Attributes: "urgent=true\n"}
 	case "pushhosts":
 		r.Command = parley.SetPolicy{Policy: parley.Policy{PushHosts: parley.PushHosts(w[1])}}
+	case "file":
+		return s.file(r, w)
+	case "download":
+		return s.download(w)
+	case "filepolicy": // bytes of a file, of a user, of all
+		r.Command = parley.SetPolicy{Policy: parley.Policy{FileSize: int64(s.num(w[1])), FilesPerUser: int64(s.num(w[2])), Files: int64(s.num(w[3]))}}
 	case "setprofile": // USER KEY VALUE
 		r.Command = parley.SetProfile{User: w[1], Item: w[2], Value: w[3]}
 	case "mark":

@@ -240,7 +240,7 @@ func (f *FSM) raise(m raftMeta) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	st := f.st
-	if st.confIndex <= m.index {
+	if st.confIndex <= m.confIndex { // it never goes back, because answers depend on it
 		st.confIndex, st.conf = m.confIndex, m.conf
 	}
 	if st.index < m.index {

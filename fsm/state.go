@@ -49,6 +49,9 @@ type state struct {
 
 	departures []departure // the latest ones since the last start
 
+	files        fileIndex
+	filesChanged uint64 // see FSM.FilesChanged
+
 	events []Event // of the batch that is being applied
 	err    error   // a storage error: the state must not be used any more
 }
@@ -62,6 +65,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		nodes: c.nodes, rooms: c.rooms, members: c.members, history: c.history, joined: c.joined, made: c.made, talks: c.talks,
 		links: c.links, edits: c.edits, redacted: make(map[uint64]bool), profiles: c.profiles, alerts: c.alerts,
 		logins: make(map[string]*login), revision: revision, version: version,
+		files: c.files, filesChanged: c.index,
 	}
 	version.Store(c.version)
 	st.older.raftMeta, st.older.stored = c.raftMeta, true
@@ -159,6 +163,9 @@ func (st *state) addMail(box *mailbox, pos uint64, o *op) message {
 	m := message{head{box: box.incarnation, id: box.last, time: st.now, end: box.sent, from: uint8(o.from), attr: uint16(o.attr), edits: o.edits, key: o.key}, o.text}
 	st.active.mail.add(pos, m.head, m.text)
 	st.directory.push(box, pos)
+	if o.file != nil {
+		st.nameFile(pos, o.file.File)
+	}
 	st.unread++
 	st.text += uint64(len(m.text))
 	if st.directory.keeps(box) {
@@ -182,6 +189,7 @@ func (st *state) removeMail(box *mailbox, n int, end uint64) {
 	for i := range n {
 		pos := st.directory.position(box, i)
 		delete(st.redacted, pos)
+		st.dropFile(pos)
 		if pos >= st.active.from {
 			st.active.mail.remove(pos)
 		} else {

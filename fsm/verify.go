@@ -27,6 +27,7 @@ type contents struct {
 	joined    map[string][]string
 	made      map[parley.Incarnation]int
 	links     allLinks
+	files     fileIndex
 	edits     uint64
 	profiles  profiles
 	talks
@@ -40,6 +41,7 @@ func newContents() contents {
 		nodes:    make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
 		directory: newDirectory(), rooms: make(map[string]*room), joined: make(map[string][]string),
 		links: make(allLinks), made: make(map[parley.Incarnation]int), talks: talks{talksOf: make(map[string][]string)},
+		files: newFileIndex(),
 	}
 }
 

@@ -133,6 +133,9 @@ func (n *Node) remove(ctx context.Context, name string) error {
 	if err := n.keepsQuorum(ctx, removed); err != nil {
 		return err
 	}
+	if _, err := n.files.CheckVoters(ctx, removed.ID, false); err != nil { // before the certificates are barred
+		return parley.Errorf(parley.CodeBadRequest, "cannot remove %s: %s", name, parley.Refusal(err).Detail)
+	}
 	if removed.ID == n.server {
 		if err := n.Transfer(ctx); err != nil {
 			return parley.Errorf(parley.CodeInterrupted, "%s leads, and cannot transfer leadership: %v", name, err)
@@ -167,11 +170,11 @@ func (n *Node) dismiss(ctx context.Context, removed raft.Server) error {
 	name := string(removed.Address)
 	n.hold(name, stillRemoving)
 	defer n.hold(name, n.roundTimeout()) // the removed node may wait for the answer
-	done := n.raft.RemoveServer(removed.ID, 0, n.roundTimeout())
-	if err := done.Error(); err != nil {
-		return n.proposeError(err)
+	index, err := n.changeVoters(ctx, removed, false)
+	if err != nil {
+		return err
 	}
-	if err := n.part(ctx, removed, done.Index()); err != nil {
+	if err := n.part(ctx, removed, index); err != nil {
 		n.log.Warn(name+" does not know that it has been removed: stop it", "error", err)
 	}
 	return nil

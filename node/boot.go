@@ -209,8 +209,8 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 		if id, err := n.identify(ctx, j.ID); err == nil && id.Server == string(former) {
 			return parley.Errorf(parley.CodeBadRequest, "%s is alive, with server id %s: stop it first", j.ID, former)
 		}
-		if err := n.raft.RemoveServer(former, 0, n.roundTimeout()).Error(); err != nil {
-			return n.proposeError(err)
+		if _, err := n.changeVoters(ctx, raft.Server{ID: former}, false); err != nil {
+			return err
 		}
 	}
 	if err := n.raft.AddNonvoter(raft.ServerID(j.Server), raft.ServerAddress(j.ID), 0, n.roundTimeout()).Error(); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
@@ -44,6 +45,8 @@ type identity struct {
 	Running time.Duration `json:"running"` // since the start of its program
 
 	Flush time.Duration `json:"flush"` // see flushes.expected; 0: not known
+
+	Lacks files.Amount `json:"lacks,omitzero"`
 
 	Votes    bool `json:"votes,omitempty"`     // see ballot.open
 	Retiring bool `json:"retiring,omitempty"`  // it is going to stop
@@ -95,7 +98,7 @@ func (n *Node) identity() identity {
 		Node: n.row(), Members: sorted(n.cfg.Members), Servers: make(map[string]string),
 		Leader: l.ID, Last: n.raft.LastIndex(), Commit: n.raft.CommitIndex(), Running: time.Since(n.begun),
 		Flush: n.flushes.expected(time.Now()), Votes: n.ballot.isOpen(), Retiring: n.retiring.Load(), DiskFull: n.diskFull.Load(), Public: n.cfg.Public,
-		Warnings: n.warnings(),
+		Warnings: n.warnings(), Lacks: n.files.Health().Lacking,
 	}
 	id.Term, id.Applied, id.Reachable = n.raft.CurrentTerm(), n.fsm.Applied(), true
 	id.Version = n.fsm.Version()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"time"
 
@@ -42,6 +43,8 @@ type Peer interface {
 	// Call sends a request to the node itself. At the other end it reaches
 	// [Node.HandleCall].
 	Call(ctx context.Context, method string, body []byte) ([]byte, error)
+	// CallFiles is Call for files, and delays no other calls. At the other end it reaches [Node.HandleFiles].
+	CallFiles(ctx context.Context, head []byte, body *io.SectionReader) ([]byte, error)
 }
 
 // Config says how to open a Node.

@@ -210,7 +210,7 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 			continue
 		}
 		if d.caughtUp[s.ID]++; d.caughtUp[s.ID] >= stableFor {
-			if err := n.raft.AddVoter(s.ID, s.Address, 0, n.roundTimeout()).Error(); err != nil {
+			if _, err := n.changeVoters(ctx, s, true); err != nil && d.caughtUp[s.ID]%60 == stableFor { // copying files can take long
 				n.log.Warn("cannot make the learner a voter, retrying", "peer", id.ID, "error", err)
 			}
 		}

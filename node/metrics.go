@@ -69,6 +69,9 @@ func (m *meters) watch(n *Node) {
 	gauge("sessions", "Sessions that the cluster remembers.", func() uint64 { return n.fsm.Size().Sessions })
 	gauge("messages", "Messages in all mailboxes and rooms.", func() uint64 { return n.fsm.Size().Messages })
 	gauge("message_bytes", "Bytes of the messages in all mailboxes and rooms.", func() uint64 { return n.fsm.Size().Bytes })
+	gauge("file_bytes", "Bytes of the files that messages name.", func() uint64 { return uint64(n.files.Health().Named.Bytes) })
+	gauge("files_lacking", "Files that this node has still to copy.", func() uint64 { return uint64(n.files.Health().Lacking.Files) })
+	gauge("files_lost", "Files that messages name, and no node has.", func() uint64 { return uint64(n.files.Health().Lost.Files) })
 	gauge("disk_free_bytes", "Free space on the disk with the data.", func() uint64 { return n.diskSpace().free })
 	gauge("disk_reserve_bytes", "Free space below which the disk counts as nearly full.", func() uint64 { return Reserve(n.diskSpace().size) })
 	m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"io"
 	"sync"
 	"time"
 
@@ -157,6 +158,14 @@ func (w wirePeer) Call(ctx context.Context, method string, body []byte) ([]byte,
 		return nil, parley.Errorf(parley.CodeInterrupted, "link to %s cut", w.to)
 	}
 	return b, err
+}
+
+func (w wirePeer) CallFiles(_ context.Context, head []byte, body *io.SectionReader) ([]byte, error) {
+	n, ok := w.target()
+	if !ok {
+		return nil, parley.Errorf(parley.CodeInterrupted, "no link to %s", w.to)
+	}
+	return n.HandleFiles(head, body), w.Err()
 }
 
 var _ Network = (*port)(nil)

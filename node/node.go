@@ -14,6 +14,7 @@
 //	boot           bootstraps or joins, then ends (boot.go)
 //	crashes        starts an election when the leader has crashed (crash.go)
 //	housekeeping   bounds the log, and watches the space on the disk (disk.go)
+//	tendFiles      deletes and copies files (files.go)
 //	askPeers       asks the other nodes for the ends of their logs, then ends (oldcopy.go)
 package node
 
@@ -32,6 +33,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/pause"
@@ -58,6 +60,7 @@ type Node struct {
 	dir     *store.Dir
 	store   *store.Store
 	fsm     *fsm.FSM
+	files   *files.Keeper
 	link    *link.Transport
 	raft    *raft.Raft
 	entries raft.LogStore // raft's log
@@ -175,6 +178,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := n.openFiles(); err != nil {
+		return err
+	}
 	if err := n.dir.Commit(); err != nil {
 		return err
 	}
@@ -276,6 +282,7 @@ func (n *Node) start(empty bool) {
 	n.background(func() { n.alert(ctx) })
 	n.background(func() { n.crashes(ctx) })
 	n.background(func() { n.housekeeping(ctx) })
+	n.background(func() { n.tendFiles(ctx) })
 	n.background(func() { n.askPeers(ctx) })
 	if empty {
 		n.background(func() { n.boot(ctx) })

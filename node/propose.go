@@ -24,7 +24,8 @@ import (
 // The queue is limited. If it is full, commands are refused. One goroutine, propose, makes the
 // entries. Another one, answer, waits for their results in order.
 type proposer struct {
-	n *Node
+	n        *Node
+	counting counting
 
 	mu       sync.Mutex
 	queue    []proposal
@@ -52,6 +53,7 @@ type proposer struct {
 type proposal struct {
 	ctx   context.Context // of the call
 	req   parley.Request
+	file  *fsm.Counted     // that req names
 	admin func(*fsm.Batch) // instead of req; adds at most one operation
 	size  int
 	done  func(parley.Result, error)
@@ -70,12 +72,15 @@ type entry struct {
 func newProposer(n *Node) *proposer {
 	return &proposer{
 		n: n, wake: make(chan struct{}, 1), entries: make(chan entry, n.cfg.InFlight),
+		counting: counting{last: make(map[parley.SessionID]chan struct{})},
 	}
 }
 
 // start queues a command.
 func (p *proposer) start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
-	p.enqueue(proposal{ctx: ctx, req: r, size: sizeOf(r.Command), done: done})
+	if c := (proposal{ctx: ctx, req: r, size: sizeOf(r.Command), done: done}); !p.hold(&c) {
+		p.enqueue(c)
+	}
 }
 
 // admin runs an operation of the node itself: add adds at most one to an entry.
@@ -280,7 +285,7 @@ func (p *proposer) add(batch *fsm.Batch, e *entry, c *proposal) {
 			e.empty = append(e.empty, *c)
 			return
 		}
-	} else if answer, answered := batch.Add(c.req); answered {
+	} else if answer, answered := batch.AddCounted(c.req, c.file); answered {
 		c.deliver(answer)
 		return
 	}

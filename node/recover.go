@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/node/internal/store"
 )
@@ -20,11 +21,12 @@ type RecoverConfig struct {
 	Dir          string           // data directory of a node that does not run; with Backup, it may be missing
 	Name         string           // name of that node
 	Backup       fsm.Chain        // files from Node.Backup to use instead of the data in Dir, or nil
+	Files        string           // directory with the files of Backup, or ""
 	RevokeTokens bool             // revoke the tokens of all users
 	Clock        func() time.Time // default time.Now
-	// Confirm is called before anything changes, with the time of the newest entry in the data.
-	// An error ends Recover. Default: nothing.
-	Confirm func(newest time.Time) error
+	// Confirm is called before anything changes, with the time of the newest entry in the data, and
+	// the files that are missing. An error ends Recover. Default: nothing.
+	Confirm func(newest time.Time, lost files.Amount) error
 }
 
 // Recover makes a node the only one of a new generation of its cluster. It applies the whole log,
@@ -85,8 +87,17 @@ func (cfg *RecoverConfig) fill(next, d *store.Dir) (err error) {
 	if f.Applied() == 0 {
 		return fmt.Errorf("%s has no data of a cluster", cfg.Dir)
 	}
+	if cfg.Files != "" {
+		if _, err := files.Copy(next.FilesPath(), f.Files(), files.In(cfg.Files)); err != nil {
+			return err
+		}
+	}
+	found, err := files.Link(next.FilesPath(), f.Files(), d.FilesPath()) // also those that a backup lacks
+	if err != nil {
+		return err
+	}
 	if cfg.Confirm != nil {
-		if err := cfg.Confirm(f.Now()); err != nil {
+		if err := cfg.Confirm(f.Now(), found.Lost); err != nil {
 			return err
 		}
 	}
@@ -126,7 +137,7 @@ func replay(f *fsm.FSM, d *store.Dir) (err error) {
 		if err := s.Log().GetLog(i, &entry); err != nil {
 			return err
 		}
-		if entry.Type == raft.LogCommand {
+		if entry.Type == raft.LogCommand || entry.Type == raft.LogConfiguration { // messages with files depend on the voters
 			f.Apply(&entry)
 		}
 	}

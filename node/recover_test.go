@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
 )
 
@@ -95,7 +96,7 @@ func TestRecoverChangesNothing(t *testing.T) {
 	}
 	c.stop("n1")
 	no, began := errors.New("no"), time.Now()
-	_, err := Recover(RecoverConfig{Dir: dir, Name: "n1", Confirm: func(newest time.Time) error {
+	_, err := Recover(RecoverConfig{Dir: dir, Name: "n1", Confirm: func(newest time.Time, _ files.Amount) error {
 		if newest.After(began) || newest.Before(began.Add(-patience)) {
 			t.Errorf("the newest entry is of %v", newest)
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
 )
 
@@ -49,7 +50,7 @@ func TestRecoverKeepsOwner(t *testing.T) {
 		cfg  RecoverConfig
 		want error
 	}{
-		{RecoverConfig{Dir: data, Confirm: func(time.Time) error { return no }}, no},
+		{RecoverConfig{Dir: data, Confirm: func(time.Time, files.Amount) error { return no }}, no},
 		{RecoverConfig{Dir: data}, nil},
 		{RecoverConfig{Dir: data, Backup: fsm.Chain{backup}}, nil},
 		{RecoverConfig{Dir: empty, Backup: fsm.Chain{backup}}, nil},

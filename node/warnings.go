@@ -29,6 +29,7 @@ const (
 	nodeDown
 	oldCopy
 	nodeLags
+	filesLack
 	certificateEnds
 	alertsFail
 	diskSlow
@@ -57,7 +58,7 @@ func (n *Node) warnings() (all []warning) {
 	if t := n.flushes.get(); t > slowFlush {
 		all = append(all, warning{diskSlow, fmt.Sprintf("the disk needs %v to store an entry, and each command waits for it while this node leads: use a faster disk, or find out what else uses this one", t.Round(time.Millisecond))})
 	}
-	return append(all, n.oldCopies.warnings()...)
+	return slices.Concat(all, n.fileWarnings(), n.oldCopies.warnings())
 }
 
 // attention returns what needs attention in the cluster, one on each line and the worst first. said
@@ -144,6 +145,8 @@ func (n *Node) clusterWarnings(names []string, said map[string]identity) (all []
 			all = append(all, warning{nodeDown, name + " is drained and serves no clients: restart it"})
 		case id.Last+lagAlarm < last:
 			all = append(all, warning{nodeLags, fmt.Sprintf("%s is %d log entries behind: wait, and if the number does not fall, check its disk and network", name, last-id.Last)})
+		case id.Lacks.Files > 0:
+			all = append(all, warning{filesLack, fmt.Sprintf("%s lacks %v: wait while it copies them, and if the number does not fall, check its disk and network", name, id.Lacks)})
 		}
 	}
 	if public := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !said[name].Public }); len(public) > 0 && voters > 0 {

@@ -138,7 +138,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	v.budget = transport.NewBudget(v.node.Leadership)
 	v.irc = v.newIRC()
 	v.peers.Serve(peer.Handler{
-		Service: v.node.Local(), Call: v.handleCall,
+		Service: v.node.Local(), Call: v.handleCall, Files: v.node.HandleFiles,
 		Generation: v.node.Generation, CheckGeneration: v.node.CheckGeneration,
 	})
 	var n opsNode = v.node

@@ -128,6 +128,9 @@ func (d *fields) invite() parley.Invite {
 func appendPolicy(b []byte, p *parley.Policy) []byte {
 	b = append(b, byte(p.Auth), byte(p.Registration))
 	b = appendBool(appendRaw(b, string(p.PushHosts)), p.PushText)
+	for _, limit := range [...]int64{p.FileSize, p.FilesPerUser, p.Files} {
+		b = binary.AppendUvarint(b, uint64(limit))
+	}
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(p.Tokens)), uint64(p.Invites))
 }
 
@@ -135,6 +138,7 @@ func (d *fields) policy() parley.Policy {
 	return parley.Policy{
 		Auth: parley.AuthMode(d.byte()), Registration: parley.RegistrationMode(d.byte()),
 		PushHosts: parley.PushHosts(d.raw()), PushText: d.bool(),
+		FileSize: int64(d.uvarint()), FilesPerUser: int64(d.uvarint()), Files: int64(d.uvarint()),
 		Tokens: d.uint32(), Invites: d.uint32(),
 	}
 }

@@ -2,10 +2,12 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/node"
 )
 
@@ -67,6 +69,7 @@ func newRestoreCmd(a *app) *cobra.Command {
 func addRecoverFlags(cmd *cobra.Command, cfg *node.RecoverConfig) {
 	cmd.Flags().StringVar(&cfg.Dir, "data", "", "data `directory` of the node")
 	cmd.Flags().StringVar(&cfg.Name, "name", "", "`name` of the node")
+	cmd.Flags().StringVar(&cfg.Files, "files", "", "`directory` with the files of messages, from 'parley admin backup --files'")
 	cmd.Flags().BoolVar(&cfg.RevokeTokens, "revoke-tokens", false, "revoke the tokens of all users")
 }
 
@@ -75,13 +78,19 @@ func (a *app) recover(command string, cfg node.RecoverConfig) error {
 	if cfg.Dir == "" || cfg.Name == "" {
 		return usagef("parley %s: --data and --name are needed: the data directory and the name of the node", command)
 	}
+	if _, err := os.Stat(cfg.Files); err != nil && cfg.Files != "" {
+		return usagef("--files: %w", err)
+	}
 	source := cfg.Dir
 	if cfg.Backup != nil {
 		source = "the backup"
 	}
-	cfg.Confirm = func(newest time.Time) error {
+	cfg.Confirm = func(newest time.Time, lost files.Amount) error {
 		fmt.Fprintf(a.stderr, "The newest entry in %s is of %s. Later messages and changes are lost, also acknowledged ones.\n",
 			visible(source), newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
+		if lost.Files > 0 {
+			fmt.Fprintf(a.stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", lost)
+		}
 		fmt.Fprintln(a.stderr, "This begins a new cluster. Nodes of the old one end when they meet it.")
 		if cfg.RevokeTokens {
 			fmt.Fprintln(a.stderr, "Passwords and invitations will be those of that time. All tokens will be revoked.")

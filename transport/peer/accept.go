@@ -102,11 +102,14 @@ func (n *Network) serve(raw net.Conn) {
 	if p := n.existingPeer(c.node); p != nil {
 		p.notify() // the node runs, so dial it without a delay
 	}
-	if c.kind == kindRaft {
+	switch c.kind {
+	case kindRaft:
 		n.stream.deliver(c)
-		return
+	case kindFiles:
+		n.serveFiles(c)
+	default:
+		n.forward(c)
 	}
-	n.forward(c)
 }
 
 // handshake authenticates the other node and reads what the connection is for. It reads no
@@ -130,7 +133,7 @@ func (n *Network) handshake(raw net.Conn) (*conn, error) {
 	if err == nil {
 		err = errors.Join(n.checkPreface(p, name), n.checkCert(name, t.ConnectionState()))
 	}
-	if err == nil && p.kind == kindForward {
+	if err == nil && p.kind != kindRaft {
 		if err = n.awaitServe(); err == nil {
 			err = n.handler.CheckGeneration(name, p.generation)
 		}
@@ -151,7 +154,7 @@ func (n *Network) checkPreface(p preface, name string) error {
 		return fmt.Errorf("the node says that it is %q, but its certificate is for %s", p.from, name)
 	case name == n.cfg.Name:
 		return fmt.Errorf("another node uses the name of this one, %s", name)
-	case p.kind != kindRaft && p.kind != kindForward:
+	case p.kind != kindRaft && p.kind != kindForward && p.kind != kindFiles:
 		return fmt.Errorf("unknown kind of connection (%v): that node may have a newer version", p.kind)
 	}
 	return nil

@@ -68,7 +68,7 @@ func (c *conn) checkEnd(err error) {
 	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
 		return
 	}
-	if !c.closing.Swap(true) {
+	if !c.closing.Swap(true) && c.kind != kindFiles { // these end when they are idle
 		c.n.crashes.connectionLost(c.node, closedByPeer(err))
 	}
 }

@@ -22,9 +22,10 @@ const (
 // Peer is another node, to which commands and calls are forwarded. A goroutine of the
 // Network keeps its one connection open. It is safe for concurrent use.
 type Peer struct {
-	n    *Network
-	name string
-	wake chan struct{} // asks for an attempt to connect now
+	n     *Network
+	name  string
+	wake  chan struct{} // asks for an attempt to connect now
+	files filePool
 
 	mu      sync.Mutex
 	conn    *mux.Conn     // nil while there is no connection
@@ -34,7 +35,7 @@ type Peer struct {
 
 func newPeer(n *Network, name string) *Peer {
 	return &Peer{
-		n: n, name: name,
+		n: n, name: name, files: newFilePool(),
 		wake:    make(chan struct{}, 1),
 		attempt: make(chan struct{}),
 		err:     errors.New("not connected yet"),

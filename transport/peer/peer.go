@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"sync"
@@ -84,7 +85,7 @@ const (
 	// it pauses.
 	maxPending = 16384
 	// maxConns is the maximum number of connections, in both directions. Each other node
-	// needs about ten.
+	// needs about ten, and twice fileConns.
 	maxConns = 512
 )
 
@@ -95,6 +96,8 @@ type Handler struct {
 	// Call answers calls. from is the name in the caller's certificate; nil: calls are
 	// refused with CodeUnsupported.
 	Call func(ctx context.Context, from, method string, body []byte) ([]byte, error)
+	// Files answers [Peer.CallFiles]. nil: such calls fail.
+	Files func(head []byte, body io.Reader) []byte
 	// Generation returns the generation of this node's data. nil: 0.
 	Generation func() uint64
 	// CheckGeneration is called with the generation of another node, before a connection for
@@ -248,7 +251,7 @@ func (n *Network) Close() error {
 	n.end() // this also drains the forwarding connections
 	n.raft.CloseStreams()
 	err = errors.Join(err, n.raft.Close())
-	n.closeConns(func(c *conn) bool { return c.kind == kindRaft })
+	n.closeConns(func(c *conn) bool { return c.kind != kindForward })
 	cut := time.AfterFunc(n.cfg.WriteTimeout, func() { n.closeConns(func(*conn) bool { return true }) })
 	defer cut.Stop()
 	n.wg.Wait()

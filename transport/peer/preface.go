@@ -29,6 +29,7 @@ type kind byte
 const (
 	kindRaft    kind = 1 // hashicorp/raft's network transport
 	kindForward kind = 2 // frames of package wire
+	kindFiles   kind = 3 // see files.go
 )
 
 func (k kind) String() string {
@@ -37,6 +38,8 @@ func (k kind) String() string {
 		return "raft"
 	case kindForward:
 		return "forward"
+	case kindFiles:
+		return "files"
 	}
 	return fmt.Sprintf("kind %d", byte(k))
 }

@@ -47,13 +47,13 @@ func reasonOf(err error) string {
 // grpcCode returns the gRPC status code for a code.
 func grpcCode(c parley.Code) codes.Code {
 	switch c {
-	case parley.CodeNoSuchUser, parley.CodeNoSuchToken:
+	case parley.CodeNoSuchUser, parley.CodeNoSuchToken, parley.CodeNoSuchFile, parley.CodeFileLost:
 		return codes.NotFound
 	case parley.CodeUnauthenticated:
 		return codes.Unauthenticated
 	case parley.CodePermissionDenied, parley.CodeInviteNeeded:
 		return codes.PermissionDenied
-	case parley.CodePasswordNeeded:
+	case parley.CodePasswordNeeded, parley.CodeUploadAgain:
 		return codes.FailedPrecondition
 	case parley.CodeNameTaken:
 		return codes.AlreadyExists

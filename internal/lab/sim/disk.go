@@ -132,7 +132,7 @@ func (d *disk) flushed(name string) error {
 		return ignoreMissing(err) // of a file without a name
 	case !stat.IsDir():
 		d.base[inode(stat)], err = readFile(path)
-		return err
+		return ignoreMissing(err)
 	}
 	for known := range d.names {
 		if filepath.Dir(known) == name {
@@ -148,10 +148,11 @@ func (d *disk) flushed(name string) error {
 			continue
 		}
 		info, err := e.Info()
-		if err != nil {
+		if err == nil {
+			d.names[filepath.Join(name, e.Name())] = inode(info)
+		} else if ignoreMissing(err) != nil { // another upload may rename its file meanwhile
 			return err
 		}
-		d.names[filepath.Join(name, e.Name())] = inode(info)
 	}
 	return nil
 }

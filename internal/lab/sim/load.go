@@ -20,6 +20,7 @@ type Load struct {
 	seed    uint64
 	history *check.History
 	log     *check.Log
+	files   check.Files
 
 	stop    context.Context // ends the lanes and the senders
 	end     context.Context // ends the readers
@@ -73,6 +74,7 @@ func (l *Load) Run() error {
 		l.writers.Go(func() { l.send(fmt.Sprint("sender", i)) })
 	}
 	l.writers.Go(func() { l.recreate(s) })
+	l.writers.Go(l.sendFiles)
 	for _, box := range mailboxes() {
 		for _, name := range [...]string{"a", "b"} {
 			r := &reader{l: l, box: box, seen: l.log.Reader(name, box), acks: name == "a"}
@@ -93,7 +95,7 @@ func (l *Load) Run() error {
 func (l *Load) createRoom(s *parley.Session) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	var commands []parley.Command
+	commands := []parley.Command{parley.CreateUser{Name: uploader}}
 	for i := range senders {
 		commands = append(commands, parley.CreateUser{Name: fmt.Sprint("sender", i)})
 	}

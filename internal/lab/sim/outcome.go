@@ -24,6 +24,7 @@ type Outcome struct {
 	Operations int            // checked for linearizability
 	Parts      int            // into which the histories were split
 	Largest    int            // operations in the largest part
+	Files      int            // of acknowledged messages; each was read from every node
 	Delivery   check.Verdict
 	Compared   check.Compared
 	Violations []string
@@ -42,6 +43,7 @@ func (s *Simulation) Judge() Outcome {
 	}
 	if s.net != nil {
 		o.Messages, o.Images = s.net.Stats(), s.cluster.copies.tries
+		o.Files = s.load.files.Len()
 	}
 	o.Violations = append(o.Violations, s.compareLogs()...)
 	o.Compared = s.replicas.Compared()
@@ -91,6 +93,7 @@ func (o *Outcome) Add(p Outcome) {
 	o.Faults, o.Messages, o.Images = plus(o.Faults, p.Faults), plus(o.Messages, p.Messages), plus(o.Images, p.Images)
 	o.Operations += p.Operations
 	o.Parts += p.Parts
+	o.Files += p.Files
 	o.Largest = max(o.Largest, p.Largest)
 	o.Compared.Terms += p.Compared.Terms
 	o.Compared.States += p.Compared.States
@@ -126,6 +129,7 @@ func (o Outcome) String() string {
 		o.Runs, o.Virtual.Round(time.Second), o.Compared.Terms, faults, len(o.Violations))
 	fmt.Fprintf(&b, "linearizability: %d operations checked in %d parts, the largest of %d\n", o.Operations, o.Parts, o.Largest)
 	fmt.Fprintf(&b, "mail: %v\n", o.Delivery)
+	fmt.Fprintf(&b, "files: %d acknowledged, and read from every node\n", o.Files)
 	fmt.Fprintf(&b, "compared: states at %d log indexes, %d log entries\n", o.Compared.States, o.Compared.Entries)
 	fmt.Fprintf(&b, "faults: %s\n", counts(o.Faults))
 	fmt.Fprintf(&b, "messages between hosts: %s\n", counts(o.Messages))

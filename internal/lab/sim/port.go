@@ -303,3 +303,11 @@ func (w peer) Call(ctx context.Context, method string, body []byte) ([]byte, err
 		return c.target().HandleCall(ctx, w.p.name, method, body)
 	})
 }
+
+func (w peer) CallFiles(ctx context.Context, head []byte, body *io.SectionReader) ([]byte, error) {
+	c, err := w.p.dial(w.to)
+	if err != nil {
+		return nil, err
+	}
+	return ask(ctx, c, func(context.Context) ([]byte, error) { return c.target().HandleFiles(head, body), nil })
+}

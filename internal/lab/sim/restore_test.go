@@ -45,6 +45,8 @@ type restoreTest struct {
 	net *Net
 	c   *Cluster
 
+	files check.Files // that every copy has
+
 	mu     sync.Mutex
 	round  int
 	log    *check.Log    // messages that were sent since the last restore began
@@ -60,8 +62,12 @@ func (r *restoreTest) run() {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var load sync.WaitGroup
-	if _, err := parley.NewSession(r.client("admin")).Do(ctx, parley.CreateUser{Name: "ann"}); err != nil {
-		r.t.Fatal(err)
+	c := r.client(uploader)
+	s := parley.NewSession(c)
+	for _, name := range []string{"ann", uploader} {
+		if _, err := s.Do(ctx, parley.CreateUser{Name: name}); err != nil {
+			r.t.Fatal(err)
+		}
 	}
 	load.Go(func() { r.read(ctx) })
 	for i := range 2 {
@@ -69,8 +75,11 @@ func (r *restoreTest) run() {
 	}
 	r.healthy()
 	for range *restores {
+		within(time.Minute, func() bool { return c.sendFile(s, &r.files, 1000) == nil })
+		r.hasFiles()
 		r.restore()
 		r.healthy()
+		r.hasFiles()
 	}
 	cancel()
 	load.Wait()
@@ -108,6 +117,13 @@ func (r *restoreTest) healthy() {
 	missing := within(time.Minute, func() bool { return r.log.Missing() == 0 })
 	if v := r.log.Verdict(); !ok || !missing || v.Duplicated+v.Reordered+v.Phantom > 0 {
 		r.t.Fatalf("round %d: all nodes are ready: %v, %v\n%q", r.round, ok, v, r.log.Problems())
+	}
+}
+
+func (r *restoreTest) hasFiles() {
+	var err error
+	if !within(time.Minute, func() bool { err = r.c.checkFiles(&r.files); return err == nil }) || r.files.Len() == 0 {
+		r.t.Fatalf("round %d, %d files: %v", r.round, r.files.Len(), err)
 	}
 }
 

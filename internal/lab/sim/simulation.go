@@ -168,6 +168,10 @@ func (s *Simulation) awaitRecovery(stopWriting func()) {
 	if !within(recoversWithin-min(time.Since(repaired), recoversWithin/2), func() bool { last = s.unhealthy(); return last == "" }) {
 		s.problem("still unhealthy %v after the last fault's end: %s", time.Since(repaired), last)
 	}
+	var err error
+	if last == "" && !within(recoversWithin, func() bool { err = s.cluster.checkFiles(&s.load.files); return err == nil }) {
+		s.problem("%v", err)
+	}
 	if err := s.load.Final(); err != nil {
 		s.problem("%v", err)
 	}

@@ -25,6 +25,7 @@ import (
 //	group-0/raft.db.stage   the newest entries of the log, see stage
 //	group-0/committed       the newest entry that was applied
 //	group-0/state/          the state machine's checkpoint
+//	group-0/files/          the files of messages; the node copies missing ones from the others
 //
 // After Replace, node.json names another directory than group-0, with the same files. The old
 // files stay where they were, with their node.json beside them.
@@ -162,6 +163,9 @@ func (d *Dir) StatePath() (string, error) {
 	}
 	return path, err
 }
+
+// FilesPath returns the directory for the files of messages.
+func (d *Dir) FilesPath() string { return filepath.Join(d.dataPath(), "files") }
 
 // Replace prepares new data for the node, with a new server id. The node uses the new data after
 // its Commit, which is one rename. old is where the present data stays, or "" if there is none. The

@@ -1,0 +1,175 @@
+package parley
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+)
+
+// A file is sent in two steps: an upload, and a [Send] with the ID in [AttrFile]. The Send is answered only
+// after a majority of the nodes has the file on disk. The file lives as long as a kept message names it.
+
+// The attributes of a message with a file. The sender sets AttrFile, and the cluster adds the others.
+const (
+	AttrFile        = "file" // the ID of an upload of the sender
+	AttrFileName    = "file-name"
+	AttrFileType    = "file-type"
+	AttrFileSize    = "file-size"
+	AttrFileHash    = "file-sha256"
+	AttrFilePreview = "file-preview" // the size of the preview, if there is one
+)
+
+const (
+	// UploadLife is for how long a message can name an upload.
+	UploadLife = 2 * time.Hour
+	// MaxPreview is the maximum size of a preview in bytes.
+	MaxPreview = 64 << 10
+	// MaxFileSize is the maximum of [Policy].FileSize.
+	MaxFileSize = 1 << 30
+	// NoFiles as a limit in the [Policy] refuses all new files.
+	NoFiles = -1
+)
+
+// FileID names an upload: 48 bits with the cluster's time in milliseconds, then 80 random bits. To know it
+// gives no right.
+type FileID [16]byte
+
+// NewFileID returns the ID for an upload that begins now.
+func NewFileID(now time.Time) (id FileID) {
+	binary.BigEndian.PutUint64(id[:], uint64(now.UnixMilli())<<16)
+	rand.Read(id[6:]) //nolint:errcheck // never fails
+	return id
+}
+
+// Time returns when the upload began.
+func (id FileID) Time() time.Time { return time.UnixMilli(int64(binary.BigEndian.Uint64(id[:]) >> 16)) }
+
+// Expired returns whether it is too late for a new message with this file.
+func (id FileID) Expired(now time.Time) bool { return now.After(id.Time().Add(UploadLife)) }
+
+// String returns 32 hexadecimal digits.
+func (id FileID) String() string { return hex.EncodeToString(id[:]) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (id FileID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (id *FileID) UnmarshalText(text []byte) error { return decodeHex(id[:], text) }
+
+// FileHash is the SHA-256 of a file.
+type FileHash [32]byte
+
+// String returns 64 hexadecimal digits.
+func (h FileHash) String() string { return hex.EncodeToString(h[:]) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (h FileHash) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (h *FileHash) UnmarshalText(text []byte) error { return decodeHex(h[:], text) }
+
+func decodeHex(dst, text []byte) error {
+	if len(text) != 2*len(dst) {
+		return fmt.Errorf("%.80q: want %d hexadecimal digits", text, 2*len(dst))
+	}
+	_, err := hex.Decode(dst, text)
+	return err
+}
+
+// File describes a file.
+type File struct {
+	ID      FileID      `json:"id"`
+	Hash    FileHash    `json:"sha256"`
+	Name    string      `json:"name"`
+	Type    string      `json:"type"` // such as image/png; it comes from the bytes
+	Size    int64       `json:"size"`
+	Preview int64       `json:"preview,omitempty"` // size of a small picture that the sender has made
+	Owner   Incarnation `json:"owner,omitempty"`   // of the user who has uploaded it, or of a webhook's room; only nodes see it
+}
+
+// Bytes returns the size of the file with its preview.
+func (f File) Bytes() int64 { return f.Size + f.Preview }
+
+// String returns a text such as "graph.png, 48 KB".
+func (f File) String() string { return f.Name + ", " + FormatSize(f.Size) }
+
+// FormatSize returns a number of bytes for people, such as "1.2 GB".
+func FormatSize(bytes int64) string {
+	n, units := float64(bytes), []string{"B", "KB", "MB", "GB", "TB"}
+	for n >= 999.5 && len(units) > 1 {
+		n, units = n/1000, units[1:]
+	}
+	if n < 10 {
+		return fmt.Sprintf("%.2g %s", n, units[0])
+	}
+	return fmt.Sprintf("%.0f %s", n, units[0])
+}
+
+// File returns the file of a message, if it has one. In a [Send], only the ID counts.
+func (a Attributes) File() (f File, ok bool) {
+	id := a.Get(AttrFile)
+	if id == "" {
+		return File{}, false
+	}
+	err := f.ID.UnmarshalText([]byte(id))
+	_ = f.Hash.UnmarshalText([]byte(a.Get(AttrFileHash)))
+	f.Name, f.Type = a.Get(AttrFileName), a.Get(AttrFileType)
+	f.Size, _ = strconv.ParseInt(a.Get(AttrFileSize), 10, 64)
+	f.Preview, _ = strconv.ParseInt(a.Get(AttrFilePreview), 10, 64)
+	return f, err == nil
+}
+
+// Upload is a new file.
+type Upload struct {
+	Name    string
+	Body    io.Reader
+	Size    int64  // of Body, so that it can be refused early; 0: not known
+	Preview []byte // at most MaxPreview
+
+	// The [Service] of a login sets these.
+	By      string // the user who will send the message
+	Address string // of the client
+}
+
+// Download asks for the file of a message.
+type Download struct {
+	Of      string // as in History
+	By      string // the reader. The [Service] of a login sets it
+	Message MessageID
+}
+
+// ErrNoSuchFile does not tell whether there is a file that the reader may not read.
+var ErrNoSuchFile = Errorf(CodeNoSuchFile, "the message has no file, is no longer kept, or is not for this reader")
+
+// Files is what the [Service] of a node can do with files. Refusals are errors.
+type Files interface {
+	// Upload stores a file on a majority of the nodes. It is deleted unless a message names it in time.
+	//
+	// Refusals: [CodeBodyTooLarge], [CodeMailboxFull], [CodeNoSuchUser], [CodePermissionDenied].
+	Upload(ctx context.Context, u Upload) (File, error)
+	// Download returns the bytes of a file, which its preview follows. One goroutine can read them until ctx ends.
+	//
+	// Refusals: [CodeNoSuchFile], also if the reader may not read the message; [CodeFileLost].
+	Download(ctx context.Context, d Download) (File, io.ReaderAt, error)
+}
+
+// FilesOf returns the files of a service. If it has none, they refuse everything.
+func FilesOf(s Service) Files {
+	if f, ok := s.(Files); ok {
+		return f
+	}
+	return withoutFiles{Errorf(CodeUnsupported, "this service has no files")}
+}
+
+type withoutFiles struct{ err error }
+
+func (w withoutFiles) Upload(context.Context, Upload) (File, error) { return File{}, w.err }
+
+func (w withoutFiles) Download(context.Context, Download) (File, io.ReaderAt, error) {
+	return File{}, nil, w.err
+}

@@ -1,0 +1,196 @@
+package files
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"sync"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/disk"
+)
+
+// A stored file is
+//
+//	the file | its preview | crc32c u32 for each block of these | parley.File as JSON | its length u32 | its crc32c u32
+//
+// All numbers are big-endian.
+const (
+	blockSize = 64 << 10 // is checked at once, so a reader needs that much memory
+	partSize  = 1 << 20  // is synced at once: with more, the log waits for the disk, and less is slow
+	maxJSON   = 4 << 10
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+var blocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
+
+// writer writes a file that is not whole yet.
+type writer struct {
+	s      *store
+	path   string
+	onPart func(size int64) // is called before a part is synced
+
+	size int64
+	sums []byte
+}
+
+// write writes the file and its preview.
+func (w *writer) write(r io.Reader) error {
+	block := blocks.Get().(*[blockSize]byte)
+	defer blocks.Put(block)
+	for {
+		n, err := fill(block[:], r)
+		if n == 0 || err != nil {
+			return err
+		}
+		if err := writeAt(w.path, block[:n], w.size); err != nil {
+			return err
+		}
+		w.sums = binary.BigEndian.AppendUint32(w.sums, crc32.Checksum(block[:n], castagnoli))
+		if w.size += int64(n); w.size%partSize == 0 {
+			w.onPart(w.size)
+			if err := w.s.flush(w.path); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// fill reads until b is full or r ends. io.ReadFull would not tell that from a body that is cut off.
+func fill(b []byte, r io.Reader) (n int, err error) {
+	for k := 0; n < len(b) && err == nil; n += k {
+		k, err = r.Read(b[n:])
+	}
+	if err == io.EOF {
+		err = nil
+	}
+	return n, err
+}
+
+// footer writes the rest.
+func (w *writer) footer(f parley.File) error {
+	text, err := json.Marshal(f)
+	if err != nil {
+		return err
+	}
+	b := binary.BigEndian.AppendUint32(append(w.sums, text...), uint32(len(text)))
+	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(text, castagnoli))
+	err = writeAt(w.path, b, w.size)
+	w.size += int64(len(b))
+	return err
+}
+
+// add stores a file that another store has. r has the file and its preview.
+func (s *store) add(f parley.File, r io.Reader) error {
+	w := writer{s: s, path: s.path(f.ID, extCopy), onPart: func(int64) {}}
+	defer os.Remove(w.path)
+	if err := checkHash(f, r, w.write); err != nil {
+		return err
+	}
+	if err := w.footer(f); err != nil {
+		return err
+	}
+	return s.commit(w.path, f)
+}
+
+// checkHash lets read read a file and its preview. It returns an error unless they were whole.
+func checkHash(f parley.File, r io.Reader, read func(io.Reader) error) error {
+	sum, preview := sha256.New(), &io.LimitedReader{R: r, N: f.Preview}
+	if err := read(io.MultiReader(io.TeeReader(io.LimitReader(r, f.Size), sum), preview)); err != nil {
+		return err
+	}
+	if parley.FileHash(sum.Sum(nil)) != f.Hash || preview.N > 0 {
+		return damaged(f, "the SHA-256")
+	}
+	return nil
+}
+
+func damaged(f parley.File, what string) error {
+	return fmt.Errorf("%w: file %v: %s does not match", disk.ErrDamaged, f.ID, what)
+}
+
+// describe reads the description of the file with this ID and hash.
+func (s *store) describe(f parley.File) (found parley.File, err error) {
+	in, err := os.Open(s.pathOf(f))
+	if err != nil {
+		return found, err
+	}
+	defer in.Close()
+	size, err := in.Seek(0, io.SeekEnd)
+	if err != nil {
+		return found, err
+	}
+	b := make([]byte, min(size, maxJSON))
+	if _, err := in.ReadAt(b, size-int64(len(b))); err != nil {
+		return found, err
+	}
+	end := int64(len(b)) - 8
+	if end < 0 {
+		return found, damaged(f, "the size")
+	}
+	text := b[max(0, end-int64(binary.BigEndian.Uint32(b[end:]))):end]
+	if crc32.Checksum(text, castagnoli) != binary.BigEndian.Uint32(b[end+4:]) || json.Unmarshal(text, &found) != nil || found.ID != f.ID || found.Hash != f.Hash {
+		return parley.File{}, damaged(f, "the description")
+	}
+	return found, nil
+}
+
+// read reads and checks as many blocks as fit into b. at is the beginning of a block.
+func (s *store) read(f parley.File, b []byte, at int64) ([]byte, error) {
+	in, err := os.Open(s.pathOf(f))
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	b = b[:max(0, min(int64(len(b)), f.Bytes()-at))]
+	sums := make([]byte, (len(b)+blockSize-1)/blockSize*4)
+	_, err = in.ReadAt(b, at)
+	if err == nil {
+		_, err = in.ReadAt(sums, f.Bytes()+at/blockSize*4)
+	}
+	if err == io.EOF {
+		err = damaged(f, "the size")
+	}
+	for i := 0; i < len(b) && err == nil; i += blockSize {
+		if crc32.Checksum(b[i:min(i+blockSize, len(b))], castagnoli) != binary.BigEndian.Uint32(sums[i/blockSize*4:]) {
+			err = damaged(f, fmt.Sprintf("the checksum at byte %d", at+int64(i)))
+		}
+	}
+	return b, err
+}
+
+// reader reads a file and its preview anywhere, from a source that has only whole blocks.
+type reader struct {
+	file parley.File
+	read func(f parley.File, b []byte, at int64) ([]byte, error) // as store.read
+
+	buf  []byte
+	last []byte // what was read last
+	at   int64  // of last
+}
+
+// newReader returns a reader that reads so many bytes at once.
+func newReader(f parley.File, step int64, read func(parley.File, []byte, int64) ([]byte, error)) *io.SectionReader {
+	return io.NewSectionReader(&reader{file: f, read: read, buf: make([]byte, min(step, f.Bytes()))}, 0, f.Bytes())
+}
+
+// ReadAt implements [io.ReaderAt], for one goroutine.
+func (r *reader) ReadAt(b []byte, at int64) (n int, err error) {
+	for n < len(b) {
+		if at < r.at || at >= r.at+int64(len(r.last)) {
+			r.at = at - at%blockSize
+			if r.last, err = r.read(r.file, r.buf, r.at); err != nil {
+				r.last = nil
+				return n, err
+			}
+		}
+		k := copy(b[n:], r.last[at-r.at:])
+		n, at = n+k, at+int64(k)
+	}
+	return n, nil
+}

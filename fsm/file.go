@@ -1,0 +1,247 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"strconv"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/parley-chat/parley"
+)
+
+// The state says which files exist: those that a kept message names. Package files has their bytes. See ADR 102.
+
+// Counted is a file that a majority of the voters has on disk.
+type Counted struct {
+	parley.File
+	Configuration uint64 // the log index that has made them the voters; see FSM.Servers
+}
+
+// fileIndex finds the named files. bucketRecords has a record for each copy of a message with a file.
+type fileIndex struct {
+	at     map[uint64]*namedFile // by the position of the message
+	byID   map[parley.FileID]*namedFile
+	usedBy map[parley.Incarnation]fileUse
+	used   fileUse
+}
+
+type namedFile struct {
+	parley.File // without name and type, which the message has
+	messages    int
+}
+
+// fileUse is what counts against a limit. A file needs its bytes only once, but memory for each message.
+type fileUse struct{ bytes, messages int64 }
+
+func newFileIndex() fileIndex {
+	return fileIndex{at: make(map[uint64]*namedFile), byID: make(map[parley.FileID]*namedFile), usedBy: make(map[parley.Incarnation]fileUse)}
+}
+
+func (x *fileIndex) add(pos uint64, file parley.File) {
+	f := x.byID[file.ID]
+	if f == nil {
+		f = &namedFile{File: file}
+		x.byID[f.ID] = f
+		x.count(f.Owner, f.Bytes(), 0)
+	}
+	f.messages++
+	x.at[pos] = f
+	x.count(f.Owner, 0, 1)
+}
+
+func (x *fileIndex) count(owner parley.Incarnation, bytes, messages int64) {
+	x.used = fileUse{x.used.bytes + bytes, x.used.messages + messages}
+	use := fileUse{x.usedBy[owner].bytes + bytes, x.usedBy[owner].messages + messages}
+	if x.usedBy[owner] = use; use == (fileUse{}) {
+		delete(x.usedBy, owner)
+	}
+}
+
+// nameFile records that the message at a position has a file.
+func (st *state) nameFile(pos uint64, f parley.File) {
+	st.files.add(pos, f)
+	st.filesChanged = st.index + 1
+	st.putPlain(fileKey(pos), string(appendFile(nil, f)))
+}
+
+// dropFile forgets the file of a message that is deleted or taken back, if it has one.
+func (st *state) dropFile(pos uint64) {
+	x := &st.files
+	f := x.at[pos]
+	if f == nil {
+		return
+	}
+	delete(x.at, pos)
+	x.count(f.Owner, 0, -1)
+	if f.messages--; f.messages == 0 {
+		delete(x.byID, f.ID)
+		x.count(f.Owner, -f.Bytes(), 0)
+	}
+	st.filesChanged = st.index + 1
+	st.putPlain(fileKey(pos), "")
+}
+
+// refuseFile returns why a message cannot name its file.
+func (st *state) refuseFile(o *op) reply {
+	f, sender := o.file, st.directory.get(o.speaker())
+	switch {
+	case sender == nil || sender.incarnation != f.Owner, // the same answer as for an ID that was guessed
+		f.Configuration != st.confIndex, // those who have the file may no longer be a majority
+		f.ID.Expired(timeOf(st.now)):    // nodes may have deleted it
+		return uploadAgain
+	case st.files.byID[f.ID] != nil:
+		return st.refuseFileSpace(&o.as, parley.File{Owner: f.Owner})
+	}
+	return st.refuseFileSpace(&o.as, f.File)
+}
+
+var uploadAgain = reply{code: parley.CodeUploadAgain, reason: reasonUploadAgain}
+
+// refuseFileSpace returns why the policy has no space for a file.
+func (st *state) refuseFileSpace(as *actor, f parley.File) reply {
+	p := st.policy.WithDefaults()
+	switch {
+	case min(p.FileSize, p.FilesPerUser, p.Files) < 0:
+		return reply{code: parley.CodePermissionDenied, reason: reasonNoFiles}
+	case f.Size > p.FileSize:
+		return reply{code: parley.CodeBodyTooLarge, reason: reasonFileSize, value: uint64(p.FileSize)}
+	}
+	own := st.files.usedBy[f.Owner]
+	if rep := own.refuse(f, p.FilesPerUser, reasonFilesOfUser); rep.code != parley.CodeOK {
+		return rep
+	}
+	return st.files.used.refuse(f, as.fileShare(p, own), reasonFiles)
+}
+
+func (u fileUse) refuse(f parley.File, limit int64, why reason) reply {
+	if u.bytes+f.Bytes() > limit || u.messages >= fileMessages(limit) {
+		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clip(int(fileMessages(limit)))}
+	}
+	return reply{}
+}
+
+// checkFile refuses a message that names a file which it cannot have, or which the leader has not found.
+func checkFile(a parley.Attributes, f *Counted) reply {
+	switch kind := a.Kind(); {
+	case a.Get(parley.AttrFile) == "":
+	case kind != "" && kind != parley.KindNotice && kind != parley.KindAction:
+		return reply{code: parley.CodeBadText, reason: reasonFileKind}
+	case f == nil:
+		return uploadAgain
+	}
+	return reply{}
+}
+
+// describeFile adds the attributes of a file to changes. Without a file, the changes remove them.
+func describeFile(changes map[string]string, f *Counted) map[string]string {
+	var id, hash, name, kind, size, preview string
+	if f != nil {
+		id, hash, name, kind, size = f.ID.String(), f.Hash.String(), f.Name, f.Type, strconv.FormatInt(f.Size, 10)
+		if f.Preview > 0 {
+			preview = strconv.FormatInt(f.Preview, 10)
+		}
+	}
+	changes[parley.AttrFile], changes[parley.AttrFileHash], changes[parley.AttrFileName] = id, hash, name
+	changes[parley.AttrFileType], changes[parley.AttrFileSize], changes[parley.AttrFilePreview] = kind, size, preview
+	return changes
+}
+
+func fileKey(pos uint64) string { return string(mailKey([]byte("f"), pos)) }
+
+func appendFile(dst []byte, f parley.File) []byte {
+	dst = append(append(dst, f.ID[:]...), f.Hash[:]...)
+	for _, v := range [...]uint64{uint64(f.Owner), uint64(f.Size), uint64(f.Preview)} {
+		dst = binary.AppendUvarint(dst, v)
+	}
+	return dst
+}
+
+func readFile(r *reader) (f parley.File) {
+	copy(f.ID[:], r.bytes(uint64(len(f.ID))))
+	copy(f.Hash[:], r.bytes(uint64(len(f.Hash))))
+	f.Owner, f.Size, f.Preview = parley.Incarnation(r.uvarint()), int64(r.small(parley.MaxFileSize)), int64(r.small(parley.MaxPreview))
+	return f
+}
+
+// fileRecord adds a record of a checkpoint to the contents.
+func (c *contents) fileRecord(key, payload string) bool {
+	r := reader{s: payload}
+	c.files.add(beUint64([]byte(key[1:])), readFile(&r))
+	return r.done() && len(key) == len(fileKey(0))
+}
+
+func (x *fileIndex) list() []parley.File {
+	all := make([]parley.File, 0, len(x.byID))
+	for _, f := range x.byID {
+		all = append(all, f.File)
+	}
+	return all
+}
+
+// Files returns the files that messages name, without names and types.
+func (f *FSM) Files() []parley.File {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.st.files.list()
+}
+
+// FilesChanged returns a log index since which the result of Files has not changed.
+func (f *FSM) FilesChanged() uint64 {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.st.filesChanged
+}
+
+// NamesFile returns whether a message names a file. ever says whether one does, or can do so later.
+func (f *FSM) NamesFile(id parley.FileID) (now, ever bool) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	now = f.st.files.byID[id] != nil
+	return now, now || !id.Expired(timeOf(f.st.now))
+}
+
+// MayUpload returns the owner of a user's uploads, or the refusal that a message with such a file would get now.
+func (f *FSM) MayUpload(user string, size int64) (parley.Incarnation, error) {
+	key, _ := foldConversation(user)
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	box := f.st.directory.get(key)
+	if box == nil {
+		return 0, NoSuchUser(user)
+	}
+	return box.incarnation, f.st.refuseFileSpace(&actor{kind: asUser, name: key}, parley.File{Owner: box.incarnation, Size: size}).result().Err()
+}
+
+// FileOf returns the file of a message that the reader can read, without name and type.
+func (f *FSM) FileOf(d parley.Download) (parley.File, error) {
+	of, _ := foldConversation(d.Of)
+	by, _, _ := foldName(d.By, parley.CodeNoSuchUser)
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	st := f.st
+	boxes := []*mailbox{st.mailboxOf(by, of)}
+	if !isRoom(of) { // the talk may have dropped a message that is still unread
+		boxes = append(boxes, st.directory.get(by))
+	}
+	for _, box := range boxes {
+		for copy := range uint64(copies) {
+			pos := uint64(d.Message) | copy
+			if file := st.files.at[pos]; file != nil && box != nil && st.directory.has(box, pos) {
+				return file.File, nil
+			}
+		}
+	}
+	return parley.File{}, parley.ErrNoSuchFile
+}
+
+// Servers returns Raft's configuration as far as the state has come, and its log index. That index is the
+// same on all nodes at each position.
+func (f *FSM) Servers() (servers []raft.Server, index uint64) {
+	f.mu.RLock()
+	conf, index := f.st.conf, f.st.confIndex
+	f.mu.RUnlock()
+	if conf == "" {
+		return nil, 0
+	}
+	return raft.DecodeConfiguration([]byte(conf)).Servers, index
+}

@@ -1,0 +1,98 @@
+package node
+
+import (
+	"context"
+	"io"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/parley-chat/parley"
+)
+
+// withFile uploads a file of ann, and returns a message with it.
+func withFile(t *testing.T, n *Node) (m parley.Send) {
+	eventually(t, "an upload", func() bool {
+		f, err := n.Upload(t.Context(), parley.Upload{By: "ann", Body: strings.NewReader("graph")})
+		m = parley.Send{From: "ann", To: "ann", Attributes: parley.MakeAttributes(map[string]string{parley.AttrFile: f.ID.String()})}
+		return err == nil
+	})
+	return m
+}
+
+// gated is a network in which calls about files wait, while there is a gate.
+type gated struct {
+	Network
+	gate *atomic.Pointer[chan struct{}]
+}
+
+type gatedPeer struct {
+	Peer
+	gate *atomic.Pointer[chan struct{}]
+}
+
+func (g gated) Peer(name string) Peer { return gatedPeer{g.Network.Peer(name), g.gate} }
+
+func (g gatedPeer) CallFiles(ctx context.Context, head []byte, body *io.SectionReader) ([]byte, error) {
+	if gate := g.gate.Load(); gate != nil {
+		<-*gate
+	}
+	return g.Peer.CallFiles(ctx, head, body)
+}
+
+func TestFileHoldsOnlyItsSession(t *testing.T) {
+	t.Parallel()
+	var gate atomic.Pointer[chan struct{}]
+	c := newCluster(t, 3, func(cfg *Config) { cfg.Network = gated{cfg.Network, &gate} })
+	n := c.leader()
+	must(t, n, parley.CreateUser{Name: "ann"})
+	first, s, done := withFile(t, n), parley.NewSession(n), make(chan error, 2)
+	gate.Store(new(make(chan struct{})))
+	for _, m := range []parley.Send{first, {To: "ann", Body: "second"}} {
+		s.Start(deadline(t, patience), m, func(_ parley.Result, err error) { done <- err })
+	}
+	eventually(t, "two held commands", func() bool { return c.leader().proposer.counting.held.Load() >= 2 })
+	must(t, n, parley.Send{To: "ann", Body: "other"})
+	close(*gate.Load())
+	<-done
+	<-done
+	if got := inbox(t, n, "ann"); len(got) != 3 || got[0].Body != "other" || got[1].Attributes.Get(parley.AttrFileSize) != "5" {
+		t.Errorf("%+v", got)
+	}
+}
+
+// A node whose disk has no space for files takes messages, but must not become the only voter.
+func TestRemovalWaitsForFiles(t *testing.T) {
+	t.Parallel()
+	var free atomic.Uint64
+	free.Store(maxReserve * 3 / 2)
+	c := newCluster(t, 3, func(cfg *Config) {
+		if cfg.Name == "n3" {
+			cfg.DiskSpace = func(string) (uint64, uint64, error) { return free.Load(), 1 << 40, nil }
+		}
+	})
+	must(t, c.leader(), parley.CreateUser{Name: "ann"})
+	n3 := c.nodes["n3"]
+	id := must(t, n3, withFile(t, c.nodes["n1"])).Message
+	eventually(t, "the status", func() bool {
+		r, _ := n3.Get(t.Context(), parley.Status{})
+		return strings.Contains(r.Detail, "n3 lacks 1 file (5 B)") && strings.Contains(r.Detail, "too full for files")
+	})
+	remove := func(name string, left int) {
+		eventually(t, "the removal", func() bool { return n3.Remove(t.Context(), name) == nil || len(n3.servers()) == left })
+		c.kill(name)
+	}
+	remove("n2", 2)
+	eventually(t, "the refusal", func() bool {
+		err := n3.Remove(t.Context(), "n1")
+		if err == nil {
+			t.Fatal("the only node with the file was removed")
+		}
+		return strings.Contains(err.Error(), "n3 lacks 1 file")
+	})
+	free.Store(1 << 39)
+	remove("n1", 1)
+	if _, _, err := c.leader().Download(t.Context(), parley.Download{Of: "ann", By: "ann", Message: id}); err != nil {
+		t.Error(err)
+	}
+}

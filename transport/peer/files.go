@@ -1,0 +1,127 @@
+package peer
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+)
+
+// Calls about files have connections of their own, so that no heartbeat and no command waits behind a
+// file. A connection has one call at a time:
+//
+//	u32 n | n bytes: head | u32 n | n bytes: body      and back:   u32 n | n bytes: answer
+const (
+	fileConns    = 8 // to each node; they are made when they are needed
+	maxFileFrame = 2 << 20
+	fileIdle     = time.Minute // then the called node closes the connection
+)
+
+var fileBuffers = sync.Pool{New: func() any { return new([128 << 10]byte) }}
+
+// filePool has the connections for files to one node.
+type filePool struct {
+	busy chan struct{} // a token for each connection that is used
+	idle chan *conn
+}
+
+func newFilePool() filePool {
+	return filePool{make(chan struct{}, fileConns), make(chan *conn, fileConns)}
+}
+
+// CallFiles sends a call to [Handler].Files of the node, and waits for the answer. The call may arrive twice.
+func (p *Peer) CallFiles(ctx context.Context, head []byte, body *io.SectionReader) ([]byte, error) {
+	if err := p.Err(); err != nil { // calls for a node that is gone must not pile up
+		p.notify()
+		return nil, err
+	}
+	select {
+	case p.files.busy <- struct{}{}:
+		defer func() { <-p.files.busy }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	for {
+		c, reused, err := p.fileConn(ctx)
+		if err != nil {
+			return nil, err
+		}
+		stop := context.AfterFunc(ctx, func() { c.closeRaw() })
+		answer, err := exchange(c, head, body)
+		if stop() && err == nil {
+			p.files.idle <- c
+			return answer, nil
+		}
+		if c.Close(); !reused || ctx.Err() != nil { // an idle connection may have been closed long ago
+			return answer, err
+		}
+	}
+}
+
+func (p *Peer) fileConn(ctx context.Context) (c *conn, reused bool, err error) {
+	select {
+	case c = <-p.files.idle:
+		return c, true, nil
+	default:
+		c, err = p.n.dial(ctx, p.name, kindFiles)
+		return c, false, err
+	}
+}
+
+func exchange(c *conn, head []byte, body *io.SectionReader) ([]byte, error) {
+	if _, err := c.Write(binary.BigEndian.AppendUint32(frame(head), uint32(body.Size()))); err != nil {
+		return nil, err
+	}
+	buf := fileBuffers.Get().(*[128 << 10]byte)
+	_, err := io.CopyBuffer(c, io.NewSectionReader(body, 0, body.Size()), buf[:])
+	if fileBuffers.Put(buf); err != nil {
+		return nil, err
+	}
+	return readFrame(c)
+}
+
+// serveFiles answers calls until the connection fails or is idle.
+func (n *Network) serveFiles(c *conn) {
+	defer c.Close()
+	for n.handler.Files != nil && c.SetDeadline(time.Now().Add(fileIdle)) == nil {
+		head, err := readFrame(c)
+		if err != nil || c.SetDeadline(time.Now().Add(fileIdle)) != nil {
+			return
+		}
+		size, err := readLength(c)
+		if err != nil {
+			return
+		}
+		body := io.LimitReader(c, size)
+		answer := n.handler.Files(head, body)
+		if _, err := io.Copy(io.Discard, body); err != nil {
+			return
+		}
+		if _, err := c.Write(frame(answer)); err != nil {
+			return
+		}
+	}
+}
+
+func frame(b []byte) []byte { return append(binary.BigEndian.AppendUint32(nil, uint32(len(b))), b...) }
+
+func readLength(r io.Reader) (int64, error) {
+	var n uint32
+	err := binary.Read(r, binary.BigEndian, &n)
+	if n > maxFileFrame {
+		err = fmt.Errorf("a call about files has %d bytes: limit %d", n, maxFileFrame)
+	}
+	return int64(n), err
+}
+
+func readFrame(r io.Reader) ([]byte, error) {
+	n, err := readLength(r)
+	if err != nil {
+		return nil, err
+	}
+	b := make([]byte, n)
+	_, err = io.ReadFull(r, b)
+	return b, err
+}
