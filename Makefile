@@ -71,6 +71,10 @@ chaos-compose: ## the same against containers; needs Docker
 sim: ## simulate SEEDS (1000) clusters with random faults; SEED=n is the first seed
 	cd internal/lab/sim && $(GO) test -run '^TestSim$$' -count=1 -timeout 60m -seeds $(SEEDS) -seed $(SEED)
 
+.PHONY: model-files
+model-files: ## search 20,000 random schedules for one that loses a file; SEED=n is the first seed
+	cd files && $(GO) test -run '^TestModel$$' -count=1 -v -schedules 20000 -seed $(SEED)
+
 .PHONY: matrix
 matrix: ## each fault of the matrix once; ROW=names with commas (ROW=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
 	cd test && $(GO) test -run '^TestMatrix$$' -count=1 -timeout 0 -row '$(or $(ROW),all)' -runs $(RUNS) -seed $(SEED) $(if $(LONG),-long) $(if $(ATTACK),-attack $(ATTACK)) $(if $(KEEP),-keep $(KEEP))
@@ -99,8 +103,12 @@ bench-search: ## search in ten million messages, in three minutes on a quiet mac
 bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet machine
 	cd bench && $(GO) run -mod=mod .
 
+.PHONY: bench-files
+bench-files: ## files, compared with cp and with NATS' object store, in a minute on a quiet machine
+	cd bench && $(GO) run -mod=mod . -files
+
 .PHONY: bench-smoke
-bench-smoke: ## the same in half a minute
+bench-smoke: ## bench-peers in half a minute
 	cd bench && $(GO) run -mod=mod . -smoke
 
 .PHONY: release

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 )
 
 // Code is the outcome of a command, a query or a connection. The numbers are part of
@@ -83,6 +84,9 @@ func (c Code) String() string {
 	}
 	return "code " + strconv.Itoa(int(c))
 }
+
+// Reason returns the name of the code in gRPC and JSON, such as NO_SUCH_USER.
+func (c Code) Reason() string { return strings.ToUpper(strings.ReplaceAll(c.String(), " ", "_")) }
 
 // IsAnswer reports whether the code belongs in a [Result] and not in an [Error].
 func (c Code) IsAnswer() bool { return c < 100 }

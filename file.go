@@ -124,6 +124,18 @@ func (a Attributes) File() (f File, ok bool) {
 	return f, err == nil
 }
 
+// NameFile returns the body of a message for readers that show only text. It names the file, if there is one.
+func (a Attributes) NameFile(body string) string {
+	f, ok := a.File()
+	if !ok {
+		return body
+	}
+	if body != "" {
+		body += " "
+	}
+	return body + "[file " + f.String() + "]"
+}
+
 // Upload is a new file.
 type Upload struct {
 	Name    string

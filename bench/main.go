@@ -42,7 +42,7 @@ func main() {
 type settings struct {
 	dir, parley      string
 	peers, loads     string
-	smoke            bool
+	smoke, files     bool
 	rounds           int
 	warmup, duration time.Duration
 }
@@ -52,6 +52,7 @@ func parseFlags(args []string, stderr io.Writer) (settings, error) {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.BoolVar(&s.smoke, "smoke", false, "measure less, in half a minute")
+	f.BoolVar(&s.files, "files", false, "measure files instead of messages")
 	f.StringVar(&s.peers, "peers", "", "compare only these `systems`, for instance parley,nats-always,nats-default,etcd,parley-irc,inspircd")
 	f.StringVar(&s.loads, "loads", "", "measure only these `loads`, for instance one,loop64,loop256,conn1,conn16,push,room,irc,kill")
 	f.IntVar(&s.rounds, "rounds", 3, "`number` of rounds; each system gets a new cluster in each")
@@ -90,6 +91,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		if out, err := build.CombinedOutput(); err != nil {
 			return fmt.Errorf("go build ./cmd/parley: %w: %s", err, out)
 		}
+	}
+	if s.files {
+		return compareFiles(ctx, s, dir, stdout)
 	}
 	systems, err := choose(append(parleySystems(strings.Split(s.parley, ",")), otherSystems()...), s.peers, func(s system) string { return s.id })
 	if err != nil {

@@ -1,10 +1,15 @@
 package files
 
 import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/disk"
@@ -12,29 +17,20 @@ import (
 
 // The files of backups are in a directory like that of a node. No node may use a directory here.
 
-// Source returns the description of a file, and its bytes with the preview. The error has
-// [parley.CodeFileLost] if the source does not have the file.
-type Source func(parley.File) (parley.File, io.Reader, error)
-
-// In returns the files in a directory. They are checked while they are read.
-func In(dir string) Source {
-	s := newStore(dir)
-	return func(f parley.File) (parley.File, io.Reader, error) {
-		f, err := s.describe(f)
-		if errors.Is(err, fs.ErrNotExist) {
-			err = errLost
-		}
-		return f, newReader(f, partSize, s.read), err
+// content returns the description of a file, and its bytes with the preview.
+func (s *store) content(f parley.File) (parley.File, io.Reader, error) {
+	f, err := s.describe(f)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = errLost
 	}
+	return f, newReader(f, partSize, s.read), err
 }
 
 // Report says what has become of some files.
 type Report struct {
-	Whole  Amount `json:"whole"`
-	Copied Amount `json:"copied"` // of the whole ones
-	Lost   Amount `json:"lost"`   // the source does not have them, or they are damaged
-
-	Damaged []string `json:"damaged,omitempty"` // the names of those in the directory
+	Whole   Amount
+	Lost    Amount   // missing or damaged
+	Damaged []string // their names in the directory
 }
 
 // add counts a file with the outcome of reading it. It returns errors that say nothing about the file.
@@ -53,8 +49,74 @@ func (r *Report) add(f parley.File, err error) error {
 	return nil
 }
 
-// Copy copies those of the named files that a directory lacks.
-func Copy(dir string, named []parley.File, from Source) (r Report, err error) {
+// List returns the files that a directory has. It makes the directory if it is missing.
+func List(dir string) ([]parley.FileID, error) {
+	s := newStore(dir)
+	err := s.open()
+	return slices.DeleteFunc(s.list(), func(id parley.FileID) bool {
+		f, _ := s.find(id)
+		_, err := s.describe(f)
+		return err != nil
+	}), err
+}
+
+// exported is a line of JSON before the bytes of a file. A lost one has none.
+type exported struct {
+	File parley.File `json:"file"`
+	Lost bool        `json:"lost,omitempty"`
+}
+
+// Export writes named files for [Import], apart from those that the backup has.
+func (k *Keeper) Export(ctx context.Context, w io.Writer, named []parley.File, has []parley.FileID) error {
+	skip := make(map[parley.FileID]bool)
+	for _, id := range has {
+		skip[id] = true
+	}
+	lines := json.NewEncoder(w)
+	for _, f := range named {
+		if skip[f.ID] {
+			continue
+		}
+		found, content, err := k.open(ctx, f.ID, partSize)
+		switch {
+		case errors.Is(err, errLost):
+			err = lines.Encode(exported{f, true})
+		case err == nil:
+			if err = lines.Encode(exported{found, false}); err == nil {
+				_, err = io.Copy(w, content)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Import stores what [Keeper.Export] writes.
+func Import(dir string, from io.Reader) (r Report, err error) {
+	for s, in := newStore(dir), bufio.NewReaderSize(from, maxJSON); ; {
+		var e exported
+		line, err := in.ReadSlice('\n')
+		if err == io.EOF && len(line) == 0 {
+			return r, nil
+		}
+		if err = cmp.Or(err, json.Unmarshal(line, &e)); err == nil && !e.Lost {
+			err = s.add(e.File, in)
+		}
+		switch {
+		case err != nil:
+			return r, err
+		case e.Lost:
+			r.Lost.add(e.File)
+		default:
+			r.Whole.add(e.File)
+		}
+	}
+}
+
+// Copy copies those of the named files that a directory lacks, from another one.
+func Copy(dir string, named []parley.File, from string) (r Report, err error) {
 	s := newStore(dir)
 	if err := s.open(); err != nil {
 		return r, err
@@ -64,12 +126,9 @@ func Copy(dir string, named []parley.File, from Source) (r Report, err error) {
 			r.Whole.add(f)
 			continue
 		}
-		found, content, err := from(f)
+		found, content, err := newStore(from).content(f)
 		if err == nil {
 			err = s.add(found, content)
-		}
-		if err == nil {
-			r.Copied.add(f)
 		}
 		if err := r.add(f, err); err != nil {
 			return r, err
@@ -78,7 +137,7 @@ func Copy(dir string, named []parley.File, from Source) (r Report, err error) {
 	return r, nil
 }
 
-// Link is Copy from another directory of the same node. It needs no space if the file system has hard links.
+// Link is Copy within the data of a node. It needs no space if the file system has hard links.
 func Link(dir string, named []parley.File, from string) (Report, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return Report{}, err
@@ -87,13 +146,13 @@ func Link(dir string, named []parley.File, from string) (Report, error) {
 	for _, f := range named {
 		_ = os.Link(source.pathOf(f), to.pathOf(f)) // Copy does the rest, and syncs the directory
 	}
-	return Copy(dir, named, In(from))
+	return Copy(dir, named, from)
 }
 
 // Verify reads every byte of the named files in a directory.
 func Verify(dir string, named []parley.File) (r Report, err error) {
 	for _, f := range named {
-		_, content, err := In(dir)(f)
+		_, content, err := newStore(dir).content(f)
 		if err == nil {
 			err = checkHash(f, content, func(r io.Reader) error {
 				_, err := io.Copy(io.Discard, r)

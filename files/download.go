@@ -25,11 +25,6 @@ func (k *Keeper) Download(ctx context.Context, d parley.Download) (parley.File, 
 	return k.open(ctx, f.ID, blockSize)
 }
 
-// Read is Download for administrators, who know the ID from a backup.
-func (k *Keeper) Read(ctx context.Context, id parley.FileID) (parley.File, io.Reader, error) {
-	return k.open(ctx, id, partSize)
-}
-
 // open returns a reader that reads so many bytes at once.
 func (k *Keeper) open(ctx context.Context, id parley.FileID, step int64) (parley.File, *io.SectionReader, error) {
 	servers, _ := k.cfg.State.Servers()

@@ -152,7 +152,11 @@ func TestBackupDirectory(t *testing.T) {
 		w.catchUp(a)
 		w.tend(a)
 		for _, copied := range []int{2, 0} {
-			if r, err := Copy(dir, named, In(a.dir)); err != nil || r.Whole.Files != 2 || r.Copied.Files != copied {
+			var sent bytes.Buffer
+			has, err := List(dir)
+			w.must(err)
+			w.must(a.keeper.Export(t.Context(), &sent, named, has))
+			if r, err := Import(dir, &sent); err != nil || r.Whole.Files != copied {
 				w.fail("copy: %+v, %v", r, err)
 			}
 		}

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
@@ -48,7 +49,7 @@ func (w *writer) write(r io.Reader) error {
 		if n == 0 || err != nil {
 			return err
 		}
-		if err := writeAt(w.path, block[:n], w.size); err != nil {
+		if err := w.s.writeAt(w.path, block[:n], w.size); err != nil {
 			return err
 		}
 		w.sums = binary.BigEndian.AppendUint32(w.sums, crc32.Checksum(block[:n], castagnoli))
@@ -80,7 +81,7 @@ func (w *writer) footer(f parley.File) error {
 	}
 	b := binary.BigEndian.AppendUint32(append(w.sums, text...), uint32(len(text)))
 	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(text, castagnoli))
-	err = writeAt(w.path, b, w.size)
+	err = w.s.writeAt(w.path, b, w.size)
 	w.size += int64(len(b))
 	return err
 }
@@ -116,17 +117,12 @@ func damaged(f parley.File, what string) error {
 
 // describe reads the description of the file with this ID and hash.
 func (s *store) describe(f parley.File) (found parley.File, err error) {
-	in, err := os.Open(s.pathOf(f))
+	info, err := os.Stat(s.pathOf(f))
 	if err != nil {
 		return found, err
 	}
-	defer in.Close()
-	size, err := in.Seek(0, io.SeekEnd)
-	if err != nil {
-		return found, err
-	}
-	b := make([]byte, min(size, maxJSON))
-	if _, err := in.ReadAt(b, size-int64(len(b))); err != nil {
+	b := make([]byte, min(info.Size(), maxJSON))
+	if err := s.readAt(s.pathOf(f), b, info.Size()-int64(len(b))); err != nil {
 		return found, err
 	}
 	end := int64(len(b)) - 8
@@ -142,20 +138,9 @@ func (s *store) describe(f parley.File) (found parley.File, err error) {
 
 // read reads and checks as many blocks as fit into b. at is the beginning of a block.
 func (s *store) read(f parley.File, b []byte, at int64) ([]byte, error) {
-	in, err := os.Open(s.pathOf(f))
-	if err != nil {
-		return nil, err
-	}
-	defer in.Close()
 	b = b[:max(0, min(int64(len(b)), f.Bytes()-at))]
 	sums := make([]byte, (len(b)+blockSize-1)/blockSize*4)
-	_, err = in.ReadAt(b, at)
-	if err == nil {
-		_, err = in.ReadAt(sums, f.Bytes()+at/blockSize*4)
-	}
-	if err == io.EOF {
-		err = damaged(f, "the size")
-	}
+	err := cmp.Or(s.readAt(s.pathOf(f), b, at), s.readAt(s.pathOf(f), sums, f.Bytes()+at/blockSize*4))
 	for i := 0; i < len(b) && err == nil; i += blockSize {
 		if crc32.Checksum(b[i:min(i+blockSize, len(b))], castagnoli) != binary.BigEndian.Uint32(sums[i/blockSize*4:]) {
 			err = damaged(f, fmt.Sprintf("the checksum at byte %d", at+int64(i)))

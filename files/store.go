@@ -1,7 +1,10 @@
 package files
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -24,9 +27,10 @@ import (
 //
 // No file stays open while a client or another node is slow. Otherwise they could use up the descriptors.
 type store struct {
-	dir   string
-	sync  func(*os.File) error
-	fatal func(error)
+	dir    string
+	sync   func(*os.File) error
+	fatal  func(error)
+	opened chan struct{} // has a token for each open file
 
 	mu      sync.Mutex
 	whole   map[parley.FileID]parley.FileHash
@@ -39,10 +43,13 @@ const (
 	extDamaged = "damaged"
 )
 
+// maxOpen limits descriptors, and threads that wait for the disk.
+const maxOpen = 24
+
 // newStore returns a store that can read, and has not changed the directory.
 func newStore(dir string) *store {
 	return &store{
-		dir: filepath.Clean(dir), sync: (*os.File).Sync, fatal: func(error) {},
+		dir: filepath.Clean(dir), sync: (*os.File).Sync, fatal: func(error) {}, opened: make(chan struct{}, maxOpen),
 		whole: make(map[parley.FileID]parley.FileHash), damaged: make(map[parley.FileID]bool),
 	}
 }
@@ -78,34 +85,52 @@ func (s *store) path(id parley.FileID, ext string) string {
 
 func (s *store) pathOf(f parley.File) string { return s.path(f.ID, f.Hash.String()) }
 
-// flush syncs a file or a directory. After an error, nobody knows what is on the disk (ADR 13). Only a full
-// disk is harmless, because the caller gives the file up.
-func (s *store) flush(path string) error {
-	f, err := os.Open(path)
+// use calls f with an open file.
+func (s *store) use(path string, flags int, f func(*os.File) error) error {
+	s.opened <- struct{}{}
+	defer func() { <-s.opened }()
+	file, err := os.OpenFile(path, flags, 0o600)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	if err = s.sync(f); err != nil && !isFull(err) {
-		s.fatal(err)
-	}
-	return err
+	return cmp.Or(f(file), file.Close())
+}
+
+// flush syncs a file or a directory. After an error, nobody knows what is on the disk (ADR 13). Only a full
+// disk is harmless, because the caller gives the file up.
+func (s *store) flush(path string) error {
+	return s.use(path, os.O_RDONLY, func(f *os.File) error {
+		err := s.sync(f)
+		if err != nil && !isFull(err) {
+			s.fatal(err)
+		}
+		return err
+	})
 }
 
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // writeAt writes a piece of a file. Only the first piece makes the file, so it has no holes.
-func writeAt(path string, b []byte, at int64) error {
+func (s *store) writeAt(path string, b []byte, at int64) error {
 	flags := os.O_WRONLY
 	if at == 0 {
 		flags |= os.O_CREATE
 	}
-	f, err := os.OpenFile(path, flags, 0o600)
-	if err != nil {
+	return s.use(path, flags, func(f *os.File) error {
+		_, err := f.WriteAt(b, at)
 		return err
-	}
-	_, err = f.WriteAt(b, at)
-	return errors.Join(err, f.Close())
+	})
+}
+
+// readAt fills b. A file that is too short for that is damaged.
+func (s *store) readAt(path string, b []byte, at int64) error {
+	return s.use(path, os.O_RDONLY, func(f *os.File) error {
+		_, err := f.ReadAt(b, at)
+		if err == io.EOF {
+			return fmt.Errorf("%w: %s is too short", disk.ErrDamaged, path)
+		}
+		return err
+	})
 }
 
 // commit makes a file whole. From then on, this node says that it has the file.

@@ -19,6 +19,14 @@ type Amount struct {
 	Bytes int64 `json:"bytes"`
 }
 
+// Sum returns how much some files are.
+func Sum(files []parley.File) (a Amount) {
+	for _, f := range files {
+		a.add(f)
+	}
+	return a
+}
+
 func (a *Amount) add(f parley.File) { *a = Amount{a.Files + 1, a.Bytes + f.Bytes()} }
 
 // String returns a text such as "214 files (1.2 GB)".
@@ -96,11 +104,9 @@ func (k *Keeper) sweep() (needsEntry bool) {
 
 // copyLacking copies files, the newest first.
 func (k *Keeper) copyLacking(ctx context.Context) {
-	var named Amount
-	lacking := slices.DeleteFunc(k.cfg.State.Files(), func(f parley.File) bool {
-		named.add(f)
-		return k.store.has(f.ID)
-	})
+	all := k.cfg.State.Files()
+	named := Sum(all)
+	lacking := slices.DeleteFunc(all, func(f parley.File) bool { return k.store.has(f.ID) })
 	slices.SortFunc(lacking, func(a, b parley.File) int { return bytes.Compare(b.ID[:], a.ID[:]) })
 	c := &census{}
 	if len(lacking) > 0 {
@@ -118,7 +124,7 @@ func (k *Keeper) copyLacking(ctx context.Context) {
 			continue
 		}
 		var err error
-		if f, pace.r, err = k.Read(ctx, f.ID); err == nil {
+		if f, pace.r, err = k.open(ctx, f.ID, partSize); err == nil {
 			err = k.store.add(f, pace)
 		}
 		if err != nil {

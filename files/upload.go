@@ -66,9 +66,13 @@ func (k *Keeper) Upload(ctx context.Context, from parley.Upload) (f parley.File,
 			err = noMajority(sent)
 			break
 		}
-		a := <-answers
-		if sent = append(sent, a); a.err == nil {
-			have++
+		select {
+		case a := <-answers:
+			if sent = append(sent, a); a.err == nil {
+				have++
+			}
+		case <-ctx.Done():
+			err = noMajority(sent)
 		}
 	}
 	if err != nil {
@@ -127,7 +131,7 @@ func (u *upload) receive() (f parley.File, err error) {
 		return f, k.explain(err)
 	}
 	f.Hash, f.Name, f.Size, f.Preview = parley.FileHash(sum.Sum(nil)), cleanName(u.from.Name), u.size, int64(len(u.from.Preview))
-	f.Type, _, _ = strings.Cut(http.DetectContentType(u.start), ";")
+	f.Type = typeOf(u.start)
 	if err := w.footer(f); err != nil {
 		return f, k.explain(err)
 	}
@@ -212,15 +216,15 @@ func (c *call) last() bool { return c.File.Hash != parley.FileHash{} }
 
 // ReadAt reads what this node has stored.
 func (u *upload) ReadAt(b []byte, at int64) (int, error) {
-	in, err := os.Open(u.k.store.path(u.id, extPart))
+	s := u.k.store
+	err := s.readAt(s.path(u.id, extPart), b, at)
 	if _, f, _ := u.progress(); errors.Is(err, fs.ErrNotExist) {
-		in, err = os.Open(u.k.store.pathOf(f))
+		err = s.readAt(s.pathOf(f), b, at)
 	}
 	if err != nil {
 		return 0, err
 	}
-	defer in.Close()
-	return in.ReadAt(b, at)
+	return len(b), nil
 }
 
 // put stores a part of an upload that has reached another node.
@@ -248,7 +252,7 @@ func (k *Keeper) put(c call, body io.Reader) (err error) {
 		if _, err := io.ReadFull(body, b); err != nil {
 			return err
 		}
-		if err := writeAt(path, b, at); err != nil {
+		if err := k.store.writeAt(path, b, at); err != nil {
 			return k.explain(err)
 		}
 	}
@@ -264,6 +268,15 @@ func (k *Keeper) drop(id parley.FileID) {
 		os.Remove(k.store.path(id, extPart))
 		k.store.remove(id) //nolint:errcheck // the next start finds it
 	}
+}
+
+// typeOf returns the type of a file that begins with these bytes.
+func typeOf(start []byte) string {
+	if bytes.HasPrefix(bytes.TrimSpace(start), []byte("<")) && bytes.Contains(start, []byte("<svg")) {
+		return "image/svg+xml"
+	}
+	kind, _, _ := strings.Cut(http.DetectContentType(start), ";")
+	return kind
 }
 
 // maxName is the maximum size of a file's name in bytes.

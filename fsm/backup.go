@@ -3,10 +3,12 @@ package fsm
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"slices"
 
@@ -59,11 +61,13 @@ func (s *BackupSummary) chunkIDs() (ids []chunkID) {
 
 // Backup writes the newest checkpoint as a backup. Later checkpoints go on meanwhile. The backup
 // continues an older one, unless since is zero.
-func (f *FSM) Backup(w io.Writer, since BackupSummary) error {
+//
+// Unless named is nil, it gets the files that the messages in the backup name.
+func (f *FSM) Backup(w io.Writer, since BackupSummary, named *[]parley.File) error {
 	if since.Head.Index > f.Applied() {
 		return parley.Errorf(parley.CodeBadRequest, "the older backup is not of this cluster: make a backup without --since")
 	}
-	r, err := f.snaps.stream(func(tx *bbolt.Tx, out io.Writer) error { return writeBackup(out, tx, since) })
+	r, err := f.snaps.stream(func(tx *bbolt.Tx, out io.Writer) error { return writeBackup(out, tx, since, named) })
 	if err != nil {
 		return err
 	}
@@ -74,7 +78,7 @@ func (f *FSM) Backup(w io.Writer, since BackupSummary) error {
 	return err
 }
 
-func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary) error {
+func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, named *[]parley.File) error {
 	meta := newVerifier()
 	if err := tx.Bucket(bucketMeta.name).ForEach(func(k, v []byte) error { return meta.value(bucketMeta, k, v) }); err != nil {
 		return err
@@ -86,8 +90,12 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary) error {
 	}
 	w.write([]byte(backupMagic))
 	w.write(backupHead{meta.version, meta.index, meta.now, since.Sum, since.Head.Time})
-	if err := walkTx(tx, w.add); err != nil {
+	files := make(fileSet)
+	if err := walkTx(tx, func(b bucket, key, value []byte) error { return cmp.Or(files.add(b, key, value), w.add(b, key, value)) }); err != nil {
 		return err
+	}
+	if named != nil {
+		*named = slices.Collect(maps.Keys(files))
 	}
 	w.endChunk()
 	w.write(chunkHead{})

@@ -32,7 +32,7 @@ func TestBackup(t *testing.T) {
 			l.checkpoint()
 		}
 		return backup.Write(p)
-	}), BackupSummary{}); err != nil {
+	}), BackupSummary{}, nil); err != nil {
 		t.Fatal(err)
 	}
 
@@ -93,7 +93,7 @@ func backUp(l *logger, chain Chain) (Chain, []byte) {
 	l.checkpoint()
 	var b bytes.Buffer
 	path := filepath.Join(l.t.TempDir(), "backup")
-	if err := errors.Join(l.f.Backup(&b, since), os.WriteFile(path, b.Bytes(), 0o600)); err != nil {
+	if err := errors.Join(l.f.Backup(&b, since, nil), os.WriteFile(path, b.Bytes(), 0o600)); err != nil {
 		l.t.Fatal(err)
 	}
 	return append(slices.Clone(chain), path), b.Bytes()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -95,11 +96,43 @@ func walkChunk(chunk *io.SectionReader, visit recordVisitor) error {
 	return nil
 }
 
+// FilesOfBackups returns the files that any of these backups names. They may be of several chains.
+func FilesOfBackups(paths []string) ([]parley.File, error) {
+	files, sums, bases := make(fileSet), map[backupSum]bool{{}: true}, make(map[backupSum]string)
+	for _, path := range paths {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		var chunks []*io.SectionReader
+		s, err := readBackup(f, func(c chunkHead, offset int64) {
+			chunks = append(chunks, io.NewSectionReader(f, offset, int64(c.Size)))
+		})
+		for i := 0; i < len(chunks) && err == nil; i++ {
+			err = walkChunk(chunks[i], files.add)
+		}
+		if f.Close(); err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		if sums[s.Sum], bases[s.Head.Base] = true, path; s.Head.Version > Version {
+			return nil, TooOld(s.Head.Version)
+		}
+	}
+	for base, path := range bases {
+		if !sums[base] {
+			return nil, fmt.Errorf("%s continues another backup: name that file too, and all back to the full backup", path)
+		}
+	}
+	return slices.Collect(maps.Keys(files)), nil
+}
+
 // BackupInfo describes the state in a backup.
 type BackupInfo struct {
 	Time    time.Time `json:"time"` // of the newest command in it
 	Users   uint64    `json:"users"`
 	Version uint64    `json:"version"` // of the state
+
+	Files []parley.File `json:"-"` // that its messages name
 
 	directory *directory
 }
@@ -129,7 +162,7 @@ func (c Chain) Verify(found func(parley.Message)) (BackupInfo, error) {
 	if err != nil {
 		return BackupInfo{}, err
 	}
-	return BackupInfo{time.Unix(0, v.now).UTC(), v.mailboxes - uint64(len(v.rooms)) - v.talks.count, v.version, v.directory}, v.complete()
+	return BackupInfo{time.Unix(0, v.now).UTC(), v.mailboxes - uint64(len(v.rooms)) - v.talks.count, v.version, v.files.list(), v.directory}, v.complete()
 }
 
 // message decodes a message that the verifier has accepted.

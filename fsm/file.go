@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"encoding/binary"
 	"strconv"
 
@@ -168,6 +169,19 @@ func (c *contents) fileRecord(key, payload string) bool {
 	r := reader{s: payload}
 	c.files.add(beUint64([]byte(key[1:])), readFile(&r))
 	return r.done() && len(key) == len(fileKey(0))
+}
+
+// fileSet collects the files of a backup.
+type fileSet map[parley.File]bool
+
+// add is a recordVisitor.
+func (s fileSet) add(b bucket, key, value []byte) error {
+	if b.seed != bucketRecords.seed || !bytes.HasPrefix(key, []byte("f")) {
+		return nil
+	}
+	payload, err := b.open(key, value)
+	s[readFile(&reader{s: string(payload)})] = true
+	return err
 }
 
 func (x *fileIndex) list() []parley.File {

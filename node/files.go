@@ -58,6 +58,9 @@ func (n *Node) Download(ctx context.Context, d parley.Download) (parley.File, io
 // Files returns the files of this node, for backups.
 func (n *Node) Files() *files.Keeper { return n.files }
 
+// NamedFiles returns how many files the messages have.
+func (n *Node) NamedFiles() files.Amount { return files.Sum(n.fsm.Files()) }
+
 // HandleFiles answers [Peer].CallFiles of another node.
 func (n *Node) HandleFiles(head []byte, body io.Reader) []byte {
 	if n.stopping.Load() {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/node/internal/store"
@@ -88,7 +89,7 @@ func (cfg *RecoverConfig) fill(next, d *store.Dir) (err error) {
 		return fmt.Errorf("%s has no data of a cluster", cfg.Dir)
 	}
 	if cfg.Files != "" {
-		if _, err := files.Copy(next.FilesPath(), f.Files(), files.In(cfg.Files)); err != nil {
+		if _, err := files.Copy(next.FilesPath(), f.Files(), cfg.Files); err != nil {
 			return err
 		}
 	}
@@ -146,11 +147,11 @@ func replay(f *fsm.FSM, d *store.Dir) (err error) {
 
 // Backup writes a copy of the state, which has every command that any node acknowledged before the
 // call. ctx limits the time until the first byte is written. For since, see [fsm.FSM.Backup].
-func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary) error {
+func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary, named *[]parley.File) error {
 	if err := n.storeAcknowledged(ctx); err != nil {
 		return err
 	}
-	return n.fsm.Backup(w, since)
+	return n.fsm.Backup(w, since, named)
 }
 
 // storeAcknowledged waits until the checkpoint has every command that any node acknowledged before the call.

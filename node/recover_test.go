@@ -143,7 +143,7 @@ func TestRestoreBackup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(c.follower().Backup(deadline(t, patience), out, fsm.BackupSummary{}), out.Close()); err != nil {
+	if err := errors.Join(c.follower().Backup(deadline(t, patience), out, fsm.BackupSummary{}, nil), out.Close()); err != nil {
 		t.Fatal(err)
 	}
 	must(t, c.leader(), parley.Send{To: "ann", Body: "lost"})

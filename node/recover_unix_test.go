@@ -27,7 +27,7 @@ func TestRecoverKeepsOwner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(c.leader().Backup(deadline(t, patience), out, fsm.BackupSummary{}), out.Close()); err != nil {
+	if err := errors.Join(c.leader().Backup(deadline(t, patience), out, fsm.BackupSummary{}, nil), out.Close()); err != nil {
 		t.Fatal(err)
 	}
 	c.stop("n1")

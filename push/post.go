@@ -113,7 +113,7 @@ func (s *Sender) compose(a *attempt) (*Alert, error) {
 		return nil, err
 	}
 	if !policy.PushText {
-		m.Body = ""
+		m.Body, m.Attributes = "", m.Attributes.With(map[string]string{parley.AttrFile: ""}) // the name of a file says much, too
 	}
 	return describe(&l, m, a.note), err
 }

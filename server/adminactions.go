@@ -38,7 +38,7 @@ func (v *server) nodeActions() map[string]adminAction {
 		// The administrator has stored a backup. Only the administrator knows that it is complete.
 		"backup-done": func(context.Context, AdminArgs) (any, error) {
 			now := time.Now().UTC().Format(time.RFC3339)
-			return map[string]string{"time": now}, os.WriteFile(filepath.Join(v.s.Node.Dir, backupFile), []byte(now+"\n"), 0o600)
+			return map[string]any{"time": now, "files": v.node.NamedFiles()}, os.WriteFile(filepath.Join(v.s.Node.Dir, backupFile), []byte(now+"\n"), 0o600)
 		},
 		"drain": func(ctx context.Context, a AdminArgs) (any, error) {
 			if err := v.node.PrepareStop(ctx, a.Force); err != nil {
@@ -63,7 +63,7 @@ type AdminStatus struct {
 func (v *server) listenAdmin(files certs.Files) error {
 	actions := v.nodeActions()
 	maps.Copy(actions, v.userActions())
-	v.admin = newAdminServer(v.log, actions, v.node.Backup)
+	v.admin = newAdminServer(v.log, actions, v.backup)
 	v.measureBackups()
 	path := v.s.AdminSocket
 	if path == "" {

@@ -23,7 +23,6 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/certs"
-	"github.com/parley-chat/parley/fsm"
 )
 
 // AdminArgs are the arguments of an administrator's action. Each action uses some of them.
@@ -78,14 +77,14 @@ func (a AdminArgs) LogValue() slog.Value {
 type adminAction func(ctx context.Context, a AdminArgs) (result any, err error)
 
 // backupAction writes a backup.
-type backupAction func(ctx context.Context, w io.Writer, since fsm.BackupSummary) error
+type backupAction func(ctx context.Context, w io.Writer, r BackupRequest) error
 
 // adminServer runs the actions of administrators. A request is POST /v1/ACTION with
 // AdminArgs as JSON. Requests come from a Unix socket that only root and the node's user
 // can open. With --admin-listen, they also come over TLS, with an administrator's
 // certificate. The log has one line for each action: who, what, and the result.
 //
-// POST /v1/backup returns a backup instead of JSON. Its argument is the summary of an older backup, or nothing.
+// POST /v1/backup returns a backup instead of JSON. Its argument is a BackupRequest, or nothing.
 // A client that has stored the backup posts "backup-done". Under /debug/pprof/ are Go's profiles.
 type adminServer struct {
 	log     *slog.Logger
@@ -218,10 +217,10 @@ func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who str
 	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
 	defer cancel()
 	out := &backupWriter{out: w, conn: http.NewResponseController(w), closing: a.closing}
-	var since fsm.BackupSummary
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, summaryBody)).Decode(&since)
+	var request BackupRequest
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, summaryBody)).Decode(&request)
 	if err == nil || errors.Is(err, io.EOF) {
-		err = a.backup(ctx, out, since)
+		err = a.backup(ctx, out, request)
 	}
 	outcome := "ok"
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/transport"
 )
@@ -93,6 +95,10 @@ type AdminPolicy struct {
 	Registration string `json:"registration"`
 	Tokens       uint32 `json:"tokens"`
 	Invites      uint32 `json:"invites"`
+	// Bytes; 0 turns files off.
+	FileSize     int64  `json:"file_size"`
+	FilesPerUser int64  `json:"files_per_user"`
+	Files        int64  `json:"files"`
 	PushHosts    string `json:"push_hosts"`
 	PushText     bool   `json:"push_text"`
 	// WithoutPassword is how many users cannot log in where passwords are required.
@@ -277,10 +283,18 @@ func (v *server) policy(ctx context.Context, a AdminArgs) (any, error) {
 			return nil, err
 		}
 	}
-	return AdminPolicy{p.Auth.String(), p.Registration.String(), p.Tokens, p.Invites, string(p.PushHosts), p.PushText, v.node.UsersWithoutPassword()}, nil
+	return AdminPolicy{p.Auth.String(), p.Registration.String(), p.Tokens, p.Invites,
+		max(p.FileSize, 0), max(p.FilesPerUser, 0), max(p.Files, 0), string(p.PushHosts), p.PushText, v.node.UsersWithoutPassword()}, nil
 }
 
 func setPolicy(p *parley.Policy, key, value string) error {
+	if limit := map[string]*int64{"file-size": &p.FileSize, "files-per-user": &p.FilesPerUser, "files": &p.Files}[key]; limit != nil {
+		bytes, err := humanize.ParseBytes(value)
+		if *limit = cmp.Or(int64(bytes), parley.NoFiles); err != nil || bytes > 1<<50 {
+			return parley.Errorf(parley.CodeBadRequest, "%.20q is no size for %s: use one such as 25MB or 20GiB, or 0 for no files", value, key)
+		}
+		return nil
+	}
 	number, err := strconv.ParseUint(value, 10, 32)
 	isNumber := err == nil && number > 0
 	switch {
@@ -304,7 +318,7 @@ func setPolicy(p *parley.Policy, key, value string) error {
 		p.PushText = value == "on"
 	default:
 		return parley.Errorf(parley.CodeBadRequest,
-			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, push-hosts HOSTS or none, push-text on or off", key, value)
+			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off", key, value)
 	}
 	return nil
 }

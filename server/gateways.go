@@ -96,7 +96,7 @@ func (v *server) newIRC() *irc.Gateway {
 	return irc.New(irc.Config{
 		Node: v.s.Node.Name, Version: BuildVersion().Version, Service: v.budget.Service(v.auth.Anonymous), Login: v.budget.Login(v.auth.Login),
 		CommandTimeout: v.s.CommandTimeout, IdleTimeout: v.s.IdleTimeout, Memory: v.budget.Memory, Logger: v.log,
-		Leadership: v.node.Leadership,
+		Leadership: v.node.Leadership, Page: v.page(),
 		Nodes: func() []string {
 			names := maps.Clone(v.s.Peers)
 			for _, n := range v.node.Nodes() {
@@ -108,6 +108,17 @@ func (v *server) newIRC() *irc.Gateway {
 			return v.peers.Peer(node).Call(ctx, callIRC, body)
 		},
 	})
+}
+
+// page returns where browsers find the chat page of this node.
+func (v *server) page() string {
+	switch {
+	case len(v.s.WebOrigins) > 0:
+		return v.s.WebOrigins[0]
+	case v.s.ClientPlaintext:
+		return "http://" + v.s.Node.ClientAddr
+	}
+	return "https://" + v.s.Node.ClientAddr
 }
 
 // handleCall answers a call from another node.

@@ -66,6 +66,7 @@ var attacks = map[string][]func(*attacker){
 	"fill-mailbox":     {fillMailbox},
 	"push-out":         {pushOut},
 	"ctcp":             {ctcp},
+	"files":            {endlessUpload, uploadWithoutMessage, wrongSize, guessFiles, deafDownload},
 }
 
 // attacker has one connection.

@@ -42,7 +42,7 @@ type row struct {
 
 // matrix are all rows.
 func matrix() []row {
-	return slices.Concat(processRows(), powerRows(), diskRows(), damageRows(), restoreRows(), networkRows(), proxyRows(), resourceRows(), clockRows(), strangerRows(), ircRows(), upgradeRows(), yearRows(), composeRows())
+	return slices.Concat(processRows(), powerRows(), diskRows(), damageRows(), restoreRows(), fileRows(), networkRows(), proxyRows(), resourceRows(), clockRows(), strangerRows(), ircRows(), upgradeRows(), yearRows(), composeRows())
 }
 
 // quick reports whether only the quick sample runs, as a part of go test.

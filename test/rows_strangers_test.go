@@ -65,6 +65,7 @@ var harmfulAttacks = []attackPlan{
 	{name: "fill-mailbox", conns: 30, addresses: 10, meanwhile: writeToVictim},
 	{name: "push-out", conns: 30, addresses: 10, meanwhile: keepHistory},
 	{name: "ctcp", conns: 30, addresses: 10, port: ircPort, meanwhile: hearNothing},
+	{name: "files", conns: 180, addresses: 9, meanwhile: shareFiles},
 }
 
 // protocolAttacks are all ways that the protocols offer.

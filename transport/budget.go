@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"io"
 	"iter"
 	"math"
 	"runtime"
@@ -132,6 +133,18 @@ func (c client) search(ctx context.Context, q parley.Search) (r parley.Result, e
 		return r, parley.Errorf(parley.CodeOverloaded, "canceled while others were searching: %v", canceled)
 	}
 	return r, err
+}
+
+// Upload implements [parley.Files].
+func (c client) Upload(ctx context.Context, u parley.Upload) (parley.File, error) {
+	c.b.awaitLeader(ctx)
+	return parley.FilesOf(c.svc).Upload(ctx, u)
+}
+
+// Download implements [parley.Files].
+func (c client) Download(ctx context.Context, d parley.Download) (parley.File, io.ReaderAt, error) {
+	c.b.awaitLeader(ctx)
+	return parley.FilesOf(c.svc).Download(ctx, d)
 }
 
 // Watch implements [parley.Service].

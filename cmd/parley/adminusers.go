@@ -253,6 +253,9 @@ func (r *adminRemote) policyCmd() *cobra.Command {
   registration open|invite    whether new users need an invitation code
   tokens N                    maximum number of tokens of a user
   invites N                   maximum number of unused invitations
+  file-size SIZE              maximum size of a file, such as 25MB
+  files-per-user SIZE         maximum size of all files of a user
+  files SIZE                  maximum size of all files; 0 turns files off
   push-hosts HOST...|none     the only hosts to which the cluster sends alerts, such as
                               ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
                               the push services of the known browsers
@@ -281,7 +284,8 @@ are. On a terminal, it asks first.`,
 				if requires && !asks && p.WithoutPassword > 0 {
 					fmt.Fprintf(r.stderr, "warning: %s\n", lockout(p))
 				}
-				_, err := fmt.Fprintf(r.stdout, "auth %s\nregistration %s\ntokens %d\ninvites %d\n", p.Auth, p.Registration, p.Tokens, p.Invites)
+				fmt.Fprintf(r.stdout, "auth %s\nregistration %s\ntokens %d\ninvites %d\n", p.Auth, p.Registration, p.Tokens, p.Invites)
+				_, err := fmt.Fprintf(r.stdout, "file-size %s\nfiles-per-user %s\nfiles %s\n", exactSize(p.FileSize), exactSize(p.FilesPerUser), exactSize(p.Files))
 				if err == nil {
 					_, err = fmt.Fprintf(r.stdout, "push-hosts %s\npush-text %s\n", cmp.Or(p.PushHosts, "none"), map[bool]string{true: "on", false: "off"}[p.PushText])
 				}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/server"
@@ -28,12 +30,17 @@ itself. 'parley restore' then needs all of them, back to the full backup.
 
   parley admin backup --since 1200.parley 1205.parley
 
+Pictures and other files of messages need --files. All backups can share that directory, and
+each one adds only what is new. 'parley backup prune' deletes from it.
+
+  parley admin backup /backup/$(date +%F).parley --files /backup/files
+
 An existing file is replaced when the new backup is complete. The file has the messages and
 the hashes of passwords, so protect it. See also 'parley backup verify' and 'parley restore'.`
 
 // backupCmd returns the command that makes a backup.
 func (r *adminRemote) backupCmd() *cobra.Command {
-	var older string
+	var older, dir string
 	cmd := &cobra.Command{
 		Use:   "backup FILE|-",
 		Short: "Write a backup to a file, or to stdout",
@@ -41,16 +48,17 @@ func (r *adminRemote) backupCmd() *cobra.Command {
 		Args:  exactly("a file for the backup, or - for stdout"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, path := cmd.Context(), args[0]
+			receive := func(out io.Writer) error { return r.receiveBackup(ctx, out, older, dir) }
 			if path == "-" { // without JSON, because stdout is the backup
 				if isTerminal(r.stdout) {
 					return usagef("stdout is a terminal: name a file, or send the backup to another program")
 				}
-				return r.confirmBackup(ctx, r.receiveBackup(ctx, r.stdout, older))
+				return r.confirmBackup(ctx, dir, receive(r.stdout))
 			}
 			if sameFile(path, older) {
 				return usagef("--since: the new backup needs %s, and would replace it: name another file for the new one", older)
 			}
-			err := r.confirmBackup(ctx, r.backupTo(ctx, path, older))
+			err := r.confirmBackup(ctx, dir, writeWhole(path, receive))
 			if err != nil || !r.json {
 				return r.withJSON(r.json, err)
 			}
@@ -58,6 +66,7 @@ func (r *adminRemote) backupCmd() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&older, "since", "", "write only what has changed since the backup in this `file`")
+	cmd.Flags().StringVar(&dir, "files", "", "also copy the files of messages to this `directory`")
 	return cmd
 }
 
@@ -81,18 +90,34 @@ func summarize(path string) (s fsm.BackupSummary, err error) {
 }
 
 // receiveBackup copies a backup from the node and checks that it is complete. older is the file that
-// it continues, or "".
-func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer, older string) error {
+// it continues, or "". dir gets the files of messages, unless it is "".
+func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer, older, dir string) error {
 	since, err := summarize(older)
 	if err != nil {
 		return fmt.Errorf("--since %s: %w", older, err)
 	}
-	answer, err := r.post(ctx, "backup", since)
+	request := server.BackupRequest{BackupSummary: since}
+	if dir != "" {
+		request.Boundary = rand.Text()
+		if request.Has, err = files.List(dir); err != nil {
+			return fmt.Errorf("--files: %w", err)
+		}
+	}
+	answer, err := r.post(ctx, "backup", request)
 	if err != nil {
 		return err
 	}
 	defer answer.Close()
-	if _, err := fsm.ReadBackup(io.TeeReader(answer, out)); err != nil {
+	readState := func(state io.Reader) error {
+		_, err := fsm.ReadBackup(io.TeeReader(state, out))
+		return err
+	}
+	if dir == "" {
+		err = readState(answer)
+	} else {
+		err = r.receiveWithFiles(answer, request.Boundary, dir, readState)
+	}
+	if err != nil {
 		return fmt.Errorf("the backup is not complete, try again: %w", err)
 	}
 	return nil
@@ -100,25 +125,28 @@ func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer, older st
 
 // confirmBackup tells the node that a backup is complete, unless err says that it is not. The node
 // keeps the time for the alert about old backups.
-func (r *adminRemote) confirmBackup(ctx context.Context, err error) error {
+func (r *adminRemote) confirmBackup(ctx context.Context, dir string, err error) error {
 	if err != nil {
 		return err
 	}
-	var done map[string]string
+	var done struct{ Files files.Amount }
 	if err := r.do(ctx, "backup-done", server.AdminArgs{}, &done); err != nil {
 		fmt.Fprintf(r.stderr, "warning: the backup is complete, but the node has not recorded its time: %s\n", visible(err.Error()))
+	}
+	if dir == "" && done.Files.Files > 0 {
+		fmt.Fprintf(r.stderr, "warning: the backup has all messages, but not their %v: add --files DIR\n", done.Files)
 	}
 	return nil
 }
 
-// backupTo writes a backup to a file. The file appears when the backup is complete.
-func (r *adminRemote) backupTo(ctx context.Context, path, older string) error {
+// writeWhole writes a file, which appears when it is complete.
+func writeWhole(path string, write func(io.Writer) error) error {
 	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.part") // only for this user
 	if err != nil {
 		return err
 	}
 	defer os.Remove(temp.Name()) // fails after the rename
-	if err := errors.Join(r.receiveBackup(ctx, temp, older), temp.Sync(), temp.Close()); err != nil {
+	if err := errors.Join(write(temp), temp.Sync(), temp.Close()); err != nil {
 		return err
 	}
 	return disk.Rename(temp.Name(), path)
@@ -126,6 +154,7 @@ func (r *adminRemote) backupTo(ctx context.Context, path, older string) error {
 
 func newBackupCmd(a *app) *cobra.Command {
 	var asJSON bool
+	var dir string
 	cmd := &cobra.Command{
 		Use:   "backup",
 		Short: "Check a backup, or export messages from it",
@@ -142,18 +171,23 @@ A backup that was made with --since needs all backups that it continues.`,
 		Args: atLeast("the file with the backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			info, err := fsm.Chain(args).Verify(func(parley.Message) {})
+			aboutFiles := ""
+			if err == nil {
+				aboutFiles, err = verifyFiles(dir, info.Files)
+			}
 			switch {
 			case err != nil:
 				return a.withJSON(asJSON, err)
 			case asJSON:
 				return printJSON(a.stdout, info)
 			}
-			_, err = fmt.Fprintf(a.stdout, "complete: %d users, the newest entry is of %s\n",
-				info.Users, info.Time.Format(time.DateTime+" UTC"))
+			_, err = fmt.Fprintf(a.stdout, "complete: %d users, the newest entry is of %s\n%s",
+				info.Users, info.Time.Format(time.DateTime+" UTC"), aboutFiles)
 			return err
 		},
 	}
 	verify.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
-	cmd.AddCommand(verify, newExportCmd(a))
+	verify.Flags().StringVar(&dir, "files", "", "also check the files of messages in this `directory`")
+	cmd.AddCommand(verify, newExportCmd(a), newPruneCmd(a))
 	return cmd
 }

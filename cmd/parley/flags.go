@@ -6,7 +6,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/pflag"
+
+	"github.com/parley-chat/parley"
 )
 
 // sizeValue is a flag for a number of bytes: "64KiB", "256MiB", "1GiB" or plain "65536".
@@ -56,4 +59,12 @@ func (v *sizeValue) Type() string { return "size" }
 func sizeVar(flags *pflag.FlagSet, p *uint64, name string, value uint64, usage string) {
 	*p = value
 	flags.Var((*sizeValue)(p), name, usage)
+}
+
+// exactSize returns a size as an administrator has probably written it, such as 25MB or 20GiB.
+func exactSize(bytes int64) string {
+	if n, err := humanize.ParseBytes(parley.FormatSize(bytes)); err == nil && int64(n) == bytes && bytes >= 1000 {
+		return strings.ReplaceAll(parley.FormatSize(bytes), " ", "")
+	}
+	return sizeValue(bytes).String()
 }

@@ -90,7 +90,7 @@ func newRootCmd(a *app) *cobra.Command {
 		commands []*cobra.Command
 	}{
 		{"Chat:", []*cobra.Command{
-			newChatCmd(a), newSendCmd(a), newListenCmd(a), newRoomCmd(a), newHistoryCmd(a), newSearchCmd(a), newEditCmd(a), newListCmd(a),
+			newChatCmd(a), newSendCmd(a), newListenCmd(a), newRoomCmd(a), newHistoryCmd(a), newSearchCmd(a), newEditCmd(a), newFileCmd(a), newListCmd(a),
 			newConfirmCmd(a), newNotifyCmd(a), newCreateCmd(a), newDeleteCmd(a), newPasswdCmd(a), newTokenCmd(a),
 		}},
 		{"Run a cluster:", []*cobra.Command{

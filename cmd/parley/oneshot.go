@@ -184,7 +184,7 @@ const maxText = 16 << 20
 
 func newSendCmd(a *app) *cobra.Command {
 	q := &question{app: a}
-	var from string
+	var from, file string
 	var urgent bool
 	var wait time.Duration
 	cmd := &cobra.Command{
@@ -193,6 +193,9 @@ func newSendCmd(a *app) *cobra.Command {
 		Long: `Send sends a message to a user, or to all members of a room ('#ops'). The words of the
 text are joined by single spaces. Without a text, or with '-', send reads it from
 standard input and removes a newline at its end. An empty text is an error.
+
+With --file, the message has a picture or another file, and needs no text. A photograph
+loses its place (GPS) before it is sent.
 
 If there is no answer, the exit status is 3, and the error says whether the message was
 not sent, or may still be delivered.
@@ -204,9 +207,17 @@ and 4 without one.`,
 		Example: "  parley send '#ops' 'db-1 is down' --urgent --wait 5m || parley send boss 'nobody answers' --urgent",
 		Args:    atLeast("the user's name, or " + aRoom + ","),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			text, err := textToSend(a.stdin, args[1:])
+			words := args[1:]
+			if cmd.Flags().Changed("file") && len(words) == 0 {
+				words = []string{""}
+			}
+			text, err := textToSend(a.stdin, words)
 			if err != nil {
 				return err
+			}
+			if cmd.Flags().Changed("file") {
+				q.login.user = cmp.Or(q.login.user, from) // a file belongs to a user
+				return q.sendFile(cmd, file, parley.Send{From: q.login.user, To: args[0], Body: text})
 			}
 			if strings.TrimSpace(text) == "" {
 				return usagef("parley send: the text is empty, so nothing was sent")
@@ -232,6 +243,7 @@ and 4 without one.`,
 	cmd.Flags().BoolVar(&urgent, "urgent", false, "ring until somebody confirms the message; needs a login")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "with --urgent: maximum `time` to wait for a confirmation")
 	cmd.Flags().StringVar(&from, "from", "", "`name` of the sender (default: --user)")
+	cmd.Flags().StringVar(&file, "file", "", "`file` to send with the message, or - for standard input")
 	return cmd
 }
 

@@ -61,7 +61,7 @@ func (p *pipe) message(m parley.Message) error {
 	if m.To != "" || m.Attributes.Kind() != "" {
 		return p.print(said(m, visible))
 	}
-	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, sender(m), visible(m.Body)))
+	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, sender(m), visible(m.Attributes.NameFile(m.Body))))
 }
 
 func (p *pipe) identity(string)    {}

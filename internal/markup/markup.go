@@ -45,11 +45,11 @@ func OutsideCode(text string, change func(string) string) string {
 // is. The text of a program loses its marks, apart from those for code and struck words.
 func Plain(m *parley.Message) string {
 	if !name.IsRoom(m.From) && m.Attributes.Get(parley.AttrName) == "" {
-		return m.Body
+		return m.Attributes.NameFile(m.Body)
 	}
-	return OutsideCode(m.Body, func(text string) string {
+	return m.Attributes.NameFile(OutsideCode(m.Body, func(text string) string {
 		return named.ReplaceAllString(unmark(unmark(text, '*'), '_'), "$1 <$2>")
-	})
+	}))
 }
 
 // unmark removes pairs of a mark that stand at the borders of words in one line.

@@ -125,7 +125,7 @@ var (
 // quote writes the body of a message. Each line is inside the quote, so no text can pass for a message of
 // somebody else. A text that could change the rest of the document, or load something, becomes a block of code.
 func (d *document) quote(indent string, m parley.Message) {
-	body, lineBreak := m.Body, "  "
+	body, lineBreak := m.Attributes.NameFile(m.Body), "  "
 	if m.Attributes.Kind() == parley.KindAction {
 		body = "/me " + body
 	}

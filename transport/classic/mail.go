@@ -98,7 +98,7 @@ func (m *mail) show(ctx context.Context, msg *parley.Message) error {
 			return err
 		}
 	}
-	text := msg.Body
+	text := msg.Attributes.NameFile(msg.Body)
 	if msg.Attributes.Kind() == parley.KindEdit && text != "" {
 		text = "(correction) " + text
 	}

@@ -28,6 +28,8 @@ type Config struct {
 	Node string
 	// Version is the version of the program.
 	Version string
+	// Page is where browsers find the chat page, such as https://chat.example.org. Files are links to it.
+	Page string
 	// Service returns what serves a client at an address that has not logged in. Required.
 	Service func(address string) parley.Service
 	// Login returns the service for a user. Required.

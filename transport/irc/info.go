@@ -116,7 +116,7 @@ func (c *conn) version(m *ircmsg.Message) error {
 		return nil
 	}
 	c.reply(c.numeric(rplVersion, c.g.version(), c.g.server, runtime.Version()))
-	for tokens := range slices.Chunk(features, 13) {
+	for tokens := range slices.Chunk(c.g.features(), 13) {
 		c.reply(c.numeric(rplISupport, append(slices.Clone(tokens), "are supported by this server")...))
 	}
 	return nil

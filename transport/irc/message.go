@@ -13,7 +13,6 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/markup"
 )
 
 const (
@@ -100,6 +99,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	if other := formatTags(tags); other != "" {
 		attributes[attrTags] = other
 	}
+	text, attributes[parley.AttrFile] = c.g.cutUpload(text)
 	isRoom, echo := strings.HasPrefix(to, "#"), c.has(capEchoMessage)
 	// A room shows the message to everybody in the same order. The copy of a direct message may be
 	// missing in the watch, and one label can stand for several messages. These echoes are answers.
@@ -114,7 +114,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	case echo:
 		msg := parley.Message{ID: r.Message, From: c.nick, To: to, Body: text, Time: time.Now(), Attributes: send.Attributes}
 		if kept, err := (&history{c: c, of: to}).page(r.Message+1, 0, 1); err == nil && len(kept.Messages) > 0 && kept.Messages[0].ID == r.Message {
-			msg.Time = kept.Messages[0].Time
+			msg.Time, msg.Attributes = kept.Messages[0].Time, kept.Messages[0].Attributes
 		}
 		for l := range c.said(&msg, false) {
 			c.reply(l)
@@ -264,7 +264,7 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 	if re := values[parley.AttrRe]; re != "" && values[parley.AttrKind] != parley.KindRedaction {
 		l.addTags(map[string]string{"+draft/reply": re})
 	}
-	before, text, after := "", markup.Plain(msg), ""
+	before, text, after := "", c.textOf(msg), ""
 	switch kind := values[parley.AttrKind]; kind {
 	case parley.KindNotice:
 		l.command = "NOTICE"

@@ -39,7 +39,7 @@ func (c *conn) welcome() error {
 	} {
 		c.reply(l)
 	}
-	for tokens := range slices.Chunk(features, 13) {
+	for tokens := range slices.Chunk(c.g.features(), 13) {
 		c.reply(c.numeric(rplISupport, append(slices.Clone(tokens), "are supported by this server")...))
 	}
 	c.lusers(&ircmsg.Message{})                             //nolint:errcheck // always nil

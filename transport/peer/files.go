@@ -16,7 +16,8 @@ import (
 const (
 	fileConns    = 8 // to each node; they are made when they are needed
 	maxFileFrame = 2 << 20
-	fileIdle     = time.Minute // then the called node closes the connection
+	fileIdle     = 5 * time.Second // without calls; then the calling node closes its connections
+	fileTimeout  = time.Minute     // without a whole call; then the called node does
 )
 
 var fileBuffers = sync.Pool{New: func() any { return new([128 << 10]byte) }}
@@ -25,10 +26,24 @@ var fileBuffers = sync.Pool{New: func() any { return new([128 << 10]byte) }}
 type filePool struct {
 	busy chan struct{} // a token for each connection that is used
 	idle chan *conn
+	rest *time.Timer // calls closeIdle
 }
 
-func newFilePool() filePool {
-	return filePool{make(chan struct{}, fileConns), make(chan *conn, fileConns)}
+func newFilePool() *filePool {
+	p := &filePool{busy: make(chan struct{}, fileConns), idle: make(chan *conn, fileConns)}
+	p.rest = time.AfterFunc(fileIdle, p.closeIdle)
+	return p
+}
+
+func (p *filePool) closeIdle() {
+	for {
+		select {
+		case c := <-p.idle:
+			c.Close()
+		default:
+			return
+		}
+	}
 }
 
 // CallFiles sends a call to [Handler].Files of the node, and waits for the answer. The call may arrive twice.
@@ -52,6 +67,7 @@ func (p *Peer) CallFiles(ctx context.Context, head []byte, body *io.SectionReade
 		answer, err := exchange(c, head, body)
 		if stop() && err == nil {
 			p.files.idle <- c
+			p.files.rest.Reset(fileIdle)
 			return answer, nil
 		}
 		if c.Close(); !reused || ctx.Err() != nil { // an idle connection may have been closed long ago
@@ -85,9 +101,9 @@ func exchange(c *conn, head []byte, body *io.SectionReader) ([]byte, error) {
 // serveFiles answers calls until the connection fails or is idle.
 func (n *Network) serveFiles(c *conn) {
 	defer c.Close()
-	for n.handler.Files != nil && c.SetDeadline(time.Now().Add(fileIdle)) == nil {
+	for n.handler.Files != nil && c.SetDeadline(time.Now().Add(fileTimeout)) == nil {
 		head, err := readFrame(c)
-		if err != nil || c.SetDeadline(time.Now().Add(fileIdle)) != nil {
+		if err != nil || c.SetDeadline(time.Now().Add(fileTimeout)) != nil {
 			return
 		}
 		size, err := readLength(c)

@@ -25,7 +25,7 @@ type Peer struct {
 	n     *Network
 	name  string
 	wake  chan struct{} // asks for an attempt to connect now
-	files filePool
+	files *filePool
 
 	mu      sync.Mutex
 	conn    *mux.Conn     // nil while there is no connection

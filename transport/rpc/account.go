@@ -90,7 +90,7 @@ func (c *chat) RevokeToken(ctx context.Context, in *parleyv1.RevokeTokenRequest)
 
 // GetTicket logs in once more, because only that returns a ticket.
 func (c *chat) GetTicket(ctx context.Context, _ *parleyv1.GetTicketRequest) (*parleyv1.GetTicketResponse, error) {
-	who, there, err := authorization(ctx)
+	who, there, err := CredentialsOf(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -114,6 +114,7 @@ func (c *chat) GetPolicy(ctx context.Context, _ *parleyv1.GetPolicyRequest) (*pa
 	return &parleyv1.GetPolicyResponse{
 		PasswordRequired:   r.Policy.Auth == parley.AuthRequired,
 		InvitationRequired: r.Policy.Registration == parley.RegistrationInvite,
+		MaxFileBytes:       uint32(max(0, min(r.Policy.FileSize, r.Policy.FilesPerUser, r.Policy.Files))),
 		MaxBodyBytes:       uint32(r.MaxBody),
 	}, nil
 }

@@ -85,7 +85,7 @@ func (c *callers) get(key any, service func() parley.Service, n int) *caller {
 
 // identify sets the caller of a call. The service of the exercise has no logins.
 func (g *Gateway) identify(ctx context.Context, c *call) error {
-	who, there, err := authorization(ctx)
+	who, there, err := CredentialsOf(ctx)
 	if !there || strings.HasPrefix(c.method, legacyPrefix) {
 		c.caller = g.callers.anonymous(ctx)
 		return nil
@@ -96,8 +96,8 @@ func (g *Gateway) identify(ctx context.Context, c *call) error {
 	return err
 }
 
-// authorization returns the credentials in a call's metadata, if there are any.
-func authorization(ctx context.Context) (who parley.Credentials, there bool, err error) {
+// CredentialsOf returns the credentials in a call's metadata, if there are any.
+func CredentialsOf(ctx context.Context) (who parley.Credentials, there bool, err error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	values := md.Get("authorization")
 	if len(values) == 0 {

@@ -26,11 +26,6 @@ const retryAfter = 50 * time.Millisecond
 // maxDetail is the maximum size of a status message in bytes. HTTP/2 sends it as a header.
 const maxDetail = 1 << 10
 
-// reason returns the stable name of a code, such as NO_SUCH_USER.
-func reason(c parley.Code) string {
-	return strings.ToUpper(strings.ReplaceAll(c.String(), " ", "_"))
-}
-
 // reasonOf returns the reason in a status, or "" if there is none.
 func reasonOf(err error) string {
 	if err == nil {
@@ -126,7 +121,7 @@ func newStatus(c parley.Code, text string) error {
 	if c.Retryable() {
 		return retryable(c, text, !c.NotApplied())
 	}
-	return withDetails(c, text, &errdetails.ErrorInfo{Reason: reason(c), Domain: domain})
+	return withDetails(c, text, &errdetails.ErrorInfo{Reason: c.Reason(), Domain: domain})
 }
 
 // retryable returns a status that allows a retry. If uncertain is true, the call may still take effect.
@@ -136,7 +131,7 @@ func retryable(c parley.Code, text string, uncertain bool) error {
 		applied = "unknown"
 	}
 	return withDetails(c, text,
-		&errdetails.ErrorInfo{Reason: reason(c), Domain: domain, Metadata: map[string]string{"applied": applied}},
+		&errdetails.ErrorInfo{Reason: c.Reason(), Domain: domain, Metadata: map[string]string{"applied": applied}},
 		&errdetails.RetryInfo{RetryDelay: durationpb.New(retryAfter)})
 }
 

@@ -11,6 +11,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,7 +19,6 @@ import (
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
-	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/rpc"
 	"github.com/parley-chat/parley/transport/web/internal/post"
 )
@@ -38,6 +38,7 @@ type program struct {
 	r *http.Request
 
 	token string
+	svc   parley.Service
 	id    parley.Identity
 	post  post.Post
 	sum   [sha256.Size]byte // of the body
@@ -79,20 +80,12 @@ func (p *program) address() string { return rpc.SourceOf(p.r.Context()).Share() 
 
 func (p *program) release() { p.g.cfg.Memory.Release(p.address(), p.held) }
 
-// login checks a token. It waits for an election, because many programs never try again.
+// login checks a token.
 func (p *program) login(token string) (err error) {
 	if p.token = token; token == "" {
 		return refusal(parley.CodeUnauthenticated, "the token is missing: send the header Authorization: Bearer TOKEN")
 	}
-	ctx, cancel := context.WithTimeout(p.r.Context(), p.g.cfg.RequestTimeout)
-	defer cancel()
-	transport.Retry(ctx, func() error { //nolint:errcheck // the last attempt says more than the timeout
-		if _, p.id, err = p.g.cfg.Login(ctx, parley.Credentials{Token: parley.Secret(token), Address: p.address()}); parley.CodeOf(err) == parley.CodeOverloaded {
-			return nil
-		}
-		return err
-	})
-	if err != nil {
+	if p.svc, p.id, err = p.g.login(p.r, parley.Credentials{Token: parley.Secret(token)}); err != nil {
 		return rpc.StatusOf(err)
 	}
 	return nil
@@ -172,8 +165,33 @@ func (p *program) send(to, kind, re string) (id string, err error) {
 		attributes[parley.AttrKey] = hex.EncodeToString(p.sum[:8])
 	}
 	ctx := withAuthorization(context.WithoutCancel(p.r.Context()), []string{"Bearer " + p.token}) // some senders wait for no answer
+	request := &parleyv1.SendRequest{To: to, Body: p.post.Text, Kind: kind, Attributes: attributes}
+	if p.post.Whole != "" && kind != parley.KindEdit {
+		attributes[parley.AttrFile] = p.upload(ctx)
+	}
+	id, err = p.invoke(ctx, request)
+	if attributes[parley.AttrFile] != "" && slices.Contains([]string{"UPLOAD_AGAIN", "MAILBOX_FULL"}, toError(err).Reason) {
+		delete(attributes, parley.AttrFile)
+		return p.invoke(ctx, request)
+	}
+	return id, err
+}
+
+// upload stores a text that is too long for a message. It returns "" if that fails, because the alert must
+// arrive anyway.
+func (p *program) upload(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, p.g.cfg.RequestTimeout/2)
+	defer cancel()
+	f, err := parley.FilesOf(p.svc).Upload(ctx, parley.Upload{Name: "message.txt", Body: strings.NewReader(p.post.Whole)})
+	if err != nil {
+		return ""
+	}
+	return f.ID.String()
+}
+
+func (p *program) invoke(ctx context.Context, request *parleyv1.SendRequest) (id string, err error) {
 	err = p.g.cfg.Calls.Invoke(ctx, "Send", func(_ context.Context, in proto.Message) error {
-		proto.Merge(in, &parleyv1.SendRequest{To: to, Body: p.post.Text, Kind: kind, Attributes: attributes})
+		proto.Merge(in, request)
 		return nil
 	}, func(out proto.Message) { id = out.(*parleyv1.SendResponse).GetMessageId() })
 	return id, err

@@ -13,7 +13,7 @@ import (
 )
 
 //go:embed page
-var files embed.FS
+var embedded embed.FS
 
 // page serves the chat page from memory.
 type page struct {
@@ -29,11 +29,11 @@ type file struct {
 
 func newPage(g *Gateway) page {
 	p := page{g, make(map[string]file)}
-	err := fs.WalkDir(files, "page", func(name string, d fs.DirEntry, err error) error {
+	err := fs.WalkDir(embedded, "page", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
-		content, err := files.ReadFile(name)
+		content, err := embedded.ReadFile(name)
 		url := strings.TrimSuffix(strings.TrimPrefix(name, "page"), "index.html")
 		p.files[url] = file{path.Base(name), content, fmt.Sprintf(`"%x"`, sha256.Sum256(content))}
 		return err

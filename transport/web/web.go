@@ -1,5 +1,5 @@
 // Package web is the gateway for HTTP/1.1. It serves the chat page, parley.v1 as JSON, a
-// WebSocket with new messages, webhooks, and Slack's methods for bots.
+// WebSocket with new messages, files, webhooks, and Slack's methods for bots.
 //
 // [rpc.Gateway] makes the calls, so JSON and gRPC have the same methods, limits and errors.
 package web
@@ -26,7 +26,7 @@ import (
 type Config struct {
 	// Calls makes the calls of parley.v1. Required.
 	Calls *rpc.Gateway
-	// Login returns the room of a webhook's token. Required.
+	// Login is for webhooks and files. Required.
 	Login parley.Login
 	// Nodes returns the client addresses of all nodes. Required.
 	Nodes func() []string
@@ -46,7 +46,7 @@ type Config struct {
 	MaxFrame int
 	// MaxBody is the maximum size of a message's text in bytes. Longer posts of programs are cut. Default 64 KiB.
 	MaxBody int
-	// Memory is for the posts of programs; see [transport.Budget]. nil: no limit.
+	// Memory is for files and the posts of programs; see [transport.Budget]. nil: no limit.
 	Memory *fair.Semaphore
 	// Logger; nil: none.
 	Logger *slog.Logger
@@ -82,6 +82,8 @@ func New(cfg Config) *Gateway {
 	mux.HandleFunc("POST /hooks/{token}", g.serveHook)
 	mux.HandleFunc("POST /hooks/{token}/", g.serveHook) // some senders add a path
 	mux.HandleFunc("POST /api/{method}", g.serveBot)
+	mux.HandleFunc("POST /files", g.withFiles(g.upload))
+	mux.HandleFunc("GET /files/{conversation}/{message}", g.withFiles(g.download))
 	if cfg.Kill != nil {
 		mux.HandleFunc("GET /kill", g.serveKill)
 		mux.HandleFunc("POST /kill", g.serveKill)

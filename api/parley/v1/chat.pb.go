@@ -40,6 +40,9 @@
 //                                              credentials
 //   PERMISSION_DENIED     PERMISSION_DENIED    not for this user, or not with this token
 //   PASSWORD_NEEDED       FAILED_PRECONDITION  the cluster requires a password for each user
+//   UPLOAD_AGAIN          FAILED_PRECONDITION  the attribute "file" names no upload that a majority has
+//   NO_SUCH_FILE          NOT_FOUND            only for downloads by HTTP
+//   FILE_LOST             NOT_FOUND            only for downloads by HTTP
 //   BAD_PASSWORD          INVALID_ARGUMENT     8 to 256 bytes of text are allowed
 //   INVITATION_NEEDED     PERMISSION_DENIED    the code is missing, unknown, used up or expired
 //   TOO_MANY_TOKENS       RESOURCE_EXHAUSTED
@@ -2071,7 +2074,9 @@ type GetPolicyResponse struct {
 	// A new user needs an invitation code.
 	InvitationRequired bool `protobuf:"varint,2,opt,name=invitation_required,json=invitationRequired,proto3" json:"invitation_required,omitempty"`
 	// The maximum size of a message's body in bytes.
-	MaxBodyBytes  uint32 `protobuf:"varint,3,opt,name=max_body_bytes,json=maxBodyBytes,proto3" json:"max_body_bytes,omitempty"`
+	MaxBodyBytes uint32 `protobuf:"varint,3,opt,name=max_body_bytes,json=maxBodyBytes,proto3" json:"max_body_bytes,omitempty"`
+	// The maximum size of a file in bytes; 0 if files are turned off.
+	MaxFileBytes  uint32 `protobuf:"varint,10,opt,name=max_file_bytes,json=maxFileBytes,proto3" json:"max_file_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2123,6 +2128,13 @@ func (x *GetPolicyResponse) GetInvitationRequired() bool {
 func (x *GetPolicyResponse) GetMaxBodyBytes() uint32 {
 	if x != nil {
 		return x.MaxBodyBytes
+	}
+	return 0
+}
+
+func (x *GetPolicyResponse) GetMaxFileBytes() uint32 {
+	if x != nil {
+		return x.MaxFileBytes
 	}
 	return 0
 }
@@ -4473,11 +4485,13 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10GetTicketRequest\"+\n" +
 	"\x11GetTicketResponse\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"\x12\n" +
-	"\x10GetPolicyRequest\"\x97\x01\n" +
+	"\x10GetPolicyRequest\"\xbd\x01\n" +
 	"\x11GetPolicyResponse\x12+\n" +
 	"\x11password_required\x18\x01 \x01(\bR\x10passwordRequired\x12/\n" +
 	"\x13invitation_required\x18\x02 \x01(\bR\x12invitationRequired\x12$\n" +
-	"\x0emax_body_bytes\x18\x03 \x01(\rR\fmaxBodyBytes\"2\n" +
+	"\x0emax_body_bytes\x18\x03 \x01(\rR\fmaxBodyBytes\x12$\n" +
+	"\x0emax_file_bytes\x18\n" +
+	" \x01(\rR\fmaxFileBytes\"2\n" +
 	"\x14ClusterStatusRequest\x12\x1a\n" +
 	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xd7\x01\n" +
 	"\x15ClusterStatusResponse\x12\x12\n" +

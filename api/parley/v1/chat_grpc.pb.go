@@ -40,6 +40,9 @@
 //                                              credentials
 //   PERMISSION_DENIED     PERMISSION_DENIED    not for this user, or not with this token
 //   PASSWORD_NEEDED       FAILED_PRECONDITION  the cluster requires a password for each user
+//   UPLOAD_AGAIN          FAILED_PRECONDITION  the attribute "file" names no upload that a majority has
+//   NO_SUCH_FILE          NOT_FOUND            only for downloads by HTTP
+//   FILE_LOST             NOT_FOUND            only for downloads by HTTP
 //   BAD_PASSWORD          INVALID_ARGUMENT     8 to 256 bytes of text are allowed
 //   INVITATION_NEEDED     PERMISSION_DENIED    the code is missing, unknown, used up or expired
 //   TOO_MANY_TOKENS       RESOURCE_EXHAUSTED

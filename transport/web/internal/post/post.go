@@ -23,8 +23,9 @@ import (
 
 // Post is a message of a program.
 type Post struct {
-	Text string // valid UTF-8; "" if there is nothing to show
-	Name string // of the program: one line of at most maxName bytes, or ""
+	Text  string // valid UTF-8; "" if there is nothing to show
+	Whole string // if Text is cut: all of it
+	Name  string // of the program: one line of at most maxName bytes, or ""
 
 	// Fields of Slack's methods for bots.
 	Channel, Thread, TS string
@@ -53,7 +54,7 @@ func Parse(body []byte, contentType string, maxText int) (Post, error) {
 	} else {
 		w.message(m)
 	}
-	p.Text = finish(w.String(), maxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
+	p.Text, p.Whole = finish(w.String(), maxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
 	p.Name = strings.Join(strings.FieldsFunc(prefix(p.Name, maxName), func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
 	return p, nil
 }
@@ -178,13 +179,14 @@ func unescape(b []byte) string {
 func prefix(text string, n int) string { return strings.ToValidUTF8(text[:min(len(text), n)], "") }
 
 // finish turns Slack's markup into a text of at most limit bytes. It cuts at the end of a line, and says
-// how much is missing. linkNames is that of fromSlack.
-func finish(slack string, limit int, linkNames bool) string {
+// how much is missing. Only then it returns the whole text, too. linkNames is that of fromSlack.
+func finish(slack string, limit int, linkNames bool) (text, whole string) {
 	shown := min(len(slack), 6*limit) // to convert megabytes would take long
 	text, rest := fromSlack(strings.ToValidUTF8(slack[:shown], "\ufffd"), linkNames), slack[shown:]
 	if text := strings.TrimSpace(text); len(text) <= limit && rest == "" {
-		return text
+		return text, ""
 	}
+	whole = text + unescapeText(rest)
 	const note = 80 // bytes
 	kept := prefix(text, cmp.Or(max(limit-note, 0), limit))
 	if i := strings.LastIndexByte(kept, '\n'); i > len(kept)/2 {
@@ -198,5 +200,5 @@ func finish(slack string, limit int, linkNames bool) string {
 	if n := strings.Count(rest, "\n"); n > 0 {
 		lines = fmt.Sprintf("%d more lines", n+1)
 	}
-	return prefix(fmt.Sprintf("%s\n… cut here: %s with %d bytes missing", kept, lines, len(rest)), limit)
+	return prefix(fmt.Sprintf("%s\n… cut here: %s with %d bytes missing", kept, lines, len(rest)), limit), whole
 }

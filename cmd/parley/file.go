@@ -1,0 +1,147 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/photo"
+)
+
+// sendFile sends a message with a file. --timeout does not count while the bytes are sent.
+func (q *question) sendFile(cmd *cobra.Command, path string, m parley.Send) error {
+	content, name, err := q.readFile(path)
+	if err != nil {
+		return q.withJSON(q.json, err)
+	}
+	return q.askAsUser(cmd, func(ctx context.Context, c *client.Client, s session) error {
+		if _, err := parley.Ask(ctx, c, parley.GetPolicy{}); err != nil { // its error says best why no node answers
+			return err
+		}
+		for try := 1; ; try++ {
+			f, err := c.Upload(cmd.Context(), name, content)
+			if err != nil {
+				return parley.NotSent(err)
+			}
+			m.Attributes = m.Attributes.With(map[string]string{parley.AttrFile: f.ID.String()})
+			ctx, cancel := q.limit(cmd.Context(), c)
+			r, err := s.Do(ctx, m)
+			if cancel(); r.Code != parley.CodeUploadAgain || try == 3 {
+				return q.answer(err, map[string]any{"to": m.To, "id": r.Message, "file": f}, "sent to %s with %s", visible(m.To), visible(f.String()))
+			}
+		}
+	})
+}
+
+// readFile returns what is sent of a file, or of standard input.
+func (a *app) readFile(path string) (content []byte, name string, err error) {
+	if path == "-" {
+		content, err = io.ReadAll(io.LimitReader(a.stdin, parley.MaxFileSize+1))
+		return photo.WithoutPlace(content), "stdin", err
+	}
+	if info, err := os.Stat(path); err == nil && info.Size() > parley.MaxFileSize {
+		return nil, "", fmt.Errorf("%s has %s: no cluster takes more than 1 GiB", path, parley.FormatSize(info.Size()))
+	}
+	content, err = os.ReadFile(path)
+	return photo.WithoutPlace(content), filepath.Base(path), err
+}
+
+func newFileCmd(a *app) *cobra.Command {
+	q := &question{app: a}
+	var path string
+	get := &cobra.Command{
+		Use:   "get ROOM|USER [MESSAGE]",
+		Short: "Save the file of a message",
+		Long: `Get saves the newest file in a room, or in your talk with a user. For another one, give the ID
+of its message, which 'parley history --ids' shows.
+
+Without --output, the file gets its own name in this directory, and replaces no other file.`,
+		Example: "  parley file get '#ops' -o graph.png --user ann",
+		Args:    cobra.MatchAll(atLeast(aRoom+" or the user's name"), atMost(2)),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			var id parley.MessageID
+			if len(args) == 2 {
+				if id, err = parley.ParseMessageID(args[1]); err != nil {
+					return usagef("%s", parley.Refusal(err).Detail)
+				}
+			}
+			if path == "-" && isTerminal(q.stdout) {
+				return usagef("stdout is a terminal: name a file, or send the bytes to another program")
+			}
+			return q.about(cmd, func(ctx context.Context, user string, c *client.Client, _ session) error {
+				id, f, err := findFile(ctx, c, parley.History{Of: args[0], By: user}, id)
+				if err != nil {
+					return err
+				}
+				download := func(w io.Writer) error { return c.Download(cmd.Context(), args[0], id, w) }
+				if path == "-" {
+					return download(q.stdout)
+				}
+				to := cmp.Or(path, filepath.Base(f.Name))
+				err = saveFile(to, path != "", download)
+				return q.answer(err, map[string]any{"id": id, "file": f, "path": to}, "saved %s, %s", visible(to), parley.FormatSize(f.Size))
+			})
+		},
+	}
+	q.add(get)
+	get.Flags().StringVarP(&path, "output", "o", "", "`file` to write, or - for stdout")
+	cmd := &cobra.Command{
+		Use:   "file",
+		Short: "Get a file that somebody has sent",
+		Long:  "File gets files. To send one, use 'parley send --file'.",
+		Args:  usageOfCommands,
+		RunE:  showHelp,
+	}
+	cmd.AddCommand(get)
+	return cmd
+}
+
+// findFile returns a message's file, or the newest one of a conversation if id is 0.
+func findFile(ctx context.Context, s parley.Service, q parley.History, id parley.MessageID) (parley.MessageID, parley.File, error) {
+	if id != 0 {
+		q.After, q.Limit = id-1, 1
+	}
+	for {
+		r, err := parley.Ask(ctx, s, q)
+		if err == nil && id != 0 && (len(r.Messages) == 0 || r.Messages[0].ID != id) { // it may be only among the unread mail
+			r, _ = s.Get(ctx, parley.Inbox{User: q.By, After: id - 1, Limit: 1})
+		}
+		for _, m := range slices.Backward(r.Messages) {
+			if f, ok := m.Attributes.File(); ok && (id == 0 || m.ID == id) {
+				return m.ID, f, nil
+			}
+		}
+		switch {
+		case err != nil, id != 0:
+			return 0, parley.File{}, cmp.Or[error](err, parley.ErrNoSuchFile)
+		case len(r.Messages) == 0:
+			return 0, parley.File{}, parley.Errorf(parley.CodeNoSuchFile, "%s has no message with a file", q.Of)
+		}
+		q.Before = r.Messages[0].ID
+	}
+}
+
+// saveFile writes a download to a file.
+func saveFile(path string, replace bool, download func(io.Writer) error) error {
+	switch info, err := os.Lstat(path); {
+	case errors.Is(err, fs.ErrNotExist), err == nil && replace && info.Mode().IsRegular():
+		return writeWhole(path, download)
+	case err == nil && !replace:
+		return fmt.Errorf("%s exists: name a file with -o", visible(path))
+	}
+	out, err := os.Create(path) // such as /dev/null, which a rename would replace
+	if err != nil {
+		return err
+	}
+	return errors.Join(download(out), out.Close())
+}
