@@ -61,7 +61,14 @@ func calm() []string { return []string{"--heartbeat-timeout", "3s"} }
 // startCluster starts a cluster that is stopped when the test ends.
 func startCluster(t *testing.T, nodes int, args ...string) *local.Cluster {
 	t.Helper()
-	c, err := local.New(t.Context(), local.Config{Binary: program, Dir: t.TempDir(), Nodes: nodes, Args: append(calm(), args...)})
+	return startClusterOf(t, local.Config{Nodes: nodes, Args: args})
+}
+
+// startClusterOf is startCluster with more to say about it.
+func startClusterOf(t *testing.T, cfg local.Config) *local.Cluster {
+	t.Helper()
+	cfg.Binary, cfg.Dir, cfg.Args = program, t.TempDir(), append(calm(), cfg.Args...)
+	c, err := local.New(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

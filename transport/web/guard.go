@@ -108,6 +108,6 @@ func policy(sites []string) string {
 	for _, s := range sites {
 		connect += " " + s + " ws" + strings.TrimPrefix(s, "http")
 	}
-	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; media-src blob:; base-uri 'none'; form-action 'none'; " +
+	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; media-src blob:; manifest-src 'self'; base-uri 'none'; form-action 'none'; " +
 		"frame-ancestors 'none'; connect-src " + connect
 }

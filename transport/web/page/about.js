@@ -125,7 +125,7 @@ function about({ name, settings = {} }, role) {
 
 const tick = (words, name, checked, onchange) => make('label', { className: 'tick' }, make('input', { type: 'checkbox', name, checked: Boolean(checked), onchange }), words);
 
-const ticks = name => make('p', { className: 'ticks' }, [['favourite', 'Favourite'], ['muted', 'Mute']].map(([quality, words]) =>
+const ticks = name => make('p', { className: 'ticks' }, [['favourite', 'Favourite'], ['muted', 'Mute'], ...isRoom(name) ? [['ring', 'Every message rings']] : []].map(([quality, words]) =>
   tick(words, quality, has(quality, name), ({ target }) => choose(quality, name, target.checked))));
 
 // Each invitation draws the panel again, and this form stays.
@@ -181,11 +181,11 @@ function openRoles(user, role, mine) {
     make('button', { type: 'button', popovertarget: 'menu', onclick: () => set(name, to) }, words)));
 }
 
-function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', inviteOnly, hidden, moderated, moderatorsCallAll }) {
+function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', inviteOnly, hidden, moderated, moderatorsCallAll, moderatorsUrgent }) {
   const save = ({ topic, keepMessages, keepDays, ...ticks }) => change('SetRoom', {
     name, settings: {
       topic, keepMessages: Number(keepMessages), keepDays: Number(keepDays),
-      inviteOnly: Boolean(ticks.inviteOnly), hidden: Boolean(ticks.hidden), moderated: Boolean(ticks.moderated), moderatorsCallAll: Boolean(ticks.moderatorsCallAll),
+      ...Object.fromEntries(Object.keys(ticks).map(name => [name, true])),
     },
   });
   return make('details', {}, make('summary', {}, 'Settings'),
@@ -197,6 +197,7 @@ function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', invi
       tick('Others do not see this room', 'hidden', hidden),
       tick('Only owners and moderators can write', 'moderated', moderated),
       tick('Only owners and moderators can call @all', 'moderatorsCallAll', moderatorsCallAll),
+      tick('Only owners and moderators can send urgent messages', 'moderatorsUrgent', moderatorsUrgent),
       make('button', { className: 'go' }, 'Save')));
 }
 

@@ -1,6 +1,7 @@
 // The page begins here: who the user is, what the address shows, and where new messages go.
 
 import { drawNodes, openAbout } from './about.js';
+import { alertSettings, alertsHere, forgetAll, install } from './away.js';
 import { basic, call, callOnce, check, cluster, command, login, Refusal, watch } from './cluster.js';
 import { address, author, count, create, isForYou, isRoom, join, known, loadProfile, loadRooms, named, partner, place, select, setLoaded } from './rooms.js';
 import { arrived, draw, openTalk } from './talk.js';
@@ -113,7 +114,7 @@ function drawAccount(news) {
     chosen && secret('Old password', 'currentPassword', 'current-password'),
     secret(chosen ? 'New password' : 'To use this name on another device, choose a password.', 'newPassword', 'new-password'),
     make('button', { className: 'go' }, 'Save password'));
-  account.replaceChildren(news ? make('p', { className: 'ask', role: 'status' }, news) : '',
+  account.replaceChildren(news ? make('p', { className: 'ask', role: 'status' }, news) : '', ...alertSettings(drawAccount),
     ...chosen ? [make('details', {}, make('summary', {}, 'Change password'), ask), button('Log out other devices', logOutOthers)] : [ask],
     button(login.password ? 'Log out and give up this name' : 'Log out', logOut));
 }
@@ -144,9 +145,11 @@ async function logOutOthers() {
 }
 
 async function logOut() {
+  saving = new Promise(() => {}); // the watch ends now, and must not log in again
+  save('login', null);
   // Without a majority, the token stays valid, but nobody has it any more.
   if (login.tokenId) await callOnce('RevokeToken', { user: login.user, tokenId: login.tokenId }).catch(() => {});
-  for (const key of Object.keys(localStorage)) if (key.startsWith('parley.')) localStorage.removeItem(key);
+  await forgetAll();
   location.replace('/');
 }
 
@@ -165,6 +168,7 @@ async function start(entered = false) {
       count(message, false);
     }
     setLoaded();
+    install();
     watch(last, receive, ended);
   } catch (refusal) {
     ended(refusal);
@@ -188,7 +192,10 @@ async function forget(refusal, authorization) {
   await saving?.catch(() => {});
   // Another tab may have logged in again. Only this browser knows a password that the page has made.
   const current = load('login')?.authorization === authorization;
-  if (current && !(login.password && !await logIn(login.user, login.password).catch(refusal => refusal))) save('login', { user: login.user });
+  if (current && !(login.password && !await logIn(login.user, login.password).catch(refusal => refusal))) {
+    save('login', { user: login.user });
+    await forgetAll(/^parley\.had$/);
+  }
   location.reload();
 }
 
@@ -196,7 +203,7 @@ function receive(message) {
   logged(message);
   const seen = arrived(message);
   count(message, seen);
-  if (!seen && isForYou(message)) notify(message);
+  if (!seen && isForYou(message) && !alertsHere()) notify(message); // one device rings once
 }
 
 /* Where the user is: /#room, /#@person, /#room/message or /status. On a phone, / is the list. */
@@ -285,6 +292,7 @@ cluster.changed = () => {
   draw();
 };
 Object.assign(login, load('login'));
+addEventListener('storage', ({ key, newValue }) => key === 'parley.login' && !newValue && location.reload()); // another tab logs out
 if (login.authorization) start();
 else route();
 check();

@@ -1,5 +1,6 @@
 // The list of rooms and people: what is new, what there is to find, and what can be started.
 
+import { checkAlerts, had, keep } from './away.js';
 import { call, callOnce, cluster, command, login } from './cluster.js';
 import { $, bare, button, capital, clean, complete, day, fill, icon, make, save, soon, submits, time } from './text.js';
 
@@ -45,10 +46,10 @@ export const named = async (name, by = login.user, options = {}) =>
   (await call('History', { conversation: name, by, pageSize: 1 }, options)).conversation;
 
 // callsMe reports whether a message in a room calls the user. The cluster has decided that.
-export const callsMe = ({ from, attributes }) => !isMe(from) && (attributes?.calls ?? '').split(' ').some(name => name === 'all' || isMe(name));
+export const callsMe = ({ from, attributes }) => !isMe(from) && (attributes?.calls ?? (attributes?.urgent ? 'all' : '')).split(' ').some(name => name === 'all' || isMe(name));
 
 // isNews reports whether a message counts as unread. An edit does if it adds alerts.
-const isNews = ({ kind, attributes }) => !['reaction', 'redaction', 'redacted', 'edit'].includes(kind) || Boolean(attributes?.again);
+const isNews = ({ kind, attributes }) => !['reaction', 'redaction', 'redacted', 'edit', 'confirm'].includes(kind) || Boolean(attributes?.again);
 
 // isPersonal reports whether all in a conversation is for the user.
 const isPersonal = name => !isRoom(name) && !has('muted', name);
@@ -102,10 +103,11 @@ export async function choose(quality, name, on) {
 
 // loadProfile also finds out whether the user has joined or left rooms elsewhere.
 export async function loadProfile(ask = call) {
-  const asked = choices, { items, rooms = '0' } = await ask('GetProfile', { user: login.user });
+  const asked = choices, { items, pushKey, rooms = '0' } = await ask('GetProfile', { user: login.user });
   if (asked !== choices) return;
   const moved = profile.rooms && profile.rooms !== rooms, outside = isRoom(open) && !known(open);
   profile = { items, rooms };
+  checkAlerts({ items, pushKey });
   update();
   if (!moved) return;
   const missing = new Set([...conversations.keys()].filter(isRoom));
@@ -281,8 +283,10 @@ const byTime = (a, b) => (a.last?.id ?? '') < (b.last?.id ?? '') ? 1 : -1;
 
 const update = soon(() => {
   const words = like(plain(sought()).replace(/^@/, '^(?!#).*'));
-  const shown = [...conversations.values()].filter(({ name }) => sought() !== '#' && words.test(name));
-  const parts = Map.groupBy(shown.sort(byTime), partOf);
+  const all = conversations.size ? [...conversations.values()].sort(byTime) : had(' ');
+  if (conversations.size) keep(' ', all.slice(0, 100));
+  const shown = all.filter(({ name }) => sought() !== '#' && words.test(name));
+  const parts = Map.groupBy(shown, partOf);
   for (const id of ['favourites', 'mine', 'rooms', 'muted']) fill($('#' + id), parts.get(id)?.map(row) ?? []);
   $('#browse').hidden = Boolean(sought());
   $('#read').hidden = Boolean(sought()) || !shown.some(unreadIn);
@@ -290,6 +294,8 @@ const update = soon(() => {
   const waiting = [...conversations.values()].filter(forYou).length;
   document.title = (waiting ? `(${waiting}) ` : '') + (open ? `${open} · ` : '') + 'Parley';
 });
+
+setTimeout(update, 1000); // see had
 
 function row(conversation) {
   const { name, last } = conversation, unread = unreadIn(conversation);

@@ -1,5 +1,6 @@
 // The open conversation: its messages, and the way through all that is kept.
 
+import { had, keep } from './away.js';
 import { call, login } from './cluster.js';
 import { address, author, callsMe, create, isMe, isRoom, isStranger, join, known, loaded, partner, read } from './rooms.js';
 import { $, bare, button, day, fill, icon, isLog, list, make, rich, soon, time } from './text.js';
@@ -36,12 +37,13 @@ export async function openTalk(name, id) {
   await loaded;
   talk.since = known(name)?.unread ? known(name).readUpTo ?? '' : null;
   if (id) await jump(talk, id).catch(() => isStranger(name) || latest(talk));
-  else if (!isStranger(name) && (!kept || talk.newer || talk.refused)) await latest(talk);
+  else if (!isStranger(name) && (!kept?.messages.length || talk.newer || talk.refused)) await latest(talk);
 }
 
 // arrived adds a new message. It reports whether the user is looking at it.
 export function arrived(message) {
   const name = partner(message);
+  if (message.kind === 'redaction') keep(name, []);
   if (!talks.has(name) && !isRoom(name)) talks.set(name, newTalk(name)); // programs have no history
   const own = talks.get(name);
   if (!own) return false;
@@ -189,12 +191,15 @@ addEventListener('blur', () => {
 /* Drawing */
 
 export const draw = soon(drawNow);
+setTimeout(draw, 1000); // see had
 
 function drawNow() {
   const list = $('#log'), edge = log.getBoundingClientRect().top;
   const stay = !atEnd() && [...list.querySelectorAll('.msg')].find(row => row.getBoundingClientRect().bottom > edge);
   const from = stay && stay.getBoundingClientRect().top;
-  fill(list, rows(talk));
+  const empty = talk.older && !talk.messages.length && !talk.refused;
+  if (!empty && !talk.newer) keep(talk.name, talk.messages.slice(-30));
+  fill(list, rows(empty ? { ...talk, messages: had(talk.name) } : talk));
   $('#write').hidden = !talk.name || Boolean(talk.refused);
   if (stay) {
     const now = [...list.children].find(row => row.key === stay.key);
@@ -209,9 +214,10 @@ function rows(talk) {
   const gone = new Set(talk.messages.filter(({ attributes }) => attributes?.of === 'reaction').map(({ attributes }) => attributes.re));
   const shown = talk.messages.filter(({ id, kind }) => !silent(kind) && !gone.has(id));
   const ids = new Set(shown.map(({ id }) => id));
-  const waiting = outbox.filter(({ to, kind, id, logged, failed }) => to === talk.name && (!silent(kind) || kind === 'edit' && failed) && !ids.has(id ?? logged));
+  const waiting = outbox.filter(({ to, kind, id, logged, failed }) => to === talk.name && (!silent(kind) || /edit|confirm/.test(kind) && failed) && !ids.has(id ?? logged));
   const all = [...shown, ...waiting], newestOwn = all.findLast(({ id, from }) => id && isMe(from));
   const marks = reactionsTo(talk.messages);
+  const confirmations = Map.groupBy([...talk.messages, ...outbox].filter(({ kind }) => kind === 'confirm'), ({ attributes }) => attributes.re);
   const moves = Map.groupBy(talk.moves, ({ after }) => after);
   const rows = [];
   let today, speaker, since = talk.since; // speaker is the first message of the row that may be continued
@@ -236,7 +242,7 @@ function rows(talk) {
       since = speaker = null;
     }
     if (!follows(message, speaker)) speaker = message;
-    rows.push(row(message, speaker !== message, message === newestOwn, marks.get(message.id)));
+    rows.push(row(message, speaker !== message, message === newestOwn, marks.get(message.id), confirmations.get(message.id)));
     if (moves.has(message.id)) {
       rows.push(moved(moves.get(message.id)));
       speaker = null;
@@ -249,7 +255,7 @@ function rows(talk) {
 }
 
 // silent reports whether a message changes another one, instead of being shown itself.
-const silent = kind => ['reaction', 'redaction', 'edit'].includes(kind);
+const silent = kind => ['reaction', 'redaction', 'edit', 'confirm'].includes(kind);
 
 const divider = (kind, words) => ({ key: words, look: '', draw: () => make('li', { className: `mid ${kind}` }, make('span', {}, words)) });
 
@@ -309,7 +315,7 @@ log.addEventListener('click', ({ target }) => {
   target.closest('.msg')?.classList.add('tapped');
 });
 
-function row(message, more, newestOwn, marks = new Map()) {
+function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
   const { id, kind, from = '', attributes, failed } = message, mine = isMe(from);
   const answered = attributes?.re && talk.messages.find(({ id }) => id === attributes.re);
   const waiting = id && outbox.findLast(entry => entry.kind === 'edit' && entry.attributes.re === id && !entry.id && !entry.failed), kept = id && !waiting;
@@ -318,7 +324,7 @@ function row(message, more, newestOwn, marks = new Map()) {
   const counts = kind === 'redacted' ? [] : [...marks].slice(0, 20).map(([emoji, by]) => [emoji, by.size, by.has(login.user)]);
   return {
     key: id ?? message.session + message.sequence,
-    look: [names, newestOwn, counts, message.time, kind, attributes?.edited, waiting?.sequence, answered && `answers ${answered.kind} ${answered.attributes?.edited}`, failed, !kept && waitingWord()].join(),
+    look: [names, newestOwn, confirmations.map(({ id, failed }) => id ?? !failed), counts, message.time, kind, attributes?.edited, waiting?.sequence, answered && `answers ${answered.kind} ${answered.attributes?.edited}`, failed, !kept && waitingWord()].join(),
     draw: () => make('li', { className: names },
       kind !== 'action' && make('b', { className: 'who' }, make('bdi', {}, from), attributes?.name && make('bdi', {}, ` (${attributes.name})`)),
       make('div', { className: 'text' },
@@ -326,6 +332,7 @@ function row(message, more, newestOwn, marks = new Map()) {
           icon('re'), make('span', { className: 'sr' }, 'Answer to '), answered ? [make('b', {}, author(answered)), ' ', bare(answered.body) || 'a message that was taken back'] : 'an earlier message'),
         folded(message, words({ ...message, body: (waiting || message).body })),
         attributes?.edited && firstText(message),
+        attributes?.urgent && urgent(message, confirmations),
         failed && make('p', { className: 'wrong' }, failed, ' ',
           make('button', { type: 'button', onclick: () => { drop(message); send({ to: message.to, body: message.body, kind, attributes }); } }, 'Send again'), ' ',
           !kind && button('Change', () => { drop(message); prefill(message.body); }), ' ',
@@ -338,6 +345,14 @@ function row(message, more, newestOwn, marks = new Map()) {
         message.time && make('a', { href: address(talk.name, id) }, time(message.time)),
         id && talk.name && make('button', { className: 'icon do', type: 'button', ariaLabel: 'Answer, react and more', popovertarget: 'menu', onclick: () => openMenu(message) }, icon('dots')))),
   };
+}
+
+// urgent says who has confirmed a message. A confirmation counts only when a majority has it.
+function urgent({ id, from }, confirmations) {
+  const names = new Set(confirmations.filter(one => one.id).map(one => one.from));
+  const confirm = () => send({ to: talk.name, kind: 'confirm', body: 'confirmed', attributes: { re: id } });
+  return make('p', { className: 'urgent' }, names.size ? `Urgent, confirmed by ${list([...names])}`
+    : [make('b', {}, 'Urgent, not confirmed yet'), id && (confirmations.some(one => !one.failed) ? 'Confirming…' : isMe(from) ? button('Stop ringing', confirm) : button('Confirm', confirm, 'go'))]);
 }
 
 const waitingWord = () => $('#chat').dataset.link === 'alone' ? 'Waiting' : 'Sending';

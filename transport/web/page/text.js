@@ -217,11 +217,12 @@ function trimEnd(text, characters) {
 // markdown returns messages as they were sent as a document. It is that of package transcript, and a test
 // compares the two. A node does not write it, because it holds no answer of that size for a client.
 export function markdown(title, messages) {
-  const verbs = { __proto__: null, edit: 'edited', reaction: 'reacted to', redaction: 'took back' }, entries = new Map(), lineEnd = /\r\n?|\n/g;
+  const verbs = { __proto__: null, edit: 'edited', reaction: 'reacted to', redaction: 'took back', confirm: 'confirmed' }, entries = new Map(), lineEnd = /\r\n?|\n/g;
   const escape = (text = '') => text.replace(lineEnd, ' ').replace(/[\\`*_~<&[\]]/g, '\\$&');
   const sender = ({ from = '(anonymous)', attributes: { name } = {} }) => escape(!name ? from : from[0] === '#' ? `(program) ${name.trim()}` : `${from} (${name})`);
   const when = ({ time }) => time.slice(time.startsWith(day) ? 11 : 0, 19).replace('T', ' ');
   const quote = ({ kind, body = '' }, indent = '') => {
+    if (kind === 'confirm') return '';
     if (kind === 'action') body = '/me ' + body;
     const fence = /<[^ \t\n\f\r]|!\[|\]:|\]\((?!http)/.test(body) && ['``', ...body.match(/`+/g) ?? []].sort().at(-1) + '`';
     return body && (fence ? `${fence}\n${body}\n${fence}` : body).split(lineEnd).map(line => `\n${indent}> ${line}`).join(fence ? '' : '  ');
@@ -234,10 +235,10 @@ export function markdown(title, messages) {
   const parts = [`# ${escape(title)}`];
   let day;
   for (const entry of entries.values()) {
-    const { kind, time, attributes: { re } = {} } = entry, subject = entries.get(re);
+    const { kind, time, attributes: { re, urgent } = {} } = entry, subject = entries.get(re);
     if (!time.startsWith(day)) parts.push(`## ${format({ weekday: 'long', timeZone: 'UTC' })(new Date(time))}, ${day = time.slice(0, 10)} (UTC)`);
     const does = kind === 'redacted' ? ' (taken back)' : subject ? ` answered ${sender(subject)} (${when(subject)})` : re ? ` ${verbs[kind] ?? 'answered'} an earlier message` : '';
-    parts.push(kind === 'missing' ? 'Older messages are no longer kept.' : `${when(entry)} **${sender(entry)}**${does}${quote(entry)}`);
+    parts.push(kind === 'missing' ? 'Older messages are no longer kept.' : `${when(entry)} **${sender(entry)}**${does}${urgent ? ' (urgent)' : ''}${quote(entry)}`);
     for (const change of entry.changes) {
       parts.push(`- ${when(change)} ${sender(change)} ` + (change.kind === 'reaction' ? `reacted: ${escape(change.body)}` : `${verbs[change.kind]} this message${quote(change, '  ')}`));
     }

@@ -4,6 +4,7 @@
 // the cluster recognises a retry. Waiting messages survive a reload. They go out in order, each
 // once, also if several tabs send them.
 
+import { alerting } from './away.js';
 import { call, login, Refusal } from './cluster.js';
 import { address, author, choose, create, has, isMe, isRoom, join, leave, loaded, look, named, namesAfter, setRole, setTopic } from './rooms.js';
 import { $, bare, button, capital, complete, list, load, make, save } from './text.js';
@@ -14,7 +15,7 @@ export let outbox = [];
 
 let changed = () => {};
 let session = ''; // of this page; until it is open, messages wait
-let last = 0;     // number in the session
+let last = Date.now(); // number in the session; before that, none that another page has
 let sending = false;
 
 const key = ({ session, sequence }) => `out.${session}.${String(sequence).padStart(9, '0')}`;
@@ -35,7 +36,7 @@ export async function openOutbox(onchange) {
 export function send(message) {
   const entry = { from: login.user, ...message, session, sequence: ++last };
   outbox.push(entry);
-  if (session) keep(entry);
+  keep(session ? entry : { ...entry, failed: 'Not sent: no node answered.' }); // without a session, two tabs could both send it
   changed();
   deliverAll();
 }
@@ -111,7 +112,7 @@ let to = '', answered = null, edited = null;
 export function writeTo(name) {
   to = name;
   answer(null);
-  hint('');
+  setUrgent(false);
   showWriters([]);
   loaded.then(askWriters); // a new user must have joined the room
   field.value = load('draft.' + to) ?? '';
@@ -190,8 +191,19 @@ export async function invite(room, text) {
   return `You have invited ${list(invited) || 'nobody'}.${failed.join('')}`;
 }
 
+const isUrgent = () => $('#urgent').ariaPressed === 'true';
+function setUrgent(on) {
+  $('#urgent').ariaPressed = on;
+  hint(!on ? '' : alerting() ? 'Urgent: it rings each minute until somebody confirms it.' : 'Urgent, but no phone rings: alerts are off in this cluster.');
+}
+$('#urgent').addEventListener('click', () => {
+  setUrgent(!isUrgent());
+  field.focus();
+});
+
 function say(message) {
-  send({ to, ...message, ...(answered && { attributes: { re: answered.id } }) });
+  send({ to, ...message, attributes: { ...message.attributes, re: answered?.id, urgent: isUrgent() ? 'true' : undefined } });
+  setUrgent(false);
   answer(null);
   if (login.password) offerPassword();
 }
