@@ -100,7 +100,7 @@ func (a Attributes) With(changes map[string]string) Attributes {
 // Calls returns whether the message calls a member of its room, who is given by the name as created.
 func (a Attributes) Calls(user string) bool {
 	called := strings.Fields(a.Get(AttrCalls))
-	return slices.Contains(called, user) || slices.Contains(called, Everybody)
+	return slices.Contains(called, user) || slices.Contains(called, Everybody) || len(called) == 0 && a.Urgent()
 }
 
 // Kind returns the kind of the message, "" for an ordinary message.

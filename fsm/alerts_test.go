@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft"
 )
 
 func (s *script) alerts() string {
@@ -33,5 +35,22 @@ func TestDevicesAndUrgentMessagesHaveLimits(t *testing.T) {
 		fill(`setprofile ann device:%d {"endpoint":"https://ntfy.test/"}`, maxDevices)
 		fill("urgent ann ann %d", 20)
 		s.line("time 30m")
+	}
+}
+
+// TestNewGenerationKeepsKeysAndDevices: subscriptions survive a restore, and old alerts do not ring again.
+func TestNewGenerationKeepsKeysAndDevices(t *testing.T) {
+	s := newScript(t)
+	for _, line := range []string{
+		"create ann", "as admin pushhosts ntfy.test", `setprofile ann device:1 {"endpoint":"https://ntfy.test/"}`, "send _ ann hi", "progress 0 keys a-note",
+	} {
+		s.line(line)
+	}
+	if err := s.f.BeginGeneration(raft.Server{ID: "new", Address: "n1"}, epoch, false); err != nil {
+		t.Fatal(err)
+	}
+	s.line("restart")
+	if a := s.f.Alerts(); !a.On || a.Key != "keys" || len(a.News)+len(s.f.AlertNotes()) > 0 {
+		t.Error(s.alerts())
 	}
 }

@@ -246,7 +246,7 @@ func countUnread(messages []parley.Message, user string, read parley.MessageID) 
 				calls[id] = m.Attributes.Calls(user)
 			}
 		case m.From != user:
-			calls[m.ID] = m.Attributes.Calls(user) || m.Attributes.Urgent()
+			calls[m.ID] = m.Attributes.Calls(user)
 		case kind != parley.KindNotice: // a person who answers has read, but a person's script has not
 			read = m.ID
 			clear(calls)

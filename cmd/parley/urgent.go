@@ -17,6 +17,9 @@ func (q *question) sendUrgent(cmd *cobra.Command, to, text string, wait time.Dur
 	return q.about(cmd, func(ctx context.Context, user string, c *client.Client, s session) error {
 		sent, err := s.Do(ctx, parley.Send{From: user, To: to, Body: text, Attributes: parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})})
 		out := map[string]any{"to": to, "id": sent.Message}
+		if err == nil {
+			q.warnIfAlertsAreOff(ctx, c)
+		}
 		if err != nil || wait == 0 {
 			return q.answer(err, out, "sent to %s", visible(to))
 		}
@@ -39,6 +42,12 @@ func (q *question) sendUrgent(cmd *cobra.Command, to, text string, wait time.Dur
 		}
 		return &quietError{exitUnconfirmed}
 	})
+}
+
+func (q *question) warnIfAlertsAreOff(ctx context.Context, s parley.Service) {
+	if r, err := parley.Ask(ctx, s, parley.GetPolicy{}); err == nil && r.Policy.PushHosts == "" {
+		fmt.Fprintln(q.stderr, "warning: no device rings, because alerts are off: an administrator turns them on with 'parley admin policy push-hosts'")
+	}
 }
 
 // awaitEnd returns the first message that confirms an urgent one, or takes it back.
