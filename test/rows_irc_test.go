@@ -45,7 +45,7 @@ func withIRC(cfg *local.Config) { cfg.IRC = true }
 func ircScripts(e *episode) {
 	e.start(setting{nodes: 5, senders: 1, local: withIRC})
 	n1, n2 := e.Nodes()[0], e.Nodes()[1]
-	scripts := exec.CommandContext(e.Context(), "go", "test", "-count=1", "-run=^TestScripts$", "../transport/irc", "-servers", n1.IRC+","+n2.IRC, "-pace", "100ms")
+	scripts := exec.CommandContext(e.Context(), "go", "test", "-count=1", "-run=^TestScripts$", "../transport/irc", "-servers", n1.IRC+","+n2.IRC+","+n1.Client, "-pace", "100ms")
 	done := make(chan error, 1)
 	go func() {
 		out, err := scripts.CombinedOutput()

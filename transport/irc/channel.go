@@ -76,9 +76,9 @@ func (c *conn) joinRoom(name string) {
 		c.notJoined(name, result, err)
 		return
 	}
-	r.admit(c, c, c.markerOnJoin(name))
+	r.admit(c, c, 0)
 	for _, k := range c.otherClients() {
-		r.admit(c, k, k.markerOnJoin(name))
+		r.admit(c, k, 0)
 	}
 }
 

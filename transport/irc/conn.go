@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"github.com/ergochat/irc-go/ircmsg"
 
@@ -57,6 +56,9 @@ type conn struct {
 	account     string           // the user that SASL has logged in
 	refused     string           // the nick that the client could not have without its password
 
+	created  bool        // the client has created its user
+	unwarned atomic.Bool // the client is greeted, and has not heard that its user has another client
+
 	login    atomic.Pointer[login]
 	refusals fair.Refusals
 	flood    bucket
@@ -80,7 +82,7 @@ func newConn(g *Gateway, nc net.Conn) *conn {
 	who := transport.SourceOf(nc.RemoteAddr()).Share()
 	memory := fair.Account{Budget: g.cfg.Memory, Who: who}
 	c := &conn{
-		g: g, nc: nc, in: input{nc: nc}, out: &outbox{nc: nc, memory: memory}, memory: &memory, began: time.Now(),
+		g: g, nc: nc, in: input{nc: nc, memory: memory}, out: &outbox{nc: nc, memory: memory}, memory: &memory, began: time.Now(),
 		rooms: make(map[string]*room), joinedAfter: make(map[string]parley.MessageID),
 	}
 	c.login.Store(newLogin(g.cfg.Service(who)))
@@ -151,6 +153,7 @@ func (c *conn) end(drain context.Context, err error) {
 	c.g.apply(nil, left{c})
 	c.mail.stop()
 	c.memory.Settle(0)
+	c.in.memory.Settle(0)
 	if q := quit(""); errors.As(err, &q) {
 		c.send(line{command: "ERROR", params: []string{"Closing link: " + string(q)}})
 	}
@@ -187,7 +190,7 @@ func (c *conn) setDeadline(pinged bool) {
 	case !c.registered:
 		timeout = registerTimeout - time.Since(c.began)
 	case pinged:
-		timeout /= 2
+		timeout += timeout / 3
 	}
 	c.nc.SetReadDeadline(time.Now().Add(timeout))
 }
@@ -260,7 +263,8 @@ func (c *conn) handle(text string) error {
 	if err := c.out.wait(c.ctx); err != nil {
 		return context.Cause(c.ctx)
 	}
-	m, err := ircmsg.ParseLineStrict(text, true, maxBody)
+	c.flood.tokens -= float64(len(text) / (2 * maxBody)) // readers get it as many lines
+	m, err := parse(text)
 	if c.has(capLabels) {
 		_, c.answer.label = m.GetTag("label")
 	}
@@ -269,30 +273,29 @@ func (c *conn) handle(text string) error {
 	case errors.Is(err, ircmsg.ErrorTagsTooLong), errors.Is(err, ircmsg.ErrorBodyTooLong):
 		c.refuseLongLine()
 	case errors.Is(err, ircmsg.ErrorLineIsEmpty):
-	case err != nil && !utf8.ValidString(text):
-		c.fail("*", "INVALID_UTF8", "the command is not valid UTF-8: set your client to UTF-8")
+	case errors.Is(err, errNotUTF8):
+		c.multiline.fail("MULTILINE_INVALID", "A line was not UTF-8")
+		c.fail(nonEmpty(m.Command), "INVALID_UTF8", err.Error())
 	case err != nil:
 		c.reply(c.numeric(errUnknownCommand, "*", "this is no IRC command: "+err.Error()))
 	default:
 		if loud(&m) {
 			c.flood.tokens -= loudCost
 		}
-		return c.run(&m, text)
+		return c.run(&m)
 	}
 	return nil
 }
 
 func (c *conn) refuseLongLine() {
 	c.multiline.fail("MULTILINE_INVALID", "A line was too long") // the message is not sent without this line
-	c.reply(c.numeric(errInputTooLong, "the line is too long: limit 512 bytes, and 4096 for tags"))
+	c.reply(c.numeric(errInputTooLong, "the line is too long: limit 512 bytes, 64 KiB for a message, and 4096 bytes for tags"))
 }
 
 // run checks a command and runs it.
-func (c *conn) run(m *ircmsg.Message, text string) error {
+func (c *conn) run(m *ircmsg.Message) error {
 	cmd, known := commands[m.Command]
 	switch {
-	case !utf8.ValidString(text):
-		c.fail(m.Command, "INVALID_UTF8", "the line is not valid UTF-8: set your client to UTF-8")
 	case !known:
 		c.reply(c.numeric(errUnknownCommand, m.Command, "Unknown command"))
 	case !c.registered && !cmd.early:

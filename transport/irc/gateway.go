@@ -38,7 +38,7 @@ type Config struct {
 	// be longer than an election; default 5 s.
 	CommandTimeout time.Duration
 	// IdleTimeout is how long a client may be silent before it gets a PING. The client must
-	// answer within half of this time. Default 2 min.
+	// answer within 4/3 of this time. Default 45 s, because balancers end a connection that is quiet for 50 s.
 	IdleTimeout time.Duration
 	// Leadership says whether the leader is missing. Then the clients get a notice. nil: it never is.
 	Leadership parley.Leadership
@@ -71,7 +71,7 @@ type Gateway struct {
 // New returns a gateway.
 func New(cfg Config) *Gateway {
 	cfg.CommandTimeout = cmp.Or(cfg.CommandTimeout, transport.DefaultCommandTimeout)
-	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 2*time.Minute)
+	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 45*time.Second)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	g := &Gateway{cfg: cfg, log: cfg.Logger, started: time.Now(), polls: semaphore.NewWeighted(4), peers: make(map[string]*peer)}
 	g.picture = picture{

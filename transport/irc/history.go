@@ -53,7 +53,7 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 		}
 		return c.historyTargets(from, to, limit)
 	}
-	h := history{c: c, of: target}
+	h := history{c: c, of: target, byTime: !strings.HasPrefix(params[0], "msgid=")}
 	var points []point
 	for _, p := range params[:refs] {
 		if p == "*" && sub == "LATEST" {
@@ -85,7 +85,7 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 		}
 	case "AROUND":
 		if spans[0], err = h.last(0, points[0].before, limit/2); err == nil {
-			spans[1], err = h.first(points[0].before-1, 0, limit-spans[0].size())
+			spans[1], err = h.first(points[0].before-1, 0, limit-min(spans[0].size(), limit/2))
 		}
 	}
 	if err != nil {
@@ -101,6 +101,7 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 	if err != nil { // there was no leader for a moment, so the client has only the first ones
 		return refuse(historyError(err), target, "Some messages could not be retrieved: "+err.Error())
 	}
+	c.mail.asked(target)
 	return nil
 }
 
@@ -143,9 +144,12 @@ func parseTime(ref string) time.Time {
 
 // history reads the messages of a room, or of the talk with a person.
 type history struct {
-	c     *conn
-	of    string
-	shown string // the name of the conversation as it was created; "": no message has told it yet
+	c  *conn
+	of string
+	// byTime says that the client may ask for the next page by a time, which has milliseconds. So a page has all
+	// messages of its last millisecond, whatever its limit.
+	byTime bool
+	shown  string // the name of the conversation as it was created; "": no message has told it yet
 }
 
 func (h *history) page(before, after parley.MessageID, limit int) (parley.Result, error) {
@@ -173,28 +177,53 @@ type span struct {
 	page          []parley.Message // the first ones, if they are known already
 	after, before parley.MessageID // where the others are, without these IDs; a before of 0 is no limit
 	left          int              // how many others there are at most
+	edge          time.Time        // the messages of this millisecond do not count for left; zero: none
 }
 
 func (s *span) size() int { return len(s.page) + s.left }
+
+// take returns the messages of a page that belong to a span. They are in the order of reading.
+func (h *history) take(s *span, page []parley.Message) []parley.Message {
+	page = slices.DeleteFunc(page, func(m parley.Message) bool { return isEvent(&m) })
+	for i, m := range page {
+		at := m.Time.Truncate(time.Millisecond)
+		if s.left == 0 && (s.edge.IsZero() || !at.Equal(s.edge)) {
+			s.edge = time.Time{}
+			return page[:i]
+		}
+		if s.left = max(s.left-1, 0); h.byTime {
+			s.edge = at
+		}
+	}
+	return page
+}
+
+// wanted returns how many messages the next query asks for; 0: the span has ended.
+func (s *span) wanted() int {
+	if s.left == 0 && !s.edge.IsZero() {
+		return 16
+	}
+	return min(s.left, maxHistory)
+}
 
 // last returns the last messages between two IDs, without the IDs themselves. The second one is 0
 // if there is no such limit.
 func (h *history) last(after, before parley.MessageID, limit int) (s span, err error) {
 	s.before = before
-	for first := before; s.size() < limit; { // a page has less if messages are long, or if clients do not get some
-		r, err := h.page(first, 0, limit-s.size())
-		if err != nil || len(r.Messages) == 0 {
+	for back := (span{before: before, left: limit}); back.wanted() > 0; { // a page has less if messages are long, or if clients do not get some
+		r, err := h.page(back.before, 0, back.wanted())
+		page := slices.DeleteFunc(r.Messages, func(m parley.Message) bool { return m.ID <= after })
+		if err != nil || len(page) == 0 {
 			return s, err
 		}
-		first = r.Messages[0].ID
-		page := slices.DeleteFunc(r.Messages, func(m parley.Message) bool { return m.ID <= after || isEvent(&m) })
+		back.before = page[0].ID
+		slices.Reverse(page)
+		page = h.take(&back, page)
+		slices.Reverse(page)
 		if s.size() == 0 {
 			s.page = page
 		} else if len(page) > 0 { // the client gets these first, so all are read again
 			s.after, s.left, s.page = page[0].ID-1, s.size()+len(page), nil
-		}
-		if first <= after {
-			break
 		}
 	}
 	return s, nil
@@ -209,18 +238,17 @@ func (h *history) first(after, before parley.MessageID, limit int) (s span, err 
 
 // next returns the next messages. There are none after the last one.
 func (h *history) next(s *span) (page []parley.Message, err error) {
-	for page, s.page = s.page, nil; len(page) == 0 && s.left > 0; {
-		r, err := h.page(s.before, max(s.after, 1), min(s.left, maxHistory)) // 0 would mean the last ones
+	for page, s.page = s.page, nil; len(page) == 0 && s.wanted() > 0; {
+		r, err := h.page(s.before, max(s.after, 1), s.wanted()) // 0 would mean the last ones
 		if err != nil {
 			return nil, err
 		}
 		if len(r.Messages) == 0 {
-			s.left = 0
+			*s = span{}
 			break
 		}
 		s.after = r.Messages[len(r.Messages)-1].ID
-		page = slices.DeleteFunc(r.Messages, func(m parley.Message) bool { return isEvent(&m) })
-		s.left -= len(page)
+		page = h.take(s, r.Messages)
 	}
 	return page, nil
 }
@@ -338,11 +366,14 @@ func (c *conn) historyTargets(from, to time.Time, limit int) error {
 		c.fail("CHATHISTORY", "MESSAGE_ERROR", "TARGETS", "*", "Messages could not be retrieved: "+err.Error())
 		return nil
 	}
-	slices.Reverse(found) // the oldest comes first
-	if to.Before(from) {
-		found = found[max(len(found)-limit, 0):]
-	} else {
-		found = found[:min(len(found), limit)]
+	if !to.Before(from) {
+		slices.Reverse(found)
+	}
+	for limit < len(found) && found[limit].Last.Time.UnixMilli() == found[limit-1].Last.Time.UnixMilli() { // see history.byTime
+		limit++
+	}
+	if found = found[:min(len(found), limit)]; to.Before(from) {
+		slices.Reverse(found) // the oldest comes first
 	}
 	end := c.beginBatch("draft/chathistory-targets")
 	for _, v := range found {
@@ -372,109 +403,6 @@ func (c *conn) eachConversation(f func(parley.Conversation) bool) error {
 			return nil
 		}
 	}
-}
-
-// markread runs MARKREAD: it shows or moves the read marker of a conversation.
-func (c *conn) markread(m *ircmsg.Message) error {
-	if len(m.Params) == 0 {
-		c.fail("MARKREAD", "NEED_MORE_PARAMS", "Missing parameters")
-		return nil
-	}
-	h := history{c: c, of: m.Params[0]}
-	if len(m.Params) > 1 {
-		t := parseTime(m.Params[1])
-		if t.IsZero() {
-			c.fail("MARKREAD", "INVALID_PARAMS", h.of, "Invalid timestamp")
-			return nil
-		}
-		id, err := h.before(t.Add(time.Millisecond))
-		var r parley.Result
-		if err == nil {
-			r, err = c.do(parley.Mark{User: c.nick, Conversation: h.of, UpTo: id})
-		}
-		if err == nil {
-			err = r.Err()
-		}
-		if err != nil {
-			c.fail("MARKREAD", "INTERNAL_ERROR", h.of, "The read timestamp could not be set: "+err.Error())
-			return nil
-		}
-		h.setMarker(t)
-	}
-	upTo, err := h.readUpTo()
-	if err != nil {
-		c.fail("MARKREAD", "INTERNAL_ERROR", h.of, "The read timestamp could not be found: "+err.Error())
-		return nil
-	}
-	l := line{source: c.g.server, command: "MARKREAD", params: []string{h.of, h.marker(upTo)}}
-	c.reply(l)
-	if len(m.Params) > 1 {
-		for _, k := range c.otherClients() {
-			if k.has(capReadMarker) {
-				k.send(l)
-			}
-		}
-	}
-	return nil
-}
-
-// readUpTo returns the read marker as the cluster has it.
-func (h *history) readUpTo() (upTo parley.MessageID, err error) {
-	err = h.c.eachConversation(func(v parley.Conversation) bool {
-		if fold(v.Name) != fold(h.of) {
-			return true
-		}
-		upTo = v.ReadUpTo
-		return false
-	})
-	return upTo, err
-}
-
-// markerOnJoin returns the read marker of a room, if the client wants it.
-func (c *conn) markerOnJoin(room string) string {
-	if !c.has(capReadMarker) {
-		return ""
-	}
-	return (&history{c: c, of: room}).marker(0)
-}
-
-// setMarker remembers the time of a read marker as a client has set it. The cluster stores the
-// message before it, which may be older.
-func (h *history) setMarker(t time.Time) {
-	h.c.g.mu.Lock()
-	defer h.c.g.mu.Unlock()
-	u := h.c.user
-	if u.read == nil || len(u.read) >= maxMarkers {
-		u.read = make(map[string]time.Time)
-	}
-	if now := time.Now(); t.After(now) {
-		t = now
-	}
-	if t.After(u.read[fold(h.of)]) {
-		u.read[fold(h.of)] = t
-	}
-}
-
-const maxMarkers = 1000
-
-// marker returns a read marker as clients know it: the time of the last message up to there, or a
-// later time that a client has set.
-func (h *history) marker(upTo parley.MessageID) string {
-	var t time.Time
-	if upTo != 0 {
-		if r, err := h.page(upTo+1, 0, 1); err == nil && len(r.Messages) > 0 {
-			t = r.Messages[0].Time
-		}
-	}
-	h.c.g.mu.RLock()
-	defer h.c.g.mu.RUnlock()
-	if set := h.c.user.read[fold(h.of)]; set.After(t) {
-		t = set
-	}
-	if t.IsZero() {
-		return "*"
-	}
-	return "timestamp=" + formatTime(t)
 }
 
 // redact runs REDACT: it takes a message back.
@@ -528,10 +456,14 @@ func (c *conn) play(words []string) {
 		match := compile(strings.Join(patterns, "|"))
 		names = nil
 		c.eachConversation(func(v parley.Conversation) bool { //nolint:errcheck // then there is less to play
-			if match(v.Name) {
+			switch {
+			case !match(v.Name):
+			case v.Last.Time.After(times[0]):
 				names = append(names, v.Name)
+			default: // the client has all of it
+				c.mail.asked(v.Name)
 			}
-			return v.Last.Time.After(times[0]) || v.Last.ID == 0
+			return true
 		})
 	}
 	for _, name := range names {
@@ -540,11 +472,14 @@ func (c *conn) play(words []string) {
 		if err != nil {
 			continue
 		}
-		h.show(&span{after: after, left: math.MaxInt}, func(m *parley.Message) iter.Seq[line] { //nolint:errcheck // then there is less to play
-			if !times[1].IsZero() && !m.Time.Before(times[1]) {
+		err = h.show(&span{after: after, left: math.MaxInt}, func(m *parley.Message) iter.Seq[line] {
+			if c.mistakes(m) || !times[1].IsZero() && !m.Time.Before(times[1]) {
 				return slices.Values([]line{})
 			}
 			return c.said(m, true)
 		})
+		if err == nil {
+			c.mail.asked(name)
+		}
 	}
 }

@@ -5,8 +5,12 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/ergochat/irc-go/ircmsg"
+
+	"github.com/parley-chat/parley/internal/fair"
 )
 
 // maxBody is the maximum length of a line without tags, with CR LF.
@@ -17,14 +21,18 @@ var errLongLine = errors.New("the line is too long")
 // input reads the lines of a client. An idle connection keeps only a small buffer.
 type input struct {
 	nc      net.Conn
+	memory  fair.Account // for a long line
 	buf     []byte
-	from    int  // where the next line begins
-	discard bool // the rest of a long line is still to come
+	from    int    // where the next line begins
+	discard bool   // the rest of a long line is still to come
+	half    string // the beginning of a letter, which has ended the previous line
 }
 
 const (
 	smallInput = 1 << 7
-	maxInput   = ircmsg.MaxlenTagsFromClient + maxBody
+	maxText    = 64 << 10 // of a message. Some clients do not split what has no spaces
+	maxInput   = ircmsg.MaxlenTagsFromClient + maxBody + maxText
+	fullLine   = 400 // clients leave space for their name when they cut a line
 )
 
 // next returns the next line without its end. The error errLongLine says that a line was
@@ -39,16 +47,17 @@ func (in *input) next() (string, error) {
 				in.discard = false
 				return "", errLongLine
 			}
-			return string(bytes.TrimSuffix(line, []byte("\r"))), nil
+			return in.mend(string(bytes.TrimSuffix(line, []byte("\r")))), nil
 		}
-		if len(rest) >= maxInput {
+		if in.discard || len(rest) >= maxInput || !in.memory.Cover(2*len(rest)) { // the buffer grows to that
 			in.discard, rest = true, nil
 		}
 		searched = len(rest)
 		in.buf, in.from = in.buf[:copy(in.buf, rest)], 0
 		switch {
-		case len(in.buf) == 0 && cap(in.buf) != smallInput:
+		case len(in.buf) == 0 && cap(in.buf) != smallInput && !in.discard:
 			in.buf = make([]byte, 0, smallInput)
+			in.memory.Settle(0)
 		case len(in.buf) == cap(in.buf):
 			in.buf = slices.Grow(in.buf, len(in.buf))
 		}
@@ -57,4 +66,56 @@ func (in *input) next() (string, error) {
 			return "", err
 		}
 	}
+}
+
+// mend repairs the lines of clients that cut a long text after a number of bytes. Half a letter at the end of a full
+// line is dropped. If the next text begins with the other half, it gets the whole letter.
+func (in *input) mend(line string) string {
+	half := in.half
+	if in.half = ""; utf8.ValidString(line) {
+		return line
+	}
+	if head, text, _ := strings.Cut(line, " :"); text != "" && !utf8.RuneStart(text[0]) {
+		line = head + " :" + half + text
+	}
+	text := strings.TrimSuffix(line, ctcp)
+	for i := len(text) - 1; len(line) >= fullLine && i > len(text)-utf8.UTFMax; i-- {
+		if !utf8.FullRuneInString(text[i:]) {
+			in.half = strings.Clone(text[i:])
+			return text[:i] + line[len(text):]
+		}
+	}
+	return line
+}
+
+var errNotUTF8 = errors.New("the line is not valid UTF-8: set your client to UTF-8")
+
+// parse returns the command in a line. It is lenient where clients would not notice a refusal: they have shown the
+// message already, or have closed the window.
+func parse(line string) (ircmsg.Message, error) {
+	m, err := ircmsg.ParseLineStrict(line, true, maxBody)
+	if errors.Is(err, ircmsg.ErrorBodyTooLong) {
+		switch m.Command {
+		case "PRIVMSG", "NOTICE":
+			if len(m.Params) == 2 && !strings.Contains(m.Params[0], playback) && !isRequest(m.Params[1]) {
+				m, err = ircmsg.ParseLineStrict(line, true, 0)
+			}
+		case "USER", "QUIT", "PART", "KICK", "AWAY", "TOPIC": // the text is cut
+			for i, p := range m.Params {
+				m.Params[i] = strings.Clone(p) // or the whole line would stay in memory
+			}
+			err = nil
+		}
+	}
+	if utf8.ValidString(line) {
+		return m, err
+	}
+	switch m.Command {
+	case "USER", "NICK", "SETNAME", "QUIT", "PART", "KICK", "AWAY":
+		for i, p := range m.Params {
+			m.Params[i] = strings.ToValidUTF8(p, string(utf8.RuneError))
+		}
+		return m, err
+	}
+	return m, errNotUTF8
 }

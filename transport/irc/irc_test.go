@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/base64"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -19,14 +20,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ergochat/irc-go/ircmsg"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/local"
@@ -44,7 +46,7 @@ type cluster struct {
 
 // With these, the scripts run with another cluster.
 var (
-	servers = flag.String("servers", "", "IRC `addresses` of n1 and n2, with a comma, for TestScripts")
+	servers = flag.String("servers", "", "IRC `addresses` of n1 and n2, and the client address of n1, with commas, for TestScripts")
 	pace    = flag.Duration("pace", 0, "`time` between two steps of a script")
 )
 
@@ -73,8 +75,8 @@ func TestMain(m *testing.M) {
 	if flag.Parse(); flag.Lookup("test.fuzz").Value.String() != "" {
 		os.Exit(m.Run()) // fuzzing needs no nodes
 	}
-	if n1, n2, ok := strings.Cut(*servers, ","); ok {
-		nodes.Ports = map[string][]string{"n1": {3: n1}, "n2": {3: n2}}
+	if all := strings.Split(*servers, ","); len(all) == 3 {
+		nodes.Ports = map[string][]string{"n1": {0: all[2], 3: all[0]}, "n2": {3: all[1]}}
 		os.Exit(m.Run())
 	}
 	os.Exit(run(m))
@@ -160,9 +162,15 @@ func run(m *testing.M) int {
 //	NAME acknowledges            the client answers the next PING
 //	NAME finds OTHER             the client waits until its node knows the other user
 //	NAME logs in USER PASSWORD   the client sends a SASL message, in parts if it is long
+//	NAME pages SUB ROOM N        the client reads N messages by their times, with CHATHISTORY SUB
+//	NAME is pinged after TIME    the next line is a PING, and comes then
+//	wait TIME                    time passes
+//	program NAME WHAT…           a user does something with a program that is no IRC client: see script.program
+//
+// A script whose name ends in .virtual.txt has one node with a cluster in memory, and its time costs nothing.
 //
 // The first tag with the value $ID, for any word ID, sets it. Later, $ID stands for that value.
-// {3*ab} stands for ababab, and {ff} for a byte that is no UTF-8.
+// {3*ab} stands for ababab, and {ff} for this byte.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -174,24 +182,38 @@ func TestScripts(t *testing.T) {
 				t.Skip("the node still knows the users and rooms of the first run")
 			}
 			t.Parallel()
-			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			s := &script{t: t, clients: make(map[string]*client), values: make(map[string]string)}
-			for i, l := range strings.Split(string(text), "\n") {
-				if l = strings.TrimSpace(l); l == "" || strings.HasPrefix(l, "#") {
-					continue
-				}
-				s.at = fmt.Sprintf("%s:%d: %s", file, i+1, l)
-				time.Sleep(*pace)
-				s.step(repeated.ReplaceAllStringFunc(strings.ReplaceAll(l, "{ff}", "\xff"), func(text string) string {
-					m := repeated.FindStringSubmatch(text)
-					n, _ := strconv.Atoi(m[1])
-					return strings.Repeat(m[2], n)
-				}))
+			if strings.HasSuffix(file, ".virtual.txt") {
+				synctest.Test(t, func(t *testing.T) { virtualScript(t).run(file) })
+			} else {
+				(&script{t: t}).run(file)
 			}
 		})
+	}
+}
+
+func (s *script) run(file string) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.clients, s.values, s.watches = make(map[string]*client), make(map[string]string), make(map[string]context.CancelFunc)
+	for i, l := range strings.Split(string(text), "\n") {
+		if l = strings.TrimSpace(l); l == "" || strings.HasPrefix(l, "#") {
+			continue
+		}
+		if s.at = fmt.Sprintf("%s:%d: %s", file, i+1, l); s.pipe == nil {
+			time.Sleep(*pace)
+		} else {
+			synctest.Wait()
+		}
+		l = repeated.ReplaceAllStringFunc(l, func(text string) string {
+			m := repeated.FindStringSubmatch(text)
+			return strings.Repeat(m[2], s.number(m[1]))
+		})
+		s.step(oneByte.ReplaceAllStringFunc(l, func(text string) string {
+			b, _ := hex.DecodeString(text[1:3])
+			return string(b)
+		}))
 	}
 }
 
@@ -314,6 +336,7 @@ func TestTLS(t *testing.T) {
 var (
 	ran      sync.Map // the scripts that have run
 	repeated = regexp.MustCompile(`\{(\d+)\*([^}]+)\}`)
+	oneByte  = regexp.MustCompile(`\{[0-9a-f]{2}\}`)
 	variable = regexp.MustCompile(`\$\w+`)
 )
 
@@ -322,7 +345,10 @@ type script struct {
 	t       *testing.T
 	at      string
 	clients map[string]*client
-	values  map[string]string // of variables
+	values  map[string]string             // of variables
+	cluster parley.Service                // for programs; nil: none has run yet
+	watches map[string]context.CancelFunc // of programs, by user
+	pipe    func() net.Conn               // connects in virtual time; nil: the time is real
 }
 
 type client struct {
@@ -340,7 +366,14 @@ func (s *script) fatalf(format string, args ...any) {
 func (s *script) step(l string) {
 	s.t.Helper()
 	first, rest, _ := strings.Cut(l, " ")
-	if first == "connect" || first == "open" {
+	switch first {
+	case "wait":
+		time.Sleep(s.duration(rest))
+		return
+	case "program":
+		s.program(strings.Fields(rest))
+		return
+	case "connect", "open":
 		words := strings.Fields(rest)
 		name, node, _ := strings.Cut(words[0], "@")
 		c := s.dial(cmp.Or(node, "n1"))
@@ -387,6 +420,13 @@ func (s *script) step(l string) {
 			c.send("AUTHENTICATE " + text[:400])
 		}
 		c.send("AUTHENTICATE " + cmp.Or(text, "+"))
+	case "pages":
+		c.pages(strings.Fields(line))
+	case "is":
+		began := time.Now()
+		if got := c.read(); got != "" || time.Since(began) != s.duration(strings.TrimPrefix(line, "pinged after ")) {
+			s.fatalf("got %s after %v", cmp.Or(got, "a PING"), time.Since(began))
+		}
 	case "acknowledges":
 		for pings := c.pings; c.pings == pings; {
 			c.read()
@@ -399,7 +439,10 @@ func (s *script) step(l string) {
 func (s *script) dial(node string) *client {
 	var nc net.Conn
 	var err error
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) { // the node starts with the first test
+	if s.pipe != nil {
+		nc = s.pipe()
+	}
+	for end := time.Now().Add(patience); nc == nil; time.Sleep(10 * time.Millisecond) { // the node starts with the first test
 		if nc, err = net.Dial("tcp", nodes.irc(node)); err == nil {
 			break
 		}
@@ -433,9 +476,12 @@ func (c *client) send(line string) {
 
 // next returns the next line that is no PING.
 func (c *client) next() string {
-	for {
+	for began := time.Now(); ; {
 		if l := c.read(); l != "" {
 			return l
+		}
+		if time.Since(began) > patience {
+			c.s.fatalf("got only PINGs")
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package irc
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -125,6 +126,11 @@ func (l *line) append(dst []byte, caps capability) []byte {
 		m.ForceTrailing() // some programs expect it
 	}
 	b, err := m.LineBytesStrict(false, maxBody)
+	if errors.Is(err, ircmsg.ErrorTagsTooLong) && l.tags != nil { // tags must not hide a message
+		bare := *l
+		bare.tags = nil
+		return bare.append(dst, caps)
+	}
 	if err != nil && b == nil {
 		return dst // the callers know what a parameter can be
 	}

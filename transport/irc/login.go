@@ -225,17 +225,19 @@ func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
 // protect runs REGISTER: it sets the password of a user that has none.
 func (c *conn) protect(m *ircmsg.Message) error {
 	name, password := m.Params[0], parley.Secret(m.Params[2])
+	if name == "*" {
+		name = c.nick
+	}
 	refuse := func(code, text string) error {
 		c.fail("REGISTER", code, name, text)
 		return nil
 	}
 	switch {
 	case !c.registered:
-		c.fail("REGISTER", "COMPLETE_CONNECTION_REQUIRED", "Complete the connection first")
-		return nil
+		return refuse("COMPLETE_CONNECTION_REQUIRED", "Complete the connection first")
 	case c.protected != 0:
 		return refuse("ALREADY_AUTHENTICATED", "You have a password already")
-	case name != "*" && fold(name) != fold(c.nick):
+	case fold(name) != c.key:
 		return refuse("ACCOUNT_NAME_MUST_BE_NICK", "The account must have the name of your nick")
 	}
 	c.mail.sending.Lock() // the watch ends with the new password, and waits for the new login
@@ -243,8 +245,7 @@ func (c *conn) protect(m *ircmsg.Message) error {
 	r, err := c.do(parley.SetPassword{User: c.nick, New: password})
 	switch {
 	case err != nil:
-		c.failed("REGISTER", r, err, c.nick)
-		return nil
+		return refuse("TEMPORARILY_UNAVAILABLE", "There is no answer now, and the password may be set or not: "+err.Error())
 	case r.Code == parley.CodeBadPassword:
 		return refuse("WEAK_PASSWORD", r.Err().Error())
 	case r.Code != parley.CodeOK:
@@ -311,6 +312,7 @@ func (c *conn) enter() (ok bool, err error) {
 	case err != nil:
 		return false, quit(err.Error())
 	case r.Code == parley.CodeOK:
+		c.created = true
 	case r.Code == parley.CodeNameTaken:
 		return c.refuseNick(user, secret, why)
 	case r.Code == parley.CodeBadName:

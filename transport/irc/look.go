@@ -98,8 +98,13 @@ func keysOf(names []string) map[string]bool {
 	return keys
 }
 
-// admit takes a client into the room, if its user is a member. by is as for picture.apply.
-func (r *room) admit(by, c *conn, marker string) {
+// admit takes a client into the room, if its user is a member. by is as for picture.apply. read is the user's read
+// marker, 0 for a new member.
+func (r *room) admit(by, c *conn, read parley.MessageID) {
+	marker := ""
+	if c.has(capReadMarker) {
+		marker = formatMarker((&history{c: c, of: r.key}).marker(read))
+	}
 	r.p.apply(by, admitted{r, c, marker})
 	r.polling.Do(func() { c.g.pollLater(r, minPoll, time.Now()) })
 }
@@ -155,7 +160,7 @@ func (c *conn) follow(msg *parley.Message, old bool) {
 		r = c.g.useRoom(msg.To)
 		defer r.done()
 		if _, err := r.look(c, question{}); err == nil {
-			r.admit(nil, c, c.markerOnJoin(msg.To))
+			r.admit(nil, c, 0)
 		}
 	case !known && !name.IsRoom(from):
 		r.checkSender(c)

@@ -17,15 +17,14 @@ import (
 //
 // A PING with the ID of the last message follows the messages. The PONG of the client says that
 // it has them. Then the gateway acknowledges them, and the next client of the user does not get
-// them again.
+// them again. What the client was left to ask for is not acknowledged until it has asked.
 //
 // It has no goroutine while there are no messages.
 type mail struct {
 	c       *conn
-	watched transport.Resumption        // used by the watch only
-	readTo  map[string]parley.MessageID // what the user has read elsewhere, by conversation
-	old     parley.MessageID            // messages up to this one are from before the connection
-	skipOld bool                        // the client asks for the history of rooms by itself
+	watched transport.Resumption // used by the watch only
+	old     parley.MessageID     // messages up to this one are from before the connection
+	skipOld bool                 // the client asks for the history of rooms by itself
 
 	// sending is held while the client sends a message, or gets another login. So the watch knows
 	// whether a message of the user comes from this client.
@@ -33,12 +32,15 @@ type mail struct {
 	sent    []sent // messages of this client that the watch has not shown
 
 	mu     sync.Mutex
-	shown  parley.MessageID // the last message that was queued
-	moved  chan struct{}    // closed when shown changes; nil: nobody waits
-	pinged parley.MessageID // the PING that has no PONG yet; 0: none
-	acked  parley.MessageID
+	readTo map[string]parley.MessageID // what the user has read elsewhere, by conversation
+	owed   map[string]parley.MessageID // by room: the first message that was left out, until the client asks
+	shown  parley.MessageID            // the last message that was queued
+	moved  chan struct{}               // closed when shown changes; nil: nobody waits
+	pinged progress                    // of the PING that has no PONG yet; zero: none
+	acked  progress
 	timer  *time.Timer // of the next PING; nil: none
 	pings  bucket
+	acking bool // the PONG has come
 	ended  bool
 	acks   sync.WaitGroup
 }
@@ -112,15 +114,16 @@ func (m *mail) show(ctx context.Context, msg *parley.Message) error {
 	if err := c.out.wait(ctx); err != nil {
 		return err
 	}
-	own, mine := fold(msg.From) == fold(c.nick), sent{}
+	own, mine := fold(msg.From) == c.key, sent{}
 	if own {
 		mine = m.find(msg.ID)
 	}
-	if msg.ID > m.old || msg.ID > m.readTo[conversationOf(msg)] && !(m.skipOld && msg.To != "") {
+	if msg.ID > m.old || !m.leavesOut(msg, own) {
 		if strings.HasPrefix(msg.To, "#") {
 			c.follow(msg, msg.ID <= m.old)
 		}
 		switch {
+		case c.mistakes(msg):
 		case mine.id == 0 || msg.To == "": // somebody writes to oneself
 			c.sendLines(c.said(msg, msg.ID <= m.old))
 		case !mine.shown && c.has(capEchoMessage):
@@ -137,6 +140,47 @@ func (m *mail) show(ctx context.Context, msg *parley.Message) error {
 	}
 	m.schedulePing()
 	return nil
+}
+
+// leavesOut returns whether the client does not get a message from before its connection.
+func (m *mail) leavesOut(msg *parley.Message, own bool) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	key := conversationOf(msg)
+	switch {
+	case msg.ID <= m.readTo[key]:
+	case !m.skipOld || msg.To == "":
+		return false
+	case !own && !isEvent(msg) && m.owed[key] == 0:
+		m.owed[key] = msg.ID
+	}
+	return true
+}
+
+// asked notes that the client has got the history of a conversation.
+func (m *mail) asked(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	key := fold(name)
+	if _, known := m.readTo[key]; known && m.skipOld && strings.HasPrefix(key, "#") {
+		m.readTo[key] = m.old // the watch may not have come so far
+	}
+	if m.owed[key] != 0 {
+		delete(m.owed, key)
+		m.schedulePing()
+	}
+}
+
+// progress is how far a client has the messages: those to its user, and those in rooms.
+type progress struct{ mail, rooms parley.MessageID }
+
+// progress returns what the answer to a PING would confirm. mu is held.
+func (m *mail) progress() progress {
+	p := progress{m.shown, m.shown}
+	for _, first := range m.owed {
+		p.rooms = min(p.rooms, first-1)
+	}
+	return p
 }
 
 // conversationOf returns the folded name of the room or the person that a message belongs to.
@@ -157,7 +201,7 @@ func (m *mail) find(id parley.MessageID) (found sent) {
 
 // schedulePing makes sure that a PING follows. mu is held.
 func (m *mail) schedulePing() {
-	if m.pinged != 0 || m.timer != nil || m.ended || m.shown <= m.acked {
+	if m.pinged.mail != 0 || m.timer != nil || m.ended || m.progress() == m.acked {
 		return
 	}
 	m.c.g.mu.RLock()
@@ -172,8 +216,8 @@ func (m *mail) ping() {
 	if m.timer = nil; m.ended {
 		return
 	}
-	m.pinged = m.shown
-	m.c.send(line{command: "PING", params: []string{m.pinged.String()}})
+	m.pinged = m.progress()
+	m.c.send(line{command: "PING", params: []string{m.pinged.mail.String()}})
 }
 
 // pong acknowledges the messages before a PING.
@@ -181,25 +225,37 @@ func (m *mail) pong(text string) {
 	id, err := parley.ParseMessageID(text)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err != nil || id != m.pinged || id == 0 {
+	if err != nil || id != m.pinged.mail || m.acking || id == 0 {
 		return
 	}
+	was, now := m.acked, m.pinged
+	m.acking = true
 	m.acks.Go(func() {
-		// The client has the messages, also if it ends the connection now.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(m.c.ctx), m.c.g.cfg.CommandTimeout)
-		defer cancel()
-		// An acknowledgement needs no session, because repeating it changes nothing.
-		r := parley.Request{Command: parley.Ack{User: m.c.nick, UpTo: id, Rooms: true}}
-		err := transport.Retry(ctx, func() error {
-			_, err := parley.Do(ctx, m.c.login.Load().svc, r)
-			return err
-		})
+		var err error
+		if now.rooms > was.rooms {
+			err = m.acknowledge(now.rooms, true)
+		}
+		if now.mail > now.rooms && err == nil {
+			err = m.acknowledge(now.mail, false)
+		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.pinged = 0; err == nil {
-			m.acked = id
+		if m.pinged, m.acking = (progress{}), false; err == nil {
+			m.acked = now
 		}
 		m.schedulePing()
+	})
+}
+
+func (m *mail) acknowledge(upTo parley.MessageID, rooms bool) error {
+	// The client has the messages, also if it ends the connection now.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.c.ctx), m.c.g.cfg.CommandTimeout)
+	defer cancel()
+	// An acknowledgement needs no session, because repeating it changes nothing.
+	r := parley.Request{Command: parley.Ack{User: m.c.nick, UpTo: upTo, Rooms: rooms}}
+	return transport.Retry(ctx, func() error {
+		_, err := parley.Do(ctx, m.c.login.Load().svc, r)
+		return err
 	})
 }
 

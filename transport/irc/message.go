@@ -61,6 +61,11 @@ func (c *conn) message(m *ircmsg.Message) error {
 	return nil
 }
 
+// isRequest returns whether a text is a CTCP request or its answer, which is for programs.
+func isRequest(text string) bool {
+	return strings.HasPrefix(text, ctcp) && !strings.HasPrefix(text, ctcpAction)
+}
+
 // sendTo sends a message to one user or room. The result is a refusal, or an empty line.
 func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	if to == playback && c.has(capPlayback) {
@@ -83,7 +88,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	case m.Command == "TAGMSG" && reaction != "" && attributes[parley.AttrRe] != "":
 		text, attributes[parley.AttrKind] = reaction, parley.KindReaction
 		delete(tags, "+draft/react")
-	case m.Command == "TAGMSG", strings.HasPrefix(text, ctcp) && !isAction:
+	case m.Command == "TAGMSG", isRequest(text):
 		if typing, ok := tags["+typing"]; ok { // the others see that in the chat page, too
 			c.get(parley.Presence{Conversation: to, By: c.nick, Writing: typing == "active"}) //nolint:errcheck // it does not matter
 		}
@@ -96,9 +101,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	if _, cuts := m.GetTag(attrCuts); cuts != "" && len(cuts) <= maxCuts && m.Command != "TAGMSG" {
 		attributes[attrCuts] = cuts
 	}
-	if other := formatTags(tags); other != "" {
-		attributes[attrTags] = other
-	}
+	attributes[parley.AttrTags] = formatTags(tags)
 	text, attributes[parley.AttrFile] = c.g.cutUpload(text)
 	isRoom, echo := strings.HasPrefix(to, "#"), c.has(capEchoMessage)
 	// A room shows the message to everybody in the same order. The copy of a direct message may be
@@ -137,7 +140,7 @@ func (c *conn) say(send parley.Send, mine sent) (parley.Result, error) {
 	if err != nil || r.Code != parley.CodeOK {
 		return r, err
 	}
-	mine.id = r.Message
+	mine.id, mine.label = r.Message, strings.Clone(mine.label) // without the rest of its line
 	if m.sent = append(m.sent, mine); len(m.sent) > 100 { // the cluster keeps no talks, so the watch does not bring them
 		m.sent = m.sent[1:]
 	}
@@ -145,28 +148,35 @@ func (c *conn) say(send parley.Send, mine sent) (parley.Result, error) {
 	return r, nil
 }
 
-// attrTags is the attribute with the client-only tags that mean nothing to Parley. Other clients
-// get them as they are.
-const (
-	attrTags = "tags"
-	maxTags  = 400 // bytes; more would not fit the attributes, and is left out
-)
+// controls is where control characters are in [parley.AttrTags]: in a range for private use. Attributes cannot have them.
+const controls = 0x10ff00
 
 // formatTags returns client-only tags as an attribute.
 func formatTags(tags map[string]string) string {
 	var b strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(tags)) {
-		b.WriteString(key + "=" + ircmsg.EscapeTagValue(tags[key]) + ";")
+		if b.WriteString(key); tags[key] != "" {
+			b.WriteString("=" + ircmsg.EscapeTagValue(tags[key]))
+		}
+		b.WriteByte(';')
 	}
-	if b.Len() > maxTags || strings.ContainsFunc(b.String(), unicode.IsControl) {
-		return ""
-	}
-	return b.String()
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return r + controls
+		}
+		return r
+	}, b.String())
 }
 
 // parseTags is the inverse of formatTags. Anybody can send the attribute, so it may be anything.
 func parseTags(text string) map[string]string {
 	tags := make(map[string]string)
+	text = strings.Map(func(r rune) rune {
+		if r > controls && unicode.IsControl(r-controls) {
+			return r - controls
+		}
+		return r
+	}, text)
 	if m, err := ircmsg.ParseLine("@" + text + " TAGMSG"); text != "" && err == nil {
 		maps.Copy(tags, m.ClientOnlyTags())
 	}
@@ -226,6 +236,15 @@ func (c *conn) passOn(m *ircmsg.Message, to, text string) line {
 	return line{}
 }
 
+// mistakes returns whether the client would take a message for a talk with itself: its user has sent it to
+// another person.
+func (c *conn) mistakes(msg *parley.Message) bool {
+	if c.has(capEchoMessage|capSelfMessage) || msg.To == "" || strings.HasPrefix(msg.To, "#") {
+		return false
+	}
+	return fold(msg.To) != c.key && msg.Attributes.Kind() != parley.KindRedaction // that answers a REDACT
+}
+
 // echo shows the client its own message in a room.
 func (c *conn) echo(msg *parley.Message, mine sent) {
 	lines := slices.Collect(c.said(msg, false))
@@ -260,7 +279,7 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 	}
 	c.g.mu.RUnlock()
 	l.time, l.id = msg.Time, msg.ID.String()
-	l.addTags(parseTags(values[attrTags]))
+	l.addTags(parseTags(values[parley.AttrTags]))
 	if re := values[parley.AttrRe]; re != "" && values[parley.AttrKind] != parley.KindRedaction {
 		l.addTags(map[string]string{"+draft/reply": re})
 	}
@@ -322,7 +341,10 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 			if !yield(l) {
 				return
 			}
-			l.id = "" // two lines with one ID would be one message
+			l.id = ""                                   // two lines with one ID would be one message
+			if len(values[parley.AttrTags]) > maxBody { // or 1,000 short lines would be megabytes
+				l.tags = nil
+			}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package irc
 
 import (
+	"strconv"
 	"strings"
 
 	"github.com/ergochat/irc-go/ircmsg"
@@ -25,6 +26,7 @@ func (c *conn) mode(m *ircmsg.Message) error {
 			c.reply(c.numeric(errNoSuchChannel, name, "No such channel"))
 		default:
 			c.reply(c.numeric(rplChannelModeIs, r.Room.Name, modesOf(&r.Room.Settings)))
+			c.reply(c.numeric(rplCreationTime, r.Room.Name, strconv.FormatInt(r.Room.Created.Unix(), 10)))
 		}
 	default:
 		c.roomMode(name, m.Params[1], m.Params[2:])

@@ -37,6 +37,7 @@ const (
 	rplList           = "322"
 	rplListEnd        = "323"
 	rplChannelModeIs  = "324"
+	rplCreationTime   = "329"
 	rplWhoisAccount   = "330"
 	rplNoTopic        = "331"
 	rplTopic          = "332"

@@ -11,14 +11,17 @@ import (
 // The gateways tell each other what their clients do. Nothing of it is in the log, and nothing
 // depends on it but what people see at once.
 
-// event is a fact for the other gateways, or a line that nobody keeps. One field is set.
+// event is a fact for the other gateways, or something that they pass on to clients. One field is set.
 type event struct {
 	Here *userHere `json:",omitempty"`
 	Left *userLeft `json:",omitempty"`
 	Nick *nickSet  `json:",omitempty"`
 	Role *roleSet  `json:",omitempty"`
 	Room *roomSet  `json:",omitempty"`
-	Line *passed   `json:",omitempty"`
+
+	Shared *sharedNick  `json:",omitempty"`
+	Read   *markerMoved `json:",omitempty"`
+	Line   *passed      `json:",omitempty"`
 }
 
 // passed is a line of a client for others, who are its first parameter.
@@ -177,6 +180,12 @@ func (g *Gateway) hear(node string, e *event) {
 		g.apply(nil, e.Role)
 	case e.Room != nil:
 		g.apply(nil, e.Room)
+	case e.Shared != nil:
+		if asks := !e.Shared.Answer; g.warnShared(e.Shared.Name, asks) && asks {
+			g.tell(event{Shared: &sharedNick{Name: e.Shared.Name, Answer: true}})
+		}
+	case e.Read != nil:
+		g.showMarker(e.Read, nil)
 	case e.Line != nil && len(e.Line.Params) > 0:
 		g.deliver(e.Line, nil)
 	}
@@ -247,7 +256,7 @@ func (g *Gateway) deliver(p *passed, except *conn) line {
 	if r := g.rooms[fold(p.Params[0])]; r != nil {
 		conns = r.conns
 	} else if u := g.users[fold(p.Params[0])]; u != nil {
-		conns = u.conns
+		conns, except = u.conns, nil // a client that writes to its own user gets the line, too
 	}
 	for c := range conns {
 		if c != except && (p.Command != "TAGMSG" || c.has(capMessageTags)) && !c.out.full() {

@@ -30,7 +30,6 @@ type user struct {
 	conns map[*conn]struct{}   // the clients on this node
 	nodes map[string]time.Time // the other nodes that have clients of the user, and when they said so
 	gone  time.Time            // since when there is no client; zero: there is one
-	read  map[string]time.Time // the read markers that the clients here have set, by folded name
 	last  parley.MessageID     // the last direct message that a client of this node has sent to the user
 	said  parley.MessageID     // the last message that a client of this node has sent to a room
 

@@ -49,6 +49,9 @@ func (c *conn) welcome() error {
 			" has a password. To be " + c.refused + ", connect with the server password " + c.refused + ":PASSWORD, or with SASL."}})
 	}
 	c.finish()
+	if c.protected == 0 && !c.created {
+		c.checkShared()
+	}
 	for _, room := range rooms {
 		if err := c.out.wait(c.ctx); err != nil {
 			return err
@@ -59,6 +62,42 @@ func (c *conn) welcome() error {
 	return nil
 }
 
+// sharedNick says that a user without a password has a new client. A gateway with another client of the user
+// answers. So a client that comes from a dead node is not taken for a second one.
+type sharedNick struct {
+	Name   string
+	Answer bool `json:",omitempty"`
+}
+
+// checkShared warns the clients of a user without a password, if there are several. They can be of different people.
+func (c *conn) checkShared() {
+	c.unwarned.Store(true)
+	c.g.tell(event{Shared: &sharedNick{Name: c.nick}})
+	c.g.mu.RLock()
+	shared, back := len(c.user.conns) > 1, c.g.hasJustLeft(c.key, time.Now())
+	c.g.mu.RUnlock()
+	if shared {
+		c.g.warnShared(c.nick, true)
+	} else if !back { // the other one may be the page
+		if r, _ := c.get(parley.Presence{Conversation: c.nick, By: c.nick}); len(r.Names) > 0 {
+			c.g.warnShared(c.nick, false)
+		}
+	}
+}
+
+// warnShared warns all clients of a user on this node, or only new ones. It returns whether there is a client.
+func (g *Gateway) warnShared(name string, all bool) bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for c := range g.clientsOf(name) {
+		if c.unwarned.Swap(false) || all {
+			c.send(c.numeric("NOTICE", "Another client is connected as "+c.nick+", and reads the same private messages. "+
+				"If that is not you, take another nick, or give this one a password: /quote REGISTER * * PASSWORD"))
+		}
+	}
+	return len(g.clientsOf(name)) > 0
+}
+
 func (g *Gateway) version() string {
 	return "parley-" + strings.ReplaceAll(nonEmpty(g.cfg.Version), " ", "-")
 }
@@ -66,7 +105,8 @@ func (g *Gateway) version() string {
 // conversations returns the rooms of the user. It notes what the user has read.
 func (c *conn) conversations() (rooms []parley.Conversation, err error) {
 	m := &c.mail
-	m.readTo, m.skipOld = make(map[string]parley.MessageID), c.has(capChatHistory|capPlayback)
+	m.readTo, m.owed = make(map[string]parley.MessageID), make(map[string]parley.MessageID)
+	m.skipOld = c.has(capChatHistory | capPlayback)
 	inbox, err := c.get(parley.Inbox{User: c.nick, Limit: -1})
 	if err == nil {
 		err = inbox.Err()
@@ -105,9 +145,5 @@ func (c *conn) back(v parley.Conversation) {
 			return // a message in the room tries again
 		}
 	}
-	marker := "*"
-	if c.has(capReadMarker) {
-		marker = (&history{c: c, of: v.Name}).marker(v.ReadUpTo)
-	}
-	r.admit(nil, c, marker)
+	r.admit(nil, c, v.ReadUpTo)
 }

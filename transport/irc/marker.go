@@ -1,0 +1,136 @@
+package irc
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ergochat/irc-go/ircmsg"
+
+	"github.com/parley-chat/parley"
+)
+
+// A read marker is a message for the cluster, and a time for IRC clients. Mostly, that is the time of the
+// message. Other times are in the user's profile.
+const (
+	markersItem = "irc-read" // a line for each conversation: its folded name, a space, and the marker
+	maxMarkers  = 50         // lines; the oldest one gives way
+)
+
+// markread runs MARKREAD: it shows or moves the read marker of a conversation.
+func (c *conn) markread(m *ircmsg.Message) error {
+	if len(m.Params) == 0 {
+		c.fail("MARKREAD", "NEED_MORE_PARAMS", "Missing parameters")
+		return nil
+	}
+	h := history{c: c, of: m.Params[0]}
+	var t time.Time
+	if len(m.Params) > 1 {
+		if t = parseTime(m.Params[1]); t.IsZero() {
+			c.fail("MARKREAD", "INVALID_PARAMS", h.of, "Invalid timestamp")
+			return nil
+		}
+		if err := h.mark(t); err != nil {
+			c.fail("MARKREAD", "INTERNAL_ERROR", h.of, "The read timestamp could not be set: "+err.Error())
+			return nil
+		}
+	}
+	upTo := parley.MessageID(0)
+	err := c.eachConversation(func(v parley.Conversation) bool {
+		if fold(v.Name) != fold(h.of) {
+			return true
+		}
+		upTo = v.ReadUpTo
+		return false
+	})
+	if err != nil {
+		c.fail("MARKREAD", "INTERNAL_ERROR", h.of, "The read timestamp could not be found: "+err.Error())
+		return nil
+	}
+	marker := h.marker(upTo)
+	if now := time.Now(); t.After(now) {
+		t = now
+	}
+	if t.After(marker) {
+		marker = t
+		h.keepMarker(t)
+	}
+	moved := &markerMoved{c.nick, h.of, formatMarker(marker)}
+	if c.reply(moved.line(c.g)); !t.IsZero() {
+		c.g.showMarker(moved, c)
+		c.g.tell(event{Read: moved})
+	}
+	return nil
+}
+
+// markerMoved says that a client has set a read marker.
+type markerMoved struct{ User, Conversation, Marker string }
+
+func (m *markerMoved) line(g *Gateway) line {
+	return line{source: g.server, command: "MARKREAD", params: []string{m.Conversation, m.Marker}}
+}
+
+// showMarker tells the user's other clients on this node.
+func (g *Gateway) showMarker(m *markerMoved, except *conn) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for c := range g.clientsOf(m.User) {
+		if c != except && c.has(capReadMarker) {
+			c.send(m.line(g))
+		}
+	}
+}
+
+// mark moves the marker of the cluster to the last message up to a time.
+func (h *history) mark(t time.Time) error {
+	id, err := h.before(t.Add(time.Millisecond))
+	if err != nil {
+		return err
+	}
+	r, err := h.c.do(parley.Mark{User: h.c.nick, Conversation: h.of, UpTo: id})
+	if err != nil {
+		return err
+	}
+	return r.Err()
+}
+
+// marker returns the time of the last message up to an ID, or a later time that a client has set.
+func (h *history) marker(upTo parley.MessageID) time.Time {
+	t, _ := h.keptMarker()
+	if upTo == 0 {
+		return t
+	}
+	if r, err := h.page(upTo+1, 0, 1); err == nil && len(r.Messages) > 0 && r.Messages[0].Time.After(t) {
+		return r.Messages[0].Time
+	}
+	return t
+}
+
+// keptMarker returns the time in the profile, and the lines of the other conversations.
+func (h *history) keptMarker() (t time.Time, others []string) {
+	r, _ := h.c.get(parley.GetProfile{User: h.c.nick})
+	if r.Profile == nil { // then the time of the message must do
+		return t, nil
+	}
+	for l := range strings.Lines(r.Profile.Items[markersItem]) {
+		if marker, found := strings.CutPrefix(l, fold(h.of)+" "); found {
+			t = parseTime(strings.TrimSpace(marker))
+		} else {
+			others = append(others, l)
+		}
+	}
+	return t, others
+}
+
+func (h *history) keepMarker(t time.Time) {
+	_, others := h.keptMarker()
+	lines := slices.Insert(others[:min(len(others), maxMarkers-1)], 0, fold(h.of)+" "+formatMarker(t)+"\n")
+	h.c.do(parley.SetProfile{User: h.c.nick, Item: markersItem, Value: strings.Join(lines, "")}) //nolint:errcheck // as in keptMarker
+}
+
+func formatMarker(t time.Time) string {
+	if t.IsZero() {
+		return "*"
+	}
+	return "timestamp=" + formatTime(t)
+}
