@@ -38,9 +38,10 @@ type cluster struct {
 	dir string
 }
 
-// can returns whether the system can have a load. IRC clients have one of their own, and etcd has no rooms.
+// can returns whether the system can have a load. IRC clients have one of their own, etcd has no rooms, and only
+// Parley has pages.
 func (s system) can(l load) bool {
-	return s.irc == (l.id == "irc") && (s.id != "etcd" || l.mode != bench.Room)
+	return s.irc == (l.id == "irc") && (s.id != "etcd" || l.mode != bench.Room) && (s.id == "parley" || l.id != "web")
 }
 
 func (s system) start(ctx context.Context, dir string) (*cluster, error) {

@@ -36,6 +36,7 @@ func allLoads() []load {
 		{id: "push", name: "push to a reader", mode: bench.E2E, senders: 1, window: 1, users: 1},
 		{id: "room", name: "room with 1000 members", mode: bench.Room, senders: 16, window: 16, users: 1000, rate: 100},
 		{id: "irc", name: "room with 1000 IRC clients", mode: bench.Room, senders: 16, window: 16, users: 1000, rate: 50},
+		{id: "web", name: "room with 1000 pages", mode: bench.Room, senders: 16, window: 16, users: 1000, rate: 50},
 		{id: "kill", name: "kill -9 of the leader", kill: true}, // last: it leaves two nodes
 	}
 }
@@ -67,8 +68,14 @@ func (l load) run(ctx context.Context, c *cluster, s settings) (result, error) {
 	if err != nil {
 		return result{}, err
 	}
+	reader := dial
+	if l.id == "web" {
+		if reader, err = c.dialPage(ctx); err != nil {
+			return result{}, err
+		}
+	}
 	r, err := bench.Run(ctx, bench.Config{
-		Dial: dial, Mode: l.mode, Senders: l.senders, Window: l.window, Size: messageBytes, Users: l.users, Rate: l.rate,
+		Dial: dial, DialReader: reader, Mode: l.mode, Senders: l.senders, Window: l.window, Size: messageBytes, Users: l.users, Rate: l.rate,
 		Timeout: time.Minute, Warmup: s.warmup, Duration: s.duration,
 	})
 	out := result{rate: r.Rate, p50: milliseconds(r.Latency.P50), p99: milliseconds(r.Latency.P99)}

@@ -219,13 +219,14 @@ func TestPanicInWatchIsContained(t *testing.T) {
 	}
 	var log bytes.Buffer
 	end := make(chan error, 1)
-	transport.Subscribe(t.Context(), slog.New(slog.NewTextHandler(&log, nil)), fake, "ann", 0, func(_ parley.Message, err error) bool {
+	watches := transport.Watches{Log: slog.New(slog.NewTextHandler(&log, nil))}
+	watches.Subscribe(t.Context(), fake, "ann", 0, func(_ parley.Message, err error) bool {
 		if err == nil {
 			panic("planted")
 		}
 		end <- err
 		return false
-	})
+	}, nil)
 	if err := <-end; parley.CodeOf(err).Retryable() {
 		t.Errorf("the watch would come to the same message again: %v", err)
 	}

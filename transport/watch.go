@@ -5,6 +5,7 @@ import (
 	"iter"
 	"log/slog"
 	"runtime/debug"
+	"sync"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -49,19 +50,57 @@ func Watch(ctx context.Context, svc parley.Service, user string, after parley.Me
 	}
 }
 
-// Subscribe is [parley.Service.Watch] with a callback, and returns at once. It uses a goroutine
-// only while there are messages. show is called with everything that Watch would yield. It may
-// block, and calls never overlap.
+// Watches runs the watches of a gateway. They take turns on a few goroutines, which exist only while there are
+// messages. A new goroutine for each member of a room would cost more than the rest of the work.
+type Watches struct {
+	Log *slog.Logger
+
+	mu    sync.Mutex
+	queue []func()
+	spare bool // a goroutine has started, and has taken nothing from the queue yet
+}
+
+func (w *Watches) add(turn func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.queue = append(w.queue, turn)
+	w.keepSpare()
+}
+
+// keepSpare makes sure that the queue does not wait for a watch that blocks. The spare goroutine runs only when
+// a processor is free. mu is held.
+func (w *Watches) keepSpare() {
+	if len(w.queue) > 0 && !w.spare {
+		w.spare = true
+		go w.run()
+	}
+}
+
+func (w *Watches) run() {
+	w.mu.Lock()
+	for w.spare = false; len(w.queue) > 0; w.mu.Lock() {
+		turn := w.queue[0]
+		w.queue[0], w.queue = nil, w.queue[1:]
+		w.keepSpare()
+		w.mu.Unlock()
+		turn()
+	}
+	w.mu.Unlock()
+}
+
+// Subscribe is [parley.Service.Watch] with a callback, and returns at once. show is called with everything that
+// Watch would yield. It may block, and calls never overlap. flush, unless it is nil, is called when no further
+// message is ready. It may block, too, but the next calls do not wait for it.
 //
 // The watch ends when show returns false, or after the call of show with an error. If show panics, the
 // panic is logged, and show is called with an error. So one message cannot end the node.
-func Subscribe(ctx context.Context, log *slog.Logger, svc parley.Service, user string, after parley.MessageID, show func(parley.Message, error) bool) {
+func (w *Watches) Subscribe(ctx context.Context, svc parley.Service, user string, after parley.MessageID, show func(parley.Message, error) bool, flush func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var next parley.Next
 	showAll := func() {
 		defer func() {
 			if p := recover(); p != nil {
-				log.Error("panic while showing a message", "user", user, "panic", p, "stack", string(debug.Stack()))
+				w.Log.Error("panic while showing a message", "user", user, "panic", p, "stack", string(debug.Stack()))
 				show(parley.Message{}, parley.Errorf(parley.CodeUnsupported, "a bug in the node: it cannot show a message"))
 				cancel()
 			}
@@ -69,22 +108,25 @@ func Subscribe(ctx context.Context, log *slog.Logger, svc parley.Service, user s
 		for {
 			m, ok, err := next()
 			if !ok && err == nil {
-				return
+				break
 			}
 			if !show(m, err) || err != nil {
 				cancel()
-				return
+				break
 			}
+		}
+		if flush != nil {
+			flush()
 		}
 	}
 	go func() {
-		next = parley.Subscribe(ctx, svc, user, after, func() { go showAll() })
+		next = parley.Subscribe(ctx, svc, user, after, func() { w.add(showAll) })
 		showAll()
 	}()
 }
 
 // Resumption remembers how far a watch has come, to resume it after an interruption.
-// [Watch] does all that is needed, unless a gateway uses [Subscribe].
+// [Watch] does all that is needed, unless a gateway uses [Watches].
 type Resumption struct {
 	After parley.MessageID // the last message
 

@@ -54,6 +54,7 @@ type Gateway struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics metrics
+	watches transport.Watches
 	buffers wire.Buffers
 
 	listeners listeners
@@ -69,7 +70,7 @@ func New(cfg Config) *Gateway {
 	cfg.Buffered = cmp.Or(cfg.Buffered, 256<<10)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Gateway{
-		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics),
+		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), watches: transport.Watches{Log: cfg.Logger},
 		listeners: listeners{after: cfg.RepeatTime, all: make(map[parley.Incarnation]listener)},
 	}
 }

@@ -56,7 +56,7 @@ func (m *mail) watch(ctx context.Context) {
 			return
 		}
 	}
-	transport.Subscribe(ctx, m.c.g.log, m.svc, m.user, m.watched.After, func(msg parley.Message, err error) bool {
+	m.c.g.watches.Subscribe(ctx, m.svc, m.user, m.watched.After, func(msg parley.Message, err error) bool {
 		if err == nil {
 			err = m.show(ctx, &msg)
 		}
@@ -64,7 +64,7 @@ func (m *mail) watch(ctx context.Context) {
 			go m.interrupted(ctx, err) // the watch ends when this function has returned
 		}
 		return err == nil
-	})
+	}, nil)
 }
 
 // interrupted resumes the watch after err, if that is possible.

@@ -82,7 +82,7 @@ func newConn(g *Gateway, nc net.Conn) *conn {
 	who := transport.SourceOf(nc.RemoteAddr()).Share()
 	memory := fair.Account{Budget: g.cfg.Memory, Who: who}
 	c := &conn{
-		g: g, nc: nc, in: input{nc: nc, memory: memory}, out: &outbox{nc: nc, memory: memory}, memory: &memory, began: time.Now(),
+		g: g, nc: nc, in: input{nc: nc, memory: memory}, out: newOutbox(nc, memory), memory: &memory, began: time.Now(),
 		rooms: make(map[string]*room), joinedAfter: make(map[string]parley.MessageID),
 	}
 	c.login.Store(newLogin(g.cfg.Service(who)))
@@ -99,7 +99,7 @@ type login struct {
 func newLogin(svc parley.Service) *login { return &login{svc, parley.NewSession(svc)} }
 
 // has returns whether the client has asked for a capability.
-func (c *conn) has(x capability) bool { return capability(c.caps.Load())&x != 0 }
+func (c *conn) has(x capability) bool { return capability(c.caps.Load()).has(x) }
 
 const (
 	registerTimeout = time.Minute // from the connection to the end of the registration

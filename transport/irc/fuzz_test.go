@@ -15,6 +15,7 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/parleytest"
 )
 
@@ -187,7 +188,7 @@ func TestInput(t *testing.T) {
 func TestOutbox(t *testing.T) {
 	server, client := net.Pipe()
 	defer client.Close()
-	o := outbox{nc: server}
+	o := newOutbox(server, fair.Account{})
 	o.add(make([]byte, softLimit))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
@@ -210,5 +211,22 @@ func TestOutbox(t *testing.T) {
 	}
 	if err := o.wait(t.Context()); err == nil {
 		t.Error("an outbox without a connection takes more")
+	}
+}
+
+// TestWrites: messages that are ready are one write, and their PING is another one. Other clients get the same bytes,
+// so nobody writes after them.
+func TestWrites(t *testing.T) {
+	server, client := net.Pipe()
+	defer client.Close()
+	o, shared := newOutbox(server, fair.Account{}), []byte("one...")
+	o.hold(shared[:3])
+	o.hold([]byte("two"))
+	o.addAlone([]byte("PING"))
+	for _, want := range []string{"onetwo", "PING"} {
+		b := make([]byte, 100)
+		if n, err := client.Read(b); string(b[:n]) != want || string(shared) != "one..." {
+			t.Fatalf("got %q, want %q; shared: %q; %v", b[:n], want, shared, err)
+		}
 	}
 }

@@ -62,6 +62,9 @@ type Gateway struct {
 	alone   atomic.Bool         // the leader is missing, and the clients know it
 	polls   *semaphore.Weighted // limits the looks that timers start
 
+	watches   transport.Watches
+	encodings transport.Encodings // their forms are capabilities
+
 	picture
 
 	telling sync.Mutex       // locked after picture.mu
@@ -74,6 +77,7 @@ func New(cfg Config) *Gateway {
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 45*time.Second)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	g := &Gateway{cfg: cfg, log: cfg.Logger, started: time.Now(), polls: semaphore.NewWeighted(4), peers: make(map[string]*peer)}
+	g.watches.Log = g.log
 	g.picture = picture{
 		server: cfg.Node + serverSuffix, tell: g.tellPeers, onTick: g.tick,
 		users: make(map[string]*user), guests: make(map[string]*guest), rooms: make(map[string]*room), monitors: make(map[string]map[*conn]struct{}),

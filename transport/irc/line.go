@@ -16,6 +16,9 @@ import (
 // capability is a set of extensions that a client has asked for.
 type capability uint32
 
+// has returns whether the set has one of x.
+func (c capability) has(x capability) bool { return c&x != 0 }
+
 const (
 	capAccountNotify capability = 1 << iota
 	capAccountTag

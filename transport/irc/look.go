@@ -148,16 +148,16 @@ func (g *Gateway) poll(r *room) {
 	}
 }
 
-// follow makes sure that the client is in the room of a message. The user may have joined elsewhere.
-func (c *conn) follow(msg *parley.Message, old bool) {
-	from := fold(msg.From)
+// follow makes sure that the client is in the room of a message. The user may have joined elsewhere. from is the
+// folded name of the sender.
+func (c *conn) follow(to, from string, old bool) {
 	c.g.mu.RLock()
-	r := c.rooms[fold(msg.To)]
+	r := c.rooms[fold(to)]
 	known := r != nil && (old || r.isQuiet() || isMember(r.members[from]) && c.g.isHere(from))
 	c.g.mu.RUnlock()
 	switch {
 	case r == nil:
-		r = c.g.useRoom(msg.To)
+		r = c.g.useRoom(to)
 		defer r.done()
 		if _, err := r.look(c, question{}); err == nil {
 			r.admit(nil, c, 0)

@@ -81,7 +81,7 @@ func (m *mail) stop() {
 
 func (m *mail) watch(ctx context.Context) {
 	login := m.c.login.Load()
-	transport.Subscribe(ctx, m.c.g.log, login.svc, m.c.nick, m.watched.After, func(msg parley.Message, err error) bool {
+	m.c.g.watches.Subscribe(ctx, login.svc, m.c.nick, m.watched.After, func(msg parley.Message, err error) bool {
 		if err == nil {
 			err = m.show(ctx, &msg)
 		}
@@ -89,7 +89,7 @@ func (m *mail) watch(ctx context.Context) {
 			go m.interrupted(ctx, login, err) // the watch ends when this function has returned
 		}
 		return err == nil
-	})
+	}, m.c.out.flush)
 }
 
 // interrupted resumes the watch after err, if that is possible. If not, the connection ends.
@@ -114,18 +114,20 @@ func (m *mail) show(ctx context.Context, msg *parley.Message) error {
 	if err := c.out.wait(ctx); err != nil {
 		return err
 	}
-	own, mine := fold(msg.From) == c.key, sent{}
+	from := fold(msg.From)
+	own, mine := from == c.key, sent{}
 	if own {
+		c.out.add(nil) // previous messages do not wait with find
 		mine = m.find(msg.ID)
 	}
 	if msg.ID > m.old || !m.leavesOut(msg, own) {
 		if strings.HasPrefix(msg.To, "#") {
-			c.follow(msg, msg.ID <= m.old)
+			c.follow(msg.To, from, msg.ID <= m.old)
 		}
 		switch {
 		case c.mistakes(msg):
 		case mine.id == 0 || msg.To == "": // somebody writes to oneself
-			c.sendLines(c.said(msg, msg.ID <= m.old))
+			c.sendMessage(msg, msg.ID <= m.old)
 		case !mine.shown && c.has(capEchoMessage):
 			c.echo(msg, mine)
 		}
@@ -217,7 +219,8 @@ func (m *mail) ping() {
 		return
 	}
 	m.pinged = m.progress()
-	m.c.send(line{command: "PING", params: []string{m.pinged.mail.String()}})
+	l := line{command: "PING", params: []string{m.pinged.mail.String()}}
+	m.c.out.addAlone(l.append(nil, capability(m.c.caps.Load()))) // with TLS, catgirl shows the end of a burst only when more comes
 }
 
 // pong acknowledges the messages before a PING.

@@ -265,10 +265,31 @@ func (c *conn) echo(msg *parley.Message, mine sent) {
 	c.sendLines(slices.Values(lines))
 }
 
+// sendMessage queues a message of the watch, which flushes the outbox. old is as for said.
+func (c *conn) sendMessage(msg *parley.Message, old bool) {
+	if old || len(msg.Body) > 8*maxBody || strings.Count(msg.Body, "\n") > 16 { // these can be many lines
+		c.sendLines(c.said(msg, old))
+		return
+	}
+	caps := c.caps.Load()
+	c.out.hold(c.g.encodings.Get(msg, uint64(caps), func() (b []byte) {
+		for l := range c.saidFor(capability(caps), msg, false) {
+			b = l.append(b, capability(caps))
+		}
+		return b
+	}))
+}
+
 // said returns a message as lines for the client. old says that it is from before the connection.
 //
 // A message can be 1,000 lines. So each is made when the client takes it.
 func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
+	return c.saidFor(capability(c.caps.Load()), msg, old)
+}
+
+// saidFor is said for certain capabilities. The lines for a room depend on nothing else of the client, because
+// other clients get them, too.
+func (c *conn) saidFor(caps capability, msg *parley.Message, old bool) iter.Seq[line] {
 	only := func(lines ...line) iter.Seq[line] { return slices.Values(lines) }
 	values := msg.Attributes.Map()
 	to, from := cmp.Or(msg.To, c.shownNick()), nickOf(msg.From)
@@ -290,14 +311,14 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 	case parley.KindAction:
 		before, after = ctcpAction, ctcp
 	case parley.KindReaction:
-		if !c.has(capMessageTags) {
+		if !caps.has(capMessageTags) {
 			return only()
 		}
 		l.command, l.params = "TAGMSG", []string{to}
 		l.addTags(map[string]string{"+draft/react": clean(msg.Body)})
 		return only(l)
 	case parley.KindRedaction:
-		if !c.has(capRedaction) {
+		if !caps.has(capRedaction) {
 			return only()
 		}
 		l.command, l.params = "REDACT", []string{to, values[parley.AttrRe]}
@@ -322,14 +343,14 @@ func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
 	if msg.Attributes.Urgent() {
 		text = "(urgent) " + text
 	}
-	if old && !c.has(capServerTime) {
+	if old && !caps.has(capServerTime) {
 		before += "[" + msg.Time.Local().Format("Jan 2 15:04") + "] "
 	}
 	if name := values[parley.AttrName]; name != "" {
 		before += "<" + clean(name) + "> "
 	}
 	size := maxBody - len(": "+l.source+" "+l.command+" "+to+" :\r\n") - len(before) - len(after)
-	multiline := c.has(capMultiline) && c.has(capBatch) && before == ""
+	multiline := caps.has(capMultiline) && caps.has(capBatch) && before == ""
 	parts := splitText(text, parseCuts(values[attrCuts]), max(size, 64), multiline)
 	if multiline && len(parts) > 1 {
 		return manyLines(l, to, parts)

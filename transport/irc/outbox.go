@@ -3,13 +3,17 @@ package irc
 import (
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/transport"
 )
 
 const (
+	// holdLimit is how many bytes may wait for a flush.
+	holdLimit = 8 << 10
 	// softLimit is how many bytes may wait for a client before its commands and messages
 	// pause. Messages wait in the mailbox.
 	softLimit = 64 << 10
@@ -23,21 +27,62 @@ const (
 // outbox queues lines for a client. Its goroutine, run, writes them and ends when the queue is
 // empty.
 type outbox struct {
-	nc net.Conn
+	nc     net.Conn
+	writer transport.TimedWriter // only run uses it
 
 	mu      sync.Mutex
 	memory  fair.Account // for the queue, while the client does not read
 	buf     []byte
+	cut     int           // where in buf a write begins; 0: anywhere
 	writing int           // bytes that run has taken from buf and not yet written
 	running bool          // run is running
 	closed  bool          // add discards lines
 	changed chan struct{} // closed when run has written something; nil: nobody waits
 }
 
+func newOutbox(nc net.Conn, memory fair.Account) *outbox {
+	return &outbox{nc: nc, writer: transport.TimedWriter{Conn: nc, Timeout: writeTimeout}, memory: memory}
+}
+
 // add queues lines. It never waits.
 func (o *outbox) add(lines []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.queue(lines)
+	o.start()
+}
+
+// addAlone is add for a line that is not written together with the previous ones.
+func (o *outbox) addAlone(line []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.cut = len(o.buf)
+	o.queue(line)
+	o.start()
+}
+
+// hold is add for a caller that calls flush soon. Many messages are one write then, and need no other goroutine.
+func (o *outbox) hold(lines []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.queue(lines); len(o.buf) >= holdLimit {
+		o.start()
+	}
+}
+
+// flush writes the queue, unless another goroutine does.
+func (o *outbox) flush() {
+	o.mu.Lock()
+	idle := !o.running
+	o.running = true
+	o.mu.Unlock()
+	if idle {
+		o.run()
+	}
+}
+
+// queue keeps lines, and does not change them. mu is held.
+func (o *outbox) queue(lines []byte) {
 	if o.closed || len(lines) == 0 {
 		return
 	}
@@ -46,8 +91,16 @@ func (o *outbox) add(lines []byte) {
 		o.nc.Close()
 		return
 	}
-	o.buf = append(o.buf, lines...)
-	if !o.running {
+	if o.buf == nil {
+		o.buf = slices.Clip(lines)
+	} else {
+		o.buf = append(o.buf, lines...)
+	}
+}
+
+// start makes sure that the queue is written. mu is held.
+func (o *outbox) start() {
+	if !o.running && len(o.buf) > 0 {
 		o.running = true
 		go o.run()
 	}
@@ -107,11 +160,13 @@ func (o *outbox) run() {
 	defer o.mu.Unlock()
 	for {
 		b := o.buf
-		o.buf, o.writing = nil, len(b)
+		if o.buf = nil; o.cut > 0 {
+			b, o.buf, o.cut = b[:o.cut], b[o.cut:], 0
+		}
+		o.writing = len(b)
 		for len(b) > 0 && !o.closed {
 			o.mu.Unlock()
-			o.nc.SetWriteDeadline(time.Now().Add(writeTimeout))
-			n, err := o.nc.Write(b[:min(len(b), softLimit)])
+			n, err := o.writer.Write(b[:min(len(b), softLimit)])
 			o.mu.Lock()
 			b = b[n:]
 			if o.writing = len(b); n == 0 && err != nil {
@@ -121,7 +176,7 @@ func (o *outbox) run() {
 			o.notify()
 		}
 		if len(o.buf) == 0 || o.closed {
-			o.buf, o.writing, o.running = nil, 0, false
+			o.buf, o.cut, o.writing, o.running = nil, 0, 0, false
 			o.memory.Settle(0)
 			o.notify()
 			return

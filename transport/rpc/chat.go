@@ -3,16 +3,11 @@ package rpc
 import (
 	"context"
 	"math"
-	"math/rand/v2"
-	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
-	"github.com/parley-chat/parley/internal/pause"
-	"github.com/parley-chat/parley/transport"
 )
 
 // chat is parley.v1.
@@ -123,44 +118,6 @@ func (c *chat) ClusterStatus(ctx context.Context, in *parleyv1.ClusterStatusRequ
 		}
 	}
 	return out, nil
-}
-
-// leaveWithin is the time in which the watches of a node without a leader end. The clients do not come to
-// the next node all at once.
-const leaveWithin = time.Second / 2
-
-// Watch sends messages until the client or the node ends the call, or the user is deleted.
-func (c *chat) Watch(in *parleyv1.WatchRequest, out grpc.ServerStreamingServer[parleyv1.WatchResponse]) error {
-	ctx := out.Context()
-	after, err := parseMessageID(in.GetAfter())
-	if err != nil {
-		return err
-	}
-	stop := context.AfterFunc(c.g.led.Load(), func() {
-		pause.For(ctx, rand.N(leaveWithin))
-		callOf(ctx).cancel(errNoLeader)
-	})
-	defer stop()
-	if err := out.SendHeader(nil); err != nil {
-		return err
-	}
-	for m, err := range transport.Watch(ctx, callOf(ctx).caller.svc, in.GetUser(), after) {
-		if err == nil && m.To != "" && m.To[0] != '#' && !in.GetOwn() {
-			continue // the user has sent it
-		}
-		if err == nil {
-			if e := out.Send(&parleyv1.WatchResponse{Message: toMessage(m)}); e != nil {
-				err = parley.Errorf(parley.CodeBadRequest, "message %v cannot be sent: %v", m.ID, e)
-			}
-		}
-		if ctx.Err() != nil { // then err is only a consequence
-			err = ctx.Err()
-		}
-		if err != nil {
-			return failure(ctx, err)
-		}
-	}
-	return nil // not reached: the last value is an error
 }
 
 // limit converts a page size to an int.

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/proto"
@@ -25,24 +23,15 @@ func (g *Gateway) Invoke(ctx context.Context, method string, read Read, write fu
 		if m.MethodName != method {
 			continue
 		}
-		return g.observe(ctx, method, func(ctx context.Context) error {
-			response, err := m.Handler(&chat{g: g}, ctx, func(in any) error { return read.receive(ctx, in) }, g.unary)
-			if err == nil {
-				deliver(response, write)
-			}
-			return err
-		})
+		ctx, end := g.observe(ctx, method)
+		response, err := m.Handler(&chat{g: g}, ctx, func(in any) error { return read.receive(ctx, in) }, g.unary)
+		if err == nil {
+			deliver(response, write)
+		}
+		end(err)
+		return err
 	}
 	return newStatus(parley.CodeUnsupported, "parley.v1.ChatService has no method "+method)
-}
-
-// Watch makes the call Watch of parley.v1, as [Gateway.Invoke] makes the others. It calls begin when
-// the watch is not refused, and then send with each response. If begin is nil, it saves a query.
-func (g *Gateway) Watch(ctx context.Context, read Read, begin func() error, send func(proto.Message) error) error {
-	watch := parleyv1.ChatService_ServiceDesc.Streams[0]
-	return g.observe(ctx, watch.StreamName, func(ctx context.Context) error {
-		return g.stream(&chat{g: g}, &watching{g: g, ctx: ctx, read: read, begin: begin, send: send}, nil, watch.Handler)
-	})
 }
 
 func (r Read) receive(ctx context.Context, in any) error {
@@ -65,54 +54,12 @@ func deliver(response any, write func(proto.Message)) {
 	write(response.(proto.Message))
 }
 
-// observe does for a call what gRPC does for its own ones.
-func (g *Gateway) observe(ctx context.Context, method string, call func(context.Context) error) error {
-	ctx, err := g.begin(ctx, &tap.Info{FullMethodName: "/" + parleyv1.ChatService_ServiceDesc.ServiceName + "/" + method})
-	if err != nil {
-		return err
+// observe does at the beginning of a call what gRPC does for its own ones. The caller must call end with the outcome.
+func (g *Gateway) observe(ctx context.Context, method string) (_ context.Context, end func(error)) {
+	ctx, _ = g.begin(ctx, &tap.Info{FullMethodName: "/" + parleyv1.ChatService_ServiceDesc.ServiceName + "/" + method}) // it never fails
+	observer{g}.HandleRPC(ctx, &stats.Begin{})
+	return ctx, func(err error) {
+		observer{g}.HandleRPC(ctx, &stats.End{Error: err})
+		callOf(ctx).cancel(nil)
 	}
-	defer callOf(ctx).cancel(nil)
-	o := observer{g}
-	o.HandleRPC(ctx, &stats.Begin{})
-	err = call(ctx)
-	o.HandleRPC(ctx, &stats.End{Error: err})
-	return err
-}
-
-// watching is the stream of [Gateway.Watch].
-type watching struct {
-	grpc.ServerStream
-	g     *Gateway
-	ctx   context.Context
-	read  Read
-	begin func() error
-	send  func(proto.Message) error
-	user  string // of the request
-}
-
-func (w *watching) Context() context.Context { return w.ctx }
-func (w *watching) SetTrailer(metadata.MD)   {}
-
-func (w *watching) SendMsg(m any) (err error) {
-	deliver(m, func(m proto.Message) { err = w.send(m) })
-	return err
-}
-
-func (w *watching) RecvMsg(m any) error {
-	err := w.read.receive(w.ctx, m)
-	w.user = m.(*parleyv1.WatchRequest).GetUser()
-	return err
-}
-
-func (w *watching) SendHeader(metadata.MD) error {
-	if w.begin == nil {
-		return nil
-	}
-	_, err := w.g.get(w.ctx, parley.Inbox{User: w.user, Limit: -1})
-	c := callOf(w.ctx)
-	c.release(&c.answer)
-	if err != nil {
-		return err
-	}
-	return w.begin()
 }

@@ -84,6 +84,7 @@ type Gateway struct {
 	cfg      Config
 	log      *slog.Logger
 	metrics  metrics
+	watches  transport.Watches
 	callers  *callers
 	server   *grpc.Server
 	health   *health.Server
@@ -102,7 +103,7 @@ const minPing = 5 * time.Second
 func New(cfg Config) *Gateway {
 	cfg.setDefaults()
 	g := &Gateway{
-		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics),
+		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), watches: transport.Watches{Log: cfg.Logger},
 		health: health.NewServer(), conns: transport.NewListener(),
 	}
 	g.callers = &callers{g: g, all: make(map[any]*caller)}

@@ -1,15 +1,21 @@
 package web
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
+	"net"
 	"net/http"
 	"sync"
 	"time"
 
 	"github.com/coder/websocket"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/transport"
+	"github.com/parley-chat/parley/transport/rpc"
 )
 
 // maxWatch is the maximum size of the frame that begins a watch.
@@ -17,41 +23,57 @@ const maxWatch = 4 << 10
 
 // serveWatch sends new messages over a WebSocket. The client's only frame has the fields of a
 // WatchRequest, and the authorization. Browsers cannot send that as a header.
+//
+// It returns when the watch has begun, which frees the stack and the buffers of the request.
 func (g *Gateway) serveWatch(w http.ResponseWriter, r *http.Request) {
-	ws, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // guard has checked the origin
+	ws, err := websocket.Accept(upgrade{w, g.cfg.WriteTimeout}, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // guard has checked the origin
 	if err != nil {
 		return
 	}
-	defer ws.CloseNow() //nolint:errcheck // it may be closed already
 	ws.SetReadLimit(maxWatch)
 	authorization, request, err := g.readFrame(r.Context(), ws)
-	var pings sync.WaitGroup
-	defer pings.Wait()
-	ctx, cancel := context.WithCancel(ws.CloseRead(r.Context())) // the client sends nothing more
-	defer cancel()
-	pings.Go(func() {
-		err := g.repeat(ctx, func() error {
-			limited, cancel := context.WithTimeout(ctx, g.cfg.WriteTimeout)
-			defer cancel()
-			return ws.Ping(limited)
-		})
-		if err != nil { // the client does not answer
+	ctx := ws.CloseRead(context.WithoutCancel(r.Context())) // the client sends nothing more
+	stopPings := g.repeat(func() {
+		limited, cancel := context.WithTimeout(ctx, g.cfg.WriteTimeout)
+		defer cancel()
+		if ws.Ping(limited) != nil {
 			ws.CloseNow() //nolint:errcheck // it may be closed already
 		}
 	})
-	write := func(b []byte) error {
-		limited, cancel := context.WithTimeout(ctx, g.cfg.WriteTimeout) // then the connection ends
-		defer cancel()
-		return ws.Write(limited, websocket.MessageText, b)
+	write := func(b []byte) error { return ws.Write(context.Background(), websocket.MessageText, b) } // see upgrade
+	g.cfg.Calls.Watch(withAuthorization(ctx, authorization), rpc.Watcher{
+		Read: func(_ context.Context, in proto.Message) error {
+			if err != nil {
+				return err
+			}
+			return decode(request, in)
+		},
+		Send: g.sender(write),
+		End: func(err error) {
+			write(end(err))                             //nolint:errcheck // the client may have gone
+			ws.Close(websocket.StatusNormalClosure, "") //nolint:errcheck // the client may have gone
+			stopPings()
+		},
+	})
+}
+
+// upgrade gives a WebSocket smaller buffers than those of net/http, and a time limit for its writes.
+type upgrade struct {
+	http.ResponseWriter
+	timeout time.Duration
+}
+
+// Hijack implements [http.Hijacker].
+func (u upgrade) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	nc, buffers, err := http.NewResponseController(u.ResponseWriter).Hijack()
+	if err != nil {
+		return nil, nil, err
 	}
-	err = g.cfg.Calls.Watch(withAuthorization(ctx, authorization), func(_ context.Context, in proto.Message) error {
-		if err != nil {
-			return err
-		}
-		return decode(request, in)
-	}, nil, sender(write))
-	write(end(err))                             //nolint:errcheck // the client may have gone
-	ws.Close(websocket.StatusNormalClosure, "") //nolint:errcheck // the client may have gone
+	in := buffers.Reader
+	if in.Buffered() == 0 {
+		in = bufio.NewReaderSize(nc, 128)
+	}
+	return nc, bufio.NewReadWriter(in, bufio.NewWriterSize(&transport.TimedWriter{Conn: nc, Timeout: u.timeout}, 1<<10)), nil
 }
 
 // readFrame reads the client's frame. request is a WatchRequest.
@@ -75,19 +97,25 @@ func (g *Gateway) readFrame(ctx context.Context, ws *websocket.Conn) (authorizat
 	return authorization, request, err
 }
 
-// repeat calls f three times in each IdleTimeout, until ctx ends or f returns an error.
-func (g *Gateway) repeat(ctx context.Context, f func() error) error {
-	ticker := time.NewTicker(g.cfg.IdleTimeout / 3)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-			if err := f(); err != nil {
-				return err
-			}
+// repeat calls f three times in each IdleTimeout. It needs no goroutine meanwhile. stop waits for a running call.
+func (g *Gateway) repeat(f func()) (stop func()) {
+	var mu sync.Mutex
+	var timer *time.Timer // nil: stopped
+	mu.Lock()
+	defer mu.Unlock()
+	timer = time.AfterFunc(g.cfg.IdleTimeout/3, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if timer != nil {
+			f()
+			timer.Reset(g.cfg.IdleTimeout / 3)
 		}
+	})
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		timer.Stop()
+		timer = nil
 	}
 }
 
@@ -106,32 +134,39 @@ func (g *Gateway) serveLines(w http.ResponseWriter, r *http.Request) {
 		_, err := w.Write(b)
 		return errors.Join(err, http.NewResponseController(w).Flush())
 	}
-	begun := false
-	var empty sync.WaitGroup
-	err := g.cfg.Calls.Watch(ctx, g.reader(w, r), func() error {
-		begun = true
-		empty.Go(func() {
-			if g.repeat(ctx, func() error { return write([]byte("\n")) }) != nil {
-				cancel()
-			}
-		})
-		return write(nil)
-	}, sender(write))
-	cancel()
-	empty.Wait()
-	if !begun {
+	var stopEmpty func() // nil: the watch has not begun
+	ended := make(chan error, 1)
+	g.cfg.Calls.Watch(ctx, rpc.Watcher{
+		Read: g.reader(w, r),
+		Begin: func() error {
+			stopEmpty = g.repeat(func() {
+				if write([]byte("\n")) != nil {
+					cancel()
+				}
+			})
+			return write(nil)
+		},
+		Send: g.sender(write),
+		End:  func(err error) { ended <- err },
+	})
+	err := <-ended
+	if stopEmpty == nil {
 		g.refuse(w, toError(err))
 		return
 	}
+	stopEmpty()
 	write(end(err)) //nolint:errcheck // the client may have gone
 }
 
 // sender returns a function that writes a message as JSON.
-func sender(write func([]byte) error) func(proto.Message) error {
-	return func(m proto.Message) error {
-		b, err := encode(m)
-		if err != nil {
-			return err
+func (g *Gateway) sender(write func([]byte) error) func(parley.Message) error {
+	return func(m parley.Message) error {
+		b := g.encodings.Get(&m, 0, func() []byte {
+			b, _ := encode(rpc.WatchResponse(m))
+			return b
+		})
+		if b == nil {
+			return errors.New("it has no form in JSON")
 		}
 		return write(b)
 	}

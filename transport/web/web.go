@@ -60,6 +60,8 @@ type Gateway struct {
 	running sync.WaitGroup
 	drain   func()
 
+	encodings transport.Encodings
+
 	smallPosts, largePosts *fair.Semaphore // one of each is parsed at a time, so that Raft has a processor
 }
 

@@ -1,0 +1,66 @@
+package transport_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/transport"
+)
+
+func TestBlockedWatchDelaysNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := parleytest.NewFake()
+		defer fake.Close()
+		do := func(c parley.Command) {
+			if r, err := parley.Do(t.Context(), fake, parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
+				t.Fatal(r, err)
+			}
+		}
+		do(parley.CreateUser{Name: "ann"})
+		var watches transport.Watches
+		var shown atomic.Int32
+		const all = 16
+		for range all {
+			watches.Subscribe(t.Context(), fake, "ann", 0, func(_ parley.Message, err error) bool {
+				if err == nil {
+					shown.Add(1)
+				}
+				<-t.Context().Done()
+				return false
+			}, nil)
+		}
+		synctest.Wait()
+		do(parley.Send{To: "ann", Body: "!"})
+		if synctest.Wait(); shown.Load() != all {
+			t.Errorf("%d of %d watches have the message", shown.Load(), all)
+		}
+	})
+}
+
+// Members of a room share the bytes of a message, and nobody gets those of another message or form.
+func TestEncodings(t *testing.T) {
+	var e transport.Encodings
+	encoded := 0
+	get := func(m parley.Message, form uint64) {
+		want := fmt.Sprint(m, form)
+		if got := e.Get(&m, form, func() []byte { encoded++; return []byte(want) }); string(got) != want {
+			t.Fatalf("got %s, want %s", got, want)
+		}
+	}
+	said := parley.Message{ID: 1 << 16, To: "#a", Body: "secret"}
+	for range 100 {
+		get(said, 0)
+		get(said, 1<<21)
+	}
+	if encoded != 2 {
+		t.Errorf("two forms were encoded %d times", encoded)
+	}
+	get(parley.Message{ID: said.ID, To: said.To}, 0) // taken back
+	for form := range uint64(200) {
+		get(said, form)
+	}
+}

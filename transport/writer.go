@@ -1,0 +1,24 @@
+package transport
+
+import (
+	"net"
+	"time"
+)
+
+// TimedWriter writes to a connection, with a time limit for each write. Moving a timer each time is expensive, so
+// a write may take a tenth more.
+type TimedWriter struct {
+	Conn    net.Conn
+	Timeout time.Duration
+
+	moved time.Time // when the deadline was last set
+}
+
+// Write implements [io.Writer]. Calls must not overlap.
+func (w *TimedWriter) Write(b []byte) (int, error) {
+	if time.Since(w.moved) > w.Timeout/10 {
+		w.moved = time.Now()
+		w.Conn.SetWriteDeadline(w.moved.Add(w.Timeout + w.Timeout/10))
+	}
+	return w.Conn.Write(b)
+}
