@@ -42,52 +42,60 @@ type question struct {
 
 // look brings the room up to date, with the rights of a client. The result is that of [parley.ShowRoom].
 func (r *room) look(c *conn, q question) (parley.Result, error) {
-	seen, result, err := r.ask(c, q)
-	r.learn(seen)
+	f, err := r.beginLook(c, q)
+	if err != nil {
+		return parley.Result{}, err
+	}
+	r.changing.Lock() // otherwise a later look could come first, and may leave out what the client needs
+	defer r.changing.Unlock()
+	result, err := f.ask(c)
+	if isAnswer(result, err) {
+		r.p.apply(nil, f)
+	}
 	return result, err
 }
 
-// ask is the first half of a look. The fact is nil if the cluster has said nothing about the room.
-func (r *room) ask(c *conn, q question) (*roomSeen, parley.Result, error) {
-	f := &roomSeen{room: r, asked: time.Now(), asker: c.key, named: keysOf(q.users)}
+// beginLook asks who is here, if that is needed. It waits for slow nodes, so no lock is held.
+func (r *room) beginLook(c *conn, q question) (*roomSeen, error) {
+	f := &roomSeen{room: r, began: time.Now(), asker: c.key, named: keysOf(q.users)}
 	r.p.mu.RLock()
 	first := r.asked.IsZero()
+	r.p.mu.RUnlock()
+	if !q.presence && !first {
+		return f, nil
+	}
+	present, err := c.get(parley.Presence{Conversation: r.key, By: c.nick})
+	if err == nil && present.Code == parley.CodeOK { // only members may know
+		f.present = keysOf(present.Names)
+		maps.Copy(f.named, f.present)
+	}
+	return f, err
+}
+
+// ask asks for the settings and the members.
+func (f *roomSeen) ask(c *conn) (parley.Result, error) {
+	r := f.room
+	r.p.mu.RLock()
+	f.asked = time.Now()
 	for key := range r.members {
 		if r.p.isHere(key) {
 			f.named[key] = true
 		}
 	}
 	r.p.mu.RUnlock()
-	if q.presence || first {
-		present, err := c.get(parley.Presence{Conversation: r.key, By: c.nick})
-		if err != nil {
-			return nil, present, err
-		}
-		if present.Code == parley.CodeOK { // only members may know
-			f.present = keysOf(present.Names)
-			maps.Copy(f.named, f.present)
-		}
-	}
 	result, err := c.get(parley.ShowRoom{Name: r.key, By: c.nick, Also: slices.Collect(maps.Keys(f.named))})
-	if err != nil || result.Room == nil && result.Code != parley.CodeNoSuchUser {
-		return nil, result, err
-	}
 	if f.found = result.Room; f.found != nil {
 		f.members = make(map[string]parley.RoomMembership, len(f.found.Members))
 		for _, m := range f.found.Members {
 			f.members[fold(m.User)] = m
 		}
 	}
-	return f, result, nil
+	return result, err
 }
 
-// learn is the second half of a look.
-func (r *room) learn(f *roomSeen) {
-	if f != nil {
-		r.changing.Lock()
-		defer r.changing.Unlock()
-		r.p.apply(nil, f)
-	}
+// isAnswer returns whether the cluster has said something about the room.
+func isAnswer(r parley.Result, err error) bool {
+	return err == nil && (r.Room != nil || r.Code == parley.CodeNoSuchUser)
 }
 
 func keysOf(names []string) map[string]bool {
@@ -136,13 +144,18 @@ func (g *Gateway) poll(r *room) {
 	conns := slices.Collect(maps.Keys(r.conns))
 	g.mu.RUnlock()
 	for i, c := range conns {
-		g.polls.Acquire(context.Background(), 1)         //nolint:errcheck // the context never ends
-		seen, _, _ := r.ask(c, question{presence: true}) // after an error, the next poll may succeed
-		g.polls.Release(1)
+		g.polls.Acquire(context.Background(), 1) //nolint:errcheck // the context never ends
+		f, err := r.beginLook(c, question{presence: true})
+		answered := err == nil && isAnswer(f.ask(c))
+		if g.polls.Release(1); !answered {
+			return // the next poll may succeed
+		}
 		if i == 0 {
 			time.Sleep(factDelay)
 		}
-		if r.learn(seen); seen == nil || seen.found != nil {
+		r.changing.Lock()
+		g.apply(nil, f)
+		if r.changing.Unlock(); f.found != nil {
 			return
 		}
 	}
@@ -152,7 +165,10 @@ func (g *Gateway) poll(r *room) {
 // folded name of the sender.
 func (c *conn) follow(to, from string, old bool) {
 	c.g.mu.RLock()
-	r := c.rooms[fold(to)]
+	r := c.rooms[to] // most names are their own key, and this runs for each member
+	if r == nil {
+		r = c.rooms[fold(to)]
+	}
 	known := r != nil && (old || r.isQuiet() || isMember(r.members[from]) && c.g.isHere(from))
 	c.g.mu.RUnlock()
 	switch {

@@ -248,15 +248,15 @@ func (p *picture) updateGuests(f *roomSeen) {
 		switch g := p.guests[key]; {
 		case p.users[key] != nil || !isMember(m):
 		case g == nil:
-			if f.present[key] && !p.hasJustLeft(key, f.asked) {
-				p.guests[key] = &guest{name: m.User, seen: f.asked}
+			if f.present[key] && !p.hasJustLeft(key, f.began) {
+				p.guests[key] = &guest{name: m.User, seen: f.began}
 				p.tellReturned(key, nil)
 			}
 		case f.present[key]:
-			g.seen, g.missing = f.asked, time.Time{}
+			g.seen, g.missing = f.began, time.Time{}
 		case len(f.present) >= maxShown: // the answer leaves some out
-		case g.missing.IsZero() || f.asked.Sub(g.missing) < guestAbsence:
-			g.missing = cmp.Or(g.missing, f.asked)
+		case g.missing.IsZero() || f.began.Sub(g.missing) < guestAbsence:
+			g.missing = cmp.Or(g.missing, f.began)
 			f.room.active.Store(true)
 		default:
 			p.dismiss(key)

@@ -26,7 +26,7 @@ type room struct {
 	key string // the folded name
 
 	// These are for look.go.
-	changing sync.Mutex  // held from a command to its fact, so that no look reports the change first
+	changing sync.Mutex  // held from a command or a question to its fact, so that facts are in order
 	active   atomic.Bool // the next poll comes soon
 	polling  sync.Once
 	checking sync.Mutex // held during checkSender
@@ -276,7 +276,8 @@ func (r *room) configure(now parley.RoomSettings, by string) {
 // roomSeen is what the cluster has answered to a look at a room.
 type roomSeen struct {
 	room    *room
-	asked   time.Time
+	began   time.Time                        // before the question who is here
+	asked   time.Time                        // before the question for the rest
 	asker   string                           // folded name
 	named   map[string]bool                  // by folded name: the users whom the answer does not leave out
 	found   *parley.Room                     // nil: the room is deleted, or hidden from the asker
@@ -285,10 +286,15 @@ type roomSeen struct {
 }
 
 func (f *roomSeen) change(p *picture) {
-	r := f.room
-	if f.asked.Before(r.asked) {
-		return
+	if !f.asked.Before(f.room.asked) {
+		f.update(f.room)
 	}
+	if f.present != nil {
+		p.updateGuests(f)
+	}
+}
+
+func (f *roomSeen) update(r *room) {
 	if f.found != nil {
 		if r.asked.IsZero() {
 			r.name = f.found.Name
@@ -297,6 +303,11 @@ func (f *roomSeen) change(p *picture) {
 		maps.DeleteFunc(r.told, func(_ string, at time.Time) bool { return at.Before(f.asked) })
 		if f.isNews("") {
 			r.configure(f.found.Settings, "")
+		}
+	}
+	for key, m := range f.members {
+		if m != r.members[key] && f.isNews(key) {
+			r.setRole(key, roleSet{User: m.User, Role: m.Role})
 		}
 	}
 	for key, m := range r.members {
@@ -308,14 +319,6 @@ func (f *roomSeen) change(p *picture) {
 			r.setRole(key, gone)
 		}
 	}
-	for key, m := range f.members {
-		if m != r.members[key] && f.isNews(key) {
-			r.setRole(key, roleSet{User: m.User, Role: m.Role})
-		}
-	}
-	if f.present != nil {
-		p.updateGuests(f)
-	}
 }
 
 // isNews returns whether the look knows better than the facts about a key of room.told.
@@ -326,12 +329,14 @@ func (f *roomSeen) covers(key string, m parley.RoomMembership) bool {
 	switch {
 	case key == f.asker:
 		return true
-	case f.found == nil:
+	case f.found == nil, !isMember(m) && !isMember(f.members[f.asker]): // only members see who is invited or banned
 		return false
-	case !isMember(m): // only members see who is invited or banned
-		return isMember(f.members[f.asker])
+	case len(f.members) < maxShown || f.named[key]:
+		return true
 	}
-	return len(f.members) < maxShown || f.named[key] || !f.room.p.isHere(key)
+	// The answer leaves users out. The picture needs those who are here, and those whom a running command concerns.
+	r := f.room
+	return !r.p.isHere(key) && (r.using == 0 || len(r.members) > 2*len(f.members))
 }
 
 // The rest of this file only reads the picture. picture.mu is held.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ergochat/irc-go/ircmsg"
@@ -144,4 +145,22 @@ func (s *script) duration(text string) time.Duration {
 		s.fatalf("%v", err)
 	}
 	return d
+}
+
+// TestCrowdComesBack: after a crash, many members of a large room connect at once. The cluster lists none of them
+// unless it is asked, and each must be in the room again.
+func TestCrowdComesBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := virtualScript(t)
+		s.clients = make(map[string]*client)
+		for _, s.at = range []string{"connect ann", "ann > JOIN #a", "ann << * 366 *", "program b fills #a 1100", "program c fills #a 30"} {
+			s.step(s.at)
+		}
+		for _, step := range []string{"open NAME", "NAME > NICK NAME", "NAME > USER u 0 * u", "NAME << :NAME!* JOIN #a"} {
+			for i := range 30 {
+				s.at = strings.ReplaceAll(step, "NAME", fmt.Sprint("c", i))
+				s.step(s.at)
+			}
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -212,6 +213,19 @@ func TestWatch(t *testing.T) {
 	ws.CloseNow()
 	resumed.CloseNow()
 	<-stopped
+}
+
+// TestIdlePage: a page needs one goroutine that owns its connection, and one that reads.
+func TestIdlePage(t *testing.T) {
+	w := newWorld(t, Config{})
+	w.call("CreateUser", `{"name":"ann"}`, 200, "")
+	w.call("Send", `{"to":"ann","body":"hello"}`, 200, "")
+	const pages = 16
+	before := runtime.NumGoroutine()
+	for range pages {
+		w.read(w.watch(`{"user":"ann"}`))
+	}
+	wait.Until(t, "two goroutines for each page", func() bool { return runtime.NumGoroutine() <= before+2*pages })
 }
 
 // TestWatchLines: curl gets the same messages as lines.
