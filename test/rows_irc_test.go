@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,9 +30,13 @@ func ircRows() []row {
 			passes: "each client gets exactly the lines that it must get", run: ircScripts,
 		},
 		{
-			name: "irc-clients", happens: "people talk with irssi, WeeChat, `parley chat` and the chat page; the nodes of the IRC clients are killed",
+			name: "irc-clients", happens: "people talk with irssi, WeeChat, HexChat, ERC, an Eggdrop, `parley chat` and the chat page; the nodes of the IRC clients are killed",
 			passes: "each screen has each message once; the screens are printed",
-			needs:  []need{needProgram("tmux"), needProgram("irssi"), needProgram("weechat"), needProgram("chromium")}, run: ircClients,
+			needs: []need{
+				needProgram("tmux"), needProgram("irssi"), needProgram("weechat"), needProgram("chromium"),
+				needProgram("hexchat"), needProgram("Xvfb"), needProgram("xdotool"), needProgram("emacs"), needProgram("eggdrop"),
+			},
+			run: ircClients,
 		},
 		{
 			name: "irc-crowd", happens: "10,000 IRC clients connect and are silent; then a node is killed, and 5,000 clients log in to another one at once, with tokens",
@@ -134,7 +140,7 @@ func ircClients(e *episode) {
 	lives := e.Nodes()[2]
 	dora := open(e.T, startBrowser(e.T), lives.Client)
 	dora.enter("dora")
-	screens := map[string]func() string{"dora": func() string { return strings.Join(dora.messages(), "\n") }}
+	people := map[string]speaker{"dora": {func(text string) { dora.typeLine(text) }, func() string { return strings.Join(dora.messages(), "\n") }}}
 	t.open("ann", "irssi")
 	t.open("ben", "weechat", "-r", "/set weechat.look.paste_max_lines -1") // else it asks whether quickly typed lines are meant
 	for name, client := range map[string]string{"ann": "irssi", "ben": "WeeChat"} {
@@ -150,7 +156,7 @@ func ircClients(e *episode) {
 				t.typeLine(name, line)
 			}
 		}
-		screens[name] = func() string { return t.screen(name) }
+		people[name] = t.speaker(name)
 	}
 	t.open("carla", program, "chat", "--servers", lives.Client)
 	for _, line := range []string{"create carla", "connect carla", "join #lobby"} {
@@ -158,21 +164,19 @@ func ircClients(e *episode) {
 	}
 	eventually(e.T, func() error { return wantText(t.screen("carla"), "joined #lobby") })
 	typed := regexp.MustCompile(`(?m)^carla@.*$`) // what carla types, after the prompt
-	screens["carla"] = func() string { return typed.ReplaceAllString(t.screen("carla"), "") }
+	people["carla"] = speaker{t.speaker("carla").say, func() string { return typed.ReplaceAllString(t.screen("carla"), "") }}
+	people["hanna"], people["eve"], people["egg"] = t.hexChat(), t.erc(), t.eggdrop()
 
 	var said []string
 	say := func(names ...string) {
 		for _, name := range names {
 			text := fmt.Sprintf("%s has message %d.", name, len(said)+1)
-			if said = append(said, text); name == "dora" {
-				dora.typeLine(text)
-			} else {
-				t.typeLine(name, text)
-			}
+			said = append(said, text)
+			people[name].say(text)
 		}
 		eventuallyFor(e.T, time.Minute, func() (err error) { // irssi and WeeChat wait 10 s before they connect again
-			for name, screen := range screens {
-				now := screen()
+			for name, p := range people {
+				now := p.screen()
 				for _, text := range said {
 					if n := strings.Count(now, text); n != 1 {
 						err = errors.Join(err, fmt.Errorf("%s sees %q %d times", name, text, n))
@@ -183,23 +187,33 @@ func ircClients(e *episode) {
 		})
 	}
 	defer func() {
-		for name, screen := range screens {
-			text := fmt.Sprintf("\n--- %s\n%s", name, blank.ReplaceAllString(screen(), "\n"))
+		for name, p := range people {
+			text := fmt.Sprintf("\n--- %s\n%s", name, blank.ReplaceAllString(p.screen(), "\n"))
 			if e.extra = append(e.extra, text); e.Failed() {
 				e.Log(text)
 			}
 		}
 	}()
-	say("ann", "ben", "carla", "dora")
+	everybody := slices.Sorted(maps.Keys(people))
+	say(everybody...)
 	for _, n := range e.Nodes()[:2] {
-		e.acknowledged("ann")
-		e.acknowledged("ben")
+		for _, name := range []string{"ann", "ben", "hanna", "eve", "egg"} {
+			e.acknowledged(name)
+		}
 		e.fault("kill", "%s", n.Name)
 		n.Kill()
 		say("carla", "dora", "carla", "dora")
-		say("ann", "ben", "carla", "dora")
+		say(everybody...)
 		e.begin(n)
 		e.whole()
+	}
+
+	// ERC does not split these lines. Eggdrop cuts them, and at least one in the middle of a letter.
+	for _, name := range []string{"eve", "egg"} {
+		for _, start := range []string{name + "-", name + "--"} {
+			people[name].say(start + strings.Repeat("語", 200))
+			eventually(e.T, func() error { return wantText(people["dora"].screen(), start+strings.Repeat("語", 100)) })
+		}
 	}
 }
 

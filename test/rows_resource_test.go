@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/coder/websocket"
+
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/local"
@@ -37,6 +39,11 @@ func resourceRows() []row {
 			name: "idle-and-slow-readers", happens: "5,000 readers are connected and get nothing; 500 get much and take nothing in",
 			passes: "no node has grown by more than 400 MiB; p99 of sending by others is stated",
 			needs:  []need{needDescriptors(8000)}, run: manyReaders,
+		},
+		{
+			name: "idle-pages", happens: "5,000 pages watch at one node, get a message, and are silent",
+			passes: "the node has grown by at most 35 KiB for each",
+			needs:  []need{needProc, needDescriptors(8000)}, run: idlePages,
 		},
 		{
 			name: "never-acknowledged", happens: "a reader is shown 120,000 messages, an hour's worth at 33 per second, and acknowledges none",
@@ -346,4 +353,32 @@ func dirSize(dir string) (size int64) {
 		return nil // files come and go
 	})
 	return size
+}
+
+func idlePages(e *episode) {
+	const pages, users = 5000, 250
+	e.start(setting{senders: -1})
+	setup, n := newClient(e.T, e.Servers()...).Session(), e.leader()
+	for i := range users {
+		must(e.T, setup, parley.CreateUser{Name: fmt.Sprint("page", i)})
+		must(e.T, setup, parley.Send{To: fmt.Sprint("page", i), Body: "hello"})
+	}
+	before := rss(e.T, n.PID())
+	for i := range pages {
+		ws, _, err := websocket.Dial(e.Context(), "ws://"+n.Client+"/watch", nil)
+		if err != nil {
+			e.Fatal(err)
+		}
+		defer ws.CloseNow()
+		err = ws.Write(e.Context(), websocket.MessageText, fmt.Appendf(nil, `{"user":"page%d"}`, i%users))
+		if _, frame, _ := ws.Read(e.Context()); !strings.Contains(string(frame), "hello") {
+			e.Fatalf("page %d got %q: %v", i, frame, err)
+		}
+		ws.CloseRead(e.Context()) // which answers pings
+	}
+	each := (rss(e.T, n.PID()) - before) / pages
+	e.extra = append(e.extra, fmt.Sprintf("an idle page costs %d KiB", each>>10))
+	if each > 35<<10 {
+		e.Errorf("an idle page costs %d bytes", each)
+	}
 }
