@@ -70,6 +70,7 @@ func (c *Client) findServer(ctx context.Context, current *link, n int) *link {
 		mode = wire.ModeAny
 	}
 	s := c.newSearcher(mode, current)
+	s.alone = alone
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.stop(cancel)
 	for ; ; n++ {
@@ -78,7 +79,7 @@ func (c *Client) findServer(ctx context.Context, current *link, n int) *link {
 			l = c.connectThrough(ctx, s.follower)
 		}
 		if l == nil && alone && ctx.Err() == nil && !errors.Is(err, errNoOther) { // the server will ask to search again
-			c.emit(Event{Kind: Retrying, Err: err, Wait: leaderRetry})
+			c.emit(Event{Kind: Retrying, Err: fmt.Errorf("%s has no majority: %w", current.node, err), Wait: leaderRetry})
 		}
 		if l != nil || current != nil || ctx.Err() != nil {
 			return l
@@ -112,6 +113,7 @@ type searcher struct {
 	c       *Client
 	mode    wire.Mode
 	current *link // the present connection, if another leader is wanted; may be nil
+	alone   bool  // its server has no leader
 
 	replies chan reply
 	pending map[string]bool // addresses with a pending attempt
@@ -229,7 +231,7 @@ func (s *searcher) startRound() {
 	defer s.c.mu.Unlock()
 	s.todo = s.c.addrs.targets()
 	s.tried = map[string]bool{"": true}
-	if s.current != nil {
+	if s.current != nil && !s.alone { // the address may be that of a balancer
 		s.tried[s.current.addr] = true
 	}
 }

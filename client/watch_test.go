@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -106,6 +108,23 @@ func TestWatchAtNodeWithoutLeader(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestLeavesNodeBehindBalancer: the only address of a client can lead to another node.
+func TestLeavesNodeBehindBalancer(t *testing.T) {
+	cl := newCluster(t, 3)
+	var behind atomic.Int32
+	c := open(t, Config{Servers: []string{"balancer:3000"}, Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if addr != "balancer:3000" {
+			return nil, errors.New("no route")
+		}
+		return new(net.Dialer).DialContext(ctx, network, cl.addrs(int(behind.Load()))[0])
+	}})
+	must(t, c.Session(), parley.CreateUser{Name: "bob"})
+	behind.Store(2)
+	cl.nodes[0].missing.Store(int64(5 * time.Second))
+	cl.lead(2)
+	eventually(t, "another node", func() bool { id, _ := c.Node(); return id == "n3" })
 }
 
 // The watch ends when its user is deleted. This is true even if another user gets the name

@@ -38,6 +38,8 @@ type listener struct {
 	drain bool
 	quiet bool
 	seen  bool // there was a connection
+
+	stuckUntil time.Time // until then, a failed search belongs to the outage that was reported
 }
 
 func newListenCmd(a *app) *cobra.Command {
@@ -152,10 +154,16 @@ func (l *listener) print(ctx context.Context, c *client.Client, user string, end
 func (l *listener) report(e client.Event) {
 	failover := l.seen
 	l.seen = l.seen || e.Kind == client.Connected
-	if l.quiet || !failover || e.Kind == client.Retrying {
-		return
+	switch {
+	case l.quiet || !failover:
+	case e.Kind != client.Retrying:
+		fmt.Fprintf(l.stderr, "parley: %s\n", visible(e.String()))
+	case e.Wait >= time.Second: // this is more than an election, and the connection may look sound
+		if e.Time.After(l.stuckUntil) {
+			fmt.Fprintf(l.stderr, "parley: %s; still trying\n", visible(e.Err.Error()))
+		}
+		l.stuckUntil = e.Time.Add(3 * e.Wait)
 	}
-	fmt.Fprintf(l.stderr, "parley: %s\n", visible(e.String()))
 }
 
 // mailbox returns the last unread message of a mailbox and the number of unread messages.

@@ -9,9 +9,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/account"
+	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport"
@@ -115,5 +117,17 @@ func TestSaid(t *testing.T) {
 		if got := said(parley.Message{From: "ann", To: "#ops", Body: "hi", Attributes: attributes}, visible); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
+	}
+}
+
+// TestListenSaysThatNobodyLeads: the watch stays without a majority, and listen says so once for each outage.
+func TestListenSaysThatNobodyLeads(t *testing.T) {
+	var said strings.Builder
+	l := &listener{app: &app{stderr: &said}, seen: true}
+	for _, second := range []int64{5, 10, 15, 100} {
+		l.report(client.Event{Kind: client.Retrying, Time: time.Unix(second, 0), Wait: 5 * time.Second, Err: parley.Errorf(parley.CodeNoQuorum, "nobody leads")})
+	}
+	if strings.Count(said.String(), "nobody leads; still trying\n") != 2 {
+		t.Errorf("two outages: %q", &said)
 	}
 }
