@@ -2,6 +2,7 @@
 # docs/operations.md says for each alert what to do.
 groups:
   - name: parley
+    interval: 15s
     rules:
       - alert: ParleyNoLeader
         expr: (max(parley_node_leads) or vector(0)) < 1
@@ -32,9 +33,11 @@ groups:
           summary: The node {{ $labels.peer }} is {{ $value }} log entries behind, and does not catch up.
           runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#node-lags
       - alert: ParleyDiskSlow
+        # The average of two minutes rises late, because it has many fast entries from before. So irate begins.
         # A disk that is busy for less than 2 s had one slow moment only.
         expr: >-
-          rate(parley_node_flush_seconds_sum[2m]) / rate(parley_node_flush_seconds_count[2m]) > 0.1
+          (irate(parley_node_flush_seconds_sum[2m]) / irate(parley_node_flush_seconds_count[2m]) > 0.1
+          or rate(parley_node_flush_seconds_sum[2m]) / rate(parley_node_flush_seconds_count[2m]) > 0.1)
           and increase(parley_node_flush_seconds_sum[2m]) > 2
         labels: {severity: warning}
         annotations:

@@ -38,13 +38,13 @@ tests:
       - {series: 'parley_connections_refused_total{instance="n1"}', values: 0+5x3000}
     promql_expr_test:
       - {expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 3000m, exp_samples: [{labels: '{}', value: 10}]}
-  - name: the disk becomes slow after an hour
+  - name: the disk becomes slow in minute 61
     interval: 15s
     input_series:
       - {series: 'parley_node_leads{instance="n1"}', values: 1x300}
       - {series: 'parley_backup_time_seconds{instance="n1"}', values: 1x300}
-      - {series: 'parley_node_flush_seconds_sum{instance="n1"}', values: 0+1x240 255+15x60}
-      - {series: 'parley_node_flush_seconds_count{instance="n1"}', values: 0+1000x240 240120+120x60}
+      - {series: 'parley_node_flush_seconds_sum{instance="n1"}', values: 0+1x244 259+15x60}
+      - {series: 'parley_node_flush_seconds_count{instance="n1"}', values: 0+1000x244 244120+120x60}
       - {series: 'parley_node_flush_seconds_sum{instance="n2"}', values: 0x240 1x60} # one slow moment
       - {series: 'parley_node_flush_seconds_count{instance="n2"}', values: 0x240 2x60}
     alert_rule_test:
