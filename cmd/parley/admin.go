@@ -125,7 +125,8 @@ func (r *adminRemote) noAnswer(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("only root and the node's user can use %s", r.socket)
 	}
-	return parley.Errorf(parley.CodeNoQuorum, "no node answers at %s: name the file %s in the data directory of a running node with --admin-socket",
+	return parley.Errorf(parley.CodeNoQuorum, "no node answers at %s: name the file %s in the data directory of a running node with --admin-socket, "+
+		"or the node's config file with --config; sudo keeps PARLEY_CONFIG only with -E",
 		r.socket, server.AdminSocketName)
 }
 

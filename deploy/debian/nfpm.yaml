@@ -16,6 +16,8 @@ contents:
   - {dst: /etc/parley/certs, type: dir, file_info: {mode: 0755}}
   - {src: deploy/prometheus/alerts.yml, dst: /usr/share/parley/alerts.yml, file_info: {mode: 0644}}
   - {src: deploy/prometheus/dashboard.json, dst: /usr/share/parley/dashboard.json, file_info: {mode: 0644}}
+  # Warnings of the nodes name this page, and the web may be out of reach then.
+  - {src: docs/operations.md, dst: /usr/share/doc/parley/docs/operations.md, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/parley/copyright, file_info: {mode: 0644}}
 scripts:
   postinstall: deploy/debian/postinst
