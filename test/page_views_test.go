@@ -30,7 +30,7 @@ func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
 	p.do(chromedp.WaitVisible(chromedp.CSS("#nodes:not(:empty)")))
 	p.checkView("enter")
 	size, err := chromedp.Run(p.tab, chromedp.Evaluate[[]int](pageSize))
-	if err != nil || size[0] > 13 || size[1] > 170_000 {
+	if err != nil || size[0] > 14 || size[1] > 170_000 {
 		t.Errorf("the page needs %d requests and %d bytes, %v", size[0], size[1], err)
 	}
 	p.enter("Mara")

@@ -160,8 +160,8 @@ func (d day) list() {
 func (d day) limit() {
 	d.newRoom("limit")
 	d.do(script(`text.value = 'ä '.repeat(21845)`), chromedp.KeyEvent("xy"))
-	d.sees("#limit", "has 65,537 bytes, and a message can have 65,536")
-	d.do(click(".send"), chromedp.KeyEvent(kb.Backspace), click(".send"))
+	d.sees("#limit", "has 65,537 bytes, and a message can have 65,536. It will be sent as a file")
+	d.do(chromedp.KeyEvent(kb.Backspace), click(".send"))
 	d.wantMessages(strings.Repeat("ä ", 21845) + "x")
 }
 

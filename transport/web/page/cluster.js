@@ -50,9 +50,35 @@ async function post(address, method, request, header, timeout) {
     signal: AbortSignal.any([address === serving ? left.signal : null, AbortSignal.timeout(timeout)].filter(Boolean)),
   });
   const answer = parse(await response.text());
-  if (response.ok) return answer;
+  return response.ok ? answer : refuse(answer);
+}
+
+function refuse(answer) {
   if (answer.reason && !retryable.has(answer.reason)) throw new Refusal(answer);
   throw Object.assign(new Error(answer.message), { certain: answer.applied === 'no' });
+}
+
+// transfer is a call that sends or gets a file. It can take any time, as long as bytes move.
+export function transfer(path, { body, signal, progress }) {
+  let full = 0;
+  return call('', {}, { async attempt(address) {
+    const request = new XMLHttpRequest(), abort = () => request.abort(); // fetch tells no progress
+    let still = setTimeout(abort, 20_000);
+    request.open(body ? 'POST' : 'GET', `${address}/files${path}`);
+    request.setRequestHeader('Authorization', login.authorization || basic(login.user, ''));
+    request.responseType = 'blob';
+    (body ? request.upload : request).onprogress = event => {
+      clearTimeout(still);
+      still = setTimeout(abort, 20_000);
+      progress(event);
+    };
+    if (signal) signal.onabort = abort;
+    if (!signal?.aborted) await new Promise(resolve => { request.onloadend = resolve; request.send(body); });
+    if (signal?.aborted) throw new Refusal({ message: 'you have canceled it' });
+    if (request.status >= 200 && request.status < 300) return request.response;
+    const answer = parse(await request.response.text());
+    refuse(/disk/.test(answer.message) && ++full < addresses.length ? {} : answer); // another node may have space
+  } });
 }
 
 // call asks until the cluster answers. failed is called with the error of each attempt that got
@@ -60,7 +86,7 @@ async function post(address, method, request, header, timeout) {
 //
 // A browser has six connections to a node, for all its tabs. Without a majority, calls would
 // occupy them all, so they wait here.
-export async function call(method, request = {}, { header = login.authorization, failed = () => {} } = {}) {
+export async function call(method, request = {}, { header = login.authorization, failed = () => {}, attempt = post } = {}) {
   for (let attempts = 0, address = serving; ; attempts++) {
     while (cluster.alone) {
       await pause(6);
@@ -68,7 +94,7 @@ export async function call(method, request = {}, { header = login.authorization,
     }
     const slow = setTimeout(check, 1000);
     try {
-      const answer = await post(address, method, request, header, 10_000);
+      const answer = await attempt(address, method, request, header, 10_000);
       serve(address);
       return answer;
     } catch (error) {

@@ -149,6 +149,7 @@ async function logOut() {
   save('login', null);
   // Without a majority, the token stays valid, but nobody has it any more.
   if (login.tokenId) await callOnce('RevokeToken', { user: login.user, tokenId: login.tokenId }).catch(() => {});
+  indexedDB.deleteDatabase('parley');
   await forgetAll();
   location.replace('/');
 }
@@ -267,7 +268,7 @@ for (const event of ['pointerdown', 'keydown']) addEventListener(event, () => re
 let offered = false;
 
 function notify(message) {
-  const { id, to } = message, from = author(message) || 'Somebody', body = bare(message.body);
+  const { id, to } = message, from = author(message) || 'Somebody', body = bare(message);
   try {
     const title = isRoom(to ?? '') && to !== message.from ? `${from} in ${to}` : from;
     new Notification(title, { body, tag: id }).onclick = () => { // one for all tabs

@@ -322,7 +322,7 @@ export const sigil = name => isRoom(name) ? make('i', { className: 'sigil' }, '#
 
 // line returns a message as one line, for lists.
 export function line(message) {
-  const { kind, from, to } = message, body = bare(message.body);
+  const { kind, from, to } = message, body = bare(message);
   const who = isMe(from) ? 'You' : isRoom(to ?? '') ? author(message) : '';
   if (kind === 'redacted' || kind === 'redaction') return `${who || from} took a message back`;
   if (kind === 'action') return `${from} ${body}`.slice(0, 200);

@@ -2,9 +2,10 @@
 
 import { had, keep } from './away.js';
 import { call, login } from './cluster.js';
+import { showFile } from './files.js';
 import { address, author, callsMe, create, isMe, isRoom, isStranger, join, known, loaded, partner, read } from './rooms.js';
 import { $, bare, button, day, fill, icon, isLog, list, make, rich, soon, time } from './text.js';
-import { answer, drop, edit, outbox, prefill, send } from './write.js';
+import { answer, cancelUpload, drop, edit, outbox, prefill, send } from './write.js';
 
 const log = $('.log'), newest = $('#newest');
 
@@ -329,13 +330,14 @@ function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
       kind !== 'action' && make('b', { className: 'who' }, make('bdi', {}, from), attributes?.name && make('bdi', {}, ` (${attributes.name})`)),
       make('div', { className: 'text' },
         attributes?.re && make('a', { className: 're', href: address(talk.name, attributes.re) },
-          icon('re'), make('span', { className: 'sr' }, 'Answer to '), answered ? [make('b', {}, author(answered)), ' ', bare(answered.body) || 'a message that was taken back'] : 'an earlier message'),
+          icon('re'), make('span', { className: 'sr' }, 'Answer to '), answered ? [make('b', {}, author(answered)), ' ', bare(answered) || 'a message that was taken back'] : 'an earlier message'),
         folded(message, words({ ...message, body: (waiting || message).body })),
+        showFile(message, talk.name), message.held && button('Cancel', cancelUpload, 'cancel'),
         attributes?.edited && firstText(message),
         attributes?.urgent && urgent(message, confirmations),
         failed && make('p', { className: 'wrong' }, failed, ' ',
-          make('button', { type: 'button', onclick: () => { drop(message); send({ to: message.to, body: message.body, kind, attributes }); } }, 'Send again'), ' ',
-          !kind && button('Change', () => { drop(message); prefill(message.body); }), ' ',
+          make('button', { type: 'button', onclick: () => { drop(message, true); send({ ...message, failed: '', unsure: false }); } }, 'Send again'), ' ',
+          !kind && !message.held && button('Change', () => { drop(message); prefill(message.body); }), ' ',
           make('button', { type: 'button', onclick: () => drop(message) }, 'Remove')),
         counts.length > 0 && make('ul', { className: 'marks', ariaLabel: 'Reactions' }, counts.map(([emoji, n, pressed]) =>
           make('li', {}, make('button', { type: 'button', ariaPressed: pressed, ariaLabel: `${reactions[emoji] ?? emoji}, ${n}${pressed ? ', with yours' : ''}`, onclick: () => react(message, emoji) },

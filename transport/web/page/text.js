@@ -34,6 +34,10 @@ export const submits = act => event => {
   return act(Object.fromEntries(new FormData(event.target)));
 };
 
+// size and withFile are parley.FormatSize and NameFile.
+export const size = (n, [unit, ...more] = ['B', 'KB', 'MB', 'GB']) => n >= 999.5 ? size(n / 1000, more) : `${+(+n).toFixed(n < 10 ? 1 : 0)} ${unit}`;
+const withFile = ({ body = '', attributes: a }) => a?.file ? `${body && body + ' '}[file ${a['file-name']}, ${size(a['file-size'])}]` : body;
+
 export function icon(name) {
   const svg = document.createElementNS('http://www.w3.org/2000/svg', 'svg');
   const use = document.createElementNS('http://www.w3.org/2000/svg', 'use');
@@ -190,7 +194,7 @@ function inline(text, budget) {
 }
 
 // bare returns the beginning of a text without its marks, for lists and notifications.
-export const bare = (text = '') => rich(text.slice(0, 500), () => {}).flatMap(block => block.matches('p') ? block : [...block.children]).map(line => line.textContent).join(' ');
+export const bare = message => rich(withFile(message).slice(0, 500), () => {}).flatMap(block => block.matches('p') ? block : [...block.children]).map(line => line.textContent).join(' ');
 
 // Copying gives the text as it was typed. A part of code stays without its marks, for the shell.
 addEventListener('copy', event => {
@@ -221,9 +225,10 @@ export function markdown(title, messages) {
   const escape = (text = '') => text.replace(lineEnd, ' ').replace(/[\\`*_~<&[\]]/g, '\\$&');
   const sender = ({ from = '(anonymous)', attributes: { name } = {} }) => escape(!name ? from : from[0] === '#' ? `(program) ${name.trim()}` : `${from} (${name})`);
   const when = ({ time }) => time.slice(time.startsWith(day) ? 11 : 0, 19).replace('T', ' ');
-  const quote = ({ kind, body = '' }, indent = '') => {
-    if (kind === 'confirm') return '';
-    if (kind === 'action') body = '/me ' + body;
+  const quote = (message, indent = '') => {
+    if (message.kind === 'confirm') return '';
+    let body = withFile(message);
+    if (message.kind === 'action') body = '/me ' + body;
     const fence = /<[^ \t\n\f\r]|!\[|\]:|\]\((?!http)/.test(body) && ['``', ...body.match(/`+/g) ?? []].sort().at(-1) + '`';
     return body && (fence ? `${fence}\n${body}\n${fence}` : body).split(lineEnd).map(line => `\n${indent}> ${line}`).join(fence ? '' : '  ');
   };

@@ -6,8 +6,9 @@
 
 import { alerting } from './away.js';
 import { call, login, Refusal } from './cluster.js';
+import { hold, picture, release, upload } from './files.js';
 import { address, author, choose, create, has, isMe, isRoom, join, leave, loaded, look, named, namesAfter, setRole, setTopic } from './rooms.js';
-import { $, bare, button, capital, complete, list, load, make, save } from './text.js';
+import { $, bare, button, capital, complete, list, load, make, save, size } from './text.js';
 
 // The messages that the log does not show yet, the oldest first. Each one has the fields of a
 // message. A majority has it when it has an id. If it was not sent, failed says why.
@@ -19,7 +20,7 @@ let last = Date.now(); // number in the session; before that, none that another 
 let sending = false;
 
 const key = ({ session, sequence }) => `out.${session}.${String(sequence).padStart(9, '0')}`;
-const keep = entry => save(key(entry), { ...entry, unsure: true }); // whoever reads it cannot know
+const keep = entry => save(key(entry), { ...entry, unsure: true, uploads: 9 }); // whoever reads it cannot know
 const forget = entry => save(key(entry), null);
 
 // openOutbox goes on with what an earlier page could not send. It calls onchange whenever the
@@ -41,7 +42,8 @@ export function send(message) {
   deliverAll();
 }
 
-export function drop(entry) {
+export function drop(entry, again) {
+  if (!again) release(entry);
   forget(entry);
   outbox = outbox.filter(other => other !== entry);
   changed();
@@ -50,12 +52,15 @@ export function drop(entry) {
 // logged takes note of a message in the log, which can be faster than the answer.
 export function logged({ id, from, to, body = '' }) {
   const next = outbox.find(waits);
-  if (next && isMe(from) && next.to === to && next.body === body) next.logged = id;
+  if (next && !uploads(next) && isMe(from) && next.to === to && next.body === body) next.logged = id;
   outbox = outbox.filter(entry => !entry.id || entry.id > id);
   showWriters(writers.filter(name => name !== from));
 }
 
 const waits = entry => !entry.id && !entry.failed;
+const uploads = entry => waits(entry) && entry.held && !entry.attributes?.file;
+let uploading;
+export const cancelUpload = () => uploading.abort();
 
 async function deliverAll() {
   if (sending || !session) return;
@@ -66,12 +71,18 @@ async function deliverAll() {
 }
 
 async function deliver(entry) {
-  const { from, to, body, kind, attributes, session, sequence } = entry;
+  const { from, to, body, kind, session, sequence } = entry;
   const once = { sessionId: session, sequence, answered: sequence - 1 };
   try {
+    if (uploads(entry)) {
+      uploading = new AbortController();
+      entry.attributes = { ...entry.attributes, file: await upload(entry, uploading.signal) };
+      keep(entry);
+    }
     const failed = error => { entry.unsure ||= !error.certain; };
-    const { messageId } = await call('Send', { from, to, body, kind, attributes, once }, { failed });
+    const { messageId } = await call('Send', { from, to, body, kind, attributes: entry.attributes, once }, { failed });
     forget(entry);
+    release(entry);
     entry.id = messageId;
     if (entry.logged === messageId) drop(entry);
     else entry.logged = null; // that was the same text from another tab
@@ -86,6 +97,15 @@ async function refused(entry, { reason, message }) {
   if (reason === 'REPLY_FORGOTTEN') return drop(entry); // another tab has got the answer
   if (reason === 'UNAUTHENTICATED') return new Promise(() => {}); // the next login goes on
   if (reason === 'SESSION_OVER' && !entry.unsure) return renumber();
+  if (reason === 'UPLOAD_AGAIN') {
+    delete entry.attributes.file;
+    entry.uploads = (entry.uploads ?? 0) + 1;
+  }
+  if (reason === 'UPLOAD_AGAIN' && entry.uploads < 3) { // only in its first tab, with a number of its own
+    const { sessionId } = await call('OpenSession');
+    forget(entry);
+    return keep(Object.assign(entry, { session: sessionId, sequence: 1, unsure: false }));
+  }
   // The node refuses who has left a room without asking for the answer to an earlier attempt.
   const unknown = entry.unsure && ['SESSION_OVER', 'PERMISSION_DENIED'].includes(reason);
   entry.failed = unknown ? 'This may have been delivered.' : `Not sent: ${message}.`;
@@ -113,6 +133,7 @@ export function writeTo(name) {
   to = name;
   answer(null);
   setUrgent(false);
+  attach([]);
   showWriters([]);
   loaded.then(askWriters); // a new user must have joined the room
   field.value = load('draft.' + to) ?? '';
@@ -127,7 +148,7 @@ export function answer(message) {
   [answered, edited] = [message, null];
   $('#answer').hidden = !message;
   if (!message) return;
-  $('#answer .re').replaceChildren(make('b', {}, author(message)), ' ', bare(message.body));
+  $('#answer .re').replaceChildren(make('b', {}, author(message)), ' ', bare(message));
   field.focus();
 }
 
@@ -222,21 +243,20 @@ export function prefill(text) {
   typed();
 }
 
-let maxBody = Infinity;
+let maxBody = Infinity, maxFile = Infinity;
 loaded.then(async () => {
-  maxBody = (await call('GetPolicy')).maxBodyBytes;
+  ({ maxBodyBytes: maxBody, maxFileBytes: maxFile = 0 } = await call('GetPolicy'));
+  $('#attach').hidden = !maxFile;
   typed();
 });
 
-// tooLong returns why the text in the field cannot be sent, or ''.
-function tooLong() {
-  const { length } = new TextEncoder().encode(field.value.trim());
-  return length > maxBody ? `This text has ${length.toLocaleString('en')} bytes, and a message can have ${maxBody.toLocaleString('en')}. Shorten it, or send it in parts.` : '';
-}
+const bytes = () => new TextEncoder().encode(field.value.trim()).length;
+const overLimit = () => bytes() > maxBody ? `This text has ${bytes().toLocaleString('en')} bytes, and a message can have ${maxBody.toLocaleString('en')}. ` : '';
+const tooLong = () => overLimit() && (edited || bytes() > maxFile || /^\/[a-z]+\s/.test(field.value)); // also for a file
 
 async function submit() {
   const text = field.value.trim(), [, name, words] = /^\/([a-z]+)(?:\s+([^]*))?$/.exec(text) ?? [];
-  if (!text || tooLong()) return;
+  if (!text && (edited || !attached().length) || tooLong()) return;
   if (edited) {
     if (text !== edited.body) send({ to, kind: 'edit', body: text, attributes: { re: edited.id } });
     return answer(null);
@@ -248,7 +268,7 @@ async function submit() {
   askWriters(); // tells that the user writes no longer
   try {
     if (name) await commands[name][2](words ?? '');
-    else say({ body: text.replace(/^\/\//, '/') });
+    else sayAll(text.replace(/^\/\//, '/'));
   } catch (refusal) {
     hint(`${capital(refusal.message)}.`);
     field.value ||= text;
@@ -264,8 +284,48 @@ function typed() {
     field.style.height = 'auto';
     field.style.height = field.scrollHeight + 'px';
   }
-  $('#limit').textContent = tooLong();
+  $('#limit').textContent = overLimit() && overLimit() + (tooLong() ? 'Shorten it, or send it in parts.' : 'It will be sent as a file.');
 }
+
+/* Files that go with the next message */
+
+const drafts = new Map(), attached = () => drafts.get(to) ?? [];
+
+function attach(files, others = attached()) {
+  const large = files.find(file => file.size > maxFile);
+  if (large) hint(maxFile ? `${large.name} has ${size(large.size)}, and a file can have ${size(maxFile)}.` : 'Files are turned off.');
+  drafts.set(to, [...others, ...files.filter(file => file.size <= maxFile)]);
+  $('#attached').replaceChildren(...attached().map(file => {
+    const view = button(`${file.name} ×`, () => attach([], attached().filter(other => other !== file)), 'file');
+    picture(file, '').then(img => view.prepend(img));
+    return Object.assign(view, { title: 'Remove' });
+  }));
+  if (files.length) field.focus();
+}
+
+// sayAll sends a message for each file. A text that is too long becomes one, too.
+function sayAll(body) {
+  const text = new File([body], 'text.txt', { type: 'text/plain' }), files = attached();
+  if (text.size > maxBody) {
+    files.unshift(text);
+    body = body.slice(0, Math.min(600, maxBody / 4)).split('\n', 6).join('\n').toWellFormed() + ' …';
+  }
+  if (!files.length) say({ body });
+  files.forEach((file, i) => say({ body: i ? '' : body, ...hold(file) }));
+  attach([], []);
+}
+
+for (const name of ['paste', 'drop', 'dragover']) addEventListener(name, event => {
+  const data = event.clipboardData ?? event.dataTransfer;
+  if (!data.types.includes('Files') || data.types.includes('text/rtf')) return; // office programs add a picture of their text
+  event.preventDefault();
+  if (to && data.files.length) attach([...data.files]);
+});
+$('#attach').addEventListener('click', () => $('#files').click());
+$('#files').addEventListener('change', ({ target }) => {
+  attach([...target.files]);
+  target.value = '';
+});
 
 /* Who else writes */
 

@@ -1,0 +1,125 @@
+package test
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/chromedp/cdproto/network"
+	"github.com/chromedp/chromedp"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+)
+
+// graph is a script for a picture of 1200 × 600 pixels. Its noise makes it larger than two parts.
+const graph = `await (() => {
+  const canvas = new OffscreenCanvas(1200, 600), pen = canvas.getContext('2d'), noise = pen.createImageData(1200, 600);
+  noise.data.forEach((_, i) => { noise.data[i] = 255 - 40 * Math.random(); });
+  pen.putImageData(noise, 0, 0);
+  for (let x = 0; x <= 1200; x += 10) pen.lineTo(x, (x > 800 ? 150 : 450) + 60 * Math.random());
+  pen.lineWidth = 4;
+  pen.stroke();
+  return canvas.convertToBlob();
+})()`
+
+// give pastes or drops a file, whose content is a script, and sends it with a text.
+func (p person) give(how, name, content, text string) {
+	p.t.Helper()
+	event := map[string]string{"paste": "ClipboardEvent", "drop": "DragEvent"}[how]
+	p.do(script(fmt.Sprintf(`void (async () => {
+  const data = new DataTransfer();
+  data.items.add(new File([%s], %q, { type: 'image/png' }));
+  document.querySelector('#text').dispatchEvent(new %s(%q, { clipboardData: data, dataTransfer: data, bubbles: true, cancelable: true }));
+})()`, content, name, event, how)))
+	p.sees("#attached", name)
+	p.typeLine(text)
+}
+
+// limitUploads lets a tab send so many bytes a second; -1 is no limit.
+func (p person) limitUploads(rate float64) {
+	p.t.Helper()
+	limit := network.EmulateNetworkConditionsByRuleParams{MatchedNetworkConditions: []*network.Conditions{{DownloadThroughput: -1, UploadThroughput: rate}}}
+	if _, err := chromedp.Call(p.tab, network.EmulateNetworkConditionsByRule, limit); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+func TestPageFiles(t *testing.T) {
+	t.Parallel()
+	browser, c := startBrowser(t), startCluster(t, 3)
+	dying := leader(t, c)
+	ann, ben := open(t, browser, dying.Client), open(t, browser, others(c, dying)[0].Client)
+	ann.enter("Ann")
+	ben.enter("Ben")
+	wantPictures := func(p person, n int) {
+		t.Helper()
+		p.do(chromedp.WaitVisible(chromedp.CSS(fmt.Sprintf("#log :nth-child(%d of .msg:not(.sending):has(.file img))", n))))
+	}
+
+	// A picture that waits survives a reload.
+	ann.limitUploads(100_000)
+	ann.give("drop", "dropped.png", graph, "")
+	ann.do(chromedp.WaitVisible(chromedp.CSS(".sending .file:has(img) progress[value]")), chromedp.Reload())
+	ann.limitUploads(-1)
+	wantPictures(ann, 1)
+	wantPictures(ben, 1)
+
+	// The node dies in the middle of an upload. The message keeps its place.
+	dying = ann.node(c)
+	ann.limitUploads(100_000)
+	ann.give("paste", "pasted.png", graph, "look at p99")
+	ann.typeLine("afterwards")
+	eventually(t, func() error {
+		if parts, _ := filepath.Glob(dying.Data + "/*/files/*.part"); len(parts) == 0 {
+			return fmt.Errorf("%s has no part of the upload", dying.Name)
+		}
+		return nil
+	})
+	dying.Kill()
+	ann.limitUploads(-1)
+	wantPictures(ben, 2)
+	ben.sees("#log .msg:last-child", "afterwards")
+	ben.sees("#log .msg:nth-last-child(2)", "look at p99pasted.png")
+	ben.do(click("#log .msg:nth-last-child(2) .file"), chromedp.WaitVisible(chromedp.CSS(".full img")))
+	ben.checkView("picture")
+	ben.do(click(".full button"))
+
+	// HTML is no picture, and a long text becomes a file.
+	ann.give("drop", "cat.png", "'"+htmlFile+"'", "")
+	ben.sees("#log .msg:last-child", "cat.png 31 B · text/html")
+	ann.do(script(`document.querySelector('#text').value = 'disk full\n'.repeat(9000) + 'the end'`), click(".send"))
+	ben.sees("#log .msg:last-child", "text.txt 90 KB")
+	ben.checkView("files")
+	ben.do(click("#log .msg:last-child .file"))
+	ben.sees(".full pre", "the end")
+
+	// The page removes a place as the command line does.
+	s := newClient(t, c.Servers()...).Session()
+	must(t, s, parley.CreateUser{Name: "Cy"})
+	must(t, s, parley.SetRole{Room: "#lobby", By: "Cy", Role: parley.RoomMember})
+	cy := newClientOf(t, client.Config{Servers: c.Servers(), Credentials: client.Static(parley.Credentials{User: "Cy"})})
+	for _, format := range []string{"jpg", "png", "webp", "tif"} {
+		photo, _ := os.ReadFile("../internal/photo/testdata/place." + format)
+		want, _ := os.ReadFile("../internal/photo/testdata/without." + format)
+		ann.give("paste", "photo."+format, fmt.Sprintf("Uint8Array.from(atob(%q), c => c.charCodeAt())", base64.StdEncoding.EncodeToString(photo)), "")
+		ann.sees("#log .msg:last-child:not(.sending)", "photo."+format)
+		var got bytes.Buffer
+		r, err := parley.Ask(t.Context(), cy, parley.History{Of: "#lobby", By: "Cy", Limit: 1})
+		if err != nil || cy.Download(t.Context(), "#lobby", r.Messages[0].ID, &got) != nil || len(want) == 0 || !bytes.Equal(got.Bytes(), want) {
+			t.Errorf("%s: %q, %v", format, got.Bytes(), err)
+		}
+	}
+
+	// An upload can be canceled, and sent again.
+	ann.limitUploads(10_000)
+	ann.give("paste", "slow.png", graph, "")
+	ann.do(chromedp.WaitVisible(chromedp.CSS(".sending progress")), click(".sending .cancel"))
+	ann.sees(".sending .wrong", "Not sent")
+	ann.limitUploads(-1)
+	ann.do(click(".sending .wrong button"))
+	ben.sees("#log .msg:last-child", "slow.png")
+}
