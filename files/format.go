@@ -11,6 +11,8 @@ import (
 	"os"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/disk"
 )
@@ -40,8 +42,10 @@ type writer struct {
 	sums []byte
 }
 
-// write writes the file and its preview.
-func (w *writer) write(r io.Reader) error {
+// write writes the file and its preview. Each part is synced while the next one arrives.
+func (w *writer) write(r io.Reader) (err error) {
+	var syncing errgroup.Group
+	defer func() { err = cmp.Or(err, syncing.Wait()) }()
 	block := blocks.Get().(*[blockSize]byte)
 	defer blocks.Put(block)
 	for {
@@ -55,9 +59,11 @@ func (w *writer) write(r io.Reader) error {
 		w.sums = binary.BigEndian.AppendUint32(w.sums, crc32.Checksum(block[:n], castagnoli))
 		if w.size += int64(n); w.size%partSize == 0 {
 			w.onPart(w.size)
-			if err := w.s.flush(w.path); err != nil {
+			if err := syncing.Wait(); err != nil {
 				return err
 			}
+			old := w.size - 8*partSize // the voters have still to get the newer parts
+			syncing.Go(func() error { return w.s.flushPart(w.path, old) })
 		}
 	}
 }

@@ -119,6 +119,14 @@ func (p *pending) recount() {
 	}
 }
 
+// arrives returns whether parts of an upload are still coming.
+func (p *pending) arrives(id parley.FileID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	u := p.uploads[id]
+	return u != nil && !u.whole && time.Since(u.touched) < 2*headStart
+}
+
 // forget forgets an upload. It returns false if the upload is unknown, or somebody writes to it.
 func (p *pending) forget(id parley.FileID) bool {
 	p.mu.Lock()

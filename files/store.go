@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -108,10 +109,23 @@ func (s *store) flush(path string) error {
 	})
 }
 
+// flushPart syncs a large file while it grows. Its first bytes leave the kernel's cache, where they would
+// replace the state. To use the same memory again is also a quarter faster.
+func (s *store) flushPart(path string, uncached int64) error {
+	if err := s.flush(path); err != nil || uncached <= 0 {
+		return err
+	}
+	return s.use(path, os.O_RDONLY, func(f *os.File) error {
+		disk.Uncache(f, uncached)
+		return nil
+	})
+}
+
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // writeAt writes a piece of a file. Only the first piece makes the file, so it has no holes.
 func (s *store) writeAt(path string, b []byte, at int64) error {
+	defer runtime.Gosched() // otherwise the goroutines of messages wait for milliseconds
 	flags := os.O_WRONLY
 	if at == 0 {
 		flags |= os.O_CREATE

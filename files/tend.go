@@ -120,7 +120,7 @@ func (k *Keeper) copyLacking(ctx context.Context) {
 		if ctx.Err() != nil || time.Since(pace.began) > copyTurn {
 			return
 		}
-		if _, found := c.holder(i); !found || k.cfg.Space() < f.Bytes() {
+		if _, found := c.holder(i); !found || k.pending.arrives(f.ID) || k.store.has(f.ID) || k.cfg.Space() < f.Bytes() {
 			continue
 		}
 		var err error

@@ -29,6 +29,7 @@ type upload struct {
 	id      parley.FileID
 	owner   parley.Incarnation
 	pending *pendingUpload
+	ahead   chan struct{} // has a token for each voter that gets the file first
 
 	size  int64  // of what the client has sent
 	start []byte // of that, for the type
@@ -56,20 +57,22 @@ func (k *Keeper) Upload(ctx context.Context, from parley.Upload) (f parley.File,
 	servers, _ := k.cfg.State.Servers()
 	voters := votersOf(servers)
 	others := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return s.ID == k.cfg.Server })
+	need := majority(voters) - (len(voters) - len(others)) // of the others
+	u.ahead = make(chan struct{}, need)
 	sending, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	answers := askAll(others, func(s raft.Server) (int64, error) { return u.send(sending, s) })
 
 	f, err = u.receive()
 	var sent []answer[int64]
-	for have := len(voters) - len(others); err == nil && have < majority(voters); {
-		if have+len(others)-len(sent) < majority(voters) {
+	for err == nil && need > 0 {
+		if len(others)-len(sent) < need {
 			err = noMajority(sent)
 			break
 		}
 		select {
 		case a := <-answers:
 			if sent = append(sent, a); a.err == nil {
-				have++
+				need--
 			}
 		case <-ctx.Done():
 			err = noMajority(sent)
@@ -208,8 +211,24 @@ func (u *upload) send(ctx context.Context, to raft.Server) (at int64, err error)
 		if _, err := u.k.ask(context.WithoutCancel(ctx), to, c, io.NewSectionReader(u, c.At, c.Bytes)); err != nil || c.last() {
 			return at, err
 		}
+		if c.At == 0 {
+			defer u.awaitTurn()()
+		}
 	}
 	return at, ctx.Err()
+}
+
+// headStart is for how long only a majority gets a large file: those who were quickest with its first part.
+// They have the network for themselves, and the others have their disks for the log.
+const headStart = 500 * time.Millisecond
+
+func (u *upload) awaitTurn() (done func()) {
+	select {
+	case u.ahead <- struct{}{}:
+		return func() { <-u.ahead }
+	case <-time.After(headStart):
+		return func() {}
+	}
 }
 
 func (c *call) last() bool { return c.File.Hash != parley.FileHash{} }
@@ -259,7 +278,7 @@ func (k *Keeper) put(c call, body io.Reader) (err error) {
 	if c.last() {
 		return k.explain(k.store.commit(path, c.File))
 	}
-	return k.explain(k.store.flush(path))
+	return k.explain(k.store.flushPart(path, end))
 }
 
 // drop deletes an upload that has failed. No message can name it, because the client never got its ID.

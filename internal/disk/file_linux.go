@@ -20,6 +20,11 @@ func Allocate(f *os.File, size int64) error {
 // its times, which would cost a second write.
 func SyncData(f *os.File) error { return onDescriptor(f, unix.Fdatasync) }
 
+// Uncache tells the kernel that nobody will soon read the first n bytes of a file.
+func Uncache(f *os.File, n int64) {
+	_ = onDescriptor(f, func(fd int) error { return unix.Fadvise(fd, 0, n, unix.FADV_DONTNEED) }) // it is only advice
+}
+
 // onDescriptor runs a system call on a file, again if a signal interrupts it.
 func onDescriptor(f *os.File, call func(fd int) error) error {
 	c, err := f.SyscallConn()

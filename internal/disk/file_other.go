@@ -11,3 +11,6 @@ func Allocate(f *os.File, size int64) error { return f.Truncate(size) }
 func SyncData(f *os.File) error { return f.Sync() }
 
 func willNeed(address, size uintptr) {}
+
+// Uncache has no effect on this system.
+func Uncache(*os.File, int64) {}
