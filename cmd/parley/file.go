@@ -18,29 +18,33 @@ import (
 	"github.com/parley-chat/parley/internal/photo"
 )
 
-// sendFile sends a message with a file. --timeout does not count while the bytes are sent.
-func (q *question) sendFile(cmd *cobra.Command, path string, m parley.Send) error {
-	content, name, err := q.readFile(path)
-	if err != nil {
-		return q.withJSON(q.json, err)
+// draft is a message, and perhaps its file.
+type draft struct {
+	parley.Send
+	name    string // "": it has none
+	content []byte
+}
+
+// send sends a message. ctx has --timeout, which does not count while a file is uploaded.
+func (q *question) send(ctx context.Context, cmd *cobra.Command, c *client.Client, s session, m draft) (parley.Result, error) {
+	if m.name == "" {
+		return s.Do(ctx, m.Send)
 	}
-	return q.askAsUser(cmd, func(ctx context.Context, c *client.Client, s session) error {
-		if _, err := parley.Ask(ctx, c, parley.GetPolicy{}); err != nil { // its error says best why no node answers
-			return err
+	if r, err := parley.Ask(ctx, c, parley.GetPolicy{}); err != nil { // its error says best why no node answers
+		return r, parley.NotSent(err)
+	}
+	for try := 1; ; try++ {
+		f, err := c.Upload(cmd.Context(), m.name, m.content)
+		if err != nil {
+			return parley.Result{}, parley.NotSent(err)
 		}
-		for try := 1; ; try++ {
-			f, err := c.Upload(cmd.Context(), name, content)
-			if err != nil {
-				return parley.NotSent(err)
-			}
-			m.Attributes = m.Attributes.With(map[string]string{parley.AttrFile: f.ID.String()})
-			ctx, cancel := q.limit(cmd.Context(), c)
-			r, err := s.Do(ctx, m)
-			if cancel(); r.Code != parley.CodeUploadAgain || try == 3 {
-				return q.answer(err, map[string]any{"to": m.To, "id": r.Message, "file": f}, "sent to %s with %s", visible(m.To), visible(f.String()))
-			}
+		m.Attributes = m.Attributes.With(map[string]string{parley.AttrFile: f.ID.String()})
+		ctx, cancel := q.limit(cmd.Context(), c)
+		r, err := s.Do(ctx, m.Send)
+		if cancel(); r.Code != parley.CodeUploadAgain || try == 3 {
+			return r, err
 		}
-	})
+	}
 }
 
 // readFile returns what is sent of a file, or of standard input.

@@ -207,34 +207,36 @@ and 4 without one.`,
 		Example: "  parley send '#ops' 'db-1 is down' --urgent --wait 5m || parley send boss 'nobody answers' --urgent",
 		Args:    atLeast("the user's name, or " + aRoom + ","),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			words := args[1:]
-			if cmd.Flags().Changed("file") && len(words) == 0 {
+			words, hasFile := args[1:], cmd.Flags().Changed("file")
+			if hasFile && len(words) == 0 {
 				words = []string{""}
 			}
 			text, err := textToSend(a.stdin, words)
 			if err != nil {
 				return err
 			}
-			if cmd.Flags().Changed("file") {
+			m := draft{Send: parley.Send{From: cmp.Or(from, q.login.user), To: args[0], Body: text}}
+			if hasFile {
 				q.login.user = cmp.Or(q.login.user, from) // a file belongs to a user
-				return q.sendFile(cmd, file, parley.Send{From: q.login.user, To: args[0], Body: text})
-			}
-			if strings.TrimSpace(text) == "" {
+				if m.content, m.name, err = a.readFile(file); err != nil {
+					return q.withJSON(q.json, err)
+				}
+			} else if strings.TrimSpace(text) == "" {
 				return usagef("parley send: the text is empty, so nothing was sent")
 			}
 			switch {
 			case wait < 0 || wait > 0 && !urgent:
 				return usagef("--wait needs --urgent, and a time such as 5m")
 			case urgent:
-				return q.sendUrgent(cmd, args[0], text, wait)
+				return q.sendUrgent(cmd, m, wait)
 			}
-			if from == "" && strings.HasPrefix(args[0], "#") { // anybody can send to a user
+			if hasFile || from == "" && strings.HasPrefix(args[0], "#") { // anybody can send to a user
 				if err := q.needUser(); err != nil {
 					return err
 				}
 			}
-			return q.ask(cmd, nil, func(ctx context.Context, _ *client.Client, s session) error {
-				res, err := s.Do(ctx, parley.Send{From: cmp.Or(from, q.login.user), To: args[0], Body: text})
+			return q.ask(cmd, nil, func(ctx context.Context, c *client.Client, s session) error {
+				res, err := q.send(ctx, cmd, c, s, m)
 				return q.answer(err, map[string]any{"to": args[0], "id": res.Message}, "sent to %s", visible(args[0]))
 			})
 		},

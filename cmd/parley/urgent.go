@@ -13,9 +13,11 @@ import (
 )
 
 // sendUrgent sends an urgent message, and waits so long for its confirmation.
-func (q *question) sendUrgent(cmd *cobra.Command, to, text string, wait time.Duration) error {
+func (q *question) sendUrgent(cmd *cobra.Command, m draft, wait time.Duration) error {
+	to := m.To
 	return q.about(cmd, func(ctx context.Context, user string, c *client.Client, s session) error {
-		sent, err := s.Do(ctx, parley.Send{From: user, To: to, Body: text, Attributes: parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})})
+		m.From, m.Attributes = user, parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})
+		sent, err := q.send(ctx, cmd, c, s, m)
 		out := map[string]any{"to": to, "id": sent.Message}
 		if err == nil {
 			q.warnIfAlertsAreOff(ctx, c)
