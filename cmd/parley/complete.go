@@ -58,7 +58,34 @@ func (r *remote) completeName(cmd *cobra.Command, kinds, prefix string) []string
 		return nil
 	}
 	defer c.Close()
-	return slices.DeleteFunc(namesAfter(cmd.Context(), c, r.login.user, kinds, strings.TrimLeft(prefix, `'"\`)), shellSyntax.MatchString)
+	prefix = strings.TrimLeft(prefix, `'"`)
+	names := slices.DeleteFunc(namesAfter(cmd.Context(), c, r.login.user, kinds, prefix), shellSyntax.MatchString)
+	for i, n := range names { // shells drop what begins in another case
+		if typed := prefix + n[min(len(prefix), len(n)):]; name.Same(typed, n) {
+			names[i] = typed
+		}
+	}
+	return names
+}
+
+// completeInQuotes adds to cobra's script for bash. That script fails at an open quote, and rooms need quotes.
+func completeInQuotes(root *cobra.Command) {
+	root.InitDefaultCompletionCmd()
+	bash, _, _ := root.Find([]string{"completion", "bash"})
+	bash.PostRun = func(cmd *cobra.Command, _ []string) {
+		cmd.Print(`
+__parley_in_quotes() {
+    local words
+    read -ra words <<<"${COMP_LINE:0:COMP_POINT}"
+    if [[ ${COMP_WORDS[COMP_CWORD]} == [\'\"]* ]]; then
+        COMPREPLY=($("$1" __completeNoDesc "${words[@]:1}" 2>/dev/null | grep -v '^:'))
+    else
+        __start_parley "$@"
+    fi
+}
+complete -o default -F __parley_in_quotes parley
+`)
+	}
 }
 
 // maxChoices is how many names a chat shows after Tab.

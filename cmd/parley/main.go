@@ -47,6 +47,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
+	completeInQuotes(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	var quiet *quietError
 	if err != nil && !errors.As(err, &quiet) {
