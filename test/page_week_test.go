@@ -132,7 +132,8 @@ func (d day) browse() {
 	must(d.t, d.others, parley.CreateRoom{Name: "#closed", By: "Jonas", Settings: parley.RoomSettings{InviteOnly: true}})
 	d.do(click("#browse"))
 	d.sees("#found li:first-child", "1 member · At ten")
-	d.checkView("browse", toList)
+	d.checkView("browse", toList, script(`start.hidePopover()`), click("#add"))
+	d.do(script(`start.hidePopover()`))
 	d.do(click("#found a"), click(".outside .go"))
 	d.writesTo("#coffee")
 }
