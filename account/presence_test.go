@@ -44,6 +44,18 @@ func TestPresenceOfOthers(t *testing.T) {
 	}
 }
 
+// TestStrangersStartNoSearch: a refusal after the search would tell by its time whether a user has a word.
+func TestStrangersStartNoSearch(t *testing.T) {
+	fake := parleytest.NewFake()
+	defer fake.Close()
+	told := &queries{Cluster: fake}
+	parley.Do(t.Context(), fake, parley.Request{Command: parley.StoreUser{Name: "ann", Verifier: "hashed"}}) //nolint:errcheck // the refusal shows it
+	r, err := quick(Config{Cluster: told}).Anonymous("10.0.0.9").Get(t.Context(), parley.Search{By: "ann"})
+	if err != nil || r.Code != parley.CodeUnauthenticated || told.last != nil {
+		t.Errorf("%+v, %v, and the cluster got %v", r, err, told.last)
+	}
+}
+
 // queries remembers the last query.
 type queries struct {
 	Cluster

@@ -16,6 +16,7 @@ import (
 
 // Markdown writes the messages of one conversation, with times in UTC. The messages are as they were sent,
 // the oldest first. Edits and reactions stand below their message, or alone if that is not among the messages.
+// The chat page writes the same document; see markdown in its text.js.
 //
 // visible is called with each line of the document, and returns it as a terminal may get it.
 func Markdown(w io.Writer, title string, messages []parley.Message, visible func(string) string) error {
