@@ -12,6 +12,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/disk"
+	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/name"
 )
 
@@ -60,7 +61,9 @@ func (f *FSM) search(q parley.Search, limit time.Duration) parley.Result {
 	if r.Code != parley.CodeOK {
 		return r
 	}
+	var others fair.Yielder
 	for size := 0; s.before > s.floor; {
+		others.Yield()
 		if step := f.query(s.scanRecent, s.scanStored); step.Code != parley.CodeOK {
 			return step
 		}

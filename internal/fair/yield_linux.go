@@ -1,0 +1,5 @@
+package fair
+
+import "syscall"
+
+func yieldThread() { syscall.Syscall(syscall.SYS_SCHED_YIELD, 0, 0, 0) } //nolint:errcheck // it cannot fail
