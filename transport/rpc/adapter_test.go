@@ -99,6 +99,8 @@ func callFor(r parley.Request) (method string, in, out proto.Message) {
 		return parleyv1.ChatService_SetRoom_FullMethodName, &parleyv1.SetRoomRequest{Name: c.Name, By: c.By, Settings: toSettings(c.Settings), Once: once}, &parleyv1.SetRoomResponse{}
 	case parley.DeleteRoom:
 		return parleyv1.ChatService_DeleteRoom_FullMethodName, &parleyv1.DeleteRoomRequest{Name: c.Name, By: c.By, Once: once}, &parleyv1.DeleteRoomResponse{}
+	case parley.SetProfile:
+		return parleyv1.ChatService_SetProfile_FullMethodName, &parleyv1.SetProfileRequest{User: c.User, Key: c.Item, Value: c.Value, Once: once}, &parleyv1.SetProfileResponse{}
 	case parley.SetRole:
 		return parleyv1.ChatService_SetRole_FullMethodName, &parleyv1.SetRoleRequest{Room: c.Room, By: c.By, User: c.User, Role: parleyv1.RoomRole(c.Role), Once: once}, &parleyv1.SetRoleResponse{}
 	}
@@ -152,12 +154,27 @@ func (a *adapter) Get(ctx context.Context, q parley.Query) (result parley.Result
 		}
 	case parley.Rooms:
 		var out *parleyv1.ListRoomsResponse
-		out, err = a.stub.ListRooms(ctx, &parleyv1.ListRoomsRequest{Pattern: q.Pattern, By: q.By})
+		out, err = a.stub.ListRooms(ctx, &parleyv1.ListRoomsRequest{Pattern: q.Pattern, By: q.By, Summaries: q.Summaries})
 		result.Names = out.GetNames()
+		for _, r := range out.GetRooms() {
+			result.Rooms = append(result.Rooms, parley.RoomSummary{Name: r.GetName(), Settings: fromSettings(r.GetSettings()), Members: r.GetMembers()})
+		}
+	case parley.GetProfile:
+		var out *parleyv1.GetProfileResponse
+		out, err = a.stub.GetProfile(ctx, &parleyv1.GetProfileRequest{User: q.User})
+		result.Profile = &parley.Profile{Items: out.GetItems(), Rooms: out.GetRooms()}
+	case parley.Search:
+		var out *parleyv1.SearchResponse
+		out, err = a.stub.Search(ctx, &parleyv1.SearchRequest{Query: "from:" + q.From, By: q.By, Before: fromMessageID(q.Before)})
+		result.Last, _ = parseMessageID(out.GetNextBefore())
+		result.More = result.Last != 0
+		for _, m := range out.GetMessages() {
+			result.Messages = append(result.Messages, fromMessage(m))
+		}
 	case parley.ShowRoom:
 		var out *parleyv1.GetRoomResponse
 		if out, err = a.stub.GetRoom(ctx, &parleyv1.GetRoomRequest{Name: q.Name, By: q.By}); err == nil {
-			result.Room = &parley.Room{Name: out.GetName(), Settings: fromSettings(out.GetSettings()), Messages: out.GetMessages(), Bytes: out.GetBytes()}
+			result.Room = &parley.Room{Name: out.GetName(), Settings: fromSettings(out.GetSettings()), Messages: out.GetMessages(), Bytes: out.GetBytes(), Removed: out.GetRemoved()}
 			for _, m := range out.GetMembers() {
 				result.Room.Members = append(result.Room.Members, parley.RoomMembership{User: m.GetUser(), Role: parley.RoomRole(m.GetRole())})
 			}
