@@ -161,8 +161,7 @@ async function start(entered = false) {
   $('#me').textContent = login.user;
   route();
   try {
-    await Promise.all([openOutbox(draw), loadProfile()]);
-    const last = await loadRooms();
+    const [, last] = await Promise.all([loadProfile(), loadRooms(), openOutbox(draw)]);
     if (entered) await join('#lobby').catch(() => create('#lobby')).catch(() => {}); // some may not
     for (const message of (await loadMail()).filter(message => !known(partner(message)))) {
       arrived(message);
