@@ -233,7 +233,7 @@ func (s *search) scan(pos uint64, h *head, text []byte) bool {
 // matches decides about a candidate, as the history shows it.
 func (s *search) matches(m parley.Message) bool {
 	switch m.Attributes.Kind() {
-	case parley.KindReaction, parley.KindRedaction, parley.KindRedacted:
+	case parley.KindReaction, parley.KindConfirm, parley.KindRedaction, parley.KindRedacted:
 		return false
 	}
 	ofHook := isRoom(m.From) && bytes.Equal(s.fold([]byte(m.Attributes.Get(parley.AttrName))), s.sender)
