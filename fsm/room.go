@@ -620,7 +620,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	}
 	f.mu.RUnlock() // nobody must wait while 100,000 names are sorted
 	byName := func(a, b parley.RoomMembership) int { return strings.Compare(a.User, b.User) }
-	if len(out.Members) > maxShown {
+	if most := maxShown + len(q.Also); len(out.Members) > most {
 		named := map[string]bool{by: true}
 		for _, user := range q.Also {
 			named[name.Key(user)] = true
@@ -632,7 +632,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 			return int(parley.RoomOwner - m.Role)
 		}
 		slices.SortFunc(out.Members, func(a, b parley.RoomMembership) int { return cmp.Or(rank(a)-rank(b), byName(a, b)) })
-		out.Members = out.Members[:min(len(out.Members), maxShown+len(q.Also))]
+		out.Members = out.Members[:most]
 	}
 	slices.SortFunc(out.Members, byName)
 	f.mu.RLock()

@@ -39,7 +39,11 @@ func (s *Server) sweep() {
 		received, unsent int
 	}
 	found := make(map[net.Conn]buffered)
+	done, part := 0, max(128, len(conns)/8)
 	for nc := range conns {
+		if done++; done%part == 0 { // all at once would delay a message to a large room by half
+			time.Sleep(15 * time.Millisecond)
+		}
 		if tcp, ok := TCPConn(nc); ok {
 			if received, unsent := kernelBytes(tcp); received+unsent > 0 {
 				found[nc] = buffered{tcp, received, unsent}

@@ -55,22 +55,33 @@ func Watch(ctx context.Context, svc parley.Service, user string, after parley.Me
 type Watches struct {
 	Log *slog.Logger
 
-	mu    sync.Mutex
-	queue []func()
-	spare bool // a goroutine has started, and has taken nothing from the queue yet
+	mu          sync.Mutex
+	first, last *turn // a queue that needs no allocations, so a large room causes no garbage
+	spare       bool  // a goroutine has started, and has taken nothing from the queue yet
 }
 
-func (w *Watches) add(turn func()) {
+// turn is a watch in the queue. It is there at most once.
+type turn struct {
+	run  func()
+	next *turn
+}
+
+func (w *Watches) add(t *turn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.queue = append(w.queue, turn)
+	if w.first == nil {
+		w.first = t
+	} else {
+		w.last.next = t
+	}
+	w.last = t
 	w.keepSpare()
 }
 
 // keepSpare makes sure that the queue does not wait for a watch that blocks. The spare goroutine runs only when
 // a processor is free. mu is held.
 func (w *Watches) keepSpare() {
-	if len(w.queue) > 0 && !w.spare {
+	if w.first != nil && !w.spare {
 		w.spare = true
 		go w.run()
 	}
@@ -78,12 +89,12 @@ func (w *Watches) keepSpare() {
 
 func (w *Watches) run() {
 	w.mu.Lock()
-	for w.spare = false; len(w.queue) > 0; w.mu.Lock() {
-		turn := w.queue[0]
-		w.queue[0], w.queue = nil, w.queue[1:]
+	for w.spare = false; w.first != nil; w.mu.Lock() {
+		t := w.first
+		w.first, t.next = t.next, nil
 		w.keepSpare()
 		w.mu.Unlock()
-		turn()
+		t.run()
 	}
 	w.mu.Unlock()
 }
@@ -119,8 +130,9 @@ func (w *Watches) Subscribe(ctx context.Context, svc parley.Service, user string
 			flush()
 		}
 	}
+	t := &turn{run: showAll}
 	go func() {
-		next = parley.Subscribe(ctx, svc, user, after, func() { w.add(showAll) })
+		next = parley.Subscribe(ctx, svc, user, after, func() { w.add(t) })
 		showAll()
 	}()
 }

@@ -90,7 +90,8 @@ type watcher struct {
 	ready func()
 
 	mu      sync.Mutex
-	events  []*fsm.Event // shared with other watchers
+	events  []*fsm.Event  // shared with other watchers
+	one     [1]*fsm.Event // the memory of events, as long as the watcher keeps up
 	bytes   int64
 	page    int64 // bytes that the watcher has read from the mailbox
 	gone    bool
@@ -320,7 +321,7 @@ func (w *watcher) hold(page int64) {
 // drop empties the queue. mu is held.
 func (w *watcher) drop() {
 	w.hub.queued.Add(-w.bytes)
-	w.events, w.bytes = nil, 0
+	w.events, w.one[0], w.bytes = nil, nil, 0
 }
 
 // offer queues an event, or reports that the queue has just overflowed.
@@ -336,6 +337,9 @@ func (w *watcher) offer(e *fsm.Event) bool {
 		w.drop()
 		w.missed = true
 	default:
+		if w.events == nil {
+			w.events = w.one[:0]
+		}
 		w.events = append(w.events, e)
 		w.bytes += size
 		w.hub.queued.Add(size)
@@ -387,7 +391,7 @@ func (w *watcher) take() (e *fsm.Event, missed bool, over error) {
 		w.hub.queued.Add(-eventSize(e))
 	}
 	if len(w.events) == 0 {
-		w.events = nil // frees the memory of an idle watch
+		w.events, w.one[0] = nil, nil // frees the memory of an idle watch
 	}
 	w.waiting = e == nil && !missed && w.over == nil
 	return e, missed, w.over

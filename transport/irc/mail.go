@@ -3,6 +3,7 @@ package irc
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"time"
@@ -207,8 +208,10 @@ func (m *mail) schedulePing() {
 		return
 	}
 	m.c.g.mu.RLock()
-	delay := max(ackDelay, time.Duration(m.c.g.conns)*time.Second/ackRate, m.pings.take(pingBurst, pingRate))
+	turn := time.Duration(m.c.g.conns) * time.Second / ackRate
 	m.c.g.mu.RUnlock()
+	turn += rand.N(turn/2 + 1) // jitter, because the members of a room get a message at the same time
+	delay := max(ackDelay, turn, m.pings.take(pingBurst, pingRate))
 	m.timer = time.AfterFunc(delay, m.ping)
 }
 

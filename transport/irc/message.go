@@ -141,7 +141,7 @@ func (c *conn) say(send parley.Send, mine sent) (parley.Result, error) {
 		return r, err
 	}
 	mine.id, mine.label = r.Message, strings.Clone(mine.label) // without the rest of its line
-	if m.sent = append(m.sent, mine); len(m.sent) > 100 { // the cluster keeps no talks, so the watch does not bring them
+	if m.sent = append(m.sent, mine); len(m.sent) > 100 {      // the cluster keeps no talks, so the watch does not bring them
 		m.sent = m.sent[1:]
 	}
 	c.g.apply(c, spoke{send.To, r.Message})

@@ -158,7 +158,9 @@ func (r *room) setRole(key string, f roleSet) {
 	if was.Role == now.Role || len(r.conns) == 0 {
 		return
 	}
-	r.active.Store(true)
+	if r.p.by == nil { // more may follow there, or come in the wrong order
+		r.active.Store(true)
+	}
 	mode := func(signs, param string) {
 		r.tellAbout(f, !r.isQuiet(), r.lineBy(f.By, "MODE", r.name, signs, param))
 	}
