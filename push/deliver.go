@@ -14,9 +14,10 @@ import (
 
 // Each push service has limits of its own, so a slow one delays no other.
 const (
-	// perStep is how many attempts begin in a step. They are spread over it, so that they never keep a
-	// processor from messages for long.
-	perStep     = 250
+	// Many alerts are spread evenly over some steps, so that they take little from messages at any time.
+	spreadOver  = 8
+	minPerStep  = 100
+	maxPerStep  = 400
 	maxInFlight = 500 // retries leave a half to first attempts
 )
 
@@ -52,18 +53,31 @@ type ring struct {
 // startDeliveries starts attempts, as far as the limits of their services allow.
 func (t *term) startDeliveries(ctx context.Context, keys string) {
 	maps.DeleteFunc(t.told, func(_ ring, at time.Time) bool { return !at.IsZero() && t.now.Sub(at) > 2*ringEvery })
-	started := make(map[string]int)
-	for _, a := range t.dueAttempts() {
+	due, started := t.dueAttempts(), make(map[string]int)
+	t.setPace(due)
+	for _, a := range due {
 		switch at, known := t.told[a.ring]; {
 		case !at.IsZero():
 			t.remove(a.key)
-		case known, started[a.service] == perStep, t.inFlight[a.service] >= maxInFlight:
+		case known, started[a.service] == t.pace[a.service], t.inFlight[a.service] >= maxInFlight:
 		case a.note.failures > 0 && t.inFlight[a.service] >= maxInFlight/2:
 		default:
-			t.start(ctx, a, keys, time.Duration(started[a.service])*stepEvery/perStep)
+			t.start(ctx, a, keys, time.Duration(started[a.service])*stepEvery/time.Duration(t.pace[a.service]))
 			started[a.service]++
 		}
 	}
+}
+
+// setPace chooses how many attempts each service gets in a step. That number does not fall while attempts wait.
+func (t *term) setPace(due []*attempt) {
+	pace := make(map[string]int)
+	for _, a := range due {
+		pace[a.service]++
+	}
+	for service, waiting := range pace {
+		pace[service] = min(max(minPerStep, t.pace[service], waiting/spreadOver+1), maxPerStep)
+	}
+	t.pace = pace
 }
 
 // dueAttempts returns the attempts that can begin, in a fair order. Each user has one turn before any user has two, and

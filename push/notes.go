@@ -103,7 +103,7 @@ func (ns *notes) haveSpace(user string, urgent bool) bool {
 }
 
 // perCommand is how many notes one command stores. Messages wait for the entry that has it.
-const perCommand = 256
+const perCommand = 2048
 
 // save stores the changes of a step, if there are any. The leader can crash between two commands. So deliveries
 // come before the pauses and rounds which say that they exist, and the position comes last.
@@ -122,13 +122,15 @@ func (t *term) save(upTo parley.MessageID, gone []fsm.Gone) error {
 	}
 	clear(t.changed)
 	var commands []fsm.Progress
-	for part := range slices.Chunk(gone, perCommand/16) {
+	for part := range slices.Chunk(gone, perCommand/32) {
 		commands = append(commands, fsm.Progress{Gone: part})
 	}
 	for part := range slices.Chunk(append(deliveries, others...), perCommand) {
 		commands = append(commands, fsm.Progress{Notes: part})
 	}
-	if upTo != 0 {
+	if len(commands) > 0 {
+		commands[len(commands)-1].UpTo = upTo
+	} else if upTo != 0 {
 		commands = append(commands, fsm.Progress{UpTo: upTo})
 	}
 	for _, p := range commands {

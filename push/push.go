@@ -77,6 +77,7 @@ type term struct {
 
 	running  sync.WaitGroup
 	inFlight map[string]int     // attempts, for each service
+	pace     map[string]int     // see setPace
 	told     map[ring]time.Time // when; zero while the attempt runs
 	mu       sync.Mutex
 	results  []*attempt
