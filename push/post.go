@@ -112,13 +112,10 @@ func (s *Sender) compose(a *attempt) (*Alert, error) {
 	} else if m == nil || a.note.Round > 0 || m.ID <= l.Read || s.isQuiet(&l) {
 		return nil, err
 	}
-	if !policy.PushText {
-		m.Body, m.Attributes = "", m.Attributes.With(map[string]string{parley.AttrFile: ""}) // the name of a file says much, too
-	}
-	return describe(&l, m, a.note), err
+	return describe(&l, m, a.note, policy.PushText), err
 }
 
-func describe(l *fsm.Listener, m *parley.Message, n *note) *Alert {
+func describe(l *fsm.Listener, m *parley.Message, n *note, withText bool) *Alert {
 	a := &Alert{Tag: m.ID, Title: cmp.Or(m.From, "Somebody"), Conversation: cmp.Or(l.Room, m.From), Urgent: n.Round > 0, Renotify: n.Round > 1}
 	if l.Room != "" {
 		if m.From == l.Room {
@@ -129,8 +126,11 @@ func describe(l *fsm.Listener, m *parley.Message, n *note) *Alert {
 	if a.Body = "A new message"; a.Urgent {
 		a.Title, a.Body = "Urgent: "+a.Title, "A message waits for a confirmation"
 	}
-	m.Body = fmt.Sprintf("%.*s", 10*maxText, m.Body) // marks in a long text take long
-	if a.Body = cmp.Or(oneLine(markup.Plain(m), maxText), a.Body); n.More > 0 {
+	if withText {
+		m.Body = fmt.Sprintf("%.*s", 10*maxText, m.Body) // marks in a long text take long
+		a.Body = cmp.Or(oneLine(markup.Plain(m), maxText), a.Body)
+	}
+	if n.More > 0 {
 		a.Body += fmt.Sprintf(" (and %d more)", n.More)
 	}
 	return a

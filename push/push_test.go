@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
 )
 
 const urgent = "urgent=true"
@@ -73,6 +74,15 @@ func TestWhatRings(t *testing.T) {
 				w.want(70)
 			})
 		})
+	}
+}
+
+func TestNameOfFileCountsAsText(t *testing.T) {
+	m := parley.Message{Attributes: parley.MakeAttributes(map[string]string{parley.AttrFile: parley.File{}.ID.String(), parley.AttrFileName: "layoffs.pdf"})}
+	for _, withText := range []bool{false, true} {
+		if a := describe(&fsm.Listener{}, &m, &note{}, withText); strings.Contains(a.Body, "layoffs") != withText {
+			t.Errorf("with text: %v; the alert says %q", withText, a.Body)
+		}
 	}
 }
 
