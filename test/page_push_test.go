@@ -51,8 +51,10 @@ func TestPushToChromium(t *testing.T) {
 
 	// The tab is closed. The notification comes, and its button works although the page's node is dead.
 	home.Kill()
-	id := must(t, bob, parley.Send{To: "#lobby", Body: "db-1 is down", Attributes: "urgent=true\n"}).Message
 	worker := person{t, browser}.worker()
+	worker.until(noteShown)
+	id := must(t, bob, parley.Send{To: "#lobby", Body: "db-1 is down", Attributes: "urgent=true\n"}).Message
+	worker.until(fmt.Sprintf(`shown.has("%v")`, id))
 	shown := fmt.Sprintf("%v,Urgent: Bob in #lobby,db-1 is down,Confirm", id)
 	worker.until(fmt.Sprintf(`registration.getNotifications().then(([n]) => (self.notification = n) && [n.tag, n.title, n.body, n.actions[0].title] == %q)`, shown))
 	t.Log("registration.getNotifications():", shown)
@@ -75,7 +77,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.do(chromedp.Reload()) // or a minute later
 	ann.until(`import('/away.js').then(away => away.alertsHere())`)
 	id = must(t, bob, parley.Send{To: "Ann", Body: "and now?", Attributes: "urgent=true\n"}).Message
-	worker.until(fmt.Sprintf(`registration.getNotifications({ tag: '%v' }).then(all => all.length)`, id))
+	worker.until(fmt.Sprintf(`shown.has("%v")`, id))
 
 	// Without any node, the page shows what it had, and keeps what is typed.
 	ann.sees(".list .row", "Bob")
@@ -96,6 +98,11 @@ func TestPushToChromium(t *testing.T) {
 	ann.until(`!enter.hidden && Object.keys(localStorage).every(key => key === 'parley.nodes')`) // the entrance asks for the nodes again
 	ann.until(`Promise.all([caches.keys(), navigator.serviceWorker.getRegistrations()]).then(all => !all.flat().length)`)
 }
+
+// noteShown collects the tags of the notifications that are shown. So getNotifications is not called while Chromium
+// is still showing one.
+const noteShown = `(self.shown = new Set(), registration.showNotification = (title, options) =>
+	ServiceWorkerRegistration.prototype.showNotification.call(registration, title, options).then(() => shown.add(options.tag)))`
 
 // worker waits until the service worker runs, and returns it like a tab.
 func (p person) worker() (w person) {

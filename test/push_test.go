@@ -166,7 +166,7 @@ func TestPushToThousand(t *testing.T) {
 	due := time.Now().Add(10 * time.Second)
 	must(t, p.session, parley.Send{From: "caller", To: "#ops", Body: "@all"})
 	calm := p99(func() bool { return time.Since(due) > 0 })
-	busy := p99(func() bool { return len(p.Alerts()) >= len(users) || time.Since(due) > patience })
+	busy := p99(func() bool { return p.Count() >= len(users) || time.Since(due) > patience })
 	took, told := time.Since(due), make(map[string]bool)
 	for _, a := range p.Alerts() {
 		told[a.Device] = true

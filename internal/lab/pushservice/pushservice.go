@@ -34,6 +34,7 @@ type Service struct {
 	t       testing.TB
 	mu      sync.Mutex
 	devices map[string]device // by name
+	taken   []func() Alert    // each checks and decrypts a request
 	got     []Alert
 }
 
@@ -72,7 +73,18 @@ func (s *Service) Subscribe(origin, name, serverKey string) string {
 func (s *Service) Alerts() []Alert {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for _, open := range s.taken[len(s.got):] {
+		s.got = append(s.got, open())
+	}
 	return slices.Clip(s.got)
+}
+
+// Count returns the number of alerts so far. Only Alerts checks and decrypts them. A real service and its devices do
+// that on other machines, so it must not count in a measurement.
+func (s *Service) Count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.taken)
 }
 
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -85,15 +97,15 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
 		return
 	}
-	text, err := d.decrypt(body)
-	if err = cmp.Or(checkHeaders(r), d.checkSignature(r.Header.Get("Authorization")), err, json.Unmarshal(text, &a)); err != nil {
-		s.t.Errorf("push to %s: %v", a.Device, err)
-		w.WriteHeader(http.StatusBadRequest)
-		return
-	}
 	s.mu.Lock()
-	s.got = append(s.got, a)
-	s.mu.Unlock()
+	defer s.mu.Unlock()
+	s.taken = append(s.taken, func() Alert {
+		text, err := d.decrypt(body)
+		if err = cmp.Or(checkHeaders(r), d.checkSignature(r.Header.Get("Authorization")), err, json.Unmarshal(text, &a)); err != nil {
+			s.t.Errorf("push to %s: %v", a.Device, err)
+		}
+		return a
+	})
 	w.WriteHeader(http.StatusCreated)
 }
 
