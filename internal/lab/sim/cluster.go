@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/internal/lab/check"
+	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/node"
 )
 
@@ -28,6 +29,9 @@ type Cluster struct {
 	flushes  *flushes // nil: they cannot be watched
 	trailing uint64   // node.Config.TrailingLogs
 	wrong    string   // the host whose clock is wrong
+
+	upload  chan struct{} // makes the load send a file now; may be nil
+	flipped bool          // a fault has changed a bit on a disk
 
 	mu       sync.Mutex
 	hosts    map[string]*host
@@ -176,7 +180,8 @@ func (c *Cluster) PowerLoss(rng *rand.Rand, report bool, names ...string) bool {
 	if disks == nil {
 		return false
 	}
-	if rng.IntN(3) == 0 { // during a checkpoint
+	pause.Notify(c.upload) // otherwise the power is seldom lost during an upload
+	if rng.IntN(3) == 0 {  // during a checkpoint
 		for _, name := range names {
 			n := c.node(name)
 			c.ending.Go(func() { n.Digest() })

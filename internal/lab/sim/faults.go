@@ -321,6 +321,7 @@ func (s *injector) damage(rng *rand.Rand, name string) (repair func()) {
 	}
 	s.dataLost = true
 	s.c.Crash(name, true)
+	s.c.flipped = true
 	where, err := flip(rng, s.c.dirOf(name))
 	if err != nil {
 		s.c.problem("%v", err)

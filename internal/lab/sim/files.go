@@ -9,7 +9,6 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/lab/check"
-	"github.com/parley-chat/parley/internal/pause"
 )
 
 // uploader is the user who sends files, to itself.
@@ -19,7 +18,13 @@ const uploader = "uploader"
 func (l *Load) sendFiles() {
 	rng, c := l.rng(uploader), l.client(uploader)
 	s := parley.NewSession(c)
-	for pause.For(l.stop, time.Duration(rng.Int64N(int64(10*think)))) {
+	for {
+		select {
+		case <-time.After(time.Duration(rng.Int64N(int64(10 * think)))):
+		case <-l.upload:
+		case <-l.stop.Done():
+			return
+		}
 		size := rng.IntN(2000)
 		if rng.IntN(100) == 0 {
 			size += 1 << 20
@@ -66,6 +71,9 @@ func (c *Cluster) checkFiles(files *check.Files) error {
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
+		}
+		if n := c.node(name).Files().Health().Damaged; n > 0 && !c.flipped { // the copies of others would hide it
+			return fmt.Errorf("%s has found %d damaged files, although no bit has flipped", name, n)
 		}
 	}
 	return nil

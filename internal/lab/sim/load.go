@@ -21,6 +21,7 @@ type Load struct {
 	history *check.History
 	log     *check.Log
 	files   check.Files
+	upload  <-chan struct{} // see Cluster
 
 	stop    context.Context // ends the lanes and the senders
 	end     context.Context // ends the readers

@@ -81,7 +81,7 @@ func (s *Simulation) Run() {
 	s.net = NewNet(rand.New(rand.NewPCG(s.Seed, 3)))
 	s.cluster = &Cluster{
 		net: s.net, dir: s.Dir, log: logger, replicas: s.replicas, flushes: s.flushes,
-		trailing: s.trailing, wrong: "n1",
+		trailing: s.trailing, wrong: "n1", upload: make(chan struct{}, 1),
 		hosts: make(map[string]*host), copies: copies{rng: rng, tries: make(map[string]int)},
 	}
 	for i := range s.nodes {
@@ -89,7 +89,7 @@ func (s *Simulation) Run() {
 	}
 	stop, stopWriting := context.WithCancel(context.Background())
 	end, stopReading := context.WithCancel(context.Background())
-	s.load = &Load{net: s.net, nodes: s.cluster.names, seed: s.Seed, history: s.history, log: s.log, stop: stop, end: end}
+	s.load = &Load{net: s.net, nodes: s.cluster.names, seed: s.Seed, history: s.history, log: s.log, stop: stop, end: end, upload: s.cluster.upload}
 	defer func() {
 		stopWriting()
 		s.load.writers.Wait()
