@@ -21,6 +21,8 @@ const (
 	pollRate = 100
 	// factDelay is how long a poll waits for the facts of other gateways, which know who has made a change.
 	factDelay = 250 * time.Millisecond
+	// senderDelay is how long a message waits for the JOIN of its sender. Strangers can keep a look waiting.
+	senderDelay = 100 * time.Millisecond
 )
 
 // do runs a command that changes the room. If it succeeds, the fact is true.
@@ -188,8 +190,14 @@ func (c *conn) follow(to, from string, old bool) {
 func (r *room) checkSender(c *conn) {
 	r.checking.Lock()
 	defer r.checking.Unlock()
-	if r.active.Store(true); time.Since(r.checked) >= time.Second {
-		r.look(c, question{presence: true}) //nolint:errcheck // then the JOIN comes with a poll
-		r.checked = time.Now()
+	if r.active.Store(true); time.Since(r.checked) < time.Second {
+		return
 	}
+	ctx, looked := context.WithTimeout(c.ctx, senderDelay)
+	go func() {
+		defer looked()
+		r.look(c, question{presence: true}) //nolint:errcheck // then the JOIN comes with a poll
+	}()
+	<-ctx.Done()
+	r.checked = time.Now()
 }

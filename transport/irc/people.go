@@ -89,7 +89,7 @@ func (c *conn) usersLike(mask string) (names []string) {
 	})
 }
 
-// near returns whether a user is in a room with the client. Gateway.mu is held.
+// near returns whether a user is in a room with the client. picture.mu is held.
 func (c *conn) near(u *user) bool {
 	for _, r := range c.rooms {
 		if r.role(u.Name) >= parley.RoomMember {
