@@ -426,6 +426,9 @@ func TestOneBudget(t *testing.T) {
 	if out, text := w.do("POST", "/parley.v1.ChatService/CreateUser", `{"name":"ann"}`, "Content-Type", "application/json"); out.StatusCode != http.StatusOK {
 		t.Errorf("a command that arrives at once: %s %s", out.Status, text)
 	}
+	rest := w.memory.Size()/2 + 4<<10
+	wait.Until(t, "the first call has returned its memory", func() bool { return w.memory.TryAcquire("", rest) })
+	w.memory.Release("", rest)
 	r, err := http.NewRequestWithContext(w.ctx, "POST", "http://"+w.addr+"/parley.v1.ChatService/Send", neverEnding{w.ctx})
 	if err != nil {
 		t.Fatal(err)
