@@ -28,7 +28,7 @@ func (e *Encodings) Get(m *parley.Message, form uint64, encode func() []byte) []
 	if !name.IsRoom(m.To) {
 		return encode()
 	}
-	const mix = 0x9e3779b97f4a7c15 // the top bits of a product with it depend on all bits
+	const mix = 0x9e3779b97f4a7c15                                 // the top bits of a product with it depend on all bits
 	slot := &e.slots[(m.Number+form*mix>>58)%uint64(len(e.slots))] // so the last messages of a room are all there
 	if known := slot.Load(); known != nil && known.form == form && known.message == *m {
 		return known.bytes
