@@ -65,7 +65,7 @@ func TestChaosVerdictJSON(t *testing.T) {
 	if err := c.verdict(chaosReport, nil); err != nil {
 		t.Fatal(err)
 	}
-	want := `{"sent":10,"acknowledged":9,"delivered":9,"lost":0,"duplicated":0,"reordered":0,"phantom":0,"kills":4,"gap_ms":{"p50":20,"p99":48.03,"max":48.03},` +
+	want := `{"sent":10,"acknowledged":9,"delivered":9,"edits":0,"lost":0,"duplicated":0,"reordered":0,"phantom":0,"kills":4,"gap_ms":{"p50":20,"p99":48.03,"max":48.03},` +
 		`"elections":2,"faults":{"freeze":{"count":1,"gap_ms":null},"kill":{"count":2,"gap_ms":{"p50":48.03,"p99":48.03,"max":48.03}},` +
 		`"term":{"count":1,"gap_ms":{"p50":20,"p99":20,"max":20}}},"rooms":4,"room_delivered":21}` + "\n"
 	if out.String() != want {
@@ -76,7 +76,7 @@ func TestChaosVerdictJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	var v map[string]any
-	if err := json.Unmarshal(out.Bytes(), &v); err != nil || v["gap_ms"] != nil || len(v) != 13 {
+	if err := json.Unmarshal(out.Bytes(), &v); err != nil || v["gap_ms"] != nil || len(v) != 14 {
 		t.Errorf("without kills: %s, %v", out.String(), err)
 	}
 }
