@@ -720,7 +720,7 @@ func TestNamesOfStrangers(t *testing.T) {
 			leave(false)
 		}
 	}
-	now, delayed := time.Now(), 0
+	now, delayed := f.now(), 0
 	for i := range 100 {
 		if f.delay(f.keys(parley.Credentials{User: fmt.Sprint("user", i)}).user, now) > 0 {
 			delayed++

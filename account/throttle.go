@@ -27,16 +27,19 @@ type loginThrottle struct {
 	forget   time.Duration
 	max      int // maximum of pending
 	seed     maphash.Seed
+	began    time.Time
 
 	mu       sync.Mutex
-	counts   [2 * tableSize]count // the second half is for names that do not exist
-	pending  int                  // logins and new passwords that have a place
-	suspects int                  // those that may have only half of the places
+	counts   *[2 * tableSize]count // the second half is for names that do not exist
+	pending  int                   // logins and new passwords that have a place
+	suspects int                   // those that may have only half of the places
 }
 
+// count has no pointer, not even that of a time.Time. So the garbage collector skips the table, and
+// unused parts of it need no memory. Its times count from loginThrottle.began.
 type count struct {
 	failed   int // since the last pause of forget
-	last     time.Time
+	last     time.Duration
 	pending  int
 	users    allowance // new users of the address
 	sessions allowance // new sessions of the address or user
@@ -60,8 +63,13 @@ const (
 )
 
 func newLoginThrottle(cfg Config) *loginThrottle {
-	return &loginThrottle{maxDelay: cfg.MaxDelay, forget: cfg.Forget, max: cfg.MaxWaiting, seed: maphash.MakeSeed()}
+	return &loginThrottle{
+		maxDelay: cfg.MaxDelay, forget: cfg.Forget, max: cfg.MaxWaiting, seed: maphash.MakeSeed(),
+		began: time.Now(), counts: new([2 * tableSize]count),
+	}
 }
+
+func (f *loginThrottle) now() time.Duration { return time.Since(f.began) }
 
 // enter waits for the delay of a login or a new password. known says that the user exists and
 // has a password. The User of a new user is "".
@@ -78,7 +86,7 @@ func (f *loginThrottle) enter(ctx context.Context, c parley.Credentials, known b
 		keys.both += tableSize
 	}
 	f.mu.Lock()
-	now := time.Now()
+	now := f.now()
 	ofUser, ofAddress := f.delay(keys.user, now), f.delay(keys.address, now)
 	known = known && f.quiet(keys.user, now)
 	suspect = !known && (c.User == "" || !f.quiet(keys.address, now))
@@ -105,7 +113,7 @@ func (f *loginThrottle) enter(ctx context.Context, c parley.Credentials, known b
 		if ok {
 			f.counts[keys.both].failed = 0
 		} else {
-			f.add(time.Now(), keys.user, keys.address, keys.both)
+			f.add(f.now(), keys.user, keys.address, keys.both)
 		}
 	}
 	if delay := max(ofUser, ofAddress); delay > 0 && !pause.For(ctx, delay) {
@@ -130,17 +138,12 @@ func (f *loginThrottle) take(keys loginKeys, suspect bool, n int) {
 
 // allowance limits how often something happens. It is the time at which the whole burst is
 // available again.
-type allowance struct{ full time.Time }
+type allowance struct{ full time.Duration }
 
 // take uses one of the allowance. If there is none left, it returns the time until the next one.
-func (a *allowance) take(burst int, every time.Duration) (wait time.Duration) {
-	now := time.Now()
-	next := a.full
-	if next.Before(now) {
-		next = now
-	}
-	next = next.Add(every)
-	if wait = next.Sub(now) - time.Duration(burst)*every; wait > 0 {
+func (a *allowance) take(now time.Duration, burst int, every time.Duration) (wait time.Duration) {
+	next := max(a.full, now) + every
+	if wait = next - now - time.Duration(burst)*every; wait > 0 {
 		return wait
 	}
 	a.full = next
@@ -152,7 +155,7 @@ func (a *allowance) take(burst int, every time.Duration) (wait time.Duration) {
 func (f *loginThrottle) newUser(address string) (wait time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.counts[f.keys(parley.Credentials{Address: address}).address].users.take(newUserBurst, newUserEvery)
+	return f.counts[f.keys(parley.Credentials{Address: address}).address].users.take(f.now(), newUserBurst, newUserEvery)
 }
 
 // newSession counts a new session of an address, and of a user if there was a login. It returns
@@ -161,8 +164,8 @@ func (f *loginThrottle) newSession(user, address string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	keys := f.keys(parley.Credentials{User: user, Address: address})
-	return f.counts[keys.address].sessions.take(newSessionBurst, newSessionEvery) == 0 &&
-		(user == "" || f.counts[keys.user].sessions.take(newSessionBurst, newSessionEvery) == 0)
+	return f.counts[keys.address].sessions.take(f.now(), newSessionBurst, newSessionEvery) == 0 &&
+		(user == "" || f.counts[keys.user].sessions.take(f.now(), newSessionBurst, newSessionEvery) == 0)
 }
 
 // guessed returns whether logins of this user from this address have failed. Then a right
@@ -170,19 +173,19 @@ func (f *loginThrottle) newSession(user, address string) bool {
 func (f *loginThrottle) guessed(user, address string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.delay(f.keys(parley.Credentials{User: user, Address: address}).both, time.Now()) > 0
+	return f.delay(f.keys(parley.Credentials{User: user, Address: address}).both, f.now()) > 0
 }
 
 // failed returns how many logins have failed lately. mu is held.
-func (f *loginThrottle) failed(k uint64, now time.Time) int {
-	if now.Sub(f.counts[k].last) > f.forget {
+func (f *loginThrottle) failed(k uint64, now time.Duration) int {
+	if now-f.counts[k].last > f.forget {
 		return 0
 	}
 	return f.counts[k].failed
 }
 
 // delay returns the delay for one of the keys of a login. mu is held.
-func (f *loginThrottle) delay(k uint64, now time.Time) time.Duration {
+func (f *loginThrottle) delay(k uint64, now time.Duration) time.Duration {
 	n := f.failed(k, now)
 	if n <= free {
 		return 0
@@ -191,12 +194,12 @@ func (f *loginThrottle) delay(k uint64, now time.Time) time.Duration {
 }
 
 // quiet returns whether there would be no delay if all pending logins failed. mu is held.
-func (f *loginThrottle) quiet(k uint64, now time.Time) bool {
+func (f *loginThrottle) quiet(k uint64, now time.Duration) bool {
 	return f.failed(k, now)+f.counts[k].pending <= free
 }
 
 // add records a failed login. mu is held.
-func (f *loginThrottle) add(now time.Time, keys ...uint64) {
+func (f *loginThrottle) add(now time.Duration, keys ...uint64) {
 	for _, k := range keys {
 		f.counts[k].failed = f.failed(k, now) + 1
 		f.counts[k].last = now
