@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -51,12 +52,15 @@ func ParseDevice(value string) (d Device, ok bool) {
 // IsBrowser returns whether the device gets Web Push.
 func (d Device) IsBrowser() bool { return d.Keys.Auth != "" || d.Keys.P256dh != "" }
 
-var validHost = regexp.MustCompile(`^([a-z0-9_][a-z0-9_.-]{0,240}|\[[0-9a-f:.]{2,45}\])(:[0-9]{1,5})?$`)
+// validHost is compiled at its first use, because that takes a tenth of the time of a short command.
+var validHost = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([a-z0-9_][a-z0-9_.-]{0,240}|\[[0-9a-f:.]{2,45}\])(:[0-9]{1,5})?$`)
+})
 
 // Host returns the host of the endpoint, with its port if the URL has one. It returns "" if the URL is not valid.
 func (d Device) Host() string {
 	u, err := url.Parse(d.Endpoint)
-	if err != nil || u.Scheme != "https" && u.Scheme != "http" || !validHost.MatchString(u.Host) {
+	if err != nil || u.Scheme != "https" && u.Scheme != "http" || !validHost().MatchString(u.Host) {
 		return ""
 	}
 	return u.Host
@@ -77,7 +81,7 @@ const browserHosts PushHosts = "fcm.googleapis.com jmt17.google.com updates.push
 // Valid returns whether all words are hosts.
 func (h PushHosts) Valid() bool {
 	for word := range strings.SplitSeq(string(h), " ") {
-		if h != "" && !validHost.MatchString(strings.TrimPrefix(word, "*.")) {
+		if h != "" && !validHost().MatchString(strings.TrimPrefix(word, "*.")) {
 			return false
 		}
 	}
