@@ -72,13 +72,15 @@ type sharedNick struct {
 // checkShared warns the clients of a user without a password, if there are several. They can be of different people.
 func (c *conn) checkShared() {
 	c.unwarned.Store(true)
-	c.g.tell(event{Shared: &sharedNick{Name: c.nick}})
 	c.g.mu.RLock()
 	shared, back := len(c.user.conns) > 1, c.g.hasJustLeft(c.key, time.Now())
 	c.g.mu.RUnlock()
 	if shared {
 		c.g.warnShared(c.nick, true)
-	} else if !back { // the other one may be the page
+	}
+	// Other nodes are asked second. Otherwise their answer could come first, and the client would be warned twice.
+	c.g.tell(event{Shared: &sharedNick{Name: c.nick}})
+	if !shared && !back { // the other one may be the page
 		if r, _ := c.get(parley.Presence{Conversation: c.nick, By: c.nick}); len(r.Names) > 0 {
 			c.g.warnShared(c.nick, false)
 		}
