@@ -72,7 +72,7 @@ func TestAlerts(t *testing.T) {
 	if err != nil {
 		t.Skip("promtool is not installed: apt-get install prometheus")
 	}
-	cmd := exec.Command(promtool, "test", "rules", "alerts_test.yml")
+	cmd := exec.Command(promtool, "test", "rules", "alerts_test.yml", "alerts_days_test.yml")
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)

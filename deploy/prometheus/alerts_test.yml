@@ -21,23 +21,6 @@ tests:
       - {series: 'parley_connections_refused_total{instance="n1"}', values: 5x200}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 180m, exp_samples: [{labels: '{}', value: 0}]}
-  - name: everything is wrong
-    interval: 1m
-    input_series:
-      - {series: 'up{job="parley", instance="n1"}', values: 0x3000}
-      - {series: 'parley_node_leads{instance="n1"}', values: 0x3000}
-      - {series: 'parley_node_term{instance="n1"}', values: 7+1x3000}
-      - {series: 'parley_node_disk_free_bytes{instance="n1"}', values: 1000000000x3000}
-      - {series: 'parley_node_disk_reserve_bytes{instance="n1"}', values: 1073741824x3000}
-      - {series: 'parley_node_lag_entries{peer="n2"}', values: 5000x3000}
-      - {series: 'parley_node_flush_seconds_sum{instance="n1"}', values: 0+60x3000}
-      - {series: 'parley_node_flush_seconds_count{instance="n1"}', values: 0+400x3000}
-      - {series: 'parley_node_clock_difference_seconds{instance="n1"}', values: -60x3000}
-      - {series: 'parley_certificate_end_seconds{instance="n1"}', values: 1000000x3000}
-      - {series: 'parley_backup_time_seconds{instance="n1"}', values: 0x3000}
-      - {series: 'parley_connections_refused_total{instance="n1"}', values: 0+5x3000}
-    promql_expr_test:
-      - {expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 3000m, exp_samples: [{labels: '{}', value: 10}]}
   - name: the disk becomes slow in minute 61
     interval: 15s
     input_series:
@@ -56,19 +39,6 @@ tests:
             exp_annotations:
               summary: The disk of the node at n1 needs 125ms to store an entry.
               runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#disk-slow
-  - name: the cluster is restored a day after its backup
-    interval: 5m
-    input_series:
-      - {series: 'parley_backup_time_seconds{instance="n1"}', values: 0x599 180000x287 0x600}
-    alert_rule_test:
-      - {alertname: ParleyBackupOld, eval_time: 5800m}
-      - alertname: ParleyBackupOld # there was no other backup
-        eval_time: 7400m
-        exp_alerts:
-          - exp_labels: {severity: warning}
-            exp_annotations:
-              summary: The newest backup is older than two days, or there is none.
-              runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#backup
   - name: certificates end
     interval: 1m
     input_series:
