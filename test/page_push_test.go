@@ -19,7 +19,7 @@ import (
 func TestPushToChromium(t *testing.T) {
 	t.Parallel()
 	v := startVendor(t)
-	browser := startBrowser(t, v.switches...)
+	browser := startChromium(t, "chromium", v.switches...) // the headless shell has no push service
 	c := startClusterOf(t, local.Config{Wrap: func(_ string, argv []string) []string { return slices.Concat([]string{"env"}, v.env, argv) }})
 	home := others(c, leader(t, c))[0]
 	wantAdmin(t, home, "admin", "policy", "push-hosts", "browsers")

@@ -55,7 +55,7 @@ func testStrangers(t *testing.T, browser context.Context, c *local.Cluster) {
 	}
 	reader := open(t, browser, c.Nodes()[0].Client)
 	reader.enter("Emil")
-	reader.do(chromedp.EmulateViewport(320, 640), script(`location.hash = '#texts'`), chromedp.Click(chromedp.CSS(".outside .go")))
+	reader.do(chromedp.EmulateViewport(320, 640), script(`location.hash = '#texts'`), click(".outside .go"))
 	texts[3] = strings.ReplaceAll(texts[3], "\u202e", "")                                                 // it would reverse what follows
 	texts[4] = "e" + strings.Repeat("\u0301", 10) + " \U0001f44b" + strings.Repeat("\U0001f3fd\u200d", 5) // thousands would stop the browser
 	reader.wantMessages(texts...)

@@ -17,7 +17,7 @@ import (
 )
 
 // TestPage uses the chat page in Chromium. The parts share one cluster and one browser, because
-// both take seconds to start. With -long, a node dies 20 times, and a room has 100,000 messages.
+// both take seconds to start. With -long, a room has 100,000 messages.
 func TestPage(t *testing.T) {
 	t.Parallel()
 	browser := startBrowser(t)
@@ -30,6 +30,13 @@ func TestPage(t *testing.T) {
 	t.Run("unread", func(t *testing.T) { testUnread(t, browser, c) })
 	t.Run("away", func(t *testing.T) { testAway(t, browser, c) })
 	t.Run("members", func(t *testing.T) { testMembers(t, browser, c) })
+}
+
+// TestPageWhileNodesDie: with -long, a node dies 20 times.
+func TestPageWhileNodesDie(t *testing.T) {
+	t.Parallel()
+	browser := startBrowser(t)
+	c := startCluster(t, 3)
 	t.Run("kills", func(t *testing.T) { testKills(t, browser, c) })
 	t.Run("tabs", func(t *testing.T) { testTabs(t, browser, c) })
 }
@@ -62,7 +69,7 @@ func testKills(t *testing.T, browser context.Context, c *local.Cluster) {
 		chromedp.KeyEvent("@ann"), chromedp.WaitVisible(chromedp.CSS("#found a")), chromedp.KeyEvent("\r"),
 		chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Ann']:focus")))
 	ben.typeLine("between us")
-	ann.do(chromedp.Click(chromedp.CSS("#mine .new")), chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Ben']:focus")))
+	ann.do(click("#mine .new"), chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Ben']:focus")))
 	ann.typeLine("yes")
 	ben.do(chromedp.KeyEvent("not sent yet"), chromedp.Reload(), chromedp.WaitVisible(chromedp.CSS("#text:focus")))
 	ben.wantMessages("between us", "yes")
@@ -194,11 +201,11 @@ func testUnread(t *testing.T, browser context.Context, c *local.Cluster) {
 	other := openTab(t, uma.tab, n.Client)
 	other.do(chromedp.WaitVisible(chromedp.CSS("#text:focus")))
 	vera.enter("Vera")
-	vera.do(script(`location.hash = '#vera'`), chromedp.Click(chromedp.CSS(".outside .go")), chromedp.WaitVisible(chromedp.CSS("#text:focus")),
+	vera.do(script(`location.hash = '#vera'`), click(".outside .go"), chromedp.WaitVisible(chromedp.CSS("#text:focus")),
 		script(`location.hash = '#@Uma'`), chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Uma']:focus")))
 	vera.typeLine("are you there?")
 	uma.do(chromedp.WaitVisible(chromedp.CSS("#mine .new")))
-	other.do(chromedp.Click(chromedp.CSS("#mine .new")))
+	other.do(click("#mine .new"))
 	eventually(t, func() error { // the cluster learns every few seconds what was read
 		uma.do(script(`dispatchEvent(new Event('focus'))`))
 		if title, err := chromedp.Run(uma.tab, chromedp.Title()); err != nil || strings.HasPrefix(title, "(") {
@@ -233,14 +240,25 @@ func testAway(t *testing.T, browser context.Context, c *local.Cluster) {
 	piet.wantMessages("disk full")
 }
 
-// startBrowser starts Chromium, or skips the test if there is none.
+// startBrowser starts Chromium, or skips the test if there is none. It prefers the headless shell, which
+// has no windows, and needs a third less time.
 func startBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) context.Context {
 	t.Helper()
-	path, err := exec.LookPath("chromium")
-	if err != nil {
-		t.Skip("Chromium is not installed: apt-get install chromium")
+	if _, err := exec.LookPath("chromium-headless-shell"); err == nil {
+		return startChromium(t, "chromium-headless-shell", options...)
 	}
-	options = append(options, chromedp.ExecPath(path), chromedp.NoSandbox)
+	return startChromium(t, "chromium", options...)
+}
+
+func startChromium(t *testing.T, program string, options ...chromedp.ExecAllocatorOption) context.Context {
+	t.Helper()
+	path, err := exec.LookPath(program)
+	if err != nil {
+		t.Skip("Chromium is not installed: apt-get install chromium chromium-headless-shell")
+	}
+	// Each window would load two web pages for its address bar, which cost more than the chat page.
+	options = append(options, chromedp.ExecPath(path), chromedp.NoSandbox,
+		chromedp.Flag("disable-features", "Translate,WebUIOmniboxPopup,WebUIOmniboxAimPopup,SpareRendererForSitePerProcess"))
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(chromedp.DefaultExecAllocatorOptions[:], options...)...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
