@@ -457,6 +457,7 @@ func (s *stage) query(row string) parley.Query {
 // TestWhoMayDoWhat goes through the tables, and needs a row for each command and
 // query that there is.
 func TestWhoMayDoWhat(t *testing.T) {
+	known := vocabulary(t)
 	for _, c := range []struct {
 		name, text, about string
 		policy            parley.Policy
@@ -471,7 +472,7 @@ func TestWhoMayDoWhat(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			columns, rows := table(t, c.text)
 			for row, cells := range rows {
-				if !slices.Contains(vocabulary(t), row) {
+				if !slices.Contains(known, row) {
 					t.Errorf("there is no %s any more", row)
 				}
 				for i, want := range cells {

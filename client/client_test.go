@@ -79,6 +79,7 @@ func TestPortMappings(t *testing.T) {
 // The only configured node redirects to an unreachable leader. The client must use the
 // configured node.
 func TestUnreachableLeader(t *testing.T) {
+	t.Parallel()
 	cl := newCluster(t, 2)
 	cl.nodes[0].advertised = "127.0.0.1:1"
 	c := open(t, Config{Servers: cl.addrs(1)})
@@ -90,6 +91,7 @@ func TestUnreachableLeader(t *testing.T) {
 
 // From the client's network, the leader's address can belong to another cluster.
 func TestForeignCluster(t *testing.T) {
+	t.Parallel()
 	cl, foreign := newCluster(t, 2), newCluster(t, 1)
 	foreign.nodes[0].id = "x1"
 	cl.nodes[0].advertised = foreign.nodes[0].addr
@@ -139,6 +141,7 @@ func TestSurvivesDeathOfOnlyConfiguredNode(t *testing.T) {
 
 // A series of failures must not lose, duplicate or reorder messages.
 func TestFailover(t *testing.T) {
+	t.Parallel()
 	const n = 3000
 	cl := newCluster(t, 3)
 	c := open(t, Config{Servers: cl.addrs(), Window: 200})

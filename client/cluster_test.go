@@ -327,6 +327,11 @@ func testContext(t testing.TB) context.Context {
 
 var eventually = wait.Until
 
+func TestMain(m *testing.M) {
+	wait.Overlap()
+	m.Run()
+}
+
 // onNode waits until the client is connected to a node.
 func onNode(t testing.TB, c *Client, id string) {
 	t.Helper()

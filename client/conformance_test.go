@@ -9,6 +9,7 @@ import (
 )
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	t.Run("Leader", func(t *testing.T) {
 		parleytest.Run(t, func(t *testing.T) parley.Service {
 			cl := newCluster(t, 3)

@@ -73,6 +73,7 @@ func connect(t *testing.T, cfg client.Config) *client.Client {
 
 // TestGateway runs the conformance suite through the real gateway.
 func TestGateway(t *testing.T) {
+	t.Parallel()
 	t.Run("Leader", func(t *testing.T) {
 		parleytest.Run(t, func(t *testing.T) parley.Service {
 			return connect(t, client.Config{Servers: gateways(t, "n1", "n2", "n3")[:1]})

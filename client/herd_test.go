@@ -81,6 +81,7 @@ func (n *testNode) dialled(d time.Duration) (total, most int) {
 // When a leader with many clients crashes, the clients must reach the other nodes with
 // jitter and backoff.
 func TestManyClientsFailOver(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		election time.Duration
 		clients  int

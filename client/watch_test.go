@@ -66,6 +66,7 @@ func TestWatchResumes(t *testing.T) {
 // TestWatchAtNodeWithoutLeader: the node of a reader is cut off. The reader stays as long as nobody leads, and
 // then continues at another node.
 func TestWatchAtNodeWithoutLeader(t *testing.T) {
+	t.Parallel()
 	for _, anyNode := range []bool{false, true} {
 		t.Run(fmt.Sprint("any ", anyNode), func(t *testing.T) {
 			cl := newCluster(t, 3)
@@ -158,6 +159,7 @@ func TestWatchEndsWithUser(t *testing.T) {
 
 // A slow consumer must not delay other requests.
 func TestWatchSlowConsumer(t *testing.T) {
+	t.Parallel()
 	cl := newCluster(t, 1)
 	c := open(t, Config{Servers: cl.addrs()})
 	s := c.Session()
@@ -215,6 +217,7 @@ func TestWatchContext(t *testing.T) {
 
 // Receive acknowledges only messages that were read, and needs few commands.
 func TestReceiveAcknowledges(t *testing.T) {
+	t.Parallel()
 	const n = 1000
 	cl := newCluster(t, 1)
 	var acks atomic.Int64

@@ -49,6 +49,7 @@ func (w *world) flip(dir string, f parley.File, at int) {
 }
 
 func TestEveryNodeReadsEverySize(t *testing.T) {
+	t.Parallel()
 	inWorld(t, 3, func(w *world) {
 		for _, size := range []int{0, 1, blockSize - 1, blockSize, partSize - 7, partSize, 2*partSize + 1} {
 			for _, preview := range []string{"", "preview"} {
@@ -108,6 +109,7 @@ func TestFailedUploadLeavesNothing(t *testing.T) {
 }
 
 func TestUploadsWithoutMessageHaveShares(t *testing.T) {
+	t.Parallel()
 	inWorld(t, 1, func(w *world) {
 		a := w.servers[0]
 		w.do(parley.SetPolicy{Policy: parley.Policy{Files: 1e9}})

@@ -115,6 +115,7 @@ func TestRaces(t *testing.T) {
 
 // TestModel searches random schedules for one that loses a file, or leaves bytes for ever.
 func TestModel(t *testing.T) {
+	t.Parallel()
 	first := *seed
 	if first == 0 {
 		first = rand.Uint64N(1 << 40)

@@ -17,6 +17,7 @@ import (
 
 // TestBackup copies a state by a backup, while it changes. Each damage to the backup must be found.
 func TestBackup(t *testing.T) {
+	t.Parallel()
 	file, _ := filled(t)
 	f, err := openFile(t, file)
 	if err != nil {
@@ -101,6 +102,7 @@ func backUp(l *logger, chain Chain) (Chain, []byte) {
 
 // TestBackupChain: a backup since an older one is small, also if old records change. Its chain has the whole state.
 func TestBackupChain(t *testing.T) {
+	t.Parallel()
 	l := newLogger(t, start(t, Config{}))
 	var ids []parley.MessageID
 	for i := range 3000 {

@@ -23,6 +23,7 @@ import (
 // TestReadersWhileApplying: readers see whole states only, while batches are
 // applied, checkpoints written and snapshots replace everything.
 func TestReadersWhileApplying(t *testing.T) {
+	t.Parallel()
 	f := start(t, Config{CheckpointBytes: 5000})
 	source := start(t, Config{})
 	l, ls := newLogger(t, f), newLogger(t, source)
@@ -127,6 +128,7 @@ func TestReadersWhileApplying(t *testing.T) {
 // TestBackPressure: apply waits while too much has changed since the last
 // checkpoint, and no longer.
 func TestBackPressure(t *testing.T) {
+	t.Parallel()
 	f := start(t, Config{CheckpointBytes: 5000})
 	l := newLogger(t, f)
 	l.cmd(parley.CreateUser{Name: "bob"})

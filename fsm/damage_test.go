@@ -64,6 +64,7 @@ func openFile(t *testing.T, file []byte) (*FSM, error) {
 // TestDamagedFile flips bits all over a checkpoint. Open must notice it, or it must have no
 // effect.
 func TestDamagedFile(t *testing.T) {
+	t.Parallel()
 	file, digest := filled(t)
 	used := len(file)
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -101,6 +102,7 @@ func TestDamagedFile(t *testing.T) {
 // valid. Open must notice each wrong number, or it must have no effect. With few users, the list of
 // buckets has several pages, because bbolt keeps small buckets in it.
 func TestWrongPageNumber(t *testing.T) {
+	t.Parallel()
 	for _, users := range []int{7, 150} {
 		file, digest := changed(t, users)
 		tried, accepted := 0, 0
@@ -270,6 +272,7 @@ func refuses(t *testing.T, f *FSM, fatal <-chan error, want error) {
 
 // TestDamageWhileRunning: what goes bad after Open is noticed when it is read.
 func TestDamageWhileRunning(t *testing.T) {
+	t.Parallel()
 	for what, touch := range map[string]func(*FSM, *logger) parley.Code{
 		"a reader": func(f *FSM, _ *logger) parley.Code { return f.inbox(parley.Inbox{User: "bob"}).Code },
 		"a list":   func(f *FSM, _ *logger) parley.Code { return f.listUsers(parley.Users{}).Code },

@@ -12,6 +12,7 @@ import (
 
 // TestEraseInSteps erases more than one step can, while messages that were found leave their mailbox.
 func TestEraseInSteps(t *testing.T) {
+	t.Parallel()
 	l := newLogger(t, start(t, Config{}))
 	l.cmd(parley.CreateUser{Name: "ann"})
 	l.cmd(parley.CreateUser{Name: "Carl"})

@@ -7,6 +7,7 @@ import (
 )
 
 func TestLargeProfilesLeaveSpaceForSmallOnes(t *testing.T) {
+	t.Parallel()
 	s := newScript(t)
 	answer := "ok"
 	for i := 0; strings.HasPrefix(answer, "ok") && i <= maxProfiles/maxProfile; i++ {

@@ -148,6 +148,7 @@ func cluster(t *testing.T) []*server {
 // TestRaftInstall: a server that has missed what the log does not hold any more
 // gets the checkpoint; so does a new one. Both survive a restart.
 func TestRaftInstall(t *testing.T) {
+	t.Parallel()
 	s := cluster(t)
 	l := leaderOf(t, s...)
 	var lagging *server
@@ -195,6 +196,7 @@ func TestRaftInstall(t *testing.T) {
 // TestRaftRestart: every server goes on from its own checkpoint, with the log
 // truncated right up to it and the configuration known from it alone.
 func TestRaftRestart(t *testing.T) {
+	t.Parallel()
 	s := cluster(t)
 	for round := range 3 {
 		l := leaderOf(t, s...)
@@ -235,6 +237,7 @@ func TestRaftRestart(t *testing.T) {
 
 // TestRaftUnderLoad snapshots and restarts while commands flow.
 func TestRaftUnderLoad(t *testing.T) {
+	t.Parallel()
 	s := cluster(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	sent := make(chan int)

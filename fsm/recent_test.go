@@ -11,6 +11,7 @@ import (
 // TestArrivals: messages in shared buffers are those that were put there, and
 // those that are removed leave no memory behind that is not used again.
 func TestArrivals(t *testing.T) {
+	t.Parallel()
 	rng := rand.New(rand.NewPCG(9, 10))
 	var r recentMail
 	want := make(map[uint64]message)

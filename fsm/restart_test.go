@@ -44,6 +44,7 @@ func positionsOf(t *directory, box *mailbox) (all []uint64) {
 // TestIndexIsFoundAgain: after a restart, the directory must be the same as before,
 // wherever the checkpoints were.
 func TestIndexIsFoundAgain(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(6) {
 		rng := rand.New(rand.NewPCG(seed, 22))
 		h := generate(t, rng, 400)

@@ -185,6 +185,7 @@ func TestNewNodeHasNoSnapshot(t *testing.T) {
 }
 
 func TestOneProcessOnly(t *testing.T) {
+	t.Parallel()
 	f := start(t, Config{})
 	if g, err := Open(Config{Dir: f.cfg.Dir}); err == nil {
 		g.Close()

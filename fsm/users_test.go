@@ -155,6 +155,7 @@ func TestPatternProgramIsLimited(t *testing.T) {
 
 // TestSlowPattern: one client cannot keep the processors busy with a slow pattern.
 func TestSlowPattern(t *testing.T) {
+	t.Parallel()
 	f := start(t, Config{})
 	l := newLogger(t, f)
 	var create []parley.Request

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"log/slog"
 	"os"
@@ -27,9 +26,8 @@ type cluster struct {
 
 const patience = wait.Timeout
 
-// TestMain runs many tests at once, because they mostly wait.
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "8")
+	wait.Overlap()
 	m.Run()
 }
 

@@ -163,6 +163,7 @@ func (b *balancer) call(method, request string, header ...string) *http.Response
 
 // TestBalancer runs the settings for HAProxy and nginx in docs/operations.md.
 func TestBalancer(t *testing.T) {
+	t.Parallel()
 	cfg := local.Config{Binary: program, Dir: t.TempDir(), IRC: true, Args: []string{
 		"--client-plaintext=false", "--trusted-proxies", "127.0.0.1/32", "--web-origin", "https://chat.example.org",
 		"--idle-timeout", (90 * time.Second / faster).String(),

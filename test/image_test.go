@@ -12,6 +12,7 @@ import (
 
 // TestImageVersion: the flags of the Dockerfile give the program its version.
 func TestImageVersion(t *testing.T) {
+	t.Parallel()
 	file, err := os.ReadFile("../Dockerfile")
 	if err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
 		os.Exit(runNode(os.Args[2:]))
 	}
-	flag.Set("test.parallel", "4") // tests mostly wait
+	wait.Overlap()
 	if flag.Parse(); quick() {
 		commitsWithin, healsWithin = patience, patience // other programs may need this machine
 	}
@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 		}
 		defer os.RemoveAll(dir)
 		program = filepath.Join(dir, "parley")
-		build := exec.Command("go", "build", "-o", program, "../cmd/parley")
+		build := exec.Command("go", "build", "-ldflags=-w", "-o", program, "../cmd/parley")
 		build.Env = append(os.Environ(), "GOFLAGS=") // with the race detector, nodes are too slow for tests that measure time
 		if out, err := build.CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"flag"
 	"io"
 	"net/http"
 	"os"
@@ -24,7 +23,7 @@ import (
 // TestMain makes the test binary be the parley program where scripts, and the
 // clusters that tests start, ask for it.
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "4") // tests mostly wait
+	wait.Overlap()
 	testscript.Main(m, map[string]func(){"parley": func() { os.Exit(mainCode()) }})
 }
 

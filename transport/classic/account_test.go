@@ -65,6 +65,7 @@ func TestClassicOpen(t *testing.T) {
 
 // TestClassicRequired: nothing but creating a user works before connect.
 func TestClassicRequired(t *testing.T) {
+	t.Parallel()
 	w := newGuarded(t, parley.Policy{Auth: parley.AuthRequired})
 	c, d := w.dial(), w.dial()
 	c.ask("create", "ann", "notok")

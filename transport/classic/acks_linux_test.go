@@ -104,6 +104,7 @@ func TestLostConnection(t *testing.T) {
 // TestSlowReader: nothing is buffered for it beyond the limits; it gets all, at
 // its own pace.
 func TestSlowReader(t *testing.T) {
+	t.Parallel()
 	reg := prometheus.NewRegistry()
 	w := newWorld(t, classic.Config{Metrics: reg})
 	const n = 4000

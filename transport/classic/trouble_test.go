@@ -293,6 +293,7 @@ func TestCommandsOfLostClients(t *testing.T) {
 
 // TestRefusalsTakeTime: a client that goes on with what it may not do must wait.
 func TestRefusalsTakeTime(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, classic.Config{})
 	policy := parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}
 	if _, err := parley.Do(t.Context(), w.fake, parley.Request{Command: policy, As: &parley.Actor{Admin: true}}); err != nil {

@@ -151,6 +151,7 @@ func (l *leadership) set(leader parley.Leader) {
 }
 
 func TestHello(t *testing.T) {
+	t.Parallel()
 	var l leadership
 	w := newWorld(t, mux.ServerConfig{Leadership: l.get})
 

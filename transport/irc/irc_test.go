@@ -72,6 +72,7 @@ func TestMain(m *testing.M) {
 	if text := os.Getenv(clusterVariable); text != "" {
 		os.Exit(runSecondNode(text))
 	}
+	wait.Overlap()
 	if flag.Parse(); flag.Lookup("test.fuzz").Value.String() != "" {
 		os.Exit(m.Run()) // fuzzing needs no nodes
 	}
@@ -275,6 +276,7 @@ func TestReadOnlyToken(t *testing.T) {
 
 // TestBanElsewhere: a removal or a ban must not look as if the user had left, whatever program has sent it.
 func TestBanElsewhere(t *testing.T) {
+	t.Parallel()
 	s := &script{t: t, clients: make(map[string]*client)}
 	for _, l := range []string{
 		"connect gil", "connect guy",

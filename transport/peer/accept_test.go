@@ -56,6 +56,7 @@ func TestStrangersKeepNoNodeOut(t *testing.T) {
 
 // A node that is still starting must not cause warnings.
 func TestForwardingWaitsForServe(t *testing.T) {
+	t.Parallel()
 	dir := authority(t, "n1", "n2")
 	n1, _ := listen(t, dir, "n1")
 	n2, log := listen(t, dir, "n2", func(c *Config) { c.HandshakeTimeout = time.Second })

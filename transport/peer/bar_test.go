@@ -13,6 +13,7 @@ import (
 // TestBar: the certificate of a removed node is refused at both ends, also on open connections. A new
 // one is accepted.
 func TestBar(t *testing.T) {
+	t.Parallel()
 	dir := authority(t, "n1", "n2")
 	n1, _ := listen(t, dir, "n1")
 	n2, _ := listen(t, dir, "n2")

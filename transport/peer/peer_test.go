@@ -186,6 +186,7 @@ func TestLostConnectionInterruptsAndIsReplaced(t *testing.T) {
 }
 
 func TestFrozenNodeInterrupts(t *testing.T) {
+	t.Parallel()
 	dir := authority(t, "n1", "n2")
 	n1, _ := listen(t, dir, "n1", func(c *Config) { c.PingEvery, c.IdleTimeout = 100*time.Millisecond, 2*time.Second })
 	n2, _ := listen(t, dir, "n2", soon)

@@ -39,6 +39,7 @@ func (c *counter) Release()                            {}
 
 // Three real Rafts elect a leader, replicate, and continue when one of them is closed.
 func TestRaftOverTheNetwork(t *testing.T) {
+	t.Parallel()
 	names := []string{"n1", "n2", "n3"}
 	dir := authority(t, names...)
 	var nets []*Network

@@ -114,6 +114,7 @@ func TestStatuses(t *testing.T) {
 
 // TestNoAnswer: when the cluster cannot answer, it is said so once the time is up.
 func TestNoAnswer(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})
 	w.run(parley.CreateUser{Name: "ann"})
 	w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNotLeader, "planted") })

@@ -13,6 +13,7 @@ import (
 
 // TestCrumbs: only a client that sends its requests in tiny parts loses its connection.
 func TestCrumbs(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		frames []int // sizes; the last one ends the request
 		err    error

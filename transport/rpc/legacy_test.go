@@ -216,6 +216,7 @@ func TestListenTooLate(t *testing.T) {
 // TestListenUnacknowledged: mail that was sent but could not be acknowledged does
 // not come again from the same node.
 func TestListenUnacknowledged(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})
 	w.run(parley.CreateUser{Name: "ann"})
 	w.run(parley.Send{To: "ann", Body: "one"})
@@ -291,6 +292,7 @@ func TestListenTogether(t *testing.T) {
 
 // TestLegacyUnavailable: only that the cluster cannot answer is an error.
 func TestLegacyUnavailable(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})
 	w.fake.OnStart(func(parley.Request) parleytest.Fault {
 		return parleytest.Fault{Err: parley.Errorf(parley.CodeNoQuorum, "planted")}

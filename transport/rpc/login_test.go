@@ -66,6 +66,7 @@ func (g *guarded) with(authorization string) context.Context {
 }
 
 func TestAuthorization(t *testing.T) {
+	t.Parallel()
 	g := newGuarded(t, parley.Policy{Auth: parley.AuthRequired})
 	chat := g.chat()
 	token, hash := parley.NewToken("ann")
@@ -183,6 +184,7 @@ func TestLegacyHasNoLogins(t *testing.T) {
 
 // TestTypedAccounts goes through the calls about accounts.
 func TestTypedAccounts(t *testing.T) {
+	t.Parallel()
 	g := newGuarded(t, parley.Policy{Auth: parley.AuthRequired})
 	chat := g.chat()
 	policy, err := chat.GetPolicy(g.ctx, &parleyv1.GetPolicyRequest{})

@@ -25,7 +25,10 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	wait.Overlap()
+	goleak.VerifyTestMain(m)
+}
 
 // patience is how long a test waits for what must come.
 const patience = wait.Timeout
@@ -140,6 +143,7 @@ func (w *world) want(err error, code codes.Code, reason string) {
 }
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	parleytest.Run(t, func(t *testing.T) parley.Service {
 		w := newWorld(t, Config{})
 		return newAdapter(w.dial(grpc.WithDefaultCallOptions(carelessly())))

@@ -177,6 +177,7 @@ func TestDrainByForce(t *testing.T) {
 // TestUnfinishedRequests: a client that does not finish its request does not keep it, whatever
 // its deadline.
 func TestUnfinishedRequests(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 50 * time.Millisecond, HandshakeTimeout: 2 * time.Second})
 	conn := w.dial()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -206,6 +207,7 @@ func TestUnfinishedRequests(t *testing.T) {
 // TestManyUnfinishedRequests: an address that begins many requests and finishes none gets refusals that
 // clients retry. Slow requests from other addresses arrive.
 func TestManyUnfinishedRequests(t *testing.T) {
+	t.Parallel()
 	const most = 8 // late requests of one address
 	w := newWorld(t, Config{CommandTimeout: time.Hour, Memory: fair.NewBudget(2*most*(128<<10+callSpace), "bytes")})
 	w.run(parley.CreateUser{Name: "ann"})

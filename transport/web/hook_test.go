@@ -53,6 +53,7 @@ func zipped(text string) string {
 
 // TestHookTakesAllForms has the ways to wrap a message. test/testdata/hooks has the messages of real senders.
 func TestHookTakesAllForms(t *testing.T) {
+	t.Parallel()
 	w, hook, _ := newRoom(t)
 	for _, c := range []struct{ post, text, name, kind string }{
 		{post: `{"text":"disk &lt;full&gt;\n<https://a.example/1|n1> 1 < 2 > 0"}`, text: "disk <full>\n[n1](https://a.example/1) 1 < 2 > 0"},
@@ -82,6 +83,7 @@ func TestHookTakesAllForms(t *testing.T) {
 }
 
 func TestProgramsHearWhyTheyAreRefused(t *testing.T) {
+	t.Parallel()
 	w, hook, own := newRoom(t)
 	refused := func(path, post string, status int, want string) {
 		t.Helper()
@@ -140,6 +142,7 @@ func TestTextsGoOnAfterTheLastEdit(t *testing.T) {
 }
 
 func TestOnlyAlertmanagerRepeatsByMistake(t *testing.T) {
+	t.Parallel()
 	for agent, want := range map[string]int{"Alertmanager/0.35.0": 1, "curl/8": 2} {
 		w, hook, _ := newRoom(t)
 		w.post(hook, `{"text":"x"}`, "User-Agent", agent)

@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/account"
 	"github.com/parley-chat/parley/certs"
 	"github.com/parley-chat/parley/internal/fair"
@@ -30,7 +31,10 @@ import (
 	"github.com/parley-chat/parley/transport/rpc"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	wait.Overlap()
+	goleak.VerifyTestMain(m)
+}
 
 // patience is how long a test waits for what must come.
 const patience = wait.Timeout
@@ -89,6 +93,14 @@ func newSecure(t *testing.T, cfg Config, server *tls.Config) *world {
 	return w
 }
 
+// prepare runs a command without the gateway, whose short timeouts a busy machine would reach.
+func (w *world) prepare(c parley.Command) {
+	w.Helper()
+	if r, err := parley.NewSession(w.fake).Do(w.ctx, c); err != nil || r.Err() != nil {
+		w.Fatal(r.Err(), err)
+	}
+}
+
 // do makes a request. headers are pairs of names and values.
 func (w *world) do(method, path, body string, headers ...string) (*http.Response, string) {
 	w.Helper()
@@ -128,6 +140,7 @@ func basic(password string) string {
 }
 
 func TestCall(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, Config{MaxFrame: 1000})
 	w.call("CreateUser", `{"name":"ann"}`, 200, `{"incarnation":"`)
 	w.call("CreateUser", `{"name":"ann"}`, 409, `{"code":"already_exists","reason":"NAME_TAKEN","message":"`)
@@ -230,6 +243,7 @@ func TestIdlePage(t *testing.T) {
 
 // TestWatchLines: curl gets the same messages as lines.
 func TestWatchLines(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, Config{IdleTimeout: time.Second})
 	w.call("Watch", `{"user":"ann"}`, 404, `"NO_SUCH_USER"`)
 	w.call("CreateUser", `{"name":"ann"}`, 200, "")
@@ -347,9 +361,10 @@ func TestTLS(t *testing.T) {
 
 // TestSlowClients: a client that does not send or read costs its connection only for a while.
 func TestSlowClients(t *testing.T) {
+	t.Parallel()
 	const soon = 50 * time.Millisecond
 	w := newWorld(t, Config{RequestTimeout: soon, WriteTimeout: soon, IdleTimeout: soon})
-	w.call("CreateUser", `{"name":"ann"}`, 200, "")
+	w.prepare(parley.CreateUser{Name: "ann"})
 	for name, request := range map[string]string{
 		"half a header":     "GET / HTTP/1.1\r\nHost: localhost\r\n",
 		"half a body":       "POST /parley.v1.ChatService/Send HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 9\r\n\r\n{",
@@ -395,11 +410,11 @@ func TestPageWithoutReader(t *testing.T) {
 
 // TestWatchWithoutReader: a watch ends if its client does not read.
 func TestWatchWithoutReader(t *testing.T) {
-	w := newWorld(t, Config{WriteTimeout: 50 * time.Millisecond})
-	w.call("CreateUser", `{"name":"ann"}`, 200, "")
-	body := strings.Repeat("x", 60_000)
+	t.Parallel()
+	w := newWorld(t, Config{WriteTimeout: time.Second})
+	w.prepare(parley.CreateUser{Name: "ann"})
 	for range 200 { // more than the kernel buffers
-		w.call("Send", `{"to":"ann","body":"`+body+`"}`, 200, "")
+		w.prepare(parley.Send{To: "ann", Body: strings.Repeat("x", 60_000)})
 	}
 	w.watch(`{"user":"ann"}`)
 	wait.Until(t, "the watch ends", func() bool {

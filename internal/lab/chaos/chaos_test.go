@@ -135,6 +135,7 @@ func config(c *cluster) chaos.Config {
 }
 
 func TestCleanRun(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	cfg := config(c)
 	events := map[chaos.EventKind]int{}
@@ -287,6 +288,7 @@ func TestPlantedErrors(t *testing.T) {
 
 // Some answers are lost. Some of these commands have taken effect, others have not.
 func TestUnknownOutcomes(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	c.OnStart(func(r parley.Request) parleytest.Fault {
 		if _, ok := r.Command.(parley.Send); !ok {
@@ -332,6 +334,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestClusterDoesNotRecover(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	cfg := config(c)
 	cfg.Timeout = 300 * time.Millisecond
@@ -351,6 +354,7 @@ func (unrepaired) Repair(context.Context, string, chaos.Fault) error { return ni
 
 // The readers get all messages, and their acknowledgements fail.
 func TestMailIsNotAcknowledged(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	c.OnStart(func(r parley.Request) parleytest.Fault {
 		if _, ok := r.Command.(parley.Ack); ok {
@@ -368,6 +372,7 @@ func TestMailIsNotAcknowledged(t *testing.T) {
 
 // After an interruption there must still be a verdict.
 func TestStop(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	cfg := config(c)
 	cfg.Duration = time.Hour
@@ -384,6 +389,7 @@ func TestStop(t *testing.T) {
 }
 
 func TestSteady(t *testing.T) {
+	t.Parallel()
 	for _, elections := range []int{0, 1} {
 		c := newCluster(t)
 		cfg := config(c)
@@ -405,6 +411,7 @@ func TestSteady(t *testing.T) {
 
 // The faults take turns, hit only leaders, and end after the given number.
 func TestFaults(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	cfg := config(c)
 	cfg.Faults = []chaos.Fault{chaos.Freeze, chaos.Term}

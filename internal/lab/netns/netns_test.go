@@ -34,6 +34,7 @@ func TestMain(m *testing.M) {
 			go io.Copy(conn, conn)
 		}
 	}
+	wait.Overlap()
 	os.Exit(m.Run())
 }
 
@@ -115,6 +116,7 @@ const short = 300 * time.Millisecond // for what must not happen
 // Each direction of a link can be cut alone. After the repair, TCP delivers what was sent
 // meanwhile.
 func TestCuts(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, "a", "b", "c")
 	ab, cb := dial(t, n, "a", echo(t, n, "b")), dial(t, n, "c", n.Addr("b")+":7")
 	for _, faults := range [][]netns.Fault{
@@ -160,6 +162,7 @@ func TestRefuse(t *testing.T) {
 
 // With 30 % of the frames lost, TCP still delivers everything, only later.
 func TestLoss(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, "a", "b")
 	ab := dial(t, n, "a", echo(t, n, "b"))
 	set(t, n, netns.Fault{From: "a", To: "b", Loss: 30})
@@ -176,6 +179,7 @@ func TestLoss(t *testing.T) {
 
 // 64 KiB at 256 kbit/s take two seconds.
 func TestLimit(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, "a", "b")
 	ab := dial(t, n, "a", echo(t, n, "b"))
 	if err := n.Limit("a", 256); err != nil {

@@ -16,7 +16,10 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	wait.Overlap()
+	goleak.VerifyTestMain(m)
+}
 
 const (
 	patience = wait.Timeout
@@ -100,6 +103,7 @@ func dialReset(t *testing.T, p *proxy.Proxy) {
 }
 
 func TestDelay(t *testing.T) {
+	t.Parallel()
 	p, c := newPair(t)
 	p.Set(proxy.Fault{Delay: short})
 	for _, way := range []pair{c, {client: c.server, server: c.client}} {
@@ -116,6 +120,7 @@ func TestDelay(t *testing.T) {
 
 // If the proxy holds one direction, the other one still works. No data are lost.
 func TestHold(t *testing.T) {
+	t.Parallel()
 	for _, f := range []proxy.Fault{{HoldRequests: true}, {HoldAnswers: true}} {
 		p, c := newPair(t)
 		from, to := c.client, c.server
@@ -140,6 +145,7 @@ func TestHold(t *testing.T) {
 
 // The proxy buffers a limited amount of data. Then the sender must wait.
 func TestHoldIsBounded(t *testing.T) {
+	t.Parallel()
 	p, c := newPair(t)
 	p.Set(proxy.Fault{HoldRequests: true})
 	if err := c.client.SetWriteDeadline(time.Now().Add(time.Second)); err != nil {

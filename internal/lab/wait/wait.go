@@ -2,12 +2,17 @@
 package wait
 
 import (
+	"flag"
 	"testing"
 	"time"
 )
 
 // Timeout ends tests of a program that hangs. A program that works never reaches it, not even on a busy machine.
 const Timeout = time.Minute
+
+// Overlap lets eight parallel tests run at once, because they mostly wait. The default is one for each
+// processor. TestMain calls it before the flags are parsed, so -parallel still counts.
+func Overlap() { flag.Set("test.parallel", "8") } //nolint:errcheck // TestMain has this flag
 
 // Until polls until ok returns true.
 func Until(t testing.TB, what string, ok func() bool) {

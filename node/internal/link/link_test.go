@@ -194,6 +194,7 @@ func TestHeartbeatsTakeTheCommonWay(t *testing.T) {
 // Entries for a server that cannot be reached are delivered as soon as it
 // answers a heartbeat again, and dropped once they are not wanted any more.
 func TestEntriesWaitForTheServer(t *testing.T) {
+	t.Parallel()
 	p := newPair(t, ok)
 	var wanted atomic.Bool
 	wanted.Store(true)
@@ -267,6 +268,7 @@ func TestNewerThanItsLeader(t *testing.T) {
 
 // Entries whose answer does not come in time are sent again, for the same server.
 func TestAnswerTooLate(t *testing.T) {
+	t.Parallel()
 	var came atomic.Int64
 	p := newPair(t, func(rpc raft.RPC) {
 		if came.Add(1) > 1 {

@@ -12,6 +12,7 @@ import (
 
 // A process that is paused during an operation must not blame the disk.
 func TestPausedProcessIsNoHang(t *testing.T) {
+	t.Parallel()
 	s := &failStop{timeout: time.Second, fatal: func(err error) { t.Error(err) }}
 	s.armed.Store(true)
 	done := make(chan error, 1)

@@ -12,6 +12,7 @@ import (
 
 // TestReleasePages also fails if raft-boltdb renames the field with its database.
 func TestReleasePages(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "raft.db")
 	db, err := openBolt(path)
 	if err != nil {

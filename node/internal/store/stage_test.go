@@ -125,6 +125,7 @@ func unstaged(t *testing.T, s *Store) {
 // A kill at any moment, while entries are moved and compacted, loses nothing that was
 // stored before.
 func TestKillWhileMoving(t *testing.T) {
+	t.Parallel()
 	s, dir := stagedLog(t, 1, 60)
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
@@ -202,6 +203,7 @@ func TestKillWhileTruncating(t *testing.T) {
 // After any operations in any order, and a kill at any time, the log is what it was. Only
 // deleted old entries may come back.
 func TestStageAgainstModel(t *testing.T) {
+	t.Parallel()
 	rng := rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
 	s, dir := stagedLog(t, 1, 0)
 	term := uint64(1)
@@ -285,6 +287,7 @@ func matches(t *testing.T, s *Store, model []*raft.Log) {
 // Whatever byte of the staging file is changed, the store either does not open or
 // holds exactly what was put in.
 func TestFlippedBytesInStage(t *testing.T) {
+	t.Parallel()
 	s, dir := stagedLog(t, 1, 300)
 	good := image(t, s, dir)
 	b := good[stageFile]
@@ -342,6 +345,7 @@ func torn(before, after []byte) []byte {
 // A batch that was not finished before a power loss is ignored, and nothing else. What is
 // left of it must not get into the next batch, which may not be finished either.
 func TestTornStage(t *testing.T) {
+	t.Parallel()
 	for range 12 {
 		s, dir := stagedLog(t, 1, 30)
 		before := image(t, s, dir)
@@ -487,6 +491,7 @@ func TestKilledWhileEmptied(t *testing.T) {
 // TestWrongPageNumber: a page number may lead to an older version of the log, or to a part of it. Each wrong
 // number is noticed, or the log is what it was.
 func TestWrongPageNumber(t *testing.T) {
+	t.Parallel()
 	s, dir := stagedLog(t, 1, 150)
 	unstaged(t, s)
 	if err := errors.Join(s.log.DeleteRange(1, 30), s.log.DeleteRange(121, 150)); err != nil { // compaction and truncation

@@ -226,6 +226,7 @@ func TestReconcile(t *testing.T) {
 // Whatever byte of the file is changed, the store either does not open or holds
 // exactly what was put in.
 func TestFlippedBytes(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
 	s := open(t, path, true)
