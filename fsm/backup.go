@@ -91,7 +91,14 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, named *[]parl
 	w.write([]byte(backupMagic))
 	w.write(backupHead{meta.version, meta.index, meta.now, since.Sum, since.Head.Time})
 	files := make(fileSet)
-	if err := walkTx(tx, func(b bucket, key, value []byte) error { return cmp.Or(files.add(b, key, value), w.add(b, key, value)) }); err != nil {
+	meta.ticketKey = "" // a reader could log in to the running cluster as any user, and a restore makes a new key
+	err := walkTx(tx, func(b bucket, key, value []byte) error {
+		if b.seed == bucketMeta.seed && bytes.Equal(key, keyPolicy) {
+			value = b.seal(key, meta.policyMeta.append(make([]byte, 4)))
+		}
+		return cmp.Or(files.add(b, key, value), w.add(b, key, value))
+	})
+	if err != nil {
 		return err
 	}
 	if named != nil {
@@ -102,7 +109,7 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, named *[]parl
 	if err := w.out.Flush(); err != nil {
 		return err
 	}
-	_, err := out.Write(sum.Sum(nil))
+	_, err = out.Write(sum.Sum(nil))
 	return err
 }
 

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/parley-chat/parley"
 )
 
@@ -157,5 +159,21 @@ func TestBackupHasNothingDeleted(t *testing.T) {
 	l.cmd(parley.DeleteUser{Name: "ann"})
 	if _, after := backUp(l, nil); !bytes.Contains(before, []byte("a secret")) || bytes.Contains(after, []byte("a secret")) {
 		t.Error("only the first backup must have the text")
+	}
+}
+
+// TestBackupHasNoTicketKey: with that key, a reader of the backup could log in as any user of the running cluster.
+func TestBackupHasNoTicketKey(t *testing.T) {
+	const key = "the key for tickets"
+	l := newLogger(t, start(t, Config{}))
+	var b Batch
+	b.AddSetTicketKey(key)
+	l.f.Apply(&raft.Log{Index: 1, Term: 1, Data: b.Encode(l.now)})
+	chain, backup := backUp(l, nil)
+	if bytes.Contains(backup, []byte(key)) || l.f.TicketKey() != key {
+		t.Error("only the node must have the key")
+	}
+	if _, err := chain.Verify(func(parley.Message) {}); err != nil {
+		t.Error(err)
 	}
 }
