@@ -48,17 +48,21 @@ func (r *adminRemote) backupCmd() *cobra.Command {
 		Args:  exactly("a file for the backup, or - for stdout"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, path := cmd.Context(), args[0]
-			receive := func(out io.Writer) error { return r.receiveBackup(ctx, out, older, dir) }
+			since, err := summarize(older)
+			if err != nil {
+				return r.withJSON(r.json, fmt.Errorf("--since %s: %w", older, err))
+			}
+			receive := func(out io.Writer) error { return r.receiveBackup(ctx, out, since, dir) }
 			if path == "-" { // without JSON, because stdout is the backup
 				if isTerminal(r.stdout) {
 					return usagef("stdout is a terminal: name a file, or send the backup to another program")
 				}
 				return r.confirmBackup(ctx, dir, receive(r.stdout))
 			}
-			if sameFile(path, older) {
-				return usagef("--since: the new backup needs %s, and would replace it: name another file for the new one", older)
+			if older != "" && mayNeed(since, path) {
+				return usagef("--since: the new backup may need %s, and would replace it: name another file for the new one", path)
 			}
-			err := r.confirmBackup(ctx, dir, writeWhole(path, receive))
+			err = r.confirmBackup(ctx, dir, writeWhole(path, receive))
 			if err != nil || !r.json {
 				return r.withJSON(r.json, err)
 			}
@@ -70,10 +74,11 @@ func (r *adminRemote) backupCmd() *cobra.Command {
 	return cmd
 }
 
-func sameFile(a, b string) bool {
-	x, _ := os.Stat(a)
-	y, _ := os.Stat(b)
-	return os.SameFile(x, y) // false if one is missing
+// mayNeed returns whether a file can be in the chain of a backup. A backup names only the one before it, so
+// every backup counts that is not newer.
+func mayNeed(s fsm.BackupSummary, path string) bool {
+	other, err := summarize(path)
+	return err == nil && other.Head.Index <= s.Head.Index && other.Head.Base != s.Sum
 }
 
 // summarize returns the summary of the backup in a file, or a zero summary if path is "".
@@ -89,13 +94,9 @@ func summarize(path string) (s fsm.BackupSummary, err error) {
 	return fsm.ReadBackup(f)
 }
 
-// receiveBackup copies a backup from the node and checks that it is complete. older is the file that
-// it continues, or "". dir gets the files of messages, unless it is "".
-func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer, older, dir string) error {
-	since, err := summarize(older)
-	if err != nil {
-		return fmt.Errorf("--since %s: %w", older, err)
-	}
+// receiveBackup copies a backup from the node and checks that it is complete. since is the backup that
+// it continues, or zero. dir gets the files of messages, unless it is "".
+func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer, since fsm.BackupSummary, dir string) (err error) {
 	request := server.BackupRequest{BackupSummary: since}
 	if dir != "" {
 		request.Boundary = rand.Text()
