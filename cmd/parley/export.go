@@ -121,7 +121,7 @@ func exportMarkdown(w io.Writer, messages []parley.Message) error {
 		if i > 0 {
 			fmt.Fprintln(w)
 		}
-		if err := transcript.Markdown(w, title, conversations[title], visible); err != nil {
+		if err := transcript.Markdown(w, title, conversations[title], visibleWithTabs); err != nil {
 			return err
 		}
 	}
