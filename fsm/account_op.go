@@ -234,5 +234,5 @@ func stampOf(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}
-	return max(t.UnixNano(), 1)
+	return max(int64(t.Sub(time.Unix(0, 0))), 1) // UnixNano overflows after the year 2262
 }

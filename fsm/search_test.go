@@ -75,6 +75,19 @@ func TestSearchFindsMoreEditsThanItNotes(t *testing.T) {
 	}
 }
 
+func TestSearchTakesTimesFarAway(t *testing.T) {
+	s := newScript(t)
+	s.line("create ann")
+	s.line("send ann ann hello")
+	for year := 1000; year < 10_000; year += 400 {
+		at := time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)
+		since, until := searchAll(t, s.f, parley.Search{By: "ann", Since: at}, time.Hour), searchAll(t, s.f, parley.Search{By: "ann", Until: at}, time.Hour)
+		if later := at.After(epoch); (len(since) == 0) != later || (len(until) == 1) != later {
+			t.Errorf("found %d since the year %d, and %d until then", len(since), year, len(until))
+		}
+	}
+}
+
 // searchAll returns the messages of all answers. each is the time for one.
 func searchAll(t *testing.T, f *FSM, q parley.Search, each time.Duration) (all []parley.Message) {
 	for {
