@@ -12,8 +12,8 @@ import (
 
 const maxSearch = 1 << 10 // bytes
 
-// term is a word or a phrase in quotes, perhaps after a filter. Phones type quotes in other forms.
-var term = regexp.MustCompile(`(?:(from|in|since|until):)?(?:["“„]([^"“”]+)["“”]?|(\S+))`)
+// term is a word or a phrase in quotes, perhaps after a filter. Keyboards have other forms of quotes and spaces.
+var term = regexp.MustCompile(`(?:(from|in|since|until):)?(?:["“„]([^"“”]+)["“”]?|([^\s\pZ]+))`)
 
 // ParseSearch reads what people type to search, such as `db-2 "no route" from:ann in:#ops since:monday`.
 // The times are those of [ParsePeriod].

@@ -14,6 +14,7 @@ func TestParseSearch(t *testing.T) {
 	day := func(n int) time.Time { return time.Date(2026, 12, n, 0, 0, 0, 0, time.UTC) }
 	for text, want := range map[string]parley.Search{
 		" db-2  timeout ":                   {Words: []string{"db-2", "timeout"}},
+		"東京\u3000db-2\u00a0from:ann":        {Words: []string{"東京", "db-2"}, From: "ann"},
 		`"no route" “to host” "not closed`:  {Words: []string{"no route", "to host", "not closed"}},
 		`login:ann 10.0.0.1:80 "from:ann"`:  {Words: []string{"login:ann", "10.0.0.1:80", "from:ann"}},
 		"from:@ann in:#ops since:monday":    {From: "ann", In: "#ops", Since: day(21)},
