@@ -199,7 +199,7 @@ type History struct {
 // Result: [CodeOK] with Messages, More and Last, [CodeBadPattern], or a refusal of In as for History.
 type Search struct {
 	By     string    // the reader. The [Service] of a login sets it
-	Words  []string  // a body has all of them, in any case, also as parts of words; at most 16 of 256 bytes
+	Words  []string  // each is a part of the body or of the file's name, in any case; at most 16 of 256 bytes
 	From   string    // only of this user, or of a webhook with this AttrName; "": of all
 	In     string    // only in this conversation; "": in all
 	Since  time.Time // only from this time on

@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 	"unicode"
 	"unicode/utf8"
 
@@ -42,6 +43,17 @@ func (m *matcher) hasWords(text []byte) bool {
 		}
 	}
 	return true
+}
+
+// fileHasWord returns whether attributes name a file with one of the words. The body or an edit can have the others.
+func (m *matcher) fileHasWord(attributes []byte) bool {
+	_, rest, ok := bytes.Cut(attributes, []byte("\n"+parley.AttrFileName+"="))
+	if !ok {
+		return false
+	}
+	file, _, _ := bytes.Cut(rest, []byte("\n"))
+	file = m.fold(file)
+	return slices.ContainsFunc(m.words, func(w []byte) bool { return bytes.Contains(file, w) })
 }
 
 // fold returns a text in small letters. It is valid until the next call.

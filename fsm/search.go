@@ -224,7 +224,7 @@ func (s *search) scan(pos uint64, h *head, text []byte) bool {
 			s.edited[h.edits] = true
 		}
 	case s.until != 0 && h.time >= s.until:
-	case id <= box.unsure || s.edited[id] || s.hasWords(text[body:]):
+	case id <= box.unsure || s.edited[id] || s.hasWords(text[body:]) || h.attr > 0 && s.fileHasWord(text[h.from:body]):
 		s.candidates = append(s.candidates, candidate{parley.MessageID(id), box.conversation})
 	}
 	return true
@@ -237,5 +237,5 @@ func (s *search) matches(m parley.Message) bool {
 		return false
 	}
 	ofHook := isRoom(m.From) && bytes.Equal(s.fold([]byte(m.Attributes.Get(parley.AttrName))), s.sender)
-	return (s.From == "" || ofHook || name.Same(m.From, s.From)) && s.hasWords([]byte(m.Body))
+	return (s.From == "" || ofHook || name.Same(m.From, s.From)) && s.hasWords([]byte(m.Body+"\n"+m.Attributes.Get(parley.AttrFileName)))
 }

@@ -75,6 +75,18 @@ func TestSearchFindsMoreEditsThanItNotes(t *testing.T) {
 	}
 }
 
+func TestSearchFindsNamesOfFiles(t *testing.T) {
+	s := newScript(t)
+	for _, line := range []string{"create ann", "room ann #ops open 0", "file 1 100 1 ann #ops", "say edit 3 ann #ops the graph"} {
+		s.line(line)
+	}
+	for words, want := range map[string]int{"A.PNG": 1, "graph png": 1, "graph jpg": 0, "image": 0} {
+		if got := searchAll(t, s.f, parley.Search{By: "ann", Words: strings.Fields(words)}, time.Hour); len(got) != want {
+			t.Errorf("%s: found %d, want %d", words, len(got), want)
+		}
+	}
+}
+
 func TestSearchTakesTimesFarAway(t *testing.T) {
 	s := newScript(t)
 	s.line("create ann")
