@@ -142,6 +142,33 @@ func TestUploadsWithoutMessageHaveShares(t *testing.T) {
 	})
 }
 
+// A stranger sends as much as all uploads without a message may have, and takes it back.
+func TestTakenBackFilesLeaveSpaceForOthers(t *testing.T) {
+	inWorld(t, 1, func(w *world) {
+		a := w.servers[0]
+		takeBack := func(bytes int64) {
+			f, id := w.share(parley.Upload{By: "ann", Address: "there", Body: strings.NewReader("x")})
+			a.keeper.pending.uploads[f.ID].bytes = bytes
+			w.tend(a)
+			w.takeBack(id)
+			w.catchUp(a)
+			w.tend(a)
+		}
+		upload := func(address string) error {
+			_, err := w.try(a, parley.Upload{By: "eve", Address: address, Body: strings.NewReader("x")})
+			return err
+		}
+		takeBack(3 << 30)
+		w.refused(upload("there"), parley.CodeMailboxFull, "taken back")
+		w.must(upload("here"))
+
+		w.do(parley.SetPolicy{Policy: parley.Policy{Files: 2 << 30}}) // the disk is planned for this
+		w.catchUp(a)
+		w.tend(a)
+		w.refused(upload("here"), parley.CodeMailboxFull, "too many uploads")
+	})
+}
+
 func TestBackupDirectory(t *testing.T) {
 	inWorld(t, 1, func(w *world) {
 		a, dir := w.servers[0], filepath.Join(w.dir, "backup")

@@ -28,7 +28,8 @@ type pendingUpload struct {
 	bytes   int64 // that have arrived, and not those that were announced
 	touched time.Time
 
-	writing, whole, named bool
+	writing, whole  bool
+	named, wasNamed bool
 }
 
 const (
@@ -89,7 +90,7 @@ func (p *pending) refuse(u *pendingUpload, more int64) error {
 	policy := p.state.Policy().WithDefaults()
 	ofUser := max(minPending, 2*policy.FileSize)
 	ofAll := max(policy.Files/8, 4*ofUser)
-	const advice = "send messages with them, or wait up to 2 hours"
+	const advice = "files count until a message names them, and again if it is taken back or dropped; try again later, after 2 hours at most"
 	if p.byOwner[u.owner]+more > ofUser {
 		return parley.Errorf(parley.CodeMailboxFull, "the user has too many uploads without a message: limit %s; %s", parley.FormatSize(ofUser), advice)
 	}
@@ -113,10 +114,17 @@ func (p *pending) recount() {
 	p.counted, p.all = p.state.FilesChanged(), 0
 	clear(p.byOwner)
 	clear(p.byAddress)
+	var takenBack int64
 	for id, u := range p.uploads {
 		u.named, _ = p.state.NamesFile(id)
-		p.count(u, u.bytes)
+		if p.count(u, u.bytes); u.named {
+			u.wasNamed = true
+		} else if u.wasNamed {
+			takenBack += u.bytes
+		}
 	}
+	// No share has limited these bytes, so they could fill the space of all uploads. They use that of named files first.
+	p.all -= min(takenBack, p.state.FreeForFiles())
 }
 
 // arrives returns whether parts of an upload are still coming.

@@ -206,6 +206,13 @@ func (f *FSM) FilesChanged() uint64 {
 	return f.st.filesChanged
 }
 
+// FreeForFiles returns how many bytes of the policy's limit for all files no message uses.
+func (f *FSM) FreeForFiles() int64 {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return max(0, f.st.policy.WithDefaults().Files-f.st.files.used.bytes)
+}
+
 // NamesFile returns whether a message names a file. ever says whether one does, or can do so later.
 func (f *FSM) NamesFile(id parley.FileID) (now, ever bool) {
 	f.mu.RLock()
