@@ -102,7 +102,7 @@ func TestPageFiles(t *testing.T) {
 	must(t, s, parley.CreateUser{Name: "Cy"})
 	must(t, s, parley.SetRole{Room: "#lobby", By: "Cy", Role: parley.RoomMember})
 	cy := newClientOf(t, client.Config{Servers: c.Servers(), Credentials: client.Static(parley.Credentials{User: "Cy"})})
-	for _, format := range []string{"jpg", "png", "webp", "tif"} {
+	for _, format := range []string{"jpg", "png", "webp", "tif", "heic", "magick.png"} {
 		photo, _ := os.ReadFile("../internal/photo/testdata/place." + format)
 		want, _ := os.ReadFile("../internal/photo/testdata/without." + format)
 		ann.give("paste", "photo."+format, fmt.Sprintf("Uint8Array.from(atob(%q), c => c.charCodeAt())", base64.StdEncoding.EncodeToString(photo)), "")

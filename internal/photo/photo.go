@@ -5,17 +5,20 @@ package photo
 import (
 	"bytes"
 	"encoding/binary"
+	"hash/crc32"
 	"regexp"
-	"slices"
 )
+
+// field is the name of a part of a place. Older drones write no "GPS".
+const field = `[\w-]+:(?i:GPS\w+|L\w+itude)`
 
 var (
 	// picture finds JPEG, TIFF, WebP, HEIF and AVIF. These have no checksums.
 	picture = regexp.MustCompile(`(?s)^(II\*\x00|MM\x00\*|RIFF.{1,4}WEBP|.{1,4}ftyp(hei|mif|avi))`)
 	xmp     = regexp.MustCompile(`(?s)<rdf:RDF.*?</rdf:RDF>`)
-	inXMP   = regexp.MustCompile(`(?i)<[\w-]+:GPS\w+>[^<]*</[^>]*>|[\w-]+:GPS\w+=("[^"]*"|'[^']*')`)
-	// packed finds chunks of PNG in which a place would be compressed, or written in hexadecimal.
-	packed = regexp.MustCompile(`^(...tRaw profile type (exif|APP1|xmp)|zTXtXML:|iTXtXML:com.adobe.xmp\x00\x01)`)
+	inXMP   = regexp.MustCompile(`<` + field + `>[^<]*</[^>]*>|` + field + `=("[^"]*"|'[^']*')`)
+	// packed finds chunks of PNG in which a place would be compressed, or written as ImageMagick does it.
+	packed = regexp.MustCompile(`^(...t(Raw profile type (exif|APP1|xmp)|` + field + `)|zTXtXML:|iTXtXML:com.adobe.xmp\x00\x01)`)
 )
 
 const png = "\x89PNG\r\n\x1a\n"
@@ -29,15 +32,19 @@ func WithoutPlace(b []byte) []byte {
 	if !bytes.HasPrefix(b, []byte(png)) {
 		return b
 	}
-	for at := len(png); at+12 <= len(b); {
-		end := at + 12 + int(min(binary.BigEndian.Uint32(b[at:]), uint32(len(b)-at-12)))
-		if chunk := b[at+4 : end]; chunk[0] != 'I' && (packed.Match(chunk) || wipe(chunk)) { // IDAT has the pixels
-			b = slices.Delete(b, at, end)
-		} else {
-			at = end
+	kept, rest := b[:len(png)], b[len(png):]
+	for len(rest) >= 12 {
+		sum := 8 + int(min(binary.BigEndian.Uint32(rest), uint32(len(rest)-12)))
+		chunk := rest[4:sum]
+		if chunk[0] != 'I' && wipe(chunk) { // IDAT has the pixels. The chunk stays, because Exif also has the orientation
+			binary.BigEndian.PutUint32(rest[sum:], crc32.ChecksumIEEE(chunk))
 		}
+		if !packed.Match(chunk) {
+			kept = append(kept, rest[:sum+4]...)
+		}
+		rest = rest[sum+4:]
 	}
-	return b
+	return append(kept, rest...)
 }
 
 // wipe overwrites all places, and returns whether it has found one. It searches the bytes, because a file
@@ -76,8 +83,12 @@ func (t tiff) slice(at, n int64) []byte {
 func (t tiff) short(at int64) int64 { return int64(t.order.Uint16(t.slice(at, 2))) }
 func (t tiff) long(at int64) int64  { return int64(t.order.Uint32(t.slice(at, 4))) }
 
-// entries returns where the entries of a directory are.
+// entries returns where the entries of a directory are. A huge one has none: pixels can look like the
+// beginning of Exif, and a file full of such directories would take hours.
 func (t tiff) entries(directory int64) (all []int64) {
+	if t.short(directory) > 200 {
+		return nil
+	}
 	for i := range t.short(directory) {
 		all = append(all, directory+2+12*i)
 	}
@@ -90,7 +101,7 @@ func (t tiff) wipe() (found bool) {
 	sizes := [16]int64{0, 1, 1, 2, 4, 8, 1, 1, 2, 4, 8, 4, 8} // of a value, by its type
 	for _, e := range t.entries(t.long(4)) {
 		gps := t.long(e + 8)
-		if t.short(e) != tagGPS || gps < 8 || t.short(gps) > 99 { // pixels can look like the beginning of Exif
+		if t.short(e) != tagGPS || gps < 8 || t.short(gps) > 200 {
 			continue
 		}
 		for _, e := range t.entries(gps) {

@@ -2,17 +2,21 @@ package photo
 
 import (
 	"bytes"
+	"encoding/binary"
 	"flag"
 	"image"
 	_ "image/jpeg"
 	_ "image/png"
 	"os"
+	"regexp"
 	"testing"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata/without.*; check them with exiftool -a '-gps*'")
 
-var formats = []string{"jpg", "png", "webp", "tif"}
+var formats = []string{"jpg", "png", "webp", "tif", "heic", "magick.png"}
+
+var place = regexp.MustCompile(`SECRET|52,30|52/1|52\.51`)
 
 func read(t testing.TB, name string) []byte {
 	b, err := os.ReadFile("testdata/" + name)
@@ -22,14 +26,15 @@ func read(t testing.TB, name string) []byte {
 	return b
 }
 
-// exiftool has written the places into the pictures, as Exif and as XMP.
+// exiftool has written the places into the pictures, as Exif and as XMP. ImageMagick has made
+// magick.png of a JPEG.
 func TestWithoutPlace(t *testing.T) {
 	for _, format := range formats {
 		got := WithoutPlace(read(t, "place."+format))
 		if *update {
 			os.WriteFile("testdata/without."+format, got, 0o644)
 		}
-		if !bytes.Equal(got, read(t, "without."+format)) || bytes.Contains(got, []byte("SECRET")) || bytes.Contains(got, []byte("52,30")) {
+		if !bytes.Equal(got, read(t, "without."+format)) || place.Match(got) {
 			t.Errorf("%s: %q", format, got)
 		}
 		if _, _, err := image.Decode(bytes.NewReader(got)); err != nil && err != image.ErrFormat {
@@ -41,6 +46,23 @@ func TestWithoutPlace(t *testing.T) {
 				t.Errorf("%s: %.10q has changed", format, same)
 			}
 		}
+	}
+}
+
+func TestOrientationStays(t *testing.T) {
+	const turned = "\x01\x12\x00\x03\x00\x00\x00\x01\x00\x06"
+	for _, format := range []string{"heic", "magick.png"} {
+		if !bytes.Contains(WithoutPlace(read(t, "place."+format)), []byte(turned)) {
+			t.Errorf("%s has lost its orientation", format)
+		}
+	}
+}
+
+// Each four bytes begin a directory with 10,825 entries.
+func TestEndlessDirectoriesAreSkipped(t *testing.T) {
+	b := bytes.Repeat([]byte("II*\x00"), 1<<20)
+	if entries := (tiff{b, binary.LittleEndian}).entries(0x2a4949); entries != nil {
+		t.Errorf("%d entries for each of a million directories", len(entries))
 	}
 }
 

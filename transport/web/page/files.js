@@ -12,14 +12,16 @@ function withoutPlace(bytes) {
   const start = letters(bytes.subarray(0, 12));
   if (/^(ÿØÿ|II\*\0|MM\0\*|RIFF....WEBP|....ftyp(hei|mif|avi))/s.test(start)) wipe(bytes);
   if (!start.startsWith('‰PNG')) return [bytes];
-  const parts = [bytes.subarray(0, 8)], packed = /^....(...tRaw profile type (exif|APP1|xmp)|zTXtXML:|iTXtXML:com.adobe.xmp\0\x01)/s;
+  const parts = [bytes.subarray(0, 8)], packed = /^....(...t(Raw profile type (exif|APP1|xmp)|[\w-]+:(G[Pp][Ss]|L\w+itude))|zTXtXML:|iTXtXML:com.adobe.xmp\0\x01)/s;
   for (let at = 8; at < bytes.length;) {
-    const chunk = bytes.subarray(at, at += 12 + number(bytes, at, 4));
-    if (chunk[4] === 73 || !packed.test(letters(chunk)) && !wipe(chunk)) parts.push(chunk); // 73 begins IDAT
+    const chunk = bytes.subarray(at, at += 12 + number(bytes, at, 4)), data = chunk.subarray(4, -4);
+    if (data[0] !== 73 && wipe(data)) chunk.set([24, 16, 8, 0].map(bits => ~data.reduce(crc, -1) >> bits), chunk.length - 4); // 73 begins IDAT
+    if (!packed.test(letters(chunk.subarray(0, 99)))) parts.push(chunk);
   }
   return parts;
 }
 
+const crc = (sum, byte) => [...Array(8)].reduce(c => c >>> 1 ^ (c & 1) * 0xedb88320, sum ^ byte);
 const letters = bytes => new TextDecoder('latin1').decode(bytes);
 const number = (bytes, at, n, little) => bytes.subarray(at, at + n)[little ? 'reduceRight' : 'reduce']((sum, byte) => sum * 256 + byte, 0);
 
@@ -28,13 +30,13 @@ function wipe(bytes) {
   let found;
   const fill = (value, at, n) => found = at + n > bytes.length || bytes.fill(value, at, at + n);
   for (const xmp of text.matchAll(/<rdf:RDF.*?<\/rdf:RDF>/gs)) {
-    for (const place of xmp[0].matchAll(/<[\w-]+:GPS\w+>[^<]*<\/[^>]*>|[\w-]{1,40}:GPS\w+=("[^"]*"|'[^']*')/gi)) fill(32, xmp.index + place.index, place[0].length);
+    for (const place of xmp[0].matchAll(/<[\w-]+:(GPS\w+|L\w+itude)>[^<]*<\/[^>]*>|[\w-]{1,40}:(GPS\w+|L\w+itude)=("[^"]*"|'[^']*')/gi)) fill(32, xmp.index + place.index, place[0].length);
   }
   for (const { index } of text.matchAll(/II\*\0|MM\0\*/g)) {
     const read = (at, n) => number(bytes, index + at, n, text[index] === 'I');
-    const entries = at => Array.from({ length: read(at, 2) }, (_, i) => at + 2 + 12 * i);
+    const entries = at => Array.from({ length: read(at, 2) > 200 ? 0 : read(at, 2) }, (_, i) => at + 2 + 12 * i);
     for (const gps of entries(read(4, 4)).filter(at => read(at, 2) === 0x8825).map(at => read(at + 8, 4))) {
-      for (const at of gps >= 8 && read(gps, 2) < 100 ? entries(gps) : []) {
+      for (const at of gps >= 8 ? entries(gps) : []) {
         const n = '0112481124848'[read(at + 2, 2)] * read(at + 4, 4);
         if (n > 4) fill(0, index + read(at + 8, 4), n);
         fill(0, index + at - 2, 14); // the number of entries is before the first one
