@@ -189,6 +189,7 @@ func TestBalancer(t *testing.T) {
 			b := startBalancer(t, c, name, command...)
 			b.checkAddresses(c, name)
 			s := newClientOf(t, client.Config{Servers: c.Servers(), TLS: b.tls}).Session()
+			b.checkFiles(s, name+"-sender")
 			b.checkMail(s, name+"-reader")
 			b.checkQuiet(s, name)
 		})
@@ -224,6 +225,27 @@ func (b *balancer) checkAddresses(c *local.Cluster, name string) {
 		}
 		return nil
 	})
+}
+
+// checkFiles: a file passes both ports, with TLS. It is larger than what nginx accepts by default.
+func (b *balancer) checkFiles(s *parley.Session, user string) {
+	b.Helper()
+	must(b.T, s, parley.CreateUser{Name: user})
+	content := strings.Repeat("x", 1<<20+1)
+	page := fileSite{b.T, "https://" + b.web, b.browser(), user + ":"}
+	path := page.send(200, "", user, page.upload("", content))
+	page.want(200, content, path, "")
+
+	program := newClientOf(b.T, client.Config{Servers: []string{b.clients}, TLS: b.tls, Credentials: client.Static(parley.Credentials{User: user})})
+	f, err := program.Upload(b.Context(), "x.txt", []byte(content))
+	if err != nil {
+		b.Fatal(err)
+	}
+	sent := must(b.T, s, parley.Send{From: user, To: user, Attributes: parley.MakeAttributes(map[string]string{parley.AttrFile: f.ID.String()})})
+	var got strings.Builder
+	if err := program.Download(b.Context(), user, sent.Message, &got); err != nil || got.String() != content {
+		b.Errorf("the download has %d of %d bytes: %v", got.Len(), len(content), err)
+	}
 }
 
 // checkMail: a classic client that goes without reading loses no mail.

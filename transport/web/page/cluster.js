@@ -75,6 +75,7 @@ export function transfer(path, { body, signal, progress }) {
     if (signal) signal.onabort = abort;
     if (!signal?.aborted) await new Promise(resolve => { request.onloadend = resolve; request.send(body); });
     if (signal?.aborted) throw new Refusal({ message: 'you have canceled it' });
+    if (request.status === 413) throw new Refusal({ message: 'a proxy refuses files of this size' });
     if (request.status >= 200 && request.status < 300) return request.response;
     const answer = parse(await request.response.text());
     refuse(/disk/.test(answer.message) && ++full < addresses.length ? {} : answer); // another node may have space
