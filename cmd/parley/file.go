@@ -30,7 +30,10 @@ func (q *question) send(ctx context.Context, cmd *cobra.Command, c *client.Clien
 	if m.name == "" {
 		return s.Do(ctx, m.Send)
 	}
-	if r, err := parley.Ask(ctx, c, parley.GetPolicy{}); err != nil { // its error says best why no node answers
+	// An upload without a message would count against the user. This error also says best why no node answers.
+	r, err := parley.Ask(ctx, c, parley.MaySend{From: m.From, To: m.To})
+	token, _ := secret(q.login.tokenFile, tokenEnv)
+	if err != nil && (token == "" || r.Code != parley.CodePermissionDenied) { // a webhook speaks without being a member
 		return r, parley.NotSent(err)
 	}
 	for try := 1; ; try++ {

@@ -211,6 +211,9 @@ and 4 without one.`,
 			if hasFile && len(words) == 0 {
 				words = []string{""}
 			}
+			if file == "-" && len(words) == 1 && words[0] == "-" {
+				return usagef("standard input can have either the text or the file")
+			}
 			text, err := textToSend(a.stdin, words)
 			if err != nil {
 				return err
