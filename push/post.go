@@ -83,7 +83,10 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 		return failed
 	}
 	defer answer.Body.Close()
-	_, _ = io.CopyN(io.Discard, answer.Body, 4<<10) // then the connection can be used again
+	// A connection can be used again if its answer was read. The client's time limit does not end every body.
+	slow := time.AfterFunc(time.Second, func() { answer.Body.Close() })
+	_, _ = io.CopyN(io.Discard, answer.Body, 4<<10)
+	slow.Stop()
 	switch status := answer.StatusCode; {
 	case status/100 == 2:
 		s.troubles.end(a.service)

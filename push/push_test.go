@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/parley-chat/parley"
@@ -193,6 +194,29 @@ func TestGoneDevicesAreRemoved(t *testing.T) {
 			}
 		})
 	}
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// TestAttemptEndsWithSilentBody: the next attempt follows, also if no time limit of the client ends the body.
+func TestAttemptEndsWithSilentBody(t *testing.T) {
+	inWorld(t, func(w *world) {
+		silent, never := io.Pipe()
+		defer never.Close()
+		var asked atomic.Bool
+		w.crash()
+		w.sender.client.Transport = roundTripper(func(r *http.Request) (*http.Response, error) {
+			if asked.Swap(true) {
+				return w.RoundTrip(r)
+			}
+			return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: silent}, nil
+		})
+		w.lead()
+		w.say("Ann", "bob", "hi")
+		w.want(30, "Bob < Ann: hi")
+	})
 }
 
 func TestURLGetsText(t *testing.T) {
