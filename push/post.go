@@ -106,7 +106,8 @@ func (s *Sender) compose(a *attempt) (*Alert, error) {
 	l, listens := s.State.Listener(a.mailbox, a.user)
 	policy := s.State.Policy()
 	account, err := s.State.Account(a.user)
-	if err != nil || !listens || account.Disabled || !slices.Contains(l.Devices, a.item) || policy.PushHosts.Service(a.ring.device.Host()) == "" {
+	lockedOut := account.Disabled || account.Verifier == "" && policy.Auth == parley.AuthRequired
+	if err != nil || !listens || lockedOut || !slices.Contains(l.Devices, a.item) || policy.PushHosts.Service(a.ring.device.Host()) == "" {
 		return nil, err
 	}
 	m, err := s.message(a.mailbox, a.message)

@@ -64,6 +64,12 @@ func TestWhatRings(t *testing.T) {
 			w.do("admin", parley.SetDisabled{User: "bob", Disabled: true})
 			w.say("Ann", "bob", "hi")
 		}},
+		"no password in a closed cluster": {act: func(w *world) {
+			w.do("", parley.CreateUser{Name: "Dee"})
+			w.subscribe("Dee", "push.test") // by a stranger
+			w.say("Ann", "dee", "hi")
+			w.do("admin", parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired, PushHosts: "push.test"}})
+		}},
 		"host barred": {act: func(w *world) { w.say("Ann", "bob", "hi"); w.policy("other.test", true) }},
 		"while off":   {act: func(w *world) { w.policy("", true); w.say("Ann", "bob", "hi"); w.policy("push.test", true) }},
 	} {
