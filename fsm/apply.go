@@ -113,6 +113,7 @@ func remove(st *state, o *op) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	st.events = append(st.events, Event{Kind: EventDeleted, Key: o.name, Incarnation: box.incarnation})
+	st.closeUrgentFrom(st.shownName(o.name, o.name))
 	st.removeMailbox(box)
 	st.leaveRooms(o.name)
 	st.dropProfile(o.name)

@@ -89,6 +89,15 @@ func (st *state) closeUrgentIn(mailbox string) {
 	}
 }
 
+// closeUrgentFrom ends the ringing of the direct messages of a deleted user. A confirmation would have no recipient.
+func (st *state) closeUrgentFrom(sender string) {
+	for _, u := range slices.Backward(st.urgent) {
+		if u.From == sender && !isRoom(u.Mailbox) {
+			st.closeUrgent(u.ID)
+		}
+	}
+}
+
 func (st *state) expireUrgent() {
 	for len(st.urgent) > 0 && !st.urgent[0].Rings(timeOf(st.now)) {
 		st.putPlain(urgentKey(st.urgent[0].ID), "")

@@ -225,6 +225,18 @@ func TestAttemptEndsWithSilentBody(t *testing.T) {
 	})
 }
 
+func TestUrgentOfDeletedUserEnds(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.say("Ann", "bob", "down", urgent)
+		id := w.say("Ann", "#ops", "@cy down", urgent)
+		w.want(1, "Bob < Urgent: Ann: down", "Cy < Urgent: Ann in #Ops: @cy down")
+		w.do("Ann", parley.DeleteUser{Name: "ann"})
+		w.want(61, "Cy < Urgent: Ann in #Ops: @cy down")
+		w.say("Cy", "#ops", "", "kind=confirm", re(id))
+		w.wantIdle()
+	})
+}
+
 func TestURLGetsText(t *testing.T) {
 	inWorld(t, func(w *world) {
 		got := make(chan string, 1)
