@@ -113,6 +113,9 @@ func remove(st *state, o *op) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	st.events = append(st.events, Event{Kind: EventDeleted, Key: o.name, Incarnation: box.incarnation})
+	if o.as.kind != asAdmin { // otherwise one person could leave any number of webhooks behind
+		st.endHooks(st.tokens(o.name))
+	}
 	st.closeUrgentFrom(st.shownName(o.name, o.name))
 	st.removeMailbox(box)
 	st.leaveRooms(o.name)

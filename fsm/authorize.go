@@ -279,12 +279,10 @@ func revokeToken(st *state, o *op) reply {
 	if id == 0 && o.as.kind == asAdmin { // the account may have been stolen
 		st.dropDevices(o.name)
 	}
-	for _, copy := range ended {
-		st.dropItem(o.name, parley.ItemDevice+copy.hash.ID().String())
-		if copy.isHook() {
-			st.removeTokens(copy.room, func(t token) bool { return t.hash == copy.hash })
-		}
+	for _, t := range ended {
+		st.dropItem(o.name, parley.ItemDevice+t.hash.ID().String())
 	}
+	st.endHooks(ended)
 	return reply{}
 }
 

@@ -75,6 +75,15 @@ func (st *state) removeHooks(room string, ends func(token) bool) bool {
 	return len(ended) > 0
 }
 
+// endHooks ends the webhooks among the tokens of a user. The user's copies stay.
+func (st *state) endHooks(tokens []token) {
+	for _, copy := range tokens {
+		if copy.isHook() {
+			st.removeTokens(copy.room, func(t token) bool { return t.hash == copy.hash })
+		}
+	}
+}
+
 // removeTokens removes tokens from one login, and returns them.
 func (st *state) removeTokens(name string, ends func(token) bool) []token {
 	ended := slices.DeleteFunc(st.tokens(name), func(t token) bool { return !ends(t) })
