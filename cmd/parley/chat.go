@@ -289,7 +289,10 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 	}
 	switch cmd.verb {
 	case "say": // a room shows the message to its sender, too
-		_, err := c.session.Do(ctx, parley.Send{From: c.name(), To: cmd.user, Body: cmd.text})
+		sent, err := c.session.Do(ctx, parley.Send{From: c.name(), To: cmd.user, Body: cmd.text})
+		if err == nil { // a person who types an answer has read the conversation
+			c.session.Do(ctx, parley.Mark{User: c.name(), Conversation: cmd.user, UpTo: sent.Message}) //nolint:errcheck // then a device rings
+		}
 		return "", err
 	case "create":
 		_, err := c.session.Do(ctx, parley.CreateUser{Name: cmd.user, Password: cmd.password, Invite: cmd.invite})

@@ -104,6 +104,22 @@ ok: deleted user2
 	}
 }
 
+// TestChatAnswerMarksAsRead: otherwise the phone of a person who chats rings for the messages on the screen.
+func TestChatAnswerMarksAsRead(t *testing.T) {
+	f := parleytest.NewFake()
+	defer f.Close()
+	if _, err := converse(t, f, "create a\ncreate b\nconnect b\nsend a hi\n"); err != nil {
+		t.Fatal(err)
+	}
+	c := newTestChat(t, f, nil, io.Discard)
+	c.user = "a"
+	c.command(t.Context(), chatCommand{verb: "say", user: "b", text: "hello"})
+	r, err := parley.Ask(t.Context(), f, parley.Conversations{User: "a"})
+	if err != nil || r.Conversations[0].ReadUpTo != r.Conversations[0].Last.ID {
+		t.Errorf("%+v, %v", r.Conversations, err)
+	}
+}
+
 // eofReader tells when the end of its input has been read.
 type eofReader struct {
 	io.Reader
