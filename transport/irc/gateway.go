@@ -81,6 +81,7 @@ func New(cfg Config) *Gateway {
 	g.picture = picture{
 		server: cfg.Node + serverSuffix, tell: g.tellPeers, onTick: g.tick,
 		users: make(map[string]*user), guests: make(map[string]*guest), rooms: make(map[string]*room), monitors: make(map[string]map[*conn]struct{}),
+		forgotten: make(map[string]bool),
 	}
 	return g
 }

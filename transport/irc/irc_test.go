@@ -168,7 +168,7 @@ func run(m *testing.M) int {
 //	wait TIME                    time passes
 //	program NAME WHAT…           a user does something with a program that is no IRC client: see script.program
 //
-// A script whose name ends in .virtual.txt has one node with a cluster in memory, and its time costs nothing.
+// A script whose name ends in .virtual.txt has a cluster in memory, and its time costs nothing.
 //
 // The first tag with the value $ID, for any word ID, sets it. Later, $ID stands for that value.
 // {3*ab} stands for ababab, and {ff} for this byte.
@@ -202,7 +202,7 @@ func (s *script) run(file string) {
 		if l = strings.TrimSpace(l); l == "" || strings.HasPrefix(l, "#") {
 			continue
 		}
-		if s.at = fmt.Sprintf("%s:%d: %s", file, i+1, l); s.pipe == nil {
+		if s.at = fmt.Sprintf("%s:%d: %s", file, i+1, l); s.virtual == nil {
 			time.Sleep(*pace)
 		} else {
 			synctest.Wait()
@@ -350,7 +350,7 @@ type script struct {
 	values  map[string]string             // of variables
 	cluster parley.Service                // for programs; nil: none has run yet
 	watches map[string]context.CancelFunc // of programs, by user
-	pipe    func() net.Conn               // connects in virtual time; nil: the time is real
+	virtual *virtual                      // nil: the time is real
 }
 
 type client struct {
@@ -441,8 +441,8 @@ func (s *script) step(l string) {
 func (s *script) dial(node string) *client {
 	var nc net.Conn
 	var err error
-	if s.pipe != nil {
-		nc = s.pipe()
+	if s.virtual != nil {
+		nc = s.virtual.dial(s.t.Context(), node)
 	}
 	for end := time.Now().Add(patience); nc == nil; time.Sleep(10 * time.Millisecond) { // the node starts with the first test
 		if nc, err = net.Dial("tcp", nodes.irc(node)); err == nil {

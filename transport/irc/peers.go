@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/wire"
 )
 
 // The gateways tell each other what their clients do. Nothing of it is in the log, and nothing
@@ -49,9 +50,11 @@ type peer struct {
 }
 
 const (
-	heartbeat   = 5 * time.Second // between two calls; after three missing ones, the node has no clients
-	maxEvents   = 1000            // in a call
-	maxQueue    = 20_000          // events for a peer, of about 500 bytes
+	heartbeat = 5 * time.Second // between two calls; after three missing ones, the node has no clients
+	maxLong   = 1000            // events for a peer, after which the queue takes no long ones
+	maxQueue  = 20_000          // events for a peer, of about 500 bytes
+	// fullCall is the size at which a call takes no more events. No event is longer, so the call fits into a frame.
+	fullCall    = wire.DefaultMaxFrame/2 - 1<<10
 	peerTimeout = 5 * time.Second
 )
 
@@ -63,7 +66,7 @@ func (g *Gateway) tellPeers(e event) {
 		switch {
 		case p.all:
 			continue // a tick begins to send everything
-		case (e.Line != nil || e.Nick != nil) && len(p.queue) >= maxEvents:
+		case (e.Line != nil || e.Nick != nil) && len(p.queue) >= maxLong:
 			continue // these can be long, and nobody misses one
 		case len(p.queue) >= maxQueue:
 			p.queue, p.all = nil, true
@@ -117,8 +120,12 @@ func (g *Gateway) nextNews(p *peer) news {
 			}
 		}
 	}
-	most := min(len(p.queue), maxEvents)
-	n.Events, p.queue = p.queue[:most:most], p.queue[most:]
+	for size := 0; size < fullCall && len(p.queue) > 0; p.queue = p.queue[1:] {
+		text, _ := json.Marshal(p.queue[0])              // call reports an error
+		if size += len(text) + 1; len(text) < fullCall { // only lines and nicks can be longer
+			n.Events = append(n.Events, p.queue[0])
+		}
+	}
 	return n
 }
 
@@ -155,10 +162,15 @@ func (g *Gateway) HandleCall(node string, body []byte) ([]byte, error) {
 	}
 	g.telling.Unlock()
 	if n.All {
-		g.apply(nil, nodeLost{node, time.Now()})
+		g.apply(nil, nodeLost{node: node, since: time.Now()})
 	}
 	for _, e := range n.Events {
 		g.hear(node, &e)
+	}
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	if g.forgotten[node] {
+		return nil, nil // as if this gateway had started again, so the other one tells everything
 	}
 	return []byte(g.run()), nil
 }
@@ -211,7 +223,7 @@ func (g *Gateway) tick() {
 	}
 	for node, p := range g.peers {
 		if !p.heard.IsZero() && time.Since(p.heard) > 3*heartbeat {
-			silent = append(silent, nodeLost{node, p.heard})
+			silent = append(silent, nodeLost{node: node, since: p.heard, silent: true})
 		}
 	}
 	g.telling.Unlock()

@@ -31,6 +31,8 @@ type picture struct {
 	rooms    map[string]*room              // with clients on this node
 	monitors map[string]map[*conn]struct{} // the clients that want to know whether a user is here
 
+	forgotten map[string]bool // the nodes whose users were removed because the node was silent
+
 	conns     int    // registered clients
 	past      []past // users who have left, the oldest one first
 	mostUsers int    // maximum of users so far

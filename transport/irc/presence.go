@@ -123,14 +123,19 @@ func (f userLeft) change(p *picture) {
 
 // nodeLost says that another node has no clients that this one knows of.
 type nodeLost struct {
-	node  string
-	since time.Time
+	node   string
+	since  time.Time
+	silent bool // false: the node tells all its users now
 }
 
 func (f nodeLost) change(p *picture) {
+	if !f.silent {
+		delete(p.forgotten, f.node)
+	}
 	for _, u := range p.users {
 		if said, there := u.nodes[f.node]; there && said.Sub(f.since) < 3*heartbeat { // else the node is back just now
 			delete(u.nodes, f.node)
+			p.forgotten[f.node] = f.silent
 			p.lose(u, "", f.since)
 		}
 	}

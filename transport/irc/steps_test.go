@@ -3,11 +3,13 @@ package irc_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,27 +20,70 @@ import (
 	framed "github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport/irc"
+	"github.com/parley-chat/parley/wire"
 )
+
+// virtual is the cluster of a script in virtual time.
+type virtual struct {
+	*parleytest.Fake
+	gateways map[string]*irc.Gateway
+	cut      atomic.Bool  // calls between the gateways fail
+	pause    atomic.Int64 // the next heartbeat of n1 is late by this time
+	from     net.TCPAddr  // of the next clients
+}
 
 // virtualScript returns a script for package synctest.
 func virtualScript(t *testing.T) *script {
-	fake := parleytest.NewFake()
-	g := irc.New(irc.Config{
-		Node: "n1", Service: func(string) parley.Service { return fake },
-		Login: func(ctx context.Context, who parley.Credentials) (parley.Service, parley.Identity, error) {
-			_, err := parley.Ask(ctx, fake, parley.Inbox{User: who.User, Limit: -1})
-			return fake, parley.Identity{User: who.User}, err
-		},
-	})
+	v := &virtual{Fake: parleytest.NewFake(), gateways: make(map[string]*irc.Gateway)}
+	names := []string{"n1", "n2"}
+	for _, node := range names {
+		v.gateways[node] = irc.New(irc.Config{
+			Node: node, Service: func(string) parley.Service { return v.Fake },
+			Login: func(ctx context.Context, who parley.Credentials) (parley.Service, parley.Identity, error) {
+				_, err := parley.Ask(ctx, v.Fake, parley.Inbox{User: who.User, Limit: -1})
+				return v.Fake, parley.Identity{User: who.User}, err
+			},
+			Nodes: func() []string {
+				if node == "n1" {
+					time.Sleep(time.Duration(v.pause.Swap(0)))
+				}
+				return names
+			},
+			Call: func(_ context.Context, to string, body []byte) ([]byte, error) {
+				if v.cut.Load() || len(body) > wire.DefaultMaxFrame {
+					return nil, errors.New("the call was not sent")
+				}
+				return v.gateways[to].HandleCall(node, body)
+			},
+		})
+	}
 	t.Cleanup(func() {
-		time.Sleep(time.Minute) // the timers of the gateway end
-		fake.Close()
+		time.Sleep(time.Minute) // the timers of the gateways end
+		v.Close()
 	})
-	return &script{t: t, cluster: fake, pipe: func() net.Conn {
-		server, client := net.Pipe()
-		go g.Protocol().Handle(t.Context(), server)
-		return client
-	}}
+	return &script{t: t, cluster: v.Fake, virtual: v, clients: make(map[string]*client)}
+}
+
+func (v *virtual) dial(ctx context.Context, node string) net.Conn {
+	server, client := net.Pipe()
+	go v.gateways[node].Protocol().Handle(ctx, addressed{server, v.from})
+	return client
+}
+
+type addressed struct {
+	net.Conn
+	from net.TCPAddr
+}
+
+func (a addressed) RemoteAddr() net.Addr { return &a.from }
+
+// steps runs lines of a script in virtual time.
+func (s *script) steps(lines ...string) {
+	s.t.Helper()
+	for _, s.at = range lines {
+		s.step(s.at)
+		synctest.Wait()
+	}
 }
 
 // program runs a step of a user without IRC. The words after the user's name are:
@@ -48,6 +93,7 @@ func virtualScript(t *testing.T) *script {
 //	says ROOM TEXT…
 //	counts ROOM N       the messages 1 to N, all at once
 //	removes ROOM USER
+//	hides ROOM TOPIC…   the room is hidden, and has this topic
 //	deletes ROOM
 //	opens, closes       a watch, as the page does
 func (s *script) program(words []string) {
@@ -91,6 +137,8 @@ func (s *script) program(words []string) {
 		}
 	case "removes":
 		start(parley.SetRole{Room: args[0], By: user, User: args[1]})
+	case "hides":
+		start(parley.SetRoom{Name: args[0], By: user, Settings: parley.RoomSettings{Hidden: true, Topic: strings.Join(args[1:], " ")}})
 	case "deletes":
 		start(parley.DeleteRoom{Name: args[0], By: user})
 	case "opens":
@@ -152,10 +200,7 @@ func (s *script) duration(text string) time.Duration {
 func TestCrowdComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)
-		s.clients = make(map[string]*client)
-		for _, s.at = range []string{"connect ann", "ann > JOIN #a", "ann << * 366 *", "program b fills #a 1100", "program c fills #a 30"} {
-			s.step(s.at)
-		}
+		s.steps("connect ann", "ann > JOIN #a", "ann << * 366 *", "program b fills #a 1100", "program c fills #a 30")
 		for _, step := range []string{"open NAME", "NAME > NICK NAME", "NAME > USER u 0 * u", "NAME << :NAME!* JOIN #a"} {
 			for i := range 30 {
 				s.at = strings.ReplaceAll(step, "NAME", fmt.Sprint("c", i))
