@@ -14,8 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/name"
@@ -58,9 +56,9 @@ type Gateway struct {
 	cfg     Config
 	log     *slog.Logger
 	started time.Time
-	open    atomic.Int64        // all connections
-	alone   atomic.Bool         // the leader is missing, and the clients know it
-	polls   *semaphore.Weighted // limits the looks that timers start
+	open    atomic.Int64    // all connections
+	alone   atomic.Bool     // the leader is missing, and the clients know it
+	polls   *fair.Semaphore // limits the looks that timers start, by the address of the client that asks
 
 	watches   transport.Watches
 	encodings transport.Encodings // their forms are capabilities
@@ -76,7 +74,7 @@ func New(cfg Config) *Gateway {
 	cfg.CommandTimeout = cmp.Or(cfg.CommandTimeout, transport.DefaultCommandTimeout)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 45*time.Second)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	g := &Gateway{cfg: cfg, log: cfg.Logger, started: time.Now(), polls: semaphore.NewWeighted(4), peers: make(map[string]*peer)}
+	g := &Gateway{cfg: cfg, log: cfg.Logger, started: time.Now(), polls: fair.NewSemaphore(4, "looks at rooms"), peers: make(map[string]*peer)}
 	g.watches.Log = g.log
 	g.picture = picture{
 		server: cfg.Node + serverSuffix, tell: g.tellPeers, onTick: g.tick,

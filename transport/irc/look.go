@@ -8,6 +8,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/transport"
 )
 
 // This file talks with the cluster about rooms, and makes facts of its answers. picture.mu is not held.
@@ -19,16 +20,26 @@ const (
 	// pollRate is the maximum number of such looks of a node in a second. The time between
 	// them is longer if there are many rooms.
 	pollRate = 100
-	// factDelay is how long a poll waits for the facts of other gateways, which know who has made a change.
+	// factDelay is how long a look waits for the facts of commands and other gateways, which know who has made a change.
 	factDelay = 250 * time.Millisecond
 	// senderDelay is how long a message waits for the JOIN of its sender. Strangers can keep a look waiting.
 	senderDelay = 100 * time.Millisecond
 )
 
+// takeTurn waits for the facts of running commands, but not for long. A command waits in the share of its client's
+// address, so a stranger could hold up the whole room. The next look repairs facts that come in the wrong order.
+func (r *room) takeTurn() (done func()) {
+	select {
+	case r.turn <- struct{}{}:
+		return func() { <-r.turn }
+	case <-time.After(factDelay):
+		return func() {}
+	}
+}
+
 // do runs a command that changes the room. If it succeeds, the fact is true.
 func (r *room) do(c *conn, cmd parley.Command, f fact) (parley.Result, error) {
-	r.changing.Lock()
-	defer r.changing.Unlock()
+	defer r.takeTurn()()
 	result, err := c.do(cmd)
 	if err == nil && result.Code == parley.CodeOK {
 		r.p.apply(c, f)
@@ -48,13 +59,18 @@ func (r *room) look(c *conn, q question) (parley.Result, error) {
 	if err != nil {
 		return parley.Result{}, err
 	}
-	r.changing.Lock() // otherwise a later look could come first, and may leave out what the client needs
-	defer r.changing.Unlock()
+	f.needed = keysOf(q.users)
+	f.needed[c.key] = true
 	result, err := f.ask(c)
 	if isAnswer(result, err) {
-		r.p.apply(nil, f)
+		f.apply()
 	}
 	return result, err
+}
+
+func (f *roomSeen) apply() {
+	defer f.room.takeTurn()()
+	f.room.p.apply(nil, f)
 }
 
 // beginLook asks who is here, if that is needed. It waits for slow nodes, so no lock is held.
@@ -146,18 +162,17 @@ func (g *Gateway) poll(r *room) {
 	conns := slices.Collect(maps.Keys(r.conns))
 	g.mu.RUnlock()
 	for i, c := range conns {
-		g.polls.Acquire(context.Background(), 1) //nolint:errcheck // the context never ends
+		address := transport.SourceOf(c.nc.RemoteAddr()).Share()
+		g.polls.Acquire(context.Background(), address, 1) //nolint:errcheck // the context never ends
 		f, err := r.beginLook(c, question{presence: true})
 		answered := err == nil && isAnswer(f.ask(c))
-		if g.polls.Release(1); !answered {
+		if g.polls.Release(address, 1); !answered {
 			return // the next poll may succeed
 		}
 		if i == 0 {
 			time.Sleep(factDelay)
 		}
-		r.changing.Lock()
-		g.apply(nil, f)
-		if r.changing.Unlock(); f.found != nil {
+		if f.apply(); f.found != nil {
 			return
 		}
 	}

@@ -265,10 +265,10 @@ func (g *Gateway) deliver(p *passed, except *conn) line {
 	l.id = p.ID
 	l.addTags(p.Tags)
 	var conns map[*conn]struct{}
-	if r := g.rooms[fold(p.Params[0])]; r != nil {
-		conns = r.conns
-	} else if u := g.users[fold(p.Params[0])]; u != nil {
+	if u := g.users[fold(p.Params[0])]; u != nil { // first, because a question makes a room of any name
 		conns, except = u.conns, nil // a client that writes to its own user gets the line, too
+	} else if r := g.rooms[fold(p.Params[0])]; r != nil {
+		conns = r.conns
 	}
 	for c := range conns {
 		if c != except && (p.Command != "TAGMSG" || c.has(capMessageTags)) && !c.out.full() {

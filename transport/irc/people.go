@@ -156,7 +156,7 @@ func (c *conn) whois(m *ircmsg.Message) error {
 	c.reply(c.numeric(rplWhoisUser, nick, username, hostPrefix+name, "*", realname))
 	var channels []string
 	for key, r := range c.g.rooms {
-		hidden := r.settings.Hidden || u != nil && u.Hidden
+		hidden := r.settings.Hidden || len(r.conns) == 0 || u != nil && u.Hidden // without clients, no poll learns the settings
 		if role := r.role(nick); role >= parley.RoomMember && (!hidden || c.rooms[key] != nil) {
 			channels = append(channels, prefixOf(role)+r.name)
 		}

@@ -318,10 +318,10 @@ type spoke struct {
 func (f spoke) change(p *picture) {
 	from := p.by.user
 	from.active = time.Now()
-	if r := p.rooms[fold(f.to)]; r != nil {
-		r.last, from.said = max(r.last, f.id), max(from.said, f.id)
-	} else if u := p.users[fold(f.to)]; u != nil {
+	if u := p.users[fold(f.to)]; u != nil { // first, as in deliver
 		u.last = max(u.last, f.id)
+	} else if r := p.rooms[fold(f.to)]; r != nil {
+		r.last, from.said = max(r.last, f.id), max(from.said, f.id)
 	}
 }
 

@@ -26,8 +26,8 @@ type room struct {
 	key string // the folded name
 
 	// These are for look.go.
-	changing sync.Mutex  // held from a command or a question to its fact, so that facts are in order
-	active   atomic.Bool // the next poll comes soon
+	turn     chan struct{} // full from a command to its fact, so that facts are in order
+	active   atomic.Bool   // the next poll comes soon
 	polling  sync.Once
 	checking sync.Mutex // held during checkSender
 	checked  time.Time  // when that last happened
@@ -65,7 +65,7 @@ func (f *roomUsed) change(p *picture) {
 	key := fold(f.name)
 	if p.rooms[key] == nil {
 		p.rooms[key] = &room{
-			p: p, key: key, name: f.name,
+			p: p, key: key, name: f.name, turn: make(chan struct{}, 1),
 			members: make(map[string]parley.RoomMembership), told: make(map[string]time.Time), conns: make(map[*conn]struct{}),
 		}
 	}
@@ -282,6 +282,7 @@ type roomSeen struct {
 	asked   time.Time                        // before the question for the rest
 	asker   string                           // folded name
 	named   map[string]bool                  // by folded name: the users whom the answer does not leave out
+	needed  map[string]bool                  // by folded name: the users whose roles a command of the asker needs
 	found   *parley.Room                     // nil: the room is deleted, or hidden from the asker
 	members map[string]parley.RoomMembership // those of found, by folded name
 	present map[string]bool                  // by folded name: the members with an open client; nil: not known
@@ -290,9 +291,20 @@ type roomSeen struct {
 func (f *roomSeen) change(p *picture) {
 	if !f.asked.Before(f.room.asked) {
 		f.update(f.room)
+	} else if len(f.members) >= maxShown {
+		f.complete(f.room)
 	}
 	if f.present != nil {
 		p.updateGuests(f)
+	}
+}
+
+// complete adds the needed users. A later look at a large room has come first, and can have left them out.
+func (f *roomSeen) complete(r *room) {
+	for key := range f.needed {
+		if m, found := f.members[key]; found && r.members[key].Role == parley.RoomNobody && f.isNews(key) {
+			r.setRole(key, roleSet{User: m.User, Role: m.Role})
+		}
 	}
 }
 
@@ -303,22 +315,26 @@ func (f *roomSeen) update(r *room) {
 		}
 		r.asked = f.asked
 		maps.DeleteFunc(r.told, func(_ string, at time.Time) bool { return at.Before(f.asked) })
-		if f.isNews("") {
-			r.configure(f.found.Settings, "")
-		}
 	}
-	for key, m := range f.members {
-		if m != r.members[key] && f.isNews(key) {
-			r.setRole(key, roleSet{User: m.User, Role: m.Role})
-		}
-	}
-	for key, m := range r.members {
-		if _, found := f.members[key]; !found && f.isNews(key) && f.covers(key, m) {
+	for key, m := range r.members { // members leave first, so that they hear nothing that came after their removal
+		switch now, found := f.members[key]; {
+		case isMember(now) || !f.isNews(key):
+		case found:
+			r.setRole(key, roleSet{User: now.User, Role: now.Role})
+		case f.covers(key, m):
 			gone := roleSet{User: m.User}
 			if f.found != nil && slices.Contains(f.found.Removed, m.User) {
 				gone.Kick, gone.Reason = true, "removed"
 			}
 			r.setRole(key, gone)
+		}
+	}
+	if f.found != nil && f.isNews("") {
+		r.configure(f.found.Settings, "")
+	}
+	for key, m := range f.members {
+		if m != r.members[key] && f.isNews(key) {
+			r.setRole(key, roleSet{User: m.User, Role: m.Role})
 		}
 	}
 }

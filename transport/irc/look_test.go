@@ -1,0 +1,97 @@
+package irc_test
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/parleytest"
+)
+
+// withStrangers runs a test in which ann and bob are in #a. The strangers s0 to s2 have one address.
+func withStrangers(t *testing.T, test func(*script)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := virtualScript(t)
+		s.virtual.from.IP = net.IPv4(192, 0, 2, 1)
+		s.steps("connect s0", "connect s1", "connect s2")
+		s.virtual.from.IP = net.IPv4(192, 0, 2, 2)
+		s.steps("connect ann", "ann > JOIN #a", "ann << * 366 *", "connect bob", "bob > JOIN #a", "bob << * 366 *", "ann < :bob* JOIN #a")
+		test(s)
+	})
+}
+
+// stallStrangers lets what the strangers ask about rooms wait, as if their address had used up its share.
+func (v *virtual) stallStrangers() {
+	stall := func(by string) error {
+		if strings.HasPrefix(by, "s") {
+			return parley.Errorf(parley.CodeOverloaded, "planted")
+		}
+		return nil
+	}
+	v.OnGet(func(q parley.Query) error {
+		show, _ := q.(parley.ShowRoom)
+		return stall(show.By)
+	})
+	v.OnStart(func(r parley.Request) parleytest.Fault {
+		set, _ := r.Command.(parley.SetRole)
+		return parleytest.Fault{Err: stall(set.By)}
+	})
+}
+
+func (s *script) within(limit time.Duration, lines ...string) {
+	s.t.Helper()
+	began := time.Now()
+	if s.steps(lines...); time.Since(began) > limit {
+		s.fatalf("it took %v", time.Since(began))
+	}
+}
+
+func TestStrangersDelayNoCommand(t *testing.T) {
+	withStrangers(t, func(s *script) {
+		s.virtual.stallStrangers()
+		s.steps("s0 > JOIN #a", "s1 > JOIN #a", "s2 > TOPIC #a")
+		s.within(time.Second, "ann > KICK #a bob", "bob < :ann* KICK #a bob ann")
+	})
+}
+
+func TestStrangersDelayNoPoll(t *testing.T) {
+	withStrangers(t, func(s *script) {
+		for i := range 80 {
+			s.steps(fmt.Sprint("s0 > JOIN #s", i), "s0 << * 366 *")
+		}
+		s.virtual.stallStrangers()
+		s.steps("wait 20s", "program ann removes #a bob")
+		s.within(25*time.Second, "bob < :n1.parley KICK #a bob removed")
+	})
+}
+
+// A question about a room puts it into the picture, whatever the answer is.
+func TestQuestionShowsNoHiddenRoom(t *testing.T) {
+	withStrangers(t, func(s *script) {
+		s.steps("connect cy@n2", "cy > JOIN #b", "cy << * 366 *", "program cy hides #b", "connect dee@n2")
+		s.virtual.stallStrangers()
+		s.steps("s0 > NAMES #b", "dee > JOIN #b", "dee << * 366 *", "s1 > WHOIS dee", "s1 < * 311 *", "s1 < * 312 *")
+	})
+}
+
+func TestQuestionHidesNoUser(t *testing.T) {
+	withStrangers(t, func(s *script) {
+		s.virtual.stallStrangers()
+		s.steps("s0 > NAMES bob", "ann > PRIVMSG bob :\x01VERSION\x01", "bob < :ann* PRIVMSG bob :\x01VERSION\x01")
+	})
+}
+
+// TestLateLookAdmits: in a large room, a later look can come first, and leave out the client that has asked.
+func TestLateLookAdmits(t *testing.T) {
+	withStrangers(t, func(s *script) {
+		s.steps("program b fills #a 1010", "program s0 joins #a")
+		s.virtual.stallStrangers()
+		s.steps("s0 > JOIN #a", "wait 1ms", "ann > TOPIC #a", "ann << * 331 *")
+		s.virtual.OnGet(nil)
+		s.within(time.Second, "s0 < :s0* JOIN #a")
+	})
+}
