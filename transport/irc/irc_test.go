@@ -300,6 +300,19 @@ func TestBanElsewhere(t *testing.T) {
 	}
 }
 
+// TestPasswordElsewhere: a new password ends the client, which is back before its user counts as gone.
+func TestPasswordElsewhere(t *testing.T) {
+	s := &script{t: t, clients: make(map[string]*client)}
+	s.step("connect quail")
+	call(t, "", "SetPassword", map[string]string{"user": "quail", "newPassword": "quails-password"})
+	for _, s.at = range []string{
+		"quail << ERROR *", "open quail", "quail > PASS quails-password", "quail > NICK quail", "quail > USER u 0 * u", "quail << * 376 *",
+		"quail > WHOIS quail", "quail << * 312 *", "quail < * 330 quail quail quail *",
+	} {
+		s.step(s.at)
+	}
+}
+
 // TestDisabledUser: the clients of a disabled user end on all nodes, also without a password.
 func TestDisabledUser(t *testing.T) {
 	if nodes.Dir == "" {

@@ -64,6 +64,9 @@ func (f entered) change(p *picture) {
 		// The next clients of the user do not change the profile, because the others would have to know.
 		u = p.arrive(c.profile(), nil)
 	}
+	now := u.profile
+	now.Protected = c.protected // another program can have set a password since the previous client
+	p.update(u, now)
 	c.user, u.gone = u, time.Time{}
 	c.written.Store(u.nick())
 	u.conns[c] = struct{}{}
