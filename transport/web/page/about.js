@@ -3,7 +3,7 @@
 import { call, callAll, callOnce, check, cluster, login } from './cluster.js';
 import { address, change, choose, has, isHere, isMe, isRoom, known, leave, namesAfter, setRole, sigil, title } from './rooms.js';
 import { draw, showMoves } from './talk.js';
-import { $, capital, complete, field, fill, icon, load, make, markdown, number, save, submits, time } from './text.js';
+import { $, button, capital, complete, field, fill, icon, load, make, markdown, number, save, submits, time } from './text.js';
 import { checkOutside, hint, invite } from './write.js';
 
 const chat = $('#chat');
@@ -115,7 +115,7 @@ function about({ name, settings = {} }, role) {
     make('p', {}, keeps(settings)),
     leads && settingsForm(name, settings),
     atLeast(role, 'MEMBER') && saveForm(name),
-    atLeast(role, 'MEMBER') && make('p', {}, make('button', { type: 'button', className: 'quiet', onclick: () => leave(name) }, `Leave ${name}`)),
+    atLeast(role, 'MEMBER') && make('p', {}, button(`Leave ${name}`, () => leave(name), 'quiet')),
     make('h3', { id: 'here' }), make('ul', { ariaLabel: 'Here' }),
     make('h3', { id: 'away' }), make('ul', { ariaLabel: 'Away' }),
     make('h3', { id: 'outside' }), make('ul', { ariaLabel: 'Not in the room' }),

@@ -283,8 +283,7 @@ function notify(message) {
 // offerNotifications asks when the user has just missed something.
 function offerNotifications(from) {
   offered = true;
-  const yes = make('button', { type: 'button', onclick: () => { Notification.requestPermission(); hint(''); } }, 'Notify me next time');
-  hint(`${from} wrote to you. `, yes);
+  hint(`${from} wrote to you. `, button('Notify me next time', () => { Notification.requestPermission(); hint(''); }));
 }
 
 cluster.changed = () => {

@@ -336,9 +336,9 @@ function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
         attributes?.edited && firstText(message),
         attributes?.urgent && urgent(message, confirmations),
         failed && make('p', { className: 'wrong' }, failed, ' ',
-          make('button', { type: 'button', onclick: () => { drop(message, true); send({ ...message, failed: '', unsure: false }); } }, 'Send again'), ' ',
+          button('Send again', () => { drop(message, true); send({ ...message, failed: '', unsure: false }); }), ' ',
           !kind && !message.held && button('Change', () => { drop(message); prefill(message.body); }), ' ',
-          make('button', { type: 'button', onclick: () => drop(message) }, 'Remove')),
+          button('Remove', () => drop(message))),
         counts.length > 0 && make('ul', { className: 'marks', ariaLabel: 'Reactions' }, counts.map(([emoji, n, pressed]) =>
           make('li', {}, make('button', { type: 'button', ariaPressed: pressed, ariaLabel: `${reactions[emoji] ?? emoji}, ${n}${pressed ? ', with yours' : ''}`, onclick: () => react(message, emoji) },
             emoji, ' ', make('span', {}, n)))))),
@@ -362,7 +362,7 @@ const waitingWord = () => $('#chat').dataset.link === 'alone' ? 'Waiting' : 'Sen
 // sign shows whether a majority has a message: then two of the dots are joined.
 const sign = kept => make('button', { className: 'kept', type: 'button', popovertarget: 'promise' },
   make('span', { className: 'trio', ariaHidden: true }, make('i'), make('i'), make('i')),
-  make('span', { className: 'word' }, kept ? 'Kept' : waitingWord()));
+  make('span', {}, kept ? 'Kept' : waitingWord()));
 
 // firstText says that a message was edited, and shows on request what it said at first.
 function firstText({ id }) {
@@ -394,7 +394,7 @@ function outside({ name, refused, room }) {
   return {
     key: refused, look: why,
     draw: () => make('li', { className: 'mid outside' }, make('p', {}, why),
-      what && make('button', { className: 'go', type: 'button', onclick: () => go(name).then(() => reopen(name)) }, what)),
+      what && button(what, () => go(name).then(() => reopen(name)), 'go')),
   };
 }
 
@@ -426,7 +426,7 @@ $('#text').addEventListener('keydown', event => {
 
 function openMenu(message) {
   const menu = $('#menu');
-  const item = (words, onclick) => make('button', { type: 'button', onclick: () => { menu.hidePopover(); onclick(); } }, words);
+  const item = (words, onclick) => button(words, () => { menu.hidePopover(); onclick(); });
   menu.replaceChildren(
     make('p', { className: 'marks' }, Object.entries(reactions).map(([emoji, ariaLabel]) =>
       Object.assign(item(emoji, () => react(message, emoji)), { ariaLabel }))),
