@@ -28,7 +28,8 @@ func TestDailyUse(t *testing.T) {
 	}{
 		{"search", day.search}, {"markdown", day.markdown}, {"times", day.times}, {"names", day.names},
 		{"rooms of another device", day.roomsAppear}, {"browse", day.browse}, {"list", day.list}, {"limit", day.limit},
-		{"logs", day.logs}, {"join", day.join}, {"passwords", day.passwords}, {"loading and old browsers", day.loading},
+		{"logs", day.logs}, {"join", day.join}, {"private room", day.private}, {"own message", day.ownMessage}, {"phone", day.phone},
+		{"passwords", day.passwords}, {"loading and old browsers", day.loading},
 	} {
 		t.Run(step.name, func(t *testing.T) {
 			d.t = t
@@ -62,6 +63,9 @@ func (d day) search() {
 	d.sees("#log .aim", "The orders database does not answer")
 	d.do(click("#clear"), typeInto("#find", "hurry"))
 	d.sees("#hits", "No hurry")
+	d.sees("#searching", "You can add filters")
+	d.do(chromedp.KeyEvent("x"))
+	d.sees("#searching", "Join a room to search it")
 	d.do(chromedp.KeyEvent(" since:soon"))
 	d.sees("#searching", "is not a time")
 	d.do(chromedp.KeyEvent(kb.Escape))
@@ -185,10 +189,64 @@ func (d day) join() {
 	d.writesTo("Jonas")
 }
 
+// private starts a room for invited people. The page must say so, and offer their names.
+func (d day) private() {
+	d.do(click("#add"), click("#start [name=inviteOnly]"), chromedp.KeyEvent("plans"))
+	d.pointAt("#start .go")
+	d.until(`document.querySelector('#start .go:hover') && !` + findFaults + `.length`)
+	d.do(click("#start .go"))
+	d.sees("#about > .rows > p", "Only who is invited can join.")
+	d.do(click("#log button"))
+	d.sees("#commands", "Jonas")
+	d.until(`!commands.textContent.includes('Mara')`)
+	d.do(chromedp.KeyEvent("pri"+kb.Tab), click(".send"))
+	d.sees("#hint", "You have invited Priya.")
+}
+
+// ownMessage sends a file while Mara reads older messages. She must see that it has arrived.
+func (d day) ownMessage() {
+	must(d.t, d.others, parley.Send{From: "Jonas", To: "#incidents", Body: "how is it?"})
+	d.sees(".list .new", "incidents")
+	d.do(chromedp.EmulateViewport(1440, 400), script(`location.hash = '#incidents'`))
+	d.sees("#log .since", "New since you left")
+	d.sees("#log", "The orders database does not answer")
+	d.do(script(`log.firstChild.scrollIntoView()`))
+	d.until(`!newest.hidden`)
+	d.do(script(`{ const data = new DataTransfer(); data.items.add(new File(['up'], 'db.txt')); files.files = data.files; files.dispatchEvent(new Event('change')) }`))
+	d.until(`getComputedStyle(document.querySelector('.send')).backgroundColor !== 'rgba(0, 0, 0, 0)'`)
+	d.do(click(".send"))
+	d.sees("#log .msg:last-child:not(.sending)", "db.txt")
+	d.until(`log.parentElement.scrollTop === 0`)
+}
+
+// phone looks for the menu of a room. Three full dots look like one, so they show only a fault.
+func (d day) phone() {
+	defer d.do(chromedp.EmulateViewport(1440, 940))
+	d.do(chromedp.EmulateViewport(390, 844), script(`location.hash = '#lobby'`))
+	d.until(`!chat.dataset.about && !document.querySelector('.node.small').checkVisibility()`)
+	d.until(`(dots => (dots.firstChild.className = 'off', dots.checkVisibility()))(document.querySelector('.node.small .dots'))`)
+	d.do(click(".fold"))
+	d.sees("#about", "Mute")
+	d.do(click(".talk .back"))
+	d.until(`!about.checkVisibility() && log.checkVisibility()`)
+}
+
+// pointAt moves the mouse to an element.
+func (p person) pointAt(selector string) {
+	p.t.Helper()
+	at, err := chromedp.Run(p.tab, chromedp.Evaluate[[2]float64](fmt.Sprintf(
+		`(box => [box.x + box.width / 2, box.y + box.height / 2])(document.querySelector(%q).getBoundingClientRect())`, selector)))
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	p.do(chromedp.MouseEvent("mouseMoved", at[0], at[1]))
+}
+
 func (d day) passwords() {
 	desk, phone := open(d.t, d.browser, d.address), open(d.t, d.browser, d.address)
-	desk.enter("Noor")
-	phone.do(typeInto("#name", "Noor\r"))
+	desk.enter("Noor Ali")
+	desk.sees("#me", "Noor-Ali")
+	phone.do(typeInto("#name", "Noor Ali\r"))
 	phone.sees("#wrong", "was made on another device")
 	desk.do(chromedp.KeyEvent("one\rtwo\rthree\r"), click("#hint button"), typeInto("[name=newPassword]", "first password\r"))
 	desk.sees("#account", "The password is saved")

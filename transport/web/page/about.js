@@ -47,6 +47,12 @@ fold.addEventListener('click', () => {
 });
 
 $('.talk h2').addEventListener('click', () => fold.click());
+$('.talk .back').addEventListener('click', event => {
+  if (!chat.dataset.about || wide.matches) return;
+  event.preventDefault();
+  event.stopPropagation(); // one step back is the conversation
+  fold.click();
+});
 
 let room = null, members = [], drawMembers = () => {};
 let present = []; // who was there in the room when the page last asked
@@ -110,6 +116,7 @@ function about({ name, settings = {} }, role) {
     show('outside', 'Not in the room');
   };
   return [
+    settings.inviteOnly && make('p', {}, 'Only who is invited can join.'),
     leads && inviteForm,
     make('h3', {}, 'Messages'),
     make('p', {}, keeps(settings)),

@@ -3,7 +3,7 @@
 import { drawNodes, openAbout } from './about.js';
 import { alertSettings, alertsHere, forgetAll, install } from './away.js';
 import { basic, call, callOnce, check, cluster, command, login, Refusal, watch } from './cluster.js';
-import { address, author, count, create, isForYou, isRoom, join, known, loadProfile, loadRooms, named, partner, place, select, setLoaded } from './rooms.js';
+import { address, asName, author, count, create, isForYou, isRoom, join, known, loadProfile, loadRooms, named, partner, place, select, setLoaded } from './rooms.js';
 import { arrived, draw, openTalk } from './talk.js';
 import { $, bare, button, capital, field, load, make, save, submits } from './text.js';
 import { hint, logged, openOutbox, writeTo } from './write.js';
@@ -37,7 +37,7 @@ form.addEventListener('submit', async event => {
   event.preventDefault();
   $('.go', form).disabled = true;
   try {
-    const why = await (password.value ? logIn : signUp)(name.value.trim(), password.value);
+    const why = await (password.value ? logIn : signUp)(asName(name.value), password.value);
     $('#wrong').textContent = why ?? '';
     if (!why) {
       if (invitation || !location.hash) history.replaceState(null, '', '/#lobby');

@@ -272,7 +272,7 @@ export async function setTopic(name, topic) {
 const forYou = conversation => conversation.unread > 0 && (conversation.mentioned || isPersonal(conversation.name));
 
 const find = $('#find');
-const asName = text => text.trim().replace(/\s+/g, '-'); // no name has a space
+export const asName = text => text.trim().replace(/\s+/g, '-'); // no name has a space
 const sought = () => asName(find.value);
 
 // partOf returns the part of the list in which a conversation stands.
@@ -411,8 +411,8 @@ async function findMessages(mine, before = '') {
     pageSize -= messages.length;
     before = nextBefore;
   }
-  tell(before ? button('Older messages', () => findMessages(mine, before)) : $('#hits li') ? '' : 'No message in your rooms and talks has this.',
-    make('span', {}, 'Filters: from:ann in:#ops since:yesterday'));
+  tell(before ? button('Older messages', () => findMessages(mine, before)) : $('#hits li') ? '' : 'No message in your rooms and talks has this. Join a room to search it.',
+    make('span', {}, 'You can add filters: from:ann in:#ops since:yesterday'));
 }
 
 // hit shows the part of a message around the first word that was found.

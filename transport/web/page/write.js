@@ -175,6 +175,7 @@ complete(field, $('#commands'), (word, before) => {
   if (!before && word[0] === '/') return Object.entries(commands).filter(([name]) => name.startsWith(word.slice(1))).map(([name, [words, what]]) => ['/' + name, `${words} – ${what}`]);
   if (word[0] === '@') return !/^@(all|here)$/.test(word) && namesAfter(word.slice(1), '@');
   if (before === '/join ' && /^#./.test(word)) return namesAfter(word).then(names => names[0]?.[0].length === word.length ? names : [[word, '– a new room'], ...names]);
+  if (before === '/invite ' && !word) return namesAfter('').then(names => names.filter(([name]) => !isMe(name)));
   return (isRoom(word) || word && /^\/(invite|join) /.test(before)) && namesAfter(word);
 });
 
@@ -226,6 +227,7 @@ function say(message) {
   send({ to, ...message, attributes: { ...message.attributes, re: answered?.id, urgent: isUrgent() ? 'true' : undefined } });
   setUrgent(false);
   answer(null);
+  $('#newest').click(); // the user must see the message
   if (login.password) offerPassword();
 }
 
@@ -240,7 +242,7 @@ function offerPassword() {
 export function prefill(text) {
   field.value = text + field.value;
   field.focus();
-  typed();
+  field.dispatchEvent(new Event('input'));
 }
 
 let maxBody = Infinity, maxFile = Infinity;
