@@ -229,6 +229,9 @@ func (d day) phone() {
 	d.sees("#about", "Mute")
 	d.do(click(".talk .back"))
 	d.until(`!about.checkVisibility() && log.checkVisibility()`)
+	d.do(chromedp.EmulateViewport(320, 640), typeInto("#text", "/"))
+	d.until(`commands.children.length === 6 && [...commands.children].every(one => one.offsetHeight === 44)`) // a line each
+	d.do(chromedp.KeyEvent(kb.Backspace))
 }
 
 // pointAt moves the mouse to an element.

@@ -164,11 +164,11 @@ export function edit(message) {
 const commands = {
   __proto__: null,
   me: ['waves', 'says what you do', words => say({ kind: 'action', body: words })],
-  join: ['#room', 'joins a room, or starts it', enter],
+  join: ['#db', 'joins or starts it', enter],
   leave: ['', 'leaves this room', () => leave(to)],
-  invite: ['Ann Ben', 'invites people to this room', async names => hint(await invite(to, names))],
-  mute: ['', 'mutes this room, or ends that', () => choose('muted', to, !has('muted', to))],
-  topic: ['One incident at a time', 'says what this room is about', words => setTopic(to, words)],
+  invite: ['Ann Ben', 'invites them', async names => hint(await invite(to, names))],
+  mute: ['', 'mutes or unmutes', () => choose('muted', to, !has('muted', to))],
+  topic: ['Disks', 'sets the topic', words => setTopic(to, words)],
 };
 
 complete(field, $('#commands'), (word, before) => {
