@@ -28,7 +28,7 @@ func TestDailyUse(t *testing.T) {
 	}{
 		{"search", day.search}, {"markdown", day.markdown}, {"times", day.times}, {"names", day.names},
 		{"rooms of another device", day.roomsAppear}, {"browse", day.browse}, {"list", day.list}, {"limit", day.limit},
-		{"logs", day.logs}, {"join", day.join}, {"private room", day.private}, {"own message", day.ownMessage}, {"phone", day.phone},
+		{"logs", day.logs}, {"join", day.join}, {"private room", day.private}, {"coming back", day.comeBack}, {"own message", day.ownMessage}, {"phone", day.phone},
 		{"passwords", day.passwords}, {"loading and old browsers", day.loading},
 	} {
 		t.Run(step.name, func(t *testing.T) {
@@ -203,12 +203,21 @@ func (d day) private() {
 	d.sees("#hint", "You have invited Priya.")
 }
 
-// ownMessage sends a file while Mara reads older messages. She must see that it has arrived.
-func (d day) ownMessage() {
+// comeBack returns to a room whose messages the page still has.
+func (d day) comeBack() {
+	d.do(script(`location.hash = '#incidents'`))
+	d.sees("#log", "The orders database does not answer")
+	d.do(script(`location.hash = '#lobby'`))
+	d.writesTo("#lobby")
 	must(d.t, d.others, parley.Send{From: "Jonas", To: "#incidents", Body: "how is it?"})
 	d.sees(".list .new", "incidents")
+	d.do(script(`location.hash = '#incidents'`))
+	d.sees("#log .since + .msg", "how is it?")
+}
+
+// ownMessage sends a file while Mara reads older messages. She must see that it has arrived.
+func (d day) ownMessage() {
 	d.do(chromedp.EmulateViewport(1440, 400), script(`location.hash = '#incidents'`))
-	d.sees("#log .since", "New since you left")
 	d.sees("#log", "The orders database does not answer")
 	d.do(script(`log.firstChild.scrollIntoView()`))
 	d.until(`!newest.hidden`)

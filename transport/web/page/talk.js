@@ -31,12 +31,14 @@ export async function openTalk(name, id) {
   const others = [...talks.keys()].filter(key => !isStranger(key));
   if (others.length > 20) talks.delete(others[0]);
 
+  const since = () => known(name)?.unread ? known(name).readUpTo ?? '' : null;
+  talk.since = since(); // drawing marks all as read
   talk.aim = id;
   log.ariaLabel = `Messages in ${name}`;
   log.scrollTop = 0;
   drawNow(); // shows what waits, also without a majority, and the text field
   await loaded;
-  talk.since = known(name)?.unread ? known(name).readUpTo ?? '' : null;
+  talk.since ??= since();
   if (id) await jump(talk, id).catch(() => isStranger(name) || latest(talk));
   else if (!isStranger(name) && (!kept?.messages.length || talk.newer || talk.refused)) await latest(talk);
 }
