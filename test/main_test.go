@@ -169,16 +169,16 @@ func eventually(t *testing.T, f func() error) { t.Helper(); eventuallyFor(t, pat
 
 func eventuallyFor(t *testing.T, patience time.Duration, f func() error) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	began := time.Now()
 	for {
 		err := f()
 		if err == nil {
 			return
 		}
-		if time.Now().After(deadline) {
+		if time.Since(began) > patience {
 			t.Fatalf("still not after %v: %v", patience, err)
 		}
-		time.Sleep(20 * time.Millisecond) // between polls
+		time.Sleep(20*time.Millisecond + min(time.Since(began)/4, 200*time.Millisecond)) // polls must not slow down what they wait for
 	}
 }
 

@@ -23,9 +23,9 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	follow := script(fmt.Sprintf(`location.hash = '%s'`, link))
 
 	ines := open(t, browser, n.Client)
-	ines.do(chromedp.WaitVisible(chromedp.CSS("#password")), follow, chromedp.WaitNotVisible(chromedp.CSS("#password")))
+	ines.do(visible("#password"), follow, hidden("#password"))
 	ines.enter("Ines")
-	inLobby := chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to #lobby']"))
+	inLobby := visible("#text[placeholder='Write to #lobby']")
 	ines.do(inLobby, follow, chromedp.Reload(), inLobby)
 
 	first := ines.token()
@@ -42,12 +42,12 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 		t.Fatal(err)
 	}
 	wantAdmin(t, n, "admin", "passwd", "Ines", "--new-password-file", file)
-	ines.do(revokeToken, chromedp.WaitVisible(chromedp.CSS("#wrong:not(:empty)")))
-	ines.do(chromedp.SendKeys(chromedp.CSS("#password"), "correct horse\r"), inLobby) // the page knows the name
+	ines.do(revokeToken, visible("#wrong:not(:empty)"))
+	ines.do(typeInto("#password", "correct horse\r"), inLobby) // the page knows the name
 
 	ivan := open(t, browser, n.Client)
-	ivan.do(chromedp.WaitVisible(chromedp.CSS("#password")), follow, chromedp.WaitNotVisible(chromedp.CSS("#password")),
-		chromedp.SendKeys(chromedp.CSS("#name"), "Ivan\r"), chromedp.WaitVisible(chromedp.CSS("#wrong:not(:empty)")))
+	ivan.do(visible("#password"), follow, hidden("#password"),
+		typeInto("#name", "Ivan\r"), visible("#wrong:not(:empty)"))
 	if why, err := chromedp.Run(ivan.tab, chromedp.TextContent(chromedp.CSS("#wrong"))); err != nil || !strings.Contains(why, "used up") {
 		t.Errorf("the page says %q about a link that was used, %v", why, err)
 	}
@@ -56,8 +56,8 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	wantAdmin(t, n, "admin", "policy", "tokens", "1")
 	defer wantAdmin(t, n, "admin", "policy", "tokens", "32")
 	other := open(t, browser, n.Client)
-	other.do(chromedp.WaitVisible(chromedp.CSS("#password")), chromedp.SendKeys(chromedp.CSS("#name"), "INES"),
-		chromedp.SendKeys(chromedp.CSS("#password"), "correct horse\r"), inLobby)
+	other.do(visible("#password"), typeInto("#name", "INES"),
+		typeInto("#password", "correct horse\r"), inLobby)
 	other.wantText("#me", "Ines")
 }
 

@@ -42,6 +42,9 @@ func (p person) give(how, name, content, text string) {
 // limitUploads lets a tab send so many bytes a second; -1 is no limit.
 func (p person) limitUploads(rate float64) {
 	p.t.Helper()
+	if _, err := chromedp.Call(p.tab, network.Enable, network.EnableParams{}); err != nil {
+		p.t.Fatal(err)
+	}
 	limit := network.EmulateNetworkConditionsByRuleParams{MatchedNetworkConditions: []*network.Conditions{{DownloadThroughput: -1, UploadThroughput: rate}}}
 	if _, err := chromedp.Call(p.tab, network.EmulateNetworkConditionsByRule, limit); err != nil {
 		p.t.Fatal(err)
@@ -57,13 +60,13 @@ func TestPageFiles(t *testing.T) {
 	ben.enter("Ben")
 	wantPictures := func(p person, n int) {
 		t.Helper()
-		p.do(chromedp.WaitVisible(chromedp.CSS(fmt.Sprintf("#log :nth-child(%d of .msg:not(.sending):has(.file img))", n))))
+		p.do(visible(fmt.Sprintf("#log :nth-child(%d of .msg:not(.sending):has(.file img))", n)))
 	}
 
 	// A picture that waits survives a reload.
 	ann.limitUploads(100_000)
 	ann.give("drop", "dropped.png", graph, "")
-	ann.do(chromedp.WaitVisible(chromedp.CSS(".sending .file:has(img) progress[value]")), chromedp.Reload())
+	ann.do(visible(".sending .file:has(img) progress[value]"), chromedp.Reload())
 	ann.limitUploads(-1)
 	wantPictures(ann, 1)
 	wantPictures(ben, 1)
@@ -84,7 +87,7 @@ func TestPageFiles(t *testing.T) {
 	wantPictures(ben, 2)
 	ben.sees("#log .msg:last-child", "afterwards")
 	ben.sees("#log .msg:nth-last-child(2)", "look at p99pasted.png")
-	ben.do(click("#log .msg:nth-last-child(2) .file"), chromedp.WaitVisible(chromedp.CSS(".full img")))
+	ben.do(click("#log .msg:nth-last-child(2) .file"), visible(".full img"))
 	ben.checkView("picture")
 	ben.do(click(".full button"))
 
@@ -117,7 +120,7 @@ func TestPageFiles(t *testing.T) {
 	// An upload can be canceled, and sent again.
 	ann.limitUploads(10_000)
 	ann.give("paste", "slow.png", graph, "")
-	ann.do(chromedp.WaitVisible(chromedp.CSS(".sending progress")), click(".sending .cancel"))
+	ann.do(visible(".sending progress"), click(".sending .cancel"))
 	ann.sees(".sending .wrong", "Not sent")
 	ann.limitUploads(-1)
 	ann.do(click(".sending .wrong button"))

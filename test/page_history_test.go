@@ -45,7 +45,7 @@ func testHistory(t *testing.T, browser context.Context, c *local.Cluster) {
 
 	p := open(t, browser, c.Nodes()[0].Client)
 	p.enter("Hana")
-	p.do(script(`location.hash = '#long'`), chromedp.WaitVisible(chromedp.CSS("#log .msg")), chromedp.Reload())
+	p.do(script(`location.hash = '#long'`), visible("#log .msg"), chromedp.Reload())
 	shown, err := chromedp.Run(p.tab, chromedp.Evaluate[float64](firstMessage, chromedp.EvalAwaitPromise))
 	if err != nil || *matrixLong && shown > 1000 {
 		t.Errorf("the first message of %d was visible after %.0f ms, %v", n, shown, err)
@@ -66,7 +66,7 @@ func testHistory(t *testing.T, browser context.Context, c *local.Cluster) {
 	})
 
 	// After a reload, the page has only the messages around the link.
-	p.do(script(fmt.Sprintf(`location.hash = '#long/%v'`, middle)), chromedp.Reload(), chromedp.WaitVisible(chromedp.CSS("#log .aim")),
+	p.do(script(fmt.Sprintf(`location.hash = '#long/%v'`, middle)), chromedp.Reload(), visible("#log .aim"),
 		script(fmt.Sprintf(newestDuringLoad, n)))
 	eventually(t, func() error {
 		p.do(script(`document.querySelector('.log').scrollTop = -1e9`))

@@ -82,7 +82,7 @@ func testSenders(t *testing.T, browser context.Context, n *local.Node) {
 	if want, _ := os.ReadFile(golden); got.String() != string(want) {
 		t.Errorf("%s differs; run the test with -update, and look at git diff:\n%s", golden, &got)
 	}
-	p.do(chromedp.WaitVisible(chromedp.CSS("#hooks small")))
+	p.do(visible("#hooks small"))
 	p.wantText("#hooks small", "made by maker")
 	if _, out, errs := parleyCmd(t, "token", "list", "--room", "#ops", "--user", "reader", "--servers", n.Client); !strings.HasSuffix(out, "alerts  made by maker\n") {
 		t.Errorf("token list: %s%s", out, errs)

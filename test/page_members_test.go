@@ -23,13 +23,13 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	must(t, s, parley.CreateRoom{Name: "#team", By: "Wilma"})
 	xaver := open(t, browser, c.Nodes()[0].Client)
 	xaver.enter("Xaver")
-	join := []chromedp.Action[chromedp.Void]{click(".outside .go"), chromedp.WaitVisible(chromedp.CSS("#text:focus"))}
+	join := []chromedp.Action[chromedp.Void]{click(".outside .go"), visible("#text:focus")}
 	xaver.do(script(`location.hash = '#team'`))
 	xaver.do(join...)
 
 	wilma := open(t, browser, c.Nodes()[0].Client)
 	wilma.enter("Wilma")
-	wilma.do(script(`location.hash = '#team'`), chromedp.EmulateViewport(1440, 940), script(nextFrame), chromedp.WaitVisible(chromedp.CSS("#about summary")))
+	wilma.do(script(`location.hash = '#team'`), chromedp.EmulateViewport(1440, 940), script(nextFrame), visible("#about summary"))
 	must(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Xaver"})
 	wilma.wantText("#log summary", "Xaver was removed")
 	xaver.sees(".outside", "You were removed from #team.")

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/chromedp"
 
 	"github.com/parley-chat/parley"
@@ -65,13 +68,13 @@ func testKills(t *testing.T, browser context.Context, c *local.Cluster) {
 		waitReady(t, c)
 	}
 
-	ben.do(chromedp.KeyEvent("k", chromedp.KeyModifiers(chromedp.ModifierCtrl)), chromedp.WaitVisible(chromedp.CSS("#find:focus")),
-		chromedp.KeyEvent("@ann"), chromedp.WaitVisible(chromedp.CSS("#found a")), chromedp.KeyEvent("\r"),
-		chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Ann']:focus")))
+	ben.do(chromedp.KeyEvent("k", chromedp.KeyModifiers(chromedp.ModifierCtrl)), visible("#find:focus"),
+		chromedp.KeyEvent("@ann"), visible("#found a"), chromedp.KeyEvent("\r"),
+		visible("#text[placeholder='Write to Ann']:focus"))
 	ben.typeLine("between us")
-	ann.do(click("#mine .new"), chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Ben']:focus")))
+	ann.do(click("#mine .new"), visible("#text[placeholder='Write to Ben']:focus"))
 	ann.typeLine("yes")
-	ben.do(chromedp.KeyEvent("not sent yet"), chromedp.Reload(), chromedp.WaitVisible(chromedp.CSS("#text:focus")))
+	ben.do(chromedp.KeyEvent("not sent yet"), chromedp.Reload(), visible("#text:focus"))
 	ben.wantMessages("between us", "yes")
 	draft, err := chromedp.Run(ben.tab, chromedp.Value(chromedp.CSS("#text")))
 	if err != nil || strings.TrimSpace(draft) != "not sent yet" { // chromedp types Enter even if the page has handled the key
@@ -133,7 +136,7 @@ func testTabs(t *testing.T, browser context.Context, c *local.Cluster) {
 	tabs := []person{first}
 	for range 7 {
 		p := openTab(t, first.tab, n.Client)
-		p.do(chromedp.WaitVisible(chromedp.CSS("#text:focus")))
+		p.do(visible("#text:focus"))
 		tabs = append(tabs, p)
 	}
 	for i, p := range tabs {
@@ -185,11 +188,11 @@ func testFind(t *testing.T, browser context.Context, c *local.Cluster) {
 	must(t, s, parley.CreateUser{Name: "Li"})
 	p := open(t, browser, c.Nodes()[0].Client)
 	p.enter("Xenia")
-	p.do(chromedp.SendKeys(chromedp.CSS("#find"), "li"), chromedp.WaitVisible(chromedp.CSS("#found a")), chromedp.KeyEvent("\r"),
-		chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Li']:focus")))
+	p.do(typeInto("#find", "li"), visible("#found a"), chromedp.KeyEvent("\r"),
+		visible("#text[placeholder='Write to Li']:focus"))
 	// Links can have a name in another form than the one as created.
-	p.do(script(`location.hash = '#LOBBY'`), chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to #lobby']")),
-		script(`location.hash = '#@LI'`), chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Li']")))
+	p.do(script(`location.hash = '#LOBBY'`), visible("#text[placeholder='Write to #lobby']"),
+		script(`location.hash = '#@LI'`), visible("#text[placeholder='Write to Li']"))
 }
 
 // testUnread lets Vera start a room, and write to Uma. What Uma reads in one tab must not stay
@@ -199,12 +202,12 @@ func testUnread(t *testing.T, browser context.Context, c *local.Cluster) {
 	uma, vera := open(t, browser, n.Client), open(t, browser, n.Client)
 	uma.enter("Uma")
 	other := openTab(t, uma.tab, n.Client)
-	other.do(chromedp.WaitVisible(chromedp.CSS("#text:focus")))
+	other.do(visible("#text:focus"))
 	vera.enter("Vera")
-	vera.do(script(`location.hash = '#vera'`), click(".outside .go"), chromedp.WaitVisible(chromedp.CSS("#text:focus")),
-		script(`location.hash = '#@Uma'`), chromedp.WaitVisible(chromedp.CSS("#text[placeholder='Write to Uma']:focus")))
+	vera.do(script(`location.hash = '#vera'`), click(".outside .go"), visible("#text:focus"),
+		script(`location.hash = '#@Uma'`), visible("#text[placeholder='Write to Uma']:focus"))
 	vera.typeLine("are you there?")
-	uma.do(chromedp.WaitVisible(chromedp.CSS("#mine .new")))
+	uma.do(visible("#mine .new"))
 	other.do(click("#mine .new"))
 	eventually(t, func() error { // the cluster learns every few seconds what was read
 		uma.do(script(`dispatchEvent(new Event('focus'))`))
@@ -228,14 +231,14 @@ func testAway(t *testing.T, browser context.Context, c *local.Cluster) {
 	must(t, s, parley.Send{From: "Piet", To: "#lobby", Body: "hello"})
 
 	olga := open(t, browser, c.Nodes()[0].Client)
-	olga.do(script(`location.hash = '#@'`), chromedp.SendKeys(chromedp.CSS("#name"), "Olga\r"))
+	olga.do(script(`location.hash = '#@'`), typeInto("#name", "Olga\r"))
 	olga.wantMessages("disk full")
 	olga.wantText(".talk h2 .name", "Messages without a sender")
 	olga.wantText("#log .mid", "Today") // and not that older messages are missing
-	olga.do(chromedp.WaitNotVisible(chromedp.CSS("#text")))
+	olga.do(hidden("#text"))
 
 	piet := open(t, browser, c.Nodes()[0].Client)
-	piet.do(script(`location.hash = '#@cron'`), chromedp.SendKeys(chromedp.CSS("#name"), "Piet\r"), chromedp.WaitVisible(chromedp.CSS(".outside")))
+	piet.do(script(`location.hash = '#@cron'`), typeInto("#name", "Piet\r"), visible(".outside"))
 	must(t, s, parley.Send{From: "cron", To: "Piet", Body: "disk full"})
 	piet.wantMessages("disk full")
 }
@@ -250,14 +253,19 @@ func startBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) context
 	return startChromium(t, "chromium", options...)
 }
 
+// browsers limits how many run at once. With more than one for each processor, each needs half as much time again.
+var browsers = make(chan struct{}, max(2, runtime.NumCPU()))
+
 func startChromium(t *testing.T, program string, options ...chromedp.ExecAllocatorOption) context.Context {
 	t.Helper()
 	path, err := exec.LookPath(program)
 	if err != nil {
 		t.Skip("Chromium is not installed: apt-get install chromium chromium-headless-shell")
 	}
+	browsers <- struct{}{}
+	t.Cleanup(func() { <-browsers })
 	// Each window would load two web pages for its address bar, which cost more than the chat page.
-	options = append(options, chromedp.ExecPath(path), chromedp.NoSandbox,
+	options = append(options, chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.Flag("enable-features", "NetworkServiceInProcess2"),
 		chromedp.Flag("disable-features", "Translate,WebUIOmniboxPopup,WebUIOmniboxAimPopup,SpareRendererForSitePerProcess"))
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(chromedp.DefaultExecAllocatorOptions[:], options...)...)
 	t.Cleanup(cancel)
@@ -288,6 +296,9 @@ func openTab(t *testing.T, parent context.Context, address string, options ...ch
 	if err := chromedp.Do(tab); err != nil {
 		t.Fatal(err)
 	}
+	if _, err := chromedp.Call(tab, network.Disable, cdp.Empty{}); err != nil { // no test reads these events
+		t.Fatal(err)
+	}
 	p := person{t, tab}
 	p.do(chromedp.Navigate("http://" + address))
 	return p
@@ -296,7 +307,7 @@ func openTab(t *testing.T, parent context.Context, address string, options ...ch
 // enter types a name, and waits until it is possible to write.
 func (p person) enter(name string) {
 	p.t.Helper()
-	p.do(chromedp.SendKeys(chromedp.CSS("#name"), name+"\r"), chromedp.WaitVisible(chromedp.CSS("#text:focus")))
+	p.do(typeInto("#name", name+"\r"), visible("#text:focus"))
 }
 
 func (p person) do(steps ...chromedp.Action[chromedp.Void]) {

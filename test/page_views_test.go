@@ -27,7 +27,7 @@ var pictures = flag.String("pictures", "", "directory for pictures of all views 
 func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
 	furnish(t, c)
 	p := open(t, browser, c.Nodes()[0].Client)
-	p.do(chromedp.WaitVisible(chromedp.CSS("#nodes:not(:empty)")))
+	p.do(visible("#nodes:not(:empty)"))
 	p.checkView("enter")
 	size, err := chromedp.Run(p.tab, chromedp.Evaluate[[]int](pageSize))
 	if err != nil || size[0] > 14 || size[1] > 170_000 {
@@ -35,18 +35,18 @@ func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
 	}
 	p.enter("Mara")
 	p.do(script(`location.hash = '#incidents'`))
-	p.checkView("conversation", chromedp.WaitVisible(chromedp.CSS("#log .marks")))
-	p.checkView("menu", chromedp.KeyEvent(kb.Escape), click(".msg:last-child .do"), chromedp.WaitVisible(chromedp.CSS("#menu button")))
+	p.checkView("conversation", visible("#log .marks"))
+	p.checkView("menu", chromedp.KeyEvent(kb.Escape), click(".msg:last-child .do"), visible("#menu button"))
 	p.do(chromedp.Click(chromedp.CSS("#menu > button")))
-	p.checkView("write", script(`text.value = ''; text.focus()`), chromedp.KeyEvent("/"), chromedp.WaitVisible(chromedp.CSS("#commands button")))
+	p.checkView("write", script(`text.value = ''; text.focus()`), chromedp.KeyEvent("/"), visible("#commands button"))
 	p.do(chromedp.KeyEvent(kb.Backspace))
 	p.checkView("settings", script(`chat.dataset.about || document.querySelector('.fold').click()`),
-		chromedp.WaitVisible(chromedp.CSS("#about summary")), script(`document.querySelector('#about details').open = true`))
+		visible("#about summary"), script(`document.querySelector('#about details').open = true`))
 	// On a phone, the panel must not hide what its links lead to.
 	p.do(chromedp.EmulateViewport(320, 640), script(nextFrame), chromedp.Click(chromedp.CSS(".fold")), click("#about li a"),
-		chromedp.WaitNotVisible(chromedp.CSS("#about")), chromedp.EmulateViewport(1440, 940), script(nextFrame))
+		hidden("#about"), chromedp.EmulateViewport(1440, 940), script(nextFrame))
 	p.do(chromedp.Click(chromedp.CSS(".foot .node")))
-	p.checkView("status", chromedp.WaitVisible(chromedp.CSS("#status tbody tr")))
+	p.checkView("status", visible("#status tbody tr"))
 	p.do(chromedp.Click(chromedp.CSS("#status .back")))
 	p.checkView("list")
 }

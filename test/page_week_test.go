@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
@@ -292,8 +293,19 @@ func (d day) loading() {
 // toList shows the list, also on a phone.
 var toList = script(`document.querySelector('.talk .back').click()`)
 
+// seldom is how often chromedp looks for an element. With its default of 5 ms, looking would slow down the page.
+var seldom = chromedp.RetryInterval(60 * time.Millisecond)
+
 func typeInto(selector, keys string) chromedp.Action[chromedp.Void] {
-	return chromedp.SendKeys(chromedp.CSS(selector), keys)
+	return chromedp.SendKeys(chromedp.CSS(selector), keys, seldom)
+}
+
+func visible(selector string) chromedp.Action[chromedp.Void] {
+	return chromedp.WaitVisible(chromedp.CSS(selector), seldom)
+}
+
+func hidden(selector string) chromedp.Action[chromedp.Void] {
+	return chromedp.WaitNotVisible(chromedp.CSS(selector), seldom)
 }
 
 // until waits until an expression is true in the page.

@@ -24,6 +24,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/parleytest"
 )
 
@@ -129,11 +130,15 @@ func TestNoAnswer(t *testing.T) {
 			}
 			return f
 		})
-		_, err = chat.Send(t.Context(), &parleyv1.SendRequest{To: "ann", Body: "x"})
-		w.want(err, codes.Unavailable, "NO_QUORUM")
-		if !strings.HasSuffix(status.Convert(err).Message(), want) {
-			t.Errorf("%v: %v, want %s", code, err, want)
-		}
+		wait.Until(t, want, func() bool { // if the time ends during an attempt, nobody knows its effect
+			_, err = chat.Send(t.Context(), &parleyv1.SendRequest{To: "ann", Body: "x"})
+			w.want(err, codes.Unavailable, "NO_QUORUM")
+			said := status.Convert(err).Message()
+			if !strings.HasSuffix(said, want) && !strings.HasSuffix(said, "the command may still take effect") {
+				t.Fatalf("%v: %v, want %s", code, err, want)
+			}
+			return strings.HasSuffix(said, want)
+		})
 	}
 	_, err = chat.Inbox(t.Context(), &parleyv1.InboxRequest{User: "ann"})
 	w.want(err, codes.Unavailable, "NO_QUORUM")

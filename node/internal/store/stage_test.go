@@ -146,6 +146,7 @@ func TestKillWhileMoving(t *testing.T) {
 	})
 	for range 30 {
 		before, _ := s.log.LastIndex()
+		before = s.log.durable(before) // the last entries may still be unsynced
 		fs := image(t, s, dir)
 		after, _ := s.log.LastIndex()
 		again, err := fs.reopened(t)
