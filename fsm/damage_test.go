@@ -43,12 +43,11 @@ func filled(t testing.TB) (file []byte, digest string) {
 	l.checkpoint()
 	l.cmd(parley.Ack{User: "cy", UpTo: sent["cy"][2]})
 	digest = mustDigest(t, f)
-	file, err := os.ReadFile(f.path)
+	file, err := pages.Read(f.path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	used := len(bytes.TrimRight(file, "\x00"))
-	return file[:(used+4095)/4096*4096], digest
+	return file, digest
 }
 
 // openFile opens a state whose checkpoint has these bytes.
@@ -160,7 +159,7 @@ func changed(t *testing.T, users int) (file []byte, digest string) {
 	}
 	l.cmd(parley.CreateUser{Name: "eve"}) // without a login, so only one bucket changes
 	digest = mustDigest(t, f)
-	file, err := os.ReadFile(f.path)
+	file, err := pages.Read(f.path)
 	if err != nil {
 		t.Fatal(err)
 	}

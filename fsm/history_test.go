@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/parley-chat/parley/internal/lab/pages"
 )
 
 // A machine applies a history, and is now and then restarted, killed or
@@ -46,7 +48,7 @@ func (m *machine) kill() {
 	m.t.Helper()
 	dir := m.t.TempDir()
 	m.f.checkpoints.Lock() // a copy made while a checkpoint is written is no state of a disk: see TestPowerLoss
-	data, err := os.ReadFile(m.f.path)
+	data, err := pages.Read(m.f.path)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, checkpointName), data, 0o600)
 	}
@@ -213,7 +215,7 @@ func TestPowerLoss(t *testing.T) {
 	f := start(t, Config{Dir: dir, CheckpointEvery: time.Hour})
 	digests := map[uint64]string{0: ""}
 	read := func() []byte {
-		data, err := os.ReadFile(f.path)
+		data, err := pages.Read(f.path)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -48,6 +48,9 @@ func TestMain(m *testing.M) {
 			fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)
 			return 1
 		}
+		if quick() && !*matrixLong && flag.Lookup("test.run").Value.String() == "" {
+			os.Setenv("GOMAXPROCS", "1") // dozens of nodes share the processors, and their idle threads would cost a fifth
+		}
 		return m.Run()
 	}())
 }

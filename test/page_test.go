@@ -264,8 +264,9 @@ func startChromium(t *testing.T, program string, options ...chromedp.ExecAllocat
 	}
 	browsers <- struct{}{}
 	t.Cleanup(func() { <-browsers })
-	// Each window would load two web pages for its address bar, which cost more than the chat page.
-	options = append(options, chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.Flag("enable-features", "NetworkServiceInProcess2"),
+	// Fewer processes are faster. Each window would also load two web pages for its address bar.
+	options = append(options, chromedp.ExecPath(path), chromedp.NoSandbox,
+		chromedp.Flag("in-process-gpu", true), chromedp.Flag("enable-features", "NetworkServiceInProcess2"),
 		chromedp.Flag("disable-features", "Translate,WebUIOmniboxPopup,WebUIOmniboxAimPopup,SpareRendererForSitePerProcess"))
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(chromedp.DefaultExecAllocatorOptions[:], options...)...)
 	t.Cleanup(cancel)

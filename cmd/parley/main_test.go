@@ -24,6 +24,7 @@ import (
 // clusters that tests start, ask for it.
 func TestMain(m *testing.M) {
 	wait.Overlap()
+	os.Setenv("GOMAXPROCS", "1") // for hundreds of short commands, whose threads would cost more than their work
 	testscript.Main(m, map[string]func(){"parley": func() { os.Exit(mainCode()) }})
 }
 
@@ -70,7 +71,7 @@ func scriptCmds() map[string]func(ts *testscript.TestScript, neg bool, args []st
 
 // cleanEnv keeps settings of whoever runs the tests out of the scripts.
 func cleanEnv(env *testscript.Env) error {
-	var vars []string
+	vars := []string{"GOMAXPROCS=1"} // as in TestMain
 	for _, kv := range env.Vars {
 		if !strings.HasPrefix(kv, "PARLEY_") {
 			vars = append(vars, kv)

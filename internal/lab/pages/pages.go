@@ -1,9 +1,31 @@
-// Package pages puts wrong page numbers into bbolt files. See internal/disk for their format.
+// Package pages reads bbolt files, and puts wrong page numbers into them. See internal/disk for their format.
 package pages
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"os"
+)
 
 var order = binary.NativeEndian
+
+// Read returns the pages that a whole file uses. bbolt keeps 16 MiB of zeros after them, and copying
+// these would be most of the work of a test.
+func Read(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	size := os.Getpagesize()
+	file := make([]byte, 2*size)
+	if _, err := f.ReadAt(file, 0); err != nil {
+		return nil, err
+	}
+	const count = 16 + 40 // in each of the first two pages
+	file = make([]byte, size*int(max(order.Uint64(file[count:]), order.Uint64(file[size+count:]))))
+	_, err = f.ReadAt(file, 0)
+	return file, err
+}
 
 // EachWrong puts every number of a page into every field that has one, and calls f each time. The file
 // is as before when EachWrong returns.

@@ -31,14 +31,13 @@ func readFiles(t *testing.T, dir string) files {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		b, err := os.ReadFile(filepath.Join(dir, e.Name()))
-		if err != nil {
+		read := os.ReadFile
+		if e.Name() == stableFile {
+			read = pages.Read
+		}
+		if fs[e.Name()], err = read(filepath.Join(dir, e.Name())); err != nil {
 			t.Fatal(err)
 		}
-		if e.Name() == stableFile {
-			b = b[:(used(b)+4095)/4096*4096]
-		}
-		fs[e.Name()] = b
 	}
 	return fs
 }

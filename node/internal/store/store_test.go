@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/parley-chat/parley/internal/lab/pages"
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
@@ -234,7 +235,7 @@ func TestFlippedBytes(t *testing.T) {
 	appendEntries(t, s, 1, 120)
 	unstaged(t, s)
 	s.Close()
-	good, err := os.ReadFile(path)
+	good, err := pages.Read(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,8 +243,6 @@ func TestFlippedBytes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	used := 1 + bytes.LastIndexFunc(good, func(r rune) bool { return r != 0 })
-	good = good[:(used+4095)/4096*4096] // bbolt allocates 16 MiB at a time
 	caught, stride := 0, 211
 	if testing.Short() {
 		stride = 1009
@@ -290,7 +289,7 @@ func TestRenamedValues(t *testing.T) {
 	appendEntries(t, s, 1, 120)
 	unstaged(t, s)
 	s.Close()
-	good, err := os.ReadFile(path)
+	good, err := pages.Read(path)
 	if err != nil {
 		t.Fatal(err)
 	}
