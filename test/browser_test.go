@@ -253,8 +253,8 @@ func startBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) context
 	return startChromium(t, "chromium", options...)
 }
 
-// browsers limits how many run at once. With more than one for each processor, each needs half as much time again.
-var browsers = make(chan struct{}, max(2, runtime.NumCPU()))
+// browsers limits how many run at once. If all run together, each needs half as much processor time again.
+var browsers = make(chan struct{}, runtime.NumCPU()+1)
 
 func startChromium(t *testing.T, program string, options ...chromedp.ExecAllocatorOption) context.Context {
 	t.Helper()

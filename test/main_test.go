@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
 		os.Exit(runNode(os.Args[2:]))
 	}
-	wait.Overlap()
+	flag.Set("test.parallel", "12") // more than wait.Overlap, because four tests wait for a browser
 	if flag.Parse(); quick() {
 		commitsWithin, healsWithin = patience, patience // other programs may need this machine
 	}
@@ -48,8 +48,9 @@ func TestMain(m *testing.M) {
 			fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)
 			return 1
 		}
-		if quick() && !*matrixLong && flag.Lookup("test.run").Value.String() == "" {
-			os.Setenv("GOMAXPROCS", "1") // dozens of nodes share the processors, and their idle threads would cost a fifth
+		// If all tests run, dozens of nodes share the processors. Their idle threads would cost a fifth of the time.
+		if flag.Lookup("test.run").Value.String() == "" {
+			os.Setenv("GOMAXPROCS", "1")
 		}
 		return m.Run()
 	}())

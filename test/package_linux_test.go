@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/parley-chat/parley/internal/local"
 )
 
 // TestPackageFiles: users of the machine can read ca.pem, and the package has what Prometheus and
@@ -40,6 +42,7 @@ func TestPackageFiles(t *testing.T) {
 // TestSystemdUnit does with a node what systemd does by the unit of the Debian package: it waits until
 // the node is ready, and reloads it.
 func TestSystemdUnit(t *testing.T) {
+	t.Parallel()
 	unit, err := os.ReadFile("../deploy/debian/parley.service")
 	if err != nil {
 		t.Fatal(err)
@@ -66,8 +69,9 @@ func TestSystemdUnit(t *testing.T) {
 		return err
 	}
 
-	t.Setenv("NOTIFY_SOCKET", path)
-	c := startCluster(t, 2)
+	c := startClusterOf(t, local.Config{Nodes: 2, Wrap: func(_ string, argv []string) []string {
+		return append([]string{"env", "NOTIFY_SOCKET=" + path}, argv...)
+	}})
 	for _, n := range c.Nodes() {
 		if err := notified(patience); err != nil {
 			t.Fatalf("the first start of %s: %v", n.Name, err)
