@@ -121,7 +121,8 @@ func (n *Network) handshake(raw net.Conn) (*conn, error) {
 	if err := failFast(raw); err != nil {
 		return nil, err
 	}
-	t := tls.Server(raw, n.source.Accept())
+	s := &socket{Conn: raw}
+	t := tls.Server(s, n.source.Accept())
 	if err := t.HandshakeContext(n.life); err != nil {
 		return nil, err
 	}
@@ -144,7 +145,7 @@ func (n *Network) handshake(raw net.Conn) (*conn, error) {
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	return &conn{Conn: t, raw: raw, n: n, node: name, kind: p.kind}, nil
+	return &conn{Conn: t, raw: s, n: n, node: name, kind: p.kind}, nil
 }
 
 // checkPreface returns an error if the connection is refused. name is from the certificate.

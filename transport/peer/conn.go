@@ -17,7 +17,7 @@ import (
 // timeout or its own Close, it calls the crashDetector.
 type conn struct {
 	*tls.Conn
-	raw  net.Conn // beneath TLS
+	raw  *socket // beneath TLS
 	n    *Network
 	node string
 	kind kind
@@ -132,13 +132,16 @@ func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, share
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	d := net.Dialer{KeepAliveConfig: keepAlive()}
-	raw, err := d.DialContext(ctx, "tcp", addr)
+	tcp, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
+	raw := &socket{Conn: tcp}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	t := tls.Client(raw, n.source.Dial(name))
-	err = n.sendPreface(ctx, t, name, k)
+	if err = failFast(tcp); err == nil {
+		err = n.sendPreface(ctx, t, name, k)
+	}
 	if !stop() {
 		err = context.Cause(ctx)
 	}
@@ -156,9 +159,6 @@ func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, share
 
 // sendPreface authenticates both ends, sends the preface, and waits for the answer.
 func (n *Network) sendPreface(ctx context.Context, t *tls.Conn, name string, k kind) error {
-	if err := failFast(t.NetConn()); err != nil {
-		return err
-	}
 	if err := t.HandshakeContext(ctx); err != nil {
 		return err
 	}

@@ -1,10 +1,12 @@
 package peer
 
 import (
+	"bufio"
 	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
+	"net"
 	"sync"
 	"time"
 )
@@ -20,7 +22,32 @@ const (
 	fileTimeout  = time.Minute     // without a whole call; then the called node does
 )
 
-var fileBuffers = sync.Pool{New: func() any { return new([128 << 10]byte) }}
+// fileStep is how many bytes of a file take one system call.
+const fileStep = 128 << 10
+
+var fileBuffers = sync.Pool{New: func() any { return new([fileStep]byte) }}
+
+// socket is a connection beneath TLS, which makes a system call for each record of 16 KiB. With files, these
+// calls would be half of the work. So their connections have a buffer in the direction of the calls.
+type socket struct {
+	net.Conn
+	in  *bufio.Reader // can be nil
+	out *bufio.Writer // can be nil
+}
+
+func (s *socket) Read(b []byte) (int, error) {
+	if s.in != nil {
+		return s.in.Read(b)
+	}
+	return s.Conn.Read(b)
+}
+
+func (s *socket) Write(b []byte) (int, error) {
+	if s.out != nil {
+		return s.out.Write(b)
+	}
+	return s.Conn.Write(b)
+}
 
 // filePool has the connections for files to one node.
 type filePool struct {
@@ -81,7 +108,9 @@ func (p *Peer) fileConn(ctx context.Context) (c *conn, reused bool, err error) {
 	case c = <-p.files.idle:
 		return c, true, nil
 	default:
-		c, err = p.n.dial(ctx, p.name, kindFiles)
+		if c, err = p.n.dial(ctx, p.name, kindFiles); err == nil {
+			c.raw.out = bufio.NewWriterSize(c.raw.Conn, fileStep)
+		}
 		return c, false, err
 	}
 }
@@ -90,9 +119,12 @@ func exchange(c *conn, head []byte, body *io.SectionReader) ([]byte, error) {
 	if _, err := c.Write(binary.BigEndian.AppendUint32(frame(head), uint32(body.Size()))); err != nil {
 		return nil, err
 	}
-	buf := fileBuffers.Get().(*[128 << 10]byte)
+	buf := fileBuffers.Get().(*[fileStep]byte)
 	_, err := io.CopyBuffer(c, io.NewSectionReader(body, 0, body.Size()), buf[:])
 	if fileBuffers.Put(buf); err != nil {
+		return nil, err
+	}
+	if err := c.raw.out.Flush(); err != nil {
 		return nil, err
 	}
 	return readFrame(c)
@@ -101,6 +133,7 @@ func exchange(c *conn, head []byte, body *io.SectionReader) ([]byte, error) {
 // serveFiles answers calls until the connection fails or is idle.
 func (n *Network) serveFiles(c *conn) {
 	defer c.Close()
+	c.raw.in = bufio.NewReaderSize(c.raw.Conn, fileStep)
 	for n.handler.Files != nil && c.SetDeadline(time.Now().Add(fileTimeout)) == nil {
 		head, err := readFrame(c)
 		if err != nil || c.SetDeadline(time.Now().Add(fileTimeout)) != nil {
