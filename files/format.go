@@ -9,12 +9,14 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
+	"runtime"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/disk"
+	"github.com/parley-chat/parley/internal/fair"
 )
 
 // A stored file is
@@ -48,6 +50,7 @@ func (w *writer) write(r io.Reader) (err error) {
 	defer func() { err = cmp.Or(err, syncing.Wait()) }()
 	block := blocks.Get().(*[blockSize]byte)
 	defer blocks.Put(block)
+	var others fair.Yielder
 	for {
 		n, err := fill(block[:], r)
 		if n == 0 || err != nil {
@@ -56,6 +59,7 @@ func (w *writer) write(r io.Reader) (err error) {
 		if err := w.s.writeAt(w.path, block[:n], w.size); err != nil {
 			return err
 		}
+		giveWay(&others, w.size)
 		w.sums = binary.BigEndian.AppendUint32(w.sums, crc32.Checksum(block[:n], castagnoli))
 		if w.size += int64(n); w.size%partSize == 0 {
 			w.onPart(w.size)
@@ -65,6 +69,16 @@ func (w *writer) write(r io.Reader) (err error) {
 			old := w.size - 8*partSize // the voters have still to get the newer parts
 			syncing.Go(func() error { return w.s.flushPart(w.path, old) })
 		}
+	}
+}
+
+// giveWay is called after each block that is written. Without it, messages wait for milliseconds at each step of
+// their way. Other threads get the processor only after every second block, because that slows down the file.
+func giveWay(others *fair.Yielder, at int64) {
+	if at/blockSize%2 == 1 {
+		others.Yield()
+	} else {
+		runtime.Gosched()
 	}
 }
 

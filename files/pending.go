@@ -4,6 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/fair"
@@ -27,6 +29,7 @@ type pendingUpload struct {
 	address string
 	bytes   int64 // that have arrived, and not those that were announced
 	touched time.Time
+	syncing errgroup.Group // the previous part; only the writer uses it
 
 	writing, whole  bool
 	named, wasNamed bool

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -90,7 +89,7 @@ func (s *store) pathOf(f parley.File) string { return s.path(f.ID, f.Hash.String
 func (s *store) use(path string, flags int, f func(*os.File) error) error {
 	s.opened <- struct{}{}
 	defer func() { <-s.opened }()
-	file, err := os.OpenFile(path, flags, 0o600)
+	file, err := os.OpenFile(path, flags|syscall.O_NONBLOCK, 0o600) // changes nothing, but saves Go four system calls
 	if err != nil {
 		return err
 	}
@@ -125,7 +124,6 @@ func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is
 
 // writeAt writes a piece of a file. Only the first piece makes the file, so it has no holes.
 func (s *store) writeAt(path string, b []byte, at int64) error {
-	defer runtime.Gosched() // otherwise the goroutines of messages wait for milliseconds
 	flags := os.O_WRONLY
 	if at == 0 {
 		flags |= os.O_CREATE

@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/fair"
 )
 
 // upload is a new file on the node that the client has reached. The node writes it to its own disk, and
@@ -266,6 +267,7 @@ func (k *Keeper) put(c call, body io.Reader) (err error) {
 	}
 	path, block := k.store.path(id, extPart), blocks.Get().(*[blockSize]byte)
 	defer blocks.Put(block)
+	var others fair.Yielder
 	for at := c.At; at < end; at += blockSize {
 		b := block[:min(blockSize, end-at)]
 		if _, err := io.ReadFull(body, b); err != nil {
@@ -274,11 +276,16 @@ func (k *Keeper) put(c call, body io.Reader) (err error) {
 		if err := k.store.writeAt(path, b, at); err != nil {
 			return k.explain(err)
 		}
+		giveWay(&others, at)
+	}
+	if err := u.syncing.Wait(); err != nil {
+		return k.explain(err)
 	}
 	if c.last() {
 		return k.explain(k.store.commit(path, c.File))
 	}
-	return k.explain(k.store.flushPart(path, end))
+	u.syncing.Go(func() error { return k.store.flushPart(path, end) }) // while the next part arrives
+	return nil
 }
 
 // drop deletes an upload that has failed. No message can name it, because the client never got its ID.
