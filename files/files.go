@@ -24,6 +24,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/fair"
 )
 
 // Config configures a [Keeper]. Only Sync may be missing.
@@ -52,8 +53,9 @@ type Keeper struct {
 	cfg       Config
 	store     *store
 	pending   *pending
-	lingering chan struct{} // has a token for each upload that is answered, and still sent to slow voters
-	holds     atomic.Int32  // see Hold
+	starting  *fair.Semaphore // see awaitStart
+	lingering chan struct{}   // has a token for each upload that is answered, and still sent to slow voters
+	holds     atomic.Int32    // see Hold
 
 	mu      sync.Mutex
 	health  Health
@@ -72,5 +74,8 @@ func Open(cfg Config) (*Keeper, error) {
 	if err := s.open(); err != nil {
 		return nil, err
 	}
-	return &Keeper{cfg: cfg, store: s, pending: newPending(cfg.State), lingering: make(chan struct{}, maxLingering)}, nil
+	return &Keeper{
+		cfg: cfg, store: s, pending: newPending(cfg.State),
+		starting: fair.NewSemaphore(maxStarting, "new uploads"), lingering: make(chan struct{}, maxLingering),
+	}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
@@ -166,6 +167,30 @@ func TestTakenBackFilesLeaveSpaceForOthers(t *testing.T) {
 		w.catchUp(a)
 		w.tend(a)
 		w.refused(upload("here"), parley.CodeMailboxFull, "too many uploads")
+	})
+}
+
+// TestBrokenUploadsDelayNobody: uploads that are broken off cost no quota, so they must not come at any rate.
+func TestBrokenUploadsDelayNobody(t *testing.T) {
+	inWorld(t, 1, func(w *world) {
+		const many = 10 * maxStarting
+		k, began := w.servers[0].keeper, time.Now()
+		var broken sync.WaitGroup
+		for range many {
+			broken.Go(func() {
+				k.Upload(w.t.Context(), parley.Upload{By: "eve", Address: "there", Body: iotest.ErrReader(io.ErrUnexpectedEOF)})
+			})
+		}
+		synctest.Wait()
+		for range 3 {
+			asked := time.Now()
+			if _, err := k.Upload(w.t.Context(), parley.Upload{By: "ann", Address: "here", Body: strings.NewReader("x")}); err != nil || time.Since(asked) > startTime {
+				w.fail("ann's upload took %v, %v", time.Since(asked), err)
+			}
+		}
+		if broken.Wait(); time.Since(began) < (many/maxStarting-1)*startTime {
+			w.fail("%d broken uploads took only %v", many, time.Since(began))
+		}
 	})
 }
 

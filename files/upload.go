@@ -55,6 +55,10 @@ func (k *Keeper) Upload(ctx context.Context, from parley.Upload) (f parley.File,
 	if len(from.Preview) > parley.MaxPreview {
 		return f, parley.Errorf(parley.CodeBodyTooLarge, "the preview has %d bytes: limit %d", len(from.Preview), parley.MaxPreview)
 	}
+	leave, err := k.awaitStart(ctx, from.Address)
+	if err != nil {
+		return f, err
+	}
 	servers, _ := k.cfg.State.Servers()
 	voters := votersOf(servers)
 	others := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return s.ID == k.cfg.Server })
@@ -83,9 +87,33 @@ func (k *Keeper) Upload(ctx context.Context, from parley.Upload) (f parley.File,
 		cancel()
 		k.drop(u.id)
 		f = parley.File{}
+	} else {
+		leave()
 	}
 	go k.finish(u.id, err == nil, sent, len(others), answers, cancel)
 	return f, err
+}
+
+// Only maxStarting uploads are in their first startTime. One that has failed keeps its place for all that time.
+const (
+	maxStarting = 16
+	startTime   = 500 * time.Millisecond
+)
+
+// awaitStart waits for a place, which the address with the fewest gets first. Uploads that are broken off use
+// up no quota, and hundreds of them would fill all queues of the disks and the network. A slow upload costs
+// little, so it keeps nobody waiting for long.
+func (k *Keeper) awaitStart(ctx context.Context, address string) (leave func(), err error) {
+	if err := k.starting.Acquire(ctx, address, 1); err != nil {
+		return nil, parley.Errorf(parley.CodeOverloaded, "%v", err)
+	}
+	release := func() { k.starting.Release(address, 1) }
+	timer := time.AfterFunc(startTime, release)
+	return func() {
+		if timer.Stop() {
+			release()
+		}
+	}, nil
 }
 
 // finish waits for the answers of all other voters. If the upload has failed, they delete their parts.

@@ -4,8 +4,10 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"sync"
 	"time"
@@ -97,7 +99,8 @@ func (p *Peer) CallFiles(ctx context.Context, head []byte, body *io.SectionReade
 			p.files.rest.Reset(fileIdle)
 			return answer, nil
 		}
-		if c.Close(); !reused || ctx.Err() != nil { // an idle connection may have been closed long ago
+		// An idle connection may have been closed long ago. No other one helps if the body cannot be read.
+		if c.Close(); !reused || ctx.Err() != nil || errors.As(err, new(*fs.PathError)) {
 			return answer, err
 		}
 	}
