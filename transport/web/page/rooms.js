@@ -2,7 +2,7 @@
 
 import { checkAlerts, had, keep } from './away.js';
 import { call, callOnce, cluster, command, login } from './cluster.js';
-import { $, bare, button, capital, clean, complete, day, fill, icon, make, save, soon, submits, time } from './text.js';
+import { $, bare, button, capital, clean, complete, day, fill, icon, make, save, soon, submits, time, withFile } from './text.js';
 
 // The user's conversations. Each has the fields of ListConversations. The cluster gives each room and
 // each user one name, so the page only compares texts.
@@ -417,7 +417,7 @@ async function findMessages(mine, before = '') {
 
 // hit shows the part of a message around the first word that was found.
 function hit(message, pattern) {
-  const { id, body = '' } = message, name = partner(message), start = Math.max(0, body.search(pattern) - 40);
+  const { id } = message, body = withFile(message), name = partner(message), start = Math.max(0, body.search(pattern) - 40);
   const text = (start ? '…' : '') + body.slice(start, start + 120) + (body.length > start + 120 ? '…' : '');
   return make('li', {}, make('a', { className: 'row hit', href: address(name, id) },
     make('small', {}, make('bdi', {}, author(message)), name !== message.from && ` ${isRoom(name) ? 'in' : 'to'} ${name}`, ` · ${day(message.time)} `, time(message.time)),

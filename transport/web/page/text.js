@@ -36,7 +36,7 @@ export const submits = act => event => {
 
 // size and withFile are parley.FormatSize and NameFile.
 export const size = (n, [unit, ...more] = ['B', 'KB', 'MB', 'GB']) => n >= 999.5 ? size(n / 1000, more) : `${+(+n).toFixed(n < 10 ? 1 : 0)} ${unit}`;
-const withFile = ({ body = '', attributes: a }) => a?.file ? `${body && body + ' '}[file ${a['file-name']}, ${size(a['file-size'])}]` : body;
+export const withFile = ({ body = '', attributes: a }) => a?.file ? `${body && body + ' '}[file ${a['file-name']}, ${size(a['file-size'])}]` : body;
 
 export function icon(name) {
   const svg = document.createElementNS('http://www.w3.org/2000/svg', 'svg');
