@@ -280,6 +280,18 @@ func (d day) passwords() {
 }
 
 func (d day) loading() {
+	// The first messages do not wait for the list.
+	early := open(d.t, d.browser, d.address)
+	early.enter("Erin")
+	early.typeLine("before the list")
+	early.sees(".msg:not(.sending)", "before the list")
+	const noList = `{ const real = fetch; fetch = (url, request) => url.endsWith('ListConversations') ? new Promise(() => {}) : real(url, request) }`
+	if _, err := chromedp.Call(early.tab, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: noList}); err != nil {
+		d.t.Fatal(err)
+	}
+	early.do(script(`localStorage.removeItem('parley.had'); Storage.prototype.setItem = () => {}; null`), chromedp.Reload())
+	early.sees(".msg", "before the list")
+
 	for lacks, want := range map[string]string{"Promise.withResolvers": "needs a browser of 2024", "window.Intl": "Loading Parley"} { // without Intl, the page never starts
 		p := open(d.t, d.browser, d.address)
 		if _, err := chromedp.Call(p.tab, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: "delete " + lacks}); err != nil {

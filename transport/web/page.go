@@ -19,29 +19,31 @@ var embedded embed.FS
 type page struct {
 	g     *Gateway
 	files map[string]file // by the path in the URL
+	etag  string          // of all files together, so the service worker asks only for one
 }
 
 type file struct {
 	name    string
 	content []byte
-	etag    string
 }
 
 func newPage(g *Gateway) page {
-	p := page{g, make(map[string]file)}
+	p, sum := page{g: g, files: make(map[string]file)}, sha256.New()
 	err := fs.WalkDir(embedded, "page", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
 		content, err := embedded.ReadFile(name)
 		url := strings.TrimSuffix(strings.TrimPrefix(name, "page"), "index.html")
-		p.files[url] = file{path.Base(name), content, fmt.Sprintf(`"%x"`, sha256.Sum256(content))}
+		p.files[url] = file{path.Base(name), content}
+		sum.Write(content)
 		return err
 	})
 	if err != nil { // impossible, because the files are in memory
 		panic(err)
 	}
 	p.files["/status"] = p.files["/"] // the page has a view for it
+	p.etag = fmt.Sprintf(`"%x"`, sum.Sum(nil))
 	return p
 }
 
@@ -52,7 +54,7 @@ func (p page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Security-Policy", policy(p.g.sites(r)))
-	w.Header().Set("Etag", f.etag)
+	w.Header().Set("Etag", p.etag)
 	w.Header().Set("Cache-Control", "no-cache") // a browser asks whether its copy is current
 	http.ServeContent(w, r, f.name, time.Time{}, bytes.NewReader(f.content))
 }

@@ -1,7 +1,7 @@
 // The open conversation: its messages, and the way through all that is kept.
 
 import { had, keep } from './away.js';
-import { call, login } from './cluster.js';
+import { call, callOnce, login } from './cluster.js';
 import { showFile } from './files.js';
 import { address, author, callsMe, create, isMe, isRoom, isStranger, join, known, loaded, partner, read } from './rooms.js';
 import { $, bare, button, day, fill, icon, isLog, list, make, rich, soon, time } from './text.js';
@@ -34,6 +34,7 @@ export async function openTalk(name, id) {
   const since = () => known(name)?.unread ? known(name).readUpTo ?? '' : null;
   talk.since = since(); // drawing marks all as read
   talk.aim = id;
+  if (!id) preview(talk);
   log.ariaLabel = `Messages in ${name}`;
   log.scrollTop = 0;
   drawNow(); // shows what waits, also without a majority, and the text field
@@ -111,6 +112,11 @@ function dropNew(talk) {
   if (talk.messages.length > most(talk)) Object.assign(talk, { messages: talk.messages.slice(0, most(talk)), newer: true });
 }
 
+// preview shows the end of the first talk before the list has come. The watch could leave a gap after it.
+let previewed;
+const preview = talk => previewed ??= callOnce('History', { conversation: talk.name, pageSize: 20, by: login.user })
+  .then(({ messages }) => { if (talk.preview === undefined) talk.preview = messages; drawNow(); }, () => {});
+
 async function latest(talk) {
   Object.assign(talk, { messages: [], older: true, newer: false, refused: null });
   try {
@@ -121,6 +127,7 @@ async function latest(talk) {
     talk.room = await call('GetRoom', { name: talk.name, by: login.user }).catch(() => null);
     if (!talk.messages.length) talk.refused = refusal.reason;
   }
+  talk.preview = null;
   draw();
 }
 
@@ -202,7 +209,7 @@ function drawNow() {
   const from = stay && stay.getBoundingClientRect().top;
   const empty = talk.older && !talk.messages.length && !talk.refused;
   if (!empty && !talk.newer) keep(talk.name, talk.messages.slice(-30));
-  fill(list, rows(empty ? { ...talk, messages: had(talk.name) } : talk));
+  fill(list, rows(empty ? { ...talk, messages: talk.preview ?? had(talk.name) } : talk));
   $('#write').hidden = !talk.name || Boolean(talk.refused);
   if (stay) {
     const now = [...list.children].find(row => row.key === stay.key);

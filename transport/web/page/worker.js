@@ -13,13 +13,15 @@ addEventListener('fetch', event => {
   if (origin === location.origin && /^\/(status|\w+\.\w+)?$/.test(pathname)) event.respondWith(getFile(pathname));
 });
 
-// getFile asks the node first, so an upgrade shows at once. If the node is silent, the next files do not wait for it.
-let silent = 0;
+// getFile asks the node for the page, so an upgrade shows at once. All files of one version have the same Etag.
+// If the node is silent, the next files do not wait for it.
+let silent = 0, version;
 async function getFile(path) {
   const kept = await caches.match(path);
   if (!kept) return fetch(path);
-  if (Date.now() - silent < 3000) return kept;
+  if (Date.now() - silent < 3000 || path.includes('.') && kept.headers.get('Etag') === version) return kept;
   const fresh = await Promise.race([fetch(path).catch(() => {}), new Promise(resolve => setTimeout(resolve, 2000))]);
+  version = fresh?.headers.get('Etag');
   if (!fresh?.ok) silent = Date.now();
   else if (['Etag', 'Content-Security-Policy'].some(name => fresh.headers.get(name) !== kept.headers.get(name))) keepFiles(); // the policy names the nodes
   return fresh?.ok ? fresh : kept;
