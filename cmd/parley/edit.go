@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -32,6 +33,8 @@ A message can be edited 20 times.`,
 				return usagef("%s; put a text of several words in quotes", parley.Refusal(err).Detail)
 			case len(args) == 2 && err == nil && text[0] <= '9': // some words have 13 letters, too
 				return usagef("parley edit: the new text is missing after the ID of the message")
+			case strings.TrimSpace(text) == "":
+				return usagef("parley edit: the new text is empty, so nothing was changed")
 			}
 			return q.about(cmd, func(ctx context.Context, user string, c *client.Client, s session) (err error) {
 				if len(args) == 2 {
