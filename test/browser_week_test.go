@@ -64,7 +64,7 @@ func (d day) search() {
 	d.sees("#log .aim", "The orders database does not answer")
 	d.do(click("#clear"), typeInto("#find", "hurry"))
 	d.sees("#hits", "No hurry")
-	d.sees("#searching", "You can add filters")
+	d.sees("#searching", "add from:ann")
 	d.do(chromedp.KeyEvent("x"))
 	d.sees("#searching", "Join a room to search it")
 	d.do(chromedp.KeyEvent(" since:soon"))
@@ -149,7 +149,8 @@ func (d day) list() {
 		d.sees("#about", "Leave "+room)
 		d.do(click(".ticks [name=" + quality + "]"))
 	}
-	d.do(script(`location.hash = '#lobby'`))
+	d.do(click(".fold"), script(`document.querySelector('.list [href$="#lobby"]').dispatchEvent(new MouseEvent('contextmenu', { bubbles: true }))`))
+	d.sees("#about", "Leave #lobby")
 	d.sees("#favourites", "incidents")
 	d.sees("#muted", "operations")
 	must(d.t, d.others, parley.Send{From: "Jonas", To: "#operations", Body: "noise"})
@@ -200,7 +201,9 @@ func (d day) private() {
 	d.do(click("#log button"))
 	d.sees("#commands", "Jonas")
 	d.until(`!commands.textContent.includes('Mara')`)
-	d.do(chromedp.KeyEvent("pri"+kb.Tab), click(".send"))
+	d.do(chromedp.KeyEvent("pri"+kb.Tab))
+	d.sees("#hint", "Add more names")
+	d.do(click(".send"))
 	d.sees("#hint", "You have invited Priya.")
 }
 

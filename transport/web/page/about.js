@@ -47,6 +47,13 @@ fold.addEventListener('click', () => {
 });
 
 $('.talk h2').addEventListener('click', () => fold.click());
+$('.list').addEventListener('contextmenu', event => { // for Mute
+  const row = event.target.closest('a.row:not(.hit)');
+  if (!row) return;
+  event.preventDefault();
+  row.click();
+  if (!chat.dataset.about) fold.click();
+});
 $('.talk .back').addEventListener('click', event => {
   if (!chat.dataset.about || wide.matches) return;
   event.preventDefault();

@@ -411,8 +411,8 @@ async function findMessages(mine, before = '') {
     pageSize -= messages.length;
     before = nextBefore;
   }
-  tell(before ? button('Older messages', () => findMessages(mine, before)) : $('#hits li') ? '' : 'No message in your rooms and talks has this. Join a room to search it.',
-    make('span', {}, 'You can add filters: from:ann in:#ops since:yesterday'));
+  tell(before ? button('Older messages', () => findMessages(mine, before)) : $('#hits li') ? '' : 'No message in your rooms and talks has all these words. Join a room to search it.',
+    make('span', {}, 'For a sender, a room or a day, add from:ann in:#ops since:yesterday'));
 }
 
 // hit shows the part of a message around the first word that was found.

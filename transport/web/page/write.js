@@ -176,6 +176,7 @@ complete(field, $('#commands'), (word, before) => {
   if (word[0] === '@') return !/^@(all|here)$/.test(word) && namesAfter(word.slice(1), '@');
   if (before === '/join ' && /^#./.test(word)) return namesAfter(word).then(names => names[0]?.[0].length === word.length ? names : [[word, '– a new room'], ...names]);
   if (before === '/invite ' && !word) return namesAfter('').then(names => names.filter(([name]) => !isMe(name)));
+  if (/^\/invite \S+ $/.test(before) && !word) hint('Add more names, or send.');
   return (isRoom(word) || word && /^\/(invite|join) /.test(before)) && namesAfter(word);
 });
 
