@@ -201,7 +201,7 @@ func (d day) private() {
 	d.do(click("#log button"))
 	d.sees("#commands", "Jonas")
 	d.until(`!commands.textContent.includes('Mara')`)
-	d.do(chromedp.KeyEvent("pri"+kb.Tab))
+	d.do(chromedp.KeyEvent("pri" + kb.Tab))
 	d.sees("#hint", "Add more names")
 	d.do(click(".send"))
 	d.sees("#hint", "You have invited Priya.")
