@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"path/filepath"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
@@ -16,7 +15,7 @@ func parleySystems(binaries []string) (systems []system) {
 	for _, b := range binaries {
 		s := system{id: "parley", name: "Parley", binary: b, driver: parleyDriver{}}
 		if len(binaries) > 1 {
-			s.name += " " + filepath.Base(b)
+			s.name += " " + b // old/parley and new/parley must not be counted together
 		}
 		irc := s
 		irc.id, irc.name, irc.irc, irc.driver = "parley-irc", s.name+", IRC clients", true, parleyIRCDriver{}
