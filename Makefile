@@ -96,7 +96,7 @@ bench: ## the benchmarks of all packages
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
 .PHONY: bench-search
-bench-search: ## search in ten million messages, in five minutes on a quiet machine
+bench-search: ## search in ten million messages, in six minutes on a quiet machine
 	cd test && $(GO) test -run '^TestSearchSpeed$$' -count=1 -v -timeout 30m -searched 10000000
 
 .PHONY: bench-peers
