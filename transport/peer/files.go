@@ -29,8 +29,8 @@ const fileStep = 128 << 10
 
 var fileBuffers = sync.Pool{New: func() any { return new([fileStep]byte) }}
 
-// socket is a connection beneath TLS, which makes a system call for each record of 16 KiB. With files, these
-// calls would be half of the work. So their connections have a buffer in the direction of the calls.
+// socket is a connection beneath TLS, which makes a system call for each record of 16 KiB. A large file
+// would need thousands. So connections for files have a buffer in the direction of the calls.
 type socket struct {
 	net.Conn
 	in  *bufio.Reader // can be nil
