@@ -114,9 +114,12 @@ type Rooms struct {
 	Summaries bool // the result also has Rooms, and at most 100 names
 }
 
+// DetailRemoved stands in for [Room.Removed] where the user cannot see the room any more.
+const DetailRemoved = "you were removed from this room"
+
 // ShowRoom asks for the description of a room.
 //
-// Result: [CodeOK] with Room, [CodeNoSuchUser].
+// Result: [CodeOK] with Room, [CodeNoSuchUser]. If the user was removed from a hidden room, Detail is [DetailRemoved].
 type ShowRoom struct {
 	Name string
 	By   string // as in Rooms

@@ -600,7 +600,11 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	defer f.mu.RUnlock()
 	r := f.st.rooms[key]
 	if r == nil || r.hiddenFrom(by, q.All) {
-		return parley.Result{Code: parley.CodeNoSuchUser}
+		refusal := parley.Result{Code: parley.CodeNoSuchUser}
+		if r != nil && slices.Contains(f.st.removedFrom(key), by) {
+			refusal.Detail = parley.DetailRemoved
+		}
+		return refusal
 	}
 	box := f.st.directory.get(key)
 	_, shown := f.st.directory.names(box)

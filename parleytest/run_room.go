@@ -124,6 +124,18 @@ func checkRemoved(s *suite) {
 			}
 		}
 	}
+	s.ok(parley.SetRoom{Name: room, By: ann, Settings: parley.RoomSettings{Hidden: true}})
+	for _, by := range []string{ann, bob} {
+		s.ok(parley.SetRole{Room: room, By: ann, User: bob, Role: parley.RoomInvited})
+		s.ok(parley.SetRole{Room: room, By: bob, Role: parley.RoomMember})
+		s.ok(parley.SetRole{Room: room, By: by, User: bob, Role: parley.RoomNobody})
+		for _, reader := range []string{bob, ""} {
+			r := s.get(parley.ShowRoom{Name: room, By: reader})
+			if r.Code != parley.CodeNoSuchUser || (r.Detail == parley.DetailRemoved) != (by == ann && reader == bob) {
+				s.Errorf("%s has ended the membership of %s in a hidden room, and %q is shown %+v", by, bob, reader, r)
+			}
+		}
+	}
 }
 
 // wants checks the next message.

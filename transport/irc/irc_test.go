@@ -179,12 +179,11 @@ func TestScripts(t *testing.T) {
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
-			if _, again := ran.LoadOrStore(file, true); again {
-				t.Skip("the node still knows the users and rooms of the first run")
-			}
 			t.Parallel()
 			if strings.HasSuffix(file, ".virtual.txt") {
 				synctest.Test(t, func(t *testing.T) { virtualScript(t).run(file) })
+			} else if _, again := ran.LoadOrStore(file, true); again {
+				t.Skip("the node still knows the users and rooms of the first run")
 			} else {
 				(&script{t: t}).run(file)
 			}

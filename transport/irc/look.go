@@ -102,7 +102,11 @@ func (f *roomSeen) ask(c *conn) (parley.Result, error) {
 	}
 	r.p.mu.RUnlock()
 	result, err := c.get(parley.ShowRoom{Name: r.key, By: c.nick, Also: slices.Collect(maps.Keys(f.named))})
+	if result.Detail == parley.DetailRemoved {
+		f.removed = map[string]bool{f.asker: true}
+	}
 	if f.found = result.Room; f.found != nil {
+		f.removed = keysOf(f.found.Removed)
 		f.members = make(map[string]parley.RoomMembership, len(f.found.Members))
 		for _, m := range f.found.Members {
 			f.members[fold(m.User)] = m

@@ -285,6 +285,7 @@ type roomSeen struct {
 	needed  map[string]bool                  // by folded name: the users whose roles a command of the asker needs
 	found   *parley.Room                     // nil: the room is deleted, or hidden from the asker
 	members map[string]parley.RoomMembership // those of found, by folded name
+	removed map[string]bool                  // by folded name: the users who have not left by themselves
 	present map[string]bool                  // by folded name: the members with an open client; nil: not known
 }
 
@@ -323,7 +324,7 @@ func (f *roomSeen) update(r *room) {
 			r.setRole(key, roleSet{User: now.User, Role: now.Role})
 		case f.covers(key, m):
 			gone := roleSet{User: m.User}
-			if f.found != nil && slices.Contains(f.found.Removed, m.User) {
+			if f.removed[key] {
 				gone.Kick, gone.Reason = true, "removed"
 			}
 			r.setRole(key, gone)
