@@ -35,31 +35,31 @@ export function openAbout(conversation) {
 const wide = matchMedia('(width >= 75rem)');
 const unfold = () => { chat.dataset.about = wide.matches ? load('about') ?? (innerWidth >= 1360 ? 'open' : '') : ''; };
 unfold();
-wide.addEventListener('change', () => {
+wide.onchange = () => {
   const before = chat.dataset.about;
   unfold();
   if (before !== chat.dataset.about) drawAbout();
-});
-fold.addEventListener('click', () => {
+};
+fold.onclick = () => {
   chat.dataset.about = chat.dataset.about ? '' : 'open';
   if (wide.matches) save('about', chat.dataset.about);
   drawAbout();
-});
+};
 
-$('.talk h2').addEventListener('click', () => fold.click());
-$('.list').addEventListener('contextmenu', event => { // for Mute
+$('.talk h2').onclick = () => fold.click();
+$('.list').oncontextmenu = event => { // for Mute
   const row = event.target.closest('a.row:not(.hit)');
   if (!row) return;
   event.preventDefault();
   row.click();
   if (!chat.dataset.about) fold.click();
-});
-$('.talk .back').addEventListener('click', event => {
+};
+$('.talk .back').onclick = event => {
   if (!chat.dataset.about || wide.matches) return;
   event.preventDefault();
   event.stopPropagation(); // one step back is the conversation
   fold.click();
-});
+};
 
 let room = null, members = [], drawMembers = () => {};
 let present = []; // who was there in the room when the page last asked

@@ -31,9 +31,9 @@ function askPassword(needed) {
   if (!needed) password.value = '';
 }
 
-name.addEventListener('input', () => askPassword(closed));
+name.oninput = () => askPassword(closed);
 
-form.addEventListener('submit', async event => {
+form.onsubmit = async event => {
   event.preventDefault();
   $('.go', form).disabled = true;
   try {
@@ -47,7 +47,7 @@ form.addEventListener('submit', async event => {
     $('#wrong').textContent = `${capital(refusal.message)}.${refusal.reason === 'INVITATION_NEEDED' ? ' Ask for a new link.' : ''}`;
   }
   $('.go', form).disabled = false;
-});
+};
 
 // signUp makes a user with a random password, so that nobody else can take the name. It returns
 // why that is not possible.
@@ -104,7 +104,7 @@ function remember(identity) {
 /* The password and the devices */
 
 const account = $('#account');
-account.addEventListener('beforetoggle', () => drawAccount());
+account.onbeforetoggle = () => drawAccount();
 
 function drawAccount(news) {
   const chosen = login.tokenId && !login.password;
@@ -248,10 +248,10 @@ addEventListener('keydown', event => {
   $('#find').focus();
 });
 
-$('.skip').addEventListener('click', event => {
+$('.skip').onclick = event => {
   event.preventDefault(); // the address names a room
   $('#text').focus();
-});
+};
 
 // What the cluster refuses is said until the user goes on.
 const refused = $('#refused');

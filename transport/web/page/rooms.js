@@ -163,10 +163,10 @@ export function read(name, id) {
   update();
 }
 
-$('#read').addEventListener('click', () => {
+$('#read').onclick = () => {
   for (const { name, unread, last } of conversations.values()) if (unread) read(name, last.id);
   report();
-});
+};
 
 // The cluster learns every few seconds what the user has read, and what the list has shown.
 const marks = new Map();
@@ -424,26 +424,26 @@ function hit(message, pattern) {
     make('p', { dir: 'auto' }, text.split(pattern).map((part, i) => i % 2 ? make('mark', {}, part) : part))));
 }
 
-find.addEventListener('input', search);
-$('#clear').addEventListener('click', () => seek(''));
-$('#chat').addEventListener('click', ({ target }) => {
+find.oninput = search;
+$('#clear').onclick = () => seek('');
+$('#chat').onclick = ({ target }) => {
   const sign = target.closest('#browse, #start > button')?.value;
   if (sign) {
     $('#start').hidePopover();
     seek(sign);
     find.focus();
   } else if (find.value && target.closest('.row:not(.hit)')) setTimeout(seek, 0, ''); // after the link was followed
-});
-$('#start form').addEventListener('submit', submits(async ({ room, inviteOnly }) => {
+};
+$('#start form').onsubmit = submits(async ({ room, inviteOnly }) => {
   await create(asName(room).replace(/^#?/, '#'), { inviteOnly: Boolean(inviteOnly) });
   $('#start').hidePopover();
   $('#start form').reset();
-}));
+});
 
 const isSought = row => like(`^#?${plain(sought().replace(/^[#@]/, ''))}$`).test(row.parentElement.key);
 
 // The arrow keys go through the rows. Enter opens the one that the user has typed, or the first one.
-$('.list').addEventListener('keydown', event => {
+$('.list').onkeydown = event => {
   const rows = [...$('.list').querySelectorAll('.row:not([hidden])')], at = rows.indexOf(document.activeElement);
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
   if (event.target === find && event.key === 'Enter') (rows.find(isSought) ?? rows[0])?.click();
@@ -451,4 +451,4 @@ $('.list').addEventListener('keydown', event => {
   else if (step) (rows[at + step] ?? find).focus();
   else return;
   event.preventDefault();
-});
+};

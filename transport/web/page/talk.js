@@ -179,10 +179,10 @@ log.addEventListener('scroll', () => {
   see();
 }, { passive: true });
 
-newest.addEventListener('click', async () => {
+newest.onclick = async () => {
   if (talk.newer) await latest(talk);
   log.scrollTop = 0;
-});
+};
 
 // see marks the conversation as read if the user looks at its end.
 function see() {
@@ -319,11 +319,11 @@ function folded(message, elements) {
 }
 
 // A finger cannot hover, so a tap shows the time of a message.
-log.addEventListener('click', ({ target }) => {
+log.onclick = ({ target }) => {
   if (target.closest('a, button, summary') || !getSelection().isCollapsed) return;
   $('.tapped')?.classList.remove('tapped');
   target.closest('.msg')?.classList.add('tapped');
-});
+};
 
 function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
   const { id, kind, from = '', attributes, failed } = message, mine = isMe(from);

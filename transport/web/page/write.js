@@ -219,10 +219,10 @@ function setUrgent(on) {
   $('#urgent').ariaPressed = on;
   hint(!on ? '' : alerting() ? 'Urgent: it rings each minute until somebody confirms it.' : 'Urgent, but no phone rings: alerts are off in this cluster.');
 }
-$('#urgent').addEventListener('click', () => {
+$('#urgent').onclick = () => {
   setUrgent(!isUrgent());
   field.focus();
-});
+};
 
 function say(message) {
   send({ to, ...message, attributes: { ...message.attributes, re: answered?.id, urgent: isUrgent() ? 'true' : undefined } });
@@ -324,11 +324,11 @@ for (const name of ['paste', 'drop', 'dragover']) addEventListener(name, event =
   event.preventDefault();
   if (to && data.files.length) attach([...data.files]);
 });
-$('#attach').addEventListener('click', () => $('#files').click());
-$('#files').addEventListener('change', ({ target }) => {
+$('#attach').onclick = () => $('#files').click();
+$('#files').onchange = ({ target }) => {
   attach([...target.files]);
   target.value = '';
-});
+};
 
 /* Who else writes */
 
@@ -348,19 +348,19 @@ function showWriters(names) {
 
 setInterval(() => to && !document.hidden && askWriters(), 4000);
 
-field.addEventListener('input', () => {
+field.oninput = () => {
   typed();
   wrote = Date.now();
   if (wrote - asked > 3000) askWriters();
-});
-form.addEventListener('submit', event => {
+};
+form.onsubmit = event => {
   event.preventDefault();
   submit();
-});
+};
 field.addEventListener('keydown', event => {
   if (event.key === 'Escape') answer(null);
   if (event.key !== 'Enter' || event.shiftKey || event.isComposing || matchMedia('(pointer: coarse)').matches) return;
   event.preventDefault();
   form.requestSubmit();
 });
-$('#answer button').addEventListener('click', () => answer(null));
+$('#answer button').onclick = () => answer(null);
