@@ -37,6 +37,10 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	wilma.wantText("#log summary", "Xaver joined")
 	xaver.typeLine("I am back")
 	xaver.wantMessages("I am back")
+	must(t, s, parley.SetRoom{Name: "#team", By: "Wilma", Settings: parley.RoomSettings{Hidden: true}})
+	must(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Xaver"})
+	xaver.do(chromedp.Reload())
+	xaver.sees(".outside", "You were removed from #team.")
 
 	must(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Yara", Role: parley.RoomInvited})
 	wilma.wantText("#outside + ul .name", "Yara")

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -101,6 +102,17 @@ func (d day) times() {
 	d.do(click(".more .text"))
 	d.until(timeIsVisible)
 	d.picture("tapped.png")
+	at := d.middleOf(".msg:last-child .text")
+	touch := func(kind string, points ...map[string]float64) {
+		command := cdp.Command[map[string]any, cdp.Empty]{Method: "Input.dispatchTouchEvent"}
+		if _, err := chromedp.Call(d.tab, command, map[string]any{"type": kind, "touchPoints": append([]map[string]float64{}, points...)}); err != nil {
+			d.t.Fatal(err)
+		}
+	}
+	touch("touchStart", map[string]float64{"x": at[0], "y": at[1]})
+	d.sees("#menu", "Answer")
+	touch("touchEnd")
+	d.do(script(nextFrame), visible("#menu"), chromedp.KeyEvent(kb.Escape))
 	d.do(chromedp.EmulateViewport(1440, 940))
 }
 
@@ -198,11 +210,12 @@ func (d day) private() {
 	d.until(`document.querySelector('#start .go:hover') && !` + findFaults + `.length`)
 	d.do(click("#start .go"))
 	d.sees("#about > .rows > p", "Only who is invited can join.")
+	d.sees("#topic", "Invited people only")
 	d.do(click("#log button"))
 	d.sees("#commands", "Jonas")
 	d.until(`!commands.textContent.includes('Mara')`)
 	d.do(chromedp.KeyEvent("pri" + kb.Tab))
-	d.sees("#hint", "Add more names")
+	d.sees("#hint", "Type any names")
 	d.do(click(".send"))
 	d.sees("#hint", "You have invited Priya.")
 }
@@ -250,12 +263,18 @@ func (d day) phone() {
 // pointAt moves the mouse to an element.
 func (p person) pointAt(selector string) {
 	p.t.Helper()
+	at := p.middleOf(selector)
+	p.do(chromedp.MouseEvent("mouseMoved", at[0], at[1]))
+}
+
+func (p person) middleOf(selector string) [2]float64 {
+	p.t.Helper()
 	at, err := chromedp.Run(p.tab, chromedp.Evaluate[[2]float64](fmt.Sprintf(
 		`(box => [box.x + box.width / 2, box.y + box.height / 2])(document.querySelector(%q).getBoundingClientRect())`, selector)))
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	p.do(chromedp.MouseEvent("mouseMoved", at[0], at[1]))
+	return at
 }
 
 func (d day) passwords() {
@@ -264,7 +283,8 @@ func (d day) passwords() {
 	desk.sees("#me", "Noor-Ali")
 	phone.do(typeInto("#name", "Noor Ali\r"))
 	phone.sees("#wrong", "was made on another device")
-	desk.do(chromedp.KeyEvent("one\rtwo\rthree\r"), click("#hint button"), typeInto("[name=newPassword]", "first password\r"))
+	desk.do(chromedp.KeyEvent("one\rtwo\rthree\r"), click("#hint button"))
+	desk.do(visible("[name=newPassword]:focus"), chromedp.KeyEvent("first password\r")) // otherwise the room would get it
 	desk.sees("#account", "The password is saved")
 	phone.do(typeInto("#password", "first password\r"))
 	phone.writesTo("#lobby")

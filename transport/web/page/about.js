@@ -98,7 +98,7 @@ async function drawAbout() {
   const leads = atLeast(role, 'MODERATOR');
   if (known(name)) known(name).leads = leads;
   draw();
-  $('#topic').textContent = room?.settings?.topic ?? '';
+  $('#topic').textContent = room?.settings?.topic ?? (room?.settings?.inviteOnly ? 'Invited people only' : '');
   if (!open) return;
   panel.replaceChildren(
     make('header', { className: 'top' }, make('h2', {}, 'About')),
@@ -158,7 +158,7 @@ function webhooks(room, leads) {
   const end = (tokenId, label) => confirm(`End the webhook ${label}? Its program cannot post here any more.`) && call('RevokeToken', { user, room, tokenId }).then(drawAbout);
   callOnce('ListTokens', { user, room }).then(({ tokens }) => !tokens ? section.replaceChildren() : section.replaceChildren(make('h3', {}, 'Webhooks'),
     make('ul', {}, tokens.map(({ tokenId, label = tokenId, maker }) => make('li', {}, make('span', { className: 'name' }, label), make('small', {}, `made by ${maker}`),
-      (leads || isMe(maker)) && make('button', { className: 'icon', type: 'button', ariaLabel: `End the webhook ${label}`, onclick: () => end(tokenId, label) }, icon('close')))))), () => {});
+      (leads || isMe(maker)) && make('button', { className: 'icon', ariaLabel: `End the webhook ${label}`, onclick: () => end(tokenId, label) }, icon('close')))))), () => {});
   return section;
 }
 
@@ -174,7 +174,7 @@ function memberRow({ user, role }, mine) {
     draw: () => make('li', {}, sigil(user),
       make('a', { className: isHere(user) ? 'name' : 'name away', href: address(user) }, user), word && make('small', {}, word),
       !isMe(user) && atLeast(mine, atLeast(role, 'MODERATOR') ? 'OWNER' : 'MODERATOR') &&
-        make('button', { className: 'icon', type: 'button', ariaLabel: `What ${user} may do`, popovertarget: 'menu', onclick: () => openRoles(user, role, mine) }, icon('dots'))),
+        make('button', { className: 'icon', ariaLabel: `What ${user} may do`, popovertarget: 'menu', onclick: () => openRoles(user, role, mine) }, icon('dots'))),
   };
 }
 
@@ -192,7 +192,7 @@ function openRoles(user, role, mine) {
     await setRole(room, to, user);
   };
   $('#menu').replaceChildren(...Object.entries(changes).filter(([to]) => !role.endsWith(to)).map(([to, words]) =>
-    make('button', { type: 'button', popovertarget: 'menu', onclick: () => set(name, to) }, words)));
+    make('button', { popovertarget: 'menu', onclick: () => set(name, to) }, words)));
 }
 
 function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', inviteOnly, hidden, moderated, moderatorsCallAll, moderatorsUrgent }) {
@@ -287,7 +287,7 @@ function drawStatus(node, members, all, up, majority) {
     draw: () => make('tr', {},
       make('th', { scope: 'row' }, name),
       make('td', {}, make(role === 'ROLE_LEADER' ? 'b' : 'span', {}, reachable ? roles[role] ?? 'starts' : 'does not answer'), name === node && ', serves you'),
-      make('td', {}, clientAddress, killable && reachable && make('button', { className: 'kill', type: 'button', ariaLabel: `Kill ${name}`, onclick: () => kill(clientAddress) }, 'Kill'))),
+      make('td', {}, clientAddress, killable && reachable && make('button', { className: 'kill', ariaLabel: `Kill ${name}`, onclick: () => kill(clientAddress) }, 'Kill'))),
   })));
 }
 

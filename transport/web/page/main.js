@@ -108,7 +108,7 @@ account.onbeforetoggle = () => drawAccount();
 
 function drawAccount(news) {
   const chosen = login.tokenId && !login.password;
-  const secret = (words, name, autocomplete) => field(words, { name, autocomplete, type: 'password', minLength: 8, required: true });
+  const secret = (words, name, autocomplete) => field(words, { name, autocomplete, type: 'password', minLength: 8, required: true, autofocus: !chosen });
   const ask = make('form', { className: 'ask', onsubmit: submits(fields => saving = setPassword(fields)) },
     make('input', { autocomplete: 'username', value: login.user, hidden: true }),
     chosen && secret('Old password', 'currentPassword', 'current-password'),

@@ -239,7 +239,7 @@ export async function change(method, request) {
 export const setRole = (room, role, user = '') => change('SetRole', { room, user, role: 'ROOM_ROLE_' + role });
 
 // enlist adds a conversation to the list.
-export function enlist(name) {
+function enlist(name) {
   if (!known(name)) conversations.set(name, { name, unread: 0 });
   update();
 }
@@ -321,7 +321,7 @@ export const sigil = name => isRoom(name) ? make('i', { className: 'sigil' }, '#
   : make('i', { className: isHere(name) ? 'sigil here' : 'sigil', role: 'img', ariaLabel: isHere(name) ? 'here' : 'away' });
 
 // line returns a message as one line, for lists.
-export function line(message) {
+function line(message) {
   const { kind, from, to } = message, body = bare(message);
   const who = isMe(from) ? 'You' : isRoom(to ?? '') ? author(message) : '';
   if (kind === 'redacted' || kind === 'redaction') return `${who || from} took a message back`;

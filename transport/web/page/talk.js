@@ -124,7 +124,7 @@ async function latest(talk) {
     talk.older = messages.length > 0;
     add(talk, messages);
   } catch (refusal) {
-    talk.room = await call('GetRoom', { name: talk.name, by: login.user }).catch(() => null);
+    talk.removed = await call('GetRoom', { name: talk.name, by: login.user }).then(room => room.removed?.some(isMe), ({ message }) => /you were removed/.test(message));
     if (!talk.messages.length) talk.refused = refusal.reason;
   }
   talk.preview = null;
@@ -173,11 +173,11 @@ async function extend() {
 const atEnd = () => log.scrollTop > -40 && !talk.newer;
 const looking = () => atEnd() && document.hasFocus();
 
-log.addEventListener('scroll', () => {
+log.onscroll = () => {
   newest.hidden = log.scrollTop > -400 && !talk.newer;
   extend();
   see();
-}, { passive: true });
+};
 
 newest.onclick = async () => {
   if (talk.newer) await latest(talk);
@@ -325,6 +325,20 @@ log.onclick = ({ target }) => {
   target.closest('.msg')?.classList.add('tapped');
 };
 
+// A long press opens the menu. After a tap, it selects text.
+let pressing, pressed;
+log.onpointerdown = ({ pointerType, target }) => {
+  const dots = pointerType === 'touch' && !target.closest('a, .tapped') && target.closest('.msg')?.querySelector('.do');
+  pressed = null;
+  if (dots) pressing = setTimeout(() => (pressed = dots).click(), 400);
+};
+log.onpointerup = log.onpointercancel = () => clearTimeout(pressing);
+log.addEventListener('touchend', event => {
+  if (!pressed) return;
+  event.preventDefault();
+  if (!$('#menu:popover-open')) pressed.click(); // lifting the finger has closed it
+});
+
 function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
   const { id, kind, from = '', attributes, failed } = message, mine = isMe(from);
   const answered = attributes?.re && talk.messages.find(({ id }) => id === attributes.re);
@@ -349,12 +363,12 @@ function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
           !kind && !message.held && button('Change', () => { drop(message); prefill(message.body); }), ' ',
           button('Remove', () => drop(message))),
         counts.length > 0 && make('ul', { className: 'marks', ariaLabel: 'Reactions' }, counts.map(([emoji, n, pressed]) =>
-          make('li', {}, make('button', { type: 'button', ariaPressed: pressed, ariaLabel: `${reactions[emoji] ?? emoji}, ${n}${pressed ? ', with yours' : ''}`, onclick: () => react(message, emoji) },
+          make('li', {}, make('button', { ariaPressed: pressed, ariaLabel: `${reactions[emoji] ?? emoji}, ${n}${pressed ? ', with yours' : ''}`, onclick: () => react(message, emoji) },
             emoji, ' ', make('span', {}, n)))))),
       make('div', { className: 'when' },
-        !failed && (newestOwn || !kept) && sign(kept),
+        !failed && kind !== 'redacted' && (newestOwn || !kept) && sign(kept),
         message.time && make('a', { href: address(talk.name, id) }, time(message.time)),
-        id && talk.name && make('button', { className: 'icon do', type: 'button', ariaLabel: 'Answer, react and more', popovertarget: 'menu', onclick: () => openMenu(message) }, icon('dots')))),
+        id && talk.name && make('button', { className: 'icon do', ariaLabel: 'Answer, react and more', popovertarget: 'menu', onclick: () => openMenu(message) }, icon('dots')))),
   };
 }
 
@@ -369,7 +383,7 @@ function urgent({ id, from }, confirmations) {
 const waitingWord = () => $('#chat').dataset.link === 'alone' ? 'Waiting' : 'Sending';
 
 // sign shows whether a majority has a message: then two of the dots are joined.
-const sign = kept => make('button', { className: 'kept', type: 'button', popovertarget: 'promise' },
+const sign = kept => make('button', { className: 'kept', popovertarget: 'promise' },
   make('span', { className: 'trio', ariaHidden: true }, make('i'), make('i'), make('i')),
   make('span', {}, kept ? 'Kept' : waitingWord()));
 
@@ -396,10 +410,10 @@ function words(message) {
 }
 
 // outside is shown instead of a conversation that the user cannot read.
-function outside({ name, refused, room }) {
+function outside({ name, refused, removed }) {
   const [why, what, go] = refused === 'NO_SUCH_USER' && isRoom(name) ? [`There is no room ${name}.`, `Start ${name}`, create]
     : refused === 'NO_SUCH_USER' ? [`Nobody here is called ${name}.`]
-      : [room?.removed?.some(isMe) ? `You were removed from ${name}.` : `You are not in ${name}.`, `Join ${name}`, join];
+      : [removed ? `You were removed from ${name}.` : `You are not in ${name}.`, `Join ${name}`, join];
   return {
     key: refused, look: why,
     draw: () => make('li', { className: 'mid outside' }, make('p', {}, why),

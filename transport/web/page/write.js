@@ -175,8 +175,8 @@ complete(field, $('#commands'), (word, before) => {
   if (!before && word[0] === '/') return Object.entries(commands).filter(([name]) => name.startsWith(word.slice(1))).map(([name, [words, what]]) => ['/' + name, `${words} – ${what}`]);
   if (word[0] === '@') return !/^@(all|here)$/.test(word) && namesAfter(word.slice(1), '@');
   if (before === '/join ' && /^#./.test(word)) return namesAfter(word).then(names => names[0]?.[0].length === word.length ? names : [[word, '– a new room'], ...names]);
+  if (/^\/invite /.test(before)) hint('Type any names, then send.');
   if (before === '/invite ' && !word) return namesAfter('').then(names => names.filter(([name]) => !isMe(name)));
-  if (/^\/invite \S+ $/.test(before) && !word) hint('Add more names, or send.');
   return (isRoom(word) || word && /^\/(invite|join) /.test(before)) && namesAfter(word);
 });
 
