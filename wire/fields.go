@@ -29,12 +29,15 @@ func appendBytes(b, s []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// appendTime appends nanoseconds since 1970. It appends 0 for the zero time, and for times
-// outside 1970 to 2262.
+// appendTime appends nanoseconds since 1970. It appends 0 only for the zero time, because 0 means
+// "no limit" in a search or a token. A time outside 1970 to 2262 becomes the nearest one inside.
 func appendTime(b []byte, t time.Time) []byte {
 	var n uint64
-	if s := t.Unix(); s >= 0 && s < math.MaxInt64/int64(time.Second) {
+	switch s := t.Unix(); {
+	case s > 0 && s < math.MaxInt64/int64(time.Second): // the usual case, and faster than Sub
 		n = uint64(t.UnixNano())
+	case !t.IsZero():
+		n = uint64(max(t.Sub(time.Unix(0, 0)), 1)) // Sub does not overflow
 	}
 	return binary.AppendUvarint(b, n)
 }

@@ -345,9 +345,24 @@ func TestWhatCannotBeSent(t *testing.T) {
 	// mailbox never becomes unreadable.
 	odd := []parley.Message{{From: "\xff", Body: "a\xffb", Time: time.Date(1950, 1, 1, 0, 0, 0, 0, time.UTC)}}
 	f, err := readOne(mustAppend(t, nil, &Frame{Kind: KindPush, ID: 1, Messages: odd}), 0)
-	want := []parley.Message{{From: "\uFFFD", Body: "a\uFFFDb"}}
+	want := []parley.Message{{From: "\uFFFD", Body: "a\uFFFDb", Time: time.Unix(0, 1).UTC()}}
 	if err != nil || !reflect.DeepEqual(f.Messages, want) {
 		t.Errorf("%+v, %v", f.Messages, err)
+	}
+}
+
+// No time may become "none". A search would lose its limit, and a token would never expire.
+func TestTimeOutOfRangeBecomesNearest(t *testing.T) {
+	year := func(y int) time.Time { return time.Date(y, 1, 1, 0, 0, 0, 0, time.UTC) }
+	first, last := time.Unix(0, 1), time.Unix(0, 1<<63-1)
+	for _, c := range [][2]time.Time{
+		{}, {year(2262), year(2262)}, {first, first}, {last, last},
+		{year(1600), first}, {year(1969), first}, {year(1970), first}, {year(2300), last}, {year(9999), last},
+	} {
+		d := fields{b: appendTime(nil, c[0])}
+		if got := d.time(); !got.Equal(c[1]) || d.bad != "" {
+			t.Errorf("%v becomes %v, want %v %s", c[0], got, c[1], d.bad)
+		}
 	}
 }
 
