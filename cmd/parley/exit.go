@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/server"
@@ -104,11 +105,32 @@ func usageOfCommands(cmd *cobra.Command, args []string) error {
 
 // usageOfFlags returns the error for a wrong flag. After a misspelled command, all its flags are unknown, so
 // the error names the command.
-func usageOfFlags(cmd *cobra.Command, err error) error {
-	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && cmd.ValidateArgs(args) != nil {
-		return usageOfCommands(cmd, args)
+func (a *app) usageOfFlags(cmd *cobra.Command, err error) error {
+	_, rest, _ := cmd.Root().Find(a.args)
+	words := withoutFlags(cmd, rest)
+	if !cmd.HasSubCommands() || len(words) == 0 || cmd.ValidateArgs(words) == nil {
+		return &usageError{err}
 	}
-	return &usageError{err}
+	if sub, _, _ := cmd.Find(words[:1]); sub != cmd { // the command is right, and the flag is too early
+		return &usageError{err}
+	}
+	return usageOfCommands(cmd, words)
+}
+
+// withoutFlags returns the arguments that are neither flags nor their values. A flag has a value, unless
+// the command or a subcommand knows it without one.
+func withoutFlags(cmd *cobra.Command, args []string) []string {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.ParseErrorsAllowlist.UnknownFlags, flags.Usage = true, func() {}
+	for todo := []*cobra.Command{cmd}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
+		todo[0].Flags().VisitAll(func(f *pflag.Flag) {
+			if f.NoOptDefVal != "" && flags.Lookup(f.Name) == nil {
+				flags.Bool(f.Name, false, "")
+			}
+		})
+	}
+	_ = flags.Parse(args) // the arguments before a mistake are enough
+	return flags.Args()
 }
 
 // aRoom names an argument. A shell takes an unquoted # for a comment.

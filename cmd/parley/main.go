@@ -30,15 +30,16 @@ func mainCode() int {
 	return exitCode(err)
 }
 
-// app has the standard streams, for every command.
+// app has the command line and the standard streams, for every command.
 type app struct {
+	args           []string
 	stdin          io.Reader
 	stdout, stderr io.Writer
 }
 
 // run runs one command line. It prints an error to stderr before it returns it.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
-	a := &app{stdin: stdin, stdout: stdout, stderr: stderr}
+	a := &app{args: args, stdin: stdin, stdout: stdout, stderr: stderr}
 	if slices.Equal(args, []string{"--version"}) {
 		args = []string{"version"}
 	}
@@ -85,7 +86,7 @@ func newRootCmd(a *app) *cobra.Command {
 	}
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	root.PersistentFlags().String("config", "", "TOML `file` with values for flags that are not given")
-	root.SetFlagErrorFunc(usageOfFlags)
+	root.SetFlagErrorFunc(a.usageOfFlags)
 	for _, group := range []struct {
 		title    string
 		commands []*cobra.Command
