@@ -138,8 +138,11 @@ func Errorf(c Code, format string, args ...any) *Error {
 }
 
 func (e *Error) Error() string {
-	if e.Detail == "" {
+	switch {
+	case e.Detail == "":
 		return e.Code.String()
+	case e.Code == CodeMailboxFull: // also the code for files, devices, profiles and disks; the detail says what is full
+		return e.Detail
 	}
 	return e.Code.String() + ": " + e.Detail
 }

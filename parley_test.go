@@ -60,6 +60,18 @@ func TestCodes(t *testing.T) {
 	}
 }
 
+func TestRefusalOfFileNamesNoMailbox(t *testing.T) {
+	const detail = "the disk is too full for files"
+	for got, want := range map[error]string{
+		parley.Result{Code: parley.CodeMailboxFull, Detail: detail}.Err(): detail,
+		parley.Result{Code: parley.CodeMailboxFull}.Err():                 "mailbox full",
+	} {
+		if got.Error() != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestCodeOf(t *testing.T) {
 	full := parley.Errorf(parley.CodeOverloaded, "queue of %d is full", 3)
 	for _, c := range []struct {
