@@ -68,6 +68,23 @@ func TestEveryNodeReadsEverySize(t *testing.T) {
 	})
 }
 
+func TestCountFailsOnlyWithoutMajority(t *testing.T) {
+	inWorld(t, 3, func(w *world) {
+		leader, holder, other := w.servers[0], w.servers[1], w.servers[2]
+		f := w.upload(leader, other)
+		count := func(found bool, code parley.Code, away ...*server) {
+			w.without(away, func() {
+				if c, err := leader.keeper.Count(w.t.Context(), f.ID); found != (c != nil) || parley.CodeOf(err) != code {
+					w.fail("%d voters are silent: got %v, %v", len(away), c, err)
+				}
+			})
+		}
+		count(false, parley.CodeOverloaded, holder, other)
+		count(false, parley.CodeOK, holder) // retries would never end if the holder is dead
+		count(true, parley.CodeOK, other)
+	})
+}
+
 func TestDamageIsRepaired(t *testing.T) {
 	for _, at := range []int{0, 2 * blockSize, 3*blockSize + 5, -20, -8, -1} {
 		inWorld(t, 3, func(w *world) {

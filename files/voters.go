@@ -22,21 +22,33 @@ func majority(voters []raft.Server) int { return len(voters)/2 + 1 }
 
 // Count asks the voters for an upload. It returns nil unless a majority has the same file. The leader calls
 // it before a message with the file goes into the log.
-func (k *Keeper) Count(ctx context.Context, id parley.FileID) *fsm.Counted {
+//
+// It fails if no majority answers, because a new upload would not help then. Otherwise, a silent voter counts
+// as one without the file. That voter may never return, and only a new upload gives the file to the others.
+func (k *Keeper) Count(ctx context.Context, id parley.FileID) (*fsm.Counted, error) {
 	servers, index := k.cfg.State.Servers()
 	voters := votersOf(servers)
 	answers := k.describe(ctx, voters, id)
-	same, without := make(map[parley.File]int), 0
+	same, without, answered := make(map[parley.File]int), 0, 0
 	for range voters {
-		if a := <-answers; a.err != nil {
-			if without++; len(voters)-without < majority(voters) {
-				break
-			}
+		a := <-answers
+		if parley.CodeOf(a.err) != parley.CodeNoQuorum {
+			answered++
+		}
+		if a.err != nil {
+			without++
 		} else if same[a.value]++; same[a.value] == majority(voters) {
-			return &fsm.Counted{File: a.value, Configuration: index}
+			return &fsm.Counted{File: a.value, Configuration: index}, nil
+		}
+		if answered >= majority(voters) && len(voters)-without < majority(voters) {
+			break
 		}
 	}
-	return nil
+	if answered < majority(voters) {
+		return nil, parley.Errorf(parley.CodeOverloaded, "only %d of %d voters say whether they have the file, and %d must: retry the message",
+			answered, len(voters), majority(voters))
+	}
+	return nil, nil
 }
 
 // describe asks servers for a file. The calls outlast ctx, because a canceled call costs its connection.

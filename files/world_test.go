@@ -264,7 +264,7 @@ func (w *world) upload(at *server, away ...*server) parley.File {
 // ask lets a leader, of now or of before, ask for a file. commit gives the message its place in the log.
 func (w *world) ask(leader *server, f parley.File, away ...*server) (commit func() parley.MessageID) {
 	var counted *fsm.Counted
-	w.without(away, func() { counted = leader.keeper.Count(w.t.Context(), f.ID) })
+	w.without(away, func() { counted, _ = leader.keeper.Count(w.t.Context(), f.ID) })
 	w.note("%s asks for %v: %v", leader.ID, f.ID, counted != nil)
 	return func() parley.MessageID {
 		var b fsm.Batch

@@ -144,15 +144,17 @@ func (p *proposer) hold(c *proposal) bool {
 		defer leave()
 		var err error
 		if hasFile {
-			if err = p.n.commitInTerm(held.ctx); err == nil { // now the state knows the voters
-				held.file = p.n.files.Count(held.ctx, file.ID)
+			if p.n.commitInTerm(held.ctx) != nil {
+				err = p.n.notLeader()
+			} else { // now the state knows the voters
+				held.file, err = p.n.files.Count(held.ctx, file.ID)
 			}
 		}
 		if before != nil {
 			<-before
 		}
 		if err != nil {
-			held.done(parley.Result{}, p.n.notLeader())
+			held.done(parley.Result{}, err)
 			return
 		}
 		p.enqueue(held)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"strings"
@@ -59,6 +60,46 @@ func TestFileHoldsOnlyItsSession(t *testing.T) {
 	if got := inbox(t, n, "ann"); len(got) != 3 || got[0].Body != "other" || got[1].Attributes.Get(parley.AttrFileSize) != "5" {
 		t.Errorf("%+v", got)
 	}
+}
+
+// mute is a network in which calls about files fail, while it is on.
+type mute struct {
+	Network
+	on *atomic.Bool
+}
+
+type mutePeer struct {
+	Peer
+	on *atomic.Bool
+}
+
+func (m mute) Peer(name string) Peer { return mutePeer{m.Network.Peer(name), m.on} }
+
+func (m mutePeer) CallFiles(ctx context.Context, head []byte, body *io.SectionReader) ([]byte, error) {
+	if m.on.Load() {
+		return nil, context.DeadlineExceeded
+	}
+	return m.Peer.CallFiles(ctx, head, body)
+}
+
+func TestSilentVotersCostNoUpload(t *testing.T) {
+	t.Parallel()
+	var silent atomic.Bool
+	c := newCluster(t, 3, func(cfg *Config) { cfg.Network = mute{cfg.Network, &silent} })
+	must(t, c.leader(), parley.CreateUser{Name: "ann"})
+	m := withFile(t, c.leader())
+	silent.Store(true)
+	eventually(t, "an error about the voters", func() bool {
+		done := make(chan error, 1)
+		c.leader().Start(deadline(t, patience), parley.Request{Command: m}, func(r parley.Result, err error) { done <- cmp.Or(err, r.Err()) })
+		err := <-done
+		if !parley.CodeOf(err).Retryable() {
+			t.Fatalf("got %v, want an error that allows a retry", err)
+		}
+		return parley.NotApplied(err) && strings.Contains(err.Error(), "1 of 3 voters")
+	})
+	silent.Store(false)
+	must(t, c.leader(), m)
 }
 
 // A node whose disk has no space for files takes messages, but must not become the only voter.
