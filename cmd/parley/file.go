@@ -21,11 +21,11 @@ import (
 // draft is a message, and perhaps its file.
 type draft struct {
 	parley.Send
-	name    string // "": it has none
-	content []byte
+	name string // "": it has none
+	file io.ReadCloser
 }
 
-// send sends a message. ctx has --timeout, which does not count while a file is uploaded.
+// send sends a message. ctx has --timeout, which does not count while a file is read and uploaded.
 func (q *question) send(ctx context.Context, cmd *cobra.Command, c *client.Client, s session, m draft) (parley.Result, error) {
 	if m.name == "" {
 		return s.Do(ctx, m.Send)
@@ -36,8 +36,12 @@ func (q *question) send(ctx context.Context, cmd *cobra.Command, c *client.Clien
 	if err != nil && (token == "" || r.Code != parley.CodePermissionDenied) { // a webhook speaks without being a member
 		return r, parley.NotSent(err)
 	}
+	content, err := m.readFile(ctx, c)
+	if err != nil {
+		return parley.Result{}, parley.NotSent(err)
+	}
 	for try := 1; ; try++ {
-		f, err := c.Upload(cmd.Context(), m.name, m.content)
+		f, err := c.Upload(cmd.Context(), m.name, content)
 		if err != nil {
 			return parley.Result{}, parley.NotSent(err)
 		}
@@ -50,17 +54,37 @@ func (q *question) send(ctx context.Context, cmd *cobra.Command, c *client.Clien
 	}
 }
 
-// readFile returns what is sent of a file, or of standard input.
-func (a *app) readFile(path string) (content []byte, name string, err error) {
+// openFile opens a file, or standard input. It returns the name that readers see.
+func (a *app) openFile(path string) (file io.ReadCloser, name string, err error) {
 	if path == "-" {
-		content, err = io.ReadAll(io.LimitReader(a.stdin, parley.MaxFileSize+1))
-		return photo.WithoutPlace(content), "stdin", err
+		return io.NopCloser(a.stdin), "stdin", nil
 	}
-	if info, err := os.Stat(path); err == nil && info.Size() > parley.MaxFileSize {
-		return nil, "", fmt.Errorf("%s has %s: no cluster takes more than 1 GiB", path, parley.FormatSize(info.Size()))
+	file, err = os.Open(path)
+	return file, filepath.Base(path), err
+}
+
+// readFile returns what is sent of the file. It stops at the limit of the cluster, because a device or a pipe
+// may never end.
+func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
+	r, err := parley.Ask(ctx, s, parley.GetPolicy{})
+	if err != nil {
+		return nil, err
 	}
-	content, err = os.ReadFile(path)
-	return photo.WithoutPlace(content), filepath.Base(path), err
+	limit := r.Policy.WithDefaults().FileSize
+	if limit < 0 {
+		return nil, parley.Errorf(parley.CodePermissionDenied, "an administrator has turned files off")
+	}
+	content, err := io.ReadAll(io.LimitReader(m.file, limit+1))
+	if int64(len(content)) <= limit {
+		return photo.WithoutPlace(content), err
+	}
+	size := fmt.Sprint("more than ", limit)
+	if f, ok := m.file.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Size() > limit {
+			size = fmt.Sprint(info.Size())
+		}
+	}
+	return nil, parley.Errorf(parley.CodeBodyTooLarge, "%s has %s bytes: limit %d bytes (policy file-size)", m.name, size, limit)
 }
 
 func newFileCmd(a *app) *cobra.Command {

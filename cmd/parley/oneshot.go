@@ -221,9 +221,10 @@ and 4 without one.`,
 			m := draft{Send: parley.Send{From: cmp.Or(from, q.login.user), To: args[0], Body: text}}
 			if hasFile {
 				q.login.user = cmp.Or(q.login.user, from) // a file belongs to a user
-				if m.content, m.name, err = a.readFile(file); err != nil {
+				if m.file, m.name, err = a.openFile(file); err != nil {
 					return q.withJSON(q.json, err)
 				}
+				defer m.file.Close()
 			} else if strings.TrimSpace(text) == "" {
 				return usagef("parley send: the text is empty, so nothing was sent")
 			}
