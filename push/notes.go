@@ -91,15 +91,23 @@ func (ns *notes) remove(k key) {
 	ns.changed[k] = true
 }
 
-// Strangers can have many users, rooms and devices. When there are manyNotes, only users with fewNotes get
-// further alerts. Urgent ones have twice as much space.
+// Strangers can have many users, rooms and devices. When there are half of manyNotes, only users with less than
+// their share get further alerts. When there are manyNotes, the share is fewNotes. Urgent alerts have twice the share.
 const (
-	manyNotes = 50_000
-	fewNotes  = 3
+	manyNotes   = 50_000
+	notesOfUser = 1000
+	fewNotes    = 3
 )
 
 func (ns *notes) haveSpace(user string, urgent bool) bool {
-	return len(ns.all) < manyNotes || ns.ofUser[user] < fewNotes || urgent && ns.ofUser[user] < 2*fewNotes
+	share := notesOfUser
+	if len(ns.all) >= manyNotes {
+		share = fewNotes
+	}
+	if urgent {
+		share *= 2
+	}
+	return len(ns.all) < manyNotes/2 || ns.ofUser[user] < share
 }
 
 // perCommand is how many notes one command stores. Messages wait for the entry that has it.

@@ -41,7 +41,7 @@ func (t *term) admits(l *fsm.Listener, urgent bool) bool {
 	ok := t.haveSpace(l.User, urgent)
 	if !ok {
 		t.count(lost)
-		t.warn("too many alerts wait, dropping one", "user", l.Name, "limit", manyNotes)
+		t.warn("too many alerts wait, dropping one", "user", l.Name, "of_user", t.ofUser[l.User], "of_all", len(t.all), "limit", manyNotes)
 	}
 	return ok
 }

@@ -323,3 +323,22 @@ func TestStrangersDelayOnlyEachOther(t *testing.T) {
 		}
 	})
 }
+
+// TestTwoUsersLeaveSpaceForOthers: two users take all notes that they get. Dead devices in many rooms do that.
+func TestTwoUsersLeaveSpaceForOthers(t *testing.T) {
+	ns := readNotes(nil)
+	fill := func(user string, urgent bool) int {
+		for ns.haveSpace(user, urgent) {
+			ns.put(key{user, "#ops", parley.MessageID(len(ns.all) + 1), phone}, new(note))
+		}
+		return ns.ofUser[user]
+	}
+	fill("eve", true)
+	fill("mallory", true)
+	if n := fill("bob", false); n < 1000 {
+		t.Errorf("bob has space for %d notes", n)
+	}
+	if ordinary := ns.ofUser["bob"]; fill("bob", true) == ordinary {
+		t.Error("bob has no space for urgent alerts")
+	}
+}
