@@ -215,8 +215,9 @@ func (d day) private() {
 	d.sees("#commands", "Jonas")
 	d.until(`!commands.textContent.includes('Mara')`)
 	d.do(chromedp.KeyEvent("pri" + kb.Tab))
-	d.sees("#hint", "Type any names")
-	d.do(click(".send"))
+	d.sees("#hint", "Choose or type names")
+	d.until(`commands.textContent.includes('Jonas') && !commands.textContent.includes('Priya')`)
+	d.do(chromedp.KeyEvent("\r")) // sends, because no name is marked
 	d.sees("#hint", "You have invited Priya.")
 }
 

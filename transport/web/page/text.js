@@ -88,12 +88,13 @@ export function complete(input, list, suggest) {
     input.focus();
     input.dispatchEvent(new Event('input'));
   };
-  const show = (all, i = 0) => {
-    [choices, at] = [all.slice(0, 6), i];
+  const show = (all, i = word() ? 0 : -1) => {
+    [choices, at] = [all.slice(0, 20), i];
     list.replaceChildren(...choices.map(([choice, remark], i) =>
       make('li', { ariaCurrent: i === at }, button([make('b', {}, choice), ' ', remark], () => take(choice)))));
+    list.children[i]?.scrollIntoView({ block: 'nearest' });
   };
-  (input.form ?? list).addEventListener('mousedown', event => event.target.closest('button') && event.preventDefault()); // the field keeps the focus
+  (input.form ?? list).addEventListener('mousedown', event => event.target.closest('button, ul') && event.preventDefault()); // the field keeps the focus
   input.addEventListener('blur', () => show([]));
   input.form?.addEventListener('submit', () => show([]));
   input.addEventListener('input', async () => {
@@ -106,7 +107,7 @@ export function complete(input, list, suggest) {
     const { key } = event, step = { ArrowDown: 1, ArrowUp: choices.length - 1 }[key];
     if (!choices.length || event.isComposing || event.shiftKey) return;
     if (step) show(choices, (at + step) % choices.length);
-    else if (key === 'Tab' || key === 'Enter' && choices[at][0] !== word()) take(choices[at][0]);
+    else if (at >= 0 && (key === 'Tab' || key === 'Enter' && choices[at][0] !== word())) take(choices[at][0]);
     else if (key === 'Escape') show([]);
     else return;
     event.preventDefault();

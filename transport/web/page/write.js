@@ -175,9 +175,9 @@ complete(field, $('#commands'), (word, before) => {
   if (!before && word[0] === '/') return Object.entries(commands).filter(([name]) => name.startsWith(word.slice(1))).map(([name, [words, what]]) => ['/' + name, `${words} – ${what}`]);
   if (word[0] === '@') return !/^@(all|here)$/.test(word) && namesAfter(word.slice(1), '@');
   if (before === '/join ' && /^#./.test(word)) return namesAfter(word).then(names => names[0]?.[0].length === word.length ? names : [[word, '– a new room'], ...names]);
-  if (/^\/invite /.test(before)) hint('Type any names, then send.');
-  if (before === '/invite ' && !word) return namesAfter('').then(names => names.filter(([name]) => !isMe(name)));
-  return (isRoom(word) || word && /^\/(invite|join) /.test(before)) && namesAfter(word);
+  if (!before.startsWith('/invite ')) return (isRoom(word) || word && before === '/join ') && namesAfter(word);
+  hint('Choose or type names, then send.');
+  return namesAfter(word).then(names => names.filter(([name]) => !isMe(name) && !before.includes(` ${name} `)));
 });
 
 // enter is /join, as on the terminal: it starts a room that does not exist, and opens the talk with a person.
