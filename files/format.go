@@ -9,7 +9,7 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
-	"runtime"
+	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -25,14 +25,15 @@ import (
 //
 // All numbers are big-endian.
 const (
-	blockSize = 64 << 10 // is checked at once, so a reader needs that much memory
-	partSize  = 1 << 20  // is synced at once: with more, the log waits for the disk, and less is slow
+	blockSize = 64 << 10  // is checked at once, so a reader needs that much memory
+	stepSize  = 256 << 10 // is written at once: system calls cost more than the bytes
+	partSize  = 1 << 20   // is synced at once: with more, the log waits for the disk, and less is slow
 	maxJSON   = 4 << 10
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-var blocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
+var steps = sync.Pool{New: func() any { return new([stepSize]byte) }}
 
 // writer writes a file that is not whole yet.
 type writer struct {
@@ -48,19 +49,22 @@ type writer struct {
 func (w *writer) write(r io.Reader) (err error) {
 	var syncing errgroup.Group
 	defer func() { err = cmp.Or(err, syncing.Wait()) }()
-	block := blocks.Get().(*[blockSize]byte)
-	defer blocks.Put(block)
-	var others fair.Yielder
+	step := steps.Get().(*[stepSize]byte)
+	defer steps.Put(step)
+	var others fair.Yielder // without it, messages wait for milliseconds at each node of their way
 	for {
-		n, err := fill(block[:], r)
+		n, err := fill(step[:], r)
 		if n == 0 || err != nil {
 			return err
 		}
-		if err := w.s.writeAt(w.path, block[:n], w.size); err != nil {
+		others.Yield()
+		for block := range slices.Chunk(step[:n], blockSize) {
+			w.sums = binary.BigEndian.AppendUint32(w.sums, crc32.Checksum(block, castagnoli))
+		}
+		if err := w.s.writeAt(w.path, step[:n], w.size); err != nil {
 			return err
 		}
-		giveWay(&others, w.size)
-		w.sums = binary.BigEndian.AppendUint32(w.sums, crc32.Checksum(block[:n], castagnoli))
+		others.Yield()
 		if w.size += int64(n); w.size%partSize == 0 {
 			w.onPart(w.size)
 			if err := syncing.Wait(); err != nil {
@@ -69,16 +73,6 @@ func (w *writer) write(r io.Reader) (err error) {
 			old := w.size - 8*partSize // the voters have still to get the newer parts
 			syncing.Go(func() error { return w.s.flushPart(w.path, old) })
 		}
-	}
-}
-
-// giveWay is called after each block that is written. Without it, messages wait for milliseconds at each step of
-// their way. Other threads get the processor only after every second block, because that slows down the file.
-func giveWay(others *fair.Yielder, at int64) {
-	if at/blockSize%2 == 1 {
-		others.Yield()
-	} else {
-		runtime.Gosched()
 	}
 }
 

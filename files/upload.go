@@ -180,13 +180,13 @@ func (u *upload) Read(b []byte) (int, error) {
 	}
 	u.start = append(u.start, b[:min(n, sniffed-len(u.start))]...)
 	before := u.size
-	if u.size += int64(n); err == nil && u.size/blockSize == before/blockSize { // nothing is written yet
+	if u.size += int64(n); err == nil && u.size/blockSize == before/blockSize { // the checks need locks
 		return n, nil
 	}
 	if _, err := u.k.cfg.State.MayUpload(u.from.By, u.size); err != nil {
 		return 0, err
 	}
-	return n, cmp.Or(u.k.makeSpace(u.pending, u.size+int64(len(u.from.Preview)), blockSize), err)
+	return n, cmp.Or(u.k.makeSpace(u.pending, u.size+int64(len(u.from.Preview)), stepSize), err)
 }
 
 // makeSpace lets an upload grow to a size, if the disk has space for the next bytes.
@@ -293,18 +293,18 @@ func (k *Keeper) put(c call, body io.Reader) (err error) {
 	if err := k.makeSpace(u, size, c.Bytes); err != nil {
 		return err
 	}
-	path, block := k.store.path(id, extPart), blocks.Get().(*[blockSize]byte)
-	defer blocks.Put(block)
+	path, step := k.store.path(id, extPart), steps.Get().(*[stepSize]byte)
+	defer steps.Put(step)
 	var others fair.Yielder
-	for at := c.At; at < end; at += blockSize {
-		b := block[:min(blockSize, end-at)]
+	for at := c.At; at < end; at += stepSize {
+		b := step[:min(stepSize, end-at)]
 		if _, err := io.ReadFull(body, b); err != nil {
 			return err
 		}
 		if err := k.store.writeAt(path, b, at); err != nil {
 			return k.explain(err)
 		}
-		giveWay(&others, at)
+		others.Yield()
 	}
 	if err := u.syncing.Wait(); err != nil {
 		return k.explain(err)

@@ -25,7 +25,7 @@ const (
 )
 
 // fileStep is how many bytes of a file take one system call.
-const fileStep = 128 << 10
+const fileStep = 256 << 10
 
 var fileBuffers = sync.Pool{New: func() any { return new([fileStep]byte) }}
 

@@ -19,7 +19,7 @@ import (
 
 const (
 	// transferMemory is what an upload or a download takes of Config.Memory, whatever its size.
-	transferMemory = 192 << 10
+	transferMemory = 384 << 10
 	// An upload ends unless so many bytes arrive in each Config.WriteTimeout.
 	uploadStep = 40 << 10
 	// maxRefused is how much of a refused upload is still read. Browsers see no answer before they have sent all.
