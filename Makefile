@@ -104,7 +104,7 @@ bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet 
 	cd bench && $(GO) run -mod=mod .
 
 .PHONY: bench-files
-bench-files: ## files, compared with cp and with NATS' object store, in a minute on a quiet machine
+bench-files: ## files, compared with cp and with NATS' object store, in 90 s on a quiet machine
 	cd bench && $(GO) run -mod=mod . -files
 
 .PHONY: bench-smoke

@@ -35,7 +35,7 @@ func compareFiles(ctx context.Context, s settings, dir string, stdout io.Writer)
 	if err != nil {
 		return err
 	}
-	if err := largeFiles(dir, 5*s.rounds, send, say, stdout); err != nil {
+	if err := largeFiles(dir, 15*s.rounds, send, say, stdout); err != nil { // a p99 needs about 1,000 messages
 		return err
 	}
 	others, _ := choose(otherSystems(), "nats-always", func(s system) string { return s.id })
