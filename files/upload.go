@@ -224,6 +224,7 @@ func (u *upload) progress() (stored int64, f parley.File, changed <-chan struct{
 
 // send sends the upload to a voter. It returns how many bytes the voter may have got.
 func (u *upload) send(ctx context.Context, to raft.Server) (at int64, err error) {
+	from := &source{upload: u}
 	for ctx.Err() == nil {
 		stored, f, changed := u.progress()
 		if at == stored {
@@ -237,7 +238,7 @@ func (u *upload) send(ctx context.Context, to raft.Server) (at int64, err error)
 		if at += c.Bytes; at < stored {
 			c.File = parley.File{ID: f.ID, Owner: f.Owner}
 		}
-		if _, err := u.k.ask(context.WithoutCancel(ctx), to, c, io.NewSectionReader(u, c.At, c.Bytes)); err != nil || c.last() {
+		if _, err := u.k.ask(context.WithoutCancel(ctx), to, c, io.NewSectionReader(from, c.At, c.Bytes)); err != nil || c.last() {
 			return at, err
 		}
 		if c.At == 0 {
@@ -262,8 +263,16 @@ func (u *upload) awaitTurn() (done func()) {
 
 func (c *call) last() bool { return c.File.Hash != parley.FileHash{} }
 
+// source is an upload for the one goroutine that sends it to a voter.
+type source struct {
+	*upload
+	others fair.Yielder
+}
+
 // ReadAt reads what this node has stored.
-func (u *upload) ReadAt(b []byte, at int64) (int, error) {
+func (u *source) ReadAt(b []byte, at int64) (int, error) {
+	u.others.Yield()
+	defer u.others.Yield()
 	s := u.k.store
 	err := s.readAt(s.path(u.id, extPart), b, at)
 	if _, f, _ := u.progress(); errors.Is(err, fs.ErrNotExist) {
@@ -301,6 +310,7 @@ func (k *Keeper) put(c call, body io.Reader) (err error) {
 		if _, err := io.ReadFull(body, b); err != nil {
 			return err
 		}
+		others.Yield()
 		if err := k.store.writeAt(path, b, at); err != nil {
 			return k.explain(err)
 		}
