@@ -104,7 +104,7 @@ function remember(identity) {
 /* The password and the devices */
 
 const account = $('#account');
-account.onbeforetoggle = () => drawAccount();
+account.onbeforetoggle = () => account.offsetWidth || drawAccount();
 
 function drawAccount(news) {
   const chosen = login.tokenId && !login.password;

@@ -332,6 +332,7 @@ log.onpointerdown = ({ pointerType, target }) => {
   pressed = null;
   if (dots) pressing = setTimeout(() => (pressed = dots).click(), 400);
 };
+log.oncontextmenu = () => !pressed;
 log.onpointerup = log.onpointercancel = () => clearTimeout(pressing);
 log.addEventListener('touchend', event => {
   if (!pressed) return;

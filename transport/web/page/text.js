@@ -104,7 +104,7 @@ export function complete(input, list, suggest) {
     if (text === typed()) show(all || []);
   });
   input.addEventListener('keydown', event => {
-    const { key } = event, step = { ArrowDown: 1, ArrowUp: choices.length - 1 }[key];
+    const { key } = event, step = { ArrowDown: 1, ArrowUp: choices.length - (at >= 0) }[key];
     if (!choices.length || event.isComposing || event.shiftKey) return;
     if (step) show(choices, (at + step) % choices.length);
     else if (at >= 0 && (key === 'Tab' || key === 'Enter' && choices[at][0] !== word())) take(choices[at][0]);

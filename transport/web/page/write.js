@@ -131,7 +131,6 @@ let to = '', answered = null, edited = null;
 // writeTo makes a conversation the one in which the user writes.
 export function writeTo(name) {
   to = name;
-  answer(null);
   setUrgent(false);
   attach([]);
   showWriters([]);
@@ -139,13 +138,14 @@ export function writeTo(name) {
   field.value = load('draft.' + to) ?? '';
   field.placeholder = field.ariaLabel = `Write to ${to}`;
   $('label', form).textContent = login.user;
-  typed();
+  answer(null);
 }
 
 // answer makes the next message an answer to this one.
 export function answer(message) {
   if (edited) field.value = load('draft.' + to) ?? '';
   [answered, edited] = [message, null];
+  typed();
   $('#answer').hidden = !message;
   if (!message) return;
   $('#answer .re').replaceChildren(make('b', {}, author(message)), ' ', bare(message));
@@ -285,7 +285,7 @@ function typed() {
   if (!edited) save('draft.' + to, field.value || null);
   if (!CSS.supports('field-sizing', 'content')) {
     field.style.height = 'auto';
-    field.style.height = field.scrollHeight + 'px';
+    field.style.height = (field.scrollHeight || '') + 'px';
   }
   $('#limit').textContent = overLimit() && overLimit() + (tooLong() ? 'Shorten it, or send it in parts.' : 'It will be sent as a file.');
 }
