@@ -239,6 +239,7 @@ func (n *Node) startRaft() (err error) {
 	n.link.SetEntry(n.store.EntryID)
 	n.link.SetCheck(n.checkLeader)
 	n.store.SetLeads(func() bool { return n.raft.State() == raft.Leader })
+	n.link.Start()
 	return nil
 }
 

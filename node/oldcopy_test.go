@@ -1,9 +1,15 @@
 package node
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
@@ -40,5 +46,50 @@ func TestBallot(t *testing.T) {
 		if err := b.check(c.term, c.last); (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.what, err)
 		}
+	}
+}
+
+// early is a network in which messages wait for a node before it starts.
+type early struct {
+	Network
+	waiting chan raft.RPC
+}
+
+type earlyTransport struct {
+	raft.Transport
+	raft.WithPreVote
+	waiting chan raft.RPC
+}
+
+func (e early) Transport() raft.Transport {
+	inner := e.Network.Transport()
+	return earlyTransport{inner, inner.(raft.WithPreVote), e.waiting}
+}
+
+func (e earlyTransport) Consumer() <-chan raft.RPC { return e.waiting }
+
+// TestEntriesDuringStartAreChecked: a leader sends entries again and again to a node that is away. They arrive
+// while the node opens its files, and must not replace what it has applied.
+func TestEntriesDuringStartAreChecked(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	old := c.leader()
+	must(t, old, parley.CreateUser{Name: "ann"})
+	last := old.store.Committed()
+	c.kill("n1")
+
+	const term = 99
+	answer, waiting := make(chan raft.RPCResponse, 1), make(chan raft.RPC, 1)
+	from := fmt.Appendf(nil, "n2\x00%s\x00%c%c", old.server, old.fsm.Version(), fsm.Version) // as package link writes it
+	waiting <- raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n2"), Addr: from},
+		Term:      term, PrevLogEntry: last.Index, PrevLogTerm: term,
+	}}
+	n := c.start("n1", func(cfg *Config) { cfg.Network = early{cfg.Network, waiting} })
+	if err := (<-answer).Error; err == nil || !strings.Contains(err.Error(), "acknowledged messages are missing") {
+		t.Errorf("the leader is told %v", err)
+	}
+	if n.Err() == nil {
+		t.Error("the node goes on with a leader that has another log")
 	}
 }

@@ -50,7 +50,7 @@ type Config struct {
 }
 
 // Transport is a raft.Transport with pre-votes. Its goroutines deliver arriving messages
-// to Raft until Close. Close does not close the inner transport.
+// to Raft from Start until Close. Close does not close the inner transport.
 type Transport struct {
 	raft.Transport // Inner
 	prevotes       raft.WithPreVote
@@ -123,9 +123,14 @@ func New(cfg Config) (*Transport, error) {
 		schedule: newSchedule(cfg.HeartbeatEvery), clocks: newClocks(cfg.Server, cfg.Clock),
 		answers: make(map[raft.ServerID]chan struct{}), known: make(map[raft.ServerID]uint64),
 	}
+	return t, nil
+}
+
+// Start begins to accept messages. Call it once, after all functions are set. A message that is accepted
+// earlier would pass no check, and could replace entries that were applied here.
+func (t *Transport) Start() {
 	t.relayed.Go(t.relay)
 	t.relayed.Go(t.deliverQueue)
-	return t, nil
 }
 
 // SetWanted sets the function that reports whether entries must still reach a server.

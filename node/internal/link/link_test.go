@@ -37,6 +37,8 @@ func newPair(t *testing.T, serve func(raft.RPC)) *pair {
 	if p.b, err = New(config(p.ib, "server-b")); err != nil {
 		t.Fatal(err)
 	}
+	p.a.Start()
+	p.b.Start()
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -389,6 +391,7 @@ func TestRefusalIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
+	b.Start()
 	for _, grant = range []bool{true, false, true, false} {
 		answered := make(chan struct{})
 		go func() {
