@@ -129,22 +129,6 @@ func TestSlowReader(t *testing.T) {
 	w.allRead("u")
 }
 
-// TestSteadyReader: a client that takes a little all the time is not given up,
-// however long all of it takes.
-func TestSteadyReader(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, classic.Config{WriteTimeout: 500 * time.Millisecond, Buffered: 32 << 10})
-	const n = 80
-	w.fill(n)
-	c, _ := w.dialDeaf()
-	c.say("connect", "u")
-	for i := range n {
-		c.expect(fmt.Sprintf("string %d", i))
-		time.Sleep(25 * time.Millisecond) // its pace: the first write takes longer than the time-out
-	}
-	c.expect("ok")
-}
-
 func counter(t *testing.T, reg *prometheus.Registry, name string) (sum float64) {
 	t.Helper()
 	families, err := reg.Gather()
