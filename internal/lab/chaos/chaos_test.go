@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -136,51 +137,53 @@ func config(c *cluster) chaos.Config {
 
 func TestCleanRun(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	cfg := config(c)
-	events := map[chaos.EventKind]int{}
-	cfg.Events = func(e chaos.Event) {
-		events[e.Kind]++
-		if e.Kind == chaos.EventProblem {
-			t.Errorf("trouble: %s", e.Detail)
-		}
-	}
-	report, err := chaos.Run(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !report.OK() || report.Sent < 100 || report.Acknowledged != report.Sent || report.Delivered != report.Sent {
-		t.Errorf("verdict %v\n%s", report.Verdict, strings.Join(report.Problems, "\n"))
-	}
-	if len(report.Failures) < 3 || len(report.Failures) != len(c.failed) {
-		t.Fatalf("%d failures reported, %d made", len(report.Failures), len(c.failed))
-	}
-	leaders := 0
-	for i, k := range report.Failures {
-		if k.Number != i+1 || k.Node != c.failed[i] || k.Fault != chaos.Kill || c.faults[i] != chaos.Kill || !k.Closed || k.Gap <= 0 {
-			t.Errorf("kill %+v, made %s", k, c.failed[i])
-		}
-		if k.Leader {
-			leaders++
-			if k.Gap < c.failover {
-				t.Errorf("kill %d of the leader: gap %v, but nobody led for %v", k.Number, k.Gap, c.failover)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		cfg := config(c)
+		events := map[chaos.EventKind]int{}
+		cfg.Events = func(e chaos.Event) {
+			events[e.Kind]++
+			if e.Kind == chaos.EventProblem {
+				t.Errorf("trouble: %s", e.Detail)
 			}
 		}
-	}
-	if leaders != c.led || leaders == 0 || leaders == len(report.Failures) {
-		t.Errorf("%d of %d kills reported as of the leader, made %d", leaders, len(report.Failures), c.led)
-	}
-	if report.Elections != c.led {
-		t.Errorf("%d elections reported, %d made", report.Elections, c.led)
-	}
-	for _, kind := range []chaos.EventKind{chaos.EventFailure, chaos.EventGap, chaos.EventRepair} {
-		if events[kind] != len(report.Failures) {
-			t.Errorf("%d events of kind %d for %d kills", events[kind], kind, len(report.Failures))
+		report, err := chaos.Run(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if result, err := c.Get(t.Context(), parley.Users{}); err != nil || len(result.Names) != 0 {
-		t.Errorf("left behind: %v, %v", result.Names, err)
-	}
+		if !report.OK() || report.Sent < 100 || report.Acknowledged != report.Sent || report.Delivered != report.Sent {
+			t.Errorf("verdict %v\n%s", report.Verdict, strings.Join(report.Problems, "\n"))
+		}
+		if len(report.Failures) < 3 || len(report.Failures) != len(c.failed) {
+			t.Fatalf("%d failures reported, %d made", len(report.Failures), len(c.failed))
+		}
+		leaders := 0
+		for i, k := range report.Failures {
+			if k.Number != i+1 || k.Node != c.failed[i] || k.Fault != chaos.Kill || c.faults[i] != chaos.Kill || !k.Closed || k.Gap <= 0 {
+				t.Errorf("kill %+v, made %s", k, c.failed[i])
+			}
+			if k.Leader {
+				leaders++
+				if k.Gap < c.failover {
+					t.Errorf("kill %d of the leader: gap %v, but nobody led for %v", k.Number, k.Gap, c.failover)
+				}
+			}
+		}
+		if leaders != c.led || leaders == 0 || leaders == len(report.Failures) {
+			t.Errorf("%d of %d kills reported as of the leader, made %d", leaders, len(report.Failures), c.led)
+		}
+		if report.Elections != c.led {
+			t.Errorf("%d elections reported, %d made", report.Elections, c.led)
+		}
+		for _, kind := range []chaos.EventKind{chaos.EventFailure, chaos.EventGap, chaos.EventRepair} {
+			if events[kind] != len(report.Failures) {
+				t.Errorf("%d events of kind %d for %d kills", events[kind], kind, len(report.Failures))
+			}
+		}
+		if result, err := c.Get(t.Context(), parley.Users{}); err != nil || len(result.Names) != 0 {
+			t.Errorf("left behind: %v, %v", result.Names, err)
+		}
+	})
 }
 
 // loses acknowledges some messages without storing them.
@@ -261,27 +264,29 @@ func TestPlantedErrors(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			c := newCluster(t)
-			cfg := config(c)
-			cfg.Duration, cfg.KillEvery = 300*time.Millisecond, 200*time.Millisecond
-			cfg.Dial = func() (load.Client, error) {
-				var s parley.Service = c
-				if tt.wrap != nil {
-					s = tt.wrap(c)
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
+				cfg := config(c)
+				cfg.Duration, cfg.KillEvery = 300*time.Millisecond, 200*time.Millisecond
+				cfg.Dial = func() (load.Client, error) {
+					var s parley.Service = c
+					if tt.wrap != nil {
+						s = tt.wrap(c)
+					}
+					show := func(m parley.Message) []parley.Message { return []parley.Message{m} }
+					if tt.show != nil {
+						show = tt.show()
+					}
+					return &conn{Service: s, show: show}, nil
 				}
-				show := func(m parley.Message) []parley.Message { return []parley.Message{m} }
-				if tt.show != nil {
-					show = tt.show()
+				report, err := chaos.Run(t.Context(), cfg)
+				if err != nil {
+					t.Fatal(err)
 				}
-				return &conn{Service: s, show: show}, nil
-			}
-			report, err := chaos.Run(t.Context(), cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if report.OK() || tt.bad(report) == 0 || len(report.Problems) == 0 {
-				t.Errorf("not noticed: %v", report.Verdict)
-			}
+				if report.OK() || tt.bad(report) == 0 || len(report.Problems) == 0 {
+					t.Errorf("not noticed: %v", report.Verdict)
+				}
+			})
 		})
 	}
 }
@@ -289,63 +294,69 @@ func TestPlantedErrors(t *testing.T) {
 // Some answers are lost. Some of these commands have taken effect, others have not.
 func TestUnknownOutcomes(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	c.OnStart(func(r parley.Request) parleytest.Fault {
-		if _, ok := r.Command.(parley.Send); !ok {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.OnStart(func(r parley.Request) parleytest.Fault {
+			if _, ok := r.Command.(parley.Send); !ok {
+				return parleytest.Fault{}
+			}
+			switch rand.IntN(50) {
+			case 0:
+				return parleytest.Fault{Err: parley.Errorf(parley.CodeInterrupted, "connection lost"), Applied: true}
+			case 1:
+				return parleytest.Fault{Err: parley.Errorf(parley.CodeInterrupted, "connection lost")}
+			}
 			return parleytest.Fault{}
+		})
+		cfg := config(c)
+		cfg.Duration = 300 * time.Millisecond
+		report, err := chaos.Run(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
 		}
-		switch rand.IntN(50) {
-		case 0:
-			return parleytest.Fault{Err: parley.Errorf(parley.CodeInterrupted, "connection lost"), Applied: true}
-		case 1:
-			return parleytest.Fault{Err: parley.Errorf(parley.CodeInterrupted, "connection lost")}
+		if !report.OK() || report.Acknowledged != report.Sent {
+			t.Errorf("verdict %v\n%s", report.Verdict, strings.Join(report.Problems, "\n"))
 		}
-		return parleytest.Fault{}
 	})
-	cfg := config(c)
-	cfg.Duration = 300 * time.Millisecond
-	report, err := chaos.Run(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !report.OK() || report.Acknowledged != report.Sent {
-		t.Errorf("verdict %v\n%s", report.Verdict, strings.Join(report.Problems, "\n"))
-	}
 }
 
 func TestRefusals(t *testing.T) {
-	c := newCluster(t)
-	c.SetLimits(fsm.Limits{BodyBytes: 1})
-	cfg := config(c)
-	cfg.Duration, cfg.KillEvery = 100*time.Millisecond, time.Hour
-	var trouble atomic.Int64
-	cfg.Events = func(e chaos.Event) {
-		if e.Kind == chaos.EventProblem {
-			trouble.Add(1)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.SetLimits(fsm.Limits{BodyBytes: 1})
+		cfg := config(c)
+		cfg.Duration, cfg.KillEvery = 100*time.Millisecond, time.Hour
+		var trouble atomic.Int64
+		cfg.Events = func(e chaos.Event) {
+			if e.Kind == chaos.EventProblem {
+				trouble.Add(1)
+			}
 		}
-	}
-	report, err := chaos.Run(t.Context(), cfg)
-	if err == nil || !strings.Contains(err.Error(), "no message was acknowledged") {
-		t.Errorf("error %v", err)
-	}
-	if trouble.Load() == 0 || !report.OK() || report.Delivered != 0 {
-		t.Errorf("%d troubles, verdict %v", trouble.Load(), report.Verdict)
-	}
+		report, err := chaos.Run(t.Context(), cfg)
+		if err == nil || !strings.Contains(err.Error(), "no message was acknowledged") {
+			t.Errorf("error %v", err)
+		}
+		if trouble.Load() == 0 || !report.OK() || report.Delivered != 0 {
+			t.Errorf("%d troubles, verdict %v", trouble.Load(), report.Verdict)
+		}
+	})
 }
 
 func TestClusterDoesNotRecover(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	cfg := config(c)
-	cfg.Timeout = 300 * time.Millisecond
-	cfg.Target = unrepaired{c}
-	report, err := chaos.Run(t.Context(), cfg)
-	if err == nil || !strings.Contains(err.Error(), "did not recover") || !strings.Contains(err.Error(), "does not answer") {
-		t.Errorf("error %v", err)
-	}
-	if len(report.Failures) != 1 {
-		t.Errorf("%d failures", len(report.Failures))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		cfg := config(c)
+		cfg.Timeout = 300 * time.Millisecond
+		cfg.Target = unrepaired{c}
+		report, err := chaos.Run(t.Context(), cfg)
+		if err == nil || !strings.Contains(err.Error(), "did not recover") || !strings.Contains(err.Error(), "does not answer") {
+			t.Errorf("error %v", err)
+		}
+		if len(report.Failures) != 1 {
+			t.Errorf("%d failures", len(report.Failures))
+		}
+	})
 }
 
 type unrepaired struct{ *cluster }
@@ -355,81 +366,89 @@ func (unrepaired) Repair(context.Context, string, chaos.Fault) error { return ni
 // The readers get all messages, and their acknowledgements fail.
 func TestMailIsNotAcknowledged(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	c.OnStart(func(r parley.Request) parleytest.Fault {
-		if _, ok := r.Command.(parley.Ack); ok {
-			return parleytest.Fault{Err: parley.Errorf(parley.CodeOverloaded, "no")}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.OnStart(func(r parley.Request) parleytest.Fault {
+			if _, ok := r.Command.(parley.Ack); ok {
+				return parleytest.Fault{Err: parley.Errorf(parley.CodeOverloaded, "no")}
+			}
+			return parleytest.Fault{}
+		})
+		cfg := config(c)
+		cfg.Duration, cfg.KillEvery, cfg.Timeout = 100*time.Millisecond, time.Hour, 500*time.Millisecond
+		_, err := chaos.Run(t.Context(), cfg)
+		if err == nil || !strings.Contains(err.Error(), "not read within") || !strings.Contains(err.Error(), "unread messages") {
+			t.Errorf("error %v", err)
 		}
-		return parleytest.Fault{}
 	})
-	cfg := config(c)
-	cfg.Duration, cfg.KillEvery, cfg.Timeout = 100*time.Millisecond, time.Hour, 500*time.Millisecond
-	_, err := chaos.Run(t.Context(), cfg)
-	if err == nil || !strings.Contains(err.Error(), "not read within") || !strings.Contains(err.Error(), "unread messages") {
-		t.Errorf("error %v", err)
-	}
 }
 
 // After an interruption there must still be a verdict.
 func TestStop(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	cfg := config(c)
-	cfg.Duration = time.Hour
-	ctx, cancel := context.WithCancel(t.Context())
-	cfg.Events = func(e chaos.Event) {
-		if e.Kind == chaos.EventGap && e.Failure.Number == 2 {
-			cancel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		cfg := config(c)
+		cfg.Duration = time.Hour
+		ctx, cancel := context.WithCancel(t.Context())
+		cfg.Events = func(e chaos.Event) {
+			if e.Kind == chaos.EventGap && e.Failure.Number == 2 {
+				cancel()
+			}
 		}
-	}
-	report, err := chaos.Run(ctx, cfg)
-	if err != nil || !report.OK() || report.Acknowledged == 0 || len(report.Failures) != 2 {
-		t.Errorf("report %v, %d failures, error %v", report.Verdict, len(report.Failures), err)
-	}
+		report, err := chaos.Run(ctx, cfg)
+		if err != nil || !report.OK() || report.Acknowledged == 0 || len(report.Failures) != 2 {
+			t.Errorf("report %v, %d failures, error %v", report.Verdict, len(report.Failures), err)
+		}
+	})
 }
 
 func TestSteady(t *testing.T) {
 	t.Parallel()
-	for _, elections := range []int{0, 1} {
-		c := newCluster(t)
-		cfg := config(c)
-		cfg.Steady, cfg.Duration = true, 300*time.Millisecond
-		if elections > 0 {
-			time.AfterFunc(200*time.Millisecond, func() {
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				c.term, c.leader = c.term+1, "n2"
-				c.publish()
-			})
+	synctest.Test(t, func(t *testing.T) {
+		for _, elections := range []int{0, 1} {
+			c := newCluster(t)
+			cfg := config(c)
+			cfg.Steady, cfg.Duration = true, 300*time.Millisecond
+			if elections > 0 {
+				time.AfterFunc(200*time.Millisecond, func() {
+					c.mu.Lock()
+					defer c.mu.Unlock()
+					c.term, c.leader = c.term+1, "n2"
+					c.publish()
+				})
+			}
+			report, err := chaos.Run(t.Context(), cfg)
+			if (err != nil) != (elections > 0) || !report.OK() || len(report.Failures) != 0 || report.Elections != elections {
+				t.Errorf("%d elections: %v, %d failures, %d elections reported, error %v", elections, report.Verdict, len(report.Failures), report.Elections, err)
+			}
 		}
-		report, err := chaos.Run(t.Context(), cfg)
-		if (err != nil) != (elections > 0) || !report.OK() || len(report.Failures) != 0 || report.Elections != elections {
-			t.Errorf("%d elections: %v, %d failures, %d elections reported, error %v", elections, report.Verdict, len(report.Failures), report.Elections, err)
-		}
-	}
+	})
 }
 
 // The faults take turns, hit only leaders, and end after the given number.
 func TestFaults(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	cfg := config(c)
-	cfg.Faults = []chaos.Fault{chaos.Freeze, chaos.Term}
-	cfg.OnlyLeaders, cfg.Kills = true, 5
-	cfg.Duration, cfg.KillEvery, cfg.Frozen = time.Hour, 50*time.Millisecond, 40*time.Millisecond
-	report, err := chaos.Run(t.Context(), cfg)
-	if err != nil || !report.OK() {
-		t.Fatalf("verdict %v, error %v", report.Verdict, err)
-	}
-	if c.led != 5 || len(report.Failures) != 5 {
-		t.Errorf("%d failures, %d of the leader", len(report.Failures), c.led)
-	}
-	for i, want := range []chaos.Fault{chaos.Freeze, chaos.Term, chaos.Freeze, chaos.Term, chaos.Freeze} {
-		if f := report.Failures[i]; f.Fault != want || c.faults[i] != want {
-			t.Errorf("failure %d: %s reported, %s made, want %s", i+1, f.Fault, c.faults[i], want)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		cfg := config(c)
+		cfg.Faults = []chaos.Fault{chaos.Freeze, chaos.Term}
+		cfg.OnlyLeaders, cfg.Kills = true, 5
+		cfg.Duration, cfg.KillEvery, cfg.Frozen = time.Hour, 50*time.Millisecond, 40*time.Millisecond
+		report, err := chaos.Run(t.Context(), cfg)
+		if err != nil || !report.OK() {
+			t.Fatalf("verdict %v, error %v", report.Verdict, err)
 		}
-	}
-	if n := len(chaos.OfFault(report.Failures, chaos.Freeze)); n != 3 {
-		t.Errorf("%d freezes", n)
-	}
+		if c.led != 5 || len(report.Failures) != 5 {
+			t.Errorf("%d failures, %d of the leader", len(report.Failures), c.led)
+		}
+		for i, want := range []chaos.Fault{chaos.Freeze, chaos.Term, chaos.Freeze, chaos.Term, chaos.Freeze} {
+			if f := report.Failures[i]; f.Fault != want || c.faults[i] != want {
+				t.Errorf("failure %d: %s reported, %s made, want %s", i+1, f.Fault, c.faults[i], want)
+			}
+		}
+		if n := len(chaos.OfFault(report.Failures, chaos.Freeze)); n != 3 {
+			t.Errorf("%d freezes", n)
+		}
+	})
 }
