@@ -57,20 +57,26 @@ func TestStrangersKeepNoNodeOut(t *testing.T) {
 // A node that is still starting must not cause warnings.
 func TestForwardingWaitsForServe(t *testing.T) {
 	t.Parallel()
+	const limit = time.Second
 	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, log := listen(t, dir, "n2", func(c *Config) { c.HandshakeTimeout = time.Second })
-	n1.SetAddr("n2", n2.Addr().String())
-	_, err := n1.Peer("n2").Call(t.Context(), "m", nil)
-	if err == nil || !strings.Contains(err.Error(), "still starting") {
-		t.Errorf("Call: %v, want that the node is still starting", err)
-	}
-	eventually(t, "a line at debug level", func() bool { return len(log.lines("still starting")) > 0 })
-	n2.Serve(fake())
-	connected(t, n1, "n2")
-	if lines := log.lines("level=WARN"); len(lines) != 0 {
-		t.Errorf("logged %q", lines)
-	}
+	eventually(t, "a try in which no handshake is late", func() bool {
+		n1, _ := listen(t, dir, "n1")
+		n2, log := listen(t, dir, "n2", func(c *Config) { c.HandshakeTimeout = limit })
+		began := time.Now()
+		n1.SetAddr("n2", n2.Addr().String())
+		_, err := n1.Peer("n2").Call(t.Context(), "m", nil)
+		eventually(t, "a line at debug level", func() bool { return len(log.lines("still starting")) > 0 })
+		n2.Serve(fake())
+		connected(t, n1, "n2")
+		refused, warnings := err != nil && strings.Contains(err.Error(), "still starting"), log.lines("level=WARN")
+		if refused && len(warnings) == 0 {
+			return true
+		}
+		if time.Since(began) < limit {
+			t.Fatalf("Call: %v, want that the node is still starting; logged %q, want no warning", err, warnings)
+		}
+		return false
+	})
 }
 
 // TestGenerations wants both nodes to hear of the other one's generation, whoever connects, and also

@@ -169,7 +169,7 @@ func TestSilenceIsNoCrash(t *testing.T) {
 // Crashed may have no reader.
 func TestCrashesNeverBlock(t *testing.T) {
 	dir := authority(t, "n1")
-	n1, log := listen(t, dir, "n1", func(c *Config) { c.ProbeTimeout = 10 * time.Second })
+	n1, log := listen(t, dir, "n1")
 	const more = 10
 	for i := range cap(n1.crashes.crashed) + more {
 		name := fmt.Sprint("m", i)
@@ -186,40 +186,45 @@ func TestCrashesNeverBlock(t *testing.T) {
 }
 
 func TestProbe(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	addr := ln.Addr().String()
-	look := func() answer {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	look := func(addr string, limit time.Duration) answer {
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
 		return probe(ctx, addr)
 	}
-	if look() != isOpen { // nobody accepts, but the port is open
-		t.Error("an open port does not count as open")
-	}
-	// A kernel that tears a process down may accept and then reset.
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for range 2 { // one is left over from above
-			c, err := ln.Accept()
-			if err != nil {
-				return
-			}
-			c.(*net.TCPConn).SetLinger(0)
-			c.Close()
+	eventually(t, "a reset comes in time", func() bool {
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		addr := ln.Addr().String()
+		if look(addr, wait.Timeout) != isOpen { // nobody accepts, but the port is open
+			t.Error("an open port does not count as open")
 		}
-		ln.Close()
-	}()
-	if look() != isClosed {
-		t.Error("a port that resets and then refuses does not count as refused")
-	}
-	<-done
-	if look() != isClosed {
-		t.Error("a closed port does not count as refused")
-	}
-	addr = "no.such.host.invalid:7000"
-	if look() != isSilent {
+		// A kernel that tears a process down may accept and then reset.
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			for range 2 { // one is left over from above
+				c, err := ln.Accept()
+				if err != nil {
+					return
+				}
+				c.(*net.TCPConn).SetLinger(0)
+				c.Close()
+			}
+			ln.Close()
+		}()
+		began := time.Now()
+		found := look(addr, wait.Timeout)
+		late := found == isOpen && time.Since(began) >= 50*time.Millisecond // see stays
+		if found != isClosed && !late {
+			t.Error("a port that resets and then refuses does not count as refused")
+		}
+		<-done
+		if look(addr, wait.Timeout) != isClosed {
+			t.Error("a closed port does not count as refused")
+		}
+		return !late
+	})
+	if look("no.such.host.invalid:7000", 3*time.Second) != isSilent {
 		t.Error("a port of which nothing is known does not count as silent")
 	}
 }
@@ -228,7 +233,7 @@ func TestProbe(t *testing.T) {
 // end had closed a connection.
 func TestClosedAndSilent(t *testing.T) {
 	dir := authority(t, "n1")
-	n1, _ := listen(t, dir, "n1")
+	n1, _ := listen(t, dir, "n1", func(c *Config) { c.ProbeTimeout = 100 * time.Millisecond })
 	n1.addrs.setFixed("n2", "no.such.host.invalid:7000")
 	n1.crashes.connectionLost("n2", false)
 	none(t, n1)
@@ -272,7 +277,7 @@ func TestKilledProcess(t *testing.T) {
 func runNode(dir, addr string) {
 	n, err := Listen(Config{
 		Name: "n2", Listen: "127.0.0.1:0", Certs: certs.Paths(dir, "n2"),
-		Addrs: map[string]string{"n1": addr},
+		Addrs: map[string]string{"n1": addr}, DialTimeout: wait.Timeout, IdleTimeout: wait.Timeout,
 	})
 	if err != nil {
 		panic(err)

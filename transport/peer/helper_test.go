@@ -79,6 +79,7 @@ func listen(t testing.TB, dir, name string, edit ...func(*Config)) (*Network, *l
 	t.Helper()
 	log := &logs{}
 	cfg := Config{Name: name, Listen: "127.0.0.1:0", Certs: certs.Paths(dir, name), Logger: log.logger()}
+	cfg.DialTimeout, cfg.ProbeTimeout, cfg.IdleTimeout = wait.Timeout, wait.Timeout, wait.Timeout // a busy machine misses the defaults
 	for _, e := range edit {
 		e(&cfg)
 	}

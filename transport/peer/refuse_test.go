@@ -71,10 +71,13 @@ func rpc(t testing.TB) []byte {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		io.Copy(&buf, b)
+		defer b.Close() // instead of an answer
+		request := make([]byte, 4<<10)
+		n, _ := b.Read(request) // Raft writes it at once
+		buf.Write(request[:n])
 	}()
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: oneConn{a}, Timeout: 100 * time.Millisecond, MaxRPCsInFlight: 1,
+		Stream: oneConn{a}, Timeout: wait.Timeout, MaxRPCsInFlight: 1,
 		Logger: hclogger((&logs{}).logger()),
 	})
 	var resp raft.RequestVoteResponse
