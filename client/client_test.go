@@ -29,24 +29,26 @@ func TestConfig(t *testing.T) {
 }
 
 func TestFollowsRedirect(t *testing.T) {
-	cl := newCluster(t, 3)
-	cl.lead(2)
-	for i := range cl.nodes { // any one address is enough
-		var ev events
-		c := open(t, Config{Servers: cl.addrs(i), Events: ev.add})
-		must(t, c.Session(), parley.CreateUser{Name: fmt.Sprint("u", i)})
-		if id, addr := c.Node(); id != "n3" || addr != cl.nodes[2].addr {
-			t.Errorf("through %d: on %s (%s)", i, id, addr)
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 3)
+		cl.lead(2)
+		for i := range cl.nodes { // any one address is enough
+			var ev events
+			c := open(t, Config{Servers: cl.addrs(i), Dial: cl.dial, Events: ev.add})
+			must(t, c.Session(), parley.CreateUser{Name: fmt.Sprint("u", i)})
+			if id, addr := c.Node(); id != "n3" || addr != cl.nodes[2].addr {
+				t.Errorf("through %d: on %s (%s)", i, id, addr)
+			}
+			c.mu.Lock()
+			if c.addrs.leader != "n3" {
+				t.Errorf("through %d: %q is taken for the leader", i, c.addrs.leader)
+			}
+			c.mu.Unlock()
+			if want := min(1, 2-i); ev.count(Redirected) != want {
+				t.Errorf("through %d: %d redirects, want %d", i, ev.count(Redirected), want)
+			}
 		}
-		c.mu.Lock()
-		if c.addrs.leader != "n3" {
-			t.Errorf("through %d: %q is taken for the leader", i, c.addrs.leader)
-		}
-		c.mu.Unlock()
-		if want := min(1, 2-i); ev.count(Redirected) != want {
-			t.Errorf("through %d: %d redirects, want %d", i, ev.count(Redirected), want)
-		}
-	}
+	})
 }
 
 func TestAnyStaysOnFollower(t *testing.T) {
@@ -402,69 +404,74 @@ func TestRedirectLoop(t *testing.T) {
 }
 
 func TestNoServerAnswers(t *testing.T) {
-	cl := newCluster(t, 1)
-	cl.nodes[0].kill()
-	c := open(t, Config{Servers: cl.addrs()})
-	short := func() context.Context {
-		ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
-		t.Cleanup(cancel)
-		return ctx
-	}
-	check := func(what string, err error) {
-		t.Helper()
-		if parley.CodeOf(err) != parley.CodeNoQuorum || !strings.Contains(err.Error(), "refused") || !strings.Contains(err.Error(), cl.nodes[0].addr) {
-			t.Errorf("%s: %v", what, err)
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 1)
+		cl.nodes[0].kill()
+		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dial})
+		short := func() context.Context {
+			ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
+			t.Cleanup(cancel)
+			return ctx
 		}
-	}
-	eventually(t, "trouble", func() bool { return c.LastError() != nil })
-	_, err := parley.Do(short(), c, parley.Request{Command: parley.CreateUser{Name: "bob"}})
-	if !errors.Is(err, context.DeadlineExceeded) { // parley.Do itself may have been first
+		check := func(what string, err error) {
+			t.Helper()
+			if parley.CodeOf(err) != parley.CodeNoQuorum || !strings.Contains(err.Error(), "refused") || !strings.Contains(err.Error(), cl.nodes[0].addr) {
+				t.Errorf("%s: %v", what, err)
+			}
+		}
+		eventually(t, "trouble", func() bool { return c.LastError() != nil })
+		_, err := parley.Do(short(), c, parley.Request{Command: parley.CreateUser{Name: "bob"}})
+		if !errors.Is(err, context.DeadlineExceeded) { // parley.Do itself may have been first
+			check("start", err)
+		}
+		done := make(chan error, 1)
+		c.Start(short(), parley.Request{Command: parley.CreateUser{Name: "bob"}}, func(r parley.Result, err error) { done <- err })
+		err = <-done
 		check("start", err)
-	}
-	done := make(chan error, 1)
-	c.Start(short(), parley.Request{Command: parley.CreateUser{Name: "bob"}}, func(r parley.Result, err error) { done <- err })
-	err = <-done
-	check("start", err)
-	if !parley.NotApplied(err) {
-		t.Errorf("start: %v", err)
-	}
-	_, err = c.Get(short(), parley.Users{})
-	check("get", err)
-	_, err = c.Get(short(), parley.Status{})
-	check("status", err)
-	for _, err := range c.Watch(short(), "bob", 0) {
-		check("watch", err)
-	}
+		if !parley.NotApplied(err) {
+			t.Errorf("start: %v", err)
+		}
+		_, err = c.Get(short(), parley.Users{})
+		check("get", err)
+		_, err = c.Get(short(), parley.Status{})
+		check("status", err)
+		for _, err := range c.Watch(short(), "bob", 0) {
+			check("watch", err)
+		}
 
-	ctx, cancel := context.WithCancel(context.Background())
-	go c.Start(ctx, parley.Request{Command: parley.CreateUser{Name: "bob"}}, func(r parley.Result, err error) { done <- err })
-	cancel()
-	if err := <-done; !errors.Is(err, context.Canceled) {
-		t.Errorf("cancelled: %v", err)
-	}
+		ctx, cancel := context.WithCancel(context.Background())
+		go c.Start(ctx, parley.Request{Command: parley.CreateUser{Name: "bob"}}, func(r parley.Result, err error) { done <- err })
+		cancel()
+		if err := <-done; !errors.Is(err, context.Canceled) {
+			t.Errorf("cancelled: %v", err)
+		}
+	})
 }
 
 // Without a leader, a Status is answered, and other requests wait.
 func TestNoLeader(t *testing.T) {
-	cl := newCluster(t, 3)
-	cl.fake.SetNodes(cl.nodeList())
-	cl.lead(-1)
-	c := open(t, Config{Servers: cl.addrs()})
-	eventually(t, "it is told so", func() bool {
-		err := c.LastError()
-		return err != nil && strings.Contains(err.Error(), "no leader")
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 3)
+		cl.fake.SetNodes(cl.nodeList())
+		cl.hold = 0
+		cl.lead(-1)
+		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dial})
+		eventually(t, "it is told so", func() bool {
+			err := c.LastError()
+			return err != nil && strings.Contains(err.Error(), "no leader")
+		})
+		ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
+		defer cancel()
+		if _, err := c.Get(ctx, parley.Users{}); parley.CodeOf(err) != parley.CodeNoQuorum || !strings.Contains(err.Error(), "no leader") {
+			t.Errorf("users: %v", err)
+		}
+		r, err := c.Get(testContext(t), parley.Status{})
+		if err != nil || len(r.Nodes) != 3 {
+			t.Errorf("status: %v %v", r, err)
+		}
+		cl.lead(1)
+		must(t, c.Session(), parley.CreateUser{Name: "bob"})
 	})
-	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
-	defer cancel()
-	if _, err := c.Get(ctx, parley.Users{}); parley.CodeOf(err) != parley.CodeNoQuorum || !strings.Contains(err.Error(), "no leader") {
-		t.Errorf("users: %v", err)
-	}
-	r, err := c.Get(testContext(t), parley.Status{})
-	if err != nil || len(r.Nodes) != 3 {
-		t.Errorf("status: %v %v", r, err)
-	}
-	cl.lead(1)
-	must(t, c.Session(), parley.CreateUser{Name: "bob"})
 }
 
 // Start waits while the window is full, but not after its context has ended.

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -70,12 +71,33 @@ func newCluster(t testing.TB, n int) *cluster {
 	t.Cleanup(c.fake.Close)
 	for i := range n {
 		node := c.newNode(i)
-		node.listen("127.0.0.1:0")
+		node.listen(reserve(t))
 		node.advertised = node.addr
 		c.nodes = append(c.nodes, node)
 		t.Cleanup(node.kill)
 	}
 	return c
+}
+
+// reserve returns an address whose port the kernel gives to no other listener, even while its node is dead.
+// A connection to it stays open for that.
+func reserve(t testing.TB) string {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	near, err := net.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { near.Close() })
+	far, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { far.Close() })
+	return ln.Addr().String()
 }
 
 func (c *cluster) newNode(i int) *testNode {
@@ -311,6 +333,9 @@ func (e *events) count(kind EventKind) int {
 // open returns a client that is closed at the end of the test.
 func open(t testing.TB, cfg Config) *Client {
 	t.Helper()
+	if cfg.Dial == nil { // real sockets, so real time: a busy machine must not look like a silent server
+		cfg.DialTimeout, cfg.AnswerTimeout = cmp.Or(cfg.DialTimeout, timeout), cmp.Or(cfg.AnswerTimeout, timeout)
+	}
 	c, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 func Example() {
 	addr, stop := serve()
 	defer stop()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
 	c, err := client.New(client.Config{Servers: []string{addr}})
@@ -51,7 +51,7 @@ func Example() {
 func ExampleClient_Receive() {
 	addr, stop := serve()
 	defer stop()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
 	c, err := client.New(client.Config{Servers: []string{addr}})

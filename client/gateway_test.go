@@ -8,6 +8,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport/framed"
 	"github.com/parley-chat/parley/wire/mux"
@@ -63,6 +64,7 @@ func gateways(t *testing.T, names ...string) (addrs []string) {
 
 func connect(t *testing.T, cfg client.Config) *client.Client {
 	t.Helper()
+	cfg.DialTimeout, cfg.AnswerTimeout = wait.Timeout, wait.Timeout // a busy machine must not look like a silent server
 	c, err := client.New(cfg)
 	if err != nil {
 		t.Fatal(err)

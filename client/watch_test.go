@@ -218,38 +218,40 @@ func TestWatchContext(t *testing.T) {
 // Receive acknowledges only messages that were read, and needs few commands.
 func TestReceiveAcknowledges(t *testing.T) {
 	t.Parallel()
-	const n = 1000
-	cl := newCluster(t, 1)
-	var acks atomic.Int64
-	cl.fake.OnStart(func(r parley.Request) parleytest.Fault {
-		if _, ok := r.Command.(parley.Ack); ok {
-			acks.Add(1)
+	synctest.Test(t, func(t *testing.T) {
+		const n = 1000
+		cl := newMemoryCluster(t, 1)
+		var acks atomic.Int64
+		cl.fake.OnStart(func(r parley.Request) parleytest.Fault {
+			if _, ok := r.Command.(parley.Ack); ok {
+				acks.Add(1)
+			}
+			return parleytest.Fault{}
+		})
+		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dial})
+		s := c.Session()
+		must(t, s, parley.CreateUser{Name: "bob"})
+		send(t, s, "bob", numbers(n)...)
+		count, began := 0, time.Now()
+		for _, err := range c.Receive(testContext(t), "bob", 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if count++; count == n {
+				break
+			}
+			if count%10 == 0 {
+				time.Sleep(time.Millisecond) // a consumer that does something
+			}
 		}
-		return parleytest.Fault{}
+		most := n/ackMessages + int64(time.Since(began)/ackDelay) + 2
+		if got := bodies(t, c, "bob"); !slices.Equal(got, []string{fmt.Sprint(n)}) { // the last one was not gone past
+			t.Errorf("left: %v", got)
+		}
+		if got := acks.Load(); got > most {
+			t.Errorf("%d acknowledgements for %d messages", got, n)
+		}
 	})
-	c := open(t, Config{Servers: cl.addrs()})
-	s := c.Session()
-	must(t, s, parley.CreateUser{Name: "bob"})
-	send(t, s, "bob", numbers(n)...)
-	count, began := 0, time.Now()
-	for _, err := range c.Receive(testContext(t), "bob", 0) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		if count++; count == n {
-			break
-		}
-		if count%10 == 0 {
-			time.Sleep(time.Millisecond) // a consumer that does something
-		}
-	}
-	most := n/ackMessages + int64(time.Since(began)/ackDelay) + 2
-	if got := bodies(t, c, "bob"); !slices.Equal(got, []string{fmt.Sprint(n)}) { // the last one was not gone past
-		t.Errorf("left: %v", got)
-	}
-	if got := acks.Load(); got > most {
-		t.Errorf("%d acknowledgements for %d messages", got, n)
-	}
 }
 
 // A single message is acknowledged soon, although no other message follows.
@@ -289,19 +291,21 @@ func TestReceiveAcknowledgesSoon(t *testing.T) {
 
 // Messages that were read before the context ended are acknowledged.
 func TestReceiveLastAcknowledgement(t *testing.T) {
-	cl := newCluster(t, 1)
-	c := open(t, Config{Servers: cl.addrs()})
-	s := c.Session()
-	must(t, s, parley.CreateUser{Name: "bob"})
-	send(t, s, "bob", "1", "2")
-	ctx, cancel := context.WithCancel(testContext(t))
-	defer cancel()
-	for m, err := range c.Receive(ctx, "bob", 0) {
-		if err == nil && m.Body == "2" {
-			cancel()
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 1)
+		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dial})
+		s := c.Session()
+		must(t, s, parley.CreateUser{Name: "bob"})
+		send(t, s, "bob", "1", "2")
+		ctx, cancel := context.WithCancel(testContext(t))
+		defer cancel()
+		for m, err := range c.Receive(ctx, "bob", 0) {
+			if err == nil && m.Body == "2" {
+				cancel()
+			}
 		}
-	}
-	if got := bodies(t, c, "bob"); len(got) != 0 {
-		t.Errorf("left: %v", got)
-	}
+		if got := bodies(t, c, "bob"); len(got) != 0 {
+			t.Errorf("left: %v", got)
+		}
+	})
 }
