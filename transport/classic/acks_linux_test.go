@@ -1,6 +1,7 @@
 package classic_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -220,10 +221,18 @@ func TestNothingConfirmed(t *testing.T) {
 	}
 }
 
+// unhurried answers queries even if their time is over.
+type unhurried struct{ *parleytest.Fake }
+
+func (u unhurried) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
+	return u.Fake.Get(context.WithoutCancel(ctx), q)
+}
+
 // TestAckInsists: an acknowledgement that fails is tried again.
 func TestAckInsists(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, classic.Config{CommandTimeout: 20 * time.Millisecond})
+	var w *world
+	w = newWorld(t, classic.Config{CommandTimeout: 20 * time.Millisecond, Service: func(string) parley.Service { return unhurried{w.fake} }})
 	w.fill(3)
 	var refusals atomic.Int64
 	w.fake.OnStart(func(r parley.Request) parleytest.Fault {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -34,33 +35,36 @@ func TestFramesReceived(t *testing.T) {
 		{"unknown between", []string{header("create") + "a" + header("dance") + "x,y" + header("list")}, []string{"ok", "notok", "list a"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			w := newWorld(t, classic.Config{})
-			cl := w.dial()
-			for _, p := range c.pieces {
-				cl.write(p)
-			}
-			cl.expect(c.want...)
+			synctest.Test(t, func(t *testing.T) { // a pause between two pieces would end a frame
+				_, cl := newPiped(t, classic.Config{})
+				for _, p := range c.pieces {
+					cl.write(p)
+				}
+				cl.expect(c.want...)
+			})
 		})
 	}
 }
 
 // TestByteByByte: a conversation over a pipe that hands over single bytes.
 func TestByteByByte(t *testing.T) {
-	w := newWorld(t, classic.Config{})
-	near, far := net.Pipe()
-	handled := make(chan struct{})
-	g := classic.New(classic.Config{Service: parleytest.For(w.fake)}).Protocol()
-	go func() {
-		defer close(handled)
-		g.Handle(t.Context(), slow{far, iotest.OneByteReader(far)})
-	}()
-	c := w.client(near)
-	go io.WriteString(near, padded("create", "a")+padded("send", "a,hello")+padded("connect", "a"))
-	c.expect("ok", "ok", "string hello", "ok")
-	w.wantUnread("a", "hello") // no TCP, no confirmations: that it was written is not enough
-	near.Close()
-	<-handled
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{T: t, fake: parleytest.NewFake()}
+		defer w.fake.Close()
+		near, far := net.Pipe()
+		handled := make(chan struct{})
+		g := classic.New(classic.Config{Service: parleytest.For(w.fake)}).Protocol()
+		go func() {
+			defer close(handled)
+			g.Handle(t.Context(), slow{far, iotest.OneByteReader(far)})
+		}()
+		c := w.client(near)
+		go io.WriteString(near, padded("create", "a")+padded("send", "a,hello")+padded("connect", "a"))
+		c.expect("ok", "ok", "string hello", "ok")
+		w.wantUnread("a", "hello") // no TCP, no confirmations: that it was written is not enough
+		near.Close()
+		<-handled
+	})
 }
 
 type slow struct {
@@ -197,30 +201,32 @@ func TestDeafFlood(t *testing.T) {
 func TestDrainInTheMiddle(t *testing.T) {
 	for name, before := range map[string]string{"first": "", "later": padded("delete", "nobody")} {
 		t.Run(name, func(t *testing.T) {
-			fake := parleytest.NewFake()
-			defer fake.Close()
-			w := &world{T: t, fake: fake}
-			w.run(parley.CreateUser{Name: "u"})
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			near, far := net.Pipe() // a write there ends when it has been read
-			handled := make(chan struct{})
-			go func() {
-				defer close(handled)
-				classic.New(classic.Config{Service: parleytest.For(fake)}).Protocol().Handle(ctx, far)
-			}()
-			c := w.client(near)
-			if before != "" {
-				c.write(before)
-				c.expect("ok")
-			}
-			c.say("send", "u,half of a text that looks like one sen")
-			cancel()
-			if rest := c.gone(); rest != "" {
-				t.Errorf("answered %q", rest)
-			}
-			<-handled
-			w.wantUnread("u")
+			synctest.Test(t, func(t *testing.T) {
+				fake := parleytest.NewFake()
+				defer fake.Close()
+				w := &world{T: t, fake: fake}
+				w.run(parley.CreateUser{Name: "u"})
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				near, far := net.Pipe() // a write there ends when it has been read
+				handled := make(chan struct{})
+				go func() {
+					defer close(handled)
+					classic.New(classic.Config{Service: parleytest.For(fake)}).Protocol().Handle(ctx, far)
+				}()
+				c := w.client(near)
+				if before != "" {
+					c.write(before)
+					c.expect("ok")
+				}
+				c.say("send", "u,half of a text that looks like one sen")
+				cancel()
+				if rest := c.gone(); rest != "" {
+					t.Errorf("answered %q", rest)
+				}
+				<-handled
+				w.wantUnread("u")
+			})
 		})
 	}
 }

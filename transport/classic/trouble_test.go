@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -21,49 +22,53 @@ import (
 // TestNoAnswer: without a majority, commands are answered error in time.
 func TestNoAnswer(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, classic.Config{CommandTimeout: 50 * time.Millisecond})
-	w.run(parley.CreateUser{Name: "u"})
 	noQuorum := parley.Errorf(parley.CodeNoQuorum, "alone")
 	for name, fault := range map[string]parleytest.Fault{
 		"refused":   {Err: noQuorum},
 		"no answer": {Err: noQuorum, Hold: make(chan struct{})},
 		"for good":  {Err: parley.Errorf(parley.CodeUnsupported, "")},
 	} {
-		c := w.dial()
-		w.fake.OnStart(func(parley.Request) parleytest.Fault { return fault })
-		w.fake.OnGet(func(parley.Query) error { return noQuorum })
-		for _, f := range [][2]string{{"create", "v"}, {"delete", "u"}, {"send", "u,x"}, {"list", ""}, {"connect", "u"}} {
-			c.say(f[0], f[1])
-			if got := c.hear(); got != "error" {
-				t.Errorf("%s: %s: %q", name, f[0], got)
+		synctest.Test(t, func(t *testing.T) {
+			w, c := newPiped(t, classic.Config{CommandTimeout: 50 * time.Millisecond})
+			w.run(parley.CreateUser{Name: "u"})
+			if fault.Hold != nil {
+				fault.Hold = make(chan struct{}) // virtual time stands still for a channel from outside
 			}
-		}
-		w.fake.OnStart(nil)
-		w.fake.OnGet(nil)
-		c.ask("send", "u,"+name, "ok") // as if nothing had been
-		c.ask("connect", "u", "string "+name, "ok")
-		w.allRead("u")
-		c.nc.Close()
-		w.eventually("the watch ends", func() bool { return w.fake.Watches() == 0 })
+			w.fake.OnStart(func(parley.Request) parleytest.Fault { return fault })
+			w.fake.OnGet(func(parley.Query) error { return noQuorum })
+			for _, f := range [][2]string{{"create", "v"}, {"delete", "u"}, {"send", "u,x"}, {"list", ""}, {"connect", "u"}} {
+				c.say(f[0], f[1])
+				if got := c.hear(); got != "error" {
+					t.Errorf("%s: %s: %q", name, f[0], got)
+				}
+			}
+			w.fake.OnStart(nil)
+			w.fake.OnGet(nil)
+			c.ask("send", "u,"+name, "ok") // as if nothing had been
+			c.ask("connect", "u", "string "+name, "ok")
+			c.nc.Close()
+			w.eventually("the watch ends", func() bool { return w.fake.Watches() == 0 })
+		})
 	}
 }
 
 // TestConnectWithoutLeader: the mail is there but cannot be had: connect fails
 // and leaves no user.
 func TestConnectWithoutLeader(t *testing.T) {
-	w := newWorld(t, classic.Config{CommandTimeout: 50 * time.Millisecond})
-	w.run(parley.CreateUser{Name: "u"})
-	w.run(parley.Send{To: "u", Body: "x"})
-	w.fake.OnWatch(func(string) error {
-		w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNoQuorum, "") })
-		return parley.Errorf(parley.CodeNotLeader, "")
+	synctest.Test(t, func(t *testing.T) {
+		w, c := newPiped(t, classic.Config{CommandTimeout: 50 * time.Millisecond})
+		w.run(parley.CreateUser{Name: "u"})
+		w.run(parley.Send{To: "u", Body: "x"})
+		w.fake.OnWatch(func(string) error {
+			w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNoQuorum, "") })
+			return parley.Errorf(parley.CodeNotLeader, "")
+		})
+		c.ask("connect", "u", "error")
+		w.fake.OnWatch(nil)
+		w.fake.OnGet(nil)
+		c.silent()
+		c.ask("connect", "u", "string x", "ok")
 	})
-	c := w.dial()
-	c.ask("connect", "u", "error")
-	w.fake.OnWatch(nil)
-	w.fake.OnGet(nil)
-	c.silent()
-	c.ask("connect", "u", "string x", "ok")
 }
 
 // TestConnectAnswersOnce: the mail is caught up with while a look at the mailbox
@@ -135,7 +140,7 @@ func TestLeaderChanges(t *testing.T) {
 // interrupted watch goes on depends on acknowledgements.
 func TestResumesWithoutAcks(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, classic.Config{CommandTimeout: time.Second})
+	w := newWorld(t, classic.Config{})
 	w.run(parley.CreateUser{Name: "u"})
 	for i := range 3 {
 		w.run(parley.Send{To: "u", Body: fmt.Sprint(i)})
@@ -157,6 +162,7 @@ func TestResumesWithoutAcks(t *testing.T) {
 	if got := w.unread("u"); len(got) != 10 {
 		t.Errorf("unread: %q", got)
 	}
+	w.fake.OnStart(nil) // or the connection would wait for its last acknowledgement
 }
 
 // TestDeletedWhileConnecting: between the look into the mailbox and the watch.

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -82,6 +83,19 @@ func serveOn(t *testing.T, fake *parleytest.Fake, ln net.Listener, cfg classic.C
 	}
 	t.Cleanup(w.stop)
 	return w
+}
+
+// newPiped is a world for virtual time, and its only client. Without TCP, no mail counts as read.
+// Each write of the client arrives by itself, and ends when it has been read.
+func newPiped(t *testing.T, cfg classic.Config) (*world, *client) {
+	w := &world{T: t, fake: parleytest.NewFake()}
+	t.Cleanup(w.fake.Close)
+	cfg.Service = parleytest.For(w.fake)
+	near, far := net.Pipe()
+	var handling sync.WaitGroup
+	handling.Go(func() { classic.New(cfg).Protocol().Handle(t.Context(), far) })
+	t.Cleanup(handling.Wait)
+	return w, w.client(near)
 }
 
 // run runs a command at the service itself.
