@@ -79,9 +79,8 @@ func TestTrust(t *testing.T) {
 
 // TestHangUp: a node does not die of SIGHUP, and looks at its files.
 func TestHangUp(t *testing.T) {
-	mine := make(chan os.Signal, 1)
-	signal.Notify(mine, syscall.SIGHUP) // follow may be late, and the test must not die of it
-	defer signal.Stop(mine)
+	// The tests must not die of a signal that comes before reload listens, or after this test. So this is never stopped.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	var out syncBuffer
 	tr := certificates{reg: prometheus.NewRegistry()}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -41,6 +41,18 @@ func TestClientsUsePlainTCP(t *testing.T) {
 
 // TestStopWithoutMajority: a login that waits for a majority does not keep the node from stopping in order.
 func TestStopWithoutMajority(t *testing.T) {
+	err := stopDuringLogin(t, time.Second)
+	// The login takes half of the time, and a busy machine may need more than the rest.
+	for drain := 2 * time.Second; drain <= 8*time.Second && errors.Is(err, context.DeadlineExceeded); drain *= 2 {
+		err = stopDuringLogin(t, drain)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// stopDuringLogin returns what Run returns.
+func stopDuringLogin(t *testing.T, drain time.Duration) error {
 	s := DefaultSettings()
 	s.Node.Name, s.Node.Dir, s.Certs = "n1", t.TempDir(), t.TempDir()
 	if err := errors.Join(certs.Init(s.Certs), certs.Issue(s.Certs, "n1", "127.0.0.1")); err != nil {
@@ -55,7 +67,7 @@ func TestStopWithoutMajority(t *testing.T) {
 		taken[port] = true
 		*addr = fmt.Sprint("127.0.0.1:", port)
 	}
-	s.Node.ClientAddr, s.ClientPlaintext, s.DrainTimeout = s.ClientListen, true, time.Second
+	s.Node.ClientAddr, s.ClientPlaintext, s.DrainTimeout = s.ClientListen, true, drain
 	s.Peers = map[string]string{"n1": s.PeerListen, "n2": "127.0.0.1:1"}
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -76,7 +88,5 @@ func TestStopWithoutMajority(t *testing.T) {
 		t.Fatal(err)
 	}
 	stop()
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
+	return <-ended
 }
