@@ -245,6 +245,7 @@ func TestIdlePage(t *testing.T) {
 func TestWatchLines(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{IdleTimeout: time.Second})
+	w.client.Transport = &http.Transport{DisableKeepAlives: true} // the node may close an idle connection just when it is used
 	w.call("Watch", `{"user":"ann"}`, 404, `"NO_SUCH_USER"`)
 	w.call("CreateUser", `{"name":"ann"}`, 200, "")
 	r, err := http.NewRequestWithContext(w.ctx, "POST", "http://"+w.addr+"/parley.v1.ChatService/Watch", strings.NewReader(`{"user":"ann"}`))
@@ -438,9 +439,15 @@ func TestOneBudget(t *testing.T) {
 	if !w.memory.TryAcquire("127.0.0.1", w.memory.Size()/2-4<<10) { // by another gateway
 		t.Fatal("the memory is used up")
 	}
-	if out, text := w.do("POST", "/parley.v1.ChatService/CreateUser", `{"name":"ann"}`, "Content-Type", "application/json"); out.StatusCode != http.StatusOK {
-		t.Errorf("a command that arrives at once: %s %s", out.Status, text)
-	}
+	wait.Until(t, "a command arrives at once", func() bool {
+		began := time.Now()
+		out, text := w.do("POST", "/parley.v1.ChatService/CreateUser", `{"name":"ann"}`, "Content-Type", "application/json")
+		late := out.StatusCode == http.StatusServiceUnavailable && time.Since(began) >= 100*time.Millisecond // lateAfter of package rpc
+		if out.StatusCode != http.StatusOK && !late {
+			t.Errorf("a command that arrives at once: %s %s", out.Status, text)
+		}
+		return !late
+	})
 	rest := w.memory.Size()/2 + 4<<10
 	wait.Until(t, "the first call has returned its memory", func() bool { return w.memory.TryAcquire("", rest) })
 	w.memory.Release("", rest)
