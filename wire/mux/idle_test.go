@@ -124,7 +124,7 @@ func TestSlowReaderOverTCP(t *testing.T) {
 	const n, size = 2000, 8 << 10
 	svc := newPendingService()
 	large := parley.Result{Detail: string(make([]byte, size))}
-	c := overTCP(t, svc, ServerConfig{MaxPending: n, MaxBuffered: 1 << 30}, ConnConfig{})
+	c := overTCP(t, svc, ServerConfig{MaxPending: n, MaxBuffered: 1 << 30, WriteTimeout: wait.Timeout}, ConnConfig{})
 	hold := make(chan struct{})
 	var got []uint64
 	all := make(chan struct{})

@@ -81,7 +81,7 @@ func TestEverythingAtOnce(t *testing.T) {
 		var begun, ended atomic.Int64
 		for range 4 {
 			wg.Go(func() {
-				for seq := uint64(1); ctx.Err() == nil; seq++ {
+				for seq := uint64(1); seq == 1 || ctx.Err() == nil; seq++ { // a busy machine may begin after the end
 					begun.Add(1)
 					slot := make(chan struct{})
 					c.Do(send(seq, "x"), func(r parley.Result, err error) {
