@@ -197,7 +197,15 @@ func (n *testNode) kill() {
 }
 
 // restart starts a killed node again at its address.
-func (n *testNode) restart() { n.listen(n.addr) }
+func (n *testNode) restart() {
+	if n.ln != nil {
+		n.listen(n.addr)
+		return
+	}
+	n.mu.Lock() // of a memory cluster
+	n.dead = false
+	n.mu.Unlock()
+}
 
 func (n *testNode) serve(raw net.Conn, cfg *tls.Config) {
 	nc := raw

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -23,50 +24,52 @@ func (c *cluster) guarded() *account.Authorizer {
 
 // TestLogsInAgain after each failover, and goes on with its session and watch.
 func TestLogsInAgain(t *testing.T) {
-	cl := newCluster(t, 3)
-	g := cl.guarded()
-	cl.fake.SetNodes(cl.nodeList())
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
-	defer cancel()
-	for _, c := range []parley.Command{
-		parley.CreateUser{Name: "ann", Password: "ann's password"},
-		parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}},
-	} {
-		if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
-			t.Fatalf("%T: %+v, %v", c, r, err)
-		}
-	}
-	logins := 0
-	c := open(t, Config{Servers: cl.addrs(), Credentials: func(context.Context) (parley.Credentials, error) {
-		logins++
-		return parley.Credentials{User: "ann", Password: "ann's password"}, nil
-	}})
-	s := c.Session()
-	got := make(chan parley.Message, 3)
-	go func() {
-		for m, err := range c.Watch(ctx, "ann", 0) {
-			if err != nil {
-				return
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 3)
+		g := cl.guarded()
+		cl.fake.SetNodes(cl.nodeList())
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		for _, c := range []parley.Command{
+			parley.CreateUser{Name: "ann", Password: "ann's password"},
+			parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}},
+		} {
+			if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
+				t.Fatalf("%T: %+v, %v", c, r, err)
 			}
-			got <- m
 		}
-	}()
-	for i := range 3 {
-		r, err := s.Do(ctx, parley.Send{From: "somebody", To: "ann", Body: "x"})
-		if err != nil || r.Code != parley.CodeOK {
-			t.Fatalf("message %d: %+v, %v", i, r, err)
+		logins := 0
+		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dial, Credentials: func(context.Context) (parley.Credentials, error) {
+			logins++
+			return parley.Credentials{User: "ann", Password: "ann's password"}, nil
+		}})
+		s := c.Session()
+		got := make(chan parley.Message, 3)
+		go func() {
+			for m, err := range c.Watch(ctx, "ann", 0) {
+				if err != nil {
+					return
+				}
+				got <- m
+			}
+		}()
+		for i := range 3 {
+			r, err := s.Do(ctx, parley.Send{From: "somebody", To: "ann", Body: "x"})
+			if err != nil || r.Code != parley.CodeOK {
+				t.Fatalf("message %d: %+v, %v", i, r, err)
+			}
+			if m := <-got; m.From != "ann" || m.Number != uint64(i+1) {
+				t.Errorf("%+v", m)
+			}
+			if i < 2 {
+				cl.lead(i + 1)
+				cl.nodes[i].kill()
+			}
 		}
-		if m := <-got; m.From != "ann" || m.Number != uint64(i+1) {
-			t.Errorf("%+v", m)
+		if logins < 3 {
+			t.Errorf("%d logins", logins)
 		}
-		if i < 2 {
-			cl.lead(i + 1)
-			cl.nodes[i].kill()
-		}
-	}
-	if logins < 3 {
-		t.Errorf("%d logins", logins)
-	}
+	})
 }
 
 // TestLoginRefused: everything ends with the reason, and nothing is sent in
@@ -108,147 +111,151 @@ func (l losing) Start(ctx context.Context, r parley.Request, done func(parley.Re
 // TestRefusedLoginAfterLostAnswer: ann's message is delivered, but the answer is lost, and ann is
 // deleted. The refused login of the retry must not look like an answer to the message.
 func TestRefusedLoginAfterLostAnswer(t *testing.T) {
-	cl := newCluster(t, 2)
-	g := cl.guarded()
-	ctx := testContext(t)
-	run := func(c parley.Command) {
-		if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil {
-			t.Errorf("%T: %+v, %v", c, r, err)
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 2)
+		g := cl.guarded()
+		ctx := testContext(t)
+		run := func(c parley.Command) {
+			if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil {
+				t.Errorf("%T: %+v, %v", c, r, err)
+			}
 		}
-	}
-	run(parley.CreateUser{Name: "ann"})
-	run(parley.CreateUser{Name: "bob"})
-	cl.nodes[0].login = func(ctx context.Context, c parley.Credentials) (parley.Service, parley.Identity, error) {
-		svc, id, err := g.Login(ctx, c)
-		return losing{svc, func() { run(parley.DeleteUser{Name: "ann"}); cl.lead(1) }}, id, err
-	}
-	c := open(t, Config{Servers: cl.addrs(), Credentials: Static(parley.Credentials{User: "ann"})})
-	r, err := c.Session().Do(ctx, parley.Send{From: "ann", To: "bob", Body: "x"})
-	if parley.CodeOf(err) != parley.CodeOutcomeUnknown {
-		t.Errorf("%+v, %v, want outcome unknown", r, err)
-	}
-	if r, err := cl.fake.Get(ctx, parley.Inbox{User: "bob"}); err != nil || len(r.Messages) != 1 {
-		t.Errorf("bob has %+v, %v", r.Messages, err)
-	}
+		run(parley.CreateUser{Name: "ann"})
+		run(parley.CreateUser{Name: "bob"})
+		cl.nodes[0].login = func(ctx context.Context, c parley.Credentials) (parley.Service, parley.Identity, error) {
+			svc, id, err := g.Login(ctx, c)
+			return losing{svc, func() { run(parley.DeleteUser{Name: "ann"}); cl.lead(1) }}, id, err
+		}
+		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dial, Credentials: Static(parley.Credentials{User: "ann"})})
+		r, err := c.Session().Do(ctx, parley.Send{From: "ann", To: "bob", Body: "x"})
+		if parley.CodeOf(err) != parley.CodeOutcomeUnknown {
+			t.Errorf("%+v, %v, want outcome unknown", r, err)
+		}
+		if r, err := cl.fake.Get(ctx, parley.Inbox{User: "bob"}); err != nil || len(r.Messages) != 1 {
+			t.Errorf("bob has %+v, %v", r.Messages, err)
+		}
+	})
 }
 
 // TestTicket: the client logs in with the ticket after it has lost the connection, renews the
 // ticket, and falls back to the password.
 func TestTicket(t *testing.T) {
-	cl := newCluster(t, 2)
-	g := cl.guarded()
-	logins := make(chan parley.Credentials, 10)
-	for _, n := range cl.nodes {
-		n.login = func(ctx context.Context, c parley.Credentials) (parley.Service, parley.Identity, error) {
-			logins <- c
-			return g.Login(ctx, c)
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 2)
+		g := cl.guarded()
+		logins := make(chan parley.Credentials, 10)
+		for _, n := range cl.nodes {
+			n.login = func(ctx context.Context, c parley.Credentials) (parley.Service, parley.Identity, error) {
+				logins <- c
+				return g.Login(ctx, c)
+			}
 		}
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
-	defer cancel()
-	run := func(c parley.Command) {
-		t.Helper()
-		if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
-			t.Fatalf("%T: %+v, %v", c, r, err)
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		run := func(c parley.Command) {
+			t.Helper()
+			if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
+				t.Fatalf("%T: %+v, %v", c, r, err)
+			}
 		}
-	}
-	run(parley.CreateUser{Name: "ann", Password: "ann's password"})
-	var password atomic.Value
-	password.Store(parley.Secret("ann's password"))
-	c := open(t, Config{Servers: cl.addrs(), Credentials: func(context.Context) (parley.Credentials, error) {
-		return parley.Credentials{User: "ann", Password: password.Load().(parley.Secret)}, nil
-	}})
-	next := func() parley.Credentials {
-		t.Helper()
-		select {
-		case c := <-logins:
-			return c
-		case <-ctx.Done():
-			t.Fatal("no login")
+		run(parley.CreateUser{Name: "ann", Password: "ann's password"})
+		var password atomic.Value
+		password.Store(parley.Secret("ann's password"))
+		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dial, Credentials: func(context.Context) (parley.Credentials, error) {
+			return parley.Credentials{User: "ann", Password: password.Load().(parley.Secret)}, nil
+		}})
+		next := func() parley.Credentials {
+			t.Helper()
+			select {
+			case c := <-logins:
+				return c
+			case <-ctx.Done():
+				t.Fatal("no login")
+			}
+			return parley.Credentials{}
 		}
-		return parley.Credentials{}
-	}
-	if got := next(); got.Password == "" {
-		t.Errorf("the first login has no password")
-	}
-	if r, err := c.Get(ctx, parley.Inbox{User: "ann"}); err != nil || r.Code != parley.CodeOK {
-		t.Fatalf("%+v, %v", r, err)
-	}
-	c.mu.Lock()
-	c.renewAt = time.Now()
-	c.mu.Unlock()
-	c.notifyManager()
-	if got := next(); got.Password == "" {
-		t.Errorf("the ticket is not renewed: %+v", got)
-	}
-	eventually(t, "the answer with the new ticket", func() bool {
+		if got := next(); got.Password == "" {
+			t.Errorf("the first login has no password")
+		}
+		if r, err := c.Get(ctx, parley.Inbox{User: "ann"}); err != nil || r.Code != parley.CodeOK {
+			t.Fatalf("%+v, %v", r, err)
+		}
 		c.mu.Lock()
-		defer c.mu.Unlock()
-		return time.Until(c.renewAt) > 2*time.Minute // less until then
+		c.renewAt = time.Now()
+		c.mu.Unlock()
+		c.notifyManager()
+		if got := next(); got.Password == "" {
+			t.Errorf("the ticket is not renewed: %+v", got)
+		}
+		eventually(t, "the answer with the new ticket", func() bool {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return time.Until(c.renewAt) > 2*time.Minute // less until then
+		})
+		cl.lead(1)
+		cl.nodes[0].kill()
+		if got := next(); got.Token == "" || got.Password != "" {
+			t.Errorf("the next login has no ticket: %+v", got)
+		}
+		run(parley.SetPassword{User: "ann", New: "another password"})
+		password.Store(parley.Secret("another password"))
+		cl.nodes[1].kill()
+		cl.nodes[1].restart()
+		if got := next(); got.Token == "" {
+			t.Errorf("the last login has no ticket: %+v", got)
+		}
+		if got := next(); got.Password == "" {
+			t.Errorf("the ticket was refused, but the client does not use the password")
+		}
+		if r, err := c.Get(ctx, parley.Inbox{User: "ann"}); err != nil || r.Code != parley.CodeOK {
+			t.Errorf("%+v, %v", r, err)
+		}
 	})
-	for len(logins) > 0 {
-		<-logins // a slow machine may need more than one to renew the ticket
-	}
-	cl.lead(1)
-	cl.nodes[0].kill()
-	if got := next(); got.Token == "" || got.Password != "" {
-		t.Errorf("the next login has no ticket: %+v", got)
-	}
-	run(parley.SetPassword{User: "ann", New: "another password"})
-	password.Store(parley.Secret("another password"))
-	cl.nodes[1].kill()
-	cl.nodes[1].restart()
-	if got := next(); got.Token == "" {
-		t.Errorf("the last login has no ticket: %+v", got)
-	}
-	if got := next(); got.Password == "" {
-		t.Errorf("the ticket was refused, but the client does not use the password")
-	}
-	if r, err := c.Get(ctx, parley.Inbox{User: "ann"}); err != nil || r.Code != parley.CodeOK {
-		t.Errorf("%+v, %v", r, err)
-	}
 }
 
 // TestOneUser: a session belongs to one login, so a client must not change its user.
 func TestOneUser(t *testing.T) {
-	cl := newCluster(t, 2)
-	g := cl.guarded()
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
-	defer cancel()
-	for _, name := range []string{"ann", "bob"} {
-		if _, err := parley.Do(ctx, g.Admin(), parley.Request{Command: parley.CreateUser{Name: name, Password: "a password"}}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 2)
+		g := cl.guarded()
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		for _, name := range []string{"ann", "bob"} {
+			if _, err := parley.Do(ctx, g.Admin(), parley.Request{Command: parley.CreateUser{Name: name, Password: "a password"}}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	var user atomic.Value
-	user.Store("ann")
-	c := open(t, Config{Servers: cl.addrs(), Credentials: func(context.Context) (parley.Credentials, error) {
-		return parley.Credentials{User: user.Load().(string), Password: "a password"}, nil
-	}})
-	if r, err := c.Get(ctx, parley.Inbox{User: "ann"}); err != nil || r.Code != parley.CodeOK {
-		t.Fatalf("%+v, %v", r, err)
-	}
-	user.Store("bob")
-	cl.lead(1)
-	cl.nodes[0].kill()
-	for {
-		r, err := c.Get(ctx, parley.Inbox{User: "bob"})
-		if err != nil {
-			t.Fatal(err)
+		var user atomic.Value
+		user.Store("ann")
+		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dial, Credentials: func(context.Context) (parley.Credentials, error) {
+			return parley.Credentials{User: user.Load().(string), Password: "a password"}, nil
+		}})
+		if r, err := c.Get(ctx, parley.Inbox{User: "ann"}); err != nil || r.Code != parley.CodeOK {
+			t.Fatalf("%+v, %v", r, err)
 		}
-		if r.Code == parley.CodeUnauthenticated && strings.Contains(r.Detail, "logged in as ann before") {
-			return
+		user.Store("bob")
+		cl.lead(1)
+		cl.nodes[0].kill()
+		for {
+			r, err := c.Get(ctx, parley.Inbox{User: "bob"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if r.Code == parley.CodeUnauthenticated && strings.Contains(r.Detail, "logged in as ann before") {
+				return
+			}
+			if r.Code == parley.CodeOK {
+				t.Fatal("the client is bob now")
+			}
 		}
-		if r.Code == parley.CodeOK {
-			t.Fatal("the client is bob now")
-		}
-	}
+	})
 }
 
 // TestRedirectDuringLogin: the leader changes again while the client logs in on the next one.
 func TestRedirectDuringLogin(t *testing.T) {
 	cl := newCluster(t, 3)
 	g := cl.guarded()
+	cl.fake.SetNodes(cl.nodeList())
 	who := parley.Credentials{User: "ann", Password: "ann's password"}
 	if _, err := parley.Do(t.Context(), g.Admin(), parley.Request{Command: parley.CreateUser{Name: who.User, Password: who.Password}}); err != nil {
 		t.Fatal(err)
@@ -258,7 +265,7 @@ func TestRedirectDuringLogin(t *testing.T) {
 		redirect.Do(func() { cl.lead(2) })
 		return g.Login(ctx, c)
 	}
-	c := open(t, Config{Servers: cl.addrs(), Credentials: Static(who)})
+	c := open(t, Config{Servers: cl.addrs(0), Credentials: Static(who)}) // if the first login is slow, it would try the others
 	onNode(t, c, "n1")
 	cl.lead(1)
 	onNode(t, c, "n3")
