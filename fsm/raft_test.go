@@ -30,11 +30,14 @@ func newServer(t *testing.T, id string) *server {
 	return s
 }
 
+// calm is so long that a busy machine does not cost an election.
+const calm = 5 * time.Second
+
 func (s *server) config() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = s.id
 	c.Logger = hclog.NewNullLogger()
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = 500*time.Millisecond, 500*time.Millisecond, 500*time.Millisecond
+	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = calm, calm, calm
 	c.CommitTimeout = 5 * time.Millisecond
 	c.NoSnapshotRestoreOnStart = true
 	c.SnapshotInterval, c.SnapshotThreshold, c.TrailingLogs = time.Hour, 1<<30, 0
@@ -78,6 +81,14 @@ func connect(servers ...*server) {
 	}
 }
 
+// campaign makes a connected server a candidate, so that the test waits for no heartbeat timeout.
+func (s *server) campaign() {
+	req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+	if err := s.trans.TimeoutNow(s.id, s.trans.LocalAddr(), req, new(raft.TimeoutNowResponse)); err != nil {
+		s.t.Log(err) // the timeout still comes
+	}
+}
+
 var eventually = wait.Until
 
 func leaderOf(t *testing.T, servers ...*server) (leader *server) {
@@ -105,7 +116,7 @@ func (s *server) cmd(c parley.Command) parley.Result {
 	s.t.Helper()
 	var b Batch
 	b.Add(parley.Request{Command: c})
-	f := s.raft.Apply(b.Encode(epoch), 5*time.Second)
+	f := s.raft.Apply(b.Encode(epoch), wait.Timeout)
 	s.must(f)
 	r, ok := f.Response().([]parley.Result)
 	if !ok {
@@ -139,6 +150,7 @@ func cluster(t *testing.T) []*server {
 	}
 	connect(s...)
 	s[0].must(s[0].raft.BootstrapCluster(conf))
+	s[0].campaign()
 	l := leaderOf(t, s...)
 	l.cmd(parley.CreateUser{Name: "bob"})
 	l.cmd(parley.Send{From: "ann", To: "bob", Body: "before"})
@@ -229,6 +241,7 @@ func TestRaftRestart(t *testing.T) {
 				t.Errorf("%s: %d servers in the configuration", x.id, n)
 			}
 		}
+		s[round].campaign()
 		l = leaderOf(t, s...)
 		l.cmd(parley.Send{From: "ann", To: "bob", Body: "again"})
 		same(t, l, s[0], s[1], s[2])
