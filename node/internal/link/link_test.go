@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
@@ -24,10 +25,13 @@ type pair struct {
 	ia, ib *raft.InmemTransport
 }
 
-func newPair(t *testing.T, serve func(raft.RPC)) *pair {
+func newPair(t *testing.T, serve func(raft.RPC)) *pair { return newPairWithin(t, wait.Timeout, serve) }
+
+// newPairWithin is newPair with a timeout for answers.
+func newPairWithin(t *testing.T, timeout time.Duration, serve func(raft.RPC)) *pair {
 	p := &pair{}
-	_, p.ia = raft.NewInmemTransportWithTimeout("a", time.Second)
-	_, p.ib = raft.NewInmemTransportWithTimeout("b", time.Second)
+	_, p.ia = raft.NewInmemTransportWithTimeout("a", timeout)
+	_, p.ib = raft.NewInmemTransportWithTimeout("b", timeout)
 	p.ia.Connect("b", p.ib)
 	p.ib.Connect("a", p.ia)
 	var err error
@@ -152,7 +156,7 @@ func TestDamagedEntryIsRefused(t *testing.T) {
 		arrived <- len(rpc.Command.(*raft.AppendEntriesRequest).Entries)
 		ok(rpc)
 	})
-	s, err := store.Open(store.Config{Path: filepath.Join(t.TempDir(), "raft.db"), Fresh: true, Timeout: time.Second})
+	s, err := store.Open(store.Config{Path: filepath.Join(t.TempDir(), "raft.db"), Fresh: true, Timeout: wait.Timeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -272,7 +276,7 @@ func TestNewerThanItsLeader(t *testing.T) {
 func TestAnswerTooLate(t *testing.T) {
 	t.Parallel()
 	var came atomic.Int64
-	p := newPair(t, func(rpc raft.RPC) {
+	p := newPairWithin(t, time.Second, func(rpc raft.RPC) {
 		if came.Add(1) > 1 {
 			ok(rpc)
 		}
@@ -376,8 +380,8 @@ func TestCommitIndexIsBounded(t *testing.T) {
 func TestRefusalIsTold(t *testing.T) {
 	told := make(chan struct{}, 8)
 	grant := true
-	_, ia := raft.NewInmemTransportWithTimeout("a", time.Second)
-	_, ib := raft.NewInmemTransportWithTimeout("b", time.Second)
+	_, ia := raft.NewInmemTransportWithTimeout("a", wait.Timeout)
+	_, ib := raft.NewInmemTransportWithTimeout("b", wait.Timeout)
 	ia.Connect("b", ib)
 	a, err := New(config(ia, "server-a"))
 	if err != nil {

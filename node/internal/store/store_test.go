@@ -26,7 +26,7 @@ func open(t *testing.T, path string, fresh bool) *Store {
 }
 
 func config(path string, fresh bool, fatal func(error)) Config {
-	return Config{Path: path, Fresh: fresh, Timeout: 5 * time.Second, Fatal: fatal, StageBytes: 2 * testSegment}
+	return Config{Path: path, Fresh: fresh, Timeout: wait.Timeout, Fatal: fatal, StageBytes: 2 * testSegment}
 }
 
 // testSegment is the size of a segment of the staging file in tests.
