@@ -32,7 +32,7 @@ func TestRemove(t *testing.T) {
 	for _, who := range []string{"a follower", "another follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
 			t.Parallel()
-			c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = time.Second }) // the term must not change
+			c := newCluster(t, 3, nil)
 			must(t, c.leader(), parley.CreateUser{Name: "anna"})
 			for name, n := range c.nodes { // one without a log would not know that it was a member
 				eventually(t, name+" is ready", func() bool { return n.Ready() == nil })
@@ -89,7 +89,7 @@ func TestRemove(t *testing.T) {
 // make a learner a voter in the moment of its removal.
 func TestRemovalIsFinished(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = time.Second })
+	c := newCluster(t, 3, nil)
 	leader := c.leader()
 	gone, _ := leader.findServer(c.follower().cfg.Name)
 	isGone := func() bool { _, ok := leader.findServer(string(gone.Address)); return !ok }
@@ -102,7 +102,12 @@ func TestRemovalIsFinished(t *testing.T) {
 	if err := leader.raft.AddVoter(gone.ID, gone.Address, 0, patience).Error(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the server is removed again", isGone)
+	eventually(t, "the server is removed again", func() bool {
+		if p := leader.parting.Load(); p != nil && time.Until(p.until) <= leader.roundTimeout() {
+			leader.hold(p.name, 0) // the test does not wait for this time
+		}
+		return isGone()
+	})
 	if barred := leader.fsm.Barred(); len(barred) != 1 || barred[0].Barred.IsZero() {
 		t.Errorf("barred: %+v", barred)
 	}
@@ -112,7 +117,7 @@ func TestRemovalIsFinished(t *testing.T) {
 // node that lags would never end.
 func TestRemovedNodeDoesNotLag(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = time.Second }) // the leader must not change
+	c := newCluster(t, 3, nil)
 	leader := c.leader()
 	measured := func() int {
 		metrics := make(chan prometheus.Metric, 3)

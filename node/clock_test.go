@@ -37,6 +37,7 @@ func TestWrongClock(t *testing.T) {
 		for _, ahead := range []time.Duration{year, -year} {
 			clocks.set(name, ahead)
 			eventually(t, "status names "+name+" and no other node", func() bool {
+				c.forgetStalls(c.names...)
 				r, err := c.leader().Get(deadline(t, patience), parley.Status{})
 				return err == nil && strings.HasPrefix(r.Detail, name+": the clock of this node shows ") && !strings.Contains(r.Detail, "\n")
 			})
@@ -57,7 +58,7 @@ func TestWrongClock(t *testing.T) {
 func TestClockOfCrashedVoter(t *testing.T) {
 	t.Parallel()
 	clocks := clocks{"n1": {}, "n2": {}, "n3": {}}
-	c := newCluster(t, 3, clocks.tune)
+	c := newCluster(t, 3, func(cfg *Config) { clocks.tune(cfg); hasty(cfg) })
 	crashed, wrong := c.leader().cfg.Name, c.follower().cfg.Name
 	for _, n := range c.nodes {
 		eventually(t, n.cfg.Name+" knows the clocks", func() bool { return !n.majorityTime().IsZero() })

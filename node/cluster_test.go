@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
@@ -25,6 +27,12 @@ type cluster struct {
 }
 
 const patience = wait.Timeout
+
+// calm is the heartbeat timeout in tests. With the default, a short wait for a processor costs an election.
+const calm = 5 * time.Second
+
+// hasty is for tests that wait for a heartbeat timeout. In them, another node may lead at any time.
+func hasty(cfg *Config) { cfg.HeartbeatTimeout = DefaultHeartbeatTimeout }
 
 func TestMain(m *testing.M) {
 	wait.Overlap()
@@ -46,7 +54,7 @@ func newCluster(t testing.TB, size int, tune func(*Config)) *cluster {
 func (c *cluster) config(name string) Config {
 	cfg := Config{
 		Name: name, Dir: filepath.Join(c.dir, name), Members: c.names, Network: c.f.port(name),
-		ClientAddr: name + ":3000", PeerAddr: name + ":7000",
+		ClientAddr: name + ":3000", PeerAddr: name + ":7000", HeartbeatTimeout: calm,
 	}
 	if os.Getenv("PARLEY_TEST_LOG") != "" {
 		cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", name)
@@ -67,9 +75,24 @@ func (c *cluster) start(name string, tune ...func(*Config)) *Node {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	n.flushes.leave(time.Now().Add(time.Hour)) // otherwise one stall of a busy disk would change the leader
 	c.nodes[name] = n
 	c.f.setNode(name, n)
 	return n
+}
+
+// startAlone starts the only voter of a cluster, and returns when it leads. It waits for no heartbeat timeout.
+func (c *cluster) startAlone(name string) *Node {
+	c.t.Helper()
+	c.start(name).campaign()
+	return c.leader(name)
+}
+
+// forgetStalls ends the warnings about slow disks that a busy machine has caused.
+func (c *cluster) forgetStalls(names ...string) {
+	for _, name := range names {
+		c.nodes[name].flushes.set(0, 0)
+	}
 }
 
 // stop ends a member in an orderly way.
@@ -95,6 +118,12 @@ func (c *cluster) kill(name string) {
 	delete(c.nodes, name)
 	c.f.setNode(name, nil)
 	n.link.Refuse()
+	// A leader waits for its pending entries until its lease ends. As a candidate, it gives them up.
+	defer time.AfterFunc(DefaultHeartbeatTimeout, func() {
+		if n.raft.State() == raft.Leader {
+			n.link.Inject(campaignNow(), nil)
+		}
+	}).Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	if err := n.stop(ctx); err != nil {

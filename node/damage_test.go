@@ -114,9 +114,9 @@ func remove(t *testing.T, path string) {
 // leading.
 func TestFailingDisk(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	c := newCluster(t, 3, hasty)
+	must(t, c.leader(), parley.CreateUser{Name: "anna"})
 	leader := c.leader()
-	must(t, leader, parley.CreateUser{Name: "anna"})
 	if err := leader.store.Close(); err != nil { // every operation fails from now on
 		t.Fatal(err)
 	}

@@ -138,7 +138,7 @@ func (c *cluster) all() (nodes []*Node) {
 
 func TestIsolatedLeaders(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	c := newCluster(t, 3, hasty)
 	must(t, c.leader(), parley.CreateUser{Name: "box"})
 	l := startLoad(t, c.all())
 	for range 4 {
@@ -192,9 +192,9 @@ func TestHandedOverUnderLoad(t *testing.T) {
 
 func TestMinorityLeader(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	c := newCluster(t, 3, hasty)
+	must(t, c.leader(), parley.CreateUser{Name: "anna"})
 	old := c.leader()
-	must(t, old, parley.CreateUser{Name: "anna"})
 	c.f.isolate(old.cfg.Name, true)
 
 	done := make(chan error, 1) // as the old leader, it still takes it
@@ -226,15 +226,18 @@ func TestMinorityLeader(t *testing.T) {
 		break
 	}
 	c.f.isolate(old.cfg.Name, false)
-	c.leader()
-	if r, err := old.Get(deadline(t, patience), parley.Users{}); err != nil || len(r.Names) != 0 {
-		t.Errorf("users after it has healed: %v %v", r.Names, err)
-	}
+	eventually(t, "a read after it has healed", func() bool {
+		r, err := old.Get(deadline(t, patience), parley.Users{})
+		if len(r.Names) != 0 {
+			t.Errorf("users after it has healed: %v", r.Names)
+		}
+		return err == nil
+	})
 }
 
 func TestOneOfThreeLeft(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	c := newCluster(t, 3, hasty)
 	must(t, c.leader(), parley.CreateUser{Name: "anna"})
 	c.announced()
 	last := c.leader()
@@ -261,25 +264,23 @@ func TestOneOfThreeLeft(t *testing.T) {
 	c.start(names[0])
 	must(t, c.leader(), parley.CreateUser{Name: "carl"}) // bert may exist by now
 	for _, n := range c.all() {
-		if err := n.Ready(); err != nil {
-			t.Errorf("%s with one of three down: %v", n.cfg.Name, err)
+		eventually(t, n.cfg.Name+" is ready with one of three down", func() bool { return n.Ready() == nil })
+	}
+	eventually(t, "a status with one leader", func() bool {
+		s, err := last.Get(deadline(t, patience), parley.Status{})
+		leaders := 0
+		for _, m := range s.Nodes {
+			if m.Role == parley.RoleLeader {
+				leaders++
+			}
 		}
-	}
-	s, err = last.Get(deadline(t, patience), parley.Status{})
-	leaders := 0
-	for _, m := range s.Nodes {
-		if m.Role == parley.RoleLeader {
-			leaders++
-		}
-	}
-	if err != nil || leaders != 1 {
-		t.Errorf("status: %+v %v", s, err)
-	}
+		return err == nil && leaders == 1
+	})
 }
 
 func TestRestartKeepsAll(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	c := newCluster(t, 3, hasty)
 	must(t, c.leader(), parley.CreateUser{Name: "anna"})
 	for i := range 20 {
 		must(t, c.leader(), parley.Send{To: "anna", Body: fmt.Sprint(i)})

@@ -29,32 +29,37 @@ func TestSlowDisk(t *testing.T) {
 	}
 }
 
+func (f *flushes) set(average, lost time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.average, f.lost = average, lost
+}
+
 // TestLeaderLeavesSlowDisk: leadership goes to each node with a faster disk once, and not back.
 func TestLeaderLeavesSlowDisk(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.leader()
 	c.announced()
-	set := func(n *Node, average, lost time.Duration) {
-		n.flushes.mu.Lock()
-		defer n.flushes.mu.Unlock()
-		n.flushes.average, n.flushes.lost = average, lost
+	for _, n := range c.nodes {
+		n.flushes.set(time.Millisecond, 0)
+		n.flushes.leave(time.Time{}) // it may leave, unlike in other tests
 	}
 	led := make(map[*Node]bool)
 	for range 2 {
 		old := c.leader()
 		led[old] = true
 		eventually(t, "another leader", func() bool {
-			set(old, 4*time.Second, slowLoss)
+			old.flushes.set(4*time.Second, slowLoss)
 			return c.leader() != old
 		})
-		set(old, time.Millisecond, 0) // with less to do, its disk is fast
+		old.flushes.set(time.Millisecond, 0) // with less to do, its disk is fast
 		if now := c.leader(); led[now] {
 			t.Fatalf("%s leads again", now.cfg.Name)
 		}
 	}
 	last := c.leader()
-	set(last, 4*time.Second, slowLoss)
+	last.flushes.set(4*time.Second, slowLoss)
 	last.leaveSlowDisk(t.Context())
 	if now := c.leader(); now != last {
 		t.Errorf("%s leads, although its disk was as slow as that of %s", now.cfg.Name, last.cfg.Name)

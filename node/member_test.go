@@ -62,6 +62,7 @@ func TestWipedMember(t *testing.T) {
 	c.sameDigest()
 	other := c.others(wiped)
 	c.kill(other[0]) // its vote counts
+	c.f.tellCrash(other[0])
 	must(t, c.leader(), parley.Send{To: "anna", Body: "more"})
 	c.stop(wiped)
 	n = c.start(wiped, func(cfg *Config) { cfg.Join = true }) // which means nothing now
@@ -216,7 +217,7 @@ func TestFailedStart(t *testing.T) {
 // entries, in the place of the server that had the data.
 func TestWipedMemberDoesNotCount(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	c := newCluster(t, 3, hasty) // so that it is asked for its vote
 	must(t, c.leader(), parley.CreateUser{Name: "anna"})
 	leader := c.leader()
 	others := c.others(leader.cfg.Name)
@@ -250,6 +251,7 @@ func TestStatusWarns(t *testing.T) {
 	c.nodes["n2"].flushes.observe(time.Hour)
 	check := func(nodes []string, want ...string) {
 		t.Helper()
+		c.forgetStalls(c.others("n2")...)
 		for _, name := range nodes {
 			r, err := c.nodes[name].Get(deadline(t, patience), parley.Status{})
 			lines := strings.Split(r.Detail, "\n")

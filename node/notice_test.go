@@ -28,7 +28,7 @@ func TestFollowersLearnOfCommits(t *testing.T) {
 // left alone.
 func TestNoticesAreChecked(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = time.Second }) // the leader must not change
+	c := newCluster(t, 3, nil)
 	leader, follower := c.leader(), c.follower()
 	must(t, leader, parley.CreateUser{Name: "anna"})
 	term, index := follower.raft.CurrentTerm(), leader.fsm.Applied()

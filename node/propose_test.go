@@ -128,7 +128,6 @@ func TestSnapshotInstall(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.BatchCommands, cfg.SnapshotInterval, cfg.TrailingLogs = 1, 100*time.Millisecond, 100
-		cfg.HeartbeatTimeout = time.Second // the leader must not change, however busy the machine is
 	})
 	leader := c.leader()
 	must(t, leader, parley.CreateUser{Name: "box"})

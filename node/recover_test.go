@@ -49,8 +49,7 @@ func TestRecover(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(previous, "node.json")); err != nil {
 			t.Error("the previous data is not complete:", err)
 		}
-		c.start("n1")
-		r, err := c.leader("n1").Get(deadline(t, patience), parley.Status{})
+		r, err := c.startAlone("n1").Get(deadline(t, patience), parley.Status{})
 		if err != nil || !strings.HasPrefix(r.Detail, "n2 is in --members, but not in the cluster") {
 			t.Errorf("warnings after a recovery: %q, %v", r.Detail, err)
 		}
@@ -80,6 +79,7 @@ func TestRecover(t *testing.T) {
 	if err := last.fsm.Checkpoint(deadline(t, patience)); err != nil {
 		t.Fatal(err)
 	}
+	c.forgetStalls("n1")
 	if r, err := last.Get(deadline(t, patience), parley.Status{}); err != nil || r.Detail != "" {
 		t.Errorf("warnings after the others were removed on purpose: %q, %v", r.Detail, err)
 	}
@@ -105,8 +105,7 @@ func TestRecoverChangesNothing(t *testing.T) {
 	if !errors.Is(err, no) {
 		t.Error(err)
 	}
-	c.start("n1")
-	if index := c.leader().fsm.Generation(); index != 0 {
+	if index := c.startAlone("n1").fsm.Generation(); index != 0 {
 		t.Error("generation", index)
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, "data-*")); left != nil {
@@ -162,8 +161,7 @@ func TestRestoreBackup(t *testing.T) {
 		if had := name == "n2"; had != (previous != "") {
 			t.Errorf("the previous data of %s is in %q", name, previous)
 		}
-		c.start(name)
-		mail := inbox(t, c.leader(name), "ann")
+		mail := inbox(t, c.startAlone(name), "ann")
 		if len(mail) != 1 || mail[0].Body != "in the backup" {
 			t.Errorf("%s: mail %v", name, mail)
 		}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -16,7 +15,7 @@ import (
 // member has acknowledged.
 func TestLateSnapshot(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = time.Second }) // the leader must not change
+	c := newCluster(t, 3, nil)
 	leader := c.leader()
 	must(t, leader, parley.CreateUser{Name: "box"})
 	if err := leader.fsm.Checkpoint(deadline(t, patience)); err != nil {
@@ -87,6 +86,7 @@ func TestTruncateAtStart(t *testing.T) {
 	if first, err := n.store.Log().FirstIndex(); err != nil || first < 40 {
 		t.Errorf("the log begins at %d: %v", first, err)
 	}
+	n.campaign()
 	if r, err := c.leader().Get(deadline(t, patience), parley.Users{}); err != nil || len(r.Names) != 50 {
 		t.Errorf("%d users: %v", len(r.Names), err)
 	}

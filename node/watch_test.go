@@ -36,7 +36,7 @@ func reader(ctx context.Context, t *testing.T, n *Node, user string, got chan<- 
 
 func TestWatchAcrossLeaders(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	c := newCluster(t, 3, hasty)
 	must(t, c.leader(), parley.CreateUser{Name: "box"})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -172,7 +172,7 @@ func TestWatchFromStart(t *testing.T) {
 // TestMissingLeader: a node that is cut off says so after some seconds, and again, until it is back.
 func TestMissingLeader(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, nil)
+	c := newCluster(t, 3, hasty)
 	cut := c.leader()
 	c.announced()
 	missing := func(want time.Duration) {
