@@ -51,8 +51,11 @@ func testHistory(t *testing.T, browser context.Context, c *local.Cluster) {
 		t.Errorf("the first message of %d was visible after %.0f ms, %v", n, shown, err)
 	}
 	t.Logf("the first message of %d was visible after %.0f ms", n, shown)
+	p.until(`document.querySelectorAll('#log .msg').length >= 100`) // fewer are a preview, which the page replaces
+	scrolling, cancel := context.WithTimeout(p.tab, patience)
+	defer cancel()
 	for range 2 {
-		moved, err := chromedp.Run(p.tab, chromedp.Evaluate[float64](scrollBack, chromedp.EvalAwaitPromise))
+		moved, err := chromedp.Run(scrolling, chromedp.Evaluate[float64](scrollBack, chromedp.EvalAwaitPromise))
 		if err != nil || moved > 2 {
 			t.Errorf("older messages have moved the text by %.0f px, %v", moved, err)
 		}
