@@ -164,10 +164,10 @@ func (b *balancer) call(method, request string, header ...string) *http.Response
 // TestBalancer runs the settings for HAProxy and nginx in docs/operations.md.
 func TestBalancer(t *testing.T) {
 	t.Parallel()
-	cfg := local.Config{Binary: program, Dir: t.TempDir(), IRC: true, Args: []string{
+	cfg := local.Config{Binary: program, Dir: t.TempDir(), IRC: true, Args: append(calm(),
 		"--client-plaintext=false", "--trusted-proxies", "127.0.0.1/32", "--web-origin", "https://chat.example.org",
 		"--idle-timeout", (90 * time.Second / faster).String(),
-	}}
+	)}
 	runBy(&cfg, os.Args[0])
 	c, err := local.Run(t.Context(), cfg)
 	if err != nil {
