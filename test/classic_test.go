@@ -83,7 +83,7 @@ func (c *classicClient) expect(want string) {
 // The exercise's conversation, against every node and mixed among them.
 func TestClassicConversation(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
+	c := startCluster(t, 3, patient()...)
 	for i := range 4 {
 		at := func(k int) *local.Node { // all on node i, or, the fourth time, each on another
 			if i < 3 {
@@ -145,7 +145,7 @@ func TestClassicReadElsewhere(t *testing.T) {
 // when the leader is killed: its next send is answered ok, and mail arrives.
 func TestClassicSurvivesLeaderKill(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
+	c := startCluster(t, 3, patient()...)
 	dialClassic(t, c.Nodes()[0]).ask("ok", "create", "ann")
 	dialClassic(t, c.Nodes()[0]).ask("ok", "create", "bob")
 	for round := range 3 {

@@ -62,6 +62,9 @@ const patience = wait.Timeout
 // calm are flags for nodes on a busy machine. With the default, a short wait for a processor costs an election.
 func calm() []string { return []string{"--heartbeat-timeout", "3s"} }
 
+// patient are flags for tests whose clients do not try again. A second election takes longer than the default.
+func patient() []string { return []string{"--command-timeout", patience.String()} }
+
 // startCluster starts a cluster that is stopped when the test ends.
 func startCluster(t *testing.T, nodes int, args ...string) *local.Cluster {
 	t.Helper()

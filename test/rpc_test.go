@@ -151,7 +151,7 @@ func (c *legacyClient) want(line, message string) {
 func TestPythonLegacy(t *testing.T) {
 	t.Parallel()
 	p := newPython(t)
-	c := startCluster(t, 3)
+	c := startCluster(t, 3, patient()...)
 	for i, n := range c.Nodes() {
 		t.Run(n.Name, func(t *testing.T) {
 			p := &python{t, p.python, p.stubs}
@@ -185,7 +185,7 @@ func TestPythonLegacy(t *testing.T) {
 func TestPythonLegacySurvivesLeaderKill(t *testing.T) {
 	t.Parallel()
 	p := newPython(t)
-	c := startCluster(t, 3)
+	c := startCluster(t, 3, patient()...)
 	p.legacy(c.Nodes()[0]).ask("create bob")
 	for round := range 2 {
 		l := leader(t, c)
@@ -269,7 +269,7 @@ func TestGoExample(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", example, "../examples/go").CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}
-	c := startCluster(t, 3)
+	c := startCluster(t, 3, patient()...)
 	for _, n := range c.Nodes() {
 		out, err := exec.CommandContext(t.Context(), example, "-server", n.Client, "-user", "ann").CombinedOutput()
 		want := "1 from example: hello\ncreate ann-2 → User ann-2 created\nconnect ann-2 → Connection successful for user ann-2\n" +
