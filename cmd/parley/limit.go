@@ -54,7 +54,8 @@ func (r *remote) limit(ctx context.Context, c *client.Client) (context.Context, 
 			case since.IsZero():
 				since = time.Now()
 			}
-			if h.text != "" && (h.certain || time.Since(since) >= refusedTime) {
+			// A shorter timeout comes first, also if this process has stood still until both times are over.
+			if h.text != "" && (h.certain || r.timeout > refusedTime && time.Since(since) >= refusedTime) {
 				cancel(h.add(err))
 				return
 			}
