@@ -164,7 +164,7 @@ func (b *balancer) call(method, request string, header ...string) *http.Response
 // TestBalancer runs the settings for HAProxy and nginx in docs/operations.md.
 func TestBalancer(t *testing.T) {
 	t.Parallel()
-	cfg := local.Config{Binary: program, Dir: t.TempDir(), IRC: true, Args: append(calm(),
+	cfg := local.Config{Binary: program, Dir: t.TempDir(), IRC: true, Args: append(append(calm(), patient()...),
 		"--client-plaintext=false", "--trusted-proxies", "127.0.0.1/32", "--web-origin", "https://chat.example.org",
 		"--idle-timeout", (90 * time.Second / faster).String(),
 	)}
@@ -199,9 +199,16 @@ func TestBalancer(t *testing.T) {
 // checkAddresses: the nodes know at which address a client is.
 func (b *balancer) checkAddresses(c *local.Cluster, name string) {
 	b.Helper()
-	if r := b.call("ListUsers", "{}", "Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(name+"-web:wrong"))); r.StatusCode != http.StatusUnauthorized {
-		b.Errorf("a wrong password in a browser: %s", r.Status)
-	}
+	eventually(b.T, func() error { // on a busy machine, a password takes longer than the balancer waits here
+		r := b.call("ListUsers", "{}", "Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(name+"-web:wrong")))
+		if r.StatusCode == http.StatusGatewayTimeout {
+			return errors.New(r.Status)
+		}
+		if r.StatusCode != http.StatusUnauthorized {
+			b.Errorf("a wrong password in a browser: %s", r.Status)
+		}
+		return nil
+	})
 	b.classic().ask("notok", "connect", name+"-classic", "wrong")
 	nc, err := b.dial(b.Context(), "tcp", b.irc)
 	if err != nil {

@@ -52,7 +52,7 @@ func (s fileSite) do(path, body string, header ...string) (answer *http.Response
 		}
 		defer answer.Body.Close()
 		b, err := io.ReadAll(answer.Body)
-		if text = string(b); answer.StatusCode == http.StatusServiceUnavailable {
+		if text = string(b); answer.StatusCode == http.StatusServiceUnavailable || answer.StatusCode == http.StatusGatewayTimeout {
 			return fmt.Errorf("%s: %s", path, b)
 		}
 		return err

@@ -27,6 +27,7 @@ func runNode(args []string) int {
 	f.StringVar(&s.PeerListen, "peer-listen", "", "")
 	f.StringVar(&s.OpsListen, "ops-listen", "", "")
 	f.StringVar(&s.IRCListen, "irc-listen", "", "")
+	f.DurationVar(&s.CommandTimeout, "command-timeout", s.CommandTimeout, "")
 	f.DurationVar(&s.IdleTimeout, "idle-timeout", 0, "")
 	f.Func("web-origin", "", func(origin string) error { s.WebOrigins = append(s.WebOrigins, origin); return nil })
 	f.Func("trusted-proxies", "", func(network string) error {
