@@ -32,7 +32,7 @@ func TestRemove(t *testing.T) {
 	for _, who := range []string{"a follower", "another follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
 			t.Parallel()
-			c := newCluster(t, 3, nil)
+			c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = 2 * time.Second }) // the read below waits for four
 			must(t, c.leader(), parley.CreateUser{Name: "anna"})
 			for name, n := range c.nodes { // one without a log would not know that it was a member
 				eventually(t, name+" is ready", func() bool { return n.Ready() == nil })

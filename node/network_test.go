@@ -36,7 +36,7 @@ func newFabric() *fabric {
 
 // port makes the network of a member that starts.
 func (f *fabric) port(name string) *port {
-	_, trans := raft.NewInmemTransportWithTimeout(raft.ServerAddress(name), calm) // a vote waits for the disk
+	_, trans := raft.NewInmemTransportWithTimeout(raft.ServerAddress(name), calm/2) // a vote waits for the disk
 	p := &port{f: f, name: name, trans: trans, crashed: make(chan string, 8)}
 	f.mu.Lock()
 	defer f.mu.Unlock()
