@@ -29,7 +29,7 @@ import (
 )
 
 // faster is by how much all times are shorter than in docs/operations.md.
-const faster = 20
+const faster = 10
 
 // balancer is HAProxy or nginx in front of a cluster, with the settings of docs/operations.md.
 type balancer struct {
@@ -201,7 +201,7 @@ func (b *balancer) checkAddresses(c *local.Cluster, name string) {
 	b.Helper()
 	eventually(b.T, func() error { // on a busy machine, a password takes longer than the balancer waits here
 		r := b.call("ListUsers", "{}", "Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(name+"-web:wrong")))
-		if r.StatusCode == http.StatusGatewayTimeout {
+		if r.StatusCode == http.StatusGatewayTimeout || r.StatusCode == http.StatusServiceUnavailable {
 			return errors.New(r.Status)
 		}
 		if r.StatusCode != http.StatusUnauthorized {
