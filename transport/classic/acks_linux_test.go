@@ -231,8 +231,9 @@ func (u unhurried) Get(ctx context.Context, q parley.Query) (parley.Result, erro
 // TestAckInsists: an acknowledgement that fails is tried again.
 func TestAckInsists(t *testing.T) {
 	t.Parallel()
-	var w *world
-	w = newWorld(t, classic.Config{CommandTimeout: 20 * time.Millisecond, Service: func(string) parley.Service { return unhurried{w.fake} }})
+	var fake atomic.Pointer[parleytest.Fake]
+	w := newWorld(t, classic.Config{CommandTimeout: 20 * time.Millisecond, Service: func(string) parley.Service { return unhurried{fake.Load()} }})
+	fake.Store(w.fake)
 	w.fill(3)
 	var refusals atomic.Int64
 	w.fake.OnStart(func(r parley.Request) parleytest.Fault {
