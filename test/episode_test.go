@@ -343,14 +343,20 @@ func (e *episode) different() string {
 		Index  uint64
 		Digest string
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	bodies, errs := make([]string, len(e.Nodes())), make([]error, len(e.Nodes()))
+	var asking sync.WaitGroup
+	for i, n := range e.Nodes() { // all at once, because throttled commands of attackers can still enter the log
+		asking.Go(func() { bodies[i], errs[i] = n.Get(ctx, "/digest") })
+	}
+	asking.Wait()
 	var first digest
 	for i, n := range e.Nodes() {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		body, err := n.Get(ctx, "/digest")
-		cancel()
 		var d digest
+		err := errs[i]
 		if err == nil {
-			err = json.Unmarshal([]byte(body), &d)
+			err = json.Unmarshal([]byte(bodies[i]), &d)
 		}
 		if err != nil {
 			return fmt.Sprintf("%s: %v", n.Name, err)
