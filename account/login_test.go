@@ -435,7 +435,27 @@ func TestManyLogins(t *testing.T) {
 
 // TestPlaces: what strangers do from a few addresses must leave places for users who log in.
 func TestPlaces(t *testing.T) {
-	places := func() *loginThrottle { return newLoginThrottle(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour}) }
+	at := func(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
+	// places returns a throttle in which no two keys of this test share a counter. That depends on its random seed.
+	places := func() *loginThrottle {
+		for {
+			f := newLoginThrottle(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
+			addresses, counters := []string{"", "10.0.1.1"}, make(map[uint64]bool)
+			for i := range 30 {
+				addresses = append(addresses, at(i))
+			}
+			users := []string{"", "ann", "bob"}
+			for _, address := range addresses {
+				for _, user := range users {
+					k := f.keys(parley.Credentials{User: user, Address: address})
+					counters[k.user], counters[k.address], counters[k.both] = true, true, true
+				}
+			}
+			if len(counters) == len(users)+len(addresses)+len(users)*len(addresses) {
+				return f
+			}
+		}
+	}
 	// fill takes places until there are none, and returns how many it got.
 	fill := func(f *loginThrottle, c parley.Credentials, known bool) (n int) {
 		for {
@@ -448,7 +468,6 @@ func TestPlaces(t *testing.T) {
 			n++
 		}
 	}
-	at := func(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
 	for name, attack := range map[string]func(f *loginThrottle) int{
 		"new users": func(f *loginThrottle) (n int) {
 			for i := range 30 {
