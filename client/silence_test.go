@@ -112,16 +112,20 @@ func TestDeadConnection(t *testing.T) {
 // The process of the leader hangs, and another node leads.
 func TestSilentLeader(t *testing.T) {
 	withCallers(t, func(t *testing.T, cl *cluster, c *Client, _ *atomic.Bool, calls bool) {
+		silent := c.current()
 		cl.nodes[0].gate.shut()
 		cl.lead(1)
+		if !calls { // only the pings can tell
+			time.Sleep(5 * time.Second)
+			synctest.Wait()
+			if c.current() == silent {
+				t.Error("not noticed in 5 s")
+			}
+		}
 		began := time.Now()
 		onNode(t, c, "n2")
-		most := 5100 * time.Millisecond
-		if calls {
-			most = time.Second
-		}
-		if took := time.Since(began); took > most {
-			t.Errorf("noticed after %v", took)
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("found the new leader after %v", took)
 		}
 	})
 }
