@@ -115,6 +115,7 @@ type Rooms struct {
 }
 
 // DetailRemoved stands in for [Room.Removed] where the user cannot see the room any more.
+// The chat page looks for its first three words.
 const DetailRemoved = "you were removed from this room"
 
 // ShowRoom asks for the description of a room.

@@ -18,23 +18,23 @@ import (
 )
 
 const (
-	// transferMemory is what an upload or a download takes of Config.Memory, whatever its size.
-	transferMemory = 384 << 10
+	// An upload and a download take so much of Config.Memory, whatever the size of the file.
+	uploadMemory, downloadMemory = 384 << 10, 192 << 10
 	// An upload ends unless so many bytes arrive in each Config.WriteTimeout.
 	uploadStep = 40 << 10
 	// maxRefused is how much of a refused upload is still read. Browsers see no answer before they have sent all.
 	maxRefused = 32 << 20
 )
 
-// withFiles serves a request about files. They need a user.
-func (g *Gateway) withFiles(serve func(http.ResponseWriter, *http.Request, parley.Files, string) error) http.HandlerFunc {
+// withFiles serves a request about files, which holds so many bytes of memory. Files need a user.
+func (g *Gateway) withFiles(memory int64, serve func(http.ResponseWriter, *http.Request, parley.Files, string) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		address := rpc.SourceOf(r.Context()).Share()
-		if !g.cfg.Memory.TryAcquire(address, transferMemory) {
-			g.refuse(w, toError(refusal(parley.CodeOverloaded, "%v", g.cfg.Memory.Refusal(address, transferMemory))))
+		if !g.cfg.Memory.TryAcquire(address, memory) {
+			g.refuse(w, toError(refusal(parley.CodeOverloaded, "%v", g.cfg.Memory.Refusal(address, memory))))
 			return
 		}
-		defer g.cfg.Memory.Release(address, transferMemory)
+		defer g.cfg.Memory.Release(address, memory)
 		who, there, err := rpc.CredentialsOf(withAuthorization(r.Context(), r.Header["Authorization"]))
 		if !there || err != nil {
 			g.refuse(w, toError(cmp.Or(err, refusal(parley.CodeUnauthenticated, "files need a user: send the header Authorization, with curl as -u USER:PASSWORD"))))

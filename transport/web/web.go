@@ -84,8 +84,8 @@ func New(cfg Config) *Gateway {
 	mux.HandleFunc("POST /hooks/{token}", g.serveHook)
 	mux.HandleFunc("POST /hooks/{token}/", g.serveHook) // some senders add a path
 	mux.HandleFunc("POST /api/{method}", g.serveBot)
-	mux.HandleFunc("POST /files", g.withFiles(g.upload))
-	mux.HandleFunc("GET /files/{conversation}/{message}", g.withFiles(g.download))
+	mux.HandleFunc("POST /files", g.withFiles(uploadMemory, g.upload))
+	mux.HandleFunc("GET /files/{conversation}/{message}", g.withFiles(downloadMemory, g.download))
 	if cfg.Kill != nil {
 		mux.HandleFunc("GET /kill", g.serveKill)
 		mux.HandleFunc("POST /kill", g.serveKill)

@@ -466,6 +466,20 @@ func TestOneBudget(t *testing.T) {
 	}
 }
 
+// A download needs less of the budget than an upload.
+func TestMemoryOfTransfers(t *testing.T) {
+	w := newWorld(t, Config{})
+	if !w.memory.TryAcquire("", w.memory.Size()-4<<20) { // so an address gets 256 KiB
+		t.Fatal("the memory is used up")
+	}
+	if out, text := w.do("POST", "/files", "x"); out.StatusCode != http.StatusServiceUnavailable {
+		t.Errorf("upload: %s %s", out.Status, text)
+	}
+	if out, text := w.do("GET", "/files/ann/1", ""); out.StatusCode != http.StatusUnauthorized {
+		t.Errorf("download: %s %s", out.Status, text)
+	}
+}
+
 // neverEnding is a body that does not arrive.
 type neverEnding struct{ context.Context }
 
