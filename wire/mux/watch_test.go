@@ -199,11 +199,13 @@ func TestCredit(t *testing.T) {
 		var yielded atomic.Int64
 		r, _ := connectRaw(t, &fake{watch: flood("x", func(n int) { yielded.Store(int64(n)) })}, ServerConfig{})
 		r.send(wire.Frame{Kind: wire.KindWatch, ID: 1, User: "bob", Credit: 2})
-		r.expect(wire.KindPush, 1)
-		r.expect(wire.KindPush, 1)
+		pushed := 0
+		for pushed < 2 { // in one frame, if the second message is ready in time
+			pushed += len(r.expect(wire.KindPush, 1).Messages)
+		}
 		synctest.Wait()
-		if yielded.Load() != 3 {
-			t.Errorf("%d messages taken", yielded.Load())
+		if pushed != 2 || yielded.Load() != 3 {
+			t.Errorf("%d messages pushed, %d taken", pushed, yielded.Load())
 		}
 		r.send(wire.Frame{Kind: wire.KindPing, ID: 5}) // nothing but the pong follows
 		r.expect(wire.KindPong, 5)
