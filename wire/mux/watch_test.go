@@ -253,8 +253,11 @@ func TestReadyMessagesShareAFrame(t *testing.T) {
 		}
 		(<-s.ready)()
 	}
+	r.expect(wire.KindPush, 1)
 	ready := <-s.ready
-	r.send(wire.Frame{Kind: wire.KindCancel, ID: 1})
+	r.send(wire.Frame{Kind: wire.KindCancel, ID: 1}, wire.Frame{Kind: wire.KindPing, ID: 2})
+	// Only the pong shows that the watch is canceled. After an earlier call of ready, it would wait for another one.
+	r.expect(wire.KindPong, 2)
 	ready() // the end of its context
 }
 
