@@ -225,7 +225,9 @@ func TestSessionResendsTogether(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		mu.Lock()
 		down = false
-		if starts > 16*n {
+		// At best, each wait is half of the back-off. Then ten rounds take 511.5 ms, and each later one takes 320 ms.
+		const rounds = 10 + (3000-511)/320
+		if starts > 1+rounds*n {
 			t.Errorf("%d starts of %d commands in 3 s without a leader", starts, n)
 		}
 		starts = 0
