@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"hash/maphash"
 	"log/slog"
 	"slices"
 	"strings"
@@ -331,12 +332,30 @@ func TestRehash(t *testing.T) {
 	s.login(parley.Credentials{User: "ann", Password: annsPassword})
 }
 
+// keepApart gives a new throttle a seed with which these users and addresses share no counter.
+// With a random seed, any two of them share one in 1 of tableSize runs.
+func keepApart(f *loginThrottle, users []string, addresses ...string) {
+	for ; ; f.seed = maphash.MakeSeed() {
+		counters := make(map[uint64]bool)
+		for _, address := range addresses {
+			for _, user := range users {
+				k := f.keys(parley.Credentials{User: user, Address: address})
+				counters[k.user], counters[k.address], counters[k.both] = true, true, true
+			}
+		}
+		if len(counters) == len(users)+len(addresses)+len(users)*len(addresses) {
+			return
+		}
+	}
+}
+
 // TestFailuresSlowDown logins from the same address and for the same account, and
 // nobody else; and never for longer than MaxDelay.
 func TestFailuresSlowDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fake := parleytest.NewFake()
 		g := quick(Config{Cluster: fake})
+		keepApart(g.throttle, []string{"ann", "bob", "cy"}, "", "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		ctx := context.Background()
 		if _, err := parley.Do(ctx, g.Admin(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
 			t.Fatal(err)
@@ -386,6 +405,7 @@ func TestFailuresSlowDown(t *testing.T) {
 func TestKnownPasswordWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
+		keepApart(g.throttle, []string{"ann"}, "10.0.0.1", "10.0.0.2")
 		if _, err := parley.Do(t.Context(), g.Admin(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
 			t.Fatal(err)
 		}
@@ -436,25 +456,14 @@ func TestManyLogins(t *testing.T) {
 // TestPlaces: what strangers do from a few addresses must leave places for users who log in.
 func TestPlaces(t *testing.T) {
 	at := func(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
-	// places returns a throttle in which no two keys of this test share a counter. That depends on its random seed.
+	addresses := []string{"", "10.0.1.1"}
+	for i := range 30 {
+		addresses = append(addresses, at(i))
+	}
 	places := func() *loginThrottle {
-		for {
-			f := newLoginThrottle(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
-			addresses, counters := []string{"", "10.0.1.1"}, make(map[uint64]bool)
-			for i := range 30 {
-				addresses = append(addresses, at(i))
-			}
-			users := []string{"", "ann", "bob"}
-			for _, address := range addresses {
-				for _, user := range users {
-					k := f.keys(parley.Credentials{User: user, Address: address})
-					counters[k.user], counters[k.address], counters[k.both] = true, true, true
-				}
-			}
-			if len(counters) == len(users)+len(addresses)+len(users)*len(addresses) {
-				return f
-			}
-		}
+		f := newLoginThrottle(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
+		keepApart(f, []string{"", "ann", "bob"}, addresses...)
+		return f
 	}
 	// fill takes places until there are none, and returns how many it got.
 	fill := func(f *loginThrottle, c parley.Credentials, known bool) (n int) {
@@ -511,6 +520,7 @@ func TestPlaces(t *testing.T) {
 func TestNewUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
+		keepApart(g.throttle, []string{""}, "2001:db8::/64", "2001:db8:0:1::/64")
 		n := 0
 		create := func(svc parley.Service) parley.Result {
 			n++
@@ -550,6 +560,7 @@ func TestNewUsers(t *testing.T) {
 func TestManySessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
+		keepApart(g.throttle, []string{""}, "192.0.2.1", "192.0.2.2")
 		open := func(svc parley.Service) parley.Code {
 			r := parley.Request{Session: parley.NewSessionID(1), Seq: 1, Command: parley.DeleteUser{Name: "nobody"}}
 			_, err := parley.Do(t.Context(), svc, r)
