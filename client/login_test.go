@@ -197,6 +197,7 @@ func TestTicket(t *testing.T) {
 		if got := next(); got.Token == "" || got.Password != "" {
 			t.Errorf("the next login has no ticket: %+v", got)
 		}
+		onNode(t, c, "n2") // the ticket has been checked
 		run(parley.SetPassword{User: "ann", New: "another password"})
 		password.Store(parley.Secret("another password"))
 		cl.nodes[1].kill()

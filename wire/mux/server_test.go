@@ -102,7 +102,8 @@ func TestQueriesReserveSpace(t *testing.T) {
 		svc := &fake{get: func(_ context.Context, q parley.Query) (parley.Result, error) {
 			n := running.Add(1)
 			defer running.Add(-1)
-			most.Store(max(most.Load(), n))
+			for m := most.Load(); m < n && !most.CompareAndSwap(m, n); m = most.Load() {
+			}
 			if q.(parley.Inbox).Limit < 0 {
 				small.Add(1)
 			}
