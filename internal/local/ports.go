@@ -20,6 +20,10 @@ var (
 	portsUsed atomic.Int64
 )
 
+// claims keep other processes from choosing the newest ports of this one. A claim is a UDP socket
+// with the number of the port, so the node can still listen on it. Claims end with the process.
+var claims [1000]atomic.Pointer[net.PacketConn]
+
 // ports returns the client, peer and ops ports of the nodes, and those for IRC if there are any.
 func (c *Cluster) ports() (ports [4][]int, err error) {
 	host := func(i int) string {
@@ -55,20 +59,31 @@ func (c *Cluster) ports() (ports [4][]int, err error) {
 }
 
 // FreePort returns a port without a listener that is not in taken. Outgoing connections do not
-// use it.
+// use it, and FreePort does not return it in another process.
 func FreePort(host string, taken map[int]bool) (int, error) {
 	var last error
 	for range 1000 {
-		port := portFrom + (firstPort+int(portsUsed.Add(1)))%(portTo-portFrom)
+		n := int(portsUsed.Add(1))
+		port := portFrom + (firstPort+n)%(portTo-portFrom)
 		if taken[port] {
 			continue
 		}
-		ln, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
+		addr := net.JoinHostPort(host, strconv.Itoa(port))
+		claim, err := net.ListenPacket("udp", addr)
 		if err != nil {
 			last = err
 			continue
 		}
+		ln, err := net.Listen("tcp", addr)
+		if err != nil {
+			claim.Close()
+			last = err
+			continue
+		}
 		ln.Close()
+		if old := claims[n%len(claims)].Swap(&claim); old != nil {
+			(*old).Close()
+		}
 		return port, nil
 	}
 	return 0, fmt.Errorf("no free port found: %w", last)
