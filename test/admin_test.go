@@ -163,6 +163,7 @@ func TestAdmin(t *testing.T) {
 func TestRemoveLeader(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 5)
+	time.Sleep(time.Second) // the time in a certificate has whole seconds, and it must be from an earlier second than the removal
 	for _, itself := range []bool{false, true} {
 		gone := leader(t, c)
 		asked := gone
