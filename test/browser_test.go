@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/network"
@@ -226,6 +227,7 @@ func testAway(t *testing.T, browser context.Context, c *local.Cluster) {
 		must(t, s, parley.CreateUser{Name: name})
 		must(t, s, parley.SetRole{Room: "#lobby", By: name, Role: parley.RoomMember})
 	}
+	sent := time.Now()
 	must(t, s, parley.Send{From: "Piet", To: "Olga", Body: strings.Repeat("W", 64<<10)})
 	must(t, s, parley.Send{To: "Olga", Body: "disk full"})
 	must(t, s, parley.Send{From: "Piet", To: "#lobby", Body: "hello"})
@@ -234,7 +236,8 @@ func testAway(t *testing.T, browser context.Context, c *local.Cluster) {
 	olga.do(script(`location.hash = '#@'`), typeInto("#name", "Olga\r"))
 	olga.wantMessages("disk full")
 	olga.wantText(".talk h2 .name", "Messages without a sender")
-	olga.wantText("#log .mid", "Today") // and not that older messages are missing
+	// The page names the day, and does not say that older messages are missing. Midnight may have passed.
+	olga.until(fmt.Sprintf(`['Today', new Date().getDate() !== %d && 'Yesterday'].includes(document.querySelector('#log .mid')?.textContent)`, sent.Day()))
 	olga.do(hidden("#text"))
 
 	piet := open(t, browser, c.Nodes()[0].Client)
