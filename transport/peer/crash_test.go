@@ -224,7 +224,7 @@ func TestProbe(t *testing.T) {
 		}
 		return !late
 	})
-	if look("no.such.host.invalid:7000", 3*time.Second) != isSilent {
+	if look(noHost, 3*time.Second) != isSilent {
 		t.Error("a port of which nothing is known does not count as silent")
 	}
 }
@@ -234,7 +234,7 @@ func TestProbe(t *testing.T) {
 func TestClosedAndSilent(t *testing.T) {
 	dir := authority(t, "n1")
 	n1, _ := listen(t, dir, "n1", func(c *Config) { c.ProbeTimeout = 100 * time.Millisecond })
-	n1.addrs.setFixed("n2", "no.such.host.invalid:7000")
+	n1.addrs.setFixed("n2", noHost)
 	n1.crashes.connectionLost("n2", false)
 	none(t, n1)
 	n1.crashes.connectionLost("n2", true)

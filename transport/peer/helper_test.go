@@ -276,3 +276,7 @@ func drainUntilClosed(t testing.TB, c net.Conn) []byte {
 	}
 	return data
 }
+
+// noHost is an address that cannot be resolved. Its empty label keeps the resolver from asking a name
+// server, whose answer may be late or lost.
+const noHost = "no..host:7000"

@@ -217,7 +217,7 @@ func TestBothAddressesAreTried(t *testing.T) {
 	n2.Serve(fake())
 	n3.Serve(fake())
 	right := n2.Addr().String()
-	for _, wrong := range []string{"127.0.0.1:1", n3.Addr().String(), "no.such.host.invalid:7000"} {
+	for _, wrong := range []string{"127.0.0.1:1", n3.Addr().String(), noHost} {
 		for _, c := range [][2]string{{wrong, right}, {right, wrong}} {
 			n1, _ := listen(t, dir, "n1", func(cfg *Config) {
 				cfg.Addrs = map[string]string{"n1": "127.0.0.1:1", "n2": c[0]}
