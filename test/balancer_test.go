@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -97,7 +98,7 @@ func startBalancer(t *testing.T, c *local.Cluster, language string, command ...s
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		cmd.Process.Signal(os.Interrupt) // both programs end their other processes
+		cmd.Process.Signal(syscall.SIGTERM) // both end their other processes; a job in the background may ignore SIGINT
 		cmd.Wait()
 		if t.Failed() {
 			t.Logf("%s\n%s", config, log)
