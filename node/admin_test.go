@@ -113,6 +113,24 @@ func TestRemovalIsFinished(t *testing.T) {
 	}
 }
 
+// A follower may pass a request to join on before it has barred the certificate. The leader cannot
+// connect to a node with such a certificate, and must not add it.
+func TestLeaderChecksRemovedNodeThatJoins(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, nil)
+	leader, gone := c.leader(), c.follower()
+	thief := joinRequest{Node: gone.row()}
+	thief.Server = "another one"
+	if err := leader.Remove(deadline(t, patience), thief.ID); err != nil {
+		t.Fatal(err)
+	}
+	c.kill(thief.ID)
+	eventually(t, "the leader has barred the certificate", func() bool { return leader.parting.Load() == nil })
+	if err := c.follower().handleJoin(deadline(t, patience), thief); err == nil || c.isMember(thief.ID) {
+		t.Errorf("%v; the servers are %v", err, c.leader().servers())
+	}
+}
+
 // TestRemovedNodeDoesNotLag: the leader measures only nodes of the cluster. Otherwise, the alert for a
 // node that lags would never end.
 func TestRemovedNodeDoesNotLag(t *testing.T) {

@@ -205,6 +205,13 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 	if j.Peer != "" {
 		n.cfg.Network.SetAddr(j.ID, j.Peer)
 	}
+	// A follower may have passed the request on before it barred the certificate. A connection from here checks it.
+	if slices.ContainsFunc(n.fsm.Barred(), func(m parley.Node) bool { return m.ID == j.ID }) {
+		n.bar()
+		if _, err := n.identify(ctx, j.ID); err != nil {
+			return parley.Errorf(parley.CodeInterrupted, "%s was removed once, and the leader cannot check its certificate: %v", j.ID, err)
+		}
+	}
 	if former != "" {
 		if id, err := n.identify(ctx, j.ID); err == nil && id.Server == string(former) {
 			return parley.Errorf(parley.CodeBadRequest, "%s is alive, with server id %s: stop it first", j.ID, former)
