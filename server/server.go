@@ -180,11 +180,7 @@ func (v *server) stop() error {
 
 // listenClients opens the client port, with TLS unless plain text is allowed.
 func (v *server) listenClients(files certs.Files) (net.Listener, error) {
-	// Classic clients do not acknowledge messages. The gateway asks the kernel what
-	// they have received, which the kernel knows for TCP but not for MPTCP.
-	var lc net.ListenConfig
-	lc.SetMultipathTCP(false)
-	ln, err := lc.Listen(context.Background(), "tcp", v.s.ClientListen)
+	ln, err := transport.Listen(v.s.ClientListen)
 	if err != nil {
 		return nil, fmt.Errorf("client listener: %w", err)
 	}
@@ -222,7 +218,7 @@ func (v *server) listenIRC(files certs.Files) (all []net.Listener, err error) {
 		if addr == "" {
 			continue
 		}
-		ln, err := net.Listen("tcp", addr)
+		ln, err := transport.Listen(addr)
 		if err != nil {
 			return nil, fmt.Errorf("IRC listener: %w", err)
 		}

@@ -54,3 +54,26 @@ func TestKernelBuffersCount(t *testing.T) {
 		return ok
 	})
 }
+
+// The window of a connection can shrink to 32 KiB. A client whose segments are larger then stalls.
+func TestSegmentsFitIntoTheWindow(t *testing.T) {
+	ln, err := transport.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	nc, err := net.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	raw, err := nc.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var size int
+	raw.Control(func(fd uintptr) { size, err = syscall.GetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG) })
+	if err != nil || size > 16<<10 {
+		t.Errorf("segments of %d bytes, %v", size, err)
+	}
+}

@@ -3,6 +3,7 @@ package transport
 import (
 	"errors"
 	"net"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,6 +18,13 @@ func limitUnsent(tcp *net.TCPConn, n int) error {
 	var failed error
 	err = raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, n) })
 	return errors.Join(err, failed)
+}
+
+// limitSegments sets segmentSize for a listener. For an accepted connection, it would be too late.
+func limitSegments(_, _ string, raw syscall.RawConn) error {
+	return raw.Control(func(fd uintptr) {
+		unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segmentSize) //nolint:errcheck // the port also works without it
+	})
 }
 
 // kernelBytes returns how many bytes the kernel has for a connection: those that the node has not read, and

@@ -2,10 +2,16 @@
 
 package transport
 
-import "net"
+import (
+	"net"
+	"syscall"
+)
 
 // limitUnsent does nothing on this system.
 func limitUnsent(*net.TCPConn, int) error { return nil }
+
+// limitSegments does nothing on this system.
+func limitSegments(string, string, syscall.RawConn) error { return nil }
 
 // kernelBytes is unknown on this system.
 func kernelBytes(*net.TCPConn) (received, unsent int) { return 0, 0 }

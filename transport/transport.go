@@ -252,6 +252,19 @@ func (s *Server) drain(running *sync.WaitGroup) {
 	<-done
 }
 
+// segmentSize limits the TCP segments of clients, in bytes. On loopback, they would be larger than the window
+// that [Config].SocketBuffer can leave. Linux then sends only every 200 ms. Other networks have smaller ones anyway.
+const segmentSize = 16 << 10
+
+// Listen opens a TCP port for [Server.Serve].
+func Listen(addr string) (net.Listener, error) {
+	lc := net.ListenConfig{Control: limitSegments}
+	// Classic clients do not acknowledge messages. The gateway asks the kernel what
+	// they have received, which the kernel knows for TCP but not for MPTCP.
+	lc.SetMultipathTCP(false)
+	return lc.Listen(context.Background(), "tcp", addr)
+}
+
 func (s *Server) tune(nc net.Conn) error {
 	tcp, ok := TCPConn(nc)
 	if !ok {
