@@ -21,8 +21,17 @@ func TestKill(t *testing.T) {
 		return
 	}
 	h := generate(t, rand.New(rand.NewPCG(killSeed, 0)), killLength)
-	dir := t.TempDir()
-	kills := 0
+	for kills := 0; kills < 3; { // by chance, a process ends before it is killed
+		dir := t.TempDir()
+		kills += killUntilDone(t, dir)
+		if got := dump(t, start(t, Config{Dir: dir})); got != h.dump {
+			t.Fatalf("got\n%s\nwant\n%s", got, h.dump)
+		}
+	}
+}
+
+// killUntilDone starts processes and kills them at random times, until one has applied the whole history.
+func killUntilDone(t *testing.T, dir string) (kills int) {
 	for ; ; kills++ {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestKill$")
 		cmd.Env = append(os.Environ(), "PARLEY_FSM_KILL_DIR="+dir, "GORACE=atexit_sleep_ms=0") // else it would be killed while it sleeps
@@ -38,19 +47,11 @@ func TestKill(t *testing.T) {
 		err = cmd.Wait()
 		timer.Stop()
 		if err == nil {
-			break
+			return kills
 		}
 		if cmd.ProcessState.Exited() {
 			t.Fatalf("after %d kills: %v", kills, err)
 		}
-	}
-	t.Logf("%d kills", kills)
-	if kills < 3 {
-		t.Errorf("only %d kills", kills)
-	}
-	f := start(t, Config{Dir: dir})
-	if got := dump(t, f); got != h.dump {
-		t.Errorf("got\n%s\nwant\n%s", got, h.dump)
 	}
 }
 
