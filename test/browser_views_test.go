@@ -43,7 +43,7 @@ func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
 	p.checkView("settings", script(`chat.dataset.about || document.querySelector('.fold').click()`),
 		visible("#about summary"), script(`document.querySelector('#about details').open = true`))
 	// On a phone, the panel must not hide what its links lead to.
-	p.do(chromedp.EmulateViewport(320, 640), script(nextFrame), chromedp.Click(chromedp.CSS(".fold")), click("#about li a"),
+	p.do(chromedp.EmulateViewport(320, 640), script(nextFrame), hidden("#about"), click(".fold"), click("#about li a"),
 		hidden("#about"), chromedp.EmulateViewport(1440, 940), script(nextFrame))
 	p.do(chromedp.Click(chromedp.CSS(".foot .node")))
 	p.checkView("status", visible("#status tbody tr"))
@@ -71,7 +71,7 @@ func click(selector string) chromedp.Action[chromedp.Void] {
 // nextFrame waits until the page has taken note of its new size. A hidden page has no frames.
 const nextFrame = `new Promise(done => {
 	requestAnimationFrame(() => requestAnimationFrame(done));
-	setTimeout(done, 500);
+	setTimeout(done, document.hidden ? 500 : 10000);
 })`
 
 // checkView checks what the page shows, in all sizes and colours. steps lead to it in each size.
