@@ -26,7 +26,7 @@ ARG VERSION
 # these directories inherit owner and mode. The program itself belongs to root.
 RUN mkdir -p /out/program/bin /out/state/data /out/state/certs \
  && chmod 0700 /out/state/data /out/state/certs \
- && CGO_ENABLED=0 go build -trimpath -ldflags="-s -w -X github.com/parley-chat/parley/server.version=$VERSION" -o /out/program/bin/parley ./cmd/parley
+ && CGO_ENABLED=0 go build -trimpath -ldflags="-s -w -X github.com/parley-chat/parley/internal/server.version=$VERSION" -o /out/program/bin/parley ./cmd/parley
 
 FROM scratch
 COPY --from=build /out/program/ /

@@ -73,7 +73,7 @@ sim: ## simulate SEEDS (1000) clusters with random faults; SEED=n is the first s
 
 .PHONY: model-files
 model-files: ## search 20,000 random schedules for one that loses a file; SEED=n is the first seed
-	cd files && $(GO) test -run '^TestModel$$' -count=1 -v -schedules 20000 -seed $(SEED)
+	cd internal/files && $(GO) test -run '^TestModel$$' -count=1 -v -schedules 20000 -seed $(SEED)
 
 .PHONY: matrix
 matrix: ## each fault of the matrix once; ROW=names with commas (ROW=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
@@ -101,15 +101,15 @@ bench-search: ## search in ten million messages, in six minutes on a quiet machi
 
 .PHONY: bench-peers
 bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet machine
-	cd bench && $(GO) run -mod=mod .
+	cd test/bench && $(GO) run -mod=mod .
 
 .PHONY: bench-files
 bench-files: ## files, compared with cp and with NATS' object store, in 90 s on a quiet machine
-	cd bench && $(GO) run -mod=mod . -files
+	cd test/bench && $(GO) run -mod=mod . -files
 
 .PHONY: bench-smoke
 bench-smoke: ## bench-peers in half a minute
-	cd bench && $(GO) run -mod=mod . -smoke
+	cd test/bench && $(GO) run -mod=mod . -smoke
 
 .PHONY: release
 release: ## archives, Debian packages and checksums, in dist/

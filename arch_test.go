@@ -21,7 +21,7 @@ const module = "github.com/parley-chat/parley"
 // part of node, and so on. docs/architecture.md describes the packages.
 func levels() map[string]int {
 	return map[string]int{
-		"name":           -1, // which names are valid, and which are the same
+		"internal/name":  -1, // which names are valid, and which are the same
 		"internal/pause": -1, // waits, for everybody
 		"internal/fair":  -1, // a part of the processors for expensive work
 		"internal/disk":  -1, // files that stay whole, for log and state
@@ -33,23 +33,23 @@ func levels() map[string]int {
 		"wire":            1, // bytes and values
 		"fsm":             1, // deterministic state
 		"internal/markup": 1, // marks in texts
-		"certs":           1, // the private authority
+		"internal/certs":  1, // the private authority
 		"api/helloworld":  1, // the exercise's gRPC service, generated
 		"api/parley/v1":   1, // the typed gRPC service, generated
 
 		"internal/transcript": 1, // a conversation as a document
 
-		"account":  2, // who may do what
-		"push":     2, // alerts to the devices of users
-		"files":    2, // the bytes of files, on all nodes
-		"watch":    2, // new messages to their readers
-		"wire/mux": 2, // both ends of a framed connection
+		"internal/auth":  2, // who may do what
+		"internal/push":  2, // alerts to the devices of users
+		"internal/files": 2, // the bytes of files, on all nodes
+		"internal/watch": 2, // new messages to their readers
+		"wire/mux":       2, // both ends of a framed connection
 
-		"node":           3, // one node of the cluster
-		"client":         3, // the remote Service
-		"transport":      3, // what all gateways share
-		"transport/peer": 3, // mutual TLS between nodes
-		"parleytest":     3, // the fake and the conformance suite
+		"node":              3, // one node of the cluster
+		"client":            3, // the remote Service
+		"transport":         3, // what all gateways share
+		"transport/peer":    3, // mutual TLS between nodes
+		"client/parleytest": 3, // the fake and the conformance suite
 
 		"transport/classic": 4, // the gateway for classic clients
 		"transport/framed":  4, // the gateway for framed clients
@@ -58,7 +58,7 @@ func levels() map[string]int {
 
 		"transport/web": 5, // the gateway for HTTP, with the calls of gRPC
 
-		"server": 6, // a running node
+		"internal/server": 6, // a running node
 
 		"cmd/parley": 7, // the one binary: flags and words
 		"test":       7, // whole processes
@@ -97,8 +97,8 @@ func gateways() map[string][]string {
 		"transport/classic": {".", "transport", "wire", "internal/fair", "internal/pause"},
 		"transport/framed":  {".", "transport", "wire", "wire/mux"},
 		"transport/rpc":     {".", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause", "internal/transcript"},
-		"transport/irc":     {".", "name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause"},
-		"transport/web":     {".", "name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup"},
+		"transport/irc":     {".", "internal/name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause"},
+		"transport/web":     {".", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup"},
 	}
 }
 
@@ -129,7 +129,7 @@ func TestImportsCanFail(t *testing.T) {
 		{"wire/mux", module + "/client"}, // upwards
 		{"wire", module + "/unknown"},    // nowhere
 		{"wire", module + "/wire/mux"},   // upwards
-		{"server", module + "/internal/lab/netns"},
+		{"internal/server", module + "/internal/lab/netns"},
 		{"transport/classic", module + "/wire/mux"},
 		{"transport/classic", module + "/node"},
 		{"transport/rpc", module + "/wire"},
@@ -146,7 +146,7 @@ func TestImportsCanFail(t *testing.T) {
 		"node/internal/store": {module + "/fsm"},
 		"node/internal/link":  {module + "/node/internal/store"},
 		"transport/framed":    {module, module + "/wire/mux"},
-		"cmd/parley":          {module + "/server", module + "/internal/lab/chaos"},
+		"cmd/parley":          {module + "/internal/server", module + "/internal/lab/chaos"},
 	}
 	if got := offences(fine); len(got) != 0 {
 		t.Errorf("complaints about what is allowed: %q", got)
@@ -245,17 +245,17 @@ func listImports(t *testing.T) map[string][]string {
 // the business of package name.
 func foldsText() map[string]string {
 	return map[string]string{
-		"certs/certs.go":           "domain names",
-		"cmd/parley/adminusers.go": "yes and no",
-		"cmd/parley/chatline.go":   "commands",
-		"fsm/matcher.go":           "words to search for",
-		"fsm/pattern.go":           "patterns",
-		"fsm/words.go":             "names of fields",
-		"transport/irc/history.go": "commands",
-		"transport/irc/login.go":   "SASL mechanisms",
-		"transport/rpc/login.go":   "HTTP schemes",
-		"transport/web/guard.go":   "domain names",
-		"account/password.go":      "passwords",
+		"internal/certs/certs.go":   "domain names",
+		"cmd/parley/adminusers.go":  "yes and no",
+		"cmd/parley/chatline.go":    "commands",
+		"fsm/matcher.go":            "words to search for",
+		"fsm/pattern.go":            "patterns",
+		"fsm/words.go":              "names of fields",
+		"transport/irc/history.go":  "commands",
+		"transport/irc/login.go":    "SASL mechanisms",
+		"transport/rpc/login.go":    "HTTP schemes",
+		"transport/web/guard.go":    "domain names",
+		"internal/auth/password.go": "passwords",
 
 		"internal/transcript/time.go": "weekdays",
 	}
@@ -271,7 +271,7 @@ func TestOnlyPackageNameComparesNames(t *testing.T) {
 	}
 	for file := range strings.Lines(string(files)) {
 		file = strings.TrimSpace(file)
-		if strings.HasSuffix(file, "_test.go") || strings.HasPrefix(file, "name/") || inLab(file) || foldsText()[file] != "" {
+		if strings.HasSuffix(file, "_test.go") || strings.HasPrefix(file, "internal/name/") || inLab(file) || foldsText()[file] != "" {
 			continue
 		}
 		text, err := os.ReadFile(file)

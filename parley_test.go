@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 )
 
 // TestCodes pins the numbers, which are part of the protocols, and what follows from each.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/wire"
 	"github.com/parley-chat/parley/wire/mux"
 )

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/parleytest"
 )
 
 func TestConformance(t *testing.T) {

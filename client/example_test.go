@@ -10,7 +10,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/wire"
 	"github.com/parley-chat/parley/wire/mux"
 )

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/pause"
-	"github.com/parley-chat/parley/name"
 )
 
 // loginTime is the maximum duration of a login. The server may delay it after failed

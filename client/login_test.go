@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
+	"github.com/parley-chat/parley/internal/auth"
 )
 
 // guarded makes the servers of a cluster ask for logins.
-func (c *cluster) guarded() *account.Authorizer {
-	g := account.New(account.Config{Cluster: c.fake})
+func (c *cluster) guarded() *auth.Authorizer {
+	g := auth.New(auth.Config{Cluster: c.fake})
 	for _, n := range c.nodes {
 		n.svc, n.login = g.Anonymous(""), g.Login
 	}

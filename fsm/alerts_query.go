@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // Alerts says where the leader must look for messages that ring.

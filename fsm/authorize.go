@@ -60,7 +60,7 @@ func (l *login) token(id parley.TokenID) *token {
 }
 
 // authorizeSend checks the sender's name. A user that has a password must log in to send.
-// Package account sets the sender's name of a user that is logged in.
+// Package auth sets the sender's name of a user that is logged in.
 func authorizeSend(st *state, o *op) reply {
 	switch {
 	case o.as.kind == asUser:

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // The cluster decides whom a message calls, so all clients agree. It takes two steps, because names

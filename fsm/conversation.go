@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // A conversation is a room, or the talk of two people.
@@ -294,7 +294,7 @@ func (f *FSM) Audience(conversation, by string) (key, user string, refusal parle
 	return name, user, parley.Result{}
 }
 
-// MaySend answers a query. Package account has checked that the client is the sender.
+// MaySend answers a query. Package auth has checked that the client is the sender.
 func (f *FSM) MaySend(q parley.MaySend) parley.Result {
 	to, rep := foldConversation(q.To)
 	if rep.code != parley.CodeOK {

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // matcher finds words in texts, without regard to case. It sees millions of texts in a second, so it

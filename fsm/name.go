@@ -2,7 +2,7 @@ package fsm
 
 import (
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 const maxName = name.Max

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // reply is the outcome of a command. Sessions keep replies for retries, and there can be

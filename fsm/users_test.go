@@ -12,7 +12,7 @@ import (
 	"unicode"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // TestListing: pages are what is left of all names, whatever is in memory or in

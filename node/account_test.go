@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
+	"github.com/parley-chat/parley/internal/auth"
 )
 
 // The login of a deleted user ends on every node, even if a new user has the same name.
 func TestLoginOfPreviousUser(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
-	here, there := account.New(account.Config{Cluster: c.follower()}), account.New(account.Config{Cluster: c.leader()})
+	here, there := auth.New(auth.Config{Cluster: c.follower()}), auth.New(auth.Config{Cluster: c.leader()})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	do := func(svc parley.Service, cmd parley.Command) parley.Result {
@@ -35,7 +35,7 @@ func TestLoginOfPreviousUser(t *testing.T) {
 		}
 	}
 	do(there.Admin(), parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}})
-	login := func(g *account.Authorizer) parley.Service {
+	login := func(g *auth.Authorizer) parley.Service {
 		t.Helper()
 		svc, _, err := g.Login(ctx, parley.Credentials{User: "ann", Password: password})
 		if err != nil {

@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/internal/auth"
 )
 
 func TestConformanceLeader(t *testing.T) {
@@ -21,7 +21,7 @@ func TestConformanceFollower(t *testing.T) {
 
 func TestRoomRights(t *testing.T) {
 	t.Parallel()
-	g := account.New(account.Config{Cluster: newCluster(t, 1, nil).leader()})
+	g := auth.New(auth.Config{Cluster: newCluster(t, 1, nil).leader()})
 	parleytest.RunRoomRights(t, g.Anonymous(""), g.Admin())
 }
 

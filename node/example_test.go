@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/node"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/peer"

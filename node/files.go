@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/internal/pause"
 )
 

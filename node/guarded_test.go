@@ -23,9 +23,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
 	"github.com/parley-chat/parley/api/helloworld"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/classic"
 	"github.com/parley-chat/parley/transport/framed"
@@ -38,7 +38,7 @@ import (
 // guard and a node, which is the only one.
 type guarded struct {
 	addr  string
-	guard *account.Authorizer
+	guard *auth.Authorizer
 	reg   *prometheus.Registry
 	log   lastError
 	token parley.Secret // ann's
@@ -56,7 +56,7 @@ func (l *lastError) Write(line []byte) (int, error) {
 func newGuarded(t testing.TB) *guarded {
 	n := newCluster(t, 1, nil).leader()
 	g := &guarded{reg: prometheus.NewRegistry()}
-	g.guard = account.New(account.Config{Cluster: n, MaxDelay: time.Millisecond, Metrics: g.reg, Logger: slog.New(slog.NewTextHandler(&g.log, &slog.HandlerOptions{Level: slog.LevelError}))})
+	g.guard = auth.New(auth.Config{Cluster: n, MaxDelay: time.Millisecond, Metrics: g.reg, Logger: slog.New(slog.NewTextHandler(&g.log, &slog.HandlerOptions{Level: slog.LevelError}))})
 	must(t, g.guard.Admin(), parley.CreateUser{Name: "ann", Password: "ann's password"})
 	must(t, g.guard.Admin(), parley.CreateUser{Name: "bob"})
 	var hash parley.Hash

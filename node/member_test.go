@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/auth"
 )
 
 // A member whose data is lost joins again under a new server id. Until it does,
@@ -264,9 +264,9 @@ func TestStatusWarns(t *testing.T) {
 			}
 		}
 	}
-	setPolicy := func(auth parley.AuthMode, registration parley.RegistrationMode) {
+	setPolicy := func(mode parley.AuthMode, registration parley.RegistrationMode) {
 		t.Helper()
-		must(t, account.New(account.Config{Cluster: leader}).Admin(), parley.SetPolicy{Policy: parley.Policy{Auth: auth, Registration: registration}})
+		must(t, auth.New(auth.Config{Cluster: leader}).Admin(), parley.SetPolicy{Policy: parley.Policy{Auth: mode, Registration: registration}})
 	}
 	check([]string{leader.cfg.Name}, "n2: its certificate ends soon", "n2: the disk needs", "everybody who reaches n2 can join the chat: ", "the nodes run different programs (v1 on n1 and n3, v2 on n2): ")
 	setPolicy(parley.AuthRequired, parley.RegistrationOpen)

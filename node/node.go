@@ -33,14 +33,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/internal/push"
+	"github.com/parley-chat/parley/internal/watch"
 	"github.com/parley-chat/parley/node/internal/link"
 	"github.com/parley-chat/parley/node/internal/store"
-	"github.com/parley-chat/parley/push"
-	"github.com/parley-chat/parley/watch"
 )
 
 // ErrDamaged is in the chain of every error that says that the data directory is damaged.

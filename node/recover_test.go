@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/files"
 )
 
 // TestRecover recovers a cluster twice from the same copy of a node's data. Each time, the new

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/files"
 )
 
 // TestRecoverKeepsOwner: root recovers the data of another user, and that user can open all files.

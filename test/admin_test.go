@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/local"
 )
 

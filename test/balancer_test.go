@@ -24,8 +24,8 @@ import (
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
-	"github.com/parley-chat/parley/certs"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/local"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 // runNode is `parley serve` with settings that operators do not have. By these, a

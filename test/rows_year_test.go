@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/certs"
 	loadgen "github.com/parley-chat/parley/internal/lab/bench/load"
 	"github.com/parley-chat/parley/internal/lab/chaos"
 	"github.com/parley-chat/parley/internal/local"

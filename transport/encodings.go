@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // Encodings keeps the bytes that clients get for the newest messages of rooms. So a message is encoded once, and not

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/transport"
 )
 
@@ -40,7 +40,7 @@ func (g greeter) handle(ctx context.Context, nc net.Conn) {
 }
 
 // A new gateway is one package with a method Protocol. A node serves it when the protocol
-// is in the list in server/gateways.go. There, its service is v.auth.Anonymous, which checks
+// is in the list in internal/server/gateways.go. There, its service is v.auth.Anonymous, which checks
 // what a client without a login may do.
 func Example() {
 	cluster := parleytest.NewFake()

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/transport"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/transport"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 // TestAccounts runs the scripts about accounts against a cluster of its own, for

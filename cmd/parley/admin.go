@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 // adminRemote has the flags of administrative commands.

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/disk"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 const backupHelp = `Backup writes a copy of all users, messages and settings to a file. The node continues to

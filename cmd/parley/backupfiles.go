@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/files"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/files"
 )
 
 // receiveWithFiles reads the answer to a request for a backup with files.

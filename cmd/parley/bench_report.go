@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/internal/lab/bench"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 // benchJSON is the result as --json prints it. Latencies are in milliseconds.

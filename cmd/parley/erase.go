@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 func (r *adminRemote) eraseCmd() *cobra.Command {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/transcript"
-	"github.com/parley-chat/parley/name"
 )
 
 const exportHelp = `Export prints messages from a backup, with answers, reactions and edits. It needs no cluster,

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 // refusedTime is how long all servers may refuse connections before a command

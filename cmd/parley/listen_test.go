@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/framed"
 	"github.com/parley-chat/parley/wire/mux"
@@ -30,7 +30,7 @@ func serveFake(t *testing.T, f *parleytest.Fake) string {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	auth := account.New(account.Config{Cluster: f})
+	auth := auth.New(auth.Config{Cluster: f})
 	protocols := []transport.Protocol{framed.New("n1", mux.ServerConfig{Service: auth.Anonymous, Login: auth.Login}).Protocol()}
 	go func() { done <- transport.New(transport.Config{Protocols: protocols}).Serve(ctx, ln) }()
 	t.Cleanup(func() {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/parley-chat/parley/files"
+	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/node"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/certs"
 )
 
 // clientPort is the default port for clients.

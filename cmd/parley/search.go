@@ -10,8 +10,8 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/transcript"
-	"github.com/parley-chat/parley/name"
 )
 
 func newSearchCmd(a *app) *cobra.Command {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/parley-chat/parley/certs"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 const serveHelp = `Serve runs one node of a cluster until it gets SIGTERM or Ctrl-C. An example:

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 // settings are the flags of `parley serve`, and what follows from them.

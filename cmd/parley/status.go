@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/pause"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 func newStatusCmd(a *app) *cobra.Command {

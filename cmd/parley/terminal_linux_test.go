@@ -20,9 +20,9 @@ import (
 	"golang.org/x/term"
 
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/parleytest"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 // terminal is a pseudo-terminal with a program on it.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/server"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 func newTokenCmd(a *app) *cobra.Command {

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 var (

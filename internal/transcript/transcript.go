@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // Markdown writes the messages of one conversation, with times in UTC. The messages are as they were sent,

@@ -4,22 +4,22 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/transport/classic"
 )
 
 // guarded is a world whose gateway has what a node gives it: a guard.
 type guarded struct {
 	*world
-	guard *account.Authorizer
+	guard *auth.Authorizer
 }
 
 func newGuarded(t *testing.T, policy parley.Policy) *guarded {
 	t.Helper()
 	fake := parleytest.NewFake()
 	t.Cleanup(fake.Close)
-	guard := account.New(account.Config{Cluster: fake})
+	guard := auth.New(auth.Config{Cluster: fake})
 	w := newWorld(t, classic.Config{Service: guard.Anonymous, Login: guard.Login})
 	w.fake = fake
 	g := &guarded{world: w, guard: guard}

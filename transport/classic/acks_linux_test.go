@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/transport/classic"
 )
 

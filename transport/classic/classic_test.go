@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/transport/classic"
 )
 

@@ -5,8 +5,8 @@ import (
 	"os/exec"
 	"testing"
 
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/lab/netns"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport/classic"
 )
 

@@ -16,9 +16,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/framed"
 	"github.com/parley-chat/parley/wire"
@@ -305,7 +305,7 @@ func TestFramedDrain(t *testing.T) {
 func TestFramedLogin(t *testing.T) {
 	fake := parleytest.NewFake()
 	t.Cleanup(fake.Close)
-	auth := account.New(account.Config{Cluster: fake})
+	auth := auth.New(auth.Config{Cluster: fake})
 	for _, c := range []parley.Command{
 		parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}, parley.CreateUser{Name: "ann", Password: "ann's password"},
 	} {

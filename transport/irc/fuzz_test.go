@@ -15,8 +15,8 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/fair"
-	"github.com/parley-chat/parley/parleytest"
 )
 
 // page is a connection that collects what is written.

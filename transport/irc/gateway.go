@@ -16,7 +16,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/fair"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/transport"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 )
 
 // archive is a service with one conversation. A page has two of its messages.

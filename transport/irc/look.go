@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/transport"
 )
 

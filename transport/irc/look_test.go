@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 )
 
 // withStrangers runs a test in which ann and bob are in #a. The strangers s0 to s2 have one address.

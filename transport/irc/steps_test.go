@@ -18,7 +18,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	framed "github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/transport/irc"
 	"github.com/parley-chat/parley/wire"
 )

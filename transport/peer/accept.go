@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/wire/mux"
 
 	"github.com/parley-chat/parley/internal/pause"

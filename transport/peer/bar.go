@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/internal/certs"
 )
 
 // Bar refuses the certificates of a node that were made before a time, and closes its connections

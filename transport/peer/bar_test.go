@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/internal/certs"
 )
 
 // TestBar: the certificate of a removed node is refused at both ends, also on open connections. A new

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/internal/certs"
 )
 
 // A preface that can be read must be written as the same bytes. No byte after it is read.

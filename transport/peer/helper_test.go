@@ -15,9 +15,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/parleytest"
 )
 
 func TestMain(m *testing.M) {

@@ -24,8 +24,8 @@ import (
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/parleytest"
 )
 
 // lose has every message fail n times, the first time after it took effect.

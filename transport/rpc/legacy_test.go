@@ -14,7 +14,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/api/helloworld"
-	"github.com/parley-chat/parley/parleytest"
+	"github.com/parley-chat/parley/client/parleytest"
 )
 
 // typed has a client type a line and returns the answer.

@@ -15,18 +15,18 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
 	"github.com/parley-chat/parley/api/helloworld"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/fair"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport"
 )
 
 // guarded is a world whose gateway has what a node gives it: a guard.
 type guarded struct {
 	*world
-	guard *account.Authorizer
+	guard *auth.Authorizer
 }
 
 const annsPassword = "ann's password"
@@ -36,7 +36,7 @@ func newGuarded(t *testing.T, policy parley.Policy) *guarded {
 	t.Helper()
 	fake := parleytest.NewFake()
 	t.Cleanup(fake.Close)
-	guard := account.New(account.Config{Cluster: fake})
+	guard := auth.New(auth.Config{Cluster: fake})
 	g := &guarded{newWorld(t, Config{Service: guard.Anonymous, Login: guard.Login}), guard}
 	g.fake = fake
 	for _, c := range []parley.Command{
@@ -137,11 +137,11 @@ func TestDeletedSender(t *testing.T) {
 }
 
 // TestEachCallLogsIn: the gateway must not remember passwords. It would answer a right guess at
-// once, while package account delays it.
+// once, while package auth delays it.
 func TestEachCallLogsIn(t *testing.T) {
 	fake := parleytest.NewFake()
 	t.Cleanup(fake.Close)
-	auth := account.New(account.Config{Cluster: fake})
+	auth := auth.New(auth.Config{Cluster: fake})
 	logins := 0
 	g := &guarded{newWorld(t, Config{Service: auth.Anonymous, Login: func(ctx context.Context, c parley.Credentials) (parley.Service, parley.Identity, error) {
 		logins++

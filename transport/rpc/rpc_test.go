@@ -19,9 +19,9 @@ import (
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/api/helloworld"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport"
 )
 

@@ -25,9 +25,9 @@ import (
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/fair"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // serveBot serves two methods of Slack: https://docs.slack.dev/reference/methods/chat.postMessage and

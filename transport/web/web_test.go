@@ -22,11 +22,11 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/account"
-	"github.com/parley-chat/parley/certs"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/auth"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/rpc"
 )
@@ -44,7 +44,7 @@ type world struct {
 	*testing.T
 	ctx     context.Context
 	fake    *parleytest.Fake
-	auth    *account.Authorizer
+	auth    *auth.Authorizer
 	addr    string
 	client  *http.Client
 	metrics *prometheus.Registry
@@ -70,7 +70,7 @@ func newSecure(t *testing.T, cfg Config, server *tls.Config) *world {
 	if server != nil {
 		ln = tls.NewListener(ln, server)
 	}
-	w.auth = account.New(account.Config{Cluster: w.fake})
+	w.auth = auth.New(auth.Config{Cluster: w.fake})
 	cfg.Login = w.auth.Login
 	calls := rpc.New(rpc.Config{Service: w.auth.Anonymous, NodeID: "n1", Login: w.auth.Login, CommandTimeout: patience, Memory: w.memory, Metrics: w.metrics})
 	cfg.Calls, cfg.Memory = calls, w.memory

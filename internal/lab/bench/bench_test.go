@@ -13,9 +13,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/lab/bench"
-	"github.com/parley-chat/parley/parleytest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

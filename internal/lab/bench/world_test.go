@@ -11,8 +11,8 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/lab/bench"
-	"github.com/parley-chat/parley/parleytest"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/framed"
 	"github.com/parley-chat/parley/wire/mux"

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/lab/bench/load"
 	"github.com/parley-chat/parley/internal/lab/chaos"
-	"github.com/parley-chat/parley/parleytest"
 )
 
 // cluster is a fake cluster of three nodes. Without a leader, it refuses all commands.

@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/name"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // A Stream is the messages of one sender to one mailbox. They are numbered from 1 on in

@@ -1,0 +1,302 @@
+// Package parleytest helps to test programs that use [parley.Service]. [Fake] is a cluster in
+// memory, with failures that the test chooses. [Run] checks that an implementation keeps the
+// promises of the interface.
+package parleytest
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/watch"
+)
+
+// Fault is a failure of one command. The zero Fault is none.
+type Fault struct {
+	// Err replaces the answer to the command.
+	Err error
+	// Applied says that the command takes effect although the caller gets Err. This happens
+	// if a connection breaks before the answer.
+	Applied bool
+	// Hold keeps the command pending until the channel is closed, the command's context ends,
+	// or the Fake is closed.
+	Hold <-chan struct{}
+}
+
+// Fake is a cluster in memory, with the state machine and the watches of a node. Without a [Fault], it
+// answers at once, on the caller's goroutine.
+type Fake struct {
+	// Clock gives messages their time; default time.Now. Set it before use.
+	Clock func() time.Time
+
+	state   *fsm.FSM
+	hub     *watch.Hub
+	closed  chan struct{}
+	holding sync.WaitGroup // goroutines with pending commands
+
+	mu      sync.Mutex // also held while a command is applied
+	batch   fsm.Batch
+	nodes   []parley.Node
+	onStart func(parley.Request) Fault
+	onGet   func(parley.Query) error
+	onWatch func(user string) error
+}
+
+var _ parley.Subscriber = (*Fake)(nil)
+
+// For returns a function that returns the same service for each address, as gateways need
+// it.
+func For(svc parley.Service) func(address string) parley.Service {
+	return func(string) parley.Service { return svc }
+}
+
+// NewFake returns an empty service with the default limits.
+func NewFake() *Fake {
+	f := &Fake{
+		Clock: time.Now, hub: watch.NewHub(math.MaxInt), closed: make(chan struct{}),
+		nodes: []parley.Node{{ID: "fake", Role: parley.RoleLeader, Term: 1, Reachable: true}},
+	}
+	var err error
+	if f.state, err = fsm.NewInMemory(f.hub.Publish); err != nil {
+		panic(fmt.Errorf("parleytest: %w", err))
+	}
+	f.batch.AddSetTicketKey("the key of the fake")
+	f.commit()
+	return f
+}
+
+// Close ends all watches and pending commands. Later requests fail with CodeShuttingDown.
+func (f *Fake) Close() {
+	f.mu.Lock()
+	if !f.isClosed() {
+		close(f.closed)
+		f.hub.Close(errClosed)
+	}
+	f.mu.Unlock()
+	f.holding.Wait()
+}
+
+// SetLimits replaces the limits. Existing data can exceed them.
+func (f *Fake) SetLimits(l fsm.Limits) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.batch.AddSetLimits(l)
+	f.commit()
+}
+
+// SetNodes replaces the answer to [parley.Status].
+func (f *Fake) SetNodes(m []parley.Node) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.nodes = m
+}
+
+// OnStart sets a function that returns the fault of each command. Several goroutines can
+// call it. It is not called for the first request of a [parley.Session], which only asks for
+// a log index. nil means no faults.
+func (f *Fake) OnStart(fault func(parley.Request) Fault) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.onStart = fault
+}
+
+// OnGet sets a function that returns the error of each query; nil means no error.
+func (f *Fake) OnGet(fault func(parley.Query) error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.onGet = fault
+}
+
+// OnWatch sets a function that can end each new watch with an error; nil means no error.
+func (f *Fake) OnWatch(fault func(user string) error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.onWatch = fault
+}
+
+// EndWatches ends all watches with err, like a change of leader.
+func (f *Fake) EndWatches(err error) { f.hub.End(err) }
+
+// Watches returns how many watches are running.
+func (f *Fake) Watches() int { return int(f.hub.Watching()) }
+
+// ForgetSessions forgets all sessions, like a cluster that has no space for them.
+func (f *Fake) ForgetSessions() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	limits := f.state.Limits()
+	small := limits
+	small.SessionBytes = 1 // for only one session of each class
+	f.batch.AddSetLimits(small)
+	f.commit()
+	for _, as := range []*parley.Actor{nil, {Admin: true}, {User: "nobody", Incarnation: math.MaxUint64}} {
+		_, _ = f.apply(parley.Request{As: as, Session: parley.NewSessionID(f.state.Applied()), Seq: 1, Command: parley.Refuse{Code: parley.CodeNoSuchUser}})
+	}
+	f.batch.AddSetLimits(limits)
+	f.commit()
+}
+
+// Start implements [parley.Service].
+func (f *Fake) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
+	f.mu.Lock()
+	judge := f.onStart
+	f.mu.Unlock()
+	var fault Fault
+	if judge != nil && (r.Seq == 0 || r.Session.Index() != 0) { // not a request that only asks for an index
+		fault = judge(r)
+	}
+	result, err := f.start(ctx, r, fault)
+	if fault.Hold == nil {
+		done(result, err)
+		return
+	}
+	withhold := func() {
+		select {
+		case <-fault.Hold:
+		case <-ctx.Done():
+			result, err = parley.Result{}, ctx.Err()
+		case <-f.closed:
+			result, err = parley.Result{}, errClosed
+		}
+		done(result, err)
+	}
+	f.mu.Lock()
+	open := !f.isClosed()
+	if open {
+		f.holding.Go(withhold) // before Close waits
+	}
+	f.mu.Unlock()
+	if !open {
+		withhold()
+	}
+}
+
+// start applies r, unless there is a fault or the Fake is closed.
+func (f *Fake) start(ctx context.Context, r parley.Request, fault Fault) (parley.Result, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.usable(ctx); err != nil {
+		return parley.Result{}, err
+	}
+	if fault.Err == nil {
+		return f.apply(r)
+	}
+	if fault.Applied {
+		_, _ = f.apply(r) // the answer is lost
+	}
+	return parley.Result{}, fault.Err
+}
+
+// apply applies a command as a node does. mu is held.
+func (f *Fake) apply(r parley.Request) (parley.Result, error) {
+	if answer, only := f.state.AnswerIndex(r); only {
+		return answer, nil
+	}
+	if err := fsm.Malformed(r); err != nil {
+		return parley.Result{}, err
+	}
+	answer, answered := f.batch.Add(r)
+	if !answered {
+		answer = f.commit()
+	}
+	if !answer.Code.IsAnswer() {
+		return parley.Result{}, answer.Err()
+	}
+	return fsm.Explain(answer, r), nil
+}
+
+// commit applies the command in the batch. mu is held.
+func (f *Fake) commit() parley.Result {
+	defer f.batch.Reset()
+	entry := raft.Log{Index: f.state.Applied() + 1, Term: 1, Data: f.batch.Encode(f.Now())}
+	return f.state.Apply(&entry).([]parley.Result)[0]
+}
+
+// Get implements [parley.Service].
+func (f *Fake) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
+	f.mu.Lock()
+	judge, nodes := f.onGet, f.nodes
+	f.mu.Unlock()
+	if judge != nil {
+		if err := judge(q); err != nil {
+			return parley.Result{}, err
+		}
+	}
+	if err := f.usable(ctx); err != nil {
+		return parley.Result{}, err
+	}
+	switch q := q.(type) {
+	case parley.Status:
+		return parley.Result{Nodes: slices.Clone(nodes)}, nil
+	case parley.Presence: // the fake does not know who writes
+		key, _, refusal := f.state.Audience(q.Conversation, q.By)
+		if refusal.Code == parley.CodeOK {
+			refusal.Names = f.state.ShownNames(f.hub.Present(fsm.MailboxesOf(key), math.MaxInt))
+		}
+		return refusal, nil
+	}
+	return f.state.Get(q)
+}
+
+// Subscribe implements [parley.Subscriber].
+func (f *Fake) Subscribe(ctx context.Context, user string, after parley.MessageID, ready func()) parley.Next {
+	f.mu.Lock()
+	judge := f.onWatch
+	f.mu.Unlock()
+	if judge != nil {
+		if err := judge(user); err != nil {
+			return parley.Ended(err)
+		}
+	}
+	return f.hub.Subscribe(ctx, f.state, user, after, ready)
+}
+
+// Watch implements [parley.Service].
+func (f *Fake) Watch(ctx context.Context, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
+	return parley.Messages(ctx, f, user, after)
+}
+
+var errClosed = parley.Errorf(parley.CodeShuttingDown, "the fake is closed")
+
+// usable returns why there is no answer, or nil.
+func (f *Fake) usable(ctx context.Context) error {
+	if f.isClosed() {
+		return errClosed
+	}
+	return ctx.Err()
+}
+
+func (f *Fake) isClosed() bool {
+	select {
+	case <-f.closed:
+		return true
+	default:
+		return false
+	}
+}
+
+// Now returns the time that a command would get.
+func (f *Fake) Now() time.Time {
+	now := f.state.Now()
+	if clock := f.Clock(); clock.After(now) {
+		return clock
+	}
+	return now
+}
+
+// The following methods are what package auth needs; see node.Node.
+
+func (f *Fake) Policy() parley.Policy                       { return f.state.Policy() }
+func (f *Fake) TicketKey() string                           { return f.state.TicketKey() }
+func (f *Fake) Revision() uint64                            { return f.state.Revision() }
+func (f *Fake) HasSession(id parley.SessionID) bool         { return f.state.HasSession(id) }
+func (f *Fake) CheckUser(r parley.Request) parley.Result    { return f.state.CheckUser(r) }
+func (f *Fake) Account(name string) (parley.Account, error) { return f.state.Account(name) }

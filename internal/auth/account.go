@@ -1,0 +1,321 @@
+// Package auth decides who may do what. Its [Authorizer] returns one service for each
+// caller: anonymous, a user, or an administrator. Gateways have no other service, so no
+// gateway can skip a check.
+//
+// The state machine checks commands once more, at their place in the log. So a command
+// cannot race with a change of a password, a token or the policy. Package auth checks
+// what the state machine does not see: queries, the scopes of tokens, and passwords. It
+// hashes passwords before they are replicated.
+package auth
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/name"
+)
+
+// Cluster is the service of a node without checks, and what the node knows about accounts.
+// After an answer of Get, the other methods know at least what the answer reflects.
+type Cluster interface {
+	parley.Service
+	// Policy returns the policy that is in force.
+	Policy() parley.Policy
+	// Account returns the credentials of a user.
+	Account(name string) (parley.Account, error)
+	// CheckUser returns the refusal that a StoreUser would get now, or CodeOK.
+	CheckUser(r parley.Request) parley.Result
+	// HasSession reports whether the state remembers a session.
+	HasSession(id parley.SessionID) bool
+	// TicketKey returns the key that signs tickets, or "" if there is none yet.
+	TicketKey() string
+	// Revision changes when an account or the policy changes.
+	Revision() uint64
+	// Now returns the cluster's time. Whether a token has expired depends on this time only,
+	// never on the clock of this node. It is at least the time of every applied command.
+	Now() time.Time
+}
+
+// Config configures an [Authorizer]. Only Cluster is required.
+type Config struct {
+	Cluster Cluster
+	// Params says how expensive it is to hash a password. Default 19 MiB, 2 passes.
+	Params Params
+	// Hashes is how many passwords are hashed at the same time. Each needs one CPU and the
+	// memory in Params. Default half of the CPUs, at least 1 and at most 2.
+	Hashes int
+	// MaxWaiting is the maximum number of logins and new passwords that wait. More are
+	// refused as overload. An address can have a quarter of them, and only a sixteenth after
+	// failed logins. Users without failed logins share half of them at any address. Default 64.
+	MaxWaiting int
+	// MaxDelay is the maximum delay of a login after failed logins from its address or for
+	// its user. A user is never locked out. Default 2 s.
+	MaxDelay time.Duration
+	// Forget is how long a failed login counts. Default 5 min.
+	Forget time.Duration
+	// Sweep is how often watches are checked while no message arrives. Default 1 s.
+	Sweep time.Duration
+	// Logger gets failed logins, but no secrets. Default: no logs.
+	Logger *slog.Logger
+	// Metrics registers the metrics. Default: no metrics.
+	Metrics prometheus.Registerer
+}
+
+func (c *Config) setDefaults() {
+	c.Hashes = cmp.Or(c.Hashes, defaultHashes())
+	c.MaxWaiting = cmp.Or(c.MaxWaiting, 64)
+	c.MaxDelay = cmp.Or(c.MaxDelay, 2*time.Second)
+	c.Forget = cmp.Or(c.Forget, 5*time.Minute)
+	c.Sweep = cmp.Or(c.Sweep, time.Second)
+	c.Params = c.Params.withDefaults()
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+}
+
+// Authorizer returns a service for each caller. Its methods may be called concurrently.
+type Authorizer struct {
+	cfg      Config
+	cluster  Cluster
+	hasher   *hasher
+	throttle *loginThrottle
+	cache    *loginCache // of logins with a password
+	tokens   *loginCache // of others: a stranger can make any number of them
+	metrics  metrics
+	guesses  fair.LogLines // that are logged
+
+	maxWatches int
+
+	mu       sync.Mutex
+	watches  map[*watch]struct{}
+	watching map[string]int // number of watches from each address
+	sweeper  *time.Timer    // runs while there are watches
+}
+
+// New returns an Authorizer.
+func New(cfg Config) *Authorizer {
+	cfg.setDefaults()
+	return &Authorizer{
+		cfg: cfg, cluster: cfg.Cluster, hasher: newHasher(cfg), throttle: newLoginThrottle(cfg), cache: newLoginCache(), tokens: newLoginCache(),
+		metrics: newMetrics(cfg.Metrics), guesses: fair.LogLines{PerMinute: 600}, maxWatches: maxWatches, watches: make(map[*watch]struct{}), watching: make(map[string]int),
+	}
+}
+
+// Anonymous returns the service for a client without a login. What such clients use up is
+// counted for each address. If the address is "", it is not known: see [transport.Source.Share].
+func (auth *Authorizer) Anonymous(address string) parley.Service {
+	return &service{auth: auth, address: address}
+}
+
+// Admin returns the service for an administrator. It can change users, the policy and
+// invitations, but not read mail. The caller must have checked that the client is an
+// administrator.
+func (auth *Authorizer) Admin() parley.Service {
+	return &service{auth: auth, actor: &parley.Actor{Admin: true}}
+}
+
+var _ parley.Login = (*Authorizer)(nil).Login
+
+// Login implements [parley.Login].
+//
+// It checks the credentials against the state of this node. Only if they are wrong, it makes
+// sure that the state is up to date, and checks again. The returned service checks the login
+// at each use anyway.
+func (auth *Authorizer) Login(ctx context.Context, c parley.Credentials) (svc parley.Service, id parley.Identity, err error) {
+	var s *service
+	if c.Token == "" && c.Password == "" {
+		s, id, err = auth.byName(ctx, c)
+	} else if s, err = auth.bySecret(ctx, c); err == nil {
+		id = s.identity()
+		id.Ticket = auth.newTicket(s)
+	}
+	if err == nil && c.User != "" && s.actor != nil && !s.self(c.User) && !name.IsRoom(s.key) {
+		err = errWrong // a token of somebody else
+	}
+	auth.metrics.login(err)
+	if err != nil {
+		if errors.Is(err, errWrong) && c.User != "" && c.Password != "" { // only guesses
+			if ok, dropped := auth.guesses.Allow(time.Now()); ok {
+				auth.cfg.Logger.Info("login failed", "user", fmt.Sprintf("%.80s", c.User), "address", c.Address, "unlogged_before", dropped)
+			}
+		}
+		return nil, parley.Identity{}, err
+	}
+	return s, id, nil
+}
+
+// errWrong does not say which part of the credentials is wrong.
+var errWrong = parley.Errorf(parley.CodeUnauthenticated, "the user, the password or the token is wrong, or a password is needed")
+
+var errDisabled = parley.Errorf(parley.CodeUnauthenticated, "an administrator has disabled this user")
+
+// checkEnabled returns an error if a user who has proved to be that user is disabled.
+func (auth *Authorizer) checkEnabled(ctx context.Context, a parley.Account) (err error) {
+	if a.Disabled { // perhaps this node does not know yet that it is enabled
+		a, err = auth.account(ctx, a.Name)
+	}
+	if err == nil && a.Disabled {
+		err = errDisabled
+	}
+	return err
+}
+
+// byName logs in a user that has no password.
+func (auth *Authorizer) byName(ctx context.Context, c parley.Credentials) (*service, parley.Identity, error) {
+	a, err := auth.account(ctx, c.User)
+	switch {
+	case err != nil:
+		return nil, parley.Identity{}, err
+	case auth.cluster.Policy().Auth != parley.AuthOpen || a.Verifier != "":
+		return nil, parley.Identity{}, errWrong
+	case a.Disabled:
+		return nil, parley.Identity{}, errDisabled
+	case a.Key == "" || name.IsRoom(a.Key):
+		return nil, parley.Identity{}, parley.Errorf(parley.CodeNoSuchUser, "no user is named %.80q", c.User)
+	}
+	return &service{auth: auth, address: c.Address}, parley.Identity{User: a.Name, Incarnation: a.Incarnation}, nil
+}
+
+// bySecret logs in with a password or a token. The cache answers only for the address that
+// has logged in before. Anywhere else, a quick answer would tell a stranger which guess is
+// right.
+func (auth *Authorizer) bySecret(ctx context.Context, c parley.Credentials) (s *service, err error) {
+	t, isTicket, err := auth.openTicket(ctx, c.Token)
+	if err != nil {
+		return nil, err
+	}
+	cache := auth.cache
+	if c.Token != "" {
+		cache = auth.tokens
+	}
+	if s = cache.find(c); s != nil && s.check() == nil && (c.Token != "" || !auth.throttle.guessed(s.key, c.Address)) {
+		return s, nil
+	}
+	switch {
+	case isTicket:
+		s, err = auth.byTicket(ctx, c, t)
+	case c.Token != "":
+		s, err = auth.byToken(ctx, c)
+	case c.User != "":
+		s, err = auth.byPassword(ctx, c)
+	default:
+		err = errWrong
+	}
+	if err == nil {
+		cache.add(c, s)
+	}
+	return s, err
+}
+
+func (auth *Authorizer) byPassword(ctx context.Context, c parley.Credentials) (*service, error) {
+	a, err := auth.verify(ctx, c)
+	if err == nil {
+		err = auth.checkEnabled(ctx, a)
+	}
+	if err != nil {
+		return nil, err
+	}
+	auth.rehash(ctx, a, c.Password)
+	return auth.owner(c, &a), nil
+}
+
+// owner returns the service for a user who has logged in with the password.
+func (auth *Authorizer) owner(c parley.Credentials, a *parley.Account) *service {
+	return &service{
+		auth: auth, address: c.Address, key: a.Key, protected: a.Protected,
+		actor: &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: a.Changed},
+	}
+}
+
+// verify returns the account of a name and a password. It takes the same time for a user
+// that does not exist.
+func (auth *Authorizer) verify(ctx context.Context, c parley.Credentials) (a parley.Account, err error) {
+	if a, err = auth.cluster.Account(c.User); err != nil {
+		return a, err
+	}
+	if a.Key != "" { // other spellings of the name count, too
+		c.User = a.Key
+	}
+	leave, suspect, err := auth.throttle.enter(ctx, c, a.Verifier != "")
+	if err != nil {
+		return a, err
+	}
+	defer func() { leave(err == nil) }()
+	right, err := auth.hasher.verify(ctx, suspect, a.Verifier, c.Password)
+	if err == nil && !right {
+		tried := a.Verifier
+		if a, err = auth.account(ctx, c.User); err == nil && a.Verifier != tried {
+			right, err = auth.hasher.verify(ctx, suspect, a.Verifier, c.Password)
+		}
+	}
+	if err == nil && !right {
+		err = errWrong
+	}
+	return a, err
+}
+
+// rehash stores the password again if it was hashed with other parameters. It does not
+// matter if that fails.
+func (auth *Authorizer) rehash(ctx context.Context, a parley.Account, password parley.Secret) {
+	if p, _, _, err := parseVerifier(a.Verifier); err != nil || p == auth.cfg.Params {
+		return
+	}
+	verifier, err := auth.hasher.hash(ctx, false, password)
+	if err == nil {
+		admin := &parley.Actor{Admin: true}
+		c := parley.StorePassword{User: a.Name, Verifier: verifier, Was: a.Changed, Rehash: true}
+		_, err = parley.Do(ctx, auth.cluster, parley.Request{Command: c, As: admin})
+	}
+	if err != nil {
+		auth.cfg.Logger.Debug("password not hashed anew", "user", a.Name, "error", err)
+	}
+}
+
+func (auth *Authorizer) byToken(ctx context.Context, c parley.Credentials) (*service, error) {
+	user, hash, err := parley.ParseToken(c.Token)
+	if err != nil {
+		return nil, errWrong
+	}
+	a, err := auth.cluster.Account(user)
+	t := auth.findToken(&a, hash)
+	if err == nil && t == nil { // perhaps this node does not know it yet
+		leave, _, err := auth.throttle.enter(ctx, c, false)
+		if err != nil {
+			return nil, err
+		}
+		a, err = auth.account(ctx, user)
+		t = auth.findToken(&a, hash)
+		leave(t != nil)
+		if err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case t == nil:
+		return nil, errWrong
+	}
+	if err := auth.checkEnabled(ctx, a); err != nil {
+		return nil, err
+	}
+	return &service{
+		auth: auth, address: c.Address, key: a.Key, protected: a.Protected, token: true, scope: t.Scope, room: t.Room, label: t.Label, expires: t.Expires,
+		actor: &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: uint64(hash.ID())},
+	}, nil
+}
+
+// account returns the credentials of a user as the whole cluster knows them.
+func (auth *Authorizer) account(ctx context.Context, user string) (parley.Account, error) {
+	if _, err := auth.cluster.Get(ctx, parley.Inbox{User: user, Limit: -1}); err != nil {
+		return parley.Account{}, err
+	}
+	return auth.cluster.Account(user)
+}

@@ -1,0 +1,43 @@
+package auth
+
+import (
+	"context"
+	"io"
+
+	"github.com/parley-chat/parley"
+)
+
+var _ parley.Files = (*service)(nil)
+
+// Upload implements [parley.Files]. Who may send as a user may upload as that user.
+func (s *service) Upload(ctx context.Context, u parley.Upload) (parley.File, error) {
+	q := s.setReader(parley.MaySend{From: u.By, To: s.room}).(parley.MaySend)
+	refusal, concerns := s.permitQuery(q)
+	if err := refusal.Err(); err != nil {
+		return parley.File{}, err
+	}
+	if err := s.mayRead(concerns, 0); err != nil {
+		return parley.File{}, err
+	}
+	u.By, u.Address = q.From, s.address
+	f, err := parley.FilesOf(s.auth.cluster).Upload(ctx, u)
+	f.Owner = 0
+	return f, err
+}
+
+// Download implements [parley.Files]. Who may read the history may read its files. As in Get, the login is
+// checked afterwards.
+func (s *service) Download(ctx context.Context, d parley.Download) (parley.File, io.ReaderAt, error) {
+	q := s.setReader(parley.History{Of: d.Of, By: d.By}).(parley.History)
+	refusal, concerns := s.permitQuery(q)
+	if refusal.Code != parley.CodeOK {
+		return parley.File{}, nil, parley.ErrNoSuchFile
+	}
+	d.By = q.By
+	f, content, err := parley.FilesOf(s.auth.cluster).Download(ctx, d)
+	if err := s.mayRead(concerns, 0); err != nil {
+		return parley.File{}, nil, err
+	}
+	f.Owner = 0
+	return f, content, err
+}

@@ -1,0 +1,798 @@
+package auth
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"hash/maphash"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/lab/wait"
+)
+
+// TestUnknownUserLooksLikeWrongPassword in text. In time they do the same work:
+// TestSameWork.
+func TestUnknownUserLooksLikeWrongPassword(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	var texts []string
+	for _, c := range []parley.Credentials{
+		{User: "ann", Password: "wrong"}, {User: "nobody", Password: "wrong"}, {User: "guest", Password: "wrong"},
+		{User: "ann"}, {User: "nobody"}, {User: "guest"}, {User: "a,b", Password: "wrong"},
+		{Token: "parley_x"}, {Token: someToken("ann")}, {Token: someToken("nobody")},
+	} {
+		svc, _, err := s.guard.Login(s.ctx, c)
+		if svc != nil || parley.CodeOf(err) != parley.CodeUnauthenticated {
+			t.Errorf("%q: %v, %v", c.User, svc, err)
+		}
+		texts = append(texts, fmt.Sprint(err))
+	}
+	for _, text := range texts {
+		if text != texts[0] {
+			t.Errorf("%q and %q can be told apart", text, texts[0])
+		}
+	}
+}
+
+func someToken(user string) parley.Secret {
+	text, _ := parley.NewToken(user)
+	return text
+}
+
+// TestSameWork: as many hashes, and as many questions to the cluster, whether
+// there is such a user or not.
+func TestSameWork(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	work := func(user string) (asked int) {
+		s.fake.OnGet(func(parley.Query) error { asked++; return nil })
+		defer s.fake.OnGet(nil)
+		if _, _, err := s.guard.Login(s.ctx, parley.Credentials{User: user, Password: "wrong"}); err == nil {
+			t.Error("a wrong password is taken")
+		}
+		return asked
+	}
+	if a, n, g := work("ann"), work("nobody"), work("guest"); a != n || a != g {
+		t.Errorf("questions to the cluster: %d, %d, %d", a, n, g)
+	}
+	h := s.guard.hasher
+	for _, verifier := range []string{"", h.dummy} { // both are hashed: an ended context is noticed
+		h.slots = make(chan struct{}) // never free
+		ctx, cancel := context.WithCancel(s.ctx)
+		cancel()
+		if _, err := h.verify(ctx, false, verifier, "x"); parley.CodeOf(err) != parley.CodeOverloaded {
+			t.Errorf("verifier %q: %v", verifier, err)
+		}
+	}
+}
+
+func TestToken(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	text, hash := parley.NewToken("ann")
+	s.must(s.as["ann"], parley.AddToken{User: "ann", Token: parley.Token{Hash: hash, Label: "pager"}})
+	_, id, err := s.guard.Login(s.ctx, parley.Credentials{Token: text})
+	if err != nil || id.User != "ann" || id.Incarnation == 0 {
+		t.Errorf("%+v, %v", id, err)
+	}
+	if _, _, err := s.guard.Login(s.ctx, parley.Credentials{User: "ANN", Token: text}); err != nil {
+		t.Errorf("with the user's name: %v", err)
+	}
+	if _, _, err := s.guard.Login(s.ctx, parley.Credentials{User: "bob", Token: text}); parley.CodeOf(err) != parley.CodeUnauthenticated {
+		t.Errorf("with another's name: %v", err)
+	}
+	r, err := s.as["ann"].Get(s.ctx, parley.Tokens{User: "ann"})
+	if err != nil || len(r.Tokens) < 2 {
+		t.Fatalf("%+v, %v", r, err)
+	}
+	for _, tok := range r.Tokens {
+		if !bytes.Equal(tok.Hash[8:], make([]byte, 24)) {
+			t.Error("a hash is shown")
+		}
+	}
+}
+
+// A token expires when the cluster's time says so, not the clock of this node.
+func TestTokenExpiresInClusterTime(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	text, hash := parley.NewToken("ann")
+	s.must(s.as["ann"], parley.AddToken{User: "ann", Token: parley.Token{Hash: hash, Expires: s.fake.Now().Add(time.Hour)}})
+	svc := s.login(parley.Credentials{Token: text})
+	if got := s.try(svc, "Inbox"); got != parley.CodeOK {
+		t.Errorf("before it expires: %v", got)
+	}
+	later := s.fake.Now().Add(time.Hour)
+	s.fake.Clock = func() time.Time { return later }
+	if got := s.try(svc, "Inbox"); got != parley.CodeUnauthenticated {
+		t.Errorf("after it has expired: %v", got)
+	}
+	if _, _, err := s.guard.Login(s.ctx, parley.Credentials{Token: text}); parley.CodeOf(err) != parley.CodeUnauthenticated {
+		t.Errorf("login after it has expired: %v", err)
+	}
+}
+
+// TestSenderCannotBeForged by somebody who is logged in.
+func TestSenderCannotBeForged(t *testing.T) {
+	for _, mode := range []parley.AuthMode{parley.AuthRequired, parley.AuthOpen} {
+		s := newStage(t, parley.Policy{Auth: mode}, "ann")
+		for _, from := range []string{"bob", "", "ann\u200b", "guest"} {
+			s.must(s.as["ann"], parley.Send{From: from, To: "bob", Body: "x"})
+		}
+		r, err := s.as["bob"].Get(s.ctx, parley.Inbox{User: "bob"})
+		if err != nil || len(r.Messages) != 4 {
+			t.Fatalf("%+v, %v", r, err)
+		}
+		for _, m := range r.Messages {
+			if m.From != "ann" {
+				t.Errorf("%v: from %q", mode, m.From)
+			}
+		}
+	}
+	s := newStage(t, parley.Policy{}, "ann")
+	for _, from := range []string{"ann", "ANN"} {
+		r, err := parley.Do(s.ctx, s.as["any"], parley.Request{Command: parley.Send{From: from, To: "bob"}})
+		if err != nil || r.Code != parley.CodeUnauthenticated {
+			t.Errorf("anybody as %s: %+v, %v", from, r, err)
+		}
+	}
+}
+
+// TestLoginEnds when what it was by does, for commands, queries and watches.
+func TestLoginEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		as  string
+		end func(*stage)
+	}{
+		"password changed": {"ann", func(s *stage) {
+			s.must(s.as["ann"], parley.SetPassword{User: "ann", Current: annsPassword, New: "a new password"})
+		}},
+		"password set by an administrator": {"ann", func(s *stage) {
+			s.must(s.as["adm"], parley.SetPassword{User: "ann", New: "a new password"})
+		}},
+		"token revoked": {"ful", func(s *stage) { s.must(s.as["ann"], parley.RevokeToken{User: "ann"}) }},
+		"disabled":      {"ann", func(s *stage) { s.must(s.as["adm"], parley.SetDisabled{User: "ann", Disabled: true}) }},
+		"disabled, without a password": {"any", func(s *stage) {
+			s.must(s.as["adm"], parley.SetDisabled{User: "guest", Disabled: true})
+		}},
+		"deleted": {"ann", func(s *stage) { s.must(s.as["adm"], parley.DeleteUser{Name: "ann"}) }},
+		"deleted and created again": {"ann", func(s *stage) {
+			s.must(s.as["adm"], parley.DeleteUser{Name: "ann"})
+			s.must(s.as["adm"], parley.CreateUser{Name: "ann", Password: annsPassword})
+			s.must(s.as["bob"], parley.Send{To: "ann", Body: "for the new one"})
+		}},
+		"token, and created again": {"ful", func(s *stage) {
+			s.must(s.as["adm"], parley.DeleteUser{Name: "ann"})
+			s.must(s.as["adm"], parley.CreateUser{Name: "ann", Password: annsPassword})
+		}},
+		"auth required": {"any", func(s *stage) {
+			s.must(s.as["adm"], parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			user := "ann"
+			if c.as == "any" {
+				user = "guest"
+			}
+			s := newStage(t, parley.Policy{}, user)
+			svc := s.as[c.as]
+			ended := make(chan error, 1)
+			go func() {
+				for m, err := range svc.Watch(s.ctx, user, 0) {
+					if err != nil {
+						ended <- err
+						return
+					}
+					t.Errorf("watched: %+v", m)
+				}
+			}()
+			for s.fake.Watches() == 0 { // what is to end must have begun
+				if s.ctx.Err() != nil {
+					t.Fatal("the watch does not begin")
+				}
+				time.Sleep(time.Millisecond)
+			}
+			c.end(s)
+			select {
+			case err := <-ended:
+				if code := parley.CodeOf(err); code != parley.CodeUnauthenticated && code != parley.CodeNoSuchUser {
+					t.Errorf("the watch ended with %v", err)
+				}
+			case <-s.ctx.Done():
+				t.Error("the watch goes on")
+			}
+			for _, row := range []string{"Send", "Ack", "DeleteUser", "Inbox", "Users", "Status", "Watch"} {
+				if row == "Watch" && (c.as == "any" || name == "deleted") { // nobody can send to whoever it is
+					continue
+				}
+				if name == "disabled, without a password" && slices.Contains([]string{"Send", "Users", "Status"}, row) { // these are in nobody's name
+					continue
+				}
+				if got := s.try(svc, row); got != parley.CodeUnauthenticated {
+					t.Errorf("%s: %v", row, got)
+				}
+			}
+		})
+	}
+}
+
+// TestDisabledUserCannotLogIn with anything but a token for a webhook. Only who has the right
+// password or token hears the reason. After the user is enabled, everything works as before.
+func TestDisabledUserCannotLogIn(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	_, id, err := s.guard.Login(s.ctx, s.creds["ann"])
+	if err != nil || id.Ticket == "" {
+		t.Fatalf("%+v, %v", id, err)
+	}
+	logins := map[string]parley.Credentials{
+		"password": s.creds["ann"], "full token": s.creds["ful"], "read-only token": s.creds["rd"], "ticket": {Token: id.Ticket}, "name": {User: "guest"},
+	}
+	set := func(disabled bool) {
+		for _, user := range []string{"ann", "guest"} {
+			s.must(s.as["adm"], parley.SetDisabled{User: user, Disabled: disabled})
+		}
+	}
+	set(true)
+	for name, c := range logins {
+		if _, _, err := s.guard.Login(s.ctx, c); err == nil || !strings.Contains(err.Error(), "disabled") {
+			t.Errorf("login with a %s: %v", name, err)
+		}
+	}
+	guess := parley.Credentials{User: "ann", Password: "a wrong guess"}
+	if _, _, err := s.guard.Login(s.ctx, guess); err == nil || strings.Contains(err.Error(), "disabled") {
+		t.Errorf("login with a wrong password: %v", err)
+	}
+	s.login(s.creds["hk"])
+	set(false)
+	for _, c := range logins {
+		s.login(c)
+	}
+}
+
+// TestWatchShowsNothingAfterwards: between the end of a login and the end of its
+// watch, no message is shown.
+func TestWatchShowsNothingAfterwards(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	s.guard.cfg.Sweep = time.Hour
+	s.must(s.as["bob"], parley.Send{To: "ann", Body: "one"})
+	n := 0
+	for m, err := range s.as["ann"].Watch(s.ctx, "ann", 0) {
+		if n++; n == 1 {
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.must(s.as["adm"], parley.SetPassword{User: "ann", New: "a new password"})
+			s.must(s.as["bob"], parley.Send{To: "ann", Body: "two"})
+			continue
+		}
+		if parley.CodeOf(err) != parley.CodeUnauthenticated {
+			t.Errorf("shown: %+v, %v", m, err)
+		}
+	}
+	if n != 2 {
+		t.Errorf("%d yields", n)
+	}
+}
+
+// TestSetPasswordAgain: a numbered change of a password that is started again,
+// because its answer was lost, is answered as the first time.
+func TestSetPasswordAgain(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	id := parley.NewSessionID(1)
+	r := parley.Request{Session: id, Seq: 1, Command: parley.SetPassword{User: "ann", Current: annsPassword, New: "a new password"}}
+	for range 2 {
+		if res, err := parley.Do(s.ctx, s.as["ann"], r); err != nil || res.Code != parley.CodeOK {
+			t.Errorf("%+v, %v", res, err)
+		}
+	}
+	s.login(parley.Credentials{User: "ann", Password: "a new password"})
+	ann := s.login(parley.Credentials{User: "ann", Password: "a new password"})
+	wrong := parley.Request{Session: id, Seq: 2, Answered: 1, Command: parley.SetPassword{User: "ann", Current: annsPassword, New: "another password"}}
+	if res, err := parley.Do(s.ctx, ann, wrong); err != nil || res.Code != parley.CodeUnauthenticated {
+		t.Errorf("with a wrong password: %+v, %v", res, err)
+	}
+	s.login(parley.Credentials{User: "ann", Password: "a new password"})
+}
+
+func TestBadPasswords(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	for name, password := range map[string]parley.Secret{
+		"short": "1234567", "long": parley.Secret(strings.Repeat("x", 257)), "control": "secret\x00secret", "no UTF-8": "secret\xffsecret",
+	} {
+		r, err := parley.Do(s.ctx, s.as["any"], parley.Request{Command: parley.CreateUser{Name: "new", Password: password}})
+		if err != nil || r.Code != parley.CodeBadPassword || strings.Contains(r.Detail, string(password)) {
+			t.Errorf("%s: %+v, %v", name, r, err)
+		}
+	}
+	// Two ways to type the same.
+	s.must(s.as["any"], parley.CreateUser{Name: "zoe", Password: "Zoe\u0308 secret"})
+	s.login(parley.Credentials{User: "zoe", Password: "Zo\u00eb secret"})
+}
+
+// TestRehash: a password that was hashed under other parameters is hashed anew
+// when it is used, and what is logged in stays so.
+func TestRehash(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	before, _ := s.fake.Account("ann")
+	s.guard.hasher.params = Params{Memory: 16, Passes: 1}
+	s.guard.cfg.Params = s.guard.hasher.params
+	s.guard.cache = newLoginCache()
+	s.login(parley.Credentials{User: "ann", Password: annsPassword})
+	after, _ := s.fake.Account("ann")
+	if !strings.Contains(after.Verifier, "$m=16,t=1,p=1$") || after.Changed != before.Changed {
+		t.Errorf("%+v", after)
+	}
+	if got := s.try(s.as["ann"], "Inbox"); got != parley.CodeOK {
+		t.Errorf("who was logged in: %v", got)
+	}
+	s.login(parley.Credentials{User: "ann", Password: annsPassword})
+}
+
+// keepApart gives a new throttle a seed with which these users and addresses share no counter.
+// With a random seed, any two of them share one in 1 of tableSize runs.
+func keepApart(f *loginThrottle, users []string, addresses ...string) {
+	for ; ; f.seed = maphash.MakeSeed() {
+		counters := make(map[uint64]bool)
+		for _, address := range addresses {
+			for _, user := range users {
+				k := f.keys(parley.Credentials{User: user, Address: address})
+				counters[k.user], counters[k.address], counters[k.both] = true, true, true
+			}
+		}
+		if len(counters) == len(users)+len(addresses)+len(users)*len(addresses) {
+			return
+		}
+	}
+}
+
+// TestFailuresSlowDown logins from the same address and for the same account, and
+// nobody else; and never for longer than MaxDelay.
+func TestFailuresSlowDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := parleytest.NewFake()
+		g := quick(Config{Cluster: fake})
+		keepApart(g.throttle, []string{"ann", "bob", "cy"}, "", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+		ctx := context.Background()
+		if _, err := parley.Do(ctx, g.Admin(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
+			t.Fatal(err)
+		}
+		took := func(c parley.Credentials) time.Duration {
+			start := time.Now()
+			_, _, _ = g.Login(ctx, c)
+			return time.Since(start)
+		}
+		wrong := parley.Credentials{User: "ann", Password: "wrong", Address: "10.0.0.1"}
+		var last time.Duration
+		for i := range 40 {
+			d := took(wrong)
+			if d < last || d > g.cfg.MaxDelay || i < free && d != 0 {
+				t.Errorf("try %d took %v, the one before %v", i, d, last)
+			}
+			last = d
+		}
+		if last != g.cfg.MaxDelay {
+			t.Errorf("after many failures: %v", last)
+		}
+		if got := took(parley.Credentials{User: "Ann", Password: annsPassword, Address: "10.0.0.2"}); got != g.cfg.MaxDelay {
+			t.Errorf("the same account: %v", got)
+		}
+		if got := took(parley.Credentials{User: "bob", Password: "x", Address: "10.0.0.1"}); got != g.cfg.MaxDelay {
+			t.Errorf("the same address: %v", got)
+		}
+		if got := took(parley.Credentials{User: "cy", Password: "x", Address: "10.0.0.3"}); got != 0 {
+			t.Errorf("another address and account: %v", got)
+		}
+		for range 40 { // behind a balancer that does not tell their addresses
+			took(parley.Credentials{User: "ann", Password: "wrong"})
+		}
+		if got := took(parley.Credentials{User: "cy", Password: "x"}); got != 0 {
+			t.Errorf("another account at no known address: %v", got)
+		}
+		time.Sleep(g.cfg.Forget + time.Second)
+		if got := took(wrong); got != 0 {
+			t.Errorf("after %v: %v", g.cfg.Forget, got)
+		}
+	})
+}
+
+// TestKnownPasswordWaits: a node that knows the password must not answer before the delay for
+// failed logins, and guesses count that the client has canceled. Otherwise the quick answer tells
+// which guess is right.
+func TestKnownPasswordWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := quick(Config{Cluster: parleytest.NewFake()})
+		keepApart(g.throttle, []string{"ann"}, "10.0.0.1", "10.0.0.2")
+		if _, err := parley.Do(t.Context(), g.Admin(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
+			t.Fatal(err)
+		}
+		took := func(ctx context.Context, password parley.Secret, address string) time.Duration {
+			start, user := time.Now(), "ann"
+			if password == "wrong" {
+				user = "\uff21\uff2e\uff2e" // ANN in wide letters, which is the same user
+			}
+			_, _, _ = g.Login(ctx, parley.Credentials{User: user, Password: password, Address: address})
+			return time.Since(start)
+		}
+		took(t.Context(), annsPassword, "10.0.0.1")
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		for range 40 {
+			took(canceled, "wrong", "10.0.0.2")
+		}
+		if got := took(t.Context(), annsPassword, "10.0.0.1"); got != 0 {
+			t.Errorf("ann waits %v at the address that she has used, because of a stranger at another one", got)
+		}
+		if got := took(t.Context(), annsPassword, "10.0.0.2"); got != g.cfg.MaxDelay {
+			t.Errorf("the right guess at the stranger's address took %v", got)
+		}
+		for range 40 {
+			took(canceled, "wrong", "10.0.0.1")
+		}
+		if got := took(t.Context(), annsPassword, "10.0.0.1"); got != g.cfg.MaxDelay {
+			t.Errorf("the right guess at ann's address took %v", got)
+		}
+	})
+}
+
+// TestManyLogins: only so many are hashed at a time.
+func TestManyLogins(t *testing.T) {
+	h := newHasher(Config{Hashes: 1, Params: Params{Memory: 8, Passes: 1}})
+	h.slots <- struct{}{} // one is under way
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	if _, err := h.hash(ctx, false, "x"); parley.CodeOf(err) != parley.CodeOverloaded {
+		t.Errorf("canceled: %v", err)
+	}
+	<-h.slots
+	if _, err := h.hash(context.Background(), false, "x"); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestPlaces: what strangers do from a few addresses must leave places for users who log in.
+func TestPlaces(t *testing.T) {
+	at := func(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
+	addresses := []string{"", "10.0.1.1"}
+	for i := range 30 {
+		addresses = append(addresses, at(i))
+	}
+	places := func() *loginThrottle {
+		f := newLoginThrottle(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
+		keepApart(f, []string{"", "ann", "bob"}, addresses...)
+		return f
+	}
+	// fill takes places until there are none, and returns how many it got.
+	fill := func(f *loginThrottle, c parley.Credentials, known bool) (n int) {
+		for {
+			if _, _, err := f.enter(t.Context(), c, known); err != nil {
+				if parley.CodeOf(err) != parley.CodeOverloaded {
+					t.Fatal(err)
+				}
+				return n
+			}
+			n++
+		}
+	}
+	for name, attack := range map[string]func(f *loginThrottle) int{
+		"new users": func(f *loginThrottle) (n int) {
+			for i := range 30 {
+				n += fill(f, parley.Credentials{Address: at(i)}, false)
+			}
+			return n
+		},
+		"guesses": func(f *loginThrottle) (n int) {
+			for i := range 30 {
+				c := parley.Credentials{User: "ann", Address: at(i)}
+				for range 10 {
+					if leave, _, err := f.enter(t.Context(), c, true); err == nil {
+						leave(false)
+					}
+				}
+				n += fill(f, c, true)
+			}
+			return n
+		},
+	} {
+		f := places()
+		if n := attack(f); n != 32 {
+			t.Errorf("%s: strangers got %d places", name, n)
+		}
+		for user, address := range map[string]string{"ann": "10.0.1.1", "bob": at(1)} {
+			if _, _, err := f.enter(t.Context(), parley.Credentials{User: user, Address: address}, true); err != nil {
+				t.Errorf("%s: no place for %s: %v", name, user, err)
+			}
+		}
+	}
+	if n := fill(places(), parley.Credentials{User: "ann", Address: at(1)}, true); n != 16 {
+		t.Errorf("one address got %d places", n)
+	}
+	if n := fill(places(), parley.Credentials{User: "ann"}, true); n < 32 {
+		t.Errorf("all clients of a balancer that does not tell their addresses got only %d places", n)
+	}
+}
+
+// TestNewUsers: an address can create many users at once, and then a few. Administrators and other
+// addresses notice nothing.
+func TestNewUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := quick(Config{Cluster: parleytest.NewFake()})
+		keepApart(g.throttle, []string{""}, "2001:db8::/64", "2001:db8:0:1::/64")
+		n := 0
+		create := func(svc parley.Service) parley.Result {
+			n++
+			r, err := parley.Do(t.Context(), svc, parley.Request{Command: parley.CreateUser{Name: fmt.Sprintf("user%d", n)}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return r
+		}
+		here, there := g.Anonymous("2001:db8::/64"), g.Anonymous("2001:db8:0:1::/64")
+		for range newUserBurst {
+			if r := create(here); r.Code != parley.CodeOK {
+				t.Fatalf("user %d: %+v", n, r)
+			}
+		}
+		r := create(g.Anonymous("2001:db8::/64"))
+		if r.Code != parley.CodeTooManyUsers || !strings.Contains(r.Detail, "try again in 1s") {
+			t.Errorf("one more: %+v", r)
+		}
+		r, err := parley.Do(t.Context(), here, parley.Request{Command: parley.CreateRoom{Name: "#ops", By: "user1"}})
+		if err != nil || r.Code != parley.CodeTooManyUsers {
+			t.Errorf("a room: %+v, %v", r, err)
+		}
+		for name, svc := range map[string]parley.Service{"another address": there, "an administrator": g.Admin()} {
+			if r := create(svc); r.Code != parley.CodeOK {
+				t.Errorf("%s: %+v", name, r)
+			}
+		}
+		time.Sleep(newUserEvery)
+		if r := create(here); r.Code != parley.CodeOK {
+			t.Errorf("after %v: %+v", newUserEvery, r)
+		}
+	})
+}
+
+// TestManySessions: one address cannot make the cluster forget the sessions of others in a moment.
+func TestManySessions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := quick(Config{Cluster: parleytest.NewFake()})
+		keepApart(g.throttle, []string{""}, "192.0.2.1", "192.0.2.2")
+		open := func(svc parley.Service) parley.Code {
+			r := parley.Request{Session: parley.NewSessionID(1), Seq: 1, Command: parley.DeleteUser{Name: "nobody"}}
+			_, err := parley.Do(t.Context(), svc, r)
+			return parley.CodeOf(err)
+		}
+		here := g.Anonymous("192.0.2.1")
+		for n := range newSessionBurst {
+			if code := open(here); code != parley.CodeOK {
+				t.Fatalf("session %d: %v", n, code)
+			}
+		}
+		if code := open(g.Anonymous("192.0.2.1")); code != parley.CodeOverloaded {
+			t.Errorf("one more: %v", code)
+		}
+		if code := open(g.Anonymous("192.0.2.2")); code != parley.CodeOK {
+			t.Errorf("another address: %v", code)
+		}
+		time.Sleep(newSessionEvery)
+		if code := open(here); code != parley.CodeOK {
+			t.Errorf("after %v: %v", newSessionEvery, code)
+		}
+	})
+}
+
+// TestPanicInQueryIsContained: a query that nobody has thought of does not end the node.
+func TestPanicInQueryIsContained(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	s.fake.OnGet(func(parley.Query) error { panic("planted") })
+	if r, err := s.as["ann"].Get(s.ctx, parley.Users{}); parley.CodeOf(err) != parley.CodeUnsupported {
+		t.Errorf("%+v, %v", r, err)
+	}
+}
+
+// TestManyWatches: one address leaves watches, and memory, to others.
+func TestManyWatches(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	s.guard.maxWatches = 4
+	for _, c := range []struct {
+		address string
+		code    parley.Code
+	}{
+		{"192.0.2.1", parley.CodeOK}, {"192.0.2.1", parley.CodeOK}, {"192.0.2.1", parley.CodeOverloaded},
+		{"192.0.2.2", parley.CodeOK}, {"", parley.CodeOK}, {"", parley.CodeOverloaded},
+	} {
+		next := parley.Subscribe(s.ctx, s.guard.Anonymous(c.address), "guest", 0, func() {})
+		if _, _, err := next(); parley.CodeOf(err) != c.code {
+			t.Errorf("a watch from %s: %v", c.address, err)
+		}
+	}
+}
+
+// TestHashedLast: a node hashes no password for a command that must fail, and a command that is
+// sent again gets its first answer.
+func TestHashedLast(t *testing.T) {
+	s := newStage(t, parley.Policy{Registration: parley.RegistrationInvite}, "ann")
+	code, hash := parley.NewInvite()
+	s.must(s.as["adm"], parley.AddInvite{Invite: parley.Invite{Hash: hash}})
+	id := parley.NewSessionID(1)
+	create := parley.CreateUser{Name: "cy", Password: "cy is cy", Invite: code}
+	first, err := parley.Do(s.ctx, s.as["any"], parley.Request{Session: id, Seq: 1, Command: create})
+	if err != nil || first.Code != parley.CodeOK {
+		t.Fatalf("%+v, %v", first, err)
+	}
+	s.guard.hasher.slots = make(chan struct{}) // never free
+	for name, c := range map[string]struct {
+		r    parley.Request
+		want parley.Code
+	}{
+		"again":                {parley.Request{Session: id, Seq: 1, Command: create}, parley.CodeOK},
+		"taken":                {parley.Request{Command: create}, parley.CodeNameTaken},
+		"taken, in a session":  {parley.Request{Session: id, Seq: 2, Command: create}, parley.CodeNameTaken},
+		"bad name":             {parley.Request{Command: parley.CreateUser{Name: "a,b", Password: "cy is cy", Invite: code}}, parley.CodeBadName},
+		"without invitation":   {parley.Request{Command: parley.CreateUser{Name: "dan", Password: "dan is dan"}}, parley.CodeInviteNeeded},
+		"invitation is used":   {parley.Request{Command: parley.CreateUser{Name: "dan", Password: "dan is dan", Invite: code}}, parley.CodeInviteNeeded},
+		"no such invitation":   {parley.Request{Command: parley.CreateUser{Name: "dan", Password: "dan is dan", Invite: "x"}}, parley.CodeInviteNeeded},
+		"unacceptable, though": {parley.Request{Command: parley.CreateUser{Name: "dan", Password: "short"}}, parley.CodeBadPassword},
+	} {
+		r, err := parley.Do(s.ctx, s.as["any"], c.r)
+		if err != nil || r.Code != c.want || r.Incarnation != 0 && r.Incarnation != first.Incarnation {
+			t.Errorf("%s: %+v, %v", name, r, err)
+		}
+	}
+}
+
+// TestSecretsStaySecret: no password, token or hash in the log, in an error or in
+// what is replicated.
+func TestSecretsStaySecret(t *testing.T) {
+	var log bytes.Buffer
+	fake := parleytest.NewFake()
+	t.Cleanup(fake.Close)
+	var mu sync.Mutex
+	fake.OnStart(func(r parley.Request) parleytest.Fault {
+		mu.Lock()
+		defer mu.Unlock()
+		fmt.Fprintf(&log, "%#v %+v\n", r, r)
+		return parleytest.Fault{}
+	})
+	g := quick(Config{Cluster: fake, Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
+	ctx := context.Background()
+	do := func(svc parley.Service, c parley.Command) {
+		r, err := parley.Do(ctx, svc, parley.Request{Command: c})
+		fmt.Fprintln(&log, r, err, c)
+	}
+	const secret = "s3cr3t s3cr3t"
+	token, hash := parley.NewToken("ann")
+	do(g.Anonymous(""), parley.CreateUser{Name: "ann", Password: secret})
+	ann, id, err := g.Login(ctx, parley.Credentials{User: "ann", Password: secret})
+	fmt.Fprintln(&log, id, err)
+	do(ann, parley.AddToken{User: "ann", Token: parley.Token{Hash: hash}})
+	do(ann, parley.SetPassword{User: "ann", Current: secret, New: secret + " s3cr3t"})
+	for _, c := range []parley.Credentials{{User: "ann", Password: secret}, {Token: token}, {Token: token + "x"}} {
+		_, id, err := g.Login(ctx, c)
+		fmt.Fprintln(&log, c, id, err)
+		g.cfg.Logger.Info("as an attribute", "credentials", c, "secret", c.Token)
+	}
+	for _, s := range []string{"s3cr3t", string(token), string(token[10:30])} {
+		if strings.Contains(log.String(), s) {
+			t.Errorf("%q is in\n%s", s, log.String())
+		}
+	}
+	if !strings.Contains(log.String(), "ann") || !strings.Contains(log.String(), "[secret]") {
+		t.Error("nothing was logged")
+	}
+}
+
+// TestKnownPasswordsAreQuick, as long as they are right.
+func TestKnownPasswordsAreQuick(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	s.guard.hasher.slots = nil // hashing blocks
+	s.login(parley.Credentials{User: "ann", Password: annsPassword})
+	ctx, cancel := context.WithCancel(s.ctx)
+	cancel()
+	if _, _, err := s.guard.Login(ctx, parley.Credentials{User: "ann", Password: "another"}); parley.CodeOf(err) != parley.CodeOverloaded {
+		t.Errorf("another password: %v", err)
+	}
+	s.must(s.as["adm"], parley.DeleteUser{Name: "ann"})
+	if _, _, err := s.guard.Login(ctx, parley.Credentials{User: "ann", Password: annsPassword}); err == nil {
+		t.Error("the password of a user that is gone")
+	}
+}
+
+func FuzzVerifier(f *testing.F) {
+	f.Add("$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
+	f.Add("$argon2id$v=19$m=8,t=1,p=1$$")
+	f.Fuzz(func(t *testing.T, s string) {
+		p, salt, key, err := parseVerifier(s)
+		if err == nil && formatVerifier(p, salt, key) != s {
+			t.Errorf("%q is read and not written again", s)
+		}
+	})
+}
+
+// BenchmarkHash is what a login costs.
+func BenchmarkHash(b *testing.B) {
+	h := newHasher(Config{Hashes: 1, MaxWaiting: 1, Params: Params{}.withDefaults()})
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, err := h.hash(context.Background(), false, "correct horse battery staple"); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+// TestUsersHashFirst: of strangers whose passwords must be hashed, only one waits with the users.
+func TestUsersHashFirst(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	h := s.guard.hasher
+	h.slots <- struct{}{} // one is under way
+	const strangers = 8
+	var all sync.WaitGroup
+	for i := range strangers {
+		all.Go(func() {
+			s.must(s.guard.Anonymous(fmt.Sprint("10.0.0.", i)), parley.CreateUser{Name: fmt.Sprint("spam", i), Password: "a password"})
+		})
+	}
+	wait.Until(t, "all other strangers wait for their turn", func() bool { return h.suspects.Waiting() == strangers-1 })
+	<-h.slots
+	all.Wait()
+}
+
+// TestNamesOfStrangers: failed logins with names that do not exist delay no user.
+func TestNamesOfStrangers(t *testing.T) {
+	f := newLoginThrottle(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
+	for i := range 6 * tableSize {
+		c := parley.Credentials{User: fmt.Sprint("nobody", i), Address: fmt.Sprint(i % 100)}
+		if leave, _, err := f.enter(t.Context(), c, false); err == nil {
+			leave(false)
+		}
+	}
+	now, delayed := f.now(), 0
+	for i := range 100 {
+		if f.delay(f.keys(parley.Credentials{User: fmt.Sprint("user", i)}).user, now) > 0 {
+			delayed++
+		}
+	}
+	if delayed > 10 { // some share their place in the table with an address
+		t.Errorf("%d of 100 users are delayed", delayed)
+	}
+}
+
+// TestLogOfFailedLogins: strangers cannot fill the disk with it.
+func TestLogOfFailedLogins(t *testing.T) {
+	var log bytes.Buffer
+	fake := parleytest.NewFake()
+	t.Cleanup(fake.Close)
+	g := quick(Config{Cluster: fake, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	long := strings.Repeat("n", 100<<10)
+	for _, c := range []struct {
+		who  parley.Credentials
+		most int
+	}{{parley.Credentials{User: long, Token: "parley_"}, 0}, {parley.Credentials{User: long, Password: "guess"}, 300}} {
+		log.Reset()
+		if _, _, err := g.Login(t.Context(), c.who); err == nil {
+			t.Error("logged in")
+		}
+		if log.Len() > c.most || c.most > 0 && log.Len() == 0 {
+			t.Errorf("%d bytes in the log: %.200s", log.Len(), log.String())
+		}
+	}
+}
+
+// TestTokensForgetNoPasswords: many logins with tokens do not make a user's password slow.
+func TestTokensForgetNoPasswords(t *testing.T) {
+	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
+	who := parley.Credentials{User: "ann", Password: annsPassword}
+	_, id, err := s.guard.Login(s.ctx, who)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 8 * maxKnown {
+		s.login(parley.Credentials{Token: id.Ticket, Address: fmt.Sprintf("10.0.%d.%d", i/256, i%256)})
+	}
+	s.guard.hasher.slots = nil // hashing blocks
+	s.login(who)
+}

@@ -1,0 +1,154 @@
+package auth
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/subtle"
+	"encoding/base64"
+	"fmt"
+	"runtime"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/crypto/argon2"
+	"golang.org/x/text/secure/precis"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/fair"
+)
+
+// Params says how expensive it is to hash a password with argon2id (RFC 9106).
+type Params struct {
+	Memory uint32 // KiB; default and minimum 19,456 (19 MiB)
+	Passes uint32 // default and minimum 2
+}
+
+const (
+	minPassword = 8   // bytes of a new password; older ones stay valid
+	maxPassword = 256 // bytes; hashing must not cost more than planned
+
+	leastMemory = 19 << 10
+	leastPasses = 2
+	threads     = 1
+	saltSize    = 16
+	keySize     = 32
+	// A stored password with more is damaged.
+	mostMemory = 1 << 20
+	mostPasses = 64
+)
+
+func (p Params) withDefaults() Params {
+	return Params{Memory: max(p.Memory, leastMemory), Passes: max(p.Passes, leastPasses)}
+}
+
+func defaultHashes() int { return min(2, max(1, runtime.NumCPU()/2)) }
+
+// hasher hashes passwords. Each needs much memory and a CPU, so only a few are hashed at the
+// same time, and the others wait. loginThrottle limits how many wait. Of its suspects, only one
+// waits together with users. The others wait for that one.
+type hasher struct {
+	params   Params
+	slots    chan struct{} // has an element for each hash that is being computed
+	suspects *fair.Share
+	dummy    string // verifier of a random password
+}
+
+func newHasher(cfg Config) *hasher {
+	h := &hasher{params: cfg.Params, slots: make(chan struct{}, cfg.Hashes), suspects: fair.NewShare(1, 8)}
+	salt, key := make([]byte, saltSize), make([]byte, keySize)
+	rand.Read(salt) //nolint:errcheck // it never fails
+	rand.Read(key)  //nolint:errcheck // it never fails
+	h.dummy = formatVerifier(h.params, salt, key)
+	return h
+}
+
+// hash returns the verifier of a new password.
+func (h *hasher) hash(ctx context.Context, suspect bool, password parley.Secret) (string, error) {
+	salt := make([]byte, saltSize)
+	rand.Read(salt) //nolint:errcheck // it never fails
+	key, err := h.derive(ctx, suspect, h.params, password, salt)
+	if err != nil {
+		return "", err
+	}
+	return formatVerifier(h.params, salt, key), nil
+}
+
+// verify returns whether the verifier belongs to the password. It takes the same time
+// without a verifier.
+func (h *hasher) verify(ctx context.Context, suspect bool, verifier string, password parley.Secret) (bool, error) {
+	there := verifier != ""
+	if !there {
+		verifier = h.dummy
+	}
+	p, salt, want, err := parseVerifier(verifier)
+	if err != nil {
+		return false, parley.Errorf(parley.CodeUnsupported, "this version cannot read the stored password: %v", err)
+	}
+	key, err := h.derive(ctx, suspect, p, password, salt)
+	return err == nil && subtle.ConstantTimeCompare(key, want) == 1 && there, err
+}
+
+func (h *hasher) derive(ctx context.Context, suspect bool, p Params, password parley.Secret, salt []byte) (key []byte, err error) {
+	if suspect {
+		if e := h.suspects.Do(ctx, func() { key, err = h.derive(ctx, false, p, password, salt) }); e != nil {
+			err = parley.Errorf(parley.CodeOverloaded, "canceled while the password waited to be hashed: %v", e)
+		}
+		return key, err
+	}
+	select {
+	case h.slots <- struct{}{}:
+	case <-ctx.Done():
+		return nil, parley.Errorf(parley.CodeOverloaded, "canceled while the password waited to be hashed: %v", context.Cause(ctx))
+	}
+	defer func() { <-h.slots }()
+	return argon2.IDKey(canonical(password), salt, p.Passes, p.Memory, threads, keySize), nil
+}
+
+// canonical returns the same bytes for different ways to type the same characters
+// (RFC 8265, OpaqueString).
+func canonical(password parley.Secret) []byte {
+	if b, err := precis.OpaqueString.Bytes([]byte(password)); err == nil {
+		return b
+	}
+	return []byte(password)
+}
+
+// checkPassword returns what is wrong with a new password, or "".
+func (auth *Authorizer) checkPassword(password parley.Secret) string {
+	if n := len(password); n < minPassword || n > maxPassword {
+		return fmt.Sprintf("the password has %d bytes: %d to %d are allowed", n, minPassword, maxPassword)
+	}
+	if _, err := precis.OpaqueString.Bytes([]byte(password)); err != nil || !utf8.ValidString(string(password)) {
+		return "the password has control characters, or is not valid UTF-8"
+	}
+	return ""
+}
+
+// A verifier is a PHC string: $argon2id$v=19$m=19456,t=2,p=1$<salt>$<key>. Salt and key are
+// base64 without padding.
+var phc = base64.RawStdEncoding
+
+func formatVerifier(p Params, salt, key []byte) string {
+	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, p.Memory, p.Passes, threads,
+		phc.EncodeToString(salt), phc.EncodeToString(key))
+}
+
+func parseVerifier(s string) (p Params, salt, key []byte, err error) {
+	bad := fmt.Errorf("not an argon2id verifier")
+	f := strings.Split(s, "$")
+	if len(f) != 6 {
+		return p, nil, nil, bad
+	}
+	if _, err := fmt.Sscanf(f[3], "m=%d,t=%d,", &p.Memory, &p.Passes); err != nil {
+		return p, nil, nil, bad
+	}
+	if p.Memory < 8 || p.Memory > mostMemory || p.Passes < 1 || p.Passes > mostPasses {
+		return p, nil, nil, bad
+	}
+	salt, err1 := phc.DecodeString(f[4])
+	key, err2 := phc.DecodeString(f[5])
+	if err1 != nil || err2 != nil || len(key) != keySize || formatVerifier(p, salt, key) != s {
+		return p, nil, nil, bad
+	}
+	return p, salt, key, nil
+}

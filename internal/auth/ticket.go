@@ -1,0 +1,107 @@
+package auth
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley"
+)
+
+// A ticket proves that its user has logged in with the password lately. The text of a ticket is
+//
+//	"parleyticket_" | base64 of: HMAC-SHA256, 32 bytes | end | incarnation | version | user's name
+//
+// The HMAC covers the rest. Its key is in the replicated state, so every node can check a
+// ticket without hashing. The three numbers have 8 bytes each. The end is in seconds since
+// 1970, in the cluster's time.
+type ticket struct {
+	end         time.Time
+	incarnation parley.Incarnation
+	version     uint64 // Account.Changed
+	user        string
+}
+
+const (
+	ticketPrefix = "parleyticket_"
+	ticketTime   = time.Hour
+)
+
+var ticketText = base64.RawURLEncoding
+
+// newTicket returns a ticket for a user who has logged in with a password, or "". With a ticket for
+// a ticket, a stolen one would have no end.
+func (auth *Authorizer) newTicket(s *service) parley.Secret {
+	key := auth.cluster.TicketKey()
+	if key == "" || s.token || s.ticket {
+		return ""
+	}
+	b := binary.BigEndian.AppendUint64(nil, uint64(auth.cluster.Now().Add(ticketTime).Unix()))
+	b = binary.BigEndian.AppendUint64(b, uint64(s.actor.Incarnation))
+	b = binary.BigEndian.AppendUint64(b, s.actor.Credential)
+	b = append(b, s.actor.User...)
+	return parley.Secret(ticketPrefix + ticketText.EncodeToString(append(signTicket(key, b), b...)))
+}
+
+func signTicket(key string, b []byte) []byte {
+	m := hmac.New(sha256.New, []byte(key))
+	m.Write(b) //nolint:errcheck // it never fails
+	return m.Sum(nil)
+}
+
+// openTicket checks the signature and the end of a ticket. It returns false if the text is no
+// ticket, but something else.
+func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t ticket, isTicket bool, err error) {
+	coded, isTicket := strings.CutPrefix(string(text), ticketPrefix)
+	if !isTicket {
+		return t, false, nil
+	}
+	if auth.cluster.TicketKey() == "" { // perhaps this node is not up to date
+		if _, err := auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil {
+			return t, true, err
+		}
+	}
+	const numbers = 24
+	key := auth.cluster.TicketKey()
+	b, err := ticketText.DecodeString(coded)
+	if err != nil || key == "" || len(b) <= sha256.Size+numbers {
+		return t, true, errWrong
+	}
+	sum, b := b[:sha256.Size], b[sha256.Size:]
+	t = ticket{
+		end: time.Unix(int64(binary.BigEndian.Uint64(b)), 0), incarnation: parley.Incarnation(binary.BigEndian.Uint64(b[8:])),
+		version: binary.BigEndian.Uint64(b[16:]), user: string(b[numbers:]),
+	}
+	if !hmac.Equal(sum, signTicket(key, b)) || !auth.cluster.Now().Before(t.end) {
+		return t, true, errWrong
+	}
+	return t, true, nil
+}
+
+// byTicket logs in a user whose password has not changed since the login that gave the ticket.
+func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ticket) (*service, error) {
+	a, err := auth.cluster.Account(t.user)
+	if err == nil && !t.fits(&a) { // perhaps this node is not up to date
+		a, err = auth.account(ctx, t.user)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case !t.fits(&a):
+		return nil, errWrong
+	}
+	if err := auth.checkEnabled(ctx, a); err != nil {
+		return nil, err
+	}
+	s := auth.owner(c, &a)
+	s.ticket = true
+	return s, nil
+}
+
+func (t *ticket) fits(a *parley.Account) bool {
+	return a.Incarnation == t.incarnation && a.Changed == t.version
+}

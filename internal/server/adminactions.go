@@ -1,0 +1,145 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/parley-chat/parley/internal/certs"
+)
+
+// AdminSocketName is the name of the admin socket in the data directory.
+const AdminSocketName = "admin.sock"
+
+// nodeActions returns the actions on this node and its cluster.
+func (v *server) nodeActions() map[string]adminAction {
+	return map[string]adminAction{
+		"status": func(ctx context.Context, _ AdminArgs) (any, error) {
+			status, err := GetStatus(ctx, v.node)
+			return AdminStatus{v.s.Node.Name, BuildVersion().Version, v.ops.drained.Load(), status}, err
+		},
+		"transfer": func(ctx context.Context, a AdminArgs) (any, error) {
+			err := v.node.HandOver(ctx, a.Name)
+			leader, _ := v.node.Leadership()
+			return map[string]string{"leader": leader.ID}, err
+		},
+		"member-remove": func(ctx context.Context, a AdminArgs) (any, error) {
+			return map[string]string{"removed": a.Name}, v.node.Remove(ctx, a.Name)
+		},
+		"upgrade": func(ctx context.Context, _ AdminArgs) (any, error) {
+			version, err := v.node.Upgrade(ctx)
+			return map[string]uint64{"version": version}, err
+		},
+		// The administrator has stored a backup. Only the administrator knows that it is complete.
+		"backup-done": func(context.Context, AdminArgs) (any, error) {
+			now := time.Now().UTC().Format(time.RFC3339)
+			return map[string]any{"time": now, "files": v.node.NamedFiles()}, os.WriteFile(filepath.Join(v.s.Node.Dir, backupFile), []byte(now+"\n"), 0o600)
+		},
+		"drain": func(ctx context.Context, a AdminArgs) (any, error) {
+			if err := v.node.PrepareStop(ctx, a.Force); err != nil {
+				return nil, err
+			}
+			return map[string]string{"drained": v.s.Node.Name}, v.drain(ctx)
+		},
+	}
+}
+
+// AdminStatus is the result of the action "status".
+type AdminStatus struct {
+	Node    string `json:"node"`
+	Version string `json:"version"`
+	Drained bool   `json:"drained"`
+	ClusterStatus
+}
+
+// listenAdmin opens the listeners for administrators. The node also runs without the
+// socket in its data directory. Some file systems have no sockets, and the path can be
+// too long for one.
+func (v *server) listenAdmin(files certs.Files) error {
+	actions := v.nodeActions()
+	maps.Copy(actions, v.userActions())
+	v.admin = newAdminServer(v.log, actions, v.backup)
+	v.measureBackups()
+	path := v.s.AdminSocket
+	if path == "" {
+		path = filepath.Join(v.s.Node.Dir, AdminSocketName)
+	}
+	if err := v.admin.listenSocket(path); err != nil {
+		if v.s.AdminSocket != "" {
+			return err
+		}
+		v.log.Warn("cannot open the admin socket, running without it; choose another path with --admin-socket", "path", path, "error", err)
+	}
+	if v.s.AdminListen == "" {
+		return nil
+	}
+	source, err := certs.NewSource(files, v.log)
+	if err != nil {
+		return err
+	}
+	v.certs.add("admin", source)
+	return v.admin.listenTLS(v.s.AdminListen, source)
+}
+
+// backupFile is a file in the data directory. The time of its last change is that of the newest
+// complete backup from this node.
+const backupFile = "last-backup"
+
+// measureBackups adds the metric for the age of backups.
+func (v *server) measureBackups() {
+	v.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "parley_backup_time_seconds", Help: "Unix time of the newest complete backup from this node, or 0.",
+	}, func() float64 {
+		info, err := os.Stat(filepath.Join(v.s.Node.Dir, backupFile))
+		if err != nil {
+			return 0
+		}
+		return float64(info.ModTime().Unix())
+	}))
+}
+
+// drain closes all client connections and transfers leadership. Until its process ends,
+// the node accepts no clients and does not lead. It still replicates and votes, so no
+// client notices when it stops.
+func (v *server) drain(ctx context.Context) error {
+	if v.ops.drained.Swap(true) {
+		return nil
+	}
+	_ = v.node.Transfer(ctx) // keepTransferring tries again, and logs an error
+	go v.keepTransferring()
+	v.drainClients()
+	select {
+	case <-v.clientsClosed:
+		return nil
+	case <-ctx.Done():
+		return errors.New("some clients still have pending commands; the node continues to drain")
+	}
+}
+
+// keepTransferring transfers leadership whenever this node becomes the leader. It ends
+// when the node does.
+func (v *server) keepTransferring() {
+	for {
+		leader, changed := v.node.Leadership()
+		var retry <-chan time.Time
+		if leader.Self {
+			retry = time.After(time.Second)
+			ctx, cancel := context.WithTimeout(context.Background(), AdminTimeout)
+			if err := v.node.Transfer(ctx); err != nil {
+				v.log.Warn("cannot transfer leadership away from this drained node, retrying", "error", err)
+			}
+			cancel()
+		}
+		select {
+		case <-changed:
+		case <-retry:
+		case <-v.node.Done():
+			return
+		}
+	}
+}

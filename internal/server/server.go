@@ -1,0 +1,247 @@
+// Package server runs a node with everything that belongs to it: the listeners, the
+// gateways for clients, the pages for operators and administrators, and certificates.
+// Start with [Run].
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/auth"
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/node"
+	"github.com/parley-chat/parley/transport"
+	"github.com/parley-chat/parley/transport/irc"
+	"github.com/parley-chat/parley/transport/peer"
+)
+
+// network adapts the peer network to the interface that the node needs.
+type network struct{ *peer.Network }
+
+var _ node.Network = network{}
+
+func (n network) Transport() raft.Transport  { return n.Network.Transport() }
+func (n network) Peer(name string) node.Peer { return n.Network.Peer(name) }
+
+// server is a running node with everything that belongs to it.
+//
+//	clients ── gateways ─┐
+//	                    node ── peer network ── other nodes
+//	operators ───── ops ─┘
+type server struct {
+	s   Settings
+	log *slog.Logger
+	reg *prometheus.Registry
+
+	certs certificates
+	ops   *ops
+	peers *peer.Network
+	node  *node.Node
+	auth  *auth.Authorizer // gives each client the service that it may use
+
+	budget *transport.Budget // of all clients
+	irc    *irc.Gateway
+
+	admin        *adminServer
+	adminSession *parley.Session // for the commands of administrators
+
+	drainClients  context.CancelFunc // tells all clients to finish
+	clientsClosed chan struct{}      // closed when no client connection is left
+	clientsErr    error              // why the client listener ended; valid after clientsClosed
+}
+
+// Run runs a node until ctx ends or the node fails. Call it once in a process, because
+// gRPC has only one logger.
+func Run(ctx context.Context, log *slog.Logger, s Settings) error {
+	log = log.With("node", s.Node.Name)
+	quietGRPC(log)
+	reg := newRegistry()
+	srv := &server{s: s, log: log, reg: reg, certs: certificates{reg: reg}}
+	running, stopped := context.WithCancel(ctx)
+	defer stopped()
+	go srv.certs.reload(running, log)
+	if err := srv.start(ctx); err != nil { // the process ends now, so nothing is cleaned up
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+			return nil // stopped while it started
+		}
+		return err
+	}
+	go limitGarbage(running)
+	go srv.notifySystemd(running)
+	log.Info("serving", "version", BuildVersion().Version,
+		"clients", s.ClientListen, "peers", s.PeerListen, "ops", srv.ops.ln.Addr().String())
+	clientsClosed := srv.clientsClosed
+	for {
+		select {
+		case <-ctx.Done():
+			return srv.stop()
+		case <-srv.node.Done():
+			// Do not stop in order. The data cannot be trusted, and clients find another
+			// node sooner when this process ends at once.
+			if err := srv.node.Err(); err != nil {
+				return fmt.Errorf("node %s: %w", s.Node.Name, err)
+			}
+			return errors.New("the node ended without an error")
+		case <-clientsClosed:
+			if !srv.ops.drained.Load() {
+				return fmt.Errorf("client listener: %w", srv.clientsErr)
+			}
+			clientsClosed = nil // a drained node runs without clients, and this channel stays closed
+		}
+	}
+}
+
+// start starts everything. Clients come last.
+func (v *server) start(ctx context.Context) (err error) {
+	s := v.s
+	files, err := certs.Load(s.Certs, s.Node.Name)
+	if err != nil {
+		return err
+	}
+	if v.ops, err = listenOps(s.OpsListen, v.reg, v.log); err != nil {
+		return err
+	}
+	clients, err := v.listenClients(files)
+	if err != nil {
+		return err
+	}
+	chats, err := v.listenIRC(files)
+	if err != nil {
+		return err
+	}
+	if v.peers, err = peer.Listen(peer.Config{
+		Name: s.Node.Name, Listen: s.PeerListen, Certs: files, Addrs: s.Peers, MaxFrame: s.maxFrame(), Logger: v.log,
+	}); err != nil {
+		return err
+	}
+	v.certs.add("peer", v.peers.Certs())
+	v.keepSpare()
+	if v.node, err = node.Open(ctx, v.nodeConfig()); err != nil {
+		return err
+	}
+	v.keepSpare() // a new node has its directory now
+	v.auth = auth.New(auth.Config{
+		Cluster: v.node, Logger: v.log, Metrics: v.reg,
+	})
+	v.adminSession = parley.NewSession(v.auth.Admin())
+	v.budget = transport.NewBudget(v.node.Leadership)
+	v.irc = v.newIRC()
+	v.peers.Serve(peer.Handler{
+		Service: v.node.Local(), Call: v.handleCall, Files: v.node.HandleFiles,
+		Generation: v.node.Generation, CheckGeneration: v.node.CheckGeneration,
+	})
+	var n opsNode = v.node
+	v.ops.node.Store(&n)
+	v.serveClients(clients, chats)
+	if err := v.listenAdmin(files); err != nil {
+		return fmt.Errorf("admin listener: %w", err)
+	}
+	return nil
+}
+
+// stop transfers leadership, lets clients finish their commands, and then closes
+// everything else.
+func (v *server) stop() error {
+	v.log.Info("stopping")
+	v.ops.ended.Store(true)
+	ctx, cancel := context.WithTimeout(context.Background(), v.s.DrainTimeout)
+	defer cancel()
+	transfer, end := context.WithTimeout(ctx, v.s.DrainTimeout/4) // if all nodes stop at once, nobody takes the leadership
+	_ = v.node.Transfer(transfer)                                 // Shutdown tries again, and logs an error
+	end()
+	v.drainClients()
+	select {
+	case <-v.clientsClosed:
+	case <-time.After(v.s.DrainTimeout / 2): // a login can wait longer for a majority
+	}
+	admin, end := context.WithTimeout(ctx, v.s.DrainTimeout/10) // an action can wait for a majority, too
+	v.admin.close(admin)
+	end()
+	err := errors.Join(v.node.Shutdown(ctx), v.node.Err())
+	v.peers.Close()
+	v.ops.close(ctx)
+	if err != nil {
+		return fmt.Errorf("node %s: %w", v.s.Node.Name, err)
+	}
+	v.log.Info("stopped")
+	return nil
+}
+
+// listenClients opens the client port, with TLS unless plain text is allowed.
+func (v *server) listenClients(files certs.Files) (net.Listener, error) {
+	ln, err := transport.Listen(v.s.ClientListen)
+	if err != nil {
+		return nil, fmt.Errorf("client listener: %w", err)
+	}
+	if v.s.ClientPlaintext {
+		warnPlaintext(v.log, v.s.ClientListen)
+		return ln, nil
+	}
+	cfg, err := v.clientTLS(files, "client")
+	if err != nil {
+		return nil, err
+	}
+	// gRPC clients require h2. Browsers and curl know both, and take the first.
+	cfg.NextProtos = []string{"http/1.1", "h2"}
+	return tls.NewListener(ln, cfg), nil
+}
+
+// clientTLS returns the TLS settings of a port for clients. The listener is its name in the
+// metrics.
+func (v *server) clientTLS(files certs.Files, listener string) (*tls.Config, error) {
+	files.CA = "" // clients need no certificate
+	if v.s.ClientCert != "" {
+		files.Cert, files.Key = v.s.ClientCert, v.s.ClientKey
+	}
+	source, err := certs.NewSource(files, v.log)
+	if err != nil {
+		return nil, err
+	}
+	v.certs.add(listener, source)
+	return source.Server(), nil
+}
+
+// listenIRC opens the ports for IRC, if there are any.
+func (v *server) listenIRC(files certs.Files) (all []net.Listener, err error) {
+	for i, addr := range []string{v.s.IRCListen, v.s.IRCTLSListen} {
+		if addr == "" {
+			continue
+		}
+		ln, err := transport.Listen(addr)
+		if err != nil {
+			return nil, fmt.Errorf("IRC listener: %w", err)
+		}
+		if i == 1 {
+			cfg, err := v.clientTLS(files, "irc")
+			if err != nil {
+				return nil, err
+			}
+			ln = tls.NewListener(ln, cfg)
+		} else {
+			warnPlaintext(v.log, addr)
+		}
+		all = append(all, ln)
+	}
+	return all, nil
+}
+
+func (v *server) nodeConfig() node.Config {
+	cfg := v.s.Node
+	cfg.PeerAddr, cfg.Members = v.s.Peers[cfg.Name], slices.Sorted(maps.Keys(v.s.Peers))
+	cfg.Network, cfg.Warnings = network{v.peers}, v.certs.warnings
+	cfg.Public = slices.ContainsFunc([]string{v.s.ClientListen, v.s.IRCListen, v.s.IRCTLSListen}, isPublic)
+	cfg.Program = BuildVersion().Version
+	cfg.Logger, cfg.Metrics = v.log, v.reg
+	return cfg
+}

@@ -1,0 +1,92 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/local"
+)
+
+// TestClientsUsePlainTCP: a client that would speak MPTCP is answered in TCP, of
+// which the kernel says what has been received.
+func TestClientsUsePlainTCP(t *testing.T) {
+	v := &server{s: Settings{ClientListen: "127.0.0.1:0", ClientPlaintext: true}, log: slog.New(slog.DiscardHandler)}
+	ln, err := v.listenClients(certs.Files{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	var d net.Dialer
+	d.SetMultipathTCP(true)
+	client, err := d.DialContext(t.Context(), "tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	accepted, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
+	if multi, err := accepted.(*net.TCPConn).MultipathTCP(); multi || err != nil {
+		t.Errorf("multipath %v, %v", multi, err)
+	}
+}
+
+// TestStopWithoutMajority: a login that waits for a majority does not keep the node from stopping in order.
+func TestStopWithoutMajority(t *testing.T) {
+	err := stopDuringLogin(t, time.Second)
+	// The login takes half of the time, and a busy machine may need more than the rest.
+	for drain := 2 * time.Second; drain <= 8*time.Second && errors.Is(err, context.DeadlineExceeded); drain *= 2 {
+		err = stopDuringLogin(t, drain)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// stopDuringLogin returns what Run returns.
+func stopDuringLogin(t *testing.T, drain time.Duration) error {
+	s := DefaultSettings()
+	s.Node.Name, s.Node.Dir, s.Certs = "n1", t.TempDir(), t.TempDir()
+	if err := errors.Join(certs.Init(s.Certs), certs.Issue(s.Certs, "n1", "127.0.0.1")); err != nil {
+		t.Fatal(err)
+	}
+	taken := map[int]bool{}
+	for _, addr := range []*string{&s.ClientListen, &s.PeerListen, &s.OpsListen, &s.IRCListen} {
+		port, err := local.FreePort("127.0.0.1", taken)
+		if err != nil {
+			t.Fatal(err)
+		}
+		taken[port] = true
+		*addr = fmt.Sprint("127.0.0.1:", port)
+	}
+	s.Node.ClientAddr, s.ClientPlaintext, s.DrainTimeout = s.ClientListen, true, drain
+	s.Peers = map[string]string{"n1": s.PeerListen, "n2": "127.0.0.1:1"}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	ended := make(chan error, 1)
+	go func() { ended <- Run(ctx, slog.New(slog.DiscardHandler), s) }()
+	var nc net.Conn
+	for nc == nil {
+		select {
+		case err := <-ended:
+			t.Fatal(err)
+		case <-time.After(10 * time.Millisecond): // between attempts
+			nc, _ = net.Dial("tcp", s.IRCListen)
+		}
+	}
+	defer nc.Close()
+	fmt.Fprint(nc, "NICK\r\nNICK ann\r\nUSER ann 0 * ann\r\n")
+	if _, err := nc.Read(make([]byte, 1)); err != nil { // the answer to the first line
+		t.Fatal(err)
+	}
+	stop()
+	return <-ended
+}

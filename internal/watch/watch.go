@@ -1,0 +1,112 @@
+package watch
+
+import (
+	"context"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/name"
+)
+
+// watch returns the messages of a mailbox, and new ones as they arrive. It subscribes to events,
+// reads the mailbox, and then the events. In this order, no message is missing or repeated.
+type watch struct {
+	*watcher
+	state *fsm.FSM
+	ctx   context.Context
+	user  string
+	born  parley.Incarnation // of the user; 0 before the mailbox was read
+	at    parley.MessageID   // the last message that was read, or where to begin
+	from  parley.MessageID   // of a watch from the start: the end of the log when it began
+	page  []parley.Message   // read from the mailbox, not yet returned
+	more  bool               // the mailbox has more than the page
+}
+
+// Subscribe begins a watch as [parley.Subscriber] describes. The first call of Next reads the
+// mailbox. So before that, the caller can wait until the state is up to date.
+func (h *Hub) Subscribe(ctx context.Context, state *fsm.FSM, user string, after parley.MessageID, ready func()) parley.Next {
+	w, err := h.subscribe(name.Key(user), ready)
+	if err != nil {
+		return parley.Ended(err)
+	}
+	context.AfterFunc(ctx, func() {
+		h.unsubscribe(w)
+		w.end(ctx.Err())
+	})
+	return (&watch{watcher: w, state: state, ctx: ctx, user: user, at: after}).next
+}
+
+// next is the [parley.Next] of the watch.
+func (v *watch) next() (m parley.Message, ok bool, err error) {
+	for !ok && err == nil {
+		switch {
+		case v.ctx.Err() != nil:
+			err = v.ctx.Err()
+		case len(v.page) > 0:
+			m, v.page[0], ok = v.page[0], parley.Message{}, true
+			v.page = v.page[1:]
+		case v.more:
+			err = v.read()
+		default:
+			v.page = nil // frees the memory of an idle watch
+			e, missed, over := v.take()
+			switch {
+			case over != nil:
+				err = over
+			case missed:
+				// If the user joins another room after this, an event tells.
+				rooms, index := v.state.RoomsOf(v.key)
+				v.hub.follow(v.watcher, rooms, index)
+				err = v.read()
+			case e == nil:
+				return m, false, nil
+			default:
+				m, ok, err = v.event(e)
+			}
+		}
+	}
+	return m, ok, err
+}
+
+// read reads a page of what there is after v.at: unread messages, and what was said in the user's
+// rooms.
+func (v *watch) read() error {
+	r := v.state.Watched(v.user, v.at, v.from, v.hub.pageLimit())
+	if !r.Code.IsAnswer() {
+		return r.Err()
+	}
+	if r.Code != parley.CodeOK {
+		return fsm.NoSuchUser(v.user)
+	}
+	if v.at <= parley.MessageID(r.Incarnation) {
+		v.from = r.Last
+	}
+	v.born, v.page, v.more = r.Incarnation, r.Messages, r.More
+	size := int64(0) // of what waits until the client takes more
+	for i := 1; i < len(v.page); i++ {
+		size += messageSize(&v.page[i])
+	}
+	v.hold(size)
+	if len(v.page) > 0 {
+		v.at = v.page[len(v.page)-1].ID
+	}
+	if !v.more {
+		v.at = max(v.at, r.Last) // messages up to here are read or acknowledged, but their events may still come
+	}
+	return nil
+}
+
+// event returns the message of an event, if it is new.
+func (v *watch) event(e *fsm.Event) (m parley.Message, ok bool, err error) {
+	switch {
+	case e.Kind == fsm.EventRooms:
+		v.miss() // the user has joined or left a room
+	case e.Incarnation != v.born && e.Message.To == "": // of a previous user of this name
+	case e.Kind == fsm.EventDeleted:
+		return m, false, fsm.NoSuchUser(v.user)
+	case e.Message.ID > v.at: // else it was read from the mailbox
+		v.at = e.Message.ID
+		return e.Message, true, nil
+	}
+	return m, false, nil
+}
