@@ -69,6 +69,7 @@ func levels() map[string]int {
 		"internal/lab/wait":        -1, // how tests wait for events
 		"internal/lab/overlay":     -1, // other programs from the same source
 		"internal/lab/pages":       -1, // bbolt files with wrong page numbers
+		"internal/lab/iflint":      -1, // a check of make lint
 		"internal/lab/pushservice": -1, // checks and decrypts Web Push
 		"internal/lab/netns":       0,  // networks of namespaces, whose links can be cut
 		"internal/lab/proxy":       0,  // TCP connections with faults
