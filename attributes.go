@@ -33,10 +33,10 @@ const (
 	AttrUrgent = "urgent"
 
 	// Only the cluster sets these. It ignores them in a new message.
-	AttrCalls  = "calls"  // the members that a message in a room calls, or Everybody, with spaces between them
-	AttrEdited = "edited" // in History: the ID of the edit whose text the message has
-	AttrAgain  = "again"  // the edit adds alerts, so it counts as a new message
-	AttrHook   = "hook"   // the ID of the webhook's token
+	AttrMentions = "mentions" // the members that a message in a room calls, or Everybody, with spaces between them
+	AttrEdited   = "edited"   // in History: the ID of the edit whose text the message has
+	AttrAgain    = "again"    // the edit adds alerts, so it counts as a new message
+	AttrHook     = "hook"     // the ID of the webhook's token
 )
 
 // UrgentFor is how long an urgent message rings at most.
@@ -97,9 +97,9 @@ func (a Attributes) With(changes map[string]string) Attributes {
 	return MakeAttributes(values)
 }
 
-// Calls returns whether the message calls a member of its room, who is given by the name as created.
-func (a Attributes) Calls(user string) bool {
-	called := strings.Fields(a.Get(AttrCalls))
+// Mentions returns whether the message calls a member of its room, who is given by the name as created.
+func (a Attributes) Mentions(user string) bool {
+	called := strings.Fields(a.Get(AttrMentions))
 	return slices.Contains(called, user) || slices.Contains(called, Everybody) || len(called) == 0 && a.Urgent()
 }
 

@@ -203,17 +203,17 @@ type Token struct {
 	Room    string    // the only room that it can be used for; "": no such limit
 	Label   string    // tells people what the token is for; UTF-8, at most 64 bytes
 	Expires time.Time // in the cluster's time; zero: never
-	Maker   string    // in the list of a room's webhooks: the user who has made it
+	Creator string    // in the list of a room's webhooks: the user who has made it
 }
 
-// IsHook returns whether the token is one for a webhook: it can only send, and only to one
+// IsWebhook returns whether the token is one for a webhook: it can only send, and only to one
 // room. It belongs to the room, and speaks in the name of the room. It stays valid when its maker leaves,
 // or is disabled or deleted. A kick or a ban of the maker ends it.
-func (t *Token) IsHook() bool { return t.Scope == ScopeSend && t.Room != "" }
+func (t *Token) IsWebhook() bool { return t.Scope == ScopeSend && t.Room != "" }
 
 // Issue sets the hash of a new token that a user makes, and returns its text. See [NewToken].
 func (t *Token) Issue(user string) (text Secret) {
-	if t.IsHook() {
+	if t.IsWebhook() {
 		user = t.Room
 	}
 	text, t.Hash = NewToken(user)
@@ -275,7 +275,7 @@ type RevokeToken struct {
 // SetDisabled disables a user, or enables it again. It needs an administrator.
 //
 // Nobody can log in or act as a disabled user, also if it has no password. Its logins end.
-// Only its tokens for webhooks stay valid; see [Token.IsHook]. The user keeps its mail, its
+// Only its tokens for webhooks stay valid; see [Token.IsWebhook]. The user keeps its mail, its
 // rooms and its other tokens, which are valid again when it is enabled.
 //
 // Result: [CodeOK], [CodePermissionDenied], [CodeNoSuchUser].

@@ -16,10 +16,10 @@ import (
 const (
 	// ItemDevice stands before an ID that the client chooses. The value is a [Device] as JSON. If the ID is that
 	// of a token, the device ends when the token is revoked.
-	ItemDevice = "device:"
-	ItemMuted  = "muted:" // before a conversation that never rings
-	ItemRing   = "ring:"  // before a room in which every message rings
-	ItemQuiet  = "quiet"  // the value is for [ParseQuietHours]
+	ItemDevice    = "device:"
+	ItemMuted     = "muted:"      // before a conversation that never rings
+	ItemNotifyAll = "notify-all:" // before a room in which every message rings
+	ItemQuiet     = "quiet"       // the value is for [ParseQuietHours]
 )
 
 // Device is where the cluster sends alerts. With keys, it is the subscription of a browser, as

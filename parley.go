@@ -315,7 +315,7 @@ type Result struct {
 	Message     MessageID   // Send
 
 	Names    []string  // Users, Rooms, Presence; History: the name of the conversation as created
-	Writing  []string  // Presence: who writes a message now
+	Typing   []string  // Presence: who writes a message now
 	More     bool      // there is a next page after the last item
 	Messages []Message // Inbox, History, Search
 	Unread   uint64    // Inbox: number of all unread messages
@@ -358,9 +358,9 @@ type Node struct {
 	Applied   uint64 `json:"applied"`   // index of the last log entry in the node's state
 	Reachable bool   `json:"reachable"` // whether the node answered
 
-	Program string `json:"program"` // version of the program that the node runs, such as v1.2.0
-	Newest  uint64 `json:"newest"`  // newest version of the replicated state that this program can do
-	Version uint64 `json:"version"` // version of the replicated state, as the node knows it
+	BinaryVersion string `json:"program"` // version of the program that the node runs, such as v1.2.0
+	MaxVersion    uint64 `json:"newest"`  // newest version of the replicated state that this program can do
+	Version       uint64 `json:"version"` // version of the replicated state, as the node knows it
 
 	// Barred is when a node of this name was last removed. The certificates that the name had until
 	// then are refused. Only nodes see it.

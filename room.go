@@ -26,15 +26,15 @@ func (r RoomRole) String() string {
 
 // RoomSettings are what the owner and the moderators of a room choose.
 type RoomSettings struct {
-	Topic        string // at most 390 bytes
-	InviteOnly   bool   // only users who were invited can join
-	Hidden       bool   // only members and invited users see that there is the room
-	Moderated    bool   // only moderators and owners can speak
-	KeepMessages uint32 // maximum number of kept messages; 0 means the maximum of the cluster
-	KeepDays     uint32 // messages are deleted after so many days; 0: never because of their age
+	Topic             string // at most 390 bytes
+	InviteOnly        bool   // only users who were invited can join
+	Hidden            bool   // only members and invited users see that there is the room
+	Moderated         bool   // only moderators and owners can speak
+	RetentionMessages uint32 // maximum number of kept messages; 0 means the maximum of the cluster
+	RetentionDays     uint32 // messages are deleted after so many days; 0: never because of their age
 
-	ModeratorsCallAll bool // "@all" calls the members only if a moderator or an owner says it
-	ModeratorsUrgent  bool // only moderators and owners can send urgent messages
+	ModeratorsMentionAll bool // "@all" calls the members only if a moderator or an owner says it
+	ModeratorsUrgent     bool // only moderators and owners can send urgent messages
 }
 
 // Room describes a room.
@@ -167,7 +167,7 @@ type MaySend struct {
 type Presence struct {
 	Conversation string
 	By           string // the user that asks. The [Service] of a login sets it
-	Writing      bool
+	Typing       bool
 }
 
 // Conversation is a room or a person, as one user sees it.
@@ -176,7 +176,7 @@ type Conversation struct {
 	Active    MessageID // the latest message; of a room without messages, its creation
 	Last      Message   // the beginning of the latest message, or a zero Message
 	Unread    int       // messages of others after ReadUpTo and after the user's last one; it counts up to 100
-	Mentioned bool      // one of these calls the user; see AttrCalls
+	Mentioned bool      // one of these calls the user; see AttrMentions
 	ReadUpTo  MessageID
 }
 

@@ -131,7 +131,7 @@ func (t *token) append(dst []byte) []byte {
 	dst = append(append(dst, t.hash[:]...), byte(t.scope))
 	dst = appendString(appendString(dst, t.room), t.label)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(t.expires))
-	if t.isHook() {
+	if t.isWebhook() {
 		dst = binary.AppendUvarint(append(appendString(dst, t.maker), byte(t.member.role)), t.member.since)
 	}
 	return dst
@@ -141,7 +141,7 @@ func readToken(r *reader) (t token) {
 	copy(t.hash[:], r.bytes(uint64(len(t.hash))))
 	t.scope = parley.Scope(r.byte())
 	t.room, t.label, t.expires = r.string(maxName), r.string(maxLabel), r.int64()
-	if t.isHook() {
+	if t.isWebhook() {
 		t.maker, t.member.role, t.member.since = r.string(maxName), parley.RoomRole(r.small(uint64(parley.RoomOwner))), r.uvarint()
 	}
 	if t.scope > parley.ScopeRead || t.expires < 0 || !utf8.ValidString(t.label) {
@@ -185,8 +185,8 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		v.invites++
 		_, ok := readInvite(payload)
 		return ok
-	case strings.HasPrefix(key, keyAlerts):
-		return v.alertsRecord(key, payload)
+	case strings.HasPrefix(key, keyNotifications):
+		return v.notificationRecord(key, payload)
 	case strings.HasPrefix(key, "p"):
 		return v.profileRecord(key, payload)
 	case strings.HasPrefix(key, "f"):

@@ -103,7 +103,7 @@ func (o *op) appendAccount(dst []byte) []byte {
 	a := o.account
 	switch o.kind {
 	case opStoreUser:
-		dst = appendString(appendString(dst, o.name), o.shown)
+		dst = appendString(appendString(dst, o.name), o.displayName)
 		dst = append(appendString(dst, a.verifier), a.invite[:]...)
 	case opStorePassword:
 		dst = appendString(appendString(dst, o.name), a.verifier)
@@ -129,7 +129,7 @@ func (o *op) readAccount(r *reader) (known bool) {
 	o.account = a
 	switch o.kind {
 	case opStoreUser:
-		o.name, o.shown, a.verifier = readName(r), r.string(maxName), r.string(maxVerifier)
+		o.name, o.displayName, a.verifier = readName(r), r.string(maxName), r.string(maxVerifier)
 		copy(a.invite[:], r.bytes(uint64(len(a.invite))))
 	case opStorePassword:
 		o.name, a.verifier, a.was, a.rehash = readName(r), r.string(maxVerifier), r.uvarint(), r.bool()
@@ -173,7 +173,7 @@ func (o *op) fillAccount(c parley.Command) (rep reply) {
 		if len(c.Verifier) > maxVerifier {
 			return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
 		}
-		o.name, o.shown, rep = foldName(c.Name, parley.CodeBadName)
+		o.name, o.displayName, rep = foldName(c.Name, parley.CodeBadName)
 		return rep
 	case parley.Refuse:
 		return reply{code: cmp.Or(c.Code, parley.CodeBadRequest)} // CodeOK would be an op without a kind

@@ -88,7 +88,7 @@ func (f *FSM) listTokens(q parley.Tokens) parley.Result {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	for i, t := range tokens {
-		tokens[i].Room, tokens[i].Maker = cmp.Or(f.st.shownName("", t.Room), t.Room), cmp.Or(f.st.shownName("", t.Maker), t.Maker)
+		tokens[i].Room, tokens[i].Creator = cmp.Or(f.st.displayName("", t.Room), t.Room), cmp.Or(f.st.displayName("", t.Creator), t.Creator)
 	}
 	return parley.Result{Tokens: tokens}
 }
@@ -124,7 +124,7 @@ func fillAccount(a *parley.Account, payload string) error {
 	}
 	a.Verifier, a.Changed, a.Protected, a.Disabled = l.verifier, l.changed, parley.MessageID(l.protected), l.disabled
 	for _, t := range l.tokens {
-		a.Tokens = append(a.Tokens, parley.Token{Hash: t.hash, Scope: t.scope, Room: t.room, Label: t.label, Expires: timeOf(t.expires), Maker: t.maker})
+		a.Tokens = append(a.Tokens, parley.Token{Hash: t.hash, Scope: t.scope, Room: t.room, Label: t.label, Expires: timeOf(t.expires), Creator: t.maker})
 	}
 	return nil
 }

@@ -8,38 +8,38 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// Alerts says where the leader must look for messages that ring.
+// NotificationState says where the leader must look for messages that ring.
 //
 // A mailbox is named by a text that only this package can read. It is that of a room, or of a user's talk with
 // another person. Messages that no talk keeps, such as anonymous ones, ring in the user's own mailbox.
-type Alerts struct {
+type NotificationState struct {
 	On   bool             // the policy names hosts, and there are devices
 	Key  string           // see Progress
 	UpTo parley.MessageID // see Progress
 	Last parley.MessageID // no later message can ring now
 
-	News   []string // mailboxes that may have messages after UpTo
-	Urgent []Urgent // in the order of their IDs
+	Candidates []string // mailboxes that may have messages after UpTo
+	Urgent     []Urgent // in the order of their IDs
 }
 
-// Alerts returns the present state of alerts.
-func (f *FSM) Alerts() Alerts {
+// NotificationState returns the present state of alerts.
+func (f *FSM) NotificationState() NotificationState {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	st := f.st
-	a := Alerts{On: st.alerting(), Key: st.pushKey, UpTo: parley.MessageID(st.alerted), Last: parley.MessageID(st.lastSent)}
+	a := NotificationState{On: st.notificationsOn(), Key: st.pushKey, UpTo: parley.MessageID(st.notifiedUpTo), Last: parley.MessageID(st.lastSent)}
 	if a.On {
-		a.News = slices.Collect(maps.Keys(st.news))
+		a.Candidates = slices.Collect(maps.Keys(st.candidates))
 		a.Urgent = slices.DeleteFunc(slices.Clone(st.urgent), func(u Urgent) bool { return st.mutes(u.Mailbox, u.From) })
 	}
 	return a
 }
 
-// AlertNotes returns the notes that leaders have stored; see [Progress].
-func (f *FSM) AlertNotes() map[string]string {
+// PendingDeliveries returns the notes that leaders have stored; see [Progress].
+func (f *FSM) PendingDeliveries() map[string]string {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return maps.Clone(f.st.notes)
+	return maps.Clone(f.st.deliveries)
 }
 
 // OpenUrgent returns an urgent message, unless somebody has confirmed it or taken it back.
@@ -52,9 +52,9 @@ func (f *FSM) OpenUrgent(id parley.MessageID) (Urgent, bool) {
 	return Urgent{}, false
 }
 
-// Listener is a user for whom the messages of a mailbox can ring. The user has a device, may read the messages,
+// Subscriber is a user for whom the messages of a mailbox can ring. The user has a device, may read the messages,
 // and has not muted them.
-type Listener struct {
+type Subscriber struct {
 	User        string // folded
 	Name        string // as created
 	Incarnation parley.Incarnation
@@ -69,42 +69,42 @@ func (st *state) mutes(user, conversation string) bool {
 	return st.profiles.of[user].get(parley.ItemMuted+conversation) != ""
 }
 
-// Listener returns a user as a listener of a mailbox, or false if the user is none.
-func (f *FSM) Listener(mailbox, user string) (Listener, bool) {
+// Subscriber returns a user as a listener of a mailbox, or false if the user is none.
+func (f *FSM) Subscriber(mailbox, user string) (Subscriber, bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	st := f.st
 	box, own, p := st.directory.get(mailbox), st.directory.get(user), st.profiles.of[user]
 	if box == nil || st.profiles.devices[user] == 0 {
-		return Listener{}, false
+		return Subscriber{}, false
 	}
-	l := Listener{User: user, Incarnation: own.incarnation, Everything: true, Quiet: p.get(parley.ItemQuiet), Devices: p.devices()}
+	l := Subscriber{User: user, Incarnation: own.incarnation, Everything: true, Quiet: p.get(parley.ItemQuiet), Devices: p.devices()}
 	_, l.Name = st.directory.names(own)
 	_, conversation := st.directory.names(box)
 	if r := st.rooms[mailbox]; r != nil {
 		m := r.members[user]
 		if m.role < parley.RoomMember {
-			return Listener{}, false
+			return Subscriber{}, false
 		}
-		l.Room, l.Read, l.Everything = conversation, parley.MessageID(max(m.read, m.since)), p.get(parley.ItemRing+conversation) != ""
+		l.Room, l.Read, l.Everything = conversation, parley.MessageID(max(m.read, m.since)), p.get(parley.ItemNotifyAll+conversation) != ""
 	} else if box != own {
 		l.Read = parley.MessageID(box.mark)
 	}
 	return l, !st.mutes(user, conversation)
 }
 
-// Listeners returns all listeners of a mailbox.
-func (f *FSM) Listeners(mailbox string) (all []Listener) {
-	for _, user := range f.possibleListeners(mailbox) {
-		if l, ok := f.Listener(mailbox, user); ok { // each takes the lock anew, so a large room delays no command
+// Subscribers returns all listeners of a mailbox.
+func (f *FSM) Subscribers(mailbox string) (all []Subscriber) {
+	for _, user := range f.possibleSubscribers(mailbox) {
+		if l, ok := f.Subscriber(mailbox, user); ok { // each takes the lock anew, so a large room delays no command
 			all = append(all, l)
 		}
 	}
 	return all
 }
 
-func (f *FSM) possibleListeners(mailbox string) []string {
-	if user, _, isTalk := splitTalk(mailbox); isTalk {
+func (f *FSM) possibleSubscribers(mailbox string) []string {
+	if user, _, isTalk := splitDMName(mailbox); isTalk {
 		return []string{user}
 	}
 	f.mu.RLock()
@@ -137,17 +137,17 @@ func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (messa
 		next = r.Messages[len(r.Messages)-1].ID
 	}
 	for i, m := range r.Messages {
-		if copy := p.items[i].pos & copies; copy == copyReceived || copy == 0 && (isRoom(mailbox) || f.ringsAsMail(mailbox, &m)) {
+		if copy := p.items[i].pos & copies; copy == copyReceived || copy == 0 && (isRoom(mailbox) || f.notifiesAsMail(mailbox, &m)) {
 			messages = append(messages, m)
 		}
 	}
 	return messages, next, r.Err()
 }
 
-// ringsAsMail returns whether a message rings in a user's own mailbox.
-func (f *FSM) ringsAsMail(user string, m *parley.Message) bool {
+// notifiesAsMail returns whether a message rings in a user's own mailbox.
+func (f *FSM) notifiesAsMail(user string, m *parley.Message) bool {
 	from := name.Key(m.From)
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return !f.st.talkKeeps(user, from, uint64(m.ID)) && !f.st.mutes(user, m.From)
+	return !f.st.dmHasCopy(user, from, uint64(m.ID)) && !f.st.mutes(user, m.From)
 }

@@ -10,11 +10,11 @@ import (
 )
 
 func (s *script) alerts() string {
-	a := s.f.Alerts()
-	slices.Sort(a.News)
-	out := fmt.Sprintf("on=%v key=%s up to %d news=%q notes=%v\n", a.On, a.Key, a.UpTo.Index(), a.News, s.f.AlertNotes())
+	a := s.f.NotificationState()
+	slices.Sort(a.Candidates)
+	out := fmt.Sprintf("on=%v key=%s up to %d news=%q notes=%v\n", a.On, a.Key, a.UpTo.Index(), a.Candidates, s.f.PendingDeliveries())
 	for _, u := range a.Urgent {
-		out += fmt.Sprintf("  urgent %d in %q from %s calls=%s\n", u.ID.Index(), u.Mailbox, u.From, u.Calls)
+		out += fmt.Sprintf("  urgent %d in %q from %s mentions=%s\n", u.ID.Index(), u.Mailbox, u.From, u.Mentions)
 	}
 	return out
 }
@@ -50,7 +50,7 @@ func TestNewGenerationKeepsKeysAndDevices(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.line("restart")
-	if a := s.f.Alerts(); !a.On || a.Key != "keys" || len(a.News)+len(s.f.AlertNotes()) > 0 {
+	if a := s.f.NotificationState(); !a.On || a.Key != "keys" || len(a.Candidates)+len(s.f.PendingDeliveries()) > 0 {
 		t.Error(s.alerts())
 	}
 }

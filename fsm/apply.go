@@ -38,7 +38,7 @@ func perform(st *state, o *op) reply {
 	case opSetNode:
 		m := *o.node
 		m.ID, m.Server = strings.Clone(m.ID), strings.Clone(m.Server)
-		m.Client, m.Peer, m.Program = strings.Clone(m.Client), strings.Clone(m.Peer), strings.Clone(m.Program)
+		m.Client, m.Peer, m.BinaryVersion = strings.Clone(m.Client), strings.Clone(m.Peer), strings.Clone(m.BinaryVersion)
 		if old := st.nodes[m.ID]; !isRemoved(old) || old.Server != m.Server { // a removed server stays removed
 			m.Barred = old.Barred
 			st.changeNodes()[m.ID] = m
@@ -60,7 +60,7 @@ func perform(st *state, o *op) reply {
 	case opMark:
 		return mark(st, o)
 	case opTrimRoom:
-		st.trimRoom(o.name)
+		st.applyRetention(o.name)
 	case opErase:
 		st.erase(o)
 	case opCreateRoom, opSetRoom, opDeleteRoom, opSetRole:
@@ -86,7 +86,7 @@ func removeNode(st *state, o *op) {
 }
 
 // isRemoved returns whether a row in the table of nodes only bars certificates.
-func isRemoved(m parley.Node) bool { return !m.Barred.IsZero() && m.Newest == 0 }
+func isRemoved(m parley.Node) bool { return !m.Barred.IsZero() && m.MaxVersion == 0 }
 
 func create(st *state, o *op) reply {
 	key, invitation := inviteKey(o.account.invite), ""
@@ -103,7 +103,7 @@ func create(st *state, o *op) reply {
 		st.accounts++
 		st.putLogin(o.name, &login{incarnation: parley.Incarnation(o.pos), verifier: a.verifier, changed: o.pos, protected: o.pos})
 	}
-	st.addMailbox(o.name, o.shown, parley.Incarnation(o.pos))
+	st.addMailbox(o.name, o.displayName, parley.Incarnation(o.pos))
 	return reply{reason: reasonIncarnation, value: o.pos}
 }
 
@@ -114,14 +114,14 @@ func remove(st *state, o *op) reply {
 	}
 	st.events = append(st.events, Event{Kind: EventDeleted, Key: o.name, Incarnation: box.incarnation})
 	if o.as.kind != asAdmin { // otherwise one person could leave any number of webhooks behind
-		st.endHooks(st.tokens(o.name))
+		st.revokeWebhooks(st.tokens(o.name))
 	}
-	st.closeUrgentFrom(st.shownName(o.name, o.name))
+	st.closeUrgentFrom(st.displayName(o.name, o.name))
 	st.removeMailbox(box)
 	st.leaveRooms(o.name)
 	st.dropProfile(o.name)
-	for _, other := range slices.Clone(st.talksOf[o.name]) {
-		st.removeTalk(o.name, other)
+	for _, other := range slices.Clone(st.dmPeers[o.name]) {
+		st.removeDM(o.name, other)
 	}
 	return reply{}
 }
@@ -157,11 +157,11 @@ func send(st *state, o *op) reply {
 		drop = st.mustDrop(box, r, 1, size)
 	default:
 		messages, bytes := box.unread()+1, box.sent-box.acked+size
-		if share := st.senderShare(o, lim.MailboxMessages, messages); messages > share {
-			return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: share}
+		if quota := st.senderQuota(o, lim.MailboxMessages, messages); messages > quota {
+			return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: quota}
 		}
-		if share := st.senderShare(o, lim.MailboxBytes, bytes); bytes > share {
-			return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: share, size: clip(len(o.text))}
+		if quota := st.senderQuota(o, lim.MailboxBytes, bytes); bytes > quota {
+			return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clip(len(o.text))}
 		}
 	}
 	if excess, limit := st.excess(o, r != nil, box.boxNumbers, size); excess > 0 {
@@ -193,9 +193,9 @@ func send(st *state, o *op) reply {
 	}
 	st.events = append(st.events, Event{Kind: EventMail, Key: o.name, Incarnation: box.incarnation, Message: msg})
 	if r == nil {
-		st.keepTalks(o, box)
+		st.storeDMCopies(o, box)
 	}
-	st.noteMessage(o)
+	st.trackForNotification(o)
 	return reply{reason: reasonMessage, value: o.pos}
 }
 
@@ -206,11 +206,11 @@ func (st *state) prepare(o *op, box *mailbox, r *room) (rep reply, done bool) {
 		if rep := r.speak(st.senderIn(r, o), o.redacts() || st.confirms(o) != 0); rep.code != parley.CodeOK {
 			return rep, true
 		}
-		st.chooseCalled(o, r)
+		st.resolveMentions(o, r)
 	}
 	hook := isRoom(o.as.name)
 	if hook {
-		st.signHook(o)
+		st.signWebhook(o)
 	}
 	switch kind := o.attributes().Kind(); {
 	case o.attributes().Urgent():

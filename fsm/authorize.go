@@ -43,7 +43,7 @@ func (st *state) valid(a *actor) bool {
 		return !l.disabled
 	}
 	t := l.token(parley.TokenID(a.credential))
-	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isHook() == isRoom(a.name)
+	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == isRoom(a.name)
 }
 
 // token returns the token with an ID, or nil.
@@ -94,8 +94,8 @@ func (st *state) nameSender(o *op) {
 	}
 	by := o.speaker()
 	if box := st.directory.get(by); box != nil {
-		if _, shown := st.directory.names(box); shown != o.text[:o.from] {
-			o.text, o.from, o.sender = shown+o.text[o.from:], len(shown), by
+		if _, displayName := st.directory.names(box); displayName != o.text[:o.from] {
+			o.text, o.from, o.sender = displayName+o.text[o.from:], len(displayName), by
 		}
 	}
 }
@@ -118,7 +118,7 @@ func authorizeOwner(st *state, o *op) reply {
 
 // needsInvite returns whether a new user needs an invitation.
 func (st *state) needsInvite(o *op) bool {
-	return o.as.kind != asAdmin && (st.policy.Registration == parley.RegistrationInvite || st.users() >= st.limits.uninvitedShare())
+	return o.as.kind != asAdmin && (st.policy.Registration == parley.RegistrationInvite || st.users() >= st.limits.uninvitedQuota())
 }
 
 // refuseUser returns why a new user is refused. invitation is the record of the invitation.
@@ -135,7 +135,7 @@ func (st *state) refuseUser(o *op, invitation string) reply {
 	}
 	if v, ok := readInvite(invitation); st.needsInvite(o) && (!ok || expired(v.expires, st.now)) {
 		if st.policy.Registration != parley.RegistrationInvite {
-			return reply{code: parley.CodeTooManyUsers, reason: reasonUninvited, value: st.limits.uninvitedShare()}
+			return reply{code: parley.CodeTooManyUsers, reason: reasonUninvited, value: st.limits.uninvitedQuota()}
 		}
 		return reply{code: parley.CodeInviteNeeded, reason: reasonInvite}
 	}
@@ -166,9 +166,9 @@ func performAccount(st *state, o *op) reply {
 	case opSetDisabled:
 		return setDisabled(st, o)
 	case opSetPolicy:
-		was := st.alerting()
-		if st.policy = a.policy; st.alerting() != was {
-			st.restartAlerts()
+		was := st.notificationsOn()
+		if st.policy = a.policy; st.notificationsOn() != was {
+			st.resetNotifications()
 		}
 		st.revision.Add(1)
 	case opAddInvite:
@@ -244,7 +244,7 @@ func addToken(st *state, o *op) reply {
 		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
 	}
 	t, now := o.account.token, *was
-	if old := was.token(t.hash.ID()); old != nil && old.isHook() { // the maker's list must keep it
+	if old := was.token(t.hash.ID()); old != nil && old.isWebhook() { // the maker's list must keep it
 		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
 	}
 	// Expired tokens are deleted here.
@@ -254,8 +254,8 @@ func addToken(st *state, o *op) reply {
 	if limit := uint64(st.policy.WithDefaults().Tokens); uint64(len(now.tokens)) >= limit {
 		return reply{code: parley.CodeTooManyTokens, reason: reasonTokens, value: limit}
 	}
-	if t.isHook() {
-		if rep := st.addHook(o.name, t); rep.code != parley.CodeOK {
+	if t.isWebhook() {
+		if rep := st.addWebhook(o.name, t); rep.code != parley.CodeOK {
 			return rep
 		}
 	}
@@ -269,7 +269,7 @@ func revokeToken(st *state, o *op) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	if o.account.token.room != "" {
-		return revokeHook(st, o)
+		return revokeWebhook(st, o)
 	}
 	id := o.account.id
 	ended := st.removeTokens(o.name, func(t token) bool { return id == 0 || t.hash.ID() == id })
@@ -282,7 +282,7 @@ func revokeToken(st *state, o *op) reply {
 	for _, t := range ended {
 		st.dropItem(o.name, parley.ItemDevice+t.hash.ID().String())
 	}
-	st.endHooks(ended)
+	st.revokeWebhooks(ended)
 	return reply{}
 }
 

@@ -45,8 +45,8 @@ func TestBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 		to := filepath.Join(t.TempDir(), "state")
-		info, verified := Chain{path}.Verify(func(parley.Message) {})
-		if copied = (Chain{path}).Restore(to); verified != nil || copied != nil {
+		info, verified := BackupSet{path}.Verify(func(parley.Message) {})
+		if copied = (BackupSet{path}).Restore(to); verified != nil || copied != nil {
 			return verified, copied
 		}
 		if info.Users != 5 || !info.Time.Equal(epoch) {
@@ -83,7 +83,7 @@ type writerFunc func([]byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 // backUp writes a backup that continues the last one of a chain. It returns the longer chain, and the backup.
-func backUp(l *logger, chain Chain) (Chain, []byte) {
+func backUp(l *logger, chain BackupSet) (BackupSet, []byte) {
 	l.t.Helper()
 	var since BackupSummary
 	if len(chain) > 0 {
@@ -139,7 +139,7 @@ func TestBackupChain(t *testing.T) {
 	other := newLogger(t, start(t, Config{}))
 	other.cmd(parley.CreateUser{Name: "ann"})
 	foreign, _ := backUp(other, nil)
-	for want, c := range map[string]Chain{
+	for want, c := range map[string]BackupSet{
 		chain[1] + " continues a backup": chain[1:],
 		chain[3] + " continues a backup": slices.Concat(chain[:2], chain[3:]),
 		"are both full backups":          slices.Concat(chain, foreign),

@@ -13,14 +13,14 @@ import (
 
 const (
 	maxCandidates = 8 << 10 // bytes in the log
-	maxCalls      = 1 << 10 // bytes in a stored message
+	maxMentions   = 1 << 10 // bytes in a stored message
 )
 
-// candidates returns the value of parley.AttrCalls for the log. It has a word for each place in the
+// mentionCandidates returns the value of parley.AttrMentions for the log. It has a word for each place in the
 // text that may call somebody, with commas between the possible names.
-func candidates(text string) string {
+func mentionCandidates(text string) string {
 	var b strings.Builder
-	for keys := range name.Calls(text) {
+	for keys := range name.Mentions(text) {
 		if b.WriteString(strings.Join(keys, ",") + " "); b.Len() > maxCandidates {
 			break
 		}
@@ -28,27 +28,27 @@ func candidates(text string) string {
 	return b.String()
 }
 
-// chooseCalled replaces the candidates in a message by the members that it calls.
-func (st *state) chooseCalled(o *op, r *room) {
-	places := o.attributes().Get(parley.AttrCalls)
+// resolveMentions replaces the candidates in a message by the members that it calls.
+func (st *state) resolveMentions(o *op, r *room) {
+	places := o.attributes().Get(parley.AttrMentions)
 	if places == "" {
 		return
 	}
-	mayCallAll := !r.settings.ModeratorsCallAll || st.senderIn(r, o).role >= parley.RoomModerator
+	mayCallAll := !r.settings.ModeratorsMentionAll || st.senderIn(r, o).role >= parley.RoomModerator
 	var called []string
 	size := 0
 	for place := range strings.SplitSeq(places, " ") {
 		for key := range strings.SplitSeq(place, ",") {
 			if r.members[key].role >= parley.RoomMember {
-				key = st.shownName(key, key)
+				key = st.displayName(key, key)
 			} else if key != parley.Everybody || !mayCallAll {
 				continue
 			}
-			if size < maxCalls && !slices.Contains(called, key) {
+			if size < maxMentions && !slices.Contains(called, key) {
 				called, size = append(called, key), size+len(key)+1
 			}
 			break
 		}
 	}
-	o.setAttributes(map[string]string{parley.AttrCalls: strings.Join(called, " ")})
+	o.setAttributes(map[string]string{parley.AttrMentions: strings.Join(called, " ")})
 }

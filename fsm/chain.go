@@ -15,12 +15,12 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Chain names the files of a full backup, and of backups that continue it or each other. Their order does
+// BackupSet names the files of a full backup, and of backups that continue it or each other. Their order does
 // not matter. It stands for the state of the newest one.
-type Chain []string
+type BackupSet []string
 
 // walk checks the files, and then calls visit with each record, in the order of walkFile.
-func (c Chain) walk(visit recordVisitor) error {
+func (c BackupSet) walk(visit recordVisitor) error {
 	var newest BackupSummary
 	var heads []backupHead
 	sums := make(map[backupSum]bool)
@@ -59,7 +59,7 @@ func (c Chain) walk(visit recordVisitor) error {
 
 // checkLinks checks that all files lead back to the same full backup. So none is missing, and none is there
 // by mistake.
-func (c Chain) checkLinks(heads []backupHead, sums map[backupSum]bool) error {
+func (c BackupSet) checkLinks(heads []backupHead, sums map[backupSum]bool) error {
 	full := ""
 	for i, h := range heads {
 		switch {
@@ -146,7 +146,7 @@ func (i BackupInfo) Has(name string) bool {
 // Verify checks the files, and every record as at the start of a node. It needs as much memory as a node.
 //
 // found is called with each message as it was sent, the oldest first. To is its room or its recipient.
-func (c Chain) Verify(found func(parley.Message)) (BackupInfo, error) {
+func (c BackupSet) Verify(found func(parley.Message)) (BackupInfo, error) {
 	v := newVerifier()
 	var last parley.MessageID
 	err := c.walk(func(b bucket, key, value []byte) error {
@@ -162,18 +162,18 @@ func (c Chain) Verify(found func(parley.Message)) (BackupInfo, error) {
 	if err != nil {
 		return BackupInfo{}, err
 	}
-	return BackupInfo{time.Unix(0, v.now).UTC(), v.mailboxes - uint64(len(v.rooms)) - v.talks.count, v.version, v.files.list(), v.directory}, v.complete()
+	return BackupInfo{time.Unix(0, v.now).UTC(), v.mailboxes - uint64(len(v.rooms)) - v.dmIndex.count, v.version, v.files.list(), v.directory}, v.complete()
 }
 
 // message decodes a message that the verifier has accepted.
 func (v *verifier) message(pos uint64, payload []byte) parley.Message {
 	h, text, _ := readHead(payload)
 	m := (&message{h, string(text)}).public(pos)
-	name, shown := v.directory.names(v.boxes[h.box])
-	if user, _, _ := splitTalk(name); pos&copies == copyReceived && v.directory.get(user) != nil {
-		_, shown = v.directory.names(v.directory.get(user))
+	name, displayName := v.directory.names(v.boxes[h.box])
+	if user, _, _ := splitDMName(name); pos&copies == copyReceived && v.directory.get(user) != nil {
+		_, displayName = v.directory.names(v.directory.get(user))
 	}
-	m.To = shown
+	m.To = displayName
 	return m
 }
 
@@ -181,7 +181,7 @@ func (v *verifier) message(pos uint64, payload []byte) parley.Message {
 const restoreBytes = 8 << 20
 
 // Restore writes the state to a new directory. [Open] checks its records.
-func (c Chain) Restore(dir string) (err error) {
+func (c BackupSet) Restore(dir string) (err error) {
 	path := filepath.Join(dir, checkpointName)
 	if err := prepare(dir, path); err != nil {
 		return err

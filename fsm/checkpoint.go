@@ -96,7 +96,7 @@ const (
 // checkpointDue returns whether it is time to store a delta.
 func (f *FSM) checkpointDue(d *delta) bool {
 	size, limit := d.memory(), f.cfg.CheckpointBytes
-	return size >= int64(d.share*float64(limit)) || d.logged >= limit ||
+	return size >= int64(d.quota*float64(limit)) || d.logged >= limit ||
 		size >= limit/smallPart && d.appends() && time.Since(d.begun) >= smallEvery
 }
 

@@ -149,15 +149,15 @@ func (c *clients) batch() *Batch {
 	}
 	switch c.roll(40) { // the leader itself
 	case 1:
-		b.AddSetLimits(Limits{MailboxMessages: 3, MailboxBytes: 1000, MailBytes: 25_000, TalkMessages: 2, Users: 5, SessionBytes: 1000})
+		b.AddSetLimits(Limits{MailboxMessages: 3, MailboxBytes: 1000, MailBytes: 25_000, DMHistory: 2, Users: 5, SessionBytes: 1000})
 	case 2:
 		b.AddSetLimits(Limits{DiskFull: true})
 	case 3:
-		b.AddSetLimits(Limits{TalkMessages: NoTalks})
+		b.AddSetLimits(Limits{DMHistory: NoDMHistory})
 	case 4, 5, 6:
 		b.AddSetLimits(Limits{})
 	case 7, 8:
-		for _, name := range c.state.StaleRooms(3) {
+		for _, name := range c.state.RoomsPastRetention(3) {
 			b.AddTrimRoom(name)
 		}
 	}
@@ -167,7 +167,7 @@ func (c *clients) batch() *Batch {
 func (c *clients) command() parley.Command {
 	at := time.Unix(int64(c.number()), 0)
 	hash := parley.Hash{byte(c.roll(3)), 31: byte(c.roll(2))}
-	settings := parley.RoomSettings{Topic: choose(c, "", c.text, strings.Repeat("t", 390)), InviteOnly: c.roll(4) == 1, Hidden: c.roll(4) == 1, KeepMessages: uint32(c.number()), KeepDays: uint32(c.number())}
+	settings := parley.RoomSettings{Topic: choose(c, "", c.text, strings.Repeat("t", 390)), InviteOnly: c.roll(4) == 1, Hidden: c.roll(4) == 1, RetentionMessages: uint32(c.number()), RetentionDays: uint32(c.number())}
 	switch c.roll(32) {
 	case 0, 1:
 		return parley.CreateUser{Name: c.name()}

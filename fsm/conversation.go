@@ -21,7 +21,7 @@ func foldConversation(s string) (string, reply) {
 // mailboxOf returns where a user finds the messages of a conversation, or nil.
 func (st *state) mailboxOf(user, conversation string) *mailbox {
 	if !isRoom(conversation) {
-		return st.directory.get(talkName(user, conversation))
+		return st.directory.get(dmName(user, conversation))
 	}
 	if r := st.rooms[conversation]; r == nil || r.members[user].role < parley.RoomMember {
 		return nil
@@ -29,16 +29,16 @@ func (st *state) mailboxOf(user, conversation string) *mailbox {
 	return st.directory.get(conversation)
 }
 
-// shownName returns the name of a conversation as created. A talk can be with a user who was deleted.
-func (st *state) shownName(user, conversation string) (shown string) {
+// displayName returns the name of a conversation as created. A talk can be with a user who was deleted.
+func (st *state) displayName(user, conversation string) (displayName string) {
 	box := st.directory.get(conversation)
 	if box == nil {
 		box = st.mailboxOf(user, conversation)
 	}
 	if box != nil {
-		_, shown = st.directory.names(box)
+		_, displayName = st.directory.names(box)
 	}
-	return shown
+	return displayName
 }
 
 // mark moves a read marker forward. A room's is in the member, a talk's in its mailbox.
@@ -133,7 +133,7 @@ func findRedacted(st *state, o *op) (id uint64, refusal reply) {
 func (st *state) redact(o *op, id uint64) {
 	by := o.speaker()
 	versions := append([]link{{pos: id}}, st.links[st.mailboxOf(by, o.name).incarnation].editsOf(id)...)
-	for copy, name := range [...]string{0: o.name, copyReceived: talkName(o.name, by), copySent: talkName(by, o.name)} {
+	for copy, name := range [...]string{0: o.name, copyReceived: dmName(o.name, by), copySent: dmName(by, o.name)} {
 		for _, v := range versions {
 			pos := v.pos&^copies | uint64(copy)
 			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
@@ -172,28 +172,28 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 		conversation string // its folded name
 		last, read   uint64
 		unread       int
-		shown        string
+		displayName  string
 	}
 	var all []found
 	f.mu.RLock()
 	st, err := f.st, f.usable()
 	known := err == nil && st.directory.get(user) != nil
 	if known {
-		self = st.shownName(user, user)
+		self = st.displayName(user, user)
 		for _, name := range st.joined[user] {
 			if m := st.rooms[name].members[user]; m.role >= parley.RoomMember {
 				all = append(all, found{conversation: name, last: st.lastIn(st.directory.get(name)), read: max(m.read, m.since)})
 			}
 		}
-		for _, name := range st.talksOf[user] {
-			box := st.directory.get(talkName(user, name))
+		for _, name := range st.dmPeers[user] {
+			box := st.directory.get(dmName(user, name))
 			all = append(all, found{conversation: name, last: st.lastIn(box), read: box.mark})
 		}
 		all = slices.DeleteFunc(all, func(c found) bool { return q.Before != 0 && c.last&^copies >= uint64(q.Before) })
 		slices.SortFunc(all, func(a, b found) int { return cmp.Compare(b.last, a.last) })
 		for i := range all[:min(len(all), limit)] {
 			box := st.mailboxOf(user, all[i].conversation)
-			all[i].shown = st.shownName(user, all[i].conversation)
+			all[i].displayName = st.displayName(user, all[i].conversation)
 			all[i].unread = int(box.unread()) - st.directory.upTo(box, all[i].read)
 		}
 	}
@@ -206,7 +206,7 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 	}
 	r := parley.Result{More: len(all) > limit}
 	for _, c := range all[:min(len(all), limit)] {
-		out := parley.Conversation{Name: c.shown, ReadUpTo: parley.MessageID(c.read &^ copies), Active: parley.MessageID(c.last &^ copies)}
+		out := parley.Conversation{Name: c.displayName, ReadUpTo: parley.MessageID(c.read &^ copies), Active: parley.MessageID(c.last &^ copies)}
 		page := f.lastMessages(c.conversation, user, c.unread)
 		if !page.Code.IsAnswer() {
 			return page
@@ -243,10 +243,10 @@ func countUnread(messages []parley.Message, user string, read parley.MessageID) 
 		case kind == parley.KindEdit:
 			id, _ := parley.ParseMessageID(m.Attributes.Get(parley.AttrRe))
 			if _, unread := calls[id]; m.From != user && m.Body != "" && (unread || id > read || m.Attributes.Get(parley.AttrAgain) != "") {
-				calls[id] = m.Attributes.Calls(user)
+				calls[id] = m.Attributes.Mentions(user)
 			}
 		case m.From != user:
-			calls[m.ID] = m.Attributes.Calls(user)
+			calls[m.ID] = m.Attributes.Mentions(user)
 		case kind != parley.KindNotice: // a person who answers has read, but a person's script has not
 			read = m.ID
 			clear(calls)
@@ -287,7 +287,7 @@ func (f *FSM) Audience(conversation, by string) (key, user string, refusal parle
 	case st.directory.get(name) == nil || st.directory.get(user) == nil:
 		return "", "", parley.Result{Code: parley.CodeNoSuchUser}
 	case !isRoom(name):
-		return talkName(min(name, user), max(name, user)), user, parley.Result{}
+		return dmName(min(name, user), max(name, user)), user, parley.Result{}
 	case st.rooms[name].members[user].role < parley.RoomMember:
 		return "", "", reply{code: parley.CodePermissionDenied, reason: reasonNoMember}.result()
 	}
@@ -315,20 +315,20 @@ func (f *FSM) MaySend(q parley.MaySend) parley.Result {
 // MailboxesOf returns the mailboxes whose watches are those of a conversation. The key is one that
 // Audience has returned.
 func MailboxesOf(key string) []string {
-	if one, other, isTalk := splitTalk(key); isTalk {
+	if one, other, isTalk := splitDMName(key); isTalk {
 		return []string{one, other}
 	}
 	return []string{key}
 }
 
-// ShownNames returns the names of users as created.
-func (f *FSM) ShownNames(keys []string) (names []string) {
+// DisplayNames returns the names of users as created.
+func (f *FSM) DisplayNames(keys []string) (names []string) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	for _, key := range keys {
 		if box := f.st.directory.get(key); box != nil {
-			_, shown := f.st.directory.names(box)
-			names = append(names, shown)
+			_, displayName := f.st.directory.names(box)
+			names = append(names, displayName)
 		}
 	}
 	return names

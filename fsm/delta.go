@@ -14,7 +14,7 @@ import (
 type delta struct {
 	number   uint64
 	begun    time.Time
-	share    float64    // of Config.CheckpointBytes, which starts the next checkpoint
+	quota    float64    // of Config.CheckpointBytes, which starts the next checkpoint
 	from     uint64     // position of the first command that can have its message in mail
 	mail     recentMail // new messages that are unread
 	read     []uint64   // positions of older messages that are no longer unread
@@ -39,8 +39,8 @@ type delta struct {
 
 // change is a mailbox whose numbers must be stored.
 type change struct {
-	name, shown string
-	deleted     bool
+	name, displayName string
+	deleted           bool
 	boxNumbers
 }
 
@@ -49,8 +49,8 @@ const blockChanges = 256
 
 // nameChange is a user or a room that was created or deleted.
 type nameChange struct {
-	name, shown string
-	deleted     bool
+	name, displayName string
+	deleted           bool
 }
 
 // About how much memory things need, without their texts.
@@ -70,7 +70,7 @@ const (
 // keeps them from writing their checkpoints at the same time.
 func newDelta(number uint64) *delta {
 	return &delta{
-		number: number, begun: time.Now(), share: 1 - rand.Float64()/4,
+		number: number, begun: time.Now(), quota: 1 - rand.Float64()/4,
 		sessions: make(map[parley.SessionID]*session), records: make(map[string]string),
 	}
 }
@@ -95,7 +95,7 @@ func (d *delta) change(t *directory, box *mailbox) *change {
 		d.changed++
 		d.bytes += costChange
 		c := d.at(box.place)
-		c.name, c.shown = t.names(box)
+		c.name, c.displayName = t.names(box)
 	}
 	c := d.at(box.place)
 	c.boxNumbers = box.boxNumbers

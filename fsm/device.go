@@ -24,7 +24,7 @@ func (o *op) checkItem() reply {
 	case it.value == "":
 	case it.isDevice():
 		d, ok := parley.ParseDevice(it.value)
-		if o.shown = d.Host(); !ok {
+		if o.displayName = d.Host(); !ok {
 			return reply{code: parley.CodeBadText, reason: reasonDevice}
 		}
 	case it.key == parley.ItemQuiet:
@@ -39,7 +39,7 @@ func (o *op) checkItem() reply {
 func (st *state) refuseDevice(o *op) reply {
 	switch {
 	case !o.item.isDevice() || o.item.value == "":
-	case st.policy.PushHosts.Service(o.shown) == "":
+	case st.policy.PushHosts.Service(o.displayName) == "":
 		return reply{code: parley.CodePermissionDenied, reason: reasonDeviceHost}
 	case st.profiles.devices[o.name] >= maxDevices && st.profiles.of[o.name].get(o.item.key) == "":
 		return reply{code: parley.CodeMailboxFull, reason: reasonDevices, value: maxDevices}

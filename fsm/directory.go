@@ -20,14 +20,14 @@ type directory struct {
 // mailbox is the mailbox of a user, a room or a talk, with the positions of its messages.
 type mailbox struct {
 	boxNumbers
-	few        [3]uint64 // positions of up to 3 unread messages
-	n          uint8     // how many are in few; more than 3: all are in directory.queues
-	key, shown uint8     // lengths of the folded and the shown name; shown is 0 if they are equal
-	names      uint32    // where the names begin in the block
-	number     uint32    // of this mailbox
-	next       uint32    // number of the next mailbox with the same hash, plus 1; 0: none
-	place      uint32    // of its change in the delta below
-	delta      uint64    // number of the last delta that has a change of this mailbox
+	few              [3]uint64 // positions of up to 3 unread messages
+	n                uint8     // how many are in few; more than 3: all are in directory.queues
+	key, displayName uint8     // lengths of the folded and the shown name; shown is 0 if they are equal
+	names            uint32    // where the names begin in the block
+	number           uint32    // of this mailbox
+	next             uint32    // number of the next mailbox with the same hash, plus 1; 0: none
+	place            uint32    // of its change in the delta below
+	delta            uint64    // number of the last delta that has a change of this mailbox
 }
 
 const blockMailboxes = 256
@@ -67,10 +67,10 @@ func (t *directory) get(name string) *mailbox {
 }
 
 // names returns copies of the folded and the shown name.
-func (t *directory) names(box *mailbox) (name, shown string) {
+func (t *directory) names(box *mailbox) (name, displayName string) {
 	b, _ := t.at(box.number)
-	both := string(b.names[box.names:][:int(box.key)+int(box.shown)])
-	if name = both[:box.key]; box.shown == 0 {
+	both := string(b.names[box.names:][:int(box.key)+int(box.displayName)])
+	if name = both[:box.key]; box.displayName == 0 {
 		return name, name
 	}
 	return name, both[box.key:]
@@ -84,7 +84,7 @@ func (t *directory) keeps(box *mailbox) bool {
 }
 
 // add adds a mailbox. There must be none with that name. The strings are copied.
-func (t *directory) add(name, shown string, n boxNumbers) *mailbox {
+func (t *directory) add(name, displayName string, n boxNumbers) *mailbox {
 	var number uint32
 	if n := len(t.free); n > 0 {
 		number, t.free = t.free[n-1], t.free[:n-1]
@@ -100,9 +100,9 @@ func (t *directory) add(name, shown string, n boxNumbers) *mailbox {
 	*box = mailbox{boxNumbers: n, number: number, next: t.index[sum], names: uint32(len(b.names)), key: uint8(len(name))}
 	t.index[sum] = number + 1
 	b.names = append(b.names, name...)
-	if shown != name {
-		box.shown = uint8(len(shown))
-		b.names = append(b.names, shown...)
+	if displayName != name {
+		box.displayName = uint8(len(displayName))
+		b.names = append(b.names, displayName...)
 	}
 	return box
 }
@@ -130,7 +130,7 @@ func (t *directory) remove(box *mailbox) {
 // clear frees a mailbox. When half of the names belong to deleted ones, the others are
 // copied to a new slice.
 func (b *mailboxBlock) clear(box *mailbox) {
-	b.unused += int(box.key) + int(box.shown)
+	b.unused += int(box.key) + int(box.displayName)
 	*box = mailbox{}
 	if 2*b.unused <= len(b.names) {
 		return
@@ -140,7 +140,7 @@ func (b *mailboxBlock) clear(box *mailbox) {
 		box := &b.mailboxes[i]
 		from := box.names
 		box.names = uint32(len(names))
-		names = append(names, b.names[from:][:int(box.key)+int(box.shown)]...)
+		names = append(names, b.names[from:][:int(box.key)+int(box.displayName)]...)
 	}
 	b.names, b.unused = names, 0
 }

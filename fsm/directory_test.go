@@ -23,7 +23,7 @@ func TestDirectory(t *testing.T) {
 	} {
 		table := newDirectory()
 		table.hash = hash
-		shown := func(name string, n parley.Incarnation) string { return strings.Repeat(name, 1+int(n)%2) }
+		displayName := func(name string, n parley.Incarnation) string { return strings.Repeat(name, 1+int(n)%2) }
 		want := make(map[string]parley.Incarnation)
 		most := 0
 		for n := range parley.Incarnation(4000) {
@@ -33,14 +33,14 @@ func TestDirectory(t *testing.T) {
 				t.Fatalf("%s: %s: %+v, want %d", what, name, box, want[name])
 			}
 			if box != nil {
-				if key, as := table.names(box); key != name || as != shown(name, want[name]) {
+				if key, as := table.names(box); key != name || as != displayName(name, want[name]) {
 					t.Fatalf("%s: %s is %s, shown as %s", what, name, key, as)
 				}
 				table.remove(box)
 				delete(want, name)
 				continue
 			}
-			table.add(name, shown(name, n+1), boxNumbers{incarnation: n + 1})
+			table.add(name, displayName(name, n+1), boxNumbers{incarnation: n + 1})
 			want[name] = n + 1
 			most = max(most, len(want))
 		}

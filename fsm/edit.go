@@ -39,8 +39,8 @@ func (st *state) refuseEdit(o *op, box *mailbox) reply {
 	if len(l.versions)-l.versionsUpTo(o.edits) >= maxLaterEdits {
 		return reply{code: parley.CodeMailboxFull, reason: reasonLaterEdits, value: maxLaterEdits}
 	}
-	if share := st.editShare(o, box); l.editBytes(len(l.edits))+size > share {
-		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: share}
+	if quota := st.editQuota(o, box); l.editBytes(len(l.edits))+size > quota {
+		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: quota}
 	}
 	if excess, limit := st.excess(o, true, box.boxNumbers, size+costEdit); excess > 0 {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: limit}
@@ -54,7 +54,7 @@ func edited(m, edit parley.Message) parley.Message {
 	for _, key := range [...]string{parley.AttrKind, parley.AttrRe, parley.AttrAgain} {
 		delete(changes, key)
 	}
-	changes[parley.AttrEdited], changes[parley.AttrCalls] = edit.ID.String(), edit.Attributes.Get(parley.AttrCalls)
+	changes[parley.AttrEdited], changes[parley.AttrMentions] = edit.ID.String(), edit.Attributes.Get(parley.AttrMentions)
 	m.Body, m.Attributes = edit.Body, m.Attributes.With(changes)
 	return m
 }

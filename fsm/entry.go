@@ -55,7 +55,7 @@ func (b *Batch) Add(r parley.Request) (answer parley.Result, answered bool) {
 }
 
 // AddCounted is Add with the file that a message names. It is nil if the leader has found none.
-func (b *Batch) AddCounted(r parley.Request, file *Counted) (answer parley.Result, answered bool) {
+func (b *Batch) AddCounted(r parley.Request, file *ReplicatedFile) (answer parley.Result, answered bool) {
 	o := op{session: r.Session, seq: r.Seq, answered: r.Answered, file: file}
 	if rep := o.fill(r); rep.code != parley.CodeOK {
 		if o.session == (parley.SessionID{}) || !rep.code.IsAnswer() {
@@ -95,7 +95,7 @@ func (o *op) fill(r parley.Request) (rep reply) {
 			if err != nil {
 				return reply{code: parley.CodeBadText, reason: reasonFrom}
 			}
-			if c.From = from.Shown; from.Key != from.Shown {
+			if c.From = from.DisplayName; from.Key != from.DisplayName {
 				o.sender = from.Key
 			}
 		}
@@ -141,15 +141,15 @@ func (o *op) fillUser(kind opKind, name string) (rep reply) {
 }
 
 // loggedAttributes returns the attributes of a message for the log. No client can forge those of the cluster.
-func loggedAttributes(c parley.Send, file *Counted) parley.Attributes {
+func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
 	calls := ""
 	if kind := c.Attributes.Kind(); isRoom(c.To) && kind != parley.KindReaction && kind != parley.KindRedaction {
-		calls = candidates(c.Body)
+		calls = mentionCandidates(c.Body)
 	}
 	if calls == "" && c.Attributes == "" {
 		return ""
 	}
-	return c.Attributes.With(describeFile(map[string]string{parley.AttrCalls: calls, parley.AttrEdited: "", parley.AttrAgain: "", parley.AttrHook: ""}, file))
+	return c.Attributes.With(describeFile(map[string]string{parley.AttrMentions: calls, parley.AttrEdited: "", parley.AttrAgain: "", parley.AttrHook: ""}, file))
 }
 
 func checkTexts(c parley.Send) reply {
@@ -172,7 +172,7 @@ const maxNodeText = 255
 // AddSetNode appends a command that stores a node's ID, Server, Client, Peer, Program and
 // Newest. The result is CodeBadRequest if ID is empty, or if a text is longer than 255 bytes.
 func (b *Batch) AddSetNode(n parley.Node) {
-	if n.ID == "" || max(len(n.ID), len(n.Server), len(n.Client), len(n.Peer), len(n.Program)) > maxNodeText {
+	if n.ID == "" || max(len(n.ID), len(n.Server), len(n.Client), len(n.Peer), len(n.BinaryVersion)) > maxNodeText {
 		b.add(&op{kind: opRefuse, code: parley.CodeBadRequest})
 		return
 	}
@@ -197,7 +197,7 @@ func (b *Batch) AddBarNode(id, server, ticketKey string) {
 func (b *Batch) AddSetTicketKey(key string) { b.add(&op{kind: opSetTicketKey, ticketKey: key}) }
 
 // AddTrimRoom appends a command that deletes messages of a room that are older than its settings
-// say. The name is one from [FSM.StaleRooms].
+// say. The name is one from [FSM.RoomsPastRetention].
 func (b *Batch) AddTrimRoom(name string) { b.add(&op{kind: opTrimRoom, name: name}) }
 
 // AddSetVersion appends a command that raises the version of the state. Programs that cannot

@@ -48,7 +48,7 @@ func everyOp() *Batch {
 		{Command: parley.Ack{User: "Zoë", UpTo: 1 << 40}},
 		{Command: parley.DeleteUser{Name: "bob"}},
 		in(sessionID(3, 1), 301, 299, parley.CreateUser{Name: "a,b"}), // refused
-		{Command: parley.CreateRoom{Name: "#Ops", By: "Ann", Settings: parley.RoomSettings{Topic: "disks", InviteOnly: true, KeepMessages: 300}}},
+		{Command: parley.CreateRoom{Name: "#Ops", By: "Ann", Settings: parley.RoomSettings{Topic: "disks", InviteOnly: true, RetentionMessages: 300}}},
 		{Command: parley.SetRoom{Name: "#ops", By: "ann"}},
 		{Command: parley.DeleteRoom{Name: "#ops", By: "ann"}},
 		{Command: parley.SetRole{Room: "#ops", By: "ann", User: "Bob", Role: parley.RoomInvited}},
@@ -79,7 +79,7 @@ func everyOp() *Batch {
 			panic(fmt.Sprint(answer))
 		}
 	}
-	b.AddSetNode(parley.Node{ID: "n1", Server: "uuid", Client: "h:3000", Peer: "h:7000", Program: "v1.2.0", Newest: 3, Role: parley.RoleLeader, Term: 9})
+	b.AddSetNode(parley.Node{ID: "n1", Server: "uuid", Client: "h:3000", Peer: "h:7000", BinaryVersion: "v1.2.0", MaxVersion: 3, Role: parley.RoleLeader, Term: 9})
 	b.AddRemoveNode("n2")
 	b.AddBarNode("n3", "uuid", "another key")
 	b.AddSetTicketKey("a key")
@@ -99,12 +99,12 @@ func TestEntryGolden(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, o := range ops {
-		shown := cmp.Or(o.shown, o.conversation, o.ticketKey)
+		displayName := cmp.Or(o.displayName, o.conversation, o.ticketKey)
 		if o.kind == opRemoveNode {
-			shown, o.node = o.node.ID, nil
+			displayName, o.node = o.node.ID, nil
 		}
 		fmt.Fprintf(&b, "kind %d session %v/%d/%d name %q shown %q text %q from %d up to %d code %d note %d",
-			o.kind, o.session, o.seq, o.answered, o.name, shown, o.text, o.from, o.id, o.code, o.reason)
+			o.kind, o.session, o.seq, o.answered, o.name, displayName, o.text, o.from, o.id, o.code, o.reason)
 		if o.node != nil {
 			fmt.Fprintf(&b, " member %+v", *o.node)
 		}
@@ -275,8 +275,8 @@ func FuzzRecords(f *testing.F) {
 				t.Errorf("%s: read and written again:\n%x\n%x", what, p, again)
 			}
 		}
-		u, shown, ok := readBox(p)
-		same("user", ok, u.append(nil, string(shown)))
+		u, displayName, ok := readBox(p)
+		same("user", ok, u.append(nil, string(displayName)))
 		h, text, ok := readHead(p)
 		same("message", ok && !h.redacted, append(h.append(nil), text...))
 		s, ok := readSession(make([]byte, 16), p)
@@ -303,7 +303,7 @@ func TestCheckpointGolden(t *testing.T) {
 			parley.Request{Command: parley.CreateUser{Name: "ann"}}),
 		{Index: 4, Term: 2, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "uuid", Address: "n1"}}})},
 		{Index: 5, Term: 2, Type: raft.LogCommand, Data: entryBytes(func(b *Batch) {
-			b.AddSetNode(parley.Node{ID: "n1", Server: "uuid", Client: "h:3000", Peer: "h:7000", Program: "v1.2.0", Newest: 3})
+			b.AddSetNode(parley.Node{ID: "n1", Server: "uuid", Client: "h:3000", Peer: "h:7000", BinaryVersion: "v1.2.0", MaxVersion: 3})
 		})},
 	})
 	if err := f.Checkpoint(t.Context()); err != nil {

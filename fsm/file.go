@@ -12,8 +12,8 @@ import (
 
 // The state says which files exist: those that a kept message names. Package files has their bytes. See ADR 102.
 
-// Counted is a file that a majority of the voters has on disk.
-type Counted struct {
+// ReplicatedFile is a file that a majority of the voters has on disk.
+type ReplicatedFile struct {
 	parley.File
 	Configuration uint64 // the log index that has made them the voters; see FSM.Servers
 }
@@ -111,7 +111,7 @@ func (st *state) refuseFileSpace(as *actor, f parley.File) reply {
 	if rep := own.refuse(f, p.FilesPerUser, reasonFilesOfUser); rep.code != parley.CodeOK {
 		return rep
 	}
-	return st.files.used.refuse(f, as.fileShare(p, own), reasonFiles)
+	return st.files.used.refuse(f, as.fileQuota(p, own), reasonFiles)
 }
 
 func (u fileUse) refuse(f parley.File, limit int64, why reason) reply {
@@ -122,7 +122,7 @@ func (u fileUse) refuse(f parley.File, limit int64, why reason) reply {
 }
 
 // checkFile refuses a message that names a file which it cannot have, or which the leader has not found.
-func checkFile(a parley.Attributes, f *Counted) reply {
+func checkFile(a parley.Attributes, f *ReplicatedFile) reply {
 	switch kind := a.Kind(); {
 	case a.Get(parley.AttrFile) == "":
 	case kind != "" && kind != parley.KindNotice && kind != parley.KindAction:
@@ -134,7 +134,7 @@ func checkFile(a parley.Attributes, f *Counted) reply {
 }
 
 // describeFile adds the attributes of a file to changes. Without a file, the changes remove them.
-func describeFile(changes map[string]string, f *Counted) map[string]string {
+func describeFile(changes map[string]string, f *ReplicatedFile) map[string]string {
 	var id, hash, name, kind, size, preview string
 	if f != nil {
 		id, hash, name, kind, size = f.ID.String(), f.Hash.String(), f.Name, f.Type, strconv.FormatInt(f.Size, 10)

@@ -9,7 +9,7 @@ import (
 
 // file runs the line "file NUMBER SIZE OWNER FROM TO [KEY=VALUE...]" of a script. The upload is of this moment.
 func (s *script) file(r parley.Request, w []string) string {
-	f := Counted{File: parley.File{ID: parley.NewFileID(s.l.now), Name: "a.png", Type: "image/png", Size: int64(s.num(w[2])), Owner: parley.Incarnation(s.pos(w[3]))}}
+	f := ReplicatedFile{File: parley.File{ID: parley.NewFileID(s.l.now), Name: "a.png", Type: "image/png", Size: int64(s.num(w[2])), Owner: parley.Incarnation(s.pos(w[3]))}}
 	copy(f.ID[6:], fmt.Sprintf("%10s", w[1]))
 	values := map[string]string{parley.AttrFile: f.ID.String()}
 	for _, pair := range w[6:] {

@@ -99,7 +99,7 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	st.generation = index
 	conf := raft.Configuration{Servers: []raft.Server{server}}
 	st.raftMeta = raftMeta{index: index, term: 1, confIndex: index, conf: string(raft.EncodeConfiguration(conf))}
-	st.restartAlerts() // the previous cluster has sent them
+	st.resetNotifications() // the previous cluster has sent them
 	f.applied.advance(index)
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 // has a copy, with which nobody can log in. So the maker's limit counts it, and the maker's list shows it.
 // See ADR 88.
 
-// isHook is [parley.Token.IsHook].
-func (t *token) isHook() bool { return t.scope == parley.ScopeSend && t.room != "" }
+// isWebhook is [parley.Token.IsWebhook].
+func (t *token) isWebhook() bool { return t.scope == parley.ScopeSend && t.room != "" }
 
 // tokenOf returns the token with which the actor has logged in, or nil.
 func (st *state) tokenOf(a *actor) *token {
@@ -41,8 +41,8 @@ func (st *state) tokens(name string) []token {
 	return nil
 }
 
-// addHook adds a webhook to its room. The maker must be able to speak there.
-func (st *state) addHook(maker string, t token) reply {
+// addWebhook adds a webhook to its room. The maker must be able to speak there.
+func (st *state) addWebhook(maker string, t token) reply {
 	r := st.rooms[t.room]
 	if r == nil {
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
@@ -52,22 +52,22 @@ func (st *state) addHook(maker string, t token) reply {
 		return rep
 	}
 	hooks := slices.DeleteFunc(st.tokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
-	if share := hookShare(t.member.role); uint64(len(hooks)) >= share {
-		return reply{code: parley.CodeTooManyTokens, reason: reasonHooks, value: share}
+	if quota := webhookQuota(t.member.role); uint64(len(hooks)) >= quota {
+		return reply{code: parley.CodeTooManyTokens, reason: reasonHooks, value: quota}
 	}
 	if st.login(t.room).token(t.hash.ID()) != nil {
 		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
 	}
-	st.putHooks(t.room, append(hooks, t))
+	st.putWebhooks(t.room, append(hooks, t))
 	return reply{}
 }
 
-func (st *state) putHooks(room string, hooks []token) {
+func (st *state) putWebhooks(room string, hooks []token) {
 	st.putLogin(room, &login{incarnation: st.directory.get(room).incarnation, tokens: hooks})
 }
 
-// removeHooks ends the webhooks of a room for which ends is true, and returns whether there were any.
-func (st *state) removeHooks(room string, ends func(token) bool) bool {
+// removeWebhooks ends the webhooks of a room for which ends is true, and returns whether there were any.
+func (st *state) removeWebhooks(room string, ends func(token) bool) bool {
 	ended := st.removeTokens(room, ends)
 	for _, t := range ended {
 		st.removeTokens(t.maker, func(copy token) bool { return copy.hash == t.hash && copy.room == room })
@@ -75,10 +75,10 @@ func (st *state) removeHooks(room string, ends func(token) bool) bool {
 	return len(ended) > 0
 }
 
-// endHooks ends the webhooks among the tokens of a user. The user's copies stay.
-func (st *state) endHooks(tokens []token) {
+// revokeWebhooks ends the webhooks among the tokens of a user. The user's copies stay.
+func (st *state) revokeWebhooks(tokens []token) {
 	for _, copy := range tokens {
-		if copy.isHook() {
+		if copy.isWebhook() {
 			st.removeTokens(copy.room, func(t token) bool { return t.hash == copy.hash })
 		}
 	}
@@ -101,35 +101,35 @@ func (st *state) madeBy(t *token, user string) bool {
 	return t.maker == user && (box == nil || t.member.since > uint64(box.incarnation))
 }
 
-// revokeHook ends a webhook of a room, or all of them. Moderators can end those of others.
-func revokeHook(st *state, o *op) reply {
+// revokeWebhook ends a webhook of a room, or all of them. Moderators can end those of others.
+func revokeWebhook(st *state, o *op) reply {
 	room, id := o.account.token.room, o.account.id
 	r := st.rooms[room]
 	moderates := r != nil && r.members[o.name].role >= parley.RoomModerator
-	if !st.removeHooks(room, func(t token) bool { return (id == 0 || t.hash.ID() == id) && (moderates || st.madeBy(&t, o.name)) }) && id != 0 {
+	if !st.removeWebhooks(room, func(t token) bool { return (id == 0 || t.hash.ID() == id) && (moderates || st.madeBy(&t, o.name)) }) && id != 0 {
 		return reply{code: parley.CodeNoSuchToken, reason: reasonNoHook}
 	}
 	return reply{}
 }
 
-// followMaker changes the webhooks of a user to whom somebody gives a role. A kick or a ban ends them.
-func (st *state) followMaker(room, user string, role parley.RoomRole) {
+// syncWebhooksWithRole changes the webhooks of a user to whom somebody gives a role. A kick or a ban ends them.
+func (st *state) syncWebhooksWithRole(room, user string, role parley.RoomRole) {
 	made := func(t token) bool { return st.madeBy(&t, user) }
 	switch hooks := st.tokens(room); {
 	case role <= parley.RoomBanned:
-		st.removeHooks(room, made)
+		st.removeWebhooks(room, made)
 	case role >= parley.RoomMember && slices.ContainsFunc(hooks, made):
 		for i := range hooks {
 			if made(hooks[i]) {
 				hooks[i].member.role = role
 			}
 		}
-		st.putHooks(room, hooks)
+		st.putWebhooks(room, hooks)
 	}
 }
 
-// signHook adds to a message which webhook sends it.
-func (st *state) signHook(o *op) {
+// signWebhook adds to a message which webhook sends it.
+func (st *state) signWebhook(o *op) {
 	t := st.tokenOf(&o.as)
 	program := cmp.Or(o.attributes().Get(parley.AttrName), t.label)
 	o.setAttributes(map[string]string{parley.AttrHook: t.hash.ID().String(), parley.AttrName: program})

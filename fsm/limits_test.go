@@ -93,7 +93,7 @@ func TestManyTalks(t *testing.T) {
 	for _, line := range []string{"create ann", "create bob", "send bob ann hi", "send ann bob hello"} {
 		s.line(line)
 	}
-	for i := range maxTalks + 1 {
+	for i := range maxDMs + 1 {
 		s.line(fmt.Sprintf("create eve%d", i))
 		s.line(fmt.Sprintf("send eve%d ann spam", i))
 	}
@@ -104,7 +104,7 @@ func TestManyTalks(t *testing.T) {
 		t.Errorf("the oldest talk to which ann has not answered: %s", got)
 	}
 	s.f.st.limits.MailBytes = (s.f.st.text + costMessage*s.f.st.unread) / 2 * 3 // talks have only half of it
-	for i := range maxTalks / 10 {
+	for i := range maxDMs / 10 {
 		s.line(fmt.Sprintf("create late%d", i))
 		s.line(fmt.Sprintf("send late%d ann spam", i))
 	}
@@ -122,12 +122,12 @@ func TestManyOfAll(t *testing.T) {
 	if s.f.st.members != 2 {
 		t.Errorf("%d members after a restart, want 2", s.f.st.members)
 	}
-	s.f.st.members, s.f.st.talks.count = maxMembers/4*3, maxAllTalks/4*3 // the rest is for users
+	s.f.st.members, s.f.st.dmIndex.count = maxMembers/4*3, maxAllDMs/4*3 // the rest is for users
 	if got := s.line("role bob #ops bob member"); !strings.HasPrefix(got, parley.CodeTooManyUsers.String()) {
 		t.Errorf("the member after the last one: %s", got)
 	}
 	s.line("send ann bob hi")
-	if len(s.f.st.talksOf) > 0 {
+	if len(s.f.st.dmPeers) > 0 {
 		t.Error("a talk after the last one is kept")
 	}
 	s.line("role ann #ops eve nobody")

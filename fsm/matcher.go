@@ -24,7 +24,7 @@ func newMatcher(q parley.Search) (m matcher) {
 		m.words = append(m.words, bytes.Clone(m.fold([]byte(w))))
 	}
 	if n, err := name.Parse(q.From); err == nil {
-		q.From = n.Shown
+		q.From = n.DisplayName
 	}
 	m.sender = bytes.Clone(m.fold([]byte(q.From)))
 	return m

@@ -26,7 +26,7 @@ type model struct {
 }
 
 type modelUser struct {
-	shown       string
+	displayName string
 	incarnation parley.Incarnation
 	sent        uint64
 	mail        []parley.Message
@@ -97,7 +97,7 @@ func (m *model) perform(c parley.Command, pos uint64) parley.Result {
 			return parley.Result{Code: parley.CodeBadText}
 		}
 		if sender := m.users[strings.ToLower(send.From)]; sender != nil { // readers see the name as created
-			send.From = sender.shown
+			send.From = sender.displayName
 			c = send
 		}
 	}
@@ -111,7 +111,7 @@ func (m *model) perform(c parley.Command, pos uint64) parley.Result {
 		case uint64(len(m.users)) >= strangers(m.limits.Users):
 			return parley.Result{Code: parley.CodeTooManyUsers}
 		}
-		m.users[key] = &modelUser{shown: c.Name, incarnation: parley.Incarnation(pos)}
+		m.users[key] = &modelUser{displayName: c.Name, incarnation: parley.Incarnation(pos)}
 		return parley.Result{Incarnation: parley.Incarnation(pos)}
 	}
 	if u == nil {
@@ -150,7 +150,7 @@ func (m *model) dump() string {
 	var b strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(m.users)) {
 		u := m.users[key]
-		fmt.Fprintf(&b, "user %s incarnation=%#x read=%d unread=%d\n", u.shown, uint64(u.incarnation), u.sent-uint64(len(u.mail)), len(u.mail))
+		fmt.Fprintf(&b, "user %s incarnation=%#x read=%d unread=%d\n", u.displayName, uint64(u.incarnation), u.sent-uint64(len(u.mail)), len(u.mail))
 		for _, x := range u.mail {
 			fmt.Fprintf(&b, "  %d %#x %s <%s> %s\n", x.Number, uint64(x.ID), x.Time.Format("15:04:05"), x.From, x.Body)
 		}

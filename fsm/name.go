@@ -10,19 +10,19 @@ const maxName = name.Max
 func isRoom(s string) bool { return name.IsRoom(s) }
 
 // foldName returns the key and the shown form of a user's name, or a refusal with the given code.
-func foldName(s string, code parley.Code) (key, shown string, rep reply) {
+func foldName(s string, code parley.Code) (key, displayName string, rep reply) {
 	return folded(code, s, name.User)
 }
 
 // foldRoom is foldName for the name of a room.
-func foldRoom(s string, code parley.Code) (key, shown string, rep reply) {
+func foldRoom(s string, code parley.Code) (key, displayName string, rep reply) {
 	return folded(code, s, name.Room)
 }
 
-func folded(code parley.Code, s string, parse func(string) (name.Name, error)) (key, shown string, rep reply) {
+func folded(code parley.Code, s string, parse func(string) (name.Name, error)) (key, displayName string, rep reply) {
 	n, err := parse(s)
 	if err != nil {
 		rep = reply{code: code, reason: nameReasons[err]}
 	}
-	return n.Key, n.Shown, rep
+	return n.Key, n.DisplayName, rep
 }

@@ -58,7 +58,7 @@ type op struct {
 	answered uint64
 
 	name         string // folded name of the user or the room that the command is about
-	shown        string // shown name of a new user or room; host of a device
+	displayName  string // shown name of a new user or room; host of a device
 	conversation string // folded name of the room or the other user
 
 	from   int    // length of the sender's name in text
@@ -80,9 +80,9 @@ type op struct {
 	as        actor
 	account   *accountOp
 	room      *roomOp
-	file      *Counted
+	file      *ReplicatedFile
 	item      *profileItem
-	progress  *Progress
+	progress  *NotificationProgress
 	erasure   *Erasure
 }
 
@@ -120,7 +120,7 @@ func (o *op) append(dst []byte) []byte {
 		dst = appendBool(dst, o.rooms)
 	case opSetProfile:
 		dst = appendString(appendString(appendString(dst, o.name), o.item.key), o.item.value)
-		dst = appendString(dst, o.shown)
+		dst = appendString(dst, o.displayName)
 	case opProgress:
 		dst = o.progress.append(dst)
 	case opMark:
@@ -161,7 +161,7 @@ func (o *op) read(r *reader) (known bool) {
 		o.kind = opKind(r.byte())
 	}
 	if o.kind == opFile {
-		o.file = &Counted{readFile(r), r.uvarint()}
+		o.file = &ReplicatedFile{readFile(r), r.uvarint()}
 		if o.kind = opKind(r.byte()); o.kind != opSend {
 			r.fail()
 		}
@@ -187,7 +187,7 @@ func (o *op) read(r *reader) (known bool) {
 		o.id, o.rooms = parley.MessageID(r.uvarint()), r.bool()
 	case opSetProfile:
 		o.name, o.item = readName(r), &profileItem{r.string(maxItemKey), r.string(maxProfile)}
-		if o.shown = r.string(maxNodeText); o.item.key == "" {
+		if o.displayName = r.string(maxNodeText); o.item.key == "" {
 			r.fail()
 		}
 	case opProgress:

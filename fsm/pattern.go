@@ -46,7 +46,7 @@ func newPattern(text string) (p pattern, err error) {
 }
 
 // match returns whether a shown name matches.
-func (p *pattern) match(shown []byte) bool { return p.re == nil || p.re.Match(shown) }
+func (p *pattern) match(displayName []byte) bool { return p.re == nil || p.re.Match(displayName) }
 
 // keyPrefix returns the prefix of the folded names that can match, "" if it is not known.
 // So a list of "^ann" reads only a part of the names.

@@ -99,7 +99,7 @@ func setProfile(st *state, o *op) reply {
 	p := st.profiles.of[o.name]
 	_, was := p.find(o.item.key)
 	more := max(o.item.space(), was) - was
-	switch share := o.as.profileShare(p.space + more); {
+	switch quota := o.as.profileQuota(p.space + more); {
 	case st.directory.get(o.name) == nil:
 		return reply{code: parley.CodeNoSuchUser}
 	case more == 0:
@@ -107,17 +107,17 @@ func setProfile(st *state, o *op) reply {
 		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
 	case p.space+more > maxProfile:
 		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
-	case st.profiles.space+more > share:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfiles, value: share}
+	case st.profiles.space+more > quota:
+		return reply{code: parley.CodeMailboxFull, reason: reasonProfiles, value: quota}
 	}
 	st.putItem(o.name, profileItem{strings.Clone(o.item.key), strings.Clone(o.item.value)})
 	return reply{}
 }
 
 func (st *state) putItem(user string, it profileItem) {
-	was := st.alerting()
-	if st.profiles.set(strings.Clone(user), it); st.alerting() != was {
-		st.restartAlerts()
+	was := st.notificationsOn()
+	if st.profiles.set(strings.Clone(user), it); st.notificationsOn() != was {
+		st.resetNotifications()
 	}
 	st.putPlain(profileKey(user, it.key), it.value)
 }

@@ -230,8 +230,8 @@ func (p *page) lookAtRooms(st *state, user string) {
 		if u.unread() > 0 {
 			firstUnread = st.directory.position(u, 0)
 		}
-		for _, other := range st.talksOf[user] {
-			p.addTalk(st, st.directory.get(talkName(user, other)), firstUnread)
+		for _, other := range st.dmPeers[user] {
+			p.addDM(st, st.directory.get(dmName(user, other)), firstUnread)
 		}
 	}
 	for _, name := range st.joined[user] {
@@ -248,23 +248,23 @@ func (p *page) lookAtRooms(st *state, user string) {
 // addRoom adds what was said in a room after a position. If the room has dropped some of it, a
 // message says that something is missing.
 func (p *page) addRoom(st *state, room *mailbox, after uint64) {
-	_, shown := st.directory.names(room)
+	_, displayName := st.directory.names(room)
 	if room.mark > after {
-		p.push(item{pos: room.mark, to: shown, missing: true})
+		p.push(item{pos: room.mark, to: displayName, missing: true})
 		p.rest++
 	}
-	p.add(st, room, st.directory.upTo(room, after), int(room.unread()), shown)
+	p.add(st, room, st.directory.upTo(room, after), int(room.unread()), displayName)
 }
 
-// addTalk adds the messages of a talk that the mailbox does not have: those that its user has
+// addDM adds the messages of a talk that the mailbox does not have: those that its user has
 // sent, and those that were acknowledged.
-func (p *page) addTalk(st *state, talk *mailbox, firstUnread uint64) {
-	_, shown := st.directory.names(talk)
+func (p *page) addDM(st *state, dm *mailbox, firstUnread uint64) {
+	_, displayName := st.directory.names(dm)
 	found := 0
-	for i := st.directory.upTo(talk, uint64(max(p.after, p.began))); i < int(talk.unread()) && found <= p.limit; i++ {
-		it := item{pos: st.directory.position(talk, i)}
+	for i := st.directory.upTo(dm, uint64(max(p.after, p.began))); i < int(dm.unread()) && found <= p.limit; i++ {
+		it := item{pos: st.directory.position(dm, i)}
 		if it.pos&copies == copySent {
-			it.to = shown
+			it.to = displayName
 		} else if it.pos >= firstUnread {
 			continue
 		}
@@ -280,11 +280,11 @@ func (p *page) lookAtHistory(st *state, name, reader string, before uint64, asSe
 	box, to := st.directory.get(name), ""
 	switch r := st.rooms[name]; {
 	case !isRoom(name):
-		if box = st.directory.get(talkName(reader, name)); box == nil {
+		if box = st.directory.get(dmName(reader, name)); box == nil {
 			if st.directory.get(name) == nil || st.directory.get(reader) == nil {
 				p.result.Code = parley.CodeNoSuchUser
 			} else {
-				p.result.Names = []string{st.shownName(reader, name)}
+				p.result.Names = []string{st.displayName(reader, name)}
 			}
 			return
 		}
@@ -296,7 +296,7 @@ func (p *page) lookAtHistory(st *state, name, reader string, before uint64, asSe
 		return
 	}
 	_, to = st.directory.names(box)
-	p.result.Names = []string{st.shownName(reader, name)}
+	p.result.Names = []string{st.displayName(reader, name)}
 	i, end := st.directory.upTo(box, uint64(p.after)), int(box.unread())
 	if before != 0 {
 		end = max(i, st.directory.upTo(box, before-1))
@@ -327,10 +327,10 @@ func (p *page) lookAtHistory(st *state, name, reader string, before uint64, asSe
 
 // setRecipients sets the recipient of the messages that the reader of a talk has received.
 func (p *page) setRecipients(st *state, reader string) {
-	_, shown := st.directory.names(st.directory.get(reader))
+	_, displayName := st.directory.names(st.directory.get(reader))
 	for i := range p.items {
 		if p.items[i].pos&copies == copyReceived {
-			p.items[i].to = shown
+			p.items[i].to = displayName
 		}
 	}
 }

@@ -76,18 +76,18 @@ func TestShowRoomHasWhoAsks(t *testing.T) {
 	s := newScript(t)
 	s.line("create zoe")
 	s.line("room zoe #big open 0")
-	for i := range maxShown + 1 {
+	for i := range maxListedMembers + 1 {
 		name := fmt.Sprintf("user%04d", i)
 		s.line("create " + name)
 		s.line("role " + name + " #big " + name + " member")
 	}
-	last := fmt.Sprintf("user%04d", maxShown)
+	last := fmt.Sprintf("user%04d", maxListedMembers)
 	r := s.f.showRoom(parley.ShowRoom{Name: "#big", By: last})
 	roles := make(map[string]parley.RoomRole)
 	for _, m := range r.Room.Members {
 		roles[m.User] = m.Role
 	}
-	if len(roles) != maxShown || roles["zoe"] != parley.RoomOwner || roles[last] != parley.RoomMember {
+	if len(roles) != maxListedMembers || roles["zoe"] != parley.RoomOwner || roles[last] != parley.RoomMember {
 		t.Errorf("%d members, the owner has the role %v, the user who asks %v", len(roles), roles["zoe"], roles[last])
 	}
 }

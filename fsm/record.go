@@ -20,7 +20,7 @@ func newBucket(name string) bucket {
 
 // The buckets and their keys.
 var (
-	bucketRecords   = newBucket("accounts")                                                                         // loginKey, inviteKey, roomKey, memberKey, profileKey and keyAlerts
+	bucketRecords   = newBucket("accounts")                                                                         // loginKey, inviteKey, roomKey, memberKey, profileKey and keyNotifications
 	bucketMail      = newBucket("mail")                                                                             // mailKey
 	bucketMeta      = newBucket("meta")                                                                             // see below
 	bucketNodes     = newBucket("nodes")                                                                            // node ID
@@ -88,15 +88,15 @@ func (n *boxNumbers) unread() uint64 { return n.last - n.cursor }
 
 func (n *boxNumbers) space() uint64 { return space(n.unread(), n.sent-n.acked) }
 
-func (n *boxNumbers) append(dst []byte, shown string) []byte {
+func (n *boxNumbers) append(dst []byte, displayName string) []byte {
 	for _, v := range [...]uint64{uint64(n.incarnation), n.cursor, n.acked, n.mark} {
 		dst = binary.AppendUvarint(dst, v)
 	}
-	return append(dst, shown...)
+	return append(dst, displayName...)
 }
 
 // readBox decodes the numbers of a mailbox without messages, and its shown name.
-func readBox(payload []byte) (n boxNumbers, shown []byte, ok bool) {
+func readBox(payload []byte) (n boxNumbers, displayName []byte, ok bool) {
 	var numbers [4]uint64
 	for i := range numbers {
 		v, size := uvarint(payload)
@@ -116,21 +116,21 @@ func mailKey(dst []byte, pos uint64) []byte { return binary.BigEndian.AppendUint
 
 // appendNode appends a node without its ID.
 func appendNode(dst []byte, n parley.Node) []byte {
-	for _, text := range [...]string{n.Server, n.Client, n.Peer, n.Program} {
+	for _, text := range [...]string{n.Server, n.Client, n.Peer, n.BinaryVersion} {
 		dst = appendString(dst, text)
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(dst, n.Newest), uint64(stampOf(n.Barred)))
+	return binary.AppendUvarint(binary.AppendUvarint(dst, n.MaxVersion), uint64(stampOf(n.Barred)))
 }
 
 func readNode(id string, r *reader) parley.Node {
 	return parley.Node{
 		ID: id, Server: r.string(maxNodeText), Client: r.string(maxNodeText), Peer: r.string(maxNodeText),
-		Program: r.string(maxNodeText), Newest: r.uvarint(), Barred: timeOf(int64(r.uvarint())),
+		BinaryVersion: r.string(maxNodeText), MaxVersion: r.uvarint(), Barred: timeOf(int64(r.uvarint())),
 	}
 }
 
 func appendLimits(dst []byte, l Limits) []byte {
-	for _, v := range [...]uint64{l.BodyBytes, l.MailboxMessages, l.MailboxBytes, l.MailBytes, l.TalkMessages, l.Users, l.SessionBytes} {
+	for _, v := range [...]uint64{l.BodyBytes, l.MailboxMessages, l.MailboxBytes, l.MailBytes, l.DMHistory, l.Users, l.SessionBytes} {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	return appendBool(dst, l.DiskFull)
@@ -139,7 +139,7 @@ func appendLimits(dst []byte, l Limits) []byte {
 func readLimits(r *reader) Limits {
 	return Limits{
 		BodyBytes: r.uvarint(), MailboxMessages: r.uvarint(), MailboxBytes: r.uvarint(), MailBytes: r.uvarint(),
-		TalkMessages: r.uvarint(), Users: r.uvarint(), SessionBytes: r.uvarint(),
+		DMHistory: r.uvarint(), Users: r.uvarint(), SessionBytes: r.uvarint(),
 		DiskFull: r.bool(),
 	}
 }

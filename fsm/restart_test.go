@@ -25,8 +25,8 @@ func index(f *FSM) string {
 	for _, block := range table.blocks {
 		for i := range block.mailboxes {
 			if box := &block.mailboxes[i]; box.key != 0 {
-				name, shown := table.names(box)
-				lines = append(lines, fmt.Sprintln(name, shown, box.boxNumbers, positionsOf(table, box)))
+				name, displayName := table.names(box)
+				lines = append(lines, fmt.Sprintln(name, displayName, box.boxNumbers, positionsOf(table, box)))
 			}
 		}
 	}

@@ -23,7 +23,7 @@ type room struct {
 	settings parley.RoomSettings
 	members  map[string]member         // by folded name; also users who are invited or banned
 	count    [parley.RoomOwner + 1]int // members with each role
-	maker    parley.Incarnation        // of the user that has created the room; 0: an administrator
+	creator  parley.Incarnation        // of the user that has created the room; 0: an administrator
 	created  int64                     // in seconds since 1970
 	pushed   pushed
 }
@@ -84,7 +84,7 @@ func (o *op) fillRoom(kind opKind, name, by, user string, role parley.RoomRole, 
 	if kind == opCreateRoom {
 		notFound = parley.CodeBadName
 	}
-	if o.name, o.shown, rep = foldRoom(name, notFound); rep.code != parley.CodeOK {
+	if o.name, o.displayName, rep = foldRoom(name, notFound); rep.code != parley.CodeOK {
 		return rep
 	}
 	o.kind, o.room = kind, &roomOp{role: role, settings: settings}
@@ -107,7 +107,7 @@ func (o *op) appendRoom(dst []byte) []byte {
 	dst = appendString(appendString(appendString(dst, o.name), r.by), r.user)
 	switch o.kind {
 	case opCreateRoom:
-		return r.appendSettings(appendString(dst, o.shown))
+		return r.appendSettings(appendString(dst, o.displayName))
 	case opSetRoom:
 		return r.appendSettings(dst)
 	case opSetRole:
@@ -121,7 +121,7 @@ func (o *op) readRoom(r *reader) {
 	o.room = &roomOp{by: r.string(maxName), user: r.string(maxName)}
 	switch o.kind {
 	case opCreateRoom:
-		o.shown = r.string(maxName)
+		o.displayName = r.string(maxName)
 		o.room.settings = readSettings(r)
 	case opSetRoom:
 		o.room.settings = readSettings(r)
@@ -142,21 +142,21 @@ func (r *roomOp) appendSettings(dst []byte) []byte {
 	if r.settings.Moderated {
 		flags |= 2
 	}
-	if r.settings.ModeratorsCallAll {
+	if r.settings.ModeratorsMentionAll {
 		flags |= 4
 	}
 	if r.settings.ModeratorsUrgent {
 		flags |= 8
 	}
 	dst = append(appendBool(dst, r.settings.InviteOnly), flags)
-	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.settings.KeepMessages)), uint64(r.settings.KeepDays))
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.settings.RetentionMessages)), uint64(r.settings.RetentionDays))
 }
 
 func readSettings(r *reader) parley.RoomSettings {
 	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.small(15)
 	return parley.RoomSettings{
-		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsCallAll: flags&4 != 0, ModeratorsUrgent: flags&8 != 0,
-		KeepMessages: uint32(r.small(1<<32 - 1)), KeepDays: uint32(r.small(1<<32 - 1)),
+		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsMentionAll: flags&4 != 0, ModeratorsUrgent: flags&8 != 0,
+		RetentionMessages: uint32(r.small(1<<32 - 1)), RetentionDays: uint32(r.small(1<<32 - 1)),
 	}
 }
 
@@ -196,12 +196,12 @@ func performRoom(st *state, o *op) reply {
 	case o.kind == opSetRole:
 		rep := setRole(st, o, r, role)
 		if user := cmp.Or(o.room.user, o.room.by); rep.code == parley.CodeOK && user != o.room.by {
-			st.followMaker(o.name, user, o.room.role)
+			st.syncWebhooksWithRole(o.name, user, o.room.role)
 		}
 		return rep
 	case o.kind == opSetRoom:
 		settings := o.room.settings
-		keeps := settings.KeepMessages == r.settings.KeepMessages && settings.KeepDays == r.settings.KeepDays
+		keeps := settings.RetentionMessages == r.settings.RetentionMessages && settings.RetentionDays == r.settings.RetentionDays
 		if role < parley.RoomModerator || role < parley.RoomOwner && !keeps { // to keep less deletes what all have said
 			return denied
 		}
@@ -219,10 +219,10 @@ func performRoom(st *state, o *op) reply {
 		for user := range r.members {
 			st.putMember(o.name, r, user, member{})
 		}
-		st.removeHooks(o.name, func(token) bool { return true })
+		st.removeWebhooks(o.name, func(token) bool { return true })
 		delete(st.rooms, o.name)
-		if st.made[r.maker]--; st.made[r.maker] <= 0 {
-			delete(st.made, r.maker)
+		if st.made[r.creator]--; st.made[r.creator] <= 0 {
+			delete(st.made, r.creator)
 		}
 		st.active.records[roomKey(o.name)] = ""
 		st.removeMailbox(st.directory.get(o.name))
@@ -238,20 +238,20 @@ func createRoom(st *state, o *op) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	case st.limits.DiskFull:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
-	case uint64(len(st.rooms)) >= o.as.share(maxRooms):
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRooms, value: o.as.share(maxRooms)}
+	case uint64(len(st.rooms)) >= o.as.quota(maxRooms):
+		return reply{code: parley.CodeTooManyUsers, reason: reasonRooms, value: o.as.quota(maxRooms)}
 	case len(st.joined[o.room.by]) >= maxRoomsOfUser:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: maxRoomsOfUser}
 	}
 	r := &room{settings: o.room.settings, members: make(map[string]member), created: st.now / int64(time.Second)}
 	if o.room.by != "" {
-		r.maker = st.directory.get(o.room.by).incarnation
-		if st.made[r.maker] >= maxRoomsMade {
-			return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsMade, value: maxRoomsMade}
+		r.creator = st.directory.get(o.room.by).incarnation
+		if st.made[r.creator] >= maxRoomsCreated {
+			return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsMade, value: maxRoomsCreated}
 		}
-		st.made[r.maker]++
+		st.made[r.creator]++
 	}
-	st.addMailbox(o.name, o.shown, parley.Incarnation(o.pos))
+	st.addMailbox(o.name, o.displayName, parley.Incarnation(o.pos))
 	st.rooms[strings.Clone(o.name)] = r
 	st.putRoom(o.name, r)
 	if o.room.by != "" {
@@ -284,10 +284,10 @@ func setRole(st *state, o *op, r *room, by parley.RoomRole) reply {
 		return reply{}
 	case role > parley.RoomBanned && st.directory.get(user) == nil:
 		return reply{code: parley.CodeNoSuchUser}
-	case was.role == parley.RoomNobody && uint64(len(r.members)) >= o.as.share(maxRoomMembers):
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomMembers, value: o.as.share(maxRoomMembers)}
-	case was.role == parley.RoomNobody && uint64(st.members) >= o.as.memberShare(role):
-		return reply{code: parley.CodeTooManyUsers, reason: reasonMembers, value: o.as.memberShare(role)}
+	case was.role == parley.RoomNobody && uint64(len(r.members)) >= o.as.quota(maxRoomMembers):
+		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomMembers, value: o.as.quota(maxRoomMembers)}
+	case was.role == parley.RoomNobody && uint64(st.members) >= o.as.memberQuota(role):
+		return reply{code: parley.CodeTooManyUsers, reason: reasonMembers, value: o.as.memberQuota(role)}
 	case role == parley.RoomBanned && r.count[parley.RoomBanned] >= maxBans:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonBans, value: maxBans}
 	case was.role <= parley.RoomBanned && role > parley.RoomBanned && len(st.joined[user]) >= most:
@@ -342,7 +342,7 @@ func (r *room) speak(user member, silent bool) reply {
 // Edits do not count.
 func (st *state) mustDrop(box *mailbox, r *room, messages, size uint64) int {
 	most := st.limits.MailboxMessages
-	if keep := uint64(r.settings.KeepMessages); keep > 0 {
+	if keep := uint64(r.settings.RetentionMessages); keep > 0 {
 		most = min(most, keep)
 	}
 	_, bytes := st.withoutEdits(box, int(box.unread()))
@@ -374,9 +374,9 @@ func (st *state) pushOut(o *op, r *room, box *mailbox, drop int) reply {
 	if hour == r.pushed.hour {
 		part += r.pushed.part
 	}
-	share := o.as.newMemberShare(kept, kept == uint64(r.settings.KeepMessages))
-	if part > partOfRoom(share, kept) {
-		return reply{code: parley.CodeMailboxFull, reason: reasonNewMember, value: share}
+	quota := o.as.newMemberQuota(kept, kept == uint64(r.settings.RetentionMessages))
+	if part > partOfRoom(quota, kept) {
+		return reply{code: parley.CodeMailboxFull, reason: reasonNewMember, value: quota}
 	}
 	r.pushed = pushed{hour, part}
 	st.putRoom(o.name, r)
@@ -396,17 +396,17 @@ func (st *state) dropOldest(box *mailbox, n int) {
 	st.acknowledge(box, n)
 }
 
-// maxTrim is the maximum number of messages that one command deletes because of their age.
-const maxTrim = 1000
+// maxRetentionBatch is the maximum number of messages that one command deletes because of their age.
+const maxRetentionBatch = 1000
 
-// trimRoom deletes the oldest messages of a room that are older than its settings say.
-func (st *state) trimRoom(name string) {
+// applyRetention deletes the oldest messages of a room that are older than its settings say.
+func (st *state) applyRetention(name string) {
 	r, box := st.rooms[name], st.directory.get(name)
-	if r == nil || r.settings.KeepDays == 0 {
+	if r == nil || r.settings.RetentionDays == 0 {
 		return
 	}
-	n, oldest := 0, st.now-r.keepTime()
-	for n < min(int(box.unread()), maxTrim) && st.message(st.directory.position(box, n), nil).time < oldest {
+	n, oldest := 0, st.now-r.retention()
+	for n < min(int(box.unread()), maxRetentionBatch) && st.message(st.directory.position(box, n), nil).time < oldest {
 		n++
 	}
 	if n > 0 {
@@ -414,13 +414,13 @@ func (st *state) trimRoom(name string) {
 	}
 }
 
-// keepTime returns how long a room keeps its messages, in nanoseconds.
-func (r *room) keepTime() int64 {
-	return min(int64(r.settings.KeepDays), maxKeepDays) * int64(24*time.Hour)
+// retention returns how long a room keeps its messages, in nanoseconds.
+func (r *room) retention() int64 {
+	return min(int64(r.settings.RetentionDays), maxRetentionDays) * int64(24*time.Hour)
 }
 
-// StaleRooms returns rooms that keep messages for longer than their settings say, at most max.
-func (f *FSM) StaleRooms(max int) (names []string) {
+// RoomsPastRetention returns rooms that keep messages for longer than their settings say, at most max.
+func (f *FSM) RoomsPastRetention(max int) (names []string) {
 	type oldest struct {
 		name string
 		time int64
@@ -429,8 +429,8 @@ func (f *FSM) StaleRooms(max int) (names []string) {
 	var rooms []oldest
 	answer := f.query(func(st *state) {
 		for name, r := range st.rooms {
-			if box := st.directory.get(name); r.settings.KeepDays > 0 && box.unread() > 0 {
-				o := oldest{name: name, time: st.now - r.keepTime(), page: page{limit: 1}}
+			if box := st.directory.get(name); r.settings.RetentionDays > 0 && box.unread() > 0 {
+				o := oldest{name: name, time: st.now - r.retention(), page: page{limit: 1}}
 				o.page.add(st, box, 0, 1, "")
 				o.page.copyRecent(st)
 				rooms = append(rooms, o)
@@ -461,7 +461,7 @@ func memberKey(room, user string) string { return "m" + room + "\x00" + user }
 // putRoom stores the settings of a room.
 func (st *state) putRoom(name string, r *room) {
 	payload := (&roomOp{settings: r.settings}).appendSettings(nil)
-	for _, v := range [...]uint64{uint64(r.maker), r.pushed.hour, r.pushed.part, uint64(r.created)} {
+	for _, v := range [...]uint64{uint64(r.creator), r.pushed.hour, r.pushed.part, uint64(r.created)} {
 		payload = binary.AppendUvarint(payload, v)
 	}
 	st.putPlain(roomKey(name), string(payload))
@@ -520,9 +520,9 @@ func (c *contents) roomRecord(key, payload string) bool {
 	}
 	if !isMember {
 		known.settings = readSettings(&r)
-		known.maker, known.pushed = parley.Incarnation(r.uvarint()), pushed{r.uvarint(), r.uvarint()}
+		known.creator, known.pushed = parley.Incarnation(r.uvarint()), pushed{r.uvarint(), r.uvarint()}
 		known.created = int64(r.uvarint())
-		c.made[known.maker]++
+		c.made[known.creator]++
 		return key[0] == 'r' && r.done()
 	}
 	m := member{role: parley.RoomRole(r.small(uint64(parley.RoomOwner))), since: r.uvarint(), read: r.uvarint()}
@@ -590,9 +590,9 @@ func (f *FSM) visible(q parley.Rooms, names []string) []string {
 	})
 }
 
-// maxShown is the number of members that ShowRoom returns. A page is enough for people. In a
+// maxListedMembers is the number of members that ShowRoom returns. A page is enough for people. In a
 // larger room, it has the user who asks, and then those with the highest roles.
-const maxShown = 1000
+const maxListedMembers = 1000
 
 func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	key, by := name.Key(q.Name), name.Key(q.By)
@@ -607,8 +607,8 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 		return refusal
 	}
 	box := f.st.directory.get(key)
-	_, shown := f.st.directory.names(box)
-	out := &parley.Room{Name: shown, Created: time.Unix(r.created, 0).UTC(), Settings: r.settings}
+	_, displayName := f.st.directory.names(box)
+	out := &parley.Room{Name: displayName, Created: time.Unix(r.created, 0).UTC(), Settings: r.settings}
 	out.Messages, out.Bytes = f.st.withoutEdits(box, int(box.unread()))
 	out.Members = make([]parley.RoomMembership, 0, len(r.members))
 	inside := q.All || r.members[by].role >= parley.RoomMember // others do not see who is invited or banned
@@ -619,12 +619,12 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	}
 	for _, user := range f.st.removedFrom(key) {
 		if inside || user == by {
-			out.Removed = append(out.Removed, f.st.shownName(user, user))
+			out.Removed = append(out.Removed, f.st.displayName(user, user))
 		}
 	}
 	f.mu.RUnlock() // nobody must wait while 100,000 names are sorted
 	byName := func(a, b parley.RoomMembership) int { return strings.Compare(a.User, b.User) }
-	if most := maxShown + len(q.Also); len(out.Members) > most {
+	if most := maxListedMembers + len(q.Also); len(out.Members) > most {
 		named := map[string]bool{by: true}
 		for _, user := range q.Also {
 			named[name.Key(user)] = true

@@ -213,7 +213,7 @@ func BenchmarkRooms(b *testing.B) {
 			}
 			room := func(i int) string { return fmt.Sprint("#room-", i%rooms) }
 			for i := range rooms {
-				w.batch.Add(parley.Request{Command: parley.CreateRoom{Name: room(i), By: w.name(0), Settings: parley.RoomSettings{KeepMessages: keep}}})
+				w.batch.Add(parley.Request{Command: parley.CreateRoom{Name: room(i), By: w.name(0), Settings: parley.RoomSettings{RetentionMessages: keep}}})
 			}
 			w.apply(w.encode())
 			body := strings.Repeat("x", 100)

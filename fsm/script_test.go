@@ -195,7 +195,7 @@ func (s *script) other(w []string) string {
 		b.AddSetLimits(Limits{BodyBytes: s.num(w[1]), MailboxMessages: s.num(w[2]), MailboxBytes: s.num(w[3]), MailBytes: s.num(w[4]), Users: s.num(w[5]), SessionBytes: s.num(w[6])})
 		return s.apply(&b)
 	case "member":
-		b.AddSetNode(parley.Node{ID: w[1], Server: w[2], Client: w[3], Peer: w[4], Newest: Version})
+		b.AddSetNode(parley.Node{ID: w[1], Server: w[2], Client: w[3], Peer: w[4], MaxVersion: Version})
 		return s.apply(&b)
 	case "unmember":
 		b.AddRemoveNode(w[1])
@@ -227,7 +227,7 @@ func (s *script) other(w []string) string {
 	case "tokens":
 		return s.tokens(w[1])
 	case "progress": // UPTO KEY NOTE
-		b.AddProgress(Progress{UpTo: parley.MessageID(s.pos(w[1])), Key: w[2], Notes: []Item{{w[3], w[3]}}})
+		b.AddProgress(NotificationProgress{UpTo: parley.MessageID(s.pos(w[1])), Key: w[2], Deliveries: []Item{{w[3], w[3]}}})
 		return s.apply(&b)
 	case "alerts":
 		return s.alerts()
@@ -255,7 +255,7 @@ func (s *script) other(w []string) string {
 		s.apply(&b)
 		return fmt.Sprint("erased ", messages)
 	case "trim": // what the leader does with all rooms
-		for _, name := range s.f.StaleRooms(10) {
+		for _, name := range s.f.RoomsPastRetention(10) {
 			b.AddTrimRoom(name)
 		}
 		if b.Len() == 0 {
@@ -290,7 +290,7 @@ func (s *script) other(w []string) string {
 func (s *script) settings(w []string) parley.RoomSettings {
 	messages, days, _ := strings.Cut(w[1], "/")
 	return parley.RoomSettings{
-		InviteOnly: w[0] == "invite", Moderated: w[0] == "moderated", ModeratorsCallAll: w[0] == "calm", ModeratorsUrgent: w[0] == "serene", KeepMessages: uint32(s.num(messages)), KeepDays: uint32(s.num(cmp.Or(days, "0"))), Topic: strings.Join(w[2:], " "),
+		InviteOnly: w[0] == "invite", Moderated: w[0] == "moderated", ModeratorsMentionAll: w[0] == "calm", ModeratorsUrgent: w[0] == "serene", RetentionMessages: uint32(s.num(messages)), RetentionDays: uint32(s.num(cmp.Or(days, "0"))), Topic: strings.Join(w[2:], " "),
 	}
 }
 

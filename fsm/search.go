@@ -135,7 +135,7 @@ func (f *FSM) conversationsOf(user string) (parley.Incarnation, []string) {
 	if box == nil {
 		return 0, nil
 	}
-	return box.incarnation, slices.Concat(f.st.joined[user], f.st.talksOf[user])
+	return box.incarnation, slices.Concat(f.st.joined[user], f.st.dmPeers[user])
 }
 
 // add adds a mailbox, which can be nil. The scan reaches only as far as the mailboxes have messages.

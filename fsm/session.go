@@ -37,7 +37,7 @@ func (s *session) cost() uint64 { return costSession + costReply*uint64(s.replie
 // used session is forgotten. So a client is never refused, and strangers cannot make the
 // state forget the sessions of users.
 const (
-	classStranger = iota
+	classAnonymous = iota
 	classUser
 	classAdmin
 	classes
@@ -52,7 +52,7 @@ type sessionClass struct {
 func classOf(owner uint64) int {
 	switch owner {
 	case 0:
-		return classStranger
+		return classAnonymous
 	case ownerAdmin:
 		return classAdmin
 	}
@@ -164,7 +164,7 @@ func (st *state) putSession(s *session) {
 // forgetSessions makes space for the session that was just used.
 func (st *state) forgetSessions(class int) {
 	c := &st.classes[class]
-	for c.bytes > st.limits.classShare(class) && c.order.Len() > 1 {
+	for c.bytes > st.limits.sessionQuota(class) && c.order.Len() > 1 {
 		s := c.order.Remove(c.order.Front()).(*session)
 		c.bytes -= s.cost()
 		st.floors[class] = max(st.floors[class], s.id.Index())

@@ -203,8 +203,8 @@ func (a *attack) check() string {
 	if r.Code != parley.CodeOK {
 		return fmt.Sprintf("bob to ann: %+v", r)
 	}
-	if talk := a.f.history(parley.History{Of: "bob", By: "ann"}); len(talk.Messages) == 0 || talk.Messages[len(talk.Messages)-1].ID != r.Message {
-		return fmt.Sprintf("the talk of ann and bob lacks the last message: %+v", talk)
+	if dm := a.f.history(parley.History{Of: "bob", By: "ann"}); len(dm.Messages) == 0 || dm.Messages[len(dm.Messages)-1].ID != r.Message {
+		return fmt.Sprintf("the talk of ann and bob lacks the last message: %+v", dm)
 	}
 	if r := a.say(a.cat, "ann", 10); !a.logins && r.Code != parley.CodeOK { // a user whom ann has not answered
 		return fmt.Sprintf("cat to ann: %+v", r)

@@ -38,8 +38,8 @@ type state struct {
 	joined   map[string][]string        // rooms of each user; also those to which the user is invited
 	made     map[parley.Incarnation]int // how many rooms each user has created, and nobody has deleted
 	profiles profiles
-	talks
-	alerts
+	dmIndex
+	notifications
 	links    allLinks
 	edits    uint64            // in all links
 	redacted map[uint64]bool   // positions of messages that were taken back in the two deltas
@@ -62,8 +62,8 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 	st := &state{
 		db: db, directory: c.directory, older: newDelta(0), active: newDelta(1),
 		raftMeta: c.raftMeta, counts: c.counts, policyMeta: c.policyMeta, limits: c.limits,
-		nodes: c.nodes, rooms: c.rooms, members: c.members, history: c.history, joined: c.joined, made: c.made, talks: c.talks,
-		links: c.links, edits: c.edits, redacted: make(map[uint64]bool), profiles: c.profiles, alerts: c.alerts,
+		nodes: c.nodes, rooms: c.rooms, members: c.members, history: c.history, joined: c.joined, made: c.made, dmIndex: c.dmIndex,
+		links: c.links, edits: c.edits, redacted: make(map[uint64]bool), profiles: c.profiles, notifications: c.notifications,
 		logins: make(map[string]*login), revision: revision, version: version,
 		files: c.files, filesChanged: c.index,
 	}
@@ -71,7 +71,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 	st.older.raftMeta, st.older.stored = c.raftMeta, true
 	st.older.from, st.active.from = st.next(), st.next()
 	st.loadSessions(c.sessions)
-	st.loadNews()
+	st.loadCandidates()
 	return st
 }
 
@@ -125,8 +125,8 @@ func (st *state) endReading() {
 }
 
 // addMailbox adds the mailbox of a user, a room or a talk. The strings are copied.
-func (st *state) addMailbox(name, shown string, inc parley.Incarnation) *mailbox {
-	box := st.directory.add(name, shown, boxNumbers{incarnation: inc})
+func (st *state) addMailbox(name, displayName string, inc parley.Incarnation) *mailbox {
+	box := st.directory.add(name, displayName, boxNumbers{incarnation: inc})
 	c := st.active.change(st.directory, box)
 	st.addName(c)
 	st.mailboxes++
@@ -150,7 +150,7 @@ func (st *state) addName(c *change) {
 	if c.name < afterTalks {
 		return
 	}
-	st.active.names = append(st.active.names, nameChange{name: c.name, shown: c.shown, deleted: c.deleted})
+	st.active.names = append(st.active.names, nameChange{name: c.name, displayName: c.displayName, deleted: c.deleted})
 	st.active.bytes += costName
 }
 
@@ -218,7 +218,7 @@ func (st *state) excess(o *op, keeps bool, box boxNumbers, size uint64) (excess,
 	if !keeps {
 		used = space(st.unread, st.text) - st.history
 	}
-	limit = st.mailboxShare(o, keeps, box.space()+size)
+	limit = st.mailboxQuota(o, keeps, box.space()+size)
 	return min(size, max(used+size, limit)-limit), limit
 }
 

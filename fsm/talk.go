@@ -15,18 +15,18 @@ import (
 //
 // The name of a talk has both names. It begins with a space, so it is no name of a user, and
 // lists of users begin after it.
-func talkName(user, other string) string { return " " + user + " " + other }
+func dmName(user, other string) string { return " " + user + " " + other }
 
-// splitTalk returns the two users of a talk, by the name of the talk.
-func splitTalk(name string) (user, other string, ok bool) {
+// splitDMName returns the two users of a talk, by the name of the talk.
+func splitDMName(name string) (user, other string, ok bool) {
 	name, ok = strings.CutPrefix(name, " ")
 	user, other, both := strings.Cut(name, " ")
 	return user, other, ok && both
 }
 
 const (
-	maxTalkName = 2*maxName + 2
-	afterTalks  = "!" // no name is between the talks and this
+	maxDMName  = 2*maxName + 2
+	afterTalks = "!" // no name is between the talks and this
 )
 
 // A message between two users is stored up to three times, under three positions in a row.
@@ -36,22 +36,22 @@ const (
 	copies       = 3 // the bits of a position that say which copy it is
 )
 
-// talks is the index of all talks: for each user, the folded names of the others.
-type talks struct {
-	talksOf map[string][]string
+// dmIndex is the index of all talks: for each user, the folded names of the others.
+type dmIndex struct {
+	dmPeers map[string][]string
 	count   uint64
 }
 
-// keepTalks adds a message to the talks of its sender and its recipient.
-func (st *state) keepTalks(o *op, to *mailbox) {
+// storeDMCopies adds a message to the talks of its sender and its recipient.
+func (st *state) storeDMCopies(o *op, to *mailbox) {
 	from := o.speaker()
 	sender := st.directory.get(from)
-	if st.limits.TalkMessages == NoTalks || from == "" || sender == nil {
+	if st.limits.DMHistory == NoDMHistory || from == "" || sender == nil {
 		return
 	}
 	_, recipient := st.directory.names(to)
-	_, shown := st.directory.names(sender)
-	st.keepCopy(o, o.name, from, shown, o.pos+copyReceived)
+	_, displayName := st.directory.names(sender)
+	st.keepCopy(o, o.name, from, displayName, o.pos+copyReceived)
 	if from == o.name {
 		return
 	}
@@ -65,8 +65,8 @@ func (st *state) keepTalks(o *op, to *mailbox) {
 // keepCopy adds a copy of a message to a talk, and returns it. If there is no space for more history, the
 // talk first drops its oldest messages. If they do not free enough, keepCopy returns nil. It also does that
 // if it would need a new talk, and there are too many.
-func (st *state) keepCopy(o *op, user, other, shown string, pos uint64) *message {
-	name, size := talkName(user, other), uint64(len(o.text))
+func (st *state) keepCopy(o *op, user, other, displayName string, pos uint64) *message {
+	name, size := dmName(user, other), uint64(len(o.text))
 	box, numbers := st.directory.get(name), boxNumbers{}
 	if box != nil {
 		numbers = box.boxNumbers
@@ -79,16 +79,16 @@ func (st *state) keepCopy(o *op, user, other, shown string, pos uint64) *message
 		return new(st.addMail(box, pos, o))
 	}
 	if box == nil {
-		if st.talks.count >= o.as.share(maxAllTalks) || excess > 0 {
+		if st.dmIndex.count >= o.as.quota(maxAllDMs) || excess > 0 {
 			return nil
 		}
-		if len(st.talksOf[user]) >= maxTalks {
-			st.forgetTalks(user)
+		if len(st.dmPeers[user]) >= maxDMs {
+			st.evictDMs(user)
 		}
-		box = st.addMailbox(name, shown, parley.Incarnation(pos))
-		st.talks.add(user, other)
+		box = st.addMailbox(name, displayName, parley.Incarnation(pos))
+		st.dmIndex.add(user, other)
 	}
-	n := st.links[box.incarnation].over(box, st.limits.TalkMessages-1)
+	n := st.links[box.incarnation].over(box, st.limits.DMHistory-1)
 	if excess > 0 {
 		older := st.oldest(box, excess)
 		if older == 0 {
@@ -103,21 +103,21 @@ func (st *state) keepCopy(o *op, user, other, shown string, pos uint64) *message
 	return &m
 }
 
-// forgetTalks deletes the talks of a user that were silent for the longest time. Talks in which the user
+// evictDMs deletes the talks of a user that were silent for the longest time. Talks in which the user
 // does not speak come first. Otherwise strangers could push out all others. To look at all talks takes
 // long, so it deletes many of them.
-func (st *state) forgetTalks(user string) {
-	type talk struct {
+func (st *state) evictDMs(user string) {
+	type dm struct {
 		other  string
 		speaks bool
 		last   uint64
 	}
-	var all []talk
-	for _, other := range st.talksOf[user] {
-		box := st.directory.get(talkName(user, other))
-		all = append(all, talk{other, st.speaksIn(box), st.lastIn(box)})
+	var all []dm
+	for _, other := range st.dmPeers[user] {
+		box := st.directory.get(dmName(user, other))
+		all = append(all, dm{other, st.speaksIn(box), st.lastIn(box)})
 	}
-	slices.SortFunc(all, func(a, b talk) int {
+	slices.SortFunc(all, func(a, b dm) int {
 		switch {
 		case a.speaks && !b.speaks:
 			return 1
@@ -126,29 +126,29 @@ func (st *state) forgetTalks(user string) {
 		}
 		return cmp.Compare(a.last, b.last)
 	})
-	for _, t := range all[:maxTalks/20] {
-		st.removeTalk(user, t.other)
+	for _, t := range all[:maxDMs/20] {
+		st.removeDM(user, t.other)
 	}
 }
 
 // speaksIn returns whether the user of a talk has sent one of its last 100 messages.
-func (st *state) speaksIn(talk *mailbox) bool {
-	n := int(talk.unread())
+func (st *state) speaksIn(dm *mailbox) bool {
+	n := int(dm.unread())
 	for i := max(n-100, 0); i < n; i++ {
-		if st.directory.position(talk, i)&copies == copySent {
+		if st.directory.position(dm, i)&copies == copySent {
 			return true
 		}
 	}
 	return false
 }
 
-func (st *state) removeTalk(user, other string) {
-	st.removeMailbox(st.directory.get(talkName(user, other)))
-	st.talksOf[user] = slices.DeleteFunc(st.talksOf[user], func(s string) bool { return s == other })
-	if len(st.talksOf[user]) == 0 {
-		delete(st.talksOf, user)
+func (st *state) removeDM(user, other string) {
+	st.removeMailbox(st.directory.get(dmName(user, other)))
+	st.dmPeers[user] = slices.DeleteFunc(st.dmPeers[user], func(s string) bool { return s == other })
+	if len(st.dmPeers[user]) == 0 {
+		delete(st.dmPeers, user)
 	}
-	st.talks.count--
+	st.dmIndex.count--
 }
 
 // lastIn returns the position of the last message that a mailbox keeps, or of its creation.
@@ -159,10 +159,10 @@ func (st *state) lastIn(box *mailbox) uint64 {
 	return st.directory.position(box, int(box.unread())-1)
 }
 
-func (t *talks) add(user, other string) {
-	t.talksOf[strings.Clone(user)] = append(t.talksOf[user], strings.Clone(other))
+func (t *dmIndex) add(user, other string) {
+	t.dmPeers[strings.Clone(user)] = append(t.dmPeers[user], strings.Clone(other))
 	t.count++
 }
 
 // users returns the number of users. Rooms and talks have mailboxes, too.
-func (st *state) users() uint64 { return st.mailboxes - uint64(len(st.rooms)) - st.talks.count }
+func (st *state) users() uint64 { return st.mailboxes - uint64(len(st.rooms)) - st.dmIndex.count }

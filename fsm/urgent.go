@@ -11,30 +11,30 @@ import (
 
 // Urgent is an urgent message that nobody has confirmed. It rings even if its room has dropped it.
 type Urgent struct {
-	ID      parley.MessageID
-	Time    time.Time
-	Mailbox string // see Alerts
-	From    string
-	Calls   string // the value of parley.AttrCalls
+	ID       parley.MessageID
+	Time     time.Time
+	Mailbox  string // see Alerts
+	From     string
+	Mentions string // the value of parley.AttrMentions
 }
 
-// Rings returns whether the message is not too old to ring.
-func (u *Urgent) Rings(now time.Time) bool { return now.Sub(u.Time) < parley.UrgentFor }
+// Active returns whether the message is not too old to ring.
+func (u *Urgent) Active(now time.Time) bool { return now.Sub(u.Time) < parley.UrgentFor }
 
 func urgentKey(id parley.MessageID) string { return keyUrgent + id.String() }
 
 func (u *Urgent) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(u.Time.UnixNano()))
-	return appendString(appendString(appendString(dst, u.Mailbox), u.From), u.Calls)
+	return appendString(appendString(appendString(dst, u.Mailbox), u.From), u.Mentions)
 }
 
 func readUrgent(id parley.MessageID, payload string) (Urgent, bool) {
 	r := reader{s: payload}
-	u := Urgent{id, timeOf(r.int64()), r.string(maxTalkName), r.string(maxName), r.string(maxAttr)}
+	u := Urgent{id, timeOf(r.int64()), r.string(maxDMName), r.string(maxName), r.string(maxAttr)}
 	return u, r.done()
 }
 
-func (a *alerts) findUrgent(id parley.MessageID) (int, bool) {
+func (a *notifications) findUrgent(id parley.MessageID) (int, bool) {
 	return slices.BinarySearchFunc(a.urgent, id, func(u Urgent, id parley.MessageID) int { return cmp.Compare(u.ID, id) })
 }
 
@@ -47,7 +47,7 @@ func (st *state) refuseUrgent(o *op, r *room) reply {
 		if r.settings.ModeratorsUrgent {
 			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
 		}
-		if r.settings.ModeratorsCallAll && o.attributes().Get(parley.AttrCalls) == "" {
+		if r.settings.ModeratorsMentionAll && o.attributes().Get(parley.AttrMentions) == "" {
 			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentAll}
 		}
 	}
@@ -58,14 +58,14 @@ func (st *state) refuseUrgent(o *op, r *room) reply {
 			own++
 		}
 	}
-	if share := urgentShare(len(st.urgent)); own >= share {
-		return reply{code: parley.CodeMailboxFull, reason: reasonUrgentOpen, value: share}
+	if quota := urgentQuota(len(st.urgent)); own >= quota {
+		return reply{code: parley.CodeMailboxFull, reason: reasonUrgentOpen, value: quota}
 	}
 	return reply{}
 }
 
 func (st *state) openUrgent(o *op) {
-	u := Urgent{parley.MessageID(o.pos), timeOf(st.now), st.ringsIn(o), o.text[:o.from], o.attributes().Get(parley.AttrCalls)}
+	u := Urgent{parley.MessageID(o.pos), timeOf(st.now), st.notifiedMailbox(o), o.text[:o.from], o.attributes().Get(parley.AttrMentions)}
 	payload := string(u.append(nil))
 	u, _ = readUrgent(u.ID, payload) // now it shares no memory with the log entry
 	st.urgent = append(st.urgent, u)
@@ -99,7 +99,7 @@ func (st *state) closeUrgentFrom(sender string) {
 }
 
 func (st *state) expireUrgent() {
-	for len(st.urgent) > 0 && !st.urgent[0].Rings(timeOf(st.now)) {
+	for len(st.urgent) > 0 && !st.urgent[0].Active(timeOf(st.now)) {
 		st.putPlain(urgentKey(st.urgent[0].ID), "")
 		st.urgent = st.urgent[1:]
 	}
@@ -117,9 +117,9 @@ func (st *state) confirms(o *op) parley.MessageID {
 	}
 	u, by := &st.urgent[i], o.speaker()
 	switch {
-	case isRoom(o.name) && u.Mailbox == o.name, u.Mailbox == talkName(by, o.name), u.Mailbox == talkName(o.name, by):
+	case isRoom(o.name) && u.Mailbox == o.name, u.Mailbox == dmName(by, o.name), u.Mailbox == dmName(o.name, by):
 		return id
-	case u.Mailbox == by && u.From == st.shownName(by, o.name): // no talk keeps the message
+	case u.Mailbox == by && u.From == st.displayName(by, o.name): // no talk keeps the message
 		return id
 	}
 	return 0

@@ -120,7 +120,7 @@ func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 				k, v = stored.Next()
 			}
 			if !c.deleted {
-				l.add([]byte(c.shown))
+				l.add([]byte(c.displayName))
 			}
 			continue
 		}
@@ -131,24 +131,24 @@ func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 		if err != nil {
 			return parley.Result{}, err
 		}
-		_, shown, ok := readBox(payload)
+		_, displayName, ok := readBox(payload)
 		if !ok {
 			return parley.Result{}, bucketMailboxes.malformed(k)
 		}
-		l.add(shown)
+		l.add(displayName)
 		k, v = stored.Next()
 	}
 	return parley.Result{Names: l.names, More: l.more}, nil
 }
 
 // add adds a name to the page if it matches. If the page is full, there are more names.
-func (l *listing) add(shown []byte) {
+func (l *listing) add(displayName []byte) {
 	switch {
-	case isRoom(string(shown)) != l.rooms, !l.match(shown):
-	case (l.limit > 0 && len(l.names) == l.limit) || l.size+len(shown) > pageBytes-4*len(l.names):
+	case isRoom(string(displayName)) != l.rooms, !l.match(displayName):
+	case (l.limit > 0 && len(l.names) == l.limit) || l.size+len(displayName) > pageBytes-4*len(l.names):
 		l.more = true
 	default:
-		l.names = append(l.names, string(shown))
-		l.size += len(shown)
+		l.names = append(l.names, string(displayName))
+		l.size += len(displayName)
 	}
 }

@@ -21,18 +21,18 @@ func TestListing(t *testing.T) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
 	l := newLogger(t, f)
 	rng := rand.New(rand.NewPCG(5, 6))
-	shown := make(map[string]string) // by key
+	displayName := make(map[string]string) // by key
 	for step := range 40 {
 		for range rng.IntN(30) {
 			name := fmt.Sprintf("%c%c-%d", "aAbJé"[rng.IntN(4)], "xYz"[rng.IntN(3)], rng.IntN(20))
 			key := strings.ToLower(name)
-			switch _, ok := shown[key]; {
+			switch _, ok := displayName[key]; {
 			case !ok:
 				l.cmd(parley.CreateUser{Name: name})
-				shown[key] = name
+				displayName[key] = name
 			case rng.IntN(2) == 0:
 				l.cmd(parley.DeleteUser{Name: name})
-				delete(shown, key)
+				delete(displayName, key)
 			}
 		}
 		switch rng.IntN(4) {
@@ -40,28 +40,28 @@ func TestListing(t *testing.T) {
 			l.checkpoint()
 		case 1: // rotated, and not stored yet
 			if step%8 == 0 {
-				checkListings(t, f, rng, shown)
+				checkListings(t, f, rng, displayName)
 				f.checkpoints.Lock()
 				g, db, err := f.rotate()
 				if err != nil || g == nil {
 					t.Fatal(g, err)
 				}
-				checkListings(t, f, rng, shown)
+				checkListings(t, f, rng, displayName)
 				if err := db.Update(g.write); err != nil {
 					t.Fatal(err)
 				}
-				checkListings(t, f, rng, shown) // written, and nobody knows
+				checkListings(t, f, rng, displayName) // written, and nobody knows
 				f.mu.Lock()
 				g.stored = true
 				f.mu.Unlock()
 				f.checkpoints.Unlock()
 			}
 		}
-		checkListings(t, f, rng, shown)
+		checkListings(t, f, rng, displayName)
 	}
 }
 
-func checkListings(t *testing.T, f *FSM, rng *rand.Rand, shown map[string]string) {
+func checkListings(t *testing.T, f *FSM, rng *rand.Rand, displayName map[string]string) {
 	t.Helper()
 	for _, pattern := range []string{
 		"", "^a", "^A", "(?i)^aX", "^ax-1", "^J", "^(b)z", "x-1", "-1$", "^ax-1$", "(x|Y)-", "z-(1|2)+", "^b.*5", "nothing", "^nothing",
@@ -72,7 +72,7 @@ func checkListings(t *testing.T, f *FSM, rng *rand.Rand, shown map[string]string
 		}
 		re := regexp.MustCompile(pattern)
 		var want []string
-		for key, name := range shown {
+		for key, name := range displayName {
 			if key > strings.ToLower(after) && re.MatchString(name) {
 				want = append(want, name)
 			}
@@ -118,7 +118,7 @@ func TestKeyPrefix(t *testing.T) {
 	for c := rune('!'); c <= '~'; c++ {
 		for _, r := range after {
 			n, err := name.User(string([]rune{'q', c, r}))
-			if err != nil || !strings.HasPrefix(n.Shown, string([]rune{'q', c})) {
+			if err != nil || !strings.HasPrefix(n.DisplayName, string([]rune{'q', c})) {
 				continue // no name, or not one that begins so
 			}
 			names++
@@ -128,7 +128,7 @@ func TestKeyPrefix(t *testing.T) {
 					t.Fatal(err)
 				}
 				if p := keyPrefix(re); p == "" || !strings.HasPrefix(n.Key, p) {
-					t.Fatalf("%v: the key of %q is %q, which does not begin with %q", re, n.Shown, n.Key, p)
+					t.Fatalf("%v: the key of %q is %q, which does not begin with %q", re, n.DisplayName, n.Key, p)
 				}
 			}
 		}
@@ -137,7 +137,7 @@ func TestKeyPrefix(t *testing.T) {
 		t.Errorf("only %d names", names)
 	}
 	for _, s := range []string{"ſx", "\u212Ax"} { // match (?i)^s and (?i)^k
-		if n, err := name.User(s); err == nil && n.Shown == s {
+		if n, err := name.User(s); err == nil && n.DisplayName == s {
 			t.Errorf("%q is a name, its key is %q", s, n.Key)
 		}
 	}

@@ -30,17 +30,17 @@ type contents struct {
 	files     fileIndex
 	edits     uint64
 	profiles  profiles
-	talks
-	alerts
+	dmIndex
+	notifications
 }
 
 func newContents() contents {
 	return contents{
-		profiles: profiles{of: make(map[string]profile), devices: make(map[string]int)},
-		alerts:   alerts{notes: make(map[string]string)},
-		nodes:    make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
+		profiles:      profiles{of: make(map[string]profile), devices: make(map[string]int)},
+		notifications: notifications{deliveries: make(map[string]string)},
+		nodes:         make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
 		directory: newDirectory(), rooms: make(map[string]*room), joined: make(map[string][]string),
-		links: make(allLinks), made: make(map[parley.Incarnation]int), talks: talks{talksOf: make(map[string][]string)},
+		links: make(allLinks), made: make(map[parley.Incarnation]int), dmIndex: dmIndex{dmPeers: make(map[string][]string)},
 		files: newFileIndex(),
 	}
 }
@@ -237,14 +237,14 @@ func (v *verifier) metaRecord(key string, payload []byte) (ok bool, err error) {
 
 // mailbox adds a mailbox, still without mail.
 func (v *verifier) mailbox(name string, payload []byte) bool {
-	u, shown, ok := readBox(payload)
-	if one, other, isTalk := splitTalk(name); isTalk {
-		v.talks.add(one, other)
+	u, displayName, ok := readBox(payload)
+	if one, other, isTalk := splitDMName(name); isTalk {
+		v.dmIndex.add(one, other)
 	}
-	if !ok || name == "" || len(name) > maxTalkName || len(shown) > maxName || v.boxes[u.incarnation] != nil {
+	if !ok || name == "" || len(name) > maxDMName || len(displayName) > maxName || v.boxes[u.incarnation] != nil {
 		return false
 	}
-	v.boxes[u.incarnation] = v.directory.add(name, string(shown), u)
+	v.boxes[u.incarnation] = v.directory.add(name, string(displayName), u)
 	return true
 }
 

@@ -11,10 +11,10 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Words returns the time stamp of a log entry, and a line for each of its commands, for people. It
+// DescribeEntry returns the time stamp of a log entry, and a line for each of its commands, for people. It
 // leaves out passwords, tokens, invitation codes and keys, and their hashes. An error belongs to the
 // command after the returned ones.
-func Words(entry []byte, index uint64) (stamp time.Time, commands []string, err error) {
+func DescribeEntry(entry []byte, index uint64) (stamp time.Time, commands []string, err error) {
 	ns, ops, err := decodeEntry(entry, index, nil)
 	if err != nil && len(ops) > 0 {
 		ops = ops[:len(ops)-1]
@@ -100,13 +100,13 @@ func (o *op) does() string {
 		return "stores the progress of alerts" + fields(struct {
 			UpTo        parley.MessageID
 			Notes, Gone int
-		}{p.UpTo, len(p.Notes), len(p.Gone)})
+		}{p.UpTo, len(p.Deliveries), len(p.Gone)})
 	case opTrimRoom:
 		return "deletes old messages of " + o.name
 	case opErase:
 		return fmt.Sprintf("erases %d copies of messages", len(o.erasure.Positions))
 	case opCreateRoom:
-		return "creates room " + o.shown + fields(o.room.settings)
+		return "creates room " + o.displayName + fields(o.room.settings)
 	case opSetRoom:
 		return "changes the settings of room " + o.name + fields(o.room.settings)
 	case opDeleteRoom:
@@ -114,7 +114,7 @@ func (o *op) does() string {
 	case opSetRole:
 		return fmt.Sprintf("gives %s the role %v in %s", o.room.user, o.room.role, o.name)
 	case opStoreUser:
-		does := "creates user " + o.shown
+		does := "creates user " + o.displayName
 		if a.verifier != "" {
 			does += ", with a password"
 		}

@@ -17,12 +17,12 @@ func TestWords(t *testing.T) {
 	b.Add(parley.Request{Command: parley.Mark{User: "ann", Conversation: "#ops", UpTo: 1 << 40}})
 	b.Add(parley.Request{Command: parley.Send{To: "#ops", Body: "👍", Attributes: "kind=reaction\nre=000000001c000\n"}})
 	b.Add(parley.Request{Command: parley.SetProfile{User: "ann", Item: "device", Value: "a key"}})
-	b.AddProgress(Progress{Key: "a key"})
-	b.AddProgress(Progress{UpTo: 1 << 40, Notes: []Item{{"k", "v"}}, Gone: []Gone{{"ann", Item{"device:1", "a key"}}}})
+	b.AddProgress(NotificationProgress{Key: "a key"})
+	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Gone: []GoneDevice{{"ann", Item{"device:1", "a key"}}}})
 	b.AddTrimRoom("#ops")
 	b.AddErase(Erasure{Positions: []uint64{1 << 16, 2 << 16}, Stored: 10})
 	entry := b.Encode(epoch)
-	stamp, commands, err := Words(entry, 5)
+	stamp, commands, err := DescribeEntry(entry, 5)
 	if err != nil || !stamp.Equal(epoch) {
 		t.Errorf("%v, %v", stamp, err)
 	}
@@ -40,10 +40,10 @@ func TestWordsUntilDamage(t *testing.T) {
 	b := new(Batch)
 	b.Add(parley.Request{Command: parley.DeleteUser{Name: "bob"}})
 	b.add(&op{kind: 200})
-	if stamp, commands, err := Words(b.Encode(epoch), 5); !errors.Is(err, ErrVersion) || len(commands) != 1 || !stamp.Equal(epoch) {
+	if stamp, commands, err := DescribeEntry(b.Encode(epoch), 5); !errors.Is(err, ErrVersion) || len(commands) != 1 || !stamp.Equal(epoch) {
 		t.Errorf("%v %q %v", stamp, commands, err)
 	}
-	if stamp, commands, err := Words([]byte("no entry"), 5); !errors.Is(err, ErrEntry) || len(commands) != 0 || !stamp.IsZero() {
+	if stamp, commands, err := DescribeEntry([]byte("no entry"), 5); !errors.Is(err, ErrEntry) || len(commands) != 0 || !stamp.IsZero() {
 		t.Errorf("%v %q %v", stamp, commands, err)
 	}
 }

@@ -20,7 +20,7 @@ func (d *delta) write(tx *bbolt.Tx) error {
 		if w.key = append(w.key[:0], c.name...); c.deleted {
 			w.delete(boxes, w.key)
 		} else {
-			w.put(boxes, bucketMailboxes, w.key, c.boxNumbers.append(w.value(), c.shown))
+			w.put(boxes, bucketMailboxes, w.key, c.boxNumbers.append(w.value(), c.displayName))
 		}
 	}
 	w.mail(tx.Bucket(bucketMail.name), d)

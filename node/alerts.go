@@ -35,7 +35,7 @@ func (n *Node) alertInTerm(ctx context.Context, l *leadership, term uint64) erro
 	if err := n.proposer.admin(ctx, func(*fsm.Batch) {}); err != nil {
 		return err
 	}
-	return n.push.Run(ctx, func(p fsm.Progress) error {
+	return n.push.Run(ctx, func(p fsm.NotificationProgress) error {
 		if n.raft.CurrentTerm() != term { // another node may have led in between
 			return parley.Errorf(parley.CodeNotLeader, "term %d is over", term)
 		}

@@ -190,8 +190,8 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 	if p := n.parting.Load(); p != nil && p.name == j.ID {
 		return parley.Errorf(parley.CodeInterrupted, "%s is being removed: try again", j.ID)
 	}
-	if j.Newest < n.fsm.Version() {
-		return parley.Errorf(parley.CodeUnsupported, "the state has version %d, and the program of %s can do version %d", n.fsm.Version(), j.ID, j.Newest)
+	if j.MaxVersion < n.fsm.Version() {
+		return parley.Errorf(parley.CodeUnsupported, "the state has version %d, and the program of %s can do version %d", n.fsm.Version(), j.ID, j.MaxVersion)
 	}
 	var former raft.ServerID
 	for _, s := range n.servers() {

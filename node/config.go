@@ -56,7 +56,7 @@ type Config struct {
 	PeerAddr   string // host:port at which other nodes reach this one
 	Public     bool   // clients on other machines can reach this node; told to the others
 
-	Program string // version of this program, such as v1.2.0; told to the others
+	BinaryVersion string // version of this program, such as v1.2.0; told to the others
 
 	// Members are the names of all nodes of a new cluster, including this one, and the same on
 	// each node. When the cluster exists, they only say which nodes to ask.

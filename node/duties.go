@@ -118,7 +118,7 @@ func (d *duties) trimRooms(ctx context.Context) {
 	if time.Now().Before(d.nextTrim) {
 		return
 	}
-	rooms := d.n.fsm.StaleRooms(100)
+	rooms := d.n.fsm.RoomsPastRetention(100)
 	for _, name := range rooms {
 		if err := d.n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddTrimRoom(name) }); err != nil {
 			return // the next tick retries
@@ -139,7 +139,7 @@ func (n *Node) commitInTerm(ctx context.Context) error {
 
 // storeNode updates a node in the table of nodes.
 func (n *Node) storeNode(ctx context.Context, m parley.Node) error {
-	m = parley.Node{ID: m.ID, Server: m.Server, Client: m.Client, Peer: m.Peer, Program: m.Program, Newest: m.Newest}
+	m = parley.Node{ID: m.ID, Server: m.Server, Client: m.Client, Peer: m.Peer, BinaryVersion: m.BinaryVersion, MaxVersion: m.MaxVersion}
 	if slices.Contains(n.fsm.Nodes(), m) {
 		return nil
 	}

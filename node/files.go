@@ -56,7 +56,7 @@ func (n *Node) Download(ctx context.Context, d parley.Download) (parley.File, io
 }
 
 // Files returns the files of this node, for backups.
-func (n *Node) Files() *files.Keeper { return n.files }
+func (n *Node) Files() *files.Replicator { return n.files }
 
 // NamedFiles returns how many files the messages have.
 func (n *Node) NamedFiles() files.Amount { return files.Sum(n.fsm.Files()) }
@@ -72,7 +72,7 @@ func (n *Node) HandleFiles(head []byte, body io.Reader) []byte {
 // tendFiles deletes and copies files. Each turn looks at all files, so turns are rarer if there are many.
 func (n *Node) tendFiles(ctx context.Context) {
 	for wait := tick; pause.For(ctx, wait); {
-		if n.files.Due() && n.files.Tend(ctx) && n.leader.Load().Self {
+		if n.files.Due() && n.files.Reconcile(ctx) && n.leader.Load().Self {
 			_ = n.proposer.admin(ctx, func(*fsm.Batch) {}) // the next turn retries
 		}
 		wait = time.Second + time.Duration(n.files.Health().Named.Files)*20*time.Microsecond

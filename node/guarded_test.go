@@ -159,7 +159,7 @@ func (d *dice) secret() parley.Secret { return parley.Secret(d.text()) }
 
 func (d *dice) command() parley.Command {
 	expires := time.Unix(0, int64(d.number()>>1))
-	settings := parley.RoomSettings{Topic: d.text(), Hidden: d.roll(2) == 1, KeepMessages: uint32(d.number()), KeepDays: uint32(d.number())}
+	settings := parley.RoomSettings{Topic: d.text(), Hidden: d.roll(2) == 1, RetentionMessages: uint32(d.number()), RetentionDays: uint32(d.number())}
 	switch d.roll(23) {
 	case 0:
 		return parley.Send{From: d.text(), To: d.text(), Body: d.text(), Attributes: parley.Attributes(d.text())}
@@ -230,7 +230,7 @@ func (d *dice) query() parley.Query {
 	case 8:
 		return parley.Conversations{User: d.text(), Before: parley.MessageID(d.number()), Limit: int(d.number())}
 	case 9:
-		return parley.Presence{Conversation: d.text(), By: d.text(), Writing: d.roll(2) == 1}
+		return parley.Presence{Conversation: d.text(), By: d.text(), Typing: d.roll(2) == 1}
 	case 10:
 		return parley.MaySend{From: d.text(), To: d.text()}
 	case 11:

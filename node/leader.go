@@ -137,7 +137,7 @@ func (n *Node) Nodes() []parley.Node { return n.fsm.Nodes() }
 func (n *Node) row() parley.Node {
 	return parley.Node{
 		ID: n.cfg.Name, Server: string(n.server), Client: n.cfg.ClientAddr, Peer: n.cfg.PeerAddr,
-		Program: n.cfg.Program, Newest: fsm.Version,
+		BinaryVersion: n.cfg.BinaryVersion, MaxVersion: fsm.Version,
 	}
 }
 

@@ -38,7 +38,7 @@ func (e *LogEntry) Words() (at time.Time, lines []string) {
 	}()
 	switch e.log.Type {
 	case raft.LogCommand:
-		at, lines, err := fsm.Words(e.log.Data, e.Index)
+		at, lines, err := fsm.DescribeEntry(e.log.Data, e.Index)
 		if err != nil {
 			lines = append(lines, err.Error())
 		}

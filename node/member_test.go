@@ -242,8 +242,8 @@ func TestWipedMemberDoesNotCount(t *testing.T) {
 func TestStatusWarns(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) {
-		if cfg.Program = "v1"; cfg.Name == "n2" {
-			cfg.Program, cfg.Public = "v2", true
+		if cfg.BinaryVersion = "v1"; cfg.Name == "n2" {
+			cfg.BinaryVersion, cfg.Public = "v2", true
 			cfg.Warnings = func() []string { return []string{"its certificate ends soon"} }
 		}
 	})

@@ -60,7 +60,7 @@ type Node struct {
 	dir     *store.Dir
 	store   *store.Store
 	fsm     *fsm.FSM
-	files   *files.Keeper
+	files   *files.Replicator
 	link    *link.Transport
 	raft    *raft.Raft
 	entries raft.LogStore // raft's log
@@ -73,10 +73,10 @@ type Node struct {
 	notices     *notices
 	hub         *watch.Hub
 	push        *push.Sender
-	lists       *fair.Share // of the processors, for pages of names
-	overviews   *fair.Share // the same for lists of conversations and of members
-	reads       *rounds     // of this node as the leader
-	asks        *rounds     // of this node as a follower: asks the leader
+	lists       *fair.CPULimiter // of the processors, for pages of names
+	overviews   *fair.CPULimiter // the same for lists of conversations and of members
+	reads       *rounds          // of this node as the leader
+	asks        *rounds          // of this node as a follower: asks the leader
 	leaderCheck *leaderCheck
 
 	leader     atomic.Pointer[leadership]
@@ -134,8 +134,8 @@ func newNode(cfg Config) *Node {
 	}
 	n.hub = watch.NewHub(maxWatches)
 	n.activity.minute = n.begun
-	n.lists = fair.NewShare(runtime.GOMAXPROCS(0)/2, maxWaitingLists)
-	n.overviews = fair.NewShare(runtime.GOMAXPROCS(0)/2, math.MaxInt) // thousands come back after a crash, and each needs one
+	n.lists = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, maxWaitingLists)
+	n.overviews = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, math.MaxInt) // thousands come back after a crash, and each needs one
 	n.leader.Store(&leadership{since: n.begun, changed: make(chan struct{})})
 	return n
 }
@@ -151,7 +151,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		Inner: n.cfg.Network.Transport(), Server: n.server, HeartbeatEvery: n.cfg.HeartbeatTimeout / 3,
 		OnInstall: n.onInstall, OnRefusal: func() { pause.Notify(n.refusals) }, Clock: n.cfg.Clock, Logger: n.log,
 		MayVote: n.ballot.check, OnOldCopy: n.onOldCopy,
-		Newest: fsm.Version, OnNewer: func(version uint64) { n.fatal(fsm.TooOld(version)) },
+		MaxVersion: fsm.Version, OnNewer: func(version uint64) { n.fatal(fsm.TooOld(version)) },
 	})
 	if err != nil {
 		return err

@@ -72,7 +72,7 @@ func (n *Node) whoIsHere(ctx context.Context, q parley.Presence) (parley.Result,
 	if refusal.Code != parley.CodeOK {
 		return refusal, nil
 	}
-	writes := q.Writing && n.fsm.MaySend(parley.MaySend{From: q.By, To: q.Conversation}).Code == parley.CodeOK
+	writes := q.Typing && n.fsm.MaySend(parley.MaySend{From: q.By, To: q.Conversation}).Code == parley.CodeOK
 	n.presence.set(conversation, user, writes, time.Now())
 	ask := presenceCall{Conversation: conversation}
 	body, err := json.Marshal(ask)
@@ -106,8 +106,8 @@ func (n *Node) whoIsHere(ctx context.Context, q parley.Presence) (parley.Result,
 	unique := func(keys []string) []string {
 		slices.Sort(keys)
 		keys = slices.Compact(keys)
-		return n.fsm.ShownNames(keys[:min(len(keys), maxPresent)])
+		return n.fsm.DisplayNames(keys[:min(len(keys), maxPresent)])
 	}
 	writing = slices.DeleteFunc(writing, func(key string) bool { return key == user })
-	return parley.Result{Names: unique(here), Writing: unique(writing)}, nil
+	return parley.Result{Names: unique(here), Typing: unique(writing)}, nil
 }

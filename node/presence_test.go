@@ -35,15 +35,15 @@ func TestPresence(t *testing.T) {
 		return r
 	}
 	for _, conversation := range []string{"#ops", "bob"} {
-		ask(ann, parley.Presence{Conversation: conversation, By: "ann", Writing: true})
+		ask(ann, parley.Presence{Conversation: conversation, By: "ann", Typing: true})
 		other := conversation
 		if other == "bob" {
 			other = "ann"
 		}
 		for { // until the watch has begun
 			r := ask(bob, parley.Presence{Conversation: other, By: "bob"})
-			if !slices.Equal(r.Writing, []string{"Ann"}) {
-				t.Fatalf("%s: %q write", conversation, r.Writing)
+			if !slices.Equal(r.Typing, []string{"Ann"}) {
+				t.Fatalf("%s: %q write", conversation, r.Typing)
 			}
 			if slices.Equal(r.Names, []string{"Ann"}) {
 				break
@@ -54,9 +54,9 @@ func TestPresence(t *testing.T) {
 	if r, err := parley.Do(t.Context(), ann, parley.Request{Command: silence}); err != nil || r.Code != parley.CodeOK {
 		t.Fatalf("%+v, %v", r, err)
 	}
-	ask(bob, parley.Presence{Conversation: "#ops", By: "bob", Writing: true})
-	if r := ask(ann, parley.Presence{Conversation: "#ops", By: "ann"}); len(r.Writing) > 0 {
-		t.Errorf("%q write, but cannot speak", r.Writing)
+	ask(bob, parley.Presence{Conversation: "#ops", By: "bob", Typing: true})
+	if r := ask(ann, parley.Presence{Conversation: "#ops", By: "ann"}); len(r.Typing) > 0 {
+		t.Errorf("%q write, but cannot speak", r.Typing)
 	}
 	if r := ask(bob, parley.Presence{Conversation: "#ops", By: "cy"}); r.Code != parley.CodePermissionDenied {
 		t.Errorf("a stranger: %+v", r)

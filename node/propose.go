@@ -53,8 +53,8 @@ type proposer struct {
 type proposal struct {
 	ctx   context.Context // of the call
 	req   parley.Request
-	file  *fsm.Counted     // that req names
-	admin func(*fsm.Batch) // instead of req; adds at most one operation
+	file  *fsm.ReplicatedFile // that req names
+	admin func(*fsm.Batch)    // instead of req; adds at most one operation
 	size  int
 	done  func(parley.Result, error)
 }

@@ -21,7 +21,7 @@ import (
 type RecoverConfig struct {
 	Dir          string           // data directory of a node that does not run; with Backup, it may be missing
 	Name         string           // name of that node
-	Backup       fsm.Chain        // files from Node.Backup to use instead of the data in Dir, or nil
+	Backup       fsm.BackupSet    // files from Node.Backup to use instead of the data in Dir, or nil
 	Files        string           // directory with the files of Backup, or ""
 	RevokeTokens bool             // revoke the tokens of all users
 	Clock        func() time.Time // default time.Now

@@ -154,7 +154,7 @@ func TestRestoreBackup(t *testing.T) {
 	}
 	for _, name := range []string{"n1", "n2"} {
 		dir := filepath.Join(c.dir, name)
-		previous, err := Recover(RecoverConfig{Dir: dir, Name: name, Backup: fsm.Chain{path}})
+		previous, err := Recover(RecoverConfig{Dir: dir, Name: name, Backup: fsm.BackupSet{path}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -52,8 +52,8 @@ func TestRecoverKeepsOwner(t *testing.T) {
 	}{
 		{RecoverConfig{Dir: data, Confirm: func(time.Time, files.Amount) error { return no }}, no},
 		{RecoverConfig{Dir: data}, nil},
-		{RecoverConfig{Dir: data, Backup: fsm.Chain{backup}}, nil},
-		{RecoverConfig{Dir: empty, Backup: fsm.Chain{backup}}, nil},
+		{RecoverConfig{Dir: data, Backup: fsm.BackupSet{backup}}, nil},
+		{RecoverConfig{Dir: empty, Backup: fsm.BackupSet{backup}}, nil},
 	} {
 		test.cfg.Name = "n1"
 		if _, err := Recover(test.cfg); !errors.Is(err, test.want) {

@@ -97,7 +97,7 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 }
 
 // shareOf returns the part of the processors that an expensive query must use, or nil.
-func (n *Node) shareOf(q parley.Query) *fair.Share {
+func (n *Node) shareOf(q parley.Query) *fair.CPULimiter {
 	switch q.(type) {
 	case parley.Users, parley.Rooms:
 		return n.lists

@@ -43,7 +43,7 @@ func (n *Node) upgrade(ctx context.Context, said map[string]identity, running ti
 func nextVersion(now uint64, servers []raft.Server, said map[string]identity, running time.Duration) (version uint64, err error) {
 	version = now
 	for _, id := range said {
-		version = max(version, id.Newest)
+		version = max(version, id.MaxVersion)
 	}
 	for ; version > now; version-- {
 		if err = canDo(version, servers, said, running); err == nil {
@@ -59,7 +59,7 @@ func canDo(version uint64, servers []raft.Server, said map[string]identity, runn
 		switch {
 		case !ok || id.Server != string(s.ID):
 			return parley.Errorf(parley.CodeUnsupported, "%s does not answer: start it, or remove it from the cluster", s.Address)
-		case id.Newest < version:
+		case id.MaxVersion < version:
 			return olderProgram(id.Node)
 		case id.Running < running:
 			return parley.Errorf(parley.CodeUnsupported, "%s has run its program for less than %v", s.Address, running)
@@ -69,7 +69,7 @@ func canDo(version uint64, servers []raft.Server, said map[string]identity, runn
 }
 
 func olderProgram(m parley.Node) *parley.Error {
-	return parley.Errorf(parley.CodeUnsupported, "%s runs an older version, %s: upgrade all nodes", m.ID, m.Program)
+	return parley.Errorf(parley.CodeUnsupported, "%s runs an older version, %s: upgrade all nodes", m.ID, m.BinaryVersion)
 }
 
 // needVersion returns an error if the state does not have a version yet.
@@ -78,7 +78,7 @@ func (n *Node) needVersion(version uint64) *parley.Error {
 		return nil
 	}
 	for _, m := range n.fsm.Nodes() {
-		if m.Newest < version {
+		if m.MaxVersion < version {
 			return olderProgram(m)
 		}
 	}

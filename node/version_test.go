@@ -15,7 +15,7 @@ import (
 func TestNextVersion(t *testing.T) {
 	servers := []raft.Server{{ID: "1", Address: "n1"}, {ID: "2", Address: "n2"}, {ID: "3", Address: "n3", Suffrage: raft.Nonvoter}}
 	says := func(name string, newest uint64, running time.Duration) identity {
-		return identity{Node: parley.Node{ID: name, Server: name[1:], Newest: newest, Program: "v1"}, Running: running}
+		return identity{Node: parley.Node{ID: name, Server: name[1:], MaxVersion: newest, BinaryVersion: "v1"}, Running: running}
 	}
 	const hour = time.Hour
 	for name, test := range map[string]struct {
@@ -32,7 +32,7 @@ func TestNextVersion(t *testing.T) {
 		"a voter is old":             {[]identity{says("n1", 1, hour), says("n2", 2, hour), says("n3", 2, hour)}, 0, 1, "n1 runs an older version"},
 		"the learner is old":         {[]identity{says("n1", 2, hour), says("n2", 2, hour), says("n3", 1, hour)}, 0, 1, "n3 runs an older version"},
 		"the learner says nothing":   {[]identity{says("n1", 2, hour), says("n2", 2, hour)}, 0, 1, "n3 does not answer"},
-		"a new server with its name": {[]identity{says("n1", 2, hour), says("n2", 2, hour), {Node: parley.Node{ID: "n3", Server: "4", Newest: 2}, Running: hour}}, 0, 1, "n3 does not answer"},
+		"a new server with its name": {[]identity{says("n1", 2, hour), says("n2", 2, hour), {Node: parley.Node{ID: "n3", Server: "4", MaxVersion: 2}, Running: hour}}, 0, 1, "n3 does not answer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			said := make(map[string]identity)

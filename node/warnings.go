@@ -106,7 +106,7 @@ func (n *Node) clusterWarnings(names []string, said map[string]identity) (all []
 	for _, name := range names {
 		if id, ok := said[name]; ok {
 			last = max(last, id.Commit)
-			programs[id.Program] = append(programs[id.Program], name)
+			programs[id.BinaryVersion] = append(programs[id.BinaryVersion], name)
 		}
 	}
 	voters := 0

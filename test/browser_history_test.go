@@ -38,7 +38,7 @@ func testHistory(t *testing.T, browser context.Context, c *local.Cluster) {
 		})
 	}
 	sent.Wait()
-	must(t, s, parley.CreateRoom{Name: "#short", By: "Hana", Settings: parley.RoomSettings{KeepMessages: 2}})
+	must(t, s, parley.CreateRoom{Name: "#short", By: "Hana", Settings: parley.RoomSettings{RetentionMessages: 2}})
 	for _, body := range []string{"one", "two", "three"} {
 		must(t, s, parley.Send{From: "Hana", To: "#short", Body: body})
 	}

@@ -186,7 +186,7 @@ func furnish(t *testing.T, c *local.Cluster) {
 		}
 	}
 	must(t, s, parley.SetRole{Room: "#incidents", By: "Priya", User: "Mara", Role: parley.RoomModerator})
-	must(t, s, parley.SetRoom{Name: "#incidents", By: "Priya", Settings: parley.RoomSettings{Topic: "One incident at a time. Say what you see and what you do next.", KeepDays: 90}})
+	must(t, s, parley.SetRoom{Name: "#incidents", By: "Priya", Settings: parley.RoomSettings{Topic: "One incident at a time. Say what you see and what you do next.", RetentionDays: 90}})
 	say := func(from, to, body string, attributes ...string) parley.MessageID {
 		values := make(map[string]string)
 		for i := 0; i < len(attributes); i += 2 {

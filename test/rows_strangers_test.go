@@ -343,7 +343,7 @@ func (e *episode) prepareAttacks() {
 	must(e.T, strangers, parley.CreateRoom{Name: strangersRoom, By: strangerWithoutLogin})
 	for _, cmd := range []parley.Command{
 		parley.CreateUser{Name: victim, Password: usersPassword},
-		parley.CreateRoom{Name: victimsRoom, Settings: parley.RoomSettings{KeepMessages: victimsMessages}},
+		parley.CreateRoom{Name: victimsRoom, Settings: parley.RoomSettings{RetentionMessages: victimsMessages}},
 		parley.CreateRoom{Name: silentRoom, Settings: parley.RoomSettings{Moderated: true}},
 	} {
 		must(e.T, setup, cmd)

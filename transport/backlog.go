@@ -64,7 +64,7 @@ func (s *Server) sweep() {
 		}
 		b := s.backlogs[nc]
 		if b == nil {
-			b = &backlog{memory: fair.Account{Budget: s.cfg.Memory, Who: source.Share()}}
+			b = &backlog{memory: fair.Account{Budget: s.cfg.Memory, Who: source.QuotaKey()}}
 			s.backlogs[nc] = b
 		}
 		if stuck := now.unsent > 0 && now.unsent == b.unsent; stuck != b.stuck {

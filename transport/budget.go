@@ -59,7 +59,7 @@ func NewBudget(leadership parley.Leadership) *Budget {
 		Memory:     fair.NewBudget(limit/memoryPart, "bytes of the memory for clients"),
 		Commands:   fair.NewSemaphore(maxCommands, "pending commands"),
 		Queries:    fair.NewSemaphore(maxQueries, "pending queries"),
-		Searches:   fair.NewTurns(fair.NewShare(runtime.GOMAXPROCS(0)/4, maxSearchers)),
+		Searches:   fair.NewTurns(fair.NewCPULimiter(runtime.GOMAXPROCS(0)/4, maxSearchers)),
 		leadership: leadership,
 	}
 }
@@ -93,12 +93,12 @@ var _ parley.Subscriber = client{}
 // Start implements [parley.Service]. Each attempt of a command needs a place. A command that waits for its
 // next attempt has none, so it holds up nobody.
 func (c client) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
-	places := fair.Places(0)
+	places := fair.Slots(0)
 	switch cmd := r.Command.(type) {
 	case parley.Send:
-		places = fair.Places(len(cmd.Body) + len(cmd.Attributes))
+		places = fair.Slots(len(cmd.Body) + len(cmd.Attributes))
 	case parley.SetProfile:
-		places = fair.Places(len(cmd.Item) + len(cmd.Value))
+		places = fair.Slots(len(cmd.Item) + len(cmd.Value))
 	}
 	c.b.awaitLeader(ctx)
 	if err := c.b.Commands.Acquire(ctx, c.who, places); err != nil {

@@ -24,7 +24,7 @@ func (g greeter) Protocol() transport.Protocol {
 func (g greeter) handle(ctx context.Context, nc net.Conn) {
 	stop := context.AfterFunc(ctx, func() { nc.Close() }) // the server stops
 	defer stop()
-	service := g.service(transport.SourceOf(nc.RemoteAddr()).Share())
+	service := g.service(transport.SourceOf(nc.RemoteAddr()).QuotaKey())
 	for lines := bufio.NewScanner(nc); lines.Scan(); {
 		name := strings.TrimPrefix(lines.Text(), "hello ")
 		inbox, err := service.Get(ctx, parley.Inbox{User: name, Limit: -1})

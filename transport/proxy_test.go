@@ -46,7 +46,7 @@ func header(t *testing.T, version byte, client string, extra ...proxyproto.TLV) 
 func tellClient(_ context.Context, nc net.Conn) {
 	s := transport.SourceOf(nc.RemoteAddr())
 	_, raw := nc.(syscall.Conn)
-	fmt.Fprintf(nc, "%s share=%q proxied=%v raw=%v ", s, s.Share(), s.Proxied(), raw)
+	fmt.Fprintf(nc, "%s share=%q proxied=%v raw=%v ", s, s.QuotaKey(), s.Proxied(), raw)
 	io.Copy(nc, nc)
 }
 

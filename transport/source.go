@@ -44,12 +44,12 @@ func unmap(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port())
 }
 
-// Share returns whose share of a node the client uses. That is an IPv4 address, or the first 64 bits
+// QuotaKey returns whose share of a node the client uses. That is an IPv4 address, or the first 64 bits
 // of an IPv6 address, because a host can use all addresses that begin with them.
 //
 // It is "" for a proxy, which may have any number of clients, and for a socket without an IP address.
 // They have no limit of their own.
-func (s Source) Share() string {
+func (s Source) QuotaKey() string {
 	ip := s.addr.Addr()
 	switch {
 	case !ip.IsValid() || s.isProxy():

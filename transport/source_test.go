@@ -20,15 +20,15 @@ func TestShare(t *testing.T) {
 		"10.0.0.1:99": "10.0.0.1", "[::ffff:10.0.0.1]:99": "10.0.0.1",
 		"[2001:db8:1:2:3:4:5:6]:99": "2001:db8:1:2::/64", "[fe80::1%eth0]:99": "fe80::/64",
 	} {
-		if got := through(addr).Share(); got != want {
+		if got := through(addr).QuotaKey(); got != want {
 			t.Errorf("%s: %s, want %s", addr, got, want)
 		}
-		if got := through(addr, "::/0", "0.0.0.0/0").Share(); got != "" {
+		if got := through(addr, "::/0", "0.0.0.0/0").QuotaKey(); got != "" {
 			t.Errorf("%s is a proxy, and has the share of %s", addr, got)
 		}
 	}
-	if got := SourceOf(&net.UnixAddr{Name: "@"}); got.Share() != "" || got.String() != "local" {
-		t.Errorf("a socket of this host: %s with the share of %q", got, got.Share())
+	if got := SourceOf(&net.UnixAddr{Name: "@"}); got.QuotaKey() != "" || got.String() != "local" {
+		t.Errorf("a socket of this host: %s with the share of %q", got, got.QuotaKey())
 	}
 }
 
@@ -55,8 +55,8 @@ func TestOfRequest(t *testing.T) {
 	} {
 		connection := through(c.from, "10.0.0.0/8")
 		got := connection.OfRequest(c.forwarded)
-		if got.Share() != c.share || got.String() != c.log {
-			t.Errorf("%s: %s with the share of %q, want %s and %q", c.name, got, got.Share(), c.log, c.share)
+		if got.QuotaKey() != c.share || got.String() != c.log {
+			t.Errorf("%s: %s with the share of %q, want %s and %q", c.name, got, got.QuotaKey(), c.log, c.share)
 		}
 		if again := got.OfRequest(nil); again.String() != c.log {
 			t.Errorf("%s: then %s", c.name, again)

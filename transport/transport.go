@@ -167,8 +167,8 @@ func (s *Server) admit(nc net.Conn) bool {
 func (s *Server) count(nc net.Conn, source Source) bool {
 	s.mu.Lock()
 	s.uncount(nc)
-	share := source.Share()
-	most := fair.Most(share, s.cfg.MaxConns, len(s.conns))
+	share := source.QuotaKey()
+	most := fair.Quota(share, s.cfg.MaxConns, len(s.conns))
 	ok := len(s.conns) < s.cfg.MaxConns && s.shares[share] < most
 	log := !ok && time.Since(s.logged) > time.Second // at most one line a second
 	if log {
@@ -197,7 +197,7 @@ func (s *Server) uncount(nc net.Conn) Source {
 	}
 	delete(s.conns, nc)
 	s.forgetBacklog(nc)
-	share := source.Share()
+	share := source.QuotaKey()
 	if s.shares[share]--; s.shares[share] == 0 {
 		delete(s.shares, share)
 	}

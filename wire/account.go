@@ -110,11 +110,11 @@ func (d *fields) accountCommand(number byte, r *parley.Request) bool {
 
 func appendToken(b []byte, t *parley.Token) []byte {
 	b = append(append(b, t.Hash[:]...), byte(t.Scope))
-	return appendRaw(appendTime(appendRaw(appendRaw(b, t.Room), t.Label), t.Expires), t.Maker)
+	return appendRaw(appendTime(appendRaw(appendRaw(b, t.Room), t.Label), t.Expires), t.Creator)
 }
 
 func (d *fields) token() parley.Token {
-	return parley.Token{Hash: d.hash(), Scope: parley.Scope(d.byte()), Room: d.raw(), Label: d.raw(), Expires: d.time(), Maker: d.raw()}
+	return parley.Token{Hash: d.hash(), Scope: parley.Scope(d.byte()), Room: d.raw(), Label: d.raw(), Expires: d.time(), Creator: d.raw()}
 }
 
 func appendInvite(b []byte, i *parley.Invite) []byte {

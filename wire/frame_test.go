@@ -33,7 +33,7 @@ func samples() []sample {
 	hash := parley.Hash{1, 2, 3, 4, 5, 6, 7, 8, 31: 32}
 	policy := parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, Tokens: 8, Invites: 300, PushHosts: "browsers", PushText: true}
 	room := parley.Room{
-		Name: "#ops", Settings: parley.RoomSettings{Topic: "disks", InviteOnly: true, KeepMessages: 300},
+		Name: "#ops", Settings: parley.RoomSettings{Topic: "disks", InviteOnly: true, RetentionMessages: 300},
 		Members: []parley.RoomMembership{{User: "ann", Role: parley.RoomOwner}}, Messages: 2, Bytes: 300,
 	}
 	do := func(c parley.Command) Frame {
@@ -88,9 +88,9 @@ func samples() []sample {
 		{"do mark", do(parley.Mark{User: "ann", Conversation: "#ops", UpTo: id})},
 		{"do react", do(parley.Send{From: "ann", To: "#ops", Body: "+1", Attributes: "kind=reaction\nre=0000000038000\n"})},
 		{"get conversations", Frame{Kind: KindGet, ID: 7, Query: parley.Conversations{User: "ann", Before: id, Limit: 50}}},
-		{"get presence", Frame{Kind: KindGet, ID: 7, Query: parley.Presence{Conversation: "#ops", By: "ann", Writing: true}}},
+		{"get presence", Frame{Kind: KindGet, ID: 7, Query: parley.Presence{Conversation: "#ops", By: "ann", Typing: true}}},
 		{"get may send", Frame{Kind: KindGet, ID: 7, Query: parley.MaySend{From: "ann", To: "#ops"}}},
-		{"result presence", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Names: []string{"ann", "bob"}, Writing: []string{"bob"}}}},
+		{"result presence", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Names: []string{"ann", "bob"}, Typing: []string{"bob"}}}},
 		{"get history", Frame{Kind: KindGet, ID: 7, Query: parley.History{Of: "#ops", By: "ann", Before: id, After: 1, Limit: 50}}},
 		{"get session", Frame{Kind: KindGet, ID: 7, Query: parley.OpenSession{}}},
 		{"watch", Frame{Kind: KindWatch, ID: 8, User: "bob", After: id, Credit: 128}},
@@ -105,7 +105,7 @@ func samples() []sample {
 		{"result names", Frame{Kind: KindResult, ID: 5, Result: parley.Result{Names: []string{"ann", "Bob"}, More: true}}},
 		{"result inbox", Frame{Kind: KindResult, ID: 6, Result: parley.Result{Messages: msgs, Incarnation: 7, Last: id + 1, Unread: 2}}},
 		{"result nodes", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Nodes: []parley.Node{
-			{ID: "n1", Server: "u-1", Role: parley.RoleLeader, Client: "h:3000", Peer: "h:7000", Term: 3, Applied: 99, Reachable: true, Program: "v1.2.0", Newest: 2, Version: 1},
+			{ID: "n1", Server: "u-1", Role: parley.RoleLeader, Client: "h:3000", Peer: "h:7000", Term: 3, Applied: 99, Reachable: true, BinaryVersion: "v1.2.0", MaxVersion: 2, Version: 1},
 			{ID: "n2", Role: parley.RoleUnknown},
 		}}}},
 		{"result conversations", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Conversations: []parley.Conversation{

@@ -17,14 +17,14 @@ func appendRoomSettings(b []byte, s *parley.RoomSettings) []byte {
 	if s.Moderated {
 		flags |= 2
 	}
-	if s.ModeratorsCallAll {
+	if s.ModeratorsMentionAll {
 		flags |= 4
 	}
 	if s.ModeratorsUrgent {
 		flags |= 8
 	}
 	b = append(appendBool(appendRaw(b, s.Topic), s.InviteOnly), flags)
-	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(s.KeepMessages)), uint64(s.KeepDays))
+	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(s.RetentionMessages)), uint64(s.RetentionDays))
 }
 
 func (d *fields) roomSettings() parley.RoomSettings {
@@ -33,8 +33,8 @@ func (d *fields) roomSettings() parley.RoomSettings {
 		d.fail("unknown settings of a room")
 	}
 	return parley.RoomSettings{
-		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsCallAll: flags&4 != 0, ModeratorsUrgent: flags&8 != 0,
-		KeepMessages: d.uint32(), KeepDays: d.uint32(),
+		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsMentionAll: flags&4 != 0, ModeratorsUrgent: flags&8 != 0,
+		RetentionMessages: d.uint32(), RetentionDays: d.uint32(),
 	}
 }
 

@@ -206,7 +206,7 @@ func appendQuery(b []byte, q parley.Query) ([]byte, bool) {
 		b = binary.AppendUvarint(appendRaw(append(b, queryConversations), q.User), uint64(q.Before))
 		return binary.AppendVarint(b, int64(q.Limit)), true
 	case parley.Presence:
-		return appendBool(appendRaw(appendRaw(append(b, queryPresence), q.Conversation), q.By), q.Writing), true
+		return appendBool(appendRaw(appendRaw(append(b, queryPresence), q.Conversation), q.By), q.Typing), true
 	case parley.GetProfile:
 		return appendRaw(append(b, queryProfile), q.User), true
 	case parley.Search:
@@ -242,7 +242,7 @@ func (d *fields) query() (parley.Query, bool) {
 	case queryConversations:
 		return parley.Conversations{User: d.raw(), Before: d.messageID(), Limit: d.int()}, true
 	case queryPresence:
-		return parley.Presence{Conversation: d.raw(), By: d.raw(), Writing: d.bool()}, true
+		return parley.Presence{Conversation: d.raw(), By: d.raw(), Typing: d.bool()}, true
 	case queryProfile:
 		return parley.GetProfile{User: d.raw()}, true
 	case querySearch:
@@ -285,7 +285,7 @@ func resultHas(r *parley.Result) uint64 {
 	set(hasRoom, r.Room != nil)
 	set(hasConversations, len(r.Conversations) > 0)
 	set(hasActivity, r.Activity != nil)
-	set(hasWriting, len(r.Writing) > 0)
+	set(hasWriting, len(r.Typing) > 0)
 	set(hasProfile, r.Profile != nil)
 	set(hasRooms, len(r.Rooms) > 0)
 	set(hasMaxBody, r.MaxBody != 0)
@@ -338,7 +338,7 @@ func appendResult(b []byte, r *parley.Result) []byte {
 		b = appendActivity(b, r.Activity)
 	}
 	if has&hasWriting != 0 {
-		b = appendNames(b, r.Writing)
+		b = appendNames(b, r.Typing)
 	}
 	if has&hasProfile != 0 {
 		b = appendProfile(b, r.Profile)
@@ -402,7 +402,7 @@ func (d *fields) result(r *parley.Result) {
 		r.Activity = d.activity()
 	}
 	if has&hasWriting != 0 {
-		r.Writing = d.names()
+		r.Typing = d.names()
 	}
 	if has&hasProfile != 0 {
 		r.Profile = d.profile()
@@ -487,8 +487,8 @@ func appendNodes(b []byte, ms []parley.Node) []byte {
 			b = appendText(b, s)
 		}
 		b = binary.AppendUvarint(binary.AppendUvarint(b, m.Term), m.Applied)
-		b = appendText(appendBool(b, m.Reachable), m.Program)
-		b = binary.AppendUvarint(binary.AppendUvarint(b, m.Newest), m.Version)
+		b = appendText(appendBool(b, m.Reachable), m.BinaryVersion)
+		b = binary.AppendUvarint(binary.AppendUvarint(b, m.MaxVersion), m.Version)
 	}
 	return b
 }
@@ -503,7 +503,7 @@ func (d *fields) nodes() []parley.Node {
 		ms[i] = parley.Node{
 			ID: d.text(), Server: d.text(), Role: parley.Role(d.text()), Client: d.text(), Peer: d.text(),
 			Term: d.uvarint(), Applied: d.uvarint(), Reachable: d.bool(),
-			Program: d.text(), Newest: d.uvarint(), Version: d.uvarint(),
+			BinaryVersion: d.text(), MaxVersion: d.uvarint(), Version: d.uvarint(),
 		}
 	}
 	return ms

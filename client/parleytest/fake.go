@@ -239,7 +239,7 @@ func (f *Fake) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 	case parley.Presence: // the fake does not know who writes
 		key, _, refusal := f.state.Audience(q.Conversation, q.By)
 		if refusal.Code == parley.CodeOK {
-			refusal.Names = f.state.ShownNames(f.hub.Present(fsm.MailboxesOf(key), math.MaxInt))
+			refusal.Names = f.state.DisplayNames(f.hub.Present(fsm.MailboxesOf(key), math.MaxInt))
 		}
 		return refusal, nil
 	}

@@ -84,7 +84,7 @@ var rightsRows = map[string]struct {
 	"unban a user":        {other: parley.RoomBanned, do: setRole(parley.RoomNobody)},
 	"change the settings": {do: func(c rightsCell) any { return parley.SetRoom{Name: c.room, By: c.by} }},
 	"change how much is kept": {do: func(c rightsCell) any {
-		return parley.SetRoom{Name: c.room, By: c.by, Settings: parley.RoomSettings{KeepMessages: 5}}
+		return parley.SetRoom{Name: c.room, By: c.by, Settings: parley.RoomSettings{RetentionMessages: 5}}
 	}},
 	"delete the room":           {do: func(c rightsCell) any { return parley.DeleteRoom{Name: c.room, By: c.by} }},
 	"make a member a moderator": {other: parley.RoomMember, do: setRole(parley.RoomModerator)},

@@ -171,7 +171,7 @@ as much memory as a node. The exit status is 0 if 'parley restore' can use the b
 A backup that was made with --since needs all backups that it continues.`,
 		Args: atLeast("the file with the backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			info, err := fsm.Chain(args).Verify(func(parley.Message) {})
+			info, err := fsm.BackupSet(args).Verify(func(parley.Message) {})
 			aboutFiles := ""
 			if err == nil {
 				aboutFiles, err = verifyFiles(dir, info.Files)

@@ -53,7 +53,7 @@ func newExportCmd(a *app) *cobra.Command {
 	return cmd
 }
 
-func (e *export) run(files fsm.Chain) error {
+func (e *export) run(files fsm.BackupSet) error {
 	period, err := transcript.ParsePeriod(e.since, e.until, time.Now())
 	write := map[string]func(io.Writer, []parley.Message) error{"markdown": exportMarkdown, "json": exportJSON}[e.format]
 	switch {

@@ -76,7 +76,7 @@ func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 	}
 	content, err := io.ReadAll(io.LimitReader(m.file, limit+1))
 	if int64(len(content)) <= limit {
-		return photo.WithoutPlace(content), err
+		return photo.StripLocation(content), err
 	}
 	size := fmt.Sprint("more than ", limit)
 	if f, ok := m.file.(*os.File); ok {

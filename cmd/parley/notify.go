@@ -115,7 +115,7 @@ func (n *notifier) setLevel(ctx context.Context, args []string) error {
 		return err
 	}
 	created := r.Names[0]
-	err = cmp.Or(n.set(ctx, parley.ItemRing+created, values.ring), n.set(ctx, parley.ItemMuted+created, values.muted))
+	err = cmp.Or(n.set(ctx, parley.ItemNotifyAll+created, values.ring), n.set(ctx, parley.ItemMuted+created, values.muted))
 	return n.answer(err, map[string]string{"conversation": created, "level": args[1]}, "%s %s", args[1], visible(created))
 }
 
@@ -141,7 +141,7 @@ func (n *notifier) list(ctx context.Context, _ []string) error {
 		lines = append(lines, "no devices")
 	}
 	lines = append(lines, "quiet "+cmp.Or(items[parley.ItemQuiet], "off"))
-	all, muted := keysAfter(items, parley.ItemRing), keysAfter(items, parley.ItemMuted)
+	all, muted := keysAfter(items, parley.ItemNotifyAll), keysAfter(items, parley.ItemMuted)
 	for _, conversation := range all {
 		lines = append(lines, "all "+visible(conversation))
 	}

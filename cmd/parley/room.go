@@ -53,10 +53,10 @@ func (s *roomSettings) add(cmd *cobra.Command) {
 	f.StringVar(&s.join, "join", "open", "`who` can join: open (everybody) or invite (users who were invited)")
 	f.BoolVar(&s.hidden, "hidden", false, "only members and invited users see that there is the room")
 	f.BoolVar(&s.moderated, "moderated", false, "only moderators and owners can speak")
-	f.String("call-all", "members", "`who` can call everybody with @all: members or moderators")
+	f.String("mention-all", "members", "`who` can call everybody with @all: members or moderators")
 	f.String("send-urgent", "members", "`who` can send urgent messages: members or moderators")
-	f.Uint32Var(&s.keep, "keep-messages", 0, "maximum `number` of kept messages; then the oldest one goes (0 = the maximum of the cluster)")
-	f.Uint32Var(&s.days, "keep-days", 0, "`number` of days after which a message is deleted (0 = never because of its age)")
+	f.Uint32Var(&s.keep, "retention-messages", 0, "maximum `number` of kept messages; then the oldest one goes (0 = the maximum of the cluster)")
+	f.Uint32Var(&s.days, "retention-days", 0, "`number` of days after which a message is deleted (0 = never because of its age)")
 }
 
 // change returns the settings with the flags that were given.
@@ -71,11 +71,11 @@ func (s *roomSettings) change(cmd *cobra.Command, old parley.RoomSettings) (parl
 	if f.Changed("moderated") {
 		old.Moderated = s.moderated
 	}
-	if f.Changed("keep-messages") {
-		old.KeepMessages = s.keep
+	if f.Changed("retention-messages") {
+		old.RetentionMessages = s.keep
 	}
-	if f.Changed("keep-days") {
-		old.KeepDays = s.days
+	if f.Changed("retention-days") {
+		old.RetentionDays = s.days
 	}
 	if f.Changed("join") {
 		if s.join != "open" && s.join != "invite" {
@@ -83,7 +83,7 @@ func (s *roomSettings) change(cmd *cobra.Command, old parley.RoomSettings) (parl
 		}
 		old.InviteOnly = s.join == "invite"
 	}
-	for flag, only := range map[string]*bool{"call-all": &old.ModeratorsCallAll, "send-urgent": &old.ModeratorsUrgent} {
+	for flag, only := range map[string]*bool{"mention-all": &old.ModeratorsMentionAll, "send-urgent": &old.ModeratorsUrgent} {
 		if who := f.Lookup(flag).Value.String(); f.Changed(flag) {
 			if who != "members" && who != "moderators" {
 				return old, usagef("--%s: %q is neither members nor moderators", flag, who)
@@ -347,17 +347,17 @@ func newRoomShowCmd(a *app) *cobra.Command {
 					if r.Settings.Moderated {
 						join += ", moderated"
 					}
-					if r.Settings.ModeratorsCallAll {
-						join += ", call-all moderators"
+					if r.Settings.ModeratorsMentionAll {
+						join += ", mention-all moderators"
 					}
 					if r.Settings.ModeratorsUrgent {
 						join += ", send-urgent moderators"
 					}
-					if n := r.Settings.KeepMessages; n > 0 {
-						join += fmt.Sprintf(", keep-messages %d", n)
+					if n := r.Settings.RetentionMessages; n > 0 {
+						join += fmt.Sprintf(", retention-messages %d", n)
 					}
-					if n := r.Settings.KeepDays; n > 0 {
-						join += fmt.Sprintf(", keep-days %d", n)
+					if n := r.Settings.RetentionDays; n > 0 {
+						join += fmt.Sprintf(", retention-days %d", n)
 					}
 					var b strings.Builder
 					fmt.Fprintf(&b, "%s  %s\njoin %s, %d messages with %d bytes\n", visible(r.Name), visible(r.Settings.Topic), join, r.Messages, r.Bytes)
@@ -372,8 +372,8 @@ func newRoomShowCmd(a *app) *cobra.Command {
 					members = append(members, map[string]string{"user": m.User, "role": m.Role.String()})
 				}
 				return printJSON(q.stdout, map[string]any{
-					"room": r.Name, "topic": r.Settings.Topic, "join": join, "hidden": r.Settings.Hidden, "moderated": r.Settings.Moderated, "keep_messages": r.Settings.KeepMessages, "keep_days": r.Settings.KeepDays,
-					"messages": r.Messages, "bytes": r.Bytes, "members": members, "moderators_call_all": r.Settings.ModeratorsCallAll, "moderators_urgent": r.Settings.ModeratorsUrgent,
+					"room": r.Name, "topic": r.Settings.Topic, "join": join, "hidden": r.Settings.Hidden, "moderated": r.Settings.Moderated, "retention_messages": r.Settings.RetentionMessages, "retention_days": r.Settings.RetentionDays,
+					"messages": r.Messages, "bytes": r.Bytes, "members": members, "moderators_mention_all": r.Settings.ModeratorsMentionAll, "moderators_urgent": r.Settings.ModeratorsUrgent,
 				})
 			})
 		},

@@ -108,12 +108,12 @@ func printMembers(out io.Writer, members []parley.Node) error {
 			reachable = "yes"
 			term, applied = strconv.FormatUint(m.Term, 10), strconv.FormatUint(m.Applied, 10)
 			version = strconv.FormatUint(m.Version, 10)
-			if m.Newest > m.Version {
-				version = fmt.Sprintf("%d of %d", m.Version, m.Newest)
+			if m.MaxVersion > m.Version {
+				version = fmt.Sprintf("%d of %d", m.Version, m.MaxVersion)
 			}
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			visible(m.ID), visible(string(m.Role)), visible(m.Client), visible(m.Peer), term, applied, visible(m.Program), version, reachable)
+			visible(m.ID), visible(string(m.Role)), visible(m.Client), visible(m.Peer), term, applied, visible(m.BinaryVersion), version, reachable)
 	}
 	return w.Flush()
 }

@@ -83,7 +83,7 @@ func newTokenIssueCmd(a *app) *cobra.Command {
 				text := t.Issue(user)
 				_, err := s.Do(ctx, parley.AddToken{User: user, Token: t})
 				answer := map[string]any{"user": user, "id": t.Hash.ID().String(), "token": string(text)}
-				if !t.IsHook() {
+				if !t.IsWebhook() {
 					return q.answer(err, answer, "%s", string(text))
 				}
 				scheme := map[bool]string{false: "http", true: "https"}[q.usesTLS()]

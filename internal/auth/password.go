@@ -49,12 +49,12 @@ func defaultHashes() int { return min(2, max(1, runtime.NumCPU()/2)) }
 type hasher struct {
 	params   Params
 	slots    chan struct{} // has an element for each hash that is being computed
-	suspects *fair.Share
+	suspects *fair.CPULimiter
 	dummy    string // verifier of a random password
 }
 
 func newHasher(cfg Config) *hasher {
-	h := &hasher{params: cfg.Params, slots: make(chan struct{}, cfg.Hashes), suspects: fair.NewShare(1, 8)}
+	h := &hasher{params: cfg.Params, slots: make(chan struct{}, cfg.Hashes), suspects: fair.NewCPULimiter(1, 8)}
 	salt, key := make([]byte, saltSize), make([]byte, keySize)
 	rand.Read(salt) //nolint:errcheck // it never fails
 	rand.Read(key)  //nolint:errcheck // it never fails

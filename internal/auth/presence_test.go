@@ -19,7 +19,7 @@ func TestPresenceOfOthers(t *testing.T) {
 		t.Fatal(r, err)
 	}
 	told.last = nil
-	writes := parley.Presence{Conversation: "bob", By: "ann", Writing: true}
+	writes := parley.Presence{Conversation: "bob", By: "ann", Typing: true}
 	r, err := guard.Anonymous("10.0.0.9").Get(t.Context(), writes)
 	if err != nil || r.Code != parley.CodeUnauthenticated || told.last != nil {
 		t.Errorf("%+v, %v, and the cluster got %v", r, err, told.last)
@@ -38,7 +38,7 @@ func TestPresenceOfOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 		svc.Get(t.Context(), writes) //nolint:errcheck // the fake may know nobody
-		if told.last.(parley.Presence).Writing != want {
+		if told.last.(parley.Presence).Typing != want {
 			t.Errorf("with a %v token, others see that ann writes: %v", scope, !want)
 		}
 	}

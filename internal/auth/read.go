@@ -83,7 +83,7 @@ func (s *service) setReader(q parley.Query) parley.Query {
 		return q
 	case parley.Presence:
 		q.By = by(q.By)
-		q.Writing = q.Writing && s.permitRoom(q.Conversation, parley.ScopeSend).Code == parley.CodeOK
+		q.Typing = q.Typing && s.permitRoom(q.Conversation, parley.ScopeSend).Code == parley.CodeOK
 		return q
 	case parley.MaySend:
 		q.From = by(q.From)
@@ -283,7 +283,7 @@ const maxWatches = 1 << 15
 func (auth *Authorizer) add(w *watch) error {
 	auth.mu.Lock()
 	defer auth.mu.Unlock()
-	if most := fair.Most(w.s.address, auth.maxWatches, len(auth.watches)); auth.watching[w.s.address] >= most || len(auth.watches) >= auth.maxWatches {
+	if most := fair.Quota(w.s.address, auth.maxWatches, len(auth.watches)); auth.watching[w.s.address] >= most || len(auth.watches) >= auth.maxWatches {
 		return parley.Errorf(parley.CodeOverloaded, "too many watches from %s: limit %d at the moment", place(w.s.address), most)
 	}
 	auth.watching[w.s.address]++

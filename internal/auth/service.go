@@ -98,7 +98,7 @@ func (s *service) vouched(a *parley.Account) bool {
 // and not for its maker.
 func (auth *Authorizer) findToken(a *parley.Account, h parley.Hash) *parley.Token {
 	for i := range a.Tokens {
-		if t := &a.Tokens[i]; t.Hash == h && auth.alive(t) && t.IsHook() == name.IsRoom(a.Key) { // the hash is random, so the time of this comparison tells nothing
+		if t := &a.Tokens[i]; t.Hash == h && auth.alive(t) && t.IsWebhook() == name.IsRoom(a.Key) { // the hash is random, so the time of this comparison tells nothing
 			return t
 		}
 	}

@@ -6,7 +6,7 @@ func TestMost(t *testing.T) {
 	const total = 16384
 	used := 0
 	take := func(address string) (n int) {
-		for used < total && n < Most(address, total, used) {
+		for used < total && n < Quota(address, total, used) {
 			n++
 			used++
 		}

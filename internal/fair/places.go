@@ -1,5 +1,5 @@
 package fair
 
-// Places returns how many places of the pending commands of a node a command of this size takes.
+// Slots returns how many places of the pending commands of a node a command of this size takes.
 // With one for each, a few clients could fill the leader's queue with large messages.
-func Places(bytes int) int64 { return 1 + int64(bytes)/2048 }
+func Slots(bytes int) int64 { return 1 + int64(bytes)/2048 }

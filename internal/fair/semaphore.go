@@ -123,7 +123,7 @@ func (s *Semaphore) Refusal(who string, n int64) error {
 }
 
 // most returns the limit for an address. mu is held.
-func (s *Semaphore) most(who string) int64 { return int64(Most(who, int(s.size), int(s.held))) }
+func (s *Semaphore) most(who string) int64 { return int64(Quota(who, int(s.size), int(s.held))) }
 
 // holder returns what an address holds. mu is held.
 func (s *Semaphore) holder(who string) *holder {

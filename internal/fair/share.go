@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// Share limits expensive work to a part of the processors. Each place does one piece of
+// CPULimiter limits expensive work to a part of the processors. Each place does one piece of
 // work at a time, in the order of arrival.
 //
 // While more than maxWaiting pieces wait, a place rests after its work, for as long as it has
 // worked. If twice as many wait, the rest is twice as long, and so on up to longestRest times.
 //
 // Safe for concurrent use. It has no goroutine.
-type Share struct {
+type CPULimiter struct {
 	places     chan struct{}
 	maxWaiting int64
 	waiting    atomic.Int64
@@ -22,13 +22,13 @@ type Share struct {
 
 const longestRest = 16
 
-// NewShare returns a share with this number of places. Both values are at least 1.
-func NewShare(places, maxWaiting int) *Share {
-	return &Share{places: make(chan struct{}, max(1, places)), maxWaiting: int64(max(1, maxWaiting))}
+// NewCPULimiter returns a share with this number of places. Both values are at least 1.
+func NewCPULimiter(places, maxWaiting int) *CPULimiter {
+	return &CPULimiter{places: make(chan struct{}, max(1, places)), maxWaiting: int64(max(1, maxWaiting))}
 }
 
 // Do runs work in its turn. If ctx ends first, Do returns its cause.
-func (s *Share) Do(ctx context.Context, work func()) error {
+func (s *CPULimiter) Do(ctx context.Context, work func()) error {
 	s.waiting.Add(1)
 	select {
 	case s.places <- struct{}{}:
@@ -51,7 +51,7 @@ func (s *Share) Do(ctx context.Context, work func()) error {
 }
 
 // rest returns how long a place rests after it has worked for this time.
-func (s *Share) rest(worked time.Duration) time.Duration {
+func (s *CPULimiter) rest(worked time.Duration) time.Duration {
 	n := s.waiting.Load()
 	if n <= s.maxWaiting {
 		return 0
@@ -60,4 +60,4 @@ func (s *Share) rest(worked time.Duration) time.Duration {
 }
 
 // Waiting returns how many pieces of work wait.
-func (s *Share) Waiting() int { return int(s.waiting.Load()) }
+func (s *CPULimiter) Waiting() int { return int(s.waiting.Load()) }

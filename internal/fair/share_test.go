@@ -12,7 +12,7 @@ import (
 // TestShare: the work has a maximum at a time, and the places rest longer when more work waits.
 func TestShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewShare(2, 3)
+		s := NewCPULimiter(2, 3)
 		began := time.Now()
 		var wg sync.WaitGroup
 		var at atomic.Int64
@@ -37,7 +37,7 @@ func TestShare(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		full := NewShare(1, 1)
+		full := NewCPULimiter(1, 1)
 		full.places <- struct{}{}
 		if err := full.Do(ctx, func() { t.Error("worked") }); err == nil || full.Waiting() != 0 {
 			t.Errorf("given up: %v, %d wait", err, full.Waiting())

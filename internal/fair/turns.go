@@ -10,7 +10,7 @@ import (
 //
 // A nil Turns has no limit. It has no goroutine. It is safe for concurrent use.
 type Turns struct {
-	share *Share
+	share *CPULimiter
 	mu    sync.Mutex
 	lanes map[string]*lane
 }
@@ -22,7 +22,7 @@ type lane struct {
 }
 
 // NewTurns returns the turns for a share.
-func NewTurns(share *Share) *Turns { return &Turns{share: share, lanes: make(map[string]*lane)} }
+func NewTurns(share *CPULimiter) *Turns { return &Turns{share: share, lanes: make(map[string]*lane)} }
 
 // Do runs work in the turn of an address. If ctx ends first, Do returns its cause.
 func (t *Turns) Do(ctx context.Context, who string, work func()) error {

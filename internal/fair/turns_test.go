@@ -8,7 +8,7 @@ import (
 
 func TestAddressesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns, done := NewTurns(NewShare(1, 100)), make(chan string)
+		turns, done := NewTurns(NewCPULimiter(1, 100)), make(chan string)
 		for _, who := range []string{"greedy", "greedy", "greedy", "other"} {
 			go turns.Do(t.Context(), who, func() { done <- who })
 			synctest.Wait()

@@ -67,7 +67,7 @@ type exported struct {
 }
 
 // Export writes named files for [Import], apart from those that the backup has.
-func (k *Keeper) Export(ctx context.Context, w io.Writer, named []parley.File, has []parley.FileID) error {
+func (k *Replicator) Export(ctx context.Context, w io.Writer, named []parley.File, has []parley.FileID) error {
 	skip := make(map[parley.FileID]bool)
 	for _, id := range has {
 		skip[id] = true

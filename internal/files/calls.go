@@ -38,7 +38,7 @@ const (
 const diskTimeout = 10 * time.Second
 
 // Handle answers the call of another node.
-func (k *Keeper) Handle(head []byte, body io.Reader) []byte {
+func (k *Replicator) Handle(head []byte, body io.Reader) []byte {
 	var c call
 	var answer []byte
 	err := json.Unmarshal(head, &c)
@@ -53,7 +53,7 @@ func (k *Keeper) Handle(head []byte, body io.Reader) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(parley.CodeOf(err))), answer...)
 }
 
-func (k *Keeper) handle(c call, body io.Reader) ([]byte, error) {
+func (k *Replicator) handle(c call, body io.Reader) ([]byte, error) {
 	if c.Server != k.cfg.Server {
 		return nil, parley.Errorf(parley.CodeInterrupted, "the call is for server %s, but this is server %s", c.Server, k.cfg.Server)
 	}
@@ -78,7 +78,7 @@ func (k *Keeper) handle(c call, body io.Reader) ([]byte, error) {
 }
 
 // ask makes a call to a server, which may be this one. body may be nil.
-func (k *Keeper) ask(ctx context.Context, to raft.Server, c call, body *io.SectionReader) ([]byte, error) {
+func (k *Replicator) ask(ctx context.Context, to raft.Server, c call, body *io.SectionReader) ([]byte, error) {
 	if body == nil {
 		body = section(nil)
 	}

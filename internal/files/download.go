@@ -17,7 +17,7 @@ var (
 )
 
 // Download implements [parley.Files]. What this node lacks comes from the others.
-func (k *Keeper) Download(ctx context.Context, d parley.Download) (parley.File, io.ReaderAt, error) {
+func (k *Replicator) Download(ctx context.Context, d parley.Download) (parley.File, io.ReaderAt, error) {
 	f, err := k.cfg.State.FileOf(d)
 	if err != nil {
 		return f, nil, err
@@ -26,7 +26,7 @@ func (k *Keeper) Download(ctx context.Context, d parley.Download) (parley.File, 
 }
 
 // open returns a reader that reads so many bytes at once.
-func (k *Keeper) open(ctx context.Context, id parley.FileID, step int64) (parley.File, *io.SectionReader, error) {
+func (k *Replicator) open(ctx context.Context, id parley.FileID, step int64) (parley.File, *io.SectionReader, error) {
 	servers, _ := k.cfg.State.Servers()
 	f, err := k.describeHere(id)
 	var from raft.Server
@@ -55,7 +55,7 @@ func (k *Keeper) open(ctx context.Context, id parley.FileID, step int64) (parley
 }
 
 // locate returns the first of these servers that says that it has a file.
-func (k *Keeper) locate(ctx context.Context, servers []raft.Server, id parley.FileID) (parley.File, raft.Server, error) {
+func (k *Replicator) locate(ctx context.Context, servers []raft.Server, id parley.FileID) (parley.File, raft.Server, error) {
 	answers, without := k.describe(ctx, servers, id), 0
 	for range servers {
 		switch a := <-answers; {
@@ -71,7 +71,7 @@ func (k *Keeper) locate(ctx context.Context, servers []raft.Server, id parley.Fi
 	return parley.File{}, raft.Server{}, parley.Errorf(parley.CodeNoQuorum, "no node that has the file answers: try again")
 }
 
-func (k *Keeper) describeHere(id parley.FileID) (parley.File, error) {
+func (k *Replicator) describeHere(id parley.FileID) (parley.File, error) {
 	f, ok := k.store.find(id)
 	if !ok {
 		return f, errNotHere
@@ -80,7 +80,7 @@ func (k *Keeper) describeHere(id parley.FileID) (parley.File, error) {
 	return found, k.checkDamage(f, err)
 }
 
-func (k *Keeper) readHere(f parley.File, b []byte, at int64) ([]byte, error) {
+func (k *Replicator) readHere(f parley.File, b []byte, at int64) ([]byte, error) {
 	if !k.store.has(f.ID) {
 		return nil, errNotHere
 	}
@@ -89,7 +89,7 @@ func (k *Keeper) readHere(f parley.File, b []byte, at int64) ([]byte, error) {
 }
 
 // checkDamage is called with the error of reading a file. Tend copies a damaged file again.
-func (k *Keeper) checkDamage(f parley.File, err error) error {
+func (k *Replicator) checkDamage(f parley.File, err error) error {
 	if !k.store.setAside(f, err) {
 		return err
 	}

@@ -47,9 +47,9 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Keeper keeps the files of one node. Its methods are safe for concurrent use, but only one goroutine
+// Replicator keeps the files of one node. Its methods are safe for concurrent use, but only one goroutine
 // calls Tend. Its own goroutines only make calls, and end with the timeouts of these.
-type Keeper struct {
+type Replicator struct {
 	cfg       Config
 	store     *store
 	pending   *pending
@@ -63,10 +63,10 @@ type Keeper struct {
 	nextDue time.Time // of Tend, if nothing changes
 }
 
-var _ parley.Files = (*Keeper)(nil)
+var _ parley.Files = (*Replicator)(nil)
 
 // Open finds the files in cfg.Dir.
-func Open(cfg Config) (*Keeper, error) {
+func Open(cfg Config) (*Replicator, error) {
 	s := newStore(cfg.Dir)
 	if s.fatal = cfg.Fatal; cfg.Sync != nil {
 		s.sync = cfg.Sync
@@ -74,7 +74,7 @@ func Open(cfg Config) (*Keeper, error) {
 	if err := s.open(); err != nil {
 		return nil, err
 	}
-	return &Keeper{
+	return &Replicator{
 		cfg: cfg, store: s, pending: newPending(cfg.State),
 		starting: fair.NewSemaphore(maxStarting, "new uploads"), lingering: make(chan struct{}, maxLingering),
 	}, nil

@@ -152,7 +152,7 @@ func TestUploadsWithoutMessageHaveShares(t *testing.T) {
 		w.refused(upload("eve", "here"), parley.CodeMailboxFull, "the address has too many")
 		w.must(upload("eve", "there"))
 
-		if w.now = w.now.Add(3 * time.Hour); !a.keeper.Tend(t.Context()) {
+		if w.now = w.now.Add(3 * time.Hour); !a.keeper.Reconcile(t.Context()) {
 			w.fail("an idle cluster would keep the uploads")
 		}
 		w.rest()

@@ -97,7 +97,7 @@ func (p *pending) refuse(u *pendingUpload, more int64) error {
 	if p.byOwner[u.owner]+more > ofUser {
 		return parley.Errorf(parley.CodeMailboxFull, "the user has too many uploads without a message: limit %s; %s", parley.FormatSize(ofUser), advice)
 	}
-	if most := int64(fair.Most(u.address, int(ofAll>>10), int(p.all>>10))) << 10; p.byAddress[u.address]+more > most || p.all+more > ofAll {
+	if most := int64(fair.Quota(u.address, int(ofAll>>10), int(p.all>>10))) << 10; p.byAddress[u.address]+more > most || p.all+more > ofAll {
 		return parley.Errorf(parley.CodeMailboxFull, "the address has too many uploads without a message: limit %s at the moment; %s", parley.FormatSize(most), advice)
 	}
 	return nil

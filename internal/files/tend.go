@@ -46,7 +46,7 @@ type Health struct {
 }
 
 // Health returns what Tend has found.
-func (k *Keeper) Health() Health {
+func (k *Replicator) Health() Health {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.health
@@ -58,15 +58,15 @@ const (
 )
 
 // Due returns whether Tend may have work.
-func (k *Keeper) Due() bool {
+func (k *Replicator) Due() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.tended != k.cfg.State.FilesChanged() || k.health.Lacking.Files > 0 || time.Now().After(k.nextDue)
 }
 
-// Tend deletes files that no message can name any more, and copies some that this node lacks. It returns
+// Reconcile deletes files that no message can name any more, and copies some that this node lacks. It returns
 // whether deletions wait for a log entry, because the time of an idle cluster stands still.
-func (k *Keeper) Tend(ctx context.Context) (needsEntry bool) {
+func (k *Replicator) Reconcile(ctx context.Context) (needsEntry bool) {
 	k.mu.Lock()
 	k.tended, k.nextDue = k.cfg.State.FilesChanged(), time.Now().Add(time.Minute)
 	k.mu.Unlock()
@@ -79,12 +79,12 @@ func (k *Keeper) Tend(ctx context.Context) (needsEntry bool) {
 }
 
 // Hold keeps this node from deleting files, until release is called. A backup needs that.
-func (k *Keeper) Hold() (release func()) {
+func (k *Replicator) Hold() (release func()) {
 	k.holds.Add(1)
 	return func() { k.holds.Add(-1) }
 }
 
-func (k *Keeper) sweep() (needsEntry bool) {
+func (k *Replicator) sweep() (needsEntry bool) {
 	now := k.cfg.Now()
 	for _, id := range k.store.list() {
 		named, ever := k.cfg.State.NamesFile(id)
@@ -103,7 +103,7 @@ func (k *Keeper) sweep() (needsEntry bool) {
 }
 
 // copyLacking copies files, the newest first.
-func (k *Keeper) copyLacking(ctx context.Context) {
+func (k *Replicator) copyLacking(ctx context.Context) {
 	all := k.cfg.State.Files()
 	named := Sum(all)
 	lacking := slices.DeleteFunc(all, func(f parley.File) bool { return k.store.has(f.ID) })
@@ -134,7 +134,7 @@ func (k *Keeper) copyLacking(ctx context.Context) {
 }
 
 // report updates the health. The census is of the files that this node lacked.
-func (k *Keeper) report(named Amount, c *census) {
+func (k *Replicator) report(named Amount, c *census) {
 	h := Health{Named: named}
 	for i, f := range c.files {
 		if c.lost(i) {

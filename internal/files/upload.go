@@ -25,7 +25,7 @@ import (
 // upload is a new file on the node that the client has reached. The node writes it to its own disk, and
 // sends the parts from there. So a slow client or a slow voter needs no memory, and delays nobody else.
 type upload struct {
-	k       *Keeper
+	k       *Replicator
 	from    parley.Upload
 	id      parley.FileID
 	owner   parley.Incarnation
@@ -47,7 +47,7 @@ const maxLingering = 64
 var errDiskFull = parley.Errorf(parley.CodeMailboxFull, "the disk is too full for files; messages without a file can still be sent")
 
 // Upload implements [parley.Files].
-func (k *Keeper) Upload(ctx context.Context, from parley.Upload) (f parley.File, err error) {
+func (k *Replicator) Upload(ctx context.Context, from parley.Upload) (f parley.File, err error) {
 	u := &upload{k: k, from: from, id: parley.NewFileID(k.cfg.Now()), changed: make(chan struct{})}
 	if u.owner, err = k.cfg.State.MayUpload(from.By, from.Size); err != nil {
 		return f, err
@@ -103,7 +103,7 @@ const (
 // awaitStart waits for a place, which the address with the fewest gets first. Uploads that are broken off use
 // up no quota, and hundreds of them would fill all queues of the disks and the network. A slow upload costs
 // little, so it keeps nobody waiting for long.
-func (k *Keeper) awaitStart(ctx context.Context, address string) (leave func(), err error) {
+func (k *Replicator) awaitStart(ctx context.Context, address string) (leave func(), err error) {
 	if err := k.starting.Acquire(ctx, address, 1); err != nil {
 		return nil, parley.Errorf(parley.CodeOverloaded, "%v", err)
 	}
@@ -117,7 +117,7 @@ func (k *Keeper) awaitStart(ctx context.Context, address string) (leave func(), 
 }
 
 // finish waits for the answers of all other voters. If the upload has failed, they delete their parts.
-func (k *Keeper) finish(id parley.FileID, ok bool, sent []answer[int64], others int, answers <-chan answer[int64], cancel func()) {
+func (k *Replicator) finish(id parley.FileID, ok bool, sent []answer[int64], others int, answers <-chan answer[int64], cancel func()) {
 	defer cancel()
 	select {
 	case k.lingering <- struct{}{}:
@@ -190,7 +190,7 @@ func (u *upload) Read(b []byte) (int, error) {
 }
 
 // makeSpace lets an upload grow to a size, if the disk has space for the next bytes.
-func (k *Keeper) makeSpace(u *pendingUpload, size, next int64) error {
+func (k *Replicator) makeSpace(u *pendingUpload, size, next int64) error {
 	if k.cfg.Space() < next {
 		return errDiskFull
 	}
@@ -198,7 +198,7 @@ func (k *Keeper) makeSpace(u *pendingUpload, size, next int64) error {
 }
 
 // explain returns an error for a client, who must not see paths.
-func (k *Keeper) explain(err error) error {
+func (k *Replicator) explain(err error) error {
 	switch {
 	case err == nil, errors.As(err, new(*parley.Error)):
 		return err
@@ -285,7 +285,7 @@ func (u *source) ReadAt(b []byte, at int64) (int, error) {
 }
 
 // put stores a part of an upload that has reached another node.
-func (k *Keeper) put(c call, body io.Reader) (err error) {
+func (k *Replicator) put(c call, body io.Reader) (err error) {
 	id := c.File.ID
 	if now := k.cfg.Now(); id.Expired(now) || id.Time().After(now.Add(time.Minute)) { // it might never be deleted
 		return parley.Errorf(parley.CodeNoQuorum, "the upload is of %v, but the cluster's time is %v", id.Time().UTC(), now.UTC())
@@ -327,7 +327,7 @@ func (k *Keeper) put(c call, body io.Reader) (err error) {
 }
 
 // drop deletes an upload that has failed. No message can name it, because the client never got its ID.
-func (k *Keeper) drop(id parley.FileID) {
+func (k *Replicator) drop(id parley.FileID) {
 	if k.pending.forget(id) {
 		os.Remove(k.store.path(id, extPart))
 		k.store.remove(id) //nolint:errcheck // the next start finds it

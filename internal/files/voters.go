@@ -25,7 +25,7 @@ func majority(voters []raft.Server) int { return len(voters)/2 + 1 }
 //
 // It fails if no majority answers, because a new upload would not help then. Otherwise, a silent voter counts
 // as one without the file. That voter may never return, and only a new upload gives the file to the others.
-func (k *Keeper) Count(ctx context.Context, id parley.FileID) (*fsm.Counted, error) {
+func (k *Replicator) Count(ctx context.Context, id parley.FileID) (*fsm.ReplicatedFile, error) {
 	servers, index := k.cfg.State.Servers()
 	voters := votersOf(servers)
 	answers := k.describe(ctx, voters, id)
@@ -38,7 +38,7 @@ func (k *Keeper) Count(ctx context.Context, id parley.FileID) (*fsm.Counted, err
 		if a.err != nil {
 			without++
 		} else if same[a.value]++; same[a.value] == majority(voters) {
-			return &fsm.Counted{File: a.value, Configuration: index}, nil
+			return &fsm.ReplicatedFile{File: a.value, Configuration: index}, nil
 		}
 		if answered >= majority(voters) && len(voters)-without < majority(voters) {
 			break
@@ -52,7 +52,7 @@ func (k *Keeper) Count(ctx context.Context, id parley.FileID) (*fsm.Counted, err
 }
 
 // describe asks servers for a file. The calls outlast ctx, because a canceled call costs its connection.
-func (k *Keeper) describe(ctx context.Context, servers []raft.Server, id parley.FileID) <-chan answer[parley.File] {
+func (k *Replicator) describe(ctx context.Context, servers []raft.Server, id parley.FileID) <-chan answer[parley.File] {
 	return askAll(servers, func(s raft.Server) (f parley.File, err error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*k.cfg.Timeout)
 		defer cancel()
@@ -67,7 +67,7 @@ func (k *Keeper) describe(ctx context.Context, servers []raft.Server, id parley.
 // CheckVoters is called before a server gets a vote, or is removed. It returns an error unless half of the
 // later voters lack no file. Then every majority has a node with all files. The result holds only for one
 // configuration, so Raft must get prevIndex with the change.
-func (k *Keeper) CheckVoters(ctx context.Context, server raft.ServerID, votes bool) (prevIndex uint64, err error) {
+func (k *Replicator) CheckVoters(ctx context.Context, server raft.ServerID, votes bool) (prevIndex uint64, err error) {
 	servers, index := k.cfg.State.Servers()
 	named := k.cfg.State.Files() // afterwards: a majority of these voters has the files of all later messages
 	after := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool {
@@ -101,7 +101,7 @@ type census struct {
 
 // takeCensus asks all servers, until their answers are enough. It names the files, because a node that
 // lags does not know them.
-func (k *Keeper) takeCensus(ctx context.Context, servers []raft.Server, files []parley.File, enough func(*census) bool) *census {
+func (k *Replicator) takeCensus(ctx context.Context, servers []raft.Server, files []parley.File, enough func(*census) bool) *census {
 	answers := askAll(servers, func(s raft.Server) (has []byte, err error) {
 		for some := range slices.Chunk(files, blockSize/len(parley.FileID{})) {
 			var ids []byte
@@ -129,7 +129,7 @@ func (k *Keeper) takeCensus(ctx context.Context, servers []raft.Server, files []
 	return c
 }
 
-func (k *Keeper) hasHere(body io.Reader) (has []byte, err error) {
+func (k *Replicator) hasHere(body io.Reader) (has []byte, err error) {
 	ids, err := io.ReadAll(io.LimitReader(body, blockSize))
 	for id := (parley.FileID{}); len(ids) > 0; {
 		ids, has = ids[copy(id[:], ids):], append(has, 0)

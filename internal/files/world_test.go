@@ -47,7 +47,7 @@ type server struct {
 	gone  bool // its disk is lost
 
 	mu      sync.Mutex
-	keeper  *Keeper          // nil: it does not run
+	keeper  *Replicator      // nil: it does not run
 	dieIn   int              // the process is killed before this flush; 0: never
 	flushed map[string]int64 // bytes, by the ID of the file
 	names   []string         // in the directory, at its last flush
@@ -123,7 +123,7 @@ func (w *world) start(s *server, index uint64) {
 	s.keeper = k
 }
 
-func (s *server) process() *Keeper {
+func (s *server) process() *Replicator {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.keeper
@@ -237,7 +237,7 @@ func (w *world) catchUp(servers ...*server) {
 func (w *world) tend(servers ...*server) {
 	for _, s := range servers {
 		w.note("%s tends its files at index %d", s.ID, s.state.Applied())
-		w.without(nil, func() { s.keeper.Tend(w.t.Context()) })
+		w.without(nil, func() { s.keeper.Reconcile(w.t.Context()) })
 	}
 	w.check()
 }
@@ -263,7 +263,7 @@ func (w *world) upload(at *server, away ...*server) parley.File {
 
 // ask lets a leader, of now or of before, ask for a file. commit gives the message its place in the log.
 func (w *world) ask(leader *server, f parley.File, away ...*server) (commit func() parley.MessageID) {
-	var counted *fsm.Counted
+	var counted *fsm.ReplicatedFile
 	w.without(away, func() { counted, _ = leader.keeper.Count(w.t.Context(), f.ID) })
 	w.note("%s asks for %v: %v", leader.ID, f.ID, counted != nil)
 	return func() parley.MessageID {

@@ -13,10 +13,10 @@ import (
 // messages, so a text must not make it slow.
 const maxTries = 128
 
-// Calls yields the places in a text that may call a user: "@ann" anywhere, and "ann:" or "ann," at the
+// Mentions yields the places in a text that may call a user: "@ann" anywhere, and "ann:" or "ann," at the
 // start of a line. Links and code call nobody. Each place is the keys of the names that it can mean, the
 // longest first: "@ann." is "ann." or "ann". "@all" and "@here" have the key "all".
-func Calls(text string) iter.Seq[[]string] {
+func Mentions(text string) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		if !strings.ContainsAny(text, "@:,") {
 			return

@@ -40,8 +40,8 @@ var (
 type Name struct {
 	// Key is the same for all names that are the same. It is a valid name, too.
 	Key string
-	// Shown is the name as its owner has typed it, apart from letters that look the same.
-	Shown string
+	// DisplayName is the name as its owner has typed it, apart from letters that look the same.
+	DisplayName string
 }
 
 // Parse checks the name of a room, which begins with #, or of a user.
@@ -81,10 +81,10 @@ func Room(s string) (Name, error) {
 		return Name{}, err
 	case strings.ContainsAny(n.Key, "*?"):
 		return Name{}, ErrRoom
-	case max(len(rest), len(n.Key), len(n.Shown)) >= Max:
+	case max(len(rest), len(n.Key), len(n.DisplayName)) >= Max:
 		return Name{}, ErrLong
 	}
-	return Name{Key: "#" + n.Key, Shown: "#" + n.Shown}, nil
+	return Name{Key: "#" + n.Key, DisplayName: "#" + n.DisplayName}, nil
 }
 
 // IsRoom returns whether a valid name is the name of a room.
@@ -113,14 +113,14 @@ func check(s string) (n Name, err error) {
 	case len(s) > Max:
 		return Name{}, ErrLong
 	case isASCII(s):
-		n = Name{Key: strings.ToLower(s), Shown: s}
+		n = Name{Key: strings.ToLower(s), DisplayName: s}
 	default:
 		if n, err = checked.get(s); err != nil {
 			return Name{}, err
 		}
 	}
 	switch {
-	case len(n.Shown) > Max || len(n.Key) > Max:
+	case len(n.DisplayName) > Max || len(n.Key) > Max:
 		return Name{}, ErrLong
 	case strings.Contains(n.Key, ","): // also if it was a full-width comma
 		return Name{}, ErrComma
@@ -167,13 +167,13 @@ func normalize(s string) (n Name, err error) {
 	if !utf8.ValidString(s) {
 		return Name{}, ErrChars
 	}
-	n.Shown = show(s)
-	if n.Key, err = fold(n.Shown); err != nil {
+	n.DisplayName = show(s)
+	if n.Key, err = fold(n.DisplayName); err != nil {
 		return Name{}, err
 	}
 	// RFC 8265 does not promise that folding again changes nothing. But a name in a list must be a
 	// name of the same user.
-	if again, err := fold(n.Key); err != nil || again != n.Key || show(n.Shown) != n.Shown {
+	if again, err := fold(n.Key); err != nil || again != n.Key || show(n.DisplayName) != n.DisplayName {
 		return Name{}, ErrChars
 	}
 	return n, nil

@@ -89,7 +89,7 @@ func TestCalls(t *testing.T) {
 		strings.Repeat("a: 1\n", 999) + "@ann": "ann" + strings.Repeat(" a", maxTries),
 	} {
 		var got []string
-		for keys := range Calls(text) {
+		for keys := range Mentions(text) {
 			got = append(got, strings.Join(keys, "|"))
 		}
 		if strings.Join(got, " ") != want {
@@ -125,8 +125,8 @@ func checkStable(t *testing.T, given string, n Name) {
 	if key := uncheckedKey(given); key != n.Key {
 		t.Errorf("%q has the key %q, but calls %q", given, n.Key, key)
 	}
-	if again, err := Parse(n.Shown); again != n || err != nil {
-		t.Errorf("%q is shown as %q, which is the name %q, %v", given, n.Shown, again, err)
+	if again, err := Parse(n.DisplayName); again != n || err != nil {
+		t.Errorf("%q is shown as %q, which is the name %q, %v", given, n.DisplayName, again, err)
 	}
 	if again, err := Parse(n.Key); again.Key != n.Key || err != nil {
 		t.Errorf("the key of %q is %q, and the key of that is %q, %v", given, n.Key, again.Key, err)

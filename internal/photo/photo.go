@@ -23,9 +23,9 @@ var (
 
 const png = "\x89PNG\r\n\x1a\n"
 
-// WithoutPlace returns a file without the GPS data in Exif and XMP. It overwrites b. Other files than
+// StripLocation returns a file without the GPS data in Exif and XMP. It overwrites b. Other files than
 // pictures stay as they are.
-func WithoutPlace(b []byte) []byte {
+func StripLocation(b []byte) []byte {
 	if bytes.HasPrefix(b, []byte("\xff\xd8\xff")) || picture.Match(b) {
 		wipe(b)
 	}

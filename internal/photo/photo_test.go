@@ -30,7 +30,7 @@ func read(t testing.TB, name string) []byte {
 // magick.png of a JPEG.
 func TestWithoutPlace(t *testing.T) {
 	for _, format := range formats {
-		got := WithoutPlace(read(t, "place."+format))
+		got := StripLocation(read(t, "place."+format))
 		if *update {
 			os.WriteFile("testdata/without."+format, got, 0o644)
 		}
@@ -42,7 +42,7 @@ func TestWithoutPlace(t *testing.T) {
 		}
 		archive := append([]byte("PK"), read(t, "place."+format)...)
 		for _, same := range [][]byte{got, archive} {
-			if !bytes.Equal(WithoutPlace(bytes.Clone(same)), same) {
+			if !bytes.Equal(StripLocation(bytes.Clone(same)), same) {
 				t.Errorf("%s: %.10q has changed", format, same)
 			}
 		}
@@ -52,7 +52,7 @@ func TestWithoutPlace(t *testing.T) {
 func TestOrientationStays(t *testing.T) {
 	const turned = "\x01\x12\x00\x03\x00\x00\x00\x01\x00\x06"
 	for _, format := range []string{"heic", "magick.png"} {
-		if !bytes.Contains(WithoutPlace(read(t, "place."+format)), []byte(turned)) {
+		if !bytes.Contains(StripLocation(read(t, "place."+format)), []byte(turned)) {
 			t.Errorf("%s has lost its orientation", format)
 		}
 	}
@@ -70,5 +70,5 @@ func FuzzWithoutPlace(f *testing.F) {
 	for _, format := range formats {
 		f.Add(read(f, "place."+format))
 	}
-	f.Fuzz(func(_ *testing.T, b []byte) { WithoutPlace(bytes.Clone(b)) })
+	f.Fuzz(func(_ *testing.T, b []byte) { StripLocation(bytes.Clone(b)) })
 }

@@ -112,7 +112,7 @@ func (t *term) dueAttempts() (due []*attempt) {
 
 // prepare returns the next attempt of a delivery, or nil if its device must not be called any more.
 func (t *term) prepare(k key, n *note) *attempt {
-	l, _ := t.State.Listener(k.mailbox, k.user)
+	l, _ := t.State.Subscriber(k.mailbox, k.user)
 	i := slices.IndexFunc(l.Devices, func(d fsm.Item) bool { return d.Key == k.device })
 	if i < 0 {
 		return nil
@@ -140,7 +140,7 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 }
 
 // collectResults ends the deliveries that are done, and returns the devices that are gone.
-func (t *term) collectResults() (devices []fsm.Gone) {
+func (t *term) collectResults() (devices []fsm.GoneDevice) {
 	t.mu.Lock()
 	results := t.results
 	t.results = nil
@@ -153,7 +153,7 @@ func (t *term) collectResults() (devices []fsm.Gone) {
 		case a.outcome == sent:
 			t.told[a.ring] = t.now
 		case a.outcome == gone:
-			devices = append(devices, fsm.Gone{User: a.user, Device: a.item})
+			devices = append(devices, fsm.GoneDevice{User: a.user, Device: a.item})
 		case a.outcome == failed && n.age(t.now) >= retryFor:
 			a.outcome = lost
 			t.warn("cannot deliver an alert, giving up", "user", a.user, "service", a.service, "after", retryFor)

@@ -115,7 +115,7 @@ const perCommand = 2048
 
 // save stores the changes of a step, if there are any. The leader can crash between two commands. So deliveries
 // come before the pauses and rounds which say that they exist, and the position comes last.
-func (t *term) save(upTo parley.MessageID, gone []fsm.Gone) error {
+func (t *term) save(upTo parley.MessageID, gone []fsm.GoneDevice) error {
 	var deliveries, others []fsm.Item
 	for k := range t.changed {
 		var value []byte
@@ -129,17 +129,17 @@ func (t *term) save(upTo parley.MessageID, gone []fsm.Gone) error {
 		}
 	}
 	clear(t.changed)
-	var commands []fsm.Progress
+	var commands []fsm.NotificationProgress
 	for part := range slices.Chunk(gone, perCommand/32) {
-		commands = append(commands, fsm.Progress{Gone: part})
+		commands = append(commands, fsm.NotificationProgress{Gone: part})
 	}
 	for part := range slices.Chunk(append(deliveries, others...), perCommand) {
-		commands = append(commands, fsm.Progress{Notes: part})
+		commands = append(commands, fsm.NotificationProgress{Deliveries: part})
 	}
 	if len(commands) > 0 {
 		commands[len(commands)-1].UpTo = upTo
 	} else if upTo != 0 {
-		commands = append(commands, fsm.Progress{UpTo: upTo})
+		commands = append(commands, fsm.NotificationProgress{UpTo: upTo})
 	}
 	for _, p := range commands {
 		if err := t.store(p); err != nil {

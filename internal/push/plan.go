@@ -14,13 +14,13 @@ func (t *term) planUrgent(open []fsm.Urgent) {
 	ringing := make(map[key]bool)
 	for _, u := range open {
 		k, round := key{mailbox: u.Mailbox, message: u.ID}, 1+int(t.now.Sub(u.Time)/ringEvery)
-		if ringing[k] = u.Rings(t.now); !ringing[k] || t.all[k] != nil && t.all[k].Round >= round {
+		if ringing[k] = u.Active(t.now); !ringing[k] || t.all[k] != nil && t.all[k].Round >= round {
 			continue
 		}
 		t.put(k, &note{Round: round})
-		calls := parley.MakeAttributes(map[string]string{parley.AttrCalls: cmp.Or(u.Calls, parley.Everybody)})
-		for _, l := range t.State.Listeners(u.Mailbox) {
-			if calls.Calls(l.Name) && !isOwn(&l, u.From) && t.admits(&l, true) {
+		calls := parley.MakeAttributes(map[string]string{parley.AttrMentions: cmp.Or(u.Mentions, parley.Everybody)})
+		for _, l := range t.State.Subscribers(u.Mailbox) {
+			if calls.Mentions(l.Name) && !isOwn(&l, u.From) && t.admits(&l, true) {
 				t.planDeliveries(&l, u.Mailbox, u.ID, note{Round: round})
 			}
 		}
@@ -34,10 +34,10 @@ func (t *term) planUrgent(open []fsm.Urgent) {
 
 // isOwn returns whether the listener has said a message in a room. A direct message to oneself rings, so
 // people can try their devices.
-func isOwn(l *fsm.Listener, from string) bool { return l.Room != "" && from == l.Name }
+func isOwn(l *fsm.Subscriber, from string) bool { return l.Room != "" && from == l.Name }
 
 // admits returns whether there is space for the notes of an alert. If not, the alert is lost.
-func (t *term) admits(l *fsm.Listener, urgent bool) bool {
+func (t *term) admits(l *fsm.Subscriber, urgent bool) bool {
 	ok := t.haveSpace(l.User, urgent)
 	if !ok {
 		t.count(lost)
@@ -46,7 +46,7 @@ func (t *term) admits(l *fsm.Listener, urgent bool) bool {
 	return ok
 }
 
-func (t *term) planDeliveries(l *fsm.Listener, mailbox string, id parley.MessageID, n note) {
+func (t *term) planDeliveries(l *fsm.Subscriber, mailbox string, id parley.MessageID, n note) {
 	n.Rung = t.now.UnixMilli()
 	for _, d := range l.Devices {
 		t.put(key{l.User, mailbox, id, d.Key}, new(n))
@@ -55,10 +55,10 @@ func (t *term) planDeliveries(l *fsm.Listener, mailbox string, id parley.Message
 
 // planNews adds the messages that have become due to the pauses of their listeners. It returns the new position
 // "alerted up to", or 0 if that stays.
-func (t *term) planNews(a fsm.Alerts) (upTo parley.MessageID, err error) {
+func (t *term) planNews(a fsm.NotificationState) (upTo parley.MessageID, err error) {
 	upTo = a.Last
-	for _, mailbox := range a.News {
-		listeners := t.State.Listeners(mailbox)
+	for _, mailbox := range a.Candidates {
+		listeners := t.State.Subscribers(mailbox)
 		if len(listeners) == 0 {
 			continue
 		}
@@ -116,7 +116,7 @@ func rings(a parley.Attributes) bool {
 
 func (found news) add(m *parley.Message) {
 	s := said{m.ID, strings.Clone(m.From)} // without the memory of the text
-	for _, name := range append(strings.Fields(strings.Clone(m.Attributes.Get(parley.AttrCalls))), "") {
+	for _, name := range append(strings.Fields(strings.Clone(m.Attributes.Get(parley.AttrMentions))), "") {
 		found[name] = append(newest(found[name], maxNews-1), s)
 	}
 }
@@ -124,7 +124,7 @@ func (found news) add(m *parley.Message) {
 func newest[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
 
 // unreadBy returns the messages that ring for a listener, the oldest first.
-func (found news) unreadBy(l *fsm.Listener) (ids []parley.MessageID) {
+func (found news) unreadBy(l *fsm.Subscriber) (ids []parley.MessageID) {
 	concern := found[""]
 	if !l.Everything {
 		concern = slices.Concat(found[l.Name], found[parley.Everybody])
@@ -139,7 +139,7 @@ func (found news) unreadBy(l *fsm.Listener) (ids []parley.MessageID) {
 }
 
 // addWaiting adds messages to a pause. A new pause is over at once.
-func (t *term) addWaiting(l *fsm.Listener, mailbox string, ids []parley.MessageID) {
+func (t *term) addWaiting(l *fsm.Subscriber, mailbox string, ids []parley.MessageID) {
 	k := key{user: l.User, mailbox: mailbox}
 	n := cmp.Or(t.all[k], new(note))
 	ids = after(ids, n.Last) // a previous leader may have stored the pause, but not the position
@@ -158,7 +158,7 @@ func after(ids []parley.MessageID, id parley.MessageID) []parley.MessageID {
 	return ids[i:]
 }
 
-func (n *note) forgetRead(l *fsm.Listener) {
+func (n *note) forgetRead(l *fsm.Subscriber) {
 	if unread := after(n.Waiting, l.Read); len(unread) < len(n.Waiting) {
 		n.Waiting, n.More = unread, 0
 	}
@@ -179,7 +179,7 @@ func (t *term) endPauses() error {
 // endPause lets the newest message ring that still waits. Then the next pause begins.
 func (t *term) endPause(k key, n *note) error {
 	t.remove(k)
-	l, ok := t.State.Listener(k.mailbox, k.user)
+	l, ok := t.State.Subscriber(k.mailbox, k.user)
 	if n.forgetRead(&l); !ok || len(n.Waiting) == 0 || t.isQuiet(&l) || !t.admits(&l, false) {
 		return nil
 	}
@@ -197,7 +197,7 @@ func (t *term) endPause(k key, n *note) error {
 	return nil
 }
 
-func (s *Sender) isQuiet(l *fsm.Listener) bool {
+func (s *Sender) isQuiet(l *fsm.Subscriber) bool {
 	hours, ok := parley.ParseQuietHours(l.Quiet)
 	return ok && hours.Include(s.Now())
 }

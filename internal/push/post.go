@@ -103,7 +103,7 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 // compose returns the alert, or nil if it must not ring any more. An attempt can have waited for minutes, so this
 // asks the state again.
 func (s *Sender) compose(a *attempt) (*Alert, error) {
-	l, listens := s.State.Listener(a.mailbox, a.user)
+	l, listens := s.State.Subscriber(a.mailbox, a.user)
 	policy := s.State.Policy()
 	account, err := s.State.Account(a.user)
 	lockedOut := account.Disabled || account.Verifier == "" && policy.Auth == parley.AuthRequired
@@ -111,7 +111,7 @@ func (s *Sender) compose(a *attempt) (*Alert, error) {
 		return nil, err
 	}
 	m, err := s.message(a.mailbox, a.message)
-	if u, open := s.State.OpenUrgent(a.message); open && u.Rings(s.Now()) {
+	if u, open := s.State.OpenUrgent(a.message); open && u.Active(s.Now()) {
 		m = cmp.Or(m, &parley.Message{ID: u.ID, From: u.From})
 	} else if m == nil || a.note.Round > 0 || m.ID <= l.Read || s.isQuiet(&l) {
 		return nil, err
@@ -119,7 +119,7 @@ func (s *Sender) compose(a *attempt) (*Alert, error) {
 	return describe(&l, m, a.note, policy.PushText), err
 }
 
-func describe(l *fsm.Listener, m *parley.Message, n *note, withText bool) *Alert {
+func describe(l *fsm.Subscriber, m *parley.Message, n *note, withText bool) *Alert {
 	a := &Alert{Tag: m.ID, Title: cmp.Or(m.From, "Somebody"), Conversation: cmp.Or(l.Room, m.From), Urgent: n.Round > 0, Renotify: n.Round > 1}
 	if l.Room != "" {
 		if m.From == l.Room {

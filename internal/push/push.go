@@ -71,7 +71,7 @@ func (s *Sender) count(o outcome) { s.outcomes.WithLabelValues(string(o)).Inc() 
 // has a goroutine, which adds to results.
 type term struct {
 	*Sender
-	store func(fsm.Progress) error
+	store func(fsm.NotificationProgress) error
 	now   time.Time // of this step
 	notes
 
@@ -85,8 +85,8 @@ type term struct {
 
 // Run sends alerts until ctx ends or store fails. The state must have all that previous leaders have stored.
 // store returns when the state has applied the progress.
-func (s *Sender) Run(ctx context.Context, store func(fsm.Progress) error) error {
-	t := &term{Sender: s, store: store, notes: readNotes(s.State.AlertNotes()), inFlight: make(map[string]int), told: make(map[ring]time.Time)}
+func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) error) error {
+	t := &term{Sender: s, store: store, notes: readNotes(s.State.PendingDeliveries()), inFlight: make(map[string]int), told: make(map[ring]time.Time)}
 	defer s.client.CloseIdleConnections()
 	defer t.running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -104,7 +104,7 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.Progress) error) error 
 }
 
 func (t *term) step(ctx context.Context) error {
-	a := t.State.Alerts()
+	a := t.State.NotificationState()
 	if a.Key == "" && t.State.Policy().PushHosts != "" {
 		return t.makeKey()
 	}
@@ -131,5 +131,5 @@ func (t *term) makeKey() error {
 	if err != nil {
 		return err
 	}
-	return t.store(fsm.Progress{Key: public + " " + private})
+	return t.store(fsm.NotificationProgress{Key: public + " " + private})
 }

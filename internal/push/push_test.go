@@ -28,7 +28,7 @@ func TestWhatRings(t *testing.T) {
 		"name":       {func(w *world) { w.say("Ann", "#ops", "@BOB\nhi") }, []string{"Bob < Ann in #Ops: @BOB hi"}},
 		"all":        {func(w *world) { w.say("Cy", "#ops", "@all @bob") }, []string{"Bob < Cy in #Ops: @all @bob"}},
 		"marked room": {func(w *world) {
-			w.set("Cy", "ring:#Ops", "yes")
+			w.set("Cy", "notify-all:#Ops", "yes")
 			w.say("Bob", "#ops", "👍", "kind=reaction", re(w.say("Ann", "#ops", "hi")))
 		}, []string{"Cy < Ann in #Ops: hi"}},
 		"corrected name": {func(w *world) { w.say("Ann", "#ops", "@bob", "kind=edit", re(w.say("Ann", "#ops", "@cy"))) }, []string{"Bob < Ann in #Ops: @bob"}},
@@ -87,7 +87,7 @@ func TestWhatRings(t *testing.T) {
 func TestNameOfFileCountsAsText(t *testing.T) {
 	m := parley.Message{Attributes: parley.MakeAttributes(map[string]string{parley.AttrFile: parley.File{}.ID.String(), parley.AttrFileName: "layoffs.pdf"})}
 	for _, withText := range []bool{false, true} {
-		if a := describe(&fsm.Listener{}, &m, &note{}, withText); strings.Contains(a.Body, "layoffs") != withText {
+		if a := describe(&fsm.Subscriber{}, &m, &note{}, withText); strings.Contains(a.Body, "layoffs") != withText {
 			t.Errorf("with text: %v; the alert says %q", withText, a.Body)
 		}
 	}
@@ -119,7 +119,7 @@ func TestAlertOfProgramRingsWhenItGrows(t *testing.T) {
 		w.do("Ann", parley.AddToken{User: "ann", Token: hook})
 		room, _ := w.state.Account("#ops")
 		w.actors["#Ops"] = &parley.Actor{User: "#Ops", Incarnation: room.Incarnation, Credential: uint64(hook.Hash.ID())}
-		w.set("Bob", "ring:#Ops", "yes")
+		w.set("Bob", "notify-all:#Ops", "yes")
 		w.say("#Ops", "#ops", "*one*", "firing=1 1", "key=k", "kind=notice")
 		w.want(70, "Bob < prometheus (program) in #Ops: one")
 		w.say("#Ops", "#ops", "two", "firing=2 2", "key=k", "kind=notice")
@@ -318,7 +318,7 @@ func TestStrangersDelayOnlyEachOther(t *testing.T) {
 			w.say(user, "#noise", "ring", urgent)
 		}
 		w.want(3, "Bob < Ann: hi")
-		if n := len(w.state.AlertNotes()); n > manyNotes+1000 {
+		if n := len(w.state.PendingDeliveries()); n > manyNotes+1000 {
 			w.Errorf("%d notes", n)
 		}
 	})

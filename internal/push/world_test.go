@@ -69,7 +69,7 @@ func (w *world) lead() {
 	w.crash = func() { cancel(); running.Wait() }
 }
 
-func (w *world) store(p fsm.Progress) error {
+func (w *world) store(p fsm.NotificationProgress) error {
 	w.mu.Lock()
 	refused := w.refuse != nil && w.refuse()
 	w.mu.Unlock()
@@ -182,7 +182,7 @@ func (w *world) wantIdle() {
 	w.Helper()
 	w.want(70)
 	before := w.state.Applied()
-	if w.want(70); w.state.Applied() != before || len(w.state.AlertNotes()) > 0 {
-		w.Errorf("%d entries while idle; notes: %q", w.state.Applied()-before, w.state.AlertNotes())
+	if w.want(70); w.state.Applied() != before || len(w.state.PendingDeliveries()) > 0 {
+		w.Errorf("%d entries while idle; notes: %q", w.state.Applied()-before, w.state.PendingDeliveries())
 	}
 }

@@ -148,7 +148,7 @@ type AdminToken struct {
 func DescribeTokens(tokens []parley.Token) []AdminToken {
 	list := []AdminToken{}
 	for _, t := range tokens {
-		d := AdminToken{ID: t.Hash.ID().String(), Scope: t.Scope.String(), Room: t.Room, Label: t.Label, Maker: t.Maker}
+		d := AdminToken{ID: t.Hash.ID().String(), Scope: t.Scope.String(), Room: t.Room, Label: t.Label, Maker: t.Creator}
 		if !t.Expires.IsZero() {
 			d.Expires = &t.Expires
 		}
@@ -161,7 +161,7 @@ func DescribeTokens(tokens []parley.Token) []AdminToken {
 func (v *server) tokens(ctx context.Context, user string, hooks bool) ([]AdminToken, error) {
 	r, err := v.ask(ctx, parley.Tokens{User: user})
 	if hooks {
-		r.Tokens = slices.DeleteFunc(r.Tokens, func(t parley.Token) bool { return !t.IsHook() })
+		r.Tokens = slices.DeleteFunc(r.Tokens, func(t parley.Token) bool { return !t.IsWebhook() })
 	}
 	return DescribeTokens(r.Tokens), err
 }

@@ -241,7 +241,7 @@ func (v *server) nodeConfig() node.Config {
 	cfg.PeerAddr, cfg.Members = v.s.Peers[cfg.Name], slices.Sorted(maps.Keys(v.s.Peers))
 	cfg.Network, cfg.Warnings = network{v.peers}, v.certs.warnings
 	cfg.Public = slices.ContainsFunc([]string{v.s.ClientListen, v.s.IRCListen, v.s.IRCTLSListen}, isPublic)
-	cfg.Program = BuildVersion().Version
+	cfg.BinaryVersion = BuildVersion().Version
 	cfg.Logger, cfg.Metrics = v.log, v.reg
 	return cfg
 }

@@ -200,7 +200,7 @@ func (c *conn) login(ctx context.Context, user, password string) (parley.Service
 	if c.g.cfg.Login == nil || password == "" {
 		return nil, parley.Errorf(parley.CodeUnauthenticated, "this node has no logins")
 	}
-	who := parley.Credentials{User: user, Password: parley.Secret(password), Address: transport.SourceOf(c.nc.RemoteAddr()).Share()}
+	who := parley.Credentials{User: user, Password: parley.Secret(password), Address: transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()}
 	svc, _, err := c.g.cfg.Login(ctx, who)
 	return svc, err
 }

@@ -53,7 +53,7 @@ const (
 )
 
 func newConn(g *Gateway, nc net.Conn) *conn {
-	who := transport.SourceOf(nc.RemoteAddr()).Share()
+	who := transport.SourceOf(nc.RemoteAddr()).QuotaKey()
 	svc := g.cfg.Service(who)
 	c := &conn{
 		g: g, nc: nc, svc: svc, session: parley.NewSession(svc),

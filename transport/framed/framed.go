@@ -54,7 +54,7 @@ func (g *Gateway) handle(ctx context.Context, nc net.Conn) {
 		wire.HangUp(nc)
 		return
 	}
-	server.Serve(ctx, nc, in, transport.SourceOf(nc.RemoteAddr()).Share()) //nolint:errcheck // it logs why the connection has ended
+	server.Serve(ctx, nc, in, transport.SourceOf(nc.RemoteAddr()).QuotaKey()) //nolint:errcheck // it logs why the connection has ended
 }
 
 // answerHello reads the hello and answers it. It returns what serves the connection

@@ -79,7 +79,7 @@ type conn struct {
 }
 
 func newConn(g *Gateway, nc net.Conn) *conn {
-	who := transport.SourceOf(nc.RemoteAddr()).Share()
+	who := transport.SourceOf(nc.RemoteAddr()).QuotaKey()
 	memory := fair.Account{Budget: g.cfg.Memory, Who: who}
 	c := &conn{
 		g: g, nc: nc, in: input{nc: nc, memory: memory}, out: newOutbox(nc, memory), memory: &memory, began: time.Now(),

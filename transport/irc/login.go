@@ -112,7 +112,7 @@ func (c *conn) setNick(m *ircmsg.Message) error {
 	switch {
 	case c.registered && fold(nick) == c.key:
 		if written, err := name.User(nick); err == nil {
-			c.g.apply(c, profileSet(func(p *profile) { p.Nick = written.Shown }))
+			c.g.apply(c, profileSet(func(p *profile) { p.Nick = written.DisplayName }))
 		}
 		return nil
 	case c.registered && c.protected != 0:
@@ -181,7 +181,7 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 	if err != nil || len(parts) != 3 || len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1]) {
 		return failed(errSASLFail, "SASL authentication failed: this is no PLAIN message")
 	}
-	who := credentials(string(parts[1]), string(parts[2]), transport.SourceOf(c.nc.RemoteAddr()).Share())
+	who := credentials(string(parts[1]), string(parts[2]), transport.SourceOf(c.nc.RemoteAddr()).QuotaKey())
 	id, err := c.logIn(who)
 	if err != nil {
 		return failed(errSASLFail, "SASL authentication failed: "+err.Error())
@@ -251,7 +251,7 @@ func (c *conn) protect(m *ircmsg.Message) error {
 	case r.Code != parley.CodeOK:
 		return refuse("ACCOUNT_EXISTS", r.Err().Error())
 	}
-	if _, err := c.logIn(parley.Credentials{User: c.nick, Password: password, Address: transport.SourceOf(c.nc.RemoteAddr()).Share()}); err != nil {
+	if _, err := c.logIn(parley.Credentials{User: c.nick, Password: password, Address: transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()}); err != nil {
 		return quit(err.Error())
 	}
 	done := line{source: c.g.server, command: "REGISTER", params: []string{"SUCCESS", c.nick, "Your nick has a password now. Set it in your client, too: as the server password " +
@@ -295,7 +295,7 @@ func (c *conn) enter() (ok bool, err error) {
 	if before, after, found := strings.Cut(secret, ":"); found {
 		user, secret = before, after
 	}
-	who := credentials(user, secret, transport.SourceOf(c.nc.RemoteAddr()).Share())
+	who := credentials(user, secret, transport.SourceOf(c.nc.RemoteAddr()).QuotaKey())
 	id, err := c.logIn(who)
 	switch code := parley.CodeOf(err); {
 	case err == nil:

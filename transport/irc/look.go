@@ -166,7 +166,7 @@ func (g *Gateway) poll(r *room) {
 	conns := slices.Collect(maps.Keys(r.conns))
 	g.mu.RUnlock()
 	for i, c := range conns {
-		address := transport.SourceOf(c.nc.RemoteAddr()).Share()
+		address := transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()
 		g.polls.Acquire(context.Background(), address, 1) //nolint:errcheck // the context never ends
 		f, err := r.beginLook(c, question{presence: true})
 		answered := err == nil && isAnswer(f.ask(c))

@@ -90,7 +90,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 		delete(tags, "+draft/react")
 	case m.Command == "TAGMSG", isRequest(text):
 		if typing, ok := tags["+typing"]; ok { // the others see that in the chat page, too
-			c.get(parley.Presence{Conversation: to, By: c.nick, Writing: typing == "active"}) //nolint:errcheck // it does not matter
+			c.get(parley.Presence{Conversation: to, By: c.nick, Typing: typing == "active"}) //nolint:errcheck // it does not matter
 		}
 		return c.passOn(m, to, text) // nobody wants to read it later
 	case isAction:

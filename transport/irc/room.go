@@ -16,7 +16,7 @@ import (
 const (
 	// quietRoom is the number of members above which only the users concerned are told who joins and leaves.
 	quietRoom = 500
-	// maxShown is the number of members from which on the cluster and NAMES leave some out.
+	// maxListedMembers is the number of members from which on the cluster and NAMES leave some out.
 	maxShown = 1000
 )
 
@@ -391,7 +391,7 @@ func (r *room) parting(name string, f roleSet) line {
 }
 
 // shown returns the members who are here, sorted by name. Only clients in the room see those who are invisible.
-// A long list has only the operators and the client's own user after its first maxShown.
+// A long list has only the operators and the client's own user after its first maxListedMembers.
 func (r *room) shown(c *conn) (members []parley.RoomMembership) {
 	_, in := r.conns[c]
 	for _, key := range slices.Sorted(maps.Keys(r.members)) {

@@ -53,7 +53,7 @@ func (c *chat) ListTokens(ctx context.Context, in *parleyv1.ListTokensRequest) (
 	}
 	out := &parleyv1.ListTokensResponse{}
 	for _, t := range r.Tokens {
-		shown := &parleyv1.Token{TokenId: t.Hash.ID().String(), Label: t.Label, Room: t.Room, Scope: toScope(t.Scope), Maker: t.Maker}
+		shown := &parleyv1.Token{TokenId: t.Hash.ID().String(), Label: t.Label, Room: t.Room, Scope: toScope(t.Scope), Creator: t.Creator}
 		if !t.Expires.IsZero() {
 			shown.Expires = timestamppb.New(t.Expires)
 		}
@@ -95,7 +95,7 @@ func (c *chat) GetTicket(ctx context.Context, _ *parleyv1.GetTicketRequest) (*pa
 		return nil, err
 	}
 	var id parley.Identity
-	if who.Address = SourceOf(ctx).Share(); there {
+	if who.Address = SourceOf(ctx).QuotaKey(); there {
 		if _, id, err = c.g.cfg.Login(ctx, who); err != nil {
 			return nil, failure(ctx, err)
 		}

@@ -49,7 +49,7 @@ func callOf(ctx context.Context) *call {
 // CommandTimeout, whatever the deadline of the client, because it needs memory meanwhile. begin
 // must not block.
 func (g *Gateway) begin(ctx context.Context, info *tap.Info) (context.Context, error) {
-	c := &call{method: info.FullMethodName, rest: g.cfg.CommandTimeout, space: space{memory: g.cfg.Memory, who: SourceOf(ctx).Share()}}
+	c := &call{method: info.FullMethodName, rest: g.cfg.CommandTimeout, space: space{memory: g.cfg.Memory, who: SourceOf(ctx).QuotaKey()}}
 	if deadline, ok := ctx.Deadline(); ok {
 		c.rest = min(time.Until(deadline), maxCallTime) + time.Second // the deadline ends first
 	}

@@ -45,7 +45,7 @@ func (c *callers) login(ctx context.Context, who parley.Credentials) (*caller, e
 	if c.g.cfg.Login == nil {
 		return nil, newStatus(parley.CodeUnsupported, "this node has no logins")
 	}
-	who.Address = SourceOf(ctx).Share()
+	who.Address = SourceOf(ctx).QuotaKey()
 	svc, _, err := c.g.cfg.Login(ctx, who)
 	switch {
 	case parley.CodeOf(err) == parley.CodeNoSuchUser: // it would look like the answer to a retried command
@@ -61,7 +61,7 @@ func (c *callers) login(ctx context.Context, who parley.Credentials) (*caller, e
 // anonymous returns the caller for a client without a login. Those at other addresses have other
 // sessions, because commands of a session wait for each other.
 func (c *callers) anonymous(ctx context.Context) *caller {
-	address := SourceOf(ctx).Share()
+	address := SourceOf(ctx).QuotaKey()
 	return c.get(address, func() parley.Service { return c.g.cfg.Service(address) }, anonymousSessions)
 }
 

@@ -11,11 +11,11 @@ import (
 )
 
 func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
-	return parley.RoomSettings{Topic: s.GetTopic(), InviteOnly: s.GetInviteOnly(), Hidden: s.GetHidden(), Moderated: s.GetModerated(), KeepMessages: s.GetKeepMessages(), KeepDays: s.GetKeepDays(), ModeratorsCallAll: s.GetModeratorsCallAll(), ModeratorsUrgent: s.GetModeratorsUrgent()}
+	return parley.RoomSettings{Topic: s.GetTopic(), InviteOnly: s.GetInviteOnly(), Hidden: s.GetHidden(), Moderated: s.GetModerated(), RetentionMessages: s.GetRetentionMessages(), RetentionDays: s.GetRetentionDays(), ModeratorsMentionAll: s.GetModeratorsMentionAll(), ModeratorsUrgent: s.GetModeratorsUrgent()}
 }
 
 func toSettings(s parley.RoomSettings) *parleyv1.RoomSettings {
-	return &parleyv1.RoomSettings{Topic: s.Topic, InviteOnly: s.InviteOnly, Hidden: s.Hidden, Moderated: s.Moderated, KeepMessages: s.KeepMessages, KeepDays: s.KeepDays, ModeratorsCallAll: s.ModeratorsCallAll, ModeratorsUrgent: s.ModeratorsUrgent}
+	return &parleyv1.RoomSettings{Topic: s.Topic, InviteOnly: s.InviteOnly, Hidden: s.Hidden, Moderated: s.Moderated, RetentionMessages: s.RetentionMessages, RetentionDays: s.RetentionDays, ModeratorsMentionAll: s.ModeratorsMentionAll, ModeratorsUrgent: s.ModeratorsUrgent}
 }
 
 func (c *chat) CreateRoom(ctx context.Context, in *parleyv1.CreateRoomRequest) (*parleyv1.CreateRoomResponse, error) {
@@ -155,9 +155,9 @@ func (c *chat) Mark(ctx context.Context, in *parleyv1.MarkRequest) (*parleyv1.Ma
 }
 
 func (c *chat) GetPresence(ctx context.Context, in *parleyv1.GetPresenceRequest) (*parleyv1.GetPresenceResponse, error) {
-	r, err := c.g.get(ctx, parley.Presence{Conversation: in.GetConversation(), By: in.GetBy(), Writing: in.GetWriting()})
+	r, err := c.g.get(ctx, parley.Presence{Conversation: in.GetConversation(), By: in.GetBy(), Typing: in.GetTyping()})
 	if err != nil {
 		return nil, err
 	}
-	return &parleyv1.GetPresenceResponse{Here: r.Names, Writing: r.Writing}, nil
+	return &parleyv1.GetPresenceResponse{Online: r.Names, Typing: r.Typing}, nil
 }

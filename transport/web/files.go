@@ -29,7 +29,7 @@ const (
 // withFiles serves a request about files, which holds so many bytes of memory. Files need a user.
 func (g *Gateway) withFiles(memory int64, serve func(http.ResponseWriter, *http.Request, parley.Files, string) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		address := rpc.SourceOf(r.Context()).Share()
+		address := rpc.SourceOf(r.Context()).QuotaKey()
 		if !g.cfg.Memory.TryAcquire(address, memory) {
 			g.refuse(w, toError(refusal(parley.CodeOverloaded, "%v", g.cfg.Memory.Refusal(address, memory))))
 			return
@@ -54,7 +54,7 @@ func (g *Gateway) withFiles(memory int64, serve func(http.ResponseWriter, *http.
 func (g *Gateway) login(r *http.Request, who parley.Credentials) (svc parley.Service, id parley.Identity, err error) {
 	ctx, cancel := context.WithTimeout(r.Context(), g.cfg.RequestTimeout)
 	defer cancel()
-	who.Address = rpc.SourceOf(ctx).Share()
+	who.Address = rpc.SourceOf(ctx).QuotaKey()
 	transport.Retry(ctx, func() error { //nolint:errcheck // the last attempt says more than the timeout
 		if svc, id, err = g.cfg.Login(ctx, who); parley.CodeOf(err) == parley.CodeOverloaded {
 			return nil

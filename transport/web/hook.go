@@ -76,7 +76,7 @@ func refusal(code parley.Code, format string, args ...any) error {
 	return rpc.StatusOf(parley.Errorf(code, format, args...))
 }
 
-func (p *program) address() string { return rpc.SourceOf(p.r.Context()).Share() }
+func (p *program) address() string { return rpc.SourceOf(p.r.Context()).QuotaKey() }
 
 func (p *program) release() { p.g.cfg.Memory.Release(p.address(), p.held) }
 

@@ -30,6 +30,6 @@ func (k *command) deliver(r parley.Result, err error) {
 	s, id, reserved := k.conn, k.id, k.reserved
 	k.conn = nil // a second call is a bug, and will panic
 	s.commands.Put(k)
-	s.cfg.Commands.Release(s.address, fair.Places(reserved.bytes))
+	s.cfg.Commands.Release(s.address, fair.Slots(reserved.bytes))
 	s.answer(id, &r, err, reserved)
 }

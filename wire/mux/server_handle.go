@@ -21,7 +21,7 @@ func (s *serverConn) handle(ctx context.Context, f *wire.Frame) error {
 		if err != nil {
 			return err
 		}
-		if s.cfg.Commands.Acquire(s.serving, s.address, fair.Places(reserved.bytes)) != nil {
+		if s.cfg.Commands.Acquire(s.serving, s.address, fair.Slots(reserved.bytes)) != nil {
 			s.answer(id, nil, errStopping, reserved)
 			return errDraining
 		}

@@ -1667,7 +1667,7 @@ type Token struct {
 	// The only room that the token can be used for.
 	Room string `protobuf:"bytes,5,opt,name=room,proto3" json:"room,omitempty"`
 	// In the list of a room's webhooks: the user who has made it.
-	Maker         string `protobuf:"bytes,6,opt,name=maker,proto3" json:"maker,omitempty"`
+	Creator       string `protobuf:"bytes,6,opt,name=creator,proto3" json:"creator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1737,9 +1737,9 @@ func (x *Token) GetRoom() string {
 	return ""
 }
 
-func (x *Token) GetMaker() string {
+func (x *Token) GetCreator() string {
 	if x != nil {
-		return x.Maker
+		return x.Creator
 	}
 	return ""
 }
@@ -2467,15 +2467,15 @@ type RoomSettings struct {
 	// Only users who were invited can join.
 	InviteOnly bool `protobuf:"varint,2,opt,name=invite_only,json=inviteOnly,proto3" json:"invite_only,omitempty"`
 	// Maximum number of kept messages. 0: the maximum of the cluster.
-	KeepMessages uint32 `protobuf:"varint,3,opt,name=keep_messages,json=keepMessages,proto3" json:"keep_messages,omitempty"`
+	RetentionMessages uint32 `protobuf:"varint,3,opt,name=retention_messages,json=retentionMessages,proto3" json:"retention_messages,omitempty"`
 	// Only members and invited users see that there is the room.
 	Hidden bool `protobuf:"varint,4,opt,name=hidden,proto3" json:"hidden,omitempty"`
 	// Messages are deleted after so many days. 0: never because of their age.
-	KeepDays uint32 `protobuf:"varint,5,opt,name=keep_days,json=keepDays,proto3" json:"keep_days,omitempty"`
+	RetentionDays uint32 `protobuf:"varint,5,opt,name=retention_days,json=retentionDays,proto3" json:"retention_days,omitempty"`
 	// Only moderators and owners can speak.
 	Moderated bool `protobuf:"varint,6,opt,name=moderated,proto3" json:"moderated,omitempty"`
 	// "@all" calls the members only if a moderator or an owner says it.
-	ModeratorsCallAll bool `protobuf:"varint,7,opt,name=moderators_call_all,json=moderatorsCallAll,proto3" json:"moderators_call_all,omitempty"`
+	ModeratorsMentionAll bool `protobuf:"varint,7,opt,name=moderators_mention_all,json=moderatorsMentionAll,proto3" json:"moderators_mention_all,omitempty"`
 	// Only moderators and owners can send urgent messages.
 	ModeratorsUrgent bool `protobuf:"varint,8,opt,name=moderators_urgent,json=moderatorsUrgent,proto3" json:"moderators_urgent,omitempty"`
 	unknownFields    protoimpl.UnknownFields
@@ -2526,9 +2526,9 @@ func (x *RoomSettings) GetInviteOnly() bool {
 	return false
 }
 
-func (x *RoomSettings) GetKeepMessages() uint32 {
+func (x *RoomSettings) GetRetentionMessages() uint32 {
 	if x != nil {
-		return x.KeepMessages
+		return x.RetentionMessages
 	}
 	return 0
 }
@@ -2540,9 +2540,9 @@ func (x *RoomSettings) GetHidden() bool {
 	return false
 }
 
-func (x *RoomSettings) GetKeepDays() uint32 {
+func (x *RoomSettings) GetRetentionDays() uint32 {
 	if x != nil {
-		return x.KeepDays
+		return x.RetentionDays
 	}
 	return 0
 }
@@ -2554,9 +2554,9 @@ func (x *RoomSettings) GetModerated() bool {
 	return false
 }
 
-func (x *RoomSettings) GetModeratorsCallAll() bool {
+func (x *RoomSettings) GetModeratorsMentionAll() bool {
 	if x != nil {
-		return x.ModeratorsCallAll
+		return x.ModeratorsMentionAll
 	}
 	return false
 }
@@ -3895,7 +3895,7 @@ type GetPresenceRequest struct {
 	// The user that asks. Only for clients without a login.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	// The user writes a message now. It is forgotten after 6 seconds.
-	Writing       bool `protobuf:"varint,3,opt,name=writing,proto3" json:"writing,omitempty"`
+	Typing        bool `protobuf:"varint,3,opt,name=typing,proto3" json:"typing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3944,9 +3944,9 @@ func (x *GetPresenceRequest) GetBy() string {
 	return ""
 }
 
-func (x *GetPresenceRequest) GetWriting() bool {
+func (x *GetPresenceRequest) GetTyping() bool {
 	if x != nil {
-		return x.Writing
+		return x.Typing
 	}
 	return false
 }
@@ -3955,9 +3955,9 @@ func (x *GetPresenceRequest) GetWriting() bool {
 type GetPresenceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 users who have a Watch open.
-	Here []string `protobuf:"bytes,1,rep,name=here,proto3" json:"here,omitempty"`
+	Online []string `protobuf:"bytes,1,rep,name=online,proto3" json:"online,omitempty"`
 	// Those who write a message now, without the user that asks.
-	Writing       []string `protobuf:"bytes,2,rep,name=writing,proto3" json:"writing,omitempty"`
+	Typing        []string `protobuf:"bytes,2,rep,name=typing,proto3" json:"typing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3992,16 +3992,16 @@ func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
 }
 
-func (x *GetPresenceResponse) GetHere() []string {
+func (x *GetPresenceResponse) GetOnline() []string {
 	if x != nil {
-		return x.Here
+		return x.Online
 	}
 	return nil
 }
 
-func (x *GetPresenceResponse) GetWriting() []string {
+func (x *GetPresenceResponse) GetTyping() []string {
 	if x != nil {
-		return x.Writing
+		return x.Typing
 	}
 	return nil
 }
@@ -4464,14 +4464,14 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04room\x18\x05 \x01(\tR\x04room\"E\n" +
 	"\x12IssueTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x19\n" +
-	"\btoken_id\x18\x02 \x01(\tR\atokenId\"\xc0\x01\n" +
+	"\btoken_id\x18\x02 \x01(\tR\atokenId\"\xc4\x01\n" +
 	"\x05Token\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12&\n" +
 	"\x05scope\x18\x02 \x01(\x0e2\x10.parley.v1.ScopeR\x05scope\x12\x14\n" +
 	"\x05label\x18\x03 \x01(\tR\x05label\x124\n" +
 	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x12\n" +
-	"\x04room\x18\x05 \x01(\tR\x04room\x12\x14\n" +
-	"\x05maker\x18\x06 \x01(\tR\x05maker\";\n" +
+	"\x04room\x18\x05 \x01(\tR\x04room\x12\x18\n" +
+	"\acreator\x18\x06 \x01(\tR\acreator\";\n" +
 	"\x11ListTokensRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
 	"\x04room\x18\x02 \x01(\tR\x04room\">\n" +
@@ -4514,16 +4514,16 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fpeer_address\x18\x05 \x01(\tR\vpeerAddress\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x1c\n" +
-	"\treachable\x18\b \x01(\bR\treachable\"\x9a\x02\n" +
+	"\treachable\x18\b \x01(\bR\treachable\"\xb4\x02\n" +
 	"\fRoomSettings\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1f\n" +
 	"\vinvite_only\x18\x02 \x01(\bR\n" +
-	"inviteOnly\x12#\n" +
-	"\rkeep_messages\x18\x03 \x01(\rR\fkeepMessages\x12\x16\n" +
-	"\x06hidden\x18\x04 \x01(\bR\x06hidden\x12\x1b\n" +
-	"\tkeep_days\x18\x05 \x01(\rR\bkeepDays\x12\x1c\n" +
-	"\tmoderated\x18\x06 \x01(\bR\tmoderated\x12.\n" +
-	"\x13moderators_call_all\x18\a \x01(\bR\x11moderatorsCallAll\x12+\n" +
+	"inviteOnly\x12-\n" +
+	"\x12retention_messages\x18\x03 \x01(\rR\x11retentionMessages\x12\x16\n" +
+	"\x06hidden\x18\x04 \x01(\bR\x06hidden\x12%\n" +
+	"\x0eretention_days\x18\x05 \x01(\rR\rretentionDays\x12\x1c\n" +
+	"\tmoderated\x18\x06 \x01(\bR\tmoderated\x124\n" +
+	"\x16moderators_mention_all\x18\a \x01(\bR\x14moderatorsMentionAll\x12+\n" +
 	"\x11moderators_urgent\x18\b \x01(\bR\x10moderatorsUrgent\"I\n" +
 	"\n" +
 	"RoomMember\x12\x12\n" +
@@ -4609,14 +4609,14 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fconversation\x18\x02 \x01(\tR\fconversation\x12\x13\n" +
 	"\x05up_to\x18\x03 \x01(\tR\x04upTo\x12#\n" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x0e\n" +
-	"\fMarkResponse\"b\n" +
+	"\fMarkResponse\"`\n" +
 	"\x12GetPresenceRequest\x12\"\n" +
 	"\fconversation\x18\x01 \x01(\tR\fconversation\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\x12\x18\n" +
-	"\awriting\x18\x03 \x01(\bR\awriting\"C\n" +
-	"\x13GetPresenceResponse\x12\x12\n" +
-	"\x04here\x18\x01 \x03(\tR\x04here\x12\x18\n" +
-	"\awriting\x18\x02 \x03(\tR\awriting\"t\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
+	"\x06typing\x18\x03 \x01(\bR\x06typing\"E\n" +
+	"\x13GetPresenceResponse\x12\x16\n" +
+	"\x06online\x18\x01 \x03(\tR\x06online\x12\x16\n" +
+	"\x06typing\x18\x02 \x03(\tR\x06typing\"t\n" +
 	"\x11SetProfileRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +

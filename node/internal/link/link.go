@@ -42,8 +42,8 @@ type Config struct {
 	MayVote func(term uint64, last store.EntryID) error
 	// OnOldCopy is called when the log of a server ends before a committed entry that it had.
 	OnOldCopy func(id raft.ServerID, had, has uint64)
-	// Newest is the newest version of the state that this program can do.
-	Newest uint64
+	// MaxVersion is the newest version of the state that this program can do.
+	MaxVersion uint64
 	// OnNewer is called when the state of another server has a newer version than Newest.
 	OnNewer func(version uint64)
 	Logger  *slog.Logger
@@ -474,9 +474,9 @@ func (t *Transport) checkVersions(version, newest uint64) error {
 	here := t.version.Load()
 	switch {
 	case here == nil:
-	case version > t.cfg.Newest:
+	case version > t.cfg.MaxVersion:
 		t.cfg.OnNewer(version)
-		return fmt.Errorf("%w: the state has version %d, this program can do version %d", errVersion, version, t.cfg.Newest)
+		return fmt.Errorf("%w: the state has version %d, this program can do version %d", errVersion, version, t.cfg.MaxVersion)
 	case newest < (*here)():
 		return fmt.Errorf("%w: the state has version %d, the sender can do version %d", errVersion, (*here)(), newest)
 	}

@@ -438,8 +438,8 @@ func TestPrograms(t *testing.T) {
 			p := newPair(t, ok)
 			var newer uint64
 			p.a.SetVersion(func() uint64 { return test.version })
-			p.a.cfg.Newest = test.newest
-			p.b.cfg.Newest, p.b.cfg.OnNewer = test.newestThere, func(version uint64) { newer = version }
+			p.a.cfg.MaxVersion = test.newest
+			p.b.cfg.MaxVersion, p.b.cfg.OnNewer = test.newestThere, func(version uint64) { newer = version }
 			p.b.SetVersion(func() uint64 { return test.versionThere })
 			for what, err := range map[string]error{
 				"vote":      p.a.RequestVote("server-b", "b", &raft.RequestVoteRequest{RPCHeader: head()}, new(raft.RequestVoteResponse)),

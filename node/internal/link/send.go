@@ -20,7 +20,7 @@ func (t *Transport) address(h raft.RPCHeader, id raft.ServerID) raft.RPCHeader {
 	if f := t.version.Load(); f != nil {
 		version = (*f)()
 	}
-	h.Addr = slices.Concat(h.Addr, []byte{0}, []byte(id), []byte{0, byte(version), byte(t.cfg.Newest)})
+	h.Addr = slices.Concat(h.Addr, []byte{0}, []byte(id), []byte{0, byte(version), byte(t.cfg.MaxVersion)})
 	return h
 }
 

@@ -157,13 +157,13 @@ function webhooks(room, leads) {
   const section = $('#hooks')?.room === room ? $('#hooks') : Object.assign(make('div', { id: 'hooks' }), { room }), { user } = login;
   const end = (tokenId, label) => confirm(`End the webhook ${label}? Its program cannot post here any more.`) && call('RevokeToken', { user, room, tokenId }).then(drawAbout);
   callOnce('ListTokens', { user, room }).then(({ tokens }) => !tokens ? section.replaceChildren() : section.replaceChildren(make('h3', {}, 'Webhooks'),
-    make('ul', {}, tokens.map(({ tokenId, label = tokenId, maker }) => make('li', {}, make('span', { className: 'name' }, label), make('small', {}, `made by ${maker}`),
-      (leads || isMe(maker)) && make('button', { className: 'icon', ariaLabel: `End the webhook ${label}`, onclick: () => end(tokenId, label) }, icon('close')))))), () => {});
+    make('ul', {}, tokens.map(({ tokenId, label = tokenId, creator }) => make('li', {}, make('span', { className: 'name' }, label), make('small', {}, `made by ${creator}`),
+      (leads || isMe(creator)) && make('button', { className: 'icon', ariaLabel: `End the webhook ${label}`, onclick: () => end(tokenId, label) }, icon('close')))))), () => {});
   return section;
 }
 
-const keeps = ({ keepDays, keepMessages }) =>
-  [keepMessages && `The newest ${keepMessages} are kept.`, keepDays && `Kept for ${keepDays} days.`].filter(Boolean).join(' ') || 'The cluster keeps as many as it can.';
+const keeps = ({ retentionDays, retentionMessages }) =>
+  [retentionMessages && `The newest ${retentionMessages} are kept.`, retentionDays && `Kept for ${retentionDays} days.`].filter(Boolean).join(' ') || 'The cluster keeps as many as it can.';
 
 const byRole = (a, b) => roles.indexOf(b.role) - roles.indexOf(a.role) || a.user.localeCompare(b.user);
 
@@ -195,22 +195,22 @@ function openRoles(user, role, mine) {
     make('button', { popovertarget: 'menu', onclick: () => set(name, to) }, words)));
 }
 
-function settingsForm(name, { topic = '', keepMessages = '', keepDays = '', inviteOnly, hidden, moderated, moderatorsCallAll, moderatorsUrgent }) {
-  const save = ({ topic, keepMessages, keepDays, ...ticks }) => change('SetRoom', {
+function settingsForm(name, { topic = '', retentionMessages = '', retentionDays = '', inviteOnly, hidden, moderated, moderatorsMentionAll, moderatorsUrgent }) {
+  const save = ({ topic, retentionMessages, retentionDays, ...ticks }) => change('SetRoom', {
     name, settings: {
-      topic, keepMessages: Number(keepMessages), keepDays: Number(keepDays),
+      topic, retentionMessages: Number(retentionMessages), retentionDays: Number(retentionDays),
       ...Object.fromEntries(Object.keys(ticks).map(name => [name, true])),
     },
   });
   return make('details', {}, make('summary', {}, 'Settings'),
     make('form', { className: 'ask', onsubmit: submits(save) },
       field('Topic', { name: 'topic', value: topic, maxLength: 390 }),
-      field('Keep so many messages', { name: 'keepMessages', type: 'number', min: 0, value: keepMessages, placeholder: 'As many as possible' }),
-      field('Keep them for so many days', { name: 'keepDays', type: 'number', min: 0, value: keepDays, placeholder: 'For ever' }),
+      field('Keep so many messages', { name: 'retentionMessages', type: 'number', min: 0, value: retentionMessages, placeholder: 'As many as possible' }),
+      field('Keep them for so many days', { name: 'retentionDays', type: 'number', min: 0, value: retentionDays, placeholder: 'For ever' }),
       tick('Only who is invited can join', 'inviteOnly', inviteOnly),
       tick('Others do not see this room', 'hidden', hidden),
       tick('Only owners and moderators can write', 'moderated', moderated),
-      tick('Only owners and moderators can call @all', 'moderatorsCallAll', moderatorsCallAll),
+      tick('Only owners and moderators can call @all', 'moderatorsMentionAll', moderatorsMentionAll),
       tick('Only owners and moderators can send urgent messages', 'moderatorsUrgent', moderatorsUrgent),
       make('button', { className: 'go' }, 'Save')));
 }

@@ -45,8 +45,8 @@ const plain = text => text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&');
 export const named = async (name, by = login.user, options = {}) =>
   (await call('History', { conversation: name, by, pageSize: 1 }, options)).conversation;
 
-// callsMe reports whether a message in a room calls the user. The cluster has decided that.
-export const callsMe = ({ from, attributes }) => !isMe(from) && (attributes?.calls ?? (attributes?.urgent ? 'all' : '')).split(' ').some(name => name === 'all' || isMe(name));
+// mentionsMe reports whether a message in a room calls the user. The cluster has decided that.
+export const mentionsMe = ({ from, attributes }) => !isMe(from) && (attributes?.mentions ?? (attributes?.urgent ? 'all' : '')).split(' ').some(name => name === 'all' || isMe(name));
 
 // isNews reports whether a message counts as unread. An edit does if it adds alerts.
 const isNews = ({ kind, attributes }) => !['reaction', 'redaction', 'redacted', 'edit', 'confirm'].includes(kind) || Boolean(attributes?.again);
@@ -55,7 +55,7 @@ const isNews = ({ kind, attributes }) => !['reaction', 'redaction', 'redacted', 
 const isPersonal = name => !isRoom(name) && !has('muted', name);
 
 // isForYou reports whether a message is more for the user than for others.
-export const isForYou = message => !isMe(message.from) && isNews(message) && (callsMe(message) || isPersonal(partner(message)));
+export const isForYou = message => !isMe(message.from) && isNews(message) && (mentionsMe(message) || isPersonal(partner(message)));
 
 // author returns the name to show for a message. A webhook has the name of its room, and one of its own.
 export const author = ({ from = '', attributes }) => attributes?.name ? `${from} (${attributes.name})` : from;
@@ -138,7 +138,7 @@ export function count(message, seen) {
   conversation.last = message;
   if (!seen && !isMe(message.from)) {
     conversation.unread++;
-    conversation.mentioned ||= callsMe(message);
+    conversation.mentioned ||= mentionsMe(message);
   }
   if (isMe(message.from) && message.kind !== 'notice') read(name, message.id); // perhaps on another device
   update();
@@ -200,11 +200,11 @@ export const isHere = name => isMe(name) || Date.now() - seen.get(name) < 40e3;
 // writes.
 export async function look(conversation, writing = false) {
   const own = known(conversation);
-  const answer = cluster.alone ? null : await callOnce('GetPresence', { conversation, by: login.user, writing }).catch(({ reason }) => {
+  const answer = cluster.alone ? null : await callOnce('GetPresence', { conversation, by: login.user, typing: writing }).catch(({ reason }) => {
     if (isRoom(conversation) && /PERMISSION_DENIED|NO_SUCH_USER/.test(reason) && own && own === known(conversation)) remove(conversation);
   });
   if (!answer) return [];
-  const { here = [], writing: writers = [] } = answer;
+  const { online: here = [], typing: writers = [] } = answer;
   for (const name of here) seen.set(name, Date.now());
   update();
   dispatchEvent(new CustomEvent('presence', { detail: { conversation, here } }));

@@ -3,7 +3,7 @@
 import { had, keep } from './away.js';
 import { call, callOnce, login } from './cluster.js';
 import { showFile } from './files.js';
-import { address, author, callsMe, create, isMe, isRoom, isStranger, join, known, loaded, partner, read } from './rooms.js';
+import { address, author, mentionsMe, create, isMe, isRoom, isStranger, join, known, loaded, partner, read } from './rooms.js';
 import { $, bare, button, day, fill, icon, isLog, list, make, rich, soon, time } from './text.js';
 import { answer, cancelUpload, drop, edit, outbox, prefill, send } from './write.js';
 
@@ -68,7 +68,7 @@ function amend(talk, { id, kind, body, attributes }) {
   const old = (kind === 'edit' || kind === 'redaction') && talk.messages.find(({ id }) => id === attributes?.re);
   if (!old || old.kind === 'redacted' || old.attributes?.edited > id) return;
   if (kind === 'redaction') Object.assign(old, { kind: 'redacted', body: '', attributes: {} });
-  else Object.assign(old, { body, attributes: { ...old.attributes, calls: attributes.calls, edited: id } });
+  else Object.assign(old, { body, attributes: { ...old.attributes, mentions: attributes.mentions, edited: id } });
 }
 
 // showMoves says who has joined the open room, who has left it, and who was removed.
@@ -344,7 +344,7 @@ function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
   const { id, kind, from = '', attributes, failed } = message, mine = isMe(from);
   const answered = attributes?.re && talk.messages.find(({ id }) => id === attributes.re);
   const waiting = id && outbox.findLast(entry => entry.kind === 'edit' && entry.attributes.re === id && !entry.id && !entry.failed), kept = id && !waiting;
-  const names = ['msg', more && 'more', mine && 'mine', callsMe(message) && 'tome', !kept && 'sending', id && id === talk.aim && 'aim',
+  const names = ['msg', more && 'more', mine && 'mine', mentionsMe(message) && 'tome', !kept && 'sending', id && id === talk.aim && 'aim',
     kind === 'action' && 'act', kind === 'redacted' && 'gone'].filter(Boolean).join(' ');
   const counts = kind === 'redacted' ? [] : [...marks].slice(0, 20).map(([emoji, by]) => [emoji, by.size, by.has(login.user)]);
   return {
@@ -405,7 +405,7 @@ function words(message) {
   if (kind === 'action') return make('p', { dir: 'auto' }, make('b', {}, make('bdi', {}, from)), ' ', body);
   if (isLog(body)) return make('pre', {}, make('code', {}, body));
   return rich(body, name => {
-    if (name[0] === '@' && callsMe(message) && (isMe(name.slice(1)) || /^@(all|here)$/.test(name))) return make('mark', {}, name);
+    if (name[0] === '@' && mentionsMe(message) && (isMe(name.slice(1)) || /^@(all|here)$/.test(name))) return make('mark', {}, name);
     if (/^#\p{L}/u.test(name)) return make('a', { href: address(name) }, name);
   });
 }
