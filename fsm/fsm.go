@@ -39,6 +39,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/bbolt"
+
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/disk"
 )
@@ -305,3 +307,52 @@ func (f *FSM) Limits() Limits {
 	defer f.mu.RUnlock()
 	return f.st.limits
 }
+
+// EventKind is the kind of an [Event].
+type EventKind uint8
+
+// The kinds of events.
+const (
+	EventMail    EventKind = 1 // the mailbox has a new Message
+	EventDeleted EventKind = 2 // the user was deleted
+	EventRooms   EventKind = 4 // the user has joined or left a room
+	EventReset   EventKind = 3 // a snapshot has replaced the state: read all mailboxes again
+)
+
+// Event is a change of a mailbox. Its texts share memory with the whole log entry, so copy
+// them to keep them.
+type Event struct {
+	Kind        EventKind
+	Key         string // folded name of the user
+	Incarnation parley.Incarnation
+	Message     parley.Message // EventMail
+}
+
+// NewInMemory returns an empty state for tests. All of it stays in memory, so it is cheap: it has no
+// goroutine, and it needs no Close. It cannot write checkpoints. So it has no snapshots and no Digest.
+func NewInMemory(onEvents func([]Event)) (*FSM, error) {
+	db, err := emptyDB()
+	if err != nil {
+		return nil, err
+	}
+	f := newFSM(Config{OnEvents: onEvents, CheckpointBytes: 1 << 50})
+	c := newContents()
+	c.limits, c.version = firstLimits(), firstVersion
+	f.st = newState(db, &c, &f.revision, &f.version)
+	return f, nil
+}
+
+// emptyDB returns the checkpoint of all states in memory. Nothing is ever written to it. The file is
+// deleted at once, because the operating system keeps it for as long as it is open.
+var emptyDB = sync.OnceValues(func() (*bbolt.DB, error) {
+	dir, err := os.MkdirTemp("", "parley")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	path := filepath.Join(dir, checkpointName)
+	if err := createDB(path); err != nil {
+		return nil, err
+	}
+	return bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
+})

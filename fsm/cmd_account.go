@@ -3,88 +3,16 @@ package fsm
 import (
 	"cmp"
 	"encoding/binary"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
+	"go.etcd.io/bbolt"
+
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/name"
 )
-
-// actor is who makes a command; see parley.Actor.
-type actor struct {
-	kind        actorKind
-	name        string // folded; of a webhook, its room
-	incarnation parley.Incarnation
-	credential  uint64
-}
-
-type actorKind uint8
-
-const (
-	anonymous actorKind = iota
-	asUser
-	asAdmin
-)
-
-// ownerAdmin is the owner of the administrators' sessions. Users have their incarnation,
-// which is greater.
-const ownerAdmin = 1
-
-// owner returns the owner of the sessions that the actor opens; 0 means anonymous.
-func (a *actor) owner() uint64 {
-	switch a.kind {
-	case asUser:
-		return uint64(a.incarnation)
-	case asAdmin:
-		return ownerAdmin
-	}
-	return 0
-}
-
-// append appends the name and the numbers of a user, or an empty name for an
-// administrator.
-func (a *actor) append(dst []byte) []byte {
-	dst = appendString(dst, a.name)
-	if a.kind == asUser {
-		dst = binary.AppendUvarint(dst, uint64(a.incarnation))
-		dst = binary.AppendUvarint(dst, a.credential)
-	}
-	return dst
-}
-
-func readActor(r *reader) actor {
-	if len(r.s) > 0 && r.s[0] == 0 {
-		r.byte()
-		return actor{kind: asAdmin}
-	}
-	a := actor{kind: asUser, name: readName(r)}
-	a.incarnation, a.credential = parley.Incarnation(r.uvarint()), r.uvarint()
-	if a.incarnation == 0 {
-		r.fail()
-	}
-	return a
-}
-
-// fill sets the actor of a request.
-func (a *actor) fill(as *parley.Actor) (rep reply) {
-	switch {
-	case as == nil:
-	case as.Admin:
-		a.kind = asAdmin
-	default:
-		a.kind, a.incarnation, a.credential = asUser, as.Incarnation, as.Credential
-		a.name, _, rep = folded(parley.CodeUnauthenticated, as.User, name.Parse)
-		if a.incarnation == 0 && rep.code == parley.CodeOK {
-			rep = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
-		}
-		if rep.code != parley.CodeOK {
-			*a = actor{}
-		}
-	}
-	return rep
-}
 
 // accountOp has the fields of the commands about accounts; see opKind.
 type accountOp struct {
@@ -235,4 +163,169 @@ func stampOf(t time.Time) int64 {
 		return 0
 	}
 	return max(int64(t.Sub(time.Unix(0, 0))), 1) // UnixNano overflows after the year 2262
+}
+
+// performAccount is perform for the commands about accounts.
+func performAccount(st *state, o *op) reply {
+	a := o.account
+	switch o.kind {
+	case opStorePassword:
+		return storePassword(st, o)
+	case opAddToken:
+		return addToken(st, o)
+	case opRevokeToken:
+		return revokeToken(st, o)
+	case opSetDisabled:
+		return setDisabled(st, o)
+	case opSetPolicy:
+		was := st.notificationsOn()
+		if st.policy = a.policy; st.notificationsOn() != was {
+			st.resetNotifications()
+		}
+		st.revision.Add(1)
+	case opAddInvite:
+		key := inviteKey(a.invite)
+		if st.record(key) == "" {
+			if limit := uint64(st.policy.WithDefaults().Invites); st.invites >= limit {
+				return reply{code: parley.CodeTooManyInvites, reason: reasonInvites, value: limit}
+			}
+			st.invites++
+		}
+		st.putRecord(key, string(a.left.append(nil)))
+	case opRevokeInvite:
+		return revokeInvite(st, a.id)
+	}
+	return reply{}
+}
+
+func storePassword(st *state, o *op) reply {
+	user := st.directory.get(o.name)
+	if user == nil {
+		return reply{code: parley.CodeNoSuchUser}
+	}
+	now := login{incarnation: user.incarnation}
+	was := st.login(o.name)
+	if was != nil {
+		now = *was
+	}
+	if now.changed != o.account.was { // the password has changed since the current one was checked
+		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
+	}
+	if now.verifier == "" {
+		now.protected, now.changed = o.pos, o.pos
+		st.dropDevices(o.name)
+	} else if !o.account.rehash {
+		now.changed = o.pos
+	}
+	now.verifier = o.account.verifier
+	if was == nil {
+		st.accounts++
+	}
+	st.putLogin(o.name, &now)
+	return reply{}
+}
+
+func setDisabled(st *state, o *op) reply {
+	user := st.directory.get(o.name)
+	if user == nil {
+		return reply{code: parley.CodeNoSuchUser}
+	}
+	now := login{incarnation: user.incarnation}
+	was := st.login(o.name)
+	if was != nil {
+		now = *was
+	}
+	now.disabled = o.account.disabled
+	switch {
+	case now.verifier == "" && !now.disabled:
+		st.dropLogin(o.name) // everybody can act as the user again
+		return reply{}
+	case was == nil:
+		st.accounts++
+	}
+	st.putLogin(o.name, &now)
+	return reply{}
+}
+
+func addToken(st *state, o *op) reply {
+	if st.directory.get(o.name) == nil {
+		return reply{code: parley.CodeNoSuchUser}
+	}
+	was := st.login(o.name)
+	if was == nil || was.verifier == "" {
+		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
+	}
+	t, now := o.account.token, *was
+	if old := was.token(t.hash.ID()); old != nil && old.isWebhook() { // the maker's list must keep it
+		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
+	}
+	// Expired tokens are deleted here.
+	now.tokens = slices.DeleteFunc(slices.Clone(was.tokens), func(old token) bool {
+		return old.hash.ID() == t.hash.ID() || expired(old.expires, st.now)
+	})
+	if limit := uint64(st.policy.WithDefaults().Tokens); uint64(len(now.tokens)) >= limit {
+		return reply{code: parley.CodeTooManyTokens, reason: reasonTokens, value: limit}
+	}
+	if t.isWebhook() {
+		if rep := st.addWebhook(o.name, t); rep.code != parley.CodeOK {
+			return rep
+		}
+	}
+	now.tokens = append(now.tokens, t)
+	st.putLogin(o.name, &now)
+	return reply{}
+}
+
+func revokeToken(st *state, o *op) reply {
+	if st.directory.get(o.name) == nil {
+		return reply{code: parley.CodeNoSuchUser}
+	}
+	if o.account.token.room != "" {
+		return revokeWebhook(st, o)
+	}
+	id := o.account.id
+	ended := st.removeTokens(o.name, func(t token) bool { return id == 0 || t.hash.ID() == id })
+	if id != 0 && len(ended) == 0 {
+		return reply{code: parley.CodeNoSuchToken}
+	}
+	if id == 0 && o.as.kind == asAdmin { // the account may have been stolen
+		st.dropDevices(o.name)
+	}
+	for _, t := range ended {
+		st.dropItem(o.name, parley.ItemDevice+t.hash.ID().String())
+	}
+	st.revokeWebhooks(ended)
+	return reply{}
+}
+
+// revokeInvite removes the invitations with an ID. There is hardly ever more than one.
+func revokeInvite(st *state, id parley.TokenID) reply {
+	prefix := invitePrefix(id)
+	keys := make(map[string]bool)
+	for _, g := range [...]*delta{st.older, st.active} {
+		for k := range g.records {
+			if strings.HasPrefix(k, prefix) {
+				keys[k] = true
+			}
+		}
+	}
+	err := st.read(func(tx *bbolt.Tx) error {
+		c := tx.Bucket(bucketRecords.name).Cursor()
+		for k, _ := c.Seek([]byte(prefix)); strings.HasPrefix(string(k), prefix); k, _ = c.Next() {
+			keys[string(k)] = true
+		}
+		return nil
+	})
+	if err != nil {
+		st.err = err
+	}
+	found := reply{code: parley.CodeNoSuchToken}
+	for k := range keys { // the order does not matter
+		if st.record(k) != "" {
+			st.invites--
+			st.putRecord(k, "")
+			found = reply{}
+		}
+	}
+	return found
 }

@@ -280,3 +280,16 @@ func timeOf(ns int64) time.Time {
 	}
 	return time.Unix(0, ns).UTC()
 }
+
+// token returns the token with an ID, or nil.
+func (l *login) token(id parley.TokenID) *token {
+	if l == nil {
+		return nil
+	}
+	for i := range l.tokens {
+		if l.tokens[i].hash.ID() == id {
+			return &l.tokens[i]
+		}
+	}
+	return nil
+}

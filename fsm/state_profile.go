@@ -3,7 +3,6 @@ package fsm
 import (
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
 )
@@ -76,44 +75,6 @@ func (all *profiles) set(user string, it profileItem) {
 	}
 }
 
-func (o *op) fillProfile(c parley.SetProfile) reply {
-	switch {
-	case c.Item == "" || len(c.Item) > maxItemKey || !utf8.ValidString(c.Item):
-		return reply{code: parley.CodeBadText, reason: reasonItemKey}
-	case len(c.Value) > maxProfile:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
-	case !utf8.ValidString(c.Value):
-		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
-	}
-	o.item = &profileItem{c.Item, c.Value}
-	if rep := o.checkItem(); rep.code != parley.CodeOK {
-		return rep
-	}
-	return o.fillUser(opSetProfile, c.User)
-}
-
-func setProfile(st *state, o *op) reply {
-	if rep := st.refuseDevice(o); rep.code != parley.CodeOK {
-		return rep
-	}
-	p := st.profiles.of[o.name]
-	_, was := p.find(o.item.key)
-	more := max(o.item.space(), was) - was
-	switch quota := o.as.profileQuota(p.space + more); {
-	case st.directory.get(o.name) == nil:
-		return reply{code: parley.CodeNoSuchUser}
-	case more == 0:
-	case st.limits.DiskFull:
-		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
-	case p.space+more > maxProfile:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
-	case st.profiles.space+more > quota:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfiles, value: quota}
-	}
-	st.putItem(o.name, profileItem{strings.Clone(o.item.key), strings.Clone(o.item.value)})
-	return reply{}
-}
-
 func (st *state) putItem(user string, it profileItem) {
 	was := st.notificationsOn()
 	if st.profiles.set(strings.Clone(user), it); st.notificationsOn() != was {
@@ -163,4 +124,31 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 		}
 	}
 	return parley.Result{Profile: p, Incarnation: box.incarnation}
+}
+
+// Devices are items of profiles. See ADR 100.
+
+func (it profileItem) isDevice() bool { return strings.HasPrefix(it.key, parley.ItemDevice) }
+
+func (p profile) devices() (all []Item) {
+	for i, _ := p.find(parley.ItemDevice); i < len(p.items) && p.items[i].isDevice(); i++ {
+		all = append(all, Item{p.items[i].key, p.items[i].value})
+	}
+	return all
+}
+
+// dropDevices removes all devices of a user, because somebody else may have added them.
+func (st *state) dropDevices(user string) {
+	for _, d := range st.profiles.of[user].devices() {
+		st.dropItem(user, d.Key)
+	}
+}
+
+// publicPushKey returns the key with which browsers subscribe, or "" if the cluster sends no alerts.
+func (st *state) publicPushKey() string {
+	if st.policy.PushHosts == "" {
+		return ""
+	}
+	public, _, _ := strings.Cut(st.pushKey, " ")
+	return public
 }

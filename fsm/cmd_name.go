@@ -26,3 +26,11 @@ func folded(code parley.Code, s string, parse func(string) (name.Name, error)) (
 	}
 	return n.Key, n.DisplayName, rep
 }
+
+// A conversation is a room, or the talk of two people.
+
+// foldConversation returns the folded name of a room or a user.
+func foldConversation(s string) (string, reply) {
+	key, _, rep := folded(parley.CodeNoSuchUser, s, name.Parse)
+	return key, rep
+}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"time"
 
 	"github.com/parley-chat/parley"
 )
@@ -94,4 +95,20 @@ func readHead(payload []byte) (h head, text []byte, ok bool) {
 	}
 	payload = payload[k:]
 	return h, payload, n > 0 && (flags == 0 || h.edits|h.key != 0) && int(h.from)+int(h.attr) <= len(payload)
+}
+
+// public returns the message as readers see it. pos is its position in the log.
+func (m *message) public(pos uint64) parley.Message {
+	msg := parley.Message{ID: parley.MessageID(pos &^ copies), Number: m.id, From: m.text[:m.from], Time: time.Unix(0, m.time).UTC()}
+	switch {
+	case m.redacted && m.edits != 0: // readers must not show it as one more message that was taken back
+		msg.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: parley.MessageID(m.edits).String()})
+		return msg
+	case m.redacted:
+		msg.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedacted})
+		return msg
+	}
+	rest := m.text[m.from:]
+	msg.Attributes, msg.Body = parley.Attributes(rest[:m.attr]), rest[m.attr:]
+	return msg
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"time"
-	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/name"
@@ -138,32 +137,6 @@ func (o *op) fillUser(kind opKind, name string) (rep reply) {
 	o.kind = kind
 	o.name, _, rep = foldName(name, parley.CodeNoSuchUser)
 	return rep
-}
-
-// loggedAttributes returns the attributes of a message for the log. No client can forge those of the cluster.
-func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
-	calls := ""
-	if kind := c.Attributes.Kind(); isRoom(c.To) && kind != parley.KindReaction && kind != parley.KindRedaction {
-		calls = mentionCandidates(c.Body)
-	}
-	if calls == "" && c.Attributes == "" {
-		return ""
-	}
-	return c.Attributes.With(describeFile(map[string]string{parley.AttrMentions: calls, parley.AttrEdited: "", parley.AttrAgain: "", parley.AttrHook: ""}, file))
-}
-
-func checkTexts(c parley.Send) reply {
-	switch {
-	case len(c.Body) > maxText:
-		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: maxText, size: clip(len(c.Body))}
-	case !utf8.ValidString(c.Body):
-		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
-	case c.Attributes.Urgent() && !c.Attributes.IsText():
-		return reply{code: parley.CodeBadText, reason: reasonUrgentKind}
-	case !c.Attributes.Valid():
-		return reply{code: parley.CodeBadText, reason: reasonAttributes}
-	}
-	return reply{}
 }
 
 // maxNodeText is the maximum length of a node's ID and addresses, in bytes.

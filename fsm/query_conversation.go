@@ -3,20 +3,10 @@ package fsm
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/name"
 )
-
-// A conversation is a room, or the talk of two people.
-
-// foldConversation returns the folded name of a room or a user.
-func foldConversation(s string) (string, reply) {
-	key, _, rep := folded(parley.CodeNoSuchUser, s, name.Parse)
-	return key, rep
-}
 
 // mailboxOf returns where a user finds the messages of a conversation, or nil.
 func (st *state) mailboxOf(user, conversation string) *mailbox {
@@ -39,118 +29,6 @@ func (st *state) displayName(user, conversation string) (displayName string) {
 		_, displayName = st.directory.names(box)
 	}
 	return displayName
-}
-
-// mark moves a read marker forward. A room's is in the member, a talk's in its mailbox.
-func mark(st *state, o *op) reply {
-	box, upTo := st.mailboxOf(o.name, o.conversation), min(uint64(o.id), o.pos)
-	switch {
-	case box == nil && isRoom(o.conversation):
-		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
-	case box == nil: // the two have not talked yet
-	case !isRoom(o.conversation):
-		if upTo > box.mark {
-			box.mark = upTo
-			st.active.change(st.directory, box)
-		}
-	default:
-		r := st.rooms[o.conversation]
-		if m := r.members[o.name]; upTo > m.read {
-			m.read = upTo
-			st.storeMember(strings.Clone(o.conversation), r, strings.Clone(o.name), m)
-		}
-	}
-	return reply{}
-}
-
-// attributes returns the attributes of a message that is sent.
-func (o *op) attributes() parley.Attributes { return parley.Attributes(o.text[o.from : o.from+o.attr]) }
-
-// said returns the body of a message that is applied.
-func (o *op) said() string { return o.text[o.from+o.attr:] }
-
-// setAttributes changes attributes of a message that is applied.
-func (o *op) setAttributes(changes map[string]string) {
-	a := string(o.attributes().With(changes))
-	o.text, o.attr = o.text[:o.from]+a+o.said(), len(a)
-}
-
-// redacts returns whether a message takes another one back.
-func (o *op) redacts() bool { return o.attributes().Kind() == parley.KindRedaction }
-
-// findSubject returns the message that o edits or takes back, as the sender of o keeps it. pos is 0 if
-// there is none. Redactions cannot be taken back, because they would fill a full disk. Nor can confirmations, because
-// others rely on them.
-func (st *state) findSubject(o *op) (box *mailbox, pos uint64, m parley.Message) {
-	id, _ := parley.ParseMessageID(o.attributes().Get(parley.AttrRe))
-	if box = st.mailboxOf(o.speaker(), o.name); isRoom(o.as.name) {
-		box = st.directory.get(o.name)
-	}
-	if box == nil {
-		return nil, 0, m
-	}
-	i := st.directory.upTo(box, uint64(id)) - 1
-	if i < 0 || st.directory.position(box, i)&^copies != uint64(id) {
-		return nil, 0, m
-	}
-	pos = st.directory.position(box, i)
-	switch m = st.publicAt(pos); m.Attributes.Kind() {
-	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm:
-		return nil, 0, m
-	case parley.KindEdit: // it is taken back with its message, or alone if it has outlived that
-		if !o.redacts() || m.Body == "" || st.directory.upTo(box, st.message(pos, nil).edits) > 0 {
-			return nil, 0, m
-		}
-	}
-	return box, pos, m
-}
-
-// isAuthor returns whether the sender of o has sent m. An earlier user of that name is somebody else, and
-// so is another webhook of the room.
-func (st *state) isAuthor(o *op, m parley.Message) bool {
-	return m.From == o.text[:o.from] && uint64(m.ID) > uint64(st.directory.get(o.speaker()).incarnation) &&
-		m.Attributes.Get(parley.AttrHook) == o.attributes().Get(parley.AttrHook)
-}
-
-// findRedacted returns the ID of the message that o takes back, or 0 if o is no redaction.
-// The sender of a message may take it back, and a moderator of the room.
-func findRedacted(st *state, o *op) (id uint64, refusal reply) {
-	if !o.redacts() {
-		return 0, reply{}
-	}
-	_, pos, m := st.findSubject(o)
-	if pos == 0 {
-		return 0, reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
-	}
-	if r := st.rooms[o.name]; !st.isAuthor(o, m) && (r == nil || r.members[o.speaker()].role < parley.RoomModerator) {
-		return 0, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
-	}
-	return uint64(m.ID), reply{}
-}
-
-// redact takes a message back that findRedacted has found. Everybody who keeps it loses its text, and
-// those of its edits.
-func (st *state) redact(o *op, id uint64) {
-	by := o.speaker()
-	versions := append([]link{{pos: id}}, st.links[st.mailboxOf(by, o.name).incarnation].editsOf(id)...)
-	for copy, name := range [...]string{0: o.name, copyReceived: dmName(o.name, by), copySent: dmName(by, o.name)} {
-		for _, v := range versions {
-			pos := v.pos&^copies | uint64(copy)
-			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
-				st.redactAt(pos)
-			}
-		}
-	}
-}
-
-// redactAt takes one copy of a message back. The next checkpoint overwrites its text.
-func (st *state) redactAt(pos uint64) {
-	st.closeUrgent(parley.MessageID(pos &^ copies))
-	st.dropFile(pos)
-	if !st.redacted[pos] {
-		st.redacted[pos] = true
-		st.active.redacted = append(st.active.redacted, pos)
-	}
 }
 
 const (

@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
-	"strconv"
 
 	"github.com/hashicorp/raft"
 
@@ -82,22 +81,6 @@ func (st *state) dropFile(pos uint64) {
 	st.putPlain(fileKey(pos), "")
 }
 
-// refuseFile returns why a message cannot name its file.
-func (st *state) refuseFile(o *op) reply {
-	f, sender := o.file, st.directory.get(o.speaker())
-	switch {
-	case sender == nil || sender.incarnation != f.Owner, // the same answer as for an ID that was guessed
-		f.Configuration != st.confIndex, // those who have the file may no longer be a majority
-		f.ID.Expired(timeOf(st.now)):    // nodes may have deleted it
-		return uploadAgain
-	case st.files.byID[f.ID] != nil:
-		return st.refuseFileSpace(&o.as, parley.File{Owner: f.Owner})
-	}
-	return st.refuseFileSpace(&o.as, f.File)
-}
-
-var uploadAgain = reply{code: parley.CodeUploadAgain, reason: reasonUploadAgain}
-
 // refuseFileSpace returns why the policy has no space for a file.
 func (st *state) refuseFileSpace(as *actor, f parley.File) reply {
 	p := st.policy.WithDefaults()
@@ -119,32 +102,6 @@ func (u fileUse) refuse(f parley.File, limit int64, why reason) reply {
 		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clip(int(fileMessages(limit)))}
 	}
 	return reply{}
-}
-
-// checkFile refuses a message that names a file which it cannot have, or which the leader has not found.
-func checkFile(a parley.Attributes, f *ReplicatedFile) reply {
-	switch kind := a.Kind(); {
-	case a.Get(parley.AttrFile) == "":
-	case kind != "" && kind != parley.KindNotice && kind != parley.KindAction:
-		return reply{code: parley.CodeBadText, reason: reasonFileKind}
-	case f == nil:
-		return uploadAgain
-	}
-	return reply{}
-}
-
-// describeFile adds the attributes of a file to changes. Without a file, the changes remove them.
-func describeFile(changes map[string]string, f *ReplicatedFile) map[string]string {
-	var id, hash, name, kind, size, preview string
-	if f != nil {
-		id, hash, name, kind, size = f.ID.String(), f.Hash.String(), f.Name, f.Type, strconv.FormatInt(f.Size, 10)
-		if f.Preview > 0 {
-			preview = strconv.FormatInt(f.Preview, 10)
-		}
-	}
-	changes[parley.AttrFile], changes[parley.AttrFileHash], changes[parley.AttrFileName] = id, hash, name
-	changes[parley.AttrFileType], changes[parley.AttrFileSize], changes[parley.AttrFilePreview] = kind, size, preview
-	return changes
 }
 
 func fileKey(pos uint64) string { return string(mailKey([]byte("f"), pos)) }

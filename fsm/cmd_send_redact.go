@@ -1,0 +1,81 @@
+package fsm
+
+import "github.com/parley-chat/parley"
+
+// redacts returns whether a message takes another one back.
+func (o *op) redacts() bool { return o.attributes().Kind() == parley.KindRedaction }
+
+// findSubject returns the message that o edits or takes back, as the sender of o keeps it. pos is 0 if
+// there is none. Redactions cannot be taken back, because they would fill a full disk. Nor can confirmations, because
+// others rely on them.
+func (st *state) findSubject(o *op) (box *mailbox, pos uint64, m parley.Message) {
+	id, _ := parley.ParseMessageID(o.attributes().Get(parley.AttrRe))
+	if box = st.mailboxOf(o.speaker(), o.name); isRoom(o.as.name) {
+		box = st.directory.get(o.name)
+	}
+	if box == nil {
+		return nil, 0, m
+	}
+	i := st.directory.upTo(box, uint64(id)) - 1
+	if i < 0 || st.directory.position(box, i)&^copies != uint64(id) {
+		return nil, 0, m
+	}
+	pos = st.directory.position(box, i)
+	switch m = st.publicAt(pos); m.Attributes.Kind() {
+	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm:
+		return nil, 0, m
+	case parley.KindEdit: // it is taken back with its message, or alone if it has outlived that
+		if !o.redacts() || m.Body == "" || st.directory.upTo(box, st.message(pos, nil).edits) > 0 {
+			return nil, 0, m
+		}
+	}
+	return box, pos, m
+}
+
+// isAuthor returns whether the sender of o has sent m. An earlier user of that name is somebody else, and
+// so is another webhook of the room.
+func (st *state) isAuthor(o *op, m parley.Message) bool {
+	return m.From == o.text[:o.from] && uint64(m.ID) > uint64(st.directory.get(o.speaker()).incarnation) &&
+		m.Attributes.Get(parley.AttrHook) == o.attributes().Get(parley.AttrHook)
+}
+
+// findRedacted returns the ID of the message that o takes back, or 0 if o is no redaction.
+// The sender of a message may take it back, and a moderator of the room.
+func findRedacted(st *state, o *op) (id uint64, refusal reply) {
+	if !o.redacts() {
+		return 0, reply{}
+	}
+	_, pos, m := st.findSubject(o)
+	if pos == 0 {
+		return 0, reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
+	}
+	if r := st.rooms[o.name]; !st.isAuthor(o, m) && (r == nil || r.members[o.speaker()].role < parley.RoomModerator) {
+		return 0, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
+	}
+	return uint64(m.ID), reply{}
+}
+
+// redact takes a message back that findRedacted has found. Everybody who keeps it loses its text, and
+// those of its edits.
+func (st *state) redact(o *op, id uint64) {
+	by := o.speaker()
+	versions := append([]link{{pos: id}}, st.links[st.mailboxOf(by, o.name).incarnation].editsOf(id)...)
+	for copy, name := range [...]string{0: o.name, copyReceived: dmName(o.name, by), copySent: dmName(by, o.name)} {
+		for _, v := range versions {
+			pos := v.pos&^copies | uint64(copy)
+			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
+				st.redactAt(pos)
+			}
+		}
+	}
+}
+
+// redactAt takes one copy of a message back. The next checkpoint overwrites its text.
+func (st *state) redactAt(pos uint64) {
+	st.closeUrgent(parley.MessageID(pos &^ copies))
+	st.dropFile(pos)
+	if !st.redacted[pos] {
+		st.redacted[pos] = true
+		st.active.redacted = append(st.active.redacted, pos)
+	}
+}
