@@ -124,10 +124,15 @@ func (c Code) Forbidden() bool {
 // attempt of the command had no effect.
 func (c Code) SessionOver() bool { return c == CodeSessionOver || c == CodeForgotten }
 
+// Reason names the exact cause of a refusal or an error, such as "DISK_FULL". Several reasons
+// can share a [Code]. Clients compare reasons, and never the text in Detail.
+type Reason string
+
 // Error means that there is no answer. [CodeOf] returns the code of an error, and
 // [errors.Is] compares codes.
 type Error struct {
 	Code   Code
+	Reason Reason // the exact cause
 	Detail string // tells people what happened and what to do
 	Leader string // CodeNotLeader: name of the node that leads, "" if unknown
 }
@@ -172,7 +177,7 @@ func (r Result) Err() error {
 	if r.Code == CodeOK {
 		return nil
 	}
-	return &Error{Code: r.Code, Detail: r.Detail}
+	return &Error{Code: r.Code, Reason: r.Reason, Detail: r.Detail}
 }
 
 // Refusal is the inverse of [Result.Err]. The code of the error must be an answer.
@@ -180,7 +185,7 @@ func Refusal(err error) Result {
 	r := Result{Code: CodeOf(err)}
 	var e *Error
 	if errors.As(err, &e) {
-		r.Detail = e.Detail
+		r.Reason, r.Detail = e.Reason, e.Detail
 	}
 	return r
 }

@@ -306,7 +306,8 @@ type Election struct {
 // Result is the answer to a command or a query. The comment of each command and query
 // says which fields are set.
 type Result struct {
-	Code   Code   // CodeOK, or the reason for a refusal
+	Code   Code   // CodeOK, or the class of a refusal
+	Reason Reason // the exact cause of a refusal
 	Detail string // explains a refusal to people, with the value and the limit
 
 	Session     SessionID   // OpenSession
