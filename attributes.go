@@ -9,37 +9,39 @@ import (
 	"unicode/utf8"
 )
 
-// Attributes are small additions to the text of a message, such as the message that it
-// answers. They are lines of the form key=value, sorted by key. "" means none, as in most
-// messages. The cluster keeps attributes that it does not know.
+// Attributes are the metadata of a message, such as the message that it replies to. They are
+// encoded as lines of the form key=value, sorted by key. Most messages have none, which is "".
+// The cluster preserves keys that it does not know.
 type Attributes string
 
 // The keys that Parley's own clients use.
 const (
 	AttrKind = "kind" // one of the kinds below; none: an ordinary message
-	AttrRe   = "re"   // the ID of the message that this one is about
-	AttrName = "name" // how a program wants to be shown, beside its room or user
+	AttrRe   = "re"   // the ID of the message that this one replies to, edits, reacts to and so on
+	AttrName = "name" // the name that a bot wants shown, next to its room or user
 	AttrTags = "tags" // the tags of an IRC client, for other IRC clients
 
-	// AttrKey names an alert of a webhook. While the alert fires, the cluster makes a new message with its key
-	// an edit. A message that repeats the text is not stored; without AttrFiring, only for 15 seconds.
+	// AttrKey identifies a webhook's alert, for deduplication. While the alert fires, the cluster
+	// turns a new message with the same key into an edit. A message that only repeats the text is
+	// dropped; without AttrFiring, that holds only for 15 seconds.
 	AttrKey = "key"
 	// AttrFiring has two numbers, such as "2 1798156800000": how many alerts of the message fire, and when
 	// the newest one began, in milliseconds since 1970.
 	AttrFiring = "firing"
 
-	// AttrUrgent, with any value, asks for a confirmation. Until then the message rings each minute, for the
-	// members that it calls, or for all if it calls none. The sender needs a login.
+	// AttrUrgent, with any value, makes the message urgent: until somebody confirms it, it notifies
+	// the mentioned members every minute, or all members if it mentions nobody. The sender needs
+	// a login.
 	AttrUrgent = "urgent"
 
 	// Only the cluster sets these. It ignores them in a new message.
-	AttrMentions = "mentions" // the members that a message in a room calls, or Everybody, with spaces between them
-	AttrEdited   = "edited"   // in History: the ID of the edit whose text the message has
-	AttrAgain    = "again"    // the edit adds alerts, so it counts as a new message
+	AttrMentions = "mentions" // the space-separated members that a message in a room mentions, or Everybody
+	AttrEdited   = "edited"   // in History: the ID of the edit that supplied the message's text
+	AttrAgain    = "again"    // the edit adds newly firing alerts, so it counts as a new message
 	AttrHook     = "hook"     // the ID of the webhook's token
 )
 
-// UrgentFor is how long an urgent message rings at most.
+// UrgentFor is how long an unconfirmed urgent message keeps sending reminders.
 const UrgentFor = 30 * time.Minute
 
 // Everybody stands for all members of a room, as in "@all". No user has this name.
@@ -47,24 +49,24 @@ const Everybody = "all"
 
 // The kinds of messages.
 const (
-	KindNotice    = "notice"    // from a program; no program answers it
+	KindNotice    = "notice"    // sent by a bot; other bots must not reply to it
 	KindAction    = "action"    // what the sender does, as with /me
-	KindReaction  = "reaction"  // the body is a sign, such as 👍, for the message in AttrRe
-	KindRedaction = "redaction" // takes the message in AttrRe back
-	// KindEdit has a new text for the sender's message in AttrRe. A message has at most 20 edits. An edit
-	// with the present text has no effect. If the message is taken back, its edits lose their bodies.
+	KindReaction  = "reaction"  // the body is an emoji, such as 👍, for the message in AttrRe
+	KindRedaction = "redaction" // deletes the message in AttrRe
+	// KindEdit replaces the text of the sender's message in AttrRe. A message has at most 20 edits.
+	// An edit that changes nothing is ignored. Deleting a message also erases the bodies of its edits.
 	KindEdit = "edit"
 	// KindConfirm confirms the urgent message in AttrRe. The sender needs a login. The body becomes "confirmed".
 	KindConfirm = "confirm"
 
-	// Only the cluster makes these.
-	KindRedacted = "redacted" // a message that was taken back; it has no body
-	KindMissing  = "missing"  // older messages of the room are no longer kept
+	// Only the cluster creates these.
+	KindRedacted = "redacted" // the placeholder of a deleted message; it has no body
+	KindMissing  = "missing"  // marks a gap: older messages of the room are no longer retained
 )
 
 const (
-	maxAttributes = 512  // bytes, without those of the tags
-	maxTags       = 4096 // as IRC allows
+	maxAttributes = 512  // bytes, not counting AttrTags
+	maxTags       = 4096 // bytes of AttrTags, as IRC allows
 )
 
 // MakeAttributes returns the attributes with these keys and values. It leaves out empty
@@ -89,7 +91,7 @@ func (a Attributes) Get(key string) string {
 	return ""
 }
 
-// With returns the attributes with these values in place of the present ones. "" removes a key.
+// With returns a copy of the attributes with the changes applied. An empty value removes its key.
 func (a Attributes) With(changes map[string]string) Attributes {
 	values := make(map[string]string)
 	maps.Copy(values, a.Map())
@@ -97,22 +99,26 @@ func (a Attributes) With(changes map[string]string) Attributes {
 	return MakeAttributes(values)
 }
 
-// Mentions returns whether the message calls a member of its room, who is given by the name as created.
+// Mentions reports whether the message mentions the room member with this display name. An urgent
+// message without mentions is addressed to everybody.
 func (a Attributes) Mentions(user string) bool {
-	called := strings.Fields(a.Get(AttrMentions))
-	return slices.Contains(called, user) || slices.Contains(called, Everybody) || len(called) == 0 && a.Urgent()
+	mentioned := strings.Fields(a.Get(AttrMentions))
+	if len(mentioned) == 0 {
+		return a.Urgent()
+	}
+	return slices.Contains(mentioned, user) || slices.Contains(mentioned, Everybody)
 }
 
 // Kind returns the kind of the message, "" for an ordinary message.
 func (a Attributes) Kind() string { return a.Get(AttrKind) }
 
-// IsText returns whether a message stands for itself, other than reactions or edits.
+// IsText reports whether the message is shown on its own, unlike a reaction or an edit.
 func (a Attributes) IsText() bool {
 	kind := a.Kind()
 	return kind == "" || kind == KindNotice || kind == KindAction
 }
 
-// Urgent returns whether a message asks for a confirmation; see [AttrUrgent].
+// Urgent reports whether the message asks to be confirmed; see [AttrUrgent].
 func (a Attributes) Urgent() bool { return a.Get(AttrUrgent) != "" }
 
 // Map returns all values by their keys.
@@ -128,8 +134,9 @@ func (a Attributes) Map() map[string]string {
 	return values
 }
 
-// Valid returns whether a client may send these attributes. A key has small letters, digits
-// and hyphens. A value has no control characters.
+// Valid reports whether a client may send these attributes. They must be in canonical form and
+// within the size limit. Keys consist of lower-case letters, digits and hyphens, and values are
+// UTF-8 without control characters.
 func (a Attributes) Valid() bool {
 	if a == "" {
 		return true
@@ -142,5 +149,9 @@ func (a Attributes) Valid() bool {
 		}
 	}
 	kind := values[AttrKind]
-	return len(a)-min(len(values[AttrTags]), maxTags) <= maxAttributes && MakeAttributes(values) == a && kind != KindRedacted && kind != KindMissing
+	if kind == KindRedacted || kind == KindMissing {
+		return false
+	}
+	size := len(a) - min(len(values[AttrTags]), maxTags)
+	return size <= maxAttributes && MakeAttributes(values) == a
 }

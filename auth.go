@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Secret is a text that must not be shown: a password, a token or an invitation code.
-// It prints as "[secret]" with every verb, in logs and in JSON.
+// Secret is a string that must not leak: a password, a token or an invitation code.
+// It prints as "[secret]" with every fmt verb, in logs and in JSON.
 type Secret string
 
 const redacted = "[secret]"
@@ -37,24 +37,24 @@ type Credentials struct {
 	User     string // may be "" with a token, because the token contains the name
 	Password Secret
 	Token    Secret
-	// Address is the client's address, set by the gateway. Failed logins from an address
-	// delay the next ones. It has no port.
+	// Address is the client's network address without a port. The gateway sets it, so that failed
+	// logins can be rate-limited by address.
 	Address string
 }
 
 // Identity says who has logged in.
 type Identity struct {
-	User        string // the name as created
+	User        string // the display name
 	Incarnation Incarnation
 	Scope       Scope
-	Room, Label string    // of the token
+	Room, Label string    // as in Token, if the login used one
 	Expires     time.Time // when the token expires; zero: never
-	// Protected is when the name got its first password. Nobody else can have sent later messages in
-	// this name. 0: the user has no password.
+	// Protected is the log position at which the user first got a password. Later messages in
+	// this name cannot have been sent by an impostor. It is 0 if the user has no password.
 	Protected MessageID
-	// Ticket is a token that is valid for an hour, or until the password changes. Every node
-	// accepts it at once, while a password takes time to check. It is "" after a login with
-	// a token or a ticket.
+	// Ticket is a short-lived token for later logins, which saves the slow password hash. Every
+	// node accepts it for an hour, or until the password changes. It is "" after a login with a
+	// token or a ticket.
 	Ticket Secret
 }
 
@@ -65,11 +65,11 @@ type Identity struct {
 // The error is [CodeUnauthenticated] or a retryable one. It does not tell whether the
 // user, the password or the token is wrong.
 //
-// A login can end: the password changes, the token expires or is revoked, or the user
-// is disabled or deleted. Then the returned Service refuses everything with CodeUnauthenticated.
+// A login ends when the password changes, the token expires or is revoked, or the user is
+// disabled or deleted. From then on, the Service refuses everything with CodeUnauthenticated.
 type Login func(ctx context.Context, c Credentials) (Service, Identity, error)
 
-// Refusals of requests that need another login.
+// Refusals of requests for which the client's login is missing, insufficient or no longer valid.
 var (
 	NeedsLogin = Result{Code: CodeUnauthenticated, Detail: "this needs a login: the user has a password or is disabled, or the cluster requires logins"}
 	NeedsOwner = Result{Code: CodePermissionDenied, Detail: "only the user or an administrator may do this"}
@@ -80,10 +80,10 @@ var (
 // Actor is the user or the administrator that makes a request. The [Service] of a
 // login sets it and ignores what the client sent. Nodes trust each other's actors.
 type Actor struct {
-	User        string // the name as created
+	User        string // the display name
 	Incarnation Incarnation
-	// Credential is the password or the token of the login: [Account.Changed], or the
-	// number of the [TokenID].
+	// Credential identifies the password or token that was used to log in, so that the cluster can
+	// tell when it is no longer valid. It is [Account.Changed] or the [TokenID].
 	Credential uint64
 	Admin      bool // an administrator, who is not a user
 }
@@ -116,13 +116,13 @@ type Policy struct {
 	Tokens       uint32 // maximum number of tokens for each user; 0: 32
 	Invites      uint32 // maximum number of invitations with uses left; 0: 10,000
 
-	PushHosts PushHosts // "": the cluster sends no alerts
-	PushText  bool      // alerts have the beginning of the text, not only who wrote and where
+	PushHosts PushHosts // where notifications may go; "" turns them off
+	PushText  bool      // notifications include the start of the text, not only sender and conversation
 
-	// Maximum bytes, or [NoFiles].
-	FileSize     int64 // of a file; 0: 25 MB
-	FilesPerUser int64 // of the files in a user's messages; 0: 1 GB
-	Files        int64 // of all files; 0: 20 GiB
+	// Quotas for files, in bytes. [NoFiles] forbids uploads.
+	FileSize     int64 // size of one file; 0: 25 MB
+	FilesPerUser int64 // total of the files in one user's messages; 0: 1 GB
+	Files        int64 // total of all files; 0: 20 GiB
 }
 
 // WithDefaults returns the policy with the default for every limit that is 0.
@@ -133,7 +133,9 @@ func (p Policy) WithDefaults() Policy {
 	if p.Invites == 0 {
 		p.Invites = 10_000
 	}
-	p.FileSize, p.FilesPerUser, p.Files = cmp.Or(p.FileSize, 25e6), cmp.Or(p.FilesPerUser, 1e9), cmp.Or(p.Files, 20<<30)
+	p.FileSize = cmp.Or(p.FileSize, 25e6)
+	p.FilesPerUser = cmp.Or(p.FilesPerUser, 1e9)
+	p.Files = cmp.Or(p.Files, 20<<30)
 	return p
 }
 
@@ -149,7 +151,7 @@ type Scope uint8
 // The scopes. The numbers are part of the protocols. Every scope also allows sessions
 // and the queries [Status] and [GetPolicy].
 const (
-	ScopeFull Scope = 0 // everything but new tokens, which need a login with a password
+	ScopeFull Scope = 0 // everything except creating tokens, which needs a login with a password
 	ScopeSend Scope = 1 // send messages
 	ScopeRead Scope = 2 // read and acknowledge the user's messages, list users
 )
@@ -178,10 +180,10 @@ func nameOf[T ~uint8](v T, names ...string) string {
 // cluster stores the hash only.
 type Hash [sha256.Size]byte
 
-// ID returns the public name of the token or invitation.
+// ID returns the public identifier of the token or invitation: the first 8 bytes of the hash.
 func (h Hash) ID() TokenID { return TokenID(binary.BigEndian.Uint64(h[:])) }
 
-// TokenID is the public name of a token or invitation.
+// TokenID identifies a token or an invitation. It is not secret.
 type TokenID uint64
 
 // String returns 16 hexadecimal digits.
@@ -196,22 +198,23 @@ func ParseTokenID(s string) (TokenID, error) {
 	return TokenID(id), nil
 }
 
-// Token describes a token. Its text is known to the user only; see [NewToken].
+// Token describes an access token. Only its holder knows the secret text; see [NewToken].
 type Token struct {
-	Hash    Hash // in a Result, only the part that ID needs
+	Hash    Hash // in a Result, truncated to the bytes that form the ID
 	Scope   Scope
-	Room    string    // the only room that it can be used for; "": no such limit
+	Room    string    // restricts the token to this room; "": no restriction
 	Label   string    // tells people what the token is for; UTF-8, at most 64 bytes
 	Expires time.Time // in the cluster's time; zero: never
-	Creator string    // in the list of a room's webhooks: the user who has made it
+	Creator string    // the user who created it; set only in the list of a room's webhooks
 }
 
-// IsWebhook returns whether the token is one for a webhook: it can only send, and only to one
-// room. It belongs to the room, and speaks in the name of the room. It stays valid when its maker leaves,
-// or is disabled or deleted. A kick or a ban of the maker ends it.
+// IsWebhook reports whether the token is a webhook: one that can only send, and only to one room.
+// A webhook belongs to its room and posts under the room's name. It stays valid when its creator
+// leaves, is disabled or is deleted, but is revoked when the creator is kicked or banned.
 func (t *Token) IsWebhook() bool { return t.Scope == ScopeSend && t.Room != "" }
 
-// Issue sets the hash of a new token that a user makes, and returns its text. See [NewToken].
+// Issue generates a new secret for a token of the given user. It sets t.Hash and returns the
+// token's text. See [NewToken].
 func (t *Token) Issue(user string) (text Secret) {
 	if t.IsWebhook() {
 		user = t.Room
@@ -222,7 +225,7 @@ func (t *Token) Issue(user string) (text Secret) {
 
 // Invite describes an invitation. Its code is not stored; see [NewInvite].
 type Invite struct {
-	Hash    Hash      // in a Result, only the part that ID needs
+	Hash    Hash      // in a Result, truncated to the bytes that form the ID
 	Uses    uint32    // number of users that can still be created with it
 	Expires time.Time // in the cluster's time; zero: never
 }
@@ -230,20 +233,20 @@ type Invite struct {
 // Account is what a node knows about the credentials of a user. No client sees it.
 type Account struct {
 	Key         string // the case-folded name, "" if the user does not exist
-	Name        string // the name as created
+	Name        string // the display name
 	Incarnation Incarnation
 	Verifier    string    // salted hash of the password, "" if the user has none
 	Changed     uint64    // changes with every new password; 0 if the user has none
-	Protected   MessageID // see Identity
-	Disabled    bool      // see SetDisabled
+	Protected   MessageID // as in Identity
+	Disabled    bool      // by an administrator, with SetDisabled
 	Tokens      []Token   // with complete hashes
 }
 
 // SetPassword changes a password. Logins with the old password end. Tokens stay
 // valid.
 //
-// An administrator may leave Current empty. So may every client if the user has no
-// password yet and the policy says [AuthOpen].
+// An administrator may leave Current empty. So may any client if the user has no
+// password yet and the policy is [AuthOpen].
 //
 // Result: [CodeOK], [CodeUnauthenticated] if Current is wrong, [CodeBadPassword],
 // [CodePermissionDenied], [CodeNoSuchUser].
@@ -252,8 +255,8 @@ type SetPassword struct {
 	Current, New Secret
 }
 
-// AddToken adds a token that [Token.Issue] has made. It needs a login with a password, or
-// an administrator. The maker of a webhook must be able to speak in its room.
+// AddToken registers a token from [Token.Issue]. It needs a login with a password, or an
+// administrator. The creator of a webhook must be allowed to post in its room.
 //
 // Result: [CodeOK], [CodeTooManyTokens], [CodePermissionDenied],
 // [CodeUnauthenticated], [CodeNoSuchUser].
@@ -269,14 +272,14 @@ type AddToken struct {
 type RevokeToken struct {
 	User string
 	ID   TokenID
-	Room string // only webhooks of this room; a moderator revokes those of others, too
+	Room string // only webhooks of this room; a moderator may also revoke those of other users
 }
 
 // SetDisabled disables a user, or enables it again. It needs an administrator.
 //
-// Nobody can log in or act as a disabled user, also if it has no password. Its logins end.
-// Only its tokens for webhooks stay valid; see [Token.IsWebhook]. The user keeps its mail, its
-// rooms and its other tokens, which are valid again when it is enabled.
+// Nobody can log in or act as a disabled user, even one without a password, and existing logins
+// end. Only the user's webhooks stay valid; see [Token.IsWebhook]. The user keeps its messages,
+// its rooms and its other tokens, which work again once it is enabled.
 //
 // Result: [CodeOK], [CodePermissionDenied], [CodeNoSuchUser].
 type SetDisabled struct {
@@ -289,7 +292,7 @@ type SetDisabled struct {
 // Result: [CodeOK], [CodePermissionDenied].
 type SetPolicy struct{ Policy Policy }
 
-// AddInvite adds an invitation that [NewInvite] has made. It needs an administrator.
+// AddInvite registers an invitation from [NewInvite]. It needs an administrator.
 //
 // Result: [CodeOK], [CodeTooManyInvites], [CodePermissionDenied].
 type AddInvite struct{ Invite Invite }
@@ -321,9 +324,9 @@ type StorePassword struct {
 	Rehash bool // same password, hashed with other parameters: logins stay valid
 }
 
-// Refuse is a command of a session that a node refuses without its replicated form, for
-// example because a password is wrong. It takes the number of the command. If an earlier
-// attempt with that number has had an effect, it gets the answer of that attempt.
+// Refuse takes the place of a command that the node has refused before replication, for example
+// because of a wrong password. It uses up the command's sequence number, so that the session has
+// no gap. If an earlier attempt with that number took effect, that attempt's answer is returned.
 //
 // Result: Code.
 type Refuse struct{ Code Code }
@@ -339,7 +342,7 @@ type GetPolicy struct{}
 // [CodeNoSuchUser].
 type Tokens struct {
 	User string
-	Room string // in their place, all webhooks of this room, of which the user must be a member
+	Room string // if set, list all webhooks of this room instead; the user must be a member
 }
 
 // Invites asks for the invitations that have uses left, in the order of their IDs. It
@@ -393,11 +396,11 @@ func (GetPolicy) query() {}
 func (Tokens) query()    {}
 func (Invites) query()   {}
 
-// PublicTokens returns the tokens with only the part of the hash that ID needs.
+// PublicTokens returns a copy of the tokens, with each hash truncated to the bytes of its ID.
 func (a *Account) PublicTokens() []Token {
 	tokens := slices.Clone(a.Tokens)
 	for i := range tokens {
-		clear(tokens[i].Hash[8:]) // ID needs the rest
+		clear(tokens[i].Hash[8:])
 	}
 	return tokens
 }

@@ -12,30 +12,32 @@ import (
 	"time"
 )
 
-// The items of a [Profile] that say where and when the cluster alerts a user. Names are as created.
+// The keys of the [Profile] items that say where and when the cluster notifies a user.
+// Conversations are given by their display names.
 const (
-	// ItemDevice stands before an ID that the client chooses. The value is a [Device] as JSON. If the ID is that
-	// of a token, the device ends when the token is revoked.
+	// ItemDevice is followed by an ID that the client chooses. The value is a [Device] as JSON. If
+	// the ID is that of a token, revoking the token also removes the device.
 	ItemDevice    = "device:"
-	ItemMuted     = "muted:"      // before a conversation that never rings
-	ItemNotifyAll = "notify-all:" // before a room in which every message rings
-	ItemQuiet     = "quiet"       // the value is for [ParseQuietHours]
+	ItemMuted     = "muted:"      // followed by a conversation that never notifies
+	ItemNotifyAll = "notify-all:" // followed by a room in which every message notifies
+	ItemQuiet     = "quiet"       // quiet hours, in the format of [ParseQuietHours]
 )
 
-// Device is where the cluster sends alerts. With keys, it is the subscription of a browser, as
-// PushSubscription.toJSON returns it. Without keys, it gets plain text, as ntfy takes it.
+// Device is a destination for push notifications. With keys, it is a browser's Web Push
+// subscription, as PushSubscription.toJSON returns it. Without keys, it is a URL that takes
+// plain text, as ntfy does.
 type Device struct {
-	Endpoint string `json:"endpoint"` // a secret: who knows it can often read or send alerts
+	Endpoint string `json:"endpoint"` // secret: knowing it is often enough to read or send notifications
 	Keys     struct {
 		Auth   string `json:"auth"`
 		P256dh string `json:"p256dh"`
 	} `json:"keys,omitzero"`
-	Label string `json:"label,omitempty"` // for people
+	Label string `json:"label,omitempty"` // a name to show in the list of devices
 }
 
 const maxDevice = 2048 // bytes
 
-// ParseDevice reads the value of an [ItemDevice].
+// ParseDevice parses and validates the value of an [ItemDevice].
 func ParseDevice(value string) (d Device, ok bool) {
 	if len(value) > maxDevice || json.Unmarshal([]byte(value), &d) != nil || d.Host() == "" {
 		return d, false
@@ -49,10 +51,10 @@ func ParseDevice(value string) (d Device, ok bool) {
 	return d, len(auth) == 16 && cmp.Or(badAuth, badPoint, badKey) == nil
 }
 
-// IsBrowser returns whether the device gets Web Push.
+// IsBrowser reports whether the device uses Web Push.
 func (d Device) IsBrowser() bool { return d.Keys.Auth != "" || d.Keys.P256dh != "" }
 
-// validHost is compiled at its first use, because that takes a tenth of the time of a short command.
+// validHost is compiled lazily, because compiling it takes a tenth of a short CLI command's run time.
 var validHost = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^([a-z0-9_][a-z0-9_.-]{0,240}|\[[0-9a-f:.]{2,45}\])(:[0-9]{1,5})?$`)
 })
@@ -66,19 +68,19 @@ func (d Device) Host() string {
 	return u.Host
 }
 
-// PushHosts are the hosts to which the cluster may send alerts, with spaces between them. Each is written as in
-// a URL, with or without a port. "*.example.org" stands for all names below example.org, and "browsers" for the
-// push services of the known browsers.
+// PushHosts is the space-separated allowlist of hosts to which the cluster may send notifications.
+// Each host is written as in a URL, with or without a port. "*.example.org" matches all names below
+// example.org, and "browsers" matches the push services of the known browsers.
 type PushHosts string
 
 // MaxPushHosts is the maximum size of PushHosts in bytes.
 const MaxPushHosts = 2048
 
-// browserHosts are those of Chrome, Chromium, Firefox, Safari and Edge. Another list needs a new version of the
-// state, because all nodes must accept the same devices.
+// browserHosts are the push services of Chrome, Chromium, Firefox, Safari and Edge. Changing the
+// list needs a new version of the state, because all nodes must accept the same devices.
 const browserHosts PushHosts = "fcm.googleapis.com jmt17.google.com updates.push.services.mozilla.com *.push.apple.com *.notify.windows.com"
 
-// Valid returns whether all words are hosts.
+// Valid reports whether every entry is well-formed and the list fits into [MaxPushHosts].
 func (h PushHosts) Valid() bool {
 	for word := range strings.SplitSeq(string(h), " ") {
 		if h != "" && !validHost().MatchString(strings.TrimPrefix(word, "*.")) {
@@ -88,7 +90,7 @@ func (h PushHosts) Valid() bool {
 	return len(h) <= MaxPushHosts
 }
 
-// Service returns the host or the pattern that allows a [Device.Host], or "" if none does.
+// Service returns the entry of the list that allows host, a [Device.Host], or "" if none does.
 func (h PushHosts) Service(host string) string {
 	for word := range strings.SplitSeq(string(h), " ") {
 		if word == "browsers" {
@@ -101,9 +103,9 @@ func (h PushHosts) Service(host string) string {
 	return ""
 }
 
-// QuietHours are the time of each day in which only urgent messages ring.
+// QuietHours is a daily period during which only urgent messages notify.
 type QuietHours struct {
-	from, until string // such as "07:00", so they sort
+	from, until string // such as "07:00", so they compare as strings
 	zone        *time.Location
 }
 
@@ -112,14 +114,14 @@ var quietHours = regexp.MustCompile(`^((?:[01]\d|2[0-3]):[0-5]\d)-((?:[01]\d|2[0
 // ParseQuietHours reads a text such as "22:00-07:00 Europe/Berlin".
 func ParseQuietHours(value string) (q QuietHours, ok bool) {
 	parts := quietHours.FindStringSubmatch(value)
-	if parts == nil || parts[1] == parts[2] || parts[3] == "Local" { // that would be the zone of a node
+	if parts == nil || parts[1] == parts[2] || parts[3] == "Local" { // "Local" would be the node's time zone
 		return q, false
 	}
 	zone, err := time.LoadLocation(parts[3])
 	return QuietHours{parts[1], parts[2], zone}, err == nil
 }
 
-// Include returns whether a time is in the quiet hours.
+// Include reports whether t falls within the quiet hours.
 func (q QuietHours) Include(t time.Time) bool {
 	now := t.In(q.zone).Format("15:04")
 	if q.from < q.until {

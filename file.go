@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// A file is sent in two steps: an upload, and a [Send] with the ID in [AttrFile]. The Send is answered only
-// after a majority of the nodes has the file on disk. The file lives as long as a kept message names it.
+// A file is sent in two steps: an upload, and then a [Send] with the upload's ID in [AttrFile].
+// The Send is answered only after a majority of the nodes has the file on disk. The file exists
+// for as long as a retained message refers to it.
 
 // The attributes of a message with a file. The sender sets AttrFile, and the cluster adds the others.
 const (
@@ -25,7 +26,7 @@ const (
 )
 
 const (
-	// UploadLife is for how long a message can name an upload.
+	// UploadLife is how long after an upload a new message can still attach it.
 	UploadLife = 2 * time.Hour
 	// MaxPreview is the maximum size of a preview in bytes.
 	MaxPreview = 64 << 10
@@ -35,8 +36,8 @@ const (
 	NoFiles = -1
 )
 
-// FileID names an upload: 48 bits with the cluster's time in milliseconds, then 80 random bits. To know it
-// gives no right.
+// FileID identifies an upload: 48 bits of the cluster's time in milliseconds, then 80 random
+// bits. It is not a capability: knowing it grants no access.
 type FileID [16]byte
 
 // NewFileID returns the ID for an upload that begins now.
@@ -49,7 +50,7 @@ func NewFileID(now time.Time) (id FileID) {
 // Time returns when the upload began.
 func (id FileID) Time() time.Time { return time.UnixMilli(int64(binary.BigEndian.Uint64(id[:]) >> 16)) }
 
-// Expired returns whether it is too late for a new message with this file.
+// Expired reports whether the upload is too old to be attached to a new message.
 func (id FileID) Expired(now time.Time) bool { return now.After(id.Time().Add(UploadLife)) }
 
 // String returns 32 hexadecimal digits.
@@ -86,10 +87,10 @@ type File struct {
 	ID      FileID      `json:"id"`
 	Hash    FileHash    `json:"sha256"`
 	Name    string      `json:"name"`
-	Type    string      `json:"type"` // such as image/png; it comes from the bytes
+	Type    string      `json:"type"` // such as image/png; detected from the content
 	Size    int64       `json:"size"`
-	Preview int64       `json:"preview,omitempty"` // size of a small picture that the sender has made
-	Owner   Incarnation `json:"owner,omitempty"`   // of the user who has uploaded it, or of a webhook's room; only nodes see it
+	Preview int64       `json:"preview,omitempty"` // size of the thumbnail that the sender supplied
+	Owner   Incarnation `json:"owner,omitempty"`   // the uploader, or a webhook's room; never sent to clients
 }
 
 // Bytes returns the size of the file with its preview.
@@ -98,7 +99,7 @@ func (f File) Bytes() int64 { return f.Size + f.Preview }
 // String returns a text such as "graph.png, 48 KB".
 func (f File) String() string { return f.Name + ", " + FormatSize(f.Size) }
 
-// FormatSize returns a number of bytes for people, such as "1.2 GB".
+// FormatSize formats a number of bytes in decimal units, such as "1.2 GB".
 func FormatSize(bytes int64) string {
 	n, units := float64(bytes), []string{"B", "KB", "MB", "GB", "TB"}
 	for n >= 999.5 && len(units) > 1 {
@@ -110,7 +111,7 @@ func FormatSize(bytes int64) string {
 	return fmt.Sprintf("%.0f %s", n, units[0])
 }
 
-// File returns the file of a message, if it has one. In a [Send], only the ID counts.
+// File returns the file that is attached to a message, if any. In a [Send], only its ID is used.
 func (a Attributes) File() (f File, ok bool) {
 	id := a.Get(AttrFile)
 	if id == "" {
@@ -124,7 +125,8 @@ func (a Attributes) File() (f File, ok bool) {
 	return f, err == nil
 }
 
-// NameFile returns the body of a message for readers that show only text. It names the file, if there is one.
+// NameFile appends a description of the attached file, if any, to body. It is for clients that
+// can only show text.
 func (a Attributes) NameFile(body string) string {
 	f, ok := a.File()
 	if !ok {
@@ -140,12 +142,12 @@ func (a Attributes) NameFile(body string) string {
 type Upload struct {
 	Name    string
 	Body    io.Reader
-	Size    int64  // of Body, so that it can be refused early; 0: not known
-	Preview []byte // at most MaxPreview
+	Size    int64  // length of Body, so that an oversized file is refused early; 0: unknown
+	Preview []byte // an optional thumbnail of at most MaxPreview bytes
 
 	// The [Service] of a login sets these.
 	By      string // the user who will send the message
-	Address string // of the client
+	Address string // the client's network address
 }
 
 // Download asks for the file of a message.
@@ -155,22 +157,24 @@ type Download struct {
 	Message MessageID
 }
 
-// ErrNoSuchFile does not tell whether there is a file that the reader may not read.
+// ErrNoSuchFile deliberately does not distinguish a missing file from one that the reader may not see.
 var ErrNoSuchFile = Errorf(CodeNoSuchFile, "the message has no file, is no longer kept, or is not for this reader")
 
-// Files is what the [Service] of a node can do with files. Refusals are errors.
+// Files is the optional interface of a [Service] that stores files. Refusals are returned as errors.
 type Files interface {
-	// Upload stores a file on a majority of the nodes. It is deleted unless a message names it in time.
+	// Upload stores a file on a majority of the nodes. The file is deleted again unless a message
+	// attaches it within [UploadLife].
 	//
 	// Refusals: [CodeBodyTooLarge], [CodeMailboxFull], [CodeNoSuchUser], [CodePermissionDenied].
 	Upload(ctx context.Context, u Upload) (File, error)
-	// Download returns the bytes of a file, which its preview follows. One goroutine can read them until ctx ends.
+	// Download returns a reader for the file's content, followed by its preview. The reader is
+	// valid until ctx is done, and is not safe for concurrent use.
 	//
 	// Refusals: [CodeNoSuchFile], also if the reader may not read the message; [CodeFileLost].
 	Download(ctx context.Context, d Download) (File, io.ReaderAt, error)
 }
 
-// FilesOf returns the files of a service. If it has none, they refuse everything.
+// FilesOf returns s as [Files]. If s does not store files, the result refuses every call.
 func FilesOf(s Service) Files {
 	if f, ok := s.(Files); ok {
 		return f

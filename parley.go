@@ -1,48 +1,53 @@
-// Package parley defines what can be asked of a Parley cluster and what it answers.
+// Package parley defines the commands, queries and results of a Parley cluster.
 // Start here: every other package uses these types.
 //
 // # The system in short
 //
-// Parley is a chat cluster. A few nodes, usually three or five, each keep a copy of
-// all users and messages. A [Command] changes the state, for example [Send]. A
-// [Query] reads it, for example [Inbox].
+// Parley is a chat cluster. Each of a few nodes, usually three or five, holds a full copy of
+// all users, rooms and messages. A [Command], such as [Send], changes this state. A [Query],
+// such as [Inbox], reads it.
 //
-// The nodes agree on one order of all commands with the Raft protocol. A command is
-// answered only after a majority of the nodes has stored it on disk. So an answered
-// command survives as long as a majority of the nodes does.
+// The nodes use Raft to agree on the order of all commands. A command is answered only after
+// a majority of the nodes has stored it on disk, so an answered command survives as long as
+// a majority of the nodes does.
 //
-// [Service] is the interface for all of this. A node implements it, and so do the
-// network client and the fake for tests. Gateways translate a protocol, such as gRPC,
-// to a Service.
+// [Service] is the interface for all of this. A node implements it, and so do the network
+// client and the fake for tests. Gateways translate a protocol, such as gRPC, into calls of
+// a Service.
 //
 // # Users and mailboxes
 //
-// Each user has a mailbox. [Send] appends a message to the mailbox of the recipient.
-// Each message has a [MessageID]. IDs increase within a mailbox, so an ID also says how
-// far a reader has come. Messages stay unread until the reader acknowledges them with
-// [Ack]. Then they leave the mailbox. Each of two people also keeps a copy of their last
-// messages; see [History].
+// Each user has a mailbox. [Send] appends a message to the recipient's mailbox and gives it a
+// [MessageID]. IDs increase within a mailbox, so an ID also serves as a reader's cursor. A
+// message stays in the mailbox until the reader acknowledges it with [Ack]. Apart from that,
+// both users keep a history of their recent direct messages; see [History].
+//
+// A room is a mailbox that has members and retains its messages; see [Room].
 //
 // A user that is deleted and created again is a new user with an empty mailbox. The
 // two have different [Incarnation] numbers.
 //
 // # Retries
 //
-// A client that gets no answer cannot know whether its command took effect. It sends
-// the command again in the same session with the same number. The cluster recognises
-// the number, applies the command only once, and repeats the first answer. [Session]
-// does this for Go programs.
+// A client that gets no answer cannot know whether its command took effect. It retries the
+// command in the same session with the same sequence number. The cluster recognises the
+// duplicate, applies the command only once, and repeats the first answer. [Session] does
+// this for clients written in Go.
 //
 // # Answers and errors
 //
 // A [Result] is an answer of the cluster. It can be a refusal, such as
 // [CodeNameTaken]. A retry with the same number gets the same refusal.
 //
-// An [Error] means that there is no answer, for example because no node leads.
-// [Code.Retryable] says whether a retry can help. [Code.NotApplied] says whether the
+// An [Error] means that there is no answer, for example because there is no leader.
+// [Code.Retryable] reports whether a retry can help, and [Code.NotApplied] whether the
 // command certainly had no effect. Watch and [Login] return refusals as errors, too.
 //
-// The file auth.go has logins, passwords, tokens and invitations.
+// # Where things are
+//
+// auth.go has logins, passwords, tokens and invitations; room.go has rooms, history and
+// search; attributes.go has replies, mentions, edits and urgent messages; file.go has
+// uploads; and device.go has the settings for push notifications.
 package parley
 
 import (
@@ -53,8 +58,7 @@ import (
 	"time"
 )
 
-// Service is a chat cluster as its users see it. All methods may be called
-// concurrently.
+// Service is a chat cluster as its users see it. All methods are safe for concurrent use.
 type Service interface {
 	// Start starts a command and returns without waiting for the outcome. Commands
 	// that one goroutine starts one after the other take effect in that order.
@@ -73,24 +77,24 @@ type Service interface {
 	// was answered before the call of Get. [Status] is the exception.
 	Get(ctx context.Context, q Query) (Result, error)
 
-	// Watch yields the unread messages of a mailbox after the message with the given ID,
-	// oldest first. It continues with new messages as they arrive. 0 stands for all
-	// unread messages. Watch acknowledges nothing.
+	// Watch yields the unread messages of a user's mailbox that follow the ID after, oldest
+	// first, and then new messages as they arrive. If after is 0, it starts with the oldest
+	// unread message. Watch acknowledges nothing.
 	//
-	// The sequence ends with an error:
+	// The sequence ends with one of these errors:
 	//   - The error of ctx.
 	//   - [CodeNoSuchUser]: the user does not exist or was deleted, or after is older
-	//     than the user. Then it belongs to an earlier user of that name.
-	//   - [CodeBadRequest]: this cluster has no ID as great as after. It is of another
-	//     cluster.
-	//   - An error that is retryable. Call Watch again with the ID of the last message.
+	//     than the user and so belongs to an earlier user of that name.
+	//   - [CodeBadRequest]: after is greater than any ID of this cluster, so it must come
+	//     from another cluster.
+	//   - A retryable error. Call Watch again with the ID of the last message.
 	//
-	// Messages that another reader acknowledges may be missing in a slow watch.
+	// A slow watch may miss messages that another reader has acknowledged in the meantime.
 	Watch(ctx context.Context, user string, after MessageID) iter.Seq2[Message, error]
 }
 
-// Do starts a command and waits for its outcome or for the end of ctx. It does not
-// retry. [Session.Do] does.
+// Do starts a command and waits until it has an outcome or ctx is done. It does not retry;
+// use [Session.Do] for that.
 func Do(ctx context.Context, s Service, r Request) (Result, error) {
 	type outcome struct {
 		result Result
@@ -103,7 +107,7 @@ func Do(ctx context.Context, s Service, r Request) (Result, error) {
 		return o.result, o.err
 	case <-ctx.Done():
 		select {
-		case o := <-ch: // both were ready, and the outcome says more
+		case o := <-ch: // both were ready: prefer the outcome
 			return o.result, o.err
 		default:
 			return Result{}, context.Cause(ctx)
@@ -111,7 +115,7 @@ func Do(ctx context.Context, s Service, r Request) (Result, error) {
 	}
 }
 
-// Ask asks a query. A refusal is an error.
+// Ask runs a query like [Service].Get, but returns a refusal as an error.
 func Ask(ctx context.Context, s Service, q Query) (Result, error) {
 	r, err := s.Get(ctx, q)
 	if err == nil {
@@ -124,17 +128,17 @@ func Ask(ctx context.Context, s Service, q Query) (Result, error) {
 // the position in the replicated log of the command that created the user. 0 means none.
 type Incarnation uint64
 
-// MessageID names a message. It is the position in the replicated log of the command
-// that sent the message. So it is unique in the cluster, and later messages have greater
+// MessageID identifies a message. It is the position in the replicated log of the command
+// that sent the message, so it is unique in the cluster, and later messages have greater
 // IDs. All IDs in a mailbox are greater than the [Incarnation] of its user.
 //
-// 0 names no message, and comes before all messages.
+// The zero MessageID means no message, and sorts before all others.
 type MessageID uint64
 
-// messageDigits sort like their values.
+// messageDigits is lower-case base32hex, in which encoded strings sort like their values.
 var messageDigits = base32.NewEncoding("0123456789abcdefghijklmnopqrstuv").WithPadding(base32.NoPadding)
 
-// String returns 13 digits and letters. These texts sort like the IDs.
+// String returns the ID as 13 digits and letters. The strings sort in the same order as the IDs.
 func (id MessageID) String() string {
 	return messageDigits.EncodeToString(binary.BigEndian.AppendUint64(nil, uint64(id)))
 }
@@ -148,7 +152,7 @@ func ParseMessageID(s string) (MessageID, error) {
 	return MessageID(binary.BigEndian.Uint64(b)), nil
 }
 
-// Index returns the index of the log entry that has the message.
+// Index returns the index of the Raft log entry that contains the message.
 func (id MessageID) Index() uint64 { return uint64(id) >> 16 }
 
 // MarshalText implements encoding.TextMarshaler.
@@ -163,25 +167,24 @@ func (id *MessageID) UnmarshalText(text []byte) (err error) {
 // Message is one message in a mailbox.
 type Message struct {
 	ID MessageID
-	// Number counts the messages of the mailbox: 1, 2, 3 and so on. It is for people, and
+	// Number is the message's ordinal in its mailbox: 1, 2, 3 and so on. It is only for display;
 	// no command or query takes it.
 	Number uint64
 	To     string    // the name of a room, or "" in the mailbox of a user
-	From   string    // the sender's name as created; of a webhook, its room; "" for an anonymous sender
+	From   string    // the sender's display name; the room for a webhook; "" for an anonymous sender
 	Body   string    // UTF-8 text
 	Time   time.Time // when the leader accepted it; never decreases within a mailbox
-	// Attributes say what kind of message it is. Most messages have none.
+	// Attributes hold metadata, such as the message's kind or its mentions. Most messages have none.
 	Attributes Attributes
 }
 
-// Request is a command together with the numbers that make a retry recognisable.
+// Request is a command together with the session and sequence number that deduplicate retries.
 //
 // The commands of a session are numbered from 1 without gaps, and take effect in
 // that order. A command that arrives too early is refused with [CodeOutOfOrder].
 type Request struct {
-	// Session is zero if retries need not be recognised. The first command of a session
-	// opens it, and no command closes it. The cluster forgets the sessions that were not
-	// used for the longest time.
+	// Session is zero if the client needs no deduplication. A session's first command opens it,
+	// and nothing closes it: the cluster evicts the least recently used sessions.
 	Session SessionID
 	Seq     uint64 // number within the session; 0 if and only if there is no session
 	// Answered promises that the client will not retry commands up to this number.
@@ -189,9 +192,9 @@ type Request struct {
 	// effect. Answered is less than Seq.
 	Answered uint64
 	Command  Command
-	// As is the user or administrator that makes the request, nil for an anonymous
-	// client. The [Service] of a login sets it. A session belongs to the user that
-	// opened it. For others it is over.
+	// As is the user or administrator that makes the request, or nil for an anonymous client.
+	// The [Service] of a login sets it. A session belongs to the user that opened it; anybody
+	// else is told that it is over.
 	As *Actor
 }
 
@@ -199,8 +202,8 @@ type Request struct {
 // package.
 type Command interface {
 	command()
-	// Key is the name of the user or the room that the command is about. Some commands are
-	// about something else; see there.
+	// Key returns the name of the user or room that the command is about. A few commands
+	// return something else, as their Key methods document.
 	Key() string
 }
 
@@ -230,19 +233,19 @@ type Send struct {
 	From string // shown to the reader; may be ""
 	To   string
 	Body string // valid UTF-8, by default at most 64 KiB
-	// Attributes, such as the message that this one answers; at most 512 bytes.
+	// Attributes are optional metadata, such as the message that this one replies to; at most 512 bytes.
 	Attributes Attributes
 }
 
-// Ack removes the messages of a mailbox up to and including UpTo. It is harmless to
-// repeat. An UpTo after the last message acknowledges all messages. An UpTo from an
-// earlier user of that name changes nothing and gets [CodeOK].
+// Ack removes the messages of a mailbox up to and including UpTo. It is idempotent. An UpTo
+// beyond the last message acknowledges all messages. An UpTo that belongs to an earlier user
+// of the same name changes nothing and gets [CodeOK].
 //
 // Result: [CodeOK], [CodeNoSuchUser].
 type Ack struct {
 	User string
-	// Rooms says that the reader has also shown what was said in the user's rooms up to UpTo.
-	// A later watch from the start does not show it again.
+	// Rooms also acknowledges the messages in the user's rooms up to UpTo, so that a later watch
+	// from the start does not deliver them again.
 	Rooms bool
 	UpTo  MessageID
 }
@@ -251,8 +254,7 @@ type Ack struct {
 // package.
 type Query interface{ query() }
 
-// Users asks for the names that match a pattern. They are sorted without regard to
-// case.
+// Users lists the user names that match a pattern, in case-insensitive order.
 //
 // Result: [CodeOK] with Names and More, [CodeBadPattern].
 type Users struct {
@@ -263,8 +265,8 @@ type Users struct {
 
 // Inbox asks for unread messages.
 //
-// Result: [CodeOK] with Messages, More, Unread, Incarnation and Last. Last is the ID of
-// the last unread message. If there is none, Last is an ID before all later messages.
+// Result: [CodeOK] with Messages, More, Unread, Incarnation and Last. Last is the ID of the
+// last unread message or, if there is none, an ID that is less than that of any future message.
 // [CodeNoSuchUser] and the error [CodeBadRequest] as for [Service].Watch.
 type Inbox struct {
 	User  string
@@ -272,7 +274,7 @@ type Inbox struct {
 	Limit int       // maximum number of messages; 0 means the maximum of the service, < 0 none
 }
 
-// OpenSession asks for the ID of a new session. It changes nothing. Programs in Go use
+// OpenSession asks for the ID of a new session. It changes nothing. Clients written in Go use
 // [Session] instead.
 //
 // Result: [CodeOK] with Session.
@@ -284,14 +286,14 @@ type OpenSession struct{}
 // Result: [CodeOK] with Nodes. Detail has one line for each problem that an operator
 // should solve.
 type Status struct {
-	Activity bool // the result also has Activity
+	Activity bool // also fill in Result.Activity
 }
 
-// Activity is what a node remembers of the last day. Other nodes may remember more.
+// Activity is a node's own record of the last 24 hours. It starts empty when the node starts.
 type Activity struct {
-	Elections []Election // the last 100, the oldest first
-	Minutes   []uint32   // messages in each minute, the oldest first; the last one is not over
-	Messages  uint64     // since the start of the node
+	Elections []Election // the last 100, oldest first
+	Minutes   []uint32   // messages per minute, oldest first; the last minute is incomplete
+	Messages  uint64     // messages since the node started
 }
 
 // Election is a change of the leader, as one node saw it.
@@ -300,7 +302,7 @@ type Election struct {
 	Leader   string
 	Previous string // "" if the node does not know
 	Term     uint64
-	Pause    time.Duration // for which the node knew no leader
+	Pause    time.Duration // how long the node knew no leader
 }
 
 // Result is the answer to a command or a query. The comment of each command and query
@@ -315,8 +317,8 @@ type Result struct {
 	Incarnation Incarnation // CreateUser, Inbox
 	Message     MessageID   // Send
 
-	Names    []string  // Users, Rooms, Presence; History: the name of the conversation as created
-	Typing   []string  // Presence: who writes a message now
+	Names    []string  // Users, Rooms, Presence; History: the conversation's display name
+	Typing   []string  // Presence: the users who are typing
 	More     bool      // there is a next page after the last item
 	Messages []Message // Inbox, History, Search
 	Unread   uint64    // Inbox: number of all unread messages
@@ -359,22 +361,22 @@ type Node struct {
 	Applied   uint64 `json:"applied"`   // index of the last log entry in the node's state
 	Reachable bool   `json:"reachable"` // whether the node answered
 
-	BinaryVersion string `json:"program"` // version of the program that the node runs, such as v1.2.0
-	MaxVersion    uint64 `json:"newest"`  // newest version of the replicated state that this program can do
+	BinaryVersion string `json:"program"` // version of the node's binary, such as v1.2.0
+	MaxVersion    uint64 `json:"newest"`  // highest version of the replicated state that the binary supports
 	Version       uint64 `json:"version"` // version of the replicated state, as the node knows it
 
-	// Barred is when a node of this name was last removed. The certificates that the name had until
-	// then are refused. Only nodes see it.
+	// Barred is when a node of this name was last removed from the cluster. Certificates that were
+	// issued for the name before then are refused. It is never sent to clients.
 	Barred time.Time `json:"-"`
 }
 
-// Leader is the node that leads, as another node knows it.
+// Leader describes the current Raft leader, as one node sees it.
 type Leader struct {
 	ID     string // the node's name; "" if no leader is known
 	Client string // its address for clients
 	Self   bool   // the node that was asked leads
-	// Missing is for how long the node that was asked has known no leader, in steps of 5 s. Other nodes
-	// may have one, so clients should look there.
+	// Missing is how long the node that was asked has known no leader, in steps of 5 s. It may be
+	// cut off from the others, so clients should try another node.
 	Missing time.Duration
 }
 

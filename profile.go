@@ -1,17 +1,20 @@
 package parley
 
-// Profile is what the cluster keeps for all devices of a user.
+// Profile holds the settings that the cluster stores for a user, shared by all of the user's clients.
 type Profile struct {
-	// Items are what clients have stored. The chat page has "favourite:" or "muted:" before the name of
-	// a conversation, with the value "yes". The cluster itself reads some items; see [ItemDevice].
+	// Items are key-value pairs that clients have stored. For example, the web client stores "yes"
+	// under "favourite:" or "muted:" plus a conversation's name. The cluster itself interprets
+	// the items that configure notifications; see [ItemDevice].
 	Items map[string]string
-	// Rooms changes when the user joins or leaves a room. Then a client asks for [Conversations] again.
+	// Rooms changes whenever the user joins or leaves a room, which tells a client to reload
+	// its [Conversations].
 	Rooms uint64
-	// PushKey is the public key with which a browser subscribes to alerts, or "" if the cluster sends none.
+	// PushKey is the public VAPID key with which a browser subscribes to notifications, or "" if
+	// the cluster sends none.
 	PushKey string
 }
 
-// SetProfile stores one item of a user's [Profile]. All items together can have 64 KiB.
+// SetProfile stores one item of a user's [Profile]. The items have a total quota of 64 KiB.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodeBadText], [CodeMailboxFull], [CodePermissionDenied] for a device
 // whose host the policy does not name.

@@ -2,19 +2,19 @@ package parley
 
 import "time"
 
-// A room is a mailbox that has members and keeps its messages. Its name begins with #.
-// Send to the name of a room to speak in it. [Service.Watch] of a user also shows what is
-// said in the user's rooms.
+// A room is a mailbox that has members and retains its messages. Its name begins with #.
+// To post in a room, [Send] to its name. A user's [Service.Watch] also delivers the messages
+// of the user's rooms.
 
-// RoomRole is what a user is in a room.
+// RoomRole is a user's role in a room. It decides what the user may do there.
 type RoomRole uint8
 
 // The roles. The numbers are part of the protocols.
 const (
 	RoomNobody    RoomRole = 0
-	RoomBanned    RoomRole = 1 // cannot join, speak or read
+	RoomBanned    RoomRole = 1 // cannot join, post or read
 	RoomInvited   RoomRole = 2 // may join
-	RoomMember    RoomRole = 3 // may speak and read
+	RoomMember    RoomRole = 3 // may post and read
 	RoomModerator RoomRole = 4 // may also invite, remove and ban users, and change most settings
 	RoomOwner     RoomRole = 5 // may do everything
 )
@@ -28,12 +28,12 @@ func (r RoomRole) String() string {
 type RoomSettings struct {
 	Topic             string // at most 390 bytes
 	InviteOnly        bool   // only users who were invited can join
-	Hidden            bool   // only members and invited users see that there is the room
-	Moderated         bool   // only moderators and owners can speak
-	RetentionMessages uint32 // maximum number of kept messages; 0 means the maximum of the cluster
-	RetentionDays     uint32 // messages are deleted after so many days; 0: never because of their age
+	Hidden            bool   // only members and invited users can see that the room exists
+	Moderated         bool   // only moderators and owners can post
+	RetentionMessages uint32 // maximum number of retained messages; 0 means the maximum of the cluster
+	RetentionDays     uint32 // messages are deleted after this many days; 0: no age limit
 
-	ModeratorsMentionAll bool // "@all" calls the members only if a moderator or an owner says it
+	ModeratorsMentionAll bool // only moderators and owners can mention everybody with "@all"
 	ModeratorsUrgent     bool // only moderators and owners can send urgent messages
 }
 
@@ -43,14 +43,14 @@ type Room struct {
 	Created  time.Time
 	Settings RoomSettings
 	Members  []RoomMembership // sorted by name; members also see users who are invited or banned
-	Messages uint64           // kept messages
-	Bytes    uint64           // of their texts
-	// Removed are users who have not left by themselves, as far as the node remembers since its start.
-	// Only members and these users see that.
+	Messages uint64           // number of retained messages
+	Bytes    uint64           // total size of their bodies
+	// Removed lists users who did not leave voluntarily. The node keeps it in memory, so it only
+	// goes back to the node's start. Only members and the removed users themselves see it.
 	Removed []string
 }
 
-// RoomSummary describes a room for users who look for one.
+// RoomSummary is a room's entry in the room directory; see [Rooms].
 type RoomSummary struct {
 	Name     string
 	Settings RoomSettings
@@ -68,7 +68,7 @@ type RoomMembership struct {
 // Result: [CodeOK], [CodeNameTaken], [CodeBadName], [CodeBadText], [CodeNoSuchUser].
 type CreateRoom struct {
 	Name     string
-	By       string // the user that does it. The [Service] of a login sets it
+	By       string // the acting user; the [Service] of a login sets it
 	Settings RoomSettings
 }
 
@@ -89,9 +89,9 @@ type DeleteRoom struct {
 	By   string // as in CreateRoom
 }
 
-// SetRole changes the role of a user in a room. Users join with [RoomMember] and leave with
-// [RoomNobody]. Who joins a room without members becomes its owner. The last owner who leaves a room
-// with InviteOnly stays invited.
+// SetRole changes a user's role in a room. Users join with [RoomMember] and leave with
+// [RoomNobody]. The first user to join an empty room owns it. When the last owner leaves an
+// invite-only room, that user stays invited, so that somebody can get back in.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied].
 type SetRole struct {
@@ -108,10 +108,10 @@ type Rooms struct {
 	Pattern string
 	After   string
 	Limit   int
-	By      string // also hidden rooms of this user. The [Service] of a login sets it
-	All     bool   // also all other hidden rooms. The [Service] of a login sets it
+	By      string // include this user's hidden rooms; the [Service] of a login sets it
+	All     bool   // include all hidden rooms; the [Service] of a login sets it
 
-	Summaries bool // the result also has Rooms, and at most 100 names
+	Summaries bool // also fill in Result.Rooms; limits the page to 100 rooms
 }
 
 // DetailRemoved stands in for [Room.Removed] where the user cannot see the room any more.
@@ -125,22 +125,22 @@ type ShowRoom struct {
 	Name string
 	By   string // as in Rooms
 	All  bool   // as in Rooms
-	// Also names users that the answer must not leave out, if the room has over 1,000. It is for the
-	// gateways of a node: no protocol carries it.
+	// Also names users who must be listed even if the member list is truncated, which happens
+	// above 1,000 members. Only a node's own gateways can set it: no protocol carries it.
 	Also []string
 }
 
-// Mark says that a user has read a conversation up to a message. It never moves back.
+// Mark advances a user's read marker in a conversation to UpTo. The marker never moves back.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied] if the user is no member.
 type Mark struct {
 	User         string
-	Conversation string // the name of a room, or of the person at the other end
+	Conversation string // a room, or the other user of direct messages
 	UpTo         MessageID
 }
 
-// Conversations asks for the rooms of a user, and the people with whom the user has talked.
-// The one with the latest message comes first.
+// Conversations lists a user's rooms and direct message conversations, most recently active
+// first.
 //
 // Result: [CodeOK] with Conversations and More, [CodeNoSuchUser].
 type Conversations struct {
@@ -149,8 +149,8 @@ type Conversations struct {
 	Limit  int       // maximum number; 0 means the maximum of the service
 }
 
-// MaySend asks whether a user can send to a room or to another user now. Nobody may show others
-// something of a user before this, even if it is not stored, such as "is typing".
+// MaySend asks whether a user is currently allowed to send to a room or another user. Gateways
+// must check it before they relay anything that bypasses the log, such as "is typing".
 //
 // Result: [CodeOK], or a refusal as for [Send].
 type MaySend struct {
@@ -158,53 +158,53 @@ type MaySend struct {
 	To   string
 }
 
-// Presence asks who is there in a conversation: who has a watch open on some node. It also tells
-// the others whether the user writes a message there, if the user can send one. Ask again every
-// few seconds. Nothing of it is stored.
+// Presence asks who is online in a conversation, meaning who has a watch open on some node.
+// It also tells the others whether the user is typing, provided that the user may send there.
+// Presence is never stored, so clients poll it every few seconds.
 //
-// Result: [CodeOK] with Names and Writing, [CodeNoSuchUser], [CodePermissionDenied] if the user is
-// no member.
+// Result: [CodeOK] with Names and Typing, [CodeNoSuchUser], [CodePermissionDenied] if the user is
+// not a member.
 type Presence struct {
 	Conversation string
 	By           string // the user that asks. The [Service] of a login sets it
 	Typing       bool
 }
 
-// Conversation is a room or a person, as one user sees it.
+// Conversation is a room, or the direct messages with another user, as one user sees it.
 type Conversation struct {
 	Name      string
-	Active    MessageID // the latest message; of a room without messages, its creation
-	Last      Message   // the beginning of the latest message, or a zero Message
-	Unread    int       // messages of others after ReadUpTo and after the user's last one; it counts up to 100
-	Mentioned bool      // one of these calls the user; see AttrMentions
-	ReadUpTo  MessageID
+	Active    MessageID // the latest message, or the room's creation if it has none
+	Last      Message   // the latest message with a truncated body, or a zero Message
+	Unread    int       // others' messages after both ReadUpTo and the user's own last message; at most 100
+	Mentioned bool      // an unread message mentions the user
+	ReadUpTo  MessageID // the user's read marker
 }
 
-// History asks for messages that a room keeps, or that a user keeps of the talk with another
-// person. The oldest one comes first. Each has its newest text, see [AttrEdited], and edits are left out.
+// History asks for the retained messages of a room, or for the direct messages between two users,
+// oldest first. Each message has its latest text (see [AttrEdited]), and the edits are left out.
 //
 // Result: [CodeOK] with Messages and More, [CodeNoSuchUser], [CodePermissionDenied] if the
 // reader is no member.
 type History struct {
-	Of     string    // the name of a room, or of the person at the other end
+	Of     string    // a room, or the other user of direct messages
 	By     string    // the reader. The [Service] of a login sets it
 	Before MessageID // only messages before it; 0: no such limit
 	After  MessageID // only messages after it. 0: the last messages before Before
 	Limit  int       // maximum number of messages; 0 means the maximum of the service
-	AsSent bool      // messages have their first texts, and edits are messages of their own, as in a watch
+	AsSent bool      // return original texts, and edits as separate messages, as a watch does
 }
 
-// Search asks for messages in all rooms and talks that a user can read. The newest one comes first. Each
-// is as [History] shows it. Reactions are not found, and neither are texts that were replaced or taken back.
+// Search finds messages in all conversations that a user can read, newest first. They look as
+// they do in [History]. Reactions, replaced texts and deleted messages are not searched.
 //
-// A node searches for a tenth of a second. If More is set, ask again with Last as Before, also if there
-// were no messages.
+// A node searches for at most a tenth of a second per query. If More is set, ask again with
+// Before set to Last, even if no messages were found.
 //
 // Result: [CodeOK] with Messages, More and Last, [CodeBadPattern], or a refusal of In as for History.
 type Search struct {
 	By     string    // the reader. The [Service] of a login sets it
-	Words  []string  // each is a part of the body or of the file's name, in any case; at most 16 of 256 bytes
-	From   string    // only of this user, or of a webhook with this AttrName; "": of all
+	Words  []string  // all must occur in the body or file name, ignoring case; at most 16, of 256 bytes each
+	From   string    // only from this user, or from a webhook with this AttrName; "": from anybody
 	In     string    // only in this conversation; "": in all
 	Since  time.Time // only from this time on
 	Until  time.Time // only before this time; zero: no such limit

@@ -15,13 +15,13 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// SessionID names a session. The client chooses it: 48 bits with the greatest log index
-// that the client has heard of, then 80 random bits. So the cluster knows how old a
-// session can be, and nobody can guess the ID. The zero SessionID means no session.
+// SessionID identifies a session. The client chooses it: 48 bits with the highest log index
+// that the client has seen, then 80 random bits. The index tells the cluster how old the session
+// can be, and the random bits make the ID unguessable. The zero SessionID means no session.
 type SessionID [16]byte
 
-// NewSessionID returns a new ID. index is 0 if the client has not heard of any index.
-// Then the first command gets [CodeSessionOver] with an index for the next ID.
+// NewSessionID returns a new ID. If the client has not seen any log index yet, index is 0, and
+// the first command gets [CodeSessionOver] with an index to use for the next ID.
 func NewSessionID(index uint64) (id SessionID) {
 	binary.BigEndian.PutUint64(id[:], index<<16)
 	rand.Read(id[6:]) //nolint:errcheck // never fails
@@ -49,7 +49,7 @@ type notSent struct{ error }
 func (e notSent) Error() string { return "not sent: " + e.error.Error() }
 func (e notSent) Unwrap() error { return e.error }
 
-// NotSent returns err as the error of a command that was not sent.
+// NotSent wraps err to say that the command was never sent, so that [NotApplied] reports true.
 func NotSent(err error) error {
 	if errors.As(err, new(notSent)) {
 		return err
@@ -63,43 +63,50 @@ func NotApplied(err error) bool {
 	return errors.As(err, new(notSent)) || CodeOf(err).NotApplied()
 }
 
-// Session runs commands exactly once and in order over any [Service]. It numbers the
-// commands, and starts a command again under the same number until it has an answer or
-// its context ends. Nothing else in Parley sends a command again.
+// The bounds of the exponential backoff between retries.
+const (
+	minRetryDelay = time.Millisecond
+	maxRetryDelay = 640 * time.Millisecond
+)
+
+// Session runs commands exactly once and in order over any [Service]. It assigns sequence
+// numbers, and retries a command under the same number, with exponential backoff, until it is
+// answered or its context is done. Nothing else in Parley retries a command.
 //
-// A Session belongs to one login. It is safe for concurrent use, and needs no end. It has
-// no goroutine of its own: a timer holds the commands that wait for a retry.
+// A Session belongs to one login. It is safe for concurrent use and need not be closed: it has
+// no goroutine of its own, because retries run on a timer.
 type Session struct {
 	svc Service
 
-	// order holds a token while commands are numbered and started, so that numbers and
-	// starts have the same order. It is taken before mu. An outcome never takes it,
-	// because an outcome can come inside Service.Start. It is a channel and not a mutex,
-	// so that a caller who waits for it can be canceled.
+	// order is a lock that is held while commands are numbered and started, so that they start in
+	// the order of their numbers. It is taken before mu. Outcome handlers never take it, because
+	// they can run inside Service.Start. It is a channel rather than a mutex so that waiting for it
+	// can be canceled.
 	order chan struct{}
 
-	mu     sync.Mutex
-	series *series
-	groups map[<-chan struct{}]*pendingGroup // by Done channel; nil until there is one
-	spare  *pendingGroup                     // for the next context, may be nil
+	mu        sync.Mutex
+	series    *series
+	groups    map[<-chan struct{}]*pendingGroup // by Done channel; nil until there is one
+	freeGroup *pendingGroup                     // an empty group for reuse, or nil
 }
 
-// series is the commands that have the same session ID. Session.mu protects it.
+// series is the state of the commands that share one session ID. A Session starts a new series
+// when the cluster no longer accepts the ID. Session.mu protects it.
 type series struct {
 	id       SessionID
 	next     uint64 // number of the next command
-	answered uint64 // nobody will ask for the numbers up to it again
+	answered uint64 // no command up to this number will be retried
 	pending  map[uint64]*pendingCommand
 	count    [stateEnded + 1]int // number of commands in each state
 	waiting  []*pendingCommand   // for the next retry; some may have ended meanwhile
-	retrying bool                // retry is going to be called
-	retries  int                 // since the last answer
+	retrying bool                // a call of retry is scheduled
+	retries  int                 // rounds of retries since the last answer, for the backoff
 	over     bool                // the cluster does not accept the ID
-	heard    uint64              // greatest log index in an answer
+	maxIndex uint64              // highest log index seen in an answer
 }
 
 func newSeries(index uint64) *series {
-	return &series{id: NewSessionID(index), next: 1, heard: index, pending: make(map[uint64]*pendingCommand)}
+	return &series{id: NewSessionID(index), next: 1, maxIndex: index, pending: make(map[uint64]*pendingCommand)}
 }
 
 // pendingCommand is a command without a result yet. It is always in one of these states:
@@ -127,14 +134,14 @@ type pendingCommand struct {
 	s    *Session
 
 	// Session.mu protects the rest.
-	state    commandState
-	series   *series // nil: it has no number yet
-	seq      uint64
-	group    *pendingGroup // nil: in no group
-	place    int           // in group.commands
-	starting bool          // Service.Start has not returned yet
-	maybe    bool          // an earlier attempt may have taken effect
-	last     error         // of the last attempt
+	state          commandState
+	series         *series // nil: it has no number yet
+	seq            uint64
+	group          *pendingGroup // nil: in no group
+	groupIndex     int           // position in group.commands
+	starting       bool          // Service.Start has not returned yet
+	mayHaveApplied bool          // an earlier attempt may have taken effect
+	lastErr        error         // error of the last attempt
 }
 
 // commandState is a state of a [pendingCommand].
@@ -148,12 +155,12 @@ const (
 )
 
 // enter changes the state. mu is held.
-func (k *pendingCommand) enter(next commandState) {
-	if k.series != nil {
-		k.series.count[k.state]--
-		k.series.count[next]++
+func (p *pendingCommand) enter(next commandState) {
+	if p.series != nil {
+		p.series.count[p.state]--
+		p.series.count[next]++
 	}
-	k.state = next
+	p.state = next
 }
 
 // NewSession returns a Session over svc. It sends nothing before its first use.
@@ -181,18 +188,18 @@ func (s *Session) Do(ctx context.Context, c Command) (Result, error) {
 // described at Do. It must not block and must not start another command of this session.
 // Start blocks only while [Service.Start] does.
 func (s *Session) Start(ctx context.Context, c Command, done func(Result, error)) {
-	k := &pendingCommand{s: s, ctx: ctx, cmd: c, done: done}
+	p := &pendingCommand{s: s, ctx: ctx, cmd: c, done: done}
 	if !s.lockOrder(ctx) {
-		k.cancel()
+		p.cancel()
 		return
 	}
 	defer s.unlockOrder()
 	s.mu.Lock()
 	if ctx.Done() != nil {
-		s.addPending(k)
+		s.addPending(p)
 	}
 	s.mu.Unlock()
-	s.submit(k)
+	s.submit(p)
 }
 
 func (s *Session) lockOrder(ctx context.Context) bool {
@@ -209,95 +216,98 @@ func (s *Session) lockOrder(ctx context.Context) bool {
 
 func (s *Session) unlockOrder() { <-s.order }
 
-// submit gives the command a number. It sends the command, unless others wait for a
-// retry. Then the command waits, too. order is held.
-func (s *Session) submit(k *pendingCommand) {
+// submit gives the command its sequence number and sends it. If other commands are waiting for
+// a retry, it queues up behind them instead. order is held.
+func (s *Session) submit(p *pendingCommand) {
 	s.mu.Lock()
-	if k.state == stateEnded { // canceled: it must not take a number that is never answered
+	if p.state == stateEnded { // canceled: it must not take a number that is never answered
 		s.mu.Unlock()
 		return
 	}
 	q := s.series
-	k.series, k.seq = q, q.next
+	p.series, p.seq = q, q.next
 	q.next++
-	q.pending[k.seq] = k
-	q.count[k.state]++
+	q.pending[p.seq] = p
+	q.count[p.state]++
 	wait := q.count[stateWaiting] > 0
 	if wait {
-		k.wait()
+		p.wait()
 	}
 	s.mu.Unlock()
 	if !wait {
-		k.send()
+		p.send()
 	}
 }
 
 // send starts one attempt. order is held.
-func (k *pendingCommand) send() {
-	s, q := k.s, k.series
+func (p *pendingCommand) send() {
+	s, q := p.s, p.series
 	s.mu.Lock()
-	if k.state == stateEnded {
+	if p.state == stateEnded {
 		s.mu.Unlock()
 		return
 	}
-	k.enter(stateInFlight)
-	k.starting = true
-	r := Request{Session: q.id, Seq: k.seq, Answered: q.answered, Command: k.cmd}
+	p.enter(stateInFlight)
+	p.starting = true
+	r := Request{Session: q.id, Seq: p.seq, Answered: q.answered, Command: p.cmd}
 	s.mu.Unlock()
-	s.svc.Start(k.ctx, r, k.outcome)
+	s.svc.Start(p.ctx, r, p.outcome)
 	s.mu.Lock()
-	k.starting = false
+	p.starting = false
 	s.mu.Unlock()
-	if k.ctx.Err() != nil { // cancel may have left it to this call
-		k.cancel()
+	if p.ctx.Err() != nil { // cancel does nothing while Service.Start runs
+		p.cancel()
 	}
 }
 
 // outcome handles the outcome of one attempt. order may be held.
-func (k *pendingCommand) outcome(r Result, err error) {
-	s := k.s
+func (p *pendingCommand) outcome(r Result, err error) {
+	s := p.s
 	s.mu.Lock()
-	if k.state == stateEnded {
+	if p.state == stateEnded {
 		s.mu.Unlock()
 		return
 	}
-	q := k.series
-	q.heard = max(q.heard, r.Index)
+	q := p.series
+	q.maxIndex = max(q.maxIndex, r.Index)
 	switch {
 	case err == nil && r.Code.SessionOver():
 		q.over = true
-	case err == nil && k.maybe && (r.Code == CodeUnauthenticated || r.Code == CodePermissionDenied):
-		k.failAndUnlock(NotSent(r.Err())) // the node may have decided this alone, without the cached answer
+	case err == nil && p.mayHaveApplied && (r.Code == CodeUnauthenticated || r.Code == CodePermissionDenied):
+		p.failAndUnlock(NotSent(r.Err())) // the node may have refused on its own, without seeing the cached answer
 		return
 	case err == nil:
 		q.retries = 0
-		k.endAndUnlock(r, nil)
+		p.endAndUnlock(r, nil)
 		return
 	default:
-		k.last = err
-		k.maybe = k.maybe || !NotApplied(err) && q.id.Index() != 0 // without an index, it is never applied
+		p.lastErr = err
+		// The cluster never applies a command whose session ID has no log index.
+		if !NotApplied(err) && q.id.Index() != 0 {
+			p.mayHaveApplied = true
+		}
 		switch {
-		case k.ctx.Err() != nil:
-			k.failAndUnlock(k.canceledError())
+		case p.ctx.Err() != nil:
+			p.failAndUnlock(p.canceledError())
 			return
 		case !CodeOf(err).Retryable():
-			k.failAndUnlock(err)
+			p.failAndUnlock(err)
 			return
 		}
 	}
-	k.wait()
+	p.wait()
 	s.scheduleRetry(q)
 	s.mu.Unlock()
 }
 
 // wait makes the command wait for the next retry. mu is held.
-func (k *pendingCommand) wait() {
-	k.enter(stateWaiting)
-	k.series.waiting = append(k.series.waiting, k)
+func (p *pendingCommand) wait() {
+	p.enter(stateWaiting)
+	p.series.waiting = append(p.series.waiting, p)
 }
 
-// scheduleRetry makes sure that the waiting commands are sent again. If the session is over,
-// there must be no command in flight. mu is held.
+// scheduleRetry arranges for the waiting commands to be sent again. If the session is over, it
+// holds off until no command is in flight. mu is held.
 func (s *Session) scheduleRetry(q *series) {
 	if q.retrying || q.count[stateWaiting] == 0 || q.over && q.count[stateInFlight] > 0 {
 		return
@@ -307,7 +317,8 @@ func (s *Session) scheduleRetry(q *series) {
 		go s.retry(q)
 		return
 	}
-	time.AfterFunc(pause.Backoff(q.retries, time.Millisecond, 640*time.Millisecond), func() { s.retry(q) })
+	delay := pause.Backoff(q.retries, minRetryDelay, maxRetryDelay)
+	time.AfterFunc(delay, func() { s.retry(q) })
 }
 
 // retry sends the waiting commands again, lowest number first. They keep their numbers,
@@ -323,95 +334,97 @@ func (s *Session) retry(q *series) {
 	}
 	waiting := q.waiting
 	q.waiting = nil
-	for _, k := range waiting {
-		if k.state == stateWaiting {
-			k.enter(stateReady)
+	for _, p := range waiting {
+		if p.state == stateWaiting {
+			p.enter(stateReady)
 		}
 	}
 	q.retries++
 	over := q.over
 	if over {
-		s.series = newSeries(q.heard)
+		s.series = newSeries(q.maxIndex)
 		s.series.retries = q.retries
 	}
 	s.mu.Unlock()
 	sortBySeq(waiting)
-	for _, k := range waiting {
+	for _, p := range waiting {
 		if over {
-			k.move()
+			p.resubmit()
 		} else {
-			k.send()
+			p.send()
 		}
 	}
 }
 
-// move gives the command a number in the new session, if it certainly had no effect.
-// order is held.
-func (k *pendingCommand) move() {
-	k.s.mu.Lock()
+// resubmit sends the command in the new session if it certainly had no effect in the old one,
+// and otherwise fails it with CodeOutcomeUnknown. order is held.
+func (p *pendingCommand) resubmit() {
+	p.s.mu.Lock()
 	switch {
-	case k.state == stateEnded:
-		k.s.mu.Unlock()
-	case k.maybe:
-		k.endAndUnlock(Result{}, Errorf(CodeOutcomeUnknown, "the cluster has forgotten the session before the answer came"))
+	case p.state == stateEnded:
+		p.s.mu.Unlock()
+	case p.mayHaveApplied:
+		p.endAndUnlock(Result{}, Errorf(CodeOutcomeUnknown, "the cluster has forgotten the session before the answer came"))
 	default:
-		k.s.mu.Unlock()
-		k.s.submit(k)
+		p.s.mu.Unlock()
+		p.s.submit(p)
 	}
 }
 
 // endAndUnlock ends the command, unlocks mu, and calls done. mu is held.
-func (k *pendingCommand) endAndUnlock(r Result, err error) {
-	s := k.s
-	k.enter(stateEnded)
-	s.removePending(k)
-	if q := k.series; q != nil {
-		delete(q.pending, k.seq)
+func (p *pendingCommand) endAndUnlock(r Result, err error) {
+	s := p.s
+	p.enter(stateEnded)
+	s.removePending(p)
+	if q := p.series; q != nil {
+		delete(q.pending, p.seq)
 		for q.answered+1 < q.next && q.pending[q.answered+1] == nil {
 			q.answered++
 		}
 		s.scheduleRetry(q)
 	}
 	s.mu.Unlock()
-	k.done(r, err)
+	p.done(r, err)
 }
 
 // cancel ends the command, because its context has ended.
-func (k *pendingCommand) cancel() {
-	k.s.mu.Lock()
+func (p *pendingCommand) cancel() {
+	p.s.mu.Lock()
 	switch {
-	case k.state == stateEnded, k.starting: // send calls cancel again
-		k.s.mu.Unlock()
+	case p.state == stateEnded, p.starting: // send calls cancel again
+		p.s.mu.Unlock()
 	default:
-		k.maybe = k.maybe || k.state == stateInFlight && k.series.id.Index() != 0
-		k.failAndUnlock(k.canceledError())
+		if p.state == stateInFlight && p.series.id.Index() != 0 {
+			p.mayHaveApplied = true
+		}
+		p.failAndUnlock(p.canceledError())
 	}
 }
 
 // failAndUnlock ends the command with an error that says whether it may still take effect, and
 // unlocks mu. mu is held.
-func (k *pendingCommand) failAndUnlock(err error) {
+func (p *pendingCommand) failAndUnlock(err error) {
 	switch {
-	case !k.maybe:
+	case !p.mayHaveApplied:
 		err = NotSent(err)
 	case NotApplied(err): // true for the last attempt only
 		err = Errorf(CodeOutcomeUnknown, "an earlier attempt may have taken effect; the last one failed: %v", err)
 	}
-	k.endAndUnlock(Result{}, err)
+	p.endAndUnlock(Result{}, err)
 }
 
 // canceledError returns the error for a command whose context has ended. mu is held.
-func (k *pendingCommand) canceledError() error {
-	err := context.Cause(k.ctx)
+func (p *pendingCommand) canceledError() error {
+	err := context.Cause(p.ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		last := k.last
+		last := p.lastErr
 		if e := (notSent{}); errors.As(last, &e) {
-			last = e.error // that the last attempt was not sent says nothing of the others
+			last = e.error // the last attempt was not sent, but earlier ones may have been
 		}
 		switch {
 		case last == nil || errors.Is(last, err):
 			err = Errorf(CodeNoQuorum, "no answer within the deadline")
-		case CodeOf(last) == CodeNoQuorum, CodeOf(last) == CodeOverloaded && !k.maybe:
+		case CodeOf(last) == CodeNoQuorum, CodeOf(last) == CodeOverloaded && !p.mayHaveApplied:
 			err = last
 		default:
 			err = Errorf(CodeNoQuorum, "no answer within the deadline; last: %v", last)
@@ -420,48 +433,48 @@ func (k *pendingCommand) canceledError() error {
 	return err
 }
 
-// pendingGroup cancels all pending commands of one context when the context ends. A
-// program that starts thousands of them needs one context.AfterFunc. Session.mu
-// protects it.
+// pendingGroup cancels all pending commands of one context when the context is done, so that
+// thousands of commands share a single context.AfterFunc. Session.mu protects it.
 type pendingGroup struct {
 	commands []*pendingCommand
 	stop     func() bool
 }
 
-// addPending adds k to the group of its context. mu is held.
-func (s *Session) addPending(k *pendingCommand) {
-	done := k.ctx.Done()
+// addPending adds p to the group of its context. mu is held.
+func (s *Session) addPending(p *pendingCommand) {
+	done := p.ctx.Done()
 	g := s.groups[done]
 	if g == nil {
-		if g = s.spare; g == nil {
+		if g = s.freeGroup; g == nil {
 			g = &pendingGroup{}
 		}
-		s.spare = nil
-		g.stop = context.AfterFunc(k.ctx, func() { s.cancelGroup(done, g) })
+		s.freeGroup = nil
+		g.stop = context.AfterFunc(p.ctx, func() { s.cancelGroup(done, g) })
 		if s.groups == nil {
 			s.groups = make(map[<-chan struct{}]*pendingGroup)
 		}
 		s.groups[done] = g
 	}
-	k.group, k.place = g, len(g.commands)
-	g.commands = append(g.commands, k)
+	p.group, p.groupIndex = g, len(g.commands)
+	g.commands = append(g.commands, p)
 }
 
 // removePending undoes addPending. mu is held.
-func (s *Session) removePending(k *pendingCommand) {
-	g := k.group
+func (s *Session) removePending(p *pendingCommand) {
+	g := p.group
 	if g == nil {
 		return
 	}
-	k.group = nil
+	p.group = nil
 	last := len(g.commands) - 1
-	g.commands[k.place] = g.commands[last]
-	g.commands[k.place].place = k.place
+	g.commands[p.groupIndex] = g.commands[last]
+	g.commands[p.groupIndex].groupIndex = p.groupIndex
 	g.commands[last] = nil
-	if g.commands = g.commands[:last]; last == 0 {
-		delete(s.groups, k.ctx.Done())
+	g.commands = g.commands[:last]
+	if last == 0 {
+		delete(s.groups, p.ctx.Done())
 		if g.stop() { // if not, cancelGroup runs and uses g
-			s.spare = g
+			s.freeGroup = g
 		}
 	}
 }
@@ -471,16 +484,16 @@ func (s *Session) cancelGroup(done <-chan struct{}, g *pendingGroup) {
 	s.mu.Lock()
 	commands := g.commands
 	g.commands = nil
-	for _, k := range commands {
-		k.group = nil
+	for _, p := range commands {
+		p.group = nil
 	}
 	if s.groups[done] == g { // otherwise a later command has made a new group
 		delete(s.groups, done)
 	}
 	sortBySeq(commands)
 	s.mu.Unlock()
-	for _, k := range commands {
-		k.cancel()
+	for _, p := range commands {
+		p.cancel()
 	}
 }
 

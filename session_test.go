@@ -50,21 +50,21 @@ func text(body any) parley.Send { return parley.Send{To: "u", Body: fmt.Sprint(b
 
 func inSession(r parley.Request) bool { return r.Session.Index() != 0 }
 
-// outcome is what done was called with.
+// outcome holds the arguments of a done callback.
 type outcome struct {
 	n   int
 	r   parley.Result
 	err error
 }
 
-// weather makes up faults of all kinds that a changing leader causes.
-type weather struct {
+// faultInjector generates at random the faults that a change of the leader can cause.
+type faultInjector struct {
 	mu     sync.Mutex
 	rng    *rand.Rand
 	unruly bool // the outcome may never come
 }
 
-func (w *weather) judge(r parley.Request) parleytest.Fault {
+func (w *faultInjector) judge(r parley.Request) parleytest.Fault {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var f parleytest.Fault
@@ -88,20 +88,20 @@ func (w *weather) judge(r parley.Request) parleytest.Fault {
 	return f
 }
 
-func (w *weather) chance(percent int) bool {
+func (w *faultInjector) chance(percent int) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.rng.IntN(100) < percent
 }
 
-// TestSessionOnceInOrder: whatever happens to requests and answers on the way,
-// what is acknowledged took effect once, and all in the order of the starts.
+// TestSessionOnceInOrder: whatever happens to requests and answers in transit, every
+// acknowledged command takes effect exactly once, in the order in which they were started.
 func TestSessionOnceInOrder(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFake(t)
-				w := &weather{rng: rand.New(rand.NewPCG(seed, 1)), unruly: seed%3 == 1}
+				w := &faultInjector{rng: rand.New(rand.NewPCG(seed, 1)), unruly: seed%3 == 1}
 				f.OnStart(w.judge)
 				s := parley.NewSession(f)
 				const n = 120
@@ -142,7 +142,7 @@ func TestSessionOnceInOrder(t *testing.T) {
 	}
 }
 
-// checkHistory checks that got ascends and holds all that was acknowledged.
+// checkHistory checks that got is ascending and contains every acknowledged command.
 func checkHistory(t *testing.T, got []string, acknowledged map[int]bool) {
 	t.Helper()
 	last := -1
@@ -159,8 +159,8 @@ func checkHistory(t *testing.T, got []string, acknowledged map[int]bool) {
 	}
 }
 
-// TestSessionGoesOnAfterGivingUp: a number that was given up is declared so, and does not
-// hold up those behind it.
+// TestSessionGoesOnAfterGivingUp: the sequence number of a canceled command is reported as
+// answered, so that it does not block later commands.
 func TestSessionGoesOnAfterGivingUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
@@ -188,8 +188,8 @@ func TestSessionGoesOnAfterGivingUp(t *testing.T) {
 	})
 }
 
-// TestSessionResendsTogether: what waits for the leader is not sent again and
-// again by each command's own clock, but in order and once per round.
+// TestSessionResendsTogether: commands that wait for a leader are retried together, in order
+// and once per round, rather than each on a timer of its own.
 func TestSessionResendsTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
@@ -254,8 +254,8 @@ func TestSessionResendsTogether(t *testing.T) {
 	})
 }
 
-// TestSessionOver: commands that cannot have taken effect move to a new
-// session, in order and before later ones; for the others nobody can say.
+// TestSessionOver: commands that cannot have taken effect move to a new session, in order and
+// ahead of later ones. The others fail with an unknown outcome.
 func TestSessionOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
@@ -410,8 +410,8 @@ func TestSessionHonoursContexts(t *testing.T) {
 	}
 }
 
-// TestSessionSharedContexts: the end of a context ends the commands that were
-// started with it, or with one made from it, and no others.
+// TestSessionSharedContexts: canceling a context ends exactly the commands that were started
+// with it or with a context derived from it.
 func TestSessionSharedContexts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
@@ -502,7 +502,8 @@ func TestSessionTellsWhetherSent(t *testing.T) {
 				}
 				attempts := 0
 				f.OnStart(func(parley.Request) parleytest.Fault {
-					if attempts++; c.faults == nil {
+					attempts++
+					if c.faults == nil {
 						return parleytest.Fault{Hold: make(chan struct{})}
 					}
 					return c.faults[min(attempts, len(c.faults))-1]
@@ -585,7 +586,7 @@ func BenchmarkSessionStart(b *testing.B) {
 	}
 }
 
-// BenchmarkSessionWindow has 256 commands with one context under way.
+// BenchmarkSessionWindow keeps 256 commands with the same context pending.
 func BenchmarkSessionWindow(b *testing.B) {
 	f := parleytest.NewFake()
 	defer f.Close()

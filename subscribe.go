@@ -10,20 +10,20 @@ import (
 // A goroutine's stack would be most of the memory of an idle connection.
 type Subscriber interface {
 	Service
-	// Subscribe begins a watch like Watch. It can wait until the node is up to date, but
-	// it does not wait for messages. The caller must end ctx when it needs no more of them.
+	// Subscribe starts a watch, like Watch. It may block until the node is up to date, but it does
+	// not wait for messages. The caller must cancel ctx to end the subscription.
 	//
-	// ready is called once after each call of Next that has returned nothing, as soon as
-	// there is a message or an error. It must not block.
+	// After Next has returned nothing, ready is called once, as soon as there is a message or an
+	// error. It must not block.
 	Subscribe(ctx context.Context, user string, after MessageID, ready func()) Next
 }
 
-// Next returns the next message of a subscription. If there is none yet, ok is false and err
-// is nil. Then the next call must wait for ready. An error ends the subscription. Calls must
-// not overlap.
+// Next returns the next message of a subscription without blocking. If there is none yet, ok is
+// false and err is nil, and the caller must wait for ready before it calls again. An error ends
+// the subscription. Calls must not overlap.
 type Next func() (m Message, ok bool, err error)
 
-// Ended returns a Next for a subscription that could not begin.
+// Ended returns a Next that always fails with err, for a subscription that could not start.
 func Ended(err error) Next { return func() (Message, bool, error) { return Message{}, false, err } }
 
 // Messages implements [Service.Watch] for a [Subscriber].
@@ -48,29 +48,29 @@ func Messages(ctx context.Context, s Subscriber, user string, after MessageID) i
 	}
 }
 
-// Subscribe subscribes to a mailbox as [Subscriber] describes. If s is no Subscriber, the
-// subscription uses a goroutine.
+// Subscribe subscribes to a mailbox as [Subscriber] describes. If s is not a Subscriber, it
+// falls back to running Watch on a goroutine.
 func Subscribe(ctx context.Context, s Service, user string, after MessageID, ready func()) Next {
 	if s, ok := s.(Subscriber); ok {
 		return s.Subscribe(ctx, user, after, ready)
 	}
-	w := &watched{ready: ready, taken: make(chan struct{}, 1)}
+	w := &watchAdapter{ready: ready, taken: make(chan struct{}, 1)}
 	go w.run(ctx, s.Watch(ctx, user, after))
 	return w.next
 }
 
-// watched is a subscription to a service that has only Watch.
-type watched struct {
+// watchAdapter turns a blocking Watch into a subscription.
+type watchAdapter struct {
 	ready func()
-	taken chan struct{} // next has returned the message
+	taken chan struct{} // signals that next has returned the message
 
 	mu      sync.Mutex
-	message *Message // the next one
-	err     error    // the end, after the message
-	waiting bool     // next has returned nothing
+	message *Message // the message that next will return
+	err     error    // why the watch ended
+	waiting bool     // next has returned nothing, so ready must be called
 }
 
-func (w *watched) run(ctx context.Context, messages iter.Seq2[Message, error]) {
+func (w *watchAdapter) run(ctx context.Context, messages iter.Seq2[Message, error]) {
 	var end error = Errorf(CodeInterrupted, "the watch ended without a reason")
 	for m, err := range messages {
 		if err != nil {
@@ -89,7 +89,7 @@ func (w *watched) run(ctx context.Context, messages iter.Seq2[Message, error]) {
 	w.put(nil, end)
 }
 
-func (w *watched) put(m *Message, err error) {
+func (w *watchAdapter) put(m *Message, err error) {
 	w.mu.Lock()
 	w.message, w.err = m, err
 	waiting := w.waiting
@@ -100,7 +100,7 @@ func (w *watched) put(m *Message, err error) {
 	}
 }
 
-func (w *watched) next() (Message, bool, error) {
+func (w *watchAdapter) next() (Message, bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	m := w.message

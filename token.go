@@ -17,8 +17,8 @@ import (
 // secret and the name. An invitation code begins with "parleyinvite_". It has a secret
 // of 16 bytes and no name.
 //
-// The prefixes let secret scanners find a leaked token. The checksum finds typing errors
-// before anything is sent.
+// The prefixes let secret scanners find a leaked token. The checksum catches typos before
+// anything is sent.
 const (
 	tokenPrefix  = "parley_"
 	invitePrefix = "parleyinvite_"
@@ -31,50 +31,50 @@ var tokenText = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPaddi
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// NewToken makes a token. The user keeps the text, and [AddToken] needs the hash. The
+// NewToken generates a token. The user keeps the text, and [AddToken] takes the hash. The
 // text cannot be derived from the hash.
 func NewToken(user string) (Secret, Hash) {
 	secret := make([]byte, tokenSecret, tokenSecret+len(user)+4)
 	rand.Read(secret) //nolint:errcheck // it never fails
-	return seal(tokenPrefix, append(secret, user...)), sha256.Sum256(secret)
+	return encodeToken(tokenPrefix, append(secret, user...)), sha256.Sum256(secret)
 }
 
 // ParseToken returns the user's name and the hash of the secret in a token. It does not
 // check whether the token is valid.
 func ParseToken(text Secret) (user string, h Hash, err error) {
-	b, ok := unseal(tokenPrefix, text)
+	b, ok := decodeToken(tokenPrefix, text)
 	if !ok || len(b) <= tokenSecret || len(b) > tokenSecret+maxTokenName {
 		return "", Hash{}, Errorf(CodeUnauthenticated, "this is no token, or it has a typing error or is incomplete")
 	}
 	return string(b[tokenSecret:]), sha256.Sum256(b[:tokenSecret]), nil
 }
 
-// NewInvite makes an invitation code. The new user needs the text, and [AddInvite] needs
+// NewInvite generates an invitation code. The invitee gets the text, and [AddInvite] takes
 // the hash.
 func NewInvite() (Secret, Hash) {
 	secret := make([]byte, inviteSecret, inviteSecret+4)
 	rand.Read(secret) //nolint:errcheck // it never fails
-	return seal(invitePrefix, secret), sha256.Sum256(secret)
+	return encodeToken(invitePrefix, secret), sha256.Sum256(secret)
 }
 
 // ParseInvite returns the hash of the secret in an invitation code.
 func ParseInvite(text Secret) (Hash, error) {
-	b, ok := unseal(invitePrefix, text)
+	b, ok := decodeToken(invitePrefix, text)
 	if !ok || len(b) != inviteSecret {
 		return Hash{}, Errorf(CodeInviteNeeded, "this is no invitation code, or it has a typing error or is incomplete")
 	}
 	return sha256.Sum256(b), nil
 }
 
-func seal(prefix string, b []byte) Secret {
+func encodeToken(prefix string, b []byte) Secret {
 	b = binary.BigEndian.AppendUint32(b, tokenSum(prefix, b))
 	return Secret(prefix + tokenText.EncodeToString(b))
 }
 
-func unseal(prefix string, text Secret) (b []byte, ok bool) {
+func decodeToken(prefix string, text Secret) (b []byte, ok bool) {
 	const longest = 1 << 8
 	coded, ok := strings.CutPrefix(string(text), prefix)
-	if !ok || len(coded) > longest || strings.ContainsAny(coded, "\r\n") { // which the decoder would skip
+	if !ok || len(coded) > longest || strings.ContainsAny(coded, "\r\n") { // the decoder would skip line breaks
 		return nil, false
 	}
 	b, err := tokenText.DecodeString(coded)

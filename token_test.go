@@ -69,7 +69,7 @@ func TestSecretIsNotShown(t *testing.T) {
 	}
 }
 
-// FuzzToken: what is taken for a token or an invitation code is exactly one.
+// FuzzToken: only the canonical text of a token or an invitation code is accepted.
 func FuzzToken(f *testing.F) {
 	token, _ := parley.NewToken("ann")
 	invite, _ := parley.NewInvite()
