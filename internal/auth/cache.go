@@ -20,7 +20,7 @@ type loginCache struct {
 	all map[[sha256.Size]byte]*service
 }
 
-const maxKnown = 4096
+const maxCachedLogins = 4096
 
 func newLoginCache() *loginCache {
 	k := &loginCache{all: make(map[[sha256.Size]byte]*service)}
@@ -48,7 +48,7 @@ func (k *loginCache) add(c parley.Credentials, s *service) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for old := range k.all { // any one
-		if len(k.all) < maxKnown {
+		if len(k.all) < maxCachedLogins {
 			break
 		}
 		delete(k.all, old)

@@ -334,7 +334,7 @@ func TestRehash(t *testing.T) {
 
 // keepApart gives a new throttle a seed with which these users and addresses share no counter.
 // With a random seed, any two of them share one in 1 of tableSize runs.
-func keepApart(f *loginThrottle, users []string, addresses ...string) {
+func keepApart(f *rateLimiter, users []string, addresses ...string) {
 	for ; ; f.seed = maphash.MakeSeed() {
 		counters := make(map[uint64]bool)
 		for _, address := range addresses {
@@ -355,7 +355,7 @@ func TestFailuresSlowDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fake := parleytest.NewFake()
 		g := quick(Config{Cluster: fake})
-		keepApart(g.throttle, []string{"ann", "bob", "cy"}, "", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+		keepApart(g.limiter, []string{"ann", "bob", "cy"}, "", "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		ctx := context.Background()
 		if _, err := parley.Do(ctx, g.Admin(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
 			t.Fatal(err)
@@ -369,7 +369,7 @@ func TestFailuresSlowDown(t *testing.T) {
 		var last time.Duration
 		for i := range 40 {
 			d := took(wrong)
-			if d < last || d > g.cfg.MaxDelay || i < free && d != 0 {
+			if d < last || d > g.cfg.MaxDelay || i < freeFailures && d != 0 {
 				t.Errorf("try %d took %v, the one before %v", i, d, last)
 			}
 			last = d
@@ -405,7 +405,7 @@ func TestFailuresSlowDown(t *testing.T) {
 func TestKnownPasswordWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
-		keepApart(g.throttle, []string{"ann"}, "10.0.0.1", "10.0.0.2")
+		keepApart(g.limiter, []string{"ann"}, "10.0.0.1", "10.0.0.2")
 		if _, err := parley.Do(t.Context(), g.Admin(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
 			t.Fatal(err)
 		}
@@ -460,13 +460,13 @@ func TestPlaces(t *testing.T) {
 	for i := range 30 {
 		addresses = append(addresses, at(i))
 	}
-	places := func() *loginThrottle {
-		f := newLoginThrottle(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
+	places := func() *rateLimiter {
+		f := newRateLimiter(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
 		keepApart(f, []string{"", "ann", "bob"}, addresses...)
 		return f
 	}
 	// fill takes places until there are none, and returns how many it got.
-	fill := func(f *loginThrottle, c parley.Credentials, known bool) (n int) {
+	fill := func(f *rateLimiter, c parley.Credentials, known bool) (n int) {
 		for {
 			if _, _, err := f.enter(t.Context(), c, known); err != nil {
 				if parley.CodeOf(err) != parley.CodeOverloaded {
@@ -477,14 +477,14 @@ func TestPlaces(t *testing.T) {
 			n++
 		}
 	}
-	for name, attack := range map[string]func(f *loginThrottle) int{
-		"new users": func(f *loginThrottle) (n int) {
+	for name, attack := range map[string]func(f *rateLimiter) int{
+		"new users": func(f *rateLimiter) (n int) {
 			for i := range 30 {
 				n += fill(f, parley.Credentials{Address: at(i)}, false)
 			}
 			return n
 		},
-		"guesses": func(f *loginThrottle) (n int) {
+		"guesses": func(f *rateLimiter) (n int) {
 			for i := range 30 {
 				c := parley.Credentials{User: "ann", Address: at(i)}
 				for range 10 {
@@ -520,7 +520,7 @@ func TestPlaces(t *testing.T) {
 func TestNewUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
-		keepApart(g.throttle, []string{""}, "2001:db8::/64", "2001:db8:0:1::/64")
+		keepApart(g.limiter, []string{""}, "2001:db8::/64", "2001:db8:0:1::/64")
 		n := 0
 		create := func(svc parley.Service) parley.Result {
 			n++
@@ -560,7 +560,7 @@ func TestNewUsers(t *testing.T) {
 func TestManySessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
-		keepApart(g.throttle, []string{""}, "192.0.2.1", "192.0.2.2")
+		keepApart(g.limiter, []string{""}, "192.0.2.1", "192.0.2.2")
 		open := func(svc parley.Service) parley.Code {
 			r := parley.Request{Session: parley.NewSessionID(1), Seq: 1, Command: parley.DeleteUser{Name: "nobody"}}
 			_, err := parley.Do(t.Context(), svc, r)
@@ -743,7 +743,7 @@ func TestUsersHashFirst(t *testing.T) {
 
 // TestNamesOfStrangers: failed logins with names that do not exist delay no user.
 func TestNamesOfStrangers(t *testing.T) {
-	f := newLoginThrottle(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
+	f := newRateLimiter(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
 	for i := range 6 * tableSize {
 		c := parley.Credentials{User: fmt.Sprint("nobody", i), Address: fmt.Sprint(i % 100)}
 		if leave, _, err := f.enter(t.Context(), c, false); err == nil {
@@ -790,7 +790,7 @@ func TestTokensForgetNoPasswords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range 8 * maxKnown {
+	for i := range 8 * maxCachedLogins {
 		s.login(parley.Credentials{Token: id.Ticket, Address: fmt.Sprintf("10.0.%d.%d", i/256, i%256)})
 	}
 	s.guard.hasher.slots = nil // hashing blocks

@@ -27,24 +27,24 @@ const (
 	minPassword = 8   // bytes of a new password; older ones stay valid
 	maxPassword = 256 // bytes; hashing must not cost more than planned
 
-	leastMemory = 19 << 10
-	leastPasses = 2
-	threads     = 1
-	saltSize    = 16
-	keySize     = 32
+	minMemory = 19 << 10
+	minPasses = 2
+	threads   = 1
+	saltSize  = 16
+	keySize   = 32
 	// A stored password with more is damaged.
-	mostMemory = 1 << 20
-	mostPasses = 64
+	maxMemory = 1 << 20
+	maxPasses = 64
 )
 
 func (p Params) withDefaults() Params {
-	return Params{Memory: max(p.Memory, leastMemory), Passes: max(p.Passes, leastPasses)}
+	return Params{Memory: max(p.Memory, minMemory), Passes: max(p.Passes, minPasses)}
 }
 
 func defaultHashes() int { return min(2, max(1, runtime.NumCPU()/2)) }
 
 // hasher hashes passwords. Each needs much memory and a CPU, so only a few are hashed at the
-// same time, and the others wait. loginThrottle limits how many wait. Of its suspects, only one
+// same time, and the others wait. rateLimiter limits how many wait. Of its suspects, only one
 // waits together with users. The others wait for that one.
 type hasher struct {
 	params   Params
@@ -142,7 +142,7 @@ func parseVerifier(s string) (p Params, salt, key []byte, err error) {
 	if _, err := fmt.Sscanf(f[3], "m=%d,t=%d,", &p.Memory, &p.Passes); err != nil {
 		return p, nil, nil, bad
 	}
-	if p.Memory < 8 || p.Memory > mostMemory || p.Passes < 1 || p.Passes > mostPasses {
+	if p.Memory < 8 || p.Memory > maxMemory || p.Passes < 1 || p.Passes > maxPasses {
 		return p, nil, nil, bad
 	}
 	salt, err1 := phc.DecodeString(f[4])

@@ -173,8 +173,8 @@ func (s *service) countSession(id parley.SessionID) error {
 	if !s.anonymous() {
 		user = s.actor.User
 	}
-	if !s.auth.cluster.HasSession(id) && !s.auth.throttle.newSession(user, s.address) {
-		return parley.Errorf(parley.CodeOverloaded, "too many new sessions from %s: limit %d, and then one each %v", place(s.address), newSessionBurst, newSessionEvery)
+	if !s.auth.cluster.HasSession(id) && !s.auth.limiter.newSession(user, s.address) {
+		return parley.Errorf(parley.CodeOverloaded, "too many new sessions from %s: limit %d, and then one each %v", describeAddress(s.address), newSessionBurst, newSessionEvery)
 	}
 	s.session.Store(&id)
 	return nil
@@ -255,12 +255,12 @@ func (s *service) countNew() parley.Result {
 	if s.admin() {
 		return parley.Result{}
 	}
-	wait := s.auth.throttle.newUser(s.address)
+	wait := s.auth.limiter.newUser(s.address)
 	if wait <= 0 {
 		return parley.Result{}
 	}
 	return parley.Result{Code: parley.CodeTooManyUsers, Detail: fmt.Sprintf("%s has created %d users and rooms, and can create one more each %v: try again in %v",
-		place(s.address), newUserBurst, newUserEvery, max(wait.Round(time.Second), time.Second))}
+		describeAddress(s.address), newUserBurst, newUserEvery, max(wait.Round(time.Second), time.Second))}
 }
 
 // createUser hashes the secrets of the command. It hashes the password last, because that is
@@ -307,7 +307,7 @@ func (s *service) hash(ctx context.Context, password parley.Secret) (string, err
 		if !s.anonymous() {
 			c.User = s.actor.User
 		}
-		leave, isSuspect, err := s.auth.throttle.enter(ctx, c, !s.anonymous())
+		leave, isSuspect, err := s.auth.limiter.enter(ctx, c, !s.anonymous())
 		if err != nil {
 			return "", err
 		}

@@ -20,15 +20,15 @@ import (
 // ticket without hashing. The three numbers have 8 bytes each. The end is in seconds since
 // 1970, in the cluster's time.
 type ticket struct {
-	end         time.Time
+	expires     time.Time
 	incarnation parley.Incarnation
 	version     uint64 // Account.Changed
 	user        string
 }
 
 const (
-	ticketPrefix = "parleyticket_"
-	ticketTime   = time.Hour
+	ticketPrefix   = "parleyticket_"
+	ticketLifetime = time.Hour
 )
 
 var ticketText = base64.RawURLEncoding
@@ -40,7 +40,7 @@ func (auth *Authorizer) newTicket(s *service) parley.Secret {
 	if key == "" || s.token || s.ticket {
 		return ""
 	}
-	b := binary.BigEndian.AppendUint64(nil, uint64(auth.cluster.Now().Add(ticketTime).Unix()))
+	b := binary.BigEndian.AppendUint64(nil, uint64(auth.cluster.Now().Add(ticketLifetime).Unix()))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.actor.Incarnation))
 	b = binary.BigEndian.AppendUint64(b, s.actor.Credential)
 	b = append(b, s.actor.User...)
@@ -73,10 +73,10 @@ func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t t
 	}
 	sum, b := b[:sha256.Size], b[sha256.Size:]
 	t = ticket{
-		end: time.Unix(int64(binary.BigEndian.Uint64(b)), 0), incarnation: parley.Incarnation(binary.BigEndian.Uint64(b[8:])),
+		expires: time.Unix(int64(binary.BigEndian.Uint64(b)), 0), incarnation: parley.Incarnation(binary.BigEndian.Uint64(b[8:])),
 		version: binary.BigEndian.Uint64(b[16:]), user: string(b[numbers:]),
 	}
-	if !hmac.Equal(sum, signTicket(key, b)) || !auth.cluster.Now().Before(t.end) {
+	if !hmac.Equal(sum, signTicket(key, b)) || !auth.cluster.Now().Before(t.expires) {
 		return t, true, errWrong
 	}
 	return t, true, nil

@@ -58,11 +58,11 @@ func TestTicket(t *testing.T) {
 	}
 
 	now := s.fake.Now()
-	s.fake.Clock = func() time.Time { return now.Add(ticketTime - time.Second) }
+	s.fake.Clock = func() time.Time { return now.Add(ticketLifetime - time.Second) }
 	if _, err := login(ticket); err != nil {
 		t.Errorf("within the hour: %v", err)
 	}
-	s.fake.Clock = func() time.Time { return now.Add(ticketTime) }
+	s.fake.Clock = func() time.Time { return now.Add(ticketLifetime) }
 	refused("after an hour", ticket)
 
 	ticket = ticketOf(byPassword)

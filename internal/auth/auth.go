@@ -82,14 +82,14 @@ func (c *Config) setDefaults() {
 
 // Authorizer returns a service for each caller. Its methods may be called concurrently.
 type Authorizer struct {
-	cfg      Config
-	cluster  Cluster
-	hasher   *hasher
-	throttle *loginThrottle
-	cache    *loginCache // of logins with a password
-	tokens   *loginCache // of others: a stranger can make any number of them
-	metrics  metrics
-	guesses  fair.LogLines // that are logged
+	cfg     Config
+	cluster Cluster
+	hasher  *hasher
+	limiter *rateLimiter
+	cache   *loginCache // of logins with a password
+	tokens  *loginCache // of others: a stranger can make any number of them
+	metrics metrics
+	guesses fair.LogLines // that are logged
 
 	maxWatches int
 
@@ -103,7 +103,7 @@ type Authorizer struct {
 func New(cfg Config) *Authorizer {
 	cfg.setDefaults()
 	return &Authorizer{
-		cfg: cfg, cluster: cfg.Cluster, hasher: newHasher(cfg), throttle: newLoginThrottle(cfg), cache: newLoginCache(), tokens: newLoginCache(),
+		cfg: cfg, cluster: cfg.Cluster, hasher: newHasher(cfg), limiter: newRateLimiter(cfg), cache: newLoginCache(), tokens: newLoginCache(),
 		metrics: newMetrics(cfg.Metrics), guesses: fair.LogLines{PerMinute: 600}, maxWatches: maxWatches, watches: make(map[*watch]struct{}), watching: make(map[string]int),
 	}
 }
@@ -195,7 +195,7 @@ func (auth *Authorizer) bySecret(ctx context.Context, c parley.Credentials) (s *
 	if c.Token != "" {
 		cache = auth.tokens
 	}
-	if s = cache.find(c); s != nil && s.check() == nil && (c.Token != "" || !auth.throttle.guessed(s.key, c.Address)) {
+	if s = cache.find(c); s != nil && s.check() == nil && (c.Token != "" || !auth.limiter.guessed(s.key, c.Address)) {
 		return s, nil
 	}
 	switch {
@@ -243,7 +243,7 @@ func (auth *Authorizer) verify(ctx context.Context, c parley.Credentials) (a par
 	if a.Key != "" { // other spellings of the name count, too
 		c.User = a.Key
 	}
-	leave, suspect, err := auth.throttle.enter(ctx, c, a.Verifier != "")
+	leave, suspect, err := auth.limiter.enter(ctx, c, a.Verifier != "")
 	if err != nil {
 		return a, err
 	}
@@ -286,7 +286,7 @@ func (auth *Authorizer) byToken(ctx context.Context, c parley.Credentials) (*ser
 	a, err := auth.cluster.Account(user)
 	t := auth.findToken(&a, hash)
 	if err == nil && t == nil { // perhaps this node does not know it yet
-		leave, _, err := auth.throttle.enter(ctx, c, false)
+		leave, _, err := auth.limiter.enter(ctx, c, false)
 		if err != nil {
 			return nil, err
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// loginThrottle delays logins after failed ones from the same address or for the same user.
+// rateLimiter delays logins after failed ones from the same address or for the same user.
 // The delay is at most maxDelay, so a user is never locked out while someone else guesses
 // the password.
 //
@@ -22,7 +22,7 @@ import (
 //
 // It counts in a table of fixed size. An address or a user with the same hash as another one
 // shares its delay.
-type loginThrottle struct {
+type rateLimiter struct {
 	maxDelay time.Duration
 	forget   time.Duration
 	max      int // maximum of pending
@@ -30,25 +30,25 @@ type loginThrottle struct {
 	began    time.Time
 
 	mu       sync.Mutex
-	counts   *[2 * tableSize]count // the second half is for names that do not exist
-	pending  int                   // logins and new passwords that have a place
-	suspects int                   // those that may have only half of the places
+	counts   *[2 * tableSize]counters // the second half is for names that do not exist
+	pending  int                      // logins and new passwords that have a place
+	suspects int                      // those that may have only half of the places
 }
 
-// count has no pointer, not even that of a time.Time. So the garbage collector skips the table, and
-// unused parts of it need no memory. Its times count from loginThrottle.began.
-type count struct {
+// counters has no pointer, not even that of a time.Time. So the garbage collector skips the table, and
+// unused parts of it need no memory. Its times count from rateLimiter.began.
+type counters struct {
 	failed   int // since the last pause of forget
 	last     time.Duration
 	pending  int
-	users    allowance // new users of the address
-	sessions allowance // new sessions of the address or user
+	users    tokenBucket // new users of the address
+	sessions tokenBucket // new sessions of the address or user
 }
 
 const (
-	tableSize  = 1 << 14
-	free       = 3 // failures without a delay
-	firstDelay = 100 * time.Millisecond
+	tableSize    = 1 << 14
+	freeFailures = 3 // failures without a delay
+	firstDelay   = 100 * time.Millisecond
 
 	// An address can create so many users at once, and then one more each newUserEvery. The burst
 	// is enough for 'parley bench --users 10000' and another one. Without a limit, one stranger
@@ -62,14 +62,14 @@ const (
 	newSessionEvery = 10 * time.Millisecond
 )
 
-func newLoginThrottle(cfg Config) *loginThrottle {
-	return &loginThrottle{
+func newRateLimiter(cfg Config) *rateLimiter {
+	return &rateLimiter{
 		maxDelay: cfg.MaxDelay, forget: cfg.Forget, max: cfg.MaxWaiting, seed: maphash.MakeSeed(),
-		began: time.Now(), counts: new([2 * tableSize]count),
+		began: time.Now(), counts: new([2 * tableSize]counters),
 	}
 }
 
-func (f *loginThrottle) now() time.Duration { return time.Since(f.began) }
+func (l *rateLimiter) now() time.Duration { return time.Since(l.began) }
 
 // enter waits for the delay of a login or a new password. known says that the user exists and
 // has a password. The User of a new user is "".
@@ -79,41 +79,41 @@ func (f *loginThrottle) now() time.Duration { return time.Since(f.began) }
 // each guess that is not answered at once.
 //
 // If suspect is true, the hash of the password must not delay those for known users. See hasher.
-func (f *loginThrottle) enter(ctx context.Context, c parley.Credentials, known bool) (leave func(ok bool), suspect bool, err error) {
-	keys := f.keys(c)
+func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known bool) (leave func(ok bool), suspect bool, err error) {
+	keys := l.keys(c)
 	if !known { // otherwise strangers fill the table with names that do not exist, and delay all users
 		keys.user += tableSize
 		keys.both += tableSize
 	}
-	f.mu.Lock()
-	now := f.now()
-	ofUser, ofAddress := f.delay(keys.user, now), f.delay(keys.address, now)
-	known = known && f.quiet(keys.user, now)
-	suspect = !known && (c.User == "" || !f.quiet(keys.address, now))
-	limit := f.max / 4 // for the address
+	l.mu.Lock()
+	now := l.now()
+	ofUser, ofAddress := l.delay(keys.user, now), l.delay(keys.address, now)
+	known = known && l.quiet(keys.user, now)
+	suspect = !known && (c.User == "" || !l.quiet(keys.address, now))
+	limit := l.max / 4 // for the address
 	switch {
 	case c.Address == "": // it may be any number of clients
-		limit, ofAddress = f.max, 0
+		limit, ofAddress = l.max, 0
 	case known:
-		limit = f.max / 2
+		limit = l.max / 2
 	case ofAddress > 0:
 		limit /= 4
 	}
-	if f.counts[keys.address].pending >= max(1, limit) || suspect && f.suspects >= f.max/2 || f.pending >= f.max {
-		f.add(now, keys.both)
-		f.mu.Unlock()
-		return nil, suspect, parley.Errorf(parley.CodeOverloaded, "too many logins and new passwords at the same time: limit %d for %s, and %d for this node", max(1, limit), place(c.Address), f.max)
+	if l.counts[keys.address].pending >= max(1, limit) || suspect && l.suspects >= l.max/2 || l.pending >= l.max {
+		l.add(now, keys.both)
+		l.mu.Unlock()
+		return nil, suspect, parley.Errorf(parley.CodeOverloaded, "too many logins and new passwords at the same time: limit %d for %s, and %d for this node", max(1, limit), describeAddress(c.Address), l.max)
 	}
-	f.take(keys, suspect, 1)
-	f.mu.Unlock()
+	l.take(keys, suspect, 1)
+	l.mu.Unlock()
 	leave = func(ok bool) {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.take(keys, suspect, -1)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.take(keys, suspect, -1)
 		if ok {
-			f.counts[keys.both].failed = 0
+			l.counts[keys.both].failed = 0
 		} else {
-			f.add(f.now(), keys.user, keys.address, keys.both)
+			l.add(l.now(), keys.user, keys.address, keys.both)
 		}
 	}
 	if delay := max(ofUser, ofAddress); delay > 0 && !pause.For(ctx, delay) {
@@ -123,25 +123,25 @@ func (f *loginThrottle) enter(ctx context.Context, c parley.Credentials, known b
 	return leave, suspect, nil
 }
 
-// place names an address in a refusal.
-func place(address string) string { return cmp.Or(address, "an unknown address") }
+// describeAddress names an address in a refusal.
+func describeAddress(address string) string { return cmp.Or(address, "an unknown address") }
 
 // take takes n places. mu is held.
-func (f *loginThrottle) take(keys loginKeys, suspect bool, n int) {
-	f.pending += n
+func (l *rateLimiter) take(keys loginKeys, suspect bool, n int) {
+	l.pending += n
 	if suspect {
-		f.suspects += n
+		l.suspects += n
 	}
-	f.counts[keys.user].pending += n
-	f.counts[keys.address].pending += n
+	l.counts[keys.user].pending += n
+	l.counts[keys.address].pending += n
 }
 
-// allowance limits how often something happens. It is the time at which the whole burst is
+// tokenBucket limits how often something happens. It is the time at which the whole burst is
 // available again.
-type allowance struct{ full time.Duration }
+type tokenBucket struct{ full time.Duration }
 
 // take uses one of the allowance. If there is none left, it returns the time until the next one.
-func (a *allowance) take(now time.Duration, burst int, every time.Duration) (wait time.Duration) {
+func (a *tokenBucket) take(now time.Duration, burst int, every time.Duration) (wait time.Duration) {
 	next := max(a.full, now) + every
 	if wait = next - now - time.Duration(burst)*every; wait > 0 {
 		return wait
@@ -152,57 +152,57 @@ func (a *allowance) take(now time.Duration, burst int, every time.Duration) (wai
 
 // newUser counts a new user of an address. If there are too many, it returns how long the
 // address must wait.
-func (f *loginThrottle) newUser(address string) (wait time.Duration) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.counts[f.keys(parley.Credentials{Address: address}).address].users.take(f.now(), newUserBurst, newUserEvery)
+func (l *rateLimiter) newUser(address string) (wait time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.counts[l.keys(parley.Credentials{Address: address}).address].users.take(l.now(), newUserBurst, newUserEvery)
 }
 
 // newSession counts a new session of an address, and of a user if there was a login. It returns
 // false if there are too many.
-func (f *loginThrottle) newSession(user, address string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	keys := f.keys(parley.Credentials{User: user, Address: address})
-	return f.counts[keys.address].sessions.take(f.now(), newSessionBurst, newSessionEvery) == 0 &&
-		(user == "" || f.counts[keys.user].sessions.take(f.now(), newSessionBurst, newSessionEvery) == 0)
+func (l *rateLimiter) newSession(user, address string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	keys := l.keys(parley.Credentials{User: user, Address: address})
+	return l.counts[keys.address].sessions.take(l.now(), newSessionBurst, newSessionEvery) == 0 &&
+		(user == "" || l.counts[keys.user].sessions.take(l.now(), newSessionBurst, newSessionEvery) == 0)
 }
 
 // guessed returns whether logins of this user from this address have failed. Then a right
 // password must wait like a wrong one, also if the node knows it.
-func (f *loginThrottle) guessed(user, address string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.delay(f.keys(parley.Credentials{User: user, Address: address}).both, f.now()) > 0
+func (l *rateLimiter) guessed(user, address string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.delay(l.keys(parley.Credentials{User: user, Address: address}).both, l.now()) > 0
 }
 
 // failed returns how many logins have failed lately. mu is held.
-func (f *loginThrottle) failed(k uint64, now time.Duration) int {
-	if now-f.counts[k].last > f.forget {
+func (l *rateLimiter) failed(k uint64, now time.Duration) int {
+	if now-l.counts[k].last > l.forget {
 		return 0
 	}
-	return f.counts[k].failed
+	return l.counts[k].failed
 }
 
 // delay returns the delay for one of the keys of a login. mu is held.
-func (f *loginThrottle) delay(k uint64, now time.Duration) time.Duration {
-	n := f.failed(k, now)
-	if n <= free {
+func (l *rateLimiter) delay(k uint64, now time.Duration) time.Duration {
+	n := l.failed(k, now)
+	if n <= freeFailures {
 		return 0
 	}
-	return min(firstDelay<<min(n-free-1, 20), f.maxDelay)
+	return min(firstDelay<<min(n-freeFailures-1, 20), l.maxDelay)
 }
 
 // quiet returns whether there would be no delay if all pending logins failed. mu is held.
-func (f *loginThrottle) quiet(k uint64, now time.Duration) bool {
-	return f.failed(k, now)+f.counts[k].pending <= free
+func (l *rateLimiter) quiet(k uint64, now time.Duration) bool {
+	return l.failed(k, now)+l.counts[k].pending <= freeFailures
 }
 
 // add records a failed login. mu is held.
-func (f *loginThrottle) add(now time.Duration, keys ...uint64) {
+func (l *rateLimiter) add(now time.Duration, keys ...uint64) {
 	for _, k := range keys {
-		f.counts[k].failed = f.failed(k, now) + 1
-		f.counts[k].last = now
+		l.counts[k].failed = l.failed(k, now) + 1
+		l.counts[k].last = now
 	}
 }
 
@@ -212,12 +212,12 @@ type loginKeys struct {
 	both          uint64 // of the user at the address
 }
 
-func (f *loginThrottle) keys(c parley.Credentials) loginKeys {
+func (l *rateLimiter) keys(c parley.Credentials) loginKeys {
 	user := c.User
 	if c.Token != "" {
 		user, _, _ = parley.ParseToken(c.Token)
 	}
-	key := func(kind, who string) uint64 { return maphash.String(f.seed, kind+" "+who) % tableSize }
+	key := func(kind, who string) uint64 { return maphash.String(l.seed, kind+" "+who) % tableSize }
 	user = name.Key(user)
 	return loginKeys{key("user", user), key("address", c.Address), key("both", user+" "+c.Address)}
 }
