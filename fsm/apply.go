@@ -39,7 +39,7 @@ func perform(st *state, o *op) reply {
 		m.Client, m.Peer, m.BinaryVersion = strings.Clone(m.Client), strings.Clone(m.Peer), strings.Clone(m.BinaryVersion)
 		if old := st.nodes[m.ID]; !isRemoved(old) || old.Server != m.Server { // a removed server stays removed
 			m.Barred = old.Barred
-			st.changeNodes()[m.ID] = m
+			st.mutableNodes()[m.ID] = m
 		}
 	case opRemoveNode:
 		removeNode(st, o)

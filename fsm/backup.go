@@ -20,20 +20,20 @@ import (
 
 // A backup has the records of a checkpoint, in chunks. See ADR 90.
 //
-//	backup: backupMagic, backupHead, chunks, a chunkHead of zeros, SHA-256 of all that
-//	chunk:  chunkHead, name of the bucket, keys and values; each of these with its length
+//	backup: backupMagic, backupHeader, chunks, a chunkHeader of zeros, SHA-256 of all that
+//	chunk:  chunkHeader, name of the bucket, keys and values; each of these with its length
 //
 // A backup that continues an older one has only the heads of the chunks that the older one lists.
 const backupMagic = "parley backup 2\n"
 
-type backupHead struct {
+type backupHeader struct {
 	Version, Index uint64 // of the state
 	Time           int64
 	Base           backupSum // of the backup that this one continues; zero: none
 	BaseTime       int64
 }
 
-type chunkHead struct {
+type chunkHeader struct {
 	ID   chunkID
 	Size uint32 // 0: an older backup has the chunk
 }
@@ -45,7 +45,7 @@ type (
 
 // BackupSummary is what a node must know of a backup to continue it.
 type BackupSummary struct {
-	Head   backupHead
+	Head   backupHeader
 	Sum    backupSum
 	Chunks []byte // their IDs, in order
 }
@@ -89,7 +89,7 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, named *[]parl
 		w.known[id] = true
 	}
 	w.write([]byte(backupMagic))
-	w.write(backupHead{meta.version, meta.index, meta.now, since.Sum, since.Head.Time})
+	w.write(backupHeader{meta.version, meta.index, meta.now, since.Sum, since.Head.Time})
 	files := make(fileSet)
 	meta.ticketKey = "" // a reader could log in to the running cluster as any user, and a restore makes a new key
 	err := walkTx(tx, func(b bucket, key, value []byte) error {
@@ -105,7 +105,7 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, named *[]parl
 		*named = slices.Collect(maps.Keys(files))
 	}
 	w.endChunk()
-	w.write(chunkHead{})
+	w.write(chunkHeader{})
 	if err := w.out.Flush(); err != nil {
 		return err
 	}
@@ -165,9 +165,9 @@ func (w *chunkWriter) endChunk() {
 	}
 	sum := sha256.Sum256(w.chunk)
 	if id := chunkID(sum[:]); w.known[id] {
-		w.write(chunkHead{ID: id})
+		w.write(chunkHeader{ID: id})
 	} else {
-		w.write(chunkHead{id, uint32(len(w.chunk))})
+		w.write(chunkHeader{id, uint32(len(w.chunk))})
 		w.write(w.chunk)
 	}
 	w.chunk = w.chunk[:0]
@@ -178,11 +178,11 @@ func (w *chunkWriter) write(v any) { w.err = binary.Write(w.out, binary.BigEndia
 // ReadBackup reads a backup to its end. The error is ErrDamaged if a byte has changed, or if there are too
 // few or too many.
 func ReadBackup(r io.Reader) (BackupSummary, error) {
-	return readBackup(r, func(chunkHead, int64) {})
+	return readBackup(r, func(chunkHeader, int64) {})
 }
 
 // readBackup also calls found with each chunk that the backup has, and with the offset of its data.
-func readBackup(r io.Reader, found func(c chunkHead, offset int64)) (s BackupSummary, err error) {
+func readBackup(r io.Reader, found func(c chunkHeader, offset int64)) (s BackupSummary, err error) {
 	defer func() {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			err = damaged("the end of the backup is missing")
@@ -200,11 +200,11 @@ func readBackup(r io.Reader, found func(c chunkHead, offset int64)) (s BackupSum
 		return s, err
 	}
 	for {
-		var c chunkHead
+		var c chunkHeader
 		if err := binary.Read(in, binary.BigEndian, &c); err != nil {
 			return s, err
 		}
-		if c == (chunkHead{}) {
+		if c == (chunkHeader{}) {
 			break
 		}
 		if s.Chunks = append(s.Chunks, c.ID[:]...); c.Size > 0 {

@@ -84,12 +84,12 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	for id := range st.sessions {
 		st.active.sessions[id] = nil
 	}
-	st.classes = [classes]sessionClass{}
+	st.classes = [numClasses]sessionClass{}
 	st.loadSessions(make(map[parley.SessionID]*session))
-	for i := range st.floors {
-		st.floors[i] = index
+	for i := range st.sessionFloors {
+		st.sessionFloors[i] = index
 	}
-	for id, m := range st.changeNodes() {
+	for id, m := range st.mutableNodes() {
 		if st.nodes[id] = (parley.Node{ID: id, Barred: m.Barred}); m.Barred.IsZero() {
 			delete(st.nodes, id)
 		}
@@ -107,7 +107,7 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 // revokeTokens deletes the tokens of all users. All logins must be in the checkpoint.
 func (st *state) revokeTokens() error {
 	revoked := make(map[string]*login)
-	err := st.read(func(tx *bbolt.Tx) error {
+	err := st.readCheckpoint(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketRecords.name).ForEach(func(k, v []byte) error {
 			name, ok := strings.CutPrefix(string(k), loginKey(""))
 			if !ok {
@@ -131,7 +131,7 @@ func (st *state) revokeTokens() error {
 			return nil
 		})
 	})
-	st.endReading()
+	st.endReadTx()
 	for _, name := range slices.Sorted(maps.Keys(revoked)) {
 		st.putLogin(name, revoked[name])
 	}

@@ -22,7 +22,7 @@ type BackupSet []string
 // walk checks the files, and then calls visit with each record, in the order of walkFile.
 func (c BackupSet) walk(visit recordVisitor) error {
 	var newest BackupSummary
-	var heads []backupHead
+	var heads []backupHeader
 	sums := make(map[backupSum]bool)
 	chunks := make(map[chunkID]*io.SectionReader)
 	for _, path := range c {
@@ -31,7 +31,7 @@ func (c BackupSet) walk(visit recordVisitor) error {
 			return err
 		}
 		defer f.Close()
-		s, err := readBackup(f, func(c chunkHead, offset int64) { chunks[c.ID] = io.NewSectionReader(f, offset, int64(c.Size)) })
+		s, err := readBackup(f, func(c chunkHeader, offset int64) { chunks[c.ID] = io.NewSectionReader(f, offset, int64(c.Size)) })
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
@@ -40,7 +40,7 @@ func (c BackupSet) walk(visit recordVisitor) error {
 			newest = s
 		}
 	}
-	if err := c.checkLinks(heads, sums); err != nil {
+	if err := c.checkBases(heads, sums); err != nil {
 		return err
 	}
 	if newest.Head.Version > Version {
@@ -57,9 +57,9 @@ func (c BackupSet) walk(visit recordVisitor) error {
 	return nil
 }
 
-// checkLinks checks that all files lead back to the same full backup. So none is missing, and none is there
+// checkBases checks that all files lead back to the same full backup. So none is missing, and none is there
 // by mistake.
-func (c BackupSet) checkLinks(heads []backupHead, sums map[backupSum]bool) error {
+func (c BackupSet) checkBases(heads []backupHeader, sums map[backupSum]bool) error {
 	full := ""
 	for i, h := range heads {
 		switch {
@@ -105,7 +105,7 @@ func FilesOfBackups(paths []string) ([]parley.File, error) {
 			return nil, err
 		}
 		var chunks []*io.SectionReader
-		s, err := readBackup(f, func(c chunkHead, offset int64) {
+		s, err := readBackup(f, func(c chunkHeader, offset int64) {
 			chunks = append(chunks, io.NewSectionReader(f, offset, int64(c.Size)))
 		})
 		for i := 0; i < len(chunks) && err == nil; i++ {
@@ -167,10 +167,10 @@ func (c BackupSet) Verify(found func(parley.Message)) (BackupInfo, error) {
 
 // message decodes a message that the verifier has accepted.
 func (v *verifier) message(pos uint64, payload []byte) parley.Message {
-	h, text, _ := readHead(payload)
+	h, text, _ := readHeader(payload)
 	m := (&message{h, string(text)}).public(pos)
 	name, displayName := v.directory.names(v.boxes[h.box])
-	if user, _, _ := splitDMName(name); pos&copies == copyReceived && v.directory.get(user) != nil {
+	if user, _, _ := splitDMName(name); pos&copyMask == copyReceived && v.directory.get(user) != nil {
 		_, displayName = v.directory.names(v.directory.get(user))
 	}
 	m.To = displayName
@@ -226,6 +226,6 @@ func putRecords(db *bbolt.DB, records []record) error {
 				return err
 			}
 		}
-		return meta.SetSequence(stamp(uint64(tx.ID()), sum))
+		return meta.SetSequence(checkpointStamp(uint64(tx.ID()), sum))
 	})
 }

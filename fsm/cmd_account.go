@@ -191,7 +191,7 @@ func performAccount(st *state, o *op) reply {
 			}
 			st.invites++
 		}
-		st.putRecord(key, string(a.left.append(nil)))
+		st.setAccountRecord(key, string(a.left.append(nil)))
 	case opRevokeInvite:
 		return revokeInvite(st, a.id)
 	}
@@ -208,14 +208,14 @@ func storePassword(st *state, o *op) reply {
 	if was != nil {
 		now = *was
 	}
-	if now.changed != o.account.was { // the password has changed since the current one was checked
+	if now.passwordChanged != o.account.was { // the password has changed since the current one was checked
 		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
 	}
 	if now.verifier == "" {
-		now.protected, now.changed = o.pos, o.pos
+		now.firstPassword, now.passwordChanged = o.pos, o.pos
 		st.dropDevices(o.name)
 	} else if !o.account.rehash {
-		now.changed = o.pos
+		now.passwordChanged = o.pos
 	}
 	now.verifier = o.account.verifier
 	if was == nil {
@@ -309,7 +309,7 @@ func revokeInvite(st *state, id parley.TokenID) reply {
 			}
 		}
 	}
-	err := st.read(func(tx *bbolt.Tx) error {
+	err := st.readCheckpoint(func(tx *bbolt.Tx) error {
 		c := tx.Bucket(bucketRecords.name).Cursor()
 		for k, _ := c.Seek([]byte(prefix)); strings.HasPrefix(string(k), prefix); k, _ = c.Next() {
 			keys[string(k)] = true
@@ -323,7 +323,7 @@ func revokeInvite(st *state, id parley.TokenID) reply {
 	for k := range keys { // the order does not matter
 		if st.record(k) != "" {
 			st.invites--
-			st.putRecord(k, "")
+			st.setAccountRecord(k, "")
 			found = reply{}
 		}
 	}

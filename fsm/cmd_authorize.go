@@ -31,7 +31,7 @@ func (st *state) valid(a *actor) bool {
 	if l == nil || l.incarnation != a.incarnation {
 		return false
 	}
-	if l.changed == a.credential && !isRoom(a.name) {
+	if l.passwordChanged == a.credential && !isRoom(a.name) {
 		return !l.disabled
 	}
 	t := l.token(parley.TokenID(a.credential))

@@ -47,12 +47,12 @@ func (e *Erasure) find(mail *bbolt.Cursor, user string, from uint64) error {
 			return err
 		}
 		pos := beUint64(key)
-		if id := pos &^ copies; id != previous && (len(e.Positions) >= erasePositions || e.Stored >= eraseBytes || time.Since(began) > eraseTime) {
+		if id := pos &^ copyMask; id != previous && (len(e.Positions) >= erasePositions || e.Stored >= eraseBytes || time.Since(began) > eraseTime) {
 			e.Next = parley.MessageID(id)
 			return nil
 		}
-		previous = pos &^ copies
-		if !h.redacted && name.Key(string(text[:h.from])) == user {
+		previous = pos &^ copyMask
+		if !h.redacted && name.Key(string(text[:h.senderLen])) == user {
 			e.add(pos, message{h, string(text)})
 		}
 	}
@@ -64,7 +64,7 @@ func (e *Erasure) add(pos uint64, stored message) {
 	if m.Attributes.Kind() == parley.KindRedaction && m.Body == "" { // it has no text, and readers need it
 		return
 	}
-	if n := len(e.Positions); n == 0 || e.Positions[n-1]&^copies != uint64(m.ID) {
+	if n := len(e.Positions); n == 0 || e.Positions[n-1]&^copyMask != uint64(m.ID) {
 		e.Messages++
 		e.Bytes += len(m.Body)
 	}

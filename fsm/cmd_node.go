@@ -12,11 +12,11 @@ func removeNode(st *state, o *op) {
 	switch old := st.nodes[id]; {
 	case o.node.Server != "":
 		st.ticketKey = strings.Clone(o.ticketKey)
-		st.changeNodes()[id] = parley.Node{ID: id, Server: strings.Clone(o.node.Server), Barred: timeOf(st.now)}
+		st.mutableNodes()[id] = parley.Node{ID: id, Server: strings.Clone(o.node.Server), Barred: timeOf(st.now)}
 	case old.Barred.IsZero():
-		delete(st.changeNodes(), id)
+		delete(st.mutableNodes(), id)
 	case !isRemoved(old):
-		st.changeNodes()[id] = parley.Node{ID: id, Barred: old.Barred}
+		st.mutableNodes()[id] = parley.Node{ID: id, Barred: old.Barred}
 	}
 }
 

@@ -54,7 +54,7 @@ func readProgress(r *reader) *NotificationProgress {
 func (st *state) storeProgress(p *NotificationProgress) {
 	if st.pushKey == "" && p.Key != "" {
 		st.pushKey = strings.Clone(p.Key)
-		st.putPlain(keyPushKey, st.pushKey)
+		st.setRecord(keyPushKey, st.pushKey)
 	}
 	if !st.notificationsOn() {
 		return

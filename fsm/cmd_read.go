@@ -11,8 +11,8 @@ func ack(st *state, o *op) reply {
 	if box == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	if n := st.directory.upTo(box, uint64(o.id)); n > 0 {
-		st.acknowledge(box, n)
+	if n := st.directory.countUpTo(box, uint64(o.id)); n > 0 {
+		st.removeOldest(box, n)
 	}
 	if upTo := min(uint64(o.id), o.pos); o.rooms && upTo > box.mark {
 		box.mark = upTo

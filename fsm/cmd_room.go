@@ -148,7 +148,7 @@ func performRoom(st *state, o *op) reply {
 		r.settings = settings
 		st.putRoom(o.name, r)
 		if box := st.directory.get(o.name); !keeps { // now, because the next message may be that of a new member
-			if n := st.mustDrop(box, r, 0, 0); n > 0 {
+			if n := st.countOverRetention(box, r, 0, 0); n > 0 {
 				st.dropOldest(box, n)
 			}
 		}
@@ -161,8 +161,8 @@ func performRoom(st *state, o *op) reply {
 		}
 		st.removeWebhooks(o.name, func(token) bool { return true })
 		delete(st.rooms, o.name)
-		if st.made[r.creator]--; st.made[r.creator] <= 0 {
-			delete(st.made, r.creator)
+		if st.roomsCreated[r.creator]--; st.roomsCreated[r.creator] <= 0 {
+			delete(st.roomsCreated, r.creator)
 		}
 		st.active.records[roomKey(o.name)] = ""
 		st.removeMailbox(st.directory.get(o.name))
@@ -186,10 +186,10 @@ func createRoom(st *state, o *op) reply {
 	r := &room{settings: o.room.settings, members: make(map[string]member), created: st.now / int64(time.Second)}
 	if o.room.by != "" {
 		r.creator = st.directory.get(o.room.by).incarnation
-		if st.made[r.creator] >= maxRoomsCreated {
+		if st.roomsCreated[r.creator] >= maxRoomsCreated {
 			return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsMade, value: maxRoomsCreated}
 		}
-		st.made[r.creator]++
+		st.roomsCreated[r.creator]++
 	}
 	st.addMailbox(o.name, o.displayName, parley.Incarnation(o.pos))
 	st.rooms[strings.Clone(o.name)] = r
@@ -236,7 +236,7 @@ func setRole(st *state, o *op, r *room, by parley.RoomRole) reply {
 	switch {
 	case role == parley.RoomMember && r.size() == 0:
 		role = parley.RoomOwner // otherwise nobody could ever moderate the room again
-	case role == parley.RoomNobody && self && r.closesWithout(was.role):
+	case role == parley.RoomNobody && self && r.lockedWithout(was.role):
 		role = parley.RoomInvited
 	}
 	now := member{role, was.since, was.read}
@@ -245,7 +245,7 @@ func setRole(st *state, o *op, r *room, by parley.RoomRole) reply {
 	}
 	st.putMember(o.name, r, user, now)
 	if was.role >= parley.RoomMember && role < parley.RoomMember {
-		st.noteDeparture(o.name, user, !self)
+		st.recordDeparture(o.name, user, !self)
 	}
 	return reply{}
 }

@@ -36,9 +36,9 @@ func send(st *state, o *op) reply {
 		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: lim.BodyBytes, size: clip(body)}
 	case r != nil && o.edits != 0: // refuseEdit has found space for it
 	case r != nil && size <= lim.MailboxBytes: // a room drops its oldest messages instead
-		drop = st.mustDrop(box, r, 1, size)
+		drop = st.countOverRetention(box, r, 1, size)
 	default:
-		messages, bytes := box.unread()+1, box.sent-box.acked+size
+		messages, bytes := box.count()+1, box.addedBytes-box.removedBytes+size
 		if quota := st.senderQuota(o, lim.MailboxMessages, messages); messages > quota {
 			return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: quota}
 		}
@@ -46,11 +46,11 @@ func send(st *state, o *op) reply {
 			return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clip(len(o.text))}
 		}
 	}
-	if excess, limit := st.excess(o, r != nil, box.boxNumbers, size); excess > 0 {
+	if excess, limit := st.spaceToFree(o, r != nil, box.mailboxMeta, size); excess > 0 {
 		older := 0
 		why := reply{code: parley.CodeMailboxFull, reason: reasonMailBytes, value: limit}
 		if r != nil {
-			older, why.reason = st.oldest(box, excess), reasonHistory
+			older, why.reason = st.countToFree(box, excess), reasonHistory
 		}
 		if older == 0 {
 			return why
@@ -68,7 +68,7 @@ func send(st *state, o *op) reply {
 	if drop > 0 {
 		st.dropOldest(box, drop) // only now, because nothing refuses the message any more
 	}
-	m := st.addMail(box, o.pos, o)
+	m := st.appendMessage(box, o.pos, o)
 	msg := m.public(o.pos)
 	if r != nil {
 		_, msg.To = st.directory.names(box)
@@ -206,23 +206,23 @@ func (r *room) speak(user member, silent bool) reply {
 // short messages can be as much as a few long ones.
 func (st *state) pushOut(o *op, r *room, box *mailbox, drop int) reply {
 	m := st.senderIn(r, o)
-	before := st.directory.upTo(box, m.since)
+	before := st.directory.countUpTo(box, m.since)
 	n := min(drop, before)
 	if n == 0 || m.role >= parley.RoomModerator || !st.isNew(box, before) {
 		return reply{}
 	}
-	kept, bytes := st.withoutEdits(box, int(box.unread()))
-	lost, lostBytes := st.withoutEdits(box, n)
-	part := max(partOfRoom(lost, kept), partOfRoom(lostBytes, bytes))
+	kept, bytes := st.sizeWithoutEdits(box, int(box.count()))
+	lost, lostBytes := st.sizeWithoutEdits(box, n)
+	part := max(roomFraction(lost, kept), roomFraction(lostBytes, bytes))
 	hour := uint64(st.now / int64(time.Hour))
-	if hour == r.pushed.hour {
-		part += r.pushed.part
+	if hour == r.evicted.hour {
+		part += r.evicted.fraction
 	}
 	quota := o.as.newMemberQuota(kept, kept == uint64(r.settings.RetentionMessages))
-	if part > partOfRoom(quota, kept) {
+	if part > roomFraction(quota, kept) {
 		return reply{code: parley.CodeMailboxFull, reason: reasonNewMember, value: quota}
 	}
-	r.pushed = pushed{hour, part}
+	r.evicted = hourlyEviction{hour, part}
 	st.putRoom(o.name, r)
 	return reply{}
 }
@@ -230,5 +230,5 @@ func (st *state) pushOut(o *op, r *room, box *mailbox, drop int) reply {
 // isNew returns whether a member has heard less than an hour of what is said in a room. before is the number
 // of messages from before the member has joined.
 func (st *state) isNew(box *mailbox, before int) bool {
-	return before == int(box.unread()) || st.message(st.directory.position(box, before), nil).time > st.now-int64(time.Hour)
+	return before == int(box.count()) || st.loadMessage(st.directory.position(box, before), nil).time > st.now-int64(time.Hour)
 }

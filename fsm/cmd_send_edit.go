@@ -15,7 +15,7 @@ func (st *state) prepareEdit(o *op) (rep reply, done bool) {
 	case !st.isAuthor(o, m), kind != parley.KindNotice && st.sendsOnly(o) && !isRoom(m.From): // a script does not rewrite what its user has said
 		return reply{code: parley.CodePermissionDenied, reason: reasonNotAuthor}, true
 	}
-	if newest := st.publicAt(st.links[box.incarnation].newest(pos)); newest.Body == o.said() {
+	if newest := st.publicMessage(st.editIndexes[box.incarnation].newest(pos)); newest.Body == o.said() {
 		return reply{reason: reasonMessage, value: uint64(newest.ID)}, true
 	}
 	o.edits = uint64(m.ID)
@@ -32,17 +32,17 @@ func (st *state) sendsOnly(o *op) bool {
 
 // refuseEdit returns why a room or a talk has no space for an edit. Edits push nothing out.
 func (st *state) refuseEdit(o *op, box *mailbox) reply {
-	l, size := st.links[box.incarnation], uint64(len(o.text))
+	l, size := st.editIndexes[box.incarnation], uint64(len(o.text))
 	if len(l.editsOf(o.edits)) >= maxEdits {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEdits, value: maxEdits}
 	}
-	if len(l.versions)-l.versionsUpTo(o.edits) >= maxLaterEdits {
+	if len(l.byOriginal)-l.countEditsUpTo(o.edits) >= maxLaterEdits {
 		return reply{code: parley.CodeMailboxFull, reason: reasonLaterEdits, value: maxLaterEdits}
 	}
 	if quota := st.editQuota(o, box); l.editBytes(len(l.edits))+size > quota {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: quota}
 	}
-	if excess, limit := st.excess(o, true, box.boxNumbers, size+costEdit); excess > 0 {
+	if excess, limit := st.spaceToFree(o, true, box.mailboxMeta, size+costEdit); excess > 0 {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: limit}
 	}
 	return reply{}

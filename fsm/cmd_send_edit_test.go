@@ -10,7 +10,7 @@ func TestEditsMoveLittleOfTheIndex(t *testing.T) {
 	st := s.f.st
 	box := st.directory.get("#ops")
 	for i := range uint64(maxLaterEdits) {
-		st.links.add(position(maxLaterEdits+2+i, 0), &head{box: box.incarnation, edits: position(2+i, 0)}, 1)
+		st.editIndexes.add(position(maxLaterEdits+2+i, 0), &messageHeader{box: box.incarnation, editOf: position(2+i, 0)}, 1)
 	}
 	for index, want := range map[uint64]reason{1: reasonLaterEdits, 2: 0} {
 		if rep := st.refuseEdit(&op{name: "#ops", edits: position(index, 0)}, box); rep.reason != want {

@@ -16,16 +16,16 @@ func (st *state) findSubject(o *op) (box *mailbox, pos uint64, m parley.Message)
 	if box == nil {
 		return nil, 0, m
 	}
-	i := st.directory.upTo(box, uint64(id)) - 1
-	if i < 0 || st.directory.position(box, i)&^copies != uint64(id) {
+	i := st.directory.countUpTo(box, uint64(id)) - 1
+	if i < 0 || st.directory.position(box, i)&^copyMask != uint64(id) {
 		return nil, 0, m
 	}
 	pos = st.directory.position(box, i)
-	switch m = st.publicAt(pos); m.Attributes.Kind() {
+	switch m = st.publicMessage(pos); m.Attributes.Kind() {
 	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm:
 		return nil, 0, m
 	case parley.KindEdit: // it is taken back with its message, or alone if it has outlived that
-		if !o.redacts() || m.Body == "" || st.directory.upTo(box, st.message(pos, nil).edits) > 0 {
+		if !o.redacts() || m.Body == "" || st.directory.countUpTo(box, st.loadMessage(pos, nil).editOf) > 0 {
 			return nil, 0, m
 		}
 	}
@@ -59,10 +59,10 @@ func findRedacted(st *state, o *op) (id uint64, refusal reply) {
 // those of its edits.
 func (st *state) redact(o *op, id uint64) {
 	by := o.speaker()
-	versions := append([]link{{pos: id}}, st.links[st.mailboxOf(by, o.name).incarnation].editsOf(id)...)
+	versions := append([]editRef{{pos: id}}, st.editIndexes[st.mailboxOf(by, o.name).incarnation].editsOf(id)...)
 	for copy, name := range [...]string{0: o.name, copyReceived: dmName(o.name, by), copySent: dmName(by, o.name)} {
 		for _, v := range versions {
-			pos := v.pos&^copies | uint64(copy)
+			pos := v.pos&^copyMask | uint64(copy)
 			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
 				st.redactAt(pos)
 			}
@@ -72,8 +72,8 @@ func (st *state) redact(o *op, id uint64) {
 
 // redactAt takes one copy of a message back. The next checkpoint overwrites its text.
 func (st *state) redactAt(pos uint64) {
-	st.closeUrgent(parley.MessageID(pos &^ copies))
-	st.dropFile(pos)
+	st.closeUrgent(parley.MessageID(pos &^ copyMask))
+	st.detachFile(pos)
 	if !st.redacted[pos] {
 		st.redacted[pos] = true
 		st.active.redacted = append(st.active.redacted, pos)

@@ -69,14 +69,14 @@ func (st *state) openUrgent(o *op) {
 	payload := string(u.append(nil))
 	u, _ = readUrgent(u.ID, payload) // now it shares no memory with the log entry
 	st.urgent = append(st.urgent, u)
-	st.putPlain(urgentKey(u.ID), payload)
+	st.setRecord(urgentKey(u.ID), payload)
 }
 
 // closeUrgent ends the ringing of a message, if it is urgent and open.
 func (st *state) closeUrgent(id parley.MessageID) {
 	if i, open := st.findUrgent(id); open {
 		st.urgent = slices.Delete(st.urgent, i, i+1)
-		st.putPlain(urgentKey(id), "")
+		st.setRecord(urgentKey(id), "")
 	}
 }
 
@@ -100,7 +100,7 @@ func (st *state) closeUrgentFrom(sender string) {
 
 func (st *state) expireUrgent() {
 	for len(st.urgent) > 0 && !st.urgent[0].Active(timeOf(st.now)) {
-		st.putPlain(urgentKey(st.urgent[0].ID), "")
+		st.setRecord(urgentKey(st.urgent[0].ID), "")
 		st.urgent = st.urgent[1:]
 	}
 }

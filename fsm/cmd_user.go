@@ -19,7 +19,7 @@ func create(st *state, o *op) reply {
 	}
 	if a := o.account; a.verifier != "" {
 		st.accounts++
-		st.putLogin(o.name, &login{incarnation: parley.Incarnation(o.pos), verifier: a.verifier, changed: o.pos, protected: o.pos})
+		st.putLogin(o.name, &login{incarnation: parley.Incarnation(o.pos), verifier: a.verifier, passwordChanged: o.pos, firstPassword: o.pos})
 	}
 	st.addMailbox(o.name, o.displayName, parley.Incarnation(o.pos))
 	return reply{reason: reasonIncarnation, value: o.pos}
@@ -75,8 +75,8 @@ func (st *state) useInvite(key, invitation string) {
 	v, _ := readInvite(invitation) // refuseUser has checked it
 	if v.uses--; v.uses == 0 {
 		st.invites--
-		st.putRecord(key, "")
+		st.setAccountRecord(key, "")
 	} else {
-		st.putRecord(key, string(v.append(nil)))
+		st.setAccountRecord(key, string(v.append(nil)))
 	}
 }

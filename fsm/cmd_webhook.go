@@ -47,7 +47,7 @@ func (st *state) addWebhook(maker string, t token) reply {
 	if r == nil {
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
 	}
-	t.maker, t.member = maker, r.members[maker]
+	t.creator, t.member = maker, r.members[maker]
 	if rep := r.speak(t.member, false); rep.code != parley.CodeOK {
 		return rep
 	}
@@ -70,7 +70,7 @@ func (st *state) putWebhooks(room string, hooks []token) {
 func (st *state) removeWebhooks(room string, ends func(token) bool) bool {
 	ended := st.removeTokens(room, ends)
 	for _, t := range ended {
-		st.removeTokens(t.maker, func(copy token) bool { return copy.hash == t.hash && copy.room == room })
+		st.removeTokens(t.creator, func(copy token) bool { return copy.hash == t.hash && copy.room == room })
 	}
 	return len(ended) > 0
 }
@@ -98,7 +98,7 @@ func (st *state) removeTokens(name string, ends func(token) bool) []token {
 // madeBy returns whether a user has made a webhook. An earlier user of that name does not count.
 func (st *state) madeBy(t *token, user string) bool {
 	box := st.directory.get(user)
-	return t.maker == user && (box == nil || t.member.since > uint64(box.incarnation))
+	return t.creator == user && (box == nil || t.member.since > uint64(box.incarnation))
 }
 
 // revokeWebhook ends a webhook of a room, or all of them. Moderators can end those of others.
@@ -146,12 +146,12 @@ func (st *state) prepareKeyed(o *op, box *mailbox) (rep reply, done bool) {
 	sum := fnv.New64a()
 	sum.Write([]byte(values[parley.AttrHook] + values[parley.AttrKey]))
 	o.key = sum.Sum64() | 1
-	l := st.links[box.incarnation]
+	l := st.editIndexes[box.incarnation]
 	pos := l.withKey(o.key)
-	if pos == 0 || !st.isAuthor(o, st.publicAt(pos)) { // also if it was taken back
+	if pos == 0 || !st.isAuthor(o, st.publicMessage(pos)) { // also if it was taken back
 		return reply{}, false
 	}
-	last := st.publicAt(l.newest(pos))
+	last := st.publicMessage(l.newest(pos))
 	before := last.Attributes.Get(parley.AttrFiring)
 	if last.Body == o.said() && before == values[parley.AttrFiring] && (before != "" || timeOf(st.now).Sub(last.Time) < retryWindow) {
 		return reply{reason: reasonMessage, value: uint64(last.ID)}, true

@@ -146,7 +146,7 @@ func TestBackPressure(t *testing.T) {
 	eventually(t, "bound", func() bool {
 		f.mu.RLock()
 		defer f.mu.RUnlock()
-		return f.st.unstored() >= 20_000
+		return f.st.unstoredBytes() >= 20_000
 	})
 	select {
 	case <-done:
@@ -251,11 +251,11 @@ func TestCutGenerationsDoNotChange(t *testing.T) {
 			fmt.Fprintln(&b, *c)
 		}
 		g.mail.all(func(pos uint64, value []byte) { fmt.Fprintln(&b, pos, value) })
-		fmt.Fprintln(&b, g.read)
+		fmt.Fprintln(&b, g.removed)
 		for _, id := range slices.SortedFunc(maps.Keys(g.sessions), compareIDs) {
 			fmt.Fprintln(&b, id, g.sessions[id] != nil)
 			if s := g.sessions[id]; s != nil {
-				fmt.Fprintln(&b, s.answered, s.used, s.replies)
+				fmt.Fprintln(&b, s.answered, s.lastUsed, s.replies)
 			}
 		}
 		fmt.Fprintln(&b, g.names, g.nodes, g.limits, g.raftMeta, g.counts)

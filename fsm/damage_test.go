@@ -220,7 +220,7 @@ func removeRecord(t *testing.T, path string, b bucket, last bool) bool {
 	}
 	meta := tx.Bucket(bucketMeta.name)
 	sum := uint32(meta.Sequence()) // of all records
-	if err := errors.Join(c.Delete(), meta.SetSequence(stamp(uint64(tx.ID()), sum)), tx.Commit()); err != nil {
+	if err := errors.Join(c.Delete(), meta.SetSequence(checkpointStamp(uint64(tx.ID()), sum)), tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
 	return true

@@ -298,7 +298,7 @@ type Size struct {
 func (f *FSM) Size() Size {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return Size{f.st.users(), uint64(len(f.st.sessions)), f.st.unread, f.st.text}
+	return Size{f.st.users(), uint64(len(f.st.sessions)), f.st.messages, f.st.textBytes}
 }
 
 // Limits returns the limits that are in force.

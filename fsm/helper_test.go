@@ -127,13 +127,13 @@ func dump(t testing.TB, f *FSM) string {
 	}
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	var bytes [classes]uint64
+	var bytes [numClasses]uint64
 	for _, s := range f.st.sessions {
 		bytes[classOf(s.owner)] += s.cost()
 	}
 	fmt.Fprintf(&b, "users=%d sessions=%d", f.st.users(), len(f.st.sessions))
 	for i := range bytes {
-		fmt.Fprintf(&b, " %d/%d", bytes[i], f.st.floors[i])
+		fmt.Fprintf(&b, " %d/%d", bytes[i], f.st.sessionFloors[i])
 		if got := f.st.classes[i].bytes; got != bytes[i] {
 			t.Errorf("class %d has sessions of %d bytes, counted as %d", i, bytes[i], got)
 		}
@@ -152,7 +152,7 @@ func dumpUser(t testing.TB, f *FSM, b *strings.Builder, name string) {
 		if first {
 			key, _, _ := foldName(name, 0)
 			f.mu.RLock()
-			read := f.st.directory.get(key).cursor
+			read := f.st.directory.get(key).removed
 			f.mu.RUnlock()
 			fmt.Fprintf(b, "user %s incarnation=%#x read=%d unread=%d\n", name, uint64(r.Incarnation), read, r.Unread)
 		}

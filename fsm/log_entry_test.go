@@ -275,9 +275,9 @@ func FuzzRecords(f *testing.F) {
 				t.Errorf("%s: read and written again:\n%x\n%x", what, p, again)
 			}
 		}
-		u, displayName, ok := readBox(p)
+		u, displayName, ok := readMailbox(p)
 		same("user", ok, u.append(nil, string(displayName)))
-		h, text, ok := readHead(p)
+		h, text, ok := readHeader(p)
 		same("message", ok && !h.redacted, append(h.append(nil), text...))
 		s, ok := readSession(make([]byte, 16), p)
 		same("session", ok, s.append(nil))

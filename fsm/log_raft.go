@@ -20,8 +20,8 @@ var ErrApplied = errors.New("entry was applied before")
 
 // applySome holds the lock for about this many commands or bytes. Then queries get a turn.
 const (
-	holdOps   = 2048
-	holdBytes = 4 << 20
+	maxOpsPerLock   = 2048
+	maxBytesPerLock = 4 << 20
 )
 
 // Apply implements raft.FSM. The response is a []parley.Result with one result for each
@@ -65,7 +65,7 @@ type decoded struct {
 // applySome applies the first entries and returns their number. An error means that the
 // FSM has failed.
 func (f *FSM) applySome(logs []*raft.Log, responses []any) (n int, err error) {
-	if err := f.waitForSpace(); err != nil {
+	if err := f.applyBackpressure(); err != nil {
 		return 0, err
 	}
 	entries, decodeErr := f.decode(logs)
@@ -77,7 +77,7 @@ func (f *FSM) applySome(logs []*raft.Log, responses []any) (n int, err error) {
 		}
 		n++
 	}
-	if st.endReading(); err == nil {
+	if st.endReadTx(); err == nil {
 		err = st.err
 	}
 	events, index := st.events, st.index
@@ -111,7 +111,7 @@ func (f *FSM) decode(logs []*raft.Log) (entries []decoded, err error) {
 	defer func() { f.entries = entries }()
 	size := 0
 	for _, l := range logs {
-		if size += len(l.Data); len(entries) > 0 && (len(f.ops) >= holdOps || size > holdBytes) {
+		if size += len(l.Data); len(entries) > 0 && (len(f.ops) >= maxOpsPerLock || size > maxBytesPerLock) {
 			break
 		}
 		e := decoded{log: l, from: len(f.ops)}

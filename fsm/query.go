@@ -110,7 +110,7 @@ func (f *FSM) inbox(q parley.Inbox) parley.Result {
 	case q.Limit > 0:
 		m.limit = min(q.Limit, pageMessages)
 	}
-	return f.query(func(st *state) { m.look(st, name) }, m.read)
+	return f.query(func(st *state) { m.collectInbox(st, name) }, m.read)
 }
 
 // Watched returns what a watch of a user shows after a message: unread mail, and what was said
@@ -124,9 +124,9 @@ func (f *FSM) Watched(user string, after, began parley.MessageID, limit int) par
 	}
 	m := page{after: after, began: began, limit: min(cmp.Or(limit, pageMessages), pageMessages)}
 	return f.query(func(st *state) {
-		if m.look(st, name); m.result.Code == parley.CodeOK {
-			m.lookAtRooms(st, name)
-			m.result.Last = parley.MessageID(st.next() - 1)
+		if m.collectInbox(st, name); m.result.Code == parley.CodeOK {
+			m.collectConversations(st, name)
+			m.result.Last = parley.MessageID(st.nextPosition() - 1)
 		}
 	}, m.read)
 }
@@ -141,7 +141,7 @@ func (f *FSM) history(q parley.History) parley.Result {
 	if q.Limit > 0 {
 		m.limit = min(q.Limit, pageMessages)
 	}
-	return f.query(func(st *state) { m.lookAtHistory(st, name, reader, uint64(q.Before), q.AsSent) }, m.read)
+	return f.query(func(st *state) { m.collectHistory(st, name, reader, uint64(q.Before), q.AsSent) }, m.read)
 }
 
 // mailbox is one page of a mailbox, or of the conversations of a user.
@@ -150,30 +150,30 @@ type page struct {
 	began parley.MessageID // see Watched
 	limit int
 
-	result parley.Result // without messages
-	rest   int           // messages after the beginning of the page
-	items  []item        // sorted by position
-	full   uint64        // if it is not 0, the page has enough messages up to this position
-	newest bool          // the page begins with the newest message, which must fit
-	older  *delta
-	now    int64
+	result      parley.Result // without messages
+	available   int           // messages after the beginning of the page
+	items       []pageItem    // sorted by position
+	cutoff      uint64        // if it is not 0, the page has enough messages up to this position
+	newestFirst bool          // the page begins with the newest message, which must fit
+	older       *delta
+	now         int64
 }
 
-// item is a message of a page.
-type item struct {
+// pageItem is a message of a page.
+type pageItem struct {
 	pos      uint64
-	to       string // the name of the room, the recipient of a message that the reader has sent, or ""
-	redacted bool   // taken back since the last checkpoint
-	missing  bool   // the last message that the room has dropped
-	recent   []byte // a copy of the message, if it is in the active delta and fits the page
-	edit     *item  // the newest one, if the page shows its text
+	to       string    // the name of the room, the recipient of a message that the reader has sent, or ""
+	redacted bool      // taken back since the last checkpoint
+	missing  bool      // the last message that the room has dropped
+	recent   []byte    // a copy of the message, if it is in the active delta and fits the page
+	edit     *pageItem // the newest one, if the page shows its text
 }
 
-// look copies from memory what the page needs.
-func (p *page) look(st *state, name string) {
+// collectInbox copies from memory what the page needs.
+func (p *page) collectInbox(st *state, name string) {
 	box := st.directory.get(name)
 	switch {
-	case uint64(p.after) >= st.next():
+	case uint64(p.after) >= st.nextPosition():
 		p.result = parley.Result{
 			Code:   parley.CodeBadRequest,
 			Detail: fmt.Sprintf("message ID %v is of another cluster, because this one has no ID as great as that", p.after),
@@ -183,51 +183,51 @@ func (p *page) look(st *state, name string) {
 		p.result.Code = parley.CodeNoSuchUser
 		return
 	}
-	unread := int(box.unread())
-	p.result = parley.Result{Incarnation: box.incarnation, Last: parley.MessageID(st.next() - 1), Unread: box.unread()}
+	unread := int(box.count())
+	p.result = parley.Result{Incarnation: box.incarnation, Last: parley.MessageID(st.nextPosition() - 1), Unread: box.count()}
 	if unread > 0 {
 		p.result.Last = parley.MessageID(st.directory.position(box, unread-1))
 	}
-	p.add(st, box, st.directory.upTo(box, uint64(p.after)), unread, "")
+	p.add(st, box, st.directory.countUpTo(box, uint64(p.after)), unread, "")
 	p.copyRecent(st)
 }
 
 // add adds the messages of a mailbox from number i up to number end, as far as they fit the page.
 func (p *page) add(st *state, box *mailbox, i, end int, to string) {
-	p.rest += max(end-i, 0)
-	for end = min(end, i+p.limit); i < end && p.push(item{pos: st.directory.position(box, i), to: to}); i++ {
+	p.available += max(end-i, 0)
+	for end = min(end, i+p.limit); i < end && p.push(pageItem{pos: st.directory.position(box, i), to: to}); i++ {
 	}
 }
 
 // push adds a message to the page, or returns false if the page is full of older ones. A user can
 // have 2,000 conversations, and nobody must wait for the lock while all their messages are sorted.
-func (p *page) push(it item) bool {
-	if p.full != 0 && it.pos > p.full {
+func (p *page) push(it pageItem) bool {
+	if p.cutoff != 0 && it.pos > p.cutoff {
 		return false
 	}
 	if p.items = append(p.items, it); len(p.items) > 8*p.limit {
 		p.sort()
-		p.full = p.items[p.limit-1].pos
+		p.cutoff = p.items[p.limit-1].pos
 	}
 	return true
 }
 
 // sort sorts the page by position, and keeps what fits it.
 func (p *page) sort() {
-	slices.SortFunc(p.items, func(a, b item) int { return cmp.Compare(a.pos, b.pos) })
+	slices.SortFunc(p.items, func(a, b pageItem) int { return cmp.Compare(a.pos, b.pos) })
 	p.items = p.items[:min(len(p.items), p.limit)]
 }
 
-// lookAtRooms merges what was said in the user's rooms into the page. A watch from the start
+// collectConversations merges what was said in the user's rooms into the page. A watch from the start
 // leaves out what the user has shown elsewhere. A watch after a message has everything that
 // came since then, also mail that another client has acknowledged, and what the user has sent.
-func (p *page) lookAtRooms(st *state, user string) {
-	mailOnly, u, after := p.rest, st.directory.get(user), uint64(p.after)
+func (p *page) collectConversations(st *state, user string) {
+	mailOnly, u, after := p.available, st.directory.get(user), uint64(p.after)
 	if after <= uint64(u.incarnation) { // clients use it as the ID before all messages of the user
 		after = u.mark
 	} else {
-		firstUnread := st.next()
-		if u.unread() > 0 {
+		firstUnread := st.nextPosition()
+		if u.count() > 0 {
 			firstUnread = st.directory.position(u, 0)
 		}
 		for _, other := range st.dmPeers[user] {
@@ -239,7 +239,7 @@ func (p *page) lookAtRooms(st *state, user string) {
 			p.addRoom(st, st.directory.get(name), max(after, member.since))
 		}
 	}
-	if p.rest > mailOnly {
+	if p.available > mailOnly {
 		p.sort()
 		p.copyRecent(st)
 	}
@@ -250,10 +250,10 @@ func (p *page) lookAtRooms(st *state, user string) {
 func (p *page) addRoom(st *state, room *mailbox, after uint64) {
 	_, displayName := st.directory.names(room)
 	if room.mark > after {
-		p.push(item{pos: room.mark, to: displayName, missing: true})
-		p.rest++
+		p.push(pageItem{pos: room.mark, to: displayName, missing: true})
+		p.available++
 	}
-	p.add(st, room, st.directory.upTo(room, after), int(room.unread()), displayName)
+	p.add(st, room, st.directory.countUpTo(room, after), int(room.count()), displayName)
 }
 
 // addDM adds the messages of a talk that the mailbox does not have: those that its user has
@@ -261,22 +261,22 @@ func (p *page) addRoom(st *state, room *mailbox, after uint64) {
 func (p *page) addDM(st *state, dm *mailbox, firstUnread uint64) {
 	_, displayName := st.directory.names(dm)
 	found := 0
-	for i := st.directory.upTo(dm, uint64(max(p.after, p.began))); i < int(dm.unread()) && found <= p.limit; i++ {
-		it := item{pos: st.directory.position(dm, i)}
-		if it.pos&copies == copySent {
+	for i := st.directory.countUpTo(dm, uint64(max(p.after, p.began))); i < int(dm.count()) && found <= p.limit; i++ {
+		it := pageItem{pos: st.directory.position(dm, i)}
+		if it.pos&copyMask == copySent {
 			it.to = displayName
 		} else if it.pos >= firstUnread {
 			continue
 		}
-		p.rest++
+		p.available++
 		if found++; !p.push(it) {
 			return
 		}
 	}
 }
 
-// lookAtHistory copies from memory what a page of a room's history needs, or of a talk's.
-func (p *page) lookAtHistory(st *state, name, reader string, before uint64, asSent bool) {
+// collectHistory copies from memory what a page of a room's history needs, or of a talk's.
+func (p *page) collectHistory(st *state, name, reader string, before uint64, asSent bool) {
 	box, to := st.directory.get(name), ""
 	switch r := st.rooms[name]; {
 	case !isRoom(name):
@@ -297,26 +297,26 @@ func (p *page) lookAtHistory(st *state, name, reader string, before uint64, asSe
 	}
 	_, to = st.directory.names(box)
 	p.result.Names = []string{st.displayName(reader, name)}
-	i, end := st.directory.upTo(box, uint64(p.after)), int(box.unread())
+	i, end := st.directory.countUpTo(box, uint64(p.after)), int(box.count())
 	if before != 0 {
-		end = max(i, st.directory.upTo(box, before-1))
+		end = max(i, st.directory.countUpTo(box, before-1))
 	}
-	var l links // without links, edits are messages like all others
+	var l editIndex // without links, edits are messages like all others
 	if !asSent {
-		l = st.links[box.incarnation]
+		l = st.editIndexes[box.incarnation]
 	}
-	i, end = i-l.editsIn(box, i), end-l.editsIn(box, end)
+	i, end = i-l.editsAmongFirst(box, i), end-l.editsAmongFirst(box, end)
 	if p.after == 0 { // the last ones
 		i = max(i, end-p.limit)
 	}
-	for p.rest = end - i; i < end && len(p.items) < p.limit; i++ {
-		it := item{pos: st.directory.position(box, l.place(box, i)), to: to}
+	for p.available = end - i; i < end && len(p.items) < p.limit; i++ {
+		it := pageItem{pos: st.directory.position(box, l.indexOfNonEdit(box, i)), to: to}
 		if newest := l.newest(it.pos); newest != it.pos {
-			it.edit = &item{pos: newest}
+			it.edit = &pageItem{pos: newest}
 		}
 		p.items = append(p.items, it)
 	}
-	if p.newest = p.after == 0; p.newest {
+	if p.newestFirst = p.after == 0; p.newestFirst {
 		slices.Reverse(p.items)
 	}
 	if !isRoom(name) {
@@ -329,7 +329,7 @@ func (p *page) lookAtHistory(st *state, name, reader string, before uint64, asSe
 func (p *page) setRecipients(st *state, reader string) {
 	_, displayName := st.directory.names(st.directory.get(reader))
 	for i := range p.items {
-		if p.items[i].pos&copies == copyReceived {
+		if p.items[i].pos&copyMask == copyReceived {
 			p.items[i].to = displayName
 		}
 	}
@@ -340,7 +340,7 @@ func (p *page) copyRecent(st *state) {
 	p.older, p.now = st.older, st.now
 	var copied []byte
 	for i := range p.items {
-		fits := len(copied) <= pageBytes+2*pageMessages*(4+maxHead)
+		fits := len(copied) <= pageBytes+2*pageMessages*(4+maxHeaderLen)
 		for it := &p.items[i]; it != nil; it = it.edit {
 			it.redacted = st.redacted[it.pos]
 			if it.pos >= st.active.from && fits {
@@ -381,7 +381,7 @@ func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 			r.Messages[i].Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindMissing})
 		}
 	}
-	if r.More = len(r.Messages) < p.rest; p.newest {
+	if r.More = len(r.Messages) < p.available; p.newestFirst {
 		slices.Reverse(r.Messages)
 		r.More = false // there is nothing after the last one
 	}
@@ -389,17 +389,17 @@ func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 }
 
 // message returns a message of the page.
-func (p *page) message(mail *bbolt.Cursor, it *item) (msg message, err error) {
+func (p *page) message(mail *bbolt.Cursor, it *pageItem) (msg message, err error) {
 	var text []byte
 	switch {
 	case it.missing:
-		return message{head: head{time: p.now}}, nil
+		return message{messageHeader: messageHeader{time: p.now}}, nil
 	case it.recent != nil:
-		msg.head, text, err = openRecent(it.recent)
+		msg.messageHeader, text, err = openRecent(it.recent)
 	case it.pos >= p.older.from:
-		msg.head, text, err = openRecent(p.older.mail.find(it.pos)) // needs no lock, because older deltas do not change
+		msg.messageHeader, text, err = openRecent(p.older.mail.find(it.pos)) // needs no lock, because older deltas do not change
 	default:
-		msg.head, text, err = txMessage(mail, it.pos)
+		msg.messageHeader, text, err = txMessage(mail, it.pos)
 	}
 	msg.redacted = msg.redacted || it.redacted
 	msg.text = string(text)
@@ -408,25 +408,25 @@ func (p *page) message(mail *bbolt.Cursor, it *item) (msg message, err error) {
 
 // txMessage reads a message from the checkpoint. The text is valid until the transaction
 // ends.
-func txMessage(mail *bbolt.Cursor, pos uint64) (h head, text []byte, err error) {
+func txMessage(mail *bbolt.Cursor, pos uint64) (h messageHeader, text []byte, err error) {
 	var buf [8]byte
 	key := mailKey(buf[:0], pos)
 	k, value := mail.Seek(key)
 	if string(k) != string(key) {
-		return head{}, nil, damaged("bucket mail, key %x: the message is missing", key)
+		return messageHeader{}, nil, damaged("bucket mail, key %x: the message is missing", key)
 	}
 	return openMessage(key, value)
 }
 
 // openMessage checks and decodes a record of bucketMail.
-func openMessage(key, value []byte) (h head, text []byte, err error) {
+func openMessage(key, value []byte) (h messageHeader, text []byte, err error) {
 	payload, err := bucketMail.open(key, value)
 	if err != nil {
-		return head{}, nil, err
+		return messageHeader{}, nil, err
 	}
-	h, text, ok := readHead(payload)
+	h, text, ok := readHeader(payload)
 	if !ok {
-		return head{}, nil, bucketMail.malformed(key)
+		return messageHeader{}, nil, bucketMail.malformed(key)
 	}
 	return h, text, nil
 }

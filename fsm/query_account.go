@@ -122,9 +122,9 @@ func fillAccount(a *parley.Account, payload string) error {
 	if !ok {
 		return bucketRecords.malformed([]byte(loginKey(a.Key)))
 	}
-	a.Verifier, a.Changed, a.Protected, a.Disabled = l.verifier, l.changed, parley.MessageID(l.protected), l.disabled
+	a.Verifier, a.Changed, a.Protected, a.Disabled = l.verifier, l.passwordChanged, parley.MessageID(l.firstPassword), l.disabled
 	for _, t := range l.tokens {
-		a.Tokens = append(a.Tokens, parley.Token{Hash: t.hash, Scope: t.scope, Room: t.room, Label: t.label, Expires: timeOf(t.expires), Creator: t.maker})
+		a.Tokens = append(a.Tokens, parley.Token{Hash: t.hash, Scope: t.scope, Room: t.room, Label: t.label, Expires: timeOf(t.expires), Creator: t.creator})
 	}
 	return nil
 }

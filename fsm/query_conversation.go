@@ -19,7 +19,7 @@ func (st *state) mailboxOf(user, conversation string) *mailbox {
 	return st.directory.get(conversation)
 }
 
-// displayName returns the name of a conversation as created. A talk can be with a user who was deleted.
+// displayNameLen returns the name of a conversation as created. A talk can be with a user who was deleted.
 func (st *state) displayName(user, conversation string) (displayName string) {
 	box := st.directory.get(conversation)
 	if box == nil {
@@ -33,7 +33,7 @@ func (st *state) displayName(user, conversation string) (displayName string) {
 
 const (
 	pageConversations = 50
-	mostUnread        = 100 // then a count says no more
+	maxUnreadCount    = 100 // then a count says no more
 	maxExcerpt        = 200 // bytes of the last message's text
 )
 
@@ -60,19 +60,19 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 		self = st.displayName(user, user)
 		for _, name := range st.joined[user] {
 			if m := st.rooms[name].members[user]; m.role >= parley.RoomMember {
-				all = append(all, found{conversation: name, last: st.lastIn(st.directory.get(name)), read: max(m.read, m.since)})
+				all = append(all, found{conversation: name, last: st.lastPosition(st.directory.get(name)), read: max(m.read, m.since)})
 			}
 		}
 		for _, name := range st.dmPeers[user] {
 			box := st.directory.get(dmName(user, name))
-			all = append(all, found{conversation: name, last: st.lastIn(box), read: box.mark})
+			all = append(all, found{conversation: name, last: st.lastPosition(box), read: box.mark})
 		}
-		all = slices.DeleteFunc(all, func(c found) bool { return q.Before != 0 && c.last&^copies >= uint64(q.Before) })
+		all = slices.DeleteFunc(all, func(c found) bool { return q.Before != 0 && c.last&^copyMask >= uint64(q.Before) })
 		slices.SortFunc(all, func(a, b found) int { return cmp.Compare(b.last, a.last) })
 		for i := range all[:min(len(all), limit)] {
 			box := st.mailboxOf(user, all[i].conversation)
 			all[i].displayName = st.displayName(user, all[i].conversation)
-			all[i].unread = int(box.unread()) - st.directory.upTo(box, all[i].read)
+			all[i].unread = int(box.count()) - st.directory.countUpTo(box, all[i].read)
 		}
 	}
 	f.mu.RUnlock()
@@ -84,7 +84,7 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 	}
 	r := parley.Result{More: len(all) > limit}
 	for _, c := range all[:min(len(all), limit)] {
-		out := parley.Conversation{Name: c.displayName, ReadUpTo: parley.MessageID(c.read &^ copies), Active: parley.MessageID(c.last &^ copies)}
+		out := parley.Conversation{Name: c.displayName, ReadUpTo: parley.MessageID(c.read &^ copyMask), Active: parley.MessageID(c.last &^ copyMask)}
 		page := f.lastMessages(c.conversation, user, c.unread)
 		if !page.Code.IsAnswer() {
 			return page
@@ -102,12 +102,12 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 // lastMessages returns the end of a conversation with so many unread messages and edits. Edits can fill a
 // page, for example when alerts are resolved. They must not hide the unread messages before them.
 func (f *FSM) lastMessages(conversation, user string, unread int) parley.Result {
-	page := f.history(parley.History{Of: conversation, By: user, Limit: max(1, min(unread, mostUnread)), AsSent: true})
+	page := f.history(parley.History{Of: conversation, By: user, Limit: max(1, min(unread, maxUnreadCount)), AsSent: true})
 	rest := unread - len(page.Messages)
 	if rest <= 0 || !slices.ContainsFunc(page.Messages, func(m parley.Message) bool { return m.Attributes.Kind() == parley.KindEdit }) {
 		return page
 	}
-	older := f.history(parley.History{Of: conversation, By: user, Limit: min(rest, mostUnread), Before: page.Messages[0].ID})
+	older := f.history(parley.History{Of: conversation, By: user, Limit: min(rest, maxUnreadCount), Before: page.Messages[0].ID})
 	older.Messages = append(older.Messages, page.Messages...)
 	return older
 }
@@ -133,7 +133,7 @@ func countUnread(messages []parley.Message, user string, read parley.MessageID) 
 	for _, c := range calls {
 		called = called || c
 	}
-	return min(len(calls), mostUnread), called
+	return min(len(calls), maxUnreadCount), called
 }
 
 // excerpt returns the beginning of a text.

@@ -124,10 +124,10 @@ func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (messa
 	p := page{limit: min(limit, pageMessages)}
 	r := f.query(func(st *state) {
 		if box := st.directory.get(mailbox); box != nil {
-			p.add(st, box, st.directory.upTo(box, uint64(after)), int(box.unread()), "")
+			p.add(st, box, st.directory.countUpTo(box, uint64(after)), int(box.count()), "")
 			for i, it := range p.items {
-				if newest := st.links[box.incarnation].newest(it.pos); newest != it.pos {
-					p.items[i].edit = &item{pos: newest}
+				if newest := st.editIndexes[box.incarnation].newest(it.pos); newest != it.pos {
+					p.items[i].edit = &pageItem{pos: newest}
 				}
 			}
 			p.copyRecent(st)
@@ -137,7 +137,7 @@ func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (messa
 		next = r.Messages[len(r.Messages)-1].ID
 	}
 	for i, m := range r.Messages {
-		if copy := p.items[i].pos & copies; copy == copyReceived || copy == 0 && (isRoom(mailbox) || f.notifiesAsMail(mailbox, &m)) {
+		if copy := p.items[i].pos & copyMask; copy == copyReceived || copy == 0 && (isRoom(mailbox) || f.notifiesAsMail(mailbox, &m)) {
 			messages = append(messages, m)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 // The maximum size of a pattern. Matching can look at each instruction of the compiled
 // pattern for each byte of each name.
 const (
-	maxPattern = 1 << 10 // bytes
-	maxProgram = 2000    // instructions
+	maxPattern      = 1 << 10 // bytes
+	maxInstructions = 2000    // instructions
 )
 
 // pattern selects names.
@@ -38,8 +38,8 @@ func newPattern(text string) (p pattern, err error) {
 	}
 	if prog, err := syntax.Compile(re.Simplify()); err != nil {
 		return p, err
-	} else if len(prog.Inst) > maxProgram {
-		return p, fmt.Errorf("the pattern compiles to %d instructions: limit %d", len(prog.Inst), maxProgram)
+	} else if len(prog.Inst) > maxInstructions {
+		return p, fmt.Errorf("the pattern compiles to %d instructions: limit %d", len(prog.Inst), maxInstructions)
 	}
 	p.prefix = keyPrefix(re)
 	return p, nil
@@ -57,7 +57,7 @@ func (p *pattern) match(displayName []byte) bool { return p.re == nil || p.re.Ma
 func keyPrefix(re *syntax.Regexp) string {
 	var prefix []rune
 	var last rune // the last letter, in upper case if that may match
-	for i, sub := range parts(re) {
+	for i, sub := range flattenConcat(re) {
 		if i == 0 {
 			if sub.Op != syntax.OpBeginText {
 				return ""
@@ -69,7 +69,7 @@ func keyPrefix(re *syntax.Regexp) string {
 		}
 		for _, r := range sub.Rune {
 			if r >= utf8.RuneSelf {
-				return fold(prefix, last)
+				return foldPrefix(prefix, last)
 			}
 			if last = r; sub.Flags&syntax.FoldCase != 0 {
 				last = unicode.ToUpper(r)
@@ -77,26 +77,26 @@ func keyPrefix(re *syntax.Regexp) string {
 			prefix = append(prefix, r)
 		}
 	}
-	return fold(prefix, last)
+	return foldPrefix(prefix, last)
 }
 
-// fold turns a prefix of shown names into one of folded names. last is its last letter.
-func fold(prefix []rune, last rune) string {
+// foldPrefix turns a prefix of shown names into one of folded names. last is its last letter.
+func foldPrefix(prefix []rune, last rune) string {
 	if unicode.IsUpper(last) {
 		prefix = prefix[:len(prefix)-1]
 	}
 	return strings.ToLower(string(prefix))
 }
 
-// parts returns the expressions that must match one after the other. It opens groups.
-func parts(re *syntax.Regexp) []*syntax.Regexp {
+// flattenConcat returns the expressions that must match one after the other. It opens groups.
+func flattenConcat(re *syntax.Regexp) []*syntax.Regexp {
 	switch re.Op {
 	case syntax.OpCapture:
-		return parts(re.Sub[0])
+		return flattenConcat(re.Sub[0])
 	case syntax.OpConcat:
 		var all []*syntax.Regexp
 		for _, sub := range re.Sub {
-			all = append(all, parts(sub)...)
+			all = append(all, flattenConcat(sub)...)
 		}
 		return all
 	}

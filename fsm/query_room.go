@@ -85,7 +85,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	box := f.st.directory.get(key)
 	_, displayName := f.st.directory.names(box)
 	out := &parley.Room{Name: displayName, Created: time.Unix(r.created, 0).UTC(), Settings: r.settings}
-	out.Messages, out.Bytes = f.st.withoutEdits(box, int(box.unread()))
+	out.Messages, out.Bytes = f.st.sizeWithoutEdits(box, int(box.count()))
 	out.Members = make([]parley.RoomMembership, 0, len(r.members))
 	inside := q.All || r.members[by].role >= parley.RoomMember // others do not see who is invited or banned
 	for user, m := range r.members {

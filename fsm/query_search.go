@@ -23,7 +23,7 @@ const (
 	maxWords   = 16
 	maxWord    = 256      // bytes
 	stepBytes  = 32 << 10 // of messages in one step, which can hold the lock
-	maxEdited  = 100      // of a mailbox, see noteEdits
+	maxEdited  = 100      // of a mailbox, see markLaterEdits
 )
 
 // search is the work for one answer. It scans all mail from its end, in short steps, and has no index.
@@ -32,7 +32,7 @@ const (
 type search struct {
 	parley.Search
 	matcher
-	boxes  map[parley.Incarnation]searched
+	boxes  map[parley.Incarnation]searchedMailbox
 	edited map[uint64]bool // IDs of messages whose newest text may match
 	before uint64          // an ID; the messages from there on are scanned
 	floor  uint64          // an ID; older messages cannot match
@@ -45,10 +45,10 @@ type search struct {
 	candidates []candidate
 }
 
-// searched is a mailbox that the user can read.
-type searched struct {
-	conversation string // its folded name
-	unsure       uint64 // up to this ID, each message may have an edit that matches
+// searchedMailbox is a mailbox that the user can read.
+type searchedMailbox struct {
+	conversation    string // its folded name
+	maybeEditedUpTo uint64 // up to this ID, each message may have an edit that matches
 }
 
 type candidate struct {
@@ -77,23 +77,23 @@ func (f *FSM) search(q parley.Search, limit time.Duration) parley.Result {
 			if len(page.Messages) > 0 && page.Messages[0].ID == c.id && s.matches(page.Messages[0]) {
 				m := page.Messages[0]
 				if size += len(m.From) + len(m.Attributes) + len(m.Body); len(r.Messages) > 0 && size > pageBytes {
-					return goOn(r, uint64(c.id)+copies+1)
+					return continueAt(r, uint64(c.id)+copyMask+1)
 				}
 				r.Messages = append(r.Messages, m)
 			}
 			if len(r.Messages) == s.Limit || !time.Now().Before(end) {
-				return goOn(r, uint64(c.id))
+				return continueAt(r, uint64(c.id))
 			}
 		}
 		if s.before > s.floor && !time.Now().Before(end) {
-			return goOn(r, s.before)
+			return continueAt(r, s.before)
 		}
 	}
 	return r
 }
 
-// goOn returns an answer that says where the search goes on.
-func goOn(r parley.Result, before uint64) parley.Result {
+// continueAt returns an answer that says where the search goes on.
+func continueAt(r parley.Result, before uint64) parley.Result {
 	r.More, r.Last = true, parley.MessageID(before)
 	return r
 }
@@ -107,7 +107,7 @@ func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 		q.Limit = pageMessages
 	}
 	s := &search{
-		Search: q, matcher: newMatcher(q), boxes: make(map[parley.Incarnation]searched), edited: make(map[uint64]bool),
+		Search: q, matcher: newMatcher(q), boxes: make(map[parley.Incarnation]searchedMailbox), edited: make(map[uint64]bool),
 		floor: math.MaxUint64, since: stampOf(q.Since), until: stampOf(q.Until),
 	}
 	user, _, _ := foldName(q.By, parley.CodeNoSuchUser) // no user is named ""
@@ -145,23 +145,23 @@ func (s *search) add(st *state, box *mailbox, conversation string) {
 	if box == nil {
 		return
 	}
-	n := st.directory.upTo(box, uint64(s.Before)-1) // 0 becomes the greatest position
+	n := st.directory.countUpTo(box, uint64(s.Before)-1) // 0 becomes the greatest position
 	if n == 0 {
 		return
 	}
 	first, last := st.directory.position(box, 0), st.directory.position(box, n-1)
-	s.floor, s.before = min(s.floor, first&^copies), max(s.before, (last|copies)+1)
-	s.boxes[box.incarnation] = searched{conversation, s.noteEdits(st.links[box.incarnation], last)}
+	s.floor, s.before = min(s.floor, first&^copyMask), max(s.before, (last|copyMask)+1)
+	s.boxes[box.incarnation] = searchedMailbox{conversation, s.markLaterEdits(st.editIndexes[box.incarnation], last)}
 }
 
-// noteEdits notes the messages up to a position that were edited after it. The scan will not see these
+// markLaterEdits notes the messages up to a position that were edited after it. The scan will not see these
 // edits. If there are too many, it returns the ID at which it has stopped.
-func (s *search) noteEdits(l links, last uint64) (unsure uint64) {
+func (s *search) markLaterEdits(l editIndex, last uint64) (unsure uint64) {
 	most := len(s.edited) + maxEdited
-	for _, v := range slices.Backward(l.versions[:l.versionsUpTo(last)]) {
+	for _, v := range slices.Backward(l.byOriginal[:l.countEditsUpTo(last)]) {
 		if v.pos > last {
-			if s.edited[v.from] = true; len(s.edited) == most {
-				return v.from
+			if s.edited[v.original] = true; len(s.edited) == most {
+				return v.original
 			}
 		}
 	}
@@ -193,7 +193,7 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 	}
 	for key, value := first(); key != nil; key, value = c.Prev() {
 		s.ahead.Before(value)
-		h, text, ok := readHead(value[4:]) // the history checks the checksums of candidates
+		h, text, ok := readHeader(value[4:]) // the history checks the checksums of candidates
 		if !ok {
 			return r, bucketMail.malformed(key)
 		}
@@ -207,8 +207,8 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 
 // scan looks at the next older message. It returns false if the step ends before it. No step ends between
 // the copies of a message.
-func (s *search) scan(pos uint64, h *head, text []byte) bool {
-	id := pos &^ copies
+func (s *search) scan(pos uint64, h *messageHeader, text []byte) bool {
+	id := pos &^ copyMask
 	switch {
 	case id < s.floor || h.time < s.since:
 		s.before = 0
@@ -216,17 +216,17 @@ func (s *search) scan(pos uint64, h *head, text []byte) bool {
 	case id != s.before && s.bytes >= stepBytes:
 		return false
 	}
-	s.before, s.bytes = id, s.bytes+maxHead+len(text)
+	s.before, s.bytes = id, s.bytes+maxHeaderLen+len(text)
 	box, readable := s.boxes[h.box]
-	body := int(h.from) + int(h.attr)
+	body := int(h.senderLen) + int(h.attrLen)
 	switch {
 	case !readable || !s.hasSender(text[:body]):
-	case h.edits != 0:
+	case h.editOf != 0:
 		if s.hasWords(text[body:]) {
-			s.edited[h.edits] = true
+			s.edited[h.editOf] = true
 		}
 	case s.until != 0 && h.time >= s.until:
-	case id <= box.unsure || s.edited[id] || s.hasWords(text[body:]) || h.attr > 0 && s.fileHasWord(text[h.from:body]):
+	case id <= box.maybeEditedUpTo || s.edited[id] || s.hasWords(text[body:]) || h.attrLen > 0 && s.fileHasWord(text[h.senderLen:body]):
 		s.candidates = append(s.candidates, candidate{parley.MessageID(id), box.conversation})
 	}
 	return true
@@ -300,8 +300,8 @@ func (m *matcher) fold(text []byte) []byte {
 			}
 		}
 		r, n := utf8.DecodeRune(text)
-		if int(r) < len(smallLetters) {
-			r = smallLetters[r]
+		if int(r) < len(lowerCase) {
+			r = lowerCase[r]
 		} else {
 			r = unicode.ToLower(r)
 		}
@@ -311,8 +311,8 @@ func (m *matcher) fold(text []byte) []byte {
 	return out
 }
 
-// smallLetters has the small form of the characters with one or two bytes, such as Latin, Greek and Cyrillic ones.
-var smallLetters = func() (all [0x800]rune) {
+// lowerCase has the small form of the characters with one or two bytes, such as Latin, Greek and Cyrillic ones.
+var lowerCase = func() (all [0x800]rune) {
 	for r := range all {
 		all[r] = unicode.ToLower(unicode.ToUpper(rune(r))) // ς and σ have the same capital
 	}

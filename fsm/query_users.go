@@ -30,7 +30,7 @@ func (f *FSM) list(q parley.Users, parse func(string) (name.Name, error), rooms 
 	if err != nil {
 		return parley.Result{Code: parley.CodeBadPattern, Detail: err.Error()}
 	}
-	l := listing{pattern: p, limit: q.Limit, rooms: rooms, after: afterTalks}
+	l := listing{pattern: p, limit: q.Limit, rooms: rooms, after: afterDMNames}
 	if rooms && l.prefix == "" {
 		l.prefix = "#"
 	}
@@ -131,7 +131,7 @@ func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 		if err != nil {
 			return parley.Result{}, err
 		}
-		_, displayName, ok := readBox(payload)
+		_, displayName, ok := readMailbox(payload)
 		if !ok {
 			return parley.Result{}, bucketMailboxes.malformed(k)
 		}

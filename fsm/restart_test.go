@@ -24,9 +24,9 @@ func index(f *FSM) string {
 	table := f.st.directory
 	for _, block := range table.blocks {
 		for i := range block.mailboxes {
-			if box := &block.mailboxes[i]; box.key != 0 {
+			if box := &block.mailboxes[i]; box.keyLen != 0 {
 				name, displayName := table.names(box)
-				lines = append(lines, fmt.Sprintln(name, displayName, box.boxNumbers, positionsOf(table, box)))
+				lines = append(lines, fmt.Sprintln(name, displayName, box.mailboxMeta, positionsOf(table, box)))
 			}
 		}
 	}
@@ -35,7 +35,7 @@ func index(f *FSM) string {
 }
 
 func positionsOf(t *directory, box *mailbox) (all []uint64) {
-	for i := range int(box.unread()) {
+	for i := range int(box.count()) {
 		all = append(all, t.position(box, i))
 	}
 	return all
@@ -66,7 +66,7 @@ func TestIndexIsFoundAgain(t *testing.T) {
 			f.st.counts.sessions, f.st.counts.nodes = uint64(len(f.st.sessions)), uint64(len(f.st.nodes)) // as rotate does
 			f.mu.Unlock()
 			before := index(f)
-			unread = max(unread, f.st.unread)
+			unread = max(unread, f.st.messages)
 			if err := f.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -121,8 +121,8 @@ func TestNothingIsLeft(t *testing.T) {
 				if n := len(f.st.directory.queues); n != 0 {
 					t.Errorf("%d queues of positions for an empty mailbox", n)
 				}
-				if f.st.unread != 1 {
-					t.Errorf("%d unread messages", f.st.unread)
+				if f.st.messages != 1 {
+					t.Errorf("%d unread messages", f.st.messages)
 				}
 			})
 		}

@@ -63,12 +63,12 @@ func readPolicy(r *reader) parley.Policy {
 // The login of a room has only its webhooks, and does not count among the accounts.
 // A login in the state does not change, it is replaced.
 type login struct {
-	incarnation parley.Incarnation
-	verifier    string // the hashed password; "": the user has none
-	changed     uint64 // position of the command that set the password
-	protected   uint64 // position of the command that set the first password
-	disabled    bool   // see parley.SetDisabled
-	tokens      []token
+	incarnation     parley.Incarnation
+	verifier        string // the hashed password; "": the user has none
+	passwordChanged uint64 // position of the command that set the password
+	firstPassword   uint64 // position of the command that set the first password
+	disabled        bool   // see parley.SetDisabled
+	tokens          []token
 }
 
 type token struct {
@@ -79,8 +79,8 @@ type token struct {
 	expires int64 // time of the state; 0: never
 
 	// In the login of a room.
-	maker  string // folded name
-	member member // what the maker is in the room, or was before leaving it; without the read marker
+	creator string // folded name
+	member  member // what the maker is in the room, or was before leaving it; without the read marker
 }
 
 // The keys of bucketRecords. Rooms and members have others; see roomKey and memberKey.
@@ -95,7 +95,7 @@ func invitePrefix(id parley.TokenID) string {
 
 func (l *login) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(l.incarnation))
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, l.changed), l.protected)
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, l.passwordChanged), l.firstPassword)
 	dst = appendBool(appendString(dst, l.verifier), l.disabled)
 	dst = binary.AppendUvarint(dst, uint64(len(l.tokens)))
 	for i := range l.tokens {
@@ -106,14 +106,14 @@ func (l *login) append(dst []byte) []byte {
 
 func readLogin(payload string) (*login, bool) {
 	r := reader{s: payload}
-	l := &login{incarnation: parley.Incarnation(r.uvarint()), changed: r.uvarint(), protected: r.uvarint(), verifier: r.string(maxVerifier), disabled: r.bool()}
+	l := &login{incarnation: parley.Incarnation(r.uvarint()), passwordChanged: r.uvarint(), firstPassword: r.uvarint(), verifier: r.string(maxVerifier), disabled: r.bool()}
 	for range r.small(maxTokens) {
 		l.tokens = append(l.tokens, readToken(&r))
 	}
 	if l.verifier == "" {
-		return l, r.done() && l.incarnation != 0 && l.protected == 0 && l.changed == 0
+		return l, r.done() && l.incarnation != 0 && l.firstPassword == 0 && l.passwordChanged == 0
 	}
-	return l, r.done() && l.incarnation != 0 && l.protected != 0 && l.changed >= l.protected
+	return l, r.done() && l.incarnation != 0 && l.firstPassword != 0 && l.passwordChanged >= l.firstPassword
 }
 
 // clone returns a copy that shares no memory with a log entry.
@@ -122,7 +122,7 @@ func (l *login) clone() *login {
 	c.verifier, c.tokens = strings.Clone(l.verifier), slices.Clone(l.tokens)
 	for i := range c.tokens {
 		t := &c.tokens[i]
-		t.room, t.label, t.maker = strings.Clone(t.room), strings.Clone(t.label), strings.Clone(t.maker)
+		t.room, t.label, t.creator = strings.Clone(t.room), strings.Clone(t.label), strings.Clone(t.creator)
 	}
 	return &c
 }
@@ -132,7 +132,7 @@ func (t *token) append(dst []byte) []byte {
 	dst = appendString(appendString(dst, t.room), t.label)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(t.expires))
 	if t.isWebhook() {
-		dst = binary.AppendUvarint(append(appendString(dst, t.maker), byte(t.member.role)), t.member.since)
+		dst = binary.AppendUvarint(append(appendString(dst, t.creator), byte(t.member.role)), t.member.since)
 	}
 	return dst
 }
@@ -142,7 +142,7 @@ func readToken(r *reader) (t token) {
 	t.scope = parley.Scope(r.byte())
 	t.room, t.label, t.expires = r.string(maxName), r.string(maxLabel), r.int64()
 	if t.isWebhook() {
-		t.maker, t.member.role, t.member.since = r.string(maxName), parley.RoomRole(r.small(uint64(parley.RoomOwner))), r.uvarint()
+		t.creator, t.member.role, t.member.since = r.string(maxName), parley.RoomRole(r.small(uint64(parley.RoomOwner))), r.uvarint()
 	}
 	if t.scope > parley.ScopeRead || t.expires < 0 || !utf8.ValidString(t.label) {
 		r.fail()
@@ -176,13 +176,13 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 	case strings.HasPrefix(key, "u"):
 		l, ok := readLogin(payload)
 		if !isRoom(key[1:]) {
-			v.accounts++
+			v.foundAccounts++
 			ok = ok && (l.verifier != "" || l.disabled && len(l.tokens) == 0)
 		}
 		box := v.directory.get(key[1:])
 		return ok && box != nil && box.incarnation == l.incarnation
 	case strings.HasPrefix(key, "i") && len(key) == len(inviteKey(parley.Hash{})):
-		v.invites++
+		v.foundInvites++
 		_, ok := readInvite(payload)
 		return ok
 	case strings.HasPrefix(key, keyNotifications):
@@ -210,7 +210,7 @@ func (st *state) record(key string) (payload string) {
 	if payload, ok := st.changedRecord(key); ok {
 		return payload
 	}
-	err := st.read(func(tx *bbolt.Tx) (err error) {
+	err := st.readCheckpoint(func(tx *bbolt.Tx) (err error) {
 		payload, err = txRecord(tx, key)
 		return err
 	})
@@ -220,8 +220,8 @@ func (st *state) record(key string) (payload string) {
 	return payload
 }
 
-// putRecord changes a record of bucketRecords. "" deletes it.
-func (st *state) putRecord(key, payload string) {
+// setAccountRecord changes a record of bucketRecords. "" deletes it.
+func (st *state) setAccountRecord(key, payload string) {
 	st.active.bytes += costName + int64(len(key)+len(payload))
 	st.active.records[key] = payload
 	st.revision.Add(1)
@@ -246,11 +246,11 @@ func (st *state) login(name string) *login {
 			st.err = bucketRecords.malformed([]byte(key))
 		}
 	}
-	st.keepLogin(name, l)
+	st.cacheLogin(name, l)
 	return l
 }
 
-func (st *state) keepLogin(name string, l *login) {
+func (st *state) cacheLogin(name string, l *login) {
 	if len(st.logins) >= maxLogins {
 		clear(st.logins)
 	}
@@ -258,8 +258,8 @@ func (st *state) keepLogin(name string, l *login) {
 }
 
 func (st *state) putLogin(name string, l *login) {
-	st.putRecord(loginKey(name), string(l.append(nil)))
-	st.keepLogin(name, l.clone())
+	st.setAccountRecord(loginKey(name), string(l.append(nil)))
+	st.cacheLogin(name, l.clone())
 }
 
 // dropLogin deletes the login of a user, if there is one.
@@ -270,8 +270,8 @@ func (st *state) dropLogin(name string) {
 	if !isRoom(name) {
 		st.accounts--
 	}
-	st.putRecord(loginKey(name), "")
-	st.keepLogin(name, nil)
+	st.setAccountRecord(loginKey(name), "")
+	st.cacheLogin(name, nil)
 }
 
 func timeOf(ns int64) time.Time {

@@ -126,7 +126,7 @@ func TestRevisionChanges(t *testing.T) {
 
 // TestLoginClone: a login that is kept has no part of the entry that it came with.
 func TestLoginClone(t *testing.T) {
-	l := &login{incarnation: 3, verifier: "verifier", changed: 5, protected: 4, disabled: true, tokens: []token{{label: "label", expires: 7}}}
+	l := &login{incarnation: 3, verifier: "verifier", passwordChanged: 5, firstPassword: 4, disabled: true, tokens: []token{{label: "label", expires: 7}}}
 	entry := string(l.append(nil))
 	read, ok := readLogin(entry)
 	if !ok || !reflect.DeepEqual(read, l) {

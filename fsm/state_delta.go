@@ -12,21 +12,21 @@ import (
 // delta has the changes since the last checkpoint. Commands change the active delta.
 // After rotate, a delta does not change, and a goroutine stores it.
 type delta struct {
-	number   uint64
-	begun    time.Time
-	quota    float64    // of Config.CheckpointBytes, which starts the next checkpoint
-	from     uint64     // position of the first command that can have its message in mail
-	mail     recentMail // new messages that are unread
-	read     []uint64   // positions of older messages that are no longer unread
-	redacted []uint64   // positions of messages that were taken back
-	changes  [][]change // in blocks of blockChanges; at most one change for each mailbox
-	changed  int        // number of changes
-	names    []nameChange
-	sessions map[parley.SessionID]*session // nil for a session that is closed
-	nodes    map[string]parley.Node        // all nodes; nil if none has changed
-	records  map[string]string             // of bucketRecords; "" for a deleted one
-	bytes    int64                         // about how much memory all of it needs, without mail
-	logged   int64                         // bytes of log entries
+	number      uint64
+	begun       time.Time
+	dueFraction float64    // of Config.CheckpointBytes, which starts the next checkpoint
+	from        uint64     // position of the first command that can have its message in mail
+	mail        recentMail // new messages that are unread
+	removed     []uint64   // positions of older messages that are no longer unread
+	redacted    []uint64   // positions of messages that were taken back
+	changes     [][]change // in blocks of blockChanges; at most one change for each mailbox
+	changed     int        // number of changes
+	names       []nameChange
+	sessions    map[parley.SessionID]*session // nil for a session that is closed
+	nodes       map[string]parley.Node        // all nodes; nil if none has changed
+	records     map[string]string             // of bucketRecords; "" for a deleted one
+	bytes       int64                         // about how much memory all of it needs, without mail
+	logged      int64                         // bytes of log entries
 
 	// Set by rotate.
 	raftMeta
@@ -41,7 +41,7 @@ type delta struct {
 type change struct {
 	name, displayName string
 	deleted           bool
-	boxNumbers
+	mailboxMeta
 }
 
 // A single slice of many thousand changes would be copied again and again while it grows.
@@ -56,7 +56,7 @@ type nameChange struct {
 // About how much memory things need, without their texts.
 const (
 	costChange  = 128
-	costRead    = 8
+	costRemoval = 8
 	costName    = 48
 	costItem    = 64
 	costDevice  = 1024 // beside its item, for the notes about its alerts
@@ -70,7 +70,7 @@ const (
 // keeps them from writing their checkpoints at the same time.
 func newDelta(number uint64) *delta {
 	return &delta{
-		number: number, begun: time.Now(), quota: 1 - rand.Float64()/4,
+		number: number, begun: time.Now(), dueFraction: 1 - rand.Float64()/4,
 		sessions: make(map[parley.SessionID]*session), records: make(map[string]string),
 	}
 }
@@ -78,27 +78,27 @@ func newDelta(number uint64) *delta {
 // memory returns about how many bytes of memory the delta needs.
 func (d *delta) memory() int64 { return d.bytes + d.mail.bytes }
 
-// appends returns whether storing the delta means mostly to append mail. Other changes
+// isMostlyAppends returns whether storing the delta means mostly to append mail. Other changes
 // write a page each, if many mailboxes have changed.
-func (d *delta) appends() bool {
+func (d *delta) isMostlyAppends() bool {
 	const page = 4 << 10
-	return int64(page*(d.changed+len(d.read))) <= d.mail.bytes
+	return int64(page*(d.changed+len(d.removed))) <= d.mail.bytes
 }
 
 // change records that a mailbox has changed.
 func (d *delta) change(t *directory, box *mailbox) *change {
 	if box.delta != d.number {
-		box.delta, box.place = d.number, uint32(d.changed)
+		box.delta, box.changeIndex = d.number, uint32(d.changed)
 		if d.changed%blockChanges == 0 {
 			d.changes = append(d.changes, make([]change, blockChanges))
 		}
 		d.changed++
 		d.bytes += costChange
-		c := d.at(box.place)
+		c := d.at(box.changeIndex)
 		c.name, c.displayName = t.names(box)
 	}
-	c := d.at(box.place)
-	c.boxNumbers = box.boxNumbers
+	c := d.at(box.changeIndex)
+	c.mailboxMeta = box.mailboxMeta
 	return c
 }
 

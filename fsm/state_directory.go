@@ -9,25 +9,25 @@ import (
 // collector would follow each pointer in every cycle. So mailboxes have no pointers: they
 // refer to each other and to their names by numbers. See ADR 61.
 type directory struct {
-	blocks []*mailboxBlock
-	made   uint32            // mailboxes in all blocks, in use or free
-	free   []uint32          // numbers of mailboxes that are free
-	index  map[uint32]uint32 // by the hash of the folded name: number of the first mailbox, plus 1
-	queues map[uint32]*queue[uint64]
-	hash   func(name string) uint32
+	blocks    []*mailboxBlock
+	allocated uint32            // mailboxes in all blocks, in use or free
+	free      []uint32          // numbers of mailboxes that are free
+	index     map[uint32]uint32 // by the hash of the folded name: number of the first mailbox, plus 1
+	queues    map[uint32]*queue[uint64]
+	hash      func(name string) uint32
 }
 
 // mailbox is the mailbox of a user, a room or a talk, with the positions of its messages.
 type mailbox struct {
-	boxNumbers
-	few              [3]uint64 // positions of up to 3 unread messages
-	n                uint8     // how many are in few; more than 3: all are in directory.queues
-	key, displayName uint8     // lengths of the folded and the shown name; shown is 0 if they are equal
-	names            uint32    // where the names begin in the block
-	number           uint32    // of this mailbox
-	next             uint32    // number of the next mailbox with the same hash, plus 1; 0: none
-	place            uint32    // of its change in the delta below
-	delta            uint64    // number of the last delta that has a change of this mailbox
+	mailboxMeta
+	inline                 [3]uint64 // positions of up to 3 unread messages
+	inlineCount            uint8     // how many are in few; more than 3: all are in directory.queues
+	keyLen, displayNameLen uint8     // lengths of the folded and the shown name; shown is 0 if they are equal
+	namesOffset            uint32    // where the names begin in the block
+	slot                   uint32    // of this mailbox
+	next                   uint32    // number of the next mailbox with the same hash, plus 1; 0: none
+	changeIndex            uint32    // of its change in the delta below
+	delta                  uint64    // number of the last delta that has a change of this mailbox
 }
 
 const blockMailboxes = 256
@@ -58,7 +58,7 @@ func (t *directory) at(number uint32) (*mailboxBlock, *mailbox) {
 func (t *directory) get(name string) *mailbox {
 	for next := t.index[t.hash(name)]; next != 0; {
 		b, box := t.at(next - 1)
-		if string(b.names[box.names:][:box.key]) == name {
+		if string(b.names[box.namesOffset:][:box.keyLen]) == name {
 			return box
 		}
 		next = box.next
@@ -68,40 +68,40 @@ func (t *directory) get(name string) *mailbox {
 
 // names returns copies of the folded and the shown name.
 func (t *directory) names(box *mailbox) (name, displayName string) {
-	b, _ := t.at(box.number)
-	both := string(b.names[box.names:][:int(box.key)+int(box.displayName)])
-	if name = both[:box.key]; box.displayName == 0 {
+	b, _ := t.at(box.slot)
+	both := string(b.names[box.namesOffset:][:int(box.keyLen)+int(box.displayNameLen)])
+	if name = both[:box.keyLen]; box.displayNameLen == 0 {
 		return name, name
 	}
-	return name, both[box.key:]
+	return name, both[box.keyLen:]
 }
 
-// keeps returns whether a mailbox is that of a room or a talk, which keep what was read.
-func (t *directory) keeps(box *mailbox) bool {
-	b, _ := t.at(box.number)
-	first := b.names[box.names]
+// isHistory returns whether a mailbox is that of a room or a talk, which keep what was read.
+func (t *directory) isHistory(box *mailbox) bool {
+	b, _ := t.at(box.slot)
+	first := b.names[box.namesOffset]
 	return first == '#' || first == ' '
 }
 
 // add adds a mailbox. There must be none with that name. The strings are copied.
-func (t *directory) add(name, displayName string, n boxNumbers) *mailbox {
+func (t *directory) add(name, displayName string, n mailboxMeta) *mailbox {
 	var number uint32
 	if n := len(t.free); n > 0 {
 		number, t.free = t.free[n-1], t.free[:n-1]
 	} else {
-		if t.made%blockMailboxes == 0 {
+		if t.allocated%blockMailboxes == 0 {
 			t.blocks = append(t.blocks, new(mailboxBlock))
 		}
-		number = t.made
-		t.made++
+		number = t.allocated
+		t.allocated++
 	}
 	b, box := t.at(number)
 	sum := t.hash(name)
-	*box = mailbox{boxNumbers: n, number: number, next: t.index[sum], names: uint32(len(b.names)), key: uint8(len(name))}
+	*box = mailbox{mailboxMeta: n, slot: number, next: t.index[sum], namesOffset: uint32(len(b.names)), keyLen: uint8(len(name))}
 	t.index[sum] = number + 1
 	b.names = append(b.names, name...)
 	if displayName != name {
-		box.displayName = uint8(len(displayName))
+		box.displayNameLen = uint8(len(displayName))
 		b.names = append(b.names, displayName...)
 	}
 	return box
@@ -111,9 +111,9 @@ func (t *directory) add(name, displayName string, n boxNumbers) *mailbox {
 func (t *directory) remove(box *mailbox) {
 	name, _ := t.names(box)
 	sum := t.hash(name)
-	if first := t.index[sum]; first != box.number+1 {
+	if first := t.index[sum]; first != box.slot+1 {
 		_, previous := t.at(first - 1)
-		for previous.next != box.number+1 {
+		for previous.next != box.slot+1 {
 			_, previous = t.at(previous.next - 1)
 		}
 		previous.next = box.next
@@ -122,15 +122,15 @@ func (t *directory) remove(box *mailbox) {
 	} else {
 		delete(t.index, sum)
 	}
-	t.free = append(t.free, box.number)
-	b, _ := t.at(box.number)
+	t.free = append(t.free, box.slot)
+	b, _ := t.at(box.slot)
 	b.clear(box)
 }
 
 // clear frees a mailbox. When half of the names belong to deleted ones, the others are
 // copied to a new slice.
 func (b *mailboxBlock) clear(box *mailbox) {
-	b.unused += int(box.key) + int(box.displayName)
+	b.unused += int(box.keyLen) + int(box.displayNameLen)
 	*box = mailbox{}
 	if 2*b.unused <= len(b.names) {
 		return
@@ -138,63 +138,63 @@ func (b *mailboxBlock) clear(box *mailbox) {
 	names := make([]byte, 0, len(b.names)-b.unused)
 	for i := range b.mailboxes {
 		box := &b.mailboxes[i]
-		from := box.names
-		box.names = uint32(len(names))
-		names = append(names, b.names[from:][:int(box.key)+int(box.displayName)]...)
+		from := box.namesOffset
+		box.namesOffset = uint32(len(names))
+		names = append(names, b.names[from:][:int(box.keyLen)+int(box.displayNameLen)]...)
 	}
 	b.names, b.unused = names, 0
 }
 
 // position returns the position of the i-th unread message.
 func (t *directory) position(box *mailbox, i int) uint64 {
-	if int(box.n) > len(box.few) {
-		return *t.queues[box.number].at(i)
+	if int(box.inlineCount) > len(box.inline) {
+		return *t.queues[box.slot].at(i)
 	}
-	return box.few[i]
+	return box.inline[i]
 }
 
-// upTo returns how many unread messages have a position up to pos. All copies of a message
+// countUpTo returns how many unread messages have a position up to pos. All copies of a message
 // count as one position.
-func (t *directory) upTo(box *mailbox, pos uint64) int {
-	pos |= copies
-	return sort.Search(int(box.unread()), func(i int) bool { return t.position(box, i) > pos })
+func (t *directory) countUpTo(box *mailbox, pos uint64) int {
+	pos |= copyMask
+	return sort.Search(int(box.count()), func(i int) bool { return t.position(box, i) > pos })
 }
 
 // has returns whether a mailbox has a message at a position.
 func (t *directory) has(box *mailbox, pos uint64) bool {
-	i := t.upTo(box, pos) - 1
+	i := t.countUpTo(box, pos) - 1
 	return i >= 0 && t.position(box, i) == pos
 }
 
 // push adds the position of a new message.
 func (t *directory) push(box *mailbox, pos uint64) {
-	switch n := int(box.n); {
-	case n < len(box.few):
-		box.few[n] = pos
-		box.n++
-	case n == len(box.few):
-		t.queues[box.number] = &queue[uint64]{buf: append(append(make([]uint64, 0, 8), box.few[:]...), pos)}
-		box.n++
+	switch n := int(box.inlineCount); {
+	case n < len(box.inline):
+		box.inline[n] = pos
+		box.inlineCount++
+	case n == len(box.inline):
+		t.queues[box.slot] = &queue[uint64]{buf: append(append(make([]uint64, 0, 8), box.inline[:]...), pos)}
+		box.inlineCount++
 	default:
-		t.queues[box.number].push(pos)
+		t.queues[box.slot].push(pos)
 	}
 }
 
 // drop removes the first n positions.
 func (t *directory) drop(box *mailbox, n int) {
-	if int(box.n) <= len(box.few) {
-		box.n = uint8(copy(box.few[:], box.few[n:box.n]))
+	if int(box.inlineCount) <= len(box.inline) {
+		box.inlineCount = uint8(copy(box.inline[:], box.inline[n:box.inlineCount]))
 		return
 	}
-	q := t.queues[box.number]
+	q := t.queues[box.slot]
 	q.drop(n)
 	switch left := q.len(); {
-	case left <= len(box.few):
-		box.n = uint8(left)
+	case left <= len(box.inline):
+		box.inlineCount = uint8(left)
 		for i := range left {
-			box.few[i] = *q.at(i)
+			box.inline[i] = *q.at(i)
 		}
-		delete(t.queues, box.number)
+		delete(t.queues, box.slot)
 	case left < cap(q.buf)/8:
 		*q = q.clone() // frees most of the memory
 	}

@@ -40,7 +40,7 @@ func TestDirectory(t *testing.T) {
 				delete(want, name)
 				continue
 			}
-			table.add(name, displayName(name, n+1), boxNumbers{incarnation: n + 1})
+			table.add(name, displayName(name, n+1), mailboxMeta{incarnation: n + 1})
 			want[name] = n + 1
 			most = max(most, len(want))
 		}
@@ -95,7 +95,7 @@ func TestPositions(t *testing.T) {
 	table := newDirectory()
 	var boxes []*mailbox
 	for i := range 3 {
-		boxes = append(boxes, table.add(fmt.Sprint(i), "x", boxNumbers{}))
+		boxes = append(boxes, table.add(fmt.Sprint(i), "x", mailboxMeta{}))
 	}
 	want := make([][]uint64, len(boxes))
 	for pos := range uint64(60_000) {
@@ -114,10 +114,10 @@ func TestPositions(t *testing.T) {
 			mine = mine[n:]
 		}
 		want[i] = mine
-		if box.last = uint64(len(mine)); pos%7 == 0 && !slices.Equal(positionsOf(table, box), mine) {
+		if box.added = uint64(len(mine)); pos%7 == 0 && !slices.Equal(positionsOf(table, box), mine) {
 			t.Fatalf("%v, want %v", positionsOf(table, box), mine)
 		}
-		if q := table.queues[box.number]; q != nil && cap(q.buf) > 64+16*len(mine) {
+		if q := table.queues[box.slot]; q != nil && cap(q.buf) > 64+16*len(mine) {
 			t.Fatalf("memory for %d positions, there are %d", cap(q.buf), len(mine))
 		}
 	}

@@ -25,15 +25,15 @@ func splitDMName(name string) (user, other string, ok bool) {
 }
 
 const (
-	maxDMName  = 2*maxName + 2
-	afterTalks = "!" // no name is between the talks and this
+	maxDMName    = 2*maxName + 2
+	afterDMNames = "!" // no name is between the talks and this
 )
 
 // A message between two users is stored up to three times, under three positions in a row.
 const (
 	copyReceived = 1 // in the recipient's talk
 	copySent     = 2 // in the sender's talk
-	copies       = 3 // the bits of a position that say which copy it is
+	copyMask     = 3 // the bits of a position that say which copy it is
 )
 
 // dmIndex is the index of all talks: for each user, the folded names of the others.
@@ -51,32 +51,32 @@ func (st *state) storeDMCopies(o *op, to *mailbox) {
 	}
 	_, recipient := st.directory.names(to)
 	_, displayName := st.directory.names(sender)
-	st.keepCopy(o, o.name, from, displayName, o.pos+copyReceived)
+	st.storeDMCopy(o, o.name, from, displayName, o.pos+copyReceived)
 	if from == o.name {
 		return
 	}
-	if m := st.keepCopy(o, from, o.name, recipient, o.pos+copySent); m != nil {
+	if m := st.storeDMCopy(o, from, o.name, recipient, o.pos+copySent); m != nil {
 		m := m.public(o.pos)
 		m.To = recipient
 		st.events = append(st.events, Event{Kind: EventMail, Key: from, Incarnation: sender.incarnation, Message: m})
 	}
 }
 
-// keepCopy adds a copy of a message to a talk, and returns it. If there is no space for more history, the
-// talk first drops its oldest messages. If they do not free enough, keepCopy returns nil. It also does that
+// storeDMCopy adds a copy of a message to a talk, and returns it. If there is no space for more history, the
+// talk first drops its oldest messages. If they do not free enough, storeDMCopy returns nil. It also does that
 // if it would need a new talk, and there are too many.
-func (st *state) keepCopy(o *op, user, other, displayName string, pos uint64) *message {
+func (st *state) storeDMCopy(o *op, user, other, displayName string, pos uint64) *message {
 	name, size := dmName(user, other), uint64(len(o.text))
-	box, numbers := st.directory.get(name), boxNumbers{}
+	box, numbers := st.directory.get(name), mailboxMeta{}
 	if box != nil {
-		numbers = box.boxNumbers
+		numbers = box.mailboxMeta
 	}
-	excess, _ := st.excess(o, true, numbers, size)
+	excess, _ := st.spaceToFree(o, true, numbers, size)
 	if o.edits != 0 { // refuseEdit has found space for it
 		if box == nil {
 			return nil
 		}
-		return new(st.addMail(box, pos, o))
+		return new(st.appendMessage(box, pos, o))
 	}
 	if box == nil {
 		if st.dmIndex.count >= o.as.quota(maxAllDMs) || excess > 0 {
@@ -88,18 +88,18 @@ func (st *state) keepCopy(o *op, user, other, displayName string, pos uint64) *m
 		box = st.addMailbox(name, displayName, parley.Incarnation(pos))
 		st.dmIndex.add(user, other)
 	}
-	n := st.links[box.incarnation].over(box, st.limits.DMHistory-1)
+	n := st.editIndexes[box.incarnation].countOverLimit(box, st.limits.DMHistory-1)
 	if excess > 0 {
-		older := st.oldest(box, excess)
+		older := st.countToFree(box, excess)
 		if older == 0 {
 			return nil
 		}
 		n = max(n, older)
 	}
 	if n > 0 {
-		st.acknowledge(box, n)
+		st.removeOldest(box, n)
 	}
-	m := st.addMail(box, pos, o)
+	m := st.appendMessage(box, pos, o)
 	return &m
 }
 
@@ -115,7 +115,7 @@ func (st *state) evictDMs(user string) {
 	var all []dm
 	for _, other := range st.dmPeers[user] {
 		box := st.directory.get(dmName(user, other))
-		all = append(all, dm{other, st.speaksIn(box), st.lastIn(box)})
+		all = append(all, dm{other, st.hasSentRecently(box), st.lastPosition(box)})
 	}
 	slices.SortFunc(all, func(a, b dm) int {
 		switch {
@@ -131,11 +131,11 @@ func (st *state) evictDMs(user string) {
 	}
 }
 
-// speaksIn returns whether the user of a talk has sent one of its last 100 messages.
-func (st *state) speaksIn(dm *mailbox) bool {
-	n := int(dm.unread())
+// hasSentRecently returns whether the user of a talk has sent one of its last 100 messages.
+func (st *state) hasSentRecently(dm *mailbox) bool {
+	n := int(dm.count())
 	for i := max(n-100, 0); i < n; i++ {
-		if st.directory.position(dm, i)&copies == copySent {
+		if st.directory.position(dm, i)&copyMask == copySent {
 			return true
 		}
 	}
@@ -151,12 +151,12 @@ func (st *state) removeDM(user, other string) {
 	st.dmIndex.count--
 }
 
-// lastIn returns the position of the last message that a mailbox keeps, or of its creation.
-func (st *state) lastIn(box *mailbox) uint64 {
-	if box.unread() == 0 {
+// lastPosition returns the position of the last message that a mailbox keeps, or of its creation.
+func (st *state) lastPosition(box *mailbox) uint64 {
+	if box.count() == 0 {
 		return uint64(box.incarnation)
 	}
-	return st.directory.position(box, int(box.unread())-1)
+	return st.directory.position(box, int(box.count())-1)
 }
 
 func (t *dmIndex) add(user, other string) {

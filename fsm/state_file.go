@@ -19,13 +19,13 @@ type ReplicatedFile struct {
 
 // fileIndex finds the named files. bucketRecords has a record for each copy of a message with a file.
 type fileIndex struct {
-	at     map[uint64]*namedFile // by the position of the message
-	byID   map[parley.FileID]*namedFile
+	at     map[uint64]*attachedFile // by the position of the message
+	byID   map[parley.FileID]*attachedFile
 	usedBy map[parley.Incarnation]fileUse
 	used   fileUse
 }
 
-type namedFile struct {
+type attachedFile struct {
 	parley.File // without name and type, which the message has
 	messages    int
 }
@@ -34,13 +34,13 @@ type namedFile struct {
 type fileUse struct{ bytes, messages int64 }
 
 func newFileIndex() fileIndex {
-	return fileIndex{at: make(map[uint64]*namedFile), byID: make(map[parley.FileID]*namedFile), usedBy: make(map[parley.Incarnation]fileUse)}
+	return fileIndex{at: make(map[uint64]*attachedFile), byID: make(map[parley.FileID]*attachedFile), usedBy: make(map[parley.Incarnation]fileUse)}
 }
 
 func (x *fileIndex) add(pos uint64, file parley.File) {
 	f := x.byID[file.ID]
 	if f == nil {
-		f = &namedFile{File: file}
+		f = &attachedFile{File: file}
 		x.byID[f.ID] = f
 		x.count(f.Owner, f.Bytes(), 0)
 	}
@@ -57,15 +57,15 @@ func (x *fileIndex) count(owner parley.Incarnation, bytes, messages int64) {
 	}
 }
 
-// nameFile records that the message at a position has a file.
-func (st *state) nameFile(pos uint64, f parley.File) {
+// attachFile records that the message at a position has a file.
+func (st *state) attachFile(pos uint64, f parley.File) {
 	st.files.add(pos, f)
 	st.filesChanged = st.index + 1
-	st.putPlain(fileKey(pos), string(appendFile(nil, f)))
+	st.setRecord(fileKey(pos), string(appendFile(nil, f)))
 }
 
-// dropFile forgets the file of a message that is deleted or taken back, if it has one.
-func (st *state) dropFile(pos uint64) {
+// detachFile forgets the file of a message that is deleted or taken back, if it has one.
+func (st *state) detachFile(pos uint64) {
 	x := &st.files
 	f := x.at[pos]
 	if f == nil {
@@ -78,7 +78,7 @@ func (st *state) dropFile(pos uint64) {
 		x.count(f.Owner, -f.Bytes(), 0)
 	}
 	st.filesChanged = st.index + 1
-	st.putPlain(fileKey(pos), "")
+	st.setRecord(fileKey(pos), "")
 }
 
 // refuseFileSpace returns why the policy has no space for a file.
@@ -98,8 +98,8 @@ func (st *state) refuseFileSpace(as *actor, f parley.File) reply {
 }
 
 func (u fileUse) refuse(f parley.File, limit int64, why reason) reply {
-	if u.bytes+f.Bytes() > limit || u.messages >= fileMessages(limit) {
-		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clip(int(fileMessages(limit)))}
+	if u.bytes+f.Bytes() > limit || u.messages >= fileMessageQuota(limit) {
+		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clip(int(fileMessageQuota(limit)))}
 	}
 	return reply{}
 }
@@ -202,7 +202,7 @@ func (f *FSM) FileOf(d parley.Download) (parley.File, error) {
 		boxes = append(boxes, st.directory.get(by))
 	}
 	for _, box := range boxes {
-		for copy := range uint64(copies) {
+		for copy := range uint64(copyMask) {
 			pos := uint64(d.Message) | copy
 			if file := st.files.at[pos]; file != nil && box != nil && st.directory.has(box, pos) {
 				return file.File, nil

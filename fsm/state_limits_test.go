@@ -103,7 +103,7 @@ func TestManyTalks(t *testing.T) {
 	if got := s.line("history ann eve0 0 0 0"); strings.Contains(got, "spam") {
 		t.Errorf("the oldest talk to which ann has not answered: %s", got)
 	}
-	s.f.st.limits.MailBytes = (s.f.st.text + costMessage*s.f.st.unread) / 2 * 3 // talks have only half of it
+	s.f.st.limits.MailBytes = (s.f.st.textBytes + costMessage*s.f.st.messages) / 2 * 3 // talks have only half of it
 	for i := range maxDMs / 10 {
 		s.line(fmt.Sprintf("create late%d", i))
 		s.line(fmt.Sprintf("send late%d ann spam", i))

@@ -59,12 +59,12 @@ func (st *state) resetNotifications() {
 	for key := range st.deliveries {
 		st.putDelivery(key, "")
 	}
-	st.putNotifiedUpTo(st.next() - 1)
+	st.putNotifiedUpTo(st.nextPosition() - 1)
 }
 
 func (st *state) putNotifiedUpTo(pos uint64) {
 	st.notifiedUpTo = pos
-	st.putPlain(keyNotifiedUpTo, string(binary.BigEndian.AppendUint64(nil, pos)))
+	st.setRecord(keyNotifiedUpTo, string(binary.BigEndian.AppendUint64(nil, pos)))
 	maps.DeleteFunc(st.candidates, func(_ string, last uint64) bool { return last <= pos })
 }
 
@@ -72,7 +72,7 @@ func (st *state) putDelivery(key, value string) {
 	if st.deliveries[key] = value; value == "" {
 		delete(st.deliveries, key)
 	}
-	st.putPlain(keyDelivery+key, value)
+	st.setRecord(keyDelivery+key, value)
 }
 
 // notifiedMailbox returns the mailbox that says whether a stored message is read.
@@ -115,7 +115,7 @@ func (st *state) loadCandidates() {
 		}
 	}
 	for _, name := range names {
-		if last := st.lastIn(st.directory.get(name)) &^ copies; last > st.notifiedUpTo {
+		if last := st.lastPosition(st.directory.get(name)) &^ copyMask; last > st.notifiedUpTo {
 			st.candidates[name], st.lastSent = last, max(st.lastSent, last)
 		}
 	}

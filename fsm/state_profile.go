@@ -80,7 +80,7 @@ func (st *state) putItem(user string, it profileItem) {
 	if st.profiles.set(strings.Clone(user), it); st.notificationsOn() != was {
 		st.resetNotifications()
 	}
-	st.putPlain(profileKey(user, it.key), it.value)
+	st.setRecord(profileKey(user, it.key), it.value)
 }
 
 func (st *state) dropItem(user, key string) {

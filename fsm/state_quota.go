@@ -24,7 +24,7 @@ func (a *actor) quota(limit uint64) uint64 {
 
 // sessionQuota is the maximum number of bytes for the sessions of a class.
 func (l *Limits) sessionQuota(class int) uint64 {
-	return l.SessionBytes / [classes]uint64{classAnonymous: 2, classUser: 1, classAdmin: 16}[class]
+	return l.SessionBytes / [numClasses]uint64{classAnonymous: 2, classUser: 1, classAdmin: 16}[class]
 }
 
 // uninvitedQuota is how many users there can be before a new one needs an invitation.
@@ -53,7 +53,7 @@ func (a *actor) profileQuota(size uint64) uint64 {
 func (st *state) senderQuota(o *op, limit, used uint64) uint64 {
 	rest := limit - limit/8
 	if o.as.kind == asUser && used > rest && st.limits.DMHistory != NoDMHistory {
-		if dm := st.directory.get(dmName(o.name, o.as.name)); dm == nil || !st.speaksIn(dm) {
+		if dm := st.directory.get(dmName(o.name, o.as.name)); dm == nil || !st.hasSentRecently(dm) {
 			return rest
 		}
 	}
@@ -92,7 +92,7 @@ func (a *actor) newMemberQuota(messages uint64, few bool) uint64 {
 func (st *state) editQuota(o *op, box *mailbox) uint64 {
 	limit := st.limits.MailboxBytes
 	if r := st.rooms[o.name]; r != nil {
-		if m := st.senderIn(r, o); m.role < parley.RoomModerator && st.isNew(box, st.directory.upTo(box, m.since)) {
+		if m := st.senderIn(r, o); m.role < parley.RoomModerator && st.isNew(box, st.directory.countUpTo(box, m.since)) {
 			limit /= 4
 		}
 	}
@@ -114,15 +114,15 @@ func urgentQuota(open int) uint64 {
 // fileQuota is the share of a sender in Policy.Files. own is what the sender uses. The last quarter is for users
 // with a login and few files. Webhooks do not get it, because one user can make many rooms.
 func (a *actor) fileQuota(p parley.Policy, own fileUse) int64 {
-	if a.kind == asUser && !isRoom(a.name) && own.bytes < p.FilesPerUser/16 && own.messages < fileMessages(p.FilesPerUser)/16 {
+	if a.kind == asUser && !isRoom(a.name) && own.bytes < p.FilesPerUser/16 && own.messages < fileMessageQuota(p.FilesPerUser)/16 {
 		return p.Files
 	}
 	return p.Files - p.Files/4
 }
 
-// fileMessages is how many kept messages can have a file, under a limit of so many bytes. Each needs up to 400
+// fileMessageQuota is how many kept messages can have a file, under a limit of so many bytes. Each needs up to 400
 // bytes of memory.
-func fileMessages(limit int64) int64 { return max(1000, limit/100_000) }
+func fileMessageQuota(limit int64) int64 { return max(1000, limit/100_000) }
 
 // webhookQuota is the share of a member in maxWebhooks. A quarter is for moderators.
 func webhookQuota(role parley.RoomRole) uint64 {

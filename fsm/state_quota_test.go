@@ -97,10 +97,10 @@ func (a *attack) prepare() {
 // kept returns what #ops still has of what was said before the attack.
 func (a *attack) kept() (messages int, bytes uint64) {
 	box := a.f.st.directory.get("#ops")
-	if messages = a.f.st.directory.upTo(box, a.said); messages > 0 {
-		bytes = a.f.st.endOf(box, messages-1) - box.acked
+	if messages = a.f.st.directory.countUpTo(box, a.said); messages > 0 {
+		bytes = a.f.st.endOffset(box, messages-1) - box.removedBytes
 	}
-	a.f.st.endReading()
+	a.f.st.endReadTx()
 	return messages, bytes
 }
 
@@ -181,8 +181,8 @@ func (a *attack) check() string {
 		return fmt.Sprintf("#ops has %d of %d bytes", bytes, a.bytes)
 	}
 	half := a.f.Limits().MailBytes / 2
-	if unread := space(a.f.st.unread, a.f.st.text) - a.f.st.history; unread > half || a.f.st.history > half {
-		return fmt.Sprintf("%d bytes of unread mail and %d of history", unread, a.f.st.history)
+	if unread := space(a.f.st.messages, a.f.st.textBytes) - a.f.st.historySpace; unread > half || a.f.st.historySpace > half {
+		return fmt.Sprintf("%d bytes of unread mail and %d of history", unread, a.f.st.historySpace)
 	}
 	if r := a.say(a.bob, "#ops", 10); r.Code != parley.CodeOK {
 		return fmt.Sprintf("bob in #ops: %+v", r)

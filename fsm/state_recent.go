@@ -19,13 +19,13 @@ type recentMail struct {
 // mailBlock is memory for messages that followed each other. It is freed when all of them
 // are removed.
 type mailBlock struct {
-	buf   []byte // for each message: space for its checksum, then the message
-	spots []spot
-	live  int // messages that are not removed
+	buf  []byte // for each message: space for its checksum, then the message
+	refs []messageRef
+	live int // messages that are not removed
 }
 
-// spot says where a message begins in its block.
-type spot struct {
+// messageRef says where a message begins in its block.
+type messageRef struct {
 	pos     uint64 // position in the log, which is the key of the message
 	offset  uint32
 	removed bool
@@ -33,12 +33,12 @@ type spot struct {
 
 const (
 	mailBlockBytes = 256 << 10 // a longer message gets a block of its own
-	costSpot       = 16
+	costRef        = 16
 )
 
 // add adds a message after all others. The text is copied.
-func (r *recentMail) add(pos uint64, h head, text string) {
-	size := 4 + maxHead + len(text)
+func (r *recentMail) add(pos uint64, h messageHeader, text string) {
+	size := 4 + maxHeaderLen + len(text)
 	n := len(r.blocks)
 	if n == 0 || len(r.blocks[n-1].buf)+size > cap(r.blocks[n-1].buf) {
 		b := r.spare
@@ -50,42 +50,42 @@ func (r *recentMail) add(pos uint64, h head, text string) {
 	}
 	b := r.blocks[n-1]
 	was := len(b.buf)
-	b.spots = append(b.spots, spot{pos: pos, offset: uint32(was)})
+	b.refs = append(b.refs, messageRef{pos: pos, offset: uint32(was)})
 	b.buf = append(h.append(append(b.buf, 0, 0, 0, 0)), text...)
 	b.live++
-	r.bytes += int64(len(b.buf)-was) + costSpot
+	r.bytes += int64(len(b.buf)-was) + costRef
 }
 
 // find returns a message in the format of the checkpoint, without a checksum. The slice
 // must not be changed. It is nil if the message is not there.
 func (r *recentMail) find(pos uint64) []byte {
-	if _, b, i := r.search(pos); b != nil && !b.spots[i].removed {
+	if _, b, i := r.search(pos); b != nil && !b.refs[i].removed {
 		return b.value(i)
 	}
 	return nil
 }
 
 // openRecent decodes a message that find returned.
-func openRecent(value []byte) (h head, text []byte, err error) {
+func openRecent(value []byte) (h messageHeader, text []byte, err error) {
 	if value == nil {
-		return head{}, nil, damaged("an unread message is not in memory")
+		return messageHeader{}, nil, damaged("an unread message is not in memory")
 	}
-	h, text, _ = readHead(value[4:])
+	h, text, _ = readHeader(value[4:])
 	return h, text, nil
 }
 
 // remove removes a message, if it is there.
 func (r *recentMail) remove(pos uint64) {
 	k, b, i := r.search(pos)
-	if b == nil || b.spots[i].removed {
+	if b == nil || b.refs[i].removed {
 		return
 	}
-	b.spots[i].removed = true
+	b.refs[i].removed = true
 	if b.live--; b.live > 0 {
 		return
 	}
-	r.bytes -= int64(len(b.buf)) + costSpot*int64(len(b.spots))
-	b.buf, b.spots = b.buf[:0], b.spots[:0]
+	r.bytes -= int64(len(b.buf)) + costRef*int64(len(b.refs))
+	b.buf, b.refs = b.buf[:0], b.refs[:0]
 	r.blocks, r.spare = slices.Delete(r.blocks, k, k+1), b
 }
 
@@ -93,7 +93,7 @@ func (r *recentMail) remove(pos uint64) {
 // in it. The block is nil if the message was never there.
 func (r *recentMail) search(pos uint64) (k int, b *mailBlock, i int) {
 	k, found := slices.BinarySearchFunc(r.blocks, pos, func(b *mailBlock, pos uint64) int {
-		return cmp.Compare(b.spots[0].pos, pos)
+		return cmp.Compare(b.refs[0].pos, pos)
 	})
 	if !found {
 		k--
@@ -102,8 +102,8 @@ func (r *recentMail) search(pos uint64) (k int, b *mailBlock, i int) {
 		return 0, nil, 0
 	}
 	b = r.blocks[k]
-	i = sort.Search(len(b.spots), func(i int) bool { return b.spots[i].pos >= pos }) // unlike BinarySearchFunc, it is inlined
-	if i == len(b.spots) || b.spots[i].pos != pos {
+	i = sort.Search(len(b.refs), func(i int) bool { return b.refs[i].pos >= pos }) // unlike BinarySearchFunc, it is inlined
+	if i == len(b.refs) || b.refs[i].pos != pos {
 		return 0, nil, 0
 	}
 	return k, b, i
@@ -111,9 +111,9 @@ func (r *recentMail) search(pos uint64) (k int, b *mailBlock, i int) {
 
 // value returns the i-th message.
 func (b *mailBlock) value(i int) []byte {
-	from, to := int(b.spots[i].offset), len(b.buf)
-	if i+1 < len(b.spots) {
-		to = int(b.spots[i+1].offset)
+	from, to := int(b.refs[i].offset), len(b.buf)
+	if i+1 < len(b.refs) {
+		to = int(b.refs[i+1].offset)
 	}
 	return b.buf[from:to:to]
 }
@@ -121,7 +121,7 @@ func (b *mailBlock) value(i int) []byte {
 // all calls fn with every message, in order.
 func (r *recentMail) all(fn func(pos uint64, value []byte)) {
 	for _, b := range r.blocks {
-		for i, s := range b.spots {
+		for i, s := range b.refs {
 			if !s.removed {
 				fn(s.pos, b.value(i))
 			}
@@ -132,10 +132,10 @@ func (r *recentMail) all(fn func(pos uint64, value []byte)) {
 // before yields the messages before a position, the newest first.
 func (r *recentMail) before(pos uint64) iter.Seq2[uint64, []byte] {
 	return func(yield func(uint64, []byte) bool) {
-		n := sort.Search(len(r.blocks), func(k int) bool { return r.blocks[k].spots[0].pos >= pos })
+		n := sort.Search(len(r.blocks), func(k int) bool { return r.blocks[k].refs[0].pos >= pos })
 		for _, b := range slices.Backward(r.blocks[:n]) {
-			n := sort.Search(len(b.spots), func(i int) bool { return b.spots[i].pos >= pos })
-			for i, s := range slices.Backward(b.spots[:n]) {
+			n := sort.Search(len(b.refs), func(i int) bool { return b.refs[i].pos >= pos })
+			for i, s := range slices.Backward(b.refs[:n]) {
 				if !s.removed && !yield(s.pos, b.value(i)) {
 					return
 				}

@@ -25,8 +25,8 @@ func TestArrivals(t *testing.T) {
 				size = mailBlockBytes + rng.IntN(mailBlockBytes)
 			}
 			text := strings.Repeat(fmt.Sprint(step%10), size)
-			m := message{head{box: 1, id: pos, time: int64(step), end: pos, from: uint8(min(size/2, maxName))}, text}
-			r.add(pos, m.head, text)
+			m := message{messageHeader{box: 1, number: pos, time: int64(step), end: pos, senderLen: uint8(min(size/2, maxName))}, text}
+			r.add(pos, m.messageHeader, text)
 			want[pos], order = m, append(order, pos)
 		}
 		n := rng.IntN(12) // from the front, or anywhere
@@ -61,7 +61,7 @@ func checkArrivals(t *testing.T, r *recentMail, want map[uint64]message, order [
 			continue
 		}
 		h, text, err := openRecent(value)
-		if err != nil || h != w.head || string(text) != w.text {
+		if err != nil || h != w.messageHeader || string(text) != w.text {
 			t.Fatalf("message at %d is %+v %q, want %+v", pos, h, text, w)
 		}
 	}
@@ -69,7 +69,7 @@ func checkArrivals(t *testing.T, r *recentMail, want map[uint64]message, order [
 	bytes := int64(0)
 	r.all(func(pos uint64, value []byte) {
 		got = append(got, pos)
-		bytes += int64(len(value)) + costSpot
+		bytes += int64(len(value)) + costRef
 		if !slices.Equal(value, r.find(pos)) {
 			t.Fatalf("message at %d is not what is found there", pos)
 		}

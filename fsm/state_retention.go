@@ -8,17 +8,17 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// mustDrop returns how many of the oldest messages a room must drop, so that new ones of this size fit.
+// countOverRetention returns how many of the oldest messages a room must drop, so that new ones of this size fit.
 // Edits do not count.
-func (st *state) mustDrop(box *mailbox, r *room, messages, size uint64) int {
+func (st *state) countOverRetention(box *mailbox, r *room, messages, size uint64) int {
 	most := st.limits.MailboxMessages
 	if keep := uint64(r.settings.RetentionMessages); keep > 0 {
 		most = min(most, keep)
 	}
-	_, bytes := st.withoutEdits(box, int(box.unread()))
-	l := st.links[box.incarnation]
-	for n := l.over(box, most-messages); ; n = l.place(box, n-l.editsIn(box, n)) + 1 {
-		if _, dropped := st.withoutEdits(box, n); bytes-dropped+size <= st.limits.MailboxBytes {
+	_, bytes := st.sizeWithoutEdits(box, int(box.count()))
+	l := st.editIndexes[box.incarnation]
+	for n := l.countOverLimit(box, most-messages); ; n = l.indexOfNonEdit(box, n-l.editsAmongFirst(box, n)) + 1 {
+		if _, dropped := st.sizeWithoutEdits(box, n); bytes-dropped+size <= st.limits.MailboxBytes {
 			return n
 		}
 	}
@@ -28,7 +28,7 @@ func (st *state) mustDrop(box *mailbox, r *room, messages, size uint64) int {
 // member that has not seen it learns that something is missing.
 func (st *state) dropOldest(box *mailbox, n int) {
 	box.mark = st.directory.position(box, n-1)
-	st.acknowledge(box, n)
+	st.removeOldest(box, n)
 }
 
 // maxRetentionBatch is the maximum number of messages that one command deletes because of their age.
@@ -41,7 +41,7 @@ func (st *state) applyRetention(name string) {
 		return
 	}
 	n, oldest := 0, st.now-r.retention()
-	for n < min(int(box.unread()), maxRetentionBatch) && st.message(st.directory.position(box, n), nil).time < oldest {
+	for n < min(int(box.count()), maxRetentionBatch) && st.loadMessage(st.directory.position(box, n), nil).time < oldest {
 		n++
 	}
 	if n > 0 {
@@ -64,7 +64,7 @@ func (f *FSM) RoomsPastRetention(max int) (names []string) {
 	var rooms []oldest
 	answer := f.query(func(st *state) {
 		for name, r := range st.rooms {
-			if box := st.directory.get(name); r.settings.RetentionDays > 0 && box.unread() > 0 {
+			if box := st.directory.get(name); r.settings.RetentionDays > 0 && box.count() > 0 {
 				o := oldest{name: name, time: st.now - r.retention(), page: page{limit: 1}}
 				o.page.add(st, box, 0, 1, "")
 				o.page.copyRecent(st)

@@ -19,19 +19,19 @@ type room struct {
 	count    [parley.RoomOwner + 1]int // members with each role
 	creator  parley.Incarnation        // of the user that has created the room; 0: an administrator
 	created  int64                     // in seconds since 1970
-	pushed   pushed
+	evicted  hourlyEviction
 }
 
-// pushed is how much of a room its new members have pushed out in an hour of the clock. See pushOut.
-type pushed struct {
-	hour uint64 // since 1970
-	part uint64 // of the room, which has wholeRoom
+// hourlyEviction is how much of a room its new members have pushed out in an hour of the clock. See pushOut.
+type hourlyEviction struct {
+	hour     uint64 // since 1970
+	fraction uint64 // of the room, which has wholeRoom
 }
 
 const wholeRoom = 1 << 32
 
-// partOfRoom returns n/all as a part of wholeRoom.
-func partOfRoom(n, all uint64) uint64 {
+// roomFraction returns n/all as a part of wholeRoom.
+func roomFraction(n, all uint64) uint64 {
 	high, low := bits.Mul64(n, wholeRoom)
 	part, _ := bits.Div64(high, low, max(all, 1))
 	return part
@@ -51,8 +51,8 @@ func (r *room) size() int {
 	return r.count[parley.RoomMember] + r.count[parley.RoomModerator] + r.count[parley.RoomOwner]
 }
 
-// closesWithout returns whether a room could stay closed for ever if a user with this role leaves.
-func (r *room) closesWithout(role parley.RoomRole) bool {
+// lockedWithout returns whether a room could stay closed for ever if a user with this role leaves.
+func (r *room) lockedWithout(role parley.RoomRole) bool {
 	lastOwner := role == parley.RoomOwner && r.count[role] == 1
 	lastOfAll := role >= parley.RoomMember && r.size()+r.count[parley.RoomInvited] == 1
 	return r.settings.InviteOnly && (lastOwner || lastOfAll)
@@ -70,10 +70,10 @@ func memberKey(room, user string) string { return "m" + room + "\x00" + user }
 // putRoom stores the settings of a room.
 func (st *state) putRoom(name string, r *room) {
 	payload := (&roomOp{settings: r.settings}).appendSettings(nil)
-	for _, v := range [...]uint64{uint64(r.creator), r.pushed.hour, r.pushed.part, uint64(r.created)} {
+	for _, v := range [...]uint64{uint64(r.creator), r.evicted.hour, r.evicted.fraction, uint64(r.created)} {
 		payload = binary.AppendUvarint(payload, v)
 	}
-	st.putPlain(roomKey(name), string(payload))
+	st.setRecord(roomKey(name), string(payload))
 }
 
 // putMember stores the role of a user in a room, and tells the user's watches.
@@ -99,7 +99,7 @@ func (st *state) storeMember(name string, r *room, user string, m member) {
 	if m.role != parley.RoomNobody {
 		payload = string(binary.AppendUvarint(binary.AppendUvarint([]byte{byte(m.role)}, m.since), m.read))
 	}
-	st.putPlain(memberKey(name, user), payload)
+	st.setRecord(memberKey(name, user), payload)
 }
 
 // leaveRooms removes a deleted user from all rooms. Bans stay.
@@ -109,8 +109,8 @@ func (st *state) leaveRooms(user string) {
 	}
 }
 
-// putPlain changes a record of bucketRecords that says nothing about logins.
-func (st *state) putPlain(key, payload string) {
+// setRecord changes a record of bucketRecords that says nothing about logins.
+func (st *state) setRecord(key, payload string) {
 	st.active.bytes += costName + int64(len(key)+len(payload))
 	st.active.records[key] = payload
 }
@@ -129,9 +129,9 @@ func (c *contents) roomRecord(key, payload string) bool {
 	}
 	if !isMember {
 		known.settings = readSettings(&r)
-		known.creator, known.pushed = parley.Incarnation(r.uvarint()), pushed{r.uvarint(), r.uvarint()}
+		known.creator, known.evicted = parley.Incarnation(r.uvarint()), hourlyEviction{r.uvarint(), r.uvarint()}
 		known.created = int64(r.uvarint())
-		c.made[known.creator]++
+		c.roomsCreated[known.creator]++
 		return key[0] == 'r' && r.done()
 	}
 	m := member{role: parley.RoomRole(r.small(uint64(parley.RoomOwner))), since: r.uvarint(), read: r.uvarint()}
@@ -156,7 +156,7 @@ const (
 	maxRemoved    = 100  // in an answer
 )
 
-func (st *state) noteDeparture(room, user string, removed bool) {
+func (st *state) recordDeparture(room, user string, removed bool) {
 	d := departure{st.directory.get(room).incarnation, st.directory.get(user).incarnation, strings.Clone(user), removed}
 	st.departures = append(st.departures[max(0, len(st.departures)+1-maxDepartures):], d)
 }

@@ -11,19 +11,19 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// window is the maximum number of replies that a session keeps. The client declares them
+// sessionWindow is the maximum number of replies that a session keeps. The client declares them
 // answered with its next commands.
-const window = 4096
+const sessionWindow = 4096
 
 // session is what the state remembers to recognise retries.
 type session struct {
-	id       parley.SessionID
-	answered uint64        // the client has declared the commands up to this number answered
-	used     uint64        // position of the last command
-	owner    uint64        // see actor.owner
-	delta    uint64        // number of the delta that may change it
-	place    *list.Element // in sessionClass.order
-	replies  queue[reply]  // to the commands after answered
+	id         parley.SessionID
+	answered   uint64        // the client has declared the commands up to this number answered
+	lastUsed   uint64        // position of the last command
+	owner      uint64        // see actor.owner
+	delta      uint64        // number of the delta that may change it
+	lruElement *list.Element // in sessionClass.order
+	replies    queue[reply]  // to the commands after answered
 }
 
 // last returns the number of the last command that was applied.
@@ -40,13 +40,13 @@ const (
 	classAnonymous = iota
 	classUser
 	classAdmin
-	classes
+	numClasses
 )
 
 // sessionClass is the sessions of one class.
 type sessionClass struct {
 	bytes uint64
-	order list.List // of *session, the least used first
+	lru   list.List // of *session, the least used first
 }
 
 func classOf(owner uint64) int {
@@ -68,10 +68,10 @@ func classOf(owner uint64) int {
 func applyInSession(st *state, o *op) reply {
 	here, owner := o.pos>>16, o.as.owner()
 	over := reply{code: parley.CodeSessionOver, reason: reasonIndex, value: here}
-	s := st.ownSession(o.session)
+	s := st.mutableSession(o.session)
 	opens := s == nil
 	if opens {
-		if birth := o.session.Index(); birth <= st.floors[classOf(owner)] || birth >= here {
+		if birth := o.session.Index(); birth <= st.sessionFloors[classOf(owner)] || birth >= here {
 			return over
 		}
 		s = &session{id: o.session, owner: owner}
@@ -82,25 +82,25 @@ func applyInSession(st *state, o *op) reply {
 	if o.answered >= o.seq {
 		return reply{code: parley.CodeBadRequest, reason: reasonNumbers}
 	}
-	st.confirm(s, o.answered)
+	st.dropAnsweredReplies(s, o.answered)
 	switch last := s.last(); {
 	case o.seq <= s.answered:
 		return reply{code: parley.CodeForgotten}
 	case o.seq <= last:
-		st.use(s, o.pos)
+		st.touchSession(s, o.pos)
 		return *s.replies.at(int(o.seq - s.answered - 1))
 	case o.seq > last+1:
 		return reply{code: parley.CodeOutOfOrder, reason: reasonOrder, value: last}
-	case o.seq > s.answered+window:
-		return reply{code: parley.CodeOverloaded, reason: reasonWindow, value: window}
+	case o.seq > s.answered+sessionWindow:
+		return reply{code: parley.CodeOverloaded, reason: reasonWindow, value: sessionWindow}
 	}
 	p := perform(st, o)
 	if opens {
 		st.addSession(s)
 	}
-	st.keep(s, p)
-	st.use(s, o.pos)
-	st.forgetSessions(classOf(owner))
+	st.storeReply(s, p)
+	st.touchSession(s, o.pos)
+	st.evictSessions(classOf(owner))
 	return p
 }
 
@@ -124,34 +124,34 @@ func (f *FSM) HasSession(id parley.SessionID) bool {
 // loadSessions takes the sessions of a checkpoint into the state.
 func (st *state) loadSessions(sessions map[parley.SessionID]*session) {
 	st.sessions = sessions
-	byUse := slices.SortedFunc(maps.Values(sessions), func(a, b *session) int { return cmp.Compare(a.used, b.used) })
+	byUse := slices.SortedFunc(maps.Values(sessions), func(a, b *session) int { return cmp.Compare(a.lastUsed, b.lastUsed) })
 	for _, s := range byUse {
-		st.enterClass(s)
+		st.addToClass(s)
 	}
 }
 
-func (st *state) enterClass(s *session) {
+func (st *state) addToClass(s *session) {
 	c := &st.classes[classOf(s.owner)]
-	s.place = c.order.PushBack(s)
+	s.lruElement = c.lru.PushBack(s)
 	c.bytes += s.cost()
 }
 
-// ownSession returns a session that may be changed, or nil if there is none. If the older
+// mutableSession returns a session that may be changed, or nil if there is none. If the older
 // delta has the session, that delta keeps its version, and the state gets a copy.
-func (st *state) ownSession(id parley.SessionID) *session {
+func (st *state) mutableSession(id parley.SessionID) *session {
 	s := st.sessions[id]
 	if s == nil || s.delta == st.active.number {
 		return s
 	}
 	c := *s
 	c.replies = s.replies.clone()
-	c.place.Value = &c
+	c.lruElement.Value = &c
 	st.putSession(&c)
 	return &c
 }
 
 func (st *state) addSession(s *session) {
-	st.enterClass(s)
+	st.addToClass(s)
 	st.putSession(s)
 }
 
@@ -161,28 +161,28 @@ func (st *state) putSession(s *session) {
 	st.active.bytes += int64(s.cost())
 }
 
-// forgetSessions makes space for the session that was just used.
-func (st *state) forgetSessions(class int) {
+// evictSessions makes space for the session that was just used.
+func (st *state) evictSessions(class int) {
 	c := &st.classes[class]
-	for c.bytes > st.limits.sessionQuota(class) && c.order.Len() > 1 {
-		s := c.order.Remove(c.order.Front()).(*session)
+	for c.bytes > st.limits.sessionQuota(class) && c.lru.Len() > 1 {
+		s := c.lru.Remove(c.lru.Front()).(*session)
 		c.bytes -= s.cost()
-		st.floors[class] = max(st.floors[class], s.id.Index())
+		st.sessionFloors[class] = max(st.sessionFloors[class], s.id.Index())
 		delete(st.sessions, s.id)
 		st.active.sessions[s.id] = nil
 		st.active.bytes += costName
 	}
 }
 
-// use makes a session the last one to be forgotten.
-func (st *state) use(s *session, pos uint64) {
-	s.used = pos
-	st.classes[classOf(s.owner)].order.MoveToBack(s.place)
+// touchSession makes a session the last one to be forgotten.
+func (st *state) touchSession(s *session, pos uint64) {
+	s.lastUsed = pos
+	st.classes[classOf(s.owner)].lru.MoveToBack(s.lruElement)
 }
 
-// confirm deletes the replies up to a number that the client has declared answered. The
+// dropAnsweredReplies deletes the replies up to a number that the client has declared answered. The
 // session may be changed.
-func (st *state) confirm(s *session, answered uint64) {
+func (st *state) dropAnsweredReplies(s *session, answered uint64) {
 	if answered <= s.answered {
 		return
 	}
@@ -193,8 +193,8 @@ func (st *state) confirm(s *session, answered uint64) {
 	st.active.bytes -= costReply * int64(n)
 }
 
-// keep stores the reply to the next command of a session that may be changed.
-func (st *state) keep(s *session, p reply) {
+// storeReply stores the reply to the next command of a session that may be changed.
+func (st *state) storeReply(s *session, p reply) {
 	s.replies.push(p)
 	st.classes[classOf(s.owner)].bytes += costReply
 	st.active.bytes += costReply
@@ -204,7 +204,7 @@ func compareIDs(a, b parley.SessionID) int { return bytes.Compare(a[:], b[:]) }
 
 func (s *session) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, s.answered)
-	dst = binary.AppendUvarint(dst, s.used)
+	dst = binary.AppendUvarint(dst, s.lastUsed)
 	dst = binary.AppendUvarint(dst, uint64(s.replies.len()))
 	for i := range s.replies.len() {
 		p := s.replies.at(i)
@@ -223,8 +223,8 @@ func readSession(key, payload []byte) (s *session, ok bool) {
 	}
 	copy(s.id[:], key)
 	r := reader{s: string(payload)}
-	s.answered, s.used = r.uvarint(), r.uvarint()
-	for range r.small(window) {
+	s.answered, s.lastUsed = r.uvarint(), r.uvarint()
+	for range r.small(sessionWindow) {
 		s.replies.push(reply{
 			code: parley.Code(r.small(1<<16 - 1)), reason: reason(r.byte()),
 			value: r.uvarint(), size: uint32(r.small(1<<32 - 1)),

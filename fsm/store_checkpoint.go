@@ -89,25 +89,25 @@ func (f *FSM) rotate() (*delta, *bbolt.DB, error) {
 // large one, and the Raft log waits less for the disk. Other changes write a page of the
 // file for almost every user that has changed.
 const (
-	smallPart  = 64 // of CheckpointBytes
-	smallEvery = 100 * time.Millisecond
+	smallCheckpointDivisor  = 64 // of CheckpointBytes
+	smallCheckpointInterval = 100 * time.Millisecond
 )
 
 // checkpointDue returns whether it is time to store a delta.
 func (f *FSM) checkpointDue(d *delta) bool {
 	size, limit := d.memory(), f.cfg.CheckpointBytes
-	return size >= int64(d.quota*float64(limit)) || d.logged >= limit ||
-		size >= limit/smallPart && d.appends() && time.Since(d.begun) >= smallEvery
+	return size >= int64(d.dueFraction*float64(limit)) || d.logged >= limit ||
+		size >= limit/smallCheckpointDivisor && d.isMostlyAppends() && time.Since(d.begun) >= smallCheckpointInterval
 }
 
 // maxUnstored is how many times CheckpointBytes can be in memory and not stored yet.
 const maxUnstored = 4
 
-// waitForSpace delays Apply when the state changes faster than checkpoints can store it.
+// applyBackpressure delays Apply when the state changes faster than checkpoints can store it.
 // Many short delays replace one long stop when memory is full.
-func (f *FSM) waitForSpace() error {
+func (f *FSM) applyBackpressure() error {
 	f.mu.RLock()
-	unstored := f.st.unstored()
+	unstored := f.st.unstoredBytes()
 	f.mu.RUnlock()
 	limit := maxUnstored * f.cfg.CheckpointBytes
 	if unstored >= limit {

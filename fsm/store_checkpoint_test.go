@@ -36,11 +36,11 @@ func TestThrottle(t *testing.T) {
 
 // TestCheckpointDue: new mail is stored in small checkpoints, other changes in large ones.
 func TestCheckpointDue(t *testing.T) {
-	const limit = smallPart * 10_000
+	const limit = smallCheckpointDivisor * 10_000
 	f := start(t, Config{CheckpointBytes: limit, CheckpointEvery: time.Hour})
 	for _, c := range []struct {
 		messages, users, read, logged int
-		now, soon                     bool // whether a checkpoint is due now, and after smallEvery
+		now, soon                     bool // whether a checkpoint is due now, and after smallCheckpointInterval
 	}{
 		{messages: 8},
 		{messages: 12, soon: true},
@@ -55,16 +55,16 @@ func TestCheckpointDue(t *testing.T) {
 	} {
 		d, table := newDelta(2), newDirectory()
 		for i := range c.messages {
-			d.mail.add(uint64(i), head{}, strings.Repeat("x", 1000))
+			d.mail.add(uint64(i), messageHeader{}, strings.Repeat("x", 1000))
 		}
 		for range c.users {
-			d.change(table, table.add("ann", "ann", boxNumbers{}))
+			d.change(table, table.add("ann", "ann", mailboxMeta{}))
 		}
-		d.read, d.logged = make([]uint64, c.read), int64(c.logged)
+		d.removed, d.logged = make([]uint64, c.read), int64(c.logged)
 		if got := f.checkpointDue(d); got != c.now {
 			t.Errorf("%+v: due at once: %v", c, got)
 		}
-		d.begun = d.begun.Add(-smallEvery)
+		d.begun = d.begun.Add(-smallCheckpointInterval)
 		if got := f.checkpointDue(d); got != c.soon {
 			t.Errorf("%+v: due after a moment: %v", c, got)
 		}

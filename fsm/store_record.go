@@ -70,43 +70,43 @@ func (b bucket) malformed(key []byte) error {
 	return damaged("bucket %s, key %x: the value is malformed", b.name, key)
 }
 
-// boxNumbers are the numbers of a mailbox. last and sent are not stored, because verify
+// mailboxMeta are the numbers of a mailbox. last and sent are not stored, because verify
 // derives them from the messages. So a new message does not change what is stored of its
 // mailbox.
-type boxNumbers struct {
-	incarnation parley.Incarnation
-	last        uint64 // number of the last message
-	cursor      uint64 // number of the last message that was acknowledged
-	sent        uint64 // bytes of all messages up to last
-	acked       uint64 // bytes of all messages up to cursor
+type mailboxMeta struct {
+	incarnation  parley.Incarnation
+	added        uint64 // number of the last message
+	removed      uint64 // number of the last message that was acknowledged
+	addedBytes   uint64 // bytes of all messages up to last
+	removedBytes uint64 // bytes of all messages up to cursor
 	// mark is a position. Of a user: up to there, the user has seen what was said in rooms. Of a
 	// talk: the read marker. Of a room: the last message that the room has dropped.
 	mark uint64
 }
 
-func (n *boxNumbers) unread() uint64 { return n.last - n.cursor }
+func (n *mailboxMeta) count() uint64 { return n.added - n.removed }
 
-func (n *boxNumbers) space() uint64 { return space(n.unread(), n.sent-n.acked) }
+func (n *mailboxMeta) space() uint64 { return space(n.count(), n.addedBytes-n.removedBytes) }
 
-func (n *boxNumbers) append(dst []byte, displayName string) []byte {
-	for _, v := range [...]uint64{uint64(n.incarnation), n.cursor, n.acked, n.mark} {
+func (n *mailboxMeta) append(dst []byte, displayName string) []byte {
+	for _, v := range [...]uint64{uint64(n.incarnation), n.removed, n.removedBytes, n.mark} {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	return append(dst, displayName...)
 }
 
-// readBox decodes the numbers of a mailbox without messages, and its shown name.
-func readBox(payload []byte) (n boxNumbers, displayName []byte, ok bool) {
+// readMailbox decodes the numbers of a mailbox without messages, and its shown name.
+func readMailbox(payload []byte) (n mailboxMeta, displayName []byte, ok bool) {
 	var numbers [4]uint64
 	for i := range numbers {
 		v, size := uvarint(payload)
 		if size == 0 {
-			return boxNumbers{}, nil, false
+			return mailboxMeta{}, nil, false
 		}
 		numbers[i], payload = v, payload[size:]
 	}
-	n.incarnation, n.cursor, n.acked, n.mark = parley.Incarnation(numbers[0]), numbers[1], numbers[2], numbers[3]
-	n.last, n.sent = n.cursor, n.acked
+	n.incarnation, n.removed, n.removedBytes, n.mark = parley.Incarnation(numbers[0]), numbers[1], numbers[2], numbers[3]
+	n.added, n.addedBytes = n.removed, n.removedBytes
 	return n, payload, n.incarnation > 0
 }
 
@@ -172,20 +172,20 @@ type counts struct {
 	mailboxes uint64
 	sessions  uint64
 	nodes     uint64
-	unread    uint64 // messages in all mailboxes
-	text      uint64 // bytes of their texts
+	messages  uint64 // messages in all mailboxes
+	textBytes uint64 // bytes of their texts
 
-	floors [classes]uint64 // see applyInSession
+	sessionFloors [numClasses]uint64 // see applyInSession
 
 	generation uint64 // see FSM.Generation
 }
 
 func (c *counts) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(c.now))
-	for _, v := range [...]uint64{c.mailboxes, c.sessions, c.nodes, c.unread, c.text} {
+	for _, v := range [...]uint64{c.mailboxes, c.sessions, c.nodes, c.messages, c.textBytes} {
 		dst = binary.AppendUvarint(dst, v)
 	}
-	for _, v := range c.floors {
+	for _, v := range c.sessionFloors {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	return binary.AppendUvarint(dst, c.generation)
@@ -194,9 +194,9 @@ func (c *counts) append(dst []byte) []byte {
 func readCounts(payload []byte) (c counts, ok bool) {
 	r := reader{s: string(payload)}
 	c.now = r.int64()
-	c.mailboxes, c.sessions, c.nodes, c.unread, c.text = r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint()
-	for i := range c.floors {
-		c.floors[i] = r.uvarint()
+	c.mailboxes, c.sessions, c.nodes, c.messages, c.textBytes = r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint()
+	for i := range c.sessionFloors {
+		c.sessionFloors[i] = r.uvarint()
 	}
 	c.generation = r.uvarint()
 	return c, r.done()

@@ -223,20 +223,20 @@ func (s *sink) ID() string {
 // persist makes sure that the checkpoint reaches the index of the snapshot.
 func (s *sink) persist() error {
 	f := s.snaps.fsm
-	if f.raise(s.meta) {
+	if f.advanceRaftMeta(s.meta) {
 		return f.checkpoint()
 	}
 	return nil
 }
 
-// raise tells the state what Raft knows at m.index: the index, the term and the
+// advanceRaftMeta tells the state what Raft knows at m.index: the index, the term and the
 // configuration. All commands up to there have been applied. It returns whether the
 // checkpoint must be written for that.
 //
 // Raft does not show every entry to the FSM. So the state's own index can be lower than
 // m.index. Raft then deletes the log up to m.index. Without raise, the log would begin
 // after the end of the checkpoint at the next start.
-func (f *FSM) raise(m raftMeta) bool {
+func (f *FSM) advanceRaftMeta(m raftMeta) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	st := f.st

@@ -16,20 +16,20 @@ type contents struct {
 	raftMeta
 	counts
 	policyMeta
-	version   uint64
-	limits    Limits
-	nodes     map[string]parley.Node
-	sessions  map[parley.SessionID]*session
-	directory *directory
-	rooms     map[string]*room
-	members   int
-	history   uint64
-	joined    map[string][]string
-	made      map[parley.Incarnation]int
-	links     allLinks
-	files     fileIndex
-	edits     uint64
-	profiles  profiles
+	version      uint64
+	limits       Limits
+	nodes        map[string]parley.Node
+	sessions     map[parley.SessionID]*session
+	directory    *directory
+	rooms        map[string]*room
+	members      int
+	historySpace uint64
+	joined       map[string][]string
+	roomsCreated map[parley.Incarnation]int
+	editIndexes  editIndexes
+	files        fileIndex
+	editCount    uint64
+	profiles     profiles
 	dmIndex
 	notifications
 }
@@ -40,7 +40,7 @@ func newContents() contents {
 		notifications: notifications{deliveries: make(map[string]string)},
 		nodes:         make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
 		directory: newDirectory(), rooms: make(map[string]*room), joined: make(map[string][]string),
-		links: make(allLinks), made: make(map[parley.Incarnation]int), dmIndex: dmIndex{dmPeers: make(map[string][]string)},
+		editIndexes: make(editIndexes), roomsCreated: make(map[parley.Incarnation]int), dmIndex: dmIndex{dmPeers: make(map[string][]string)},
 		files: newFileIndex(),
 	}
 }
@@ -107,7 +107,7 @@ type verifier struct {
 	meta  map[string]bool                 // keys that were found in bucket meta
 	boxes map[parley.Incarnation]*mailbox // by their incarnation
 
-	accounts, invites uint64 // numbers that were found
+	foundAccounts, foundInvites uint64 // numbers that were found
 }
 
 func newVerifier() *verifier {
@@ -145,7 +145,7 @@ func walkFile(file *disk.BoltFile, visit recordVisitor) error {
 			return err
 		}
 	}
-	if file.Sequence(string(bucketMeta.name)) != stamp(file.Tx(), sum) {
+	if file.Sequence(string(bucketMeta.name)) != checkpointStamp(file.Tx(), sum) {
 		return damaged("some pages are older versions")
 	}
 	return nil
@@ -165,17 +165,17 @@ func (v *verifier) value(b bucket, key, value []byte) error {
 
 // complete checks that no record is missing.
 func (v *verifier) complete() error {
-	v.found.now, v.found.floors = v.now, v.floors
+	v.found.now, v.found.sessionFloors = v.now, v.sessionFloors
 	v.found.generation = v.generation
 	switch {
 	case len(v.meta) != 5:
 		return damaged("%d of 5 keys of bucket meta are missing", 5-len(v.meta))
-	case v.accounts != v.policyMeta.accounts || v.invites != v.policyMeta.invites:
+	case v.foundAccounts != v.policyMeta.accounts || v.foundInvites != v.policyMeta.invites:
 		return damaged("found %d accounts and %d invitations instead of %d and %d",
-			v.accounts, v.invites, v.policyMeta.accounts, v.policyMeta.invites)
+			v.foundAccounts, v.foundInvites, v.policyMeta.accounts, v.policyMeta.invites)
 	case v.found != v.counts:
 		return damaged("found %d mailboxes, %d messages, %d sessions and %d nodes instead of %d, %d, %d and %d",
-			v.found.mailboxes, v.found.unread, v.found.sessions, v.found.nodes, v.mailboxes, v.unread, v.counts.sessions, v.counts.nodes)
+			v.found.mailboxes, v.found.messages, v.found.sessions, v.found.nodes, v.mailboxes, v.messages, v.counts.sessions, v.counts.nodes)
 	}
 	return nil
 }
@@ -189,8 +189,8 @@ func (v *verifier) record(b bucket, key, payload []byte) (ok bool, err error) {
 	case "accounts":
 		return v.keyedRecord(string(key), string(payload)), nil
 	case "mail":
-		v.found.unread++
-		h, text, ok := readHead(payload)
+		v.found.messages++
+		h, text, ok := readHeader(payload)
 		return ok && v.mail(key, h, uint64(len(text))), nil
 	case "sessions":
 		v.found.sessions++
@@ -237,7 +237,7 @@ func (v *verifier) metaRecord(key string, payload []byte) (ok bool, err error) {
 
 // mailbox adds a mailbox, still without mail.
 func (v *verifier) mailbox(name string, payload []byte) bool {
-	u, displayName, ok := readBox(payload)
+	u, displayName, ok := readMailbox(payload)
 	if one, other, isTalk := splitDMName(name); isTalk {
 		v.dmIndex.add(one, other)
 	}
@@ -250,18 +250,18 @@ func (v *verifier) mailbox(name string, payload []byte) bool {
 
 // mail adds a message to its mailbox. The messages of a mailbox must be complete and in
 // order.
-func (v *verifier) mail(key []byte, h head, size uint64) bool {
+func (v *verifier) mail(key []byte, h messageHeader, size uint64) bool {
 	box := v.boxes[h.box]
-	if len(key) != 8 || box == nil || h.id != box.last+1 || h.end != box.sent+size {
+	if len(key) != 8 || box == nil || h.number != box.added+1 || h.end != box.addedBytes+size {
 		return false
 	}
 	pos := beUint64(key)
-	box.last, box.sent = h.id, h.end
-	v.found.text += size
+	box.added, box.addedBytes = h.number, h.end
+	v.found.textBytes += size
 	v.directory.push(box, pos)
-	if v.directory.keeps(box) {
-		v.history += space(1, size)
-		v.edits += v.links.add(pos, &h, size)
+	if v.directory.isHistory(box) {
+		v.historySpace += space(1, size)
+		v.editCount += v.editIndexes.add(pos, &h, size)
 	}
 	return pos < position(v.index+1, 0)
 }

@@ -20,7 +20,7 @@ func (d *delta) write(tx *bbolt.Tx) error {
 		if w.key = append(w.key[:0], c.name...); c.deleted {
 			w.delete(boxes, w.key)
 		} else {
-			w.put(boxes, bucketMailboxes, w.key, c.boxNumbers.append(w.value(), c.displayName))
+			w.put(boxes, bucketMailboxes, w.key, c.mailboxMeta.append(w.value(), c.displayName))
 		}
 	}
 	w.mail(tx.Bucket(bucketMail.name), d)
@@ -42,18 +42,18 @@ func (d *delta) write(tx *bbolt.Tx) error {
 	w.put(meta, bucketMeta, keyRaft, d.raftMeta.append(w.value()))
 	w.put(meta, bucketMeta, keyState, d.counts.append(w.value()))
 	if w.err == nil {
-		w.err = meta.SetSequence(stamp(uint64(tx.ID()), w.sum))
+		w.err = meta.SetSequence(checkpointStamp(uint64(tx.ID()), w.sum))
 	}
 	return w.err
 }
 
-// stamp returns the sequence number of bucketMeta. It has the number of the transaction that has
+// checkpointStamp returns the sequence number of bucketMeta. It has the number of the transaction that has
 // written the checkpoint, and the sum of the checksums of all values.
 //
 // A damaged page number can lead to an older version of a page, in which all checksums match. Then
 // the sum differs. If the older page has the stamp itself, the number of the transaction differs from
 // that in the header of the file.
-func stamp(tx uint64, sum uint32) uint64 { return tx<<32 | uint64(sum) }
+func checkpointStamp(tx uint64, sum uint32) uint64 { return tx<<32 | uint64(sum) }
 
 // writer writes to a transaction. After the first error it does nothing.
 type writer struct {
@@ -98,9 +98,9 @@ func (w *writer) deleteAt(c *bbolt.Cursor, key []byte) {
 
 // mail deletes the messages that are no longer unread, and appends the new ones.
 func (w *writer) mail(b *bbolt.Bucket, d *delta) {
-	slices.Sort(d.read) // no other goroutine uses it
+	slices.Sort(d.removed) // no other goroutine uses it
 	c := b.Cursor()
-	for _, pos := range slices.Backward(d.read) { // bbolt moves all keys of a page after the deleted one
+	for _, pos := range slices.Backward(d.removed) { // bbolt moves all keys of a page after the deleted one
 		w.key = mailKey(w.key[:0], pos)
 		w.deleteAt(c, w.key)
 	}
