@@ -14,8 +14,8 @@ func ack(st *state, o *op) reply {
 	if n := st.directory.countUpTo(box, uint64(o.id)); n > 0 {
 		st.removeOldest(box, n)
 	}
-	if upTo := min(uint64(o.id), o.pos); o.rooms && upTo > box.mark {
-		box.mark = upTo
+	if upTo := min(uint64(o.id), o.pos); o.rooms && upTo > box.roomsAckedUpTo {
+		box.roomsAckedUpTo = upTo
 		st.active.change(st.directory, box)
 	}
 	return reply{}
@@ -29,8 +29,8 @@ func mark(st *state, o *op) reply {
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
 	case box == nil: // the two have not talked yet
 	case !isRoom(o.conversation):
-		if upTo > box.mark {
-			box.mark = upTo
+		if upTo > box.readMarker {
+			box.readMarker = upTo
 			st.active.change(st.directory, box)
 		}
 	default:

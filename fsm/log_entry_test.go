@@ -275,7 +275,7 @@ func FuzzRecords(f *testing.F) {
 				t.Errorf("%s: read and written again:\n%x\n%x", what, p, again)
 			}
 		}
-		u, displayName, ok := readMailbox(p)
+		u, displayName, ok := readMailbox("ann", p)
 		same("user", ok, u.append(nil, string(displayName)))
 		h, text, ok := readHeader(p)
 		same("message", ok && !h.redacted, append(h.append(nil), text...))

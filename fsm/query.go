@@ -224,7 +224,7 @@ func (p *page) sort() {
 func (p *page) collectConversations(st *state, user string) {
 	mailOnly, u, after := p.available, st.directory.get(user), uint64(p.after)
 	if after <= uint64(u.incarnation) { // clients use it as the ID before all messages of the user
-		after = u.mark
+		after = u.roomsAckedUpTo
 	} else {
 		firstUnread := st.nextPosition()
 		if u.count() > 0 {
@@ -249,8 +249,8 @@ func (p *page) collectConversations(st *state, user string) {
 // message says that something is missing.
 func (p *page) addRoom(st *state, room *mailbox, after uint64) {
 	_, displayName := st.directory.names(room)
-	if room.mark > after {
-		p.push(pageItem{pos: room.mark, to: displayName, missing: true})
+	if room.lastDropped > after {
+		p.push(pageItem{pos: room.lastDropped, to: displayName, missing: true})
 		p.available++
 	}
 	p.add(st, room, st.directory.countUpTo(room, after), int(room.count()), displayName)

@@ -65,7 +65,7 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 		}
 		for _, name := range st.dmPeers[user] {
 			box := st.directory.get(dmName(user, name))
-			all = append(all, found{conversation: name, last: st.lastPosition(box), read: box.mark})
+			all = append(all, found{conversation: name, last: st.lastPosition(box), read: box.readMarker})
 		}
 		all = slices.DeleteFunc(all, func(c found) bool { return q.Before != 0 && c.last&^copyMask >= uint64(q.Before) })
 		slices.SortFunc(all, func(a, b found) int { return cmp.Compare(b.last, a.last) })

@@ -88,7 +88,7 @@ func (f *FSM) Subscriber(mailbox, user string) (Subscriber, bool) {
 		}
 		l.Room, l.Read, l.Everything = conversation, parley.MessageID(max(m.read, m.since)), p.get(parley.ItemNotifyAll+conversation) != ""
 	} else if box != own {
-		l.Read = parley.MessageID(box.mark)
+		l.Read = parley.MessageID(box.readMarker)
 	}
 	return l, !st.mutes(user, conversation)
 }

@@ -131,7 +131,7 @@ func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 		if err != nil {
 			return parley.Result{}, err
 		}
-		_, displayName, ok := readMailbox(payload)
+		_, displayName, ok := readMailbox(string(k), payload)
 		if !ok {
 			return parley.Result{}, bucketMailboxes.malformed(k)
 		}

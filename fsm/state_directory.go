@@ -21,7 +21,8 @@ type directory struct {
 type mailbox struct {
 	mailboxMeta
 	inline                 [3]uint64 // positions of up to 3 unread messages
-	inlineCount            uint8     // how many are in few; more than 3: all are in directory.queues
+	inlineCount            uint8     // how many elements of inline are in use
+	spilled                bool      // the positions did not fit inline, so all are in directory.queues
 	keyLen, displayNameLen uint8     // lengths of the folded and the shown name; shown is 0 if they are equal
 	namesOffset            uint32    // where the names begin in the block
 	slot                   uint32    // of this mailbox
@@ -147,7 +148,7 @@ func (b *mailboxBlock) clear(box *mailbox) {
 
 // position returns the position of the i-th unread message.
 func (t *directory) position(box *mailbox, i int) uint64 {
-	if int(box.inlineCount) > len(box.inline) {
+	if box.spilled {
 		return *t.queues[box.slot].at(i)
 	}
 	return box.inline[i]
@@ -169,20 +170,21 @@ func (t *directory) has(box *mailbox, pos uint64) bool {
 // push adds the position of a new message.
 func (t *directory) push(box *mailbox, pos uint64) {
 	switch n := int(box.inlineCount); {
+	case box.spilled:
+		t.queues[box.slot].push(pos)
 	case n < len(box.inline):
 		box.inline[n] = pos
 		box.inlineCount++
-	case n == len(box.inline):
-		t.queues[box.slot] = &queue[uint64]{buf: append(append(make([]uint64, 0, 8), box.inline[:]...), pos)}
-		box.inlineCount++
 	default:
-		t.queues[box.slot].push(pos)
+		positions := append(make([]uint64, 0, 8), box.inline[:]...)
+		t.queues[box.slot] = &queue[uint64]{buf: append(positions, pos)}
+		box.inlineCount, box.spilled = 0, true
 	}
 }
 
 // drop removes the first n positions.
 func (t *directory) drop(box *mailbox, n int) {
-	if int(box.inlineCount) <= len(box.inline) {
+	if !box.spilled {
 		box.inlineCount = uint8(copy(box.inline[:], box.inline[n:box.inlineCount]))
 		return
 	}
@@ -190,7 +192,7 @@ func (t *directory) drop(box *mailbox, n int) {
 	q.drop(n)
 	switch left := q.len(); {
 	case left <= len(box.inline):
-		box.inlineCount = uint8(left)
+		box.inlineCount, box.spilled = uint8(left), false
 		for i := range left {
 			box.inline[i] = *q.at(i)
 		}

@@ -15,16 +15,17 @@ import (
 //
 // The name of a talk has both names. It begins with a space, so it is no name of a user, and
 // lists of users begin after it.
-func dmName(user, other string) string { return " " + user + " " + other }
+func dmName(user, other string) string { return dmPrefix + user + " " + other }
 
 // splitDMName returns the two users of a talk, by the name of the talk.
 func splitDMName(name string) (user, other string, ok bool) {
-	name, ok = strings.CutPrefix(name, " ")
+	name, ok = strings.CutPrefix(name, dmPrefix)
 	user, other, both := strings.Cut(name, " ")
 	return user, other, ok && both
 }
 
 const (
+	dmPrefix     = " "
 	maxDMName    = 2*maxName + 2
 	afterDMNames = "!" // no name is between the talks and this
 )

@@ -13,7 +13,7 @@ type editIndex struct {
 	edits        []editOffset // in the order of the log
 	droppedBytes uint64       // end of the last edit that the mailbox has dropped
 	byOriginal   []editRef    // by the ID of the edited message, then in the order of the log
-	keys         []editRef    // by parley.AttrKey, in the order of the log; at most maxKeys
+	keys         []keyRef     // by parley.AttrKey, in the order of the log; at most maxKeys
 }
 
 type editOffset struct {
@@ -23,6 +23,8 @@ type editOffset struct {
 
 // editRef leads from an ID or a key to the position of a message.
 type editRef struct{ original, pos uint64 }
+
+type keyRef struct{ keyHash, pos uint64 }
 
 // editIndexes has the links of each mailbox.
 type editIndexes map[parley.Incarnation]editIndex
@@ -38,7 +40,7 @@ func (all editIndexes) add(pos uint64, h *messageHeader, size uint64) (edits uin
 		l.byOriginal = slices.Insert(l.byOriginal, l.countEditsUpTo(h.editOf), editRef{h.editOf, pos})
 		edits = 1
 	} else {
-		l.keys = append(l.keys[max(0, len(l.keys)+1-maxKeys):], editRef{h.keyHash, pos})
+		l.keys = append(l.keys[max(0, len(l.keys)+1-maxKeys):], keyRef{h.keyHash, pos})
 	}
 	all[h.box] = l
 	return edits
@@ -81,7 +83,7 @@ func (l editIndex) newest(pos uint64) uint64 {
 // withKey returns the position of the newest message with a key, or 0.
 func (l editIndex) withKey(key uint64) uint64 {
 	for _, k := range slices.Backward(l.keys) {
-		if k.original == key {
+		if k.keyHash == key {
 			return k.pos
 		}
 	}

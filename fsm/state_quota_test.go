@@ -88,7 +88,7 @@ func (a *attack) prepare() {
 	a.as(a.ann, parley.CreateRoom{Name: "#ops", By: "ann"})
 	a.as(a.bob, parley.SetRole{Room: "#ops", By: "bob", Role: parley.RoomMember})
 	size := 1 + a.rng.IntN(attackBody)
-	for a.f.st.directory.get("#ops").mark == 0 { // until it is full
+	for a.f.st.directory.get("#ops").lastDropped == 0 { // until it is full
 		a.said = uint64(a.say(a.bob, "#ops", size).Message)
 	}
 	a.messages, a.bytes = a.kept()

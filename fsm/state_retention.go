@@ -27,7 +27,7 @@ func (st *state) countOverRetention(box *mailbox, r *room, messages, size uint64
 // dropOldest deletes messages of a room, and keeps the position of the last of them. So a
 // member that has not seen it learns that something is missing.
 func (st *state) dropOldest(box *mailbox, n int) {
-	box.mark = st.directory.position(box, n-1)
+	box.lastDropped = st.directory.position(box, n-1)
 	st.removeOldest(box, n)
 }
 

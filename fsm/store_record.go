@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/crc32"
+	"strings"
 
 	"github.com/parley-chat/parley"
 )
@@ -70,33 +72,43 @@ func (b bucket) malformed(key []byte) error {
 	return damaged("bucket %s, key %x: the value is malformed", b.name, key)
 }
 
-// mailboxMeta are the numbers of a mailbox. last and sent are not stored, because verify
-// derives them from the messages. So a new message does not change what is stored of its
-// mailbox.
+// mailboxMeta is the metadata of a mailbox. A mailbox is a FIFO queue, so running totals of what
+// was added and removed describe its contents.
+//
+// added and addedBytes are not stored, because verify recomputes them from the messages. A new
+// message therefore does not rewrite the record of its mailbox.
 type mailboxMeta struct {
-	incarnation  parley.Incarnation
-	added        uint64 // number of the last message
-	removed      uint64 // number of the last message that was acknowledged
-	addedBytes   uint64 // bytes of all messages up to last
-	removedBytes uint64 // bytes of all messages up to cursor
-	// mark is a position. Of a user: up to there, the user has seen what was said in rooms. Of a
-	// talk: the read marker. Of a room: the last message that the room has dropped.
-	mark uint64
+	incarnation  parley.Incarnation // position of the command that created the mailbox; its unique ID
+	added        uint64             // messages ever added, which is also the number of the newest one
+	removed      uint64             // messages ever removed: acknowledged, or dropped from a history
+	addedBytes   uint64             // text bytes of all messages ever added
+	removedBytes uint64             // text bytes of all messages ever removed
+
+	// Each kind of mailbox uses one of these log positions, and leaves the others 0. They share
+	// one slot in the checkpoint record.
+	roomsAckedUpTo uint64 // user's mailbox: the user has acknowledged room messages up to here
+	readMarker     uint64 // DM history: its owner has read it up to here
+	lastDropped    uint64 // room: the newest message that was dropped from the history
 }
 
-func (n *mailboxMeta) count() uint64 { return n.added - n.removed }
+// count returns the number of messages in the mailbox.
+func (m *mailboxMeta) count() uint64 { return m.added - m.removed }
 
-func (n *mailboxMeta) space() uint64 { return space(n.count(), n.addedBytes-n.removedBytes) }
+// space returns how many bytes the messages in the mailbox count against Limits.MailBytes.
+func (m *mailboxMeta) space() uint64 { return space(m.count(), m.addedBytes-m.removedBytes) }
 
-func (n *mailboxMeta) append(dst []byte, displayName string) []byte {
-	for _, v := range [...]uint64{uint64(n.incarnation), n.removed, n.removedBytes, n.mark} {
+// append appends the checkpoint record of a mailbox: four varints and the display name.
+func (m *mailboxMeta) append(dst []byte, displayName string) []byte {
+	slot := cmp.Or(m.roomsAckedUpTo, m.readMarker, m.lastDropped)
+	for _, v := range [...]uint64{uint64(m.incarnation), m.removed, m.removedBytes, slot} {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	return append(dst, displayName...)
 }
 
-// readMailbox decodes the numbers of a mailbox without messages, and its shown name.
-func readMailbox(payload []byte) (n mailboxMeta, displayName []byte, ok bool) {
+// readMailbox decodes the checkpoint record of the mailbox with the given folded name. The
+// metadata describes an empty mailbox, until the caller adds the messages.
+func readMailbox(name string, payload []byte) (m mailboxMeta, displayName []byte, ok bool) {
 	var numbers [4]uint64
 	for i := range numbers {
 		v, size := uvarint(payload)
@@ -105,9 +117,18 @@ func readMailbox(payload []byte) (n mailboxMeta, displayName []byte, ok bool) {
 		}
 		numbers[i], payload = v, payload[size:]
 	}
-	n.incarnation, n.removed, n.removedBytes, n.mark = parley.Incarnation(numbers[0]), numbers[1], numbers[2], numbers[3]
-	n.added, n.addedBytes = n.removed, n.removedBytes
-	return n, payload, n.incarnation > 0
+	m.incarnation = parley.Incarnation(numbers[0])
+	m.removed, m.removedBytes = numbers[1], numbers[2]
+	m.added, m.addedBytes = m.removed, m.removedBytes
+	switch slot := numbers[3]; {
+	case isRoom(name):
+		m.lastDropped = slot
+	case strings.HasPrefix(name, dmPrefix):
+		m.readMarker = slot
+	default:
+		m.roomsAckedUpTo = slot
+	}
+	return m, payload, m.incarnation > 0
 }
 
 // mailKey appends the key of a message, which is its position in the log. So a checkpoint

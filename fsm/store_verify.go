@@ -237,7 +237,7 @@ func (v *verifier) metaRecord(key string, payload []byte) (ok bool, err error) {
 
 // mailbox adds a mailbox, still without mail.
 func (v *verifier) mailbox(name string, payload []byte) bool {
-	u, displayName, ok := readMailbox(payload)
+	u, displayName, ok := readMailbox(name, payload)
 	if one, other, isTalk := splitDMName(name); isTalk {
 		v.dmIndex.add(one, other)
 	}
