@@ -30,7 +30,7 @@ type Network interface {
 	SetAddr(name, addr string)
 	// Bar refuses the certificates of a node that were made before a time. Peer.Err at that node
 	// has CodePermissionDenied.
-	Bar(name string, before time.Time)
+	RevokeCerts(name string, before time.Time)
 }
 
 // Peer is the link to one node.

@@ -190,7 +190,7 @@ func (n *Node) bar() {
 		if ok && string(s.ID) == m.Server || held && p.name == m.ID {
 			continue
 		}
-		n.cfg.Network.Bar(m.ID, m.Barred)
+		n.cfg.Network.RevokeCerts(m.ID, m.Barred)
 	}
 	if !held {
 		n.parting.CompareAndSwap(p, nil)

@@ -16,16 +16,16 @@ type backlog struct {
 	stuck  bool // these did not change for a while
 }
 
-// sweepEvery is the time between two looks at the kernel's buffers. With thousands of connections it is longer,
+// sweepInterval is the time between two looks at the kernel's buffers. With thousands of connections it is longer,
 // so that it never costs one percent of a processor.
-func sweepEvery(conns int) time.Duration {
+func sweepInterval(conns int) time.Duration {
 	return max(time.Second, time.Duration(conns)*250*time.Microsecond)
 }
 
 // startSweep makes sure that sweep runs as long as there are connections. mu is held.
 func (s *Server) startSweep() {
 	if s.sweeper == nil {
-		s.sweeper = time.AfterFunc(sweepEvery(len(s.conns)), s.sweep)
+		s.sweeper = time.AfterFunc(sweepInterval(len(s.conns)), s.sweep)
 	}
 }
 
@@ -83,7 +83,7 @@ func (s *Server) sweep() {
 		s.sweeper = nil
 		return
 	}
-	s.sweeper.Reset(sweepEvery(len(s.conns)))
+	s.sweeper.Reset(sweepInterval(len(s.conns)))
 }
 
 // forgetBacklog is called when the kernel buffers nothing for a connection any more. mu is held.

@@ -36,8 +36,8 @@ type Budget struct {
 
 // The heap grows to twice of what is used. So these parts of the memory limit (GOMEMLIMIT) are small.
 const (
-	memoryPart    = 8 // an eighth is for [Budget].Memory
-	connsPart     = 4 // a quarter is for connections
+	memoryDivisor = 8 // an eighth is for [Budget].Memory
+	connsDivisor  = 4 // a quarter is for connections
 	connMemory    = 48 << 10
 	defaultMemory = 1 << 30 // for [Budget].Memory, if there is no limit
 
@@ -50,13 +50,13 @@ const (
 // NewBudget returns the budget of a node.
 func NewBudget(leadership parley.Leadership) *Budget {
 	limit := debug.SetMemoryLimit(-1)
-	conns := int(min(limit/connsPart/connMemory, math.MaxInt32))
+	conns := int(min(limit/connsDivisor/connMemory, math.MaxInt32))
 	if limit == math.MaxInt64 {
 		limit = defaultMemory
 	}
 	return &Budget{
 		MaxConns:   conns,
-		Memory:     fair.NewBudget(limit/memoryPart, "bytes of the memory for clients"),
+		Memory:     fair.NewBudget(limit/memoryDivisor, "bytes of the memory for clients"),
 		Commands:   fair.NewSemaphore(maxCommands, "pending commands"),
 		Queries:    fair.NewSemaphore(maxQueries, "pending queries"),
 		Searches:   fair.NewTurns(fair.NewCPULimiter(runtime.GOMAXPROCS(0)/4, maxSearchers)),

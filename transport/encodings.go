@@ -15,7 +15,7 @@ type Encodings struct {
 
 type encoding struct {
 	message parley.Message // not only its ID: a message that is taken back keeps that
-	form    uint64
+	variant uint64
 	bytes   []byte
 }
 
@@ -24,18 +24,18 @@ const maxEncoding = 16 << 10
 
 // Get returns the bytes of a message, and calls encode if it does not have them. Clients with the same form get the
 // same bytes. Nobody may change them.
-func (e *Encodings) Get(m *parley.Message, form uint64, encode func() []byte) []byte {
+func (e *Encodings) Get(m *parley.Message, variant uint64, encode func() []byte) []byte {
 	if !name.IsRoom(m.To) {
 		return encode()
 	}
-	const mix = 0x9e3779b97f4a7c15                                 // the top bits of a product with it depend on all bits
-	slot := &e.slots[(m.Number+form*mix>>58)%uint64(len(e.slots))] // so the last messages of a room are all there
-	if known := slot.Load(); known != nil && known.form == form && known.message == *m {
+	const mix = 0x9e3779b97f4a7c15                                    // the top bits of a product with it depend on all bits
+	slot := &e.slots[(m.Number+variant*mix>>58)%uint64(len(e.slots))] // so the last messages of a room are all there
+	if known := slot.Load(); known != nil && known.variant == variant && known.message == *m {
 		return known.bytes
 	}
 	b := encode()
 	if len(b) <= maxEncoding {
-		slot.Store(&encoding{*m, form, b})
+		slot.Store(&encoding{*m, variant, b})
 	}
 	return b
 }

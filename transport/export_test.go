@@ -7,7 +7,7 @@ import (
 
 // Handle serves a connection that no listener has accepted.
 func (s *Server) Handle(ctx context.Context, nc net.Conn) {
-	if p, conn := s.choose(ctx, nc, nil); p != nil {
+	if p, conn := s.detectProtocol(ctx, nc, nil); p != nil {
 		p.Handle(ctx, conn)
 	}
 }
@@ -16,7 +16,7 @@ func (s *Server) Handle(ctx context.Context, nc net.Conn) {
 func (s *Server) Open() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.conns) == 0 && len(s.shares) > 0 {
+	if len(s.conns) == 0 && len(s.connsByKey) > 0 {
 		panic("connections are counted that are closed")
 	}
 	return len(s.conns)

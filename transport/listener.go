@@ -9,23 +9,23 @@ import (
 // Listener gives connections to a server that accepts them by itself, such as those of gRPC
 // and of net/http.
 type Listener struct {
-	conns chan net.Conn
-	once  sync.Once
-	over  chan struct{}
+	conns  chan net.Conn
+	once   sync.Once
+	closed chan struct{}
 }
 
 // NewListener returns a listener for one server.
 func NewListener() *Listener {
-	return &Listener{conns: make(chan net.Conn), over: make(chan struct{})}
+	return &Listener{conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
 // Serve gives a connection to the server, and waits until the connection is closed. If the
 // server has ended, Serve closes the connection.
 func (l *Listener) Serve(nc net.Conn) {
-	c := &closing{Conn: nc, closed: make(chan struct{})}
+	c := &notifyingConn{Conn: nc, closed: make(chan struct{})}
 	select {
 	case l.conns <- c:
-	case <-l.over:
+	case <-l.closed:
 		c.Close()
 	}
 	<-c.closed
@@ -36,14 +36,14 @@ func (l *Listener) Accept() (net.Conn, error) {
 	select {
 	case nc := <-l.conns:
 		return nc, nil
-	case <-l.over:
+	case <-l.closed:
 		return nil, net.ErrClosed
 	}
 }
 
 // Close implements [net.Listener]. The connections stay open.
 func (l *Listener) Close() error {
-	l.once.Do(func() { close(l.over) })
+	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
@@ -56,24 +56,24 @@ type addr struct{}
 func (addr) Network() string { return "parley" }
 func (addr) String() string  { return "client port" }
 
-// closing is a connection with a channel that is closed with it.
-type closing struct {
+// notifyingConn is a connection with a channel that is closed with it.
+type notifyingConn struct {
 	net.Conn
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (c *closing) Close() error {
+func (c *notifyingConn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(func() { close(c.closed) })
 	return err
 }
 
 // NetConn returns the connection that this one wraps.
-func (c *closing) NetConn() net.Conn { return c.Conn }
+func (c *notifyingConn) NetConn() net.Conn { return c.Conn }
 
 // CloseWrite closes the direction to the client, if the connection can do that.
-func (c *closing) CloseWrite() error { return closeWrite(c.Conn) }
+func (c *notifyingConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func closeWrite(nc net.Conn) error {
 	if half, ok := nc.(interface{ CloseWrite() error }); ok {

@@ -21,19 +21,19 @@ type Protocol struct {
 	Handle Handler
 }
 
-// choose returns the protocol that the client speaks, and the connection for its
+// detectProtocol returns the protocol that the client speaks, and the connection for its
 // handler. All bytes that the client has sent can be read from that connection. If only is not
 // nil, it is the protocol. If the connection has ended, the protocol is nil.
 //
 // It is a function of its own so that an idle connection keeps nothing of it on its stack.
-func (s *Server) choose(ctx context.Context, nc net.Conn, only *Protocol) (*Protocol, net.Conn) {
+func (s *Server) detectProtocol(ctx context.Context, nc net.Conn, only *Protocol) (*Protocol, net.Conn) {
 	source, err := s.identify(ctx, nc)
 	if secure, ok := nc.(*tls.Conn); ok && err == nil {
 		err = s.handshake(ctx, secure)
 	}
 	p := only
 	if p == nil && err == nil {
-		p, nc, err = s.first(ctx, nc)
+		p, nc, err = s.sniff(ctx, nc)
 	}
 	healthCheck := errors.Is(err, io.EOF) || source.isProxy() && errors.Is(err, syscall.ECONNRESET)
 	switch {
@@ -46,15 +46,15 @@ func (s *Server) choose(ctx context.Context, nc net.Conn, only *Protocol) (*Prot
 	return nil, nil
 }
 
-// first waits until the first bytes of a connection tell its protocol. The returned connection begins
+// sniff waits until the first bytes of a connection tell its protocol. The returned connection begins
 // with these bytes.
-func (s *Server) first(ctx context.Context, nc net.Conn) (p *Protocol, conn net.Conn, err error) {
+func (s *Server) sniff(ctx context.Context, nc net.Conn) (p *Protocol, conn net.Conn, err error) {
 	stop := context.AfterFunc(ctx, func() { nc.SetReadDeadline(time.Unix(1, 0)) })
 	conn = nc
 	if tcp, ok := nc.(*net.TCPConn); ok && canPeek {
-		p, err = s.peekFirst(ctx, tcp)
+		p, err = s.sniffByPeek(ctx, tcp)
 	} else {
-		p, conn, err = s.readFirst(ctx, nc)
+		p, conn, err = s.sniffByRead(ctx, nc)
 	}
 	if stop() { // otherwise ctx has ended, and the handler notices that by itself
 		nc.SetReadDeadline(time.Time{})
@@ -69,14 +69,14 @@ func (s *Server) handshake(ctx context.Context, nc *tls.Conn) error {
 	return nc.HandshakeContext(ctx)
 }
 
-// peekFirst waits until the first bytes tell the protocol. It leaves them on the connection.
-func (s *Server) peekFirst(ctx context.Context, tcp *net.TCPConn) (*Protocol, error) {
+// sniffByPeek waits until the first bytes tell the protocol. It leaves them on the connection.
+func (s *Server) sniffByPeek(ctx context.Context, tcp *net.TCPConn) (*Protocol, error) {
 	first := make([]byte, s.longestFirst)
 	for n := 0; ; {
 		if p, certain := s.match(first[:n]); certain {
 			return p, nil
 		}
-		err := s.limitFirst(ctx, tcp, n)
+		err := s.setSniffDeadline(ctx, tcp, n)
 		if err == nil {
 			n, err = peek(tcp, first, n)
 		}
@@ -86,17 +86,17 @@ func (s *Server) peekFirst(ctx context.Context, tcp *net.TCPConn) (*Protocol, er
 	}
 }
 
-// readFirst is peekFirst for connections without a way to peek. It takes the first
+// sniffByRead is sniffByPeek for connections without a way to peek. It takes the first
 // bytes, and returns a connection that begins with them again.
-func (s *Server) readFirst(ctx context.Context, nc net.Conn) (*Protocol, net.Conn, error) {
+func (s *Server) sniffByRead(ctx context.Context, nc net.Conn) (*Protocol, net.Conn, error) {
 	first := make([]byte, s.longestFirst)
 	var err error
 	for n := 0; ; {
 		if p, certain := s.match(first[:n]); certain {
-			return p, &replay{Conn: nc, head: first[:n]}, nil
+			return p, &replayConn{Conn: nc, head: first[:n]}, nil
 		}
 		if err == nil {
-			err = s.limitFirst(ctx, nc, n)
+			err = s.setSniffDeadline(ctx, nc, n)
 		}
 		if err != nil {
 			return nil, nil, err
@@ -120,9 +120,9 @@ func (s *Server) match(b []byte) (p *Protocol, certain bool) {
 	return nil, true
 }
 
-// limitFirst limits the time for the rest of the first bytes after n of them have come. A
+// setSniffDeadline limits the time for the rest of the first bytes after n of them have come. A
 // client may be silent before its first byte for any time.
-func (s *Server) limitFirst(ctx context.Context, nc net.Conn, n int) error {
+func (s *Server) setSniffDeadline(ctx context.Context, nc net.Conn, n int) error {
 	if n == 0 {
 		return nil
 	}
@@ -133,13 +133,13 @@ func (s *Server) limitFirst(ctx context.Context, nc net.Conn, n int) error {
 	return context.Cause(ctx)
 }
 
-// replay is a connection of which the first bytes have been read already.
-type replay struct {
+// replayConn is a connection of which the first bytes have been read already.
+type replayConn struct {
 	net.Conn
 	head []byte
 }
 
-func (r *replay) Read(p []byte) (int, error) {
+func (r *replayConn) Read(p []byte) (int, error) {
 	if len(r.head) == 0 {
 		return r.Conn.Read(p)
 	}
@@ -151,7 +151,7 @@ func (r *replay) Read(p []byte) (int, error) {
 }
 
 // NetConn returns the connection that this one wraps.
-func (r *replay) NetConn() net.Conn { return r.Conn }
+func (r *replayConn) NetConn() net.Conn { return r.Conn }
 
 // CloseWrite closes the direction to the client, if the connection can do that.
-func (r *replay) CloseWrite() error { return closeWrite(r.Conn) }
+func (r *replayConn) CloseWrite() error { return closeWrite(r.Conn) }

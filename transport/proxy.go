@@ -35,7 +35,7 @@ func (s *Server) identify(ctx context.Context, nc net.Conn) (Source, error) {
 		return source, err
 	}
 	source.addr = SourceOf(header.SourceAddr).addr
-	if !s.count(nc, source) {
+	if !s.track(nc, source) {
 		return source, errors.New("the client has too many connections")
 	}
 	return source, nil
@@ -46,13 +46,13 @@ func (s *Server) identify(ctx context.Context, nc net.Conn) (Source, error) {
 func (s *Server) readHeader(ctx context.Context, tcp *net.TCPConn, secure bool) (*proxyproto.Header, error) {
 	var first [maxHeaderV1]byte
 	if secure {
-		if err := s.limitFirst(ctx, tcp, 1); err != nil {
+		if err := s.setSniffDeadline(ctx, tcp, 1); err != nil {
 			return nil, err
 		}
 	}
 	n, err := peek(tcp, first[:], 0)
 	if err == nil {
-		err = s.limitFirst(ctx, tcp, n)
+		err = s.setSniffDeadline(ctx, tcp, n)
 	}
 	for err == nil {
 		size, certain := headerSize(first[:n])
@@ -99,19 +99,19 @@ func headerSize(b []byte) (size int, certain bool) {
 	return 0, !bytes.HasPrefix(v1, b) && !bytes.HasPrefix(v2, b)
 }
 
-// proxied is a connection that a trusted proxy has opened.
-type proxied struct {
+// proxiedConn is a connection that a trusted proxy has opened.
+type proxiedConn struct {
 	net.Conn
 	source Source
 }
 
-func (p *proxied) RemoteAddr() net.Addr { return p.source }
+func (p *proxiedConn) RemoteAddr() net.Addr { return p.source }
 
 // NetConn returns the connection that this one wraps.
-func (p *proxied) NetConn() net.Conn { return p.Conn }
+func (p *proxiedConn) NetConn() net.Conn { return p.Conn }
 
 // CloseWrite closes the direction to the client, if the connection can do that.
-func (p *proxied) CloseWrite() error { return closeWrite(p.Conn) }
+func (p *proxiedConn) CloseWrite() error { return closeWrite(p.Conn) }
 
 // proxiedTCP is proxied for TCP without TLS. It is a [syscall.Conn], which gateways need to use little
 // memory for idle clients.
@@ -133,5 +133,5 @@ func withSource(nc net.Conn, source Source) net.Conn {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		return &proxiedTCP{tcp, source}
 	}
-	return &proxied{nc, source}
+	return &proxiedConn{nc, source}
 }

@@ -15,7 +15,7 @@ func through(addr string, proxies ...string) Source {
 	return newSource(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr)), trusted)
 }
 
-func TestShare(t *testing.T) {
+func TestQuotaKey(t *testing.T) {
 	for addr, want := range map[string]string{
 		"10.0.0.1:99": "10.0.0.1", "[::ffff:10.0.0.1]:99": "10.0.0.1",
 		"[2001:db8:1:2:3:4:5:6]:99": "2001:db8:1:2::/64", "[fe80::1%eth0]:99": "fe80::/64",
@@ -37,7 +37,7 @@ func TestOfRequest(t *testing.T) {
 	for _, c := range []struct {
 		name, from string
 		forwarded  []string
-		share, log string
+		key, log   string
 	}{
 		{"no proxy", "192.0.2.9:99", []string{"203.0.113.1"}, "192.0.2.9", "192.0.2.9:99"},
 		{"no header", balancer, nil, "", "10.0.0.1:99"},
@@ -55,8 +55,8 @@ func TestOfRequest(t *testing.T) {
 	} {
 		connection := through(c.from, "10.0.0.0/8")
 		got := connection.OfRequest(c.forwarded)
-		if got.QuotaKey() != c.share || got.String() != c.log {
-			t.Errorf("%s: %s with the share of %q, want %s and %q", c.name, got, got.QuotaKey(), c.log, c.share)
+		if got.QuotaKey() != c.key || got.String() != c.log {
+			t.Errorf("%s: %s with the share of %q, want %s and %q", c.name, got, got.QuotaKey(), c.log, c.key)
 		}
 		if again := got.OfRequest(nil); again.String() != c.log {
 			t.Errorf("%s: then %s", c.name, again)

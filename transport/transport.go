@@ -71,12 +71,12 @@ type Server struct {
 	metrics      metrics
 	longestFirst int // length of the longest Protocol.First
 
-	mu       sync.Mutex
-	conns    map[net.Conn]Source
-	shares   map[string]int        // number of connections by Source.Share
-	logged   time.Time             // when a refusal was last logged
-	backlogs map[net.Conn]*backlog // of connections for which the kernel buffers something
-	sweeper  *time.Timer           // nil: there are no connections
+	mu            sync.Mutex
+	conns         map[net.Conn]Source
+	connsByKey    map[string]int        // number of connections by Source.Share
+	refusalLogged time.Time             // when a refusal was last logged
+	backlogs      map[net.Conn]*backlog // of connections for which the kernel buffers something
+	sweeper       *time.Timer           // nil: there are no connections
 }
 
 // New returns a server. All its listeners share its limits.
@@ -87,7 +87,7 @@ func New(cfg Config) *Server {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics),
-		conns: make(map[net.Conn]Source), shares: make(map[string]int), backlogs: make(map[net.Conn]*backlog),
+		conns: make(map[net.Conn]Source), connsByKey: make(map[string]int), backlogs: make(map[net.Conn]*backlog),
 	}
 	for _, p := range cfg.Protocols {
 		s.longestFirst = max(s.longestFirst, len(p.First))
@@ -150,38 +150,38 @@ func (s *Server) accept(ctx context.Context, ln net.Listener, start func(net.Con
 // admit records a connection, or closes it if there are too many.
 func (s *Server) admit(nc net.Conn) bool {
 	source := newSource(nc.RemoteAddr(), s.cfg.TrustedProxies)
-	if !s.count(nc, source) {
+	if !s.track(nc, source) {
 		nc.Close()
 		return false
 	}
 	s.metrics.accepted.Inc()
 	s.metrics.open.Inc()
-	if err := s.tune(nc); err != nil {
+	if err := s.setSocketOptions(nc); err != nil {
 		s.log.Debug("cannot set TCP keep-alive and buffers", "client", source, "error", err)
 	}
 	return true
 }
 
-// count counts a connection for a client. The connection may have been counted for a proxy before.
+// track counts a connection for a client. The connection may have been counted for a proxy before.
 // count returns false if the client has too many.
-func (s *Server) count(nc net.Conn, source Source) bool {
+func (s *Server) track(nc net.Conn, source Source) bool {
 	s.mu.Lock()
-	s.uncount(nc)
-	share := source.QuotaKey()
-	most := fair.Quota(share, s.cfg.MaxConns, len(s.conns))
-	ok := len(s.conns) < s.cfg.MaxConns && s.shares[share] < most
-	log := !ok && time.Since(s.logged) > time.Second // at most one line a second
+	s.untrack(nc)
+	key := source.QuotaKey()
+	quota := fair.Quota(key, s.cfg.MaxConns, len(s.conns))
+	ok := len(s.conns) < s.cfg.MaxConns && s.connsByKey[key] < quota
+	log := !ok && time.Since(s.refusalLogged) > time.Second // at most one line a second
 	if log {
-		s.logged = time.Now()
+		s.refusalLogged = time.Now()
 	}
 	if ok {
 		s.conns[nc] = source
-		s.shares[share]++
+		s.connsByKey[key]++
 		s.startSweep()
 	}
 	s.mu.Unlock()
 	if log {
-		s.log.Warn("maximum number of connections reached, refusing more", "maximum", s.cfg.MaxConns, "for_this_address", most, "client", source)
+		s.log.Warn("maximum number of connections reached, refusing more", "maximum", s.cfg.MaxConns, "for_this_address", quota, "client", source)
 	}
 	if !ok {
 		s.metrics.refused.Inc()
@@ -189,35 +189,35 @@ func (s *Server) count(nc net.Conn, source Source) bool {
 	return ok
 }
 
-// uncount forgets a connection. It returns the client for whom the connection was counted. mu is held.
-func (s *Server) uncount(nc net.Conn) Source {
+// untrack forgets a connection. It returns the client for whom the connection was counted. mu is held.
+func (s *Server) untrack(nc net.Conn) Source {
 	source, ok := s.conns[nc]
 	if !ok {
 		return source
 	}
 	delete(s.conns, nc)
 	s.forgetBacklog(nc)
-	share := source.QuotaKey()
-	if s.shares[share]--; s.shares[share] == 0 {
-		delete(s.shares, share)
+	key := source.QuotaKey()
+	if s.connsByKey[key]--; s.connsByKey[key] == 0 {
+		delete(s.connsByKey, key)
 	}
 	return source
 }
 
 // serve serves a connection. Its stack frame is small, because idle connections keep it.
 func (s *Server) serve(ctx context.Context, nc net.Conn, only *Protocol, running *sync.WaitGroup) {
-	defer s.served(nc, running)
-	if p, conn := s.choose(ctx, nc, only); p != nil {
+	defer s.finishConn(nc, running)
+	if p, conn := s.detectProtocol(ctx, nc, only); p != nil {
 		p.Handle(ctx, conn)
 	}
 }
 
-// served is deferred by serve. If a handler panics, only its connection ends.
-func (s *Server) served(nc net.Conn, running *sync.WaitGroup) {
+// finishConn is deferred by serve. If a handler panics, only its connection ends.
+func (s *Server) finishConn(nc net.Conn, running *sync.WaitGroup) {
 	problem := recover()
 	nc.Close()
 	s.mu.Lock()
-	source := s.uncount(nc)
+	source := s.untrack(nc)
 	s.mu.Unlock()
 	s.metrics.open.Dec()
 	if problem != nil {
@@ -265,7 +265,7 @@ func Listen(addr string) (net.Listener, error) {
 	return lc.Listen(context.Background(), "tcp", addr)
 }
 
-func (s *Server) tune(nc net.Conn) error {
+func (s *Server) setSocketOptions(nc net.Conn) error {
 	tcp, ok := TCPConn(nc)
 	if !ok {
 		return nil

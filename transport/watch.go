@@ -56,17 +56,17 @@ type Watches struct {
 	Log *slog.Logger
 
 	mu          sync.Mutex
-	first, last *turn // a queue that needs no allocations, so a large room causes no garbage
-	spare       bool  // a goroutine has started, and has taken nothing from the queue yet
+	first, last *watchTask // a queue that needs no allocations, so a large room causes no garbage
+	standby     bool       // a goroutine has started, and has taken nothing from the queue yet
 }
 
-// turn is a watch in the queue. It is there at most once.
-type turn struct {
+// watchTask is a watch in the queue. It is there at most once.
+type watchTask struct {
 	run  func()
-	next *turn
+	next *watchTask
 }
 
-func (w *Watches) add(t *turn) {
+func (w *Watches) add(t *watchTask) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.first == nil {
@@ -75,24 +75,24 @@ func (w *Watches) add(t *turn) {
 		w.last.next = t
 	}
 	w.last = t
-	w.keepSpare()
+	w.ensureStandby()
 }
 
-// keepSpare makes sure that the queue does not wait for a watch that blocks. The spare goroutine runs only when
+// ensureStandby makes sure that the queue does not wait for a watch that blocks. The spare goroutine runs only when
 // a processor is free. mu is held.
-func (w *Watches) keepSpare() {
-	if w.first != nil && !w.spare {
-		w.spare = true
+func (w *Watches) ensureStandby() {
+	if w.first != nil && !w.standby {
+		w.standby = true
 		go w.run()
 	}
 }
 
 func (w *Watches) run() {
 	w.mu.Lock()
-	for w.spare = false; w.first != nil; w.mu.Lock() {
+	for w.standby = false; w.first != nil; w.mu.Lock() {
 		t := w.first
 		w.first, t.next = t.next, nil
-		w.keepSpare()
+		w.ensureStandby()
 		w.mu.Unlock()
 		t.run()
 	}
@@ -130,7 +130,7 @@ func (w *Watches) Subscribe(ctx context.Context, svc parley.Service, user string
 			flush()
 		}
 	}
-	t := &turn{run: showAll}
+	t := &watchTask{run: showAll}
 	go func() {
 		next = parley.Subscribe(ctx, svc, user, after, func() { w.add(t) })
 		showAll()

@@ -45,9 +45,9 @@ func TestBlockedWatchDelaysNoOther(t *testing.T) {
 func TestEncodings(t *testing.T) {
 	var e transport.Encodings
 	encoded := 0
-	get := func(m parley.Message, form uint64) {
-		want := fmt.Sprint(m, form)
-		if got := e.Get(&m, form, func() []byte { encoded++; return []byte(want) }); string(got) != want {
+	get := func(m parley.Message, variant uint64) {
+		want := fmt.Sprint(m, variant)
+		if got := e.Get(&m, variant, func() []byte { encoded++; return []byte(want) }); string(got) != want {
 			t.Fatalf("got %s, want %s", got, want)
 		}
 	}
@@ -60,7 +60,7 @@ func TestEncodings(t *testing.T) {
 		t.Errorf("two forms were encoded %d times", encoded)
 	}
 	get(parley.Message{ID: said.ID, To: said.To}, 0) // taken back
-	for form := range uint64(200) {
-		get(said, form)
+	for variant := range uint64(200) {
+		get(said, variant)
 	}
 }

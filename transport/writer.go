@@ -11,14 +11,14 @@ type TimedWriter struct {
 	Conn    net.Conn
 	Timeout time.Duration
 
-	moved time.Time // when the deadline was last set
+	deadlineSet time.Time // when the deadline was last set
 }
 
 // Write implements [io.Writer]. Calls must not overlap.
 func (w *TimedWriter) Write(b []byte) (int, error) {
-	if time.Since(w.moved) > w.Timeout/10 {
-		w.moved = time.Now()
-		w.Conn.SetWriteDeadline(w.moved.Add(w.Timeout + w.Timeout/10))
+	if time.Since(w.deadlineSet) > w.Timeout/10 {
+		w.deadlineSet = time.Now()
+		w.Conn.SetWriteDeadline(w.deadlineSet.Add(w.Timeout + w.Timeout/10))
 	}
 	return w.Conn.Write(b)
 }

@@ -96,7 +96,7 @@ func (v *server) newIRC() *irc.Gateway {
 	return irc.New(irc.Config{
 		Node: v.s.Node.Name, Version: BuildVersion().Version, Service: v.budget.Service(v.auth.Anonymous), Login: v.budget.Login(v.auth.Login),
 		CommandTimeout: v.s.CommandTimeout, IdleTimeout: v.s.IdleTimeout, Memory: v.budget.Memory, Logger: v.log,
-		Leadership: v.node.Leadership, Page: v.page(),
+		Leadership: v.node.Leadership, WebURL: v.page(),
 		Nodes: func() []string {
 			names := maps.Clone(v.s.Peers)
 			for _, n := range v.node.Nodes() {

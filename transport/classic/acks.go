@@ -32,24 +32,24 @@ const (
 type acks struct {
 	log     *slog.Logger
 	metrics *metrics
-	probe   probe         // nil: TCP does not tell what it has confirmed, so no mail is acknowledged
-	exact   bool          // each byte written is one byte in the TCP stream; false with TLS
-	proxied *listeners    // not nil: TCP ends at a proxy
-	timeout time.Duration // for one acknowledgement
-	stall   time.Duration // after this time without a confirmation, stalled is called
+	probe   probe           // nil: TCP does not tell what it has confirmed, so no mail is acknowledged
+	exact   bool            // each byte written is one byte in the TCP stream; false with TLS
+	proxied *passiveReaders // not nil: TCP ends at a proxy
+	timeout time.Duration   // for one acknowledgement
+	stall   time.Duration   // after this time without a confirmation, stalled is called
 	stalled func()
 
 	running sync.WaitGroup // of run
 
-	mu     sync.Mutex
-	active bool               // run will check again
-	stop   context.CancelFunc // ends run; nil before the first run
-	sent   []sent             // messages that TCP has not confirmed, oldest first
-	taken  []due              // messages that a proxy has taken, by user and turn
-	due    []due              // messages to acknowledge, one value for each user
-	moved  time.Time          // of the last confirmation
-	acked  time.Time          // of the last acknowledgement; used by run only
-	wake   chan struct{}      // has a value if sent has grown; nil before the first message
+	mu           sync.Mutex
+	active       bool               // run will check again
+	stop         context.CancelFunc // ends run; nil before the first run
+	sent         []sent             // messages that TCP has not confirmed, oldest first
+	atProxy      []due              // messages that a proxy has taken, by user and turn
+	due          []due              // messages to acknowledge, one value for each user
+	lastProgress time.Time          // of the last confirmation
+	acked        time.Time          // of the last acknowledgement; used by run only
+	wake         chan struct{}      // has a value if sent has grown; nil before the first message
 }
 
 // sent is a message that TCP has not confirmed.
@@ -64,10 +64,10 @@ type due struct {
 	count int
 }
 
-// add adds messages to those of the same user and turn.
-func add(all []due, d due) []due {
+// mergeDue adds messages to those of the same user and turn.
+func mergeDue(all []due, d due) []due {
 	for i := range all {
-		if same := &all[i]; same.user == d.user && same.turn == d.turn {
+		if same := &all[i]; same.user == d.user && same.answersBefore == d.answersBefore {
 			d.id = max(d.id, same.id)
 			d.count += same.count
 			*same = d
@@ -90,7 +90,7 @@ func (r *acks) written(ctx context.Context, marks []mark, offset int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.sent) == 0 {
-		r.moved = time.Now()
+		r.lastProgress = time.Now()
 	}
 	for _, m := range marks {
 		p := position
@@ -115,24 +115,24 @@ func (r *acks) start(ctx context.Context) {
 	}
 }
 
-// answered is called when the client sends a command after it has got so many answers. So it has read
+// commandReceived is called when the client sends a command after it has got so many answers. So it has read
 // what was before the last one.
-func (r *acks) answered(ctx context.Context, answers uint64) {
+func (r *acks) commandReceived(ctx context.Context, answers uint64) {
 	if r.proxied == nil {
 		return
 	}
 	r.checkConfirmed()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	unproven := r.taken[:0]
-	for _, d := range r.taken {
-		if d.turn < answers {
+	unproven := r.atProxy[:0]
+	for _, d := range r.atProxy {
+		if d.answersBefore < answers {
 			r.addDue(d)
 		} else {
 			unproven = append(unproven, d)
 		}
 	}
-	r.taken = unproven
+	r.atProxy = unproven
 	if len(r.due) > 0 {
 		r.start(ctx)
 	}
@@ -147,8 +147,8 @@ func (r *acks) close() {
 		stop()
 		r.running.Wait()
 	}
-	for _, d := range r.taken {
-		r.addOld(d)
+	for _, d := range r.atProxy {
+		r.addExpired(d)
 	}
 }
 
@@ -217,17 +217,17 @@ func (r *acks) checkConfirmed() (progress, open bool) {
 		if d := (due{r.sent[n].mark, 1}); r.proxied == nil {
 			r.addDue(d)
 		} else {
-			r.taken = add(r.taken, d)
-			r.addOld(d)
+			r.atProxy = mergeDue(r.atProxy, d)
+			r.addExpired(d)
 		}
 		n++
 	}
 	if n > 0 {
-		r.moved = time.Now()
+		r.lastProgress = time.Now()
 		r.metrics.confirmed.Add(float64(n))
 		r.sent = append(r.sent[:0], r.sent[n:]...)
 	}
-	if len(r.sent) > 0 && time.Since(r.moved) > r.stall {
+	if len(r.sent) > 0 && time.Since(r.lastProgress) > r.stall {
 		r.stalled()
 	}
 	return n > 0, c.alive && len(r.sent) > 0
@@ -235,13 +235,13 @@ func (r *acks) checkConfirmed() (progress, open bool) {
 
 // addDue adds messages to due. The caller holds mu.
 func (r *acks) addDue(d due) {
-	d.turn = 0
-	r.due = add(r.due, d)
+	d.answersBefore = 0
+	r.due = mergeDue(r.due, d)
 }
 
-// addOld adds to due what a proxy has taken long ago, if d is taken now. The caller holds mu.
-func (r *acks) addOld(d due) {
-	if d.id = r.proxied.taken(d.inc, d.id); d.id != 0 {
+// addExpired adds to due what a proxy has taken long ago, if d is taken now. The caller holds mu.
+func (r *acks) addExpired(d due) {
+	if d.id = r.proxied.taken(d.incarnation, d.id); d.id != 0 {
 		r.addDue(d)
 	}
 }

@@ -228,8 +228,8 @@ func (u unhurried) Get(ctx context.Context, q parley.Query) (parley.Result, erro
 	return u.Fake.Get(context.WithoutCancel(ctx), q)
 }
 
-// TestAckInsists: an acknowledgement that fails is tried again.
-func TestAckInsists(t *testing.T) {
+// TestAckIsRetried: an acknowledgement that fails is tried again.
+func TestAckIsRetried(t *testing.T) {
 	t.Parallel()
 	var fake atomic.Pointer[parleytest.Fake]
 	w := newWorld(t, classic.Config{CommandTimeout: 20 * time.Millisecond, Service: func(string) parley.Service { return unhurried{fake.Load()} }})

@@ -53,7 +53,7 @@ func (c *conn) command(ctx context.Context, f wire.Classic) error {
 // do runs a command once. If there is no answer in time, it returns an error, and the
 // command may still take effect.
 func (c *conn) do(ctx context.Context, cmd parley.Command) (parley.Code, error) {
-	ctx, cancel := c.within(ctx)
+	ctx, cancel := c.withCommandTimeout(ctx)
 	defer cancel()
 	session := c.session
 	if m := c.connected(); m != nil {
@@ -165,7 +165,7 @@ func (c *conn) connect(ctx context.Context, args string) string {
 	name, password, secret := strings.Cut(args, ",")
 	svc := c.svc
 	var r parley.Result
-	lookup, cancel := c.within(ctx)
+	lookup, cancel := c.withCommandTimeout(ctx)
 	err := transport.Retry(lookup, func() (err error) {
 		if secret {
 			if svc, err = c.login(lookup, name, password); err != nil {
@@ -220,7 +220,7 @@ func onNewStack(f func() string) (answer string) {
 }
 
 // waitCaughtUp waits until the mail that was unread at the connect, and the answer, are queued.
-func (c *conn) waitCaughtUp(ctx context.Context, m *mail) error {
+func (c *conn) waitCaughtUp(ctx context.Context, m *mailWatcher) error {
 	const minDelay, maxDelay = 100 * time.Millisecond, 2 * time.Second
 	delay := minDelay
 	timer := time.NewTimer(delay)
@@ -244,12 +244,12 @@ func (c *conn) waitCaughtUp(ctx context.Context, m *mail) error {
 		// the rest of the mail. Then the watch does not bring it, and the answer is due.
 		r, err := c.get(ctx, parley.Inbox{User: m.user, Limit: 1})
 		switch {
-		case err != nil && m.cancelOK():
+		case err != nil && m.cancelAnswer():
 			return err
 		case err != nil: // the answer was queued meanwhile
 			return nil
 		case r.Incarnation == m.incarnation && (r.Unread == 0 || r.Messages[0].ID > m.target):
-			if err := m.sayOK(ctx); err != nil {
+			if err := m.answerConnect(ctx); err != nil {
 				return err
 			}
 		}

@@ -31,7 +31,7 @@ type conn struct {
 	acks    *acks
 	svc     parley.Service  // without a login
 	session *parley.Session // for commands without a login
-	mail    *mail           // of the last connected user, see connected; nil: none
+	mail    *mailWatcher    // of the last connected user, see connected; nil: none
 	// queued has the last message that was queued for each user who was connected before.
 	// If the user connects again, messages up to there do not come again, although their
 	// acknowledgement may be pending.
@@ -66,7 +66,7 @@ func newConn(g *Gateway, nc net.Conn) *conn {
 	}
 	_, c.acks.exact = nc.(syscall.Conn) // without TLS
 	if transport.SourceOf(nc.RemoteAddr()).Proxied() {
-		c.acks.proxied = &g.listeners
+		c.acks.proxied = &g.passive
 	}
 	c.out = &outbox{nc: nc, timeout: g.cfg.WriteTimeout, limit: g.cfg.Buffered, memory: fair.Account{Budget: g.cfg.Memory, Who: who}}
 	return c
@@ -143,7 +143,7 @@ func (c *conn) next(ctx, drain context.Context) error {
 		return drain.Err()
 	case err == nil:
 		if waited { // otherwise the client has sent the command without reading the last answer
-			c.acks.answered(ctx, c.answers.Load())
+			c.acks.commandReceived(ctx, c.answers.Load())
 		}
 		return c.command(ctx, frame)
 	case errors.Is(err, wire.ErrClassic):
@@ -166,14 +166,14 @@ func (c *conn) close(drain context.Context) {
 	c.acks.acknowledge(ctx)
 }
 
-// within returns a context with the timeout of one command.
-func (c *conn) within(ctx context.Context) (context.Context, context.CancelFunc) {
+// withCommandTimeout returns a context with the timeout of one command.
+func (c *conn) withCommandTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, c.g.cfg.CommandTimeout)
 }
 
 // get returns the answer to a query. It retries until CommandTimeout.
 func (c *conn) get(ctx context.Context, q parley.Query) (r parley.Result, err error) {
-	ctx, cancel := c.within(ctx)
+	ctx, cancel := c.withCommandTimeout(ctx)
 	defer cancel()
 	err = transport.Retry(ctx, func() error {
 		r, err = c.service().Get(ctx, q)
@@ -204,7 +204,7 @@ func (c *conn) addAnswer(ctx context.Context, frames []byte) error {
 
 // connected returns the mail of the connected user. It returns nil if no user is connected,
 // or if the user was deleted, or if the login has ended.
-func (c *conn) connected() *mail {
+func (c *conn) connected() *mailWatcher {
 	if c.mail != nil {
 		select {
 		case <-c.mail.ended:

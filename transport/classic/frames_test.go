@@ -176,8 +176,8 @@ func TestHelloLater(t *testing.T) {
 	c.expect("list", "notok", "list")
 }
 
-// TestDeafFlood: a client that only talks is held up, not buffered.
-func TestDeafFlood(t *testing.T) {
+// TestFloodGetsBackpressure: a client that only talks is held up, not buffered.
+func TestFloodGetsBackpressure(t *testing.T) {
 	w := newWorld(t, classic.Config{WriteTimeout: 100 * time.Millisecond, Buffered: 16 << 10})
 	c := w.dial()
 	c.nc.(*net.TCPConn).SetReadBuffer(4 << 10)

@@ -33,9 +33,9 @@ type Config struct {
 	// IdleTimeout closes a connection if the client's TCP confirms nothing of its mail for
 	// this time; default 90 s. Clients themselves may be silent: TCP probes their hosts.
 	IdleTimeout time.Duration
-	// RepeatTime is how long mail is repeated to a client behind a proxy that reads it, but sends no
+	// RedeliveryTime is how long mail is repeated to a client behind a proxy that reads it, but sends no
 	// commands. It should be longer than TCP tries to reach a client that has gone; default 1 hour.
-	RepeatTime time.Duration
+	RedeliveryTime time.Duration
 	// WriteTimeout closes a connection if the client takes no data for this time; default 10 s.
 	WriteTimeout time.Duration
 	// Buffered is how many bytes may wait for a slow client. Then its mail and commands
@@ -57,7 +57,7 @@ type Gateway struct {
 	watches transport.Watches
 	buffers wire.Buffers
 
-	listeners listeners
+	passive passiveReaders
 }
 
 // New returns a gateway.
@@ -65,13 +65,13 @@ func New(cfg Config) *Gateway {
 	cfg.FrameTimeout = cmp.Or(cfg.FrameTimeout, 5*time.Second)
 	cfg.CommandTimeout = cmp.Or(cfg.CommandTimeout, transport.DefaultCommandTimeout)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 90*time.Second)
-	cfg.RepeatTime = cmp.Or(cfg.RepeatTime, time.Hour)
+	cfg.RedeliveryTime = cmp.Or(cfg.RedeliveryTime, time.Hour)
 	cfg.WriteTimeout = cmp.Or(cfg.WriteTimeout, 10*time.Second)
 	cfg.Buffered = cmp.Or(cfg.Buffered, 256<<10)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Gateway{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), watches: transport.Watches{Log: cfg.Logger},
-		listeners: listeners{after: cfg.RepeatTime, all: make(map[parley.Incarnation]listener)},
+		passive: passiveReaders{after: cfg.RedeliveryTime, all: make(map[parley.Incarnation]passiveReader)},
 	}
 }
 

@@ -9,11 +9,11 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// mail queues the messages of the connected user. It watches the mailbox, and resumes the
+// mailWatcher queues the messages of the connected user. It watches the mailbox, and resumes the
 // watch after an interruption, so that the client does not notice a change of leader.
 //
 // It has no goroutine while there is no mail.
-type mail struct {
+type mailWatcher struct {
 	c           *conn
 	user        string // as the client has written it
 	svc         parley.Service
@@ -31,9 +31,9 @@ type mail struct {
 
 // startMail starts to queue the mail of a user, except for messages that this connection
 // got earlier. r is the answer to a query for the user's inbox.
-func startMail(ctx context.Context, c *conn, user string, svc parley.Service, r parley.Result) *mail {
+func startMail(ctx context.Context, c *conn, user string, svc parley.Service, r parley.Result) *mailWatcher {
 	ctx, cancel := context.WithCancel(ctx)
-	m := &mail{
+	m := &mailWatcher{
 		c: c, user: user, svc: svc, session: c.session, incarnation: r.Incarnation, target: r.Last,
 		stop: cancel, caughtUp: make(chan struct{}), ended: make(chan struct{}),
 	}
@@ -49,26 +49,26 @@ func startMail(ctx context.Context, c *conn, user string, svc parley.Service, r 
 }
 
 // watch watches the mailbox until ctx ends, the user is deleted, or the login ends.
-func (m *mail) watch(ctx context.Context) {
+func (m *mailWatcher) watch(ctx context.Context) {
 	if max(m.watched.After, m.c.queued[m.incarnation]) >= m.target {
-		if err := m.sayOK(ctx); err != nil {
-			m.interrupted(ctx, err)
+		if err := m.answerConnect(ctx); err != nil {
+			m.resume(ctx, err)
 			return
 		}
 	}
 	m.c.g.watches.Subscribe(ctx, m.svc, m.user, m.watched.After, func(msg parley.Message, err error) bool {
 		if err == nil {
-			err = m.show(ctx, &msg)
+			err = m.deliver(ctx, &msg)
 		}
 		if err != nil {
-			go m.interrupted(ctx, err) // the watch ends when this function has returned
+			go m.resume(ctx, err) // the watch ends when this function has returned
 		}
 		return err == nil
 	}, nil)
 }
 
-// interrupted resumes the watch after err, if that is possible.
-func (m *mail) interrupted(ctx context.Context, err error) {
+// resume resumes the watch after err, if that is possible.
+func (m *mailWatcher) resume(ctx context.Context, err error) {
 	if m.watched.Resume(ctx, err) {
 		m.watch(ctx)
 		return
@@ -83,18 +83,18 @@ func (m *mail) interrupted(ctx context.Context, err error) {
 	close(m.ended)
 }
 
-// show queues a message.
-func (m *mail) show(ctx context.Context, msg *parley.Message) error {
+// deliver queues a message.
+func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
 	// These clients know no rooms, and messages up to queued came earlier.
 	if msg.To != "" || msg.ID <= m.c.queued[m.incarnation] {
 		m.watched.After = msg.ID
 		if msg.ID >= m.target {
-			return m.sayOK(ctx)
+			return m.answerConnect(ctx)
 		}
 		return nil
 	}
 	if msg.ID > m.target { // another connection has acknowledged the messages before this one
-		if err := m.sayOK(ctx); err != nil {
+		if err := m.answerConnect(ctx); err != nil {
 			return err
 		}
 	}
@@ -103,19 +103,19 @@ func (m *mail) show(ctx context.Context, msg *parley.Message) error {
 		text = "(correction) " + text
 	}
 	frames := wire.AppendClassicText(nil, frameText, text)
-	if err := m.c.out.add(ctx, frames, &mark{svc: m.svc, user: m.user, id: msg.ID, inc: m.incarnation, turn: m.c.answers.Load()}); err != nil {
+	if err := m.c.out.add(ctx, frames, &mark{svc: m.svc, user: m.user, id: msg.ID, incarnation: m.incarnation, answersBefore: m.c.answers.Load()}); err != nil {
 		return err
 	}
 	m.c.g.metrics.pushed.Inc()
 	m.watched.After = msg.ID
 	if msg.ID >= m.target {
-		return m.sayOK(ctx)
+		return m.answerConnect(ctx)
 	}
 	return nil
 }
 
-// sayOK queues the answer to connect, once.
-func (m *mail) sayOK(ctx context.Context) (err error) {
+// answerConnect queues the answer to connect, once.
+func (m *mailWatcher) answerConnect(ctx context.Context) (err error) {
 	m.answer.Do(func() {
 		if err = m.c.reply(ctx, answerOK); err == nil {
 			close(m.caughtUp)
@@ -124,8 +124,8 @@ func (m *mail) sayOK(ctx context.Context) (err error) {
 	return err
 }
 
-// cancelOK prevents the answer to connect. It returns false if the answer is already queued.
-func (m *mail) cancelOK() bool {
+// cancelAnswer prevents the answer to connect. It returns false if the answer is already queued.
+func (m *mailWatcher) cancelAnswer() bool {
 	m.answer.Do(func() {})
 	select {
 	case <-m.caughtUp:

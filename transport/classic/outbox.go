@@ -14,18 +14,18 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// chunk is how many bytes are written before the deadline is set again, and before acks is
+// chunkSize is how many bytes are written before the deadline is set again, and before acks is
 // told what was written.
-const chunk = 4 << 10
+const chunkSize = 4 << 10
 
 // mark is the end of a message in the outbox.
 type mark struct {
-	end  int            // offset of the next byte in the outbox's buffer
-	svc  parley.Service // the user's
-	user string
-	id   parley.MessageID
-	inc  parley.Incarnation // of the user
-	turn uint64             // number of answers before the message
+	end           int            // offset of the next byte in the outbox's buffer
+	svc           parley.Service // the user's
+	user          string
+	id            parley.MessageID
+	incarnation   parley.Incarnation // of the user
+	answersBefore uint64             // number of answers before the message
 }
 
 // outbox queues frames for a client. Its goroutine, run, writes them and ends when the queue
@@ -196,7 +196,7 @@ func (o *outbox) write(b []byte, marks []mark) error {
 
 // writeChunk writes frames of b one by one, from offset on, until it has written a chunk.
 func (o *outbox) writeChunk(b []byte, offset int) (n int, err error) {
-	for err == nil && n < chunk && offset+n < len(b) {
+	for err == nil && n < chunkSize && offset+n < len(b) {
 		at := offset + n
 		end := at - at%wire.ClassicFrame + wire.ClassicFrame // at is within a frame after a time-out
 		var written int

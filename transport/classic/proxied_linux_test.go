@@ -76,10 +76,10 @@ func TestProxiedClientReads(t *testing.T) {
 	})
 }
 
-// TestProxiedListener: a client that only connects and reads does not get the same mail for ever.
-func TestProxiedListener(t *testing.T) {
+// TestProxiedPassiveReader: a client that only connects and reads does not get the same mail for ever.
+func TestProxiedPassiveReader(t *testing.T) {
 	t.Parallel()
-	w := behindProxy(t, classic.Config{RepeatTime: 100 * time.Millisecond})
+	w := behindProxy(t, classic.Config{RedeliveryTime: 100 * time.Millisecond})
 	w.fill(3)
 	w.eventually("the mail is read", func() bool {
 		c := w.dial()

@@ -297,8 +297,8 @@ func TestCommandsOfLostClients(t *testing.T) {
 	}
 }
 
-// TestRefusalsTakeTime: a client that goes on with what it may not do must wait.
-func TestRefusalsTakeTime(t *testing.T) {
+// TestRefusalsAreRateLimited: a client that goes on with what it may not do must wait.
+func TestRefusalsAreRateLimited(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, classic.Config{})
 	policy := parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}

@@ -22,15 +22,15 @@ func (c *conn) join(m *ircmsg.Message) error {
 		return nil
 	}
 	for _, name := range strings.Split(m.Params[0], ",") { // the keys after the names mean nothing here
-		if name != "" && c.canBeRoom(name) {
+		if name != "" && c.checkRoomName(name) {
 			c.joinRoom(name)
 		}
 	}
 	return nil
 }
 
-// canBeRoom answers with an error if no room has such a name.
-func (c *conn) canBeRoom(name string) bool {
+// checkRoomName answers with an error if no room has such a name.
+func (c *conn) checkRoomName(name string) bool {
 	if len(name) > 1 && name[0] == '#' && !strings.ContainsAny(name, " *?") {
 		return true
 	}
@@ -47,20 +47,20 @@ func (c *conn) roomNames() (names []string) {
 	return names
 }
 
-// joined returns a room that the client is in, or nil.
-func (c *conn) joined(name string) *room {
+// joinedRoom returns a room that the client is in, or nil.
+func (c *conn) joinedRoom(name string) *room {
 	c.g.mu.RLock()
 	defer c.g.mu.RUnlock()
 	return c.rooms[fold(name)]
 }
 
 func (c *conn) joinRoom(name string) {
-	if c.joined(name) != nil {
+	if c.joinedRoom(name) != nil {
 		return
 	}
-	c.flood.tokens-- // one command can name many rooms
-	r := c.g.useRoom(name)
-	defer r.done()
+	c.rateLimit.tokens-- // one command can name many rooms
+	r := c.g.acquireRoom(name)
+	defer r.release()
 	// The history tells whether the user is a member. Then joining needs no entry in the log.
 	result, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1, AsSent: true})
 	if err == nil && result.Code == parley.CodeNoSuchUser {
@@ -70,10 +70,10 @@ func (c *conn) joinRoom(name string) {
 		result, err = c.setOwnRole(r, parley.RoomMember, "")
 	}
 	if err == nil && result.Code == parley.CodeOK {
-		result, err = r.look(c, question{})
+		result, err = r.poll(c, pollOptions{})
 	}
 	if err != nil || result.Code != parley.CodeOK {
-		c.notJoined(name, result, err)
+		c.refuseJoin(name, result, err)
 		return
 	}
 	r.admit(c, c, 0)
@@ -84,7 +84,7 @@ func (c *conn) joinRoom(name string) {
 
 // setOwnRole joins a room, or leaves it.
 func (c *conn) setOwnRole(r *room, role parley.RoomRole, reason string) (parley.Result, error) {
-	return r.do(c, parley.SetRole{Room: r.key, By: c.nick, Role: role}, roleSet{Room: r.key, User: c.nick, Role: role, By: c.nick, Reason: reason})
+	return r.do(c, parley.SetRole{Room: r.key, By: c.nick, Role: role}, roleChanged{Room: r.key, User: c.nick, Role: role, By: c.nick, Reason: reason})
 }
 
 // otherClients returns the other clients of the same user on this node.
@@ -99,11 +99,11 @@ func (c *conn) otherClients() (others []*conn) {
 	return others
 }
 
-// notJoined says why the user could not join a room.
-func (c *conn) notJoined(name string, result parley.Result, err error) {
+// refuseJoin says why the user could not join a room.
+func (c *conn) refuseJoin(name string, result parley.Result, err error) {
 	switch {
 	case err != nil:
-		c.failed("JOIN", result, err, name)
+		c.replyFailure("JOIN", result, err, name)
 		return
 	case result.Code == parley.CodeBadName:
 		c.reply(c.numeric(errNoSuchChannel, name, "No such channel: "+result.Err().Error()))
@@ -112,7 +112,7 @@ func (c *conn) notJoined(name string, result parley.Result, err error) {
 		c.reply(c.numeric(errTooManyChannels, name, result.Err().Error()))
 		return
 	case result.Code != parley.CodePermissionDenied:
-		c.failed("JOIN", result, nil, name)
+		c.replyFailure("JOIN", result, nil, name)
 		return
 	}
 	r, err := c.get(parley.ShowRoom{Name: name, By: c.nick})
@@ -133,7 +133,7 @@ func (c *conn) part(m *ircmsg.Message) error {
 		reason = m.Params[1]
 	}
 	for _, name := range strings.Split(m.Params[0], ",") {
-		if name != "" && c.canBeRoom(name) {
+		if name != "" && c.checkRoomName(name) {
 			c.leaveRoom(name, reason)
 		}
 	}
@@ -141,28 +141,28 @@ func (c *conn) part(m *ircmsg.Message) error {
 }
 
 func (c *conn) leaveRoom(name, reason string) {
-	r := c.member(name)
+	r := c.requireMember(name)
 	if r == nil {
 		return
 	}
-	defer r.done()
+	defer r.release()
 	if reason != "" && c.maySend("PART", name).command != "" {
 		reason = ""
 	}
 	result, err := c.setOwnRole(r, parley.RoomNobody, reason)
 	if err == nil && result.Code != parley.CodeOK {
-		r.look(c, question{}) //nolint:errcheck // the room may be deleted, or the user banned
+		r.poll(c, pollOptions{}) //nolint:errcheck // the room may be deleted, or the user banned
 	}
-	if (err != nil || result.Code != parley.CodeOK) && c.joined(name) != nil {
-		c.failed("PART", result, err, name)
+	if (err != nil || result.Code != parley.CodeOK) && c.joinedRoom(name) != nil {
+		c.replyFailure("PART", result, err, name)
 	}
 }
 
-// member returns a room that the client is in. Otherwise it answers with an error, and returns
+// requireMember returns a room that the client is in. Otherwise it answers with an error, and returns
 // nil. The caller must call done.
-func (c *conn) member(name string) *room {
-	if c.joined(name) != nil {
-		return c.g.useRoom(name)
+func (c *conn) requireMember(name string) *room {
+	if c.joinedRoom(name) != nil {
+		return c.g.acquireRoom(name)
 	}
 	code, text := errNotOnChannel, "You're not on that channel"
 	if r, err := c.get(parley.ShowRoom{Name: name, By: c.nick}); err == nil && r.Code != parley.CodeOK {
@@ -172,49 +172,49 @@ func (c *conn) member(name string) *room {
 	return nil
 }
 
-// operated returns a room in which the client has the rights of an operator. Otherwise it answers
+// requireOperator returns a room in which the client has the rights of an operator. Otherwise it answers
 // with an error, and returns nil. The caller must call done. The room knows the roles of the users.
-func (c *conn) operated(name string, users ...string) *room {
-	r := c.member(name)
+func (c *conn) requireOperator(name string, users ...string) *room {
+	r := c.requireMember(name)
 	if r == nil {
 		return nil
 	}
-	result, err := r.look(c, question{users: users})
+	result, err := r.poll(c, pollOptions{users: users})
 	c.g.mu.RLock()
 	role := r.role(c.nick)
 	c.g.mu.RUnlock()
 	switch {
 	case err != nil:
-		c.failed("MODE", result, err, name)
+		c.replyFailure("MODE", result, err, name)
 	case role < parley.RoomModerator:
 		c.reply(c.numeric(errChanOPrivsNeeded, name, "You're not channel operator"))
 	default:
 		return r
 	}
-	r.done()
+	r.release()
 	return nil
 }
 
-// upTo returns the first items of a list, and answers with an error if there are more.
-func upTo[T any](c *conn, most int, command string, items []T) []T {
-	if len(items) <= most {
+// limitTargets returns the first items of a list, and answers with an error if there are more.
+func limitTargets[T any](c *conn, limit int, command string, items []T) []T {
+	if len(items) <= limit {
 		return items
 	}
-	c.reply(c.numeric(errTooManyTargets, command, fmt.Sprintf("Too many targets: only the first %d count", most)))
-	return items[:most]
+	c.reply(c.numeric(errTooManyTargets, command, fmt.Sprintf("Too many targets: only the first %d count", limit)))
+	return items[:limit]
 }
 
 func (c *conn) topic(m *ircmsg.Message) error {
 	name := m.Params[0]
 	if len(m.Params) == 1 {
-		r := c.g.useRoom(name)
-		defer r.done()
-		result, err := r.look(c, question{})
+		r := c.g.acquireRoom(name)
+		defer r.release()
+		result, err := r.poll(c, pollOptions{})
 		c.g.mu.RLock()
 		defer c.g.mu.RUnlock()
 		switch {
 		case err != nil:
-			c.failed("TOPIC", result, err, name)
+			c.replyFailure("TOPIC", result, err, name)
 		case result.Room == nil:
 			c.reply(c.numeric(errNoSuchChannel, name, "No such channel"))
 		case r.settings.Topic == "":
@@ -226,13 +226,13 @@ func (c *conn) topic(m *ircmsg.Message) error {
 		}
 		return nil
 	}
-	r := c.operated(name)
+	r := c.requireOperator(name)
 	if r == nil {
 		return nil
 	}
-	defer r.done()
+	defer r.release()
 	topic, same := ircmsg.TruncateUTF8Safe(m.Params[1], maxTopic), false
-	ok := c.configure("TOPIC", r, func(s *parley.RoomSettings) { s.Topic, same = topic, s.Topic == topic })
+	ok := c.changeSettings("TOPIC", r, func(s *parley.RoomSettings) { s.Topic, same = topic, s.Topic == topic })
 	if ok && same { // then nobody else is told
 		c.reply(line{source: c.g.mask(c.nick), command: "TOPIC", params: []string{r.name, topic}})
 	}
@@ -241,19 +241,19 @@ func (c *conn) topic(m *ircmsg.Message) error {
 
 const maxTopic = 390
 
-// configure changes the settings of a room, which must be fresh. It returns false if that was
+// changeSettings changes the settings of a room, which must be fresh. It returns false if that was
 // refused.
-func (c *conn) configure(command string, r *room, change func(*parley.RoomSettings)) bool {
+func (c *conn) changeSettings(command string, r *room, change func(*parley.RoomSettings)) bool {
 	c.g.mu.RLock()
 	settings := r.settings
 	c.g.mu.RUnlock()
 	change(&settings)
-	result, err := r.do(c, parley.SetRoom{Name: r.key, By: c.nick, Settings: settings}, roomSet{r.key, settings, c.nick})
-	return c.changed(command, r, result, err)
+	result, err := r.do(c, parley.SetRoom{Name: r.key, By: c.nick, Settings: settings}, settingsChanged{r.key, settings, c.nick})
+	return c.checkChange(command, r, result, err)
 }
 
-// changed returns whether a change of a room was possible. If not, it answers with the reason.
-func (c *conn) changed(command string, r *room, result parley.Result, err error) bool {
+// checkChange returns whether a change of a room was possible. If not, it answers with the reason.
+func (c *conn) checkChange(command string, r *room, result parley.Result, err error) bool {
 	switch {
 	case err == nil && result.Code == parley.CodeOK:
 		return true
@@ -266,7 +266,7 @@ func (c *conn) changed(command string, r *room, result parley.Result, err error)
 		c.g.mu.RUnlock()
 		c.reply(c.numeric(errChanOPrivsNeeded, r.name, text))
 	default:
-		c.failed(command, result, err, r.name)
+		c.replyFailure(command, result, err, r.name)
 	}
 	return false
 }
@@ -276,16 +276,16 @@ func (c *conn) names(m *ircmsg.Message) error {
 		c.reply(c.numeric(rplEndOfNames, "*", "End of /NAMES list"))
 		return nil
 	}
-	for _, name := range upTo(c, maxTargets, "NAMES", strings.Split(m.Params[0], ",")) {
-		c.namesOf(name)
+	for _, name := range limitTargets(c, maxTargets, "NAMES", strings.Split(m.Params[0], ",")) {
+		c.replyNames(name)
 	}
 	return nil
 }
 
-func (c *conn) namesOf(name string) {
-	r := c.g.useRoom(name)
-	defer r.done()
-	if result, _ := r.look(c, question{presence: true}); result.Room == nil && c.joined(name) == nil {
+func (c *conn) replyNames(name string) {
+	r := c.g.acquireRoom(name)
+	defer r.release()
+	if result, _ := r.poll(c, pollOptions{presence: true}); result.Room == nil && c.joinedRoom(name) == nil {
 		c.reply(c.numeric(rplEndOfNames, name, "End of /NAMES list"))
 		return
 	}
@@ -302,14 +302,14 @@ const maxList = 1000
 // list runs LIST. Its filters are names, masks, masks after a !, and the number of members.
 func (c *conn) list(m *ircmsg.Message) error {
 	var names, masks, others []string
-	least, most := 0, math.MaxInt
+	minUsers, maxUsers := 0, math.MaxInt
 	for _, f := range strings.Split(strings.Join(m.Params, ","), ",") {
 		n, err := strconv.Atoi(strings.TrimLeft(f, "<>"))
 		switch {
 		case strings.HasPrefix(f, ">") && err == nil:
-			least = n + 1
+			minUsers = n + 1
 		case strings.HasPrefix(f, "<") && err == nil:
-			most = n - 1
+			maxUsers = n - 1
 		case strings.HasPrefix(f, "!"):
 			others = append(others, maskPattern(f[1:]))
 		case strings.ContainsAny(f, "*?"):
@@ -320,7 +320,7 @@ func (c *conn) list(m *ircmsg.Message) error {
 	}
 	excluded := func(string) bool { return false }
 	if len(others) > 0 {
-		excluded = compile(strings.Join(others, "|"))
+		excluded = compileMatcher(strings.Join(others, "|"))
 	}
 	c.reply(c.numeric(rplListStart, "Channel", "Users  Name"))
 	show := func(name string) error {
@@ -334,7 +334,7 @@ func (c *conn) list(m *ircmsg.Message) error {
 				n++
 			}
 		}
-		if n >= least && n <= most {
+		if n >= minUsers && n <= maxUsers {
 			c.reply(c.numeric(rplList, r.Room.Name, strconv.Itoa(n), r.Room.Settings.Topic))
 		}
 		return nil
@@ -360,14 +360,14 @@ func (c *conn) list(m *ircmsg.Message) error {
 			if !r.More || len(r.Names) == 0 {
 				break
 			}
-			c.flush()
+			c.flushResponse()
 			if err := c.out.wait(c.ctx); err != nil {
 				return err
 			}
 		}
 	}
 	if err != nil {
-		c.failed("LIST", parley.Result{}, err)
+		c.replyFailure("LIST", parley.Result{}, err)
 	}
 	c.reply(c.numeric(rplListEnd, "End of /LIST"))
 	return nil
@@ -379,20 +379,20 @@ func maskPattern(mask string) string {
 	return "(?i)^(" + strings.NewReplacer(`\*`, ".*", `\?`, ".").Replace(quoted) + ")$"
 }
 
-// compile returns a function that matches a pattern of maskPattern.
-func compile(pattern string) func(string) bool { return regexp.MustCompile(pattern).MatchString }
+// compileMatcher returns a function that matches a pattern of maskPattern.
+func compileMatcher(pattern string) func(string) bool { return regexp.MustCompile(pattern).MatchString }
 
 // invite runs INVITE. Everybody can join an open room. So there, an invitation is only a message,
 // and every member can send it.
 func (c *conn) invite(m *ircmsg.Message) error {
 	nick, name := m.Params[0], m.Params[1]
-	r := c.member(name)
+	r := c.requireMember(name)
 	if r == nil {
 		return nil
 	}
-	defer r.done()
-	if result, err := r.look(c, question{users: []string{nick}}); err != nil {
-		c.failed("INVITE", result, err, name)
+	defer r.release()
+	if result, err := r.poll(c, pollOptions{users: []string{nick}}); err != nil {
+		c.replyFailure("INVITE", result, err, name)
 		return nil
 	}
 	c.g.mu.RLock()
@@ -410,32 +410,32 @@ func (c *conn) invite(m *ircmsg.Message) error {
 			c.reply(refusal)
 			return nil
 		}
-	case !c.setRole("INVITE", r, roleSet{User: nick, Role: parley.RoomInvited}):
+	case !c.setRole("INVITE", r, roleChanged{User: nick, Role: parley.RoomInvited}):
 		return nil
 	}
 	c.reply(c.numeric(rplInviting, nick, r.name))
 	c.g.mu.RLock()
-	_, here := c.g.users[fold(nick)]
+	_, online := c.g.users[fold(nick)]
 	c.g.mu.RUnlock()
-	if !here { // other clients know no INVITE
+	if !online { // other clients know no INVITE
 		notice := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice})
-		c.say(parley.Send{From: c.nick, To: nick, Body: "You are invited to " + r.name + ".", Attributes: notice}, sent{shown: true}) //nolint:errcheck // the invitation is valid anyway
+		c.submit(parley.Send{From: c.nick, To: nick, Body: "You are invited to " + r.name + ".", Attributes: notice}, sentMessage{echoed: true}) //nolint:errcheck // the invitation is valid anyway
 	}
-	p := &passed{From: c.nick, Command: "INVITE", Params: []string{nick, r.name}}
-	c.g.deliver(p, c)
-	c.g.tell(event{Line: p})
+	p := &relayedLine{From: c.nick, Command: "INVITE", Params: []string{nick, r.name}}
+	c.g.deliverLine(p, c)
+	c.g.broadcast(peerEvent{Line: p})
 	return nil
 }
 
 // setRole changes the role of another user. It returns false if that was refused.
-func (c *conn) setRole(command string, r *room, f roleSet) bool {
-	f.Room, f.By = r.key, c.nick
-	result, err := r.do(c, parley.SetRole{Room: f.Room, By: f.By, User: f.User, Role: f.Role}, f)
+func (c *conn) setRole(command string, r *room, e roleChanged) bool {
+	e.Room, e.By = r.key, c.nick
+	result, err := r.do(c, parley.SetRole{Room: e.Room, By: e.By, User: e.User, Role: e.Role}, e)
 	if err == nil && result.Code == parley.CodeNoSuchUser {
-		c.reply(c.numeric(errNoSuchNick, f.User, "No such nick/channel"))
+		c.reply(c.numeric(errNoSuchNick, e.User, "No such nick/channel"))
 		return false
 	}
-	return c.changed(command, r, result, err)
+	return c.checkChange(command, r, result, err)
 }
 
 func (c *conn) kick(m *ircmsg.Message) error {
@@ -444,12 +444,12 @@ func (c *conn) kick(m *ircmsg.Message) error {
 		reason = ircmsg.TruncateUTF8Safe(m.Params[2], maxTopic)
 	}
 	nicks := strings.Split(m.Params[1], ",")
-	r := c.operated(m.Params[0], nicks...)
+	r := c.requireOperator(m.Params[0], nicks...)
 	if r == nil {
 		return nil
 	}
-	defer r.done()
-	for _, nick := range upTo(c, maxTargets, "KICK", nicks) {
+	defer r.release()
+	for _, nick := range limitTargets(c, maxTargets, "KICK", nicks) {
 		c.g.mu.RLock()
 		role := r.role(nick)
 		c.g.mu.RUnlock()
@@ -457,7 +457,7 @@ func (c *conn) kick(m *ircmsg.Message) error {
 			c.reply(c.numeric(errUserNotInChannel, nick, r.name, "They aren't on that channel"))
 			continue
 		}
-		c.setRole("KICK", r, roleSet{User: nick, Kick: true, Reason: reason})
+		c.setRole("KICK", r, roleChanged{User: nick, Kick: true, Reason: reason})
 	}
 	return nil
 }

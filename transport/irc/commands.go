@@ -6,9 +6,9 @@ import (
 
 // command is what a client can ask for. The error of run ends the connection.
 type command struct {
-	run    func(*conn, *ircmsg.Message) error
-	params int  // minimum number of parameters
-	early  bool // allowed before the registration is complete
+	run                func(*conn, *ircmsg.Message) error
+	minParams          int  // minimum number of parameters
+	beforeRegistration bool // allowed before the registration is complete
 }
 
 var commands map[string]command
@@ -23,7 +23,7 @@ func init() { // some commands use the table
 		"PING":         {(*conn).ping, 0, true},
 		"PONG":         {(*conn).pong, 0, true},
 		"QUIT":         {(*conn).quit, 0, true},
-		"REGISTER":     {(*conn).protect, 3, true},
+		"REGISTER":     {(*conn).registerAccount, 3, true},
 
 		"PRIVMSG": {(*conn).message, 0, false},
 		"NOTICE":  {(*conn).message, 0, false},

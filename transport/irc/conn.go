@@ -41,40 +41,40 @@ type conn struct {
 	capVersion  int
 	negotiating bool // CAP END has not come yet
 	registered  bool
-	began       time.Time
+	connectedAt time.Time
 	nick        string       // the name of the user; it never changes after the registration
 	key         string       // the folded nick, after the registration
-	written     atomic.Value // the nick as the client knows it, a string; see profile.Nick
+	displayNick atomic.Value // the nick as the client knows it, a string; see profile.Nick
 	username    string
 	realname    string
 	userModes   string
 	password    string // of PASS
 	sasl        []byte // what has come of an AUTHENTICATE
-	saslOn      bool
+	saslStarted bool
 	protected   parley.MessageID // see parley.Identity; 0: the user has no password
 	readOnly    bool             // the login is with a token that cannot send
 	account     string           // the user that SASL has logged in
-	refused     string           // the nick that the client could not have without its password
+	refusedNick string           // the nick that the client could not have without its password
 
-	created  bool        // the client has created its user
-	unwarned atomic.Bool // the client is greeted, and has not heard that its user has another client
+	createdUser        bool        // the client has created its user
+	needsSharedWarning atomic.Bool // the client is greeted, and has not heard that its user has another client
 
-	login    atomic.Pointer[login]
-	refusals fair.Refusals
-	flood    bucket
+	login     atomic.Pointer[login]
+	refusals  fair.Refusals
+	rateLimit tokenBucket
 
-	answer    answer
-	multiline multiline
-	goodbye   string // the reason of a QUIT
+	response   response
+	multiline  multiline
+	quitReason string // the reason of a QUIT
 
 	// These are a part of the picture.
 	user        *user // nil before the registration
 	rooms       map[string]*room
 	joinedAfter map[string]parley.MessageID // room.last when the client joined
 	monitored   []string
-	left        bool // no room admits the client any more
+	closed      bool // no room admits the client any more
 
-	mail   mail
+	mail   mailWatcher
 	memory *fair.Account // for what the mail remembers
 }
 
@@ -82,7 +82,7 @@ func newConn(g *Gateway, nc net.Conn) *conn {
 	who := transport.SourceOf(nc.RemoteAddr()).QuotaKey()
 	memory := fair.Account{Budget: g.cfg.Memory, Who: who}
 	c := &conn{
-		g: g, nc: nc, in: input{nc: nc, memory: memory}, out: newOutbox(nc, memory), memory: &memory, began: time.Now(),
+		g: g, nc: nc, in: input{nc: nc, memory: memory}, out: newOutbox(nc, memory), memory: &memory, connectedAt: time.Now(),
 		rooms: make(map[string]*room), joinedAfter: make(map[string]parley.MessageID),
 	}
 	c.login.Store(newLogin(g.cfg.Service(who)))
@@ -106,10 +106,10 @@ const (
 	closeTimeout    = 2 * time.Second
 )
 
-// quit is the reason why a connection ends, in words for the client.
-type quit string
+// quitError is the reason why a connection ends, in words for the client.
+type quitError string
 
-func (q quit) Error() string { return string(q) }
+func (q quitError) Error() string { return string(q) }
 
 // serve serves the connection until the client quits, a limit is reached, or drain ends.
 //
@@ -120,7 +120,7 @@ func (c *conn) serve(drain context.Context) {
 	nc := c.nc
 	defer context.AfterFunc(drain, func() { stopReading(nc) })()
 	err := c.read(drain)
-	for next := (renamed{}); errors.As(err, &next); {
+	for next := (connReplaced{}); errors.As(err, &next); {
 		c = next.conn
 		err = c.read(drain)
 	}
@@ -144,17 +144,17 @@ func (c *conn) end(drain context.Context, err error) {
 		err = cause
 	}
 	if drain.Err() != nil {
-		err = quit("this node is stopping: connect to another one")
+		err = quitError("this node is stopping: connect to another one")
 	}
-	if errors.Is(err, io.EOF) && c.registered && c.goodbye == "" {
-		c.goodbye = "Connection closed"
+	if errors.Is(err, io.EOF) && c.registered && c.quitReason == "" {
+		c.quitReason = "Connection closed"
 	}
 	c.cancel(err)
-	c.g.apply(nil, left{c})
+	c.g.apply(nil, clientClosed{c})
 	c.mail.stop()
 	c.memory.Settle(0)
 	c.in.memory.Settle(0)
-	if q := quit(""); errors.As(err, &q) {
+	if q := quitError(""); errors.As(err, &q) {
 		c.send(line{command: "ERROR", params: []string{"Closing link: " + string(q)}})
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(drain), closeTimeout)
@@ -175,7 +175,7 @@ func (c *conn) read(drain context.Context) error {
 			pinged = false
 			err = c.handle(text)
 		} else if drain.Err() == nil && c.ctx.Err() == nil {
-			pinged, err = c.notRead(err, pinged)
+			pinged, err = c.handleReadError(err, pinged)
 		}
 		if err != nil {
 			return err
@@ -188,27 +188,27 @@ func (c *conn) setDeadline(pinged bool) {
 	timeout := c.g.cfg.IdleTimeout
 	switch {
 	case !c.registered:
-		timeout = registerTimeout - time.Since(c.began)
+		timeout = registerTimeout - time.Since(c.connectedAt)
 	case pinged:
 		timeout += timeout / 3
 	}
 	c.nc.SetReadDeadline(time.Now().Add(timeout))
 }
 
-// notRead handles an error in place of a line. It returns whether the client has got a PING, and
+// handleReadError handles an error in place of a line. It returns whether the client has got a PING, and
 // has not answered yet. An error ends the connection.
-func (c *conn) notRead(err error, pinged bool) (bool, error) {
+func (c *conn) handleReadError(err error, pinged bool) (bool, error) {
 	switch {
 	case errors.Is(err, errLongLine):
 		c.refuseLongLine()
-		c.finish()
+		c.finishResponse()
 		return false, nil
 	case !errors.Is(err, os.ErrDeadlineExceeded):
 		return false, err
 	case !c.registered:
-		return false, quit("no registration in time")
+		return false, quitError("no registration in time")
 	case pinged:
-		return false, quit("ping timeout")
+		return false, quitError("ping timeout")
 	}
 	c.send(line{command: "PING", params: []string{c.g.server}})
 	return true, nil
@@ -216,13 +216,13 @@ func (c *conn) notRead(err error, pinged bool) (bool, error) {
 
 // People never meet the limit for commands.
 const (
-	commandBurst = 100
-	commandRate  = 20 // a second, after the burst
-	loudCost     = 4  // more for a command that many others see, or that asks for much
+	commandBurst  = 100
+	commandRate   = 20 // a second, after the burst
+	expensiveCost = 4  // more for a command that many others see, or that asks for much
 )
 
-// loud returns whether a command costs more than others.
-func loud(m *ircmsg.Message) bool {
+// isExpensive returns whether a command costs more than others.
+func isExpensive(m *ircmsg.Message) bool {
 	switch m.Command {
 	case "JOIN", "PART", "TOPIC", "KICK", "AWAY", "SETNAME", "NICK", "LIST", "NAMES":
 		return true
@@ -232,22 +232,22 @@ func loud(m *ircmsg.Message) bool {
 	return false
 }
 
-// bucket limits how often something happens.
-type bucket struct {
-	tokens float64
-	at     time.Time
+// tokenBucket limits how often something happens.
+type tokenBucket struct {
+	tokens   float64
+	refilled time.Time
 }
 
-// take returns how long the next one must wait. rate is the number of them in a second, after a
+// reserve returns how long the next one must wait. rate is the number of them in a second, after a
 // burst.
-func (b *bucket) take(burst, rate float64) time.Duration {
+func (b *tokenBucket) reserve(burst, rate float64) time.Duration {
 	now := time.Now()
-	if b.at.IsZero() {
+	if b.refilled.IsZero() {
 		b.tokens = burst
 	} else {
-		b.tokens = min(b.tokens+now.Sub(b.at).Seconds()*rate, burst)
+		b.tokens = min(b.tokens+now.Sub(b.refilled).Seconds()*rate, burst)
 	}
-	b.at = now
+	b.refilled = now
 	b.tokens--
 	return time.Duration(max(-b.tokens, 0) * float64(time.Second) / rate)
 }
@@ -257,30 +257,30 @@ func (c *conn) handle(text string) error {
 	if text == "" {
 		return nil
 	}
-	if !pause.For(c.ctx, max(c.flood.take(commandBurst, commandRate), c.refusals.Delay())) {
+	if !pause.For(c.ctx, max(c.rateLimit.reserve(commandBurst, commandRate), c.refusals.Delay())) {
 		return context.Cause(c.ctx)
 	}
 	if err := c.out.wait(c.ctx); err != nil {
 		return context.Cause(c.ctx)
 	}
-	c.flood.tokens -= float64(len(text) / (2 * maxBody)) // readers get it as many lines
+	c.rateLimit.tokens -= float64(len(text) / (2 * maxBody)) // readers get it as many lines
 	m, err := parse(text)
 	if c.has(capLabels) {
-		_, c.answer.label = m.GetTag("label")
+		_, c.response.label = m.GetTag("label")
 	}
-	defer c.finish()
+	defer c.finishResponse()
 	switch {
 	case errors.Is(err, ircmsg.ErrorTagsTooLong), errors.Is(err, ircmsg.ErrorBodyTooLong):
 		c.refuseLongLine()
 	case errors.Is(err, ircmsg.ErrorLineIsEmpty):
 	case errors.Is(err, errNotUTF8):
 		c.multiline.fail("MULTILINE_INVALID", "A line was not UTF-8")
-		c.fail(nonEmpty(m.Command), "INVALID_UTF8", err.Error())
+		c.fail(safeParam(m.Command), "INVALID_UTF8", err.Error())
 	case err != nil:
 		c.reply(c.numeric(errUnknownCommand, "*", "this is no IRC command: "+err.Error()))
 	default:
-		if loud(&m) {
-			c.flood.tokens -= loudCost
+		if isExpensive(&m) {
+			c.rateLimit.tokens -= expensiveCost
 		}
 		return c.run(&m)
 	}
@@ -298,9 +298,9 @@ func (c *conn) run(m *ircmsg.Message) error {
 	switch {
 	case !known:
 		c.reply(c.numeric(errUnknownCommand, m.Command, "Unknown command"))
-	case !c.registered && !cmd.early:
+	case !c.registered && !cmd.beforeRegistration:
 		c.reply(c.numeric(errNotRegistered, "You have not registered"))
-	case len(m.Params) < cmd.params || slices.Contains(m.Params[:cmd.params], ""):
+	case len(m.Params) < cmd.minParams || slices.Contains(m.Params[:cmd.minParams], ""):
 		c.reply(c.numeric(errNeedMoreParams, m.Command, "Not enough parameters"))
 	default:
 		return cmd.run(c, m)
@@ -308,8 +308,8 @@ func (c *conn) run(m *ircmsg.Message) error {
 	return nil
 }
 
-// answer collects the lines that answer a command. With a label, they are one line or one batch.
-type answer struct {
+// response collects the lines that answer a command. With a label, they are one line or one batch.
+type response struct {
 	label string
 	lines []line
 	batch string // the open batch of the label; "": none
@@ -318,30 +318,30 @@ type answer struct {
 
 var lastBatch atomic.Uint64
 
-// newBatch returns the name of a batch.
-func newBatch() string { return strconv.FormatUint(lastBatch.Add(1), 36) }
+// newBatchID returns the name of a batch.
+func newBatchID() string { return strconv.FormatUint(lastBatch.Add(1), 36) }
 
 // reply adds a line to the answer of the current command. Only the handler's goroutine calls it.
 func (c *conn) reply(l line) {
 	if l.batch == "" {
-		l.batch = c.answer.inner
+		l.batch = c.response.inner
 	}
-	c.answer.lines = append(c.answer.lines, l)
+	c.response.lines = append(c.response.lines, l)
 }
 
-// replySoon is reply for long answers. It waits until the client has taken most of the previous lines.
-func (c *conn) replySoon(l line) {
-	if c.reply(l); len(c.answer.lines) >= 128 {
-		c.flush()
+// replyStreaming is reply for long answers. It waits until the client has taken most of the previous lines.
+func (c *conn) replyStreaming(l line) {
+	if c.reply(l); len(c.response.lines) >= 128 {
+		c.flushResponse()
 	}
 }
 
-// take removes the lines of the answer that are there. More can follow.
-func (c *conn) take() []line {
-	a := &c.answer
+// takeResponse removes the lines of the answer that are there. More can follow.
+func (c *conn) takeResponse() []line {
+	a := &c.response
 	lines := a.lines
 	if a.lines = nil; a.label != "" && a.batch == "" && len(lines) > 0 {
-		a.batch = newBatch()
+		a.batch = newBatchID()
 		c.send(line{source: c.g.server, command: "BATCH", params: []string{"+" + a.batch, "labeled-response"}, label: a.label})
 	}
 	for i := range lines {
@@ -352,12 +352,12 @@ func (c *conn) take() []line {
 	return lines
 }
 
-// flush sends the lines of the answer that are there.
-func (c *conn) flush() { c.sendLines(slices.Values(c.take())) }
+// flushResponse sends the lines of the answer that are there.
+func (c *conn) flushResponse() { c.sendLines(slices.Values(c.takeResponse())) }
 
-// finish ends the answer.
-func (c *conn) finish() {
-	a := &c.answer
+// finishResponse ends the answer.
+func (c *conn) finishResponse() {
+	a := &c.response
 	if a.label != "" && a.batch == "" {
 		if len(a.lines) == 0 {
 			a.lines = []line{{source: c.g.server, command: "ACK"}}
@@ -366,11 +366,11 @@ func (c *conn) finish() {
 			a.lines[0].label, a.label = a.label, ""
 		}
 	}
-	c.flush()
+	c.flushResponse()
 	if a.batch != "" {
 		c.send(line{source: c.g.server, command: "BATCH", params: []string{"-" + a.batch}})
 	}
-	*a = answer{}
+	*a = response{}
 }
 
 // isBatch returns whether lines are one batch.
@@ -398,12 +398,12 @@ func (c *conn) send(l line) { c.out.add(l.append(nil, capability(c.caps.Load()))
 
 // numeric returns a numeric reply, or another line whose first parameter is the client's nick.
 func (c *conn) numeric(code string, params ...string) line {
-	return line{source: c.g.server, command: code, params: append([]string{c.shownNick()}, params...)}
+	return line{source: c.g.server, command: code, params: append([]string{c.currentNick()}, params...)}
 }
 
-// shownNick returns the nick as lines to the client have it.
-func (c *conn) shownNick() string {
-	nick, _ := c.written.Load().(string)
+// currentNick returns the nick as lines to the client have it.
+func (c *conn) currentNick() string {
+	nick, _ := c.displayNick.Load().(string)
 	return cmp.Or(nick, "*")
 }
 
@@ -416,8 +416,8 @@ func (c *conn) fail(command, code string, words ...string) {
 	c.reply(c.numeric("NOTICE", command+": "+words[len(words)-1]))
 }
 
-// nonEmpty returns a parameter that can stand before others.
-func nonEmpty(s string) string {
+// safeParam returns a parameter that can stand before others.
+func safeParam(s string) string {
 	if s == "" || s[0] == ':' {
 		return "*"
 	}
@@ -459,8 +459,8 @@ func (c *conn) get(q parley.Query) (r parley.Result, err error) {
 	return r, err
 }
 
-// failed answers a command that the cluster has refused, or that has no result.
-func (c *conn) failed(command string, r parley.Result, err error, context ...string) {
+// replyFailure answers a command that the cluster has refused, or that has no result.
+func (c *conn) replyFailure(command string, r parley.Result, err error, context ...string) {
 	switch {
 	case parley.NotApplied(err):
 		c.fail(command, "TRY_AGAIN", append(context, "there is no answer now, and nothing was changed: "+err.Error())...)

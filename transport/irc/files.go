@@ -12,10 +12,10 @@ import (
 
 // features returns the tokens of numeric 005.
 func (g *Gateway) features() []string {
-	if g.cfg.Page == "" {
+	if g.cfg.WebURL == "" {
 		return features
 	}
-	return append(slices.Clone(features), "soju.im/FILEHOST="+g.cfg.Page+"/files")
+	return append(slices.Clone(features), "soju.im/FILEHOST="+g.cfg.WebURL+"/files")
 }
 
 var uploadLink = regexp.MustCompile(`(https?://[^\s/]+)/files/([0-9a-f]{32})\b ?`)
@@ -23,7 +23,7 @@ var uploadLink = regexp.MustCompile(`(https?://[^\s/]+)/files/([0-9a-f]{32})\b ?
 // cutUpload takes the link of an upload out of a text, and returns its ID. The link itself leads nowhere.
 func (g *Gateway) cutUpload(text string) (rest, id string) {
 	m := uploadLink.FindStringSubmatch(text)
-	if m == nil || m[1] != g.cfg.Page {
+	if m == nil || m[1] != g.cfg.WebURL {
 		return text, ""
 	}
 	return strings.TrimSpace(strings.Replace(text, m[0], "", 1)), m[2]
@@ -37,10 +37,10 @@ func (c *conn) textOf(msg *parley.Message) string {
 	}
 	place, isRoom := strings.CutPrefix(msg.To, "#")
 	if place = url.QueryEscape(place); !isRoom {
-		if place == "" || fold(msg.To) == fold(c.shownNick()) {
+		if place == "" || fold(msg.To) == fold(c.currentNick()) {
 			place = url.QueryEscape(msg.From)
 		}
 		place = "@" + place
 	}
-	return markup.Plain(msg) + " " + c.g.cfg.Page + "/#" + place + "/" + msg.ID.String()
+	return markup.Plain(msg) + " " + c.g.cfg.WebURL + "/#" + place + "/" + msg.ID.String()
 }

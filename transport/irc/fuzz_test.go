@@ -19,19 +19,19 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// page is a connection that collects what is written.
-type page struct {
+// recordingConn is a connection that collects what is written.
+type recordingConn struct {
 	net.Conn
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (p *page) RemoteAddr() net.Addr             { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
-func (p *page) SetReadDeadline(time.Time) error  { return nil }
-func (p *page) SetWriteDeadline(time.Time) error { return nil }
-func (p *page) Close() error                     { return nil }
+func (p *recordingConn) RemoteAddr() net.Addr             { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
+func (p *recordingConn) SetReadDeadline(time.Time) error  { return nil }
+func (p *recordingConn) SetWriteDeadline(time.Time) error { return nil }
+func (p *recordingConn) Close() error                     { return nil }
 
-func (p *page) Write(b []byte) (int, error) {
+func (p *recordingConn) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.text.Write(b)
@@ -69,7 +69,7 @@ func FuzzCommands(f *testing.F) {
 			},
 			Logger: slog.New(slog.NewTextHandler(failing{t}, &slog.HandlerOptions{Level: slog.LevelError})), // for panics of the watch
 		})
-		p := &page{}
+		p := &recordingConn{}
 		c := newConn(g, p)
 		c.ctx, c.cancel = context.WithCancelCause(t.Context())
 		all := "CAP REQ :batch labeled-response message-tags echo-message draft/multiline draft/chathistory\nNICK fuzz\nUSER fuzz 0 * :Fuzz\nCAP END\n" + lines + "\nPING :the watch has shown the messages"
@@ -78,7 +78,7 @@ func FuzzCommands(f *testing.F) {
 				break
 			}
 		}
-		g.apply(nil, left{c})
+		g.apply(nil, clientClosed{c})
 		c.mail.stop()
 		c.out.close(t.Context())
 		c.cancel(nil)
@@ -120,11 +120,11 @@ func testNodeDies(t *testing.T) {
 		Call: func(context.Context, string, []byte) ([]byte, error) { return nil, nil },
 	})
 	tell := func(node string, names ...string) {
-		n := news{All: true}
+		update := peerUpdate{Full: true}
 		for _, name := range names {
-			n.Events = append(n.Events, event{Here: &userHere{profile: profile{Name: name}}})
+			update.Events = append(update.Events, peerEvent{Online: &userOnline{profile: profile{Name: name}}})
 		}
-		body, err := json.Marshal(n)
+		body, err := json.Marshal(update)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,7 +133,7 @@ func testNodeDies(t *testing.T) {
 		}
 	}
 	tell("n2", "fast", "slow")
-	p := &page{}
+	p := &recordingConn{}
 	c := newConn(g, p)
 	c.ctx, c.cancel = context.WithCancelCause(t.Context())
 	for _, l := range []string{"NICK reader", "USER reader 0 * :Reader", "JOIN #a"} {
@@ -141,10 +141,10 @@ func testNodeDies(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(absence * 2 / 3)
+	time.Sleep(reconnectGrace * 2 / 3)
 	tell("n3", "fast")
-	time.Sleep(absence * 2 / 3)
-	g.apply(nil, left{c})
+	time.Sleep(reconnectGrace * 2 / 3)
+	g.apply(nil, clientClosed{c})
 	c.mail.stop()
 	c.out.close(t.Context())
 	p.mu.Lock()

@@ -26,8 +26,8 @@ type Config struct {
 	Node string
 	// Version is the version of the program.
 	Version string
-	// Page is where browsers find the chat page, such as https://chat.example.org. Files are links to it.
-	Page string
+	// WebURL is where browsers find the chat page, such as https://chat.example.org. Files are links to it.
+	WebURL string
 	// Service returns what serves a client at an address that has not logged in. Required.
 	Service func(address string) parley.Service
 	// Login returns the service for a user. Required.
@@ -53,19 +53,19 @@ type Config struct {
 // Gateway serves IRC connections. It has no goroutines of its own. Timers look at the rooms
 // that have clients on this node, and tell the other gateways who is here.
 type Gateway struct {
-	cfg     Config
-	log     *slog.Logger
-	started time.Time
-	open    atomic.Int64    // all connections
-	alone   atomic.Bool     // the leader is missing, and the clients know it
-	polls   *fair.Semaphore // limits the looks that timers start, by the address of the client that asks
+	cfg           Config
+	log           *slog.Logger
+	started       time.Time
+	open          atomic.Int64    // all connections
+	leaderMissing atomic.Bool     // the leader is missing, and the clients know it
+	pollSlots     *fair.Semaphore // limits the looks that timers start, by the address of the client that asks
 
 	watches   transport.Watches
 	encodings transport.Encodings // their forms are capabilities
 
-	picture
+	roster
 
-	telling sync.Mutex       // locked after picture.mu
+	peersMu sync.Mutex       // locked after picture.mu
 	peers   map[string]*peer // the gateways of the other nodes, by node
 }
 
@@ -74,12 +74,12 @@ func New(cfg Config) *Gateway {
 	cfg.CommandTimeout = cmp.Or(cfg.CommandTimeout, transport.DefaultCommandTimeout)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 45*time.Second)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	g := &Gateway{cfg: cfg, log: cfg.Logger, started: time.Now(), polls: fair.NewSemaphore(4, "looks at rooms"), peers: make(map[string]*peer)}
+	g := &Gateway{cfg: cfg, log: cfg.Logger, started: time.Now(), pollSlots: fair.NewSemaphore(4, "looks at rooms"), peers: make(map[string]*peer)}
 	g.watches.Log = g.log
-	g.picture = picture{
-		server: cfg.Node + serverSuffix, tell: g.tellPeers, onTick: g.tick,
-		users: make(map[string]*user), guests: make(map[string]*guest), rooms: make(map[string]*room), monitors: make(map[string]map[*conn]struct{}),
-		forgotten: make(map[string]bool),
+	g.roster = roster{
+		server: cfg.Node + serverSuffix, broadcast: g.broadcastToPeers, onTick: g.tick,
+		users: make(map[string]*user), external: make(map[string]*externalUser), rooms: make(map[string]*room), monitors: make(map[string]map[*conn]struct{}),
+		silentNodes: make(map[string]bool),
 	}
 	return g
 }

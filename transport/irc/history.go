@@ -53,14 +53,14 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 		}
 		return c.historyTargets(from, to, limit)
 	}
-	h := history{c: c, of: target, byTime: !strings.HasPrefix(params[0], "msgid=")}
+	h := history{c: c, target: target, byTime: !strings.HasPrefix(params[0], "msgid=")}
 	var points []point
 	for _, p := range params[:refs] {
 		if p == "*" && sub == "LATEST" {
 			points = append(points, point{})
 			continue
 		}
-		at, code, err := h.reference(p)
+		at, code, err := h.parseReference(p)
 		switch {
 		case err != nil:
 			return refuse(historyError(err), target, "Messages could not be retrieved: "+err.Error())
@@ -93,7 +93,7 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 	}
 	end := c.beginBatch("chathistory", h.name())
 	for i := range spans {
-		if err = h.show(&spans[i], func(m *parley.Message) iter.Seq[line] { return c.said(m, false) }); err != nil {
+		if err = h.replySpan(&spans[i], func(m *parley.Message) iter.Seq[line] { return c.messageLines(m, false) }); err != nil {
 			break
 		}
 	}
@@ -101,7 +101,7 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 	if err != nil { // there was no leader for a moment, so the client has only the first ones
 		return refuse(historyError(err), target, "Some messages could not be retrieved: "+err.Error())
 	}
-	c.mail.asked(target)
+	c.mail.historyRequested(target)
 	return nil
 }
 
@@ -119,15 +119,15 @@ func (c *conn) beginBatch(params ...string) (end func()) {
 	if !c.has(capBatch) {
 		return func() {}
 	}
-	name, outer := newBatch(), c.answer.inner
+	name, outer := newBatchID(), c.response.inner
 	open := line{source: c.g.server, command: "BATCH", params: append([]string{"+" + name}, params...)}
-	if c.answer.batch == "" {
-		open.label, c.answer.label = c.answer.label, ""
+	if c.response.batch == "" {
+		open.label, c.response.label = c.response.label, ""
 	}
 	c.reply(open)
-	c.answer.inner = name
+	c.response.inner = name
 	return func() {
-		c.answer.inner = outer
+		c.response.inner = outer
 		c.reply(line{source: c.g.server, command: "BATCH", params: []string{"-" + name}})
 	}
 }
@@ -144,12 +144,12 @@ func parseTime(ref string) time.Time {
 
 // history reads the messages of a room, or of the talk with a person.
 type history struct {
-	c  *conn
-	of string
+	c      *conn
+	target string
 	// byTime says that the client may ask for the next page by a time, which has milliseconds. So a page has all
 	// messages of its last millisecond, whatever its limit.
-	byTime bool
-	shown  string // the name of the conversation as it was created; "": no message has told it yet
+	byTime      bool
+	displayName string // the name of the conversation as it was created; "": no message has told it yet
 }
 
 func (h *history) page(before, after parley.MessageID, limit int) (parley.Result, error) {
@@ -157,14 +157,14 @@ func (h *history) page(before, after parley.MessageID, limit int) (parley.Result
 	if err := h.c.nc.SetReadDeadline(time.Time{}); err != nil {
 		return parley.Result{}, err
 	}
-	r, err := h.c.get(parley.History{Of: h.of, By: h.c.nick, Before: before, After: after, Limit: limit, AsSent: true})
+	r, err := h.c.get(parley.History{Of: h.target, By: h.c.nick, Before: before, After: after, Limit: limit, AsSent: true})
 	if err == nil {
 		err = r.Err()
 	}
 	for _, m := range r.Messages {
 		for _, name := range []string{m.To, m.From} {
-			if h.shown == "" && fold(name) == fold(h.of) {
-				h.shown = name
+			if h.displayName == "" && fold(name) == fold(h.target) {
+				h.displayName = name
 			}
 		}
 	}
@@ -176,54 +176,54 @@ func (h *history) page(before, after parley.MessageID, limit int) (parley.Result
 type span struct {
 	page          []parley.Message // the first ones, if they are known already
 	after, before parley.MessageID // where the others are, without these IDs; a before of 0 is no limit
-	left          int              // how many others there are at most
-	edge          time.Time        // the messages of this millisecond do not count for left; zero: none
+	remaining     int              // how many others there are at most
+	lastMilli     time.Time        // the messages of this millisecond do not count for left; zero: none
 }
 
-func (s *span) size() int { return len(s.page) + s.left }
+func (s *span) size() int { return len(s.page) + s.remaining }
 
-// take returns the messages of a page that belong to a span. They are in the order of reading.
-func (h *history) take(s *span, page []parley.Message) []parley.Message {
-	page = slices.DeleteFunc(page, func(m parley.Message) bool { return isEvent(&m) })
+// takePage returns the messages of a page that belong to a span. They are in the order of reading.
+func (h *history) takePage(s *span, page []parley.Message) []parley.Message {
+	page = slices.DeleteFunc(page, func(m parley.Message) bool { return hiddenFromHistory(&m) })
 	for i, m := range page {
 		at := m.Time.Truncate(time.Millisecond)
-		if s.left == 0 && (s.edge.IsZero() || !at.Equal(s.edge)) {
-			s.edge = time.Time{}
+		if s.remaining == 0 && (s.lastMilli.IsZero() || !at.Equal(s.lastMilli)) {
+			s.lastMilli = time.Time{}
 			return page[:i]
 		}
-		if s.left = max(s.left-1, 0); h.byTime {
-			s.edge = at
+		if s.remaining = max(s.remaining-1, 0); h.byTime {
+			s.lastMilli = at
 		}
 	}
 	return page
 }
 
-// wanted returns how many messages the next query asks for; 0: the span has ended.
-func (s *span) wanted() int {
-	if s.left == 0 && !s.edge.IsZero() {
+// nextLimit returns how many messages the next query asks for; 0: the span has ended.
+func (s *span) nextLimit() int {
+	if s.remaining == 0 && !s.lastMilli.IsZero() {
 		return 16
 	}
-	return min(s.left, maxHistory)
+	return min(s.remaining, maxHistory)
 }
 
 // last returns the last messages between two IDs, without the IDs themselves. The second one is 0
 // if there is no such limit.
 func (h *history) last(after, before parley.MessageID, limit int) (s span, err error) {
 	s.before = before
-	for back := (span{before: before, left: limit}); back.wanted() > 0; { // a page has less if messages are long, or if clients do not get some
-		r, err := h.page(back.before, 0, back.wanted())
+	for back := (span{before: before, remaining: limit}); back.nextLimit() > 0; { // a page has less if messages are long, or if clients do not get some
+		r, err := h.page(back.before, 0, back.nextLimit())
 		page := slices.DeleteFunc(r.Messages, func(m parley.Message) bool { return m.ID <= after })
 		if err != nil || len(page) == 0 {
 			return s, err
 		}
 		back.before = page[0].ID
 		slices.Reverse(page)
-		page = h.take(&back, page)
+		page = h.takePage(&back, page)
 		slices.Reverse(page)
 		if s.size() == 0 {
 			s.page = page
 		} else if len(page) > 0 { // the client gets these first, so all are read again
-			s.after, s.left, s.page = page[0].ID-1, s.size()+len(page), nil
+			s.after, s.remaining, s.page = page[0].ID-1, s.size()+len(page), nil
 		}
 	}
 	return s, nil
@@ -231,15 +231,15 @@ func (h *history) last(after, before parley.MessageID, limit int) (s span, err e
 
 // first returns the first messages between two IDs, as last does.
 func (h *history) first(after, before parley.MessageID, limit int) (s span, err error) {
-	s = span{after: after, before: before, left: limit}
+	s = span{after: after, before: before, remaining: limit}
 	s.page, err = h.next(&s)
 	return s, err
 }
 
 // next returns the next messages. There are none after the last one.
 func (h *history) next(s *span) (page []parley.Message, err error) {
-	for page, s.page = s.page, nil; len(page) == 0 && s.wanted() > 0; {
-		r, err := h.page(s.before, max(s.after, 1), s.wanted()) // 0 would mean the last ones
+	for page, s.page = s.page, nil; len(page) == 0 && s.nextLimit() > 0; {
+		r, err := h.page(s.before, max(s.after, 1), s.nextLimit()) // 0 would mean the last ones
 		if err != nil {
 			return nil, err
 		}
@@ -248,13 +248,13 @@ func (h *history) next(s *span) (page []parley.Message, err error) {
 			break
 		}
 		s.after = r.Messages[len(r.Messages)-1].ID
-		page = h.take(s, r.Messages)
+		page = h.takePage(s, r.Messages)
 	}
 	return page, nil
 }
 
-// show answers with messages. It reads the next ones when the client has taken most of the previous ones.
-func (h *history) show(s *span, lines func(*parley.Message) iter.Seq[line]) error {
+// replySpan answers with messages. It reads the next ones when the client has taken most of the previous ones.
+func (h *history) replySpan(s *span, lines func(*parley.Message) iter.Seq[line]) error {
 	for {
 		page, err := h.next(s)
 		if err != nil || len(page) == 0 {
@@ -262,19 +262,19 @@ func (h *history) show(s *span, lines func(*parley.Message) iter.Seq[line]) erro
 		}
 		for i := range page {
 			for l := range lines(&page[i]) {
-				h.c.replySoon(l)
+				h.c.replyStreaming(l)
 			}
 			page[i] = parley.Message{}
 		}
-		h.c.flush()
+		h.c.flushResponse()
 		if err := h.c.out.wait(h.c.ctx); err != nil {
 			return err
 		}
 	}
 }
 
-// isEvent returns whether a message is not for clients that ask for history.
-func isEvent(m *parley.Message) bool {
+// hiddenFromHistory returns whether a message is not for clients that ask for history.
+func hiddenFromHistory(m *parley.Message) bool {
 	switch m.Attributes.Kind() {
 	case parley.KindReaction, parley.KindRedaction, parley.KindRedacted:
 		return true
@@ -285,7 +285,7 @@ func isEvent(m *parley.Message) bool {
 }
 
 // name returns the name of the conversation as it was created, if a message has told it.
-func (h *history) name() string { return cmp.Or(h.shown, h.of) }
+func (h *history) name() string { return cmp.Or(h.displayName, h.target) }
 
 // point is a point in a conversation: a message, or a time.
 type point struct {
@@ -293,8 +293,8 @@ type point struct {
 	after  parley.MessageID // less than the IDs of all messages after the point
 }
 
-// reference returns the point that a client means, or the code of a failure.
-func (h *history) reference(ref string) (p point, code string, err error) {
+// parseReference returns the point that a client means, or the code of a failure.
+func (h *history) parseReference(ref string) (p point, code string, err error) {
 	kind, value, ok := strings.Cut(ref, "=")
 	switch kind {
 	case "msgid":
@@ -308,10 +308,10 @@ func (h *history) reference(ref string) (p point, code string, err error) {
 		if t.IsZero() {
 			return p, "INVALID_PARAMS", nil
 		}
-		p.before, err = h.before(t)
+		p.before, err = h.lastIDBefore(t)
 		p.before++
 		if err == nil {
-			p.after, err = h.before(t.Add(time.Millisecond)) // clients know the times of messages in milliseconds
+			p.after, err = h.lastIDBefore(t.Add(time.Millisecond)) // clients know the times of messages in milliseconds
 		}
 		return p, "", err
 	}
@@ -321,9 +321,9 @@ func (h *history) reference(ref string) (p point, code string, err error) {
 	return p, "INVALID_PARAMS", nil
 }
 
-// before returns the ID of the last message before a time, or 0. It halves the range of IDs until
+// lastIDBefore returns the ID of the last message before a time, or 0. It halves the range of IDs until
 // it is found, because IDs increase with the time.
-func (h *history) before(t time.Time) (parley.MessageID, error) {
+func (h *history) lastIDBefore(t time.Time) (parley.MessageID, error) {
 	r, err := h.page(0, 0, 1)
 	if err != nil || len(r.Messages) == 0 {
 		return 0, err
@@ -411,7 +411,7 @@ func (c *conn) redact(m *ircmsg.Message) error {
 	if len(m.Params) > 2 {
 		reason = m.Params[2]
 	}
-	if _, err := (&history{c: c, of: target}).page(0, 0, 1); parley.CodeOf(err).IsAnswer() && err != nil {
+	if _, err := (&history{c: c, target: target}).page(0, 0, 1); parley.CodeOf(err).IsAnswer() && err != nil {
 		c.fail("REDACT", "INVALID_TARGET", target, "You cannot delete messages from "+target)
 		return nil
 	}
@@ -424,7 +424,7 @@ func (c *conn) redact(m *ircmsg.Message) error {
 	case parley.CodeOf(err) == parley.CodeBadRequest:
 		c.fail("REDACT", "UNKNOWN_MSGID", target, id, "This message does not exist")
 	case err != nil:
-		c.failed("REDACT", r, err, target, id)
+		c.replyFailure("REDACT", r, err, target, id)
 	case r.Code == parley.CodePermissionDenied:
 		c.fail("REDACT", "REDACT_FORBIDDEN", target, id, r.Err().Error())
 	case r.Code != parley.CodeOK:
@@ -453,7 +453,7 @@ func (c *conn) play(words []string) {
 		for _, mask := range names {
 			patterns = append(patterns, maskPattern(mask))
 		}
-		match := compile(strings.Join(patterns, "|"))
+		match := compileMatcher(strings.Join(patterns, "|"))
 		names = nil
 		c.eachConversation(func(v parley.Conversation) bool { //nolint:errcheck // then there is less to play
 			switch {
@@ -461,25 +461,25 @@ func (c *conn) play(words []string) {
 			case v.Last.Time.After(times[0]):
 				names = append(names, v.Name)
 			default: // the client has all of it
-				c.mail.asked(v.Name)
+				c.mail.historyRequested(v.Name)
 			}
 			return true
 		})
 	}
 	for _, name := range names {
-		h := history{c: c, of: name}
-		after, err := h.before(times[0].Add(time.Microsecond))
+		h := history{c: c, target: name}
+		after, err := h.lastIDBefore(times[0].Add(time.Microsecond))
 		if err != nil {
 			continue
 		}
-		err = h.show(&span{after: after, left: math.MaxInt}, func(m *parley.Message) iter.Seq[line] {
-			if c.mistakes(m) || !times[1].IsZero() && !m.Time.Before(times[1]) {
+		err = h.replySpan(&span{after: after, remaining: math.MaxInt}, func(m *parley.Message) iter.Seq[line] {
+			if c.wouldMisattribute(m) || !times[1].IsZero() && !m.Time.Before(times[1]) {
 				return slices.Values([]line{})
 			}
-			return c.said(m, true)
+			return c.messageLines(m, true)
 		})
 		if err == nil {
-			c.mail.asked(name)
+			c.mail.historyRequested(name)
 		}
 	}
 }

@@ -36,9 +36,9 @@ func (a *archive) Get(_ context.Context, q parley.Query) (parley.Result, error) 
 	return parley.Result{Messages: found}, nil
 }
 
-// TestHistoryIsReadWithTheClient: the node reads the next messages only when the client has taken the previous ones, and
+// TestHistoryHasBackpressure: the node reads the next messages only when the client has taken the previous ones, and
 // the client gets all of them in order.
-func TestHistoryIsReadWithTheClient(t *testing.T) {
+func TestHistoryHasBackpressure(t *testing.T) {
 	for command, want := range map[string][3]int{ // the first message, the last one, and how many may be read at first
 		"LATEST #a * 100":                     {100, 199, 110}, // to find the first one
 		"LATEST #a msgid=%3d 100":             {100, 199, 110},

@@ -20,18 +20,18 @@ func (c *conn) ping(m *ircmsg.Message) error {
 		return nil
 	}
 	if c.registered {
-		c.mail.waitShown(c.g.lastFor(c)) // then the PONG says that the client has it
+		c.mail.waitQueued(c.g.lastSentTo(c)) // then the PONG says that the client has it
 	}
 	c.reply(line{source: c.g.server, command: "PONG", params: []string{c.g.server, m.Params[0]}})
 	return nil
 }
 
-// lastFor returns the last message that a client of this node has sent to the user of c, or to
+// lastSentTo returns the last message that a client of this node has sent to the user of c, or to
 // a room of c.
-func (g *Gateway) lastFor(c *conn) (last parley.MessageID) {
+func (g *Gateway) lastSentTo(c *conn) (last parley.MessageID) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	last = c.user.last
+	last = c.user.lastDM
 	for key, r := range c.rooms {
 		if r.last > c.joinedAfter[key] {
 			last = max(last, r.last)
@@ -48,21 +48,21 @@ func (c *conn) pong(m *ircmsg.Message) error {
 }
 
 func (c *conn) quit(m *ircmsg.Message) error {
-	reason := "Quit: " + c.says(strings.Join(m.Params, " "))
+	reason := "Quit: " + c.publicText(strings.Join(m.Params, " "))
 	if c.registered {
-		c.goodbye = reason
+		c.quitReason = reason
 		c.g.mu.RLock()
-		said := c.user.said
+		said := c.user.lastRoomMessage
 		c.g.mu.RUnlock()
-		c.mail.waitShown(said) // others get the QUIT after the last message
+		c.mail.waitQueued(said) // others get the QUIT after the last message
 	}
-	return quit(reason)
+	return quitError(reason)
 }
 
-// elsewhere answers a question to another server, which has to be asked itself. The server can be
+// refuseOtherServer answers a question to another server, which has to be asked itself. The server can be
 // named by a mask, or by a user on it.
-func (c *conn) elsewhere(params ...string) bool {
-	if len(params) == 0 || params[0] == "" || compile(maskPattern(params[0]))(c.g.server) || c.isHere(params[0]) != "" {
+func (c *conn) refuseOtherServer(params ...string) bool {
+	if len(params) == 0 || params[0] == "" || compileMatcher(maskPattern(params[0]))(c.g.server) || c.onlineName(params[0]) != "" {
 		return false
 	}
 	c.reply(c.numeric(errNoSuchServer, params[0], "No such server"))
@@ -70,7 +70,7 @@ func (c *conn) elsewhere(params ...string) bool {
 }
 
 func (c *conn) motd(m *ircmsg.Message) error {
-	if c.elsewhere(m.Params...) {
+	if c.refuseOtherServer(m.Params...) {
 		return nil
 	}
 	c.reply(c.numeric(rplMOTDStart, "- "+c.g.server+" Message of the day - "))
@@ -84,35 +84,35 @@ func (c *conn) motd(m *ircmsg.Message) error {
 func (c *conn) lusers(*ircmsg.Message) error {
 	g := c.g
 	g.mu.RLock()
-	all, most, rooms, unknown := len(g.users), g.mostUsers, len(g.rooms), int(g.open.Load())-g.conns
-	here, invisible := 0, 0
+	all, peak, rooms, unknown := len(g.users), g.peakUsers, len(g.rooms), int(g.open.Load())-g.conns
+	online, invisible := 0, 0
 	for _, u := range g.users {
 		if u.Hidden {
 			invisible++
 		}
 		if len(u.conns) > 0 {
-			here++
+			online++
 		}
 	}
 	g.mu.RUnlock()
-	g.telling.Lock()
+	g.peersMu.Lock()
 	others := len(g.peers)
-	g.telling.Unlock()
+	g.peersMu.Unlock()
 	c.reply(c.numeric(rplLuserClient, fmt.Sprintf("There are %d users and %d invisible on %d servers", all-invisible, invisible, others+1)))
 	c.reply(c.numeric(rplLuserOp, "0", "operator(s) online"))
 	c.reply(c.numeric(rplLuserUnknown, fmt.Sprint(unknown), "unknown connection(s)"))
 	c.reply(c.numeric(rplLuserChannels, fmt.Sprint(rooms), "channels formed"))
-	c.reply(c.numeric(rplLuserMe, fmt.Sprintf("I have %d clients and %d servers", here, others)))
+	c.reply(c.numeric(rplLuserMe, fmt.Sprintf("I have %d clients and %d servers", online, others)))
 	current := func(code, which string, n int) {
-		c.reply(c.numeric(code, strconv.Itoa(n), strconv.Itoa(most), fmt.Sprintf("Current %s users %d, max %d", which, n, most)))
+		c.reply(c.numeric(code, strconv.Itoa(n), strconv.Itoa(peak), fmt.Sprintf("Current %s users %d, max %d", which, n, peak)))
 	}
-	current(rplLocalUsers, "local", here)
+	current(rplLocalUsers, "local", online)
 	current(rplGlobalUsers, "global", all)
 	return nil
 }
 
 func (c *conn) version(m *ircmsg.Message) error {
-	if c.elsewhere(m.Params...) {
+	if c.refuseOtherServer(m.Params...) {
 		return nil
 	}
 	c.reply(c.numeric(rplVersion, c.g.version(), c.g.server, runtime.Version()))
@@ -123,7 +123,7 @@ func (c *conn) version(m *ircmsg.Message) error {
 }
 
 func (c *conn) time(m *ircmsg.Message) error {
-	if c.elsewhere(m.Params...) {
+	if c.refuseOtherServer(m.Params...) {
 		return nil
 	}
 	c.reply(c.numeric(rplTime, c.g.server, time.Now().UTC().Format(time.RFC1123)))
@@ -131,7 +131,7 @@ func (c *conn) time(m *ircmsg.Message) error {
 }
 
 func (c *conn) admin(m *ircmsg.Message) error {
-	if c.elsewhere(m.Params...) {
+	if c.refuseOtherServer(m.Params...) {
 		return nil
 	}
 	c.reply(c.numeric(rplAdminMe, c.g.server, "Administrative info"))
@@ -142,7 +142,7 @@ func (c *conn) admin(m *ircmsg.Message) error {
 }
 
 func (c *conn) info(m *ircmsg.Message) error {
-	if c.elsewhere(m.Params...) {
+	if c.refuseOtherServer(m.Params...) {
 		return nil
 	}
 	c.reply(c.numeric(rplInfo, "Parley is a chat cluster: messages survive as long as a majority of its nodes does."))
@@ -156,7 +156,7 @@ func (c *conn) links(m *ircmsg.Message) error {
 	if len(m.Params) > 0 && m.Params[len(m.Params)-1] != "" {
 		mask = m.Params[len(m.Params)-1]
 	}
-	match := compile(maskPattern(mask))
+	match := compileMatcher(maskPattern(mask))
 	r, err := c.get(parley.Status{})
 	if err == nil {
 		for _, n := range r.Nodes {
@@ -175,7 +175,7 @@ func (c *conn) links(m *ircmsg.Message) error {
 
 // stats runs STATS. Only u has an answer.
 func (c *conn) stats(m *ircmsg.Message) error {
-	if c.elsewhere(m.Params[1:]...) {
+	if c.refuseOtherServer(m.Params[1:]...) {
 		return nil
 	}
 	if m.Params[0] == "u" {

@@ -20,12 +20,12 @@ var errLongLine = errors.New("the line is too long")
 
 // input reads the lines of a client. An idle connection keeps only a small buffer.
 type input struct {
-	nc      net.Conn
-	memory  fair.Account // for a long line
-	buf     []byte
-	from    int    // where the next line begins
-	discard bool   // the rest of a long line is still to come
-	half    string // the beginning of a letter, which has ended the previous line
+	nc          net.Conn
+	memory      fair.Account // for a long line
+	buf         []byte
+	from        int    // where the next line begins
+	discard     bool   // the rest of a long line is still to come
+	partialRune string // the beginning of a letter, which has ended the previous line
 }
 
 const (
@@ -47,7 +47,7 @@ func (in *input) next() (string, error) {
 				in.discard = false
 				return "", errLongLine
 			}
-			return in.mend(string(bytes.TrimSuffix(line, []byte("\r")))), nil
+			return in.repairSplitRune(string(bytes.TrimSuffix(line, []byte("\r")))), nil
 		}
 		if in.discard || len(rest) >= maxInput || !in.memory.Cover(2*len(rest)) { // the buffer grows to that
 			in.discard, rest = true, nil
@@ -68,11 +68,11 @@ func (in *input) next() (string, error) {
 	}
 }
 
-// mend repairs the lines of clients that cut a long text after a number of bytes. Half a letter at the end of a full
+// repairSplitRune repairs the lines of clients that cut a long text after a number of bytes. Half a letter at the end of a full
 // line is dropped. If the next text begins with the other half, it gets the whole letter.
-func (in *input) mend(line string) string {
-	half := in.half
-	if in.half = ""; utf8.ValidString(line) {
+func (in *input) repairSplitRune(line string) string {
+	half := in.partialRune
+	if in.partialRune = ""; utf8.ValidString(line) {
 		return line
 	}
 	if head, text, _ := strings.Cut(line, " :"); text != "" && !utf8.RuneStart(text[0]) {
@@ -81,7 +81,7 @@ func (in *input) mend(line string) string {
 	text := strings.TrimSuffix(line, ctcp)
 	for i := len(text) - 1; len(line) >= fullLine && i > len(text)-utf8.UTFMax; i-- {
 		if !utf8.FullRuneInString(text[i:]) {
-			in.half = strings.Clone(text[i:])
+			in.partialRune = strings.Clone(text[i:])
 			return text[:i] + line[len(text):]
 		}
 	}
@@ -97,7 +97,7 @@ func parse(line string) (ircmsg.Message, error) {
 	if errors.Is(err, ircmsg.ErrorBodyTooLong) {
 		switch m.Command {
 		case "PRIVMSG", "NOTICE":
-			if len(m.Params) == 2 && !strings.Contains(m.Params[0], playback) && !isRequest(m.Params[1]) {
+			if len(m.Params) == 2 && !strings.Contains(m.Params[0], playback) && !isCTCPRequest(m.Params[1]) {
 				m, err = ircmsg.ParseLineStrict(line, true, 0)
 			}
 		case "USER", "QUIT", "PART", "KICK", "AWAY", "TOPIC": // the text is cut

@@ -384,8 +384,8 @@ func (s *script) step(l string) {
 	case "wait":
 		time.Sleep(s.duration(rest))
 		return
-	case "program":
-		s.program(strings.Fields(rest))
+	case "api":
+		s.apiStep(strings.Fields(rest))
 		return
 	case "connect", "open":
 		words := strings.Fields(rest)

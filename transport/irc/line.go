@@ -68,13 +68,13 @@ type line struct {
 	source, command string
 	params          []string
 
-	time    time.Time         // zero: now
-	id      string            // of a message
-	account string            // of the source; "": none
-	tags    map[string]string // only for clients with message-tags
-	batch   string            // the batch that has the line
-	label   string            // the label of the command that the line answers
-	joined  string            // the real name of a user who has joined, for extended-join
+	time     time.Time         // zero: now
+	id       string            // of a message
+	account  string            // of the source; "": none
+	tags     map[string]string // only for clients with message-tags
+	batch    string            // the batch that has the line
+	label    string            // the label of the command that the line answers
+	realname string            // the real name of a user who has joined, for extended-join
 }
 
 // addTags adds tags that only clients with message-tags get.
@@ -116,10 +116,10 @@ func (l *line) append(dst []byte, caps capability) []byte {
 		if account == "" {
 			account = "*"
 		}
-		params = append(params[:len(params):len(params)], account, l.joined)
+		params = append(params[:len(params):len(params)], account, l.realname)
 	}
 	for i, p := range params[:max(len(params)-1, 0)] {
-		if valid := strings.ReplaceAll(nonEmpty(p), " ", "_"); valid != p { // a client has sent it
+		if valid := strings.ReplaceAll(safeParam(p), " ", "_"); valid != p { // a client has sent it
 			params = slices.Clone(params)
 			params[i] = valid
 		}
@@ -151,7 +151,7 @@ func nickOf(from string) string {
 	if from == "" {
 		return "*anonymous"
 	}
-	if room, isHook := strings.CutPrefix(from, "#"); isHook { // clients take a nick with # for a channel
+	if room, isWebhook := strings.CutPrefix(from, "#"); isWebhook { // clients take a nick with # for a channel
 		return "*" + strings.TrimPrefix(nickOf(room), "*")
 	}
 	if from[0] == ':' || strings.ContainsFunc(from, func(r rune) bool { return r == '!' || r == '@' || unicode.IsSpace(r) || !unicode.IsPrint(r) }) {
@@ -192,7 +192,7 @@ func splitText(text string, cuts []int, size int, empty bool) (parts []part) {
 				}
 			}
 			if end > 0 || empty {
-				parts = append(parts, part{clean(strings.ReplaceAll(l[:end], "\n", " ")), continues})
+				parts = append(parts, part{stripLineBreaks(strings.ReplaceAll(l[:end], "\n", " ")), continues})
 			}
 			if begin, l = begin+end, l[end:]; l == "" {
 				break
@@ -203,8 +203,8 @@ func splitText(text string, cuts []int, size int, empty bool) (parts []part) {
 	return parts
 }
 
-// clean removes the characters that would end a line.
-func clean(s string) string {
+// stripLineBreaks removes the characters that would end a line.
+func stripLineBreaks(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\r' || r == '\n' || r == 0 {
 			return -1

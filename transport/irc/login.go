@@ -70,7 +70,7 @@ func (c *conn) cap(m *ircmsg.Message) error {
 			}
 		}
 		answer("ACK", request)
-		c.finish() // this line does not have the new capabilities
+		c.finishResponse() // this line does not have the new capabilities
 		c.caps.Store(caps)
 	case "END":
 		c.negotiating = false
@@ -97,7 +97,7 @@ func (c *conn) setUser(m *ircmsg.Message) error {
 		return nil
 	}
 	c.username = "~" + ircmsg.TruncateUTF8Safe(nickOf(m.Params[0]), 16)
-	c.realname = ircmsg.TruncateUTF8Safe(clean(m.Params[3]), maxRealname)
+	c.realname = ircmsg.TruncateUTF8Safe(stripLineBreaks(m.Params[3]), maxRealname)
 	return c.register()
 }
 
@@ -112,7 +112,7 @@ func (c *conn) setNick(m *ircmsg.Message) error {
 	switch {
 	case c.registered && fold(nick) == c.key:
 		if written, err := name.User(nick); err == nil {
-			c.g.apply(c, profileSet(func(p *profile) { p.Nick = written.DisplayName }))
+			c.g.apply(c, profileChanged(func(p *profile) { p.Nick = written.DisplayName }))
 		}
 		return nil
 	case c.registered && c.protected != 0:
@@ -121,7 +121,7 @@ func (c *conn) setNick(m *ircmsg.Message) error {
 	case !canBeNick(nick):
 		c.reply(c.numeric(errErroneusNickname, nick, "Erroneous nickname"))
 		return nil
-	case c.registered && c.isHere(nick) != "":
+	case c.registered && c.onlineName(nick) != "":
 		c.reply(c.numeric(errNicknameInUse, nick, "Nickname is already in use"))
 		return nil
 	case c.registered:
@@ -149,7 +149,7 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 	const chunk, longest = 400, 4000
 	text := m.Params[0]
 	failed := func(code, why string) error {
-		c.saslOn, c.sasl = false, nil
+		c.saslStarted, c.sasl = false, nil
 		c.reply(c.numeric(code, why))
 		return nil
 	}
@@ -160,11 +160,11 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 		return failed(errSASLAlready, "You have already authenticated using SASL")
 	case text == "*":
 		return failed(errSASLAborted, "SASL authentication aborted")
-	case !c.saslOn && strings.EqualFold(text, "PLAIN"):
-		c.saslOn = true
+	case !c.saslStarted && strings.EqualFold(text, "PLAIN"):
+		c.saslStarted = true
 		c.reply(line{command: "AUTHENTICATE", params: []string{"+"}})
 		return nil
-	case !c.saslOn:
+	case !c.saslStarted:
 		c.reply(c.numeric(rplSASLMechs, "PLAIN", "are available SASL mechanisms"))
 		return failed(errSASLFail, "SASL authentication failed")
 	case len(text) > chunk || len(c.sasl) > longest:
@@ -186,9 +186,9 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 	if err != nil {
 		return failed(errSASLFail, "SASL authentication failed: "+err.Error())
 	}
-	c.saslOn, c.sasl = false, nil
+	c.saslStarted, c.sasl = false, nil
 	c.account = id.User
-	c.reply(c.numeric(rplLoggedIn, id.User+"!"+nonEmpty(c.username)+"@"+hostPrefix+id.User, id.User, "You are now logged in as "+id.User))
+	c.reply(c.numeric(rplLoggedIn, id.User+"!"+safeParam(c.username)+"@"+hostPrefix+id.User, id.User, "You are now logged in as "+id.User))
 	c.reply(c.numeric(rplSASLSuccess, "SASL authentication successful"))
 	return nil
 }
@@ -222,8 +222,8 @@ func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
 	return id, nil
 }
 
-// protect runs REGISTER: it sets the password of a user that has none.
-func (c *conn) protect(m *ircmsg.Message) error {
+// registerAccount runs REGISTER: it sets the password of a user that has none.
+func (c *conn) registerAccount(m *ircmsg.Message) error {
 	name, password := m.Params[0], parley.Secret(m.Params[2])
 	if name == "*" {
 		name = c.nick
@@ -252,7 +252,7 @@ func (c *conn) protect(m *ircmsg.Message) error {
 		return refuse("ACCOUNT_EXISTS", r.Err().Error())
 	}
 	if _, err := c.logIn(parley.Credentials{User: c.nick, Password: password, Address: transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()}); err != nil {
-		return quit(err.Error())
+		return quitError(err.Error())
 	}
 	done := line{source: c.g.server, command: "REGISTER", params: []string{"SUCCESS", c.nick, "Your nick has a password now. Set it in your client, too: as the server password " +
 		c.nick + ":PASSWORD, or for SASL. Otherwise, you get another nick when you connect again."}}
@@ -261,7 +261,7 @@ func (c *conn) protect(m *ircmsg.Message) error {
 	}
 	c.reply(done)
 	c.reply(c.numeric(rplLoggedIn, c.g.mask(c.nick), c.nick, "You are now logged in as "+c.nick))
-	c.g.apply(c, profileSet(func(p *profile) { p.Protected = c.protected }))
+	c.g.apply(c, profileChanged(func(p *profile) { p.Protected = c.protected }))
 	return nil
 }
 
@@ -270,14 +270,14 @@ func (c *conn) register() error {
 	if c.registered || c.negotiating || c.nick == "" || c.username == "" {
 		return nil
 	}
-	if c.saslOn {
-		c.saslOn, c.sasl = false, nil
+	if c.saslStarted {
+		c.saslStarted, c.sasl = false, nil
 		c.reply(c.numeric(errSASLAborted, "SASL authentication aborted"))
 	}
 	if c.account != "" {
 		c.nick = c.account // whatever the client has chosen
 	} else {
-		ok, err := c.enter()
+		ok, err := c.logInByNick()
 		if !ok {
 			c.nick = ""
 		}
@@ -288,9 +288,9 @@ func (c *conn) register() error {
 	return c.welcome()
 }
 
-// enter logs in the user without SASL. If there is no such user, it makes one. It returns false
+// logInByNick logs in the user without SASL. If there is no such user, it makes one. It returns false
 // if the client must choose another nick.
-func (c *conn) enter() (ok bool, err error) {
+func (c *conn) logInByNick() (ok bool, err error) {
 	user, secret := c.nick, c.password
 	if before, after, found := strings.Cut(secret, ":"); found {
 		user, secret = before, after
@@ -302,7 +302,7 @@ func (c *conn) enter() (ok bool, err error) {
 		c.nick = id.User
 		return true, nil
 	case !code.IsAnswer():
-		return false, quit(err.Error())
+		return false, quitError(err.Error())
 	case who.Token != "" || code != parley.CodeNoSuchUser && secret == "" || fold(user) != fold(c.nick):
 		return c.refuseNick(user, secret, err)
 	}
@@ -310,19 +310,19 @@ func (c *conn) enter() (ok bool, err error) {
 	r, err := c.do(parley.CreateUser{Name: user, Password: who.Password})
 	switch {
 	case err != nil:
-		return false, quit(err.Error())
+		return false, quitError(err.Error())
 	case r.Code == parley.CodeOK:
-		c.created = true
+		c.createdUser = true
 	case r.Code == parley.CodeNameTaken:
 		return c.refuseNick(user, secret, why)
 	case r.Code == parley.CodeBadName:
 		c.reply(c.numeric(errErroneusNickname, user, "Erroneous nickname: "+r.Err().Error()))
 		return false, nil
 	default:
-		return false, quit(r.Err().Error())
+		return false, quitError(r.Err().Error())
 	}
 	if id, err = c.logIn(who); err != nil {
-		return false, quit(err.Error())
+		return false, quitError(err.Error())
 	}
 	c.nick = id.User
 	return true, nil
@@ -332,16 +332,16 @@ func (c *conn) enter() (ok bool, err error) {
 func (c *conn) refuseNick(user, secret string, why error) (ok bool, err error) {
 	if secret != "" {
 		c.reply(c.numeric(errPasswdMismatch, "cannot log in as "+user+": "+why.Error()))
-		return false, quit("the login has failed")
+		return false, quitError("the login has failed")
 	}
 	r, err := c.get(parley.GetPolicy{})
 	if err != nil {
-		return false, quit(err.Error())
+		return false, quitError(err.Error())
 	}
 	if r.Policy != nil && r.Policy.Auth == parley.AuthRequired {
-		return false, quit("this cluster needs a login: use SASL, or PASS user:password")
+		return false, quitError("this cluster needs a login: use SASL, or PASS user:password")
 	}
-	c.refused = user
+	c.refusedNick = user
 	c.reply(c.numeric(errNicknameInUse, user, "Nickname is already in use: it has a password or is disabled. With a password, log in with SASL, or with PASS user:password"))
 	return false, nil
 }

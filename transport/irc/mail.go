@@ -12,7 +12,7 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// mail shows the messages of a user, and what is said in the user's rooms. It watches the
+// mailWatcher shows the messages of a user, and what is said in the user's rooms. It watches the
 // mailbox, and resumes the watch after an interruption, so that the client does not notice a
 // change of leader.
 //
@@ -21,36 +21,36 @@ import (
 // them again. What the client was left to ask for is not acknowledged until it has asked.
 //
 // It has no goroutine while there are no messages.
-type mail struct {
-	c       *conn
-	watched transport.Resumption // used by the watch only
-	old     parley.MessageID     // messages up to this one are from before the connection
-	skipOld bool                 // the client asks for the history of rooms by itself
+type mailWatcher struct {
+	c           *conn
+	watched     transport.Resumption // used by the watch only
+	backlogEnd  parley.MessageID     // messages up to this one are from before the connection
+	skipBacklog bool                 // the client asks for the history of rooms by itself
 
 	// sending is held while the client sends a message, or gets another login. So the watch knows
 	// whether a message of the user comes from this client.
 	sending sync.Mutex
-	sent    []sent // messages of this client that the watch has not shown
+	sent    []sentMessage // messages of this client that the watch has not shown
 
-	mu     sync.Mutex
-	readTo map[string]parley.MessageID // what the user has read elsewhere, by conversation
-	owed   map[string]parley.MessageID // by room: the first message that was left out, until the client asks
-	shown  parley.MessageID            // the last message that was queued
-	moved  chan struct{}               // closed when shown changes; nil: nobody waits
-	pinged progress                    // of the PING that has no PONG yet; zero: none
-	acked  progress
-	timer  *time.Timer // of the next PING; nil: none
-	pings  bucket
-	acking bool // the PONG has come
-	ended  bool
-	acks   sync.WaitGroup
+	mu           sync.Mutex
+	readTo       map[string]parley.MessageID // what the user has read elsewhere, by conversation
+	firstSkipped map[string]parley.MessageID // by room: the first message that was left out, until the client asks
+	lastQueued   parley.MessageID            // the last message that was queued
+	advanced     chan struct{}               // closed when shown changes; nil: nobody waits
+	pinged       progress                    // of the PING that has no PONG yet; zero: none
+	acked        progress
+	timer        *time.Timer // of the next PING; nil: none
+	pingLimit    tokenBucket
+	acking       bool // the PONG has come
+	ended        bool
+	acks         sync.WaitGroup
 }
 
-// sent is a message that this client has sent.
-type sent struct {
-	id    parley.MessageID
-	label string
-	shown bool // the client has got its echo
+// sentMessage is a message that this client has sent.
+type sentMessage struct {
+	id     parley.MessageID
+	label  string
+	echoed bool // the client has got its echo
 }
 
 const (
@@ -64,12 +64,12 @@ const (
 )
 
 // start begins to show messages.
-func (m *mail) start() {
+func (m *mailWatcher) start() {
 	go m.watch(m.c.ctx)
 }
 
 // stop ends the context of the connection, and waits for a pending acknowledgement.
-func (m *mail) stop() {
+func (m *mailWatcher) stop() {
 	m.mu.Lock()
 	m.ended = true
 	if m.timer != nil {
@@ -80,96 +80,96 @@ func (m *mail) stop() {
 	m.acks.Wait()
 }
 
-func (m *mail) watch(ctx context.Context) {
+func (m *mailWatcher) watch(ctx context.Context) {
 	login := m.c.login.Load()
 	m.c.g.watches.Subscribe(ctx, login.svc, m.c.nick, m.watched.After, func(msg parley.Message, err error) bool {
 		if err == nil {
-			err = m.show(ctx, &msg)
+			err = m.deliver(ctx, &msg)
 		}
 		if err != nil {
-			go m.interrupted(ctx, login, err) // the watch ends when this function has returned
+			go m.resume(ctx, login, err) // the watch ends when this function has returned
 		}
 		return err == nil
 	}, m.c.out.flush)
 }
 
-// interrupted resumes the watch after err, if that is possible. If not, the connection ends.
-func (m *mail) interrupted(ctx context.Context, login *login, err error) {
+// resume resumes the watch after err, if that is possible. If not, the connection ends.
+func (m *mailWatcher) resume(ctx context.Context, login *login, err error) {
 	if m.watched.Resume(ctx, err) || m.hasNewLogin(login) {
 		m.watch(ctx)
 	} else if ctx.Err() == nil {
-		m.c.cancel(quit(err.Error()))
+		m.c.cancel(quitError(err.Error()))
 	}
 }
 
 // hasNewLogin returns whether REGISTER has replaced a login.
-func (m *mail) hasNewLogin(old *login) bool {
+func (m *mailWatcher) hasNewLogin(old *login) bool {
 	m.sending.Lock()
 	defer m.sending.Unlock()
 	return m.c.login.Load() != old
 }
 
-// show queues a message as soon as there is space.
-func (m *mail) show(ctx context.Context, msg *parley.Message) error {
+// deliver queues a message as soon as there is space.
+func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
 	c := m.c
 	if err := c.out.wait(ctx); err != nil {
 		return err
 	}
 	from := fold(msg.From)
-	own, mine := from == c.key, sent{}
+	own, mine := from == c.key, sentMessage{}
 	if own {
 		c.out.add(nil) // previous messages do not wait with find
-		mine = m.find(msg.ID)
+		mine = m.takeSent(msg.ID)
 	}
-	if msg.ID > m.old || !m.leavesOut(msg, own) {
+	if msg.ID > m.backlogEnd || !m.skipsBacklog(msg, own) {
 		if strings.HasPrefix(msg.To, "#") {
-			c.follow(msg.To, from, msg.ID <= m.old)
+			c.ensureJoined(msg.To, from, msg.ID <= m.backlogEnd)
 		}
 		switch {
-		case c.mistakes(msg):
+		case c.wouldMisattribute(msg):
 		case mine.id == 0 || msg.To == "": // somebody writes to oneself
-			c.sendMessage(msg, msg.ID <= m.old)
-		case !mine.shown && c.has(capEchoMessage):
+			c.sendMessage(msg, msg.ID <= m.backlogEnd)
+		case !mine.echoed && c.has(capEchoMessage):
 			c.echo(msg, mine)
 		}
 	}
 	m.watched.After = msg.ID
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.shown = msg.ID
-	if m.moved != nil {
-		close(m.moved)
-		m.moved = nil
+	m.lastQueued = msg.ID
+	if m.advanced != nil {
+		close(m.advanced)
+		m.advanced = nil
 	}
 	m.schedulePing()
 	return nil
 }
 
-// leavesOut returns whether the client does not get a message from before its connection.
-func (m *mail) leavesOut(msg *parley.Message, own bool) bool {
+// skipsBacklog returns whether the client does not get a message from before its connection.
+func (m *mailWatcher) skipsBacklog(msg *parley.Message, own bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	key := conversationOf(msg)
 	switch {
 	case msg.ID <= m.readTo[key]:
-	case !m.skipOld || msg.To == "":
+	case !m.skipBacklog || msg.To == "":
 		return false
-	case !own && !isEvent(msg) && m.owed[key] == 0:
-		m.owed[key] = msg.ID
+	case !own && !hiddenFromHistory(msg) && m.firstSkipped[key] == 0:
+		m.firstSkipped[key] = msg.ID
 	}
 	return true
 }
 
-// asked notes that the client has got the history of a conversation.
-func (m *mail) asked(name string) {
+// historyRequested notes that the client has got the history of a conversation.
+func (m *mailWatcher) historyRequested(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	key := fold(name)
-	if _, known := m.readTo[key]; known && m.skipOld && strings.HasPrefix(key, "#") {
-		m.readTo[key] = m.old // the watch may not have come so far
+	if _, known := m.readTo[key]; known && m.skipBacklog && strings.HasPrefix(key, "#") {
+		m.readTo[key] = m.backlogEnd // the watch may not have come so far
 	}
-	if m.owed[key] != 0 {
-		delete(m.owed, key)
+	if m.firstSkipped[key] != 0 {
+		delete(m.firstSkipped, key)
 		m.schedulePing()
 	}
 }
@@ -178,9 +178,9 @@ func (m *mail) asked(name string) {
 type progress struct{ mail, rooms parley.MessageID }
 
 // progress returns what the answer to a PING would confirm. mu is held.
-func (m *mail) progress() progress {
-	p := progress{m.shown, m.shown}
-	for _, first := range m.owed {
+func (m *mailWatcher) progress() progress {
+	p := progress{m.lastQueued, m.lastQueued}
+	for _, first := range m.firstSkipped {
 		p.rooms = min(p.rooms, first-1)
 	}
 	return p
@@ -189,8 +189,8 @@ func (m *mail) progress() progress {
 // conversationOf returns the folded name of the room or the person that a message belongs to.
 func conversationOf(msg *parley.Message) string { return fold(cmp.Or(msg.To, msg.From)) }
 
-// find returns what this client has sent under an ID. It waits if the client sends just now.
-func (m *mail) find(id parley.MessageID) (found sent) {
+// takeSent returns what this client has sent under an ID. It waits if the client sends just now.
+func (m *mailWatcher) takeSent(id parley.MessageID) (found sentMessage) {
 	m.sending.Lock()
 	defer m.sending.Unlock()
 	for len(m.sent) > 0 && m.sent[0].id <= id {
@@ -203,7 +203,7 @@ func (m *mail) find(id parley.MessageID) (found sent) {
 }
 
 // schedulePing makes sure that a PING follows. mu is held.
-func (m *mail) schedulePing() {
+func (m *mailWatcher) schedulePing() {
 	if m.pinged.mail != 0 || m.timer != nil || m.ended || m.progress() == m.acked {
 		return
 	}
@@ -211,11 +211,11 @@ func (m *mail) schedulePing() {
 	turn := time.Duration(m.c.g.conns) * time.Second / ackRate
 	m.c.g.mu.RUnlock()
 	turn += rand.N(turn/2 + 1) // jitter, because the members of a room get a message at the same time
-	delay := max(ackDelay, turn, m.pings.take(pingBurst, pingRate))
+	delay := max(ackDelay, turn, m.pingLimit.reserve(pingBurst, pingRate))
 	m.timer = time.AfterFunc(delay, m.ping)
 }
 
-func (m *mail) ping() {
+func (m *mailWatcher) ping() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.timer = nil; m.ended {
@@ -227,7 +227,7 @@ func (m *mail) ping() {
 }
 
 // pong acknowledges the messages before a PING.
-func (m *mail) pong(text string) {
+func (m *mailWatcher) pong(text string) {
 	id, err := parley.ParseMessageID(text)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -253,7 +253,7 @@ func (m *mail) pong(text string) {
 	})
 }
 
-func (m *mail) acknowledge(upTo parley.MessageID, rooms bool) error {
+func (m *mailWatcher) acknowledge(upTo parley.MessageID, rooms bool) error {
 	// The client has the messages, also if it ends the connection now.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.c.ctx), m.c.g.cfg.CommandTimeout)
 	defer cancel()
@@ -265,19 +265,19 @@ func (m *mail) acknowledge(upTo parley.MessageID, rooms bool) error {
 	})
 }
 
-// waitShown waits until the client has a message, but not for long: the watch may have left it
+// waitQueued waits until the client has a message, but not for long: the watch may have left it
 // out.
-func (m *mail) waitShown(id parley.MessageID) {
+func (m *mailWatcher) waitQueued(id parley.MessageID) {
 	const longest = 500 * time.Millisecond
 	timeout := time.NewTimer(longest)
 	defer timeout.Stop()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for m.shown < id && !m.ended {
-		if m.moved == nil {
-			m.moved = make(chan struct{})
+	for m.lastQueued < id && !m.ended {
+		if m.advanced == nil {
+			m.advanced = make(chan struct{})
 		}
-		moved := m.moved
+		moved := m.advanced
 		m.mu.Unlock()
 		over := false
 		select {

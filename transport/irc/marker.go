@@ -23,42 +23,42 @@ func (c *conn) markread(m *ircmsg.Message) error {
 		c.fail("MARKREAD", "NEED_MORE_PARAMS", "Missing parameters")
 		return nil
 	}
-	h := history{c: c, of: m.Params[0]}
+	h := history{c: c, target: m.Params[0]}
 	var t time.Time
 	if len(m.Params) > 1 {
 		if t = parseTime(m.Params[1]); t.IsZero() {
-			c.fail("MARKREAD", "INVALID_PARAMS", h.of, "Invalid timestamp")
+			c.fail("MARKREAD", "INVALID_PARAMS", h.target, "Invalid timestamp")
 			return nil
 		}
-		if err := h.mark(t); err != nil {
-			c.fail("MARKREAD", "INTERNAL_ERROR", h.of, "The read timestamp could not be set: "+err.Error())
+		if err := h.setClusterMarker(t); err != nil {
+			c.fail("MARKREAD", "INTERNAL_ERROR", h.target, "The read timestamp could not be set: "+err.Error())
 			return nil
 		}
 	}
 	upTo := parley.MessageID(0)
 	err := c.eachConversation(func(v parley.Conversation) bool {
-		if fold(v.Name) != fold(h.of) {
+		if fold(v.Name) != fold(h.target) {
 			return true
 		}
 		upTo = v.ReadUpTo
 		return false
 	})
 	if err != nil {
-		c.fail("MARKREAD", "INTERNAL_ERROR", h.of, "The read timestamp could not be found: "+err.Error())
+		c.fail("MARKREAD", "INTERNAL_ERROR", h.target, "The read timestamp could not be found: "+err.Error())
 		return nil
 	}
-	marker := h.marker(upTo)
+	marker := h.markerTime(upTo)
 	if now := time.Now(); t.After(now) {
 		t = now
 	}
 	if t.After(marker) {
 		marker = t
-		h.keepMarker(t)
+		h.storeMarker(t)
 	}
-	moved := &markerMoved{c.nick, h.of, formatMarker(marker)}
+	moved := &markerMoved{c.nick, h.target, formatMarker(marker)}
 	if c.reply(moved.line(c.g)); !t.IsZero() {
-		c.g.showMarker(moved, c)
-		c.g.tell(event{Read: moved})
+		c.g.notifyMarker(moved, c)
+		c.g.broadcast(peerEvent{Read: moved})
 	}
 	return nil
 }
@@ -70,8 +70,8 @@ func (m *markerMoved) line(g *Gateway) line {
 	return line{source: g.server, command: "MARKREAD", params: []string{m.Conversation, m.Marker}}
 }
 
-// showMarker tells the user's other clients on this node.
-func (g *Gateway) showMarker(m *markerMoved, except *conn) {
+// notifyMarker tells the user's other clients on this node.
+func (g *Gateway) notifyMarker(m *markerMoved, except *conn) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	for c := range g.clientsOf(m.User) {
@@ -81,22 +81,22 @@ func (g *Gateway) showMarker(m *markerMoved, except *conn) {
 	}
 }
 
-// mark moves the marker of the cluster to the last message up to a time.
-func (h *history) mark(t time.Time) error {
-	id, err := h.before(t.Add(time.Millisecond))
+// setClusterMarker moves the marker of the cluster to the last message up to a time.
+func (h *history) setClusterMarker(t time.Time) error {
+	id, err := h.lastIDBefore(t.Add(time.Millisecond))
 	if err != nil {
 		return err
 	}
-	r, err := h.c.do(parley.Mark{User: h.c.nick, Conversation: h.of, UpTo: id})
+	r, err := h.c.do(parley.Mark{User: h.c.nick, Conversation: h.target, UpTo: id})
 	if err != nil {
 		return err
 	}
 	return r.Err()
 }
 
-// marker returns the time of the last message up to an ID, or a later time that a client has set.
-func (h *history) marker(upTo parley.MessageID) time.Time {
-	t, _ := h.keptMarker()
+// markerTime returns the time of the last message up to an ID, or a later time that a client has set.
+func (h *history) markerTime(upTo parley.MessageID) time.Time {
+	t, _ := h.loadMarker()
 	if upTo == 0 {
 		return t
 	}
@@ -106,14 +106,14 @@ func (h *history) marker(upTo parley.MessageID) time.Time {
 	return t
 }
 
-// keptMarker returns the time in the profile, and the lines of the other conversations.
-func (h *history) keptMarker() (t time.Time, others []string) {
+// loadMarker returns the time in the profile, and the lines of the other conversations.
+func (h *history) loadMarker() (t time.Time, others []string) {
 	r, _ := h.c.get(parley.GetProfile{User: h.c.nick})
 	if r.Profile == nil { // then the time of the message must do
 		return t, nil
 	}
 	for l := range strings.Lines(r.Profile.Items[markersItem]) {
-		if marker, found := strings.CutPrefix(l, fold(h.of)+" "); found {
+		if marker, found := strings.CutPrefix(l, fold(h.target)+" "); found {
 			t = parseTime(strings.TrimSpace(marker))
 		} else {
 			others = append(others, l)
@@ -122,10 +122,10 @@ func (h *history) keptMarker() (t time.Time, others []string) {
 	return t, others
 }
 
-func (h *history) keepMarker(t time.Time) {
-	_, others := h.keptMarker()
-	lines := slices.Insert(others[:min(len(others), maxMarkers-1)], 0, fold(h.of)+" "+formatMarker(t)+"\n")
-	h.c.do(parley.SetProfile{User: h.c.nick, Item: markersItem, Value: strings.Join(lines, "")}) //nolint:errcheck // as in keptMarker
+func (h *history) storeMarker(t time.Time) {
+	_, others := h.loadMarker()
+	lines := slices.Insert(others[:min(len(others), maxMarkers-1)], 0, fold(h.target)+" "+formatMarker(t)+"\n")
+	h.c.do(parley.SetProfile{User: h.c.nick, Item: markersItem, Value: strings.Join(lines, "")}) //nolint:errcheck // as in loadMarker
 }
 
 func formatMarker(t time.Time) string {

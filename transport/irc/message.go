@@ -61,8 +61,8 @@ func (c *conn) message(m *ircmsg.Message) error {
 	return nil
 }
 
-// isRequest returns whether a text is a CTCP request or its answer, which is for programs.
-func isRequest(text string) bool {
+// isCTCPRequest returns whether a text is a CTCP request or its answer, which is for programs.
+func isCTCPRequest(text string) bool {
 	return strings.HasPrefix(text, ctcp) && !strings.HasPrefix(text, ctcpAction)
 }
 
@@ -88,11 +88,11 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	case m.Command == "TAGMSG" && reaction != "" && attributes[parley.AttrRe] != "":
 		text, attributes[parley.AttrKind] = reaction, parley.KindReaction
 		delete(tags, "+draft/react")
-	case m.Command == "TAGMSG", isRequest(text):
+	case m.Command == "TAGMSG", isCTCPRequest(text):
 		if typing, ok := tags["+typing"]; ok { // the others see that in the chat page, too
 			c.get(parley.Presence{Conversation: to, By: c.nick, Typing: typing == "active"}) //nolint:errcheck // it does not matter
 		}
-		return c.passOn(m, to, text) // nobody wants to read it later
+		return c.relay(m, to, text) // nobody wants to read it later
 	case isAction:
 		text, attributes[parley.AttrKind] = strings.TrimSuffix(action, ctcp), parley.KindAction
 	case m.Command == "NOTICE":
@@ -106,20 +106,20 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	isRoom, echo := strings.HasPrefix(to, "#"), c.has(capEchoMessage)
 	// A room shows the message to everybody in the same order. The copy of a direct message may be
 	// missing in the watch, and one label can stand for several messages. These echoes are answers.
-	answer := !isRoom || c.answer.label != "" && strings.Contains(m.Params[0], ",")
+	answer := !isRoom || c.response.label != "" && strings.Contains(m.Params[0], ",")
 	send := parley.Send{From: c.nick, To: to, Body: text, Attributes: parley.MakeAttributes(attributes)}
-	r, err := c.say(send, sent{label: c.answer.label, shown: answer})
+	r, err := c.submit(send, sentMessage{label: c.response.label, echoed: answer})
 	switch {
 	case err != nil || r.Code != parley.CodeOK:
-		return c.notSent(m.Command, to, r, err)
+		return c.sendRefusal(m.Command, to, r, err)
 	case !answer && echo:
-		c.answer.label = "" // the echo has it
+		c.response.label = "" // the echo has it
 	case echo:
 		msg := parley.Message{ID: r.Message, From: c.nick, To: to, Body: text, Time: time.Now(), Attributes: send.Attributes}
-		if kept, err := (&history{c: c, of: to}).page(r.Message+1, 0, 1); err == nil && len(kept.Messages) > 0 && kept.Messages[0].ID == r.Message {
+		if kept, err := (&history{c: c, target: to}).page(r.Message+1, 0, 1); err == nil && len(kept.Messages) > 0 && kept.Messages[0].ID == r.Message {
 			msg.Time, msg.Attributes = kept.Messages[0].Time, kept.Messages[0].Attributes
 		}
-		for l := range c.said(&msg, false) {
+		for l := range c.messageLines(&msg, false) {
 			c.reply(l)
 		}
 	}
@@ -131,8 +131,8 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	return line{}
 }
 
-// say sends a message, and remembers that it comes from this client.
-func (c *conn) say(send parley.Send, mine sent) (parley.Result, error) {
+// submit sends a message, and remembers that it comes from this client.
+func (c *conn) submit(send parley.Send, mine sentMessage) (parley.Result, error) {
 	m := &c.mail
 	m.sending.Lock()
 	defer m.sending.Unlock()
@@ -144,12 +144,12 @@ func (c *conn) say(send parley.Send, mine sent) (parley.Result, error) {
 	if m.sent = append(m.sent, mine); len(m.sent) > 100 {      // the cluster keeps no talks, so the watch does not bring them
 		m.sent = m.sent[1:]
 	}
-	c.g.apply(c, spoke{send.To, r.Message})
+	c.g.apply(c, messageSent{send.To, r.Message})
 	return r, nil
 }
 
-// controls is where control characters are in [parley.AttrTags]: in a range for private use. Attributes cannot have them.
-const controls = 0x10ff00
+// controlOffset is where control characters are in [parley.AttrTags]: in a range for private use. Attributes cannot have them.
+const controlOffset = 0x10ff00
 
 // formatTags returns client-only tags as an attribute.
 func formatTags(tags map[string]string) string {
@@ -162,7 +162,7 @@ func formatTags(tags map[string]string) string {
 	}
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
-			return r + controls
+			return r + controlOffset
 		}
 		return r
 	}, b.String())
@@ -172,8 +172,8 @@ func formatTags(tags map[string]string) string {
 func parseTags(text string) map[string]string {
 	tags := make(map[string]string)
 	text = strings.Map(func(r rune) rune {
-		if r > controls && unicode.IsControl(r-controls) {
-			return r - controls
+		if r > controlOffset && unicode.IsControl(r-controlOffset) {
+			return r - controlOffset
 		}
 		return r
 	}, text)
@@ -183,8 +183,8 @@ func parseTags(text string) map[string]string {
 	return tags
 }
 
-// notSent returns the refusal of a message.
-func (c *conn) notSent(command, to string, r parley.Result, err error) line {
+// sendRefusal returns the refusal of a message.
+func (c *conn) sendRefusal(command, to string, r parley.Result, err error) line {
 	name := to
 	isRoom := strings.HasPrefix(to, "#")
 	switch {
@@ -207,18 +207,18 @@ func (c *conn) notSent(command, to string, r parley.Result, err error) line {
 func (c *conn) maySend(command, to string) line {
 	r, err := c.get(parley.MaySend{From: c.nick, To: to})
 	if err != nil || r.Code != parley.CodeOK {
-		return c.notSent(command, to, r, err)
+		return c.sendRefusal(command, to, r, err)
 	}
 	return line{}
 }
 
-// passOn passes a message on to the clients that are here, and keeps it nowhere.
-func (c *conn) passOn(m *ircmsg.Message, to, text string) line {
+// relay passes a message on to the clients that are here, and keeps it nowhere.
+func (c *conn) relay(m *ircmsg.Message, to, text string) line {
 	if refusal := c.maySend(m.Command, to); refusal.command != "" {
 		return refusal
 	}
-	p := &passed{From: c.nick, Command: m.Command, Params: []string{to}, Tags: m.ClientOnlyTags()}
-	p.ID = fmt.Sprintf("%s-%x-%s", c.g.cfg.Node, c.g.started.UnixMilli(), newBatch())
+	p := &relayedLine{From: c.nick, Command: m.Command, Params: []string{to}, Tags: m.ClientOnlyTags()}
+	p.ID = fmt.Sprintf("%s-%x-%s", c.g.cfg.Node, c.g.started.UnixMilli(), newBatchID())
 	c.g.mu.RLock()
 	if r := c.rooms[fold(to)]; r != nil {
 		p.Params[0] = r.name
@@ -229,16 +229,16 @@ func (c *conn) passOn(m *ircmsg.Message, to, text string) line {
 	if text != "" {
 		p.Params = append(p.Params, text)
 	}
-	c.g.tell(event{Line: p})
-	if l := c.g.deliver(p, c); c.has(capEchoMessage) {
+	c.g.broadcast(peerEvent{Line: p})
+	if l := c.g.deliverLine(p, c); c.has(capEchoMessage) {
 		c.reply(l)
 	}
 	return line{}
 }
 
-// mistakes returns whether the client would take a message for a talk with itself: its user has sent it to
+// wouldMisattribute returns whether the client would take a message for a talk with itself: its user has sent it to
 // another person.
-func (c *conn) mistakes(msg *parley.Message) bool {
+func (c *conn) wouldMisattribute(msg *parley.Message) bool {
 	if c.has(capEchoMessage|capSelfMessage) || msg.To == "" || strings.HasPrefix(msg.To, "#") {
 		return false
 	}
@@ -246,8 +246,8 @@ func (c *conn) mistakes(msg *parley.Message) bool {
 }
 
 // echo shows the client its own message in a room.
-func (c *conn) echo(msg *parley.Message, mine sent) {
-	lines := slices.Collect(c.said(msg, false))
+func (c *conn) echo(msg *parley.Message, mine sentMessage) {
+	lines := slices.Collect(c.messageLines(msg, false))
 	switch {
 	case mine.label == "":
 	case len(lines) == 0: // such as /me without a text
@@ -255,7 +255,7 @@ func (c *conn) echo(msg *parley.Message, mine sent) {
 	case len(lines) == 1 || lines[0].command == "BATCH":
 		lines[0].label = mine.label
 	default:
-		batch := newBatch()
+		batch := newBatchID()
 		for i := range lines {
 			lines[i].batch = batch
 		}
@@ -268,31 +268,31 @@ func (c *conn) echo(msg *parley.Message, mine sent) {
 // sendMessage queues a message of the watch, which flushes the outbox. old is as for said.
 func (c *conn) sendMessage(msg *parley.Message, old bool) {
 	if old || len(msg.Body) > 8*maxBody || strings.Count(msg.Body, "\n") > 16 { // these can be many lines
-		c.sendLines(c.said(msg, old))
+		c.sendLines(c.messageLines(msg, old))
 		return
 	}
 	caps := c.caps.Load()
 	c.out.hold(c.g.encodings.Get(msg, uint64(caps), func() (b []byte) {
-		for l := range c.saidFor(capability(caps), msg, false) {
+		for l := range c.messageLinesFor(capability(caps), msg, false) {
 			b = l.append(b, capability(caps))
 		}
 		return b
 	}))
 }
 
-// said returns a message as lines for the client. old says that it is from before the connection.
+// messageLines returns a message as lines for the client. old says that it is from before the connection.
 //
 // A message can be 1,000 lines. So each is made when the client takes it.
-func (c *conn) said(msg *parley.Message, old bool) iter.Seq[line] {
-	return c.saidFor(capability(c.caps.Load()), msg, old)
+func (c *conn) messageLines(msg *parley.Message, old bool) iter.Seq[line] {
+	return c.messageLinesFor(capability(c.caps.Load()), msg, old)
 }
 
-// saidFor is said for certain capabilities. The lines for a room depend on nothing else of the client, because
+// messageLinesFor is said for certain capabilities. The lines for a room depend on nothing else of the client, because
 // other clients get them, too.
-func (c *conn) saidFor(caps capability, msg *parley.Message, old bool) iter.Seq[line] {
+func (c *conn) messageLinesFor(caps capability, msg *parley.Message, old bool) iter.Seq[line] {
 	only := func(lines ...line) iter.Seq[line] { return slices.Values(lines) }
 	values := msg.Attributes.Map()
-	to, from := cmp.Or(msg.To, c.shownNick()), nickOf(msg.From)
+	to, from := cmp.Or(msg.To, c.currentNick()), nickOf(msg.From)
 	c.g.mu.RLock()
 	l := c.g.lineOf(from, "PRIVMSG")
 	if u := c.g.users[fold(from)]; u != nil && msg.ID < u.Protected { // anybody can have sent it
@@ -315,7 +315,7 @@ func (c *conn) saidFor(caps capability, msg *parley.Message, old bool) iter.Seq[
 			return only()
 		}
 		l.command, l.params = "TAGMSG", []string{to}
-		l.addTags(map[string]string{"+draft/react": clean(msg.Body)})
+		l.addTags(map[string]string{"+draft/react": stripLineBreaks(msg.Body)})
 		return only(l)
 	case parley.KindRedaction:
 		if !caps.has(capRedaction) {
@@ -323,7 +323,7 @@ func (c *conn) saidFor(caps capability, msg *parley.Message, old bool) iter.Seq[
 		}
 		l.command, l.params = "REDACT", []string{to, values[parley.AttrRe]}
 		if msg.Body != "" {
-			l.params = append(l.params, clean(msg.Body))
+			l.params = append(l.params, stripLineBreaks(msg.Body))
 		}
 		return only(l)
 	case parley.KindEdit:
@@ -347,13 +347,13 @@ func (c *conn) saidFor(caps capability, msg *parley.Message, old bool) iter.Seq[
 		before += "[" + msg.Time.Local().Format("Jan 2 15:04") + "] "
 	}
 	if name := values[parley.AttrName]; name != "" {
-		before += "<" + clean(name) + "> "
+		before += "<" + stripLineBreaks(name) + "> "
 	}
 	size := maxBody - len(": "+l.source+" "+l.command+" "+to+" :\r\n") - len(before) - len(after)
 	multiline := caps.has(capMultiline) && caps.has(capBatch) && before == ""
 	parts := splitText(text, parseCuts(values[attrCuts]), max(size, 64), multiline)
 	if multiline && len(parts) > 1 {
-		return manyLines(l, to, parts)
+		return multilineBatch(l, to, parts)
 	}
 	return func(yield func(line) bool) {
 		l := l

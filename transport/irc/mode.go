@@ -21,7 +21,7 @@ func (c *conn) mode(m *ircmsg.Message) error {
 		r, err := c.get(parley.ShowRoom{Name: name, By: c.nick})
 		switch {
 		case err != nil:
-			c.failed("MODE", r, err, name)
+			c.replyFailure("MODE", r, err, name)
 		case r.Room == nil:
 			c.reply(c.numeric(errNoSuchChannel, name, "No such channel"))
 		default:
@@ -46,8 +46,8 @@ func modesOf(s *parley.RoomSettings) string {
 	return modes
 }
 
-// roleChange is a mode that is the role of a user.
-type roleChange struct {
+// roleModeArg is a mode that is the role of a user.
+type roleModeArg struct {
 	sign string
 	on   bool
 	who  string
@@ -57,7 +57,7 @@ type roleChange struct {
 func (c *conn) roomMode(name, modes string, params []string) {
 	on := true
 	flags := map[string]bool{}
-	var roles []roleChange
+	var roles []roleModeArg
 	for _, sign := range strings.Split(modes, "") {
 		switch sign {
 		case "+", "-":
@@ -71,7 +71,7 @@ func (c *conn) roomMode(name, modes string, params []string) {
 		case "o", "b", "I":
 			switch {
 			case len(params) > 0 && params[0] != "":
-				roles = append(roles, roleChange{sign, on, params[0]})
+				roles = append(roles, roleModeArg{sign, on, params[0]})
 				params = params[1:]
 			case sign == "o":
 				c.reply(c.numeric(errInvalidModeParam, name, sign, "*", "You must specify a parameter"))
@@ -93,13 +93,13 @@ func (c *conn) roomMode(name, modes string, params []string) {
 		nick, _ := maskedNick(change.who)
 		users = append(users, nick)
 	}
-	r := c.operated(name, users...)
+	r := c.requireOperator(name, users...)
 	if r == nil {
 		return
 	}
-	defer r.done()
+	defer r.release()
 	if len(flags) > 0 {
-		c.configure("MODE", r, func(s *parley.RoomSettings) {
+		c.changeSettings("MODE", r, func(s *parley.RoomSettings) {
 			for _, flag := range roomFlags {
 				if value, change := flags[flag.sign]; change {
 					*flag.value(s) = value
@@ -107,13 +107,13 @@ func (c *conn) roomMode(name, modes string, params []string) {
 			}
 		})
 	}
-	for _, change := range upTo(c, maxModes, "MODE", roles) {
+	for _, change := range limitTargets(c, maxModes, "MODE", roles) {
 		c.roleMode(r, change)
 	}
 }
 
 // roleMode changes the role of a user.
-func (c *conn) roleMode(r *room, m roleChange) {
+func (c *conn) roleMode(r *room, m roleModeArg) {
 	nick, ok := maskedNick(m.who)
 	if !ok {
 		c.reply(c.numeric(errInvalidModeParam, r.name, m.sign, m.who, "name one user, as in nick!*@*: users have no addresses here"))
@@ -146,7 +146,7 @@ func (c *conn) roleMode(r *room, m roleChange) {
 			return
 		}
 	}
-	c.setRole("MODE", r, roleSet{User: nick, Role: role})
+	c.setRole("MODE", r, roleChanged{User: nick, Role: role})
 }
 
 // maskedNick returns the nick in a mask that means one user, by the nick or by the host.
@@ -167,7 +167,7 @@ func (c *conn) listRole(name, sign string) {
 	}
 	r, err := c.get(parley.ShowRoom{Name: name, By: c.nick})
 	if err != nil {
-		c.failed("MODE", r, err, name)
+		c.replyFailure("MODE", r, err, name)
 		return
 	}
 	if r.Room == nil {
@@ -190,7 +190,7 @@ const userModes = "Biow"
 func (c *conn) userMode(m *ircmsg.Message) {
 	switch {
 	case fold(m.Params[0]) != fold(c.nick):
-		if !c.exists(m.Params[0]) {
+		if !c.userExists(m.Params[0]) {
 			c.reply(c.numeric(errNoSuchNick, m.Params[0], "No such nick/channel"))
 			return
 		}
@@ -198,7 +198,7 @@ func (c *conn) userMode(m *ircmsg.Message) {
 	case len(m.Params) == 1:
 		c.reply(c.numeric(rplUserModeIs, "+"+c.userModes))
 	default:
-		on, unknown, given, taken := true, false, "", ""
+		on, unknown, added, removed := true, false, "", ""
 		for _, sign := range strings.Split(m.Params[1], "") {
 			has := strings.Contains(c.userModes, sign)
 			switch {
@@ -209,17 +209,17 @@ func (c *conn) userMode(m *ircmsg.Message) {
 				unknown = true
 			case on && !has:
 				c.userModes += sign
-				given += sign
+				added += sign
 			case !on && has:
 				c.userModes = strings.ReplaceAll(c.userModes, sign, "")
-				taken += sign
+				removed += sign
 			}
 		}
-		c.g.apply(c, profileSet(func(p *profile) {
+		c.g.apply(c, profileChanged(func(p *profile) {
 			p.Bot, p.Hidden = strings.Contains(c.userModes, "B"), strings.Contains(c.userModes, "i")
 		}))
-		if signs := signed(given, taken); signs != "" {
-			c.reply(line{source: c.g.mask(c.nick), command: "MODE", params: []string{c.shownNick(), signs}})
+		if signs := formatModes(added, removed); signs != "" {
+			c.reply(line{source: c.g.mask(c.nick), command: "MODE", params: []string{c.currentNick(), signs}})
 		}
 		if unknown {
 			c.reply(c.numeric(errUModeUnknownFlag, "Unknown MODE flag"))
@@ -227,19 +227,19 @@ func (c *conn) userMode(m *ircmsg.Message) {
 	}
 }
 
-// signed returns modes that were given and taken, such as "+i-s".
-func signed(given, taken string) (signs string) {
-	if given != "" {
-		signs = "+" + given
+// formatModes returns modes that were given and removed, such as "+i-s".
+func formatModes(added, removed string) (signs string) {
+	if added != "" {
+		signs = "+" + added
 	}
-	if taken != "" {
-		signs += "-" + taken
+	if removed != "" {
+		signs += "-" + removed
 	}
 	return signs
 }
 
-// exists returns whether there is a user.
-func (c *conn) exists(name string) bool {
+// userExists returns whether there is a user.
+func (c *conn) userExists(name string) bool {
 	if name == "" || strings.HasPrefix(name, "#") {
 		return false
 	}

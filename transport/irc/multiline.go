@@ -77,12 +77,12 @@ func (c *conn) batchCommand(m *ircmsg.Message) error {
 	b, name := &c.multiline, m.Params[0]
 	switch {
 	case strings.HasPrefix(name, "+") && len(m.Params) == 3 && m.Params[1] == "draft/multiline" && c.has(capMultiline) && b.batch == "":
-		*b = multiline{batch: name[1:], target: m.Params[2], label: c.answer.label, first: *m}
-		c.answer.label = "" // the end of the batch has the answer
+		*b = multiline{batch: name[1:], target: m.Params[2], label: c.response.label, first: *m}
+		c.response.label = "" // the end of the batch has the answer
 	case b.batch != "" && name == "-"+b.batch:
 		done := c.multiline
 		c.multiline = multiline{}
-		c.answer.label = done.label
+		c.response.label = done.label
 		switch {
 		case done.failed != nil:
 			c.fail("BATCH", done.failed[0], done.failed[1:]...)
@@ -100,10 +100,10 @@ func (c *conn) batchCommand(m *ircmsg.Message) error {
 	return nil
 }
 
-// manyLines returns a message as a batch. l has its source and tags.
-func manyLines(l line, to string, parts []part) iter.Seq[line] {
+// multilineBatch returns a message as a batch. l has its source and tags.
+func multilineBatch(l line, to string, parts []part) iter.Seq[line] {
 	return func(yield func(line) bool) {
-		name := newBatch()
+		name := newBatchID()
 		open, end := l, line{source: l.source, command: "BATCH", params: []string{"-" + name}}
 		open.command, open.params = "BATCH", []string{"+" + name, "draft/multiline", to}
 		if !yield(open) {

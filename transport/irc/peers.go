@@ -12,133 +12,133 @@ import (
 // The gateways tell each other what their clients do. Nothing of it is in the log, and nothing
 // depends on it but what people see at once.
 
-// event is a fact for the other gateways, or something that they pass on to clients. One field is set.
-type event struct {
-	Here *userHere `json:",omitempty"`
-	Left *userLeft `json:",omitempty"`
-	Nick *nickSet  `json:",omitempty"`
-	Role *roleSet  `json:",omitempty"`
-	Room *roomSet  `json:",omitempty"`
+// peerEvent is a fact for the other gateways, or something that they pass on to clients. One field is set.
+type peerEvent struct {
+	Online  *userOnline      `json:",omitempty"`
+	Offline *userOffline     `json:",omitempty"`
+	Nick    *nickChanged     `json:",omitempty"`
+	Role    *roleChanged     `json:",omitempty"`
+	Room    *settingsChanged `json:",omitempty"`
 
 	Shared *sharedNick  `json:",omitempty"`
 	Read   *markerMoved `json:",omitempty"`
-	Line   *passed      `json:",omitempty"`
+	Line   *relayedLine `json:",omitempty"`
 }
 
-// passed is a line of a client for others, who are its first parameter.
-type passed struct {
+// relayedLine is a line of a client for others, who are its first parameter.
+type relayedLine struct {
 	From, Command string
 	Params        []string
 	ID            string            `json:",omitempty"`
 	Tags          map[string]string `json:",omitempty"`
 }
 
-// news is what one call tells a gateway.
-type news struct {
-	Run    string // start time of the sender's gateway; a new value means that the node has restarted
-	All    bool   // the events are all that there is to know, so far
-	Events []event
+// peerUpdate is what one call tells a gateway.
+type peerUpdate struct {
+	Instance string // start time of the sender's gateway; a new value means that the node has restarted
+	Full     bool   // the events are all that there is to know, so far
+	Events   []peerEvent
 }
 
 // peer is the gateway of another node. Gateway.telling protects it.
 type peer struct {
-	queue   []event   // it does not know them yet
-	all     bool      // it has to know everything. Then there is no queue
-	run     string    // as in its news
-	sending bool      // send is running
-	heard   time.Time // when the last call came from it
+	queue     []peerEvent // it does not know them yet
+	needsFull bool        // it has to know everything. Then there is no queue
+	instance  string      // as in its news
+	sending   bool        // send is running
+	lastHeard time.Time   // when the last call came from it
 }
 
 const (
-	heartbeat = 5 * time.Second // between two calls; after three missing ones, the node has no clients
-	maxLong   = 1000            // events for a peer, after which the queue takes no long ones
-	maxQueue  = 20_000          // events for a peer, of about 500 bytes
-	// fullCall is the size at which a call takes no more events. No event is longer, so the call fits into a frame.
-	fullCall    = wire.DefaultMaxFrame/2 - 1<<10
+	heartbeat        = 5 * time.Second // between two calls; after three missing ones, the node has no clients
+	maxQueueForLarge = 1000            // events for a peer, after which the queue takes no long ones
+	maxQueue         = 20_000          // events for a peer, of about 500 bytes
+	// maxCallSize is the size at which a call takes no more events. No event is longer, so the call fits into a frame.
+	maxCallSize = wire.DefaultMaxFrame/2 - 1<<10
 	peerTimeout = 5 * time.Second
 )
 
-// tellPeers queues an event for all other nodes.
-func (g *Gateway) tellPeers(e event) {
-	g.telling.Lock()
-	defer g.telling.Unlock()
+// broadcastToPeers queues an event for all other nodes.
+func (g *Gateway) broadcastToPeers(e peerEvent) {
+	g.peersMu.Lock()
+	defer g.peersMu.Unlock()
 	for node, p := range g.peers {
 		switch {
-		case p.all:
+		case p.needsFull:
 			continue // a tick begins to send everything
-		case (e.Line != nil || e.Nick != nil) && len(p.queue) >= maxLong:
+		case (e.Line != nil || e.Nick != nil) && len(p.queue) >= maxQueueForLarge:
 			continue // these can be long, and nobody misses one
 		case len(p.queue) >= maxQueue:
-			p.queue, p.all = nil, true
+			p.queue, p.needsFull = nil, true
 			continue
 		}
 		p.queue = append(p.queue, e)
-		g.start(node, p)
+		g.startSender(node, p)
 	}
 }
 
-// start makes sure that send runs. Gateway.telling is held.
-func (g *Gateway) start(node string, p *peer) {
+// startSender makes sure that send runs. Gateway.telling is held.
+func (g *Gateway) startSender(node string, p *peer) {
 	if !p.sending {
 		p.sending = true
-		go g.send(node, p)
+		go g.runSender(node, p)
 	}
 }
 
-// send sends the queue to a node. It ends when the queue is empty, or when the node does not answer.
-func (g *Gateway) send(node string, p *peer) {
+// runSender sends the queue to a node. It ends when the queue is empty, or when the node does not answer.
+func (g *Gateway) runSender(node string, p *peer) {
 	for more := true; more; {
-		n, began := g.nextNews(p), time.Now()
-		run, err := g.call(node, n)
-		g.telling.Lock()
+		update, began := g.nextUpdate(p), time.Now()
+		run, err := g.call(node, update)
+		g.peersMu.Lock()
 		if err != nil {
 			g.log.Debug("cannot tell another node who is here, retrying", "node", node, "error", err)
-			p.queue, p.all, more = nil, true, p.heard.After(began) // then it has just started
+			p.queue, p.needsFull, more = nil, true, p.lastHeard.After(began) // then it has just started
 		} else {
-			if run != p.run {
-				p.run, p.all = run, !n.All
+			if run != p.instance {
+				p.instance, p.needsFull = run, !update.Full
 			}
-			more = len(p.queue) > 0 || p.all
+			more = len(p.queue) > 0 || p.needsFull
 		}
 		p.sending = more
-		g.telling.Unlock()
+		g.peersMu.Unlock()
 	}
 }
 
-// nextNews takes the events for one call from the queue.
-func (g *Gateway) nextNews(p *peer) news {
+// nextUpdate takes the events for one call from the queue.
+func (g *Gateway) nextUpdate(p *peer) peerUpdate {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	g.telling.Lock()
-	defer g.telling.Unlock()
-	n := news{Run: g.run(), All: p.all}
-	if p.all {
-		p.queue, p.all = nil, false
+	g.peersMu.Lock()
+	defer g.peersMu.Unlock()
+	update := peerUpdate{Instance: g.instanceID(), Full: p.needsFull}
+	if p.needsFull {
+		p.queue, p.needsFull = nil, false
 		for _, u := range g.users {
 			if len(u.conns) > 0 {
-				p.queue = append(p.queue, event{Here: &userHere{profile: u.profile}})
+				p.queue = append(p.queue, peerEvent{Online: &userOnline{profile: u.profile}})
 			}
 		}
 	}
-	for size := 0; size < fullCall && len(p.queue) > 0; p.queue = p.queue[1:] {
-		text, _ := json.Marshal(p.queue[0])              // call reports an error
-		if size += len(text) + 1; len(text) < fullCall { // only lines and nicks can be longer
-			n.Events = append(n.Events, p.queue[0])
+	for size := 0; size < maxCallSize && len(p.queue) > 0; p.queue = p.queue[1:] {
+		text, _ := json.Marshal(p.queue[0])                 // call reports an error
+		if size += len(text) + 1; len(text) < maxCallSize { // only lines and nicks can be longer
+			update.Events = append(update.Events, p.queue[0])
 		}
 	}
-	return n
+	return update
 }
 
 // peer returns the gateway of a node. Gateway.telling is held.
 func (g *Gateway) peer(node string) *peer {
 	if g.peers[node] == nil {
-		g.peers[node] = &peer{all: true}
+		g.peers[node] = &peer{needsFull: true}
 	}
 	return g.peers[node]
 }
 
-func (g *Gateway) call(node string, n news) (run string, err error) {
-	body, err := json.Marshal(n)
+func (g *Gateway) call(node string, update peerUpdate) (run string, err error) {
+	body, err := json.Marshal(update)
 	if err != nil {
 		return "", err
 	}
@@ -150,42 +150,42 @@ func (g *Gateway) call(node string, n news) (run string, err error) {
 
 // HandleCall answers a call from the gateway of another node.
 func (g *Gateway) HandleCall(node string, body []byte) ([]byte, error) {
-	var n news
-	if err := json.Unmarshal(body, &n); err != nil {
+	var update peerUpdate
+	if err := json.Unmarshal(body, &update); err != nil {
 		return nil, parley.Errorf(parley.CodeBadRequest, "news from %s: %v", node, err)
 	}
-	g.telling.Lock()
+	g.peersMu.Lock()
 	p := g.peer(node)
-	if p.heard = time.Now(); p.run != n.Run { // it has started again, and knows nothing
-		p.run, p.queue, p.all = n.Run, nil, true
-		g.start(node, p)
+	if p.lastHeard = time.Now(); p.instance != update.Instance { // it has started again, and knows nothing
+		p.instance, p.queue, p.needsFull = update.Instance, nil, true
+		g.startSender(node, p)
 	}
-	g.telling.Unlock()
-	if n.All {
+	g.peersMu.Unlock()
+	if update.Full {
 		g.apply(nil, nodeLost{node: node, since: time.Now()})
 	}
-	for _, e := range n.Events {
-		g.hear(node, &e)
+	for _, e := range update.Events {
+		g.applyPeerEvent(node, &e)
 	}
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	if g.forgotten[node] {
+	if g.silentNodes[node] {
 		return nil, nil // as if this gateway had started again, so the other one tells everything
 	}
-	return []byte(g.run()), nil
+	return []byte(g.instanceID()), nil
 }
 
-func (g *Gateway) run() string { return g.started.Format(time.RFC3339Nano) }
+func (g *Gateway) instanceID() string { return g.started.Format(time.RFC3339Nano) }
 
-// hear applies an event of another node.
-func (g *Gateway) hear(node string, e *event) {
+// applyPeerEvent applies an event of another node.
+func (g *Gateway) applyPeerEvent(node string, e *peerEvent) {
 	switch {
-	case e.Here != nil:
-		e.Here.node = node
-		g.apply(nil, e.Here)
-	case e.Left != nil:
-		e.Left.node = node
-		g.apply(nil, e.Left)
+	case e.Online != nil:
+		e.Online.node = node
+		g.apply(nil, e.Online)
+	case e.Offline != nil:
+		e.Offline.node = node
+		g.apply(nil, e.Offline)
 	case e.Nick != nil:
 		g.apply(nil, e.Nick)
 	case e.Role != nil:
@@ -193,13 +193,13 @@ func (g *Gateway) hear(node string, e *event) {
 	case e.Room != nil:
 		g.apply(nil, e.Room)
 	case e.Shared != nil:
-		if asks := !e.Shared.Answer; g.warnShared(e.Shared.Name, asks) && asks {
-			g.tell(event{Shared: &sharedNick{Name: e.Shared.Name, Answer: true}})
+		if asks := !e.Shared.Reply; g.warnShared(e.Shared.Name, asks) && asks {
+			g.broadcast(peerEvent{Shared: &sharedNick{Name: e.Shared.Name, Reply: true}})
 		}
 	case e.Read != nil:
-		g.showMarker(e.Read, nil)
+		g.notifyMarker(e.Read, nil)
 	case e.Line != nil && len(e.Line.Params) > 0:
-		g.deliver(e.Line, nil)
+		g.deliverLine(e.Line, nil)
 	}
 }
 
@@ -215,22 +215,22 @@ func (g *Gateway) tick() {
 	busy := g.conns > 0
 	g.mu.RUnlock()
 	var silent []nodeLost
-	g.telling.Lock()
+	g.peersMu.Lock()
 	for _, node := range nodes {
 		if node != g.cfg.Node && busy {
-			g.start(node, g.peer(node))
+			g.startSender(node, g.peer(node))
 		}
 	}
 	for node, p := range g.peers {
-		if !p.heard.IsZero() && time.Since(p.heard) > 3*heartbeat {
-			silent = append(silent, nodeLost{node: node, since: p.heard, silent: true})
+		if !p.lastHeard.IsZero() && time.Since(p.lastHeard) > 3*heartbeat {
+			silent = append(silent, nodeLost{node: node, since: p.lastHeard, silent: true})
 		}
 	}
-	g.telling.Unlock()
-	for _, f := range silent {
-		g.apply(nil, f)
+	g.peersMu.Unlock()
+	for _, e := range silent {
+		g.apply(nil, e)
 	}
-	g.apply(nil, timePassed{})
+	g.apply(nil, heartbeatElapsed{})
 }
 
 // checkLeader tells the clients when this node loses or finds the other nodes. The clients stay, because
@@ -243,7 +243,7 @@ func (g *Gateway) checkLeader() {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	alone := leader.Missing > 0 && g.conns > 0
-	if g.alone.Swap(alone) == alone {
+	if g.leaderMissing.Swap(alone) == alone {
 		return
 	}
 	text := "This node has found the other nodes again."
@@ -257,8 +257,8 @@ func (g *Gateway) checkLeader() {
 	}
 }
 
-// deliver gives a line to the clients of this node that it is for.
-func (g *Gateway) deliver(p *passed, except *conn) line {
+// deliverLine gives a line to the clients of this node that it is for.
+func (g *Gateway) deliverLine(p *relayedLine, except *conn) line {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	l := g.lineOf(p.From, p.Command, p.Params...)

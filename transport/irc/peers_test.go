@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestNodeLearnsOfCrowd: what a node says about all its users can be more than one call takes.
-func TestNodeLearnsOfCrowd(t *testing.T) {
+// TestFullUpdateSpansCalls: what a node says about all its users can be more than one call takes.
+func TestFullUpdateSpansCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)
 		s.virtual.cut.Store(true)
@@ -22,8 +22,8 @@ func TestNodeLearnsOfCrowd(t *testing.T) {
 	})
 }
 
-// TestNodeTellsAgainAfterPause: the others forget the users of a node that stands still, although none of its calls fails.
-func TestNodeTellsAgainAfterPause(t *testing.T) {
+// TestFullUpdateAfterPause: the others forget the users of a node that stands still, although none of its calls fails.
+func TestFullUpdateAfterPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)
 		s.steps("connect ann", "connect bob@n2", "bob finds ann")

@@ -14,70 +14,70 @@ import (
 )
 
 const (
-	// quietRoom is the number of members above which only the users concerned are told who joins and leaves.
-	quietRoom = 500
+	// largeRoom is the number of members above which only the users concerned are told who joins and leaves.
+	largeRoom = 500
 	// maxListedMembers is the number of members from which on the cluster and NAMES leave some out.
-	maxShown = 1000
+	maxListedMembers = 1000
 )
 
 // room is a room with clients on this node.
 type room struct {
-	p   *picture
-	key string // the folded name
+	roster *roster
+	key    string // the folded name
 
 	// These are for look.go.
-	turn     chan struct{} // full from a command to its fact, so that facts are in order
-	active   atomic.Bool   // the next poll comes soon
-	polling  sync.Once
-	checking sync.Mutex // held during checkSender
-	checked  time.Time  // when that last happened
+	orderLock     chan struct{} // full from a command to its fact, so that facts are in order
+	pollSoon      atomic.Bool   // the next poll comes soon
+	polling       sync.Once
+	senderMu      sync.Mutex // held during checkSender
+	senderChecked time.Time  // when that last happened
 
 	// The rest is a part of the picture.
-	name     string // it never changes after the first look
-	settings parley.RoomSettings
-	topicBy  string // who has set the topic; "": unknown
-	topicAt  time.Time
-	members  map[string]parley.RoomMembership // by folded name; with those who are invited or banned
-	asked    time.Time                        // when the last look began; zero: there was none
-	told     map[string]time.Time             // facts since then: by folded name, and "" for the settings
-	conns    map[*conn]struct{}
-	using    int              // goroutines that use the room; it stays in the picture
-	last     parley.MessageID // the last message that a client of this node has sent
+	name        string // it never changes after the first look
+	settings    parley.RoomSettings
+	topicBy     string // who has set the topic; "": unknown
+	topicAt     time.Time
+	members     map[string]parley.RoomMembership // by folded name; with those who are invited or banned
+	polledAt    time.Time                        // when the last look began; zero: there was none
+	roleEventAt map[string]time.Time             // facts since then: by folded name, and "" for the settings
+	conns       map[*conn]struct{}
+	refs        int              // goroutines that use the room; it stays in the picture
+	last        parley.MessageID // the last message that a client of this node has sent
 }
 
-// useRoom returns a room. The caller must call done.
-func (p *picture) useRoom(name string) *room {
-	f := roomUsed{name: name, by: 1}
-	p.apply(nil, &f)
-	return f.room
+// acquireRoom returns a room. The caller must call done.
+func (ro *roster) acquireRoom(name string) *room {
+	e := roomRefsChanged{name: name, delta: 1}
+	ro.apply(nil, &e)
+	return e.room
 }
 
-func (r *room) done() { r.p.apply(nil, &roomUsed{name: r.key, by: -1}) }
+func (r *room) release() { r.roster.apply(nil, &roomRefsChanged{name: r.key, delta: -1}) }
 
-// roomUsed says that a room is used by one goroutine more, or less.
-type roomUsed struct {
-	name string
-	by   int
-	room *room // the result
+// roomRefsChanged says that a room is used by one goroutine more, or less.
+type roomRefsChanged struct {
+	name  string
+	delta int
+	room  *room // the result
 }
 
-func (f *roomUsed) change(p *picture) {
-	key := fold(f.name)
-	if p.rooms[key] == nil {
-		p.rooms[key] = &room{
-			p: p, key: key, name: f.name, turn: make(chan struct{}, 1),
-			members: make(map[string]parley.RoomMembership), told: make(map[string]time.Time), conns: make(map[*conn]struct{}),
+func (e *roomRefsChanged) applyTo(ro *roster) {
+	key := fold(e.name)
+	if ro.rooms[key] == nil {
+		ro.rooms[key] = &room{
+			roster: ro, key: key, name: e.name, orderLock: make(chan struct{}, 1),
+			members: make(map[string]parley.RoomMembership), roleEventAt: make(map[string]time.Time), conns: make(map[*conn]struct{}),
 		}
 	}
-	f.room = p.rooms[key]
-	f.room.using += f.by
-	f.room.forget()
+	e.room = ro.rooms[key]
+	e.room.refs += e.delta
+	e.room.dropIfUnused()
 }
 
-// forget deletes a room that nobody uses.
-func (r *room) forget() {
-	if len(r.conns) == 0 && r.using == 0 && r.p.rooms[r.key] == r {
-		delete(r.p.rooms, r.key)
+// dropIfUnused deletes a room that nobody uses.
+func (r *room) dropIfUnused() {
+	if len(r.conns) == 0 && r.refs == 0 && r.roster.rooms[r.key] == r {
+		delete(r.roster.rooms, r.key)
 	}
 }
 
@@ -90,43 +90,43 @@ func (r *room) remove(c *conn) {
 	delete(r.conns, c)
 	delete(c.rooms, r.key)
 	delete(c.joinedAfter, r.key)
-	r.forget()
+	r.dropIfUnused()
 }
 
-// admitted says that a client of a member is in a room now. It gets the topic and the members.
-type admitted struct {
+// clientAdmitted says that a client of a member is in a room now. It gets the topic and the members.
+type clientAdmitted struct {
 	room   *room
 	conn   *conn
 	marker string // see MARKREAD
 }
 
-func (f admitted) change(p *picture) {
-	r, c := f.room, f.conn
-	if _, in := r.conns[c]; in || c.left || !isMember(r.members[c.key]) {
+func (e clientAdmitted) applyTo(ro *roster) {
+	r, c := e.room, e.conn
+	if _, in := r.conns[c]; in || c.closed || !isMember(r.members[c.key]) {
 		return
 	}
 	r.add(c)
-	lines := []line{r.joining(c.nick)}
+	lines := []line{r.joinLine(c.nick)}
 	if r.settings.Topic != "" {
 		lines = append(lines, r.topic(c)...)
 	}
 	if c.has(capReadMarker) {
-		lines = append(lines, line{source: p.server, command: "MARKREAD", params: []string{r.name, f.marker}})
+		lines = append(lines, line{source: ro.server, command: "MARKREAD", params: []string{r.name, e.marker}})
 	}
 	if !c.has(capNoNames) {
 		lines = append(lines, r.names(c)...)
 	}
-	if c == p.by { // the answer must be queued before the lines of the next fact
-		c.answer.lines = append(c.answer.lines, lines...)
-		lines = c.take()
+	if c == ro.actor { // the answer must be queued before the lines of the next fact
+		c.response.lines = append(c.response.lines, lines...)
+		lines = c.takeResponse()
 	}
 	for _, l := range lines {
 		c.send(l)
 	}
 }
 
-// roleSet says that a user has another role in a room.
-type roleSet struct {
+// roleChanged says that a user has another role in a room.
+type roleChanged struct {
 	Room, User string
 	Role       parley.RoomRole
 	By         string // "": unknown
@@ -134,21 +134,21 @@ type roleSet struct {
 	Reason     string `json:",omitempty"`
 }
 
-func (f roleSet) change(p *picture) {
-	if p.by != nil {
-		p.tell(event{Role: &f})
+func (e roleChanged) applyTo(ro *roster) {
+	if ro.actor != nil {
+		ro.broadcast(peerEvent{Role: &e})
 	}
-	if r := p.rooms[fold(f.Room)]; r != nil {
-		r.told[fold(f.User)] = time.Now()
-		r.setRole(fold(f.User), f)
+	if r := ro.rooms[fold(e.Room)]; r != nil {
+		r.roleEventAt[fold(e.User)] = time.Now()
+		r.setRole(fold(e.User), e)
 	}
 }
 
 func isMember(m parley.RoomMembership) bool { return m.Role >= parley.RoomMember }
 
 // setRole changes the role of the user with a folded name, and tells the clients.
-func (r *room) setRole(key string, f roleSet) {
-	was, now := r.members[key], parley.RoomMembership{User: f.User, Role: f.Role}
+func (r *room) setRole(key string, e roleChanged) {
+	was, now := r.members[key], parley.RoomMembership{User: e.User, Role: e.Role}
 	if isMember(was) {
 		now.User = was.User // as created, and not as an operator has typed it
 	}
@@ -158,84 +158,84 @@ func (r *room) setRole(key string, f roleSet) {
 	if was.Role == now.Role || len(r.conns) == 0 {
 		return
 	}
-	if r.p.by == nil { // more may follow there, or come in the wrong order
-		r.active.Store(true)
+	if r.roster.actor == nil { // more may follow there, or come in the wrong order
+		r.pollSoon.Store(true)
 	}
 	mode := func(signs, param string) {
-		r.tellAbout(f, !r.isQuiet(), r.lineBy(f.By, "MODE", r.name, signs, param))
+		r.announceRole(e, !r.isLarge(), r.lineBy(e.By, "MODE", r.name, signs, param))
 	}
 	if was.Role == parley.RoomBanned {
 		mode("-b", was.User+anyHost)
 	}
 	switch {
 	case !isMember(was):
-		if isMember(now) && r.p.isHere(key) {
-			r.tellJoined(now)
+		if isMember(now) && r.roster.isOnline(key) {
+			r.announceJoin(now)
 		}
 	case !isMember(now):
-		r.tellAbout(f, !r.isQuiet() && r.p.isHere(key), r.parting(now.User, f))
-		for c := range r.p.clientsOf(key) {
+		r.announceRole(e, !r.isLarge() && r.roster.isOnline(key), r.partLine(now.User, e))
+		for c := range r.roster.clientsOf(key) {
 			r.remove(c)
 		}
 	case was.Role == parley.RoomMember:
-		mode("+o", r.p.nickLocked(now.User))
+		mode("+o", r.roster.nickLocked(now.User))
 	case now.Role == parley.RoomMember:
-		mode("-o", r.p.nickLocked(now.User))
+		mode("-o", r.roster.nickLocked(now.User))
 	}
 	if now.Role == parley.RoomBanned {
 		mode("+b", now.User+anyHost)
 	}
 }
 
-// tellAbout gives a line about a role to the clients of the user and of the author, or to all in the room.
-func (r *room) tellAbout(f roleSet, all bool, l line) {
-	user, by := fold(f.User), fold(f.By)
+// announceRole gives a line about a role to the clients of the user and of the author, or to all in the room.
+func (r *room) announceRole(e roleChanged, all bool, l line) {
+	user, by := fold(e.User), fold(e.By)
 	for c := range r.conns {
 		if all || c.key == user || c.key == by {
-			r.p.show(c, l)
+			r.roster.emit(c, l)
 		}
 	}
 }
 
-// tell gives a line to all clients in the room.
-func (r *room) tell(l line) {
+// announce gives a line to all clients in the room.
+func (r *room) announce(l line) {
 	for c := range r.conns {
-		r.p.show(c, l)
+		r.roster.emit(c, l)
 	}
 }
 
-// tellJoined tells that a member is in the room, or is here again.
-func (r *room) tellJoined(m parley.RoomMembership) {
-	if r.isQuiet() {
+// announceJoin tells that a member is in the room, or is here again.
+func (r *room) announceJoin(m parley.RoomMembership) {
+	if r.isLarge() {
 		return
 	}
-	r.tell(r.visible(r.joining(m.User), m.User))
-	if u := r.p.users[fold(m.User)]; u != nil && u.Away != "" {
+	r.announce(r.visibleLine(r.joinLine(m.User), m.User))
+	if u := r.roster.users[fold(m.User)]; u != nil && u.Away != "" {
 		for c := range r.conns {
 			if c.has(capAwayNotify) {
-				r.p.show(c, r.visible(r.p.awayLine(u), m.User))
+				r.roster.emit(c, r.visibleLine(r.roster.awayLine(u), m.User))
 			}
 		}
 	}
 	if m.Role >= parley.RoomModerator {
-		r.tell(r.lineBy("", "MODE", r.name, "+o", r.p.nickLocked(m.User)))
+		r.announce(r.lineBy("", "MODE", r.name, "+o", r.roster.nickLocked(m.User)))
 	}
 }
 
-// roomSet says that a room has other settings.
-type roomSet struct {
+// settingsChanged says that a room has other settings.
+type settingsChanged struct {
 	Room     string
 	Settings parley.RoomSettings
 	By       string
 }
 
-func (f roomSet) change(p *picture) {
-	if p.by != nil {
-		p.tell(event{Room: &f})
+func (e settingsChanged) applyTo(ro *roster) {
+	if ro.actor != nil {
+		ro.broadcast(peerEvent{Room: &e})
 	}
-	if r := p.rooms[fold(f.Room)]; r != nil {
-		r.told[""] = time.Now()
-		r.configure(f.Settings, f.By)
+	if r := ro.rooms[fold(e.Room)]; r != nil {
+		r.roleEventAt[""] = time.Now()
+		r.setSettings(e.Settings, e.By)
 	}
 }
 
@@ -249,113 +249,113 @@ var roomFlags = []struct {
 	{"s", func(s *parley.RoomSettings) *bool { return &s.Hidden }},
 }
 
-// configure changes the settings, and tells the clients.
-func (r *room) configure(now parley.RoomSettings, by string) {
+// setSettings changes the settings, and tells the clients.
+func (r *room) setSettings(now parley.RoomSettings, by string) {
 	was := r.settings
 	if was == now {
 		return
 	}
 	r.settings = now
-	r.active.Store(true)
-	given, taken := "", ""
+	r.pollSoon.Store(true)
+	added, removed := "", ""
 	for _, flag := range roomFlags {
 		switch was, is := *flag.value(&was), *flag.value(&now); {
 		case !was && is:
-			given += flag.sign
+			added += flag.sign
 		case was && !is:
-			taken += flag.sign
+			removed += flag.sign
 		}
 	}
-	if signs := signed(given, taken); signs != "" {
-		r.tell(r.lineBy(by, "MODE", r.name, signs))
+	if signs := formatModes(added, removed); signs != "" {
+		r.announce(r.lineBy(by, "MODE", r.name, signs))
 	}
 	if was.Topic != now.Topic {
 		r.topicBy, r.topicAt = by, time.Now()
-		r.tell(r.lineBy(by, "TOPIC", r.name, now.Topic))
+		r.announce(r.lineBy(by, "TOPIC", r.name, now.Topic))
 	}
 }
 
-// roomSeen is what the cluster has answered to a look at a room.
-type roomSeen struct {
-	room    *room
-	began   time.Time                        // before the question who is here
-	asked   time.Time                        // before the question for the rest
-	asker   string                           // folded name
-	named   map[string]bool                  // by folded name: the users whom the answer does not leave out
-	needed  map[string]bool                  // by folded name: the users whose roles a command of the asker needs
-	found   *parley.Room                     // nil: the room is deleted, or hidden from the asker
-	members map[string]parley.RoomMembership // those of found, by folded name
-	removed map[string]bool                  // by folded name: the users who have not left by themselves
-	present map[string]bool                  // by folded name: the members with an open client; nil: not known
+// pollResult is what the cluster has answered to a look at a room.
+type pollResult struct {
+	room      *room
+	began     time.Time                        // before the question who is here
+	queriedAt time.Time                        // before the question for the rest
+	requester string                           // folded name
+	included  map[string]bool                  // by folded name: the users whom the answer does not leave out
+	needed    map[string]bool                  // by folded name: the users whose roles a command of the asker needs
+	found     *parley.Room                     // nil: the room is deleted, or hidden from the asker
+	members   map[string]parley.RoomMembership // those of found, by folded name
+	removed   map[string]bool                  // by folded name: the users who have not left by themselves
+	online    map[string]bool                  // by folded name: the members with an open client; nil: not known
 }
 
-func (f *roomSeen) change(p *picture) {
-	if !f.asked.Before(f.room.asked) {
-		f.update(f.room)
-	} else if len(f.members) >= maxShown {
-		f.complete(f.room)
+func (p *pollResult) applyTo(ro *roster) {
+	if !p.queriedAt.Before(p.room.polledAt) {
+		p.update(p.room)
+	} else if len(p.members) >= maxListedMembers {
+		p.addNeeded(p.room)
 	}
-	if f.present != nil {
-		p.updateGuests(f)
+	if p.online != nil {
+		ro.updateExternalUsers(p)
 	}
 }
 
-// complete adds the needed users. A later look at a large room has come first, and can have left them out.
-func (f *roomSeen) complete(r *room) {
-	for key := range f.needed {
-		if m, found := f.members[key]; found && r.members[key].Role == parley.RoomNobody && f.isNews(key) {
-			r.setRole(key, roleSet{User: m.User, Role: m.Role})
+// addNeeded adds the needed users. A later look at a large room has come first, and can have left them out.
+func (p *pollResult) addNeeded(r *room) {
+	for key := range p.needed {
+		if m, found := p.members[key]; found && r.members[key].Role == parley.RoomNobody && p.isNewer(key) {
+			r.setRole(key, roleChanged{User: m.User, Role: m.Role})
 		}
 	}
 }
 
-func (f *roomSeen) update(r *room) {
-	if f.found != nil {
-		if r.asked.IsZero() {
-			r.name = f.found.Name
+func (p *pollResult) update(r *room) {
+	if p.found != nil {
+		if r.polledAt.IsZero() {
+			r.name = p.found.Name
 		}
-		r.asked = f.asked
-		maps.DeleteFunc(r.told, func(_ string, at time.Time) bool { return at.Before(f.asked) })
+		r.polledAt = p.queriedAt
+		maps.DeleteFunc(r.roleEventAt, func(_ string, at time.Time) bool { return at.Before(p.queriedAt) })
 	}
 	for key, m := range r.members { // members leave first, so that they hear nothing that came after their removal
-		switch now, found := f.members[key]; {
-		case isMember(now) || !f.isNews(key):
+		switch now, found := p.members[key]; {
+		case isMember(now) || !p.isNewer(key):
 		case found:
-			r.setRole(key, roleSet{User: now.User, Role: now.Role})
-		case f.covers(key, m):
-			gone := roleSet{User: m.User}
-			if f.removed[key] {
+			r.setRole(key, roleChanged{User: now.User, Role: now.Role})
+		case p.shouldDrop(key, m):
+			gone := roleChanged{User: m.User}
+			if p.removed[key] {
 				gone.Kick, gone.Reason = true, "removed"
 			}
 			r.setRole(key, gone)
 		}
 	}
-	if f.found != nil && f.isNews("") {
-		r.configure(f.found.Settings, "")
+	if p.found != nil && p.isNewer("") {
+		r.setSettings(p.found.Settings, "")
 	}
-	for key, m := range f.members {
-		if m != r.members[key] && f.isNews(key) {
-			r.setRole(key, roleSet{User: m.User, Role: m.Role})
+	for key, m := range p.members {
+		if m != r.members[key] && p.isNewer(key) {
+			r.setRole(key, roleChanged{User: m.User, Role: m.Role})
 		}
 	}
 }
 
-// isNews returns whether the look knows better than the facts about a key of room.told.
-func (f *roomSeen) isNews(key string) bool { return f.room.told[key].Before(f.asked) }
+// isNewer returns whether the look knows better than the facts about a key of room.told.
+func (p *pollResult) isNewer(key string) bool { return p.room.roleEventAt[key].Before(p.queriedAt) }
 
-// covers returns whether the picture must forget a user who is not in the answer.
-func (f *roomSeen) covers(key string, m parley.RoomMembership) bool {
+// shouldDrop returns whether the picture must forget a user who is not in the answer.
+func (p *pollResult) shouldDrop(key string, m parley.RoomMembership) bool {
 	switch {
-	case key == f.asker:
+	case key == p.requester:
 		return true
-	case f.found == nil, !isMember(m) && !isMember(f.members[f.asker]): // only members see who is invited or banned
+	case p.found == nil, !isMember(m) && !isMember(p.members[p.requester]): // only members see who is invited or banned
 		return false
-	case len(f.members) < maxShown || f.named[key]:
+	case len(p.members) < maxListedMembers || p.included[key]:
 		return true
 	}
 	// The answer leaves users out. The picture needs those who are here, and those whom a running command concerns.
-	r := f.room
-	return !r.p.isHere(key) && (r.using == 0 || len(r.members) > 2*len(f.members))
+	r := p.room
+	return !r.roster.isOnline(key) && (r.refs == 0 || len(r.members) > 2*len(p.members))
 }
 
 // The rest of this file only reads the picture. picture.mu is held.
@@ -363,41 +363,41 @@ func (f *roomSeen) covers(key string, m parley.RoomMembership) bool {
 // role returns the role of a user, as far as it is known.
 func (r *room) role(name string) parley.RoomRole { return r.members[fold(name)].Role }
 
-func (r *room) isQuiet() bool { return len(r.members) > quietRoom }
+func (r *room) isLarge() bool { return len(r.members) > largeRoom }
 
 // lineBy returns a line of a user, or of the server if the author is "".
 func (r *room) lineBy(author, command string, params ...string) line {
 	if author == "" {
-		return line{source: r.p.server, command: command, params: params}
+		return line{source: r.roster.server, command: command, params: params}
 	}
-	return r.p.lineOf(author, command, params...)
+	return r.roster.lineOf(author, command, params...)
 }
 
-// joining returns the line that says that a user has joined.
-func (r *room) joining(name string) line {
-	_, realname := r.p.personLocked(name)
-	return line{source: r.p.maskLocked(name), command: "JOIN", params: []string{r.name}, joined: realname, account: r.p.accountLocked(name)}
+// joinLine returns the line that says that a user has joined.
+func (r *room) joinLine(name string) line {
+	_, realname := r.roster.userInfoLocked(name)
+	return line{source: r.roster.maskLocked(name), command: "JOIN", params: []string{r.name}, realname: realname, account: r.roster.accountLocked(name)}
 }
 
-// parting returns the line that says that a user has left.
-func (r *room) parting(name string, f roleSet) line {
+// partLine returns the line that says that a user has left.
+func (r *room) partLine(name string, e roleChanged) line {
 	switch {
-	case f.Kick || f.Role == parley.RoomBanned:
-		return r.lineBy(f.By, "KICK", r.name, r.p.nickLocked(name), cmp.Or(f.Reason, "banned"))
-	case f.Reason != "":
-		return r.lineBy(name, "PART", r.name, f.Reason)
+	case e.Kick || e.Role == parley.RoomBanned:
+		return r.lineBy(e.By, "KICK", r.name, r.roster.nickLocked(name), cmp.Or(e.Reason, "banned"))
+	case e.Reason != "":
+		return r.lineBy(name, "PART", r.name, e.Reason)
 	}
 	return r.lineBy(name, "PART", r.name)
 }
 
-// shown returns the members who are here, sorted by name. Only clients in the room see those who are invisible.
+// listedMembers returns the members who are here, sorted by name. Only clients in the room see those who are invisible.
 // A long list has only the operators and the client's own user after its first maxListedMembers.
-func (r *room) shown(c *conn) (members []parley.RoomMembership) {
+func (r *room) listedMembers(c *conn) (members []parley.RoomMembership) {
 	_, in := r.conns[c]
 	for _, key := range slices.Sorted(maps.Keys(r.members)) {
-		m, u := r.members[key], r.p.users[key]
-		fits := len(members) < maxShown || key == c.key || m.Role >= parley.RoomModerator
-		if isMember(m) && r.p.isHere(key) && fits && (in || u == nil || !u.Hidden) {
+		m, u := r.members[key], r.roster.users[key]
+		fits := len(members) < maxListedMembers || key == c.key || m.Role >= parley.RoomModerator
+		if isMember(m) && r.roster.isOnline(key) && fits && (in || u == nil || !u.Hidden) {
 			members = append(members, m)
 		}
 	}
@@ -406,12 +406,12 @@ func (r *room) shown(c *conn) (members []parley.RoomMembership) {
 
 // names returns the members as the answer to NAMES.
 func (r *room) names(c *conn) (lines []line) {
-	sign, written := "=", r.p.nickLocked
+	sign, written := "=", r.roster.nickLocked
 	if r.settings.Hidden {
 		sign = "@"
 	}
 	if c.has(capUserhostInNames) {
-		written = r.p.maskLocked
+		written = r.roster.maskLocked
 	}
 	var names []string
 	size := 0
@@ -419,7 +419,7 @@ func (r *room) names(c *conn) (lines []line) {
 		lines = append(lines, c.numeric(rplNamReply, sign, r.name, strings.Join(names, " ")))
 		names, size = names[:0], 0
 	}
-	for _, m := range r.shown(c) {
+	for _, m := range r.listedMembers(c) {
 		name := prefixOf(m.Role) + written(m.User)
 		if size+len(name) > 300 {
 			add()
@@ -446,9 +446,9 @@ func (r *room) canSpeak(name string) bool {
 	return !r.settings.Moderated || r.role(name) >= parley.RoomModerator
 }
 
-// visible returns what the members of the room see of a line about a user. If the user cannot speak
+// visibleLine returns what the members of the room see of a line about a user. If the user cannot speak
 // there, the line has no text of the user.
-func (r *room) visible(l line, name string) line {
+func (r *room) visibleLine(l line, name string) line {
 	switch {
 	case r.canSpeak(name):
 	case l.command == "QUIT":
@@ -459,7 +459,7 @@ func (r *room) visible(l line, name string) line {
 	case l.command == "SETNAME":
 		l.params = []string{name}
 	case l.command == "JOIN":
-		l.joined = name
+		l.realname = name
 	}
 	return l
 }

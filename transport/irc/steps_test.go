@@ -86,7 +86,7 @@ func (s *script) steps(lines ...string) {
 	}
 }
 
-// program runs a step of a user without IRC. The words after the user's name are:
+// apiStep runs a step of a user without IRC. The words after the user's name are:
 //
 //	joins ROOM          the user is created, too
 //	fills ROOM N        so many new users join; their names begin with that of the user
@@ -96,7 +96,7 @@ func (s *script) steps(lines ...string) {
 //	hides ROOM TOPIC…   the room is hidden, and has this topic
 //	deletes ROOM
 //	opens, closes       a watch, as the page does
-func (s *script) program(words []string) {
+func (s *script) apiStep(words []string) {
 	if s.cluster == nil {
 		c, err := framed.New(framed.Config{Servers: nodes.Ports["n1"][:1]})
 		if err != nil {
@@ -195,12 +195,12 @@ func (s *script) duration(text string) time.Duration {
 	return d
 }
 
-// TestCrowdComesBack: after a crash, many members of a large room connect at once. The cluster lists none of them
+// TestLargeRoomRejoinsAfterCrash: after a crash, many members of a large room connect at once. The cluster lists none of them
 // unless it is asked, and each must be in the room again.
-func TestCrowdComesBack(t *testing.T) {
+func TestLargeRoomRejoinsAfterCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)
-		s.steps("connect ann", "ann > JOIN #a", "ann << * 366 *", "program b fills #a 1100", "program c fills #a 30")
+		s.steps("connect ann", "ann > JOIN #a", "ann << * 366 *", "api b fills #a 1100", "api c fills #a 30")
 		for _, step := range []string{"open NAME", "NAME > NICK NAME", "NAME > USER u 0 * u", "NAME << :NAME!* JOIN #a"} {
 			for i := range 30 {
 				s.at = strings.ReplaceAll(step, "NAME", fmt.Sprint("c", i))

@@ -31,7 +31,7 @@ func (n *Network) accept() {
 			return
 		default: // probably too many open files; this can pass
 			n.log.Error("peer port cannot accept", "error", err)
-			pause.For(n.life, 100*time.Millisecond)
+			pause.For(n.ctx, 100*time.Millisecond)
 		}
 	}
 }
@@ -43,13 +43,13 @@ type handshake struct {
 }
 
 // startHandshake starts the handshake of a connection. If there are too many, it ends the one of
-// crowdedLocked. A node needs a few milliseconds for its handshake, so strangers cannot keep it out.
+// handshakeToEvictLocked. A node needs a few milliseconds for its handshake, so strangers cannot keep it out.
 func (n *Network) startHandshake(raw net.Conn) {
 	host, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.handshakes) >= n.cfg.MaxHandshakes {
-		i := n.crowdedLocked()
+		i := n.handshakeToEvictLocked()
 		n.handshakes[i].raw.Close()
 		n.handshakes = slices.Delete(n.handshakes, i, i+1)
 	}
@@ -60,8 +60,8 @@ func (n *Network) startHandshake(raw net.Conn) {
 	n.handshakes = append(n.handshakes, handshake{raw, host})
 }
 
-// crowdedLocked returns the index of the oldest handshake of the address that has most. mu is held.
-func (n *Network) crowdedLocked() (oldest int) {
+// handshakeToEvictLocked returns the index of the oldest handshake of the address that has most. mu is held.
+func (n *Network) handshakeToEvictLocked() (oldest int) {
 	count := make(map[string]int)
 	for _, h := range n.handshakes {
 		count[h.host]++
@@ -123,7 +123,7 @@ func (n *Network) handshake(raw net.Conn) (*conn, error) {
 	}
 	s := &socket{Conn: raw}
 	t := tls.Server(s, n.source.Accept())
-	if err := t.HandshakeContext(n.life); err != nil {
+	if err := t.HandshakeContext(n.ctx); err != nil {
 		return nil, err
 	}
 	name, err := certs.PeerName(t.ConnectionState())
@@ -173,7 +173,7 @@ func (n *Network) awaitServe() error {
 		return nil
 	case <-t.C:
 		return errStarting
-	case <-n.life.Done():
+	case <-n.ctx.Done():
 		return errors.New("the node is shutting down")
 	}
 }
@@ -187,7 +187,7 @@ func (n *Network) forward(c *conn) {
 			return n.handler.Call(ctx, c.node, method, body)
 		}
 	}
-	err := mux.Serve(n.life, c, bufio.NewReaderSize(c, 64<<10), mux.ServerConfig{
+	err := mux.Serve(n.ctx, c, bufio.NewReaderSize(c, 64<<10), mux.ServerConfig{
 		Service:         func(string) parley.Service { return n.handler.Service },
 		Call:            call,
 		MaxFrame:        n.cfg.MaxFrame,
@@ -213,7 +213,7 @@ func (n *Network) existingPeer(name string) *Peer {
 // logRefusal logs why a connection was refused.
 func (n *Network) logRefusal(from net.Addr, err error) {
 	switch {
-	case n.life.Err() != nil:
+	case n.ctx.Err() != nil:
 		return
 	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE):
 		// Another node or a health check has probed the port, or the node's timeout ended.

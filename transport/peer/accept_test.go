@@ -13,9 +13,9 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// TestStrangersKeepNoNodeOut: strangers who connect and say nothing lose their own connections, and not that
+// TestAttackersKeepNoNodeOut: strangers who connect and say nothing lose their own connections, and not that
 // of a node.
-func TestStrangersKeepNoNodeOut(t *testing.T) {
+func TestAttackersKeepNoNodeOut(t *testing.T) {
 	const most = 8
 	dir := authority(t, "n1", "n2")
 	n1, log := listen(t, dir, "n1", func(c *Config) { c.MaxHandshakes, c.HandshakeTimeout = most, time.Hour })

@@ -23,7 +23,7 @@ type conn struct {
 	kind kind
 	addr string // outbound: the address that was dialed; inbound: ""
 
-	reading bool // inbound, for Raft: a part of a message has arrived
+	midMessage bool // inbound, for Raft: a part of a message has arrived
 
 	closing atomic.Bool // this side has closed it, or its loss was reported
 	once    sync.Once
@@ -36,7 +36,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	inbound := c.kind == kindRaft && c.addr == ""
 	if inbound {
 		var end time.Time
-		if c.reading {
+		if c.midMessage {
 			end = time.Now().Add(c.n.cfg.IdleTimeout)
 		}
 		if err := c.SetReadDeadline(end); err != nil {
@@ -45,7 +45,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 	k, err := c.Conn.Read(b)
 	if inbound {
-		c.reading = true
+		c.midMessage = true
 	}
 	if err != nil {
 		c.checkEnd(err)
@@ -55,7 +55,7 @@ func (c *conn) Read(b []byte) (int, error) {
 
 func (c *conn) Write(b []byte) (int, error) {
 	if c.kind == kindRaft && c.addr == "" {
-		c.reading = false // Raft answers each message before it reads the next one
+		c.midMessage = false // Raft answers each message before it reads the next one
 	}
 	k, err := c.Conn.Write(b)
 	if err != nil {
@@ -193,7 +193,7 @@ func (n *Network) checkGeneration(node string, generation uint64) error {
 		select {
 		case <-n.serving:
 			n.handler.CheckGeneration(node, generation) //nolint:errcheck // the node has stopped, if there is an error
-		case <-n.life.Done():
+		case <-n.ctx.Done():
 		}
 	})
 	return nil

@@ -81,7 +81,7 @@ func (d *crashDetector) check(node string, c *nodeCheck) {
 			c.reported = true
 			d.report(node)
 		}
-		more = c.again && !c.reported && d.n.life.Err() == nil
+		more = c.again && !c.reported && d.n.ctx.Err() == nil
 		c.again = false
 		c.running = more
 		d.mu.Unlock()
@@ -102,11 +102,11 @@ func (d *crashDetector) report(node string) {
 func (d *crashDetector) hasCrashed(node string, c *nodeCheck) bool {
 	addrs := d.n.addrs.reached(node)
 	for _, addr := range addrs {
-		ctx, cancel := context.WithTimeout(d.n.life, d.n.cfg.ProbeTimeout)
+		ctx, cancel := context.WithTimeout(d.n.ctx, d.n.cfg.ProbeTimeout)
 		found := probe(ctx, addr)
 		cancel()
 		d.mu.Lock()
-		crashed := found == isClosed || found == isSilent && c.closed && d.n.life.Err() == nil
+		crashed := found == portClosed || found == portSilent && c.closed && d.n.ctx.Err() == nil
 		d.mu.Unlock()
 		if !crashed {
 			return false
@@ -115,38 +115,38 @@ func (d *crashDetector) hasCrashed(node string, c *nodeCheck) bool {
 	return len(addrs) > 0
 }
 
-// answer is how a port reacts to a connection.
-type answer int
+// portState is how a port reacts to a connection.
+type portState int
 
 const (
-	isSilent answer = iota // no answer
-	isClosed               // refused, because no process listens
-	isOpen
+	portSilent portState = iota // no answer
+	portClosed                  // refused, because no process listens
+	portOpen
 )
 
 // probe tests a port until ctx ends. If the connection ends at once, the kernel may be about
 // to end the process, so probe tries again.
-func probe(ctx context.Context, addr string) answer {
+func probe(ctx context.Context, addr string) portState {
 	var d net.Dialer
 	for {
 		c, err := d.DialContext(ctx, "tcp", addr)
 		switch {
 		case errors.Is(err, syscall.ECONNREFUSED):
-			return isClosed
+			return portClosed
 		case err != nil && !errors.Is(err, syscall.ECONNRESET):
-			return isSilent
-		case err == nil && stays(ctx, c):
-			return isOpen
+			return portSilent
+		case err == nil && staysOpen(ctx, c):
+			return portOpen
 		}
 		if !pause.For(ctx, 2*time.Millisecond) {
-			return isOpen // the port has reacted
+			return portOpen // the port has reacted
 		}
 	}
 }
 
-// stays reports whether the other end keeps a silent connection open for 50 ms, or until ctx
+// staysOpen reports whether the other end keeps a silent connection open for 50 ms, or until ctx
 // ends.
-func stays(ctx context.Context, c net.Conn) bool {
+func staysOpen(ctx context.Context, c net.Conn) bool {
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
 	if err := c.SetReadDeadline(time.Now().Add(50 * time.Millisecond)); err != nil {

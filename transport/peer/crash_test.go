@@ -186,7 +186,7 @@ func TestCrashesNeverBlock(t *testing.T) {
 }
 
 func TestProbe(t *testing.T) {
-	look := func(addr string, limit time.Duration) answer {
+	probeWithin := func(addr string, limit time.Duration) portState {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
 		return probe(ctx, addr)
@@ -195,7 +195,7 @@ func TestProbe(t *testing.T) {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
 		addr := ln.Addr().String()
-		if look(addr, wait.Timeout) != isOpen { // nobody accepts, but the port is open
+		if probeWithin(addr, wait.Timeout) != portOpen { // nobody accepts, but the port is open
 			t.Error("an open port does not count as open")
 		}
 		// A kernel that tears a process down may accept and then reset.
@@ -213,18 +213,18 @@ func TestProbe(t *testing.T) {
 			ln.Close()
 		}()
 		began := time.Now()
-		found := look(addr, wait.Timeout)
-		late := found == isOpen && time.Since(began) >= 50*time.Millisecond // see stays
-		if found != isClosed && !late {
+		found := probeWithin(addr, wait.Timeout)
+		late := found == portOpen && time.Since(began) >= 50*time.Millisecond // see stays
+		if found != portClosed && !late {
 			t.Error("a port that resets and then refuses does not count as refused")
 		}
 		<-done
-		if look(addr, wait.Timeout) != isClosed {
+		if probeWithin(addr, wait.Timeout) != portClosed {
 			t.Error("a closed port does not count as refused")
 		}
 		return !late
 	})
-	if look(noHost, 3*time.Second) != isSilent {
+	if probeWithin(noHost, 3*time.Second) != portSilent {
 		t.Error("a port of which nothing is known does not count as silent")
 	}
 }

@@ -24,10 +24,10 @@ const (
 	fileTimeout  = time.Minute     // without a whole call; then the called node does
 )
 
-// fileStep is how many bytes of a file take one system call.
-const fileStep = 256 << 10
+// fileBufferSize is how many bytes of a file take one system call.
+const fileBufferSize = 256 << 10
 
-var fileBuffers = sync.Pool{New: func() any { return new([fileStep]byte) }}
+var fileBuffers = sync.Pool{New: func() any { return new([fileBufferSize]byte) }}
 
 // socket is a connection beneath TLS, which makes a system call for each record of 16 KiB. A large file
 // would need thousands. So connections for files have a buffer in the direction of the calls.
@@ -53,14 +53,14 @@ func (s *socket) Write(b []byte) (int, error) {
 
 // filePool has the connections for files to one node.
 type filePool struct {
-	busy chan struct{} // a token for each connection that is used
-	idle chan *conn
-	rest *time.Timer // calls closeIdle
+	busy      chan struct{} // a token for each connection that is used
+	idle      chan *conn
+	idleTimer *time.Timer // calls closeIdle
 }
 
 func newFilePool() *filePool {
 	p := &filePool{busy: make(chan struct{}, fileConns), idle: make(chan *conn, fileConns)}
-	p.rest = time.AfterFunc(fileIdle, p.closeIdle)
+	p.idleTimer = time.AfterFunc(fileIdle, p.closeIdle)
 	return p
 }
 
@@ -96,7 +96,7 @@ func (p *Peer) CallFiles(ctx context.Context, head []byte, body *io.SectionReade
 		answer, err := exchange(c, head, body)
 		if stop() && err == nil {
 			p.files.idle <- c
-			p.files.rest.Reset(fileIdle)
+			p.files.idleTimer.Reset(fileIdle)
 			return answer, nil
 		}
 		// An idle connection may have been closed long ago. No other one helps if the body cannot be read.
@@ -112,7 +112,7 @@ func (p *Peer) fileConn(ctx context.Context) (c *conn, reused bool, err error) {
 		return c, true, nil
 	default:
 		if c, err = p.n.dial(ctx, p.name, kindFiles); err == nil {
-			c.raw.out = bufio.NewWriterSize(c.raw.Conn, fileStep)
+			c.raw.out = bufio.NewWriterSize(c.raw.Conn, fileBufferSize)
 		}
 		return c, false, err
 	}
@@ -122,7 +122,7 @@ func exchange(c *conn, head []byte, body *io.SectionReader) ([]byte, error) {
 	if _, err := c.Write(binary.BigEndian.AppendUint32(frame(head), uint32(body.Size()))); err != nil {
 		return nil, err
 	}
-	buf := fileBuffers.Get().(*[fileStep]byte)
+	buf := fileBuffers.Get().(*[fileBufferSize]byte)
 	_, err := io.CopyBuffer(c, io.NewSectionReader(body, 0, body.Size()), buf[:])
 	if fileBuffers.Put(buf); err != nil {
 		return nil, err
@@ -136,7 +136,7 @@ func exchange(c *conn, head []byte, body *io.SectionReader) ([]byte, error) {
 // serveFiles answers calls until the connection fails or is idle.
 func (n *Network) serveFiles(c *conn) {
 	defer c.Close()
-	c.raw.in = bufio.NewReaderSize(c.raw.Conn, fileStep)
+	c.raw.in = bufio.NewReaderSize(c.raw.Conn, fileBufferSize)
 	for n.handler.Files != nil && c.SetDeadline(time.Now().Add(fileTimeout)) == nil {
 		head, err := readFrame(c)
 		if err != nil || c.SetDeadline(time.Now().Add(fileTimeout)) != nil {

@@ -76,7 +76,7 @@ func (p *Peer) Call(ctx context.Context, method string, body []byte) ([]byte, er
 		p.notify()
 		select {
 		case <-attempt:
-		case <-p.n.life.Done():
+		case <-p.n.ctx.Done():
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -113,7 +113,7 @@ func (p *Peer) notify() { pause.Notify(p.wake) }
 
 // run keeps a connection open until the Network closes.
 func (p *Peer) run() {
-	ctx := p.n.life
+	ctx := p.n.ctx
 	for fails := 0; ctx.Err() == nil; fails++ {
 		conn, err := p.connect(ctx)
 		p.set(conn, err)

@@ -124,19 +124,19 @@ type Network struct {
 	raft     *raft.NetworkTransport
 	logLines fair.LogLines // about refused connections
 
-	life context.Context // ends when Close begins
-	end  context.CancelFunc
-	wg   sync.WaitGroup
+	ctx    context.Context // ends when Close begins
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
 
 	serving chan struct{} // closed once handler is set
 	handler Handler
 
-	mu         sync.Mutex
-	closed     bool
-	handshakes []handshake        // the oldest one first
-	conns      map[*conn]struct{} // authenticated, both directions
-	peers      map[string]*Peer
-	barred     map[string]time.Time // see Bar
+	mu            sync.Mutex
+	closed        bool
+	handshakes    []handshake        // the oldest one first
+	conns         map[*conn]struct{} // authenticated, both directions
+	peers         map[string]*Peer
+	revokedBefore map[string]time.Time // see Bar
 }
 
 // Listen opens the port, accepts Raft connections, and starts to connect to the nodes in
@@ -157,13 +157,13 @@ func Listen(cfg Config) (*Network, error) {
 	}
 	n := &Network{
 		cfg: cfg, log: cfg.Logger, source: source, ln: ln,
-		logLines: fair.LogLines{PerMinute: 60},
-		serving:  make(chan struct{}),
-		conns:    make(map[*conn]struct{}),
-		peers:    make(map[string]*Peer),
-		barred:   make(map[string]time.Time),
+		logLines:      fair.LogLines{PerMinute: 60},
+		serving:       make(chan struct{}),
+		conns:         make(map[*conn]struct{}),
+		peers:         make(map[string]*Peer),
+		revokedBefore: make(map[string]time.Time),
 	}
-	n.life, n.end = context.WithCancel(context.Background())
+	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.crashes = newCrashDetector(n)
 	n.stream = newStream(n)
 	n.raft = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -248,7 +248,7 @@ func (n *Network) Close() error {
 	n.mu.Unlock()
 
 	err := n.ln.Close()
-	n.end() // this also drains the forwarding connections
+	n.cancel() // this also drains the forwarding connections
 	n.raft.CloseStreams()
 	err = errors.Join(err, n.raft.Close())
 	n.closeConns(func(c *conn) bool { return c.kind != kindForward })

@@ -47,7 +47,7 @@ func (k kind) String() string {
 const (
 	accepted = 0
 	refused  = 1
-	barred   = 2 // the certificate; see Network.Bar
+	revoked  = 2 // the certificate; see Network.RevokeCerts
 )
 
 // preface is what the dialing node sends first.
@@ -99,7 +99,7 @@ func writeAnswer(w io.Writer, generation uint64, why error) error {
 	if why != nil {
 		text, answer = why.Error(), refused
 		if parley.CodeOf(why) == parley.CodePermissionDenied {
-			answer = barred
+			answer = revoked
 		}
 		text = text[:min(len(text), 255)]
 	}
@@ -122,7 +122,7 @@ func readAnswer(r io.Reader) (generation uint64, err error) {
 	switch head[9] {
 	case accepted:
 		return generation, nil
-	case barred:
+	case revoked:
 		return generation, parley.Errorf(parley.CodePermissionDenied, "refused: %q", text)
 	}
 	return generation, fmt.Errorf("refused by a node of version %d: %q", head[0], text)

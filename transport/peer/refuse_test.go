@@ -118,7 +118,7 @@ func knock(t testing.TB, n *Network, cfg *tls.Config, send []byte) {
 
 // A connection that is not from a node must reach neither Raft nor the handler. It is
 // closed, and the log gets one line.
-func TestStrangersAreRefused(t *testing.T) {
+func TestNonNodesAreRefused(t *testing.T) {
 	dir := authority(t, "n1", "n2")
 	raftBytes := rpc(t)
 	pool := x509.NewCertPool()

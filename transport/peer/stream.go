@@ -63,7 +63,7 @@ func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Co
 		return nil, net.ErrClosed
 	default:
 	}
-	ctx, cancel := context.WithTimeout(s.n.life, min(timeout, s.n.cfg.DialTimeout))
+	ctx, cancel := context.WithTimeout(s.n.ctx, min(timeout, s.n.cfg.DialTimeout))
 	defer cancel()
 	c, err := s.n.dial(ctx, string(address), kindRaft)
 	if err != nil {

@@ -136,7 +136,7 @@ func (p *Port) Crashed() <-chan string { return p.crashed }
 func (p *Port) SetAddr(string, string) {}
 
 // Bar has no effect, because the simulation has no certificates.
-func (p *Port) Bar(string, time.Time) {}
+func (p *Port) RevokeCerts(string, time.Time) {}
 
 // Consumer implements raft.Transport.
 func (p *Port) Consumer() <-chan raft.RPC { return p.consumer }

@@ -8,25 +8,25 @@ import (
 	"github.com/parley-chat/parley/internal/certs"
 )
 
-// Bar refuses the certificates of a node that were made before a time, and closes its connections
+// RevokeCerts refuses the certificates of a node that were made before a time, and closes its connections
 // with such a certificate. A node that was removed can be in the hands of a thief.
-func (n *Network) Bar(name string, before time.Time) {
+func (n *Network) RevokeCerts(name string, before time.Time) {
 	before = before.Truncate(time.Second) // as the time in a certificate
 	n.mu.Lock()
-	known := !n.barred[name].Before(before)
+	known := !n.revokedBefore[name].Before(before)
 	if !known {
-		n.barred[name] = before
+		n.revokedBefore[name] = before
 	}
 	n.mu.Unlock()
 	if !known {
 		n.log.Info("node was removed: its certificates are refused", "peer", name, "made_before", before)
-		n.closeConns(func(c *conn) bool { return c.node == name && n.checkBarredLocked(name, c.ConnectionState()) != nil })
+		n.closeConns(func(c *conn) bool { return c.node == name && n.checkRevokedLocked(name, c.ConnectionState()) != nil })
 	}
 }
 
-// checkBarredLocked returns an error if the certificate of a node is barred. The caller holds mu.
-func (n *Network) checkBarredLocked(name string, state tls.ConnectionState) error {
-	before, made := n.barred[name], certs.Issued(state.PeerCertificates[0])
+// checkRevokedLocked returns an error if the certificate of a node is barred. The caller holds mu.
+func (n *Network) checkRevokedLocked(name string, state tls.ConnectionState) error {
+	before, made := n.revokedBefore[name], certs.Issued(state.PeerCertificates[0])
 	if !made.Before(before) {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (n *Network) checkCert(name string, state tls.ConnectionState) error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.checkBarredLocked(name, state)
+	return n.checkRevokedLocked(name, state)
 }
 
 // closeUntrusted closes the connections with nodes whose authority is not trusted any more.

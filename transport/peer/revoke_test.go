@@ -10,9 +10,9 @@ import (
 	"github.com/parley-chat/parley/internal/certs"
 )
 
-// TestBar: the certificate of a removed node is refused at both ends, also on open connections. A new
+// TestRevokeCerts: the certificate of a removed node is refused at both ends, also on open connections. A new
 // one is accepted.
-func TestBar(t *testing.T) {
+func TestRevokeCerts(t *testing.T) {
 	t.Parallel()
 	dir := authority(t, "n1", "n2")
 	n1, _ := listen(t, dir, "n1")
@@ -24,7 +24,7 @@ func TestBar(t *testing.T) {
 	connected(t, n2, "n1")
 
 	removed := certs.Issued(n2.Certs().Leaf()).Add(time.Second)
-	n1.Bar("n2", removed)
+	n1.RevokeCerts("n2", removed)
 	eventually(t, "n2 hears that it is barred", func() bool { return parley.CodeOf(n2.Peer("n1").Err()) == parley.CodePermissionDenied })
 	eventually(t, "n1 does not connect to it", func() bool { return parley.CodeOf(n1.Peer("n2").Err()) == parley.CodePermissionDenied })
 

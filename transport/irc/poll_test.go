@@ -12,8 +12,8 @@ import (
 	"github.com/parley-chat/parley/client/parleytest"
 )
 
-// withStrangers runs a test in which ann and bob are in #a. The strangers s0 to s2 have one address.
-func withStrangers(t *testing.T, test func(*script)) {
+// withAttackers runs a test in which ann and bob are in #a. The strangers s0 to s2 have one address.
+func withAttackers(t *testing.T, test func(*script)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)
 		s.virtual.from.IP = net.IPv4(192, 0, 2, 1)
@@ -24,8 +24,8 @@ func withStrangers(t *testing.T, test func(*script)) {
 	})
 }
 
-// stallStrangers lets what the strangers ask about rooms wait, as if their address had used up its share.
-func (v *virtual) stallStrangers() {
+// stallAttackers lets what the strangers ask about rooms wait, as if their address had used up its share.
+func (v *virtual) stallAttackers() {
 	stall := func(by string) error {
 		if strings.HasPrefix(by, "s") {
 			return parley.Errorf(parley.CodeOverloaded, "planted")
@@ -50,46 +50,46 @@ func (s *script) within(limit time.Duration, lines ...string) {
 	}
 }
 
-func TestStrangersDelayNoCommand(t *testing.T) {
-	withStrangers(t, func(s *script) {
-		s.virtual.stallStrangers()
+func TestAttackersDelayNoCommand(t *testing.T) {
+	withAttackers(t, func(s *script) {
+		s.virtual.stallAttackers()
 		s.steps("s0 > JOIN #a", "s1 > JOIN #a", "s2 > TOPIC #a")
 		s.within(time.Second, "ann > KICK #a bob", "bob < :ann* KICK #a bob ann")
 	})
 }
 
-func TestStrangersDelayNoPoll(t *testing.T) {
-	withStrangers(t, func(s *script) {
+func TestAttackersDelayNoPoll(t *testing.T) {
+	withAttackers(t, func(s *script) {
 		for i := range 80 {
 			s.steps(fmt.Sprint("s0 > JOIN #s", i), "s0 << * 366 *")
 		}
-		s.virtual.stallStrangers()
-		s.steps("wait 20s", "program ann removes #a bob")
+		s.virtual.stallAttackers()
+		s.steps("wait 20s", "api ann removes #a bob")
 		s.within(25*time.Second, "bob < :n1.parley KICK #a bob removed")
 	})
 }
 
 // A question about a room puts it into the picture, whatever the answer is.
-func TestQuestionShowsNoHiddenRoom(t *testing.T) {
-	withStrangers(t, func(s *script) {
-		s.steps("connect cy@n2", "cy > JOIN #b", "cy << * 366 *", "program cy hides #b", "connect dee@n2")
-		s.virtual.stallStrangers()
+func TestPollRevealsNoHiddenRoom(t *testing.T) {
+	withAttackers(t, func(s *script) {
+		s.steps("connect cy@n2", "cy > JOIN #b", "cy << * 366 *", "api cy hides #b", "connect dee@n2")
+		s.virtual.stallAttackers()
 		s.steps("s0 > NAMES #b", "dee > JOIN #b", "dee << * 366 *", "s1 > WHOIS dee", "s1 < * 311 *", "s1 < * 312 *")
 	})
 }
 
-func TestQuestionHidesNoUser(t *testing.T) {
-	withStrangers(t, func(s *script) {
-		s.virtual.stallStrangers()
+func TestPollShadowsNoUser(t *testing.T) {
+	withAttackers(t, func(s *script) {
+		s.virtual.stallAttackers()
 		s.steps("s0 > NAMES bob", "ann > PRIVMSG bob :\x01VERSION\x01", "bob < :ann* PRIVMSG bob :\x01VERSION\x01")
 	})
 }
 
-// TestLateLookAdmits: in a large room, a later look can come first, and leave out the client that has asked.
-func TestLateLookAdmits(t *testing.T) {
-	withStrangers(t, func(s *script) {
-		s.steps("program b fills #a 1010", "program s0 joins #a")
-		s.virtual.stallStrangers()
+// TestLatePollAdmitsClient: in a large room, a later look can come first, and leave out the client that has asked.
+func TestLatePollAdmitsClient(t *testing.T) {
+	withAttackers(t, func(s *script) {
+		s.steps("api b fills #a 1010", "api s0 joins #a")
+		s.virtual.stallAttackers()
 		s.steps("s0 > JOIN #a", "wait 1ms", "ann > TOPIC #a", "ann << * 331 *")
 		s.virtual.OnGet(nil)
 		s.within(time.Second, "s0 < :s0* JOIN #a")

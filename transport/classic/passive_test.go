@@ -8,9 +8,9 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-func TestListeners(t *testing.T) {
+func TestPassiveReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := listeners{after: time.Hour, all: make(map[parley.Incarnation]listener)}
+		l := passiveReaders{after: time.Hour, all: make(map[parley.Incarnation]passiveReader)}
 		// connect takes messages for a new connection, and returns the last one that counts as read.
 		connect := func(from, to parley.MessageID) (read parley.MessageID) {
 			for id := from; id <= to; id++ {
@@ -33,10 +33,10 @@ func TestListeners(t *testing.T) {
 		if read := connect(202, 202+2*maxUnproven); read < 202 || read > 202+maxUnproven+1 {
 			t.Errorf("after %d newer messages, those up to %d count as read", 2*maxUnproven, read)
 		}
-		for user := range parley.Incarnation(maxListeners + 10) {
+		for user := range parley.Incarnation(maxPassiveReaders + 10) {
 			l.taken(user, 1)
 		}
-		if len(l.all) > maxListeners {
+		if len(l.all) > maxPassiveReaders {
 			t.Errorf("%d users are remembered", len(l.all))
 		}
 	})

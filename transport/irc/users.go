@@ -31,20 +31,20 @@ func (c *conn) who(m *ircmsg.Message) error {
 		fields, operators = f, strings.Contains(flags, "o")
 	}
 	show := func(channel string, role parley.RoomRole, name string) {
-		c.replySoon(c.whoReply(fields, channel, role, name))
+		c.replyStreaming(c.whoReply(fields, channel, role, name))
 	}
 	switch {
 	case operators: // there are none
 	case strings.HasPrefix(mask, "#"):
-		r := c.g.useRoom(mask)
-		defer r.done()
-		if c.joined(mask) == nil {
-			if result, err := r.look(c, question{}); err != nil || result.Code != parley.CodeOK {
+		r := c.g.acquireRoom(mask)
+		defer r.release()
+		if c.joinedRoom(mask) == nil {
+			if result, err := r.poll(c, pollOptions{}); err != nil || result.Code != parley.CodeOK {
 				break // for example, because the room is hidden
 			}
 		}
 		c.g.mu.RLock()
-		members, name := r.shown(c), r.name
+		members, name := r.listedMembers(c), r.name
 		c.g.mu.RUnlock()
 		for _, u := range members {
 			show(name, u.Role, u.User)
@@ -52,13 +52,13 @@ func (c *conn) who(m *ircmsg.Message) error {
 	default:
 		found := 0
 		for _, name := range c.usersLike(mask) {
-			if found < maxShown {
+			if found < maxListedMembers {
 				show("*", 0, name)
 				found++
 			}
 		}
 		if found == 0 && !strings.ContainsAny(mask, "*?") {
-			if name := c.isHere(mask); name != "" {
+			if name := c.onlineName(mask); name != "" {
 				show("*", 0, name)
 			}
 		}
@@ -73,7 +73,7 @@ func (c *conn) usersLike(mask string) (names []string) {
 	if mask == "0" {
 		mask = "*"
 	}
-	match := compile(maskPattern(mask))
+	match := compileMatcher(maskPattern(mask))
 	c.g.mu.RLock()
 	for _, u := range c.g.users {
 		names = append(names, u.Name)
@@ -85,12 +85,12 @@ func (c *conn) usersLike(mask string) (names []string) {
 	defer c.g.mu.RUnlock()
 	return slices.DeleteFunc(names, func(name string) bool {
 		u := c.g.users[fold(name)]
-		return u == nil || u.Hidden && fold(name) != fold(mask) && !c.near(u)
+		return u == nil || u.Hidden && fold(name) != fold(mask) && !c.sharesRoom(u)
 	})
 }
 
-// near returns whether a user is in a room with the client. picture.mu is held.
-func (c *conn) near(u *user) bool {
+// sharesRoom returns whether a user is in a room with the client. picture.mu is held.
+func (c *conn) sharesRoom(u *user) bool {
 	for _, r := range c.rooms {
 		if r.role(u.Name) >= parley.RoomMember {
 			return true
@@ -102,7 +102,7 @@ func (c *conn) near(u *user) bool {
 func (c *conn) whoReply(fields, channel string, role parley.RoomRole, name string) line {
 	c.g.mu.RLock()
 	defer c.g.mu.RUnlock()
-	username, realname := c.g.personLocked(name)
+	username, realname := c.g.userInfoLocked(name)
 	account := c.g.accountLocked(name)
 	flags := "H"
 	u := c.g.users[fold(name)]
@@ -137,12 +137,12 @@ func (c *conn) whois(m *ircmsg.Message) error {
 		c.reply(c.numeric(errNoNicknameGiven, "No nickname given"))
 		return nil
 	}
-	if len(m.Params) > 1 && c.elsewhere(m.Params[0]) {
+	if len(m.Params) > 1 && c.refuseOtherServer(m.Params[0]) {
 		return nil
 	}
 	asked := m.Params[len(m.Params)-1]
 	nick, _, _ := strings.Cut(asked, ",")
-	name := c.isHere(nick)
+	name := c.onlineName(nick)
 	if name == "" {
 		c.reply(c.numeric(errNoSuchNick, nick, "No such nick"))
 		c.reply(c.numeric(rplEndOfWhois, asked, "End of /WHOIS list"))
@@ -152,7 +152,7 @@ func (c *conn) whois(m *ircmsg.Message) error {
 	defer c.g.mu.RUnlock()
 	nick = c.g.nickLocked(name)
 	u := c.g.users[fold(nick)]
-	username, realname := c.g.personLocked(nick)
+	username, realname := c.g.userInfoLocked(nick)
 	c.reply(c.numeric(rplWhoisUser, nick, username, hostPrefix+name, "*", realname))
 	var channels []string
 	for key, r := range c.g.rooms {
@@ -176,7 +176,7 @@ func (c *conn) whois(m *ircmsg.Message) error {
 		c.reply(c.numeric(rplAway, nick, u.Away))
 	}
 	if u != nil && len(u.conns) > 0 { // other nodes do not say when their users are active
-		idle := int(time.Since(u.active).Seconds())
+		idle := int(time.Since(u.lastActive).Seconds())
 		c.reply(c.numeric(rplWhoisIdle, nick, strconv.Itoa(idle), fmt.Sprint(u.Since.Unix()), "seconds idle, signon time"))
 	}
 	c.reply(c.numeric(rplEndOfWhois, asked, "End of /WHOIS list"))
@@ -188,15 +188,15 @@ func (c *conn) whowas(m *ircmsg.Message) error {
 		c.reply(c.numeric(errNoNicknameGiven, "No nickname given"))
 		return nil
 	}
-	nick, most := m.Params[0], 0
+	nick, limit := m.Params[0], 0
 	if len(m.Params) > 1 {
-		most, _ = strconv.Atoi(m.Params[1])
+		limit, _ = strconv.Atoi(m.Params[1])
 	}
 	c.g.mu.RLock()
-	found := slices.DeleteFunc(slices.Clone(c.g.past), func(p past) bool { return fold(p.Name) != fold(nick) })
+	found := slices.DeleteFunc(slices.Clone(c.g.departed), func(p departedUser) bool { return fold(p.Name) != fold(nick) })
 	c.g.mu.RUnlock()
-	if most > 0 {
-		found = found[max(0, len(found)-most):]
+	if limit > 0 {
+		found = found[max(0, len(found)-limit):]
 	}
 	for _, p := range slices.Backward(found) {
 		c.reply(c.numeric(rplWhoWasUser, p.Name, p.Username, hostPrefix+p.Name, "*", p.Realname))
@@ -210,18 +210,18 @@ func (c *conn) whowas(m *ircmsg.Message) error {
 }
 
 func (c *conn) ison(m *ircmsg.Message) error {
-	var here []string
+	var online []string
 	for _, nick := range strings.Fields(strings.Join(m.Params, " ")) {
-		if name := c.isHere(nick); name != "" {
-			here = append(here, name)
+		if name := c.onlineName(nick); name != "" {
+			online = append(online, name)
 		}
 	}
-	c.reply(c.numeric(rplIsOn, strings.Join(here, " ")))
+	c.reply(c.numeric(rplIsOn, strings.Join(online, " ")))
 	return nil
 }
 
-// isHere returns the name of a user who has a client on some node, and else "".
-func (c *conn) isHere(nick string) string {
+// isOnline returns the name of a user who has a client on some node, and else "".
+func (c *conn) onlineName(nick string) string {
 	c.g.mu.RLock()
 	if u := c.g.users[fold(nick)]; u != nil {
 		defer c.g.mu.RUnlock()
@@ -231,7 +231,7 @@ func (c *conn) isHere(nick string) string {
 	if !canBeNick(nick) {
 		return ""
 	}
-	c.flood.tokens-- // all nodes are asked
+	c.rateLimit.tokens-- // all nodes are asked
 	r, err := c.get(parley.Presence{Conversation: nick, By: c.nick})
 	if i := slices.IndexFunc(r.Names, func(name string) bool { return fold(name) == fold(nick) }); err == nil && i >= 0 {
 		return r.Names[i]
@@ -267,34 +267,34 @@ func (c *conn) monitor(m *ircmsg.Message) error {
 		c.reply(c.numeric(errNeedMoreParams, m.Command, "Not enough parameters: use + or - with nicks, or C, L, S"))
 		return nil
 	}
-	f := monitoring{conn: c, names: slices.Clone(c.monitored)}
+	e := monitorListChanged{conn: c, names: slices.Clone(c.monitored)}
 	var refused []string
 	switch sub {
 	case "+":
 		for _, name := range names {
 			switch {
-			case !canBeNick(name) || slices.ContainsFunc(f.names, is(name)):
-			case len(f.names) >= maxMonitored:
+			case !canBeNick(name) || slices.ContainsFunc(e.names, is(name)):
+			case len(e.names) >= maxMonitored:
 				refused = append(refused, name)
 			default:
-				f.names, f.report = append(f.names, name), append(f.report, name)
+				e.names, e.report = append(e.names, name), append(e.report, name)
 			}
 		}
 	case "-":
 		for _, name := range names {
-			f.names = slices.DeleteFunc(f.names, is(name))
+			e.names = slices.DeleteFunc(e.names, is(name))
 		}
 	case "C":
-		f.names = nil
+		e.names = nil
 	case "L":
 		for part := range slices.Chunk(c.monitored, 5) {
 			c.reply(c.numeric(rplMonList, strings.Join(part, ",")))
 		}
 		c.reply(c.numeric(rplEndOfMonList, "End of MONITOR list"))
 	case "S":
-		f.report = f.names
+		e.report = e.names
 	}
-	if c.g.apply(c, f); refused != nil {
+	if c.g.apply(c, e); refused != nil {
 		c.reply(c.numeric(errMonListIsFull, fmt.Sprint(maxMonitored), strings.Join(refused, ","), "Monitor list is full."))
 	}
 	return nil
@@ -306,9 +306,9 @@ func (c *conn) away(m *ircmsg.Message) error {
 		text = ircmsg.TruncateUTF8Safe(m.Params[0], maxAway)
 	}
 	if text != "" {
-		text = cmp.Or(c.says(text), "away")
+		text = cmp.Or(c.publicText(text), "away")
 	}
-	c.g.apply(c, profileSet(func(p *profile) { p.Away = text }))
+	c.g.apply(c, profileChanged(func(p *profile) { p.Away = text }))
 	if text == "" {
 		c.reply(c.numeric(rplUnaway, "You are no longer marked as being away"))
 	} else {
@@ -323,12 +323,12 @@ func (c *conn) setname(m *ircmsg.Message) error {
 		c.fail("SETNAME", "INVALID_REALNAME", fmt.Sprintf("The real name must have 1 to %d bytes", maxRealname))
 		return nil
 	}
-	if c.says(name) == "" {
+	if c.publicText(name) == "" {
 		c.fail("SETNAME", "CANNOT_CHANGE_REALNAME", "The token of this login can only read")
 		return nil
 	}
 	c.realname = name
-	c.g.apply(c, profileSet(func(p *profile) { p.Realname = name }))
+	c.g.apply(c, profileChanged(func(p *profile) { p.Realname = name }))
 	c.g.mu.RLock()
 	defer c.g.mu.RUnlock()
 	if c.has(capSetname) {
