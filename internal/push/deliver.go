@@ -12,63 +12,85 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Each push service has limits of its own, so a slow one delays no other.
+// These limits apply to each push service separately, so that a slow service delays no other.
 const (
-	// Many alerts are spread evenly over some steps, so that they take little from messages at any time.
-	spreadOver  = 8
-	minPerStep  = 100
-	maxPerStep  = 400
-	maxInFlight = 500 // retries leave a half to first attempts
+	// A burst of notifications is spread over this many steps, so that encrypting and sending them
+	// takes little processor time from chat messages.
+	spreadOver = 8
+
+	// The bounds of the number of attempts that may start in one step.
+	minPerStep = 100
+	maxPerStep = 400
+
+	// maxInFlight limits concurrent attempts. Retries may use only half of it, so that they cannot
+	// starve first attempts.
+	maxInFlight = 500
 )
 
+// maxBackoff caps the exponential backoff between two attempts of a delivery.
+const maxBackoff = 30 * time.Second
+
+// outcome is how an attempt ended. It is also a label of parley_push_notifications_total.
 type outcome string
 
 const (
-	sent     outcome = "sent"
-	failed   outcome = "failed"
-	gone     outcome = "gone"
-	lost     outcome = "lost"
-	needless outcome = "" // the message was read, confirmed or taken back meanwhile
+	sent     outcome = "sent"   // the push service accepted the notification
+	failed   outcome = "failed" // the attempt failed, and will be retried
+	gone     outcome = "gone"   // the push service no longer knows the device
+	lost     outcome = "lost"   // dropped, because retries ran out or a quota was exceeded
+	obsolete outcome = ""       // not sent, for example because the message was read meanwhile
 )
 
-// attempt is one attempt of a delivery.
+// attempt is one try to deliver a notification to a device.
 type attempt struct {
 	key
-	ring    ring
-	note    *note // the goroutine of the attempt reads only its stored fields, which do not change
-	item    fsm.Item
-	service string             // see parley.PushHosts
-	since   parley.Incarnation // of the user
-	rank    int                // among the attempts for its user
-	outcome outcome
+	id          notificationID
+	record      *record            // the attempt's goroutine may read only its stored fields, which are constant
+	item        fsm.Item           // the device, as stored in the user's profile
+	service     string             // the entry of parley.PushHosts that matches the device's host
+	userCreated parley.Incarnation // orders users by the age of their accounts
+	rank        int                // how many due attempts of the same user come before this one
+	outcome     outcome
 }
 
-// ring is an alert on a device. A device rings once, even if several users have added it.
-type ring struct {
-	device  parley.Device // without its label
-	message parley.MessageID
-	round   int
+// notificationID identifies a notification on a device, regardless of the user. It deduplicates
+// notifications for a device that several users have added.
+type notificationID struct {
+	device   parley.Device // with an empty label, since each user chooses their own
+	message  parley.MessageID
+	reminder int
 }
 
-// startDeliveries starts attempts, as far as the limits of their services allow.
+// startDeliveries starts the attempts that are due, within the rate and concurrency limits of each
+// push service. keys is the cluster's VAPID key pair.
 func (t *term) startDeliveries(ctx context.Context, keys string) {
-	maps.DeleteFunc(t.told, func(_ ring, at time.Time) bool { return !at.IsZero() && t.now.Sub(at) > 2*ringEvery })
-	due, started := t.dueAttempts(), make(map[string]int)
+	maps.DeleteFunc(t.sentAt, func(_ notificationID, at time.Time) bool {
+		return t.now.Sub(at) > 2*notifyInterval
+	})
+	due := t.dueAttempts()
 	t.setPace(due)
+	started := make(map[string]int) // in this step, by push service
 	for _, a := range due {
-		switch at, known := t.told[a.ring]; {
-		case !at.IsZero():
+		_, alreadySent := t.sentAt[a.id]
+		switch {
+		case alreadySent:
 			t.remove(a.key)
-		case known, started[a.service] == t.pace[a.service], t.inFlight[a.service] >= maxInFlight:
-		case a.note.failures > 0 && t.inFlight[a.service] >= maxInFlight/2:
+		case t.sending[a.id]:
+			// Another user shares the device. Wait for the outcome of that attempt.
+		case started[a.service] == t.pace[a.service], t.inFlight[a.service] >= maxInFlight:
+			// The service is at its limit. Try again in the next step.
+		case a.record.failures > 0 && t.inFlight[a.service] >= maxInFlight/2:
+			// The remaining slots are reserved for first attempts.
 		default:
-			t.start(ctx, a, keys, time.Duration(started[a.service])*stepEvery/time.Duration(t.pace[a.service]))
+			delay := time.Duration(started[a.service]) * stepInterval / time.Duration(t.pace[a.service])
+			t.start(ctx, a, keys, delay)
 			started[a.service]++
 		}
 	}
 }
 
-// setPace chooses how many attempts each service gets in a step. That number does not fall while attempts wait.
+// setPace chooses how many attempts each push service may start in this step. The rate does not
+// drop while the service has a backlog, so a burst drains at a steady speed.
 func (t *term) setPace(due []*attempt) {
 	pace := make(map[string]int)
 	for _, a := range due {
@@ -80,10 +102,11 @@ func (t *term) setPace(due []*attempt) {
 	t.pace = pace
 }
 
-// dueAttempts returns the attempts that can begin, in a fair order. Each user has one turn before any user has two, and
-// older users come first. So strangers who make many users delay only each other.
+// dueAttempts returns the attempts that can start now, in a fair order: first attempts before
+// retries, and round-robin over users, the oldest account first. So attackers who create many
+// users delay only each other.
 func (t *term) dueAttempts() (due []*attempt) {
-	for k, n := range t.all {
+	for k, n := range t.records {
 		if !k.isDelivery() || n.started || t.now.Before(n.retryAt) {
 			continue
 		}
@@ -97,40 +120,58 @@ func (t *term) dueAttempts() (due []*attempt) {
 		}
 	}
 	slices.SortFunc(due, func(a, b *attempt) int {
-		return cmp.Or(cmp.Compare(a.since, b.since), a.note.failures-b.note.failures, b.ring.round-a.ring.round, cmp.Compare(a.message, b.message))
+		return cmp.Or(
+			cmp.Compare(a.userCreated, b.userCreated),
+			cmp.Compare(a.record.failures, b.record.failures),
+			cmp.Compare(b.id.reminder, a.id.reminder), // urgent messages first
+			cmp.Compare(a.message, b.message),
+		)
 	})
 	for i, a := range due {
-		if a.rank = 0; i > 0 && due[i-1].since == a.since {
+		a.rank = 0
+		if i > 0 && due[i-1].userCreated == a.userCreated {
 			a.rank = due[i-1].rank + 1
 		}
 	}
 	slices.SortStableFunc(due, func(a, b *attempt) int {
-		return cmp.Or(min(a.note.failures, 1)-min(b.note.failures, 1), a.rank-b.rank)
+		return cmp.Or(min(a.record.failures, 1)-min(b.record.failures, 1), a.rank-b.rank)
 	})
 	return due
 }
 
-// prepare returns the next attempt of a delivery, or nil if its device must not be called any more.
-func (t *term) prepare(k key, n *note) *attempt {
-	l, _ := t.State.Subscriber(k.mailbox, k.user)
-	i := slices.IndexFunc(l.Devices, func(d fsm.Item) bool { return d.Key == k.device })
+// prepare returns the next attempt of a delivery. It returns nil if the user no longer subscribes
+// with that device, or if the policy no longer allows the device's push service.
+func (t *term) prepare(k key, n *record) *attempt {
+	sub, _ := t.State.Subscriber(k.mailbox, k.user)
+	i := slices.IndexFunc(sub.Devices, func(d fsm.Item) bool { return d.Key == k.device })
 	if i < 0 {
 		return nil
 	}
-	d, _ := parley.ParseDevice(l.Devices[i].Value)
+	d, _ := parley.ParseDevice(sub.Devices[i].Value)
 	service := t.State.Policy().PushHosts.Service(d.Host())
 	if service == "" {
 		return nil
 	}
 	d.Label = ""
-	return &attempt{key: k, ring: ring{d, k.message, n.Round}, note: n, item: l.Devices[i], service: service, since: l.Incarnation}
+	return &attempt{
+		key:         k,
+		id:          notificationID{d, k.message, n.Reminder},
+		record:      n,
+		item:        sub.Devices[i],
+		service:     service,
+		userCreated: sub.Incarnation,
+	}
 }
 
+// start runs an attempt in its own goroutine, after a delay.
 func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Duration) {
-	a.note.started, a.note.next, t.told[a.ring] = true, nil, time.Time{}
+	a.record.started = true
+	a.record.next = nil
+	t.sending[a.id] = true
 	t.inFlight[a.service]++
 	t.running.Go(func() {
-		if a.outcome = failed; pause.For(ctx, delay) {
+		a.outcome = failed
+		if pause.For(ctx, delay) {
 			a.outcome = t.deliver(ctx, a, keys)
 		}
 		t.mu.Lock()
@@ -139,7 +180,9 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 	})
 }
 
-// collectResults ends the deliveries that are done, and returns the devices that are gone.
+// collectResults handles the attempts that have finished since the last step. It schedules a retry
+// for those that failed and removes the other deliveries. It returns the devices that their push
+// services no longer know.
 func (t *term) collectResults() (devices []fsm.GoneDevice) {
 	t.mu.Lock()
 	results := t.results
@@ -147,24 +190,25 @@ func (t *term) collectResults() (devices []fsm.GoneDevice) {
 	t.mu.Unlock()
 	for _, a := range results {
 		t.inFlight[a.service]--
-		delete(t.told, a.ring)
-		n := a.note
+		delete(t.sending, a.id)
+		n := a.record
 		switch {
 		case a.outcome == sent:
-			t.told[a.ring] = t.now
+			t.sentAt[a.id] = t.now
 		case a.outcome == gone:
 			devices = append(devices, fsm.GoneDevice{User: a.user, Device: a.item})
 		case a.outcome == failed && n.age(t.now) >= retryFor:
 			a.outcome = lost
-			t.warn("cannot deliver an alert, giving up", "user", a.user, "service", a.service, "after", retryFor)
+			t.warn("cannot deliver a notification, giving up", "user", a.user, "service", a.service, "after", retryFor)
 		}
-		if a.outcome != needless {
+		if a.outcome != obsolete {
 			t.count(a.outcome)
 		}
 		if a.outcome == failed {
 			n.failures++
-			n.started, n.retryAt = false, t.now.Add(pause.Backoff(n.failures, stepEvery, 30*time.Second))
-		} else if t.all[a.key] == n { // otherwise the next round has replaced it
+			n.started = false
+			n.retryAt = t.now.Add(pause.Backoff(n.failures, stepInterval, maxBackoff))
+		} else if t.records[a.key] == n { // otherwise the next reminder has replaced the delivery
 			t.remove(a.key)
 		}
 	}

@@ -9,65 +9,74 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// planUrgent lets each open urgent message ring once in each of its minutes.
-func (t *term) planUrgent(open []fsm.Urgent) {
-	ringing := make(map[key]bool)
+// queueReminders queues the notifications of unconfirmed urgent messages, once a minute for each.
+func (t *term) queueReminders(open []fsm.Urgent) {
+	active := make(map[key]bool)
 	for _, u := range open {
-		k, round := key{mailbox: u.Mailbox, message: u.ID}, 1+int(t.now.Sub(u.Time)/ringEvery)
-		if ringing[k] = u.Active(t.now); !ringing[k] || t.all[k] != nil && t.all[k].Round >= round {
+		if !u.Active(t.now) {
 			continue
 		}
-		t.put(k, &note{Round: round})
-		calls := parley.MakeAttributes(map[string]string{parley.AttrMentions: cmp.Or(u.Mentions, parley.Everybody)})
-		for _, l := range t.State.Subscribers(u.Mailbox) {
-			if calls.Mentions(l.Name) && !isOwn(&l, u.From) && t.admits(&l, true) {
-				t.planDeliveries(&l, u.Mailbox, u.ID, note{Round: round})
+		k := key{mailbox: u.Mailbox, message: u.ID}
+		active[k] = true
+		reminder := 1 + int(t.now.Sub(u.Time)/notifyInterval)
+		if last := t.records[k]; last != nil && last.Reminder >= reminder {
+			continue
+		}
+		t.put(k, &record{Reminder: reminder})
+		mentions := cmp.Or(u.Mentions, parley.Everybody)
+		attributes := parley.MakeAttributes(map[string]string{parley.AttrMentions: mentions})
+		for _, sub := range t.State.Subscribers(u.Mailbox) {
+			if attributes.Mentions(sub.Name) && !isOwn(&sub, u.From) && t.admit(&sub, true) {
+				t.queueDeliveries(&sub, u.Mailbox, u.ID, record{Reminder: reminder})
 			}
 		}
 	}
-	for k := range t.all {
-		if k.isRound() && !ringing[k] {
+	for k := range t.records {
+		if k.isReminder() && !active[k] {
 			t.remove(k)
 		}
 	}
 }
 
-// isOwn returns whether the listener has said a message in a room. A direct message to oneself rings, so
-// people can try their devices.
-func isOwn(l *fsm.Subscriber, from string) bool { return l.Room != "" && from == l.Name }
+// isOwn reports whether a message in a room is the subscriber's own, and so must not notify them.
+// A direct message to oneself does notify, so that people can test their devices.
+func isOwn(sub *fsm.Subscriber, from string) bool { return sub.Room != "" && from == sub.Name }
 
-// admits returns whether there is space for the notes of an alert. If not, the alert is lost.
-func (t *term) admits(l *fsm.Subscriber, urgent bool) bool {
-	ok := t.haveSpace(l.User, urgent)
+// admit reports whether the subscriber's quota allows another notification. If not, it counts and
+// logs the notification as lost.
+func (t *term) admit(sub *fsm.Subscriber, urgent bool) bool {
+	ok := t.withinQuota(sub.User, urgent)
 	if !ok {
 		t.count(lost)
-		t.warn("too many alerts wait, dropping one", "user", l.Name, "of_user", t.ofUser[l.User], "of_all", len(t.all), "limit", manyNotes)
+		t.warn("too many notifications are pending, dropping one",
+			"user", sub.Name, "of_user", t.perUser[sub.User], "of_all", len(t.records), "limit", maxRecords)
 	}
 	return ok
 }
 
-func (t *term) planDeliveries(l *fsm.Subscriber, mailbox string, id parley.MessageID, n note) {
-	n.Rung = t.now.UnixMilli()
-	for _, d := range l.Devices {
-		t.put(key{l.User, mailbox, id, d.Key}, new(n))
+// queueDeliveries queues a copy of the delivery n for each of the subscriber's devices.
+func (t *term) queueDeliveries(sub *fsm.Subscriber, mailbox string, id parley.MessageID, n record) {
+	n.Time = t.now.UnixMilli()
+	for _, d := range sub.Devices {
+		t.put(key{sub.User, mailbox, id, d.Key}, new(n))
 	}
 }
 
-// planNews adds the messages that have become due to the pauses of their listeners. It returns the new position
-// "alerted up to", or 0 if that stays.
-func (t *term) planNews(a fsm.NotificationState) (upTo parley.MessageID, err error) {
+// queueDue queues the messages whose grace period is over for each subscriber, behind that
+// subscriber's cooldown. It returns the new high-water mark, or 0 if that has not moved.
+func (t *term) queueDue(a fsm.NotificationState) (upTo parley.MessageID, err error) {
 	upTo = a.Last
 	for _, mailbox := range a.Candidates {
-		listeners := t.State.Subscribers(mailbox)
-		if len(listeners) == 0 {
+		subscribers := t.State.Subscribers(mailbox)
+		if len(subscribers) == 0 {
 			continue
 		}
-		var found news
-		if found, upTo, err = t.readNews(mailbox, a.UpTo, upTo); err != nil {
+		var found mentionIndex
+		if found, upTo, err = t.readDue(mailbox, a.UpTo, upTo); err != nil {
 			return 0, err
 		}
-		for _, l := range listeners {
-			t.addWaiting(&l, mailbox, found.unreadBy(&l))
+		for _, sub := range subscribers {
+			t.addWaiting(&sub, mailbox, found.unreadBy(&sub))
 		}
 	}
 	if upTo <= a.UpTo {
@@ -76,61 +85,70 @@ func (t *term) planNews(a fsm.NotificationState) (upTo parley.MessageID, err err
 	return upTo, nil
 }
 
-// news are messages of one mailbox, by the names that they call. "" has all of them.
-type news map[string][]said
+// mentionIndex groups the messages of one mailbox by the names that they mention. The key "" lists
+// the messages regardless of mentions.
+type mentionIndex map[string][]messageRef
 
-type said struct {
+type messageRef struct {
 	id   parley.MessageID
 	from string
 }
 
 const (
-	maxNews    = 100 // for one name in one step; so a flood costs each listener no more than this
-	maxWaiting = 10  // a pause only counts earlier messages
+	// maxPerMention is how many messages one step keeps for each mentioned name. It bounds the work
+	// that a flood of messages causes for each subscriber.
+	maxPerMention = 100
+	// maxWaiting is how many message IDs a cooldown stores. Older messages are only counted.
+	maxWaiting = 10
 )
 
-// readNews reads the messages between two positions. It stops before one that is too young, and returns how far it has
-// come. Times never decrease in the log, so no mailbox has a later message that is due.
-func (t *term) readNews(mailbox string, after, upTo parley.MessageID) (news, parley.MessageID, error) {
-	found := make(news)
+// readDue indexes the messages of a mailbox in the range (after, upTo]. It stops before the first
+// message that is still in its grace period, and returns the position that it reached. Timestamps
+// in the log never decrease, so no mailbox has a due message beyond that position.
+func (t *term) readDue(mailbox string, after, upTo parley.MessageID) (mentionIndex, parley.MessageID, error) {
+	found := make(mentionIndex)
 	for {
-		messages, next, err := t.State.Received(mailbox, after, maxNews)
+		messages, next, err := t.State.Received(mailbox, after, maxPerMention)
 		for _, m := range messages {
-			if m.ID > upTo || t.now.Sub(m.Time) < timeToRead {
+			if m.ID > upTo || t.now.Sub(m.Time) < gracePeriod {
 				return found, min(upTo, m.ID-1), nil
 			}
-			if rings(m.Attributes) {
+			if notifies(m.Attributes) {
 				found.add(&m)
 			}
 		}
-		if after = next; next == 0 || next >= upTo {
+		if next == 0 || next >= upTo {
 			return found, upTo, err
 		}
+		after = next
 	}
 }
 
-// rings returns whether a message is news for those whom it concerns. Urgent messages ring by other rules.
-func rings(a parley.Attributes) bool {
+// notifies reports whether a message causes an ordinary notification: it is a text, or an edit that
+// counts as a new message. Urgent messages are left to queueReminders.
+func notifies(a parley.Attributes) bool {
 	return (a.IsText() || a.Get(parley.AttrAgain) != "") && !a.Urgent()
 }
 
-func (found news) add(m *parley.Message) {
-	s := said{m.ID, strings.Clone(m.From)} // without the memory of the text
-	for _, name := range append(strings.Fields(strings.Clone(m.Attributes.Get(parley.AttrMentions))), "") {
-		found[name] = append(newest(found[name], maxNews-1), s)
+func (found mentionIndex) add(m *parley.Message) {
+	// The strings are cloned so that the index does not keep the whole message in memory.
+	s := messageRef{m.ID, strings.Clone(m.From)}
+	mentions := strings.Fields(strings.Clone(m.Attributes.Get(parley.AttrMentions)))
+	for _, name := range append(mentions, "") {
+		found[name] = append(lastN(found[name], maxPerMention-1), s)
 	}
 }
 
-func newest[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
+func lastN[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
 
-// unreadBy returns the messages that ring for a listener, the oldest first.
-func (found news) unreadBy(l *fsm.Subscriber) (ids []parley.MessageID) {
-	concern := found[""]
-	if !l.Everything {
-		concern = slices.Concat(found[l.Name], found[parley.Everybody])
+// unreadBy returns the unread messages of which a subscriber wants to be notified, oldest first.
+func (found mentionIndex) unreadBy(sub *fsm.Subscriber) (ids []parley.MessageID) {
+	relevant := found[""]
+	if !sub.Everything {
+		relevant = slices.Concat(found[sub.Name], found[parley.Everybody])
 	}
-	for _, s := range concern {
-		if s.id > l.Read && !isOwn(l, s.from) {
+	for _, s := range relevant {
+		if s.id > sub.Read && !isOwn(sub, s.from) {
 			ids = append(ids, s.id)
 		}
 	}
@@ -138,37 +156,41 @@ func (found news) unreadBy(l *fsm.Subscriber) (ids []parley.MessageID) {
 	return slices.Compact(ids)
 }
 
-// addWaiting adds messages to a pause. A new pause is over at once.
-func (t *term) addWaiting(l *fsm.Subscriber, mailbox string, ids []parley.MessageID) {
-	k := key{user: l.User, mailbox: mailbox}
-	n := cmp.Or(t.all[k], new(note))
-	ids = after(ids, n.Last) // a previous leader may have stored the pause, but not the position
-	if len(ids) == 0 || t.all[k] == nil && !t.admits(l, false) {
+// addWaiting adds messages to the subscriber's cooldown for a conversation. If there is none, it
+// creates one that has already expired, so that the first message notifies at once.
+func (t *term) addWaiting(sub *fsm.Subscriber, mailbox string, ids []parley.MessageID) {
+	k := key{user: sub.User, mailbox: mailbox}
+	n := cmp.Or(t.records[k], new(record))
+	ids = after(ids, n.Last) // a previous leader may have saved the cooldown, but not the high-water mark
+	if len(ids) == 0 || t.records[k] == nil && !t.admit(sub, false) {
 		return
 	}
-	n.forgetRead(l)
+	n.dropRead(sub)
 	all := append(n.Waiting, ids...)
-	n.Waiting, n.Last = slices.Clone(newest(all, maxWaiting)), all[len(all)-1]
+	n.Waiting = slices.Clone(lastN(all, maxWaiting))
+	n.Last = all[len(all)-1]
 	n.More += len(all) - len(n.Waiting)
 	t.put(k, n)
 }
 
+// after returns the part of the sorted ids that is greater than id.
 func after(ids []parley.MessageID, id parley.MessageID) []parley.MessageID {
 	i, _ := slices.BinarySearch(ids, id+1)
 	return ids[i:]
 }
 
-func (n *note) forgetRead(l *fsm.Subscriber) {
-	if unread := after(n.Waiting, l.Read); len(unread) < len(n.Waiting) {
+// dropRead removes from a cooldown the messages that the subscriber has read meanwhile.
+func (n *record) dropRead(sub *fsm.Subscriber) {
+	if unread := after(n.Waiting, sub.Read); len(unread) < len(n.Waiting) {
 		n.Waiting, n.More = unread, 0
 	}
 }
 
-// endPauses ends the pauses whose minute is over.
-func (t *term) endPauses() error {
-	for k, n := range t.all {
-		if k.isPause() && n.age(t.now) >= ringEvery {
-			if err := t.endPause(k, n); err != nil {
+// expireCooldowns ends the cooldowns that have lasted for notifyInterval.
+func (t *term) expireCooldowns() error {
+	for k, n := range t.records {
+		if k.isCooldown() && n.age(t.now) >= notifyInterval {
+			if err := t.expireCooldown(k, n); err != nil {
 				return err
 			}
 		}
@@ -176,11 +198,13 @@ func (t *term) endPauses() error {
 	return nil
 }
 
-// endPause lets the newest message ring that still waits. Then the next pause begins.
-func (t *term) endPause(k key, n *note) error {
+// expireCooldown ends a cooldown. If it held back unread messages, the newest one that still exists
+// is queued for delivery, and a new cooldown begins.
+func (t *term) expireCooldown(k key, n *record) error {
 	t.remove(k)
-	l, ok := t.State.Subscriber(k.mailbox, k.user)
-	if n.forgetRead(&l); !ok || len(n.Waiting) == 0 || t.isQuiet(&l) || !t.admits(&l, false) {
+	sub, ok := t.State.Subscriber(k.mailbox, k.user)
+	n.dropRead(&sub)
+	if !ok || len(n.Waiting) == 0 || t.isQuiet(&sub) || !t.admit(&sub, false) {
 		return nil
 	}
 	for i, id := range slices.Backward(n.Waiting) {
@@ -189,23 +213,24 @@ func (t *term) endPause(k key, n *note) error {
 			return err
 		}
 		if m != nil {
-			t.planDeliveries(&l, k.mailbox, id, note{More: n.More + i})
-			t.put(k, &note{Rung: t.now.UnixMilli(), Last: n.Last})
+			t.queueDeliveries(&sub, k.mailbox, id, record{More: n.More + i})
+			t.put(k, &record{Time: t.now.UnixMilli(), Last: n.Last})
 			break
 		}
 	}
 	return nil
 }
 
-func (s *Sender) isQuiet(l *fsm.Subscriber) bool {
-	hours, ok := parley.ParseQuietHours(l.Quiet)
+// isQuiet reports whether the subscriber's quiet hours are in effect.
+func (s *Sender) isQuiet(sub *fsm.Subscriber) bool {
+	hours, ok := parley.ParseQuietHours(sub.Quiet)
 	return ok && hours.Include(s.Now())
 }
 
-// message returns a message, or nil if it was deleted or taken back.
+// message returns the message that a notification is about, or nil if it was removed or redacted.
 func (s *Sender) message(mailbox string, id parley.MessageID) (*parley.Message, error) {
 	found, _, err := s.State.Received(mailbox, id-1, 1)
-	if len(found) == 0 || found[0].ID != id || !rings(found[0].Attributes) && !found[0].Attributes.Urgent() {
+	if len(found) == 0 || found[0].ID != id || !notifies(found[0].Attributes) && !found[0].Attributes.Urgent() {
 		return nil, err
 	}
 	return &found[0], nil

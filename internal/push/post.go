@@ -22,34 +22,37 @@ import (
 	"github.com/parley-chat/parley/internal/markup"
 )
 
-// Alert is what a browser gets, as JSON.
-type Alert struct {
-	Tag          parley.MessageID `json:"tag"`
+// Notification is the JSON payload of a Web Push message, which the web client displays.
+type Notification struct {
+	Tag          parley.MessageID `json:"tag"` // a later notification with the same tag replaces this one
 	Title        string           `json:"title"`
 	Body         string           `json:"body"`
 	Conversation string           `json:"conversation"`
 	Urgent       bool             `json:"urgent,omitempty"`
-	Renotify     bool             `json:"renotify,omitempty"` // ring, although an alert with this tag is shown
+	Renotify     bool             `json:"renotify,omitempty"` // sound again, even if a notification with this tag is still shown
 }
 
 const (
 	postTimeout = 10 * time.Second
-	keepFor     = 24 * time.Hour // by a push service, for a phone that is off
-	maxText     = 200            // characters of a message
-	maxProgram  = 40             // characters of a program's name
-	// recordSize is the size to which each alert is padded. The longest one fits, even if JSON needs six bytes
-	// for each character.
+	serviceTTL  = 24 * time.Hour // how long a push service keeps a notification for an offline device
+	maxText     = 200            // the most characters of a message that a notification shows
+	maxBotName  = 40             // the most characters of a bot's name that a notification shows
+	// recordSize is the size in bytes to which each encrypted notification is padded. The longest
+	// one fits, even if JSON escapes every character to six bytes.
 	recordSize = 2800
-	// contact tells push services who sends. Some refuse alerts without one.
+	// contact identifies the sender to push services (RFC 8292). Some refuse requests without it.
 	contact = "https://github.com/parley-chat/parley"
 )
 
-// newClient returns a client that follows no redirect, because that could lead to a host that the policy does not name.
+// newClient returns the HTTP client for push services. It follows no redirects, because they could
+// lead to a host that the policy does not allow.
 func newClient(transport http.RoundTripper) *http.Client {
 	if transport == nil {
 		t := http.DefaultTransport.(*http.Transport).Clone()
-		t.MaxIdleConnsPerHost, t.MaxResponseHeaderBytes = 32, 16<<10
-		t.HTTP2 = &http.HTTP2Config{SendPingTimeout: postTimeout, PingTimeout: postTimeout} // otherwise all retries use one dead connection
+		t.MaxIdleConnsPerHost = 32
+		t.MaxResponseHeaderBytes = 16 << 10
+		// Pings detect a dead HTTP/2 connection, which all retries would otherwise keep using.
+		t.HTTP2 = &http.HTTP2Config{SendPingTimeout: postTimeout, PingTimeout: postTimeout}
 		transport = t
 	}
 	return &http.Client{
@@ -58,23 +61,23 @@ func newClient(transport http.RoundTripper) *http.Client {
 	}
 }
 
-// deliver sends an alert to its push service.
+// deliver posts a notification to the push service of its device.
 func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
-	alert, err := s.compose(a)
+	notification, err := s.compose(a)
 	if err != nil {
 		return failed
 	}
-	if alert == nil {
-		return needless
+	if notification == nil {
+		return obsolete
 	}
-	var answer *http.Response
-	if d := a.ring.device; d.IsBrowser() {
-		answer, err = s.postEncrypted(ctx, d, alert, keys)
+	var resp *http.Response
+	if d := a.id.device; d.IsBrowser() {
+		resp, err = s.postEncrypted(ctx, d, notification, keys)
 	} else {
-		answer, err = s.postText(ctx, d, alert)
+		resp, err = s.postText(ctx, d, notification)
 	}
 	if err != nil {
-		if withURL, ok := errors.AsType[*url.Error](err); ok { // the URL is a secret
+		if withURL, ok := errors.AsType[*url.Error](err); ok { // keep the device's URL, a secret, out of the log
 			err = withURL.Err
 		}
 		if ctx.Err() == nil {
@@ -82,56 +85,68 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 		}
 		return failed
 	}
-	defer answer.Body.Close()
-	// A connection can be used again if its answer was read. The client's time limit does not end every body.
-	slow := time.AfterFunc(time.Second, func() { answer.Body.Close() })
-	_, _ = io.CopyN(io.Discard, answer.Body, 4<<10)
+	defer resp.Body.Close()
+	// Drain the body, so that the connection can be reused. This needs its own timer, because the
+	// client's timeout does not interrupt every stalled body.
+	slow := time.AfterFunc(time.Second, func() { resp.Body.Close() })
+	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10)
 	slow.Stop()
-	switch status := answer.StatusCode; {
+	switch status := resp.StatusCode; {
 	case status/100 == 2:
-		s.troubles.end(a.service)
+		s.outages.clear(a.service)
 		return sent
-	case status == http.StatusNotFound, status == http.StatusGone, status == http.StatusForbidden && a.ring.device.IsBrowser():
+	case status == http.StatusNotFound, status == http.StatusGone,
+		status == http.StatusForbidden && a.id.device.IsBrowser():
 		s.warn("a push service does not know a device, removing it", "user", a.user, "service", a.service, "status", status)
-		return gone // the page subscribes anew if it misses its device
+		return gone // the web client subscribes again when it finds its device missing
 	default:
 		s.reportFailure(a, fmt.Sprint(status, " ", http.StatusText(status)))
 		return failed
 	}
 }
 
-// compose returns the alert, or nil if it must not ring any more. An attempt can have waited for minutes, so this
-// asks the state again.
-func (s *Sender) compose(a *attempt) (*Alert, error) {
-	l, listens := s.State.Subscriber(a.mailbox, a.user)
+// compose builds the notification for an attempt, or returns nil if it is no longer wanted. The
+// delivery may have waited for minutes, so the subscription, the policy and the message are checked again.
+func (s *Sender) compose(a *attempt) (*Notification, error) {
+	sub, subscribed := s.State.Subscriber(a.mailbox, a.user)
 	policy := s.State.Policy()
 	account, err := s.State.Account(a.user)
 	lockedOut := account.Disabled || account.Verifier == "" && policy.Auth == parley.AuthRequired
-	if err != nil || !listens || lockedOut || !slices.Contains(l.Devices, a.item) || policy.PushHosts.Service(a.ring.device.Host()) == "" {
+	allowed := policy.PushHosts.Service(a.id.device.Host()) != ""
+	if err != nil || !subscribed || lockedOut || !allowed || !slices.Contains(sub.Devices, a.item) {
 		return nil, err
 	}
 	m, err := s.message(a.mailbox, a.message)
 	if u, open := s.State.OpenUrgent(a.message); open && u.Active(s.Now()) {
 		m = cmp.Or(m, &parley.Message{ID: u.ID, From: u.From})
-	} else if m == nil || a.note.Round > 0 || m.ID <= l.Read || s.isQuiet(&l) {
+	} else if m == nil || a.record.Reminder > 0 || m.ID <= sub.Read || s.isQuiet(&sub) {
 		return nil, err
 	}
-	return describe(&l, m, a.note, policy.PushText), err
+	return describe(&sub, m, a.record, policy.PushText), err
 }
 
-func describe(l *fsm.Subscriber, m *parley.Message, n *note, withText bool) *Alert {
-	a := &Alert{Tag: m.ID, Title: cmp.Or(m.From, "Somebody"), Conversation: cmp.Or(l.Room, m.From), Urgent: n.Round > 0, Renotify: n.Round > 1}
-	if l.Room != "" {
-		if m.From == l.Room {
-			a.Title = strings.TrimSpace(oneLine(m.Attributes.Get(parley.AttrName), maxProgram) + " (program)")
-		}
-		a.Title += " in " + l.Room
+// describe words the notification for a message. It quotes the message only if withText is set.
+func describe(sub *fsm.Subscriber, m *parley.Message, n *record, withText bool) *Notification {
+	a := &Notification{
+		Tag:          m.ID,
+		Title:        cmp.Or(m.From, "Somebody"),
+		Body:         "A new message",
+		Conversation: cmp.Or(sub.Room, m.From),
+		Urgent:       n.Reminder > 0,
+		Renotify:     n.Reminder > 1,
 	}
-	if a.Body = "A new message"; a.Urgent {
-		a.Title, a.Body = "Urgent: "+a.Title, "A message waits for a confirmation"
+	if sub.Room != "" {
+		if m.From == sub.Room {
+			a.Title = strings.TrimSpace(oneLine(m.Attributes.Get(parley.AttrName), maxBotName) + " (bot)")
+		}
+		a.Title += " in " + sub.Room
+	}
+	if a.Urgent {
+		a.Title = "Urgent: " + a.Title
+		a.Body = "A message waits for a confirmation"
 	}
 	if withText {
-		m.Body = fmt.Sprintf("%.*s", 10*maxText, m.Body) // marks in a long text take long
+		m.Body = fmt.Sprintf("%.*s", 10*maxText, m.Body) // truncate first: parsing the markup of a long text is slow
 		a.Body = cmp.Or(oneLine(markup.Plain(m), maxText), a.Body)
 	}
 	if n.More > 0 {
@@ -140,31 +155,43 @@ func describe(l *fsm.Subscriber, m *parley.Message, n *note, withText bool) *Ale
 	return a
 }
 
-// oneLine returns the first characters of a text.
-func oneLine(text string, most int) string {
-	words := strings.FieldsFunc(text, func(r rune) bool { return unicode.In(r, unicode.White_Space, unicode.Cc, unicode.Bidi_Control) })
+// oneLine collapses white space and control characters to single spaces, and truncates the text to
+// limit characters.
+func oneLine(text string, limit int) string {
+	words := strings.FieldsFunc(text, func(r rune) bool {
+		return unicode.In(r, unicode.White_Space, unicode.Cc, unicode.Bidi_Control)
+	})
 	line := []rune(strings.Join(words, " "))
-	if len(line) > most {
-		line = append(line[:most-1], '…')
+	if len(line) > limit {
+		line = append(line[:limit-1], '…')
 	}
 	return string(line)
 }
 
-func (s *Sender) postEncrypted(ctx context.Context, d parley.Device, a *Alert, keys string) (*http.Response, error) {
+// postEncrypted sends a notification to a browser with Web Push (RFC 8030 and 8291).
+func (s *Sender) postEncrypted(ctx context.Context, d parley.Device, a *Notification, keys string) (*http.Response, error) {
 	text, err := json.Marshal(a)
 	if err != nil {
 		return nil, err
 	}
 	public, private, _ := strings.Cut(keys, " ")
-	return webpush.SendNotificationWithContext(ctx, text, &webpush.Subscription{Endpoint: d.Endpoint, Keys: d.Keys}, &webpush.Options{
-		HTTPClient: s.client, Subscriber: contact, VAPIDPublicKey: public, VAPIDPrivateKey: private,
-		RecordSize: recordSize, TTL: int(keepFor.Seconds()), Urgency: webpush.UrgencyHigh,
-		Topic: "msg" + a.Tag.String(), // a phone that was off gets only the last repeat; 16 characters are valid base64
+	subscription := &webpush.Subscription{Endpoint: d.Endpoint, Keys: d.Keys}
+	return webpush.SendNotificationWithContext(ctx, text, subscription, &webpush.Options{
+		HTTPClient:      s.client,
+		Subscriber:      contact,
+		VAPIDPublicKey:  public,
+		VAPIDPrivateKey: private,
+		RecordSize:      recordSize,
+		TTL:             int(serviceTTL.Seconds()),
+		Urgency:         webpush.UrgencyHigh,
+		// The push service keeps one notification per topic, so a device that was offline gets only
+		// the last reminder. The prefix pads the ID to 16 characters, which is valid base64.
+		Topic: "msg" + a.Tag.String(),
 	})
 }
 
-// postText sends one line, with the headers that ntfy reads.
-func (s *Sender) postText(ctx context.Context, d parley.Device, a *Alert) (*http.Response, error) {
+// postText sends a notification to a plain URL as one line of text, with the headers that ntfy reads.
+func (s *Sender) postText(ctx context.Context, d parley.Device, a *Notification) (*http.Response, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, d.Endpoint, strings.NewReader(a.Title+": "+a.Body))
 	if err != nil {
 		return nil, err

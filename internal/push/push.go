@@ -1,13 +1,15 @@
-// Package push alerts people who are away, on their phones and in their browsers. It runs on the leader.
+// Package push sends notifications to the phones and browsers of users who have not read their
+// messages. It runs only on the leader.
 //
-// Each second it takes one step:
+// Once a second, it takes a step:
 //
-//  1. It finds the messages after the position "alerted up to" that ring, and for whom (plan.go).
-//  2. It stores the new position in the replicated state, with notes of what is still to do (notes.go).
+//  1. It finds the messages beyond a high-water mark that should notify, and their subscribers (plan.go).
+//  2. It replicates the pending deliveries, and then the new high-water mark (pending.go).
 //  3. It starts the deliveries that are due (deliver.go, post.go).
 //
-// Nothing is sent before its note is stored, and a note stays until the push service has answered. So a new
-// leader loses no alert, and repeats only those of the last second. See ADR 99.
+// Delivery is at least once. Nothing is sent before its pending delivery is replicated, and that
+// stays until the push service has answered. So a new leader loses no notification, and repeats
+// only those of the last second. See ADR 99.
 package push
 
 import (
@@ -26,37 +28,43 @@ import (
 )
 
 const (
-	stepEvery  = time.Second
-	timeToRead = 10 * time.Second // a message that is read in this time does not ring
-	ringEvery  = time.Minute      // at most, for a user and a conversation; urgent messages ring again after it
-	retryFor   = 10 * time.Minute
+	stepInterval = time.Second
+	// gracePeriod is how long a user has to read a message before it notifies them.
+	gracePeriod = 10 * time.Second
+	// notifyInterval is the cooldown between two notifications for the same user and conversation,
+	// and also the time between two reminders of an urgent message.
+	notifyInterval = time.Minute
+	// retryFor is how long a failing delivery is retried before it is dropped.
+	retryFor = 10 * time.Minute
 )
 
-// Config says what a Sender works with.
+// Config holds the dependencies of a Sender.
 type Config struct {
 	State   *fsm.FSM
-	Now     func() time.Time // the cluster's time
+	Now     func() time.Time // returns the cluster's time, on which message timestamps are based
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 
-	transport http.RoundTripper // for tests
+	transport http.RoundTripper // replaces the network in tests
 }
 
-// Sender sends the alerts of a cluster while its node leads.
+// Sender sends the cluster's push notifications while its node is the leader.
 type Sender struct {
 	Config
 	client   *http.Client
 	outcomes *prometheus.CounterVec
-	troubles troubles
+	outages  outages
 }
 
 // New returns a Sender. It does nothing before Run.
 func New(cfg Config) *Sender {
 	s := &Sender{Config: cfg, client: newClient(cfg.transport)}
-	s.troubles.of, s.troubles.lines.PerMinute = make(map[string]trouble), 10
+	s.outages.byService = make(map[string]outage)
+	s.outages.logLimit.PerMinute = 10
 	s.outcomes = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "parley_push_alerts_total",
-		Help: "Alerts by outcome: sent, failed (an attempt), gone (the device is removed), lost (given up, or too many).",
+		Name: "parley_push_notifications_total",
+		Help: "Push notifications by outcome: sent, failed (one attempt), gone (the device is removed), " +
+			"lost (retries ran out, or over the quota).",
 	}, []string{"outcome"})
 	for _, o := range []outcome{sent, failed, gone, lost} {
 		s.outcomes.WithLabelValues(string(o))
@@ -67,31 +75,41 @@ func New(cfg Config) *Sender {
 
 func (s *Sender) count(o outcome) { s.outcomes.WithLabelValues(string(o)).Inc() }
 
-// term is what a Sender remembers while its node leads. Only the goroutine of Run uses it. Each attempt
-// has a goroutine, which adds to results.
+// term is the state of a Sender during one term of leadership. It belongs to the goroutine that
+// calls Run, except for results, to which the goroutines of attempts append.
 type term struct {
 	*Sender
 	store func(fsm.NotificationProgress) error
-	now   time.Time // of this step
-	notes
+	now   time.Time // the cluster's time at the start of the current step
+	pending
 
-	running  sync.WaitGroup
-	inFlight map[string]int     // attempts, for each service
-	pace     map[string]int     // see setPace
-	told     map[ring]time.Time // when; zero while the attempt runs
-	mu       sync.Mutex
-	results  []*attempt
+	running  sync.WaitGroup               // the goroutines of attempts
+	inFlight map[string]int               // the number of running attempts, by push service
+	pace     map[string]int               // how many attempts may start in one step, by push service
+	sending  map[notificationID]bool      // the notifications that have an attempt in flight
+	sentAt   map[notificationID]time.Time // recently delivered notifications, for deduplication
+
+	mu      sync.Mutex
+	results []*attempt // finished attempts that the next step collects; guarded by mu
 }
 
-// Run sends alerts until ctx ends or store fails. The state must have all that previous leaders have stored.
-// store returns when the state has applied the progress.
+// Run sends notifications until ctx is done or store fails. The state must have applied all entries
+// of previous leaders. store must replicate the progress, and return once the state has applied it.
 func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) error) error {
-	t := &term{Sender: s, store: store, notes: readNotes(s.State.PendingDeliveries()), inFlight: make(map[string]int), told: make(map[ring]time.Time)}
+	t := &term{
+		Sender:   s,
+		store:    store,
+		pending:  loadPending(s.State.PendingDeliveries()),
+		inFlight: make(map[string]int),
+		sending:  make(map[notificationID]bool),
+		sentAt:   make(map[notificationID]time.Time),
+	}
 	defer s.client.CloseIdleConnections()
 	defer t.running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for steps := time.Tick(stepEvery); ; {
+	steps := time.Tick(stepInterval)
+	for {
 		if err := t.step(ctx); err != nil {
 			return err
 		}
@@ -106,17 +124,17 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 func (t *term) step(ctx context.Context) error {
 	a := t.State.NotificationState()
 	if a.Key == "" && t.State.Policy().PushHosts != "" {
-		return t.makeKey()
+		return t.createVAPIDKeys()
 	}
 	t.now = t.Now()
 	gone := t.collectResults()
 	if !a.On {
-		t.notes = readNotes(nil) // the state has deleted them, too
+		t.pending = loadPending(nil) // the state drops its records when notifications are turned off
 		return nil
 	}
-	t.planUrgent(a.Urgent)
-	upTo, err := t.planNews(a)
-	if err = cmp.Or(err, t.endPauses()); err != nil {
+	t.queueReminders(a.Urgent)
+	upTo, err := t.queueDue(a)
+	if err = cmp.Or(err, t.expireCooldowns()); err != nil {
 		return err
 	}
 	if err := t.save(upTo, gone); err != nil {
@@ -126,7 +144,9 @@ func (t *term) step(ctx context.Context) error {
 	return nil
 }
 
-func (t *term) makeKey() error {
+// createVAPIDKeys generates and replicates the key pair that identifies the cluster to Web Push
+// services (RFC 8292).
+func (t *term) createVAPIDKeys() error {
 	private, public, err := webpush.GenerateVAPIDKeys()
 	if err != nil {
 		return err

@@ -17,61 +17,61 @@ const urgent = "urgent=true"
 
 func re(id parley.MessageID) string { return "re=" + id.String() }
 
-func TestWhatRings(t *testing.T) {
+func TestWhichMessagesNotify(t *testing.T) {
 	for name, c := range map[string]struct {
 		act  func(*world)
 		want []string
 	}{
-		"direct":     {func(w *world) { w.say("Cy", "bob", "hi") }, []string{"Bob < Cy: hi"}},
-		"to oneself": {func(w *world) { w.say("Bob", "bob", "hi") }, []string{"Bob < Bob: hi"}},
-		"anonymous":  {func(w *world) { w.say("", "bob", "hi") }, []string{"Bob < Somebody: hi"}},
-		"name":       {func(w *world) { w.say("Ann", "#ops", "@BOB\nhi") }, []string{"Bob < Ann in #Ops: @BOB hi"}},
-		"all":        {func(w *world) { w.say("Cy", "#ops", "@all @bob") }, []string{"Bob < Cy in #Ops: @all @bob"}},
+		"direct":     {func(w *world) { w.send("Cy", "bob", "hi") }, []string{"Bob < Cy: hi"}},
+		"to oneself": {func(w *world) { w.send("Bob", "bob", "hi") }, []string{"Bob < Bob: hi"}},
+		"anonymous":  {func(w *world) { w.send("", "bob", "hi") }, []string{"Bob < Somebody: hi"}},
+		"name":       {func(w *world) { w.send("Ann", "#ops", "@BOB\nhi") }, []string{"Bob < Ann in #Ops: @BOB hi"}},
+		"all":        {func(w *world) { w.send("Cy", "#ops", "@all @bob") }, []string{"Bob < Cy in #Ops: @all @bob"}},
 		"marked room": {func(w *world) {
 			w.set("Cy", "notify-all:#Ops", "yes")
-			w.say("Bob", "#ops", "👍", "kind=reaction", re(w.say("Ann", "#ops", "hi")))
+			w.send("Bob", "#ops", "👍", "kind=reaction", re(w.send("Ann", "#ops", "hi")))
 		}, []string{"Cy < Ann in #Ops: hi"}},
-		"corrected name": {func(w *world) { w.say("Ann", "#ops", "@bob", "kind=edit", re(w.say("Ann", "#ops", "@cy"))) }, []string{"Bob < Ann in #Ops: @bob"}},
+		"corrected name": {func(w *world) { w.send("Ann", "#ops", "@bob", "kind=edit", re(w.send("Ann", "#ops", "@cy"))) }, []string{"Bob < Ann in #Ops: @bob"}},
 		"behind a flood": {func(w *world) {
 			for i := range 1000 {
-				w.say("Ann", "#ops", map[int]string{500: "@bob"}[i])
+				w.send("Ann", "#ops", map[int]string{500: "@bob"}[i])
 			}
 		}, []string{"Bob < Ann in #Ops: @bob"}},
-		"long text":        {func(w *world) { w.say("Ann", "bob", strings.Repeat("<", 60_000)) }, []string{"Bob < Ann: " + strings.Repeat("<", 199) + "…"}},
-		"without text":     {func(w *world) { w.policy("push.test", false); w.say("Ann", "bob", "secret") }, []string{"Bob < Ann: A new message"}},
-		"fetched, unread":  {func(w *world) { w.do("Bob", parley.Ack{User: "bob", UpTo: w.say("Ann", "bob", "hi")}) }, []string{"Bob < Ann: hi"}},
-		"day in that zone": {func(w *world) { w.set("Bob", "quiet", "22:00-07:00 Asia/Tokyo"); w.say("Ann", "bob", "hi") }, []string{"Bob < Ann: hi"}},
+		"long text":        {func(w *world) { w.send("Ann", "bob", strings.Repeat("<", 60_000)) }, []string{"Bob < Ann: " + strings.Repeat("<", 199) + "…"}},
+		"without text":     {func(w *world) { w.policy("push.test", false); w.send("Ann", "bob", "secret") }, []string{"Bob < Ann: A new message"}},
+		"fetched, unread":  {func(w *world) { w.do("Bob", parley.Ack{User: "bob", UpTo: w.send("Ann", "bob", "hi")}) }, []string{"Bob < Ann: hi"}},
+		"day in that zone": {func(w *world) { w.set("Bob", "quiet", "22:00-07:00 Asia/Tokyo"); w.send("Ann", "bob", "hi") }, []string{"Bob < Ann: hi"}},
 		"shared device": {func(w *world) {
 			w.set("Cy", phone, w.profile("Bob").Items[phone])
-			w.say("Ann", "#ops", "@all")
+			w.send("Ann", "#ops", "@all")
 		}, []string{"Bob < Ann in #Ops: @all"}},
 
 		"read in room": {act: func(w *world) {
-			w.do("Bob", parley.Mark{User: "bob", Conversation: "#ops", UpTo: w.say("Ann", "#ops", "@bob")})
+			w.do("Bob", parley.Mark{User: "bob", Conversation: "#ops", UpTo: w.send("Ann", "#ops", "@bob")})
 		}},
-		"read in talk": {act: func(w *world) {
-			w.do("Bob", parley.Mark{User: "bob", Conversation: "ann", UpTo: w.say("Ann", "bob", "hi")})
+		"read in DM": {act: func(w *world) {
+			w.do("Bob", parley.Mark{User: "bob", Conversation: "ann", UpTo: w.send("Ann", "bob", "hi")})
 		}},
-		"muted room":   {act: func(w *world) { w.set("Bob", "muted:#Ops", "yes"); w.say("Ann", "#ops", "@bob", urgent) }},
-		"muted person": {act: func(w *world) { w.set("Bob", "muted:Ann", "yes"); w.say("Ann", "bob", "hi") }},
-		"quiet hours":  {act: func(w *world) { w.set("Bob", "quiet", "22:00-07:00 Europe/Berlin"); w.say("Ann", "bob", "hi") }},
-		"taken back":   {act: func(w *world) { w.say("Ann", "bob", "", "kind=redaction", re(w.say("Ann", "bob", "hi"))) }},
+		"muted room":   {act: func(w *world) { w.set("Bob", "muted:#Ops", "yes"); w.send("Ann", "#ops", "@bob", urgent) }},
+		"muted person": {act: func(w *world) { w.set("Bob", "muted:Ann", "yes"); w.send("Ann", "bob", "hi") }},
+		"quiet hours":  {act: func(w *world) { w.set("Bob", "quiet", "22:00-07:00 Europe/Berlin"); w.send("Ann", "bob", "hi") }},
+		"redacted":     {act: func(w *world) { w.send("Ann", "bob", "", "kind=redaction", re(w.send("Ann", "bob", "hi"))) }},
 		"removed": {act: func(w *world) {
-			w.say("Ann", "#ops", "@bob")
+			w.send("Ann", "#ops", "@bob")
 			w.do("Ann", parley.SetRole{Room: "#ops", By: "ann", User: "bob"})
 		}},
 		"disabled": {act: func(w *world) {
 			w.do("admin", parley.SetDisabled{User: "bob", Disabled: true})
-			w.say("Ann", "bob", "hi")
+			w.send("Ann", "bob", "hi")
 		}},
 		"no password in a closed cluster": {act: func(w *world) {
 			w.do("", parley.CreateUser{Name: "Dee"})
-			w.subscribe("Dee", "push.test") // by a stranger
-			w.say("Ann", "dee", "hi")
+			w.subscribe("Dee", "push.test") // anybody can do this for a user without a password
+			w.send("Ann", "dee", "hi")
 			w.do("admin", parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired, PushHosts: "push.test"}})
 		}},
-		"host barred": {act: func(w *world) { w.say("Ann", "bob", "hi"); w.policy("other.test", true) }},
-		"while off":   {act: func(w *world) { w.policy("", true); w.say("Ann", "bob", "hi"); w.policy("push.test", true) }},
+		"host barred": {act: func(w *world) { w.send("Ann", "bob", "hi"); w.policy("other.test", true) }},
+		"while off":   {act: func(w *world) { w.policy("", true); w.send("Ann", "bob", "hi"); w.policy("push.test", true) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
@@ -87,23 +87,23 @@ func TestWhatRings(t *testing.T) {
 func TestNameOfFileCountsAsText(t *testing.T) {
 	m := parley.Message{Attributes: parley.MakeAttributes(map[string]string{parley.AttrFile: parley.File{}.ID.String(), parley.AttrFileName: "layoffs.pdf"})}
 	for _, withText := range []bool{false, true} {
-		if a := describe(&fsm.Subscriber{}, &m, &note{}, withText); strings.Contains(a.Body, "layoffs") != withText {
-			t.Errorf("with text: %v; the alert says %q", withText, a.Body)
+		if a := describe(&fsm.Subscriber{}, &m, &record{}, withText); strings.Contains(a.Body, "layoffs") != withText {
+			t.Errorf("with text: %v; the notification says %q", withText, a.Body)
 		}
 	}
 }
 
-func TestConversationRingsOnceAMinute(t *testing.T) {
+func TestConversationNotifiesOnceAMinute(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.say("Ann", "#ops", "@all 0")
+		w.send("Ann", "#ops", "@all 0")
 		w.want(11, "Bob < Ann in #Ops: @all 0", "Cy < Ann in #Ops: @all 0")
 		var ids []parley.MessageID
 		for i := range 15 {
-			ids = append(ids, w.say("Ann", "#ops", fmt.Sprint("@all ", i+1)))
+			ids = append(ids, w.send("Ann", "#ops", fmt.Sprint("@all ", i+1)))
 			w.want(1)
 		}
 		w.want(20)
-		w.crash() // the next leader knows of the pause, and of what waits
+		w.crash() // the next leader must know the cooldown and the messages that it holds back
 		w.lead()
 		w.do("Cy", parley.Mark{User: "cy", Conversation: "#ops", UpTo: ids[10]})
 		w.want(24)
@@ -112,7 +112,7 @@ func TestConversationRingsOnceAMinute(t *testing.T) {
 	})
 }
 
-func TestAlertOfProgramRingsWhenItGrows(t *testing.T) {
+func TestWebhookAlertNotifiesAgainWhenItGrows(t *testing.T) {
 	inWorld(t, func(w *world) {
 		hook := parley.Token{Scope: parley.ScopeSend, Room: "#ops", Label: "prometheus"}
 		hook.Issue("ann")
@@ -120,33 +120,33 @@ func TestAlertOfProgramRingsWhenItGrows(t *testing.T) {
 		room, _ := w.state.Account("#ops")
 		w.actors["#Ops"] = &parley.Actor{User: "#Ops", Incarnation: room.Incarnation, Credential: uint64(hook.Hash.ID())}
 		w.set("Bob", "notify-all:#Ops", "yes")
-		w.say("#Ops", "#ops", "*one*", "firing=1 1", "key=k", "kind=notice")
-		w.want(70, "Bob < prometheus (program) in #Ops: one")
-		w.say("#Ops", "#ops", "two", "firing=2 2", "key=k", "kind=notice")
-		w.want(70, "Bob < prometheus (program) in #Ops: two")
-		w.say("#Ops", "#ops", "resolved", "firing=0 0", "key=k", "kind=notice")
+		w.send("#Ops", "#ops", "*one*", "firing=1 1", "key=k", "kind=notice")
+		w.want(70, "Bob < prometheus (bot) in #Ops: one")
+		w.send("#Ops", "#ops", "two", "firing=2 2", "key=k", "kind=notice")
+		w.want(70, "Bob < prometheus (bot) in #Ops: two")
+		w.send("#Ops", "#ops", "resolved", "firing=0 0", "key=k", "kind=notice")
 		w.wantIdle()
 	})
 }
 
-func TestUrgentRingsUntilConfirmed(t *testing.T) {
+func TestUrgentRemindsUntilConfirmed(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.set("Bob", "quiet", "22:00-07:00 UTC")
-		id := w.say("Ann", "#ops", "down", urgent)
+		id := w.send("Ann", "#ops", "down", urgent)
 		w.do("Cy", parley.Mark{User: "cy", Conversation: "#ops", UpTo: id})
-		for round := range 3 {
+		for reminder := range 3 {
 			a := w.want(1, "Bob < Urgent: Ann in #Ops: down", "Cy < Urgent: Ann in #Ops: down")[0]
-			if a.Tag != id.String() || !a.Urgent || a.Renotify != (round > 0) || a.Conversation != "#Ops" {
-				w.Errorf("round %d: %+v", round, a)
+			if a.Tag != id.String() || !a.Urgent || a.Renotify != (reminder > 0) || a.Conversation != "#Ops" {
+				w.Errorf("reminder %d: %+v", reminder, a)
 			}
 			w.want(59)
 		}
-		w.say("Cy", "#ops", "", "kind=confirm", re(id))
+		w.send("Cy", "#ops", "", "kind=confirm", re(id))
 		w.wantIdle()
 
-		w.say("Ann", "#ops", "@cy only", urgent)
+		w.send("Ann", "#ops", "@cy only", urgent)
 		if n := len(w.pass(35 * 60)); n != 30 {
-			w.Errorf("it rang %d times", n)
+			w.Errorf("it notified %d times", n)
 		}
 		w.wantIdle()
 	})
@@ -162,9 +162,9 @@ func TestSlowServiceDelaysNoOther(t *testing.T) {
 		}
 		w.join("Newest")
 		w.subscribe("Newest", "push.test")
-		w.say("Cy", "#ops", "@all")
+		w.send("Cy", "#ops", "@all")
 		w.want(4)
-		w.say("Ann", "newest", "hi")
+		w.send("Ann", "newest", "hi")
 		w.want(7, "Bob < Cy in #Ops: @all", "Newest < Cy in #Ops: @all")
 		w.want(4, "Newest < Ann: hi")
 	})
@@ -175,15 +175,15 @@ func TestNewLeaderRetriesForTenMinutes(t *testing.T) {
 		w.subscribe("Cy", "other.test")
 		for minutes, want := range map[int][]string{9: {"Cy < Ann in #Ops: @all"}, 11: nil} {
 			w.serveOther(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
-			w.say("Ann", "#ops", "@all")
+			w.send("Ann", "#ops", "@all")
 			w.want(60*minutes, "Bob < Ann in #Ops: @all")
-			if said := fmt.Sprint(w.sender.Warnings()); !strings.Contains(said, "other.test takes no alerts (503 ") {
+			if said := fmt.Sprint(w.sender.Warnings()); !strings.Contains(said, "other.test accepts no notifications (503 ") {
 				w.Errorf("warnings: %s", said)
 			}
 			w.crash()
 			w.serveOther(w.service.ServeHTTP)
 			w.lead()
-			w.want(2, want...) // Bob's device does not ring again
+			w.want(2, want...) // Bob's device is not notified again
 			w.wantIdle()
 		}
 	})
@@ -194,8 +194,9 @@ func TestGoneDevicesAreRemoved(t *testing.T) {
 		inWorld(t, func(w *world) {
 			w.subscribe("Cy", "other.test")
 			w.serveOther(func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "https://push.test/Cy", status) })
-			w.say("Ann", "cy", "hi")
-			if w.want(20); stays != (w.profile("Cy").Items[phone] != "") {
+			w.send("Ann", "cy", "hi")
+			w.want(20)
+			if stays != (w.profile("Cy").Items[phone] != "") {
 				w.Errorf("status %d: profile %v", status, w.profile("Cy").Items)
 			}
 		})
@@ -206,7 +207,8 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestAttemptEndsWithSilentBody: the next attempt follows, also if no time limit of the client ends the body.
+// A failed attempt is retried even if its response body stalls and the HTTP client's timeout does
+// not interrupt it.
 func TestAttemptEndsWithSilentBody(t *testing.T) {
 	inWorld(t, func(w *world) {
 		silent, never := io.Pipe()
@@ -220,19 +222,19 @@ func TestAttemptEndsWithSilentBody(t *testing.T) {
 			return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: silent}, nil
 		})
 		w.lead()
-		w.say("Ann", "bob", "hi")
+		w.send("Ann", "bob", "hi")
 		w.want(30, "Bob < Ann: hi")
 	})
 }
 
 func TestUrgentOfDeletedUserEnds(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.say("Ann", "bob", "down", urgent)
-		id := w.say("Ann", "#ops", "@cy down", urgent)
+		w.send("Ann", "bob", "down", urgent)
+		id := w.send("Ann", "#ops", "@cy down", urgent)
 		w.want(1, "Bob < Urgent: Ann: down", "Cy < Urgent: Ann in #Ops: @cy down")
 		w.do("Ann", parley.DeleteUser{Name: "ann"})
 		w.want(61, "Cy < Urgent: Ann in #Ops: @cy down")
-		w.say("Cy", "#ops", "", "kind=confirm", re(id))
+		w.send("Cy", "#ops", "", "kind=confirm", re(id))
 		w.wantIdle()
 	})
 }
@@ -246,15 +248,16 @@ func TestURLGetsText(t *testing.T) {
 			got <- strings.Join([]string{password, r.Header.Get("X-Sequence-ID"), r.Header.Get("X-Priority"), string(body)}, " | ")
 		})
 		w.set("Cy", phone, `{"endpoint":"https://:secret@other.test/oncall"}`)
-		id := w.say("Ann", "cy", "down", urgent)
+		id := w.send("Ann", "cy", "down", urgent)
 		if got := <-got; got != "secret | "+id.String()+" | urgent | Urgent: Ann: down" {
 			w.Error(got)
 		}
 	})
 }
 
-// TestNoAlertIsLost lets leaders fail between any two commands. Each message must be counted in one alert.
-func TestNoAlertIsLost(t *testing.T) {
+// Leaders fail at random between any two commands. Each message must still be counted in exactly
+// one notification.
+func TestNoNotificationIsLost(t *testing.T) {
 	for seed := range uint64(20) {
 		inWorld(t, func(w *world) {
 			random := rand.New(rand.NewPCG(seed, 0))
@@ -263,20 +266,20 @@ func TestNoAlertIsLost(t *testing.T) {
 			w.mu.Unlock()
 			const messages = 40
 			for i := range messages {
-				w.say("Ann", []string{"bob", "#ops"}[i%2], "@bob")
+				w.send("Ann", []string{"bob", "#ops"}[i%2], "@bob")
 				w.pass(i % 9)
 			}
 			w.pass(90)
-			told, bodies := 0, make(map[string]string)
+			counted, bodies := 0, make(map[string]string)
 			for _, a := range w.service.Alerts() {
 				if bodies[a.Tag] != a.Body {
 					more := 0
 					fmt.Sscanf(a.Body, "@bob (and %d more)", &more)
-					bodies[a.Tag], told = a.Body, told+1+more
+					bodies[a.Tag], counted = a.Body, counted+1+more
 				}
 			}
-			if told != messages {
-				w.Errorf("seed %d: %d messages were told: %v", seed, told, bodies)
+			if counted != messages {
+				w.Errorf("seed %d: %d messages were counted: %v", seed, counted, bodies)
 			}
 			w.wantIdle()
 		})
@@ -285,27 +288,29 @@ func TestNoAlertIsLost(t *testing.T) {
 
 func TestNothingIsWrittenWithoutDevices(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.say("Ann", "bob", "hi")
+		w.send("Ann", "bob", "hi")
 		w.want(11, "Bob < Ann: hi")
 		w.set("Bob", phone, "")
 		w.do("Cy", parley.DeleteUser{Name: "cy"})
-		last := w.say("Ann", "#ops", "@all", urgent)
-		if w.wantIdle(); w.state.Applied() != last.Index() {
+		last := w.send("Ann", "#ops", "@all", urgent)
+		w.wantIdle()
+		if w.state.Applied() != last.Index() {
 			w.Errorf("%d entries after the message", w.state.Applied()-last.Index())
 		}
 	})
 }
 
-// TestStrangersDelayOnlyEachOther: strangers have more alerts than there is space for, at the service that Bob uses.
-func TestStrangersDelayOnlyEachOther(t *testing.T) {
+// Attackers exceed the quota of pending deliveries at the push service that Bob uses. Bob must
+// still be notified on time.
+func TestAttackersDelayOnlyEachOther(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.subscribe("Bob", "other.test")
-		w.serveOther(func(answer http.ResponseWriter, r *http.Request) {
+		w.serveOther(func(resp http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/Bob" {
-				w.service.ServeHTTP(answer, r)
+				w.service.ServeHTTP(resp, r)
 			}
 		})
-		w.say("Ann", "bob", "hi")
+		w.send("Ann", "bob", "hi")
 		w.want(8)
 		w.do("admin", parley.CreateRoom{Name: "#noise"})
 		for i := range 300 {
@@ -315,30 +320,30 @@ func TestStrangersDelayOnlyEachOther(t *testing.T) {
 			for d := range 10 {
 				w.set(user, fmt.Sprint(phone, d), fmt.Sprintf(`{"endpoint":"http://other.test/%d/%d"}`, i, d))
 			}
-			w.say(user, "#noise", "ring", urgent)
+			w.send(user, "#noise", "noise", urgent)
 		}
 		w.want(3, "Bob < Ann: hi")
-		if n := len(w.state.PendingDeliveries()); n > manyNotes+1000 {
-			w.Errorf("%d notes", n)
+		if n := len(w.state.PendingDeliveries()); n > maxRecords+1000 {
+			w.Errorf("%d records", n)
 		}
 	})
 }
 
-// TestTwoUsersLeaveSpaceForOthers: two users take all notes that they get. Dead devices in many rooms do that.
+// Two users exhaust their quotas, as dead devices in many rooms would. Others must still get theirs.
 func TestTwoUsersLeaveSpaceForOthers(t *testing.T) {
-	ns := readNotes(nil)
+	p := loadPending(nil)
 	fill := func(user string, urgent bool) int {
-		for ns.haveSpace(user, urgent) {
-			ns.put(key{user, "#ops", parley.MessageID(len(ns.all) + 1), phone}, new(note))
+		for p.withinQuota(user, urgent) {
+			p.put(key{user, "#ops", parley.MessageID(len(p.records) + 1), phone}, new(record))
 		}
-		return ns.ofUser[user]
+		return p.perUser[user]
 	}
 	fill("eve", true)
 	fill("mallory", true)
 	if n := fill("bob", false); n < 1000 {
-		t.Errorf("bob has space for %d notes", n)
+		t.Errorf("bob has space for %d records", n)
 	}
-	if ordinary := ns.ofUser["bob"]; fill("bob", true) == ordinary {
-		t.Error("bob has no space for urgent alerts")
+	if ordinary := p.perUser["bob"]; fill("bob", true) == ordinary {
+		t.Error("bob has no space for urgent notifications")
 	}
 }

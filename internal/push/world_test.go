@@ -22,8 +22,8 @@ import (
 	"github.com/parley-chat/parley/internal/lab/pushservice"
 )
 
-// world is a state, a leader and a push service, in virtual time. Ann, Bob and Cy have logins and are in #Ops.
-// Bob and Cy have devices. Tests act in the middle between two steps.
+// world is a state machine, a leader and a push service, in virtual time. Ann, Bob and Cy have logins
+// and are in #Ops. Bob and Cy have devices. Tests act halfway between two steps of the Sender.
 type world struct {
 	*testing.T
 	state   *fsm.FSM
@@ -31,12 +31,12 @@ type world struct {
 	service *pushservice.Service
 	actors  map[string]*parley.Actor
 	crash   func()
-	seen    int // alerts
+	seen    int // how many notifications the test has already checked
 
 	mu     sync.Mutex
 	other  http.HandlerFunc // answers for all hosts but push.test
-	refuse func() bool      // a command of the leader
-}
+	refuse func() bool      // serves all hosts but push.test
+} // reports whether the leader's next command should fail
 
 func inWorld(t *testing.T, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -50,7 +50,7 @@ func inWorld(t *testing.T, test func(*world)) {
 		w.do("admin", parley.CreateRoom{Name: "#Ops"})
 		w.lead()
 		defer func() { w.crash() }()
-		time.Sleep(stepEvery / 2)
+		time.Sleep(stepInterval / 2)
 		w.join("Ann", "Bob", "Cy")
 		w.subscribe("Bob", "push.test")
 		w.subscribe("Cy", "push.test")
@@ -94,12 +94,12 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Host == "push.test" {
 		serve = w.service.ServeHTTP
 	}
-	answer := httptest.NewRecorder()
-	serve(answer, r)
+	resp := httptest.NewRecorder()
+	serve(resp, r)
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
-	return answer.Result(), nil
+	return resp.Result(), nil
 }
 
 func (w *world) serveOther(h http.HandlerFunc) {
@@ -148,41 +148,43 @@ func (w *world) subscribe(user, host string) {
 	w.set(user, phone, w.service.Subscribe("https://"+host, user, w.profile(user).PushKey))
 }
 
-// say sends a message. attributes are of the form key=value, and sorted.
-func (w *world) say(from, to, text string, attributes ...string) parley.MessageID {
+// send sends a message. The attributes must have the form key=value, and be sorted.
+func (w *world) send(from, to, text string, attributes ...string) parley.MessageID {
 	w.Helper()
 	return w.do(from, parley.Send{From: from, To: to, Body: text, Attributes: parley.Attributes(strings.Join(append(attributes, ""), "\n"))}).Message
 }
 
-// pass lets time pass, and returns the alerts of that time.
+// pass advances the time, and returns the notifications that arrived meanwhile.
 func (w *world) pass(seconds int) []pushservice.Alert {
 	time.Sleep(time.Duration(seconds) * time.Second)
 	synctest.Wait()
-	alerts := w.service.Alerts()[w.seen:]
-	w.seen += len(alerts)
-	return alerts
+	notifications := w.service.Alerts()[w.seen:]
+	w.seen += len(notifications)
+	return notifications
 }
 
-// want lets time pass, in which exactly these alerts must arrive.
+// want advances the time, and checks that exactly these notifications arrive meanwhile.
 func (w *world) want(seconds int, want ...string) []pushservice.Alert {
 	w.Helper()
-	alerts := w.pass(seconds)
+	notifications := w.pass(seconds)
 	var got []string
-	for _, a := range alerts {
+	for _, a := range notifications {
 		got = append(got, fmt.Sprintf("%s < %s: %s", a.Device, a.Title, a.Body))
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		w.Fatalf("at %s: got %q, want %q", time.Now().UTC().Format(time.TimeOnly), got, want)
 	}
-	return alerts
+	return notifications
 }
 
-// wantIdle checks that the leader has no notes left, and writes nothing.
+// wantIdle checks that the leader has no pending records left, and writes nothing to the log.
 func (w *world) wantIdle() {
 	w.Helper()
 	w.want(70)
 	before := w.state.Applied()
-	if w.want(70); w.state.Applied() != before || len(w.state.PendingDeliveries()) > 0 {
-		w.Errorf("%d entries while idle; notes: %q", w.state.Applied()-before, w.state.PendingDeliveries())
+	w.want(70)
+	if w.state.Applied() != before || len(w.state.PendingDeliveries()) > 0 {
+		w.Errorf("%d entries while idle; pending: %q", w.state.Applied()-before, w.state.PendingDeliveries())
 	}
 }

@@ -1,0 +1,170 @@
+package push
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+)
+
+// key identifies a record of pending work. The fields that are set tell the three kinds apart:
+//
+//	kind      meaning                                                 fields
+//	delivery  a device has yet to receive a notification              all
+//	cooldown  a conversation has notified a user in the last minute   user, mailbox
+//	reminder  an urgent message has notified, and will do so again    mailbox, message
+type key struct {
+	user    string // the case-folded name
+	mailbox string // the conversation, as fsm.NotificationState names it
+	message parley.MessageID
+	device  string // the key of the device's item in the user's profile
+}
+
+func (k key) isDelivery() bool { return k.device != "" }
+func (k key) isCooldown() bool { return k.message == 0 }
+func (k key) isReminder() bool { return k.user == "" }
+
+func (k key) String() string {
+	return k.user + "\x00" + k.mailbox + "\x00" + k.message.String() + "\x00" + k.device
+}
+
+func parseKey(s string) (k key) {
+	k.user, s, _ = strings.Cut(s, "\x00")
+	k.mailbox, s, _ = strings.Cut(s, "\x00")
+	s, k.device, _ = strings.Cut(s, "\x00")
+	k.message, _ = parley.ParseMessageID(s)
+	return k
+}
+
+// record is a pending delivery, a cooldown or a reminder. Its exported fields are replicated as
+// JSON, so that the next leader can continue where this one stops.
+type record struct {
+	// Time is when a delivery was queued or a cooldown began, in Unix milliseconds.
+	Time int64 `json:"rung,omitempty"`
+	// Reminder numbers the notifications of an urgent message, from 1 in its first minute.
+	// It is 0 for other messages.
+	Reminder int `json:"round,omitempty"`
+	// More counts the earlier unread messages, which a notification sums up as "(and 3 more)".
+	More int `json:"more,omitempty"`
+
+	// Only a cooldown has these.
+	Waiting []parley.MessageID `json:"waiting,omitempty"` // the newest messages that it holds back
+	Last    parley.MessageID   `json:"last,omitempty"`    // high-water mark, so that no message is added twice
+
+	// Only a delivery has these. A new leader starts without them.
+	next     *attempt // the prepared next attempt, or nil
+	started  bool     // an attempt is in flight
+	failures int
+	retryAt  time.Time
+}
+
+func (n *record) age(now time.Time) time.Duration { return now.Sub(time.UnixMilli(n.Time)) }
+
+// pending is the leader's working copy of the replicated records, including the changes of the
+// current step.
+type pending struct {
+	records map[key]*record
+	perUser map[string]int // the number of records of each user
+	changed map[key]bool   // the records that were put or removed since the last save
+}
+
+func loadPending(stored map[string]string) pending {
+	p := pending{
+		records: make(map[key]*record),
+		perUser: make(map[string]int),
+		changed: make(map[key]bool),
+	}
+	for k, value := range stored {
+		n := new(record)
+		_ = json.Unmarshal([]byte(value), n) // a damaged record stays empty, so it soon expires
+		p.put(parseKey(k), n)
+	}
+	clear(p.changed)
+	return p
+}
+
+// put adds or replaces a record, and marks it for the next save.
+func (p *pending) put(k key, n *record) {
+	if p.records[k] == nil {
+		p.perUser[k.user]++
+	}
+	p.records[k] = n
+	p.changed[k] = true
+}
+
+func (p *pending) remove(k key) {
+	delete(p.records, k)
+	p.perUser[k.user]--
+	if p.perUser[k.user] == 0 {
+		delete(p.perUser, k.user)
+	}
+	p.changed[k] = true
+}
+
+// Quotas for pending records, because an attacker can create many users, rooms and devices. Below
+// half of maxRecords, no quota applies. From there on, each user may have userQuota records, and
+// from maxRecords on only reducedUserQuota. Urgent messages get twice the quota.
+const (
+	maxRecords       = 50_000
+	userQuota        = 1000
+	reducedUserQuota = 3
+)
+
+// withinQuota reports whether another notification may be queued for a user.
+func (p *pending) withinQuota(user string, urgent bool) bool {
+	quota := userQuota
+	if len(p.records) >= maxRecords {
+		quota = reducedUserQuota
+	}
+	if urgent {
+		quota *= 2
+	}
+	return len(p.records) < maxRecords/2 || p.perUser[user] < quota
+}
+
+// These limit the size of one command, because chat messages wait behind it in the log.
+const (
+	recordsPerCommand = 2048
+	devicesPerCommand = 64
+)
+
+// save replicates the changes of a step, if there are any. That may take several commands, and the
+// leader can crash between two of them. So the order matters: first the deliveries, then the
+// cooldowns and reminders that rely on them, and last the high-water mark upTo.
+func (t *term) save(upTo parley.MessageID, gone []fsm.GoneDevice) error {
+	var deliveries, others []fsm.Item
+	for k := range t.changed {
+		var value []byte
+		if n := t.records[k]; n != nil {
+			value, _ = json.Marshal(n) // cannot fail: a record has only numbers
+		}
+		it := fsm.Item{Key: k.String(), Value: string(value)}
+		if k.isDelivery() {
+			deliveries = append(deliveries, it)
+		} else {
+			others = append(others, it)
+		}
+	}
+	clear(t.changed)
+	var commands []fsm.NotificationProgress
+	for part := range slices.Chunk(gone, devicesPerCommand) {
+		commands = append(commands, fsm.NotificationProgress{Gone: part})
+	}
+	for part := range slices.Chunk(append(deliveries, others...), recordsPerCommand) {
+		commands = append(commands, fsm.NotificationProgress{Deliveries: part})
+	}
+	if len(commands) > 0 {
+		commands[len(commands)-1].UpTo = upTo
+	} else if upTo != 0 {
+		commands = append(commands, fsm.NotificationProgress{UpTo: upTo})
+	}
+	for _, p := range commands {
+		if err := t.store(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
