@@ -15,14 +15,14 @@ import (
 type activity struct {
 	messages atomic.Uint64 // since the node has started
 
-	mu        sync.Mutex
-	elections []parley.Election // the newest is the last one
-	minutes   []uint32          // messages in each minute, the newest is the last one
-	counted   uint64            // messages in minutes
-	minute    time.Time         // when the last minute ended
-	leader    string            // the last one
-	lost      time.Time         // since when there is no leader
-	crashed   time.Time         // when the network reported that the leader had crashed
+	mu            sync.Mutex
+	elections     []parley.Election // the newest is the last one
+	minutes       []uint32          // messages in each minute, the newest is the last one
+	counted       uint64            // messages in minutes
+	minuteStart   time.Time         // when the last minute ended
+	leader        string            // the last one
+	leaderLost    time.Time         // since when there is no leader
+	leaderCrashed time.Time         // when the network reported that the leader had crashed
 }
 
 const (
@@ -30,62 +30,62 @@ const (
 	maxMinutes   = 24 * 60
 )
 
-// crash records that the network reports the crash of a node. Raft notices it later.
-func (a *activity) crash(node string, now time.Time) {
+// recordCrash records that the network reports the crash of a node. Raft notices it later.
+func (a *activity) recordCrash(node string, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if node == a.leader {
-		a.crashed = now
+		a.leaderCrashed = now
 	}
 }
 
-// changeLeader records who leads, "" for nobody, and since when.
-func (a *activity) changeLeader(leader string, term uint64, since time.Time) {
+// recordLeader records who leads, "" for nobody, and since when.
+func (a *activity) recordLeader(leader string, term uint64, since time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if leader == "" {
-		a.lost = since
-		if since.Sub(a.crashed) < time.Second { // an older report was wrong
-			a.lost = a.crashed
+		a.leaderLost = since
+		if since.Sub(a.leaderCrashed) < time.Second { // an older report was wrong
+			a.leaderLost = a.leaderCrashed
 		}
 		return
 	}
 	e := parley.Election{Time: since, Leader: leader, Previous: a.leader, Term: term}
-	if !a.lost.IsZero() {
-		e.Pause = since.Sub(a.lost)
+	if !a.leaderLost.IsZero() {
+		e.Pause = since.Sub(a.leaderLost)
 	}
-	a.leader, a.lost = leader, time.Time{}
+	a.leader, a.leaderLost = leader, time.Time{}
 	if a.elections = append(a.elections, e); len(a.elections) > maxElections {
 		a.elections = a.elections[1:]
 	}
 }
 
-// count counts new messages. Messages that a node only catches up with do not count.
-func (a *activity) count(events []fsm.Event) {
+// countMessages counts new messages. Messages that a node only catches up with do not count.
+func (a *activity) countMessages(events []fsm.Event) {
 	n, since := uint64(0), time.Now().Add(-time.Minute)
 	for i := range events {
-		if e := &events[i]; e.Kind == fsm.EventMail && !isCopy(e) && e.Message.Time.After(since) {
+		if e := &events[i]; e.Kind == fsm.EventMail && !isSenderCopy(e) && e.Message.Time.After(since) {
 			n++
 		}
 	}
 	a.messages.Add(n)
 }
 
-// isCopy returns whether an event is the copy of a direct message for its sender.
-func isCopy(e *fsm.Event) bool { return e.Message.To != "" && e.Message.To[0] != '#' }
+// isSenderCopy returns whether an event is the copy of a direct message for its sender.
+func isSenderCopy(e *fsm.Event) bool { return e.Message.To != "" && e.Message.To[0] != '#' }
 
 // tick is called each second. It adds a number for each minute.
 func (a *activity) tick(now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if now.Sub(a.minute) < time.Minute {
+	if now.Sub(a.minuteStart) < time.Minute {
 		return
 	}
 	all := a.messages.Load()
 	if a.minutes = append(a.minutes, uint32(all-a.counted)); len(a.minutes) > maxMinutes {
 		a.minutes = a.minutes[1:]
 	}
-	a.minute, a.counted = now, all
+	a.minuteStart, a.counted = now, all
 }
 
 // lastLeader returns the leader, or the last one if there is none.

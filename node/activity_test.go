@@ -11,11 +11,11 @@ import (
 
 func TestActivity(t *testing.T) {
 	start := time.Now()
-	a := &activity{minute: start}
+	a := &activity{minuteStart: start}
 	at := func(s int) time.Time { return start.Add(time.Duration(s) * time.Second) }
-	a.changeLeader("n1", 2, at(1))
-	a.changeLeader("", 2, at(5))
-	a.changeLeader("n2", 3, at(7))
+	a.recordLeader("n1", 2, at(1))
+	a.recordLeader("", 2, at(5))
+	a.recordLeader("n2", 3, at(7))
 	fresh := parley.Message{Time: start}
 	toRoom, copied, old := fresh, fresh, parley.Message{Time: start.Add(-time.Hour)}
 	toRoom.To, copied.To = "#ops", "bob"
@@ -23,7 +23,7 @@ func TestActivity(t *testing.T) {
 	for _, m := range []parley.Message{fresh, toRoom, copied, old} {
 		events = append(events, fsm.Event{Kind: fsm.EventMail, Message: m})
 	}
-	a.count(events)
+	a.countMessages(events)
 	a.tick(at(59))
 	a.tick(at(60))
 	a.tick(at(61))

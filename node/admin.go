@@ -18,8 +18,8 @@ import (
 
 // adminRequest is a request that only the leader can carry out.
 type adminRequest struct {
-	Name     string `json:"name"`      // of a node; "": any
-	PassedOn bool   `json:"passed_on"` // by a follower
+	Name      string `json:"name"`      // of a node; "": any
+	Forwarded bool   `json:"passed_on"` // by a follower
 
 	Erasure fsm.Erasure `json:"erasure,omitzero"`
 }
@@ -27,7 +27,7 @@ type adminRequest struct {
 // HandOver transfers leadership to a node, or to the voter with the longest log if name is "".
 // Any node may lead before. It returns when a new leader is known.
 func (n *Node) HandOver(ctx context.Context, name string) error {
-	return n.atLeader(ctx, callTransfer, adminRequest{Name: name})
+	return n.runOnLeader(ctx, callTransfer, adminRequest{Name: name})
 }
 
 // Remove removes a node from the cluster permanently, and bars the certificates that the name had until
@@ -35,39 +35,39 @@ func (n *Node) HandOver(ctx context.Context, name string) error {
 // a new certificate (see docs/adr/0006). A leader first transfers
 // leadership. The removal is refused unless a majority of the remaining voters is reachable.
 func (n *Node) Remove(ctx context.Context, name string) error {
-	n.hold(name, stillRemoving)
-	defer n.hold(name, 0) // the answer comes through the removed node if that one led
-	return n.atLeader(ctx, callRemove, adminRequest{Name: name})
+	n.keepConnected(name, duringRemoval)
+	defer n.keepConnected(name, 0) // the answer comes through the removed node if that one led
+	return n.runOnLeader(ctx, callRemove, adminRequest{Name: name})
 }
 
-// atLeader carries out a request here, or sends it to the leader. While no leader is known, it
+// runOnLeader carries out a request here, or sends it to the leader. While no leader is known, it
 // retries for as long as an election may take.
-func (n *Node) atLeader(ctx context.Context, method string, a adminRequest) error {
+func (n *Node) runOnLeader(ctx context.Context, method string, a adminRequest) error {
 	election, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
 	for {
-		err := n.tryAtLeader(ctx, method, a)
-		if a.PassedOn || parley.CodeOf(err) != parley.CodeNotLeader || !pause.For(election, tick/4) {
+		err := n.tryOnLeader(ctx, method, a)
+		if a.Forwarded || parley.CodeOf(err) != parley.CodeNotLeader || !pause.For(election, tick/4) {
 			return err
 		}
 	}
 }
 
-func (n *Node) tryAtLeader(ctx context.Context, method string, a adminRequest) error {
+func (n *Node) tryOnLeader(ctx context.Context, method string, a adminRequest) error {
 	l := n.leader.Load()
 	switch {
 	case l.Self && method == callRemove:
 		return n.remove(ctx, a.Name)
 	case l.Self && method == callUpgrade:
-		return n.upgrade(ctx, n.identifyAll(ctx, names(n.servers())), 0)
+		return n.upgrade(ctx, n.identifyAll(ctx, serverNames(n.servers())), 0)
 	case l.Self && method == callErase:
 		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddErase(a.Erasure) })
 	case l.Self:
 		return n.handOver(ctx, a.Name)
-	case l.ID == "" || a.PassedOn:
+	case l.ID == "" || a.Forwarded:
 		return n.notLeader()
 	}
-	a.PassedOn = true
+	a.Forwarded = true
 	body, err := json.Marshal(a)
 	if err == nil {
 		_, err = n.cfg.Network.Peer(l.ID).Call(ctx, method, body)
@@ -80,7 +80,7 @@ func (n *Node) handleAdmin(ctx context.Context, from, method string, body []byte
 	if err := json.Unmarshal(body, &a); err != nil {
 		return parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
 	}
-	return n.atLeader(ctx, method, a)
+	return n.runOnLeader(ctx, method, a)
 }
 
 func (n *Node) handOver(ctx context.Context, name string) error {
@@ -105,19 +105,19 @@ func (n *Node) handOver(ctx context.Context, name string) error {
 		switch {
 		case lost != nil || id.Server != string(successor.ID):
 			return parley.Errorf(parley.CodeBadRequest, "%s does not answer: start it first", name)
-		case id.Retiring:
+		case id.Draining:
 			return parley.Errorf(parley.CodeBadRequest, "%s is drained: restart it first", name)
 		case id.Last < n.failedTransfers.minIndex(n.raft.CurrentTerm(), successor.ID): // see failedTransfers
 			return parley.Errorf(parley.CodeBadRequest, "%s has not caught up: try again later", name)
 		}
 		if err = n.transferTo(ctx, successor); err == nil {
-			return n.waitForOther(ctx)
+			return n.waitForSuccessor(ctx)
 		}
 		if !pause.For(ctx, n.cfg.HeartbeatTimeout) || n.raft.State() != raft.Leader {
 			break
 		}
 	}
-	if n.raft.State() != raft.Leader && n.waitForOther(ctx) == nil && n.leader.Load().ID == name {
+	if n.raft.State() != raft.Leader && n.waitForSuccessor(ctx) == nil && n.leader.Load().ID == name {
 		return nil // the successor won after Raft's timeout
 	}
 	return parley.Errorf(parley.CodeInterrupted, "cannot transfer leadership to %s: %v", name, err)
@@ -130,7 +130,7 @@ func (n *Node) remove(ctx context.Context, name string) error {
 	if !ok {
 		return n.noSuchNode(name)
 	}
-	if err := n.keepsQuorum(ctx, removed); err != nil {
+	if err := n.checkQuorumWithout(ctx, removed); err != nil {
 		return err
 	}
 	if _, err := n.files.CheckVoters(ctx, removed.ID, false); err != nil { // before the certificates are barred
@@ -140,51 +140,51 @@ func (n *Node) remove(ctx context.Context, name string) error {
 		if err := n.Transfer(ctx); err != nil {
 			return parley.Errorf(parley.CodeInterrupted, "%s leads, and cannot transfer leadership: %v", name, err)
 		}
-		return n.atLeader(ctx, callRemove, adminRequest{Name: name})
+		return n.runOnLeader(ctx, callRemove, adminRequest{Name: name})
 	}
 	// This comes first. If the removal then fails, finishRemovals repeats it.
-	n.hold(name, stillRemoving)
+	n.keepConnected(name, duringRemoval)
 	if err := n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddBarNode(name, string(removed.ID), rand.Text()) }); err != nil {
-		n.hold(name, 0)
+		n.keepConnected(name, 0)
 		return err
 	}
-	return n.dismiss(ctx, removed)
+	return n.removeServer(ctx, removed)
 }
 
-// parting is a node that is being removed. Its connections stay for a while, so that it hears of its removal.
+// departure is a node that is being removed. Its connections stay for a while, so that it hears of its removal.
 // Meanwhile, no node can join under its name.
-type parting struct {
+type departure struct {
 	name  string
 	until time.Time
 }
 
-const stillRemoving = time.Hour // longer than any removal
+const duringRemoval = time.Hour // longer than any removal
 
-// hold keeps the connections with a node that is being removed for some time.
-func (n *Node) hold(name string, d time.Duration) {
-	n.parting.Store(&parting{name, time.Now().Add(d)})
+// keepConnected keeps the connections with a node that is being removed for some time.
+func (n *Node) keepConnected(name string, d time.Duration) {
+	n.departure.Store(&departure{name, time.Now().Add(d)})
 }
 
-// dismiss removes a server from the cluster, and tells it.
-func (n *Node) dismiss(ctx context.Context, removed raft.Server) error {
+// removeServer removes a server from the cluster, and tells it.
+func (n *Node) removeServer(ctx context.Context, removed raft.Server) error {
 	name := string(removed.Address)
-	n.hold(name, stillRemoving)
-	defer n.hold(name, n.roundTimeout()) // the removed node may wait for the answer
+	n.keepConnected(name, duringRemoval)
+	defer n.keepConnected(name, n.roundTimeout()) // the removed node may wait for the answer
 	index, err := n.changeVoters(ctx, removed, false)
 	if err != nil {
 		return err
 	}
-	if err := n.part(ctx, removed, index); err != nil {
+	if err := n.sendRemoval(ctx, removed, index); err != nil {
 		n.log.Warn(name+" does not know that it has been removed: stop it", "error", err)
 	}
 	return nil
 }
 
-// part sends a removed node the log up to the committed entry at index, which is its removal.
+// sendRemoval sends a removed node the log up to the committed entry at index, which is its removal.
 // Raft stops sending as soon as the leader's own log has that entry. A removed node that does not
 // get the entry would campaign again and again. The message is the one that this node's Raft would
 // have sent as the leader of that term.
-func (n *Node) part(ctx context.Context, removed raft.Server, index uint64) error {
+func (n *Node) sendRemoval(ctx context.Context, removed raft.Server, index uint64) error {
 	var last raft.Log
 	if err := n.entries.GetLog(index, &last); err != nil {
 		return err
@@ -240,9 +240,9 @@ func (n *Node) entriesFrom(from, to uint64) (req raft.AppendEntriesRequest, err 
 	return req, nil
 }
 
-// keepsQuorum returns an error unless a majority of the remaining voters is reachable. They must
+// checkQuorumWithout returns an error unless a majority of the remaining voters is reachable. They must
 // agree to the removal.
-func (n *Node) keepsQuorum(ctx context.Context, removed raft.Server) error {
+func (n *Node) checkQuorumWithout(ctx context.Context, removed raft.Server) error {
 	if removed.Suffrage != raft.Voter {
 		return nil
 	}
@@ -255,10 +255,10 @@ func (n *Node) keepsQuorum(ctx context.Context, removed raft.Server) error {
 	if len(stay) == 0 {
 		return parley.Errorf(parley.CodeBadRequest, "cannot remove %s: it is the last voter", removed.Address)
 	}
-	said := n.identifyAll(ctx, stay)
+	identities := n.identifyAll(ctx, stay)
 	for _, name := range stay {
 		s, _ := n.findServer(name)
-		if id, ok := said[name]; !ok || id.Server != string(s.ID) {
+		if id, ok := identities[name]; !ok || id.Server != string(s.ID) {
 			missing = append(missing, name)
 		}
 	}
@@ -273,19 +273,19 @@ func (n *Node) keepsQuorum(ctx context.Context, removed raft.Server) error {
 // PrepareStop tells the other nodes that this node is going to stop. It is refused unless the other
 // nodes have a majority without this one, or if force is set.
 func (n *Node) PrepareStop(ctx context.Context, force bool) error {
-	before := n.retiring.Swap(true) // first, because another node can ask at the same time
+	before := n.draining.Swap(true) // first, because another node can ask at the same time
 	if !force {
-		if err := n.canStop(ctx); err != nil {
-			n.retiring.Store(before)
+		if err := n.checkCanStop(ctx); err != nil {
+			n.draining.Store(before)
 			return err
 		}
 	}
 	return nil
 }
 
-func (n *Node) canStop(ctx context.Context) error {
+func (n *Node) checkCanStop(ctx context.Context) error {
 	servers := n.servers()
-	said := n.identifyAll(ctx, names(servers))
+	identities := n.identifyAll(ctx, serverNames(servers))
 	voters, remain := 0, 0
 	var missing []string
 	for _, s := range servers {
@@ -293,12 +293,12 @@ func (n *Node) canStop(ctx context.Context) error {
 			continue
 		}
 		voters++
-		id, ok := said[string(s.Address)]
+		id, ok := identities[string(s.Address)]
 		switch {
 		case s.ID == n.server:
 		case !ok || id.Server != string(s.ID):
 			missing = append(missing, string(s.Address)+" does not answer")
-		case id.Retiring:
+		case id.Draining:
 			missing = append(missing, string(s.Address)+" is drained")
 		case id.Last+lagAlarm < n.raft.CommitIndex():
 			missing = append(missing, string(s.Address)+" has not caught up")
@@ -329,12 +329,12 @@ func (n *Node) findServer(name string) (raft.Server, bool) {
 
 // noSuchNode returns the error for an unknown name.
 func (n *Node) noSuchNode(name string) error {
-	return parley.Errorf(parley.CodeBadRequest, "no node is named %.80q; the nodes are %s", name, fmt.Sprint(sorted(names(n.servers()))))
+	return parley.Errorf(parley.CodeBadRequest, "no node is named %.80q; the nodes are %s", name, fmt.Sprint(sorted(serverNames(n.servers()))))
 }
 
-func names(servers []raft.Server) (names []string) {
+func serverNames(servers []raft.Server) (serverNames []string) {
 	for _, s := range servers {
-		names = append(names, string(s.Address))
+		serverNames = append(serverNames, string(s.Address))
 	}
-	return names
+	return serverNames
 }

@@ -103,8 +103,8 @@ func TestRemovalIsFinished(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the server is removed again", func() bool {
-		if p := leader.parting.Load(); p != nil && time.Until(p.until) <= leader.roundTimeout() {
-			leader.hold(p.name, 0) // the test does not wait for this time
+		if p := leader.departure.Load(); p != nil && time.Until(p.until) <= leader.roundTimeout() {
+			leader.keepConnected(p.name, 0) // the test does not wait for this time
 		}
 		return isGone()
 	})
@@ -119,13 +119,13 @@ func TestLeaderChecksRemovedNodeThatJoins(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	leader, gone := c.leader(), c.follower()
-	thief := joinRequest{Node: gone.row()}
+	thief := joinRequest{Node: gone.nodeInfo()}
 	thief.Server = "another one"
 	if err := leader.Remove(deadline(t, patience), thief.ID); err != nil {
 		t.Fatal(err)
 	}
 	c.kill(thief.ID)
-	eventually(t, "the leader has barred the certificate", func() bool { return leader.parting.Load() == nil })
+	eventually(t, "the leader has barred the certificate", func() bool { return leader.departure.Load() == nil })
 	if err := c.follower().handleJoin(deadline(t, patience), thief); err == nil || c.isMember(thief.ID) {
 		t.Errorf("%v; the servers are %v", err, c.leader().servers())
 	}
@@ -139,7 +139,7 @@ func TestRemovedNodeDoesNotLag(t *testing.T) {
 	leader := c.leader()
 	measured := func() int {
 		metrics := make(chan prometheus.Metric, 3)
-		leader.meters.behind.Collect(metrics)
+		leader.metrics.behind.Collect(metrics)
 		return len(metrics)
 	}
 	eventually(t, "both followers are measured", func() bool { return measured() == 2 })

@@ -14,8 +14,8 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// bootEvery is the time between two attempts to find a cluster.
-const bootEvery = 100 * time.Millisecond
+// bootInterval is the time between two attempts to find a cluster.
+const bootInterval = 100 * time.Millisecond
 
 func sorted(names []string) []string {
 	s := slices.Clone(names)
@@ -31,12 +31,12 @@ func (n *Node) boot(ctx context.Context) {
 	if n.cfg.Join {
 		step, what = n.join, "join"
 	}
-	ticker := time.NewTicker(bootEvery)
+	ticker := time.NewTicker(bootInterval)
 	defer ticker.Stop()
 	var last string
 	for !n.inCluster() && n.raft.LastIndex() == 0 { // a node with a log was in a cluster before
 		err := step(ctx)
-		var no *advised
+		var no *adviceError
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -68,10 +68,10 @@ const removedText = "this node was removed or replaced: stop it; to use it again
 func (n *Node) checkReplaced(ctx context.Context) {
 	replaced := false
 	if n.leader.Load().ID == "" && n.raft.LastIndex() > 0 {
-		for _, id := range n.identifyAll(ctx, names(n.servers())) {
+		for _, id := range n.identifyAll(ctx, serverNames(n.servers())) {
 			replaced = replaced || id.Leader != "" && id.Servers[n.cfg.Name] != string(n.server)
 		}
-		for _, name := range names(n.servers()) { // others refuse the certificate of a removed node
+		for _, name := range serverNames(n.servers()) { // others refuse the certificate of a removed node
 			replaced = replaced || name != n.cfg.Name && parley.CodeOf(n.cfg.Network.Peer(name).Err()) == parley.CodePermissionDenied
 		}
 	}
@@ -86,16 +86,16 @@ func (n *Node) inCluster() bool {
 func (n *Node) bootstrap(ctx context.Context) error {
 	names := sorted(n.cfg.Members)
 	if !slices.Contains(names, n.cfg.Name) {
-		return &advised{fmt.Errorf("this node, %s, is not among the members %v", n.cfg.Name, names), "give all members of the new cluster, the same on each of them, or use --join"}
+		return &adviceError{fmt.Errorf("this node, %s, is not among the members %v", n.cfg.Name, names), "give all members of the new cluster, the same on each of them, or use --join"}
 	}
-	said := n.identifyAll(ctx, names)
+	identities := n.identifyAll(ctx, names)
 	for _, name := range names {
-		id, ok := said[name]
+		id, ok := identities[name]
 		if !ok || len(id.Servers) == 0 {
 			continue
 		}
 		if id.Servers[n.cfg.Name] != string(n.server) {
-			return &advised{
+			return &adviceError{
 				fmt.Errorf("%s is in a cluster already, and this node has no data of it", name),
 				"to add this node, or to replace the one of this name whose data is lost, start it with --join",
 			}
@@ -104,14 +104,14 @@ func (n *Node) bootstrap(ctx context.Context) error {
 	}
 	var servers []raft.Server
 	for _, name := range names {
-		id, ok := said[name]
+		id, ok := identities[name]
 		if !ok {
 			return nil // reporter logs that it does not answer
 		}
 		if !slices.Equal(id.Members, names) {
 			return fmt.Errorf("%s was told that the members are %v, this node %v", name, id.Members, names)
 		}
-		if !id.Votes { // else the first election would fail, and the next one comes after a timeout
+		if !id.MayVote { // else the first election would fail, and the next one comes after a timeout
 			return nil
 		}
 		servers = append(servers, raft.Server{ID: raft.ServerID(id.Server), Address: raft.ServerAddress(name)})
@@ -132,13 +132,13 @@ func (n *Node) bootstrap(ctx context.Context) error {
 // joinRequest asks the leader to add a server.
 type joinRequest struct {
 	parley.Node
-	PassedOn bool `json:"passed_on"` // by a follower
+	Forwarded bool `json:"passed_on"` // by a follower
 }
 
 // join is one attempt to join. The leader adds this node as a learner, and makes it a voter when it
 // has caught up.
 func (n *Node) join(ctx context.Context) error {
-	body, err := json.Marshal(joinRequest{Node: n.row()})
+	body, err := json.Marshal(joinRequest{Node: n.nodeInfo()})
 	if err != nil {
 		return err
 	}
@@ -154,15 +154,15 @@ func (n *Node) join(ctx context.Context) error {
 			return nil
 		}
 		if parley.CodeOf(err) == parley.CodeUnsupported {
-			return n.explain(fmt.Errorf("%w: %w", fsm.ErrVersion, err))
+			return n.withAdvice(fmt.Errorf("%w: %w", fsm.ErrVersion, err))
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", name, err))
 	}
 	if len(errs) == 0 {
-		return &advised{errors.New("there is no node to join"), "name at least one other node in --members"}
+		return &adviceError{errors.New("there is no node to join"), "name at least one other node in --members"}
 	}
-	said := n.identifyAll(ctx, n.cfg.Members)
-	inCluster := func(name string) bool { id, ok := said[name]; return !ok || len(id.Servers) > 0 }
+	identities := n.identifyAll(ctx, n.cfg.Members)
+	inCluster := func(name string) bool { id, ok := identities[name]; return !ok || len(id.Servers) > 0 }
 	if !slices.ContainsFunc(n.cfg.Members, inCluster) {
 		return errors.New("no member is in a cluster: to create one, start all members without --join")
 	}
@@ -174,10 +174,10 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 	l := n.leader.Load()
 	switch {
 	case l.Self:
-	case l.ID == "" || j.PassedOn:
+	case l.ID == "" || j.Forwarded:
 		return n.notLeader()
 	default:
-		j.PassedOn = true
+		j.Forwarded = true
 		body, err := json.Marshal(j)
 		if err == nil {
 			_, err = n.cfg.Network.Peer(l.ID).Call(ctx, callJoin, body)
@@ -187,7 +187,7 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 	if j.ID == "" || j.Server == "" || j.ID == n.cfg.Name {
 		return parley.Errorf(parley.CodeBadRequest, "join of %q as server %q", j.ID, j.Server)
 	}
-	if p := n.parting.Load(); p != nil && p.name == j.ID {
+	if p := n.departure.Load(); p != nil && p.name == j.ID {
 		return parley.Errorf(parley.CodeInterrupted, "%s is being removed: try again", j.ID)
 	}
 	if j.MaxVersion < n.fsm.Version() {
@@ -207,7 +207,7 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 	}
 	// A follower may have passed the request on before it barred the certificate. A connection from here checks it.
 	if slices.ContainsFunc(n.fsm.Barred(), func(m parley.Node) bool { return m.ID == j.ID }) {
-		n.bar()
+		n.barRemoved()
 		if _, err := n.identify(ctx, j.ID); err != nil {
 			return parley.Errorf(parley.CodeInterrupted, "%s was removed once, and the leader cannot check its certificate: %v", j.ID, err)
 		}

@@ -42,14 +42,14 @@ type identity struct {
 	LastEntry store.EntryID `json:"last_entry"` // the last one that a client may have an answer to
 	Committed store.EntryID `json:"committed"`  // the newest one that it has applied
 
-	Running time.Duration `json:"running"` // since the start of its program
+	Uptime time.Duration `json:"running"` // since the start of its program
 
 	Flush time.Duration `json:"flush"` // see flushes.expected; 0: not known
 
-	Lacks files.Amount `json:"lacks,omitzero"`
+	MissingFiles files.Amount `json:"lacks,omitzero"`
 
-	Votes    bool `json:"votes,omitempty"`     // see ballot.open
-	Retiring bool `json:"retiring,omitempty"`  // it is going to stop
+	MayVote  bool `json:"votes,omitempty"`     // see ballot.open
+	Draining bool `json:"retiring,omitempty"`  // it is going to stop
 	DiskFull bool `json:"disk_full,omitempty"` // or nearly
 	Public   bool `json:"public,omitempty"`    // clients on other machines can reach it
 
@@ -82,7 +82,7 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 		return nil, n.handleAnnounce(ctx, m)
 	case callJoin:
 		var j joinRequest
-		if err := json.Unmarshal(body, &j); err != nil || j.ID != from && !j.PassedOn {
+		if err := json.Unmarshal(body, &j); err != nil || j.ID != from && !j.Forwarded {
 			return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
 		}
 		return nil, n.handleJoin(ctx, j)
@@ -95,10 +95,10 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 func (n *Node) identity() identity {
 	l := n.leader.Load()
 	id := identity{
-		Node: n.row(), Members: sorted(n.cfg.Members), Servers: make(map[string]string),
-		Leader: l.ID, Last: n.raft.LastIndex(), Commit: n.raft.CommitIndex(), Running: time.Since(n.begun),
-		Flush: n.flushes.expected(time.Now()), Votes: n.ballot.isOpen(), Retiring: n.retiring.Load(), DiskFull: n.diskFull.Load(), Public: n.cfg.Public,
-		Warnings: n.warnings(), Lacks: n.files.Health().Lacking,
+		Node: n.nodeInfo(), Members: sorted(n.cfg.Members), Servers: make(map[string]string),
+		Leader: l.ID, Last: n.raft.LastIndex(), Commit: n.raft.CommitIndex(), Uptime: time.Since(n.started),
+		Flush: n.flushes.expected(time.Now()), MayVote: n.voteGuard.isOpen(), Draining: n.draining.Load(), DiskFull: n.diskFull.Load(), Public: n.cfg.Public,
+		Warnings: n.warnings(), MissingFiles: n.files.Health().Lacking,
 	}
 	id.Term, id.Applied, id.Reachable = n.raft.CurrentTerm(), n.fsm.Applied(), true
 	id.Version = n.fsm.Version()
@@ -202,13 +202,13 @@ func (n *Node) status(ctx context.Context) (parley.Result, error) {
 		}
 	}
 	names := slices.Sorted(maps.Keys(known))
-	said := n.identifyAll(ctx, names)
+	identities := n.identifyAll(ctx, names)
 	if err := ctx.Err(); err != nil {
 		return parley.Result{}, err
 	}
-	r := parley.Result{Code: parley.CodeOK, Detail: n.attention(names, said)}
+	r := parley.Result{Code: parley.CodeOK, Detail: n.formatWarnings(names, identities)}
 	newest := uint64(0) // term of the newest leader; those of older terms no longer lead
-	for _, id := range said {
+	for _, id := range identities {
 		if id.Role == parley.RoleLeader {
 			newest = max(newest, id.Term)
 		}
@@ -216,7 +216,7 @@ func (n *Node) status(ctx context.Context) (parley.Result, error) {
 	for _, name := range names {
 		m := known[name]
 		m.Role = parley.RoleUnknown
-		if id, ok := said[name]; ok {
+		if id, ok := identities[name]; ok {
 			m = id.Node
 			if m.Role == parley.RoleLeader && m.Term < newest {
 				m.Role = parley.RoleUnknown

@@ -75,7 +75,7 @@ func (c *cluster) start(name string, tune ...func(*Config)) *Node {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	n.flushes.leave(time.Now().Add(time.Hour)) // otherwise one stall of a busy disk would change the leader
+	n.flushes.recordTransfer(time.Now().Add(time.Hour)) // otherwise one stall of a busy disk would change the leader
 	c.nodes[name] = n
 	c.f.setNode(name, n)
 	return n

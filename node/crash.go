@@ -10,16 +10,16 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// crashAsk is the maximum time to ask the other nodes for the ends of their logs.
-const crashAsk = 50 * time.Millisecond
+// rankTimeout is the maximum time to ask the other nodes for the ends of their logs.
+const rankTimeout = 50 * time.Millisecond
 
-// crashes starts an election when the network reports that the leader's process has
+// watchCrashes starts an election when the network reports that the leader's process has
 // crashed. It does not wait for the heartbeat timeout. A false report only costs an election.
-func (n *Node) crashes(ctx context.Context) {
+func (n *Node) watchCrashes(ctx context.Context) {
 	for {
 		select {
 		case name := <-n.cfg.Network.Crashed():
-			n.activity.crash(name, time.Now())
+			n.activity.recordCrash(name, time.Now())
 			n.onCrash(ctx, name)
 		case <-ctx.Done():
 			return
@@ -34,10 +34,10 @@ func (n *Node) onCrash(ctx context.Context, name string) {
 		return
 	}
 	select {
-	case <-n.refusals: // of another election
+	case <-n.voteRefusals: // of another election
 	default:
 	}
-	rank, ok := n.rank(ctx, leader)
+	rank, ok := n.electionRank(ctx, leader)
 	if !ok {
 		return
 	}
@@ -47,7 +47,7 @@ func (n *Node) onCrash(ctx context.Context, name string) {
 	// crashed leader's last message arrived after rank.
 	if rank > 0 {
 		select {
-		case <-n.refusals:
+		case <-n.voteRefusals:
 		case <-time.After(time.Duration(rank) * n.cfg.HeartbeatTimeout):
 		case <-ctx.Done():
 		}
@@ -56,14 +56,14 @@ func (n *Node) onCrash(ctx context.Context, name string) {
 		return
 	}
 	n.log.Debug("the leader has crashed, starting an election", "leader", name, "term", term, "rank", rank)
-	n.meters.crash()
+	n.metrics.crash()
 	n.campaign()
 }
 
-// rank returns this node's position among the remaining voters, who all ask each other.
+// electionRank returns this node's position among the remaining voters, who all ask each other.
 // The longest log is first, because a node does not vote for a shorter log than its own.
 // Equal logs are in the order of the configuration. ok is false if this node has no vote.
-func (n *Node) rank(ctx context.Context, leader raft.ServerID) (rank int, ok bool) {
+func (n *Node) electionRank(ctx context.Context, leader raft.ServerID) (electionRank int, ok bool) {
 	var names []string
 	before := make(map[string]bool) // in the configuration
 	for _, s := range n.servers() {
@@ -87,16 +87,16 @@ func (n *Node) rank(ctx context.Context, leader raft.ServerID) (rank int, ok boo
 			theirs = mine
 		}
 		if theirs > mine || theirs == mine && before[name] {
-			rank++
+			electionRank++
 		}
 	}
-	return rank, true
+	return electionRank, true
 }
 
 // lastIndexes returns the last log index of some nodes and of this one. It asks until the
 // answers no longer change, because nodes may still store the crashed leader's last messages.
 func (n *Node) lastIndexes(ctx context.Context, names []string) (last map[string]uint64) {
-	ctx, cancel := context.WithTimeout(ctx, crashAsk)
+	ctx, cancel := context.WithTimeout(ctx, rankTimeout)
 	defer cancel()
 	for {
 		now := make(map[string]uint64)
@@ -108,7 +108,7 @@ func (n *Node) lastIndexes(ctx context.Context, names []string) (last map[string
 			return now
 		}
 		last = now
-		pause.For(ctx, crashAsk/16)
+		pause.For(ctx, rankTimeout/16)
 	}
 }
 

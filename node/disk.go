@@ -19,12 +19,12 @@ const maxReserve = 1 << 30
 // Reserve returns the reserve of a disk with a size.
 func Reserve(size uint64) uint64 { return min(maxReserve, size/10) }
 
-// space is what a node knows about its disk.
-type space struct{ free, size uint64 }
+// diskUsage is what a node knows about its disk.
+type diskUsage struct{ free, size uint64 }
 
 // nearlyFull reports whether the free space is less than the reserve. After it was, there must be a
 // quarter more.
-func (s *space) nearlyFull(before bool) bool {
+func (s *diskUsage) nearlyFull(before bool) bool {
 	need := Reserve(s.size)
 	if before {
 		need += need / 4
@@ -36,7 +36,7 @@ func (s *space) nearlyFull(before bool) bool {
 // by more gets a snapshot. The log can be larger for a moment, because its newest entries are not in
 // a checkpoint yet.
 func (n *Node) housekeeping(ctx context.Context) {
-	logged := make(reminders)
+	logged := make(warningLog)
 	limit := n.cfg.LogBytes
 	for ok := true; ok; ok = pause.For(ctx, time.Second) {
 		n.measureDisk()
@@ -46,8 +46,8 @@ func (n *Node) housekeeping(ctx context.Context) {
 		n.checkReplaced(ctx)
 		n.logWarnings(logged, time.Now())
 		n.activity.tick(time.Now())
-		keep := n.store.Fitting(limit)
-		if keep < n.store.Fitting(math.MaxInt) {
+		keep := n.store.EntriesWithin(limit)
+		if keep < n.store.EntriesWithin(math.MaxInt) {
 			limit = n.cfg.LogBytes / 8 * 7 // the rest of the file stays free, so that it does not grow again
 		}
 		if err := n.compact(keep); err != nil && ctx.Err() == nil {
@@ -61,17 +61,17 @@ func (n *Node) measureDisk() {
 	if err != nil { // this system does not tell
 		return
 	}
-	now := &space{free, size}
+	now := &diskUsage{free, size}
 	n.space.Store(now)
 	n.diskFull.Store(now.nearlyFull(n.diskFull.Load()))
 }
 
 // diskSpace returns what was measured last. It is 0 if this system does not tell.
-func (n *Node) diskSpace() space {
+func (n *Node) diskSpace() diskUsage {
 	if s := n.space.Load(); s != nil {
 		return *s
 	}
-	return space{}
+	return diskUsage{}
 }
 
 func (n *Node) diskWarning() string {
@@ -86,23 +86,23 @@ func (n *Node) diskWarning() string {
 // checkDisks decides whether the cluster accepts new messages and users. It does if a majority has
 // space. A node that does not answer has none, but only after some time, because most nodes are back
 // soon.
-func (d *duties) checkDisks(servers []raft.Server, said map[string]identity) {
+func (d *duties) checkDisks(servers []raft.Server, identities map[string]identity) {
 	voters, full, away := 0, 0, 0
 	for _, s := range servers {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if id, ok := said[string(s.Address)]; !ok {
+		if id, ok := identities[string(s.Address)]; !ok {
 			away++
 		} else if id.DiskFull {
 			full++
 		}
 	}
-	if d.short++; full == 0 || voters-full-away > voters/2 {
-		d.short = 0
+	if d.shortPolls++; full == 0 || voters-full-away > voters/2 {
+		d.shortPolls = 0
 	}
-	d.diskFull = voters-full <= voters/2 || d.short >= awayAfter
+	d.diskFull = voters-full <= voters/2 || d.shortPolls >= awayAfter
 }
 
 // awayAfter is the number of polls in a row after which a node without an answer counts as away.

@@ -55,14 +55,14 @@ func TestDiskNearlyFull(t *testing.T) {
 // TestDisksOfMajority: a majority must have space. A node that is away for long has none.
 func TestDisksOfMajority(t *testing.T) {
 	var d duties
-	check := func(want bool, said map[string]identity, times int) {
+	check := func(want bool, identities map[string]identity, times int) {
 		t.Helper()
 		servers := []raft.Server{{Address: "n1"}, {Address: "n2"}, {Address: "n3"}}
 		for range times {
-			d.checkDisks(servers, said)
+			d.checkDisks(servers, identities)
 		}
 		if d.diskFull != want {
-			t.Errorf("%+v, %d times: %v", said, times, d.diskFull)
+			t.Errorf("%+v, %d times: %v", identities, times, d.diskFull)
 		}
 	}
 	full, fine := identity{DiskFull: true}, identity{}

@@ -13,17 +13,17 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// lead does the leader's duties while this node leads. Otherwise it announces this node to
+// runDuties does the leader's duties while this node leads. Otherwise it announces this node to
 // the leader.
-func (n *Node) lead(ctx context.Context) {
+func (n *Node) runDuties(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var learned []parley.Node
 	var d *duties
 	for {
 		l := n.leader.Load()
-		learned = n.learn(learned)
-		n.bar()
+		learned = n.updateAddrs(learned)
+		n.barRemoved()
 		switch {
 		case !l.Self:
 			d = nil
@@ -32,8 +32,8 @@ func (n *Node) lead(ctx context.Context) {
 			d = &duties{n: n, caughtUp: make(map[raft.ServerID]int), diskFull: n.fsm.Limits().DiskFull}
 			fallthrough
 		default:
-			d.do(ctx)
-			n.leaveSlowDisk(ctx)
+			d.run(ctx)
+			n.transferIfDiskSlow(ctx)
 		}
 		select {
 		case <-ticker.C:
@@ -48,13 +48,13 @@ func (n *Node) lead(ctx context.Context) {
 type duties struct {
 	n *Node
 
-	nextPoll time.Time
-	nextTrim time.Time
-	goal     uint64 // committed at the last poll
-	caughtUp map[raft.ServerID]int
-	lagging  map[string]lag
-	diskFull bool // see checkDisks
-	short    int  // polls in a row in which no majority has said that it has space, and a disk is nearly full
+	nextPoll      time.Time
+	nextRetention time.Time
+	catchUpIndex  uint64 // committed at the last poll
+	caughtUp      map[raft.ServerID]int
+	lagging       map[string]lag
+	diskFull      bool // see checkDisks
+	shortPolls    int  // polls in a row in which no majority has said that it has space, and a disk is nearly full
 }
 
 // lag says how far a node lagged at the last poll.
@@ -64,19 +64,19 @@ type lag struct {
 }
 
 const (
-	pollEvery     = time.Second
-	stableFor     = 3    // polls in a row in which a learner must have caught up
+	pollInterval  = time.Second
+	promoteAfter  = 3    // polls in a row in which a learner must have caught up
 	lagAlarm      = 4096 // entries
 	lagAlarmAfter = 10   // polls without catching up
 )
 
-func (d *duties) do(ctx context.Context) {
+func (d *duties) run(ctx context.Context) {
 	n := d.n
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
 	err := n.commitInTerm(ctx)
 	if err == nil {
-		err = n.storeNode(ctx, n.row())
+		err = n.storeNode(ctx, n.nodeInfo())
 	}
 	limits := n.cfg.Limits
 	limits.DiskFull = d.diskFull
@@ -94,15 +94,15 @@ func (d *duties) do(ctx context.Context) {
 		}
 	}
 	if err == nil {
-		err = d.forget(ctx)
+		err = d.pruneNodeTable(ctx)
 	}
 	if err == nil {
 		err = d.finishRemovals(ctx)
 	}
 	if err == nil && time.Now().After(d.nextPoll) {
-		d.nextPoll = time.Now().Add(pollEvery)
+		d.nextPoll = time.Now().Add(pollInterval)
 		d.poll(ctx, running)
-		d.trimRooms(ctx)
+		d.applyRetention(ctx)
 	}
 	if err != nil && ctx.Err() == nil && n.leader.Load().Self {
 		n.log.Warn("a duty of the leader failed, retrying", "error", err)
@@ -112,10 +112,10 @@ func (d *duties) do(ctx context.Context) {
 // lobby is the room that a new cluster has.
 const lobby = "#lobby"
 
-// trimRooms deletes messages of rooms that are older than their settings say. It looks once in a
+// applyRetention deletes messages of rooms that are older than their settings say. It looks once in a
 // minute, and continues at once while there are such messages.
-func (d *duties) trimRooms(ctx context.Context) {
-	if time.Now().Before(d.nextTrim) {
+func (d *duties) applyRetention(ctx context.Context) {
+	if time.Now().Before(d.nextRetention) {
 		return
 	}
 	rooms := d.n.fsm.RoomsPastRetention(100)
@@ -125,11 +125,11 @@ func (d *duties) trimRooms(ctx context.Context) {
 		}
 	}
 	if len(rooms) == 0 {
-		d.nextTrim = time.Now().Add(time.Minute)
+		d.nextRetention = time.Now().Add(time.Minute)
 	}
 }
 
-// commitInTerm commits an empty entry in a new term. Reads need one, see leaderRead.
+// commitInTerm commits an empty entry in a new term. Reads need one, see leaderReadIndex.
 func (n *Node) commitInTerm(ctx context.Context) error {
 	if n.proposer.committedInTerm.Load() == n.raft.CurrentTerm() {
 		return nil
@@ -146,8 +146,8 @@ func (n *Node) storeNode(ctx context.Context, m parley.Node) error {
 	return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddSetNode(m) })
 }
 
-// forget removes nodes from the table that are no longer in the cluster.
-func (d *duties) forget(ctx context.Context) error {
+// pruneNodeTable removes nodes from the table that are no longer in the cluster.
+func (d *duties) pruneNodeTable(ctx context.Context) error {
 	servers := d.n.servers()
 	for _, m := range d.n.fsm.Nodes() {
 		if slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.Address) == m.ID }) {
@@ -156,7 +156,7 @@ func (d *duties) forget(ctx context.Context) error {
 		if err := d.n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddRemoveNode(m.ID) }); err != nil {
 			return err
 		}
-		d.n.meters.behind.DeleteLabelValues(m.ID)
+		d.n.metrics.behind.DeleteLabelValues(m.ID)
 	}
 	return nil
 }
@@ -168,17 +168,17 @@ func (d *duties) finishRemovals(ctx context.Context) error {
 		s, ok := d.n.findServer(m.ID)
 		switch {
 		case !ok:
-			d.n.meters.behind.DeleteLabelValues(m.ID)
+			d.n.metrics.behind.DeleteLabelValues(m.ID)
 			continue
-		case string(s.ID) != m.Server || d.n.parting.Load() != nil:
+		case string(s.ID) != m.Server || d.n.departure.Load() != nil:
 			continue
 		case s.ID == d.n.server:
 			return d.n.Transfer(ctx)
 		}
-		if err := d.n.keepsQuorum(ctx, s); err != nil {
+		if err := d.n.checkQuorumWithout(ctx, s); err != nil {
 			return err
 		}
-		if err := d.n.dismiss(ctx, s); err != nil {
+		if err := d.n.removeServer(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -191,9 +191,9 @@ func (d *duties) finishRemovals(ctx context.Context) error {
 func (d *duties) poll(ctx context.Context, running time.Duration) {
 	n := d.n
 	servers := n.servers()
-	said := n.identifyAll(ctx, names(servers))
+	identities := n.identifyAll(ctx, serverNames(servers))
 	for _, s := range servers {
-		id, ok := said[string(s.Address)]
+		id, ok := identities[string(s.Address)]
 		if s.ID == n.server {
 			continue
 		}
@@ -202,27 +202,27 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 			continue
 		}
 		d.checkLag(id)
-		if s.Suffrage == raft.Voter || id.Applied < d.goal || d.goal == 0 {
+		if s.Suffrage == raft.Voter || id.Applied < d.catchUpIndex || d.catchUpIndex == 0 {
 			delete(d.caughtUp, s.ID)
 			continue
 		}
 		if now, _ := n.findServer(id.ID); now != s { // it was removed or replaced in the meantime
 			continue
 		}
-		if d.caughtUp[s.ID]++; d.caughtUp[s.ID] >= stableFor {
-			if _, err := n.changeVoters(ctx, s, true); err != nil && d.caughtUp[s.ID]%60 == stableFor { // copying files can take long
+		if d.caughtUp[s.ID]++; d.caughtUp[s.ID] >= promoteAfter {
+			if _, err := n.changeVoters(ctx, s, true); err != nil && d.caughtUp[s.ID]%60 == promoteAfter { // copying files can take long
 				n.log.Warn("cannot make the learner a voter, retrying", "peer", id.ID, "error", err)
 			}
 		}
 	}
-	d.checkDisks(servers, said)
-	d.goal = n.raft.CommitIndex()     // the state machine gets there, see leaderRead
-	_ = n.upgrade(ctx, said, running) // an error is normal while nodes are upgraded
+	d.checkDisks(servers, identities)
+	d.catchUpIndex = n.raft.CommitIndex()   // the state machine gets there, see leaderReadIndex
+	_ = n.upgrade(ctx, identities, running) // an error is normal while nodes are upgraded
 }
 
 func (d *duties) checkLag(id identity) {
 	behind := d.n.raft.LastIndex() - min(id.Last, d.n.raft.LastIndex())
-	d.n.meters.lag(id.ID, behind)
+	d.n.metrics.lag(id.ID, behind)
 	if d.lagging == nil {
 		d.lagging = make(map[string]lag)
 	}
@@ -238,8 +238,8 @@ func (d *duties) checkLag(id identity) {
 	}
 }
 
-// alarms counts the snapshots that are sent to each server.
-type alarms struct {
+// snapshotAlarm counts the snapshots that are sent to each server.
+type snapshotAlarm struct {
 	mu       sync.Mutex
 	installs map[raft.ServerID][]time.Time
 }
@@ -252,7 +252,7 @@ const (
 // onInstall is called when a snapshot is sent. A node that needs many in a short time may never
 // catch up (hashicorp/raft #697).
 func (n *Node) onInstall(id raft.ServerID) {
-	a := &n.dutyAlarms
+	a := &n.snapshotAlarm
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.installs == nil {
@@ -262,7 +262,7 @@ func (n *Node) onInstall(id raft.ServerID) {
 	recent := slices.DeleteFunc(a.installs[id], func(t time.Time) bool { return now.Sub(t) > installsWithin })
 	recent = append(recent, now)
 	a.installs[id] = recent
-	n.meters.install()
+	n.metrics.install()
 	if len(recent) >= installsAlarm {
 		n.log.Error(n.nameOf(id)+" needs repeated snapshots: check its disk and network", "snapshots", len(recent), "within", installsWithin)
 	}

@@ -12,7 +12,7 @@ import (
 // where the next one begins. A step goes on when the leader changes.
 func (n *Node) Erase(ctx context.Context, user string, from parley.MessageID) (e fsm.Erasure, err error) {
 	retry := func(f func() error) error {
-		election, cancel := context.WithTimeout(ctx, missingStep)
+		election, cancel := context.WithTimeout(ctx, leaderlessStep)
 		defer cancel()
 		for {
 			if err := f(); err == nil || n.stopping.Load() || !parley.CodeOf(err).Retryable() || !pause.For(election, tick) {
@@ -20,11 +20,11 @@ func (n *Node) Erase(ctx context.Context, user string, from parley.MessageID) (e
 			}
 		}
 	}
-	if err := retry(func() error { return n.storeAcknowledged(ctx) }); err != nil {
+	if err := retry(func() error { return n.checkpointAcknowledged(ctx) }); err != nil {
 		return e, err
 	}
 	if e, err = n.fsm.FindErasure(user, from); err != nil || e.Messages == 0 {
 		return e, err
 	}
-	return e, retry(func() error { return n.tryAtLeader(ctx, callErase, adminRequest{Erasure: e}) })
+	return e, retry(func() error { return n.tryOnLeader(ctx, callErase, adminRequest{Erasure: e}) })
 }

@@ -69,8 +69,8 @@ func (n *Node) HandleFiles(head []byte, body io.Reader) []byte {
 	return n.files.Handle(head, body)
 }
 
-// tendFiles deletes and copies files. Each turn looks at all files, so turns are rarer if there are many.
-func (n *Node) tendFiles(ctx context.Context) {
+// reconcileFiles deletes and copies files. Each turn looks at all files, so turns are rarer if there are many.
+func (n *Node) reconcileFiles(ctx context.Context) {
 	for wait := tick; pause.For(ctx, wait); {
 		if n.files.Due() && n.files.Reconcile(ctx) && n.leader.Load().Self {
 			_ = n.proposer.admin(ctx, func(*fsm.Batch) {}) // the next turn retries
@@ -82,10 +82,10 @@ func (n *Node) tendFiles(ctx context.Context) {
 func (n *Node) fileWarnings() (all []warning) {
 	h := n.files.Health()
 	if h.Named.Files > 0 && !n.diskFull.Load() && n.spaceForFiles() <= 0 {
-		all = append(all, warning{filesLack, "the disk is too full for files, but still has space for messages: make space, or use a larger disk"})
+		all = append(all, warning{fileProblem, "the disk is too full for files, but still has space for messages: make space, or use a larger disk"})
 	}
 	if h.Damaged > 0 {
-		all = append(all, warning{filesLack, fmt.Sprintf("damaged files since the start: %d; the node copies them again, but check its disk", h.Damaged)})
+		all = append(all, warning{fileProblem, fmt.Sprintf("damaged files since the start: %d; the node copies them again, but check its disk", h.Damaged)})
 	}
 	return all
 }
@@ -119,23 +119,23 @@ func (n *Node) changedSince(ctx context.Context, index uint64) bool {
 	return err == nil && now != index
 }
 
-// counting holds messages back while the leader asks the voters for their files. Later commands of the
+// fileGate holds messages back while the leader asks the voters for their files. Later commands of the
 // same session wait behind them, and no others do.
-type counting struct {
+type fileGate struct {
 	held atomic.Int64 // commands
 
 	mu   sync.Mutex
 	last map[parley.SessionID]chan struct{} // closed when the last held command of the session is in the queue
 }
 
-// hold returns false if a command can go into the queue at once. Otherwise, it puts it there later.
-func (p *proposer) hold(c *proposal) bool {
+// holdForFile returns false if a command can go into the queue at once. Otherwise, it puts it there later.
+func (p *proposer) holdForFile(c *proposal) bool {
 	send, _ := c.req.Command.(parley.Send)
-	if send.Attributes.Get(parley.AttrFile) == "" && p.counting.held.Load() == 0 {
+	if send.Attributes.Get(parley.AttrFile) == "" && p.fileGate.held.Load() == 0 {
 		return false
 	}
 	file, hasFile := send.Attributes.File()
-	before, leave := p.counting.enter(c.req.Session, hasFile)
+	before, leave := p.fileGate.enter(c.req.Session, hasFile)
 	if leave == nil {
 		return false
 	}
@@ -159,7 +159,7 @@ func (p *proposer) hold(c *proposal) bool {
 		}
 		p.enqueue(held)
 	}
-	if n := p.counting.held.Load(); n > maxHeld || !p.n.background(count) {
+	if n := p.fileGate.held.Load(); n > maxHeld || !p.n.background(count) {
 		leave()
 		c.done(parley.Result{}, parley.Errorf(parley.CodeOverloaded, "%d commands wait for files", n))
 	}
@@ -170,7 +170,7 @@ func (p *proposer) hold(c *proposal) bool {
 const maxHeld = 2048
 
 // enter makes a command the last one of its session. leave is nil if the command need not wait.
-func (c *counting) enter(session parley.SessionID, hasFile bool) (before <-chan struct{}, leave func()) {
+func (c *fileGate) enter(session parley.SessionID, hasFile bool) (before <-chan struct{}, leave func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if before = c.last[session]; before == nil && !hasFile {

@@ -52,7 +52,7 @@ func TestFileHoldsOnlyItsSession(t *testing.T) {
 	for _, m := range []parley.Send{first, {To: "ann", Body: "second"}} {
 		s.Start(deadline(t, patience), m, func(_ parley.Result, err error) { done <- err })
 	}
-	eventually(t, "two held commands", func() bool { return c.leader().proposer.counting.held.Load() >= 2 })
+	eventually(t, "two held commands", func() bool { return c.leader().proposer.fileGate.held.Load() >= 2 })
 	must(t, n, parley.Send{To: "ann", Body: "other"})
 	close(*gate.Load())
 	<-done

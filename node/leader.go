@@ -31,30 +31,30 @@ func (n *Node) Leadership() (parley.Leader, <-chan struct{}) {
 	return l.Leader, l.changed
 }
 
-// missingStep is the time without a leader after which clients look for one at other nodes, and the time
+// leaderlessStep is the time without a leader after which clients look for one at other nodes, and the time
 // after which they do so again. An election takes less than a second.
-const missingStep = 5 * time.Second
+const leaderlessStep = 5 * time.Second
 
 // tick is the time between two checks of everything that has no events.
 const tick = 200 * time.Millisecond
 
-// follow keeps n.leader current, and logs what happens to the nodes.
-func (n *Node) follow(ctx context.Context) {
+// trackLeader keeps n.leader current, and logs what happens to the nodes.
+func (n *Node) trackLeader(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var lost raft.ServerAddress
 	report := reporter{n: n}
 	for {
 		select {
-		case <-n.leads: // Raft waits for the channel to be read
-		case <-n.seen:
+		case <-n.leaderCh: // Raft waits for the channel to be read
+		case <-n.observations:
 		case <-ticker.C:
 			lost = n.forgetLeader(lost)
-			report.look(time.Now())
+			report.poll(time.Now())
 		case <-ctx.Done():
 			return
 		}
-		report.lookAtLinks(time.Now()) // before an election is recorded, see lookAtElections
+		report.pollLinks(time.Now()) // before an election is recorded, see logElections
 		n.refreshLeader()
 	}
 }
@@ -107,7 +107,7 @@ func (n *Node) refreshLeader() {
 	switch {
 	case next.ID == "" && now.ID == "":
 		since = now.since
-		next.Missing = time.Since(since).Truncate(missingStep)
+		next.Missing = time.Since(since).Truncate(leaderlessStep)
 	case next.ID == "" && !now.Self:
 		since = n.raft.LastContact() // Raft notices the loss much later
 	}
@@ -120,12 +120,12 @@ func (n *Node) refreshLeader() {
 		return
 	}
 	if now.ID == "" {
-		n.meters.leaderless.Add(time.Since(now.since).Seconds())
+		n.metrics.leaderless.Add(time.Since(now.since).Seconds())
 	}
-	n.meters.leads(next.Self)
+	n.metrics.leads(next.Self)
 	if now.ID != next.ID {
 		term := n.raft.CurrentTerm()
-		n.activity.changeLeader(next.ID, term, since)
+		n.activity.recordLeader(next.ID, term, since)
 		n.log.Debug("leader changed", "leader", next.ID, "term", term)
 	}
 }
@@ -133,8 +133,8 @@ func (n *Node) refreshLeader() {
 // Nodes returns the addresses of all nodes, also of those that do not run.
 func (n *Node) Nodes() []parley.Node { return n.fsm.Nodes() }
 
-// row returns this node's entry in the table of nodes.
-func (n *Node) row() parley.Node {
+// nodeInfo returns this node's entry in the table of nodes.
+func (n *Node) nodeInfo() parley.Node {
 	return parley.Node{
 		ID: n.cfg.Name, Server: string(n.server), Client: n.cfg.ClientAddr, Peer: n.cfg.PeerAddr,
 		BinaryVersion: n.cfg.BinaryVersion, MaxVersion: fsm.Version,
@@ -143,21 +143,21 @@ func (n *Node) row() parley.Node {
 
 // announce tells the leader this node's addresses and program, unless the table has them.
 func (n *Node) announce(ctx context.Context, l *leadership) {
-	if slices.Contains(n.fsm.Nodes(), n.row()) || !n.inCluster() {
+	if slices.Contains(n.fsm.Nodes(), n.nodeInfo()) || !n.inCluster() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
 	leader := l.ID
 	if leader == "" { // if this node has moved, the leader cannot reach it before it knows the new address
-		for _, id := range n.identifyAll(ctx, names(n.servers())) {
+		for _, id := range n.identifyAll(ctx, serverNames(n.servers())) {
 			leader = cmp.Or(leader, id.Leader)
 		}
 	}
 	if leader == "" || leader == n.cfg.Name {
 		return
 	}
-	body, err := json.Marshal(n.row())
+	body, err := json.Marshal(n.nodeInfo())
 	if err == nil {
 		_, err = n.cfg.Network.Peer(leader).Call(ctx, callAnnounce, body)
 	}
@@ -166,8 +166,8 @@ func (n *Node) announce(ctx context.Context, l *leadership) {
 	}
 }
 
-// learn tells the network the addresses of the nodes, if the table has changed.
-func (n *Node) learn(learned []parley.Node) []parley.Node {
+// updateAddrs tells the network the addresses of the nodes, if the table has changed.
+func (n *Node) updateAddrs(learned []parley.Node) []parley.Node {
 	now := n.fsm.Nodes()
 	if slices.Equal(now, learned) {
 		return learned
@@ -180,10 +180,10 @@ func (n *Node) learn(learned []parley.Node) []parley.Node {
 	return now
 }
 
-// bar tells the network which certificates were barred by the removal of a node.
-func (n *Node) bar() {
+// barRemoved tells the network which certificates were barred by the removal of a node.
+func (n *Node) barRemoved() {
 	barred := n.fsm.Barred()
-	p := n.parting.Load() // afterwards, because hold comes before the entry that bars
+	p := n.departure.Load() // afterwards, because hold comes before the entry that bars
 	held := p != nil && time.Now().Before(p.until)
 	for _, m := range barred {
 		s, ok := n.findServer(m.ID)
@@ -193,7 +193,7 @@ func (n *Node) bar() {
 		n.cfg.Network.RevokeCerts(m.ID, m.Barred)
 	}
 	if !held {
-		n.parting.CompareAndSwap(p, nil)
+		n.departure.CompareAndSwap(p, nil)
 	}
 }
 

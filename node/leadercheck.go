@@ -23,15 +23,15 @@ type leaderCheck struct {
 
 	mu     sync.Mutex
 	voters map[raft.ServerID]*voter
-	now    *check // nil: nobody waits
+	active *check // nil: nobody waits
 }
 
 // check is one question to all voters.
 type check struct {
-	term   uint64
-	needed int
-	yes    map[raft.ServerID]bool
-	ok     chan struct{} // closed when a majority has said yes
+	term      uint64
+	needed    int
+	answers   map[raft.ServerID]bool
+	confirmed chan struct{} // closed when a majority has said yes
 }
 
 type voter struct {
@@ -41,9 +41,9 @@ type voter struct {
 
 // confirm returns nil when a majority has been in this term after the call began. There is
 // one call at a time.
-func (b *leaderCheck) confirm(ctx context.Context, term uint64) error {
-	servers := b.n.servers()
-	a := &check{term: term, yes: make(map[raft.ServerID]bool), ok: make(chan struct{})}
+func (lc *leaderCheck) confirm(ctx context.Context, term uint64) error {
+	servers := lc.n.servers()
+	c := &check{term: term, answers: make(map[raft.ServerID]bool), confirmed: make(chan struct{})}
 	var others []raft.Server
 	voters := 0
 	for _, s := range servers {
@@ -51,26 +51,26 @@ func (b *leaderCheck) confirm(ctx context.Context, term uint64) error {
 			continue
 		}
 		voters++
-		if s.ID != b.n.server {
+		if s.ID != lc.n.server {
 			others = append(others, s)
 		}
 	}
-	a.needed = voters/2 + 1 - (voters - len(others)) // this node is in this term itself
-	if a.needed <= 0 {
+	c.needed = voters/2 + 1 - (voters - len(others)) // this node is in this term itself
+	if c.needed <= 0 {
 		return nil
 	}
-	l := b.n.leader.Load()
+	l := lc.n.leader.Load()
 	if !l.Self {
-		return b.n.notLeader()
+		return lc.n.notLeader()
 	}
-	b.start(a, others)
-	defer b.start(nil, nil)
+	lc.start(c, others)
+	defer lc.start(nil, nil)
 	select {
-	case <-a.ok:
+	case <-c.confirmed:
 		return nil
 	case <-l.changed:
-		return b.n.notLeader()
-	case <-b.n.quit:
+		return lc.n.notLeader()
+	case <-lc.n.quit:
 		return errStopping
 	case <-ctx.Done():
 		return parley.Errorf(parley.CodeNoQuorum, "a majority did not confirm the leader in time")
@@ -78,102 +78,102 @@ func (b *leaderCheck) confirm(ctx context.Context, term uint64) error {
 }
 
 // start starts a check. nil ends the current one.
-func (b *leaderCheck) start(a *check, others []raft.Server) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.voters == nil {
-		b.voters = make(map[raft.ServerID]*voter)
+func (lc *leaderCheck) start(c *check, others []raft.Server) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	if lc.voters == nil {
+		lc.voters = make(map[raft.ServerID]*voter)
 	}
-	b.now = a
+	lc.active = c
 	for _, s := range others {
-		v := b.voters[s.ID]
+		v := lc.voters[s.ID]
 		if v == nil {
 			v = &voter{}
-			b.voters[s.ID] = v
+			lc.voters[s.ID] = v
 		}
 		v.Server = s
 		if !v.busy { // otherwise its goroutine finds the new check when it has finished the previous one
-			v.busy = b.n.background(func() { b.serve(v) })
+			v.busy = lc.n.background(func() { lc.askVoter(v) })
 		}
 	}
 }
 
-// serve asks one voter until the current check has its result.
-func (b *leaderCheck) serve(v *voter) {
+// askVoter asks one voter until the current check has its result.
+func (lc *leaderCheck) askVoter(v *voter) {
 	for {
-		a, s := b.current(v)
-		if a == nil {
+		c, s := lc.current(v)
+		if c == nil {
 			return
 		}
 		req := raft.AppendEntriesRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(b.n.server), Addr: []byte(b.n.cfg.Name)},
-			Term:      a.term,
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(lc.n.server), Addr: []byte(lc.n.cfg.Name)},
+			Term:      c.term,
 		}
 		var resp raft.AppendEntriesResponse
-		err := b.n.link.Heartbeat(s.ID, s.Address, &req, &resp)
-		if err == nil && resp.Term == a.term {
-			b.answered(a, s.ID)
-		} else if err == nil || !b.pause() {
-			b.drop(a, s.ID)
+		err := lc.n.link.Heartbeat(s.ID, s.Address, &req, &resp)
+		if err == nil && resp.Term == c.term {
+			lc.recordYes(c, s.ID)
+		} else if err == nil || !lc.waitToRetry() {
+			lc.recordNo(c, s.ID)
 		}
 	}
 }
 
 // current returns the check that v has not answered yet. nil ends v's goroutine.
-func (b *leaderCheck) current(v *voter) (*check, raft.Server) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	a := b.now
-	if a == nil || a.done() || b.n.stopped() {
+func (lc *leaderCheck) current(v *voter) (*check, raft.Server) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	c := lc.active
+	if c == nil || c.done() || lc.n.stopped() {
 		v.busy = false
 		return nil, raft.Server{}
 	}
-	if _, asked := a.yes[v.ID]; asked {
+	if _, asked := c.answers[v.ID]; asked {
 		v.busy = false
 		return nil, raft.Server{}
 	}
-	return a, v.Server
+	return c, v.Server
 }
 
-func (a *check) done() bool {
+func (c *check) done() bool {
 	select {
-	case <-a.ok:
+	case <-c.confirmed:
 		return true
 	default:
 		return false
 	}
 }
 
-func (b *leaderCheck) answered(a *check, id raft.ServerID) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	a.yes[id] = true
+func (lc *leaderCheck) recordYes(c *check, id raft.ServerID) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	c.answers[id] = true
 	count := 0
-	for _, yes := range a.yes {
+	for _, yes := range c.answers {
 		if yes {
 			count++
 		}
 	}
-	if count == a.needed {
-		close(a.ok)
+	if count == c.needed {
+		close(c.confirmed)
 	}
 }
 
-// drop records that a voter has not confirmed this leader.
-func (b *leaderCheck) drop(a *check, id raft.ServerID) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	a.yes[id] = false
+// recordNo records that a voter has not confirmed this leader.
+func (lc *leaderCheck) recordNo(c *check, id raft.ServerID) {
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	c.answers[id] = false
 }
 
-// pause waits before the next attempt to reach a voter. It returns false if the node stops.
-func (b *leaderCheck) pause() bool {
-	t := time.NewTimer(b.n.cfg.HeartbeatTimeout / 10)
+// waitToRetry waits before the next attempt to reach a voter. It returns false if the node stops.
+func (lc *leaderCheck) waitToRetry() bool {
+	t := time.NewTimer(lc.n.cfg.HeartbeatTimeout / 10)
 	defer t.Stop()
 	select {
 	case <-t.C:
 		return true
-	case <-b.n.quit:
+	case <-lc.n.quit:
 		return false
 	}
 }

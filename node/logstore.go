@@ -28,9 +28,9 @@ func ReadLog(dir string, f func(LogEntry)) error {
 	})
 }
 
-// Words returns what the entry says, for people: a line for each command. The time is that of the
+// Describe returns what the entry says, for people: a line for each command. The time is that of the
 // commands, and zero for entries that Raft has made for itself.
-func (e *LogEntry) Words() (at time.Time, lines []string) {
+func (e *LogEntry) Describe() (at time.Time, lines []string) {
 	defer func() {
 		if p := recover(); p != nil { // people look at entries that end nodes
 			lines = append(lines, fmt.Sprintf("this program fails to decode the entry, which has %d bytes: %v", len(e.log.Data), p))

@@ -61,7 +61,7 @@ func TestWordsOfBadEntries(t *testing.T) {
 		{Type: 200},
 	} {
 		e := LogEntry{log: &l}
-		if _, lines := e.Words(); len(lines) != 1 || strings.TrimSpace(lines[0]) == "" {
+		if _, lines := e.Describe(); len(lines) != 1 || strings.TrimSpace(lines[0]) == "" {
 			t.Errorf("%v: %q", l.Type, lines)
 		} else {
 			t.Log(lines[0])

@@ -119,7 +119,7 @@ func TestBootstrapNeedsAll(t *testing.T) {
 		if len(c.nodes["n1"].servers()) != 0 {
 			t.Fatal("bootstrapped without n3")
 		}
-		time.Sleep(bootEvery) // one try; that nothing happens can only be waited for
+		time.Sleep(bootInterval) // one try; that nothing happens can only be waited for
 	}
 	r, err := c.nodes["n1"].Get(deadline(t, patience), parley.Status{})
 	if err != nil || !strings.HasPrefix(r.Detail, "n1 is not in a cluster yet") || !strings.Contains(r.Detail, "n3 does not answer") {

@@ -6,8 +6,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// meters are the node's metrics.
-type meters struct {
+// metrics are the node's metrics.
+type metrics struct {
 	reg prometheus.Registerer
 
 	entries, failed, installs, crashes, elections, leaderless prometheus.Counter
@@ -17,12 +17,12 @@ type meters struct {
 	oldCopies                                                 *prometheus.CounterVec
 }
 
-// newMeters registers with reg; nil means that nobody looks.
-func newMeters(reg prometheus.Registerer) *meters {
+// newMetrics registers with reg; nil means that nobody looks.
+func newMetrics(reg prometheus.Registerer) *metrics {
 	if reg == nil {
 		reg = prometheus.NewRegistry()
 	}
-	m := &meters{reg: reg}
+	m := &metrics{reg: reg}
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{Name: "parley_node_" + name, Help: help})
 		reg.MustRegister(c)
@@ -49,8 +49,8 @@ func newMeters(reg prometheus.Registerer) *meters {
 	return m
 }
 
-// watch adds what is read from the node when somebody looks.
-func (m *meters) watch(n *Node) {
+// registerNode adds what is read from the node when somebody looks.
+func (m *metrics) registerNode(n *Node) {
 	gauge := func(name, help string, value func() uint64) {
 		m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "parley_node_" + name, Help: help},
 			func() float64 { return float64(value()) }))
@@ -82,9 +82,9 @@ func (m *meters) watch(n *Node) {
 	gauge("queue_commands", "Commands waiting for the log.", n.proposer.waiting)
 }
 
-func (m *meters) batch(ops int) { m.ops.Observe(float64(ops)) }
+func (m *metrics) batch(ops int) { m.ops.Observe(float64(ops)) }
 
-func (m *meters) committed(begun time.Time, err error) {
+func (m *metrics) committed(begun time.Time, err error) {
 	if err != nil {
 		m.failed.Inc()
 		return
@@ -93,7 +93,7 @@ func (m *meters) committed(begun time.Time, err error) {
 	m.latency.Observe(time.Since(begun).Seconds())
 }
 
-func (m *meters) leads(self bool) {
+func (m *metrics) leads(self bool) {
 	m.elections.Inc()
 	if self {
 		m.leading.Set(1)
@@ -103,10 +103,10 @@ func (m *meters) leads(self bool) {
 	}
 }
 
-func (m *meters) lag(name string, entries uint64) {
+func (m *metrics) lag(name string, entries uint64) {
 	m.behind.WithLabelValues(name).Set(float64(entries))
 	m.oldCopies.WithLabelValues(name) // Prometheus sees only an increase from 0
 }
 
-func (m *meters) install() { m.installs.Inc() }
-func (m *meters) crash()   { m.crashes.Inc() }
+func (m *metrics) install() { m.installs.Inc() }
+func (m *metrics) crash()   { m.crashes.Inc() }

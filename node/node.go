@@ -14,7 +14,7 @@
 //	boot           bootstraps or joins, then ends (boot.go)
 //	crashes        starts an election when the leader has crashed (crash.go)
 //	housekeeping   bounds the log, and watches the space on the disk (disk.go)
-//	tendFiles      deletes and copies files (files.go)
+//	reconcileFiles      deletes and copies files (files.go)
 //	askPeers       asks the other nodes for the ends of their logs, then ends (oldcopy.go)
 package node
 
@@ -51,52 +51,52 @@ var ErrDamaged = store.ErrDamaged
 // Commands wait in a queue. If it is full, they are refused. A watch that is too slow for its
 // queue reads the mailbox instead.
 type Node struct {
-	cfg    Config
-	log    *slog.Logger
-	begun  time.Time
-	server raft.ServerID
-	meters *meters
+	cfg     Config
+	log     *slog.Logger
+	started time.Time
+	server  raft.ServerID
+	metrics *metrics
 
-	dir     *store.Dir
-	store   *store.Store
-	fsm     *fsm.FSM
-	files   *files.Replicator
-	link    *link.Transport
-	raft    *raft.Raft
-	entries raft.LogStore // raft's log
-	leads   chan bool     // raft's NotifyCh
-	seen    chan raft.Observation
+	dir          *store.Dir
+	store        *store.Store
+	fsm          *fsm.FSM
+	files        *files.Replicator
+	link         *link.Transport
+	raft         *raft.Raft
+	entries      raft.LogStore // raft's log
+	leaderCh     chan bool     // raft's NotifyCh
+	observations chan raft.Observation
 
-	refusals chan struct{} // a token when this node has refused a candidate its vote
+	voteRefusals chan struct{} // a token when this node has refused a candidate its vote
 
-	proposer    *proposer
-	notices     *notices
-	hub         *watch.Hub
-	push        *push.Sender
-	lists       *fair.CPULimiter // of the processors, for pages of names
-	overviews   *fair.CPULimiter // the same for lists of conversations and of members
-	reads       *rounds          // of this node as the leader
-	asks        *rounds          // of this node as a follower: asks the leader
-	leaderCheck *leaderCheck
+	proposer      *proposer
+	notices       *commitNotices
+	hub           *watch.Hub
+	push          *push.Sender
+	lists         *fair.CPULimiter // of the processors, for pages of names
+	overviews     *fair.CPULimiter // the same for lists of conversations and of members
+	leaderReads   *readRounds      // of this node as the leader
+	followerReads *readRounds      // of this node as a follower: asks the leader
+	leaderCheck   *leaderCheck
 
-	leader     atomic.Pointer[leadership]
-	leaderMu   sync.Mutex // held while leader is replaced
-	activity   activity
-	presence   presence
-	dutyAlarms alarms
-	ballot     ballot
-	oldCopies  oldCopies
+	leader        atomic.Pointer[leadership]
+	leaderMu      sync.Mutex // held while leader is replaced
+	activity      activity
+	presence      presence
+	snapshotAlarm snapshotAlarm
+	voteGuard     voteGuard
+	oldCopies     oldCopies
 
 	failedTransfers failedTransfers
-	parting         atomic.Pointer[parting] // nil: no node is being removed
+	departure       atomic.Pointer[departure] // nil: no node is being removed
 
-	flushes flushes // of the log
+	flushes flushStats // of the log
 
-	space    atomic.Pointer[space] // on the disk; nil: not known
-	diskFull atomic.Bool           // see nearlyFull
+	space    atomic.Pointer[diskUsage] // on the disk; nil: not known
+	diskFull atomic.Bool               // see nearlyFull
 
 	replaced  atomic.Bool // see checkReplaced
-	retiring  atomic.Bool // see PrepareStop
+	draining  atomic.Bool // see PrepareStop
 	stopping  atomic.Bool
 	quit      chan struct{}      // closed when the background goroutines are to end
 	cancel    context.CancelFunc // of their context
@@ -104,7 +104,7 @@ type Node struct {
 	running   sync.WaitGroup // no more are added once quit is closed
 
 	shutdown sync.Once
-	ended    sync.Once
+	doneOnce sync.Once
 	done     chan struct{}
 	err      atomic.Pointer[error] // why the node failed
 }
@@ -120,23 +120,23 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n := newNode(cfg.withDefaults())
 	err := n.open(ctx)
 	if err != nil {
-		n.abandon()
-		return nil, n.explain(err)
+		n.closeAfterFailedOpen()
+		return nil, n.withAdvice(err)
 	}
 	return n, nil
 }
 
 func newNode(cfg Config) *Node {
 	n := &Node{
-		cfg: cfg, log: cfg.Logger, begun: time.Now(), meters: newMeters(cfg.Metrics),
-		leads: make(chan bool, 64), seen: make(chan raft.Observation, 1), refusals: make(chan struct{}, 1),
+		cfg: cfg, log: cfg.Logger, started: time.Now(), metrics: newMetrics(cfg.Metrics),
+		leaderCh: make(chan bool, 64), observations: make(chan raft.Observation, 1), voteRefusals: make(chan struct{}, 1),
 		quit: make(chan struct{}), done: make(chan struct{}),
 	}
 	n.hub = watch.NewHub(maxWatches)
-	n.activity.minute = n.begun
+	n.activity.minuteStart = n.started
 	n.lists = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, maxWaitingLists)
 	n.overviews = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, math.MaxInt) // thousands come back after a crash, and each needs one
-	n.leader.Store(&leadership{since: n.begun, changed: make(chan struct{})})
+	n.leader.Store(&leadership{since: n.started, changed: make(chan struct{})})
 	return n
 }
 
@@ -149,8 +149,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.server = raft.ServerID(n.dir.Server)
 	n.link, err = link.New(link.Config{
 		Inner: n.cfg.Network.Transport(), Server: n.server, HeartbeatEvery: n.cfg.HeartbeatTimeout / 3,
-		OnInstall: n.onInstall, OnRefusal: func() { pause.Notify(n.refusals) }, Clock: n.cfg.Clock, Logger: n.log,
-		MayVote: n.ballot.check, OnOldCopy: n.onOldCopy,
+		OnInstall: n.onInstall, OnRefusal: func() { pause.Notify(n.voteRefusals) }, Clock: n.cfg.Clock, Logger: n.log,
+		MayVote: n.voteGuard.check, OnOldCopy: n.onOldCopy,
 		MaxVersion: fsm.Version, OnNewer: func(version uint64) { n.fatal(fsm.TooOld(version)) },
 	})
 	if err != nil {
@@ -174,7 +174,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.link.SetApplied(n.fsm.Applied)
 	n.link.SetVersion(n.fsm.Version)
 	n.link.SetDurable(n.store.Durable)
-	empty, err := n.reconcile()
+	empty, err := n.reconcileLog()
 	if err != nil {
 		return err
 	}
@@ -194,8 +194,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// reconcile compares the log with the state. It reports whether both are empty.
-func (n *Node) reconcile() (empty bool, err error) {
+// reconcileLog compares the log with the state. It reports whether both are empty.
+func (n *Node) reconcileLog() (empty bool, err error) {
 	snapshots, err := n.fsm.Snapshots().List()
 	if err != nil {
 		return false, err
@@ -227,7 +227,7 @@ func (n *Node) startRaft() (err error) {
 	if err != nil {
 		return err
 	}
-	n.raft.RegisterObserver(raft.NewObserver(n.seen, false, func(o *raft.Observation) bool {
+	n.raft.RegisterObserver(raft.NewObserver(n.observations, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
 			return true
@@ -237,7 +237,7 @@ func (n *Node) startRaft() (err error) {
 	n.link.SetWanted(n.replicates)
 	n.link.SetFollowing(n.follows)
 	n.link.SetEntry(n.store.EntryID)
-	n.link.SetCheck(n.checkLeader)
+	n.link.SetCheck(n.checkLeaderLog)
 	n.store.SetLeads(func() bool { return n.raft.State() == raft.Leader })
 	n.link.Start()
 	return nil
@@ -257,7 +257,7 @@ func (n *Node) raftConfig() *raft.Config {
 	c.NoSnapshotRestoreOnStart = true // the state machine is at its checkpoint already
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
-	c.NotifyCh = n.leads
+	c.NotifyCh = n.leaderCh
 	c.Logger = newRaftLogger(n.log)
 	return c
 }
@@ -267,23 +267,23 @@ func (n *Node) start(empty bool) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	n.leaderCheck = &leaderCheck{n: n}
-	n.reads = &rounds{n: n, find: func() (uint64, error) { return n.leaderRead(ctx) }}
-	n.asks = &rounds{n: n, find: func() (uint64, error) { return n.askLeader(ctx) }}
+	n.leaderReads = &readRounds{n: n, find: func() (uint64, error) { return n.leaderReadIndex(ctx) }}
+	n.followerReads = &readRounds{n: n, find: func() (uint64, error) { return n.askReadIndex(ctx) }}
 	n.proposer = newProposer(n)
-	n.notices = newNotices(n)
-	n.push = push.New(push.Config{State: n.fsm, Now: n.Now, Logger: n.log, Metrics: n.meters.reg})
-	n.meters.watch(n)
+	n.notices = newCommitNotices(n)
+	n.push = push.New(push.Config{State: n.fsm, Now: n.Now, Logger: n.log, Metrics: n.metrics.reg})
+	n.metrics.registerNode(n)
 	n.refreshLeader()
-	n.bar()
+	n.barRemoved()
 	n.background(n.proposer.propose)
-	n.background(n.proposer.answer)
+	n.background(n.proposer.deliverResults)
 	n.background(func() { n.notices.run(ctx) })
-	n.background(func() { n.follow(ctx) })
-	n.background(func() { n.lead(ctx) })
-	n.background(func() { n.alert(ctx) })
-	n.background(func() { n.crashes(ctx) })
+	n.background(func() { n.trackLeader(ctx) })
+	n.background(func() { n.runDuties(ctx) })
+	n.background(func() { n.sendNotifications(ctx) })
+	n.background(func() { n.watchCrashes(ctx) })
 	n.background(func() { n.housekeeping(ctx) })
-	n.background(func() { n.tendFiles(ctx) })
+	n.background(func() { n.reconcileFiles(ctx) })
 	n.background(func() { n.askPeers(ctx) })
 	if empty {
 		n.background(func() { n.boot(ctx) })
@@ -292,7 +292,7 @@ func (n *Node) start(empty bool) {
 
 // publish is called with the events of each batch that was applied.
 func (n *Node) publish(events []fsm.Event) {
-	n.activity.count(events)
+	n.activity.countMessages(events)
 	n.hub.Publish(events)
 }
 
@@ -353,10 +353,10 @@ func (n *Node) InCluster() bool { return len(n.servers()) > 0 }
 // fatal records why the node cannot continue, and refuses everything from then on. It closes no
 // files, because the disk may hang. The process must end.
 func (n *Node) fatal(err error) {
-	n.ended.Do(func() {
-		var told *advised
-		if err = n.explain(err); !errors.As(err, &told) {
-			err = &advised{err, fmt.Sprintf("check the disk that holds %s, its health and its free space, then start the node again", n.cfg.Dir)}
+	n.doneOnce.Do(func() {
+		var told *adviceError
+		if err = n.withAdvice(err); !errors.As(err, &told) {
+			err = &adviceError{err, fmt.Sprintf("check the disk that holds %s, its health and its free space, then start the node again", n.cfg.Dir)}
 		}
 		n.err.Store(&err)
 		n.stopping.Store(true)
@@ -368,28 +368,28 @@ func (n *Node) fatal(err error) {
 	})
 }
 
-// explain adds to an error what to do about it.
-func (n *Node) explain(err error) error {
-	var told *advised
+// withAdvice adds to an error what to do about it.
+func (n *Node) withAdvice(err error) error {
+	var told *adviceError
 	switch {
 	case errors.As(err, &told):
 		return err
 	case errors.Is(err, fsm.ErrVersion):
-		return &advised{err, "install the program that the other nodes run, which 'parley status' shows, and start the node again"}
+		return &adviceError{err, "install the program that the other nodes run, which 'parley status' shows, and start the node again"}
 	case errors.Is(err, ErrDamaged), errors.Is(err, fsm.ErrEntry):
-		return &advised{err, fmt.Sprintf("check this host's disk and memory; then move %s away and start node %s again with --join and an empty data directory, while the other nodes run", n.cfg.Dir, n.cfg.Name)}
+		return &adviceError{err, fmt.Sprintf("check this host's disk and memory; then move %s away and start node %s again with --join and an empty data directory, while the other nodes run", n.cfg.Dir, n.cfg.Name)}
 	}
 	return err
 }
 
-// advised is an error with what to do about it.
-type advised struct {
+// adviceError is an error with what to do about it.
+type adviceError struct {
 	err    error
 	advice string
 }
 
-func (a *advised) Error() string { return a.err.Error() + "; what to do: " + a.advice }
-func (a *advised) Unwrap() error { return a.err }
+func (a *adviceError) Error() string { return a.err.Error() + "; what to do: " + a.advice }
+func (a *adviceError) Unwrap() error { return a.err }
 
 // Done is closed when the node has stopped, after Shutdown or because it failed.
 func (n *Node) Done() <-chan struct{} { return n.done }

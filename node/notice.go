@@ -15,36 +15,36 @@ import (
 // noticeAfter is the time without a new entry after which a leader sends a notice.
 const noticeAfter = time.Millisecond
 
-// notices tell followers that the last entry is committed. Raft tells them with the next
+// commitNotices tell followers that the last entry is committed. Raft tells them with the next
 // entry, or after the commit timeout, and until then their watches wait for new mail.
 //
 // Under load there are no notices, because entries follow each other. One goroutine waits, and
 // at most one for each follower sends.
-type notices struct {
+type commitNotices struct {
 	n    *Node
 	wake chan struct{}
 
-	mu     sync.Mutex
-	last   committed
-	asking map[string]bool // followers that a goroutine is telling
+	mu      sync.Mutex
+	last    committedEntry
+	sending map[string]bool // followers that a goroutine is telling
 }
 
-// committed is an entry that was applied here in its own term.
-type committed struct{ number, term, index uint64 }
+// committedEntry is an entry that was applied here in its own term.
+type committedEntry struct{ number, term, index uint64 }
 
-func newNotices(n *Node) *notices {
-	return &notices{n: n, wake: make(chan struct{}, 1), asking: make(map[string]bool)}
+func newCommitNotices(n *Node) *commitNotices {
+	return &commitNotices{n: n, wake: make(chan struct{}, 1), sending: make(map[string]bool)}
 }
 
 // applied is called with an entry that was applied in its term, if it is the newest one.
-func (t *notices) applied(c committed) {
+func (t *commitNotices) applied(c committedEntry) {
 	t.mu.Lock()
 	t.last = c
 	t.mu.Unlock()
 	pause.Notify(t.wake)
 }
 
-func (t *notices) run(ctx context.Context) {
+func (t *commitNotices) run(ctx context.Context) {
 	for {
 		select {
 		case <-t.wake:
@@ -57,31 +57,31 @@ func (t *notices) run(ctx context.Context) {
 		}
 		for _, s := range t.n.servers() {
 			if s.ID != t.n.server {
-				t.tell(ctx, string(s.Address))
+				t.startSending(ctx, string(s.Address))
 			}
 		}
 	}
 }
 
 // due returns the last entry, and whether none has been proposed after it.
-func (t *notices) due() (committed, bool) {
+func (t *commitNotices) due() (committedEntry, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.last, t.last.number == t.n.proposer.begun.Load()
+	return t.last, t.last.number == t.n.proposer.lastNumber.Load()
 }
 
-// tell starts a goroutine that tells a follower, unless one runs.
-func (t *notices) tell(ctx context.Context, name string) {
+// startSending starts a goroutine that tells a follower, unless one runs.
+func (t *commitNotices) startSending(ctx context.Context, name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.asking[name] {
+	if t.sending[name] {
 		return // its goroutine checks again at its end
 	}
-	t.asking[name] = t.n.background(func() {
-		var told committed
-		for again := noticeAfter; t.more(name, told); {
+	t.sending[name] = t.n.background(func() {
+		var told committedEntry
+		for again := noticeAfter; t.continueSending(name, told); {
 			c, _ := t.due()
-			if t.call(ctx, name, c) || again > t.n.cfg.CommitTimeout {
+			if t.send(ctx, name, c) || again > t.n.cfg.CommitTimeout {
 				told, again = c, noticeAfter
 				continue
 			}
@@ -91,20 +91,20 @@ func (t *notices) tell(ctx context.Context, name string) {
 	})
 }
 
-// more reports whether a follower must be told more. If not, its goroutine ends.
-func (t *notices) more(name string, told committed) bool {
+// continueSending reports whether a follower must be told more. If not, its goroutine ends.
+func (t *commitNotices) continueSending(name string, told committedEntry) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	more := t.last != told && t.last.number == t.n.proposer.begun.Load() && !t.n.stopped()
+	more := t.last != told && t.last.number == t.n.proposer.lastNumber.Load() && !t.n.stopped()
 	if !more {
-		delete(t.asking, name)
+		delete(t.sending, name)
 	}
 	return more
 }
 
-// call tells one follower. It returns false if the follower does not have the entry yet. An
+// send tells one follower. It returns false if the follower does not have the entry yet. An
 // unreachable follower does not matter, because Raft tells it too.
-func (t *notices) call(ctx context.Context, name string, c committed) bool {
+func (t *commitNotices) send(ctx context.Context, name string, c committedEntry) bool {
 	ctx, cancel := context.WithTimeout(ctx, t.n.roundTimeout())
 	defer cancel()
 	body := binary.BigEndian.AppendUint64(nil, c.term)

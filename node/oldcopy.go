@@ -28,75 +28,75 @@ import (
 // See docs/adr/0085.
 
 const (
-	// askPeersFor is the maximum time after the start in which a node does not vote because it waits
+	// askPeersTimeout is the maximum time after the start in which a node does not vote because it waits
 	// for answers.
-	askPeersFor = time.Second
-	// newestFor is the time in which the last entry of another node counts. That entry may never have
+	askPeersTimeout = time.Second
+	// lastEntryTTL is the time in which the last entry of another node counts. That entry may never have
 	// been committed, and its node may be lost.
-	newestFor = 3 * time.Second
-	// oldCopyFor is the time in which operators are told of an old copy.
-	oldCopyFor = 24 * time.Hour
+	lastEntryTTL = 3 * time.Second
+	// oldCopyWarningTTL is the time in which operators are told of an old copy.
+	oldCopyWarningTTL = 24 * time.Hour
 )
 
-// ballot decides which votes this node may give, and whether it may be a candidate.
-type ballot struct {
+// voteGuard decides which votes this node may give, and whether it may be a candidate.
+type voteGuard struct {
 	mu        sync.Mutex
-	open      bool          // the other nodes have answered, or askPeersFor has passed
+	open      bool          // the other nodes have answered, or askPeersTimeout has passed
 	term      uint64        // the latest term of another node: this node may have voted in it
 	committed store.EntryID // the newest entry that another node has applied
 	last      store.EntryID // the newest entry of another node, until lastUntil
 	lastUntil time.Time
 }
 
-var errBallot = errors.New("another node has a newer log than the candidate, or has not been asked yet")
+var errVoteWithheld = errors.New("another node has a newer log than the candidate, or has not been asked yet")
 
 // check returns an error if this node must not vote for a log in a term. The term is 0 for a pre-vote.
-func (b *ballot) check(term uint64, last store.EntryID) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (g *voteGuard) check(term uint64, last store.EntryID) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	switch {
-	case !b.open, term != 0 && term <= b.term:
-	case last.Before(b.committed):
-	case last.Before(b.last) && time.Now().Before(b.lastUntil):
+	case !g.open, term != 0 && term <= g.term:
+	case last.Before(g.committed):
+	case last.Before(g.last) && time.Now().Before(g.lastUntil):
 	default:
 		return nil
 	}
-	return errBallot
+	return errVoteWithheld
 }
 
-func (b *ballot) isOpen() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.open
+func (g *voteGuard) isOpen() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.open
 }
 
-func (b *ballot) learn(id identity) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.term = max(b.term, id.Term)
-	if b.committed.Before(id.Committed) {
-		b.committed = id.Committed
+func (g *voteGuard) learn(id identity) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.term = max(g.term, id.Term)
+	if g.committed.Before(id.Committed) {
+		g.committed = id.Committed
 	}
-	if b.last.Before(id.LastEntry) {
-		b.last = id.LastEntry
+	if g.last.Before(id.LastEntry) {
+		g.last = id.LastEntry
 	}
-	b.lastUntil = time.Now().Add(newestFor)
+	g.lastUntil = time.Now().Add(lastEntryTTL)
 }
 
 // askPeers asks each other node once for the end of its log. It ends when all have answered.
 func (n *Node) askPeers(ctx context.Context) {
-	peers := names(n.servers())
+	peers := serverNames(n.servers())
 	if len(peers) == 0 { // this copy may be from before the node was in the cluster
 		peers = slices.Clone(n.cfg.Members)
 	}
 	majority, against := len(peers)/2+1, 0
 	peers = slices.DeleteFunc(peers, func(name string) bool { return name == n.cfg.Name })
 	for wait := 10 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		ask, cancel := context.WithTimeout(ctx, askPeersFor)
-		said := n.identifyAll(ask, peers)
+		ask, cancel := context.WithTimeout(ctx, askPeersTimeout)
+		identities := n.identifyAll(ask, peers)
 		cancel()
-		for name, id := range said {
-			n.ballot.learn(id)
+		for name, id := range identities {
+			n.voteGuard.learn(id)
 			// The leader of a later term has all committed entries, so there is no later term before them.
 			own := n.store.EntryID(min(id.Committed.Index, n.raft.LastIndex()))
 			if own.Term > id.Committed.Term || twoLeaders(own, id.Committed) {
@@ -106,10 +106,10 @@ func (n *Node) askPeers(ctx context.Context) {
 				}
 			}
 		}
-		n.ballot.mu.Lock()
-		n.ballot.open = true
-		n.ballot.mu.Unlock()
-		peers = slices.DeleteFunc(peers, func(name string) bool { _, ok := said[name]; return ok })
+		n.voteGuard.mu.Lock()
+		n.voteGuard.open = true
+		n.voteGuard.mu.Unlock()
+		peers = slices.DeleteFunc(peers, func(name string) bool { _, ok := identities[name]; return ok })
 		if len(peers) == 0 || !pause.For(ctx, wait) {
 			return
 		}
@@ -121,8 +121,8 @@ func twoLeaders(a, b store.EntryID) bool {
 	return a.Index == b.Index && a.Term == b.Term && a.Sum != b.Sum && a.Sum != 0 && b.Sum != 0
 }
 
-// checkLeader stops this node if the log of the leader of a term lacks an entry that was applied here.
-func (n *Node) checkLeader(leader string, term uint64, theirs store.EntryID) error {
+// checkLeaderLog stops this node if the log of the leader of a term lacks an entry that was applied here.
+func (n *Node) checkLeaderLog(leader string, term uint64, theirs store.EntryID) error {
 	committed := n.store.Committed() // first, because the log may change meanwhile
 	applied := max(n.fsm.Applied(), committed.Index)
 	own := n.store.EntryID(theirs.Index)
@@ -144,7 +144,7 @@ func (n *Node) checkLeader(leader string, term uint64, theirs store.EntryID) err
 }
 
 func (n *Node) errMissing(own store.EntryID, name string, theirs store.EntryID) error {
-	return &advised{
+	return &adviceError{
 		fmt.Errorf("acknowledged messages are missing in the cluster: entry %d of term %d was committed here, but %s has another log, with entry %d of term %d. Probably another node runs with an old copy of its data",
 			own.Index, own.Term, name, theirs.Index, theirs.Term),
 		fmt.Sprintf("keep %s, which has the messages. To go on with the data of the cluster, move it away and start this node with --join. To go back to the data of this node, stop the others and use 'parley recover' here", n.cfg.Dir),
@@ -163,7 +163,7 @@ func (o *oldCopies) add(text string) {
 	if o.texts == nil {
 		o.texts = make(map[string]time.Time)
 	}
-	o.texts[text] = time.Now().Add(oldCopyFor)
+	o.texts[text] = time.Now().Add(oldCopyWarningTTL)
 }
 
 // warnings returns what operators must know.
@@ -183,6 +183,6 @@ func (n *Node) onOldCopy(id raft.ServerID, had, has uint64) {
 	name := n.nameOf(id)
 	text := fmt.Sprintf("%s runs with an old copy of its data: it had %d log entries and has %d; it gets them again; find out who has set it back", name, had, has)
 	n.log.Warn(text)
-	n.meters.oldCopies.WithLabelValues(name).Inc()
+	n.metrics.oldCopies.WithLabelValues(name).Inc()
 	n.oldCopies.add(text)
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// TestBallot: after its start, a node votes only for logs that have what the others had.
-func TestBallot(t *testing.T) {
+// TestVoteGuard: after its start, a node votes only for logs that have what the others had.
+func TestVoteGuard(t *testing.T) {
 	log := func(term, index uint64) store.EntryID { return store.EntryID{Index: index, Term: term} }
-	b := &ballot{}
+	b := &voteGuard{}
 	if b.check(9, log(9, 99)) == nil {
 		t.Error("it votes before it has asked the others")
 	}
@@ -29,7 +29,7 @@ func TestBallot(t *testing.T) {
 		what  string
 		term  uint64
 		last  store.EntryID
-		later bool // after newestFor
+		later bool // after lastEntryTTL
 		ok    bool
 	}{
 		{"the newest log", 5, log(3, 14), false, true},

@@ -25,7 +25,7 @@ import (
 // entries. Another one, answer, waits for their results in order.
 type proposer struct {
 	n        *Node
-	counting counting
+	fileGate fileGate
 
 	mu       sync.Mutex
 	queue    []proposal
@@ -34,9 +34,9 @@ type proposer struct {
 	closed   bool
 	wake     chan struct{} // wakes propose
 
-	stamp   time.Time     // of the newest entry; only propose uses it
-	entries chan entry    // in flight, in order; propose closes it
-	begun   atomic.Uint64 // number of the newest entry
+	stamp      time.Time     // of the newest entry; only propose uses it
+	entries    chan entry    // in flight, in order; propose closes it
+	lastNumber atomic.Uint64 // number of the newest entry
 
 	// committedInTerm is the last term in which this node has applied an entry that it had
 	// proposed. In that term, everything that previous leaders committed has been applied too.
@@ -44,9 +44,9 @@ type proposer struct {
 
 	// Since when, and in which term, Raft refuses entries because of a leadership transfer.
 	// Only answer uses them.
-	transferring time.Time
-	transferTerm uint64
-	answered     time.Time // the last entry
+	transferSince time.Time
+	transferTerm  uint64
+	lastResult    time.Time // the last entry
 }
 
 // proposal is a pending command, or an operation of the node itself.
@@ -72,13 +72,13 @@ type entry struct {
 func newProposer(n *Node) *proposer {
 	return &proposer{
 		n: n, wake: make(chan struct{}, 1), entries: make(chan entry, n.cfg.InFlight),
-		counting: counting{last: make(map[parley.SessionID]chan struct{})},
+		fileGate: fileGate{last: make(map[parley.SessionID]chan struct{})},
 	}
 }
 
 // start queues a command.
 func (p *proposer) start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
-	if c := (proposal{ctx: ctx, req: r, size: sizeOf(r.Command), done: done}); !p.hold(&c) {
+	if c := (proposal{ctx: ctx, req: r, size: sizeOf(r.Command), done: done}); !p.holdForFile(&c) {
 		p.enqueue(c)
 	}
 }
@@ -187,12 +187,12 @@ func (p *proposer) propose() {
 		p.stamp = p.nextStamp(p.stamp)
 		e := p.take(&batch)
 		if len(e.ops) == 0 && e.empty == nil {
-			p.landed() // all were answered without the log
+			p.entryDone() // all were answered without the log
 			continue
 		}
 		e.term, e.begun = p.n.raft.CurrentTerm(), time.Now()
-		e.number = p.begun.Add(1)
-		p.n.meters.batch(len(e.ops))
+		e.number = p.lastNumber.Add(1)
+		p.n.metrics.batch(len(e.ops))
 		e.future = p.n.raft.Apply(bytes.Clone(batch.Encode(p.stamp)), proposeTimeout)
 		p.entries <- e
 	}
@@ -224,8 +224,8 @@ func (p *proposer) waitForWork() bool {
 	}
 }
 
-// landed records that an entry is no longer in flight.
-func (p *proposer) landed() {
+// entryDone records that an entry is no longer in flight.
+func (p *proposer) entryDone() {
 	p.mu.Lock()
 	p.inFlight--
 	ready := p.ready()
@@ -255,11 +255,11 @@ func (p *proposer) take(batch *fsm.Batch) (e entry) {
 
 // pop removes the oldest commands from the queue: up to most, and no more once
 // they are larger than size.
-func (p *proposer) pop(most, size int) []proposal {
+func (p *proposer) pop(limit, size int) []proposal {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	k := 0
-	for k < len(p.queue) && k < most && size > 0 {
+	for k < len(p.queue) && k < limit && size > 0 {
 		size -= p.queue[k].size
 		p.bytes -= p.queue[k].size
 		k++
@@ -304,13 +304,13 @@ func (c *proposal) deliver(r parley.Result) {
 	}
 }
 
-// answer waits for the results of the entries and delivers them, until propose has ended.
-func (p *proposer) answer() {
+// deliverResults waits for the results of the entries and delivers them, until propose has ended.
+func (p *proposer) deliverResults() {
 	for e := range p.entries {
 		err := e.future.Error()
-		p.landed()
+		p.entryDone()
 		results, err := p.outcome(e, err)
-		p.n.meters.committed(e.begun, err)
+		p.n.metrics.committed(e.begun, err)
 		for i := range e.ops {
 			if err != nil {
 				e.ops[i].done(parley.Result{}, err)
@@ -336,8 +336,8 @@ func (p *proposer) outcome(e entry, err error) ([]parley.Result, error) {
 		}
 		if e.term == p.n.raft.CurrentTerm() { // then it is the entry's own term, too
 			p.committedInTerm.Store(e.term)
-			if e.number == p.begun.Load() {
-				p.n.notices.applied(committed{e.number, e.term, e.future.Index()})
+			if e.number == p.lastNumber.Load() {
+				p.n.notices.applied(committedEntry{e.number, e.term, e.future.Index()})
 			}
 		}
 		return r, nil
@@ -350,15 +350,15 @@ func (p *proposer) outcome(e entry, err error) ([]parley.Result, error) {
 // checkTransfer ends the node if Raft refuses entries because of a leadership transfer that
 // never ends (hashicorp/raft #696). In another term, or after a pause, it is another transfer.
 func (p *proposer) checkTransfer(term uint64, err error) {
-	before := p.answered
-	p.answered = time.Now()
+	before := p.lastResult
+	p.lastResult = time.Now()
 	switch {
 	case !errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		p.transferring = time.Time{}
-	case p.transferring.IsZero() || p.transferTerm != term || time.Since(before) > p.n.stuckTransfer():
-		p.transferring, p.transferTerm = time.Now(), term
-	case time.Since(p.transferring) > p.n.stuckTransfer():
-		p.n.fatal(&advised{errors.New("a leadership transfer does not end (hashicorp/raft #696)"), "start the node again"})
+		p.transferSince = time.Time{}
+	case p.transferSince.IsZero() || p.transferTerm != term || time.Since(before) > p.n.stuckTransfer():
+		p.transferSince, p.transferTerm = time.Now(), term
+	case time.Since(p.transferSince) > p.n.stuckTransfer():
+		p.n.fatal(&adviceError{errors.New("a leadership transfer does not end (hashicorp/raft #696)"), "start the node again"})
 	}
 }
 

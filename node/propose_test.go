@@ -47,12 +47,12 @@ func TestStuckTransfer(t *testing.T) {
 		}
 	}
 	turnedAway(1)
-	p.transferring = p.transferring.Add(-time.Hour)
+	p.transferSince = p.transferSince.Add(-time.Hour)
 	turnedAway(3)
 	if err := n.Err(); err != nil {
 		t.Fatalf("after two transfers: %v", err)
 	}
-	p.transferring = p.transferring.Add(-time.Hour)
+	p.transferSince = p.transferSince.Add(-time.Hour)
 	turnedAway(3)
 	if n.Err() == nil {
 		t.Error("a transfer that does not end is not noticed")

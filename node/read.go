@@ -18,12 +18,12 @@ func (n *Node) waitReadIndex(ctx context.Context, forward bool) error {
 	if n.stopping.Load() {
 		return errStopping
 	}
-	from := n.reads
+	from := n.leaderReads
 	if l := n.leader.Load(); !l.Self {
 		if !forward || l.ID == "" {
 			return noQuorum(n.notLeader())
 		}
-		from = n.asks
+		from = n.followerReads
 	}
 	index, err := from.get(ctx)
 	if err == nil {
@@ -64,9 +64,9 @@ func noQuorum(err *parley.Error) *parley.Error {
 	return err
 }
 
-// rounds finds read indexes. There is one round at a time, and all reads that came before it
+// readRounds finds read indexes. There is one round at a time, and all reads that came before it
 // began share it. The goroutine ends when no reads wait.
-type rounds struct {
+type readRounds struct {
 	n    *Node
 	find func() (uint64, error) // bounded in time
 
@@ -81,7 +81,7 @@ type round struct {
 	err   error
 }
 
-func (r *rounds) get(ctx context.Context) (uint64, error) {
+func (r *readRounds) get(ctx context.Context) (uint64, error) {
 	r.mu.Lock()
 	if r.next == nil {
 		r.next = &round{done: make(chan struct{})}
@@ -103,7 +103,7 @@ func (r *rounds) get(ctx context.Context) (uint64, error) {
 	}
 }
 
-func (r *rounds) run() {
+func (r *readRounds) run() {
 	for {
 		r.mu.Lock()
 		now := r.next
@@ -118,13 +118,13 @@ func (r *rounds) run() {
 	}
 }
 
-// leaderRead returns the read index: the log index that a read on any node must wait for.
+// leaderReadIndex returns the read index: the log index that a read on any node must wait for.
 //
 // It is Raft's commit index, after this leader has applied an entry in its own term
 // (proposer.committedInTerm). Before that, the commit index may be that of the no-op at the
 // beginning of the term, which the state machine never sees. It may also be too low for what
 // previous leaders have acknowledged.
-func (n *Node) leaderRead(ctx context.Context) (uint64, error) {
+func (n *Node) leaderReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
 	term := n.raft.CurrentTerm()
@@ -144,8 +144,8 @@ func (n *Node) leaderRead(ctx context.Context) (uint64, error) {
 	return index, nil
 }
 
-// askLeader asks the leader for the read index.
-func (n *Node) askLeader(ctx context.Context) (uint64, error) {
+// askReadIndex asks the leader for the read index.
+func (n *Node) askReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
 	l := n.leader.Load()
@@ -162,12 +162,12 @@ func (n *Node) askLeader(ctx context.Context) (uint64, error) {
 	return binary.BigEndian.Uint64(b), nil
 }
 
-// handleReadIndex is the other end of askLeader.
+// handleReadIndex is the other end of askReadIndex.
 func (n *Node) handleReadIndex(ctx context.Context) ([]byte, error) {
 	if !n.leader.Load().Self {
 		return nil, n.notLeader()
 	}
-	index, err := n.reads.get(ctx)
+	index, err := n.leaderReads.get(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -44,7 +44,7 @@ func Recover(cfg RecoverConfig) (previous string, err error) {
 	if err != nil {
 		return "", err
 	}
-	defer func() { err = errors.Join(err, d.GiveToOwner(), d.Close()) }()
+	defer func() { err = errors.Join(err, d.ChownToOwner(), d.Close()) }()
 	if d.Fresh && cfg.Backup == nil {
 		return "", fmt.Errorf("%s has no data of a cluster", cfg.Dir)
 	}
@@ -52,14 +52,14 @@ func Recover(cfg RecoverConfig) (previous string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := cfg.fill(next, d); err != nil {
+	if err := cfg.writeGeneration(next, d); err != nil {
 		return "", errors.Join(err, next.Discard())
 	}
-	return previous, errors.Join(next.Commit(), next.GiveToOwner())
+	return previous, errors.Join(next.Commit(), next.ChownToOwner())
 }
 
-// fill writes the log and the state of the new generation.
-func (cfg *RecoverConfig) fill(next, d *store.Dir) (err error) {
+// writeGeneration writes the log and the state of the new generation.
+func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 	statePath, err := next.StatePath()
 	if err != nil {
 		return err
@@ -148,14 +148,14 @@ func replay(f *fsm.FSM, d *store.Dir) (err error) {
 // Backup writes a copy of the state, which has every command that any node acknowledged before the
 // call. ctx limits the time until the first byte is written. For since, see [fsm.FSM.Backup].
 func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary, named *[]parley.File) error {
-	if err := n.storeAcknowledged(ctx); err != nil {
+	if err := n.checkpointAcknowledged(ctx); err != nil {
 		return err
 	}
 	return n.fsm.Backup(w, since, named)
 }
 
-// storeAcknowledged waits until the checkpoint has every command that any node acknowledged before the call.
-func (n *Node) storeAcknowledged(ctx context.Context) error {
+// checkpointAcknowledged waits until the checkpoint has every command that any node acknowledged before the call.
+func (n *Node) checkpointAcknowledged(ctx context.Context) error {
 	if err := n.waitReadIndex(ctx, true); err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func (n *Node) CheckGeneration(other string, generation uint64) error {
 	if generation <= n.Generation() || n.raft.LastIndex() == 0 { // a node without data is going to join
 		return nil
 	}
-	err := &advised{
+	err := &adviceError{
 		fmt.Errorf("%s has data of generation %d, this node of generation %d: this data was replaced by a restore", other, generation, n.Generation()),
 		fmt.Sprintf("move %s away, and start this node with --join", n.cfg.Dir),
 	}

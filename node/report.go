@@ -38,18 +38,18 @@ type linkReport struct {
 }
 
 const (
-	// settled is the age from which an event is logged. Then its cause is known.
-	settled = 2 * tick
+	// settleTime is the age from which an event is logged. Then its cause is known.
+	settleTime = 2 * tick
 	// leaderlessAfter is the time without a leader after which this is an event. A new leader is
 	// usually found much sooner.
 	leaderlessAfter = 2 * time.Second
 )
 
-// look logs what has happened since the last call. It is called at each tick.
-func (r *reporter) look(now time.Time) {
-	r.lookAtServers()
-	r.lookAtLinks(now)
-	r.lookAtElections(now)
+// poll logs what has happened since the last call. It is called at each tick.
+func (r *reporter) poll(now time.Time) {
+	r.pollServers()
+	r.pollLinks(now)
+	r.logElections(now)
 	if _, ok := r.servers[r.n.cfg.Name]; !ok || r.n.removed() {
 		r.outside = now
 	}
@@ -60,20 +60,20 @@ func (r *reporter) look(now time.Time) {
 	}
 	pending := r.n.activity.electionsAfter(r.election)
 	for _, name := range slices.Sorted(maps.Keys(r.links)) {
-		s, timeout := r.links[name], settled
+		s, timeout := r.links[name], settleTime
 		led := name == r.n.activity.lastLeader() ||
 			slices.ContainsFunc(pending, func(e parley.Election) bool { return e.Previous == name })
 		if !s.known || led { // the line about the next leader will include it
 			timeout = leaderlessAfter
 		}
 		if s.err != nil && !s.logged && now.Sub(s.lost) > timeout {
-			r.n.log.Warn(s.gone(name))
+			r.n.log.Warn(s.reportLoss(name))
 		}
 	}
 }
 
-// lookAtServers logs changes of the cluster's nodes.
-func (r *reporter) lookAtServers() {
+// pollServers logs changes of the cluster's nodes.
+func (r *reporter) pollServers() {
 	servers := make(map[string]raft.Server)
 	for _, s := range r.n.servers() {
 		servers[string(s.Address)] = s
@@ -101,8 +101,8 @@ func (r *reporter) lookAtServers() {
 	}
 }
 
-// lookAtLinks checks the connections to the other nodes, and logs which nodes are back.
-func (r *reporter) lookAtLinks(now time.Time) {
+// pollLinks checks the connections to the other nodes, and logs which nodes are back.
+func (r *reporter) pollLinks(now time.Time) {
 	names := slices.Collect(maps.Keys(r.servers))
 	if len(names) == 0 {
 		names = r.n.cfg.Members
@@ -132,8 +132,8 @@ func (r *reporter) lookAtLinks(now time.Time) {
 	r.links = links
 }
 
-// gone says that a node has no connection, and why.
-func (s *linkReport) gone(name string) string {
+// reportLoss says that a node has no connection, and why.
+func (s *linkReport) reportLoss(name string) string {
 	s.logged = true
 	switch {
 	case !s.known: // the address may be wrong
@@ -151,12 +151,12 @@ func isTimeout(err error) bool {
 	return ok && timeout.Timeout()
 }
 
-// lookAtElections logs new leaders. A previous leader without a connection was the cause only if the
+// logElections logs new leaders. A previous leader without a connection was the cause only if the
 // connection was lost before the election. Otherwise, the node has transferred leadership and then
 // stopped. A timeout is the cause too, because it notices the loss later.
-func (r *reporter) lookAtElections(now time.Time) {
+func (r *reporter) logElections(now time.Time) {
 	for _, e := range r.n.activity.electionsAfter(r.election) {
-		if now.Sub(e.Time) < settled {
+		if now.Sub(e.Time) < settleTime {
 			return
 		}
 		again := e.Leader == e.Previous
@@ -174,7 +174,7 @@ func (r *reporter) lookAtElections(now time.Time) {
 		switch {
 		case again || e.Previous == "" || r.leaderless || s != nil && s.logged:
 		case s != nil && s.err != nil && (!s.lost.After(e.Time) || isTimeout(s.err)):
-			text, level = s.gone(e.Previous)+"; "+text, slog.LevelWarn
+			text, level = s.reportLoss(e.Previous)+"; "+text, slog.LevelWarn
 		default:
 			text = e.Previous + " no longer leads; " + text
 		}
@@ -183,13 +183,13 @@ func (r *reporter) lookAtElections(now time.Time) {
 	}
 }
 
-// reminders remembers which warnings were logged.
-type reminders map[urgency]reminder
+// warningLog remembers which warnings were logged.
+type warningLog map[urgency]warningTimes
 
-type reminder struct{ logged, seen time.Time }
+type warningTimes struct{ logged, seen time.Time }
 
 // logWarnings logs what needs attention on this node, when it begins and then once a day.
-func (n *Node) logWarnings(m reminders, now time.Time) {
+func (n *Node) logWarnings(m warningLog, now time.Time) {
 	texts := make(map[urgency][]string)
 	for _, w := range n.warnings() {
 		if w.Urgency == oldCopy { // each one was logged when it was noticed

@@ -20,7 +20,7 @@ func (n *Node) Start(ctx context.Context, r parley.Request, done func(parley.Res
 		done(answer, nil)
 		return
 	}
-	if err := n.needVersion(fsm.Needs(r.Command)); err != nil { // an older leader could not read it
+	if err := n.requireVersion(fsm.Needs(r.Command)); err != nil { // an older leader could not read it
 		done(parley.Result{}, err)
 		return
 	}
@@ -29,10 +29,10 @@ func (n *Node) Start(ctx context.Context, r parley.Request, done func(parley.Res
 		n.cfg.Network.Peer(l.ID).Start(ctx, r, done)
 		return
 	}
-	n.startHere(ctx, r, done)
+	n.startLocal(ctx, r, done)
 }
 
-func (n *Node) startHere(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
+func (n *Node) startLocal(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	switch {
 	case n.stopping.Load():
 		done(parley.Result{}, errStopping)
@@ -82,22 +82,22 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 		return parley.Result{}, err
 	}
 	if q, ok := q.(parley.Presence); ok {
-		return n.whoIsHere(ctx, q)
+		return n.getPresence(ctx, q)
 	}
-	share := n.shareOf(q)
-	if share == nil {
+	limiter := n.limiterFor(q)
+	if limiter == nil {
 		return n.fsm.Get(q)
 	}
 	var r parley.Result
 	var err error
-	if canceled := share.Do(ctx, func() { r, err = n.fsm.Get(q) }); canceled != nil {
+	if canceled := limiter.Do(ctx, func() { r, err = n.fsm.Get(q) }); canceled != nil {
 		return parley.Result{}, parley.Errorf(parley.CodeOverloaded, "canceled while other lists were made: %v", canceled)
 	}
 	return r, err
 }
 
-// shareOf returns the part of the processors that an expensive query must use, or nil.
-func (n *Node) shareOf(q parley.Query) *fair.CPULimiter {
+// limiterFor returns the part of the processors that an expensive query must use, or nil.
+func (n *Node) limiterFor(q parley.Query) *fair.CPULimiter {
 	switch q.(type) {
 	case parley.Users, parley.Rooms:
 		return n.lists
@@ -113,7 +113,7 @@ func (n *Node) Local() parley.Service { return local{n} }
 type local struct{ n *Node }
 
 func (l local) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
-	l.n.startHere(ctx, r, done)
+	l.n.startLocal(ctx, r, done)
 }
 
 func (l local) Get(ctx context.Context, q parley.Query) (parley.Result, error) {

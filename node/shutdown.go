@@ -56,14 +56,14 @@ func (n *Node) transferToOne(ctx context.Context, successors []raft.Server) erro
 	for _, successor := range successors {
 		err := n.transferTo(ctx, successor)
 		if err == nil {
-			return n.waitForOther(ctx)
+			return n.waitForSuccessor(ctx)
 		}
 		errs = append(errs, fmt.Errorf("to %s: %w", successor.Address, err))
 		if ctx.Err() != nil {
 			break
 		}
 		if n.raft.State() != raft.Leader { // the successor has won after Raft's timeout, because this disk is slow
-			return n.waitForOther(ctx)
+			return n.waitForSuccessor(ctx)
 		}
 	}
 	return errors.Join(errs...)
@@ -77,14 +77,14 @@ func (n *Node) successors(ctx context.Context, fits func(identity) bool) (succes
 	if len(servers) == 0 {
 		return nil, true
 	}
-	said := n.identifyAll(ctx, names(servers))
-	last := func(s raft.Server) uint64 { return said[string(s.Address)].Last }
+	identities := n.identifyAll(ctx, serverNames(servers))
+	last := func(s raft.Server) uint64 { return identities[string(s.Address)].Last }
 	servers = slices.DeleteFunc(servers, func(s raft.Server) bool {
-		id := said[string(s.Address)]
+		id := identities[string(s.Address)]
 		return id.Server != string(s.ID) || !fits(id) || last(s) < n.failedTransfers.minIndex(n.raft.CurrentTerm(), s.ID)
 	})
 	rank := func(s raft.Server) uint64 {
-		if said[string(s.Address)].Retiring {
+		if identities[string(s.Address)].Draining {
 			return 0
 		}
 		return last(s)
@@ -143,7 +143,7 @@ func (f *failedTransfers) minIndex(term uint64, successor raft.ServerID) uint64 
 	return f.last[successor]
 }
 
-func (n *Node) waitForOther(ctx context.Context) error {
+func (n *Node) waitForSuccessor(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
 	for {
@@ -166,20 +166,20 @@ func (n *Node) Shutdown(ctx context.Context) (err error) {
 	n.shutdown.Do(func() {
 		if n.Err() == nil {
 			// If all nodes stop at once, nobody takes the leadership. Then there must be time left to stop.
-			transfer, cancel := context.WithTimeout(ctx, min(n.roundTimeout(), leftOf(ctx)/2))
+			transfer, cancel := context.WithTimeout(ctx, min(n.roundTimeout(), timeLeft(ctx)/2))
 			if err := n.Transfer(transfer); err != nil {
 				n.log.Warn("cannot transfer leadership, stopping anyway", "error", err)
 			}
 			cancel()
 		}
 		err = n.stop(ctx)
-		n.ended.Do(func() { close(n.done) })
+		n.doneOnce.Do(func() { close(n.done) })
 	})
 	return err
 }
 
-// leftOf returns the time until a context ends.
-func leftOf(ctx context.Context) time.Duration {
+// timeLeft returns the time until a context ends.
+func timeLeft(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return time.Until(deadline)
 	}
@@ -202,13 +202,13 @@ func (n *Node) stop(ctx context.Context) error {
 		return fmt.Errorf("stopping Raft: %w", err)
 	}
 	n.link.Close()
-	if err := within(ctx, n.closeFiles); err != nil {
+	if err := within(ctx, n.closeStorage); err != nil {
 		return fmt.Errorf("closing files: %w", err)
 	}
 	return nil
 }
 
-func (n *Node) closeFiles() error {
+func (n *Node) closeStorage() error {
 	var errs []error
 	if n.fsm != nil {
 		errs = append(errs, n.fsm.Close())
@@ -222,15 +222,15 @@ func (n *Node) closeFiles() error {
 	return errors.Join(errs...)
 }
 
-// abandon closes everything after a failed start.
-func (n *Node) abandon() {
+// closeAfterFailedOpen closes everything after a failed start.
+func (n *Node) closeAfterFailedOpen() {
 	if n.raft != nil {
 		n.raft.Shutdown().Error()
 	}
 	if n.link != nil {
 		n.link.Close()
 	}
-	n.closeFiles()
+	n.closeStorage()
 }
 
 // within waits for f, at most until ctx ends. Then f continues on its own.

@@ -38,7 +38,7 @@ func TestSuccessorAfterFailedTransfer(t *testing.T) {
 	if n := successors(); n != 2 {
 		t.Errorf("%d heirs, one of which has failed in another term", n)
 	}
-	c.nodes[string(other[0].Address)].retiring.Store(true)
+	c.nodes[string(other[0].Address)].draining.Store(true)
 	if found := all(); len(found) != 2 || found[1].ID != other[0].ID {
 		t.Errorf("successors %v, want the drained node %s last", found, other[0].Address)
 	}

@@ -78,7 +78,7 @@ func TestTruncateAtStart(t *testing.T) {
 	n := newNode(c.config("n1").withDefaults())
 	n.cfg.TrailingLogs = 10 // less than Config allows
 	if err := n.open(t.Context()); err != nil {
-		n.abandon()
+		n.closeAfterFailedOpen()
 		t.Fatal(err)
 	}
 	c.nodes["n1"] = n
@@ -109,7 +109,7 @@ func TestLogIsBounded(t *testing.T) {
 		eventually(t, "a shorter log of "+name, func() bool {
 			first, err := log.Log().FirstIndex()
 			last, _ := log.Log().LastIndex()
-			return err == nil && log.Fitting(limit/8*7) == last-first+1
+			return err == nil && log.EntriesWithin(limit/8*7) == last-first+1
 		})
 	}
 	c.f.isolate(behind.cfg.Name, false)

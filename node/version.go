@@ -17,7 +17,7 @@ const upgradeAfter = time.Hour
 // Upgrade raises the version of the state to the newest one that all nodes can do, and returns it.
 // Then no node can go back to a previous program. Without Upgrade, the leader does it after an hour.
 func (n *Node) Upgrade(ctx context.Context) (version uint64, err error) {
-	if err := n.atLeader(ctx, callUpgrade, adminRequest{}); err != nil {
+	if err := n.runOnLeader(ctx, callUpgrade, adminRequest{}); err != nil {
 		return 0, err
 	}
 	if err := n.waitReadIndex(ctx, true); err != nil {
@@ -27,9 +27,9 @@ func (n *Node) Upgrade(ctx context.Context) (version uint64, err error) {
 }
 
 // upgrade raises the version if all nodes have run their programs for some time. This node leads.
-func (n *Node) upgrade(ctx context.Context, said map[string]identity, running time.Duration) error {
+func (n *Node) upgrade(ctx context.Context, identities map[string]identity, running time.Duration) error {
 	now := n.fsm.Version()
-	version, err := nextVersion(now, n.servers(), said, running)
+	version, err := nextVersion(now, n.servers(), identities, running)
 	if err != nil || version == now {
 		return err
 	}
@@ -40,46 +40,46 @@ func (n *Node) upgrade(ctx context.Context, said map[string]identity, running ti
 // nextVersion returns the newest version that all servers can do, learners too. Each must have run
 // its program for some time. The error says why the state has to stay at the version that it has
 // now, although a server can do more.
-func nextVersion(now uint64, servers []raft.Server, said map[string]identity, running time.Duration) (version uint64, err error) {
+func nextVersion(now uint64, servers []raft.Server, identities map[string]identity, running time.Duration) (version uint64, err error) {
 	version = now
-	for _, id := range said {
+	for _, id := range identities {
 		version = max(version, id.MaxVersion)
 	}
 	for ; version > now; version-- {
-		if err = canDo(version, servers, said, running); err == nil {
+		if err = checkSupport(version, servers, identities, running); err == nil {
 			break
 		}
 	}
 	return version, err
 }
 
-func canDo(version uint64, servers []raft.Server, said map[string]identity, running time.Duration) error {
+func checkSupport(version uint64, servers []raft.Server, identities map[string]identity, running time.Duration) error {
 	for _, s := range servers {
-		id, ok := said[string(s.Address)]
+		id, ok := identities[string(s.Address)]
 		switch {
 		case !ok || id.Server != string(s.ID):
 			return parley.Errorf(parley.CodeUnsupported, "%s does not answer: start it, or remove it from the cluster", s.Address)
 		case id.MaxVersion < version:
-			return olderProgram(id.Node)
-		case id.Running < running:
+			return errOlderBinary(id.Node)
+		case id.Uptime < running:
 			return parley.Errorf(parley.CodeUnsupported, "%s has run its program for less than %v", s.Address, running)
 		}
 	}
 	return nil
 }
 
-func olderProgram(m parley.Node) *parley.Error {
+func errOlderBinary(m parley.Node) *parley.Error {
 	return parley.Errorf(parley.CodeUnsupported, "%s runs an older version, %s: upgrade all nodes", m.ID, m.BinaryVersion)
 }
 
-// needVersion returns an error if the state does not have a version yet.
-func (n *Node) needVersion(version uint64) *parley.Error {
+// requireVersion returns an error if the state does not have a version yet.
+func (n *Node) requireVersion(version uint64) *parley.Error {
 	if version <= n.fsm.Version() {
 		return nil
 	}
 	for _, m := range n.fsm.Nodes() {
 		if m.MaxVersion < version {
-			return olderProgram(m)
+			return errOlderBinary(m)
 		}
 	}
 	return parley.Errorf(parley.CodeUnsupported, "the cluster can do this %v after the upgrade of its last node, or after 'parley admin upgrade'", upgradeAfter)

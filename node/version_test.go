@@ -15,14 +15,14 @@ import (
 func TestNextVersion(t *testing.T) {
 	servers := []raft.Server{{ID: "1", Address: "n1"}, {ID: "2", Address: "n2"}, {ID: "3", Address: "n3", Suffrage: raft.Nonvoter}}
 	says := func(name string, newest uint64, running time.Duration) identity {
-		return identity{Node: parley.Node{ID: name, Server: name[1:], MaxVersion: newest, BinaryVersion: "v1"}, Running: running}
+		return identity{Node: parley.Node{ID: name, Server: name[1:], MaxVersion: newest, BinaryVersion: "v1"}, Uptime: running}
 	}
 	const hour = time.Hour
 	for name, test := range map[string]struct {
-		said    []identity
-		running time.Duration
-		want    uint64
-		why     string
+		identities []identity
+		running    time.Duration
+		want       uint64
+		why        string
 	}{
 		"all for an hour":            {[]identity{says("n1", 3, hour), says("n2", 3, hour), says("n3", 3, hour)}, hour, 3, ""},
 		"nothing new":                {[]identity{says("n1", 1, 0), says("n2", 1, 0), says("n3", 1, 0)}, hour, 1, ""},
@@ -32,14 +32,14 @@ func TestNextVersion(t *testing.T) {
 		"a voter is old":             {[]identity{says("n1", 1, hour), says("n2", 2, hour), says("n3", 2, hour)}, 0, 1, "n1 runs an older version"},
 		"the learner is old":         {[]identity{says("n1", 2, hour), says("n2", 2, hour), says("n3", 1, hour)}, 0, 1, "n3 runs an older version"},
 		"the learner says nothing":   {[]identity{says("n1", 2, hour), says("n2", 2, hour)}, 0, 1, "n3 does not answer"},
-		"a new server with its name": {[]identity{says("n1", 2, hour), says("n2", 2, hour), {Node: parley.Node{ID: "n3", Server: "4", MaxVersion: 2}, Running: hour}}, 0, 1, "n3 does not answer"},
+		"a new server with its name": {[]identity{says("n1", 2, hour), says("n2", 2, hour), {Node: parley.Node{ID: "n3", Server: "4", MaxVersion: 2}, Uptime: hour}}, 0, 1, "n3 does not answer"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			said := make(map[string]identity)
-			for _, id := range test.said {
-				said[id.ID] = id
+			identities := make(map[string]identity)
+			for _, id := range test.identities {
+				identities[id.ID] = id
 			}
-			got, err := nextVersion(1, servers, said, test.running)
+			got, err := nextVersion(1, servers, identities, test.running)
 			if got != test.want || (err == nil) != (test.why == "") || err != nil && !strings.Contains(err.Error(), test.why) {
 				t.Errorf("version %d, %v; want %d, %q", got, err, test.want, test.why)
 			}
@@ -54,7 +54,7 @@ func TestNeedVersion(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	n := c.leader()
 	must(t, n, parley.CreateUser{Name: "anna"})
-	if err := n.needVersion(fsm.Version + 1); err == nil || err.Code != parley.CodeUnsupported || !strings.Contains(err.Detail, "n1 runs an older version") {
+	if err := n.requireVersion(fsm.Version + 1); err == nil || err.Code != parley.CodeUnsupported || !strings.Contains(err.Detail, "n1 runs an older version") {
 		t.Error(err)
 	}
 }

@@ -29,9 +29,9 @@ const (
 	nodeDown
 	oldCopy
 	nodeLags
-	filesLack
-	certificateEnds
-	alertsFail
+	fileProblem
+	certificateExpires
+	notificationsFail
 	diskSlow
 	clockWrong
 	chatOpen
@@ -44,10 +44,10 @@ func (n *Node) warnings() (all []warning) {
 		all = append(all, warning{nodeDown, removedText})
 	}
 	for _, text := range n.cfg.Warnings() {
-		all = append(all, warning{certificateEnds, text})
+		all = append(all, warning{certificateExpires, text})
 	}
 	for _, text := range n.push.Warnings() {
-		all = append(all, warning{alertsFail, text})
+		all = append(all, warning{notificationsFail, text})
 	}
 	if text := n.diskWarning(); text != "" {
 		all = append(all, warning{diskFull, text})
@@ -61,12 +61,12 @@ func (n *Node) warnings() (all []warning) {
 	return slices.Concat(all, n.fileWarnings(), n.oldCopies.warnings())
 }
 
-// attention returns what needs attention in the cluster, one on each line and the worst first. said
+// formatWarnings returns what needs attention in the cluster, one on each line and the worst first. said
 // has the nodes that answer.
-func (n *Node) attention(names []string, said map[string]identity) string {
-	all := n.clusterWarnings(names, said)
+func (n *Node) formatWarnings(names []string, identities map[string]identity) string {
+	all := n.clusterWarnings(names, identities)
 	for _, name := range names {
-		for _, w := range said[name].Warnings {
+		for _, w := range identities[name].Warnings {
 			all = append(all, warning{w.Urgency, name + ": " + w.Text})
 		}
 	}
@@ -85,10 +85,10 @@ func (n *Node) aloneSinceRecovery() bool {
 	return err == nil && len(snapshots) > 0 && snapshots[0].ConfigurationIndex == n.Generation() && len(n.servers()) == 1
 }
 
-// noAnswer returns the warning for a node that does not answer. err says why there is no connection,
+// unreachableWarning returns the warning for a node that does not answer. err says why there is no connection,
 // or is nil. The data of the node can be sound, so the warning never advises to delete it. A node
 // that has lost its data says so when it starts.
-func noAnswer(name string, err error) string {
+func unreachableWarning(name string, err error) string {
 	if bad, ok := errors.AsType[x509.CertificateInvalidError](err); ok && bad.Reason == x509.Expired {
 		return fmt.Sprintf("%s cannot join the others, because its certificate has ended or its clock is wrong: renew it with 'parley certs renew'", name)
 	}
@@ -100,13 +100,13 @@ func noAnswer(name string, err error) string {
 }
 
 // clusterWarnings returns what a node cannot say about itself.
-func (n *Node) clusterWarnings(names []string, said map[string]identity) (all []warning) {
+func (n *Node) clusterWarnings(names []string, identities map[string]identity) (all []warning) {
 	var last uint64
-	programs := make(map[string][]string)
+	binaries := make(map[string][]string)
 	for _, name := range names {
-		if id, ok := said[name]; ok {
+		if id, ok := identities[name]; ok {
 			last = max(last, id.Commit)
-			programs[id.BinaryVersion] = append(programs[id.BinaryVersion], name)
+			binaries[id.BinaryVersion] = append(binaries[id.BinaryVersion], name)
 		}
 	}
 	voters := 0
@@ -114,7 +114,7 @@ func (n *Node) clusterWarnings(names []string, said map[string]identity) (all []
 	for _, s := range n.servers() {
 		if s.Suffrage == raft.Voter {
 			voters++
-			if said[string(s.Address)].Server != string(s.ID) {
+			if identities[string(s.Address)].Server != string(s.ID) {
 				missing = append(missing, string(s.Address))
 			}
 		}
@@ -137,27 +137,27 @@ func (n *Node) clusterWarnings(names []string, said map[string]identity) (all []
 		}
 	}
 	for _, name := range names {
-		id, ok := said[name]
+		id, ok := identities[name]
 		switch {
 		case !ok:
-			all = append(all, warning{nodeDown, noAnswer(name, n.cfg.Network.Peer(name).Err())})
-		case id.Retiring:
+			all = append(all, warning{nodeDown, unreachableWarning(name, n.cfg.Network.Peer(name).Err())})
+		case id.Draining:
 			all = append(all, warning{nodeDown, name + " is drained and serves no clients: restart it"})
 		case id.Last+lagAlarm < last:
 			all = append(all, warning{nodeLags, fmt.Sprintf("%s is %d log entries behind: wait, and if the number does not fall, check its disk and network", name, last-id.Last)})
-		case id.Lacks.Files > 0:
-			all = append(all, warning{filesLack, fmt.Sprintf("%s lacks %v: wait while it copies them, and if the number does not fall, check its disk and network", name, id.Lacks)})
+		case id.MissingFiles.Files > 0:
+			all = append(all, warning{fileProblem, fmt.Sprintf("%s lacks %v: wait while it copies them, and if the number does not fall, check its disk and network", name, id.MissingFiles)})
 		}
 	}
-	if public := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !said[name].Public }); len(public) > 0 && voters > 0 {
+	if public := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !identities[name].Public }); len(public) > 0 && voters > 0 {
 		if p := n.Policy(); p.Auth == parley.AuthOpen || p.Registration == parley.RegistrationOpen {
 			all = append(all, warning{chatOpen, "everybody who reaches " + strings.Join(public, ", ") + " can join the chat: run 'parley admin policy auth required' and 'parley admin policy registration invite'"})
 		}
 	}
-	if len(programs) > 1 {
+	if len(binaries) > 1 {
 		var each []string
-		for program, nodes := range programs {
-			each = append(each, fmt.Sprintf("%s on %s", program, strings.Join(nodes, " and ")))
+		for binary, nodes := range binaries {
+			each = append(each, fmt.Sprintf("%s on %s", binary, strings.Join(nodes, " and ")))
 		}
 		slices.Sort(each)
 		all = append(all, warning{versionsDiffer, "the nodes run different programs (" + strings.Join(each, ", ") + "): install the newest one on all nodes"})

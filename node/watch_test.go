@@ -187,8 +187,8 @@ func TestMissingLeader(t *testing.T) {
 		})
 	}
 	c.f.isolate(cut.cfg.Name, true)
-	missing(missingStep)
-	missing(2 * missingStep)
+	missing(leaderlessStep)
+	missing(2 * leaderlessStep)
 	if l, _ := c.leader(c.others(cut.cfg.Name)...).Leadership(); l.Missing > 0 {
 		t.Errorf("a node with a leader says %+v", l)
 	}

@@ -71,7 +71,7 @@ func (a *app) printLog(dir string, from, to uint64, asJSON bool) error {
 		if e.Index < from || e.Index > to {
 			return
 		}
-		at, text := e.Words()
+		at, text := e.Describe()
 		if asJSON {
 			_ = printJSON(out, struct { // Flush returns the error
 				Index uint64    `json:"index"`

@@ -68,12 +68,12 @@ func (c *clocks) learn(sent []byte) {
 	}
 }
 
-// own returns what the clock of this server shows.
-func (c *clocks) own() []byte { return appendClock(nil, c.self, c.wall().UnixNano()) }
+// encodeOwn returns what the clock of this server shows.
+func (c *clocks) encodeOwn() []byte { return appendClock(nil, c.self, c.wall().UnixNano()) }
 
-// all returns what all known clocks show.
-func (c *clocks) all() []byte {
-	b := c.own()
+// encodeAll returns what all known clocks show.
+func (c *clocks) encodeAll() []byte {
+	b := c.encodeOwn()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, at := range c.others {

@@ -90,9 +90,9 @@ type Transport struct {
 	// check compares an entry of the leader of a term with the log here; nil before Raft has started.
 	check atomic.Pointer[func(leader string, term uint64, e store.EntryID) error]
 
-	mu      sync.Mutex
-	answers map[raft.ServerID]chan struct{} // closed when the server answers the next heartbeat
-	known   map[raft.ServerID]uint64        // the last committed entry that the server has confirmed
+	mu        sync.Mutex
+	answers   map[raft.ServerID]chan struct{} // closed when the server answers the next heartbeat
+	confirmed map[raft.ServerID]uint64        // the last committed entry that the server has confirmed
 }
 
 var (
@@ -121,7 +121,7 @@ func New(cfg Config) (*Transport, error) {
 		Transport: cfg.Inner, prevotes: prevotes, cfg: cfg,
 		queue: make(chan raft.RPC, 64), out: make(chan raft.RPC), refusing: make(chan struct{}), closing: make(chan struct{}),
 		schedule: newSchedule(cfg.HeartbeatEvery), clocks: newClocks(cfg.Server, cfg.Clock),
-		answers: make(map[raft.ServerID]chan struct{}), known: make(map[raft.ServerID]uint64),
+		answers: make(map[raft.ServerID]chan struct{}), confirmed: make(map[raft.ServerID]uint64),
 	}
 	return t, nil
 }
@@ -214,15 +214,15 @@ func (t *Transport) relay() {
 			}
 			if a, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
 				if isHeartbeat(a) {
-					t.heartbeat(t.passAnswer(rpc), a)
+					t.deliverHeartbeat(t.interceptResponse(rpc), a)
 					continue
 				}
-				if t.atOnce(rpc) {
+				if t.tryDeliver(rpc) {
 					continue
 				}
 			}
 			if _, ok := rpc.Command.(*raft.RequestVoteRequest); ok {
-				rpc = t.passAnswer(rpc)
+				rpc = t.interceptResponse(rpc)
 			}
 			t.queued.Add(1)
 			select {
@@ -243,8 +243,8 @@ func (t *Transport) deliverQueue() {
 	}
 }
 
-// atOnce delivers entries without the queue, if the queue is empty and Raft is idle.
-func (t *Transport) atOnce(rpc raft.RPC) bool {
+// tryDeliver delivers entries without the queue, if the queue is empty and Raft is idle.
+func (t *Transport) tryDeliver(rpc raft.RPC) bool {
 	if t.queued.Load() > 0 {
 		return false
 	}
@@ -256,19 +256,19 @@ func (t *Transport) atOnce(rpc raft.RPC) bool {
 	}
 }
 
-// passAnswer makes Raft's answer to a leader or a candidate pass here. It adds the clock of this
+// interceptResponse makes Raft's answer to a leader or a candidate pass here. It adds the clock of this
 // node, and reports refusals.
-func (t *Transport) passAnswer(rpc raft.RPC) raft.RPC {
-	asked, raftSays := rpc, make(chan raft.RPCResponse, 1)
+func (t *Transport) interceptResponse(rpc raft.RPC) raft.RPC {
+	asked, fromRaft := rpc, make(chan raft.RPCResponse, 1)
 	t.relayed.Go(func() {
 		select {
-		case answer := <-raftSays:
+		case answer := <-fromRaft:
 			refused := false
 			switch r := answer.Response.(type) {
 			case *raft.AppendEntriesResponse:
-				r.Addr = t.clocks.own()
+				r.Addr = t.clocks.encodeOwn()
 			case *raft.RequestVoteResponse:
-				r.Addr = t.clocks.own()
+				r.Addr = t.clocks.encodeOwn()
 				refused = answer.Error == nil && !r.Granted
 			}
 			asked.RespChan <- answer
@@ -279,16 +279,16 @@ func (t *Transport) passAnswer(rpc raft.RPC) raft.RPC {
 			t.refuseMessage(asked, errRefused)
 		}
 	})
-	rpc.RespChan = raftSays
+	rpc.RespChan = fromRaft
 	return rpc
 }
 
 // heartbeatTimeout is the maximum time for Raft to accept a heartbeat.
 const heartbeatTimeout = 20 * time.Millisecond
 
-// heartbeat delivers a heartbeat before all queued messages. While Raft is busy, the
+// deliverHeartbeat delivers a heartbeat before all queued messages. While Raft is busy, the
 // heartbeat waits on its own goroutine.
-func (t *Transport) heartbeat(rpc raft.RPC, a *raft.AppendEntriesRequest) {
+func (t *Transport) deliverHeartbeat(rpc raft.RPC, a *raft.AppendEntriesRequest) {
 	select {
 	case t.out <- rpc:
 	default:
@@ -322,9 +322,9 @@ func (t *Transport) answerHeartbeat(rpc raft.RPC, a *raft.AppendEntriesRequest) 
 	}, nil)
 }
 
-// installed answers a snapshot that is not newer than the state here. It comes late, or a
+// answerStaleSnapshot answers a snapshot that is not newer than the state here. It comes late, or a
 // second time because the first answer was lost. Raft would go back to it.
-func (t *Transport) installed(rpc raft.RPC) bool {
+func (t *Transport) answerStaleSnapshot(rpc raft.RPC) bool {
 	s, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	applied := t.applied.Load()
 	if !ok || applied == nil || (*applied)() < s.LastLogIndex {
@@ -339,7 +339,7 @@ func (t *Transport) installed(rpc raft.RPC) bool {
 // deliver waits until Raft accepts a message. After a shutdown, or when the disk hangs, Raft
 // accepts none. Then the message is refused.
 func (t *Transport) deliver(rpc raft.RPC) {
-	if t.installed(rpc) {
+	if t.answerStaleSnapshot(rpc) {
 		return
 	}
 	select {

@@ -419,7 +419,7 @@ func TestRefusalIsTold(t *testing.T) {
 
 // A program that cannot do the version of another server's state gets no entries and no votes, and
 // hears of the newer version.
-func TestPrograms(t *testing.T) {
+func TestOldBinaryIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		name                      string
 		version, newest           uint64 // of the sender
@@ -509,7 +509,7 @@ func TestOldCopyIsReported(t *testing.T) {
 	}
 	answer = raft.AppendEntriesResponse{Term: 1, LastLog: 9}
 	during = func() {
-		p.a.confirm("server-b", 0, &raft.AppendEntriesRequest{PrevLogEntry: 13, LeaderCommitIndex: 12}, &raft.AppendEntriesResponse{Success: true})
+		p.a.recordResponse("server-b", 0, &raft.AppendEntriesRequest{PrevLogEntry: 13, LeaderCommitIndex: 12}, &raft.AppendEntriesResponse{Success: true})
 	}
 	send()
 	if len(reports) > 0 {

@@ -21,8 +21,8 @@ type schedule struct {
 	last map[raft.ServerID]time.Time // when the last heartbeat was sent, if the server answered it at once
 }
 
-// prompt is the maximum time for an answer at once.
-const prompt = 10 * time.Millisecond
+// promptLimit is the maximum time for an answer at once.
+const promptLimit = 10 * time.Millisecond
 
 func newSchedule(every time.Duration) *schedule {
 	return &schedule{every: every, start: time.Now(), last: make(map[raft.ServerID]time.Time)}
@@ -44,7 +44,7 @@ func (s *schedule) wait(id raft.ServerID, now time.Time) time.Duration {
 func (s *schedule) sent(id raft.ServerID, begun, now time.Time, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil || now.Sub(begun) > prompt {
+	if err != nil || now.Sub(begun) > promptLimit {
 		delete(s.last, id)
 		return
 	}

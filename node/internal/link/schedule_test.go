@@ -74,16 +74,16 @@ func TestHeartbeatsTogether(t *testing.T) {
 // What is slow or gone gets its heartbeats when Raft sends them.
 func TestHeartbeatsToTheBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		inner := &slowpoke{took: map[raft.ServerID]time.Duration{"b": 2 * prompt}}
+		inner := &slowpoke{took: map[raft.ServerID]time.Duration{"b": 2 * promptLimit}}
 		link, send := newPaced(t, inner)
 		defer link.Close()
 		send("b")
-		if left := send("b"); left != 2*prompt {
+		if left := send("b"); left != 2*promptLimit {
 			t.Errorf("the second one to a slow follower left after %v", left)
 		}
 		inner.took["b"], inner.err = 0, errors.New("it is gone")
 		for range 2 {
-			if left := send("b"); left != 4*prompt {
+			if left := send("b"); left != 4*promptLimit {
 				t.Errorf("one to a follower that is gone left after %v", left)
 			}
 		}

@@ -11,11 +11,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// address adds the server id to a message's header. Raft itself only uses the address. A
+// extendHeader adds the server id to a message's header. Raft itself only uses the address. A
 // node whose data was deleted has the same address and a new server id. It must not answer
 // for the promises of the old one. The version of the state and the newest one that this
 // program can do follow.
-func (t *Transport) address(h raft.RPCHeader, id raft.ServerID) raft.RPCHeader {
+func (t *Transport) extendHeader(h raft.RPCHeader, id raft.ServerID) raft.RPCHeader {
 	version := uint64(0)
 	if f := t.version.Load(); f != nil {
 		version = (*f)()
@@ -29,7 +29,7 @@ func (t *Transport) address(h raft.RPCHeader, id raft.ServerID) raft.RPCHeader {
 // failures, it would pause for longer and longer.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if isHeartbeat(args) {
-		t.pause(t.schedule.wait(id, time.Now()))
+		t.sleep(t.schedule.wait(id, time.Now()))
 		begun := time.Now()
 		err := t.Heartbeat(id, target, args, resp)
 		t.schedule.sent(id, begun, time.Now(), err)
@@ -39,12 +39,12 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 		if t.refused.Load() {
 			return errRefused
 		}
-		req := t.entries(id, args) // each time, because an in-memory transport delivers the message itself and the receiver changes it
+		req := t.entriesRequest(id, args) // each time, because an in-memory transport delivers the message itself and the receiver changes it
 		*resp = raft.AppendEntriesResponse{}
-		had := t.knownOf(id) // an answer can be late
+		had := t.confirmedIndex(id) // an answer can be late
 		err := t.Transport.AppendEntries(id, target, &req, resp)
 		if err == nil {
-			t.confirm(id, had, args, resp)
+			t.recordResponse(id, had, args, resp)
 			return nil
 		}
 		if wanted := t.wanted.Load(); wanted == nil || !(*wanted)(args.Term, id) {
@@ -66,8 +66,8 @@ func (t *Transport) Heartbeat(id raft.ServerID, target raft.ServerAddress, args 
 		return errRefused
 	}
 	req := *args
-	req.RPCHeader = t.address(args.RPCHeader, id)
-	req.Addr = append(req.Addr, t.clocks.all()...)
+	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
+	req.Addr = append(req.Addr, t.clocks.encodeAll()...)
 	*resp = raft.AppendEntriesResponse{}
 	err := t.Transport.AppendEntries(id, target, &req, resp)
 	if err == nil {
@@ -77,8 +77,8 @@ func (t *Transport) Heartbeat(id raft.ServerID, target raft.ServerAddress, args 
 	return err
 }
 
-// pause waits for d, or until Refuse.
-func (t *Transport) pause(d time.Duration) {
+// sleep waits for d, or until Refuse.
+func (t *Transport) sleep(d time.Duration) {
 	if d <= 0 {
 		return
 	}
@@ -90,10 +90,10 @@ func (t *Transport) pause(d time.Duration) {
 	}
 }
 
-// entries returns the message that is sent instead of Raft's.
-func (t *Transport) entries(id raft.ServerID, args *raft.AppendEntriesRequest) raft.AppendEntriesRequest {
+// entriesRequest returns the message that is sent instead of Raft's.
+func (t *Transport) entriesRequest(id raft.ServerID, args *raft.AppendEntriesRequest) raft.AppendEntriesRequest {
 	req := *args
-	req.RPCHeader = t.address(args.RPCHeader, id)
+	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
 	if entry := t.entry.Load(); entry != nil {
 		if e := (*entry)(args.PrevLogEntry); e.Term == args.PrevLogTerm { // a deposed leader may have another entry there
 			req.Addr = binary.BigEndian.AppendUint32(req.Addr, e.Sum)
@@ -105,22 +105,22 @@ func (t *Transport) entries(id raft.ServerID, args *raft.AppendEntriesRequest) r
 	return req
 }
 
-func (t *Transport) knownOf(id raft.ServerID) uint64 {
+func (t *Transport) confirmedIndex(id raft.ServerID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.known[id]
+	return t.confirmed[id]
 }
 
-// confirm records an answer to entries. had is what was known of the server when they were sent. A
+// recordResponse records an answer to entries. had is what was known of the server when they were sent. A
 // server loses committed entries only with its data.
-func (t *Transport) confirm(id raft.ServerID, had uint64, sent *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+func (t *Transport) recordResponse(id raft.ServerID, had uint64, sent *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	t.mu.Lock()
 	lost := !resp.Success && resp.Term == sent.Term && resp.LastLog < had
 	switch {
 	case lost:
-		t.known[id] = resp.LastLog
+		t.confirmed[id] = resp.LastLog
 	case resp.Success:
-		t.known[id] = max(t.known[id], min(sent.PrevLogEntry+uint64(len(sent.Entries)), sent.LeaderCommitIndex))
+		t.confirmed[id] = max(t.confirmed[id], min(sent.PrevLogEntry+uint64(len(sent.Entries)), sent.LeaderCommitIndex))
 	}
 	t.mu.Unlock()
 	if lost {
@@ -148,8 +148,8 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, arg
 		return err
 	}
 	req := *args
-	req.RPCHeader = t.address(args.RPCHeader, id)
-	err := onOpenConn(func() error { return t.Transport.RequestVote(id, target, &req, resp) })
+	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
+	err := retryOnClosedConn(func() error { return t.Transport.RequestVote(id, target, &req, resp) })
 	if err == nil {
 		t.clocks.learn(resp.Addr)
 	}
@@ -165,13 +165,13 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 		return err
 	}
 	req := *args
-	req.RPCHeader = t.address(args.RPCHeader, id)
-	return onOpenConn(func() error { return t.prevotes.RequestPreVote(id, target, &req, resp) })
+	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
+	return retryOnClosedConn(func() error { return t.prevotes.RequestPreVote(id, target, &req, resp) })
 }
 
-// onOpenConn repeats a request for a vote if its connection was closed. Raft's transport keeps up to
+// retryOnClosedConn repeats a request for a vote if its connection was closed. Raft's transport keeps up to
 // three idle connections with a node, and does not notice that the node has restarted.
-func onOpenConn(request func() error) (err error) {
+func retryOnClosedConn(request func() error) (err error) {
 	for range 4 {
 		err = request()
 		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
@@ -188,7 +188,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	}
 	t.cfg.OnInstall(id)
 	req := *args
-	req.RPCHeader = t.address(args.RPCHeader, id)
+	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
 	return t.Transport.InstallSnapshot(id, target, &req, resp, data)
 }
 
@@ -198,7 +198,7 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args
 		return errRefused
 	}
 	req := *args
-	req.RPCHeader = t.address(args.RPCHeader, id)
+	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
 	return t.Transport.TimeoutNow(id, target, &req, resp)
 }
 

@@ -57,7 +57,7 @@ func (s *Store) Committed() EntryID { return *s.committed.entry.Load() }
 // Commit must be called before a committed entry is applied. It waits until the entry, and all before
 // it, are on disk. It is not called concurrently.
 func (s *Store) Commit(e EntryID) error {
-	if err := s.log.await(e.Index); err != nil || e.Index <= s.Committed().Index { // after a restart, entries are applied again
+	if err := s.log.waitSynced(e.Index); err != nil || e.Index <= s.Committed().Index { // after a restart, entries are applied again
 		return err
 	}
 	c := &s.committed

@@ -70,7 +70,7 @@ func OpenDir(path, name string) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := d.identify(); err != nil {
+	if err := d.readIdentity(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	switch {
@@ -99,8 +99,8 @@ func lockDir(path string) (*Dir, error) {
 	return &Dir{path: path, lock: lock}, nil
 }
 
-// identify reads the identity, or says that the directory is fresh.
-func (d *Dir) identify() error {
+// readIdentity reads the identity, or says that the directory is fresh.
+func (d *Dir) readIdentity() error {
 	path := filepath.Join(d.path, identityFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -21,9 +21,9 @@ type failStop struct {
 	timeout time.Duration
 	fatal   func(error) // called once, if Raft uses the store
 
-	once   sync.Once
-	failed atomic.Bool
-	armed  atomic.Bool // Raft uses the store
+	once     sync.Once
+	failed   atomic.Bool
+	attached atomic.Bool // Raft uses the store
 }
 
 var errFailed = errors.New("storage has failed")
@@ -70,7 +70,7 @@ func (s *failStop) watch(what string, done <-chan struct{}) {
 func (s *failStop) fail(err error) {
 	s.once.Do(func() {
 		s.failed.Store(true)
-		if s.armed.Load() {
+		if s.attached.Load() {
 			s.fatal(err)
 		}
 	})
@@ -78,7 +78,7 @@ func (s *failStop) fail(err error) {
 
 // stop returns err, or ends the goroutine if Raft uses the store.
 func (s *failStop) stop(err error) error {
-	if s.armed.Load() {
+	if s.attached.Load() {
 		runtime.Goexit()
 	}
 	return err

@@ -14,7 +14,7 @@ import (
 func TestPausedProcessIsNoHang(t *testing.T) {
 	t.Parallel()
 	s := &failStop{timeout: time.Second, fatal: func(err error) { t.Error(err) }}
-	s.armed.Store(true)
+	s.attached.Store(true)
 	done := make(chan error, 1)
 	go func() {
 		done <- s.do("syncing", exec.Command("sh", "-c", "kill -STOP $PPID; sleep 1.5; kill -CONT $PPID").Run)

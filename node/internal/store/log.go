@@ -38,10 +38,10 @@ type log struct {
 	stage     *stage
 	moving    sync.Mutex // held while raft-boltdb changes
 
-	mu          sync.Mutex // taken last
-	first, last uint64     // 0: the log is empty
-	entries     []counted  // from first to last
-	bytes       int        // sum of their sizes
+	mu          sync.Mutex  // taken last
+	first, last uint64      // 0: the log is empty
+	entries     []entryInfo // from first to last
+	bytes       int         // sum of their sizes
 	recent      []*raft.Log
 	unsynced    int       // number of entries at the end of recent that are not synced yet
 	synced      sync.Cond // entries were synced, or the disk has failed
@@ -54,8 +54,8 @@ type log struct {
 	writer, mover sync.WaitGroup
 }
 
-// counted is what the log knows of each entry without reading it.
-type counted struct {
+// entryInfo is what the log knows of each entry without reading it.
+type entryInfo struct {
 	term      uint64
 	size, sum uint32
 }
@@ -128,14 +128,14 @@ func (l *log) id(index uint64) EntryID {
 	return EntryID{}
 }
 
-// count records what the log knows of the next entry.
-func (l *log) count(e *raft.Log) {
-	l.entries = append(l.entries, counted{e.Term, uint32(len(e.Data)), checksum(e)})
+// track records what the log knows of the next entry.
+func (l *log) track(e *raft.Log) {
+	l.entries = append(l.entries, entryInfo{e.Term, uint32(len(e.Data)), checksum(e)})
 	l.bytes += len(e.Data)
 }
 
-// fitting returns how many of the newest entries have at most a number of bytes, but at least 1.
-func (l *log) fitting(limit int) (entries uint64) {
+// entriesWithin returns how many of the newest entries have at most a number of bytes, but at least 1.
+func (l *log) entriesWithin(limit int) (entries uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n, bytes := len(l.entries), l.bytes
@@ -205,7 +205,7 @@ func (l *log) add(entries []*raft.Log, later bool) error {
 	}
 	l.last = last
 	for _, e := range entries {
-		l.count(e)
+		l.track(e)
 	}
 	l.recent = append(l.recent, entries...)
 	l.unsynced += len(entries)
@@ -266,8 +266,8 @@ func (l *log) writeForLeader() {
 	}
 }
 
-// await waits until the entry at index, and all before it, are synced.
-func (l *log) await(index uint64) error {
+// waitSynced waits until the entry at index, and all before it, are synced.
+func (l *log) waitSynced(index uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.unsynced > 0 && index > l.last-uint64(l.unsynced) {
@@ -341,12 +341,12 @@ func (l *log) moveSome(to uint64) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	l.forget(entries[n-1].Index)
+	l.dropRecent(entries[n-1].Index)
 	return true, nil
 }
 
-// forget drops entries up to an index from memory.
-func (l *log) forget(to uint64) {
+// dropRecent drops entries up to an index from memory.
+func (l *log) dropRecent(to uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := 0
@@ -366,7 +366,7 @@ func (l *log) forget(to uint64) {
 // harm, because they were committed. The newest ones must not come back. So raft-boltdb
 // gets all entries first, and the staging file starts new cycles.
 func (l *log) DeleteRange(low, high uint64) error {
-	if err := l.await(high); err != nil {
+	if err := l.waitSynced(high); err != nil {
 		return err
 	}
 	if last, _ := l.LastIndex(); high >= last && last != 0 {
@@ -403,7 +403,7 @@ func (l *log) unstage() error {
 func (l *log) cut(low, high uint64) error {
 	l.moving.Lock()
 	defer l.moving.Unlock()
-	l.forget(high)
+	l.dropRecent(high)
 	err := l.failStop.do("deleting from the log", func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -431,7 +431,7 @@ func (l *log) cut(low, high uint64) error {
 	if err != nil {
 		return err
 	}
-	return l.stage.store()
+	return l.stage.saveState()
 }
 
 // deleteChunk is how many entries one transaction deletes. Votes wait for it.
@@ -446,7 +446,7 @@ func (l *log) deleteSome() (more bool, err error) {
 	keepFirst, keepLast := l.first, l.last
 	l.mu.Unlock()
 	err = l.failStop.do("deleting from the log", func() error {
-		first, last, err := l.inBolt()
+		first, last, err := l.boltRange()
 		if err != nil || last == 0 {
 			return err
 		}
@@ -464,8 +464,8 @@ func (l *log) deleteSome() (more bool, err error) {
 	return more, err
 }
 
-// inBolt returns the first and the last entry in raft-boltdb.
-func (l *log) inBolt() (first, last uint64, err error) {
+// boltRange returns the first and the last entry in raft-boltdb.
+func (l *log) boltRange() (first, last uint64, err error) {
 	if first, err = l.bolt.FirstIndex(); err != nil {
 		return 0, 0, err
 	}
@@ -479,7 +479,7 @@ func (l *log) deleteFromBolt(low, high uint64) error {
 	if err := l.bolt.DeleteRange(low, high); err != nil {
 		return err
 	}
-	first, last, err := l.inBolt()
+	first, last, err := l.boltRange()
 	if err == nil && first <= high && last >= low {
 		err = fmt.Errorf("raft-boltdb has entries %d to %d after it has deleted %d to %d", first, last, low, high)
 	}

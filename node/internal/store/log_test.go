@@ -55,16 +55,16 @@ func TestLeaderSyncsLater(t *testing.T) {
 			t.Errorf("Durable(%d) = %d, want %d", commit, got, want)
 		}
 	}
-	if err := s.log.await(10); err != nil {
+	if err := s.log.waitSynced(10); err != nil {
 		t.Error(err)
 	}
-	running, ended := start(func() { s.log.await(11) })
+	running, ended := start(func() { s.log.waitSynced(11) })
 	if !running() {
 		t.Error("await(11) has returned")
 	}
 	s.log.appending.Unlock()
 	ended(t)
-	if err := errors.Join(s.log.await(20), s.Close()); err != nil {
+	if err := errors.Join(s.log.waitSynced(20), s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	s = open(t, path, false)
@@ -78,7 +78,7 @@ func TestWhatWaitsForSync(t *testing.T) {
 		do   func(*Store) error
 		last uint64
 	}{
-		"term": {func(s *Store) error { return s.vote.SetUint64([]byte(keyTerm), 41) }, 20},
+		"term": {func(s *Store) error { return s.stable.SetUint64([]byte(keyTerm), 41) }, 20},
 		"configuration": {func(s *Store) error {
 			return s.log.StoreLog(&raft.Log{Index: 21, Term: 3, Type: raft.LogConfiguration})
 		}, 21},
@@ -136,7 +136,7 @@ func TestSyncFails(t *testing.T) {
 	returned := false
 	_, ended := start(func() { // its goroutine ends
 		if s.log.StoreLog(entry(1)) == nil {
-			s.log.await(1)
+			s.log.waitSynced(1)
 		}
 		returned = true
 	})
@@ -174,7 +174,7 @@ func TestLeaderUnderLoad(t *testing.T) {
 			if i%100 != 1 || i < 200 {
 				continue
 			}
-			if err := errors.Join(s.log.await(i), s.log.DeleteRange(1, i-100)); err != nil {
+			if err := errors.Join(s.log.waitSynced(i), s.log.DeleteRange(1, i-100)); err != nil {
 				t.Error(err)
 			}
 			readAny(t, s, i-100)

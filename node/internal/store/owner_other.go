@@ -2,5 +2,5 @@
 
 package store
 
-// GiveToOwner does nothing, because files have no Unix owner here.
-func (d *Dir) GiveToOwner() error { return nil }
+// ChownToOwner does nothing, because files have no Unix owner here.
+func (d *Dir) ChownToOwner() error { return nil }

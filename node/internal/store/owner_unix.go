@@ -10,9 +10,9 @@ import (
 	"syscall"
 )
 
-// GiveToOwner gives the node's files to the owner of the data directory, if this process runs as
+// ChownToOwner gives the node's files to the owner of the data directory, if this process runs as
 // root. Otherwise, the node's user could not open files that root has made.
-func (d *Dir) GiveToOwner() error {
+func (d *Dir) ChownToOwner() error {
 	info, err := os.Stat(d.path)
 	if err != nil {
 		return err

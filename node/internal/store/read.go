@@ -18,7 +18,7 @@ import (
 // damage, and the error says where it is.
 func Read(path string, f func(*raft.Log)) error {
 	d := &Dir{path: path}
-	if err := d.identify(); err != nil {
+	if err := d.readIdentity(); err != nil {
 		return err
 	}
 	if d.Fresh {
@@ -64,11 +64,11 @@ func readLog(path string, f func(*raft.Log)) error {
 		if err := Verify(&e); err != nil {
 			return err
 		}
-		stage.moved.found(&e)
+		stage.moved.markFound(&e)
 		return next(&e)
 	})
 	if err == nil {
-		err = stage.moved.missing()
+		err = stage.moved.checkComplete()
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)

@@ -30,11 +30,11 @@ var errNotFound = errors.New("not found")
 type stable struct {
 	s *Store
 
-	mu     sync.Mutex
-	voted  bool
-	term   uint64
-	cand   []byte
-	staged uint64 // term of a vote whose candidate is not known yet
+	mu          sync.Mutex
+	voted       bool
+	term        uint64
+	cand        []byte
+	pendingTerm uint64 // term of a vote whose candidate is not known yet
 }
 
 // load reads and verifies what is stored.
@@ -84,11 +84,11 @@ func (t *stable) Set(key, value []byte) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	vote := append(binary.BigEndian.AppendUint64(nil, t.staged), value...)
+	vote := append(binary.BigEndian.AppendUint64(nil, t.pendingTerm), value...)
 	if err := t.write(keyVote, vote); err != nil {
 		return err
 	}
-	t.voted, t.term, t.cand = true, t.staged, vote[8:]
+	t.voted, t.term, t.cand = true, t.pendingTerm, vote[8:]
 	return nil
 }
 
@@ -108,7 +108,7 @@ func (t *stable) Get(key []byte) ([]byte, error) {
 // SetUint64 implements raft.StableStore.
 func (t *stable) SetUint64(key []byte, value uint64) error {
 	if string(key) == keyTerm { // see log
-		if err := t.s.log.await(math.MaxUint64); err != nil {
+		if err := t.s.log.waitSynced(math.MaxUint64); err != nil {
 			return err
 		}
 	}
@@ -117,7 +117,7 @@ func (t *stable) SetUint64(key []byte, value uint64) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.staged = value
+	t.pendingTerm = value
 	return nil
 }
 

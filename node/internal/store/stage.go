@@ -34,14 +34,14 @@ type stage struct {
 	f    *os.File
 	size int64 // of a segment
 
-	oldest uint32 // the oldest cycle that counts
-	moved  moved  // at the start: what raft-boltdb must have
+	oldest uint32     // the oldest cycle that counts
+	moved  movedRange // at the start: what raft-boltdb must have
 
 	onFlush func(time.Duration)
 
-	now  segment      // the segment that is written
-	full chan segment // the segment that must be moved
-	free chan segment // the segment that has been moved; closed when nobody moves any more
+	current segment      // the segment that is written
+	full    chan segment // the segment that must be moved
+	free    chan segment // the segment that has been moved; closed when nobody moves any more
 
 	content, sectors []byte // buffers, reused
 }
@@ -64,17 +64,17 @@ const keyStage = "Stage"
 // waitSpace returns how many of the entries fit into the current segment. If none do, it
 // goes on to the other segment. It returns false if nobody moves entries any more.
 func (t *stage) waitSpace(entries []*raft.Log) (n int, ok bool) {
-	if n := t.fitting(entries); n > 0 {
+	if n := t.countFitting(entries); n > 0 {
 		return n, true
 	}
 	ok = t.rotate()
-	return max(1, t.fitting(entries)), ok
+	return max(1, t.countFitting(entries)), ok
 }
 
-func (t *stage) fitting(entries []*raft.Log) int {
+func (t *stage) countFitting(entries []*raft.Log) int {
 	size := 0
 	for i, e := range entries {
-		if size += entryHead + len(e.Data); t.now.end+sectorsFor(size)*sector > t.size {
+		if size += entryHead + len(e.Data); t.current.end+sectorsFor(size)*sector > t.size {
 			return i
 		}
 	}
@@ -85,8 +85,8 @@ func (t *stage) fitting(entries []*raft.Log) int {
 func (t *stage) rotate() bool {
 	next, ok := <-t.free
 	if ok {
-		t.full <- t.now
-		t.now = next
+		t.full <- t.current
+		t.current = next
 	}
 	return ok
 }
@@ -102,23 +102,23 @@ func (t *stage) release(moved segment) error {
 
 func (t *stage) setOldest(cycle uint32) error {
 	t.oldest = cycle
-	return t.store()
+	return t.saveState()
 }
 
-// store stores the value of keyStage. The caller holds moving.
-func (t *stage) store() error {
+// saveState stores the value of keyStage. The caller holds moving.
+func (t *stage) saveState() error {
 	v := binary.BigEndian.AppendUint64(nil, uint64(t.oldest))
 	v = binary.BigEndian.AppendUint64(v, uint64(t.size))
-	return t.s.vote.write(keyStage, t.s.log.moved().append(v))
+	return t.s.stable.write(keyStage, t.s.log.movedRange().append(v))
 }
 
 // append writes a batch of entries with one flush.
 func (t *stage) append(entries []*raft.Log) error {
 	t.content = appendBatch(t.content[:0], entries)
-	at := t.begin(t.now.cycle) + t.now.end
-	t.sectors = appendSectors(t.sectors[:0], t.content, at, t.now.cycle, t.now.batch+1)
+	at := t.segmentOffset(t.current.cycle) + t.current.end
+	t.sectors = appendSectors(t.sectors[:0], t.content, at, t.current.cycle, t.current.batch+1)
 	size := int64(len(t.sectors))
-	if t.now.end+size > t.size {
+	if t.current.end+size > t.size {
 		return fmt.Errorf("log entry %d has %d bytes, a segment has %d", entries[0].Index, size, t.size)
 	}
 	if _, err := t.f.WriteAt(t.sectors, at); err != nil {
@@ -131,14 +131,14 @@ func (t *stage) append(entries []*raft.Log) error {
 	if t.onFlush != nil {
 		t.onFlush(time.Since(begun))
 	}
-	t.now.end += size
-	t.now.batch++
-	t.now.last = entries[len(entries)-1].Index
+	t.current.end += size
+	t.current.batch++
+	t.current.last = entries[len(entries)-1].Index
 	return nil
 }
 
-// begin returns where the segment of a cycle begins.
-func (t *stage) begin(cycle uint32) int64 { return int64(cycle%2) * t.size }
+// segmentOffset returns where the segment of a cycle begins.
+func (t *stage) segmentOffset(cycle uint32) int64 { return int64(cycle%2) * t.size }
 
 // openStage moves all entries in the staging file to raft-boltdb, checks the log, opens the
 // file, and starts the log's goroutines.
@@ -150,7 +150,7 @@ func (l *log) openStage(s *Store, cfg Config) error {
 	l.stage = t
 	path := stagePath(cfg.Path)
 	cycle := uint32(0)
-	v, err := s.vote.read(keyStage)
+	v, err := s.stable.read(keyStage)
 	switch {
 	case errors.Is(err, errNotFound) && cfg.Fresh:
 		err = t.create(path)
@@ -167,7 +167,7 @@ func (l *log) openStage(s *Store, cfg Config) error {
 	if err := t.setOldest(cycle + 2); err != nil {
 		return err
 	}
-	t.now = segment{cycle: cycle + 2}
+	t.current = segment{cycle: cycle + 2}
 	t.free <- segment{cycle: cycle + 3}
 	if t.f, err = os.OpenFile(path, os.O_RDWR, 0); err != nil {
 		return err
@@ -209,7 +209,7 @@ func (t *stage) read(path string, v []byte) (entries []*raft.Log, oldest uint32,
 		return nil, 0, err
 	}
 	for _, cycle := range []uint32{oldest, oldest + 1} {
-		at := t.begin(cycle)
+		at := t.segmentOffset(cycle)
 		if entries, err = readSegment(entries, b[at:at+t.size], at, cycle); err != nil {
 			return entries, 0, err
 		}
@@ -236,7 +236,7 @@ func (l *log) unstageFile(path string, v []byte) (oldest uint32, err error) {
 // notInBolt returns the staged entries that are not in raft-boltdb yet. It compares those
 // that are in both.
 func (l *log) notInBolt(staged []*raft.Log) ([]*raft.Log, error) {
-	first, last, err := l.inBolt()
+	first, last, err := l.boltRange()
 	if err != nil || last == 0 || len(staged) == 0 {
 		return staged, err
 	}

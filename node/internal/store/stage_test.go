@@ -321,7 +321,7 @@ func TestFlippedBytesInStage(t *testing.T) {
 func TestEveryByteOfASegment(t *testing.T) {
 	s, dir := stagedLog(t, 1, 35)
 	b := image(t, s, dir)[stageFile]
-	cycle := s.log.stage.now.cycle
+	cycle := s.log.stage.current.cycle
 	for at := range used(b) {
 		bad := bytes.Clone(b)
 		bad[at] ^= 1 << rand.IntN(8)

@@ -41,7 +41,7 @@ type Store struct {
 	bolt      *raftboltdb.BoltStore
 	failStop  *failStop
 	log       log
-	vote      stable
+	stable    stable
 	committed committed
 }
 
@@ -58,7 +58,7 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening %s: %w", cfg.Path, err)
 	}
-	s.vote.s = s
+	s.stable.s = s
 	s.log.bolt, s.log.failStop, s.log.synced.L = s.bolt, s.failStop, &s.log.mu
 	s.committed.failStop = s.failStop
 	if err := s.load(cfg); err != nil {
@@ -71,7 +71,7 @@ func (s *Store) load(cfg Config) error {
 	if err := s.committed.open(filepath.Dir(cfg.Path), cfg.Fresh); err != nil {
 		return err
 	}
-	if err := s.vote.load(); err != nil {
+	if err := s.stable.load(); err != nil {
 		return err
 	}
 	if err := s.log.openStage(s, cfg); err != nil {
@@ -181,7 +181,7 @@ func (s *Store) ReleasePages() {
 // decrease, and the stored term must not be less than those of the log.
 func (s *Store) scan() error {
 	defer s.ReleasePages()
-	first, last, err := s.log.inBolt()
+	first, last, err := s.log.boltRange()
 	if err != nil {
 		return err
 	}
@@ -197,14 +197,14 @@ func (s *Store) scan() error {
 			return fmt.Errorf("%w: log entry %d is of term %d, the previous one of term %d", ErrDamaged, i, entry.Term, term)
 		}
 		term = entry.Term
-		s.log.count(&entry)
-		s.log.stage.moved.found(&entry)
+		s.log.track(&entry)
+		s.log.stage.moved.markFound(&entry)
 	}
 	s.log.first, s.log.last = first, last
-	if err := s.log.stage.moved.missing(); err != nil || last == 0 {
+	if err := s.log.stage.moved.checkComplete(); err != nil || last == 0 {
 		return err
 	}
-	now, err := s.vote.GetUint64([]byte(keyTerm))
+	now, err := s.stable.GetUint64([]byte(keyTerm))
 	if errors.Is(err, errNotFound) || err == nil && now < term {
 		return fmt.Errorf("%w: the log has entries of term %d, but the stored term is %d", ErrDamaged, term, now)
 	}
@@ -250,27 +250,27 @@ func (s *Store) SetSnapshot(index, term uint64) {
 // Empty reports whether there is no log and no vote. If so, it resets the stored term, so
 // that a bootstrap can be repeated that was interrupted. A term alone promises nothing.
 func (s *Store) Empty() (bool, error) {
-	if s.log.last != 0 || s.vote.voted {
+	if s.log.last != 0 || s.stable.voted {
 		return false, nil
 	}
-	return true, s.vote.SetUint64([]byte(keyTerm), 0)
+	return true, s.stable.SetUint64([]byte(keyTerm), 0)
 }
 
 // Log returns the log for Raft.
 func (s *Store) Log() raft.LogStore { return &s.log }
 
 // Stable returns the stable store for Raft.
-func (s *Store) Stable() raft.StableStore { return &s.vote }
+func (s *Store) Stable() raft.StableStore { return &s.stable }
 
 // Voted returns the last term in which this node has voted, or 0.
 func (s *Store) Voted() uint64 {
-	s.vote.mu.Lock()
-	defer s.vote.mu.Unlock()
-	return s.vote.term
+	s.stable.mu.Lock()
+	defer s.stable.mu.Unlock()
+	return s.stable.term
 }
 
 // Attach must be called before Raft gets the store.
-func (s *Store) Attach() { s.failStop.armed.Store(true) }
+func (s *Store) Attach() { s.failStop.attached.Store(true) }
 
 // SetLeads says how the log finds out whether this node leads. Raft's main goroutine
 // calls leads.
@@ -280,8 +280,8 @@ func (s *Store) SetLeads(leads func() bool) { s.log.leads.Store(&leads) }
 // file.
 func (s *Store) EntryID(index uint64) EntryID { return s.log.id(index) }
 
-// Fitting returns how many of the newest log entries have at most a number of bytes.
-func (s *Store) Fitting(limit int) (entries uint64) { return s.log.fitting(limit) }
+// EntriesWithin returns how many of the newest log entries have at most a number of bytes.
+func (s *Store) EntriesWithin(limit int) (entries uint64) { return s.log.entriesWithin(limit) }
 
 // Durable returns commit, or the last entry on disk if that is less.
 func (s *Store) Durable(commit uint64) uint64 { return s.log.durable(commit) }

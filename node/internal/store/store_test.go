@@ -67,15 +67,15 @@ func ends(t *testing.T, s *Store, first, last uint64) {
 			t.Fatalf("entry %d differs", i)
 		}
 	}
-	if last != 0 && (s.Fitting(size) != last-first+1 || s.Fitting(size-1) != last-first && last > first && len(entry(first).Data) > 0) {
-		t.Errorf("%d and %d entries fit into %d and one less bytes, the log has %d", s.Fitting(size), s.Fitting(size-1), size, last-first+1)
+	if last != 0 && (s.EntriesWithin(size) != last-first+1 || s.EntriesWithin(size-1) != last-first && last > first && len(entry(first).Data) > 0) {
+		t.Errorf("%d and %d entries fit into %d and one less bytes, the log has %d", s.EntriesWithin(size), s.EntriesWithin(size-1), size, last-first+1)
 	}
 }
 
 // persist votes and sets the term the way Raft does.
 func vote(t *testing.T, s *Store, term uint64, cand string) {
 	t.Helper()
-	err := errors.Join(s.vote.SetUint64([]byte(keyTerm), term), s.vote.SetUint64([]byte(keyVoteTerm), term), s.vote.Set([]byte(keyVoteCand), []byte(cand)))
+	err := errors.Join(s.stable.SetUint64([]byte(keyTerm), term), s.stable.SetUint64([]byte(keyVoteTerm), term), s.stable.Set([]byte(keyVoteCand), []byte(cand)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,10 +84,10 @@ func vote(t *testing.T, s *Store, term uint64, cand string) {
 func TestLogAndVoteAreKept(t *testing.T) {
 	path := filepath.Join(t.TempDir(), stableFile)
 	s := open(t, path, true)
-	if _, err := s.vote.GetUint64([]byte(keyVoteTerm)); err == nil || err.Error() != "not found" {
+	if _, err := s.stable.GetUint64([]byte(keyVoteTerm)); err == nil || err.Error() != "not found" {
 		t.Errorf("vote of a new store: %v, want the text that Raft looks for", err)
 	}
-	if _, err := s.vote.GetUint64([]byte(keyTerm)); err == nil || err.Error() != "not found" {
+	if _, err := s.stable.GetUint64([]byte(keyTerm)); err == nil || err.Error() != "not found" {
 		t.Errorf("term of a new store: %v, want the text that Raft looks for", err)
 	}
 	vote(t, s, 40, "n1")
@@ -110,8 +110,8 @@ func TestLogAndVoteAreKept(t *testing.T) {
 	if got := s.Committed(); got != applied || s.EntryID(2005) != applied {
 		t.Errorf("committed: %v, want %v", got, applied)
 	}
-	term, err := s.vote.GetUint64([]byte(keyVoteTerm))
-	cand, err2 := s.vote.Get([]byte(keyVoteCand))
+	term, err := s.stable.GetUint64([]byte(keyVoteTerm))
+	cand, err2 := s.stable.Get([]byte(keyVoteCand))
 	if err != nil || err2 != nil || term != 40 || string(cand) != "n1" {
 		t.Errorf("vote: %d %q %v %v", term, cand, err, err2)
 	}
@@ -128,14 +128,14 @@ func TestVoteIsOneTransaction(t *testing.T) {
 	path := filepath.Join(t.TempDir(), stableFile)
 	s := open(t, path, true)
 	vote(t, s, 4, "n1")
-	if err := s.vote.SetUint64([]byte(keyVoteTerm), 5); err != nil {
+	if err := s.stable.SetUint64([]byte(keyVoteTerm), 5); err != nil {
 		t.Fatal(err)
 	}
 	s.Close() // the candidate never comes
 	s = open(t, path, false)
 	defer s.Close()
-	term, _ := s.vote.GetUint64([]byte(keyVoteTerm))
-	cand, _ := s.vote.Get([]byte(keyVoteCand))
+	term, _ := s.stable.GetUint64([]byte(keyVoteTerm))
+	cand, _ := s.stable.Get([]byte(keyVoteCand))
 	if term != 4 || string(cand) != "n1" {
 		t.Errorf("vote after the crash: term %d for %q, want term 4 for n1", term, cand)
 	}
@@ -167,7 +167,7 @@ func TestGapIsRefused(t *testing.T) {
 func TestHangIsFatal(t *testing.T) {
 	fatal := make(chan error, 1)
 	f := &failStop{timeout: 20 * time.Millisecond, fatal: func(err error) { fatal <- err }}
-	f.armed.Store(true)
+	f.attached.Store(true)
 	release, done := make(chan struct{}), make(chan struct{})
 	returned := false
 	go func() {
@@ -266,8 +266,8 @@ func TestFlippedBytes(t *testing.T) {
 		}
 		t.Run(fmt.Sprintf("byte %d", at), func(t *testing.T) {
 			ends(t, s, 1, 120)
-			term, _ := s.vote.GetUint64([]byte(keyVoteTerm))
-			cand, _ := s.vote.Get([]byte(keyVoteCand))
+			term, _ := s.stable.GetUint64([]byte(keyVoteTerm))
+			cand, _ := s.stable.Get([]byte(keyVoteCand))
 			if term != 40 || string(cand) != "n1" {
 				t.Errorf("vote %d %q", term, cand)
 			}

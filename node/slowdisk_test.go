@@ -17,7 +17,7 @@ func TestSlowDisk(t *testing.T) {
 		{"125 ms", []time.Duration{125 * time.Millisecond}, true},
 		{"a stall of 4 s in each 100 flushes", append(make([]time.Duration, 99), 4*time.Second), true},
 	} {
-		var f flushes
+		var f flushStats
 		slow := false
 		for i := range 1000 {
 			f.observe(c.took[i%len(c.took)])
@@ -29,10 +29,10 @@ func TestSlowDisk(t *testing.T) {
 	}
 }
 
-func (f *flushes) set(average, lost time.Duration) {
+func (f *flushStats) set(average, lost time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.average, f.lost = average, lost
+	f.average, f.excess = average, lost
 }
 
 // TestLeaderLeavesSlowDisk: leadership goes to each node with a faster disk once, and not back.
@@ -43,14 +43,14 @@ func TestLeaderLeavesSlowDisk(t *testing.T) {
 	c.announced()
 	for _, n := range c.nodes {
 		n.flushes.set(time.Millisecond, 0)
-		n.flushes.leave(time.Time{}) // it may leave, unlike in other tests
+		n.flushes.recordTransfer(time.Time{}) // it may leave, unlike in other tests
 	}
 	led := make(map[*Node]bool)
 	for range 2 {
 		old := c.leader()
 		led[old] = true
 		eventually(t, "another leader", func() bool {
-			old.flushes.set(4*time.Second, slowLoss)
+			old.flushes.set(4*time.Second, maxExcess)
 			return c.leader() != old
 		})
 		old.flushes.set(time.Millisecond, 0) // with less to do, its disk is fast
@@ -59,8 +59,8 @@ func TestLeaderLeavesSlowDisk(t *testing.T) {
 		}
 	}
 	last := c.leader()
-	last.flushes.set(4*time.Second, slowLoss)
-	last.leaveSlowDisk(t.Context())
+	last.flushes.set(4*time.Second, maxExcess)
+	last.transferIfDiskSlow(t.Context())
 	if now := c.leader(); now != last {
 		t.Errorf("%s leads, although its disk was as slow as that of %s", now.cfg.Name, last.cfg.Name)
 	}

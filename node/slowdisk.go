@@ -6,92 +6,92 @@ import (
 	"time"
 )
 
-// flushes measures how long this node's disk needs to store log entries. It is safe for
+// flushStats measures how long this node's disk needs to store log entries. It is safe for
 // concurrent use.
-type flushes struct {
-	mu      sync.Mutex
-	average time.Duration // of the last ones
-	lost    time.Duration // see slowLoss
-	left    time.Time     // when this node last transferred leadership because of its disk
-	before  time.Duration // the average at that time
+type flushStats struct {
+	mu                sync.Mutex
+	average           time.Duration // of the last ones
+	excess            time.Duration // see maxExcess
+	lastTransfer      time.Time     // when this node last transferred leadership because of its disk
+	averageAtTransfer time.Duration // the average at that time
 }
 
 const (
 	// slowFlush is the average time of a flush from which a disk is too slow. While a node leads,
 	// each command waits for at least one flush.
 	slowFlush = 100 * time.Millisecond
-	// A disk is too slow for a leader when the last flushes have lost slowLoss. Each flush loses what
+	// A disk is too slow for a leader when the last flushes have lost maxExcess. Each flush loses what
 	// it needs beyond goodFlush, and a faster flush gains. So a short stall of the disk is not enough.
-	slowLoss  = time.Second
+	maxExcess = time.Second
 	goodFlush = 50 * time.Millisecond
 	// muchFaster is how many times faster the disk of the successor must be.
 	muchFaster = 4
 	// slowMemory is how long a node expects that its disk gets slow again.
 	slowMemory = 10 * time.Minute
-	// leaveAgain is the shortest time between two transfers by one node. If one fails, commands have waited.
-	leaveAgain = 10 * time.Second
+	// transferCooldown is the shortest time between two transfers by one node. If one fails, commands have waited.
+	transferCooldown = 10 * time.Second
 )
 
-func (f *flushes) observe(d time.Duration) {
+func (f *flushStats) observe(d time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.average += (d - f.average) / 16
-	f.lost = min(max(f.lost+d-goodFlush, 0), 2*slowLoss)
+	f.excess = min(max(f.excess+d-goodFlush, 0), 2*maxExcess)
 }
 
 // get returns the average.
-func (f *flushes) get() time.Duration {
+func (f *flushStats) get() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.average
 }
 
 // tooSlow reports whether a leader with this disk should transfer leadership.
-func (f *flushes) tooSlow(now time.Time) bool {
+func (f *flushStats) tooSlow(now time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.lost >= slowLoss && now.Sub(f.left) >= leaveAgain
+	return f.excess >= maxExcess && now.Sub(f.lastTransfer) >= transferCooldown
 }
 
-// leave is called when this node transfers leadership because of its disk.
-func (f *flushes) leave(now time.Time) {
+// recordTransfer is called when this node transfers leadership because of its disk.
+func (f *flushStats) recordTransfer(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.left, f.before = now, f.average
+	f.lastTransfer, f.averageAtTransfer = now, f.average
 }
 
 // expected returns the time of a flush that other nodes must expect if this node leads. A follower's
 // disk has less to do, so it can look fast. Leadership would go back and forth.
-func (f *flushes) expected(now time.Time) time.Duration {
+func (f *flushStats) expected(now time.Time) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now.Sub(f.left) < slowMemory {
-		return max(f.average, f.before)
+	if now.Sub(f.lastTransfer) < slowMemory {
+		return max(f.average, f.averageAtTransfer)
 	}
 	return f.average
 }
 
 // observeFlush records how long a flush of the log took.
 func (n *Node) observeFlush(d time.Duration) {
-	n.meters.flushes.Observe(d.Seconds())
+	n.metrics.flushes.Observe(d.Seconds())
 	n.flushes.observe(d)
 }
 
-// leaveSlowDisk transfers leadership if the disk of this leader is slow, and another voter has a much
+// transferIfDiskSlow transfers leadership if the disk of this leader is slow, and another voter has a much
 // faster one. Every command waits for the leader's disk, see docs/adr/0016.
-func (n *Node) leaveSlowDisk(ctx context.Context) {
+func (n *Node) transferIfDiskSlow(ctx context.Context) {
 	now := time.Now()
 	if !n.flushes.tooSlow(now) {
 		return
 	}
 	flush := n.flushes.get()
 	successors, _ := n.successors(ctx, func(id identity) bool {
-		return id.Flush > 0 && id.Flush*muchFaster <= flush && !id.Retiring
+		return id.Flush > 0 && id.Flush*muchFaster <= flush && !id.Draining
 	})
 	if len(successors) == 0 {
 		return
 	}
-	n.flushes.leave(now)
+	n.flushes.recordTransfer(now)
 	n.log.Warn("the disk of this leader is slow, transferring leadership to a node with a faster one", "flush", flush.Round(time.Millisecond))
 	if err := n.transferToOne(ctx, successors); err != nil && ctx.Err() == nil {
 		n.log.Warn("cannot transfer leadership away from a slow disk, retrying", "error", err)

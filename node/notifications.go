@@ -8,20 +8,20 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// alert sends the alerts of the cluster whenever this node leads.
-func (n *Node) alert(ctx context.Context) {
+// sendNotifications sends the alerts of the cluster whenever this node leads.
+func (n *Node) sendNotifications(ctx context.Context) {
 	for pause.For(ctx, tick) {
 		l, term := n.leader.Load(), n.raft.CurrentTerm()
 		if !l.Self || n.fsm.Policy().PushHosts == "" {
 			continue
 		}
-		if err := n.alertInTerm(ctx, l, term); ctx.Err() == nil {
+		if err := n.sendNotificationsInTerm(ctx, l, term); ctx.Err() == nil {
 			n.log.Debug("stopped sending alerts", "error", err)
 		}
 	}
 }
 
-func (n *Node) alertInTerm(ctx context.Context, l *leadership, term uint64) error {
+func (n *Node) sendNotificationsInTerm(ctx context.Context, l *leadership, term uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	n.background(func() {
