@@ -1,4 +1,4 @@
-// Package bench measures how fast a cluster is for programs that use the client
+// Package bench measures the throughput and latency of a cluster, as seen through the client
 // library. Sessions, deduplication and acknowledgements are on.
 //
 // # What is measured
@@ -26,7 +26,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/bench/load"
 )
 
-// Client is the client of each sender and reader.
+// Client is the connection that each sender and reader has to the cluster.
 type Client = load.Client
 
 // Dial makes a client. The client calls connected with true when it gets a connection,
@@ -49,14 +49,14 @@ const (
 // Modes returns all modes.
 func Modes() []Mode { return []Mode{Send, E2E, Room, Mixed, Idle, List} }
 
-// HasReaders returns whether each user needs a connection.
+// HasReaders reports whether the mode connects a reader for each user.
 func (m Mode) HasReaders() bool { return m == E2E || m == Room }
 
 // The limits of a [Config].
 const (
 	MaxWindow   = 4096   // commands of one session for which nodes keep the replies
 	MaxSenders  = 60_000 // local ports for connections to one node
-	MinE2EBytes = 16     // if there are readers, a message has a number in it
+	MinE2EBytes = 16     // with readers, each body begins with a tag of this size
 )
 
 // Config configures a run.
@@ -89,7 +89,7 @@ type Memory struct {
 	Bytes int64
 }
 
-// Point has the results of one second.
+// Point has the results of one second of a run.
 type Point struct {
 	T        time.Duration // its end, since the measured part began; 0 or less during the warm-up
 	Rate     float64       // completed commands per second
@@ -211,7 +211,8 @@ func (r *run) withUsers(ctx context.Context) error {
 	if r.room != "" {
 		_, _ = r.users.Session.Do(deleting, parley.DeleteRoom{Name: r.room, By: r.users.Names[0]})
 	}
-	if deleteErr := r.users.Delete(deleting); err == nil {
+	deleteErr := r.users.Delete(deleting)
+	if err == nil {
 		err = deleteErr
 	} else if deleteErr != nil {
 		r.problems.add("clean up", deleteErr)
@@ -219,7 +220,7 @@ func (r *run) withUsers(ctx context.Context) error {
 	return err
 }
 
-// setupTimeout is how long the cluster may need to do something for each user.
+// setupTimeout is the time limit of a step that runs one command for each user, such as creating them.
 func (r *run) setupTimeout() time.Duration {
 	return r.cfg.Timeout + time.Duration(r.cfg.Users)*time.Millisecond
 }

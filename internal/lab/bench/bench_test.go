@@ -182,7 +182,7 @@ func TestE2E(t *testing.T) {
 		if r.Latency.P50 < delay {
 			t.Errorf("p50 is %v with pushes that take %v", r.Latency.P50, delay)
 		}
-		if n := w.sends.Load() - 2; n < r.Done || n > r.Done+6 { // each reader was shown one first
+		if n := w.sends.Load() - 2; n < r.Done || n > r.Done+6 { // each reader first received a probe message
 			t.Errorf("%d sends for %d done", n, r.Done)
 		}
 	})
@@ -194,7 +194,7 @@ func TestRoomMemberMissesOne(t *testing.T) {
 		var n atomic.Int64
 		w := newWorld(t, slow{show: func(m parley.Message) bool { return m.To == "" || n.Add(1)%10 != 0 }})
 		r := w.run(bench.Config{Mode: bench.Room, Senders: 1, Window: 3, Users: 4, Duration: 500 * time.Millisecond, Timeout: 500 * time.Millisecond})
-		if r.Done < 2 || r.Errors != 3 { // the messages of all three places were not shown to somebody
+		if r.Done < 2 || r.Errors != 3 { // each of the three pending messages missed one member
 			t.Errorf("%d done, %d errors", r.Done, r.Errors)
 		}
 	})
@@ -264,7 +264,7 @@ func TestIdle(t *testing.T) {
 	})
 }
 
-// A lost connection has not stayed, even if the client has made another one.
+// A connection that was lost does not count in Report.Stayed, even if the client has reconnected.
 func TestIdleLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, slow{})
@@ -331,7 +331,7 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// The same while the run creates its users.
+// Users and sessions must also be deleted if Ctrl-C comes while the run creates its users.
 func TestInterruptedEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, slow{})

@@ -13,7 +13,7 @@ import (
 
 // load runs senders and readers until the time is up.
 func (r *run) load(ctx context.Context) error {
-	end, cancel := context.WithCancel(context.WithoutCancel(ctx)) // of readers and acknowledgements
+	end, cancel := context.WithCancel(context.WithoutCancel(ctx)) // stops the readers and the acknowledgements
 	var background sync.WaitGroup
 	defer background.Wait()
 	defer cancel()
@@ -71,7 +71,7 @@ func (r *run) closeSenders() {
 	})
 }
 
-// sender begins commands. Up to Window of them are pending.
+// sender issues commands on one connection and session, with up to Config.Window of them pending.
 type sender struct {
 	r       *run
 	index   int
@@ -112,9 +112,9 @@ func (r *run) newSender(ctx context.Context, i int) (*sender, error) {
 		s.first = s.every * time.Duration(i) / time.Duration(r.cfg.Senders)
 	}
 	if r.cfg.Mode == List {
-		_, err = c.Get(ctx, parley.Inbox{User: r.boxes[0].name, Limit: -1}) // until it is connected
+		_, err = c.Get(ctx, parley.Inbox{User: r.boxes[0].name, Limit: -1}) // waits for the connection
 	} else {
-		_, err = s.session.Do(ctx, parley.Ack{User: r.boxes[s.box].name}) // acknowledges no message
+		_, err = s.session.Do(ctx, parley.Ack{User: r.boxes[s.box].name}) // a no-op that opens the session
 	}
 	if err != nil {
 		err = load.Explain(c, err)
@@ -147,7 +147,8 @@ func (s *sender) run(stop context.Context) {
 		start := now
 		if s.every > 0 {
 			start = s.due(n)
-			if now = max(now, start); !pause.For(stop, start-m.now()) {
+			now = max(now, start)
+			if !pause.For(stop, start-m.now()) {
 				now = m.end()
 			}
 		}

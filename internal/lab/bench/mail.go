@@ -23,9 +23,8 @@ type mailbox struct {
 	sent atomic.Int64 // acknowledged messages
 }
 
-// sent counts a message that is stored in a mailbox. Now and then it has the mail
-// acknowledged. It does not block. If an acknowledgement is dropped, the next one includes
-// it.
+// sent counts a message that was stored in a mailbox, and periodically queues an Ack for that
+// mailbox. It never blocks: Acks are cumulative, so dropping one is harmless.
 func (r *run) sent(box *mailbox, id parley.MessageID) {
 	every := int64(max(1, min(ackMessages, ackBytes/r.cfg.Size)))
 	if box.sent.Add(1)%every != 0 {
@@ -57,8 +56,8 @@ func (r *run) acknowledge(ctx context.Context) {
 	}
 }
 
-// startReaders connects a reader for each mailbox. It waits until each reader has got
-// a first message. The readers run until end ends.
+// startReaders connects a reader for each mailbox, and waits until each has received a first
+// message. The readers run until the context end is done.
 func (r *run) startReaders(ctx, end context.Context, background *sync.WaitGroup) error {
 	ctx, cancel := context.WithTimeout(ctx, r.setupTimeout())
 	defer cancel()
@@ -71,7 +70,7 @@ func (r *run) startReaders(ctx, end context.Context, background *sync.WaitGroup)
 		first := sync.OnceFunc(func() { close(ready) })
 		watch := c.Receive
 		if r.cfg.Mode == Room {
-			watch = c.Watch // a room keeps its messages
+			watch = c.Watch // room messages need no acknowledgement
 		}
 		background.Go(func() {
 			defer c.Close()

@@ -18,7 +18,7 @@ const (
 	kinds
 )
 
-// Histograms count microseconds, up to an hour, to three digits.
+// Histograms record microseconds, up to an hour, with three significant digits.
 const (
 	unit    = time.Microsecond
 	longest = int64(time.Hour / unit)
@@ -37,8 +37,7 @@ type meter struct {
 	series []Point
 }
 
-// shard records the results of some senders. With several shards, the senders seldom
-// wait for each other.
+// shard records the results of some of the senders. Sharding reduces lock contention.
 type shard struct {
 	m *meter
 
@@ -47,7 +46,7 @@ type shard struct {
 	total  [kinds]*hdrhistogram.Histogram // begun in the measured part
 	done   [kinds]int64                   // completed in the measured part
 	errors int64
-	late   int64 // see Report.Behind
+	late   int64 // commands that were due and never begun
 }
 
 func newMeter(from, to time.Duration) *meter {
@@ -124,8 +123,8 @@ func (s *shard) behind(k kind, due time.Duration) {
 	_ = s.total[k].RecordValue(count(s.m.end() - due))
 }
 
-// follow makes a point every second. The returned function ends the measured part
-// and makes a last point.
+// follow records a Point every second, and passes it to progress. The returned function ends the
+// measured part and records a last Point.
 func (m *meter) follow(progress func(Point)) (stop func()) {
 	stopped := make(chan struct{})
 	var done sync.WaitGroup
@@ -156,7 +155,7 @@ func (m *meter) follow(progress func(Point)) (stop func()) {
 	}
 }
 
-// point sums up the time from last to now.
+// point records the Point for the interval from last to now, and returns now.
 func (m *meter) point(last, now time.Duration, progress func(Point)) time.Duration {
 	h := newHistogram()
 	for _, s := range m.shards {

@@ -25,12 +25,12 @@ func (r *run) kind(n int) kind {
 	return kindSend
 }
 
-// op is one pending command of a sender. When the command is completed, sender.free
-// gets the op back for another command.
+// op is a reusable slot for one pending command of a sender. When the command is completed, the op
+// returns to sender.free.
 type op struct {
 	s    *sender
 	slot int                        // index in sender.ops
-	done func(parley.Result, error) // the method outcome, allocated once
+	done func(parley.Result, error) // o.outcome, bound once to avoid an allocation for each command
 
 	kind  kind
 	box   *mailbox
@@ -41,7 +41,7 @@ type op struct {
 	// completed when both flags are set.
 	state atomic.Uint64
 
-	members atomic.Int64 // Room: how many have seen the message
+	members atomic.Int64 // Room: how many members have received the message
 }
 
 // The flags in op.state.
@@ -82,13 +82,13 @@ func (o *op) begin(n int, start time.Duration) {
 		if r.cfg.Mode.HasReaders() {
 			body = tag{s.index, o.slot, state / serial}.body(r.body)
 		}
-		// Only close cancels pending commands, and it needs no context for that. A
-		// context that can end would cost time for each command.
+		// Closing the client fails the pending commands, so they need no cancelable context, which
+		// would cost time for each command.
 		s.session.Start(context.Background(), parley.Send{From: from, To: to, Body: body}, o.done)
 	}
 }
 
-// ask sends a query. The sender waits for its goroutine.
+// ask runs a query on its own goroutine, which sender.close waits for.
 func (o *op) ask(q parley.Query) {
 	o.s.queries.Go(func() { o.outcome(o.s.client.Get(o.s.end, q)) })
 }
@@ -104,7 +104,7 @@ func (o *op) outcome(res parley.Result, err error) {
 		o.fail(err)
 		return
 	}
-	if !r.cfg.Mode.HasReaders() { // otherwise delivered does it
+	if !r.cfg.Mode.HasReaders() { // with readers, the latency ends at delivery instead
 		s.shard.completed(o.kind, o.began(), now)
 	}
 	switch {
@@ -121,7 +121,7 @@ func (o *op) outcome(res parley.Result, err error) {
 	}
 }
 
-// fail records an error. The op is free again after a pause, because errors may come fast.
+// fail records an error. It frees the op only after a pause, so that failing commands do not spin.
 func (o *op) fail(err error) {
 	s := o.s
 	s.shard.failed(o.began())
@@ -134,8 +134,8 @@ func (o *op) fail(err error) {
 	time.AfterFunc(afterFailure, func() { s.free <- o })
 }
 
-// delivered records that a reader has got the message of command n. In a room, the last
-// member counts.
+// delivered records that a reader has received the message of command n. A room message counts as
+// delivered when the last member has it.
 func (o *op) delivered(n uint64, now time.Duration) {
 	if r := o.s.r; r.cfg.Mode == Room && (o.number() != n || o.members.Add(1) < int64(r.cfg.Users)) {
 		return

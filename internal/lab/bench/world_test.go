@@ -18,7 +18,7 @@ import (
 	"github.com/parley-chat/parley/wire/mux"
 )
 
-// world is a fake behind a real gateway.
+// world is a fake service behind a real gateway.
 type world struct {
 	t        *testing.T
 	fake     *parleytest.Fake

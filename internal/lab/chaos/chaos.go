@@ -1,7 +1,7 @@
 // Package chaos keeps a cluster busy while its nodes fail one after the other. Then it
 // checks whether any message was lost, duplicated, reordered or made up.
 //
-// Senders and readers use the client library, like any program. The caller says how to
+// Senders and readers use the client library, like any other client. The caller says how to
 // connect ([Config].Dial) and how to make a node fail ([Target]).
 package chaos
 
@@ -29,19 +29,20 @@ type Target interface {
 type Config struct {
 	Dial   func() (load.Client, error) // makes the client of each sender and reader
 	Target Target
-	// SlowTarget: the node works on during a part of Target.Fail. See [Failure].Gap.
+	// SlowTarget says that the node keeps working during a part of Target.Fail, which changes how
+	// the gap is measured. See [Failure].Gap.
 	SlowTarget bool
 
 	Steady      bool          // no failures; then an election is an error
-	Faults      []Fault       // happen in turn. Default: Kill
+	Faults      []Fault       // injected in rotation. Default: Kill
 	OnlyLeaders bool          // only leaders fail. Otherwise another node fails one time in four
 	Kills       int           // the load ends after this many failures. Default: no limit
 	Duration    time.Duration // of the load. Default 1 min
 	KillEvery   time.Duration // from one failure to the next. Default 5 s
 	Down        time.Duration // from a failure to the repair. Default 1 s
-	Frozen      time.Duration // the same for Freeze. Default 3 s
-	Senders     int           // with as many mailboxes. Default 8
-	Rooms       int           // with the owners of all mailboxes as members
+	Frozen      time.Duration // like Down, for Freeze. Default 3 s
+	Senders     int           // number of senders, and of mailboxes. Default 8
+	Rooms       int           // number of rooms; the owners of all mailboxes are their members
 	Rate        float64       // messages per second of all senders together. Default: as fast as possible
 	Timeout     time.Duration // for the cluster to recover, and to deliver all mail at the end. Default 1 min
 
@@ -66,7 +67,7 @@ type EventKind int
 const (
 	EventProgress EventKind = iota // a second has passed
 	EventFailure                   // a node has failed
-	EventGap                       // the first message after that was acknowledged
+	EventGap                       // the first message after a failure was acknowledged
 	EventRepair                    // the node was repaired
 	EventDrain                     // the load has ended, and readers read the rest of the mail
 	EventProblem                   // a sender or reader got an unexpected answer
@@ -116,7 +117,13 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 		return Report{}, err
 	}
 	defer admin.Close()
-	r := &run{cfg: cfg, log: check.NewLog(), users: load.NewUsers(admin, "chaos", cfg.Senders), events: make(chan Event, 256), began: time.Now()}
+	r := &run{
+		cfg:    cfg,
+		log:    check.NewLog(),
+		users:  load.NewUsers(admin, "chaos", cfg.Senders),
+		events: make(chan Event, 256),
+		began:  time.Now(),
+	}
 	defer r.report()()
 
 	creating, cancel := context.WithTimeout(ctx, cfg.Timeout)
@@ -132,7 +139,13 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	defer cancel()
 	r.deleteRooms(deleting)
 	_ = r.users.Delete(deleting)
-	report := Report{Verdict: r.log.Verdict(), Failures: r.gaps.all(), Elections: r.elections(), Problems: r.log.Problems(), Rooms: len(r.rooms)}
+	report := Report{
+		Verdict:   r.log.Verdict(),
+		Failures:  r.gaps.all(),
+		Elections: r.elections(),
+		Problems:  r.log.Problems(),
+		Rooms:     len(r.rooms),
+	}
 	delivered, unseen := r.log.Rooms()
 	report.RoomDelivered = delivered
 	report.Lost += unseen
@@ -144,7 +157,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 
 // load runs senders, readers and failures.
 func (r *run) load(ctx context.Context) error {
-	end, cancel := context.WithCancel(context.WithoutCancel(ctx)) // of everything
+	end, cancel := context.WithCancel(context.WithoutCancel(ctx)) // stops all senders and readers
 	var readers, senders sync.WaitGroup
 	defer readers.Wait()
 	defer senders.Wait()

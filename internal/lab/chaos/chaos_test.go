@@ -28,7 +28,7 @@ type cluster struct {
 	term   uint64
 	down   map[string]bool
 	failed []string      // in this order
-	faults []chaos.Fault // the same
+	faults []chaos.Fault // the fault of each failed node
 	led    int           // failures of the leader
 	away   atomic.Bool
 }
@@ -217,7 +217,7 @@ func (s repeats) Start(ctx context.Context, r parley.Request, done func(parley.R
 }
 
 // Each promise is broken once. The run must find that.
-func TestPlantedErrors(t *testing.T) {
+func TestInjectedErrorsAreFound(t *testing.T) {
 	tests := []struct {
 		name string
 		wrap func(parley.Service) parley.Service

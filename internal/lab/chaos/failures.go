@@ -138,7 +138,8 @@ func (r *run) healthy(ctx context.Context, want int) ([]parley.Node, error) {
 	}
 }
 
-// inspect returns the leader's applied index, and what is wrong with the cluster.
+// inspect returns the leader's applied index, and why the cluster is unhealthy, or "" if it is
+// healthy. It needs at least want nodes, and each must have applied the index goal.
 func inspect(nodes []parley.Node, want int, goal uint64) (applied uint64, wrong string) {
 	leaders := 0
 	for _, m := range nodes {

@@ -7,10 +7,10 @@ type Fault string
 
 // The faults.
 const (
-	Kill   Fault = "kill"   // its process ends at once
-	Freeze Fault = "freeze" // its process is stopped for a while; its connections stay open
-	Term   Fault = "term"   // it is asked to stop: it transfers leadership and ends
-	Cut    Fault = "cut"    // it loses its network
+	Kill   Fault = "kill"   // SIGKILL: the process dies at once
+	Freeze Fault = "freeze" // SIGSTOP: the process is paused for a while; its connections stay open
+	Term   Fault = "term"   // SIGTERM: the node transfers leadership and exits
+	Cut    Fault = "cut"    // the node loses its network
 )
 
 // Faults returns all faults.

@@ -17,7 +17,7 @@ type Failure struct {
 	// Gap is how long no message was acknowledged. It begins just before the failure,
 	// and ends with the first acknowledgement of a message that was sent after the failure.
 	//
-	// A node works on for a while after Term, and while the command of a slow target runs.
+	// A node keeps working for a while after Term, and while the command of a slow target runs.
 	// Then Gap is the longest time without an acknowledgement in that period.
 	Gap    time.Duration
 	Closed bool // Gap has its final value
@@ -98,7 +98,7 @@ func (g *gaps) all() []Failure {
 	return failures
 }
 
-// Quantiles are those of several durations.
+// Quantiles summarizes a set of durations.
 type Quantiles struct{ P50, P99, Max time.Duration }
 
 // LeaderGaps returns the quantiles of the gaps after failures of leaders. The failures of

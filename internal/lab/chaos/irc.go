@@ -62,7 +62,7 @@ func (c *ircClient) Start(ctx context.Context, r parley.Request, done func(parle
 		c.Client.Start(ctx, r, done)
 		return
 	}
-	if r.Session.Index() == 0 { // else the session believes that nothing was ever sent
+	if r.Session.Index() == 0 { // open the session; otherwise it assumes that nothing was ever sent
 		done(parley.Result{Code: parley.CodeSessionOver, Index: 1}, nil)
 		return
 	}
@@ -100,7 +100,7 @@ func (c *ircClient) speak(nick string, queue <-chan ircSend) {
 				s.done(parley.Result{}, parley.NotSent(c.ctx.Err()))
 				return
 			}
-			conn.silent = true // the reader of this user acknowledges
+			conn.silent = true // only this user's reader may acknowledge messages
 		}
 		conn.send(fmt.Sprintf("@label=%d PRIVMSG %s :%s", label, s.To, s.Body))
 		for {
@@ -125,8 +125,8 @@ func (c *ircClient) speak(nick string, queue <-chan ircSend) {
 	}
 }
 
-// Receive implements [load.Client]. As people's clients do, it leaves out messages that it has
-// shown before.
+// Receive implements [load.Client]. Like a real IRC client, it drops messages whose msgid it has
+// already seen.
 func (c *ircClient) Receive(ctx context.Context, user string, last parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
 		for {
@@ -166,12 +166,12 @@ func (c *ircClient) Receive(ctx context.Context, user string, last parley.Messag
 type ircConn struct {
 	nc     net.Conn
 	in     *bufio.Reader
-	stop   func() bool // ends the wait for the end of the context
+	stop   func() bool // unregisters the callback that closes nc when the context is done
 	silent bool        // it acknowledges no messages
 }
 
-// connect connects to one node after the other until one takes the user. It returns nil when ctx
-// ends.
+// connect tries the nodes in turn, with backoff, until one registers the nick. It returns nil when
+// ctx is done.
 func (c *ircClient) connect(ctx context.Context, nick string) *ircConn {
 	for i := 0; pause.For(ctx, time.Duration(min(i, 10))*10*time.Millisecond); i++ {
 		nc, err := net.DialTimeout("tcp", c.nodes[i%len(c.nodes)], time.Second)
@@ -201,9 +201,10 @@ func (c *ircConn) close() {
 	}
 }
 
-func (c *ircConn) send(line string) { fmt.Fprint(c.nc, line, "\r\n") } // next has the error
+func (c *ircConn) send(line string) { fmt.Fprint(c.nc, line, "\r\n") } // a write error shows up in the next read
 
-// next returns the next message that is no PING. The messages before a PING have been shown.
+// next returns the next message other than PING. It answers PINGs, which acknowledges the messages
+// before them. A silent connection ignores the PINGs that ask for an acknowledgement.
 func (c *ircConn) next() (ircmsg.Message, error) {
 	for {
 		c.nc.SetReadDeadline(time.Now().Add(5 * time.Minute))

@@ -11,8 +11,8 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// send is a sender. It sends messages to all mailboxes in turn until stop ends. Then
-// it waits for the pending ones, at most until end ends.
+// send runs one sender. It sends messages to all mailboxes in turn until the context stop is done.
+// Then it waits for the pending ones, at most until the context end is done.
 func (r *run) send(stop, end context.Context, c load.Client, number int) {
 	defer c.Close()
 	session := parley.NewSession(c)
@@ -43,7 +43,7 @@ func (r *run) send(stop, end context.Context, c load.Client, number int) {
 			if end.Err() == nil {
 				r.problem(err)
 			}
-			time.AfterFunc(100*time.Millisecond, func() { <-slots }) // errors may come fast
+			time.AfterFunc(100*time.Millisecond, func() { <-slots }) // back off, so that errors do not spin
 		})
 		if next = next.Add(every); time.Since(next) > 100*time.Millisecond {
 			next = time.Now() // after a delay, do not send the missed messages all at once
@@ -56,7 +56,8 @@ func (r *run) send(stop, end context.Context, c load.Client, number int) {
 	}
 }
 
-// acknowledged records that a message was acknowledged whose sending began at that time.
+// acknowledged records the acknowledgement of a message that was sent at began, and reports the
+// gaps that this closes.
 func (r *run) acknowledged(began time.Time) {
 	for _, f := range r.gaps.acknowledged(began, time.Now()) {
 		r.event(Event{Kind: EventGap, Failure: f})

@@ -11,7 +11,7 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// inRooms is the part of the messages that go to rooms, if there are any: one of so many.
+// If there are rooms, one message in inRooms goes to a room.
 const inRooms = 4
 
 // createRooms creates the rooms. All users are members of all rooms.
@@ -40,7 +40,7 @@ func (r *run) stream(sender string, number, i int) check.Stream {
 	return check.Stream{From: sender, To: r.users.Names[i%len(r.users.Names)]}
 }
 
-// view returns what records the messages that the reader of a mailbox is shown.
+// view returns the callback that records each message that the reader of a mailbox receives.
 func (r *run) view(mailbox string) func(parley.Message) {
 	readers := map[string]*check.Reader{"": r.log.Reader("r", mailbox)}
 	for _, room := range r.rooms {
@@ -51,7 +51,7 @@ func (r *run) view(mailbox string) func(parley.Message) {
 			reader.Deliver(m)
 			return
 		}
-		readers[""].Deliver(m) // a phantom
+		readers[""].Deliver(m) // an unknown room, which the checker counts as a phantom
 	}
 }
 

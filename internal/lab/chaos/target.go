@@ -21,7 +21,7 @@ type LocalTarget struct {
 	temporary bool // Close deletes the directory
 
 	mu   sync.Mutex
-	died []error // nodes that ended without a reason
+	died []error // nodes that exited unexpectedly
 }
 
 var _ Target = (*LocalTarget)(nil)
@@ -42,17 +42,17 @@ func StartTarget(ctx context.Context, dir string, nodes int, irc bool) (_ *Local
 	return t, nil
 }
 
-// exited is called at the end of every process.
+// exited is called whenever a node's process exits. It records the unexpected exits.
 func (t *LocalTarget) exited(e local.Exit) {
 	if e.Wanted {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.died = append(t.died, fmt.Errorf("%s ended by itself (%v): %s", e.Node.Name, e.Err, e.Node.LastLog()))
+	t.died = append(t.died, fmt.Errorf("%s exited by itself (%v): %s", e.Node.Name, e.Err, e.Node.LastLog()))
 }
 
-// Deaths returns an error for each node that ended by itself, or nil.
+// Deaths returns an error for each node that exited unexpectedly, or nil.
 func (t *LocalTarget) Deaths() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

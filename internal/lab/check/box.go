@@ -7,20 +7,20 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// box is one mailbox: which message has an ID, and when the users of its name were
-// created.
+// box is what the checker knows of one mailbox: which message has which ID, and when each
+// incarnation of its user was created.
 type box struct {
 	places  []place    // sorted by ID
 	created []creation // in order; nil: the user is created only once
 }
 
-// place is the message that has an ID.
+// place maps a message ID to the stream and number of the message that has it.
 type place struct {
 	id             parley.MessageID
 	stream, number uint32
 }
 
-// creation is one user of the mailbox's name.
+// creation records one incarnation of the mailbox's user.
 type creation struct {
 	incarnation parley.Incarnation // 0: not known yet
 	began       uint64             // Log.clock just before the creation
@@ -36,7 +36,8 @@ func (l *Log) box(mailbox string) *box {
 	return b
 }
 
-// claim reports whether the message is the only one with an ID.
+// claim assigns id to message n of a stream. It returns false if id is 0, or already belongs to
+// another message.
 func (b *box) claim(id parley.MessageID, stream uint32, n uint64) bool {
 	p := place{id, stream, uint32(n)}
 	i, found := slices.BinarySearchFunc(b.places, id, func(p place, id parley.MessageID) int { return cmp.Compare(p.id, id) })
@@ -100,8 +101,8 @@ func (b *box) acknowledged(l *Log, st *stream, n uint64) {
 	st.acked[n-1] = l.clock
 }
 
-// previous reports whether a message was acknowledged before the user was created in whose
-// mailbox it has this ID. Then it was sent to a previous user of the name.
+// previous reports whether message n, delivered with id, leaked from an earlier incarnation of the
+// user: it was acknowledged before the incarnation that received it was created.
 func (b *box) previous(st *stream, n uint64, id parley.MessageID) bool {
 	if b == nil || n > uint64(len(st.acked)) || st.acked[n-1] == 0 {
 		return false

@@ -29,7 +29,7 @@ type Verdict struct {
 	Sent         int `json:"sent"`
 	Acknowledged int `json:"acknowledged"`
 	Delivered    int `json:"delivered"` // messages that at least one reader has seen
-	Edits        int `json:"edits"`     // those of them that are edits
+	Edits        int `json:"edits"`     // delivered messages that are edits
 
 	Lost       int `json:"lost"`       // acknowledged, and seen by no reader of the mailbox
 	Duplicated int `json:"duplicated"` // deliveries of a message that the reader had seen before
@@ -57,8 +57,8 @@ type Log struct {
 	mu       sync.Mutex
 	streams  map[Stream]*stream
 	boxes    map[string]*box
-	members  []*Reader // of rooms
-	clock    uint64    // counts events whose order matters to boxes
+	members  []*Reader // readers of rooms
+	clock    uint64    // logical clock that orders acknowledgements and creations of users
 	counts   Verdict   // without Lost
 	missing  int       // acknowledged messages that no reader has seen yet
 	problems []string
@@ -74,7 +74,7 @@ type stream struct {
 	subject parley.MessageID // an acknowledged message for the next edits; 0: none
 }
 
-// state of one message
+// state is a set of flags that say what has happened to one message.
 type state uint8
 
 const (
@@ -137,9 +137,9 @@ func (l *Log) Start(ctx context.Context, session *parley.Session, s Stream, done
 	})
 }
 
-// edit returns the attributes that make message n of a stream an edit, or "". In a room, two of eight messages edit
-// an earlier one. They follow each other, because the cluster ignores an edit with the present text: that would
-// hide a duplicate of a single edit.
+// edit returns the attributes that make message n of a stream an edit, or "". In a room, two of
+// every eight messages edit an earlier one. They are consecutive, because the cluster ignores an
+// edit that does not change the text, which would hide a duplicate of a single edit.
 func (l *Log) edit(s Stream, n uint64) parley.Attributes {
 	l.mu.Lock()
 	defer l.mu.Unlock()

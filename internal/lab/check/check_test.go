@@ -315,7 +315,7 @@ func TestVerdict(t *testing.T) {
 
 // A random correct history has no violation. After one error of each kind is added, exactly
 // that one must be found.
-func TestPlanted(t *testing.T) {
+func TestInjectedErrorsAreFound(t *testing.T) {
 	const senders, each = 4, 50
 	type event struct {
 		s check.Stream
@@ -323,7 +323,7 @@ func TestPlanted(t *testing.T) {
 	}
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		play := func(t *testing.T, plant func([]event) []event) check.Verdict {
+		play := func(t *testing.T, inject func([]event) []event) check.Verdict {
 			t.Helper()
 			h := newHistory()
 			var mailbox []event
@@ -339,7 +339,7 @@ func TestPlanted(t *testing.T) {
 					}
 				}
 			}
-			for i, e := range plant(mailbox) {
+			for i, e := range inject(mailbox) {
 				h.bob.Deliver(message(e.s, e.n, parley.MessageID(i+1)))
 			}
 			return h.Verdict()

@@ -67,7 +67,8 @@ func b2i(b bool) int {
 	return 0
 }
 
-// config is a state, and the pending operations that have taken effect, by call.
+// config is a state of the mailbox, together with the pending operations that have already taken
+// effect. Operations are identified by their invocation time, Op.call.
 type config struct {
 	mailbox
 	done []int64 // sorted
@@ -77,7 +78,7 @@ func (c config) key() string {
 	return fmt.Sprintf("%v %q", c.done, []any{c.exists, c.incarnation, c.floor, c.read, c.sent, c.mail})
 }
 
-// configs are different configurations, by key.
+// configs is a set of configurations, indexed by config.key.
 type configs map[string]config
 
 func (cs configs) add(c config) (added bool) {

@@ -49,17 +49,20 @@ func randomHistory(rng *rand.Rand) *History {
 		c.effect = true
 		switch in := c.op.input.(type) {
 		case parley.CreateUser:
-			if c.answer.Code = parley.CodeNameTaken; !now.exists {
+			c.answer.Code = parley.CodeNameTaken
+			if !now.exists {
 				last++
 				now = now.created(parley.Incarnation(last))
 				c.answer = parley.Result{Incarnation: now.incarnation}
 			}
 		case parley.DeleteUser:
-			if c.answer.Code = parley.CodeNoSuchUser; now.exists {
+			c.answer.Code = parley.CodeNoSuchUser
+			if now.exists {
 				now, c.answer.Code = now.removed(), parley.CodeOK
 			}
 		case parley.Send:
-			if c.answer.Code = parley.CodeNoSuchUser; now.exists {
+			c.answer.Code = parley.CodeNoSuchUser
+			if now.exists {
 				last++
 				now = now.with(last, in.Body)
 				c.answer = parley.Result{Message: last}

@@ -30,7 +30,7 @@ type Op struct {
 	out   parley.Result
 	state opState
 	call  int64
-	ret   int64 // never: there is no answer yet
+	ret   int64 // logical time of the answer; the constant never if there is none yet
 }
 
 type opState uint8
@@ -167,7 +167,7 @@ func split(ops []*Op) []span {
 	return spans
 }
 
-// shownBy returns the mailbox in an answer, and whether the answer has all of it.
+// shownBy returns the mailbox that an Inbox query has shown, and whether it has shown all of it.
 func shownBy(op *Op) (m mailbox, whole bool) {
 	in, ok := op.input.(parley.Inbox)
 	if !ok || op.state != opAnswered || in.After != 0 {

@@ -91,8 +91,8 @@ func (l *Lane) Get(q parley.Query) (parley.Result, bool) {
 	return r, true
 }
 
-// Final asks for all mailboxes and for the list of users, which must be answered
-// within a time. It is called when nothing else happens.
+// Final queries all mailboxes and the list of users, and returns an error if they are not answered
+// in time. Call it after all other operations have ended.
 func (l *Lane) Final(within time.Duration) error {
 	queries := []parley.Query{parley.Users{Pattern: "^u[0-9]"}}
 	for i := range laneUsers {

@@ -13,7 +13,7 @@ import (
 
 // Judgement is the result of [History.Check].
 type Judgement struct {
-	Parts    int       // into which the histories of the users were split
+	Parts    int       // number of parts into which the histories were split
 	Largest  int       // operations in the largest part
 	Findings []Finding // one for each part that is not linearizable, or was not decided in time
 }
@@ -40,9 +40,9 @@ func (f Finding) String() string {
 // Draw writes an HTML page with the operations, and the longest order of them that was found.
 func (f Finding) Draw(w io.Writer) error { return porcupine.Visualize(f.model, f.info, w) }
 
-// Check checks the history of each user. Lists of users are a part of each history. Two
-// algorithms may take as long as limit for each part. A part that neither of them decides
-// is a finding.
+// Check checks that each user's history is linearizable. Queries for the list of users belong to
+// every history. Each part is checked by porcupine and, if that times out, by just-in-time
+// linearization; limit applies to each of them. A part that neither decides is a finding.
 func (h *History) Check(limit time.Duration) Judgement {
 	h.mu.Lock()
 	defer h.mu.Unlock()

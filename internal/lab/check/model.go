@@ -7,7 +7,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// mailbox is the model of a user and the user's mail. Its values are never changed.
+// mailbox is the sequential model of a user and the user's mail. It is immutable.
 type mailbox struct {
 	exists bool
 	// incarnation is 0 if it is not known, because there was no answer to the
@@ -73,7 +73,8 @@ func (m mailbox) without(id parley.MessageID) mailbox {
 	return m
 }
 
-// bound returns m with incarnation inc, and whether m can have it.
+// bound returns m with its incarnation set to inc, and reports whether that is consistent with
+// what is known of m.
 func (m mailbox) bound(inc parley.Incarnation) (mailbox, bool) {
 	switch {
 	case m.incarnation == inc:
@@ -151,7 +152,8 @@ func (m mailbox) answered(key string, op *Op) []mailbox {
 	return nil
 }
 
-// shown returns m if the answer to a query has what is in the mailbox.
+// shown returns m, with the message IDs that r reveals, if the answer r to an Inbox query is
+// consistent with m. Otherwise it returns nil.
 func (m mailbox) shown(r parley.Result) []mailbox {
 	if r.Code == parley.CodeNoSuchUser && !m.exists {
 		return []mailbox{m}

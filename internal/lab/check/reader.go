@@ -36,8 +36,8 @@ func (l *Log) Reader(name, mailbox string) *Reader {
 	return &Reader{log: l, name: name, mailbox: mailbox, streams: make(map[Stream]*readerProgress)}
 }
 
-// Member returns a reader of a room. Other than the readers of a mailbox, each member of a room
-// must see all messages.
+// Member returns a reader of a room. A mailbox message need only reach one of its readers, but
+// each member of a room must see all messages.
 func (l *Log) Member(name, room string) *Reader {
 	r := l.Reader(name, room)
 	l.mu.Lock()

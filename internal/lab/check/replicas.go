@@ -20,7 +20,8 @@ type Replicas struct {
 
 type replicaState struct{ node, sum string }
 
-// slot is the place of an entry. Only one leader can write an entry there.
+// slot identifies a log entry by index and term. Raft's log matching property says that all
+// entries in the same slot are equal.
 type slot struct{ index, term uint64 }
 
 type replicaEntry struct {

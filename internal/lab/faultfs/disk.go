@@ -1,12 +1,11 @@
-// Package faultfs is a file system for tests of machines that lose their power.
+// Package faultfs is an in-memory file system that simulates power loss and disk faults.
 //
-// A [Disk] has each file twice in memory: as programs see it, and as it was synced. After a
-// loss of power ([Disk.PowerLoss]), the synced data are left, and a random part of the
-// rest. That can be any sectors of a write, and any changes of names in a directory that
-// was not synced later. A Disk promises only what POSIX promises. So a synced file may have
-// no name if its directory was not synced.
+// A [Disk] holds each file twice: as processes see it, and as of its last fsync. After
+// [Disk.PowerLoss], the synced data are left, and a random part of the rest: any sectors of
+// unsynced writes, and any unsynced changes to directory entries. A Disk promises only what
+// POSIX promises, so a synced file may have no name if its directory was not synced.
 //
-// A [Mount] is a Disk in a directory of this machine, for any program (FUSE; Linux, root).
+// A [Mount] makes a Disk available to other processes through FUSE, which needs Linux and root.
 // It can freeze, fail and be slow.
 package faultfs
 
@@ -42,13 +41,13 @@ type node struct {
 	id  uint64
 	typ typ
 
-	// A file: its bytes as programs see them, those on the platter, and what was
-	// done to it since it was last synced.
+	// For a file: the content that processes see, the durable content, and the writes since the
+	// last fsync.
 	now, safe []byte
 	wait      []op
 
-	// A directory: its names as programs see them, those on the platter, and what
-	// was done to it since it was last synced.
+	// For a directory: the entries that processes see, the durable entries, and the changes since
+	// the last fsync.
 	names, kept map[string]uint64
 	moves       []op
 }
@@ -65,16 +64,15 @@ const (
 type kind uint8
 
 const (
-	opWrite    kind = iota // data at off of the file node
-	opTruncate             // the file node becomes off bytes long
-	opMake                 // the directory node gets a name for the new node to
-	opRemove               // the directory node loses a name
-	opRename               // of the directory node name becomes toName of the directory to
-	opSync                 // the file or directory node
+	opWrite    kind = iota // write data to the file node at off
+	opTruncate             // set the length of the file node to off
+	opMake                 // create the node to, as name in the directory node
+	opRemove               // remove name from the directory node
+	opRename               // move name in the directory node to toName in the directory to
+	opSync                 // fsync the file or directory node
 )
 
-// op is one change. Each takes effect at once for programs, and after a sync for
-// the platter.
+// op is one change to a Disk. Processes see it at once, but it is durable only after an fsync.
 type op struct {
 	kind   kind
 	node   uint64
@@ -83,8 +81,8 @@ type op struct {
 	name   string
 	to     uint64
 	toName string
-	typ    typ    // opMake: of the new node
-	moved  uint64 // opRename: the node that has the name
+	typ    typ    // opMake: the type of the new node
+	moved  uint64 // opRename: the node that is renamed
 }
 
 // New returns an empty disk.
@@ -133,7 +131,7 @@ func (d *Disk) do(o op) {
 	}
 }
 
-// changed are a file's bytes after a write or truncation.
+// changed applies a write or a truncation to the content b, and returns the result.
 func changed(b []byte, o op) []byte {
 	if o.kind == opTruncate {
 		return resized(b, o.off)
@@ -145,10 +143,10 @@ func changed(b []byte, o op) []byte {
 	return b
 }
 
-// resized is b with size bytes, the new ones 0.
+// resized truncates b to size bytes, or extends it with zeros.
 func resized(b []byte, size int64) []byte {
 	if old := int64(len(b)); size <= old {
-		clear(b[size:]) // as they will be if it grows again
+		clear(b[size:]) // so that a later extension yields zeros
 		return b[:size]
 	}
 	if size > int64(cap(b)) {
@@ -157,7 +155,7 @@ func resized(b []byte, size int64) []byte {
 	return b[:size]
 }
 
-// sync brings a file, or a directory's names, to the platter. mu is held.
+// sync makes a file's content, or a directory's entries, durable. mu is held.
 func (d *Disk) sync(n *node) {
 	for _, o := range n.wait {
 		n.safe = changed(n.safe, o)
@@ -169,8 +167,8 @@ func (d *Disk) sync(n *node) {
 	n.moves = nil
 }
 
-// keep does on the platter what was done to the names of a directory. mu is held.
-// Of a rename between two directories each gets its part when it is synced.
+// keep applies o to the durable entries of directory n. Each half of a rename between two
+// directories becomes durable when its own directory is synced. mu is held.
 func (d *Disk) keep(n *node, o op) {
 	switch o.kind {
 	case opMake:
@@ -187,7 +185,7 @@ func (d *Disk) keep(n *node, o op) {
 	}
 }
 
-// Record begins to keep all changes, for [Disk.Replay].
+// Record starts recording all changes, for [Disk.Replay].
 func (d *Disk) Record() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -208,15 +206,15 @@ type Replay struct {
 	at   int
 }
 
-// Replay begins with an empty disk.
+// Replay returns a replay of the recorded changes, positioned at the empty disk.
 func (d *Disk) Replay() *Replay {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return &Replay{ops: slices.Clone(d.record), disk: New()}
 }
 
-// To goes on until n changes have been made, and returns the disk as it was then.
-// n must not be less than before.
+// To advances the replay to just after change n, and returns the disk as it was then. It cannot
+// go backwards.
 func (r *Replay) To(n int) *Disk {
 	for ; r.at < n; r.at++ {
 		r.disk.do(r.ops[r.at])
@@ -224,8 +222,8 @@ func (r *Replay) To(n int) *Disk {
 	return r.disk
 }
 
-// CopyTo writes all files, as programs see them, into a directory of this
-// machine. Parts of files that are 0 become holes.
+// CopyTo writes all files, as processes see them, into a real directory. Runs of zeros become
+// holes in sparse files.
 func (d *Disk) CopyTo(dir string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -288,7 +286,7 @@ func (d *Disk) lookup(path string) (*node, error) {
 	return n, nil
 }
 
-// ReadFile returns a file's bytes as programs see them.
+// ReadFile returns a file's content as processes see it.
 func (d *Disk) ReadFile(path string) ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -8,16 +8,16 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// files is what the kernel asks of a Mount. What it does not ask about here is
-// not supported: links, extended attributes, special files but sockets. Owners, modes and
-// times are not kept. Locks are the kernel's own.
+// files serves the kernel's FUSE requests for a Mount. Links, extended attributes and special
+// files other than sockets are not supported. Owners, modes and times are not stored. The
+// kernel handles file locks itself.
 type files struct {
 	fuse.RawFileSystem
 	m *Mount
 }
 
-// forever is how long the kernel may believe what it was told: nobody but it
-// changes anything.
+// forever is how long the kernel may cache entries and attributes. They cannot become stale,
+// because all changes go through the kernel.
 const forever = time.Hour
 
 func attr(n *node, out *fuse.Attr) {
@@ -238,8 +238,8 @@ func (f *files) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Statu
 // ReleaseDir implements fuse.RawFileSystem.
 func (f *files) ReleaseDir(*fuse.ReleaseIn) {}
 
-// ReadDir implements fuse.RawFileSystem. A directory that changes between two of
-// its parts may show names twice or not at all.
+// ReadDir implements fuse.RawFileSystem. If the directory changes between two calls, names may
+// be listed twice or not at all.
 func (f *files) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.m.run(Reads, func(d *Disk) syscall.Errno {
 		names := sortedNames(d.nodes[in.NodeId].names)

@@ -9,13 +9,13 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Mount is a disk that other processes use. This process must not map its files into
-// memory, because it would wait for itself.
+// Mount is a Disk that is mounted with FUSE, for other processes. This process must not mmap its
+// files, because a page fault would deadlock with the FUSE server.
 //
-// A process that is killed while the disk is frozen ends only after Thaw or Fail.
+// A process that is killed while the disk is frozen exits only after Thaw or Fail.
 type Mount struct {
 	server *fuse.Server
-	slow   sync.Mutex // held by an operation that takes longer
+	slow   sync.Mutex // serializes delayed operations
 
 	mu       sync.Mutex
 	thawed   sync.Cond
@@ -109,13 +109,13 @@ func (m *Mount) Changes() int {
 	return m.changes
 }
 
-// run does an operation on the disk, with the fault.
+// run executes an operation on the disk, subject to the current delay, freeze or error.
 func (m *Mount) run(k Kind, operation func(*Disk) syscall.Errno) fuse.Status {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if t := m.trouble; t.On&k != 0 && t.Delay > 0 {
 		m.mu.Unlock()
-		m.slow.Lock() // a disk does one thing after the other
+		m.slow.Lock() // a slow disk serves one request at a time
 		time.Sleep(t.Delay)
 		m.slow.Unlock()
 		m.mu.Lock()

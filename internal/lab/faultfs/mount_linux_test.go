@@ -19,8 +19,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// The test program also uses the disk, and checks what is left. That needs processes of
-// their own, because a damaged database can crash its reader.
+// The test binary runs itself as a child process to write to the disk, and to check what is left,
+// because a damaged database can crash its reader.
 func TestMain(m *testing.M) {
 	path := os.Getenv("FAULTFS_TEST_DB")
 	if path == "" {
@@ -140,7 +140,8 @@ func killed(t *testing.T, noSync bool, changes int) (said int, d *Disk) {
 		if err != nil {
 			t.Fatal(lines.Text())
 		}
-		if said = n; froze == nil {
+		said = n
+		if froze == nil {
 			froze = m.FreezeAt(changes)
 			go func() { // while the program waits for the disk, this waits for its output
 				<-froze

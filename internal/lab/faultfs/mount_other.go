@@ -4,16 +4,16 @@ package faultfs
 
 import "errors"
 
-// Mount is a disk that programs of this machine use; on Linux only.
+// Mount is a stub: FUSE mounts are supported on Linux only.
 type Mount struct{ disk *Disk }
 
-// Open says that it cannot.
+// Open always returns an error on this platform.
 func Open(*Disk, string) (*Mount, error) { return nil, errors.New("faultfs: on Linux only") }
 
-// Disk is the disk.
+// Disk returns the disk.
 func (m *Mount) Disk() *Disk { return m.disk }
 
-// Close does nothing, like all that follow.
+// Close does nothing.
 func (m *Mount) Close() error { return nil }
 
 // Freeze does nothing.
@@ -31,5 +31,5 @@ func (m *Mount) Fail() {}
 // Set does nothing.
 func (m *Mount) Set(Trouble) {}
 
-// Changes is 0.
+// Changes returns 0.
 func (m *Mount) Changes() int { return 0 }

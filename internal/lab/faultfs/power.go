@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// PowerLoss returns a disk as a loss of power may leave it. All of its data are synced. d
-// itself does not change.
+// PowerLoss returns a new disk in one of the states that a power loss could leave d in. All
+// data on the new disk count as synced. d itself does not change.
 func (d *Disk) PowerLoss(rng *rand.Rand) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,8 +68,8 @@ func surviving(n *node, rng *rand.Rand) []byte {
 	return b
 }
 
-// torn chooses each sector from any time between the first change and the last. It chooses the
-// length of the file in the same way.
+// torn simulates torn writes: each sector independently gets its content after a random prefix
+// of ops, and so does the length of the file.
 func torn(before []byte, ops []op, rng *rand.Rand) []byte {
 	versions := make([]int64, 1, len(ops)+1) // lengths
 	versions[0] = int64(len(before))

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// Trouble is a fault of a disk.
+// Trouble is an error or a delay that a [Mount] injects into the operations selected by On.
 type Trouble struct {
 	On    Kind
-	Err   syscall.Errno // 0: none
-	Delay time.Duration // of each operation
+	Err   syscall.Errno // what the operations fail with; 0: they succeed
+	Delay time.Duration // added to each operation
 }
 
 // Kind is a set of kinds of operations.
@@ -18,7 +18,7 @@ type Kind uint8
 // The kinds of operations.
 const (
 	Reads  Kind = 1 << iota
-	Writes      // and truncations
-	Syncs       // of files and directories
+	Writes      // writes and truncations
+	Syncs       // fsyncs of files and directories
 	Names       // making, removing and renaming files and directories
 )

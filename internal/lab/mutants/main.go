@@ -1,5 +1,5 @@
-// Mutants plants one bug after the other, and checks that a test catches it. So we know
-// that the tests can fail.
+// Mutants does mutation testing with hand-written mutants: it applies one deliberate bug at a
+// time, and checks that a test catches it. That proves that the tests can fail.
 //
 // Each .mutant file describes one bug: what is wrong, which test must fail, and which lines to
 // change. The source files stay as they are, because the go command gets the changed files
@@ -29,8 +29,8 @@ var files embed.FS
 const limit = 5 * time.Minute
 
 func main() {
-	name := flag.String("mutant", "", "plant only the bugs with these `names`, separated by commas")
-	list := flag.Bool("list", false, "print the planted bugs and the test that must catch each, run nothing")
+	name := flag.String("mutant", "", "run only the mutants with these `names`, separated by commas")
+	list := flag.Bool("list", false, "print the mutants and the test that must catch each, run nothing")
 	flag.Parse()
 	if err := run(*name, *list); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
@@ -90,15 +90,15 @@ func run(name string, list bool) error {
 	return nil
 }
 
-// mutant is a planted bug.
+// mutant is a deliberate bug, together with the test that must catch it.
 type mutant struct {
 	name  string
-	what  string   // is wrong
+	what  string   // description of the bug
 	test  []string // arguments of go test
 	edits []overlay.Edit
 }
 
-// mutants returns all mutants.
+// mutants parses the embedded .mutant files, and returns them sorted by name.
 func mutants() ([]mutant, error) {
 	entries, err := files.ReadDir(".")
 	if err != nil {
@@ -120,7 +120,7 @@ func mutants() ([]mutant, error) {
 	return all, nil
 }
 
-// parse reads what is wrong, the arguments of go test, and the edits; see [overlay.Parse].
+// parse parses a .mutant file. For its format, see [overlay.Parse].
 func parse(name, text string) (mutant, error) {
 	values, edits, err := overlay.Parse(text)
 	m := mutant{name, values["what"], strings.Fields(values["test"]), edits}
@@ -130,7 +130,7 @@ func parse(name, text string) (mutant, error) {
 	return m, err
 }
 
-// try plants the bug and runs the test that must fail.
+// try runs the mutant's test against the mutated source, and reports whether the test failed.
 func (m mutant) try(root string) (caught bool, out string, err error) {
 	dir, err := os.MkdirTemp("", "parley-mutant-")
 	if err != nil {
@@ -152,8 +152,8 @@ func (m mutant) try(root string) (caught bool, out string, err error) {
 	return err != nil, out, nil
 }
 
-// goTest runs go test and returns the end of its output. The overlay also changes programs
-// that tests build. The files of failed simulations are deleted.
+// goTest runs go test and returns the end of its output. The overlay is passed in GOFLAGS, so it
+// also applies to binaries that the tests build. Files that failed tests leave are deleted.
 func goTest(root, overlay string, args ...string) (out string, err error) {
 	dir, err := os.MkdirTemp("", "parley-mutant-")
 	if err != nil {
@@ -173,9 +173,9 @@ func goTest(root, overlay string, args ...string) (out string, err error) {
 }
 
 func tail(s string) string {
-	const most = 4000
-	if len(s) > most {
-		s = "…" + s[len(s)-most:]
+	const maxBytes = 4000
+	if len(s) > maxBytes {
+		s = "…" + s[len(s)-maxBytes:]
 	}
 	return s
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/parley-chat/parley/internal/lab/overlay"
 )
 
-// Each mutant fits the code as it is, and so does the second program of the row "upgrade". That
-// mutants are caught takes longer: make mutants.
+// The edits of every mutant must still match the source, and so must those that build the second
+// binary of the scenario "upgrade". Checking that the mutants are caught takes longer: make mutants.
 func TestMutantsApply(t *testing.T) {
 	all, err := mutants()
 	if err != nil {

@@ -2,8 +2,8 @@
 // network namespace. All hosts are connected to a switch in another namespace. The networks
 // have no connection to the network of the machine.
 //
-// The namespaces have no names. They exist as long as this process and the processes in
-// them. So the kernel deletes them in any case.
+// The namespaces are anonymous, so the kernel deletes them when this process and the processes
+// in them have exited, even after a crash.
 //
 // Package netns needs Linux, root, and the programs ip, nft, tc and nsenter (Debian: iproute2,
 // nftables, util-linux).
@@ -40,10 +40,10 @@ const subnet = "10.77.0."
 // Fault disturbs what one host sends to another.
 type Fault struct {
 	From, To string // hosts; "": all
-	// Loss is the share of lost frames in percent. 0 means all of them.
+	// Loss is the percentage of frames that are dropped. 0 means all of them.
 	Loss int
-	// Refuse: no frame is lost. The receiver refuses all of them, as a firewall does: TCP
-	// with a reset, others with "port unreachable".
+	// Refuse makes the receiver reject frames instead of dropping them, as a firewall does: TCP
+	// with a reset, other protocols with "port unreachable".
 	Refuse bool
 }
 
@@ -123,7 +123,7 @@ func (n *Net) build() error {
 	return lacking(n.Set())
 }
 
-// lacking tells what the machine cannot do from mistakes.
+// lacking wraps err in ErrUnavailable if it shows that a privilege or a kernel feature is missing.
 func lacking(err error) error {
 	for _, said := range []string{"Operation not permitted", "not supported", "Unknown device type"} {
 		if err != nil && strings.Contains(err.Error(), said) {
@@ -153,16 +153,15 @@ func (n *Net) Addr(host string) string {
 	return fmt.Sprint(subnet, i+1)
 }
 
-// Command is the command line that runs another one on a host, under the same
-// process id.
+// Command wraps argv in nsenter, so that it runs on a host. The command keeps the process ID of
+// the wrapper.
 func (n *Net) Command(host string, argv []string) []string {
 	return append([]string{"nsenter", "--net=" + n.spaces[host].path(), "--"}, argv...)
 }
 
-// Dial connects from a host, as net.Dialer.DialContext does. Addresses must be
-// numbers.
+// Dial connects from a host, as net.Dialer.DialContext does. addr must be a numeric address.
 func (n *Net) Dial(ctx context.Context, host, network, addr string) (conn net.Conn, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // a thread waits with it
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // the dial blocks an OS thread
 	defer cancel()
 	enter := n.spaces[host].do(func() {
 		conn, err = (&net.Dialer{FallbackDelay: -1}).DialContext(ctx, network, addr)
@@ -226,7 +225,7 @@ func (n *Net) Set(faults ...Fault) error {
 	return errors.Join(errs...)
 }
 
-// match is the part of a rule that says for which frames it is.
+// match returns the part of an nftables rule that selects the frames that f affects.
 func (n *Net) match(f Fault) (m string) {
 	if f.From != "" {
 		m += "iifname " + f.From + " "
@@ -240,7 +239,7 @@ func (n *Net) match(f Fault) (m string) {
 	return m + "counter"
 }
 
-// table is the program for nft that replaces a table of one chain.
+// table returns an nft script that atomically replaces a table with a single chain.
 func table(family, hook, rules string) string {
 	return fmt.Sprintf("add table %[1]s lab\ndelete table %[1]s lab\ntable %[1]s lab {\nchain faults {\ntype filter hook %[2]s priority 0; policy accept\n%[3]s}\n}\n",
 		family, hook, rules)
@@ -277,10 +276,10 @@ func (n *Net) Limit(host string, kbit int) error {
 // space is one network namespace.
 type space struct {
 	ns       *os.File
-	refusals string // the rules of its own
+	refusals string // the nftables rules that are installed in it
 }
 
-// path is under which other programs find the namespace while this process runs.
+// path returns the path by which other processes can enter the namespace while this one runs.
 func (s *space) path() string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), s.ns.Fd()) }
 
 func (s *space) close() error {
@@ -308,7 +307,7 @@ func (s *space) run(stdin string, argv ...string) error {
 	return err
 }
 
-// output is run, and what the program said.
+// output runs a program in the namespace, and returns its combined stdout and stderr.
 func (s *space) output(stdin string, argv ...string) (string, error) {
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdin = strings.NewReader(stdin)

@@ -18,7 +18,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// The test program also runs on the hosts. `echo ADDRESS` sends back every line.
+// The test binary also runs itself on the hosts: with the arguments `echo ADDRESS` it is an echo server.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == "echo" {
 		ln, err := net.Listen("tcp", os.Args[2])

@@ -23,8 +23,8 @@ func newSpace() (s *space, err error) {
 	return s, err
 }
 
-// do calls f on a thread in the namespace: sockets and processes that it makes
-// belong there for good.
+// do calls f on a thread that has entered the namespace. Sockets and processes that f creates
+// stay in the namespace.
 func (s *space) do(f func()) (err error) {
 	onThread(func() {
 		if err = unix.Setns(int(s.ns.Fd()), unix.CLONE_NEWNET); err != nil {
@@ -36,7 +36,7 @@ func (s *space) do(f func()) (err error) {
 	return err
 }
 
-// onThread calls f on a thread that nobody else uses, and that ends afterwards.
+// onThread calls f on a dedicated OS thread, which exits afterwards.
 func onThread(f func()) {
 	done := make(chan struct{})
 	go func() {

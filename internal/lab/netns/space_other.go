@@ -4,7 +4,7 @@ package netns
 
 import "errors"
 
-var errLinux = errors.New("network namespaces are Linux's")
+var errLinux = errors.New("network namespaces need Linux")
 
 func newSpace() (*space, error) { return nil, errLinux }
 

@@ -1,5 +1,5 @@
-// Package overlay changes source files for the go command only, which reads them with its flag
-// -overlay. So tests can build another program than the one in the repository.
+// Package overlay patches source files for the go command's -overlay flag, without changing them
+// on disk. Tests use it to build variants of the binary, such as mutants or a future version.
 package overlay
 
 import (

@@ -1,4 +1,5 @@
-// Package pages reads bbolt files, and puts wrong page numbers into them. See internal/disk for their format.
+// Package pages reads bbolt files, and corrupts their page numbers for tests. Package
+// internal/disk describes the format.
 package pages
 
 import (
@@ -8,8 +9,8 @@ import (
 
 var order = binary.NativeEndian
 
-// Read returns the pages that a whole file uses. bbolt keeps 16 MiB of zeros after them, and copying
-// these would be most of the work of a test.
+// Read returns the used pages of an undamaged bbolt file. It omits the 16 MiB of zeros that bbolt
+// preallocates after them, because copying those would dominate the time of a test.
 func Read(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -21,14 +22,14 @@ func Read(path string) ([]byte, error) {
 	if _, err := f.ReadAt(file, 0); err != nil {
 		return nil, err
 	}
-	const count = 16 + 40 // in each of the first two pages
+	const count = 16 + 40 // offset of the page count in each of the two meta pages
 	file = make([]byte, size*int(max(order.Uint64(file[count:]), order.Uint64(file[size+count:]))))
 	_, err = f.ReadAt(file, 0)
 	return file, err
 }
 
-// EachWrong puts every number of a page into every field that has one, and calls f each time. The file
-// is as before when EachWrong returns.
+// EachWrong calls f once for every corruption of file in which one field that holds a page number
+// is set to another page. It changes file in place, and restores it before it returns.
 func EachWrong(file []byte, f func()) {
 	size := int(order.Uint32(file[16+8:]))
 	var fields []int // positions of page numbers

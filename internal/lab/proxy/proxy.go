@@ -37,7 +37,7 @@ type Proxy struct {
 	conns   map[*conn]bool
 }
 
-// New listens on a free port of 127.0.0.1 for what goes to target (host:port).
+// New returns a proxy on a free port of 127.0.0.1 that forwards to target (host:port).
 func New(target string) (*Proxy, error) {
 	return NewFunc(func(ctx context.Context) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", target)
@@ -83,8 +83,8 @@ func (p *Proxy) Reset() int {
 	return len(conns)
 }
 
-// Tear breaks each connection when it forwards something the next time. Only a part of that
-// arrives. Tear returns the number of connections.
+// Tear resets each connection in the middle of the next chunk that it forwards, so only a prefix
+// of that chunk arrives. It returns the number of connections.
 func (p *Proxy) Tear() int {
 	conns := p.all()
 	for _, c := range conns {
@@ -116,7 +116,7 @@ func (p *Proxy) all() (conns []*conn) {
 	return conns
 }
 
-// Close ends the proxy and all its connections.
+// Close stops the proxy and resets all its connections.
 func (p *Proxy) Close() {
 	p.cancel()
 	p.ln.Close()
@@ -145,7 +145,7 @@ func (p *Proxy) accept() {
 	}
 }
 
-// serve forwards one connection to its end.
+// serve forwards one connection until it is closed.
 func (p *Proxy) serve(in *net.TCPConn) {
 	c := &conn{p: p, in: in}
 	c.ctx, c.cancel = context.WithCancel(p.ctx)
@@ -166,7 +166,7 @@ func (p *Proxy) serve(in *net.TCPConn) {
 		delete(p.conns, c)
 		p.mu.Unlock()
 	}()
-	stop := context.AfterFunc(c.ctx, c.close) // wakes those who read or write
+	stop := context.AfterFunc(c.ctx, c.close) // unblocks pending reads and writes
 	defer stop()
 	var wg sync.WaitGroup
 	wg.Go(func() { c.forward(c.out, c.in, false) })
@@ -204,7 +204,7 @@ func (c *conn) reset() {
 func (c *conn) close() {
 	for _, end := range []*net.TCPConn{c.in, c.out} {
 		if end != nil {
-			_ = end.SetLinger(0) // a reset, and not an orderly end
+			_ = end.SetLinger(0) // send RST instead of FIN
 			_ = end.Close()
 		}
 	}
@@ -217,8 +217,8 @@ type chunk struct {
 	due   time.Time
 }
 
-// forward copies data from src to dst until the connection ends. It also forwards an
-// orderly end.
+// forward copies data from src to dst until the connection is closed. It also forwards a
+// half-close (FIN).
 func (c *conn) forward(dst, src *net.TCPConn, answers bool) {
 	chunks := make(chan chunk, 64)
 	c.p.wg.Go(func() {
@@ -265,8 +265,8 @@ func (c *conn) forward(dst, src *net.TCPConn, answers bool) {
 	}
 }
 
-// goOn waits while a direction is not forwarded. It returns false when the connection has
-// ended.
+// goOn blocks while a direction is held or stalled, and reports whether the connection is still
+// open.
 func (c *conn) goOn(answers bool) bool {
 	for {
 		held, changed := c.held(answers)

@@ -1,5 +1,6 @@
-// Package pushservice is a push service for tests, together with its devices. It takes messages as RFC 8030
-// says, checks their signatures (RFC 8292), and decrypts them (RFC 8291). It shares no code with the sender.
+// Package pushservice is a fake Web Push service for tests, together with its devices. It accepts
+// notifications (RFC 8030), verifies their VAPID signatures (RFC 8292), and decrypts them
+// (RFC 8291). It shares no code with the sender, so that it checks the sender independently.
 package pushservice
 
 import (
@@ -44,7 +45,7 @@ type device struct {
 	auth              []byte
 }
 
-// Alert is what a device has got.
+// Notification is a decrypted push message that a device has received.
 type Alert struct {
 	Device string
 	Time   time.Time
@@ -58,8 +59,8 @@ func New(t testing.TB) *Service { return &Service{t: t, devices: make(map[string
 
 var b64 = base64.RawURLEncoding
 
-// Subscribe adds a device that takes only messages which are signed with a key. origin is the URL of the service.
-// It returns the subscription as JSON.
+// Subscribe adds a device that accepts only messages signed with serverKey. origin is the URL of
+// the service. It returns the subscription as JSON, as a browser would.
 func (s *Service) Subscribe(origin, name, serverKey string) string {
 	d := device{origin, serverKey, must(ecdh.P256().GenerateKey(rand.Reader)), []byte(rand.Text()[:16])}
 	s.mu.Lock()
@@ -69,7 +70,7 @@ func (s *Service) Subscribe(origin, name, serverKey string) string {
 		origin, name, b64.EncodeToString(d.key.PublicKey().Bytes()), b64.EncodeToString(d.auth))
 }
 
-// Alerts returns all alerts so far, in the order of their arrival.
+// Notifications returns all notifications so far, in the order of their arrival.
 func (s *Service) Alerts() []Alert {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,8 +80,8 @@ func (s *Service) Alerts() []Alert {
 	return slices.Clip(s.got)
 }
 
-// Count returns the number of alerts so far. Only Alerts checks and decrypts them. A real service and its devices do
-// that on other machines, so it must not count in a measurement.
+// Count returns the number of notifications so far. Unlike Notifications, it does not verify or
+// decrypt them: in reality other machines do that, so it must not distort a measurement.
 func (s *Service) Count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +94,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	d, known := s.devices[a.Device]
 	s.mu.Unlock()
 	body, err := io.ReadAll(r.Body)
-	if !known || err != nil { // after an error, the sender has crashed
+	if !known || err != nil { // a read error means that the sender has crashed
 		w.WriteHeader(http.StatusNotFound)
 		return
 	}
@@ -101,7 +102,8 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	s.taken = append(s.taken, func() Alert {
 		text, err := d.decrypt(body)
-		if err = cmp.Or(checkHeaders(r), d.checkSignature(r.Header.Get("Authorization")), err, json.Unmarshal(text, &a)); err != nil {
+		err = cmp.Or(checkHeaders(r), d.checkSignature(r.Header.Get("Authorization")), err, json.Unmarshal(text, &a))
+		if err != nil {
 			s.t.Errorf("push to %s: %v", a.Device, err)
 		}
 		return a
@@ -148,13 +150,16 @@ func (d device) checkSignature(header string) error {
 			return err
 		}
 	}
-	if left := time.Until(time.Unix(token.Exp, 0)); token.Alg != "ES256" || token.Aud != d.origin || left <= 0 || left > 24*time.Hour || !contact.MatchString(token.Sub) {
+	left := time.Until(time.Unix(token.Exp, 0))
+	validExpiry := left > 0 && left <= 24*time.Hour
+	if token.Alg != "ES256" || token.Aud != d.origin || !validExpiry || !contact.MatchString(token.Sub) {
 		return fmt.Errorf("the token says %+v", token)
 	}
 	return nil
 }
 
-// decrypt reads a body: 16 bytes of salt, the size of a record, the sender's key with its length, and one record.
+// decrypt decrypts an aes128gcm body (RFC 8188): 16 bytes of salt, the record size, the sender's
+// key with its length, and one record.
 func (d device) decrypt(body []byte) ([]byte, error) {
 	if len(body) < 86 || len(body) > 4096 || body[20] != 65 || int(binary.BigEndian.Uint32(body[16:])) < len(body)-86 {
 		return nil, fmt.Errorf("a body of %d bytes is not one record", len(body))

@@ -30,7 +30,7 @@ func NewClient(n *Net, host string, nodes []string, rng *rand.Rand) *Client {
 	}
 }
 
-// Close ends its connections.
+// Close closes the client's connections.
 func (c *Client) Close() { c.port.Kill() }
 
 func (c *Client) current() string {

@@ -26,7 +26,7 @@ type Cluster struct {
 	names    []string
 	log      *slog.Logger
 	replicas *check.Replicas
-	flushes  *flushes // nil: they cannot be watched
+	flushes  *flushes // nil if fsync cannot be intercepted on this machine
 	trailing uint64   // node.Config.TrailingLogs
 	wrong    string   // the host whose clock is wrong
 
@@ -40,10 +40,10 @@ type Cluster struct {
 	copies   copies
 }
 
-// host is one host.
+// host is a simulated machine, which runs at most one node at a time.
 type host struct {
 	name   string
-	dir    string // of the last process
+	dir    string // data directory of the latest process
 	starts int
 	port   *Port      // nil: no process
 	node   *node.Node // nil: no process
@@ -151,9 +151,9 @@ func (c *Cluster) disconnect(name string) (m *host, n *node.Node) {
 	return m, n
 }
 
-// Crash ends a process as kill -9 does. At one moment, Crash closes the connections of the
-// process and copies its directory. The process can still change the old directory, but the
-// next process uses the copy. With report, the other nodes learn of the crash at once.
+// Crash simulates kill -9. At one moment, it closes the connections of the process and copies its
+// directory. The old node can still change the old directory, but the next process uses the copy.
+// If report is true, the other nodes learn of the crash at once.
 func (c *Cluster) Crash(name string, report bool) {
 	c.awaitWrite(name)
 	m, n := c.disconnect(name)
@@ -164,9 +164,9 @@ func (c *Cluster) Crash(name string, report bool) {
 	c.replace(m, n, now, err, report)
 }
 
-// PowerLoss ends machines at one moment, if possible during a flush. Messages that they
-// have just sent do not arrive. Of their files, the flushed parts are left, and a random
-// part of the rest. PowerLoss returns false if flushes cannot be intercepted here.
+// PowerLoss cuts the power of several hosts at one moment, if possible during an fsync. Messages
+// that they have just sent do not arrive. The synced parts of their files are left, and a random
+// part of the rest. PowerLoss returns false if fsync cannot be intercepted on this machine.
 func (c *Cluster) PowerLoss(rng *rand.Rand, report bool, names ...string) bool {
 	var ports []*Port
 	for _, name := range names {
@@ -199,9 +199,9 @@ func (c *Cluster) PowerLoss(rng *rand.Rand, report bool, names ...string) bool {
 	return true
 }
 
-// DiskError lets one of a node's next flushes fail, and all later ones. Then the node must
-// end itself. Its data is left as after a loss of power. The returned function ends the
-// fault, and reports whether the node has ended.
+// DiskError makes one of a node's next fsyncs fail, and all later ones. The node must then exit
+// (fail-stop), and its data are left as after a power loss. The returned function ends the
+// fault, and reports whether the node has exited.
 func (c *Cluster) DiskError(rng *rand.Rand, report bool, name string) (ended func() bool) {
 	disks := c.track(rng, []string{name}, &outage{refuse: syscall.EIO})
 	if disks == nil {
@@ -215,7 +215,7 @@ func (c *Cluster) DiskError(rng *rand.Rand, report bool, name string) (ended fun
 		case <-n.Done():
 		case <-enough:
 			if d.over() && !within(endsWithin, func() bool { return n.Err() != nil }) {
-				c.problem("%s goes on although its disk has failed", name)
+				c.problem("%s keeps running although its disk has failed", name)
 			}
 		}
 		c.flushes.finish(d)
@@ -233,7 +233,7 @@ func (c *Cluster) DiskError(rng *rand.Rand, report bool, name string) (ended fun
 	}
 }
 
-// endsWithin is how soon a node must end itself after its disk has failed.
+// endsWithin is how soon a node must exit after its disk has failed.
 const endsWithin = 10 * time.Second
 
 // track begins to track the disks of nodes. It returns nil if that is not possible.
@@ -302,11 +302,11 @@ func (c *Cluster) reportCrash(name string) {
 	}
 }
 
-// shutDown ends the goroutines of a process without connections.
+// shutDown stops the goroutines of a node whose crash was simulated, and deletes its old directory.
 func (c *Cluster) shutDown(n *node.Node, name, dir string, failed bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	// After a disk error, the last checkpoint may fail too. But the node must end.
+	// After a disk error, the last checkpoint may fail too. But the node must still stop in time.
 	if err := n.Shutdown(ctx); err != nil && (!failed || ctx.Err() != nil) {
 		c.problem("%s does not shut down after a crash: %v", name, err)
 	}
@@ -318,14 +318,14 @@ func (c *Cluster) shutDown(n *node.Node, name, dir string, failed bool) {
 	}
 }
 
-// checkFailure reports a problem if a process has ended itself.
+// checkFailure reports a problem if a node has exited by itself.
 func (c *Cluster) checkFailure(name string, n *node.Node) {
 	if err := n.Err(); err != nil {
-		c.problem("%s has ended itself: %v", name, err)
+		c.problem("%s has exited by itself: %v", name, err)
 	}
 }
 
-// Stop ends a process as SIGTERM does.
+// Stop shuts a node down gracefully, as SIGTERM does.
 func (c *Cluster) Stop(name string) {
 	c.mu.Lock()
 	m := c.hosts[name]
@@ -385,7 +385,7 @@ func (c *Cluster) Restore(name string, copied image) error {
 	return nil
 }
 
-// Close ends all processes and waits for those that were killed before.
+// Close stops all nodes, and waits for those that were killed before.
 func (c *Cluster) Close() {
 	var wg sync.WaitGroup
 	for _, name := range c.running() {
@@ -395,7 +395,7 @@ func (c *Cluster) Close() {
 	c.ending.Wait()
 }
 
-// stopAtOnce ends a process without a transfer of leadership.
+// stopAtOnce stops a node without a transfer of leadership.
 func (c *Cluster) stopAtOnce(name string) {
 	m, n := c.disconnect(name)
 	if n == nil {
@@ -422,7 +422,7 @@ func (c *Cluster) Problems() []string {
 	return slices.Clone(c.problems)
 }
 
-// compare records the state of a node.
+// compare records the digest of a node's state, for comparison with the other nodes.
 func (c *Cluster) compare(name string) (index uint64, sum string, err error) {
 	n := c.node(name)
 	if n == nil {

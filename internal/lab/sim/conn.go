@@ -16,13 +16,13 @@ type conn struct {
 	from, to *Port
 	closed   chan struct{}
 	once     sync.Once
-	ctx      context.Context // of what arrives at the other end
+	ctx      context.Context // context of the requests at the receiver
 	cancel   context.CancelFunc
 	reset    <-chan struct{}
 
 	mu     sync.Mutex
 	queue  []func() // messages to deliver, in order
-	moving bool     // move runs
+	moving bool     // a goroutine is delivering the queue
 }
 
 // dial returns the connection to a node. It makes one if there is none.
@@ -140,7 +140,7 @@ func (c *conn) move() {
 	}
 }
 
-// pass takes the time of a message, and reports whether the message arrives.
+// pass sleeps for the transit time of one message, and reports whether the message arrives.
 func (c *conn) pass(from, to string) bool {
 	limit := time.AfterFunc(idleBreaks, c.close)
 	defer limit.Stop()
@@ -150,7 +150,8 @@ func (c *conn) pass(from, to string) bool {
 	return !c.isClosed()
 }
 
-// ask calls answer at the other end and returns what it returns.
+// ask simulates a remote call: it runs answer at the other end of c, with network delays and
+// faults in both directions, and returns its result.
 func ask[T any](ctx context.Context, c *conn, answer func(context.Context) (T, error)) (T, error) {
 	type outcome struct {
 		value T

@@ -33,7 +33,7 @@ type disk struct {
 // outage is a loss of power or an error of one or more disks.
 type outage struct {
 	disks  []*disk
-	left   int           // number of flushes before it
+	left   int           // fsyncs that still succeed before the outage begins
 	refuse syscall.Errno // error of all later flushes; 0 for a loss of power
 	dark   func()        // called when it begins, by any goroutine; may be nil
 	over   atomic.Bool
@@ -129,7 +129,7 @@ func (d *disk) flushed(name string) error {
 	stat, err := os.Stat(path)
 	switch {
 	case err != nil:
-		return ignoreMissing(err) // of a file without a name
+		return ignoreMissing(err) // the file was unlinked
 	case !stat.IsDir():
 		d.base[inode(stat)], err = readFile(path)
 		return ignoreMissing(err)
@@ -196,7 +196,7 @@ func (d *disk) current() (listing, error) {
 	return l, err
 }
 
-// lose decides what is left.
+// lose picks at random which unsynced changes survive the outage, and stores the result in d.after.
 func (d *disk) lose() {
 	now, err := d.current()
 	d.note(err)
@@ -213,7 +213,8 @@ func (d *disk) lose() {
 	}
 }
 
-// torn returns a file with a part of what was not flushed.
+// torn returns a file as after torn writes: its synced content, and a random part of the sectors
+// that were written since.
 func (d *disk) torn(inode uint64, now listing) file {
 	was, is := d.base[inode], now.files[inode]
 	if is.blocks == nil || was.equal(is) {

@@ -7,6 +7,6 @@
 // which goroutines run, nor the random timeouts of Raft. So the same seed gives nearly the
 // same simulation, not always the same result.
 //
-// A simulated disk is never slow, because system calls take no virtual time. Package test
-// does that with real processes. See docs/reliability.md.
+// A simulated disk is never slow, because system calls take no virtual time. The matrix covers
+// slow disks, with real processes. See docs/reliability.md.
 package sim

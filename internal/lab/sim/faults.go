@@ -16,7 +16,7 @@ type Fault struct {
 	At     time.Duration // since the load began
 	For    time.Duration // until the repair
 	Kind   string
-	Seed   uint64 // of the random choices when it happens
+	Seed   uint64 // seeds the random choices that are made when the fault is injected
 }
 
 func (f Fault) String() string {
@@ -34,7 +34,7 @@ var kinds = []struct {
 	{"power loss", 12}, // of a node's machine
 	{"power loss all", 6},
 	{"disk error", 6}, // flushes fail
-	{"stop", 6},       // a node stops in order and starts again
+	{"stop", 6},       // a node shuts down gracefully and starts again
 	{"transfer", 6},   // of leadership
 	{"isolate", 10},   // all links of a node are cut
 	{"split", 8},      // into two parts
@@ -79,18 +79,18 @@ func schedule(rng *rand.Rand, within time.Duration) []Fault {
 	}
 }
 
-// injector lets faults happen.
+// injector injects faults into a cluster.
 type injector struct {
 	c        *Cluster
 	clients  []string
-	busy     map[string]bool // hosts whose process a fault has ended
+	busy     map[string]bool // hosts whose process a fault has stopped
 	dataLost bool            // a node has lost its data and has not joined again yet
 	note     func(format string, args ...any)
 	done     map[string]int
 }
 
-// inject lets a fault happen, and returns the function that repairs it. It returns nil if the
-// fault cannot happen now.
+// inject injects a fault, and returns the function that repairs it. It returns nil if the fault
+// is not possible now.
 func (s *injector) inject(f Fault) (repair func()) {
 	rng := rand.New(rand.NewPCG(f.Seed, 1))
 	names := slices.Clone(s.c.names)
@@ -137,7 +137,7 @@ func (s *injector) inject(f Fault) (repair func()) {
 	return s.network(f, rng, names)
 }
 
-// network lets a fault of the network happen.
+// network injects a network fault.
 func (s *injector) network(f Fault, rng *rand.Rand, names []string) (repair func()) {
 	n := s.c.net
 	var undo []func()
@@ -173,11 +173,11 @@ func (s *injector) network(f Fault, rng *rand.Rand, names []string) (repair func
 		d := time.Duration(rng.Int64N(int64(400 * time.Millisecond)))
 		both(names[:1], all, func(a, b string) func() { return n.Slow(a, b, d+1) })
 	case "loss":
-		share := 0.1 + 0.2*rng.Float64()
-		both(names[:k], all, func(a, b string) func() { return n.Lose(a, b, share) })
+		fraction := 0.1 + 0.2*rng.Float64()
+		both(names[:k], all, func(a, b string) func() { return n.Lose(a, b, fraction) })
 	case "repeat":
-		share := 0.1 + 0.4*rng.Float64()
-		both(names[:k], names, func(a, b string) func() { return n.Repeat(a, b, share) })
+		fraction := 0.1 + 0.4*rng.Float64()
+		both(names[:k], names, func(a, b string) func() { return n.Repeat(a, b, fraction) })
 	case "reset":
 		both(names[:1], all, func(a, b string) func() { n.Reset(a, b); return func() {} })
 	default:
@@ -190,8 +190,8 @@ func (s *injector) network(f Fault, rng *rand.Rand, names []string) (repair func
 	}
 }
 
-// claim marks hosts as busy. It returns false if a process does not run, or another fault
-// has ended it.
+// claim reserves hosts for one fault. It returns false if one of them has no running node, or is
+// reserved by another fault.
 func (s *injector) claim(names ...string) bool {
 	for _, name := range names {
 		if name == "" || s.busy[name] || s.c.node(name) == nil {

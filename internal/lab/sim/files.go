@@ -29,7 +29,7 @@ func (l *Load) sendFiles() {
 		if rng.IntN(100) == 0 {
 			size += 1 << 20
 		}
-		c.sendFile(s, &l.files, size) //nolint:errcheck // then nothing was promised
+		c.sendFile(s, &l.files, size) // a failed send promises nothing, so there is nothing to check
 	}
 }
 

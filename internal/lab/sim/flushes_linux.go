@@ -12,14 +12,15 @@ import (
 )
 
 // flushes intercepts every fsync and fdatasync of this process, and can make it fail. It uses
-// the user notifications of seccomp, so the code that writes files needs no change. The filter
-// stays until the process ends. It costs each flush about two changes of thread.
+// seccomp user notifications, so the code that writes files needs no change. The filter stays
+// until the process exits. It costs each flush about two context switches.
 type flushes struct {
 	disks
 	fd int
 }
 
-// interceptFlushes installs the filter at its first call, which must not be in a bubble.
+// interceptFlushes installs the seccomp filter on its first call, which must not be in a synctest
+// bubble.
 var interceptFlushes = sync.OnceValues(func() (*flushes, error) {
 	fd, err := installFilter()
 	if err != nil {
@@ -54,23 +55,27 @@ const notifSetFlags = 0x40082104 // SECCOMP_IOCTL_NOTIF_SET_FLAGS
 
 // installFilter makes the kernel send a notification before each flush of any thread.
 func installFilter() (fd int, err error) {
-	const load, ifEqual, answer = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
+	const (
+		load    = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		ifEqual = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+		answer  = unix.BPF_RET | unix.BPF_K
+	)
 	filter := []unix.SockFilter{
-		{Code: load}, // the number of the call
+		{Code: load}, // the system call number
 		{Code: ifEqual, K: unix.SYS_FSYNC, Jt: 2},
 		{Code: ifEqual, K: unix.SYS_FDATASYNC, Jt: 1},
 		{Code: answer, K: unix.SECCOMP_RET_ALLOW},
 		{Code: answer, K: unix.SECCOMP_RET_USER_NOTIF},
 	}
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-	runtime.LockOSThread() // of which "no new privileges" is true, and then of all
+	runtime.LockOSThread() // no_new_privs must be set on the thread that installs the filter
 	defer runtime.UnlockOSThread()
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return 0, err
 	}
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER |
 		unix.SECCOMP_FILTER_FLAG_TSYNC | unix.SECCOMP_FILTER_FLAG_TSYNC_ESRCH | // in all threads
-		unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV // signals, those of Go's scheduler above all, do not begin the call anew
+		unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV // signals, such as Go's preemption, do not restart the call
 	n, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)))
 	runtime.KeepAlive(filter)
 	if errno != 0 {
@@ -79,7 +84,7 @@ func installFilter() (fd int, err error) {
 	return int(n), nil
 }
 
-// serve answers until the process ends.
+// serve answers the kernel's seccomp notifications until the process exits.
 func (f *flushes) serve() {
 	for {
 		var asked flushAsked

@@ -4,7 +4,7 @@ package sim
 
 import "errors"
 
-// flushes cannot be intercepted here.
+// flushes is a stub: fsync can be intercepted on Linux only.
 type flushes struct{ disks }
 
 func interceptFlushes() (*flushes, error) { return nil, errors.ErrUnsupported }

@@ -25,7 +25,7 @@ type copies struct {
 // block is the unit of an image. Empty blocks are left out.
 const block = 64 << 10
 
-// image has the files of a directory by their names.
+// image is an in-memory copy of a directory: its files by relative path.
 type image map[string]file
 
 type file struct {
@@ -110,11 +110,10 @@ func read(dir string) (image, error) {
 
 var errMoved = errors.New("the file has changed")
 
-// readBolt reads a bbolt file while others may write to it. Each transaction writes one of
-// the first two pages at its end. These pages say where the data are. If they are the same
-// before and after, all data of the last transaction are intact: only the next transaction
-// but one reuses the pages that it has freed. The copy may have a part of a transaction
-// that has not ended.
+// readBolt reads a bbolt file while others may write to it. Each transaction ends by writing one
+// of the two meta pages. If these are the same before and after the read, all data of the last
+// transaction are intact, because bbolt reuses freed pages only two transactions later. The copy
+// may contain a part of an uncommitted transaction.
 func readBolt(path string) (file, error) {
 	heads := func() (b []byte, err error) {
 		in, err := os.Open(path)
@@ -214,7 +213,8 @@ func nextData(in *os.File, at int64) int64 {
 	return next
 }
 
-// possible reports whether a directory was as in m at one moment. then was read after m.
+// possible reports whether m is a consistent snapshot of a directory, given a second copy, then,
+// that was read after it.
 func (m image) possible(then image) bool {
 	if len(m) != len(then) {
 		return false

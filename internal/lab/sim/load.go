@@ -12,8 +12,9 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Load keeps a cluster busy and reports to the checkers. Lanes do random operations
-// for the history. Senders and readers exchange mail for the log, and talk in a room.
+// Load keeps a cluster busy and reports to the checkers. Lanes run random operations for the
+// linearizability check. Senders and readers exchange direct and room messages for the delivery
+// check.
 type Load struct {
 	net     *Net
 	nodes   []string
@@ -21,7 +22,7 @@ type Load struct {
 	history *check.History
 	log     *check.Log
 	files   check.Files
-	upload  <-chan struct{} // see Cluster
+	upload  <-chan struct{} // asks for an upload now
 
 	stop    context.Context // ends the lanes and the senders
 	end     context.Context // ends the readers
@@ -40,7 +41,7 @@ const (
 	timeout = time.Minute // for a command that must be answered
 )
 
-// mailboxes are those of senders and readers.
+// mailboxes returns the names of the mailboxes that senders write to and readers read.
 func mailboxes() []string { return []string{"box0", "box1", reborn} }
 
 func (l *Load) rng(name string) *rand.Rand { return rand.New(rand.NewPCG(l.seed, sum(name))) }
@@ -49,7 +50,7 @@ func (l *Load) client(host string) *Client {
 	return NewClient(l.net, host, l.nodes, l.rng(host))
 }
 
-// sum returns a number for a name.
+// sum hashes a name, to seed a random generator.
 func sum(name string) (n uint64) {
 	for _, b := range []byte(name) {
 		n = n*131 + uint64(b)

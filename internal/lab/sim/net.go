@@ -25,8 +25,8 @@ type Net struct {
 // link is one direction between two hosts.
 type link struct {
 	slow  time.Duration // added to each message, at most
-	loss  float64       // share of the messages that TCP sends again
-	twice float64       // share of Raft's messages that arrive twice
+	loss  float64       // fraction of the messages that TCP retransmits
+	twice float64       // fraction of Raft's messages that arrive twice
 	held  chan struct{} // not nil: messages wait until it is closed
 	cuts  int           // number of cuts at this time
 	broke chan struct{} // closed when all connections are reset
@@ -87,14 +87,14 @@ func (n *Net) Slow(from, to string, d time.Duration) (repair func()) {
 	return n.change(from, to, func(l *link) { l.slow = d }, func(l *link) { l.slow = 0 })
 }
 
-// Lose delays a share of the messages, as if TCP had to send them again.
-func (n *Net) Lose(from, to string, share float64) (repair func()) {
-	return n.change(from, to, func(l *link) { l.loss = share }, func(l *link) { l.loss = 0 })
+// Lose delays a fraction of the messages, as if TCP had to retransmit them.
+func (n *Net) Lose(from, to string, fraction float64) (repair func()) {
+	return n.change(from, to, func(l *link) { l.loss = fraction }, func(l *link) { l.loss = 0 })
 }
 
-// Repeat makes a share of Raft's messages arrive twice.
-func (n *Net) Repeat(from, to string, share float64) (repair func()) {
-	return n.change(from, to, func(l *link) { l.twice = share }, func(l *link) { l.twice = 0 })
+// Repeat makes a fraction of Raft's messages arrive twice.
+func (n *Net) Repeat(from, to string, fraction float64) (repair func()) {
+	return n.change(from, to, func(l *link) { l.twice = fraction }, func(l *link) { l.twice = 0 })
 }
 
 // repeats decides whether a message of Raft arrives twice, and how much later.
@@ -132,12 +132,12 @@ type fate string
 
 const (
 	arrives fate = "arrived"
-	late    fate = "arrived after a cut" // or after the limit
+	late    fate = "arrived after a cut" // possibly after the sender has timed out
 	lost    fate = "lost in a cut"
 )
 
-// carry takes the time of a message and returns what happened to it. During a cut, the message
-// waits for the repair. Then it is lost one time in two.
+// carry sleeps for the transit time of a message, and returns what happened to it. During a cut,
+// the message waits for the repair, and is then lost half of the time.
 func (n *Net) carry(from, to string) fate {
 	n.mu.Lock()
 	l := n.link(from, to)
@@ -155,7 +155,8 @@ func (n *Net) carry(from, to string) fate {
 	f := arrives
 	if held != nil {
 		<-held
-		if f = lost; survives {
+		f = lost
+		if survives {
 			f = late
 			time.Sleep(d)
 		}

@@ -130,7 +130,8 @@ func tell(t *testing.T, seed uint64, steps string) *story {
 }
 
 func (s *story) step(what, arg string) {
-	switch n := s.c.node(arg); what {
+	n := s.c.node(arg)
+	switch what {
 	case "create":
 		s.do(parley.CreateUser{Name: arg})
 	case "send":
@@ -190,7 +191,7 @@ func (s *story) do(c parley.Command) bool {
 	return err == nil && r.Err() == nil
 }
 
-// endFailed ends the processes of nodes that must end.
+// endFailed cleans up the nodes that have stopped with an error.
 func (s *story) endFailed() {
 	for _, name := range s.c.running() {
 		if err := s.c.node(name).Err(); err != nil {

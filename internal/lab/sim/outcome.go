@@ -17,14 +17,14 @@ import (
 // Outcome is the result of one simulation or of several.
 type Outcome struct {
 	Runs       int
-	Virtual    time.Duration  // that passed in them
-	Faults     map[string]int // that happened, by kind
-	Messages   map[string]int // between hosts, by fate
+	Virtual    time.Duration  // total virtual time
+	Faults     map[string]int // injected faults, by kind
+	Messages   map[string]int // network messages, by fate
 	Images     map[string]int // copies of the data of killed nodes, by how they were made
-	Operations int            // checked for linearizability
-	Parts      int            // into which the histories were split
+	Operations int            // operations checked for linearizability
+	Parts      int            // number of parts into which the histories were split
 	Largest    int            // operations in the largest part
-	Files      int            // of acknowledged messages; each was read from every node
+	Files      int            // files of acknowledged messages; each was read from every node
 	Delivery   check.Verdict
 	Compared   check.Compared
 	Violations []string

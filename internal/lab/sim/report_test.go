@@ -111,7 +111,7 @@ func readLog(t *testing.T, test func(t *testing.T, c *Cluster, leader, here, oth
 		// expect compares the new lines. Events at the same moment have no order.
 		expect := func(event string, lines ...string) {
 			t.Helper()
-			time.Sleep(10 * time.Second) // in virtual time: a line that is too much may come late
+			time.Sleep(10 * time.Second) // in virtual time: an unexpected line may come late
 			slices.Sort(lines)
 			if got := log.take(here); !slices.Equal(got, lines) {
 				t.Errorf("%s: %q, want %q", event, got, lines)

@@ -180,7 +180,8 @@ func (r *restoreTest) deliver(m parley.Message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var writer, round int
-	if fmt.Sscanf(m.From, "writer%d.%d", &writer, &round); round == r.round {
+	_, _ = fmt.Sscanf(m.From, "writer%d.%d", &writer, &round) // any other sender is of round 0
+	if round == r.round {
 		r.reader.Deliver(m)
 	}
 }

@@ -170,7 +170,7 @@ func place() string {
 	return ""
 }
 
-// listed returns ns as the flag -only wants it. No fault has the number 0.
+// listed formats fault numbers for the flag -only. An empty list is 0, which matches no fault.
 func listed(ns []int) string {
 	if len(ns) == 0 {
 		return "0"

@@ -45,7 +45,7 @@ const (
 	startsWithin   = 30 * time.Second
 	electsWithin   = rpcBreaks + 2*time.Second // commands are answered; the last cut may have lost all messages of a leader
 	recoversWithin = 30 * time.Second          // no node lags, and all mail is read
-	drains         = 30 * time.Second          // messages to dead processes have ended; a goroutine that is left makes the bubble panic
+	drains         = 30 * time.Second          // messages to dead processes time out; synctest panics if a goroutine is left
 )
 
 // New returns a simulation. The seed decides what will happen.
@@ -73,8 +73,8 @@ func (s *Simulation) Faults() []Fault {
 	})
 }
 
-// Run runs the simulation. It is called in a bubble, and all its goroutines have ended when it
-// returns. Judge is called after it, outside the bubble.
+// Run runs the simulation. Call it in a synctest bubble; all its goroutines have exited when it
+// returns. Call Judge afterwards, outside the bubble.
 func (s *Simulation) Run() {
 	logger := slog.New(slog.NewTextHandler(s.trace, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	rng := rand.New(rand.NewPCG(s.Seed, 2))
@@ -89,7 +89,10 @@ func (s *Simulation) Run() {
 	}
 	stop, stopWriting := context.WithCancel(context.Background())
 	end, stopReading := context.WithCancel(context.Background())
-	s.load = &Load{net: s.net, nodes: s.cluster.names, seed: s.Seed, history: s.history, log: s.log, stop: stop, end: end, upload: s.cluster.upload}
+	s.load = &Load{
+		net: s.net, nodes: s.cluster.names, seed: s.Seed, history: s.history, log: s.log,
+		stop: stop, end: end, upload: s.cluster.upload,
+	}
 	defer func() {
 		stopWriting()
 		s.load.writers.Wait()
@@ -121,7 +124,7 @@ func (s *Simulation) Run() {
 	s.took = time.Since(start)
 }
 
-// injectFaults lets the faults happen at their times, and repairs them.
+// injectFaults injects and repairs each fault at its scheduled time.
 func (s *Simulation) injectFaults(logger *slog.Logger) {
 	type event struct {
 		at  time.Duration
@@ -165,11 +168,19 @@ func (s *Simulation) awaitRecovery(stopWriting func()) {
 	stopWriting()
 	s.load.writers.Wait()
 	var last string
-	if !within(recoversWithin-min(time.Since(repaired), recoversWithin/2), func() bool { last = s.unhealthy(); return last == "" }) {
+	healthy := func() bool {
+		last = s.unhealthy()
+		return last == ""
+	}
+	if !within(recoversWithin-min(time.Since(repaired), recoversWithin/2), healthy) {
 		s.problem("still unhealthy %v after the last fault's end: %s", time.Since(repaired), last)
 	}
 	var err error
-	if last == "" && !within(recoversWithin, func() bool { err = s.cluster.checkFiles(&s.load.files); return err == nil }) {
+	hasAllFiles := func() bool {
+		err = s.cluster.checkFiles(&s.load.files)
+		return err == nil
+	}
+	if last == "" && !within(recoversWithin, hasAllFiles) {
 		s.problem("%v", err)
 	}
 	if err := s.load.Final(); err != nil {

@@ -1,4 +1,4 @@
-// Package wait is how tests wait: for events, and not for times.
+// Package wait lets tests wait for conditions and channels, instead of sleeping for fixed times.
 package wait
 
 import (
@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Timeout ends tests of a program that hangs. A program that works never reaches it, not even on a busy machine.
+// Timeout fails a test whose code hangs. Working code never reaches it, even on a busy machine.
 const Timeout = time.Minute
 
-// Overlap lets eight parallel tests run at once, because they mostly wait. The default is one for each
-// processor. TestMain calls it before the flags are parsed, so -parallel still counts.
+// Overlap lets eight parallel tests run at once, because they mostly wait. Go's default is one for
+// each processor. Call it in TestMain before the flags are parsed, so that -parallel overrides it.
 func Overlap() { flag.Set("test.parallel", "8") } //nolint:errcheck // TestMain has this flag
 
 // Until polls until ok returns true.

@@ -29,8 +29,8 @@ type Client interface {
 // Watch is the type of [parley.Service.Watch] and [Client.Receive].
 type Watch func(ctx context.Context, user string, after parley.MessageID) iter.Seq2[parley.Message, error]
 
-// Explain returns err. If no answer came because there is no connection, it returns the
-// reason for that.
+// Explain makes a timeout more informative: if err means that no answer came and c is not
+// connected, it returns the connection error instead. Otherwise it returns err.
 func Explain(c Client, err error) error {
 	if last := c.LastError(); last != nil && parley.CodeOf(err) == parley.CodeNoQuorum {
 		return fmt.Errorf("no answer in time: %w", last)
@@ -42,10 +42,11 @@ func Explain(c Client, err error) error {
 type Users struct {
 	Names   []string
 	Client  Client
-	Session *parley.Session // over Client
+	Session *parley.Session // uses Client
 }
 
-// NewUsers names n users as no other run does. It does not create them yet.
+// NewUsers picks n user names with a random part, so that runs do not collide. It does not create
+// the users.
 func NewUsers(c Client, prefix string, n int) *Users {
 	u := &Users{Names: make([]string, n), Client: c, Session: parley.NewSession(c)}
 	run := rand.Uint32()
