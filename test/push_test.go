@@ -59,15 +59,15 @@ func (p *phones) addMembers(n int) (users []string) {
 	return users
 }
 
-func (p *phones) await(alerts int) []pushservice.Alert {
+func (p *phones) await(alerts int) []pushservice.Notification {
 	p.t.Helper()
 	eventuallyFor(p.t, time.Minute+patience, func() error {
-		if got := len(p.Alerts()); got < alerts {
+		if got := len(p.Notifications()); got < alerts {
 			return fmt.Errorf("%d of %d alerts", got, alerts)
 		}
 		return nil
 	})
-	return p.Alerts()
+	return p.Notifications()
 }
 
 func TestPushUrgentWaits(t *testing.T) {
@@ -137,13 +137,13 @@ func TestPushWhileLeadersDie(t *testing.T) {
 				tags[users[i]] = must(t, p.session, call).Message.String()
 			}
 		}
-		for _, a := range p.Alerts() {
+		for _, a := range p.Notifications() {
 			if told[a.Device] = true; a.Tag != tags[a.Device] || a.Renotify {
 				t.Fatalf("%+v, want tag %s", a, tags[a.Device])
 			}
 		}
 	}
-	t.Logf("%d kills in %.0f s: all %d users were told; %d repeats, each with the tag of the first", kills, time.Since(began).Seconds(), len(users), len(p.Alerts())-len(users))
+	t.Logf("%d kills in %.0f s: all %d users were told; %d repeats, each with the tag of the first", kills, time.Since(began).Seconds(), len(users), len(p.Notifications())-len(users))
 }
 
 // TestPushToThousand measures, so it needs a quiet machine.
@@ -168,7 +168,7 @@ func TestPushToThousand(t *testing.T) {
 	calm := p99(func() bool { return time.Since(due) > 0 })
 	busy := p99(func() bool { return p.Count() >= len(users) || time.Since(due) > patience })
 	took, told := time.Since(due), make(map[string]bool)
-	for _, a := range p.Alerts() {
+	for _, a := range p.Notifications() {
 		told[a.Device] = true
 	}
 	t.Logf("%d devices were told %.1f s after the alert was due; p99 of messages %v, calm %v: %.2f ×", len(told), took.Seconds(), busy, calm, float64(busy)/float64(calm))

@@ -271,7 +271,7 @@ func TestNoNotificationIsLost(t *testing.T) {
 			}
 			w.pass(90)
 			counted, bodies := 0, make(map[string]string)
-			for _, a := range w.service.Alerts() {
+			for _, a := range w.service.Notifications() {
 				if bodies[a.Tag] != a.Body {
 					more := 0
 					fmt.Sscanf(a.Body, "@bob (and %d more)", &more)

@@ -155,16 +155,16 @@ func (w *world) send(from, to, text string, attributes ...string) parley.Message
 }
 
 // pass advances the time, and returns the notifications that arrived meanwhile.
-func (w *world) pass(seconds int) []pushservice.Alert {
+func (w *world) pass(seconds int) []pushservice.Notification {
 	time.Sleep(time.Duration(seconds) * time.Second)
 	synctest.Wait()
-	notifications := w.service.Alerts()[w.seen:]
+	notifications := w.service.Notifications()[w.seen:]
 	w.seen += len(notifications)
 	return notifications
 }
 
 // want advances the time, and checks that exactly these notifications arrive meanwhile.
-func (w *world) want(seconds int, want ...string) []pushservice.Alert {
+func (w *world) want(seconds int, want ...string) []pushservice.Notification {
 	w.Helper()
 	notifications := w.pass(seconds)
 	var got []string

@@ -27,9 +27,9 @@ type ircClient struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	mu       sync.Mutex
-	speakers map[string]chan ircSend // by nick
-	running  sync.WaitGroup
+	mu      sync.Mutex
+	queues  map[string]chan ircSend // by nick
+	running sync.WaitGroup
 }
 
 // ircSend is a message to send.
@@ -45,7 +45,7 @@ func NewIRCClient(c load.Client, nodes []*local.Node) load.Client {
 	for _, i := range rand.Perm(len(nodes)) { // so that clients use all nodes
 		addresses = append(addresses, nodes[i].IRC)
 	}
-	return &ircClient{Client: c, nodes: addresses, ctx: ctx, cancel: cancel, speakers: make(map[string]chan ircSend)}
+	return &ircClient{Client: c, nodes: addresses, ctx: ctx, cancel: cancel, queues: make(map[string]chan ircSend)}
 }
 
 // Close implements [load.Client].
@@ -67,11 +67,11 @@ func (c *ircClient) Start(ctx context.Context, r parley.Request, done func(parle
 		return
 	}
 	c.mu.Lock()
-	queue := c.speakers[send.From]
+	queue := c.queues[send.From]
 	if queue == nil {
 		queue = make(chan ircSend)
-		c.speakers[send.From] = queue
-		c.running.Go(func() { c.speak(send.From, queue) })
+		c.queues[send.From] = queue
+		c.running.Go(func() { c.sendLoop(send.From, queue) })
 	}
 	c.mu.Unlock()
 	select {
@@ -83,9 +83,9 @@ func (c *ircClient) Start(ctx context.Context, r parley.Request, done func(parle
 	}
 }
 
-// speak sends the messages of one sender, one after the other. A message is acknowledged when its
+// sendLoop sends the messages of one sender, one after the other. A message is acknowledged when its
 // echo comes back.
-func (c *ircClient) speak(nick string, queue <-chan ircSend) {
+func (c *ircClient) sendLoop(nick string, queue <-chan ircSend) {
 	var conn *ircConn
 	defer func() { conn.close() }()
 	for label := 1; ; label++ {

@@ -181,7 +181,7 @@ func shownBy(op *Op) (m mailbox, whole bool) {
 	}
 	m.exists, m.incarnation, m.read = true, op.out.Incarnation, parley.MessageID(op.out.Incarnation)
 	for _, msg := range op.out.Messages {
-		m.mail = append(m.mail, letter{msg.ID, msg.Body})
+		m.mail = append(m.mail, unreadMessage{msg.ID, msg.Body})
 	}
 	return m, true
 }

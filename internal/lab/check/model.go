@@ -16,11 +16,11 @@ type mailbox struct {
 	floor       parley.MessageID // the greatest known position when the user was created or deleted
 	read        parley.MessageID // all messages in mail are later
 	sent        uint64           // number of the last message
-	mail        []letter         // unread messages
+	mail        []unreadMessage  // unread messages
 }
 
-// letter is an unread message.
-type letter struct {
+// unreadMessage is an unread message.
+type unreadMessage struct {
 	id   parley.MessageID // 0: not known, because there was no answer
 	body string
 }
@@ -57,7 +57,7 @@ func (m mailbox) removed() mailbox { return mailbox{floor: m.last()} }
 
 func (m mailbox) with(id parley.MessageID, body string) mailbox {
 	m.sent++
-	m.mail = append(slices.Clip(m.mail), letter{id, body})
+	m.mail = append(slices.Clip(m.mail), unreadMessage{id, body})
 	return m
 }
 

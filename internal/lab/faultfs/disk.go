@@ -43,13 +43,13 @@ type node struct {
 
 	// For a file: the content that processes see, the durable content, and the writes since the
 	// last fsync.
-	now, safe []byte
-	wait      []op
+	content, durable []byte
+	unsynced         []op
 
 	// For a directory: the entries that processes see, the durable entries, and the changes since
 	// the last fsync.
-	names, kept map[string]uint64
-	moves       []op
+	names, durableNames map[string]uint64
+	unsyncedNames       []op
 }
 
 type typ uint8
@@ -93,7 +93,7 @@ func New() *Disk {
 }
 
 func newDir(id uint64) *node {
-	return &node{id: id, typ: directory, names: make(map[string]uint64), kept: make(map[string]uint64)}
+	return &node{id: id, typ: directory, names: make(map[string]uint64), durableNames: make(map[string]uint64)}
 }
 
 // do carries out a change. mu is held.
@@ -104,8 +104,8 @@ func (d *Disk) do(o op) {
 	n := d.nodes[o.node]
 	switch o.kind {
 	case opWrite, opTruncate:
-		n.now = changed(n.now, o)
-		n.wait = append(n.wait, o)
+		n.content = changed(n.content, o)
+		n.unsynced = append(n.unsynced, o)
 	case opMake:
 		made := &node{id: o.to, typ: o.typ}
 		if o.typ == directory {
@@ -114,17 +114,17 @@ func (d *Disk) do(o op) {
 		d.nodes[o.to] = made
 		d.next = max(d.next, o.to+1)
 		n.names[o.name] = o.to
-		n.moves = append(n.moves, o)
+		n.unsyncedNames = append(n.unsyncedNames, o)
 	case opRemove:
 		delete(n.names, o.name)
-		n.moves = append(n.moves, o)
+		n.unsyncedNames = append(n.unsyncedNames, o)
 	case opRename:
 		to := d.nodes[o.to]
 		delete(n.names, o.name)
 		to.names[o.toName] = o.moved
-		n.moves = append(n.moves, o)
+		n.unsyncedNames = append(n.unsyncedNames, o)
 		if to != n {
-			to.moves = append(to.moves, o)
+			to.unsyncedNames = append(to.unsyncedNames, o)
 		}
 	case opSync:
 		d.sync(n)
@@ -157,30 +157,30 @@ func resized(b []byte, size int64) []byte {
 
 // sync makes a file's content, or a directory's entries, durable. mu is held.
 func (d *Disk) sync(n *node) {
-	for _, o := range n.wait {
-		n.safe = changed(n.safe, o)
+	for _, o := range n.unsynced {
+		n.durable = changed(n.durable, o)
 	}
-	n.wait = nil
-	for _, o := range n.moves {
-		d.keep(n, o)
+	n.unsynced = nil
+	for _, o := range n.unsyncedNames {
+		d.persistName(n, o)
 	}
-	n.moves = nil
+	n.unsyncedNames = nil
 }
 
-// keep applies o to the durable entries of directory n. Each half of a rename between two
+// persistName applies o to the durable entries of directory n. Each half of a rename between two
 // directories becomes durable when its own directory is synced. mu is held.
-func (d *Disk) keep(n *node, o op) {
+func (d *Disk) persistName(n *node, o op) {
 	switch o.kind {
 	case opMake:
-		n.kept[o.name] = o.to
+		n.durableNames[o.name] = o.to
 	case opRemove:
-		delete(n.kept, o.name)
+		delete(n.durableNames, o.name)
 	case opRename:
-		if o.node == n.id && n.kept[o.name] == o.moved {
-			delete(n.kept, o.name)
+		if o.node == n.id && n.durableNames[o.name] == o.moved {
+			delete(n.durableNames, o.name)
 		}
 		if o.to == n.id {
-			n.kept[o.toName] = o.moved
+			n.durableNames[o.toName] = o.moved
 		}
 	}
 }
@@ -241,7 +241,7 @@ func (d *Disk) writeDir(n *node, path string) error {
 		case directory:
 			err = d.writeDir(n, path)
 		case file:
-			err = writeSparse(path, n.now)
+			err = writeSparse(path, n.content)
 		}
 		if err != nil {
 			return err
@@ -297,5 +297,5 @@ func (d *Disk) ReadFile(path string) ([]byte, error) {
 	if n.typ == directory {
 		return nil, fmt.Errorf("%s: %w", path, syscall.EISDIR)
 	}
-	return slices.Clone(n.now), nil
+	return slices.Clone(n.content), nil
 }

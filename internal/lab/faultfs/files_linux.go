@@ -22,7 +22,7 @@ const forever = time.Hour
 
 func attr(n *node, out *fuse.Attr) {
 	out.Ino, out.Nlink, out.Mode = n.id, 1, syscall.S_IFREG|0o600
-	out.Size, out.Blksize = uint64(len(n.now)), 4096
+	out.Size, out.Blksize = uint64(len(n.content)), 4096
 	out.Blocks = (out.Size + Sector - 1) / Sector
 	switch n.typ {
 	case directory:
@@ -72,7 +72,7 @@ func (f *files) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut
 	}
 	return f.m.run(k, func(d *Disk) syscall.Errno {
 		n := d.nodes[in.NodeId]
-		if resize && int64(size) != int64(len(n.now)) {
+		if resize && int64(size) != int64(len(n.content)) {
 			d.do(op{kind: opTruncate, node: n.id, off: int64(size)})
 		}
 		out.SetTimeout(forever)
@@ -187,8 +187,8 @@ func (f *files) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.
 func (f *files) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	got := 0
 	status := f.m.run(Reads, func(d *Disk) syscall.Errno {
-		if n := d.nodes[in.NodeId]; in.Offset < uint64(len(n.now)) {
-			got = copy(buf, n.now[in.Offset:])
+		if n := d.nodes[in.NodeId]; in.Offset < uint64(len(n.content)) {
+			got = copy(buf, n.content[in.Offset:])
 		}
 		return 0
 	})
@@ -212,7 +212,7 @@ func (f *files) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	}
 	return f.m.run(Writes, func(d *Disk) syscall.Errno {
 		end := int64(in.Offset + in.Length)
-		if in.Mode == 0 && end > int64(len(d.nodes[in.NodeId].now)) {
+		if in.Mode == 0 && end > int64(len(d.nodes[in.NodeId].content)) {
 			d.do(op{kind: opTruncate, node: in.NodeId, off: end})
 		}
 		return 0

@@ -18,14 +18,14 @@ func (d *Disk) PowerLoss(rng *rand.Rand) *Disk {
 		n := d.nodes[id]
 		if n.typ != directory {
 			b := surviving(n, rng)
-			found.nodes[id] = &node{id: id, typ: n.typ, now: b, safe: slices.Clone(b)}
+			found.nodes[id] = &node{id: id, typ: n.typ, content: b, durable: slices.Clone(b)}
 			return
 		}
 		dir := newDir(id)
 		found.nodes[id] = dir
 		for _, name := range sortedNames(names[id]) {
 			child := names[id][name]
-			dir.names[name], dir.kept[name] = child, child
+			dir.names[name], dir.durableNames[name] = child, child
 			if found.nodes[child] == nil {
 				visit(child)
 			}
@@ -35,11 +35,11 @@ func (d *Disk) PowerLoss(rng *rand.Rand) *Disk {
 	return found
 }
 
-// luck says how much of the unsynced data survives.
-type luck uint8
+// survival says how much of the unsynced data survives.
+type survival uint8
 
 const (
-	none luck = iota
+	none survival = iota
 	all
 	prefix  // the first changes, and a part of the next one
 	scatter // any part
@@ -48,22 +48,22 @@ const (
 
 // surviving returns the bytes of a file after a loss of power. mu is held.
 func surviving(n *node, rng *rand.Rand) []byte {
-	b := slices.Clone(n.safe)
-	if len(n.wait) == 0 {
+	b := slices.Clone(n.durable)
+	if len(n.unsynced) == 0 {
 		return b
 	}
-	switch luck(rng.IntN(int(kinds))) {
+	switch survival(rng.IntN(int(kinds))) {
 	case none:
 	case all:
-		b = slices.Clone(n.now)
+		b = slices.Clone(n.content)
 	case prefix:
-		whole := rng.IntN(len(n.wait))
-		for _, o := range n.wait[:whole] {
+		whole := rng.IntN(len(n.unsynced))
+		for _, o := range n.unsynced[:whole] {
 			b = changed(b, o)
 		}
-		b = torn(b, n.wait[whole:whole+1], rng)
+		b = torn(b, n.unsynced[whole:whole+1], rng)
 	case scatter:
-		b = torn(b, n.wait, rng)
+		b = torn(b, n.unsynced, rng)
 	}
 	return b
 }
@@ -147,15 +147,15 @@ func (d *Disk) survivingNames(rng *rand.Rand) map[uint64]map[string]uint64 {
 	slices.Sort(ids)
 	for _, id := range ids {
 		n := d.nodes[id]
-		kept := &node{id: id, typ: directory, kept: cloneNames(n.kept)}
-		how := luck(rng.IntN(int(kinds)))
-		upTo := rng.IntN(len(n.moves) + 1)
-		for i, o := range n.moves {
+		kept := &node{id: id, typ: directory, durableNames: cloneNames(n.durableNames)}
+		how := survival(rng.IntN(int(kinds)))
+		upTo := rng.IntN(len(n.unsyncedNames) + 1)
+		for i, o := range n.unsyncedNames {
 			if how == all || how == prefix && i < upTo || how == scatter && rng.IntN(2) == 0 {
-				d.keep(kept, o)
+				d.persistName(kept, o)
 			}
 		}
-		names[id] = kept.kept
+		names[id] = kept.durableNames
 	}
 	return names
 }

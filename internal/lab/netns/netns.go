@@ -112,7 +112,7 @@ func (n *Net) build() error {
 		plan += fmt.Sprintf("link set dev %s addrgenmode none master sw up\n", host)
 	}
 	if err := n.sw.run(plan, "ip", "-batch", "-"); err != nil {
-		return lacking(err)
+		return wrapUnavailable(err)
 	}
 	for _, host := range n.hosts {
 		plan := fmt.Sprintf("link set lo up\naddr add %s/24 dev eth0\nlink set eth0 addrgenmode none up\n", n.Addr(host))
@@ -120,11 +120,11 @@ func (n *Net) build() error {
 			return err
 		}
 	}
-	return lacking(n.Set())
+	return wrapUnavailable(n.Set())
 }
 
-// lacking wraps err in ErrUnavailable if it shows that a privilege or a kernel feature is missing.
-func lacking(err error) error {
+// wrapUnavailable wraps err in ErrUnavailable if it shows that a privilege or a kernel feature is missing.
+func wrapUnavailable(err error) error {
 	for _, said := range []string{"Operation not permitted", "not supported", "Unknown device type"} {
 		if err != nil && strings.Contains(err.Error(), said) {
 			return fmt.Errorf("%w: %w", ErrUnavailable, err)

@@ -124,8 +124,8 @@ func (p *Proxy) Close() {
 	p.wg.Wait()
 }
 
-// now returns the current fault.
-func (p *Proxy) now() Fault {
+// currentFault returns the current fault.
+func (p *Proxy) currentFault() Fault {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.fault
@@ -150,7 +150,7 @@ func (p *Proxy) serve(in *net.TCPConn) {
 	c := &conn{p: p, in: in}
 	c.ctx, c.cancel = context.WithCancel(p.ctx)
 	defer c.reset()
-	if p.now().Refuse {
+	if p.currentFault().Refuse {
 		return
 	}
 	out, err := p.target(c.ctx)
@@ -223,11 +223,11 @@ func (c *conn) forward(dst, src *net.TCPConn, answers bool) {
 	chunks := make(chan chunk, 64)
 	c.p.wg.Go(func() {
 		defer close(chunks)
-		for c.goOn(answers) {
+		for c.awaitForwarding(answers) {
 			buf := make([]byte, 32<<10)
 			n, err := src.Read(buf)
 			select {
-			case chunks <- chunk{buf[:n], err == io.EOF, time.Now().Add(c.p.now().Delay)}:
+			case chunks <- chunk{buf[:n], err == io.EOF, time.Now().Add(c.p.currentFault().Delay)}:
 			case <-c.ctx.Done():
 				return
 			}
@@ -247,7 +247,7 @@ func (c *conn) forward(dst, src *net.TCPConn, answers bool) {
 			t.Stop()
 			return
 		}
-		if !c.goOn(answers) {
+		if !c.awaitForwarding(answers) {
 			return
 		}
 		if len(k.bytes) > 0 && c.torn.Load() {
@@ -265,9 +265,9 @@ func (c *conn) forward(dst, src *net.TCPConn, answers bool) {
 	}
 }
 
-// goOn blocks while a direction is held or stalled, and reports whether the connection is still
+// awaitForwarding blocks while a direction is held or stalled, and reports whether the connection is still
 // open.
-func (c *conn) goOn(answers bool) bool {
+func (c *conn) awaitForwarding(answers bool) bool {
 	for {
 		held, changed := c.held(answers)
 		if !held {

@@ -34,9 +34,9 @@ import (
 type Service struct {
 	t       testing.TB
 	mu      sync.Mutex
-	devices map[string]device // by name
-	taken   []func() Alert    // each checks and decrypts a request
-	got     []Alert
+	devices map[string]device     // by name
+	taken   []func() Notification // each checks and decrypts a request
+	got     []Notification
 }
 
 type device struct {
@@ -46,7 +46,7 @@ type device struct {
 }
 
 // Notification is a decrypted push message that a device has received.
-type Alert struct {
+type Notification struct {
 	Device string
 	Time   time.Time
 
@@ -71,7 +71,7 @@ func (s *Service) Subscribe(origin, name, serverKey string) string {
 }
 
 // Notifications returns all notifications so far, in the order of their arrival.
-func (s *Service) Alerts() []Alert {
+func (s *Service) Notifications() []Notification {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, open := range s.taken[len(s.got):] {
@@ -89,7 +89,7 @@ func (s *Service) Count() int {
 }
 
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	a := Alert{Device: r.URL.Path[1:], Time: time.Now()}
+	a := Notification{Device: r.URL.Path[1:], Time: time.Now()}
 	s.mu.Lock()
 	d, known := s.devices[a.Device]
 	s.mu.Unlock()
@@ -100,7 +100,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.taken = append(s.taken, func() Alert {
+	s.taken = append(s.taken, func() Notification {
 		text, err := d.decrypt(body)
 		err = cmp.Or(checkHeaders(r), d.checkSignature(r.Header.Get("Authorization")), err, json.Unmarshal(text, &a))
 		if err != nil {

@@ -21,14 +21,14 @@ import (
 
 // Cluster is a cluster in this process. Each node has a host of its own.
 type Cluster struct {
-	net      *Net
-	dir      string
-	names    []string
-	log      *slog.Logger
-	replicas *check.Replicas
-	flushes  *flushes // nil if fsync cannot be intercepted on this machine
-	trailing uint64   // node.Config.TrailingLogs
-	wrong    string   // the host whose clock is wrong
+	net            *Net
+	dir            string
+	names          []string
+	log            *slog.Logger
+	replicas       *check.Replicas
+	flushes        *flushes // nil if fsync cannot be intercepted on this machine
+	trailing       uint64   // node.Config.TrailingLogs
+	wrongClockHost string   // the host whose clock is wrong
 
 	upload  chan struct{} // makes the load send a file now; may be nil
 	flipped bool          // a fault has changed a bit on a disk
@@ -60,7 +60,7 @@ func wrongClock() time.Time {
 // config returns the configuration of a process on a host.
 func (c *Cluster) config(m *host) node.Config {
 	clock := time.Now
-	if m.name == c.wrong {
+	if m.name == c.wrongClockHost {
 		clock = wrongClock
 	}
 	return node.Config{
@@ -172,9 +172,9 @@ func (c *Cluster) PowerLoss(rng *rand.Rand, report bool, names ...string) bool {
 	for _, name := range names {
 		ports = append(ports, c.net.port(name))
 	}
-	disks := c.track(rng, names, &outage{dark: func() {
+	disks := c.track(rng, names, &outage{onBegin: func() {
 		for _, p := range ports {
-			p.dark.Store(true)
+			p.powerLost.Store(true)
 		}
 	}})
 	if disks == nil {
@@ -214,7 +214,7 @@ func (c *Cluster) DiskError(rng *rand.Rand, report bool, name string) (ended fun
 		select {
 		case <-n.Done():
 		case <-enough:
-			if d.over() && !within(endsWithin, func() bool { return n.Err() != nil }) {
+			if d.over() && !within(exitsWithin, func() bool { return n.Err() != nil }) {
 				c.problem("%s keeps running although its disk has failed", name)
 			}
 		}
@@ -233,8 +233,8 @@ func (c *Cluster) DiskError(rng *rand.Rand, report bool, name string) (ended fun
 	}
 }
 
-// endsWithin is how soon a node must exit after its disk has failed.
-const endsWithin = 10 * time.Second
+// exitsWithin is how soon a node must exit after its disk has failed.
+const exitsWithin = 10 * time.Second
 
 // track begins to track the disks of nodes. It returns nil if that is not possible.
 func (c *Cluster) track(rng *rand.Rand, names []string, what *outage) (disks []*disk) {

@@ -127,10 +127,10 @@ func (c *conn) move() {
 		if len(now) == 0 {
 			return
 		}
-		limit := time.AfterFunc(idleBreaks, c.close)
+		limit := time.AfterFunc(idleTimeout, c.close)
 		f := c.from.net.carry(c.from.name, c.to.name)
 		limit.Stop()
-		if f == lost || c.from.dark.Load() {
+		if f == lost || c.from.powerLost.Load() {
 			c.close()
 			continue
 		}
@@ -142,9 +142,9 @@ func (c *conn) move() {
 
 // pass sleeps for the transit time of one message, and reports whether the message arrives.
 func (c *conn) pass(from, to string) bool {
-	limit := time.AfterFunc(idleBreaks, c.close)
+	limit := time.AfterFunc(idleTimeout, c.close)
 	defer limit.Stop()
-	if c.from.net.carry(from, to) == lost || c.from.dark.Load() || c.to.dark.Load() {
+	if c.from.net.carry(from, to) == lost || c.from.powerLost.Load() || c.to.powerLost.Load() {
 		c.close()
 	}
 	return !c.isClosed()

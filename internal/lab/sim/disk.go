@@ -32,11 +32,11 @@ type disk struct {
 
 // outage is a loss of power or an error of one or more disks.
 type outage struct {
-	disks  []*disk
-	left   int           // fsyncs that still succeed before the outage begins
-	refuse syscall.Errno // error of all later flushes; 0 for a loss of power
-	dark   func()        // called when it begins, by any goroutine; may be nil
-	over   atomic.Bool
+	disks   []*disk
+	left    int           // fsyncs that still succeed before the outage begins
+	refuse  syscall.Errno // error of all later flushes; 0 for a loss of power
+	onBegin func()        // called when it begins, by any goroutine; may be nil
+	over    atomic.Bool
 }
 
 // disks are the disks that are tracked. flush must be called before each flush.
@@ -106,8 +106,8 @@ func (f *outage) happen() {
 	if f.over.Swap(true) {
 		return
 	}
-	if f.dark != nil {
-		f.dark()
+	if f.onBegin != nil {
+		f.onBegin()
 	}
 	for _, d := range f.disks {
 		d.lose()

@@ -34,11 +34,11 @@ type link struct {
 
 // The times of a healthy network, and of TCP.
 const (
-	fastest    = 100 * time.Microsecond
-	ordinary   = 2 * time.Millisecond
-	resend     = 200 * time.Millisecond // until a lost segment is sent again
-	idleBreaks = 3 * time.Second        // timeout of a connection without messages
-	rpcBreaks  = 10 * time.Second       // timeout of a message of Raft
+	fastest     = 100 * time.Microsecond
+	ordinary    = 2 * time.Millisecond
+	resend      = 200 * time.Millisecond // until a lost segment is sent again
+	idleTimeout = 3 * time.Second        // timeout of a connection without messages
+	rpcTimeout  = 10 * time.Second       // timeout of a message of Raft
 )
 
 // NewNet returns a network without hosts.

@@ -22,11 +22,11 @@ type Port struct {
 	net  *Net
 	name string
 
-	consumer chan raft.RPC
-	crashed  chan string
-	gone     chan struct{} // closed when the process has died
-	dark     atomic.Bool   // the machine has lost its power: its messages no longer arrive
-	leads    func(node string, term uint64)
+	consumer  chan raft.RPC
+	crashed   chan string
+	gone      chan struct{} // closed when the process has died
+	powerLost atomic.Bool   // the machine has lost its power: its messages no longer arrive
+	leads     func(node string, term uint64)
 
 	mu     sync.Mutex
 	node   *node.Node // nil for clients, and before it is set
@@ -224,7 +224,7 @@ func rpc[T any](p *Port, to raft.ServerAddress, message func() raft.RPC, resp *T
 			p.send(string(to), m, make(chan raft.RPCResponse, 1))
 		}()
 	}
-	limit := time.NewTimer(rpcBreaks)
+	limit := time.NewTimer(rpcTimeout)
 	defer limit.Stop()
 	select {
 	case r := <-answer:
@@ -244,7 +244,7 @@ func rpc[T any](p *Port, to raft.ServerAddress, message func() raft.RPC, resp *T
 
 // send delivers a message to a node, and its answer.
 func (p *Port) send(to string, rpc raft.RPC, answer chan<- raft.RPCResponse) {
-	if p.net.carry(p.name, to) == lost || p.dark.Load() {
+	if p.net.carry(p.name, to) == lost || p.powerLost.Load() {
 		return
 	}
 	q := p.net.port(to)
@@ -266,7 +266,7 @@ func (p *Port) send(to string, rpc raft.RPC, answer chan<- raft.RPCResponse) {
 	case <-q.gone:
 		r.Error = errReset
 	}
-	if p.net.carry(to, p.name) != lost && !q.dark.Load() {
+	if p.net.carry(to, p.name) != lost && !q.powerLost.Load() {
 		answer <- r
 	}
 }

@@ -32,7 +32,7 @@ func TestRestore(t *testing.T) {
 		rng := rand.New(rand.NewPCG(16, 0))
 		r := &restoreTest{t: t, rng: rng, net: NewNet(rand.New(rand.NewPCG(16, 1)))} // the net has a lock of its own
 		r.c = &Cluster{
-			net: r.net, dir: dir, names: []string{"n1", "n2", "n3"}, wrong: "n1", log: slog.New(slog.DiscardHandler), replicas: check.NewReplicas(),
+			net: r.net, dir: dir, names: []string{"n1", "n2", "n3"}, wrongClockHost: "n1", log: slog.New(slog.DiscardHandler), replicas: check.NewReplicas(),
 			hosts: make(map[string]*host), copies: copies{rng: rng, tries: make(map[string]int)},
 		}
 		r.run()

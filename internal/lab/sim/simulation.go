@@ -43,9 +43,9 @@ type Simulation struct {
 // How soon a cluster must work after the last fault.
 const (
 	startsWithin   = 30 * time.Second
-	electsWithin   = rpcBreaks + 2*time.Second // commands are answered; the last cut may have lost all messages of a leader
-	recoversWithin = 30 * time.Second          // no node lags, and all mail is read
-	drains         = 30 * time.Second          // messages to dead processes time out; synctest panics if a goroutine is left
+	electsWithin   = rpcTimeout + 2*time.Second // commands are answered; the last cut may have lost all messages of a leader
+	recoversWithin = 30 * time.Second           // no node lags, and all mail is read
+	drains         = 30 * time.Second           // messages to dead processes time out; synctest panics if a goroutine is left
 )
 
 // New returns a simulation. The seed decides what will happen.
@@ -81,7 +81,7 @@ func (s *Simulation) Run() {
 	s.net = NewNet(rand.New(rand.NewPCG(s.Seed, 3)))
 	s.cluster = &Cluster{
 		net: s.net, dir: s.Dir, log: logger, replicas: s.replicas, flushes: s.flushes,
-		trailing: s.trailing, wrong: "n1", upload: make(chan struct{}, 1),
+		trailing: s.trailing, wrongClockHost: "n1", upload: make(chan struct{}, 1),
 		hosts: make(map[string]*host), copies: copies{rng: rng, tries: make(map[string]int)},
 	}
 	for i := range s.nodes {
