@@ -22,7 +22,7 @@ import (
 
 // adminRemote has the flags of administrative commands.
 type adminRemote struct {
-	*app
+	*App
 	socket, server, certs, as string
 	timeout                   time.Duration
 	json                      bool
@@ -34,7 +34,7 @@ func (r *adminRemote) add(cmd *cobra.Command) {
 	f.StringVar(&r.server, "admin-server", "", "`address` of the node's --admin-listen, instead of the socket")
 	f.StringVar(&r.certs, "certs", "certs", "for --admin-server: `directory` with ca.pem and your certificate and key")
 	f.StringVar(&r.as, "as", "", "for --admin-server: your `name` in the certificate")
-	f.DurationVar(&r.timeout, "timeout", server.AdminTimeout, timeoutUsage)
+	f.DurationVar(&r.timeout, "timeout", server.AdminTimeout, TimeoutUsage)
 	f.BoolVar(&r.json, "json", false, "print one JSON object")
 }
 
@@ -48,10 +48,10 @@ func (r *adminRemote) client() (*http.Client, string, error) {
 		return &http.Client{Transport: t}, "http://node", nil
 	}
 	if r.as == "" {
-		return nil, "", usagef("--as is missing: the administrator's name, as in its certificate")
+		return nil, "", Usagef("--as is missing: the administrator's name, as in its certificate")
 	}
 	if err := certs.CheckName(r.as); err != nil {
-		return nil, "", usagef("--as: %w", err)
+		return nil, "", Usagef("--as: %w", err)
 	}
 	var err error
 	if t.TLSClientConfig, err = certs.DialAs(certs.Paths(r.certs, r.as)); err != nil {
@@ -91,7 +91,7 @@ func (r *adminRemote) post(ctx context.Context, act string, args any) (io.ReadCl
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/v1/"+act, bytes.NewReader(body))
 	if err != nil {
-		return nil, usagef("--admin-server: %w", err)
+		return nil, Usagef("--admin-server: %w", err)
 	}
 	res, err := client.Do(req)
 	if err != nil {
@@ -136,9 +136,9 @@ func runAct[T any](cmd *cobra.Command, r *adminRemote, act string, args server.A
 	err := r.do(cmd.Context(), act, args, &result)
 	switch {
 	case err != nil:
-		return r.withJSON(r.json, err)
+		return r.ReportJSON(r.json, err)
 	case r.json:
-		return printJSON(r.stdout, result)
+		return PrintJSON(r.Stdout, result)
 	}
 	return show(result)
 }
@@ -147,14 +147,14 @@ func runAct[T any](cmd *cobra.Command, r *adminRemote, act string, args server.A
 func (r *adminRemote) said(format string) func(map[string]string) error {
 	return func(result map[string]string) (err error) {
 		for _, value := range result {
-			_, err = fmt.Fprintf(r.stdout, format+"\n", visible(value))
+			_, err = fmt.Fprintf(r.Stdout, format+"\n", Escape(value))
 		}
 		return err
 	}
 }
 
-func newAdminCmd(a *app) *cobra.Command {
-	r := &adminRemote{app: a}
+func newAdminCmd(a *App) *cobra.Command {
+	r := &adminRemote{App: a}
 	cmd := &cobra.Command{
 		Use:   "admin",
 		Short: "Administer a node and its cluster",
@@ -162,15 +162,15 @@ func newAdminCmd(a *app) *cobra.Command {
 directory, which only root and the node's user can open. From another machine, use
 --admin-server and the certificate of an administrator: see 'parley certs client'.
 The node logs who did what.`,
-		Args: usageOfCommands,
-		RunE: showHelp,
+		Args: OnlySubcommands,
+		RunE: ShowHelp,
 	}
 	r.add(cmd)
 	cmd.AddCommand(
 		&cobra.Command{
 			Use:   "status",
 			Short: "Show the node and its cluster",
-			Args:  exactly(),
+			Args:  ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				return runAct(cmd, r, "status", server.AdminArgs{}, r.showStatus)
 			},
@@ -178,7 +178,7 @@ The node logs who did what.`,
 		&cobra.Command{
 			Use:   "transfer [NODE]",
 			Short: "Transfer leadership to a node, or to the best one",
-			Args:  atMost(1),
+			Args:  MaxArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				return runAct(cmd, r, "transfer", server.AdminArgs{Name: strings.Join(args, "")}, r.said("leader %s"))
 			},
@@ -189,12 +189,12 @@ The node logs who did what.`,
 			Long: `Upgrade raises the version of the cluster's state to the newest one that the programs of
 all nodes can do. Then no node can go back to a previous program. Without this command, the
 cluster does it when all nodes have run the new program for an hour.`,
-			Args: exactly(),
+			Args: ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				return runAct(cmd, r, "upgrade", server.AdminArgs{}, func(res struct {
 					Version uint64 `json:"version"`
 				}) error {
-					_, err := fmt.Fprintf(r.stdout, "version %d\n", res.Version)
+					_, err := fmt.Fprintf(r.Stdout, "version %d\n", res.Version)
 					return err
 				})
 			},
@@ -212,7 +212,7 @@ func (r *adminRemote) drainCmd() *cobra.Command {
 		Short: "Move clients and leadership away from the node until its next start",
 		Long: `Drain prepares a node for its stop. Clients move to other nodes, and another node leads.
 The command is refused if the other nodes would have no majority without this one.`,
-		Args: exactly(),
+		Args: ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runAct(cmd, r, "drain", server.AdminArgs{Force: force}, r.said("drained %s"))
 		},
@@ -226,29 +226,29 @@ func (r *adminRemote) showStatus(s server.AdminStatus) error {
 	if s.Drained {
 		drained = ", drained"
 	}
-	fmt.Fprintf(r.stdout, "node %s, version %s%s\n", visible(s.Node), visible(s.Version), drained)
+	fmt.Fprintf(r.Stdout, "node %s, version %s%s\n", Escape(s.Node), Escape(s.Version), drained)
 	for _, w := range s.Warnings {
-		fmt.Fprintf(r.stderr, "warning: %s\n", visible(w))
+		fmt.Fprintf(r.Stderr, "warning: %s\n", Escape(w))
 	}
-	return printMembers(r.stdout, s.Members)
+	return PrintMembers(r.Stdout, s.Members)
 }
 
-func newMemberCmd(a *app) *cobra.Command {
-	r := &adminRemote{app: a}
+func newMemberCmd(a *App) *cobra.Command {
+	r := &adminRemote{App: a}
 	cmd := &cobra.Command{
 		Use:   "member",
 		Short: "List the members of a cluster, or remove one",
 		Long: `Member lists and removes the members of a cluster. To add a node, start it with --join
 and a certificate of the same authority. The flags are those of 'parley admin'.`,
-		Args: usageOfCommands,
-		RunE: showHelp,
+		Args: OnlySubcommands,
+		RunE: ShowHelp,
 	}
 	r.add(cmd)
 	cmd.AddCommand(
 		&cobra.Command{
 			Use:   "list",
 			Short: "List the members",
-			Args:  exactly(),
+			Args:  ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				return runAct(cmd, r, "status", server.AdminArgs{}, r.showStatus)
 			},
@@ -262,7 +262,7 @@ The command is refused unless a majority of the remaining voters is reachable.
 Then stop the node and delete its data. It must not be started with that data again. The
 cluster refuses all certificates that the name has had until now. The name can come back
 with a new certificate and a new key.`,
-			Args: exactly("the member's name"),
+			Args: ExactArgs("the member's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				return runAct(cmd, r, "member-remove", server.AdminArgs{Name: args[0]}, r.said("removed %s"))
 			},

@@ -20,13 +20,13 @@ func (r *adminRemote) userCmds() []*cobra.Command {
 	invite := &cobra.Command{
 		Use:   "invite",
 		Short: "Create, list and revoke invitation codes",
-		Args:  usageOfCommands,
-		RunE:  showHelp,
+		Args:  OnlySubcommands,
+		RunE:  ShowHelp,
 	}
 	invite.AddCommand(r.inviteAddCmd(), r.inviteListCmd(), &cobra.Command{
 		Use:   "revoke ID",
 		Short: "Revoke an invitation code",
-		Args:  exactly("the invitation's id"),
+		Args:  ExactArgs("the invitation's id"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAct(cmd, r, "invite-revoke", server.AdminArgs{Name: args[0]}, r.said("revoked %s"))
 		},
@@ -36,7 +36,7 @@ func (r *adminRemote) userCmds() []*cobra.Command {
 		&cobra.Command{
 			Use:   "enable USER",
 			Short: "Let a disabled user log in again",
-			Args:  exactly("the user's name"),
+			Args:  ExactArgs("the user's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				return runAct(cmd, r, "user-enable", server.AdminArgs{Name: args[0]}, r.said("enabled %s"))
 			},
@@ -44,17 +44,17 @@ func (r *adminRemote) userCmds() []*cobra.Command {
 		&cobra.Command{
 			Use:   "tokens USER",
 			Short: "List a user's tokens",
-			Args:  exactly("the user's name"),
+			Args:  ExactArgs("the user's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				return runAct(cmd, r, "token-list", server.AdminArgs{Name: args[0]}, func(t server.AdminTokens) error {
-					return printTokens(r.stdout, t.Tokens)
+					return PrintTokens(r.Stdout, t.Tokens)
 				})
 			},
 		},
 		&cobra.Command{
 			Use:   "revoke USER TOKEN",
 			Short: "Revoke a token, by the id that 'parley admin tokens' shows",
-			Args:  exactly("the user's name", "the token's id"),
+			Args:  ExactArgs("the user's name", "the token's id"),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				return runAct(cmd, r, "token-revoke", server.AdminArgs{Name: args[0], Key: args[1]}, r.said("revoked %s"))
 			},
@@ -66,13 +66,13 @@ func (r *adminRemote) usersCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "users [PATTERN]",
 		Short: "List all users, or those that match a regular expression, and who is disabled",
-		Args:  atMost(1),
+		Args:  MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			all := []server.AdminUser{}
 			for a := (server.AdminArgs{Value: strings.Join(args, "")}); ; {
 				var page server.AdminUsers
 				if err := r.do(cmd.Context(), "user-list", a, &page); err != nil {
-					return r.withJSON(r.json, err)
+					return r.ReportJSON(r.json, err)
 				}
 				all = append(all, page.Users...)
 				if a.Name = page.Next; a.Name == "" {
@@ -80,11 +80,11 @@ func (r *adminRemote) usersCmd() *cobra.Command {
 				}
 			}
 			if r.json {
-				return printJSON(r.stdout, map[string]any{"users": all})
+				return PrintJSON(r.Stdout, map[string]any{"users": all})
 			}
-			w := tabwriter.NewWriter(r.stdout, 0, 0, 2, ' ', 0)
+			w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
 			for _, u := range all {
-				fmt.Fprintf(w, "%s\t%s\n", visible(u.Name), describeUser(u))
+				fmt.Fprintf(w, "%s\t%s\n", Escape(u.Name), describeUser(u))
 			}
 			return w.Flush()
 		},
@@ -115,19 +115,19 @@ rooms, and 'parley admin enable' undoes the command.
 
 Programs that post into one room with a token of the user go on. Disable lists these
 tokens. --hooks revokes them, too.`,
-		Args: exactly("the user's name"),
+		Args: ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAct(cmd, r, "user-disable", server.AdminArgs{Name: args[0], Tokens: hooks}, func(t server.AdminTokens) error {
-				fmt.Fprintf(r.stdout, "disabled %s\n", visible(t.User))
+				fmt.Fprintf(r.Stdout, "disabled %s\n", Escape(t.User))
 				switch {
 				case len(t.Tokens) == 0:
 					return nil
 				case t.Revoked:
-					fmt.Fprintln(r.stdout, "revoked tokens for webhooks:")
+					fmt.Fprintln(r.Stdout, "revoked tokens for webhooks:")
 				default:
-					fmt.Fprintln(r.stdout, "tokens for webhooks that are still valid; revoke them with --hooks:")
+					fmt.Fprintln(r.Stdout, "tokens for webhooks that are still valid; revoke them with --hooks:")
 				}
-				return printTokens(r.stdout, t.Tokens)
+				return PrintTokens(r.Stdout, t.Tokens)
 			})
 		},
 	}
@@ -139,30 +139,30 @@ func (r *adminRemote) roomCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "room",
 		Short: "List and delete rooms, and give them owners",
-		Args:  usageOfCommands,
-		RunE:  showHelp,
+		Args:  OnlySubcommands,
+		RunE:  ShowHelp,
 	}
 	cmd.AddCommand(&cobra.Command{
 		Use:   "list [PATTERN]",
 		Short: "List all rooms, also hidden ones, or those that match a regular expression",
-		Args:  atMost(1),
+		Args:  MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAct(cmd, r, "room-list", server.AdminArgs{Value: strings.Join(args, "")}, func(res struct {
 				Rooms []string `json:"rooms"`
 			}) error {
-				return printNames(r.stdout, res.Rooms)
+				return PrintNames(r.Stdout, res.Rooms)
 			})
 		},
 	}, &cobra.Command{
 		Use:   "delete ROOM",
 		Short: "Delete a room and its messages",
-		Args:  exactly(aRoom),
+		Args:  ExactArgs(RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAct(cmd, r, "room-delete", server.AdminArgs{Name: args[0]}, r.said("deleted %s"))
 		},
-	}, grantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
+	}, NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
 		return runAct(cmd, r, "room-grant", server.AdminArgs{Name: room, Key: user, Value: role.String()}, func(map[string]string) error {
-			_, err := fmt.Fprintf(r.stdout, "%s: granted %s\n", visible(room), visible(user))
+			_, err := fmt.Fprintf(r.Stdout, "%s: granted %s\n", Escape(room), Escape(user))
 			return err
 		})
 	}))
@@ -181,19 +181,19 @@ all names that begin with bot.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			switch byPattern := cmd.Flags().Changed("pattern"); {
 			case byPattern && len(args) > 0:
-				return usagef("%s: give a user or --pattern, not both", cmd.CommandPath())
+				return Usagef("%s: give a user or --pattern, not both", cmd.CommandPath())
 			case byPattern:
 				return nil
 			case yes:
-				return usagef("%s: --yes needs --pattern", cmd.CommandPath())
+				return Usagef("%s: --yes needs --pattern", cmd.CommandPath())
 			}
-			return exactly("the user's name")(cmd, args)
+			return ExactArgs("the user's name")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return runAct(cmd, r, "user-delete", server.AdminArgs{Name: args[0]}, r.said("deleted %s"))
 			}
-			return r.withJSON(r.json, r.deleteMatching(cmd.Context(), pattern, yes))
+			return r.ReportJSON(r.json, r.deleteMatching(cmd.Context(), pattern, yes))
 		},
 	}
 	cmd.Flags().StringVar(&pattern, "pattern", "", "all users that match this regular `expression` (RE2)")
@@ -210,7 +210,7 @@ func (r *adminRemote) deleteMatching(ctx context.Context, pattern string, yes bo
 	deleted := 0
 	if yes {
 		deleted, err = r.allMatching(ctx, "users-delete", pattern, func(n int) {
-			fmt.Fprintf(r.stderr, "deleted users: %d of %d\n", n, matched)
+			fmt.Fprintf(r.Stderr, "deleted users: %d of %d\n", n, matched)
 		})
 		if err != nil {
 			return fmt.Errorf("deleted users: %d, the others are still there: %w", deleted, err)
@@ -218,11 +218,11 @@ func (r *adminRemote) deleteMatching(ctx context.Context, pattern string, yes bo
 	}
 	switch {
 	case r.json:
-		return printJSON(r.stdout, map[string]int{"matched": matched, "deleted": deleted})
+		return PrintJSON(r.Stdout, map[string]int{"matched": matched, "deleted": deleted})
 	case yes:
-		fmt.Fprintf(r.stdout, "deleted users: %d\n", deleted)
+		fmt.Fprintf(r.Stdout, "deleted users: %d\n", deleted)
 	default:
-		fmt.Fprintf(r.stdout, "matching users: %d; delete them with --yes\n", matched)
+		fmt.Fprintf(r.Stdout, "matching users: %d; delete them with --yes\n", matched)
 	}
 	return nil
 }
@@ -265,7 +265,7 @@ func (r *adminRemote) policyCmd() *cobra.Command {
 are. On a terminal, it asks first.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 1 || len(args) > 2 && args[0] != "push-hosts" {
-				return usagef("parley admin policy: give both KEY and VALUE, or none")
+				return Usagef("parley admin policy: give both KEY and VALUE, or none")
 			}
 			return nil
 		},
@@ -274,7 +274,7 @@ are. On a terminal, it asks first.`,
 			if len(args) > 0 {
 				a = server.AdminArgs{Key: args[0], Value: strings.Join(args[1:], " ")}
 			}
-			requires, asks := a.Key == "auth" && a.Value == parley.AuthRequired.String(), isTerminal(r.stdin)
+			requires, asks := a.Key == "auth" && a.Value == parley.AuthRequired.String(), IsTerminal(r.Stdin)
 			if requires && asks {
 				if err := r.confirmLockout(cmd.Context()); err != nil {
 					return err
@@ -282,12 +282,12 @@ are. On a terminal, it asks first.`,
 			}
 			return runAct(cmd, r, "policy", a, func(p server.AdminPolicy) error {
 				if requires && !asks && p.WithoutPassword > 0 {
-					fmt.Fprintf(r.stderr, "warning: %s\n", lockout(p))
+					fmt.Fprintf(r.Stderr, "warning: %s\n", lockout(p))
 				}
-				fmt.Fprintf(r.stdout, "auth %s\nregistration %s\ntokens %d\ninvites %d\n", p.Auth, p.Registration, p.Tokens, p.Invites)
-				_, err := fmt.Fprintf(r.stdout, "file-size %s\nfiles-per-user %s\nfiles %s\n", exactSize(p.FileSize), exactSize(p.FilesPerUser), exactSize(p.Files))
+				fmt.Fprintf(r.Stdout, "auth %s\nregistration %s\ntokens %d\ninvites %d\n", p.Auth, p.Registration, p.Tokens, p.Invites)
+				_, err := fmt.Fprintf(r.Stdout, "file-size %s\nfiles-per-user %s\nfiles %s\n", FormatExactSize(p.FileSize), FormatExactSize(p.FilesPerUser), FormatExactSize(p.Files))
 				if err == nil {
-					_, err = fmt.Fprintf(r.stdout, "push-hosts %s\npush-text %s\n", cmp.Or(p.PushHosts, "none"), map[bool]string{true: "on", false: "off"}[p.PushText])
+					_, err = fmt.Fprintf(r.Stdout, "push-hosts %s\npush-text %s\n", cmp.Or(p.PushHosts, "none"), map[bool]string{true: "on", false: "off"}[p.PushText])
 				}
 				return err
 			})
@@ -305,11 +305,11 @@ func (r *adminRemote) confirmLockout(ctx context.Context) error {
 	if err := r.do(ctx, "policy", server.AdminArgs{}, &p); err != nil || p.WithoutPassword == 0 {
 		return err
 	}
-	return confirm(r.stdin, r.stderr, lockout(p)+". Continue?")
+	return Confirm(r.Stdin, r.Stderr, lockout(p)+". Continue?")
 }
 
-// confirm asks a question, and returns an error unless the answer is yes.
-func confirm(stdin io.Reader, stderr io.Writer, question string) error {
+// Confirm asks a question, and returns an error unless the answer is yes.
+func Confirm(stdin io.Reader, stderr io.Writer, question string) error {
 	fmt.Fprintf(stderr, "%s [y/N] ", question)
 	var answer string
 	_, _ = fmt.Fscanln(stdin, &answer) // without an answer, it is no
@@ -327,10 +327,10 @@ func (r *adminRemote) passwdCmd() *cobra.Command {
 		Short: "Set a user's password",
 		Long: `Passwd sets the password of a user. You type it, or it comes from PARLEY_NEW_PASSWORD.
 All logins with the old password end. Tokens stay valid, unless you give --tokens.`,
-		Args: exactly("the user's name"),
+		Args: ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			l := loginFlags{ask: askOn(r.stdin, r.stderr)}
-			password, err := l.newPassword("New password of "+visible(args[0])+": ", file, newPasswordEnv)
+			l := LoginFlags{Prompt: SecretPrompt(r.Stdin, r.Stderr)}
+			password, err := l.NewPassword("New password of "+Escape(args[0])+": ", file, NewPasswordEnv)
 			if err != nil {
 				return err
 			}
@@ -347,10 +347,10 @@ func (r *adminRemote) inviteAddCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add",
 		Short: "Create an invitation code and print it, once",
-		Args:  exactly(),
+		Args:  ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runAct(cmd, r, "invite-add", server.AdminArgs{Value: fmt.Sprint(uses)}, func(i server.AdminInvite) error {
-				_, err := fmt.Fprintln(r.stdout, i.Code)
+				_, err := fmt.Fprintln(r.Stdout, i.Code)
 				return err
 			})
 		},
@@ -363,12 +363,12 @@ func (r *adminRemote) inviteListCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the ids of unused invitation codes",
-		Args:  exactly(),
+		Args:  ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runAct(cmd, r, "invite-list", server.AdminArgs{}, func(res struct {
 				Invites []server.AdminInvite `json:"invites"`
 			}) error {
-				w := tabwriter.NewWriter(r.stdout, 0, 0, 2, ' ', 0)
+				w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
 				for _, i := range res.Invites {
 					fmt.Fprintf(w, "%s\t%d left\n", i.ID, i.Uses)
 				}

@@ -45,28 +45,28 @@ func (r *adminRemote) backupCmd() *cobra.Command {
 		Use:   "backup FILE|-",
 		Short: "Write a backup to a file, or to stdout",
 		Long:  backupHelp,
-		Args:  exactly("a file for the backup, or - for stdout"),
+		Args:  ExactArgs("a file for the backup, or - for stdout"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, path := cmd.Context(), args[0]
 			since, err := summarize(older)
 			if err != nil {
-				return r.withJSON(r.json, fmt.Errorf("--since %s: %w", older, err))
+				return r.ReportJSON(r.json, fmt.Errorf("--since %s: %w", older, err))
 			}
 			receive := func(out io.Writer) error { return r.receiveBackup(ctx, out, since, dir) }
 			if path == "-" { // without JSON, because stdout is the backup
-				if isTerminal(r.stdout) {
-					return usagef("stdout is a terminal: name a file, or send the backup to another program")
+				if IsTerminal(r.Stdout) {
+					return Usagef("stdout is a terminal: name a file, or send the backup to another program")
 				}
-				return r.confirmBackup(ctx, dir, receive(r.stdout))
+				return r.confirmBackup(ctx, dir, receive(r.Stdout))
 			}
 			if older != "" && mayNeed(since, path) {
-				return usagef("--since: the new backup may need %s, and would replace it: name another file for the new one", path)
+				return Usagef("--since: the new backup may need %s, and would replace it: name another file for the new one", path)
 			}
-			err = r.confirmBackup(ctx, dir, writeWhole(path, receive))
+			err = r.confirmBackup(ctx, dir, WriteFileAtomic(path, receive))
 			if err != nil || !r.json {
-				return r.withJSON(r.json, err)
+				return r.ReportJSON(r.json, err)
 			}
-			return printJSON(r.stdout, map[string]string{"backup": path})
+			return PrintJSON(r.Stdout, map[string]string{"backup": path})
 		},
 	}
 	cmd.Flags().StringVar(&older, "since", "", "write only what has changed since the backup in this `file`")
@@ -132,16 +132,16 @@ func (r *adminRemote) confirmBackup(ctx context.Context, dir string, err error) 
 	}
 	var done struct{ Files files.Amount }
 	if err := r.do(ctx, "backup-done", server.AdminArgs{}, &done); err != nil {
-		fmt.Fprintf(r.stderr, "warning: the backup is complete, but the node has not recorded its time: %s\n", visible(err.Error()))
+		fmt.Fprintf(r.Stderr, "warning: the backup is complete, but the node has not recorded its time: %s\n", Escape(err.Error()))
 	}
 	if dir == "" && done.Files.Files > 0 {
-		fmt.Fprintf(r.stderr, "warning: the backup has all messages, but not their %v: add --files DIR\n", done.Files)
+		fmt.Fprintf(r.Stderr, "warning: the backup has all messages, but not their %v: add --files DIR\n", done.Files)
 	}
 	return nil
 }
 
-// writeWhole writes a file, which appears when it is complete.
-func writeWhole(path string, write func(io.Writer) error) error {
+// WriteFileAtomic writes a file, which appears when it is complete.
+func WriteFileAtomic(path string, write func(io.Writer) error) error {
 	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.part") // only for this user
 	if err != nil {
 		return err
@@ -153,15 +153,15 @@ func writeWhole(path string, write func(io.Writer) error) error {
 	return disk.Rename(temp.Name(), path)
 }
 
-func newBackupCmd(a *app) *cobra.Command {
+func newBackupCmd(a *App) *cobra.Command {
 	var asJSON bool
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "backup",
 		Short: "Check a backup, or export messages from it",
 		Long:  "Backup reads backups. To make one, use 'parley admin backup'. To use one, use 'parley restore'.",
-		Args:  usageOfCommands,
-		RunE:  showHelp,
+		Args:  OnlySubcommands,
+		RunE:  ShowHelp,
 	}
 	verify := &cobra.Command{
 		Use:   "verify FILE...",
@@ -169,7 +169,7 @@ func newBackupCmd(a *app) *cobra.Command {
 		Long: `Verify reads a whole backup and checks every byte and every record. It needs no cluster, but
 as much memory as a node. The exit status is 0 if 'parley restore' can use the backup.
 A backup that was made with --since needs all backups that it continues.`,
-		Args: atLeast("the file with the backup"),
+		Args: MinArgs("the file with the backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			info, err := fsm.BackupSet(args).Verify(func(parley.Message) {})
 			aboutFiles := ""
@@ -178,11 +178,11 @@ A backup that was made with --since needs all backups that it continues.`,
 			}
 			switch {
 			case err != nil:
-				return a.withJSON(asJSON, err)
+				return a.ReportJSON(asJSON, err)
 			case asJSON:
-				return printJSON(a.stdout, info)
+				return PrintJSON(a.Stdout, info)
 			}
-			_, err = fmt.Fprintf(a.stdout, "complete: %d users, the newest entry is of %s\n%s",
+			_, err = fmt.Fprintf(a.Stdout, "complete: %d users, the newest entry is of %s\n%s",
 				info.Users, info.Time.Format(time.DateTime+" UTC"), aboutFiles)
 			return err
 		},

@@ -30,7 +30,7 @@ func (r *adminRemote) receiveWithFiles(answer io.Reader, boundary, dir string, r
 	}
 	report, err := files.Import(dir, rest)
 	if report.Lost.Files > 0 {
-		fmt.Fprintf(r.stderr, "warning: the backup lacks %v that no node has\n", report.Lost)
+		fmt.Fprintf(r.Stderr, "warning: the backup lacks %v that no node has\n", report.Lost)
 	}
 	return err
 }
@@ -54,14 +54,14 @@ func verifyFiles(dir string, named []parley.File) (line string, err error) {
 	return fmt.Sprintf("complete: %v\n", r.Whole), err
 }
 
-func newPruneCmd(a *app) *cobra.Command {
+func newPruneCmd(a *App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "prune DIR FILE...",
 		Short: "Delete the files that none of these backups needs",
 		Long: `Prune deletes from the directory of 'parley admin backup --files' all that none of the given
 backups names. Give every backup that you keep. Do not prune while a backup is made.`,
 		Example: "  parley backup prune /backup/files /backup/*.parley",
-		Args:    atLeast("the directory with the files", "the file with a backup"),
+		Args:    MinArgs("the directory with the files", "the file with a backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if _, err := os.Stat(args[0]); err != nil {
 				return err
@@ -71,7 +71,7 @@ backups names. Give every backup that you keep. Do not prune while a backup is m
 				return err
 			}
 			deleted, err := files.Prune(args[0], named)
-			fmt.Fprintf(a.stdout, "deleted %v\n", deleted)
+			fmt.Fprintf(a.Stdout, "deleted %v\n", deleted)
 			return err
 		},
 	}

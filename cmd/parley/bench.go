@@ -54,8 +54,8 @@ const benchExample = `  parley bench --senders 1 --window 1
 
 // benchFlags are the flags of the bench command.
 type benchFlags struct {
-	*app
-	remote
+	*App
+	Remote
 	cfg           bench.Config
 	mode          string
 	size          uint64
@@ -65,22 +65,22 @@ type benchFlags struct {
 	json          bool
 }
 
-func newBenchCmd(a *app) *cobra.Command {
-	b := &benchFlags{app: a}
+func newBenchCmd(a *App) *cobra.Command {
+	b := &benchFlags{App: a}
 	cmd := &cobra.Command{
 		Use:     "bench",
 		Short:   "Measure how fast a cluster is",
 		Long:    benchHelp,
 		Example: benchExample,
-		Args:    exactly(),
+		Args:    ExactArgs(),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return b.run(cmd) },
 	}
-	b.remote.add(cmd, "maximum `time` to wait for the cluster before and after the load")
+	b.Remote.AddFlags(cmd, "maximum `time` to wait for the cluster before and after the load")
 	f := cmd.Flags()
 	f.StringVar(&b.mode, "mode", "send", "`what` to measure: send, e2e, room, mixed, idle or list")
 	f.IntVar(&b.cfg.Senders, "senders", 16, "`number` of senders, each with a connection; idle: of connections")
 	f.IntVar(&b.cfg.Window, "window", 16, "`number` of pending commands of each sender")
-	sizeVar(f, &b.size, "size", 100, "bytes of a message")
+	SizeVar(f, &b.size, "size", 100, "bytes of a message")
 	f.IntVar(&b.cfg.Users, "users", 64, "`number` of mailboxes")
 	f.IntVar(&b.cfg.Users, "members", 64, "room: `number` of members")
 	f.DurationVar(&b.cfg.Duration, "duration", 10*time.Second, "measure for this `time`")
@@ -97,7 +97,7 @@ func newBenchCmd(a *app) *cobra.Command {
 
 // check finds mistakes in the flags.
 func (b *benchFlags) check(given func(flag string) bool) error {
-	b.cfg.Mode, b.cfg.Size, b.cfg.Timeout = bench.Mode(b.mode), int(b.size), b.timeout
+	b.cfg.Mode, b.cfg.Size, b.cfg.Timeout = bench.Mode(b.mode), int(b.size), b.Timeout
 	known := false
 	var modes []string
 	for _, m := range bench.Modes() {
@@ -106,27 +106,27 @@ func (b *benchFlags) check(given func(flag string) bool) error {
 	}
 	switch {
 	case !known:
-		return usagef("--mode: %q is none of %s", b.mode, strings.Join(modes, ", "))
+		return Usagef("--mode: %q is none of %s", b.mode, strings.Join(modes, ", "))
 	case b.cfg.Senders < 1 || b.cfg.Senders > bench.MaxSenders:
-		return usagef("--senders: %d must be 1 to %d", b.cfg.Senders, bench.MaxSenders)
+		return Usagef("--senders: %d must be 1 to %d", b.cfg.Senders, bench.MaxSenders)
 	case b.cfg.Window < 1 || b.cfg.Window > bench.MaxWindow:
-		return usagef("--window: %d must be 1 to %d", b.cfg.Window, bench.MaxWindow)
-	case b.size < 1 || b.size > maxText:
-		return usagef("--size: %d must be 1 to %d", b.size, maxText)
+		return Usagef("--window: %d must be 1 to %d", b.cfg.Window, bench.MaxWindow)
+	case b.size < 1 || b.size > MaxText:
+		return Usagef("--size: %d must be 1 to %d", b.size, MaxText)
 	case b.cfg.Mode.HasReaders() && b.size < bench.MinE2EBytes:
-		return usagef("--size: %d must be at least %d with --mode %s", b.size, bench.MinE2EBytes, b.mode)
+		return Usagef("--size: %d must be at least %d with --mode %s", b.size, bench.MinE2EBytes, b.mode)
 	case b.cfg.Users < 1 || b.cfg.Users > 10_000_000:
-		return usagef("--users: %d must be 1 to 10000000", b.cfg.Users)
+		return Usagef("--users: %d must be 1 to 10000000", b.cfg.Users)
 	case b.cfg.Mode.HasReaders() && b.cfg.Users > bench.MaxSenders:
-		return usagef("--users, --members: %d must be at most %d with --mode %s, because each one needs a connection", b.cfg.Users, bench.MaxSenders, b.mode)
+		return Usagef("--users, --members: %d must be at most %d with --mode %s, because each one needs a connection", b.cfg.Users, bench.MaxSenders, b.mode)
 	case b.cfg.Duration <= 0:
-		return usagef("--duration: %v must be more than 0", b.cfg.Duration)
+		return Usagef("--duration: %v must be more than 0", b.cfg.Duration)
 	case b.cfg.Warmup < 0:
-		return usagef("--warmup: %v must not be negative", b.cfg.Warmup)
+		return Usagef("--warmup: %v must not be negative", b.cfg.Warmup)
 	case !(b.cfg.Rate >= 0 && b.cfg.Rate <= 1e9) || b.cfg.Rate > 0 && float64(b.cfg.Senders)/b.cfg.Rate > math.MaxInt32:
-		return usagef("--rate: %v must be a number of commands per second, or 0", b.cfg.Rate)
+		return Usagef("--rate: %v must be a number of commands per second, or 0", b.cfg.Rate)
 	case b.cfg.Page < 0:
-		return usagef("--page: %d must not be negative", b.cfg.Page)
+		return Usagef("--page: %d must not be negative", b.cfg.Page)
 	}
 	for flag, modes := range map[string]string{
 		"pattern": "list", "page": "list", "reader-servers": "e2e room", "members": "room",
@@ -134,7 +134,7 @@ func (b *benchFlags) check(given func(flag string) bool) error {
 		"warmup": "send e2e room mixed list",
 	} {
 		if given(flag) && !strings.Contains(modes, b.mode) {
-			return usagef("--%s has no effect with --mode %s", flag, b.mode)
+			return Usagef("--%s has no effect with --mode %s", flag, b.mode)
 		}
 	}
 	return nil
@@ -155,7 +155,7 @@ func (b *benchFlags) run(cmd *cobra.Command) (err error) {
 		defer func() { err = errors.Join(err, stop()) }()
 	}
 	debug.SetGCPercent(400) // bench shares the CPU with the nodes
-	progress := newStatusLine(b.stderr)
+	progress := newStatusLine(b.Stderr)
 	progress.set("connecting")
 	b.cfg.Progress = func(p bench.Point) { progress.set(progressLine(b.cfg, p)) }
 	report, err := bench.Run(cmd.Context(), b.cfg)
@@ -166,21 +166,21 @@ func (b *benchFlags) run(cmd *cobra.Command) (err error) {
 		}
 	}
 	for _, problem := range report.Problems {
-		fmt.Fprintf(b.stderr, "%s\n", visible(problem))
+		fmt.Fprintf(b.Stderr, "%s\n", Escape(problem))
 	}
 	return err
 }
 
 // connect sets the functions that make connections and ask for memory.
 func (b *benchFlags) connect() error {
-	dial, err := b.dialer(&b.remote, false)
+	dial, err := b.dialer(&b.Remote, false)
 	if err != nil {
 		return err
 	}
 	b.cfg.Dial = dial
 	if len(b.readerServers) > 0 {
-		readers := b.remote
-		readers.servers = b.readerServers
+		readers := b.Remote
+		readers.Servers = b.readerServers
 		if b.cfg.DialReader, err = b.dialer(&readers, true); err != nil {
 			return err
 		}
@@ -193,14 +193,14 @@ func (b *benchFlags) connect() error {
 
 // dialer returns a function that makes clients. If the flags are wrong, it returns an error
 // at once.
-func (b *benchFlags) dialer(r *remote, anyNode bool) (bench.Dial, error) {
-	probe, err := r.dial(nil)
+func (b *benchFlags) dialer(r *Remote, anyNode bool) (bench.Dial, error) {
+	probe, err := r.Dial(nil)
 	if err != nil {
 		return nil, err
 	}
 	probe.Close()
 	return func(connected func(bool)) (bench.Client, error) {
-		return r.dial(func(cfg *client.Config) {
+		return r.Dial(func(cfg *client.Config) {
 			cfg.Any = anyNode
 			cfg.Window = max(b.cfg.Window, 1024)
 			if connected == nil {

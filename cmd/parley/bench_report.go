@@ -81,7 +81,7 @@ func partJSON(p *bench.Part) *benchPart {
 // print prints the report.
 func (b *benchFlags) print(r bench.Report) error {
 	if !b.json {
-		_, err := io.WriteString(b.stdout, b.table(r))
+		_, err := io.WriteString(b.Stdout, b.table(r))
 		return err
 	}
 	out := benchJSON{
@@ -95,13 +95,13 @@ func (b *benchFlags) print(r bench.Report) error {
 	for _, p := range r.Series {
 		out.Series = append(out.Series, benchPoint{millis(p.T) / 1000, rounded(p.Rate), millis(p.P50), millis(p.P99)})
 	}
-	return printJSON(b.stdout, out)
+	return PrintJSON(b.Stdout, out)
 }
 
 // settings returns the flags that have an effect in this mode.
 func (b *benchFlags) settings() map[string]any {
 	s := map[string]any{
-		"servers": b.servers, "tls": b.tls || b.ca != "",
+		"servers": b.Servers, "tls": b.TLS || b.CA != "",
 		"senders": b.cfg.Senders, "duration": b.cfg.Duration.Seconds(), "version": server.BuildVersion().Version,
 	}
 	if b.cfg.Mode == bench.Idle {
@@ -161,7 +161,7 @@ func (b *benchFlags) table(r bench.Report) string {
 	var grown int64 // of the nodes that use more memory now
 	for _, m := range memoryOf(r) {
 		grown += max(0, m.After-m.Before)
-		row("memory", "%s: %.1f MiB, before %.1f MiB", visible(m.Node), float64(m.After)/(1<<20), float64(m.Before)/(1<<20))
+		row("memory", "%s: %.1f MiB, before %.1f MiB", Escape(m.Node), float64(m.After)/(1<<20), float64(m.Before)/(1<<20))
 	}
 	if b.cfg.Mode == bench.Idle && len(r.After) > 0 && r.Opened > 0 {
 		row("", "%.1f KiB more per connection", float64(grown)/float64(r.Opened)/(1<<10))

@@ -47,8 +47,8 @@ func TestBenchUsage(t *testing.T) {
 	} {
 		var out, errOut bytes.Buffer
 		full := append([]string{"bench"}, args...)
-		if err := run(t.Context(), full, strings.NewReader(""), &out, &errOut); exitCode(err) != exitUsage || out.Len() > 0 {
-			t.Errorf("bench %s: error %v, exit status %d", strings.Join(args, " "), err, exitCode(err))
+		if err := run(t.Context(), full, strings.NewReader(""), &out, &errOut); ExitCode(err) != ExitUsage || out.Len() > 0 {
+			t.Errorf("bench %s: error %v, exit status %d", strings.Join(args, " "), err, ExitCode(err))
 		}
 	}
 }
@@ -66,8 +66,8 @@ var benchReport = bench.Report{
 
 func TestBenchJSON(t *testing.T) {
 	var out bytes.Buffer
-	b := &benchFlags{app: &app{stdout: &out}, json: true}
-	b.servers = []string{"127.0.0.1:3000"}
+	b := &benchFlags{App: &App{Stdout: &out}, json: true}
+	b.Servers = []string{"127.0.0.1:3000"}
 	b.cfg = bench.Config{Mode: bench.Send, Senders: 2, Window: 3, Size: 100, Users: 5, Rate: 7, Duration: 2 * time.Second, Warmup: time.Second}
 	if err := b.print(benchReport); err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestBenchJSON(t *testing.T) {
 }
 
 func TestBenchTable(t *testing.T) {
-	b := &benchFlags{app: &app{}}
+	b := &benchFlags{App: &App{}}
 	b.cfg = bench.Config{Mode: bench.Mixed, Senders: 2, Window: 3, Size: 100, Users: 5, Rate: 7}
 	r := benchReport
 	r.Sends, r.Reads = &bench.Part{Latency: r.Latency}, &bench.Part{}

@@ -18,7 +18,7 @@ import (
 	"github.com/parley-chat/parley/internal/certs"
 )
 
-func newCertsCmd(a *app) *cobra.Command {
+func newCertsCmd(a *App) *cobra.Command {
 	var dir string
 	var hosts []string
 	cmd := &cobra.Command{
@@ -36,10 +36,10 @@ files. Keep ca-key.pem away from the nodes.
 		Args: cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, names []string) error {
 			if len(names) == 0 {
-				return usagef("parley certs: the names of the nodes are missing")
+				return Usagef("parley certs: the names of the nodes are missing")
 			}
-			if len(names) == 1 && didYouMean(names[0], []string{"show"}) != "" {
-				return usagef("did you mean 'parley certs show'? For a node with the name %s, use 'parley certs init' and 'parley certs node %[1]s'", names[0])
+			if len(names) == 1 && DidYouMean(names[0], []string{"show"}) != "" {
+				return Usagef("did you mean 'parley certs show'? For a node with the name %s, use 'parley certs init' and 'parley certs node %[1]s'", names[0])
 			}
 			if err := checkNames(names); err != nil {
 				return err
@@ -58,7 +58,7 @@ files. Keep ca-key.pem away from the nodes.
 	node := &cobra.Command{
 		Use:   "node NODE...",
 		Short: "Create or renew the certificates of nodes",
-		Args:  atLeast("the node's name"),
+		Args:  MinArgs("the node's name"),
 		RunE: func(_ *cobra.Command, names []string) error {
 			if err := checkNames(names); err != nil {
 				return err
@@ -71,7 +71,7 @@ files. Keep ca-key.pem away from the nodes.
 		&cobra.Command{
 			Use:   "init",
 			Short: "Create the certificate authority, if there is none",
-			Args:  exactly(),
+			Args:  ExactArgs(),
 			RunE:  func(*cobra.Command, []string) error { return initCerts(a, dir) },
 		},
 		node,
@@ -85,38 +85,38 @@ files. Keep ca-key.pem away from the nodes.
 func checkNames(names []string) error {
 	for _, name := range names {
 		if err := certs.CheckName(name); err != nil {
-			return &usageError{err}
+			return Usagef("%w", err)
 		}
 	}
 	return nil
 }
 
-func initCerts(a *app, dir string) error {
+func initCerts(a *App, dir string) error {
 	if err := certs.Init(dir); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(a.stdout, "authority %s\n", filepath.Join(dir, "ca.pem"))
+	_, err := fmt.Fprintf(a.Stdout, "authority %s\n", filepath.Join(dir, "ca.pem"))
 	return err
 }
 
-func issueCerts(a *app, dir string, names, hosts []string) error {
+func issueCerts(a *App, dir string, names, hosts []string) error {
 	for _, name := range names {
 		if err := certs.Issue(dir, name, hosts...); err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintf(a.stdout, "node %s %s\n", name, certs.Paths(dir, name).Cert); err != nil {
+		if _, err := fmt.Fprintf(a.Stdout, "node %s %s\n", name, certs.Paths(dir, name).Cert); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func newCertsClientCmd(a *app, dir *string) *cobra.Command {
+func newCertsClientCmd(a *App, dir *string) *cobra.Command {
 	var admin bool
 	cmd := &cobra.Command{
 		Use:   "client NAME...",
 		Short: "Create or renew the certificates of administrators and clients",
-		Args:  atLeast("the client's name"),
+		Args:  MinArgs("the client's name"),
 		RunE: func(_ *cobra.Command, names []string) error {
 			if err := checkNames(names); err != nil {
 				return err
@@ -129,7 +129,7 @@ func newCertsClientCmd(a *app, dir *string) *cobra.Command {
 				if err := certs.IssueClient(*dir, name, admin); err != nil {
 					return err
 				}
-				if _, err := fmt.Fprintf(a.stdout, "%s %s %s\n", role, name, certs.Paths(*dir, name).Cert); err != nil {
+				if _, err := fmt.Fprintf(a.Stdout, "%s %s %s\n", role, name, certs.Paths(*dir, name).Cert); err != nil {
 					return err
 				}
 			}
@@ -140,7 +140,7 @@ func newCertsClientCmd(a *app, dir *string) *cobra.Command {
 	return cmd
 }
 
-func newCertsRenewCmd(a *app, dir *string) *cobra.Command {
+func newCertsRenewCmd(a *App, dir *string) *cobra.Command {
 	return &cobra.Command{
 		Use:   "renew [NAME...]",
 		Short: "Renew the named certificates, or all that expire within 30 days",
@@ -165,7 +165,7 @@ them to their nodes. The nodes use them without a restart.`,
 				if err := certs.Renew(*dir, name); err != nil {
 					return err
 				}
-				if _, err := fmt.Fprintf(a.stdout, "renewed %s %s\n", name, certs.Paths(*dir, name).Cert); err != nil {
+				if _, err := fmt.Fprintf(a.Stdout, "renewed %s %s\n", name, certs.Paths(*dir, name).Cert); err != nil {
 					return err
 				}
 			}
@@ -186,29 +186,29 @@ type certInfo struct {
 	due     bool
 }
 
-func newCertsShowCmd(a *app, dir *string) *cobra.Command {
+func newCertsShowCmd(a *App, dir *string) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "show",
 		Short: "List the certificates and when they expire",
-		Args:  exactly(),
+		Args:  ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			infos, err := readCerts(*dir)
 			if err != nil {
-				return a.withJSON(asJSON, err)
+				return a.ReportJSON(asJSON, err)
 			}
 			if asJSON {
-				return printJSON(a.stdout, map[string]any{"certificates": infos})
+				return PrintJSON(a.Stdout, map[string]any{"certificates": infos})
 			}
-			w := tabwriter.NewWriter(a.stdout, 0, 0, 2, ' ', 0)
+			w := tabwriter.NewWriter(a.Stdout, 0, 0, 2, ' ', 0)
 			fmt.Fprintln(w, "FILE\tNAME\tROLE\tHOSTS\tUNTIL\tDAYS LEFT")
 			for _, c := range infos {
 				advice := ""
 				if c.due {
 					advice = " (renew it)"
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d%s\n", visible(c.File), visible(c.Subject), cmp.Or(c.Role, "unknown"),
-					visible(cmp.Or(strings.Join(c.Hosts, " "), "-")), c.Until.Format(time.DateOnly), c.Days, advice)
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d%s\n", Escape(c.File), Escape(c.Subject), cmp.Or(c.Role, "unknown"),
+					Escape(cmp.Or(strings.Join(c.Hosts, " "), "-")), c.Until.Format(time.DateOnly), c.Days, advice)
 			}
 			return w.Flush()
 		},

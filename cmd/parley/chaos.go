@@ -54,8 +54,8 @@ const chaosExample = `  parley chaos
 
 // chaosFlags are the flags of the chaos command.
 type chaosFlags struct {
-	*app
-	remote
+	*App
+	Remote
 	cfg                chaos.Config
 	nodes              int
 	faults             []string
@@ -66,14 +66,14 @@ type chaosFlags struct {
 	json               bool
 }
 
-func newChaosCmd(a *app) *cobra.Command {
-	c := &chaosFlags{app: a}
+func newChaosCmd(a *App) *cobra.Command {
+	c := &chaosFlags{App: a}
 	cmd := &cobra.Command{
 		Use:     "chaos",
 		Short:   "Make nodes fail under load, and check that no message is lost, duplicated or reordered",
 		Long:    chaosHelp,
 		Example: chaosExample,
-		Args:    exactly(),
+		Args:    ExactArgs(),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return c.run(cmd.Context()) },
 	}
 	f := cmd.Flags()
@@ -93,11 +93,11 @@ func newChaosCmd(a *app) *cobra.Command {
 	f.Float64Var(&c.cfg.Rate, "rate", 2000, "messages per second of all senders together (0 = as fast as possible)")
 	f.DurationVar(&c.cfg.Timeout, "patience", time.Minute, "maximum `time` for the cluster to recover, and to deliver all mail at the end")
 	f.StringVar(&c.dir, "dir", "", "keep data and logs of the nodes in this `directory` (default: a temporary one, kept only after a failure)")
-	f.StringSliceVar(&c.servers, "servers", nil, "use the running cluster with these client `addresses`")
+	f.StringSliceVar(&c.Servers, "servers", nil, "use the running cluster with these client `addresses`")
 	f.StringVar(&c.killCmd, "kill-cmd", "", "with --servers: shell `command` that makes node $1 fail")
 	f.StringVar(&c.repairCmd, "repair-cmd", "", "with --servers: shell `command` that repairs node $1 (default: it recovers by itself)")
-	f.BoolVar(&c.tls, "tls", false, "with --servers: use TLS and trust the system's authorities")
-	f.StringVar(&c.ca, "ca", "", "with --servers: use TLS and trust the authorities in this `file`")
+	f.BoolVar(&c.TLS, "tls", false, "with --servers: use TLS and trust the system's authorities")
+	f.StringVar(&c.CA, "ca", "", "with --servers: use TLS and trust the authorities in this `file`")
 	f.BoolVar(&c.irc, "irc", false, "senders and readers use IRC; then each sends 20 messages per second at most")
 	f.BoolVar(&c.json, "json", false, "print the result as one JSON object")
 	return cmd
@@ -112,30 +112,30 @@ func (c *chaosFlags) check() (err error) {
 		"duration": c.cfg.Duration, "kill-every": c.cfg.KillEvery, "down": c.cfg.Down, "frozen": c.cfg.Frozen, "patience": c.cfg.Timeout,
 	} {
 		if v <= 0 {
-			return usagef("--%s: %v must be more than 0", name, v)
+			return Usagef("--%s: %v must be more than 0", name, v)
 		}
 	}
 	switch {
 	case c.cfg.Senders < 1 || c.cfg.Senders > 1000:
-		return usagef("--senders: %d must be 1 to 1000", c.cfg.Senders)
+		return Usagef("--senders: %d must be 1 to 1000", c.cfg.Senders)
 	case c.cfg.Rooms < 0 || c.cfg.Rooms > 100:
-		return usagef("--rooms: %d must be 0 to 100", c.cfg.Rooms)
+		return Usagef("--rooms: %d must be 0 to 100", c.cfg.Rooms)
 	case c.burners < 0 || c.burners > 1000:
-		return usagef("--burners: %d must be 0 to 1000", c.burners)
+		return Usagef("--burners: %d must be 0 to 1000", c.burners)
 	case c.cfg.Kills < 0:
-		return usagef("--kills: %d must not be negative", c.cfg.Kills)
+		return Usagef("--kills: %d must not be negative", c.cfg.Kills)
 	case c.cfg.Rate < 0:
-		return usagef("--rate: %v must not be negative", c.cfg.Rate)
-	case len(c.servers) > 0 && c.killCmd == "" && !c.cfg.Steady:
-		return usagef("--servers needs --kill-cmd, which makes a node fail, or --steady")
-	case len(c.servers) == 0 && (c.killCmd != "" || c.repairCmd != ""):
-		return usagef("--kill-cmd and --repair-cmd need --servers")
-	case len(c.servers) > 0 && c.irc:
-		return usagef("--irc cannot be used with --servers")
-	case len(c.servers) == 0 && slices.Contains(c.cfg.Faults, chaos.Cut):
-		return usagef("--fault: cut needs --servers and --kill-cmd")
-	case len(c.servers) == 0 && c.nodes < 3:
-		return usagef("--nodes: %d must be at least 3, or no node may fail", c.nodes)
+		return Usagef("--rate: %v must not be negative", c.cfg.Rate)
+	case len(c.Servers) > 0 && c.killCmd == "" && !c.cfg.Steady:
+		return Usagef("--servers needs --kill-cmd, which makes a node fail, or --steady")
+	case len(c.Servers) == 0 && (c.killCmd != "" || c.repairCmd != ""):
+		return Usagef("--kill-cmd and --repair-cmd need --servers")
+	case len(c.Servers) > 0 && c.irc:
+		return Usagef("--irc cannot be used with --servers")
+	case len(c.Servers) == 0 && slices.Contains(c.cfg.Faults, chaos.Cut):
+		return Usagef("--fault: cut needs --servers and --kill-cmd")
+	case len(c.Servers) == 0 && c.nodes < 3:
+		return Usagef("--nodes: %d must be at least 3, or no node may fail", c.nodes)
 	}
 	return nil
 }
@@ -144,17 +144,17 @@ func (c *chaosFlags) run(ctx context.Context) (err error) {
 	if err := c.check(); err != nil {
 		return err
 	}
-	view := &chaosView{out: c.stdout, duration: c.cfg.Duration}
+	view := &chaosView{out: c.Stdout, duration: c.cfg.Duration}
 	if c.json {
-		view.out = c.stderr
+		view.out = c.Stderr
 	}
 	view.progress = newStatusLine(view.out)
 	c.cfg.Events = view.event
-	c.cfg.Dial = func() (load.Client, error) { return c.dial(nil) }
-	c.timeout = c.cfg.Timeout
+	c.cfg.Dial = func() (load.Client, error) { return c.Dial(nil) }
+	c.Timeout = c.cfg.Timeout
 	deaths := func() error { return nil }
 	failed := true
-	if len(c.servers) > 0 {
+	if len(c.Servers) > 0 {
 		c.cfg.Target, c.cfg.SlowTarget = chaos.CommandTarget{KillCmd: c.killCmd, RepairCmd: c.repairCmd}, true
 	} else {
 		fmt.Fprintf(view.out, "starting %d nodes\n", c.nodes)
@@ -163,10 +163,10 @@ func (c *chaosFlags) run(ctx context.Context) (err error) {
 			return err
 		}
 		defer func() { err = errors.Join(err, target.Close(failed)) }()
-		c.cfg.Target, c.servers, deaths = target, target.Servers(), target.Deaths
+		c.cfg.Target, c.Servers, deaths = target, target.Servers(), target.Deaths
 		if c.irc {
 			c.cfg.Dial = func() (load.Client, error) {
-				client, err := c.dial(nil)
+				client, err := c.Dial(nil)
 				if err != nil {
 					return nil, err
 				}
@@ -187,10 +187,10 @@ func (c *chaosFlags) run(ctx context.Context) (err error) {
 		return printErr
 	}
 	for _, problem := range report.Problems {
-		fmt.Fprintf(c.stderr, "%s\n", visible(problem))
+		fmt.Fprintf(c.Stderr, "%s\n", Escape(problem))
 	}
 	if err == nil && !report.OK() {
-		err = &quietError{exitRefused}
+		err = &QuietError{Code: ExitRefused}
 	}
 	failed = err != nil
 	return err

@@ -32,11 +32,11 @@ func parseFaults(names []string) ([]chaos.Fault, error) {
 		case slices.Contains(chaos.Faults(), chaos.Fault(name)):
 			faults = append(faults, chaos.Fault(name))
 		default:
-			return nil, usagef("--fault: %q is none of %s", name, strings.Join(faultNames(), ", "))
+			return nil, Usagef("--fault: %q is none of %s", name, strings.Join(faultNames(), ", "))
 		}
 	}
 	if len(faults) == 0 {
-		return nil, usagef("--fault: name a fault, or use --steady")
+		return nil, Usagef("--fault: name a fault, or use --steady")
 	}
 	return faults, nil
 }

@@ -37,13 +37,8 @@ func TestChaosUsage(t *testing.T) {
 		{"now"},
 	} {
 		var out, errOut bytes.Buffer
-		cmd := newChaosCmd(&app{stdout: &out, stderr: &errOut})
-		cmd.SetArgs(args)
-		cmd.SetErr(&errOut)
-		cmd.SilenceUsage, cmd.SilenceErrors = true, true
-		cmd.SetFlagErrorFunc(newRootCmd(&app{}).FlagErrorFunc())
-		if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitUsage {
-			t.Errorf("chaos %s: error %v, exit status %d", strings.Join(args, " "), err, exitCode(err))
+		if err := run(t.Context(), append([]string{"chaos"}, args...), nil, &out, &errOut); ExitCode(err) != ExitUsage {
+			t.Errorf("chaos %s: error %v, exit status %d", strings.Join(args, " "), err, ExitCode(err))
 		}
 	}
 }
@@ -61,7 +56,7 @@ var chaosReport = chaos.Report{
 
 func TestChaosVerdictJSON(t *testing.T) {
 	var out bytes.Buffer
-	c := &chaosFlags{app: &app{stdout: &out}, json: true}
+	c := &chaosFlags{App: &App{Stdout: &out}, json: true}
 	if err := c.verdict(chaosReport, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +89,7 @@ func TestChaosVerdictText(t *testing.T) {
 		{chaosReport, errors.New("did not heal"), "NO VERDICT"},
 	} {
 		var out bytes.Buffer
-		c := &chaosFlags{app: &app{stdout: &out}}
+		c := &chaosFlags{App: &App{Stdout: &out}}
 		if err := c.verdict(tt.report, tt.err); err != nil {
 			t.Fatal(err)
 		}

@@ -35,15 +35,15 @@ func describeEvent(e chaos.Event) string {
 		if f.Leader {
 			role = "leader"
 		}
-		return fmt.Sprintf("%s %d: %s, %s", f.Fault, f.Number, visible(f.Node), role)
+		return fmt.Sprintf("%s %d: %s, %s", f.Fault, f.Number, Escape(f.Node), role)
 	case chaos.EventGap:
 		return fmt.Sprintf("%s %d: next message acknowledged after %s", f.Fault, f.Number, short(f.Gap))
 	case chaos.EventRepair:
-		return fmt.Sprintf("%s %d: %s repaired", f.Fault, f.Number, visible(f.Node))
+		return fmt.Sprintf("%s %d: %s repaired", f.Fault, f.Number, Escape(f.Node))
 	case chaos.EventDrain:
 		return "load ended, waiting until all mail is read"
 	}
-	return visible(e.Detail)
+	return Escape(e.Detail)
 }
 
 // clock returns a time since the beginning, such as 1:05.
@@ -104,7 +104,7 @@ func newChaosVerdict(report chaos.Report) chaosVerdict {
 func (c *chaosFlags) verdict(report chaos.Report, err error) error {
 	out := newChaosVerdict(report)
 	if c.json {
-		return printJSON(c.stdout, out)
+		return PrintJSON(c.Stdout, out)
 	}
 	var b strings.Builder
 	row := func(name string, n int) { fmt.Fprintf(&b, "%-13s %10d", name, n) }
@@ -137,7 +137,7 @@ func (c *chaosFlags) verdict(report chaos.Report, err error) error {
 	default:
 		b.WriteString("FAILED\n")
 	}
-	_, err = io.WriteString(c.stdout, b.String())
+	_, err = io.WriteString(c.Stdout, b.String())
 	return err
 }
 

@@ -40,7 +40,7 @@ type screen interface {
 // backend is a connection to the cluster.
 type backend struct {
 	parley.Service
-	session session
+	session Session
 	limit   func(context.Context) (context.Context, context.CancelFunc) // for one command
 	receive func(ctx context.Context, user string) iter.Seq2[parley.Message, error]
 	node    func() (id, addr string)
@@ -57,7 +57,7 @@ type chat struct {
 	screen screen
 	// connectAs returns another connection to the cluster, on which a user has logged in.
 	connectAs func(parley.Credentials) (backend, error)
-	login     *loginFlags
+	login     *LoginFlags
 	token     parley.Secret
 
 	opened string // the room or user that commands without a name are about; "" for none
@@ -73,8 +73,8 @@ type chat struct {
 	stopped  chan struct{} // closed when the goroutine has ended
 }
 
-func newChatCmd(a *app) *cobra.Command {
-	r := &remote{}
+func newChatCmd(a *App) *cobra.Command {
+	r := &Remote{}
 	cmd := &cobra.Command{
 		Use:   "chat",
 		Short: "Chat on a terminal, or run chat commands from a pipe",
@@ -90,17 +90,17 @@ the next time: use history to see them.
 
 Exit status: 0 if every command got an answer, even a refusal; 2 if a command was not
 understood; 3 if a command got no answer.`,
-		Args: exactly(),
+		Args: ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return runChat(cmd.Context(), a, r) },
 	}
-	r.add(cmd, "maximum `time` for one command")
+	r.AddFlags(cmd, "maximum `time` for one command")
 	cmd.Flags().Lookup("user").Usage = "connect as this `user` at the start"
 	return cmd
 }
 
 func indent(text string) string { return "  " + strings.ReplaceAll(text, "\n", "\n  ") }
 
-func runChat(ctx context.Context, a *app, r *remote) error {
+func runChat(ctx context.Context, a *App, r *Remote) error {
 	here, hangUp := context.WithCancelCause(ctx)
 	defer hangUp(nil)
 	scr, err := openScreen(here, a, hangUp)
@@ -108,15 +108,15 @@ func runChat(ctx context.Context, a *app, r *remote) error {
 		return err
 	}
 	defer scr.close()
-	r.login.ask = nil // a pipe reads commands, maybe from the same terminal
+	r.Login.Prompt = nil // a pipe reads commands, maybe from the same terminal
 	if c, ok := scr.(*console); ok {
-		r.login.ask = c.password
+		r.Login.Prompt = c.password
 	}
 	connectAs := func(who parley.Credentials) (backend, error) {
-		c, err := r.dial(func(cfg *client.Config) {
+		c, err := r.Dial(func(cfg *client.Config) {
 			cfg.Credentials = client.Static(who)
 			cfg.Events = func(e client.Event) {
-				e.Err = r.hintFor(e.Err).add(e.Err)
+				e.Err = r.Explain(e.Err)
 				scr.event(e)
 			}
 		})
@@ -124,14 +124,14 @@ func runChat(ctx context.Context, a *app, r *remote) error {
 			return backend{}, err
 		}
 		return backend{
-			Service: c, session: newSession(c), node: c.Node, close: func() { c.Close() },
-			limit: func(ctx context.Context) (context.Context, context.CancelFunc) { return r.limit(ctx, c) },
+			Service: c, session: NewSession(c), node: c.Node, close: func() { c.Close() },
+			limit: func(ctx context.Context) (context.Context, context.CancelFunc) { return r.WithTimeout(ctx, c) },
 			receive: func(ctx context.Context, user string) iter.Seq2[parley.Message, error] {
 				return c.Receive(ctx, user, 0)
 			},
 		}, nil
 	}
-	token, err := secret(r.login.tokenFile, tokenEnv)
+	token, err := ReadSecret(r.Login.TokenFile, TokenEnv)
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func runChat(ctx context.Context, a *app, r *remote) error {
 	if err != nil {
 		return err
 	}
-	ch := &chat{backend: first, screen: scr, connectAs: connectAs, login: &r.login, token: token}
+	ch := &chat{backend: first, screen: scr, connectAs: connectAs, login: &r.Login, token: token}
 	if c, ok := scr.(*console); ok {
 		c.t.AutoCompleteCallback = func(line string, pos int, key rune) (string, int, bool) {
 			if key != '\t' {
@@ -149,7 +149,7 @@ func runChat(ctx context.Context, a *app, r *remote) error {
 			return typed + line[pos:], len(typed), true
 		}
 	}
-	err = ch.run(here, r.login.user)
+	err = ch.run(here, r.Login.User)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -172,13 +172,13 @@ func (c *chat) run(ctx context.Context, user string) error {
 	for line, err := range c.screen.lines(ctx) {
 		if err != nil {
 			c.ended.misunderstood = true
-			c.screen.print("not understood: " + visible(err.Error()))
+			c.screen.print("not understood: " + Escape(err.Error()))
 			continue
 		}
 		cmd, err := c.parse(line)
 		if err != nil {
 			c.ended.misunderstood = true
-			c.screen.print("not understood: " + visible(err.Error()))
+			c.screen.print("not understood: " + Escape(err.Error()))
 			continue
 		}
 		if cmd.verb == "quit" {
@@ -214,9 +214,9 @@ func (c *chat) open(conversation string) bool {
 func (c *chat) verdict() error {
 	switch {
 	case c.ended.unanswered:
-		return &quietError{exitNoAnswer}
+		return &QuietError{Code: ExitNoAnswer}
 	case c.ended.misunderstood:
-		return &quietError{exitUsage}
+		return &QuietError{Code: ExitUsage}
 	}
 	return nil
 }
@@ -237,10 +237,10 @@ func (c *chat) command(ctx context.Context, cmd chatCommand) {
 		c.screen.print(answer)
 	case errors.Is(err, context.Canceled): // the person left
 	case errors.As(err, &pe) && (pe.Code.IsAnswer() || pe.Code == parley.CodeBadRequest):
-		c.screen.print("refused: " + visible(err.Error()))
+		c.screen.print("refused: " + Escape(err.Error()))
 	default:
 		c.ended.unanswered = true
-		c.screen.print("error: " + visible(err.Error()))
+		c.screen.print("error: " + Escape(err.Error()))
 	}
 }
 
@@ -248,17 +248,17 @@ func (c *chat) command(ctx context.Context, cmd chatCommand) {
 // refusal if there is none.
 func (c *chat) askFor(cmd *chatCommand, refusal error) error {
 	var err error
-	missing, env := &cmd.password, passwordEnv
+	missing, env := &cmd.password, PasswordEnv
 	switch code := parley.CodeOf(refusal); {
 	case cmd.verb == "connect" && code == parley.CodeUnauthenticated && cmd.password == "":
-		cmd.password, err = c.login.password(cmd.user)
+		cmd.password, err = c.login.Password(cmd.user)
 	case cmd.verb == "create" && code == parley.CodePasswordNeeded && cmd.password == "":
-		env = newPasswordEnv
-		cmd.password, err = c.login.newPassword("Password for "+visible(cmd.user)+": ", "", env)
+		env = NewPasswordEnv
+		cmd.password, err = c.login.NewPassword("Password for "+Escape(cmd.user)+": ", "", env)
 	case cmd.verb == "create" && code == parley.CodeInviteNeeded && cmd.invite == "":
-		missing, env = &cmd.invite, inviteEnv
-		if cmd.invite, err = secret("", env); cmd.invite == "" && c.login.ask != nil {
-			cmd.invite, err = c.login.ask("Invitation code: ")
+		missing, env = &cmd.invite, InviteEnv
+		if cmd.invite, err = ReadSecret("", env); cmd.invite == "" && c.login.Prompt != nil {
+			cmd.invite, err = c.login.Prompt("Invitation code: ")
 		}
 	default:
 		return refusal
@@ -296,14 +296,14 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 		return "", err
 	case "create":
 		_, err := c.session.Do(ctx, parley.CreateUser{Name: cmd.user, Password: cmd.password, Invite: cmd.invite})
-		return "ok: created " + visible(cmd.user), err
+		return "ok: created " + Escape(cmd.user), err
 	case "delete":
 		_, err := c.session.Do(ctx, parley.DeleteUser{Name: cmd.user})
-		return "ok: deleted " + visible(cmd.user), err
+		return "ok: deleted " + Escape(cmd.user), err
 	case "list":
 		names, err := listUsers(ctx, c, cmd.pattern)
 		for i, name := range names {
-			names[i] = visible(name)
+			names[i] = Escape(name)
 		}
 		return "ok: " + listed(names), err
 	case "send":
@@ -312,11 +312,11 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 		if c.name() == "" && c.token == "" {
 			sender = ", from nobody ('connect USER' first to send as USER)"
 		}
-		return fmt.Sprintf("ok: sent to %s%s", visible(cmd.user), sender), err
+		return fmt.Sprintf("ok: sent to %s%s", Escape(cmd.user), sender), err
 	case "rooms":
 		names, err := listNames(ctx, c, func(after string) parley.Query { return parley.Rooms{Pattern: cmd.pattern, After: after, By: c.name()} })
 		for i, name := range names {
-			names[i] = visible(name)
+			names[i] = Escape(name)
 		}
 		return fmt.Sprintf("ok: %d rooms: %s", len(names), strings.Join(names, ", ")), err
 	case "join":
@@ -329,7 +329,7 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 			return "ok", nil
 		}
 		_, err := c.session.Do(ctx, parley.SetRole{Room: cmd.user, By: c.name(), Role: parley.RoomNobody})
-		return "ok: left " + visible(cmd.user), err
+		return "ok: left " + Escape(cmd.user), err
 	case "members":
 		r, err := showRoom(ctx, c, cmd.user, c.name())
 		if err != nil {
@@ -338,7 +338,7 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 		var members []string
 		for _, m := range r.Members {
 			if m.Role >= parley.RoomMember {
-				members = append(members, visible(m.User))
+				members = append(members, Escape(m.User))
 			}
 		}
 		return fmt.Sprintf("ok: %d members: %s", len(members), strings.Join(members, ", ")), nil
@@ -351,13 +351,13 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return "ok: " + visible(cmp.Or(r.Settings.Topic, "no topic")), nil
+		return "ok: " + Escape(cmp.Or(r.Settings.Topic, "no topic")), nil
 	case "history":
 		messages, err := history(ctx, c, parley.History{Of: cmd.user, By: c.name(), Limit: cmp.Or(cmd.limit, 20)}, transcript.Period{})
 		for _, m := range messages {
 			c.screen.message(m)
 		}
-		return fmt.Sprintf("ok: the last %d messages of %s", len(messages), visible(cmd.user)), err
+		return fmt.Sprintf("ok: the last %d messages of %s", len(messages), Escape(cmd.user)), err
 	case "connect":
 		return "", c.connect(ctx, cmd.user, cmd.password)
 	case "whoami":
@@ -370,7 +370,7 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 // conversation, which may be one with a user.
 func (c *chat) join(ctx context.Context, room string) (answer string, err error) {
 	if !strings.HasPrefix(room, "#") && c.open(room) {
-		return "ok: each line goes to the user " + visible(room), nil
+		return "ok: each line goes to the user " + Escape(room), nil
 	}
 	defer func() {
 		if err == nil {
@@ -380,9 +380,9 @@ func (c *chat) join(ctx context.Context, room string) (answer string, err error)
 	_, err = c.session.Do(ctx, parley.SetRole{Room: room, By: c.name(), Role: parley.RoomMember})
 	if parley.CodeOf(err) == parley.CodeNoSuchUser {
 		_, err := c.session.Do(ctx, parley.CreateRoom{Name: room, By: c.name()})
-		return "ok: created " + visible(room), err
+		return "ok: created " + Escape(room), err
 	}
-	return "ok: joined " + visible(room), err
+	return "ok: joined " + Escape(room), err
 }
 
 // listed is "no users", "1 user: a" or "2 users: a, b".
@@ -399,10 +399,10 @@ func listed(names []string) string {
 func (c *chat) whoami() string {
 	who, where := "nobody: connect as a user", "no node"
 	if name := c.name(); name != "" {
-		who = visible(name)
+		who = Escape(name)
 	}
 	if id, addr := c.node(); id != "" {
-		where = fmt.Sprintf("%s (%s)", visible(id), visible(addr))
+		where = fmt.Sprintf("%s (%s)", Escape(id), Escape(addr))
 	}
 	return fmt.Sprintf("ok: you are %s; served by %s", who, where)
 }
@@ -447,7 +447,7 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 	c.stop, c.stopped = stop, stopped
 	c.mu.Unlock()
 	c.screen.identity(user)
-	c.screen.print(fmt.Sprintf("ok: connected as %s, %d unread", visible(user), box.Unread))
+	c.screen.print(fmt.Sprintf("ok: connected as %s, %d unread", Escape(user), box.Unread))
 	go func() {
 		defer close(stopped)
 		c.show(receiving, user, box.Index)
@@ -498,7 +498,7 @@ func (c *chat) lost(user string, err error) {
 	c.progress = make(chan struct{})
 	c.mu.Unlock()
 	c.screen.identity("")
-	c.screen.print(fmt.Sprintf("no longer connected as %s: %s", visible(user), visible(err.Error())))
+	c.screen.print(fmt.Sprintf("no longer connected as %s: %s", Escape(user), Escape(err.Error())))
 }
 
 // disconnect ends the goroutine that shows messages, if there is one, and waits for it.

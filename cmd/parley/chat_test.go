@@ -20,9 +20,9 @@ import (
 func newTestChat(t *testing.T, f *parleytest.Fake, in io.Reader, out io.Writer) *chat {
 	t.Helper()
 	c := &chat{
-		screen: &pipe{in: in, out: out}, login: &loginFlags{},
+		screen: &pipe{in: in, out: out}, login: &LoginFlags{},
 		backend: backend{
-			Service: f, session: newSession(f), close: func() {},
+			Service: f, session: NewSession(f), close: func() {},
 			limit: func(ctx context.Context) (context.Context, context.CancelFunc) {
 				return context.WithTimeout(ctx, wait.Timeout)
 			},
@@ -34,7 +34,7 @@ func newTestChat(t *testing.T, f *parleytest.Fake, in io.Reader, out io.Writer) 
 	}
 	c.connectAs = func(parley.Credentials) (backend, error) {
 		next := c.backend
-		next.session = newSession(f)
+		next.session = NewSession(f)
 		return next, nil
 	}
 	return c
@@ -198,23 +198,23 @@ func TestChatExitStatus(t *testing.T) {
 		script string
 		want   int
 	}{
-		{"", exitDone},
-		{"create a\nquit\nfoo\n", exitDone},
-		{"create a\n", exitDone}, // taken: an answer
-		{"foo\ncreate b\n", exitUsage},
-		{"send a\n", exitUsage},
-		{strings.Repeat("x", maxLine+10) + "\ncreate c\n", exitUsage},
+		{"", ExitDone},
+		{"create a\nquit\nfoo\n", ExitDone},
+		{"create a\n", ExitDone}, // taken: an answer
+		{"foo\ncreate b\n", ExitUsage},
+		{"send a\n", ExitUsage},
+		{strings.Repeat("x", maxLine+10) + "\ncreate c\n", ExitUsage},
 	} {
-		if _, err := converse(t, f, c.script); exitCode(err) != c.want {
-			t.Errorf("%.20q: exit status %d (%v), want %d", c.script, exitCode(err), err, c.want)
+		if _, err := converse(t, f, c.script); ExitCode(err) != c.want {
+			t.Errorf("%.20q: exit status %d (%v), want %d", c.script, ExitCode(err), err, c.want)
 		}
 	}
 	f.OnStart(func(parley.Request) parleytest.Fault {
 		return parleytest.Fault{Err: parley.Errorf(parley.CodeUnsupported, "not today")}
 	})
 	out, err := converse(t, f, "create d\nfoo\n")
-	if exitCode(err) != exitNoAnswer || !strings.HasPrefix(out, "error: ") {
-		t.Errorf("unanswered: exit status %d, %q", exitCode(err), out)
+	if ExitCode(err) != ExitNoAnswer || !strings.HasPrefix(out, "error: ") {
+		t.Errorf("unanswered: exit status %d, %q", ExitCode(err), out)
 	}
 }
 
@@ -240,7 +240,7 @@ func TestChatSaysWhatIsSent(t *testing.T) {
 		chat.limit = func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, 50*time.Millisecond)
 		}
-		if err := chat.run(t.Context(), ""); exitCode(err) != exitNoAnswer || !strings.HasPrefix(out.String(), c.want) {
+		if err := chat.run(t.Context(), ""); ExitCode(err) != ExitNoAnswer || !strings.HasPrefix(out.String(), c.want) {
 			t.Errorf("%v: %v, %q", c.code, err, out.String())
 		}
 	}

@@ -67,7 +67,7 @@ func parseChat(line string) (chatCommand, error) {
 	needs, known := chatVerbs()[c.verb]
 	switch {
 	case !known:
-		return c, fmt.Errorf("there is no command %q%s (help lists all)", verb, didYouMean(c.verb, slices.Collect(maps.Keys(chatVerbs()))))
+		return c, fmt.Errorf("there is no command %q%s (help lists all)", verb, DidYouMean(c.verb, slices.Collect(maps.Keys(chatVerbs()))))
 	case c.verb == "list", c.verb == "rooms":
 		c.pattern = rest
 	case c.verb == "send":

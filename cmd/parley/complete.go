@@ -17,9 +17,9 @@ import (
 // completeTimeout is how long a person waits after Tab if the cluster does not answer.
 const completeTimeout = 3 * time.Second
 
-// namesAfter returns names that begin with a prefix, in any case. kinds has USER, ROOM or both, as in a
+// CompleteNames returns names that begin with a prefix, in any case. kinds has USER, ROOM or both, as in a
 // help text. A room is found without its #, too. Without an answer, there are no names.
-func namesAfter(ctx context.Context, s parley.Service, by, kinds, prefix string) (names []string) {
+func CompleteNames(ctx context.Context, s parley.Service, by, kinds, prefix string) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, completeTimeout)
 	defer cancel()
 	if strings.Contains(kinds, "ROOM") {
@@ -34,7 +34,7 @@ func namesAfter(ctx context.Context, s parley.Service, by, kinds, prefix string)
 }
 
 // addCompletion lets shells complete --user, and the arguments that the help text calls USER or ROOM.
-func (r *remote) addCompletion(cmd *cobra.Command) {
+func (r *Remote) addCompletion(cmd *cobra.Command) {
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if kinds := strings.Fields(cmd.Use)[1:]; len(args) < len(kinds) && cmd.Name() != "create" {
 			return r.completeName(cmd, kinds[len(args)], prefix), cobra.ShellCompDirectiveNoFileComp
@@ -49,17 +49,17 @@ func (r *remote) addCompletion(cmd *cobra.Command) {
 // shellSyntax finds what could mean something to a shell. Strangers choose names, so such a name is not offered.
 var shellSyntax = regexp.MustCompile(`[^\pL\pM\pN#._-]`)
 
-func (r *remote) completeName(cmd *cobra.Command, kinds, prefix string) []string {
-	if loadSettings(cmd) != nil {
+func (r *Remote) completeName(cmd *cobra.Command, kinds, prefix string) []string {
+	if LoadSettings(cmd) != nil {
 		return nil
 	}
-	c, err := r.dial(nil)
+	c, err := r.Dial(nil)
 	if err != nil {
 		return nil
 	}
 	defer c.Close()
 	prefix = strings.TrimLeft(prefix, `'"`)
-	names := slices.DeleteFunc(namesAfter(cmd.Context(), c, r.login.user, kinds, prefix), shellSyntax.MatchString)
+	names := slices.DeleteFunc(CompleteNames(cmd.Context(), c, r.Login.User, kinds, prefix), shellSyntax.MatchString)
 	for i, n := range names { // shells drop what begins in another case
 		if typed := prefix + n[min(len(prefix), len(n)):]; name.Same(typed, n) {
 			names[i] = typed
@@ -101,9 +101,9 @@ func (c *chat) complete(ctx context.Context, typed string) string {
 		choices = slices.DeleteFunc(slices.Sorted(maps.Keys(chatVerbs())), func(verb string) bool { return !strings.HasPrefix(verb, word) })
 	case strings.HasPrefix(word, "@"):
 		word = word[1:]
-		choices = namesAfter(ctx, c, c.name(), "USER", word)
+		choices = CompleteNames(ctx, c, c.name(), "USER", word)
 	default:
-		choices = namesAfter(ctx, c, c.name(), "USER|ROOM", word)
+		choices = CompleteNames(ctx, c, c.name(), "USER|ROOM", word)
 	}
 	before := strings.TrimSuffix(typed, word)
 	switch len(choices) {

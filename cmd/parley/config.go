@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// loadSettings gives the flags that are not on the command line their values from
+// LoadSettings gives the flags that are not on the command line their values from
 // the environment or, failing that, from the config file.
-func loadSettings(cmd *cobra.Command) error {
+func LoadSettings(cmd *cobra.Command) error {
 	warnMisspelt(cmd)
 	if err := loadEnv(cmd); err != nil {
 		return err
@@ -27,8 +27,8 @@ func loadSettings(cmd *cobra.Command) error {
 	return loadFile(cmd, file.Value.String())
 }
 
-// envName is the variable for a flag: --max-conns is PARLEY_MAX_CONNS.
-func envName(flag string) string {
+// EnvName is the variable for a flag: --max-conns is PARLEY_MAX_CONNS.
+func EnvName(flag string) string {
 	return "PARLEY_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
@@ -43,13 +43,13 @@ func getenv(name string) string {
 	return value
 }
 
-// onlyTyped is the annotation of a flag whose name means something else in other commands.
-const onlyTyped = "only-typed"
+// CommandLineOnly is the annotation of a flag whose name means something else in other commands.
+const CommandLineOnly = "only-typed"
 
 // meansAnother returns whether another flag has this name, such as --members of 'parley serve'. Then
 // the environment and the first part of the config file are for that one.
 func meansAnother(cmd *cobra.Command, f *pflag.Flag) bool {
-	if _, ok := f.Annotations[onlyTyped]; ok {
+	if _, ok := f.Annotations[CommandLineOnly]; ok {
 		return true
 	}
 	serve, _, err := cmd.Root().Find([]string{"serve"})
@@ -63,7 +63,7 @@ func meansAnother(cmd *cobra.Command, f *pflag.Flag) bool {
 func loadEnv(cmd *cobra.Command) error {
 	var errs []error
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		name := envName(f.Name)
+		name := EnvName(f.Name)
 		value := getenv(name)
 		if f.Changed || f.Name == "help" || value == "" || meansAnother(cmd, f) { // "" comes from ${VARIABLE:-} in a compose file
 			return
@@ -80,17 +80,17 @@ func loadEnv(cmd *cobra.Command) error {
 
 // warnMisspelt warns of variables that are nearly, but not quite, the name of a flag.
 func warnMisspelt(cmd *cobra.Command) {
-	known := []string{passwordEnv, newPasswordEnv, tokenEnv, inviteEnv}
-	for _, flag := range slices.Sorted(maps.Keys(flagNames(cmd.Root()))) {
-		known = append(known, envName(flag))
+	known := []string{PasswordEnv, NewPasswordEnv, TokenEnv, InviteEnv}
+	for _, flag := range slices.Sorted(maps.Keys(FlagNames(cmd.Root()))) {
+		known = append(known, EnvName(flag))
 	}
 	for _, kv := range os.Environ() {
 		name, _, _ := strings.Cut(kv, "=")
 		if !strings.HasPrefix(name, "PARLEY_") || getenv(name) == "" || slices.Contains(known, name) {
 			continue
 		}
-		if hint := didYouMean(name, known); hint != "" {
-			fmt.Fprintf(cmd.ErrOrStderr(), "parley: warning: %s has no effect%s\n", visible(name), hint)
+		if hint := DidYouMean(name, known); hint != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "parley: warning: %s has no effect%s\n", Escape(name), hint)
 		}
 	}
 }
@@ -104,10 +104,10 @@ func loadFile(cmd *cobra.Command, path string) error {
 	}
 	var file map[string]any
 	if err := toml.Unmarshal(text, &file); err != nil {
-		return usagef("%s: %w", path, err)
+		return Usagef("%s: %w", path, err)
 	}
-	if err := checkKeys(cmd.Root(), file); err != nil {
-		return usagef("%s: %w", path, err)
+	if err := CheckConfigKeys(cmd.Root(), file); err != nil {
+		return Usagef("%s: %w", path, err)
 	}
 	own, _ := file[topCommand(cmd).Name()].(map[string]any)
 	var errs []error
@@ -137,12 +137,12 @@ func topCommand(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// checkKeys returns an error for a key that is no flag of any command.
-func checkKeys(root *cobra.Command, file map[string]any) error {
+// CheckConfigKeys returns an error for a key that is no flag of any command.
+func CheckConfigKeys(root *cobra.Command, file map[string]any) error {
 	all := map[string]bool{}
 	of := map[string]map[string]bool{}
 	for _, cmd := range root.Commands() {
-		own := flagNames(cmd)
+		own := FlagNames(cmd)
 		of[cmd.Name()] = own
 		maps.Copy(all, own)
 	}
@@ -163,15 +163,15 @@ func checkKeys(root *cobra.Command, file map[string]any) error {
 	return nil
 }
 
-// flagNames returns the flags of cmd and its subcommands.
-func flagNames(cmd *cobra.Command) map[string]bool {
+// FlagNames returns the flags of cmd and its subcommands.
+func FlagNames(cmd *cobra.Command) map[string]bool {
 	names := map[string]bool{}
 	add := func(f *pflag.Flag) { names[f.Name] = true }
 	cmd.Flags().VisitAll(add)
 	cmd.PersistentFlags().VisitAll(add)
 	delete(names, "help")
 	for _, sub := range cmd.Commands() {
-		maps.Copy(names, flagNames(sub))
+		maps.Copy(names, FlagNames(sub))
 	}
 	return names
 }

@@ -18,53 +18,53 @@ import (
 // Environment variables with secrets. Secrets are never arguments, because every user of
 // the machine can list the arguments of processes.
 const (
-	passwordEnv    = "PARLEY_PASSWORD"
-	newPasswordEnv = "PARLEY_NEW_PASSWORD"
-	tokenEnv       = "PARLEY_TOKEN"
-	inviteEnv      = "PARLEY_INVITE"
+	PasswordEnv    = "PARLEY_PASSWORD"
+	NewPasswordEnv = "PARLEY_NEW_PASSWORD"
+	TokenEnv       = "PARLEY_TOKEN"
+	InviteEnv      = "PARLEY_INVITE"
 )
 
-// loginFlags has the flags for logins.
-type loginFlags struct {
-	user         string
-	passwordFile string
-	tokenFile    string
+// LoginFlags has the flags for logins.
+type LoginFlags struct {
+	User         string
+	PasswordFile string
+	TokenFile    string
 
-	// ask lets a person type a secret. It is nil without a terminal.
-	ask func(prompt string) (parley.Secret, error)
+	// Prompt lets a person type a secret. It is nil without a terminal.
+	Prompt func(prompt string) (parley.Secret, error)
 
 	who *parley.Credentials // nil: no login
 }
 
-func (l *loginFlags) add(cmd *cobra.Command) {
+func (l *LoginFlags) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&l.user, "user", "", "log in as this `user`, with the password in PARLEY_PASSWORD")
-	f.StringVar(&l.passwordFile, "password-file", "", "`file` with the password, instead of PARLEY_PASSWORD")
-	f.StringVar(&l.tokenFile, "token-file", "", "`file` with a token to log in with, instead of PARLEY_TOKEN")
-	cmd.PreRun = func(cmd *cobra.Command, _ []string) { l.ask = askOn(cmd.InOrStdin(), cmd.ErrOrStderr()) }
+	f.StringVar(&l.User, "user", "", "log in as this `user`, with the password in PARLEY_PASSWORD")
+	f.StringVar(&l.PasswordFile, "password-file", "", "`file` with the password, instead of PARLEY_PASSWORD")
+	f.StringVar(&l.TokenFile, "token-file", "", "`file` with a token to log in with, instead of PARLEY_TOKEN")
+	cmd.PreRun = func(cmd *cobra.Command, _ []string) { l.Prompt = SecretPrompt(cmd.InOrStdin(), cmd.ErrOrStderr()) }
 }
 
-// credentials returns what to log in with, or nil for no login. It asks for a password
+// Credentials returns what to log in with, or nil for no login. It asks for a password
 // on a terminal if the user has one.
-func (r *remote) credentials() (*parley.Credentials, error) {
-	l := &r.login
-	token, err := secret(l.tokenFile, tokenEnv)
-	if err != nil || token == "" && l.user == "" {
+func (r *Remote) Credentials() (*parley.Credentials, error) {
+	l := &r.Login
+	token, err := ReadSecret(l.TokenFile, TokenEnv)
+	if err != nil || token == "" && l.User == "" {
 		return nil, err
 	}
-	l.who = &parley.Credentials{User: l.user, Token: token}
+	l.who = &parley.Credentials{User: l.User, Token: token}
 	if token != "" {
 		return l.who, nil
 	}
-	l.who.Password, err = secret(l.passwordFile, passwordEnv)
-	if err == nil && l.who.Password == "" && l.ask != nil && r.hasPassword() {
-		l.who.Password, err = l.ask("Password of " + visible(l.user) + ": ")
+	l.who.Password, err = ReadSecret(l.PasswordFile, PasswordEnv)
+	if err == nil && l.who.Password == "" && l.Prompt != nil && r.hasPassword() {
+		l.who.Password, err = l.Prompt("Password of " + Escape(l.User) + ": ")
 	}
 	return l.who, err
 }
 
-// addHint adds how to log in to an error that says that a login is missing.
-func (l *loginFlags) addHint(err error) error {
+// AddHint adds how to log in to an error that says that a login is missing.
+func (l *LoginFlags) AddHint(err error) error {
 	switch {
 	case parley.CodeOf(err) != parley.CodeUnauthenticated:
 		return err
@@ -76,10 +76,10 @@ func (l *loginFlags) addHint(err error) error {
 	return err
 }
 
-// askOn returns a function that lets a person type a secret without showing it. It
+// SecretPrompt returns a function that lets a person type a secret without showing it. It
 // returns nil if stdin is not a terminal.
-func askOn(stdin io.Reader, stderr io.Writer) func(prompt string) (parley.Secret, error) {
-	if !isTerminal(stdin) {
+func SecretPrompt(stdin io.Reader, stderr io.Writer) func(prompt string) (parley.Secret, error) {
+	if !IsTerminal(stdin) {
 		return nil
 	}
 	return func(prompt string) (parley.Secret, error) {
@@ -90,53 +90,53 @@ func askOn(stdin io.Reader, stderr io.Writer) func(prompt string) (parley.Secret
 	}
 }
 
-// password returns the password of a user from the file, the environment or the person
+// Password returns the password of a user from the file, the environment or the person
 // at the terminal.
-func (l *loginFlags) password(user string) (password parley.Secret, err error) {
-	if l.user == "" || l.user == user {
-		password, err = secret(l.passwordFile, passwordEnv)
+func (l *LoginFlags) Password(user string) (Password parley.Secret, err error) {
+	if l.User == "" || l.User == user {
+		Password, err = ReadSecret(l.PasswordFile, PasswordEnv)
 	}
-	if err == nil && password == "" && l.ask != nil {
-		password, err = l.ask("Password of " + visible(user) + ": ")
+	if err == nil && Password == "" && l.Prompt != nil {
+		Password, err = l.Prompt("Password of " + Escape(user) + ": ")
 	}
-	return password, err
+	return Password, err
 }
 
-// newPassword returns a new password from the file, the environment, or the person at
+// NewPassword returns a new password from the file, the environment, or the person at
 // the terminal, who types it twice. It is "" if there is none.
-func (l *loginFlags) newPassword(prompt, file, env string) (parley.Secret, error) {
-	password, err := secret(file, env)
-	if err != nil || password != "" || l.ask == nil {
+func (l *LoginFlags) NewPassword(prompt, file, env string) (parley.Secret, error) {
+	password, err := ReadSecret(file, env)
+	if err != nil || password != "" || l.Prompt == nil {
 		return password, err
 	}
-	if password, err = l.ask(prompt); err != nil || password == "" {
+	if password, err = l.Prompt(prompt); err != nil || password == "" {
 		return "", err
 	}
-	again, err := l.ask("Once more: ")
+	again, err := l.Prompt("Once more: ")
 	if err == nil && again != password {
 		err = errors.New("the two passwords differ")
 	}
 	return password, err
 }
 
-// secret reads a secret from a file, or without a file from the environment.
-func secret(file, env string) (parley.Secret, error) {
+// ReadSecret reads a secret from a file, or without a file from the environment.
+func ReadSecret(file, env string) (parley.Secret, error) {
 	if file == "" {
 		return parley.Secret(os.Getenv(env)), nil
 	}
 	b, err := os.ReadFile(file)
 	if err != nil {
-		return "", usagef("%w", err)
+		return "", Usagef("%w", err)
 	}
 	s := strings.TrimRight(string(b), "\r\n")
 	if s == "" {
-		return "", usagef("%s is empty", file)
+		return "", Usagef("%s is empty", file)
 	}
 	return parley.Secret(s), nil
 }
 
-func newPasswdCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newPasswdCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	var newFile string
 	cmd := &cobra.Command{
 		Use:   "passwd [USER]",
@@ -147,30 +147,30 @@ stay valid until 'parley token revoke'.
 
 While the cluster is open, a user without a password can get one. Then leave the
 current password empty.`,
-		Args: atMost(1),
+		Args: MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				q.login.user = args[0]
+				q.Login.User = args[0]
 			}
-			if q.login.user == "" {
-				return usagef("parley passwd: the user is missing")
+			if q.Login.User == "" {
+				return Usagef("parley passwd: the user is missing")
 			}
-			who, err := q.credentials()
+			who, err := q.Credentials()
 			if err != nil {
 				return err
 			}
-			next, err := q.login.newPassword("New password: ", newFile, newPasswordEnv)
+			next, err := q.Login.NewPassword("New password: ", newFile, NewPasswordEnv)
 			if err != nil {
 				return err
 			}
 			change := parley.SetPassword{User: who.User, Current: who.Password, New: next}
-			return q.ask(cmd, func(c *client.Config) { c.Credentials = client.Static(*who) }, func(ctx context.Context, _ *client.Client, s session) error {
+			return q.Run(cmd, func(c *client.Config) { c.Credentials = client.Static(*who) }, func(ctx context.Context, _ *client.Client, s Session) error {
 				_, err := s.Do(ctx, change)
-				return q.answer(err, map[string]any{"user": who.User}, "password of %s changed", visible(who.User))
+				return q.PrintResult(err, map[string]any{"user": who.User}, "password of %s changed", Escape(who.User))
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	cmd.Flags().StringVar(&newFile, "new-password-file", "", "`file` with the new password, instead of PARLEY_NEW_PASSWORD")
 	return cmd
 }

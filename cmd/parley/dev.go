@@ -20,7 +20,7 @@ import (
 
 // developer is the dev command. It runs a cluster on this machine.
 type developer struct {
-	*app
+	*App
 	cfg          local.Config
 	startTimeout time.Duration
 	restartAfter time.Duration
@@ -30,8 +30,8 @@ type developer struct {
 	exits chan local.Exit
 }
 
-func newDevCmd(a *app) *cobra.Command {
-	d := &developer{app: a}
+func newDevCmd(a *App) *cobra.Command {
+	d := &developer{App: a}
 	cmd := &cobra.Command{
 		Use:   "dev [-- SERVE-FLAG...]",
 		Short: "Run a whole cluster on this machine",
@@ -46,7 +46,7 @@ Every node gets --config and the flags after --, as in 'parley dev -- --max-user
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if dash := cmd.ArgsLenAtDash(); len(args) > 0 && dash != 0 {
-				return usagef("%s: unexpected argument %q; flags for the nodes must be after --", cmd.CommandPath(), args[0])
+				return Usagef("%s: unexpected argument %q; flags for the nodes must be after --", cmd.CommandPath(), args[0])
 			}
 			if file := cmd.Flag("config").Value.String(); file != "" {
 				args = append([]string{"--config", file}, args...)
@@ -70,7 +70,7 @@ Every node gets --config and the flags after --, as in 'parley dev -- --max-user
 
 func (d *developer) run(ctx context.Context) error {
 	if d.cfg.Nodes < 1 || d.cfg.Nodes > 99 {
-		return usagef("--nodes: %d is out of range: it must be from 1 to 99", d.cfg.Nodes)
+		return Usagef("--nodes: %d is out of range: it must be from 1 to 99", d.cfg.Nodes)
 	}
 	if err := d.checkDir(); err != nil {
 		return err
@@ -151,7 +151,7 @@ func (d *developer) findIRCPorts(c *local.Cluster) error {
 		addr := net.JoinHostPort(host, strconv.Itoa(port))
 		ln, err := net.Listen("tcp", addr)
 		if err != nil {
-			fmt.Fprintf(d.stderr, "parley: %s serves no IRC clients, choose another --irc-port: %s\n", n.Name, visible(err.Error()))
+			fmt.Fprintf(d.Stderr, "parley: %s serves no IRC clients, choose another --irc-port: %s\n", n.Name, Escape(err.Error()))
 			continue
 		}
 		ln.Close()
@@ -169,7 +169,7 @@ func (d *developer) start(n *local.Node) error {
 	if n.IRC != "" {
 		chat = " irc " + n.IRC
 	}
-	_, err := fmt.Fprintf(d.stdout, "node %s pid %d client %s peer %s ops %s%s\n", n.Name, n.PID(), n.Client, n.Peer, n.Ops, chat)
+	_, err := fmt.Fprintf(d.Stdout, "node %s pid %d client %s peer %s ops %s%s\n", n.Name, n.PID(), n.Client, n.Peer, n.Ops, chat)
 	return err
 }
 
@@ -185,17 +185,17 @@ func (d *developer) awaitReady(ctx context.Context, c *local.Cluster) error {
 		return err
 	}
 	defer s.Close()
-	status, err := awaitLeader(ctx, s)
+	status, err := AwaitLeader(ctx, s)
 	if err == nil {
-		err = checkQuorum(status.Members)
+		err = CheckQuorum(status.Members)
 	}
 	if err != nil {
 		return fmt.Errorf("not ready: %w", err)
 	}
-	_, err = fmt.Fprintf(d.stdout, "ready: %s leads; open http://%s, or try: parley chat --servers %s\n",
-		leaderOf(status.Members), c.Servers()[0], strings.Join(c.Servers(), ","))
+	_, err = fmt.Fprintf(d.Stdout, "ready: %s leads; open http://%s, or try: parley chat --servers %s\n",
+		LeaderOf(status.Members), c.Servers()[0], strings.Join(c.Servers(), ","))
 	if d.share && err == nil {
-		_, err = fmt.Fprintln(d.stdout, "everybody on your network can open this link, join, and read along")
+		_, err = fmt.Fprintln(d.Stdout, "everybody on your network can open this link, join, and read along")
 	}
 	return err
 }
@@ -236,7 +236,7 @@ func (d *developer) supervise(ctx context.Context, c *local.Cluster) {
 			}
 		case n := <-restart:
 			if err := d.start(n); err != nil {
-				fmt.Fprintf(d.stderr, "parley: %s\n", visible(err.Error()))
+				fmt.Fprintf(d.Stderr, "parley: %s\n", Escape(err.Error()))
 			}
 		case <-ctx.Done():
 			return
@@ -253,14 +253,14 @@ func (d *developer) report(e local.Exit, pause time.Duration) {
 	if d.restartAfter > 0 {
 		next = fmt.Sprintf("starting it again in %v", pause)
 	}
-	fmt.Fprintf(d.stderr, "node %s pid %d %s; %s\n", e.Node.Name, e.PID, how, next)
+	fmt.Fprintf(d.Stderr, "node %s pid %d %s; %s\n", e.Node.Name, e.PID, how, next)
 	if e.Err != nil && e.Err.Error() != "signal: killed" {
-		fmt.Fprintf(d.stderr, "  last line of %s: %s\n", e.Node.Log, visible(e.Node.LastLog()))
+		fmt.Fprintf(d.Stderr, "  last line of %s: %s\n", e.Node.Log, Escape(e.Node.LastLog()))
 	}
 }
 
 // stop stops all nodes in order.
 func (d *developer) stop(c *local.Cluster) error {
-	fmt.Fprintln(d.stderr, "stopping")
+	fmt.Fprintln(d.Stderr, "stopping")
 	return c.Stop(context.Background())
 }

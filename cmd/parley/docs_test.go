@@ -68,5 +68,5 @@ func TestHelp(t *testing.T) {
 			check(sub)
 		}
 	}
-	check(newRootCmd(&app{}))
+	check(newRootCmd(&App{}))
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-func newEditCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newEditCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "edit ROOM|USER [MESSAGE] TEXT",
 		Short: "Correct one of your messages",
@@ -24,19 +24,19 @@ its ID, which 'parley history --ids' shows.
 Readers see that the message was edited. 'parley history --edits' shows the earlier texts.
 A message can be edited 20 times.`,
 		Example: "  parley edit '#ops' 'db-2 is down' --user ann",
-		Args:    cobra.MatchAll(atLeast(aRoom+" or the user's name", "the new text"), atMost(3)),
+		Args:    cobra.MatchAll(MinArgs(RoomArg+" or the user's name", "the new text"), MaxArgs(3)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			to, text := args[0], args[len(args)-1]
 			id, err := parley.ParseMessageID(args[1])
 			switch {
 			case len(args) == 3 && err != nil:
-				return usagef("%s; put a text of several words in quotes", parley.Refusal(err).Detail)
+				return Usagef("%s; put a text of several words in quotes", parley.Refusal(err).Detail)
 			case len(args) == 2 && err == nil && text[0] <= '9': // some words have 13 letters, too
-				return usagef("parley edit: the new text is missing after the ID of the message")
+				return Usagef("parley edit: the new text is missing after the ID of the message")
 			case strings.TrimSpace(text) == "":
-				return usagef("parley edit: the new text is empty, so nothing was changed")
+				return Usagef("parley edit: the new text is empty, so nothing was changed")
 			}
-			return q.about(cmd, func(ctx context.Context, user string, c *client.Client, s session) (err error) {
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s Session) (err error) {
 				if len(args) == 2 {
 					if id, err = lastSaid(ctx, c, to, user); err != nil {
 						return err
@@ -44,11 +44,11 @@ A message can be edited 20 times.`,
 				}
 				edit := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: id.String()})
 				_, err = s.Do(ctx, parley.Send{From: user, To: to, Body: text, Attributes: edit})
-				return q.answer(err, map[string]any{"to": to, "id": id}, "edited %v in %s", id, visible(to))
+				return q.PrintResult(err, map[string]any{"to": to, "id": id}, "edited %v in %s", id, Escape(to))
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 

@@ -20,16 +20,16 @@ time. The user may have been deleted. On a terminal, the command asks first.
 
 The user stays: see 'parley admin disable' and 'parley admin delete'. Older backups still
 have the texts. If the command is interrupted, run it again.`,
-		Args: exactly("the user's name"),
+		Args: ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return r.withJSON(r.json, r.erase(cmd.Context(), args[0]))
+			return r.ReportJSON(r.json, r.erase(cmd.Context(), args[0]))
 		},
 	}
 }
 
 func (r *adminRemote) erase(ctx context.Context, user string) error {
-	if isTerminal(r.stdin) {
-		if err := confirm(r.stdin, r.stderr, "Erase all that "+visible(user)+" has written, for good?"); err != nil {
+	if IsTerminal(r.Stdin) {
+		if err := Confirm(r.Stdin, r.Stderr, "Erase all that "+Escape(user)+" has written, for good?"); err != nil {
 			return err
 		}
 	}
@@ -46,13 +46,13 @@ func (r *adminRemote) erase(ctx context.Context, user string) error {
 		all = server.AdminErased{Messages: all.Messages + step.Messages, Bytes: all.Bytes + step.Bytes, Next: step.Next}
 		select {
 		case <-progress:
-			fmt.Fprintf(r.stderr, "erased messages so far: %d\n", all.Messages)
+			fmt.Fprintf(r.Stderr, "erased messages so far: %d\n", all.Messages)
 		default:
 		}
 	}
 	if r.json {
-		return printJSON(r.stdout, all)
+		return PrintJSON(r.Stdout, all)
 	}
-	_, err := fmt.Fprintf(r.stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n", visible(user), all.Messages, all.Bytes)
+	_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n", Escape(user), all.Messages, all.Bytes)
 	return err
 }

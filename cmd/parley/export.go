@@ -28,19 +28,19 @@ Without Z, it is local time. A day in --until is included. The output has times 
 
 // export is the command 'backup export'.
 type export struct {
-	*app
+	*App
 	room, user, since, until, format string
 }
 
-func newExportCmd(a *app) *cobra.Command {
-	e := &export{app: a}
+func newExportCmd(a *App) *cobra.Command {
+	e := &export{App: a}
 	cmd := &cobra.Command{
 		Use:   "export FILE...",
 		Short: "Print the messages of a room or a user from a backup",
 		Long:  exportHelp,
 		Example: `  parley backup export night.parley --room '#ops' --since 2026-11-01 --until 2026-11-30
   parley backup export night.parley --user carl --format json`,
-		Args: atLeast("the file with the backup"),
+		Args: MinArgs("the file with the backup"),
 		RunE: func(_ *cobra.Command, files []string) error { return e.run(files) },
 	}
 	f := cmd.Flags()
@@ -49,7 +49,7 @@ func newExportCmd(a *app) *cobra.Command {
 	f.StringVar(&e.since, "since", "", "only messages from this `time` on")
 	f.StringVar(&e.until, "until", "", "only messages up to this `time`")
 	f.StringVar(&e.format, "format", "markdown", "`form` of the output: markdown, or json with one message in each line")
-	f.Lookup("user").Annotations = map[string][]string{onlyTyped: nil} // PARLEY_USER would leave out all others in silence
+	f.Lookup("user").Annotations = map[string][]string{CommandLineOnly: nil} // PARLEY_USER would leave out all others in silence
 	return cmd
 }
 
@@ -58,15 +58,15 @@ func (e *export) run(files fsm.BackupSet) error {
 	write := map[string]func(io.Writer, []parley.Message) error{"markdown": exportMarkdown, "json": exportJSON}[e.format]
 	switch {
 	case err != nil:
-		return &usageError{err}
+		return Usagef("%w", err)
 	case write == nil:
-		return usagef("--format: %q is neither markdown nor json", e.format)
+		return Usagef("--format: %q is neither markdown nor json", e.format)
 	case e.room == "" && e.user == "":
-		return usagef("parley backup export: give --room or --user")
+		return Usagef("parley backup export: give --room or --user")
 	case e.room != "" && !name.IsRoom(e.room):
-		return usagef("--room: %q does not begin with #", e.room)
+		return Usagef("--room: %q does not begin with #", e.room)
 	case name.IsRoom(e.user):
-		return usagef("--user: %q is a room: give it as --room", e.user)
+		return Usagef("--user: %q is a room: give it as --room", e.user)
 	}
 	var messages []parley.Message
 	wrote := false // a deleted user has only messages
@@ -86,11 +86,11 @@ func (e *export) run(files fsm.BackupSet) error {
 			return fmt.Errorf("the backup has no %s: check the name, or take another backup", wanted)
 		}
 	}
-	out := bufio.NewWriter(e.stdout)
+	out := bufio.NewWriter(e.Stdout)
 	if err := cmp.Or(write(out, messages), out.Flush()); err != nil {
 		return err
 	}
-	fmt.Fprintf(e.stderr, "exported messages: %d; the newest entry of the backup is of %s\n", len(messages), info.Time.Format(time.DateTime+" UTC"))
+	fmt.Fprintf(e.Stderr, "exported messages: %d; the newest entry of the backup is of %s\n", len(messages), info.Time.Format(time.DateTime+" UTC"))
 	return nil
 }
 
@@ -100,7 +100,7 @@ func (e *export) wants(m parley.Message) bool {
 
 func exportJSON(w io.Writer, messages []parley.Message) error {
 	for _, m := range messages {
-		if err := printMessage(w, m, m.To, true); err != nil {
+		if err := PrintMessage(w, m, m.To, true); err != nil {
 			return err
 		}
 	}
@@ -121,7 +121,7 @@ func exportMarkdown(w io.Writer, messages []parley.Message) error {
 		if i > 0 {
 			fmt.Fprintln(w)
 		}
-		if err := transcript.Markdown(w, title, conversations[title], visibleWithTabs); err != nil {
+		if err := transcript.Markdown(w, title, conversations[title], EscapeKeepTabs); err != nil {
 			return err
 		}
 	}

@@ -26,13 +26,13 @@ type draft struct {
 }
 
 // send sends a message. ctx has --timeout, which does not count while a file is read and uploaded.
-func (q *question) send(ctx context.Context, cmd *cobra.Command, c *client.Client, s session, m draft) (parley.Result, error) {
+func sendDraft(ctx context.Context, q *ClientCmd, cmd *cobra.Command, c *client.Client, s Session, m draft) (parley.Result, error) {
 	if m.name == "" {
 		return s.Do(ctx, m.Send)
 	}
 	// An upload without a message would count against the user. This error also says best why no node answers.
 	r, err := parley.Ask(ctx, c, parley.MaySend{From: m.From, To: m.To})
-	token, _ := secret(q.login.tokenFile, tokenEnv)
+	token, _ := ReadSecret(q.Login.TokenFile, TokenEnv)
 	if err != nil && (token == "" || r.Code != parley.CodePermissionDenied) { // a webhook speaks without being a member
 		return r, parley.NotSent(err)
 	}
@@ -46,7 +46,7 @@ func (q *question) send(ctx context.Context, cmd *cobra.Command, c *client.Clien
 			return parley.Result{}, parley.NotSent(err)
 		}
 		m.Attributes = m.Attributes.With(map[string]string{parley.AttrFile: f.ID.String()})
-		ctx, cancel := q.limit(cmd.Context(), c)
+		ctx, cancel := q.WithTimeout(cmd.Context(), c)
 		r, err := s.Do(ctx, m.Send)
 		if cancel(); r.Code != parley.CodeUploadAgain || try == 3 {
 			return r, err
@@ -55,9 +55,9 @@ func (q *question) send(ctx context.Context, cmd *cobra.Command, c *client.Clien
 }
 
 // openFile opens a file, or standard input. It returns the name that readers see.
-func (a *app) openFile(path string) (file io.ReadCloser, name string, err error) {
+func openFile(a *App, path string) (file io.ReadCloser, name string, err error) {
 	if path == "-" {
-		return io.NopCloser(a.stdin), "stdin", nil
+		return io.NopCloser(a.Stdin), "stdin", nil
 	}
 	file, err = os.Open(path)
 	return file, filepath.Base(path), err
@@ -87,8 +87,8 @@ func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 	return nil, parley.Errorf(parley.CodeBodyTooLarge, "%s has %s bytes: limit %d bytes (policy file-size)", m.name, size, limit)
 }
 
-func newFileCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newFileCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	var path string
 	get := &cobra.Command{
 		Use:   "get ROOM|USER [MESSAGE]",
@@ -98,40 +98,40 @@ of its message, which 'parley history --ids' shows.
 
 Without --output, the file gets its own name in this directory, and replaces no other file.`,
 		Example: "  parley file get '#ops' -o graph.png --user ann",
-		Args:    cobra.MatchAll(atLeast(aRoom+" or the user's name"), atMost(2)),
+		Args:    cobra.MatchAll(MinArgs(RoomArg+" or the user's name"), MaxArgs(2)),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			var id parley.MessageID
 			if len(args) == 2 {
 				if id, err = parley.ParseMessageID(args[1]); err != nil {
-					return usagef("%s", parley.Refusal(err).Detail)
+					return Usagef("%s", parley.Refusal(err).Detail)
 				}
 			}
-			if path == "-" && isTerminal(q.stdout) {
-				return usagef("stdout is a terminal: name a file, or send the bytes to another program")
+			if path == "-" && IsTerminal(q.Stdout) {
+				return Usagef("stdout is a terminal: name a file, or send the bytes to another program")
 			}
-			return q.about(cmd, func(ctx context.Context, user string, c *client.Client, _ session) error {
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, _ Session) error {
 				id, f, err := findFile(ctx, c, parley.History{Of: args[0], By: user}, id)
 				if err != nil {
 					return err
 				}
 				download := func(w io.Writer) error { return c.Download(cmd.Context(), args[0], id, w) }
 				if path == "-" {
-					return download(q.stdout)
+					return download(q.Stdout)
 				}
 				to := cmp.Or(path, filepath.Base(f.Name))
 				err = saveFile(to, path != "", download)
-				return q.answer(err, map[string]any{"id": id, "file": f, "path": to}, "saved %s, %s", visible(to), parley.FormatSize(f.Size))
+				return q.PrintResult(err, map[string]any{"id": id, "file": f, "path": to}, "saved %s, %s", Escape(to), parley.FormatSize(f.Size))
 			})
 		},
 	}
-	q.add(get)
+	q.AddFlags(get)
 	get.Flags().StringVarP(&path, "output", "o", "", "`file` to write, or - for stdout")
 	cmd := &cobra.Command{
 		Use:   "file",
 		Short: "Get a file that somebody has sent",
 		Long:  "File gets files. To send one, use 'parley send --file'.",
-		Args:  usageOfCommands,
-		RunE:  showHelp,
+		Args:  OnlySubcommands,
+		RunE:  ShowHelp,
 	}
 	cmd.AddCommand(get)
 	return cmd
@@ -166,9 +166,9 @@ func findFile(ctx context.Context, s parley.Service, q parley.History, id parley
 func saveFile(path string, replace bool, download func(io.Writer) error) error {
 	switch info, err := os.Lstat(path); {
 	case errors.Is(err, fs.ErrNotExist), err == nil && replace && info.Mode().IsRegular():
-		return writeWhole(path, download)
+		return WriteFileAtomic(path, download)
 	case err == nil && !replace:
-		return fmt.Errorf("%s exists: name a file with -o", visible(path))
+		return fmt.Errorf("%s exists: name a file with -o", Escape(path))
 	}
 	out, err := os.Create(path) // such as /dev/null, which a rename would replace
 	if err != nil {

@@ -12,10 +12,10 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// sizeValue is a flag for a number of bytes: "64KiB", "256MiB", "1GiB" or plain "65536".
-type sizeValue uint64
+// Size is a flag for a number of bytes: "64KiB", "256MiB", "1GiB" or plain "65536".
+type Size uint64
 
-var _ pflag.Value = (*sizeValue)(nil)
+var _ pflag.Value = (*Size)(nil)
 
 // sizeUnits are the units from the largest to the smallest.
 func sizeUnits() []struct {
@@ -28,7 +28,7 @@ func sizeUnits() []struct {
 	}{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 }
 
-func (v sizeValue) String() string {
+func (v Size) String() string {
 	for _, u := range sizeUnits() {
 		if v != 0 && uint64(v)%u.bytes == 0 {
 			return strconv.FormatUint(uint64(v)/u.bytes, 10) + u.name
@@ -37,7 +37,7 @@ func (v sizeValue) String() string {
 	return strconv.FormatUint(uint64(v), 10)
 }
 
-func (v *sizeValue) Set(text string) error {
+func (v *Size) Set(text string) error {
 	digits, unit := text, uint64(1)
 	for _, u := range sizeUnits() {
 		if d, ok := strings.CutSuffix(text, u.name); ok {
@@ -49,22 +49,22 @@ func (v *sizeValue) Set(text string) error {
 	if err != nil || n > math.MaxInt64/unit {
 		return fmt.Errorf("%q is not a size such as 65536, 64KiB or 256MiB", text)
 	}
-	*v = sizeValue(n * unit)
+	*v = Size(n * unit)
 	return nil
 }
 
-func (v *sizeValue) Type() string { return "size" }
+func (v *Size) Type() string { return "size" }
 
-// sizeVar defines a flag for a number of bytes.
-func sizeVar(flags *pflag.FlagSet, p *uint64, name string, value uint64, usage string) {
+// SizeVar defines a flag for a number of bytes.
+func SizeVar(flags *pflag.FlagSet, p *uint64, name string, value uint64, usage string) {
 	*p = value
-	flags.Var((*sizeValue)(p), name, usage)
+	flags.Var((*Size)(p), name, usage)
 }
 
-// exactSize returns a size as an administrator has probably written it, such as 25MB or 20GiB.
-func exactSize(bytes int64) string {
+// FormatExactSize returns a size as an administrator has probably written it, such as 25MB or 20GiB.
+func FormatExactSize(bytes int64) string {
 	if n, err := humanize.ParseBytes(parley.FormatSize(bytes)); err == nil && int64(n) == bytes && bytes >= 1000 {
 		return strings.ReplaceAll(parley.FormatSize(bytes), " ", "")
 	}
-	return sizeValue(bytes).String()
+	return Size(bytes).String()
 }

@@ -2,7 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
+
 	"fmt"
 	"net"
 	"time"
@@ -13,7 +13,7 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-func newHealthCmd(a *app) *cobra.Command {
+func newHealthCmd(a *App) *cobra.Command {
 	var addr string
 	var timeout, wait time.Duration
 	cmd := &cobra.Command{
@@ -23,14 +23,14 @@ func newHealthCmd(a *app) *cobra.Command {
 leader, and its data is current. The exit status is 0 if it is ready, otherwise 3.
 
 With --wait, the command waits until the node is ready, for example after a restart.`,
-		Args: exactly(),
+		Args: ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			body, err := awaitReady(cmd.Context(), addr, timeout, wait)
 			if err != nil {
-				fmt.Fprintf(a.stderr, "parley: %v\n", err)
-				return &quietError{exitNoAnswer}
+				fmt.Fprintf(a.Stderr, "parley: %v\n", err)
+				return &QuietError{Code: ExitNoAnswer}
 			}
-			_, err = fmt.Fprintln(a.stdout, body)
+			_, err = fmt.Fprintln(a.Stdout, body)
 			return err
 		},
 	}
@@ -46,8 +46,7 @@ func awaitReady(ctx context.Context, addr string, timeout, wait time.Duration) (
 		once, cancel := context.WithTimeout(ctx, timeout)
 		body, err := askReady(once, addr)
 		cancel()
-		var usage *usageError
-		if err == nil || errors.As(err, &usage) || time.Now().After(end) || !pause.For(ctx, 200*time.Millisecond) {
+		if err == nil || ExitCode(err) == ExitUsage || time.Now().After(end) || !pause.For(ctx, 200*time.Millisecond) {
 			return body, err
 		}
 	}
@@ -58,14 +57,14 @@ func awaitReady(ctx context.Context, addr string, timeout, wait time.Duration) (
 func askReady(ctx context.Context, addr string) (string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return "", usagef("--ops-listen: %w", err)
+		return "", Usagef("--ops-listen: %w", err)
 	}
 	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
 		host = "127.0.0.1"
 	}
 	body, err := local.Get(ctx, nil, net.JoinHostPort(host, port), "/readyz")
 	if err != nil && body != "" {
-		err = fmt.Errorf("not ready: %s", visible(body))
+		err = fmt.Errorf("not ready: %s", Escape(body))
 	}
-	return visible(body), err
+	return Escape(body), err
 }

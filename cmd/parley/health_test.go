@@ -9,13 +9,13 @@ import (
 
 // TestHealth: the exit status of 'parley health' says whether the node is ready.
 func TestHealth(t *testing.T) {
-	for status, want := range map[int]int{http.StatusOK: exitDone, http.StatusServiceUnavailable: exitNoAnswer} {
+	for status, want := range map[int]int{http.StatusOK: ExitDone, http.StatusServiceUnavailable: ExitNoAnswer} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
 		defer node.Close()
 		var out, errs strings.Builder
 		err := run(t.Context(), []string{"health", "--ops-listen", node.Listener.Addr().String()}, nil, &out, &errs)
-		if exitCode(err) != want {
-			t.Errorf("%d from /readyz: exit status %d, want %d: %s%s", status, exitCode(err), want, out.String(), errs.String())
+		if ExitCode(err) != want {
+			t.Errorf("%d from /readyz: exit status %d, want %d: %s%s", status, ExitCode(err), want, out.String(), errs.String())
 		}
 	}
 }

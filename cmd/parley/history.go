@@ -15,15 +15,15 @@ import (
 
 // historian is the history command.
 type historian struct {
-	question
+	ClientCmd
 	before, after, since, until string
 	format                      string
 	limit                       int
 	ids, edits                  bool
 }
 
-func newHistoryCmd(a *app) *cobra.Command {
-	h := &historian{question: question{app: a}}
+func newHistoryCmd(a *App) *cobra.Command {
+	h := &historian{ClientCmd: ClientCmd{App: a}}
 	cmd := &cobra.Command{
 		Use:   "history ROOM|USER",
 		Short: "Show what was said in a room, or with another user",
@@ -37,7 +37,7 @@ answers, reactions and edits.
 A time is ` + transcript.TimeExamples + `.`,
 		Example: "  parley history '#ops' --user ann --limit 20\n  parley history bob --user ann\n" +
 			"  parley history '#inc-42' --user ann --since 14:00 --format markdown > inc-42.md",
-		Args: exactly(aRoom + " or the user's name"),
+		Args: ExactArgs(RoomArg + " or the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !cmd.Flags().Changed("limit") && (h.since != "" || h.format == "markdown") {
 				h.limit = allMessages
@@ -46,12 +46,12 @@ A time is ` + transcript.TimeExamples + `.`,
 			if err != nil {
 				return err
 			}
-			return h.askAsUser(cmd, func(_ context.Context, c *client.Client, _ session) error {
-				return h.print(cmd.Context(), paged{c, &h.remote}, query, period)
+			return h.RunAsUser(cmd, func(_ context.Context, c *client.Client, _ Session) error {
+				return h.print(cmd.Context(), paged{c, &h.Remote}, query, period)
 			})
 		},
 	}
-	h.add(cmd)
+	h.AddFlags(cmd)
 	f := cmd.Flags()
 	f.IntVar(&h.limit, "limit", 50, "maximum `number` of messages; --since and --format markdown print all without it")
 	f.StringVar(&h.format, "format", "text", "`form` of the output: text or markdown")
@@ -69,21 +69,21 @@ const allMessages = math.MaxInt32
 func (h *historian) parse(conversation string) (q parley.History, p transcript.Period, err error) {
 	switch {
 	case h.limit < 1:
-		return q, p, usagef("--limit: %d is less than 1", h.limit)
+		return q, p, Usagef("--limit: %d is less than 1", h.limit)
 	case h.format != "text" && h.format != "markdown":
-		return q, p, usagef("--format: %q is neither text nor markdown; for JSON, give --json", h.format)
-	case h.format == "markdown" && h.json:
-		return q, p, usagef("give --format markdown or --json, not both")
+		return q, p, Usagef("--format: %q is neither text nor markdown; for JSON, give --json", h.format)
+	case h.format == "markdown" && h.JSON:
+		return q, p, Usagef("give --format markdown or --json, not both")
 	}
-	q = parley.History{Of: conversation, By: h.login.user, Limit: h.limit, AsSent: h.edits || h.format == "markdown"}
+	q = parley.History{Of: conversation, By: h.Login.User, Limit: h.limit, AsSent: h.edits || h.format == "markdown"}
 	if q.Before, err = parley.ParseMessageID(h.before); err != nil && h.before != "" {
-		return q, p, usagef("--before: %v", err)
+		return q, p, Usagef("--before: %v", err)
 	}
 	if q.After, err = parley.ParseMessageID(h.after); err != nil && h.after != "" {
-		return q, p, usagef("--after: %v", err)
+		return q, p, Usagef("--after: %v", err)
 	}
 	if p, err = transcript.ParsePeriod(h.since, h.until, time.Now()); err != nil {
-		return q, p, usagef("%w", err)
+		return q, p, Usagef("%w", err)
 	}
 	return q, p, nil
 }
@@ -101,10 +101,10 @@ func (h *historian) print(ctx context.Context, s parley.Service, q parley.Histor
 		messages = append(gap, messages...)
 	}
 	if h.format == "markdown" {
-		return transcript.Markdown(h.stdout, q.Of, messages, visibleWithTabs)
+		return transcript.Markdown(h.Stdout, q.Of, messages, EscapeKeepTabs)
 	}
 	for _, m := range messages {
-		if err := h.printKept(m, h.ids); err != nil {
+		if err := printStored(&h.ClientCmd, m, h.ids); err != nil {
 			return err
 		}
 	}

@@ -23,12 +23,12 @@ import (
 // fails. A node that restarts is back sooner.
 const refusedTime = 2 * time.Second
 
-// limit returns a context that ends after the timeout, or earlier if waiting
+// WithTimeout returns a context that ends after the timeout, or earlier if waiting
 // cannot help. Its cause says what is wrong, and what to do about it.
-func (r *remote) limit(ctx context.Context, c *client.Client) (context.Context, context.CancelFunc) {
+func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
-		timeout := time.NewTimer(r.timeout)
+		timeout := time.NewTimer(r.Timeout)
 		defer timeout.Stop()
 		tick := time.NewTicker(20 * time.Millisecond)
 		defer tick.Stop()
@@ -40,7 +40,7 @@ func (r *remote) limit(ctx context.Context, c *client.Client) (context.Context, 
 			case <-ctx.Done():
 				return
 			case <-timeout.C:
-				cancel(fmt.Errorf("no answer within %v: %w", r.timeout, r.lastError(ctx, c)))
+				cancel(fmt.Errorf("no answer within %v: %w", r.Timeout, r.lastError(ctx, c)))
 				return
 			case <-tick.C:
 			}
@@ -55,7 +55,7 @@ func (r *remote) limit(ctx context.Context, c *client.Client) (context.Context, 
 				since = time.Now()
 			}
 			// A shorter timeout comes first, also if this process has stood still until both times are over.
-			if h.text != "" && (h.certain || r.timeout > refusedTime && time.Since(since) >= refusedTime) {
+			if h.text != "" && (h.certain || r.Timeout > refusedTime && time.Since(since) >= refusedTime) {
 				cancel(h.add(err))
 				return
 			}
@@ -65,20 +65,23 @@ func (r *remote) limit(ctx context.Context, c *client.Client) (context.Context, 
 }
 
 // lastError says why there is no answer yet.
-func (r *remote) lastError(ctx context.Context, c *client.Client) error {
+func (r *Remote) lastError(ctx context.Context, c *client.Client) error {
 	if err := c.LastError(); err != nil {
-		return r.hintFor(err).add(err)
+		return r.Explain(err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if status, err := server.GetStatus(ctx, c); err == nil {
-		if err := checkQuorum(status.Members); err != nil {
+		if err := CheckQuorum(status.Members); err != nil {
 			return err
 		}
 	}
 	id, addr := c.Node()
 	return parley.Errorf(parley.CodeNoQuorum, "%s (%s) does not answer", id, addr)
 }
+
+// Explain adds advice to a connection error if the cause is likely a wrong flag or certificate.
+func (r *Remote) Explain(err error) error { return r.hintFor(err).add(err) }
 
 // hint is what to do about an error.
 type hint struct {
@@ -94,7 +97,7 @@ func (h hint) add(err error) error {
 }
 
 // hintFor returns a hint if each server failed for a reason that waiting does not remove.
-func (r *remote) hintFor(err error) hint {
+func (r *Remote) hintFor(err error) hint {
 	var search *client.SearchError
 	if !errors.As(err, &search) {
 		return hint{}
@@ -113,7 +116,7 @@ func (r *remote) hintFor(err error) hint {
 	return all
 }
 
-func (r *remote) hintForServer(addr string, err error) hint {
+func (r *Remote) hintForServer(addr string, err error) hint {
 	var name x509.HostnameError
 	var authority x509.UnknownAuthorityError
 	var noTLS tls.RecordHeaderError
@@ -129,7 +132,7 @@ func (r *remote) hintForServer(addr string, err error) hint {
 		return hint{"--ca must name the ca.pem of this cluster", true}
 	case errors.As(err, &noTLS):
 		return hint{"this port does not use TLS: leave out --ca and --tls", true}
-	case !r.usesTLS() && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && speaksTLS(addr):
+	case !r.UsesTLS() && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && speaksTLS(addr):
 		return hint{"this port uses TLS: name the cluster's ca.pem with --ca", true}
 	}
 	return hint{}

@@ -31,8 +31,8 @@ type jsonMessage struct {
 
 // listener is the listen command.
 type listener struct {
-	*app
-	remote
+	*App
+	Remote
 	json  bool
 	count uint64
 	drain bool
@@ -42,8 +42,8 @@ type listener struct {
 	stuckUntil time.Time // until then, a failed search belongs to the outage that was reported
 }
 
-func newListenCmd(a *app) *cobra.Command {
-	l := &listener{app: a}
+func newListenCmd(a *App) *cobra.Command {
+	l := &listener{App: a}
 	cmd := &cobra.Command{
 		Use:   "listen USER",
 		Short: "Print and acknowledge the messages of a user and of its rooms",
@@ -56,10 +56,10 @@ With --drain, messages of rooms may be left for the next time. 'parley history' 
 
 Listen continues when nodes fail. It ends with Ctrl-C (exit status 0), when the user
 is deleted (1), or as --count and --drain say.`,
-		Args: exactly("the user's name"),
+		Args: ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error { return l.run(cmd.Context(), args[0]) },
 	}
-	l.remote.add(cmd, "maximum `time` to open the mailbox")
+	l.Remote.AddFlags(cmd, "maximum `time` to open the mailbox")
 	f := cmd.Flags()
 	f.BoolVar(&l.json, "json", false, "print one JSON object per line: id, number, from, to, body, time, kind")
 	f.Uint64Var(&l.count, "count", 0, "end after this `number` of messages (0 = never)")
@@ -69,24 +69,24 @@ is deleted (1), or as --count and --drain say.`,
 }
 
 func (l *listener) run(ctx context.Context, user string) error {
-	l.login.user = cmp.Or(l.login.user, user)
-	c, err := l.dial(func(cfg *client.Config) { cfg.Events = l.report })
+	l.Login.User = cmp.Or(l.Login.User, user)
+	c, err := l.Dial(func(cfg *client.Config) { cfg.Events = l.report })
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	opening, cancel := l.limit(ctx, c)
+	opening, cancel := l.WithTimeout(ctx, c)
 	box, err := mailbox(opening, c, user)
 	cancel()
 	if err != nil {
-		return l.login.addHint(err)
+		return l.Login.AddHint(err)
 	}
 	if l.drain && box.Unread == 0 {
 		return nil
 	}
 	last, err := l.printUntil(ctx, c, user, box.Last)
 	if l.count > 0 || l.drain { // print has not acknowledged the last message
-		err = errors.Join(err, acknowledge(ctx, c, user, last, l.timeout))
+		err = errors.Join(err, acknowledge(ctx, c, user, last, l.Timeout))
 	}
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return nil // Ctrl-C is the normal end
@@ -138,7 +138,7 @@ func (l *listener) print(ctx context.Context, c *client.Client, user string, end
 		if err != nil {
 			return last, err
 		}
-		if err := printMessage(l.stdout, m, cmp.Or(m.To, user), l.json); err != nil {
+		if err := PrintMessage(l.Stdout, m, cmp.Or(m.To, user), l.json); err != nil {
 			return last, err // without m: it stays unread
 		}
 		last = m.ID
@@ -157,10 +157,10 @@ func (l *listener) report(e client.Event) {
 	switch {
 	case l.quiet || !failover:
 	case e.Kind != client.Retrying:
-		fmt.Fprintf(l.stderr, "parley: %s\n", visible(e.String()))
+		fmt.Fprintf(l.Stderr, "parley: %s\n", Escape(e.String()))
 	case e.Wait >= time.Second: // this is more than an election, and the connection may look sound
 		if e.Time.After(l.stuckUntil) {
-			fmt.Fprintf(l.stderr, "parley: %s; still trying\n", visible(e.Err.Error()))
+			fmt.Fprintf(l.Stderr, "parley: %s; still trying\n", Escape(e.Err.Error()))
 		}
 		l.stuckUntil = e.Time.Add(3 * e.Wait)
 	}
@@ -185,25 +185,25 @@ func acknowledge(ctx context.Context, c *client.Client, user string, upTo parley
 	return res.Err()
 }
 
-// printMessage prints a message. It has one line, unless w is a terminal. to is its user or room.
-func printMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
+// PrintMessage prints a message. It has one line, unless w is a terminal. to is its user or room.
+func PrintMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
 	if asJSON {
 		attributes := m.Attributes.Map()
 		delete(attributes, parley.AttrKind)
-		return printJSON(w, jsonMessage{
+		return PrintJSON(w, jsonMessage{
 			ID: m.ID, Number: m.Number, From: m.From, To: to, Body: m.Body, Time: m.Time, Kind: m.Attributes.Kind(), Attributes: attributes,
 		})
 	}
-	show := visible
-	if isTerminal(w) {
-		show = visibleLines
+	show := Escape
+	if IsTerminal(w) {
+		show = EscapeLines
 	}
-	_, err := fmt.Fprintf(w, "%s %s\n", m.Time.Local().Format(time.DateTime), said(m, show))
+	_, err := fmt.Fprintf(w, "%s %s\n", m.Time.Local().Format(time.DateTime), FormatMessage(m, show))
 	return err
 }
 
-// said returns a message as people read it, with its sender. show makes its body safe to print.
-func said(m parley.Message, show func(string) string) string {
+// FormatMessage returns a message as people read it, with its sender. show makes its body safe to print.
+func FormatMessage(m parley.Message, show func(string) string) string {
 	if m.Body = markup.Plain(&m); m.Attributes.Get(parley.AttrEdited) != "" {
 		m.Body += " (edited)"
 	}
@@ -212,19 +212,19 @@ func said(m parley.Message, show func(string) string) string {
 	}
 	switch m.Attributes.Kind() {
 	case parley.KindConfirm:
-		return sender(m) + " confirmed an urgent message"
+		return FormatSender(m) + " confirmed an urgent message"
 	case parley.KindEdit:
-		return sender(m) + " corrected: " + show(cmp.Or(m.Body, "(taken back)"))
+		return FormatSender(m) + " corrected: " + show(cmp.Or(m.Body, "(taken back)"))
 	case parley.KindAction:
-		return "* " + sender(m) + " " + show(m.Body)
+		return "* " + FormatSender(m) + " " + show(m.Body)
 	case parley.KindReaction:
-		return sender(m) + " reacted: " + show(m.Body)
+		return FormatSender(m) + " reacted: " + show(m.Body)
 	case parley.KindRedaction:
-		return sender(m) + " took a message back"
+		return FormatSender(m) + " took a message back"
 	case parley.KindRedacted:
-		return sender(m) + ": (taken back)"
+		return FormatSender(m) + ": (taken back)"
 	case parley.KindMissing:
-		return "older messages of " + visible(m.To) + " are no longer kept"
+		return "older messages of " + Escape(m.To) + " are no longer kept"
 	}
-	return sender(m) + ": " + show(m.Body)
+	return FormatSender(m) + ": " + show(m.Body)
 }

@@ -97,7 +97,7 @@ func TestUnprintedMailStaysUnread(t *testing.T) {
 			if !errors.Is(err, syscall.ENOSPC) {
 				t.Errorf("ended with %v, want %v; printed %q", err, syscall.ENOSPC, out.String())
 			}
-			box, err := mailbox(t.Context(), f, "u")
+			box, err := parley.Ask(t.Context(), f, parley.Inbox{User: "u", Limit: -1})
 			if err != nil || box.Unread != 1 {
 				t.Errorf("%d unread messages, want 1 (%v)", box.Unread, err)
 			}
@@ -105,7 +105,7 @@ func TestUnprintedMailStaysUnread(t *testing.T) {
 	}
 }
 
-func TestSaid(t *testing.T) {
+func TestFormatMessage(t *testing.T) {
 	for want, attributes := range map[string]parley.Attributes{
 		"#ops ann: hi":                              "",
 		"* #ops ann hi":                             "kind=action\n",
@@ -114,7 +114,7 @@ func TestSaid(t *testing.T) {
 		"#ops ann took a message back":              "kind=redaction\nre=0000000000001\n",
 		"older messages of #ops are no longer kept": "kind=missing\n",
 	} {
-		if got := said(parley.Message{From: "ann", To: "#ops", Body: "hi", Attributes: attributes}, visible); got != want {
+		if got := FormatMessage(parley.Message{From: "ann", To: "#ops", Body: "hi", Attributes: attributes}, Escape); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
@@ -123,7 +123,7 @@ func TestSaid(t *testing.T) {
 // TestListenSaysThatNobodyLeads: the watch stays without a majority, and listen says so once for each outage.
 func TestListenSaysThatNobodyLeads(t *testing.T) {
 	var said strings.Builder
-	l := &listener{app: &app{stderr: &said}, seen: true}
+	l := &listener{App: &App{Stderr: &said}, seen: true}
 	for _, second := range []int64{5, 10, 15, 100} {
 		l.report(client.Event{Kind: client.Retrying, Time: time.Unix(second, 0), Wait: 5 * time.Second, Err: parley.Errorf(parley.CodeNoQuorum, "nobody leads")})
 	}

@@ -20,7 +20,7 @@ data directory of a stopped node, and changes nothing there:
 The output has the texts of messages, but no passwords, tokens or keys. The newest entries may
 not be committed.`
 
-func newLogCmd(a *app) *cobra.Command {
+func newLogCmd(a *App) *cobra.Command {
 	var dir string
 	var from, to uint64
 	var asJSON bool
@@ -28,15 +28,15 @@ func newLogCmd(a *app) *cobra.Command {
 		Use:   "log",
 		Short: "Print the log of a stopped node",
 		Long:  logHelp,
-		Args:  exactly(),
+		Args:  ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			switch {
 			case dir == "":
-				return usagef("parley log: --data is needed: the data directory of the node")
+				return Usagef("parley log: --data is needed: the data directory of the node")
 			case to != 0 && from > to:
-				return usagef("parley log: --from %d is after --to %d", from, to)
+				return Usagef("parley log: --from %d is after --to %d", from, to)
 			}
-			return a.withJSON(asJSON, a.printLog(dir, from, to, asJSON))
+			return a.ReportJSON(asJSON, printLog(a, dir, from, to, asJSON))
 		},
 	}
 	cmd.Flags().StringVar(&dir, "data", "", "data `directory` of the node")
@@ -47,7 +47,7 @@ func newLogCmd(a *app) *cobra.Command {
 }
 
 // printLog prints entries of the log in a data directory. If from or to is 0, it takes the default.
-func (a *app) printLog(dir string, from, to uint64, asJSON bool) error {
+func printLog(a *App, dir string, from, to uint64, asJSON bool) error {
 	var first, last uint64
 	err := node.ReadLog(dir, func(e node.LogEntry) { first, last = cmp.Or(first, e.Index), e.Index })
 	if last == 0 {
@@ -66,14 +66,14 @@ func (a *app) printLog(dir string, from, to uint64, asJSON bool) error {
 			return fmt.Errorf("entry %d is not in the log, which has entries %d to %d", i, first, last)
 		}
 	}
-	out := bufio.NewWriter(a.stdout)
+	out := bufio.NewWriter(a.Stdout)
 	again := node.ReadLog(dir, func(e node.LogEntry) {
 		if e.Index < from || e.Index > to {
 			return
 		}
 		at, text := e.Describe()
 		if asJSON {
-			_ = printJSON(out, struct { // Flush returns the error
+			_ = PrintJSON(out, struct { // Flush returns the error
 				Index uint64    `json:"index"`
 				Term  uint64    `json:"term"`
 				Time  time.Time `json:"time,omitzero"`
@@ -87,7 +87,7 @@ func (a *app) printLog(dir string, from, to uint64, asJSON bool) error {
 		}
 		fmt.Fprintln(out)
 		for _, line := range text {
-			fmt.Fprintf(out, "  %s\n", visible(line))
+			fmt.Fprintf(out, "  %s\n", Escape(line))
 		}
 	})
 	return cmp.Or(out.Flush(), err, again)

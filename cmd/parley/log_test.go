@@ -18,7 +18,7 @@ const nasty = "\x1b]0;owned\x07\x1b[2J\r\u009b31m\u202etxt.exe\u2066\u200b\U000e
 func TestLogIsHarmless(t *testing.T) {
 	for _, format := range []string{"text", "json"} {
 		var out bytes.Buffer
-		log, err := (&settings{logLevel: "debug", logFormat: format}).logger(&app{stderr: &out})
+		log, err := (&settings{logLevel: "debug", logFormat: format}).logger(&App{Stderr: &out})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -28,7 +28,7 @@ func TestLogIsHarmless(t *testing.T) {
 			t.Errorf("%s: %d lines for two records:\n%q", format, lines, out.String())
 		}
 		for _, r := range out.String() {
-			if unsafeRune(r) && r != '\n' {
+			if IsUnsafe(r) && r != '\n' {
 				t.Errorf("%s: %q is in the log: %q", format, r, out.String())
 			}
 		}

@@ -19,27 +19,27 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func main() { os.Exit(mainCode()) }
+func main() { os.Exit(Main()) }
 
-// mainCode runs the program and returns its exit status.
-func mainCode() int {
+// Main runs the program and returns its exit status.
+func Main() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // the second signal ends the process at once
 	err := run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
-	return exitCode(err)
+	return ExitCode(err)
 }
 
-// app has the command line and the standard streams, for every command.
-type app struct {
-	args           []string
-	stdin          io.Reader
-	stdout, stderr io.Writer
+// App has the command line and the standard streams, for every command.
+type App struct {
+	Args           []string
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
 }
 
 // run runs one command line. It prints an error to stderr before it returns it.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
-	a := &app{args: args, stdin: stdin, stdout: stdout, stderr: stderr}
+	a := &App{Args: args, Stdin: stdin, Stdout: stdout, Stderr: stderr}
 	if slices.Equal(args, []string{"--version"}) {
 		args = []string{"version"}
 	}
@@ -50,10 +50,10 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	root.SetErr(stderr)
 	completeInQuotes(root)
 	cmd, err := root.ExecuteContextC(ctx)
-	var quiet *quietError
+	var quiet *QuietError
 	if err != nil && !errors.As(err, &quiet) {
-		fmt.Fprintf(stderr, "parley: %s\n", visible(err.Error()))
-		if exitCode(err) == exitUsage {
+		fmt.Fprintf(stderr, "parley: %s\n", Escape(err.Error()))
+		if ExitCode(err) == ExitUsage {
 			fmt.Fprintf(stderr, "Try '%s --help'.\n", cmd.CommandPath())
 		}
 	}
@@ -73,20 +73,20 @@ takes precedence over the environment, and the environment over the file.
 Exit status: 0 done, 1 refused or failed, 2 wrong usage, 3 no quorum or no node
 reachable, 4 not confirmed in time, 130 interrupted.`
 
-func newRootCmd(a *app) *cobra.Command {
+func newRootCmd(a *App) *cobra.Command {
 	root := &cobra.Command{
 		Use:               "parley",
 		Short:             "A chat cluster that keeps its messages",
 		Long:              rootHelp,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
-		Args:              usageOfCommands,
-		RunE:              showHelp,
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return loadSettings(cmd) },
+		Args:              OnlySubcommands,
+		RunE:              ShowHelp,
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return LoadSettings(cmd) },
 	}
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	root.PersistentFlags().String("config", "", "TOML `file` with values for flags that are not given")
-	root.SetFlagErrorFunc(a.usageOfFlags)
+	root.SetFlagErrorFunc(a.FlagError)
 	for _, group := range []struct {
 		title    string
 		commands []*cobra.Command

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -25,7 +26,7 @@ import (
 func TestMain(m *testing.M) {
 	wait.Overlap()
 	os.Setenv("GOMAXPROCS", "1") // for hundreds of short commands, whose threads would cost more than their work
-	testscript.Main(m, map[string]func(){"parley": func() { os.Exit(mainCode()) }})
+	testscript.Main(m, map[string]func(){"parley": func() { os.Exit(Main()) }})
 }
 
 // TestScripts runs what needs no cluster.
@@ -255,9 +256,11 @@ func TestDevShare(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}
-	if _, err := networkAddress(); err != nil {
-		t.Skip(err)
+	route, err := net.Dial("udp", "192.0.2.1:9") // sends nothing
+	if err != nil {
+		t.Skip("this machine has no network: ", err)
 	}
+	route.Close()
 	d := startDev(t, t.TempDir(), "--share", "--nodes", "1")
 	if strings.HasPrefix(d.clients[0], "127.") {
 		t.Errorf("clients connect to %s", d.clients[0])
@@ -308,7 +311,7 @@ func TestWithoutQuorum(t *testing.T) {
 	}
 	wait.Until(t, "n1 notices that it is alone", func() bool {
 		_, _, status := runs(t, "", "status", "--servers", d.servers())
-		return status == exitNoAnswer
+		return status == ExitNoAnswer
 	})
 	for _, c := range []struct {
 		args []string
@@ -318,7 +321,7 @@ func TestWithoutQuorum(t *testing.T) {
 		{[]string{"create", "ann", "--timeout", "1s"}, "not sent: "},
 	} {
 		_, errs, status := runs(t, "", append(c.args, "--servers", d.servers())...)
-		if status != exitNoAnswer || !strings.Contains(errs, c.want) {
+		if status != ExitNoAnswer || !strings.Contains(errs, c.want) {
 			t.Errorf("%v: status %d, %s", c.args, status, errs)
 		}
 	}

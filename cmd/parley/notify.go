@@ -16,7 +16,7 @@ import (
 	"github.com/parley-chat/parley/client"
 )
 
-func newNotifyCmd(a *app) *cobra.Command {
+func newNotifyCmd(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "notify",
 		Short: "Choose where and when you get alerts",
@@ -26,42 +26,42 @@ message rings at once, and each minute until somebody confirms it.
 
 A device is a browser, which you add in the chat page, or a URL such as a topic of ntfy.
 To try your devices, send a message to yourself.`,
-		Args: usageOfCommands,
-		RunE: showHelp,
+		Args: OnlySubcommands,
+		RunE: ShowHelp,
 	}
 	add := func(sub *cobra.Command, run func(*notifier, context.Context, []string) error) {
-		q := &question{app: a}
+		q := &ClientCmd{App: a}
 		sub.RunE = func(sub *cobra.Command, args []string) error {
-			return q.about(sub, func(ctx context.Context, user string, c *client.Client, s session) error {
+			return q.RunWithUserName(sub, func(ctx context.Context, user string, c *client.Client, s Session) error {
 				return run(&notifier{q, user, c, s}, ctx, args)
 			})
 		}
-		q.add(sub)
+		q.AddFlags(sub)
 		cmd.AddCommand(sub)
 	}
 	add(&cobra.Command{
-		Use: "add URL", Short: "Send alerts to a topic of ntfy, or to any URL", Args: exactly("the URL"),
+		Use: "add URL", Short: "Send alerts to a topic of ntfy, or to any URL", Args: ExactArgs("the URL"),
 		Example: "  parley notify add https://ntfy.example.org/oncall --user ann",
 	}, (*notifier).addDevice)
-	add(&cobra.Command{Use: "remove ID|URL", Short: "Remove a device", Args: exactly("the ID or the URL of the device")}, (*notifier).removeDevice)
-	add(&cobra.Command{Use: "list", Short: "Show your devices and settings", Args: exactly()}, (*notifier).list)
+	add(&cobra.Command{Use: "remove ID|URL", Short: "Remove a device", Args: ExactArgs("the ID or the URL of the device")}, (*notifier).removeDevice)
+	add(&cobra.Command{Use: "list", Short: "Show your devices and settings", Args: ExactArgs()}, (*notifier).list)
 	add(&cobra.Command{
-		Use: "quiet FROM-UNTIL ZONE | off", Short: "Set the hours in which only urgent messages ring", Args: cobra.MatchAll(atLeast("the hours"), atMost(2)),
+		Use: "quiet FROM-UNTIL ZONE | off", Short: "Set the hours in which only urgent messages ring", Args: cobra.MatchAll(MinArgs("the hours"), MaxArgs(2)),
 		Example: "  parley notify quiet 22:00-07:00 Europe/Berlin --user ann",
 	}, (*notifier).setQuiet)
 	add(&cobra.Command{
 		Use: "set ROOM|USER all|normal|muted", Short: "Let all messages of a conversation ring, only those for you, or none",
-		Args: exactly(aRoom+" or the user's name", "all, normal or muted"),
+		Args: ExactArgs(RoomArg+" or the user's name", "all, normal or muted"),
 	}, (*notifier).setLevel)
 	return cmd
 }
 
 // notifier runs the subcommands of notify for a user.
 type notifier struct {
-	*question
+	*ClientCmd
 	user    string
 	client  *client.Client
-	session session
+	session Session
 }
 
 func (n *notifier) set(ctx context.Context, item, value string) error {
@@ -75,13 +75,13 @@ func deviceID(url string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]by
 func (n *notifier) addDevice(ctx context.Context, args []string) error {
 	d, id := parley.Device{Endpoint: args[0]}, deviceID(args[0])
 	if d.Host() == "" {
-		return usagef("parley notify add: the URL must be like https://ntfy.example.org/oncall, with the host in small letters")
+		return Usagef("parley notify add: the URL must be like https://ntfy.example.org/oncall, with the host in small letters")
 	}
 	value, _ := json.Marshal(d) // it has only texts
 	if err := n.set(ctx, parley.ItemDevice+id, string(value)); err != nil {
 		return fmt.Errorf("%s: %w", d.Host(), err)
 	}
-	return n.answer(nil, map[string]string{"id": id, "host": d.Host()}, "added device %s at %s", id, d.Host())
+	return n.PrintResult(nil, map[string]string{"id": id, "host": d.Host()}, "added device %s at %s", id, d.Host())
 }
 
 func (n *notifier) removeDevice(ctx context.Context, args []string) error {
@@ -91,7 +91,7 @@ func (n *notifier) removeDevice(ctx context.Context, args []string) error {
 	}
 	for _, id := range []string{args[0], deviceID(args[0])} {
 		if r.Profile.Items[parley.ItemDevice+id] != "" {
-			return n.answer(n.set(ctx, parley.ItemDevice+id, ""), map[string]string{"id": id}, "removed device %s", visible(id))
+			return n.PrintResult(n.set(ctx, parley.ItemDevice+id, ""), map[string]string{"id": id}, "removed device %s", Escape(id))
 		}
 	}
 	return parley.Errorf(parley.CodeBadRequest, "%s has no such device: 'parley notify list' shows the IDs", n.user)
@@ -102,13 +102,13 @@ func (n *notifier) setQuiet(ctx context.Context, args []string) error {
 	if hours == "off" {
 		hours = ""
 	}
-	return n.answer(n.set(ctx, parley.ItemQuiet, hours), map[string]string{"quiet": hours}, "quiet %s", cmp.Or(hours, "off"))
+	return n.PrintResult(n.set(ctx, parley.ItemQuiet, hours), map[string]string{"quiet": hours}, "quiet %s", cmp.Or(hours, "off"))
 }
 
 func (n *notifier) setLevel(ctx context.Context, args []string) error {
 	values, ok := map[string]struct{ ring, muted string }{"all": {ring: "yes"}, "normal": {}, "muted": {muted: "yes"}}[args[1]]
 	if !ok {
-		return usagef("parley notify set: %q is not all, normal or muted", args[1])
+		return Usagef("parley notify set: %q is not all, normal or muted", args[1])
 	}
 	r, err := parley.Ask(ctx, n.client, parley.History{Of: args[0], By: n.user, Limit: 1})
 	if err != nil {
@@ -116,7 +116,7 @@ func (n *notifier) setLevel(ctx context.Context, args []string) error {
 	}
 	created := r.Names[0]
 	err = cmp.Or(n.set(ctx, parley.ItemNotifyAll+created, values.ring), n.set(ctx, parley.ItemMuted+created, values.muted))
-	return n.answer(err, map[string]string{"conversation": created, "level": args[1]}, "%s %s", args[1], visible(created))
+	return n.PrintResult(err, map[string]string{"conversation": created, "level": args[1]}, "%s %s", args[1], Escape(created))
 }
 
 // list shows only the hosts of devices, because their URLs are secrets.
@@ -131,7 +131,7 @@ func (n *notifier) list(ctx context.Context, _ []string) error {
 	for _, id := range keysAfter(items, parley.ItemDevice) {
 		d, _ := parley.ParseDevice(items[parley.ItemDevice+id])
 		allowed := cluster.Policy.PushHosts.Service(d.Host()) != ""
-		line := strings.TrimSpace(visible(fmt.Sprintf("device %s at %s %s", id, d.Host(), d.Label)))
+		line := strings.TrimSpace(Escape(fmt.Sprintf("device %s at %s %s", id, d.Host(), d.Label)))
 		if !allowed {
 			line += " (gets no alerts: the policy does not name its host)"
 		}
@@ -143,12 +143,12 @@ func (n *notifier) list(ctx context.Context, _ []string) error {
 	lines = append(lines, "quiet "+cmp.Or(items[parley.ItemQuiet], "off"))
 	all, muted := keysAfter(items, parley.ItemNotifyAll), keysAfter(items, parley.ItemMuted)
 	for _, conversation := range all {
-		lines = append(lines, "all "+visible(conversation))
+		lines = append(lines, "all "+Escape(conversation))
 	}
 	for _, conversation := range muted {
-		lines = append(lines, "muted "+visible(conversation))
+		lines = append(lines, "muted "+Escape(conversation))
 	}
-	return n.answer(nil, map[string]any{"devices": devices, "quiet": items[parley.ItemQuiet], "all": all, "muted": muted}, "%s", strings.Join(lines, "\n"))
+	return n.PrintResult(nil, map[string]any{"devices": devices, "quiet": items[parley.ItemQuiet], "all": all, "muted": muted}, "%s", strings.Join(lines, "\n"))
 }
 
 // keysAfter returns the keys that have a prefix, sorted and without it.

@@ -15,37 +15,37 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// question has the flags and the output of a one-shot command.
-type question struct {
-	*app
-	remote
-	json bool
+// ClientCmd has the flags and the output of a one-shot command.
+type ClientCmd struct {
+	*App
+	Remote
+	JSON bool
 }
 
-func (q *question) add(cmd *cobra.Command) {
-	q.remote.add(cmd, timeoutUsage)
-	cmd.Flags().BoolVar(&q.json, "json", false, "print one JSON object")
+func (q *ClientCmd) AddFlags(cmd *cobra.Command) {
+	q.Remote.AddFlags(cmd, TimeoutUsage)
+	cmd.Flags().BoolVar(&q.JSON, "json", false, "print one JSON object")
 }
 
-// answer returns err if it is not nil. Otherwise, it prints the answer: obj with --json, or the line.
-func (q *question) answer(err error, obj any, format string, args ...any) error {
+// PrintResult returns err if it is not nil. Otherwise, it prints the answer: obj with --json, or the line.
+func (q *ClientCmd) PrintResult(err error, obj any, format string, args ...any) error {
 	if err != nil {
 		return err
 	}
-	if q.json {
-		return printJSON(q.stdout, obj)
+	if q.JSON {
+		return PrintJSON(q.Stdout, obj)
 	}
-	_, err = fmt.Fprintf(q.stdout, format+"\n", args...)
+	_, err = fmt.Fprintf(q.Stdout, format+"\n", args...)
 	return err
 }
 
-// ask runs f against the cluster. With --json, it also prints a failure as JSON.
-func (q *question) ask(cmd *cobra.Command, change func(*client.Config), f func(context.Context, *client.Client, session) error) error {
-	return q.withJSON(q.json, q.use(cmd.Context(), change, f))
+// Run runs f against the cluster. With --json, it also prints a failure as JSON.
+func (q *ClientCmd) Run(cmd *cobra.Command, change func(*client.Config), f func(context.Context, *client.Client, Session) error) error {
+	return q.ReportJSON(q.JSON, q.withClient(cmd.Context(), change, f))
 }
 
-func newCreateCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newCreateCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	var inviteFile string
 	cmd := &cobra.Command{
 		Use:   "create USER",
@@ -56,36 +56,36 @@ is in PARLEY_INVITE or --invite-file.
 
 If --user names somebody else, PARLEY_PASSWORD is the password of that user. Then the
 password of the new user is in PARLEY_NEW_PASSWORD.`,
-		Args: exactly("the user's name"),
+		Args: ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			user := parley.CreateUser{Name: args[0]}
 			var err error
-			file, env := q.login.passwordFile, passwordEnv
-			if q.login.user != "" && !name.Same(q.login.user, user.Name) {
-				file, env = "", newPasswordEnv
+			file, env := q.Login.PasswordFile, PasswordEnv
+			if q.Login.User != "" && !name.Same(q.Login.User, user.Name) {
+				file, env = "", NewPasswordEnv
 			}
-			if user.Password, err = secret(file, env); err != nil {
+			if user.Password, err = ReadSecret(file, env); err != nil {
 				return err
 			}
-			if user.Invite, err = secret(inviteFile, inviteEnv); err != nil {
+			if user.Invite, err = ReadSecret(inviteFile, InviteEnv); err != nil {
 				return err
 			}
-			return q.ask(cmd, anonymous, func(ctx context.Context, c *client.Client, s session) error {
-				if err := q.askPassword(ctx, c, &user, env); err != nil {
+			return q.Run(cmd, anonymous, func(ctx context.Context, c *client.Client, s Session) error {
+				if err := askPassword(ctx, q, c, &user, env); err != nil {
 					return err
 				}
 				res, err := s.Do(ctx, user)
 				switch {
 				case parley.CodeOf(err) == parley.CodePasswordNeeded:
 					err = fmt.Errorf("%w; set %s", err, env)
-				case err == nil && env == newPasswordEnv && user.Password == "":
-					fmt.Fprintf(q.stderr, "parley: %s has no password, because %s is not set\n", visible(user.Name), env)
+				case err == nil && env == NewPasswordEnv && user.Password == "":
+					fmt.Fprintf(q.Stderr, "parley: %s has no password, because %s is not set\n", Escape(user.Name), env)
 				}
-				return q.answer(err, map[string]any{"user": args[0], "incarnation": res.Incarnation}, "created %s", visible(args[0]))
+				return q.PrintResult(err, map[string]any{"user": args[0], "incarnation": res.Incarnation}, "created %s", Escape(args[0]))
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	cmd.Flags().StringVar(&inviteFile, "invite-file", "", "`file` with an invitation code (default: PARLEY_INVITE)")
 	return cmd
 }
@@ -95,56 +95,56 @@ func anonymous(c *client.Config) { c.Credentials = client.Static(parley.Credenti
 
 // askPassword asks for the password of a new user on a terminal, if the cluster requires
 // one and none is given.
-func (q *question) askPassword(ctx context.Context, c *client.Client, user *parley.CreateUser, env string) error {
-	if user.Password != "" || q.login.ask == nil {
+func askPassword(ctx context.Context, q *ClientCmd, c *client.Client, user *parley.CreateUser, env string) error {
+	if user.Password != "" || q.Login.Prompt == nil {
 		return nil
 	}
 	r, err := c.Get(ctx, parley.GetPolicy{})
 	if err != nil || r.Policy == nil || r.Policy.Auth == parley.AuthOpen {
 		return err
 	}
-	user.Password, err = q.login.newPassword("Password for "+visible(user.Name)+": ", "", env)
+	user.Password, err = q.Login.NewPassword("Password for "+Escape(user.Name)+": ", "", env)
 	return err
 }
 
-func newDeleteCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newDeleteCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "delete USER",
 		Short: "Delete a user and its mail",
-		Args:  exactly("the user's name"),
+		Args:  ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return q.ask(cmd, nil, func(ctx context.Context, _ *client.Client, s session) error {
+			return q.Run(cmd, nil, func(ctx context.Context, _ *client.Client, s Session) error {
 				_, err := s.Do(ctx, parley.DeleteUser{Name: args[0]})
-				return q.answer(err, map[string]any{"user": args[0]}, "deleted %s", visible(args[0]))
+				return q.PrintResult(err, map[string]any{"user": args[0]}, "deleted %s", Escape(args[0]))
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 
-func newListCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newListCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "list [PATTERN]",
 		Short: "List all users, or those that match a regular expression",
-		Args:  atMost(1),
+		Args:  MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			pattern := strings.Join(args, "")
-			return q.ask(cmd, nil, func(ctx context.Context, c *client.Client, _ session) error {
+			return q.Run(cmd, nil, func(ctx context.Context, c *client.Client, _ Session) error {
 				names, err := listUsers(ctx, c, pattern)
 				if err != nil {
 					return err
 				}
-				if q.json {
-					return printJSON(q.stdout, map[string][]string{"users": names})
+				if q.JSON {
+					return PrintJSON(q.Stdout, map[string][]string{"users": names})
 				}
-				return printNames(q.stdout, names)
+				return PrintNames(q.Stdout, names)
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 
@@ -168,22 +168,22 @@ func listNames(ctx context.Context, s parley.Service, page func(after string) pa
 	}
 }
 
-// printNames prints a name on each line.
-func printNames(w io.Writer, names []string) error {
+// PrintNames prints a name on each line.
+func PrintNames(w io.Writer, names []string) error {
 	var b strings.Builder
 	for _, name := range names {
-		b.WriteString(visible(name) + "\n")
+		b.WriteString(Escape(name) + "\n")
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-// maxText is the maximum size of a message from stdin. The limit of the cluster is
+// MaxText is the maximum size of a message from stdin. The limit of the cluster is
 // usually lower.
-const maxText = 16 << 20
+const MaxText = 16 << 20
 
-func newSendCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newSendCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	var from, file string
 	var urgent bool
 	var wait time.Duration
@@ -205,47 +205,47 @@ An urgent message rings on the devices of its readers each minute, until one of 
 @name, it rings only for them. With --wait, the exit status is 0 after a confirmation,
 and 4 without one.`,
 		Example: "  parley send '#ops' 'db-1 is down' --urgent --wait 5m || parley send boss 'nobody answers' --urgent",
-		Args:    atLeast("the user's name, or " + aRoom + ","),
+		Args:    MinArgs("the user's name, or " + RoomArg + ","),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			words, hasFile := args[1:], cmd.Flags().Changed("file")
 			if hasFile && len(words) == 0 {
 				words = []string{""}
 			}
 			if file == "-" && len(words) == 1 && words[0] == "-" {
-				return usagef("standard input can have either the text or the file")
+				return Usagef("standard input can have either the text or the file")
 			}
-			text, err := textToSend(a.stdin, words)
+			text, err := textToSend(a.Stdin, words)
 			if err != nil {
 				return err
 			}
-			m := draft{Send: parley.Send{From: cmp.Or(from, q.login.user), To: args[0], Body: text}}
+			m := draft{Send: parley.Send{From: cmp.Or(from, q.Login.User), To: args[0], Body: text}}
 			if hasFile {
-				q.login.user = cmp.Or(q.login.user, from) // a file belongs to a user
-				if m.file, m.name, err = a.openFile(file); err != nil {
-					return q.withJSON(q.json, err)
+				q.Login.User = cmp.Or(q.Login.User, from) // a file belongs to a user
+				if m.file, m.name, err = openFile(a, file); err != nil {
+					return q.ReportJSON(q.JSON, err)
 				}
 				defer m.file.Close()
 			} else if strings.TrimSpace(text) == "" {
-				return usagef("parley send: the text is empty, so nothing was sent")
+				return Usagef("parley send: the text is empty, so nothing was sent")
 			}
 			switch {
 			case wait < 0 || wait > 0 && !urgent:
-				return usagef("--wait needs --urgent, and a time such as 5m")
+				return Usagef("--wait needs --urgent, and a time such as 5m")
 			case urgent:
-				return q.sendUrgent(cmd, m, wait)
+				return sendUrgent(q, cmd, m, wait)
 			}
 			if hasFile || from == "" && strings.HasPrefix(args[0], "#") { // anybody can send to a user
-				if err := q.needUser(); err != nil {
+				if err := q.RequireUser(); err != nil {
 					return err
 				}
 			}
-			return q.ask(cmd, nil, func(ctx context.Context, c *client.Client, s session) error {
-				res, err := q.send(ctx, cmd, c, s, m)
-				return q.answer(err, map[string]any{"to": args[0], "id": res.Message}, "sent to %s", visible(args[0]))
+			return q.Run(cmd, nil, func(ctx context.Context, c *client.Client, s Session) error {
+				res, err := sendDraft(ctx, q, cmd, c, s, m)
+				return q.PrintResult(err, map[string]any{"to": args[0], "id": res.Message}, "sent to %s", Escape(args[0]))
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	cmd.Flags().BoolVar(&urgent, "urgent", false, "ring until somebody confirms the message; needs a login")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "with --urgent: maximum `time` to wait for a confirmation")
 	cmd.Flags().StringVar(&from, "from", "", "`name` of the sender (default: --user)")
@@ -257,15 +257,15 @@ func textToSend(stdin io.Reader, words []string) (string, error) {
 	if len(words) > 0 && !(len(words) == 1 && words[0] == "-") {
 		return strings.Join(words, " "), nil
 	}
-	if len(words) == 0 && isTerminal(stdin) {
-		return "", usagef("parley send: the text is missing")
+	if len(words) == 0 && IsTerminal(stdin) {
+		return "", Usagef("parley send: the text is missing")
 	}
-	b, err := io.ReadAll(io.LimitReader(stdin, maxText+1))
+	b, err := io.ReadAll(io.LimitReader(stdin, MaxText+1))
 	if err != nil {
 		return "", err
 	}
-	if len(b) > maxText {
-		return "", fmt.Errorf("the text is longer than %d bytes", maxText)
+	if len(b) > MaxText {
+		return "", fmt.Errorf("the text is longer than %d bytes", MaxText)
 	}
 	return strings.TrimSuffix(string(b), "\n"), nil
 }

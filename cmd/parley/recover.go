@@ -23,14 +23,14 @@ data directories.
 On a terminal, the command asks before it changes anything. The previous data stays in
 the data directory until you delete it.`
 
-func newRecoverCmd(a *app) *cobra.Command {
+func newRecoverCmd(a *App) *cobra.Command {
 	var cfg node.RecoverConfig
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Begin a new cluster with the data of one node",
 		Long:  recoverHelp,
-		Args:  exactly(),
-		RunE:  func(*cobra.Command, []string) error { return a.recover("recover", cfg) },
+		Args:  ExactArgs(),
+		RunE:  func(*cobra.Command, []string) error { return recoverCluster(a, "recover", cfg) },
 	}
 	addRecoverFlags(cmd, &cfg)
 	return cmd
@@ -50,16 +50,16 @@ order. Passwords, tokens and invitations are those of the newest one.
 On a terminal, the command asks before it changes anything. If the data directory has
 data, it stays there until you delete it.`
 
-func newRestoreCmd(a *app) *cobra.Command {
+func newRestoreCmd(a *App) *cobra.Command {
 	var cfg node.RecoverConfig
 	cmd := &cobra.Command{
 		Use:   "restore FILE...",
 		Short: "Begin a new cluster with a backup",
 		Long:  restoreHelp,
-		Args:  atLeast("the file with the backup"),
+		Args:  MinArgs("the file with the backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			cfg.Backup = args
-			return a.recover("restore", cfg)
+			return recoverCluster(a, "restore", cfg)
 		},
 	}
 	addRecoverFlags(cmd, &cfg)
@@ -74,41 +74,41 @@ func addRecoverFlags(cmd *cobra.Command, cfg *node.RecoverConfig) {
 }
 
 // recover begins a new cluster, for the named command.
-func (a *app) recover(command string, cfg node.RecoverConfig) error {
+func recoverCluster(a *App, command string, cfg node.RecoverConfig) error {
 	if cfg.Dir == "" || cfg.Name == "" {
-		return usagef("parley %s: --data and --name are needed: the data directory and the name of the node", command)
+		return Usagef("parley %s: --data and --name are needed: the data directory and the name of the node", command)
 	}
 	if _, err := os.Stat(cfg.Files); err != nil && cfg.Files != "" {
-		return usagef("--files: %w", err)
+		return Usagef("--files: %w", err)
 	}
 	source := cfg.Dir
 	if cfg.Backup != nil {
 		source = "the backup"
 	}
 	cfg.Confirm = func(newest time.Time, lost files.Amount) error {
-		fmt.Fprintf(a.stderr, "The newest entry in %s is of %s. Later messages and changes are lost, also acknowledged ones.\n",
-			visible(source), newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
+		fmt.Fprintf(a.Stderr, "The newest entry in %s is of %s. Later messages and changes are lost, also acknowledged ones.\n",
+			Escape(source), newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
 		if lost.Files > 0 {
-			fmt.Fprintf(a.stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", lost)
+			fmt.Fprintf(a.Stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", lost)
 		}
-		fmt.Fprintln(a.stderr, "This begins a new cluster. Nodes of the old one end when they meet it.")
+		fmt.Fprintln(a.Stderr, "This begins a new cluster. Nodes of the old one end when they meet it.")
 		if cfg.RevokeTokens {
-			fmt.Fprintln(a.stderr, "Passwords and invitations will be those of that time. All tokens will be revoked.")
+			fmt.Fprintln(a.Stderr, "Passwords and invitations will be those of that time. All tokens will be revoked.")
 		} else {
-			fmt.Fprintln(a.stderr, "Passwords, invitations and tokens will be those of that time. --revoke-tokens revokes all tokens.")
+			fmt.Fprintln(a.Stderr, "Passwords, invitations and tokens will be those of that time. --revoke-tokens revokes all tokens.")
 		}
-		if !isTerminal(a.stdin) {
+		if !IsTerminal(a.Stdin) {
 			return nil
 		}
-		return confirm(a.stdin, a.stderr, "Are all nodes stopped for good, and do you want to continue?")
+		return Confirm(a.Stdin, a.Stderr, "Are all nodes stopped for good, and do you want to continue?")
 	}
 	previous, err := node.Recover(cfg)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stdout, "%s is ready. Start it, then start the others with --join and empty data directories.\n", visible(cfg.Name))
+	fmt.Fprintf(a.Stdout, "%s is ready. Start it, then start the others with --join and empty data directories.\n", Escape(cfg.Name))
 	if previous != "" {
-		fmt.Fprintf(a.stdout, "The previous data is in %s.\n", visible(previous))
+		fmt.Fprintf(a.Stdout, "The previous data is in %s.\n", Escape(previous))
 	}
 	return nil
 }

@@ -17,31 +17,31 @@ import (
 // clientPort is the default port for clients.
 const clientPort = "3000"
 
-// remote has the flags of all commands that use the cluster as a client.
-type remote struct {
-	servers []string
-	timeout time.Duration
-	tls     bool
-	ca      string
-	login   loginFlags
+// Remote has the flags of all commands that use the cluster as a client.
+type Remote struct {
+	Servers []string
+	Timeout time.Duration
+	TLS     bool
+	CA      string
+	Login   LoginFlags
 }
 
-// add defines the flags. timeout describes --timeout.
-func (r *remote) add(cmd *cobra.Command, timeout string) {
+// AddFlags defines the flags. timeout describes --timeout.
+func (r *Remote) AddFlags(cmd *cobra.Command, timeout string) {
 	f := cmd.Flags()
-	f.StringSliceVar(&r.servers, "servers", []string{"127.0.0.1:3000", "127.0.0.1:3001", "127.0.0.1:3002"},
+	f.StringSliceVar(&r.Servers, "servers", []string{"127.0.0.1:3000", "127.0.0.1:3001", "127.0.0.1:3002"},
 		"client `addresses` of the nodes; one is enough")
-	f.DurationVar(&r.timeout, "timeout", 10*time.Second, timeout)
-	f.BoolVar(&r.tls, "tls", false, "use TLS, and trust the authorities of the system")
-	r.login.add(cmd)
+	f.DurationVar(&r.Timeout, "timeout", 10*time.Second, timeout)
+	f.BoolVar(&r.TLS, "tls", false, "use TLS, and trust the authorities of the system")
+	r.Login.addFlags(cmd)
 	r.addCompletion(cmd)
-	f.StringVar(&r.ca, "ca", "", "use TLS, and trust the authorities in this `file`; usually ca.pem of the cluster")
+	f.StringVar(&r.CA, "ca", "", "use TLS, and trust the authorities in this `file`; usually ca.pem of the cluster")
 }
 
-const timeoutUsage = "maximum `time` for the command"
+const TimeoutUsage = "maximum `time` for the command"
 
-// dial returns a client. It does not wait for a connection. change may be nil.
-func (r *remote) dial(change func(*client.Config)) (*client.Client, error) {
+// Dial returns a client. It does not wait for a connection. change may be nil.
+func (r *Remote) Dial(change func(*client.Config)) (*client.Client, error) {
 	cfg, err := r.config()
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (r *remote) dial(change func(*client.Config)) (*client.Client, error) {
 		change(&cfg)
 	}
 	if cfg.Credentials == nil {
-		who, err := r.credentials()
+		who, err := r.Credentials()
 		if err != nil {
 			return nil, err
 		}
@@ -62,44 +62,44 @@ func (r *remote) dial(change func(*client.Config)) (*client.Client, error) {
 }
 
 // config returns the configuration of a client without a login.
-func (r *remote) config() (cfg client.Config, err error) {
-	if cfg.Servers, err = serverAddresses(r.servers); err != nil {
+func (r *Remote) config() (cfg client.Config, err error) {
+	if cfg.Servers, err = serverAddresses(r.Servers); err != nil {
 		return cfg, err
 	}
-	if r.timeout <= 0 {
-		return cfg, usagef("--timeout: %v must be more than 0", r.timeout)
+	if r.Timeout <= 0 {
+		return cfg, Usagef("--timeout: %v must be more than 0", r.Timeout)
 	}
 	cfg.TLS, err = r.tlsConfig()
 	return cfg, err
 }
 
 // hasPassword asks the cluster whether the user needs a password.
-func (r *remote) hasPassword() bool {
+func (r *Remote) hasPassword() bool {
 	cfg, err := r.config()
 	if err != nil {
 		return false // the command itself will report it
 	}
-	cfg.Credentials = client.Static(parley.Credentials{User: r.login.user})
+	cfg.Credentials = client.Static(parley.Credentials{User: r.Login.User})
 	c, err := client.New(cfg)
 	if err != nil {
 		return false
 	}
 	defer c.Close()
-	ctx, cancel := r.limit(context.Background(), c)
+	ctx, cancel := r.WithTimeout(context.Background(), c)
 	defer cancel()
-	answer, err := c.Get(ctx, parley.Inbox{User: r.login.user, Limit: -1})
+	answer, err := c.Get(ctx, parley.Inbox{User: r.Login.User, Limit: -1})
 	return err == nil && answer.Code == parley.CodeUnauthenticated
 }
 
-func (r *remote) usesTLS() bool { return r.tls || r.ca != "" }
+func (r *Remote) UsesTLS() bool { return r.TLS || r.CA != "" }
 
-func (r *remote) tlsConfig() (*tls.Config, error) {
-	if !r.usesTLS() {
+func (r *Remote) tlsConfig() (*tls.Config, error) {
+	if !r.UsesTLS() {
 		return nil, nil
 	}
-	cfg, err := certs.ClientConfig(r.ca)
+	cfg, err := certs.ClientConfig(r.CA)
 	if err != nil {
-		return nil, usagef("--ca: %w", err)
+		return nil, Usagef("--ca: %w", err)
 	}
 	return cfg, nil
 }
@@ -116,31 +116,31 @@ func serverAddresses(list []string) ([]string, error) {
 		if err != nil {
 			host, port = strings.Trim(s, "[]"), clientPort
 			if strings.Contains(host, ":") && net.ParseIP(host) == nil {
-				return nil, usagef("--servers: %q is not host:port", s)
+				return nil, Usagef("--servers: %q is not host:port", s)
 			}
 		}
 		if host == "" {
 			host = "127.0.0.1"
 		}
 		if _, err := net.LookupPort("tcp", port); err != nil {
-			return nil, usagef("--servers: %q has no valid port", s)
+			return nil, Usagef("--servers: %q has no valid port", s)
 		}
 		out = append(out, net.JoinHostPort(host, port))
 	}
 	if len(out) == 0 {
-		return nil, usagef("--servers: no address given")
+		return nil, Usagef("--servers: no address given")
 	}
 	return out, nil
 }
 
-// use runs f with a client and a context that ends as [remote.limit] says.
-func (r *remote) use(ctx context.Context, change func(*client.Config), f func(context.Context, *client.Client, session) error) error {
-	c, err := r.dial(change)
+// withClient runs f with a client and a context that ends as [remote.limit] says.
+func (r *Remote) withClient(ctx context.Context, change func(*client.Config), f func(context.Context, *client.Client, Session) error) error {
+	c, err := r.Dial(change)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	limited, cancel := r.limit(ctx, c)
+	limited, cancel := r.WithTimeout(ctx, c)
 	defer cancel()
-	return r.login.addHint(f(limited, c, newSession(c)))
+	return r.Login.AddHint(f(limited, c, NewSession(c)))
 }

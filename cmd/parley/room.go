@@ -13,7 +13,7 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-func newRoomCmd(a *app) *cobra.Command {
+func newRoomCmd(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "room",
 		Short: "Create, join and manage rooms",
@@ -23,8 +23,8 @@ it in quotes: '#ops'. Speak with 'parley send', and read with 'parley listen' an
 
 The user that creates a room is its owner, and may do everything. Moderators may invite,
 kick and ban users, and change most settings.`,
-		Args: usageOfCommands,
-		RunE: showHelp,
+		Args: OnlySubcommands,
+		RunE: ShowHelp,
 	}
 	cmd.AddCommand(
 		newRoomCreateCmd(a), newRoomListCmd(a), newRoomShowCmd(a), newRoomSetCmd(a), newRoomDeleteCmd(a),
@@ -34,7 +34,7 @@ kick and ban users, and change most settings.`,
 		newRoleCmd(a, "kick ROOM USER", "Remove a user from a room", "removed", parley.RoomNobody, checkKick),
 		newRoleCmd(a, "ban ROOM USER", "Remove a user, who cannot come back", "banned", parley.RoomBanned, nil),
 		newRoleCmd(a, "unban ROOM USER", "Allow a banned user to come back", "allowed", parley.RoomNobody, checkUnban),
-		newGrantCmd(a),
+		newRoomGrantCmd(a),
 	)
 	return cmd
 }
@@ -79,14 +79,14 @@ func (s *roomSettings) change(cmd *cobra.Command, old parley.RoomSettings) (parl
 	}
 	if f.Changed("join") {
 		if s.join != "open" && s.join != "invite" {
-			return old, usagef("--join: %q is neither open nor invite", s.join)
+			return old, Usagef("--join: %q is neither open nor invite", s.join)
 		}
 		old.InviteOnly = s.join == "invite"
 	}
 	for flag, only := range map[string]*bool{"mention-all": &old.ModeratorsMentionAll, "send-urgent": &old.ModeratorsUrgent} {
 		if who := f.Lookup(flag).Value.String(); f.Changed(flag) {
 			if who != "members" && who != "moderators" {
-				return old, usagef("--%s: %q is neither members nor moderators", flag, who)
+				return old, Usagef("--%s: %q is neither members nor moderators", flag, who)
 			}
 			*only = who == "moderators"
 		}
@@ -94,38 +94,38 @@ func (s *roomSettings) change(cmd *cobra.Command, old parley.RoomSettings) (parl
 	return old, nil
 }
 
-func newRoomCreateCmd(a *app) *cobra.Command {
-	q, s := &question{app: a}, &roomSettings{}
+func newRoomCreateCmd(a *App) *cobra.Command {
+	q, s := &ClientCmd{App: a}, &roomSettings{}
 	cmd := &cobra.Command{
 		Use:     "create ROOM",
 		Short:   "Create a room",
 		Example: "  parley room create '#ops' --topic 'disks and so on' --user ann",
-		Args:    exactly(aRoom),
+		Args:    ExactArgs(RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			settings, err := s.change(cmd, parley.RoomSettings{})
 			if err != nil {
 				return err
 			}
-			return q.askAsUser(cmd, func(ctx context.Context, _ *client.Client, s session) error {
-				_, err := s.Do(ctx, parley.CreateRoom{Name: args[0], By: q.login.user, Settings: settings})
-				return q.answer(err, map[string]any{"room": args[0]}, "created %s", visible(args[0]))
+			return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s Session) error {
+				_, err := s.Do(ctx, parley.CreateRoom{Name: args[0], By: q.Login.User, Settings: settings})
+				return q.PrintResult(err, map[string]any{"room": args[0]}, "created %s", Escape(args[0]))
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	s.add(cmd)
 	return cmd
 }
 
-func newRoomSetCmd(a *app) *cobra.Command {
-	q, s := &question{app: a}, &roomSettings{}
+func newRoomSetCmd(a *App) *cobra.Command {
+	q, s := &ClientCmd{App: a}, &roomSettings{}
 	cmd := &cobra.Command{
 		Use:   "set ROOM",
 		Short: "Change the topic or the settings of a room",
-		Args:  exactly(aRoom),
+		Args:  ExactArgs(RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return q.askAsUser(cmd, func(ctx context.Context, c *client.Client, session session) error {
-				room, err := showRoom(ctx, c, args[0], q.login.user)
+			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, session Session) error {
+				room, err := showRoom(ctx, c, args[0], q.Login.User)
 				if err != nil {
 					return err
 				}
@@ -133,50 +133,50 @@ func newRoomSetCmd(a *app) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				_, err = session.Do(ctx, parley.SetRoom{Name: args[0], By: q.login.user, Settings: settings})
-				return q.answer(err, map[string]any{"room": args[0]}, "changed %s", visible(args[0]))
+				_, err = session.Do(ctx, parley.SetRoom{Name: args[0], By: q.Login.User, Settings: settings})
+				return q.PrintResult(err, map[string]any{"room": args[0]}, "changed %s", Escape(args[0]))
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	s.add(cmd)
 	return cmd
 }
 
-func newRoomDeleteCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newRoomDeleteCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "delete ROOM",
 		Short: "Delete a room and its messages",
-		Args:  exactly(aRoom),
+		Args:  ExactArgs(RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return q.askAsUser(cmd, func(ctx context.Context, _ *client.Client, s session) error {
-				_, err := s.Do(ctx, parley.DeleteRoom{Name: args[0], By: q.login.user})
-				return q.answer(err, map[string]any{"room": args[0]}, "deleted %s", visible(args[0]))
+			return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s Session) error {
+				_, err := s.Do(ctx, parley.DeleteRoom{Name: args[0], By: q.Login.User})
+				return q.PrintResult(err, map[string]any{"room": args[0]}, "deleted %s", Escape(args[0]))
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 
 // newRoleCmd returns a command that gives a user a role. If check is not nil, it is called with the user's present role,
 // and may refuse the command.
-func newRoleCmd(a *app, use, short, done string, role parley.RoomRole, check func(parley.RoomRole) error) *cobra.Command {
-	q := &question{app: a}
-	wanted := []string{aRoom}
+func newRoleCmd(a *App, use, short, done string, role parley.RoomRole, check func(parley.RoomRole) error) *cobra.Command {
+	q := &ClientCmd{App: a}
+	wanted := []string{RoomArg}
 	if strings.HasSuffix(use, "USER") {
 		wanted = append(wanted, "the user's name")
 	}
 	cmd := &cobra.Command{
 		Use:   use,
 		Short: short,
-		Args:  exactly(wanted...),
+		Args:  ExactArgs(wanted...),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			user := strings.Join(args[1:], "")
-			return q.askAsUser(cmd, func(ctx context.Context, c *client.Client, s session) error {
+			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, s Session) error {
 				if check != nil {
-					was, known, err := roleIn(ctx, c, args[0], user, q.login.user)
+					was, known, err := roleIn(ctx, c, args[0], user, q.Login.User)
 					if err == nil && known {
 						err = check(was)
 					}
@@ -184,11 +184,11 @@ func newRoleCmd(a *app, use, short, done string, role parley.RoomRole, check fun
 						return err
 					}
 				}
-				return q.setRole(ctx, s, args[0], user, done, role)
+				return setRole(ctx, q, s, args[0], user, done, role)
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 
@@ -233,23 +233,23 @@ func roleIn(ctx context.Context, s parley.Service, room, user, by string) (role 
 	return parley.RoomNobody, len(r.Members) < 1000, nil
 }
 
-func newGrantCmd(a *app) *cobra.Command {
-	q := &question{app: a}
-	cmd := grantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
-		return q.askAsUser(cmd, func(ctx context.Context, _ *client.Client, s session) error {
-			return q.setRole(ctx, s, room, user, "granted", role)
+func newRoomGrantCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
+	cmd := NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
+		return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s Session) error {
+			return setRole(ctx, q, s, room, user, "granted", role)
 		})
 	})
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 
-// grantCmd returns a command that calls grant with a room, a member and the new role.
-func grantCmd(grant func(cmd *cobra.Command, room, user string, role parley.RoomRole) error) *cobra.Command {
+// NewGrantCmd returns a command that calls grant with a room, a member and the new role.
+func NewGrantCmd(grant func(cmd *cobra.Command, room, user string, role parley.RoomRole) error) *cobra.Command {
 	return &cobra.Command{
 		Use:   "grant ROOM USER [member|moderator|owner]",
 		Short: "Change the role of a member (default: moderator)",
-		Args:  cobra.MatchAll(atLeast(aRoom, "the user's name"), atMost(3)),
+		Args:  cobra.MatchAll(MinArgs(RoomArg, "the user's name"), MaxArgs(3)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := "moderator"
 			if len(args) > 2 {
@@ -259,62 +259,62 @@ func grantCmd(grant func(cmd *cobra.Command, room, user string, role parley.Room
 				"member": parley.RoomMember, "moderator": parley.RoomModerator, "owner": parley.RoomOwner,
 			}[name]
 			if !ok {
-				return usagef("%s: %q is no role: use member, moderator or owner", cmd.CommandPath(), name)
+				return Usagef("%s: %q is no role: use member, moderator or owner", cmd.CommandPath(), name)
 			}
 			return grant(cmd, args[0], args[1], role)
 		},
 	}
 }
 
-// needUser returns an error if the command line names no user.
-func (q *question) needUser() error {
-	token, err := secret(q.login.tokenFile, tokenEnv)
-	if err == nil && token == "" && q.login.user == "" {
-		err = usagef("the user is missing: give --user")
+// RequireUser returns an error if the command line names no user.
+func (q *ClientCmd) RequireUser() error {
+	token, err := ReadSecret(q.Login.TokenFile, TokenEnv)
+	if err == nil && token == "" && q.Login.User == "" {
+		err = Usagef("the user is missing: give --user")
 	}
 	return err
 }
 
-// askAsUser is ask for what only users can do.
-func (q *question) askAsUser(cmd *cobra.Command, f func(context.Context, *client.Client, session) error) error {
-	if err := q.needUser(); err != nil {
+// RunAsUser is ask for what only users can do.
+func (q *ClientCmd) RunAsUser(cmd *cobra.Command, f func(context.Context, *client.Client, Session) error) error {
+	if err := q.RequireUser(); err != nil {
 		return err
 	}
-	return q.ask(cmd, nil, f)
+	return q.Run(cmd, nil, f)
 }
 
-func (q *question) setRole(ctx context.Context, s session, room, user, done string, role parley.RoomRole) error {
-	_, err := s.Do(ctx, parley.SetRole{Room: room, By: q.login.user, User: user, Role: role})
-	user = cmp.Or(user, q.login.user)
+func setRole(ctx context.Context, q *ClientCmd, s Session, room, user, done string, role parley.RoomRole) error {
+	_, err := s.Do(ctx, parley.SetRole{Room: room, By: q.Login.User, User: user, Role: role})
+	user = cmp.Or(user, q.Login.User)
 	if err == nil && role == parley.RoomInvited { // as IRC clients and the page tell it
 		notice := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice})
-		_, _ = s.Do(ctx, parley.Send{From: q.login.user, To: user, Body: "You are invited to " + room + ".", Attributes: notice}) // the invitation is valid anyway
+		_, _ = s.Do(ctx, parley.Send{From: q.Login.User, To: user, Body: "You are invited to " + room + ".", Attributes: notice}) // the invitation is valid anyway
 	}
-	return q.answer(err, map[string]any{"room": room, "user": user, "role": role.String()}, "%s: %s %s", visible(room), done, visible(user))
+	return q.PrintResult(err, map[string]any{"room": room, "user": user, "role": role.String()}, "%s: %s %s", Escape(room), done, Escape(user))
 }
 
-func newRoomListCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newRoomListCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "list [PATTERN]",
 		Short: "List all rooms, or those that match a regular expression",
-		Args:  atMost(1),
+		Args:  MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return q.ask(cmd, nil, func(ctx context.Context, c *client.Client, _ session) error {
+			return q.Run(cmd, nil, func(ctx context.Context, c *client.Client, _ Session) error {
 				names, err := listNames(ctx, c, func(after string) parley.Query {
-					return parley.Rooms{Pattern: strings.Join(args, ""), After: after, By: q.login.user}
+					return parley.Rooms{Pattern: strings.Join(args, ""), After: after, By: q.Login.User}
 				})
 				if err != nil {
 					return err
 				}
-				if q.json {
-					return printJSON(q.stdout, map[string][]string{"rooms": names})
+				if q.JSON {
+					return PrintJSON(q.Stdout, map[string][]string{"rooms": names})
 				}
-				return printNames(q.stdout, names)
+				return PrintNames(q.Stdout, names)
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 
@@ -324,15 +324,15 @@ func showRoom(ctx context.Context, s parley.Service, name, by string) (*parley.R
 	return r.Room, err
 }
 
-func newRoomShowCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newRoomShowCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "show ROOM",
 		Short: "Show the topic, the settings and the members of a room",
-		Args:  exactly(aRoom),
+		Args:  ExactArgs(RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return q.ask(cmd, nil, func(ctx context.Context, c *client.Client, _ session) error {
-				r, err := showRoom(ctx, c, args[0], q.login.user)
+			return q.Run(cmd, nil, func(ctx context.Context, c *client.Client, _ Session) error {
+				r, err := showRoom(ctx, c, args[0], q.Login.User)
 				if err != nil {
 					return err
 				}
@@ -340,7 +340,7 @@ func newRoomShowCmd(a *app) *cobra.Command {
 				if r.Settings.InviteOnly {
 					join = "invite"
 				}
-				if !q.json {
+				if !q.JSON {
 					if r.Settings.Hidden {
 						join += ", hidden"
 					}
@@ -360,24 +360,24 @@ func newRoomShowCmd(a *app) *cobra.Command {
 						join += fmt.Sprintf(", retention-days %d", n)
 					}
 					var b strings.Builder
-					fmt.Fprintf(&b, "%s  %s\njoin %s, %d messages with %d bytes\n", visible(r.Name), visible(r.Settings.Topic), join, r.Messages, r.Bytes)
+					fmt.Fprintf(&b, "%s  %s\njoin %s, %d messages with %d bytes\n", Escape(r.Name), Escape(r.Settings.Topic), join, r.Messages, r.Bytes)
 					for _, m := range r.Members {
-						fmt.Fprintf(&b, "%-10s %s\n", m.Role, visible(m.User))
+						fmt.Fprintf(&b, "%-10s %s\n", m.Role, Escape(m.User))
 					}
-					_, err := fmt.Fprint(q.stdout, b.String())
+					_, err := fmt.Fprint(q.Stdout, b.String())
 					return err
 				}
 				members := []map[string]string{}
 				for _, m := range r.Members {
 					members = append(members, map[string]string{"user": m.User, "role": m.Role.String()})
 				}
-				return printJSON(q.stdout, map[string]any{
+				return PrintJSON(q.Stdout, map[string]any{
 					"room": r.Name, "topic": r.Settings.Topic, "join": join, "hidden": r.Settings.Hidden, "moderated": r.Settings.Moderated, "retention_messages": r.Settings.RetentionMessages, "retention_days": r.Settings.RetentionDays,
 					"messages": r.Messages, "bytes": r.Bytes, "members": members, "moderators_mention_all": r.Settings.ModeratorsMentionAll, "moderators_urgent": r.Settings.ModeratorsUrgent,
 				})
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }

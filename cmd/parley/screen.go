@@ -19,7 +19,7 @@ import (
 	"github.com/parley-chat/parley/client"
 )
 
-func isTerminal(stream any) bool {
+func IsTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
@@ -27,11 +27,11 @@ func isTerminal(stream any) bool {
 // openScreen returns a terminal screen if input and output are a terminal, and otherwise
 // a pipe. It is used until ctx ends. hangUp is called when the person leaves, and with an
 // error when the output fails.
-func openScreen(ctx context.Context, a *app, hangUp context.CancelCauseFunc) (screen, error) {
-	if isTerminal(a.stdin) && isTerminal(a.stdout) {
-		return openConsole(ctx, a.stdin.(*os.File), a.stdout.(*os.File), func() { hangUp(nil) })
+func openScreen(ctx context.Context, a *App, hangUp context.CancelCauseFunc) (screen, error) {
+	if IsTerminal(a.Stdin) && IsTerminal(a.Stdout) {
+		return openConsole(ctx, a.Stdin.(*os.File), a.Stdout.(*os.File), func() { hangUp(nil) })
 	}
-	return &pipe{in: a.stdin, out: a.stdout, hangUp: hangUp}, nil
+	return &pipe{in: a.Stdin, out: a.Stdout, hangUp: hangUp}, nil
 }
 
 // pipe is a screen without a terminal: lines in, lines out.
@@ -59,9 +59,9 @@ func (p *pipe) note(string) {}
 
 func (p *pipe) message(m parley.Message) error {
 	if m.To != "" || m.Attributes.Kind() != "" {
-		return p.print(said(m, visible))
+		return p.print(FormatMessage(m, Escape))
 	}
-	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, sender(m), visible(m.Attributes.NameFile(m.Body))))
+	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, FormatSender(m), Escape(m.Attributes.NameFile(m.Body))))
 }
 
 func (p *pipe) identity(string)    {}
@@ -109,17 +109,17 @@ func (p *pipe) lines(ctx context.Context) iter.Seq2[string, error] {
 	}
 }
 
-// sender returns the name to show for the sender of a message, after the name of its room.
-func sender(m parley.Message) string {
-	name := visible(m.From)
+// FormatSender returns the name to show for the sender of a message, after the name of its room.
+func FormatSender(m parley.Message) string {
+	name := Escape(m.From)
 	if m.From == "" {
 		name = "(anonymous)"
 	}
 	if program := m.Attributes.Get(parley.AttrName); program != "" {
-		name += " (" + visible(program) + ")"
+		name += " (" + Escape(program) + ")"
 	}
 	if strings.HasPrefix(m.To, "#") && m.From != m.To { // a webhook has the name of its room
-		return visible(m.To) + " " + name
+		return Escape(m.To) + " " + name
 	}
 	return name
 }
@@ -273,7 +273,7 @@ func (c *console) print(text string) error {
 }
 
 func (c *console) note(text string) {
-	text = "-- " + visible(text)
+	text = "-- " + Escape(text)
 	if c.color {
 		text = string(c.t.Escape.Yellow) + text + string(c.t.Escape.Reset)
 	}
@@ -285,7 +285,7 @@ func (c *console) message(m parley.Message) error {
 	if time.Since(at) > 12*time.Hour {
 		format = time.DateTime
 	}
-	text, name := said(m, visibleLines), said(m, func(string) string { return "" })
+	text, name := FormatMessage(m, EscapeLines), FormatMessage(m, func(string) string { return "" })
 	if c.color {
 		text = string(c.t.Escape.Cyan) + at.Format(format) + " " + name + string(c.t.Escape.Reset) + text[len(name):]
 	} else {
@@ -349,5 +349,5 @@ func (c *console) prompt() {
 	if c.conversation != "" {
 		node += " " + c.conversation
 	}
-	c.t.SetPrompt(visible(node) + "> ")
+	c.t.SetPrompt(Escape(node) + "> ")
 }

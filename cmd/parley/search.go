@@ -14,8 +14,8 @@ import (
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
-func newSearchCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newSearchCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	var limit uint
 	var ids bool
 	cmd := &cobra.Command{
@@ -31,36 +31,36 @@ words, and ignores case. Double quotes keep words together. These words are filt
 
 A time is ` + transcript.TimeExamples + `.`,
 		Example: "  parley search 'db-2 timeout' --user ann\n  parley search '\"no route\" from:bob in:#ops since:monday' --user ann",
-		Args:    atLeast("the text to find"),
+		Args:    MinArgs("the text to find"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query, err := transcript.ParseSearch(strings.Join(args, " "), time.Now())
 			if err != nil {
-				return usagef("%w", err)
+				return Usagef("%w", err)
 			}
-			query.By, query.Limit = q.login.user, int(limit)
-			return q.askAsUser(cmd, func(_ context.Context, c *client.Client, _ session) error {
-				return q.search(cmd.Context(), paged{c, &q.remote}, query, ids)
+			query.By, query.Limit = q.Login.User, int(limit)
+			return q.RunAsUser(cmd, func(_ context.Context, c *client.Client, _ Session) error {
+				return printMatches(cmd.Context(), q, paged{c, &q.Remote}, query, ids)
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	cmd.Flags().UintVar(&limit, "limit", 50, "maximum `number` of messages (0 = all)")
 	cmd.Flags().BoolVar(&ids, "ids", false, "print the ID before each message")
 	return cmd
 }
 
 // search prints messages as the cluster finds them.
-func (q *question) search(ctx context.Context, s parley.Service, query parley.Search, ids bool) error {
+func printMatches(ctx context.Context, q *ClientCmd, s parley.Service, query parley.Search, ids bool) error {
 	for found, limit := 0, query.Limit; ; {
 		r, err := parley.Ask(ctx, s, query)
 		if err != nil {
 			return err
 		}
 		for _, m := range r.Messages {
-			if !q.json && !name.IsRoom(m.To) { // all talks are in one list
+			if !q.JSON && !name.IsRoom(m.To) { // all talks are in one list
 				m.From += " to " + m.To
 			}
-			if err := q.printKept(m, ids); err != nil {
+			if err := printStored(q, m, ids); err != nil {
 				return err
 			}
 		}
@@ -69,31 +69,31 @@ func (q *question) search(ctx context.Context, s parley.Service, query parley.Se
 			query.Before, query.Limit = r.Last, max(limit-found, 0)
 			continue
 		case r.More:
-			fmt.Fprintf(q.stderr, "parley: these are the newest %d; --limit 0 prints all\n", found)
+			fmt.Fprintf(q.Stderr, "parley: these are the newest %d; --limit 0 prints all\n", found)
 		case found == 0:
-			fmt.Fprintln(q.stderr, "parley: nothing found")
+			fmt.Fprintln(q.Stderr, "parley: nothing found")
 		}
 		return nil
 	}
 }
 
 // printKept prints a message of a room or a talk, perhaps after its ID.
-func (q *question) printKept(m parley.Message, withID bool) error {
-	if withID && !q.json {
-		fmt.Fprint(q.stdout, m.ID, " ")
+func printStored(q *ClientCmd, m parley.Message, withID bool) error {
+	if withID && !q.JSON {
+		fmt.Fprint(q.Stdout, m.ID, " ")
 	}
-	return printMessage(q.stdout, m, m.To, q.json)
+	return PrintMessage(q.Stdout, m, m.To, q.JSON)
 }
 
 // paged is a client for commands that read any number of pages. --timeout counts for each page.
 type paged struct {
 	*client.Client
-	remote *remote
+	remote *Remote
 }
 
 // Get implements [parley.Service].
 func (p paged) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
-	ctx, cancel := p.remote.limit(ctx, p.Client)
+	ctx, cancel := p.remote.WithTimeout(ctx, p.Client)
 	defer cancel()
 	return p.Client.Get(ctx, q)
 }

@@ -30,13 +30,13 @@ directory and --join.
 If the disk fails or its contents are damaged, the node stops with exit status 1
 and says what to do.`
 
-func newServeCmd(a *app) *cobra.Command {
+func newServeCmd(a *App) *cobra.Command {
 	s := &settings{}
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run one node",
 		Long:  serveHelp,
-		Args:  exactly(),
+		Args:  ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := s.check(); err != nil {
 				return err
@@ -60,20 +60,20 @@ func newServeCmd(a *app) *cobra.Command {
 func (s *settings) check() error {
 	switch {
 	case s.Node.Name == "":
-		return usagef("--name is missing: the name of this node, as in its certificate")
+		return Usagef("--name is missing: the name of this node, as in its certificate")
 	case s.Node.Dir == "":
-		return usagef("--data is missing: the directory for the data of this node")
+		return Usagef("--data is missing: the directory for the data of this node")
 	case s.Certs == "":
-		return usagef("--certs is missing: the directory that 'parley certs %s' made", s.Node.Name)
+		return Usagef("--certs is missing: the directory that 'parley certs %s' made", s.Node.Name)
 	case len(s.members) == 0:
-		return usagef("--members is missing: the nodes of the cluster, such as n1=host1:7000,n2=host2:7000,n3=host3:7000")
+		return Usagef("--members is missing: the nodes of the cluster, such as n1=host1:7000,n2=host2:7000,n3=host3:7000")
 	case s.ClientPlaintext && (s.ClientCert != "" || s.ClientKey != ""):
-		return usagef("--client-plaintext and --client-cert exclude each other")
+		return Usagef("--client-plaintext and --client-cert exclude each other")
 	case (s.ClientCert == "") != (s.ClientKey == ""):
-		return usagef("--client-cert and --client-key belong together")
+		return Usagef("--client-cert and --client-key belong together")
 	}
 	if err := certs.CheckName(s.Node.Name); err != nil {
-		return usagef("--name: %w", err)
+		return Usagef("--name: %w", err)
 	}
 	return cmp.Or(s.checkMembers(), s.checkRanges(), s.checkAddresses())
 }
@@ -84,21 +84,21 @@ func (s *settings) checkMembers() error {
 	for _, m := range s.members {
 		name, addr, ok := strings.Cut(strings.TrimSpace(m), "=")
 		if !ok {
-			return usagef("--members: %q is not name=host:port", m)
+			return Usagef("--members: %q is not name=host:port", m)
 		}
 		if err := certs.CheckName(name); err != nil {
-			return usagef("--members: %w", err)
+			return Usagef("--members: %w", err)
 		}
 		if err := dialable(addr); err != nil {
-			return usagef("--members: %s: %w", name, err)
+			return Usagef("--members: %s: %w", name, err)
 		}
 		if s.Peers[name] != "" {
-			return usagef("--members: %s is there twice", name)
+			return Usagef("--members: %s is there twice", name)
 		}
 		s.Peers[name] = addr
 	}
 	if s.Peers[s.Node.Name] == "" {
-		return usagef("--members: add this node, %s=host:port", s.Node.Name)
+		return Usagef("--members: add this node, %s=host:port", s.Node.Name)
 	}
 	return nil
 }
@@ -109,21 +109,21 @@ func (s *settings) checkAddresses() error {
 		"client-listen": s.ClientListen, "peer-listen": s.PeerListen, "ops-listen": s.OpsListen,
 	} {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return usagef("--%s: %w", flag, err)
+			return Usagef("--%s: %w", flag, err)
 		}
 	}
 	if s.Node.ClientAddr == "" {
 		var err error
 		if s.Node.ClientAddr, err = reachableAt(s.ClientListen); err != nil {
-			return usagef("--client-advertise is missing, and the name of this host is unknown: %w", err)
+			return Usagef("--client-advertise is missing, and the name of this host is unknown: %w", err)
 		}
 	}
 	if err := dialable(s.Node.ClientAddr); err != nil {
-		return usagef("--client-advertise: %w", err)
+		return Usagef("--client-advertise: %w", err)
 	}
 	for _, origin := range s.WebOrigins {
 		if u, err := url.Parse(origin); err != nil || u.Host == "" || origin != "http://"+u.Host && origin != "https://"+u.Host {
-			return usagef("--web-origin: %q must be like https://chat.example.org", origin)
+			return Usagef("--web-origin: %q must be like https://chat.example.org", origin)
 		}
 	}
 	return s.checkProxies()
@@ -137,7 +137,7 @@ func (s *settings) checkProxies() error {
 			network, err = ip.Unmap().Prefix(ip.Unmap().BitLen())
 		}
 		if err != nil || network.Addr().Is4In6() {
-			return usagef("--trusted-proxies: %q must be an IP address or a network, such as 10.0.0.5 or 10.1.0.0/16", proxy)
+			return Usagef("--trusted-proxies: %q must be an IP address or a network, such as 10.0.0.5 or 10.1.0.0/16", proxy)
 		}
 		s.TrustedProxies = append(s.TrustedProxies, network)
 	}
@@ -172,17 +172,17 @@ func reachableAt(listen string) (string, error) {
 }
 
 // logger returns the logger that --log-level and --log-format describe.
-func (s *settings) logger(a *app) (*slog.Logger, error) {
+func (s *settings) logger(a *App) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(s.logLevel)); err != nil {
-		return nil, usagef("--log-level: %q is not debug, info, warn or error", s.logLevel)
+		return nil, Usagef("--log-level: %q is not debug, info, warn or error", s.logLevel)
 	}
 	options := &slog.HandlerOptions{Level: level}
 	switch s.logFormat {
 	case "text":
-		return slog.New(slog.NewTextHandler(a.stderr, options)), nil // it quotes control characters
+		return slog.New(slog.NewTextHandler(a.Stderr, options)), nil // it quotes control characters
 	case "json":
-		return slog.New(slog.NewJSONHandler(jsonWriter{a.stderr}, options)), nil
+		return slog.New(slog.NewJSONHandler(JSONWriter{W: a.Stderr}, options)), nil
 	}
-	return nil, usagef("--log-format: %q is neither text nor json", s.logFormat)
+	return nil, Usagef("--log-format: %q is neither text nor json", s.logFormat)
 }

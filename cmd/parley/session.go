@@ -7,17 +7,17 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// session runs commands once, one after the other. If a command gets no answer, the
+// Session runs commands once, one after the other. If a command gets no answer, the
 // error says whether the command may still take effect.
-type session struct {
+type Session struct {
 	*parley.Session
 	svc parley.Service
 }
 
-func newSession(svc parley.Service) session { return session{parley.NewSession(svc), svc} }
+func NewSession(svc parley.Service) Session { return Session{parley.NewSession(svc), svc} }
 
 // Do runs a command and waits for its answer. A refusal is an error.
-func (s session) Do(ctx context.Context, cmd parley.Command) (parley.Result, error) {
+func (s Session) Do(ctx context.Context, cmd parley.Command) (parley.Result, error) {
 	r, err := s.Session.Do(ctx, cmd)
 	if err == nil {
 		return r, s.explainSize(ctx, cmd, r.Err())
@@ -33,7 +33,7 @@ func (s session) Do(ctx context.Context, cmd parley.Command) (parley.Result, err
 
 // explainSize returns the error of a command, in better words if its text is too long. The cluster cannot say
 // them, because it never gets a text that is larger than a frame.
-func (s session) explainSize(ctx context.Context, cmd parley.Command, err error) error {
+func (s Session) explainSize(ctx context.Context, cmd parley.Command, err error) error {
 	send, ok := cmd.(parley.Send)
 	if code := parley.CodeOf(err); !ok || code != parley.CodeBadRequest && code != parley.CodeBodyTooLarge {
 		return err

@@ -76,11 +76,11 @@ func (s *settings) addOperators(f *pflag.FlagSet) {
 func (s *settings) addLimits(f *pflag.FlagSet) {
 	l := &s.Node.Limits
 	f.Uint64Var(&l.Users, "max-users", l.Users, "maximum `number` of users; the last quarter needs an invitation")
-	sizeVar(f, &l.BodyBytes, "max-body", l.BodyBytes, "maximum `size` of a message")
+	SizeVar(f, &l.BodyBytes, "max-body", l.BodyBytes, "maximum `size` of a message")
 	f.Uint64Var(&l.MailboxMessages, "max-mailbox-messages", l.MailboxMessages, "maximum `number` of unread messages in a mailbox; clients without a login can fill three quarters of it")
 	f.Uint64Var(&s.keepTalks, "dm-history", l.DMHistory, "`number` of messages that two people keep of their talk (0 = none, for fleets of programs)")
-	sizeVar(f, &l.MailBytes, "max-mail", l.MailBytes, "maximum `size` of all messages: half for unread ones, and half for what rooms and talks keep")
-	sizeVar(f, &l.MailboxBytes, "max-mailbox-bytes", l.MailboxBytes, "maximum `size` of all unread messages in a mailbox; clients without a login can fill three quarters of it")
+	SizeVar(f, &l.MailBytes, "max-mail", l.MailBytes, "maximum `size` of all messages: half for unread ones, and half for what rooms and talks keep")
+	SizeVar(f, &l.MailboxBytes, "max-mailbox-bytes", l.MailboxBytes, "maximum `size` of all unread messages in a mailbox; clients without a login can fill three quarters of it")
 }
 
 // checkRanges finds numbers that make no sense, and sets the limits that are no flags.
@@ -95,18 +95,18 @@ func (s *settings) checkRanges() error {
 		inRange("command-timeout", s.CommandTimeout, time.Millisecond, time.Hour),
 		inRange("drain-timeout", s.DrainTimeout, time.Millisecond, time.Hour),
 		inRange("max-users", l.Users, 1, 1_000_000_000),
-		inRange("max-body", sizeValue(l.BodyBytes), 1, 1<<20),
+		inRange("max-body", Size(l.BodyBytes), 1, 1<<20),
 		inRange("max-mailbox-messages", l.MailboxMessages, 1, 1_000_000_000),
 		inRange("dm-history", s.keepTalks, 0, 1_000_000),
-		inRange("max-mail", sizeValue(l.MailBytes), 1, 1<<50),
-		inRange("max-mailbox-bytes", sizeValue(l.MailboxBytes), 1, 1<<50),
+		inRange("max-mail", Size(l.MailBytes), 1, 1<<50),
+		inRange("max-mailbox-bytes", Size(l.MailboxBytes), 1, 1<<50),
 	)
 }
 
 // inRange returns an error if the value of a flag is less than least or more than most.
 func inRange[T cmp.Ordered](flag string, value, least, most T) error {
 	if value < least || value > most {
-		return usagef("--%s: %v is out of range: it must be from %v to %v", flag, value, least, most)
+		return Usagef("--%s: %v is out of range: it must be from %v to %v", flag, value, least, most)
 	}
 	return nil
 }

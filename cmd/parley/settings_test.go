@@ -21,7 +21,7 @@ import (
 func TestSettings(t *testing.T) {
 	parse := func(args ...string) (server.Settings, error) {
 		s := &settings{}
-		cmd := newServeCmd(&app{})
+		cmd := newServeCmd(&App{})
 		cmd.ResetFlags()
 		for _, g := range s.flagGroups() {
 			cmd.Flags().AddFlagSet(g)
@@ -56,7 +56,7 @@ func TestSettings(t *testing.T) {
 		{"--web-origin", "chat.example.org"}, {"--web-origin", "https://chat.example.org/"},
 		{"--trusted-proxies", "balancer"}, {"--trusted-proxies", "10.0.0.1:80"}, {"--trusted-proxies", "::ffff:10.0.0.0/104"},
 	} {
-		if _, err := parse(args...); exitCode(err) != exitUsage {
+		if _, err := parse(args...); ExitCode(err) != ExitUsage {
 			t.Errorf("%v: %v", args, err)
 		}
 	}
@@ -73,7 +73,7 @@ func TestSharedConfig(t *testing.T) {
 	var load func(cmd *cobra.Command)
 	load = func(cmd *cobra.Command) {
 		err := cmd.ParseFlags([]string{"--config", file})
-		if err = cmp.Or(err, loadSettings(cmd)); err != nil {
+		if err = cmp.Or(err, LoadSettings(cmd)); err != nil {
 			t.Errorf("%s: %v", cmd.CommandPath(), err)
 		}
 		if f := cmd.Flags().Lookup("join"); f != nil && f.Changed != (f.Value.Type() == "bool") {
@@ -83,20 +83,20 @@ func TestSharedConfig(t *testing.T) {
 			load(sub)
 		}
 	}
-	load(newRootCmd(&app{}))
+	load(newRootCmd(&App{}))
 }
 
 // TestDeployedSettings: the manifest for Kubernetes and the config file of the Debian package only
 // have settings that exist. The certificates for Kubernetes name all nodes.
 func TestDeployedSettings(t *testing.T) {
-	root := newRootCmd(&app{})
+	root := newRootCmd(&App{})
 	manifest, err := os.ReadFile("../../deploy/kubernetes.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
 	known := make(map[string]bool)
-	for flag := range flagNames(root) {
-		known[envName(flag)] = true
+	for flag := range FlagNames(root) {
+		known[EnvName(flag)] = true
 	}
 	for _, name := range regexp.MustCompile(`name: (PARLEY_\w+)`).FindAllStringSubmatch(string(manifest), -1) {
 		if !known[name[1]] {
@@ -112,7 +112,7 @@ func TestDeployedSettings(t *testing.T) {
 	var file map[string]any
 	config, err := os.ReadFile("../../deploy/debian/parley.toml")
 	if err == nil {
-		err = errors.Join(toml.Unmarshal(config, &file), checkKeys(root, file))
+		err = errors.Join(toml.Unmarshal(config, &file), CheckConfigKeys(root, file))
 	}
 	if err != nil {
 		t.Error(err)

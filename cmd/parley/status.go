@@ -17,8 +17,8 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-func newStatusCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newStatusCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the nodes, the leader, and warnings",
@@ -30,12 +30,12 @@ state. "1 of 2" means that this program can do version 2, see 'parley admin upgr
 
 Warnings say what needs attention, the worst first, and what to do. They are on stderr. With
 --json, they are under "warnings".`,
-		Args: exactly(),
+		Args: ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			anyNode := func(cfg *client.Config) { cfg.Any = true } // there may be no leader
 			var status server.ClusterStatus
-			err := q.ask(cmd, anyNode, func(ctx context.Context, c *client.Client, _ session) (err error) {
-				status, err = awaitLeader(ctx, c)
+			err := q.Run(cmd, anyNode, func(ctx context.Context, c *client.Client, _ Session) (err error) {
+				status, err = AwaitLeader(ctx, c)
 				return err
 			})
 			if parley.CodeOf(err) == parley.CodeUnauthenticated {
@@ -44,36 +44,36 @@ Warnings say what needs attention, the worst first, and what to do. They are on 
 			if err != nil {
 				return err
 			}
-			if q.json {
-				err = printJSON(q.stdout, status)
+			if q.JSON {
+				err = PrintJSON(q.Stdout, status)
 			} else {
 				for _, w := range status.Warnings {
-					fmt.Fprintf(q.stderr, "warning: %s\n", visible(w))
+					fmt.Fprintf(q.Stderr, "warning: %s\n", Escape(w))
 				}
-				err = printMembers(q.stdout, status.Members)
+				err = PrintMembers(q.Stdout, status.Members)
 			}
-			return errors.Join(err, checkQuorum(status.Members))
+			return errors.Join(err, CheckQuorum(status.Members))
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 
-// awaitLeader asks for the status until a node leads a majority, for 2 s at most. An
+// AwaitLeader asks for the status until a node leads a majority, for 2 s at most. An
 // election takes less time. A leader that has just lost its majority does not know it
 // yet.
-func awaitLeader(ctx context.Context, s parley.Service) (server.ClusterStatus, error) {
+func AwaitLeader(ctx context.Context, s parley.Service) (server.ClusterStatus, error) {
 	for end := time.Now().Add(2 * time.Second); ; {
 		status, err := server.GetStatus(ctx, s)
 		majority := 2*countReachable(status.Members) > len(status.Members)
-		if err != nil || majority && checkQuorum(status.Members) == nil || time.Now().After(end) || !pause.For(ctx, 50*time.Millisecond) {
+		if err != nil || majority && CheckQuorum(status.Members) == nil || time.Now().After(end) || !pause.For(ctx, 50*time.Millisecond) {
 			return status, err
 		}
 	}
 }
 
-// leaderOf returns the name of the leader, or "" if no node leads.
-func leaderOf(members []parley.Node) string {
+// LeaderOf returns the name of the leader, or "" if no node leads.
+func LeaderOf(members []parley.Node) string {
 	for _, m := range members {
 		if m.Reachable && m.Role == parley.RoleLeader {
 			return m.ID
@@ -82,9 +82,9 @@ func leaderOf(members []parley.Node) string {
 	return ""
 }
 
-// checkQuorum returns an error if no node leads.
-func checkQuorum(members []parley.Node) error {
-	if leaderOf(members) != "" {
+// CheckQuorum returns an error if no node leads.
+func CheckQuorum(members []parley.Node) error {
+	if LeaderOf(members) != "" {
 		return nil
 	}
 	return parley.Errorf(parley.CodeNoQuorum, "no leader; %d of %d nodes can be reached", countReachable(members), len(members))
@@ -99,7 +99,7 @@ func countReachable(members []parley.Node) (n int) {
 	return n
 }
 
-func printMembers(out io.Writer, members []parley.Node) error {
+func PrintMembers(out io.Writer, members []parley.Node) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "NODE\tROLE\tCLIENT\tPEER\tTERM\tAPPLIED\tPROGRAM\tVERSION\tREACHABLE")
 	for _, m := range members {
@@ -113,7 +113,7 @@ func printMembers(out io.Writer, members []parley.Node) error {
 			}
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			visible(m.ID), visible(string(m.Role)), visible(m.Client), visible(m.Peer), term, applied, visible(m.BinaryVersion), version, reachable)
+			Escape(m.ID), Escape(string(m.Role)), Escape(m.Client), Escape(m.Peer), term, applied, Escape(m.BinaryVersion), version, reachable)
 	}
 	return w.Flush()
 }

@@ -10,7 +10,7 @@ import (
 type statusLine struct{ out *os.File }
 
 func newStatusLine(stream any) *statusLine {
-	if !isTerminal(stream) || os.Getenv("TERM") == "dumb" {
+	if !IsTerminal(stream) || os.Getenv("TERM") == "dumb" {
 		return nil
 	}
 	return &statusLine{out: stream.(*os.File)}

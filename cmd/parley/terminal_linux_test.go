@@ -233,11 +233,11 @@ func TestChatInAPipeAsksForNoPassword(t *testing.T) {
 	f := parleytest.NewFake()
 	defer f.Close()
 	servers := serveFake(t, f)
-	t.Setenv(passwordEnv, "sesame sesame")
+	t.Setenv(PasswordEnv, "sesame sesame")
 	if err := run(t.Context(), []string{"create", "ann", "--servers", servers}, strings.NewReader(""), io.Discard, os.Stderr); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv(passwordEnv, "")
+	t.Setenv(PasswordEnv, "")
 	p := onTerminal(t, "sh", "-c", "parley chat --servers "+servers+" | cat")
 	p.send("connect ann\r")
 	if got := p.expect(`(Password|refused: .*; set PARLEY_PASSWORD)`); got == "Password" {
@@ -293,7 +293,7 @@ func TestTerminalScript(t *testing.T) {
 	cmds["paste"] = func(ts *testscript.TestScript, _ bool, args []string) {
 		times, err := strconv.Atoi(args[0])
 		ts.Check(err)
-		p.send(pasteBegin + strings.Repeat(keys(ts, args[1]), times) + pasteEnd)
+		p.send("\x1b[200~" + strings.Repeat(keys(ts, args[1]), times) + "\x1b[201~") // bracketed paste
 	}
 	testscript.Run(t, testscript.Params{Files: []string{"testdata/terminal.txtar"}, RequireExplicitExec: true, Cmds: cmds, Setup: func(env *testscript.Env) error {
 		env.Values["t"], env.Vars = env.T(), append(env.Vars, patience, "PARLEY_SERVERS="+servers)

@@ -9,10 +9,10 @@ import (
 	"unicode/utf8"
 )
 
-// visible makes foreign text safe to print on one line of a terminal. It escapes control
+// Escape makes foreign text safe to print on one line of a terminal. It escapes control
 // characters, characters that hide or change the direction of text, and more than maxMarks marks
 // on one letter.
-func visible(s string) string {
+func Escape(s string) string {
 	if utf8.ValidString(s) && !strings.ContainsFunc(s, unsafeRunes()) {
 		return s
 	}
@@ -43,21 +43,21 @@ func visible(s string) string {
 	return b.String()
 }
 
-// visibleWithTabs is visible for a line of a log or a program, in which tabs stay.
-func visibleWithTabs(line string) string {
+// EscapeKeepTabs is visible for a line of a log or a program, in which tabs stay.
+func EscapeKeepTabs(line string) string {
 	parts := strings.Split(line, "\t")
 	for i := range parts {
-		parts[i] = visible(parts[i])
+		parts[i] = Escape(parts[i])
 	}
 	return strings.Join(parts, "\t")
 }
 
-// visibleLines is visible for a text that may have several lines. All but the first are indented, so that
+// EscapeLines is visible for a text that may have several lines. All but the first are indented, so that
 // none can pass for a message of somebody else.
-func visibleLines(text string) string {
+func EscapeLines(text string) string {
 	lines := strings.Split(strings.ReplaceAll(strings.TrimRight(text, "\r\n"), "\r\n", "\n"), "\n")
 	for i := range lines {
-		lines[i] = visibleWithTabs(lines[i])
+		lines[i] = EscapeKeepTabs(lines[i])
 	}
 	return strings.Join(lines, "\n  | ")
 }
@@ -74,13 +74,13 @@ func unsafeRunes() func(rune) bool {
 		if marks++; !unicode.In(r, unicode.M, unicode.Other_Grapheme_Extend, unicode.Join_Control) && (r < 0x1f3fb || r > 0x1f3ff) { // skin colours
 			marks = 0
 		}
-		return marks > maxMarks || unsafeRune(r)
+		return marks > maxMarks || IsUnsafe(r)
 	}
 }
 
-// unsafeRune reports whether a character must not reach a terminal. U+200C and U+200D are
+// IsUnsafe reports whether a character must not reach a terminal. U+200C and U+200D are
 // allowed, because scripts and emoji need them.
-func unsafeRune(r rune) bool {
+func IsUnsafe(r rune) bool {
 	switch {
 	case unicode.IsControl(r), unicode.Is(unicode.Zl, r), unicode.Is(unicode.Zp, r):
 		return true
@@ -94,21 +94,21 @@ func unsafeRune(r rune) bool {
 	return false
 }
 
-// printJSON prints v as one line, with unsafe characters escaped.
-func printJSON(w io.Writer, v any) error {
+// PrintJSON prints v as one line, with unsafe characters escaped.
+func PrintJSON(w io.Writer, v any) error {
 	raw, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	_, err = jsonWriter{w}.Write(append(raw, '\n'))
+	_, err = JSONWriter{w}.Write(append(raw, '\n'))
 	return err
 }
 
-// jsonWriter writes JSON with unsafe characters escaped. Each Write must have whole
+// JSONWriter writes JSON with unsafe characters escaped. Each Write must have whole
 // lines.
-type jsonWriter struct{ w io.Writer }
+type JSONWriter struct{ W io.Writer }
 
-func (j jsonWriter) Write(raw []byte) (int, error) {
+func (j JSONWriter) Write(raw []byte) (int, error) {
 	var b strings.Builder
 	unsafe := unsafeRunes()
 	for _, r := range string(raw) {
@@ -122,7 +122,7 @@ func (j jsonWriter) Write(raw []byte) (int, error) {
 			fmt.Fprintf(&b, `\u%04x`, r)
 		}
 	}
-	if _, err := io.WriteString(j.w, b.String()); err != nil {
+	if _, err := io.WriteString(j.W, b.String()); err != nil {
 		return 0, err
 	}
 	return len(raw), nil

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestVisible(t *testing.T) {
+func TestEscape(t *testing.T) {
 	for _, c := range []struct{ in, want string }{
 		{"hello, world", "hello, world"},
 		{"grüße 你好 👩‍👩‍👧 \ufffd", "grüße 你好 👩‍👩‍👧 \ufffd"},
@@ -24,7 +24,7 @@ func TestVisible(t *testing.T) {
 		{"👋" + strings.Repeat("🏽", 11), "👋" + strings.Repeat("🏽", 10) + `\U0001f3fd`},
 		{"ཧྐྵྨླྺྼྻྂ 🏴󠁧󠁢󠁥󠁮󠁧󠁿 ❤️‍🔥", "ཧྐྵྨླྺྼྻྂ 🏴󠁧󠁢󠁥󠁮󠁧󠁿 ❤️‍🔥"},
 	} {
-		if got := visible(c.in); got != c.want {
+		if got := Escape(c.in); got != c.want {
 			t.Errorf("visible(%q) = %q, want %q", c.in, got, c.want)
 		}
 	}
@@ -33,7 +33,7 @@ func TestVisible(t *testing.T) {
 func TestPrintJSON(t *testing.T) {
 	in := "a\x1b[2J\u009b\u202e\U000e0001\u2028\"\\ü" + strings.Repeat("\u0301", 12)
 	var b bytes.Buffer
-	if err := printJSON(&b, in); err != nil {
+	if err := PrintJSON(&b, in); err != nil {
 		t.Fatal(err)
 	}
 	unsafe := unsafeRunes()
@@ -56,13 +56,13 @@ func TestSize(t *testing.T) {
 		{"0", "0", 0}, {"65536", "64KiB", 65536}, {"64KiB", "64KiB", 65536}, {"1000", "1000", 1000},
 		{"256 MiB", "256MiB", 256 << 20}, {"2GiB", "2GiB", 2 << 30},
 	} {
-		var v sizeValue
+		var v Size
 		if err := v.Set(c.in); err != nil || uint64(v) != c.want || v.String() != c.shown {
 			t.Errorf("%q: %d %q %v, want %d %q", c.in, uint64(v), v.String(), err, c.want, c.shown)
 		}
 	}
 	for _, in := range []string{"", "x", "-1", "64kb", "9223372036854775807KiB", "1.5MiB"} {
-		if err := new(sizeValue).Set(in); err == nil {
+		if err := new(Size).Set(in); err == nil {
 			t.Errorf("%q accepted", in)
 		}
 	}

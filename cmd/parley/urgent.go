@@ -13,19 +13,19 @@ import (
 )
 
 // sendUrgent sends an urgent message, and waits so long for its confirmation.
-func (q *question) sendUrgent(cmd *cobra.Command, m draft, wait time.Duration) error {
+func sendUrgent(q *ClientCmd, cmd *cobra.Command, m draft, wait time.Duration) error {
 	to := m.To
-	return q.about(cmd, func(ctx context.Context, user string, c *client.Client, s session) error {
+	return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s Session) error {
 		m.From, m.Attributes = user, parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})
-		sent, err := q.send(ctx, cmd, c, s, m)
+		sent, err := sendDraft(ctx, q, cmd, c, s, m)
 		out := map[string]any{"to": to, "id": sent.Message}
 		if err == nil {
-			q.warnIfAlertsAreOff(ctx, c)
+			warnIfNotificationsOff(ctx, q, c)
 		}
 		if err != nil || wait == 0 {
-			return q.answer(err, out, "sent to %s", visible(to))
+			return q.PrintResult(err, out, "sent to %s", Escape(to))
 		}
-		fmt.Fprintf(q.stderr, "sent to %s, waiting up to %v for a confirmation\n", visible(to), wait)
+		fmt.Fprintf(q.Stderr, "sent to %s, waiting up to %v for a confirmation\n", Escape(to), wait)
 		waiting, cancel := context.WithTimeout(cmd.Context(), wait) // --timeout is only for sending
 		defer cancel()
 		end, err := awaitEnd(waiting, c, user, sent.Message)
@@ -33,22 +33,22 @@ func (q *question) sendUrgent(cmd *cobra.Command, m draft, wait time.Duration) e
 		switch out["confirmed"] = confirmed; {
 		case confirmed:
 			out["by"] = end.From
-			return q.answer(nil, out, "confirmed by %s", visible(end.From))
+			return q.PrintResult(nil, out, "confirmed by %s", Escape(end.From))
 		case waiting.Err() == context.DeadlineExceeded:
 			why = fmt.Sprint("no confirmation came within ", wait)
 		case err != nil:
 			return fmt.Errorf("the message is sent, but waiting for a confirmation failed: %w", err)
 		}
-		if err := q.answer(nil, out, "%s", why); err != nil {
+		if err := q.PrintResult(nil, out, "%s", why); err != nil {
 			return err
 		}
-		return &quietError{exitUnconfirmed}
+		return &QuietError{Code: ExitUnconfirmed}
 	})
 }
 
-func (q *question) warnIfAlertsAreOff(ctx context.Context, s parley.Service) {
+func warnIfNotificationsOff(ctx context.Context, q *ClientCmd, s parley.Service) {
 	if r, err := parley.Ask(ctx, s, parley.GetPolicy{}); err == nil && r.Policy.PushHosts == "" {
-		fmt.Fprintln(q.stderr, "warning: no device rings, because alerts are off: an administrator turns them on with 'parley admin policy push-hosts'")
+		fmt.Fprintln(q.Stderr, "warning: no device rings, because alerts are off: an administrator turns them on with 'parley admin policy push-hosts'")
 	}
 }
 
@@ -63,8 +63,8 @@ func awaitEnd(ctx context.Context, s parley.Service, user string, id parley.Mess
 	return parley.Message{}, ctx.Err()
 }
 
-func newConfirmCmd(a *app) *cobra.Command {
-	q := &question{app: a}
+func newConfirmCmd(a *App) *cobra.Command {
+	q := &ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "confirm ROOM|USER [MESSAGE]",
 		Short: "Confirm an urgent message, so that it stops ringing",
@@ -74,29 +74,29 @@ everybody, and all its readers see who has confirmed it.
 Without an ID, it confirms the newest urgent message of the last day that has no
 confirmation. 'parley history --ids' shows the IDs.`,
 		Example: "  parley confirm '#ops' --user ann",
-		Args:    cobra.MatchAll(atLeast(aRoom+" or the user's name"), atMost(2)),
+		Args:    cobra.MatchAll(MinArgs(RoomArg+" or the user's name"), MaxArgs(2)),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			var m parley.Message
 			if len(args) == 2 {
 				if m.ID, err = parley.ParseMessageID(args[1]); err != nil {
-					return usagef("%s", parley.Refusal(err).Detail)
+					return Usagef("%s", parley.Refusal(err).Detail)
 				}
 			}
-			return q.about(cmd, func(ctx context.Context, user string, c *client.Client, s session) (err error) {
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s Session) (err error) {
 				what := m.ID.String()
 				if len(args) == 1 {
 					if m, err = lastUnconfirmed(ctx, c, args[0], user); err != nil {
 						return err
 					}
-					what = said(m, visible)
+					what = FormatMessage(m, Escape)
 				}
 				confirm := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindConfirm, parley.AttrRe: m.ID.String()})
 				_, err = s.Do(ctx, parley.Send{From: user, To: args[0], Attributes: confirm})
-				return q.answer(err, map[string]any{"to": args[0], "id": m.ID}, "confirmed %s", what)
+				return q.PrintResult(err, map[string]any{"to": args[0], "id": m.ID}, "confirmed %s", what)
 			})
 		},
 	}
-	q.add(cmd)
+	q.AddFlags(cmd)
 	return cmd
 }
 

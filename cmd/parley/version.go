@@ -8,22 +8,22 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-func newVersionCmd(a *app) *cobra.Command {
+func newVersionCmd(a *App) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the version",
-		Args:  exactly(),
+		Args:  ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			v := server.BuildVersion()
 			if asJSON {
-				return printJSON(a.stdout, v)
+				return PrintJSON(a.Stdout, v)
 			}
 			built := ""
 			if v.Revision != "" {
 				built = fmt.Sprintf(" (commit %.12s of %s)", v.Revision, v.Time)
 			}
-			_, err := fmt.Fprintf(a.stdout, "parley %s%s %s %s\n", v.Version, built, v.Go, v.Platform)
+			_, err := fmt.Fprintf(a.Stdout, "parley %s%s %s %s\n", v.Version, built, v.Go, v.Platform)
 			return err
 		},
 	}
