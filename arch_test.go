@@ -60,8 +60,16 @@ func levels() map[string]int {
 
 		"internal/server": 6, // a running node
 
-		"cmd/parley": 7, // the one binary: flags and words
-		"test":       7, // whole processes
+		"internal/cli": 7, // flags, output and connections, for all commands
+		"test":         7, // whole processes
+
+		"internal/cli/chat":     8, // commands for users and bots
+		"internal/cli/admin":    8, // commands for administrators
+		"internal/cli/cluster":  8, // commands that run and inspect nodes
+		"internal/cli/loadtest": 8, // the commands chaos and bench
+
+		"internal/cli/root": 9,  // the command tree
+		"cmd/parley":        10, // the binary
 
 		"examples/go": 5, // how to use the gRPC services
 
@@ -86,7 +94,7 @@ func levels() map[string]int {
 // usesLab says which packages may import the laboratory: itself, the tests, and the program for
 // its commands chaos and bench.
 func usesLab(name string) bool {
-	return inLab(name) || name == "test" || name == "cmd/parley"
+	return inLab(name) || name == "test" || name == "internal/cli/loadtest"
 }
 
 func inLab(name string) bool { return strings.HasPrefix(name, "internal/lab/") }
@@ -142,12 +150,12 @@ func TestImportsCanFail(t *testing.T) {
 		}
 	}
 	fine := map[string][]string{
-		".":                   {"context", "log/slog"},
-		"node":                {module, module + "/fsm", module + "/node/internal/store", "github.com/hashicorp/raft"},
-		"node/internal/store": {module + "/fsm"},
-		"node/internal/link":  {module + "/node/internal/store"},
-		"transport/framed":    {module, module + "/wire/mux"},
-		"cmd/parley":          {module + "/internal/server", module + "/internal/lab/chaos"},
+		".":                     {"context", "log/slog"},
+		"node":                  {module, module + "/fsm", module + "/node/internal/store", "github.com/hashicorp/raft"},
+		"node/internal/store":   {module + "/fsm"},
+		"node/internal/link":    {module + "/node/internal/store"},
+		"transport/framed":      {module, module + "/wire/mux"},
+		"internal/cli/loadtest": {module + "/internal/server", module + "/internal/lab/chaos"},
 	}
 	if got := offences(fine); len(got) != 0 {
 		t.Errorf("complaints about what is allowed: %q", got)
@@ -246,17 +254,17 @@ func listImports(t *testing.T) map[string][]string {
 // the business of package name.
 func foldsText() map[string]string {
 	return map[string]string{
-		"internal/certs/certs.go":   "domain names",
-		"cmd/parley/adminusers.go":  "yes and no",
-		"cmd/parley/chatline.go":    "commands",
-		"fsm/query_search.go":       "words to search for",
-		"fsm/query_pattern.go":      "patterns",
-		"fsm/log_describe.go":       "names of fields",
-		"transport/irc/history.go":  "commands",
-		"transport/irc/login.go":    "SASL mechanisms",
-		"transport/rpc/login.go":    "HTTP schemes",
-		"transport/web/guard.go":    "domain names",
-		"internal/auth/password.go": "passwords",
+		"internal/certs/certs.go":       "domain names",
+		"internal/cli/terminal.go":      "yes and no",
+		"internal/cli/chat/chatline.go": "commands",
+		"fsm/query_search.go":           "words to search for",
+		"fsm/query_pattern.go":          "patterns",
+		"fsm/log_describe.go":           "names of fields",
+		"transport/irc/history.go":      "commands",
+		"transport/irc/login.go":        "SASL mechanisms",
+		"transport/rpc/login.go":        "HTTP schemes",
+		"transport/web/guard.go":        "domain names",
+		"internal/auth/password.go":     "passwords",
 
 		"internal/transcript/time.go": "weekdays",
 	}

@@ -1,0 +1,273 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+// adminRemote has the flags of administrative commands.
+type adminRemote struct {
+	*cli.App
+	socket, server, certs, as string
+	timeout                   time.Duration
+	json                      bool
+}
+
+func (r *adminRemote) add(cmd *cobra.Command) {
+	f := cmd.PersistentFlags()
+	f.StringVar(&r.socket, "admin-socket", "parley-data/n1/"+server.AdminSocketName, "admin `socket` in the data directory of the node")
+	f.StringVar(&r.server, "admin-server", "", "`address` of the node's --admin-listen, instead of the socket")
+	f.StringVar(&r.certs, "certs", "certs", "for --admin-server: `directory` with ca.pem and your certificate and key")
+	f.StringVar(&r.as, "as", "", "for --admin-server: your `name` in the certificate")
+	f.DurationVar(&r.timeout, "timeout", server.AdminTimeout, cli.TimeoutUsage)
+	f.BoolVar(&r.json, "json", false, "print one JSON object")
+}
+
+// client returns an HTTP client for the node, and the base of its URLs.
+func (r *adminRemote) client() (*http.Client, string, error) {
+	t := &http.Transport{DisableKeepAlives: true, ResponseHeaderTimeout: r.timeout}
+	if r.server == "" {
+		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, "unix", r.socket)
+		}
+		return &http.Client{Transport: t}, "http://node", nil
+	}
+	if r.as == "" {
+		return nil, "", cli.Usagef("--as is missing: the administrator's name, as in its certificate")
+	}
+	if err := certs.CheckName(r.as); err != nil {
+		return nil, "", cli.Usagef("--as: %w", err)
+	}
+	var err error
+	if t.TLSClientConfig, err = certs.DialAs(certs.Paths(r.certs, r.as)); err != nil {
+		return nil, "", err
+	}
+	t.TLSClientConfig.NextProtos = []string{"http/1.1"}
+	return &http.Client{Transport: t}, "https://" + r.server, nil
+}
+
+// do runs an administrative action on the node and decodes its result.
+func (r *adminRemote) do(ctx context.Context, act string, args server.AdminArgs, result any) error {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	answer, err := r.post(ctx, act, args)
+	if err != nil {
+		return err
+	}
+	defer answer.Close()
+	b, err := io.ReadAll(io.LimitReader(answer, maxAnswer))
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(b, result)
+}
+
+const maxAnswer = 16 << 20
+
+// post runs an administrative action on the node and returns its answer.
+func (r *adminRemote) post(ctx context.Context, act string, args any) (io.ReadCloser, error) {
+	client, base, err := r.client()
+	if err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(args)
+	if err != nil {
+		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/v1/"+act, bytes.NewReader(body))
+	if err != nil {
+		return nil, cli.Usagef("--admin-server: %w", err)
+	}
+	res, err := client.Do(req)
+	if err != nil {
+		return nil, r.noAnswer(err)
+	}
+	if res.StatusCode == http.StatusOK {
+		return res.Body, nil
+	}
+	defer res.Body.Close()
+	answer, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+	if err != nil {
+		return nil, err
+	}
+	var e server.ErrorReply
+	if err := json.Unmarshal(answer, &e); err != nil {
+		return nil, fmt.Errorf("%s: %.200s", res.Status, answer)
+	}
+	return nil, &parley.Error{Code: e.Error.Code, Detail: strings.TrimPrefix(e.Error.Detail, e.Error.Name+": ")}
+}
+
+// noAnswer returns the error for a node that has not answered, with a hint.
+func (r *adminRemote) noAnswer(err error) error {
+	var dial *net.OpError
+	switch {
+	case errors.As(err, &dial) && dial.Op == "remote error": // a TLS alert
+		return fmt.Errorf("the node refuses the certificate; 'parley certs client NAME --admin' makes one for an administrator: %w", err)
+	case dial == nil || dial.Op != "dial":
+		return parley.Errorf(parley.CodeNoQuorum, "the node has not answered, and may still carry out the command: %v", err)
+	case r.server != "":
+		return parley.Errorf(parley.CodeNoQuorum, "the node cannot be reached: %v", err)
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("only root and the node's user can use %s", r.socket)
+	}
+	return parley.Errorf(parley.CodeNoQuorum, "no node answers at %s: name the file %s in the data directory of a running node with --admin-socket, "+
+		"or the node's config file with --config; sudo keeps PARLEY_CONFIG only with -E",
+		r.socket, server.AdminSocketName)
+}
+
+// runAct runs an action and prints its result, as JSON or with show.
+func runAct[T any](cmd *cobra.Command, r *adminRemote, act string, args server.AdminArgs, show func(T) error) error {
+	var result T
+	err := r.do(cmd.Context(), act, args, &result)
+	switch {
+	case err != nil:
+		return r.ReportJSON(r.json, err)
+	case r.json:
+		return cli.PrintJSON(r.Stdout, result)
+	}
+	return show(result)
+}
+
+// said returns a function for runAct that prints the one value of a result.
+func (r *adminRemote) said(format string) func(map[string]string) error {
+	return func(result map[string]string) (err error) {
+		for _, value := range result {
+			_, err = fmt.Fprintf(r.Stdout, format+"\n", cli.Escape(value))
+		}
+		return err
+	}
+}
+
+func newAdminCmd(a *cli.App) *cobra.Command {
+	r := &adminRemote{App: a}
+	cmd := &cobra.Command{
+		Use:   "admin",
+		Short: "Administer a node and its cluster",
+		Long: `Admin runs administrative commands on a node. It uses the Unix socket in the data
+directory, which only root and the node's user can open. From another machine, use
+--admin-server and the certificate of an administrator: see 'parley certs client'.
+The node logs who did what.`,
+		Args: cli.OnlySubcommands,
+		RunE: cli.ShowHelp,
+	}
+	r.add(cmd)
+	cmd.AddCommand(
+		&cobra.Command{
+			Use:   "status",
+			Short: "Show the node and its cluster",
+			Args:  cli.ExactArgs(),
+			RunE: func(cmd *cobra.Command, _ []string) error {
+				return runAct(cmd, r, "status", server.AdminArgs{}, r.showStatus)
+			},
+		},
+		&cobra.Command{
+			Use:   "transfer [NODE]",
+			Short: "Transfer leadership to a node, or to the best one",
+			Args:  cli.MaxArgs(1),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				return runAct(cmd, r, "transfer", server.AdminArgs{Name: strings.Join(args, "")}, r.said("leader %s"))
+			},
+		},
+		&cobra.Command{
+			Use:   "upgrade",
+			Short: "Use what the new program can do, without waiting for an hour",
+			Long: `Upgrade raises the version of the cluster's state to the newest one that the programs of
+all nodes can do. Then no node can go back to a previous program. Without this command, the
+cluster does it when all nodes have run the new program for an hour.`,
+			Args: cli.ExactArgs(),
+			RunE: func(cmd *cobra.Command, _ []string) error {
+				return runAct(cmd, r, "upgrade", server.AdminArgs{}, func(res struct {
+					Version uint64 `json:"version"`
+				}) error {
+					_, err := fmt.Fprintf(r.Stdout, "version %d\n", res.Version)
+					return err
+				})
+			},
+		},
+	)
+	cmd.AddCommand(r.backupCmd(), r.drainCmd())
+	cmd.AddCommand(r.userCmds()...)
+	return cmd
+}
+
+func (r *adminRemote) drainCmd() *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "drain",
+		Short: "Move clients and leadership away from the node until its next start",
+		Long: `Drain prepares a node for its stop. Clients move to other nodes, and another node leads.
+The command is refused if the other nodes would have no majority without this one.`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runAct(cmd, r, "drain", server.AdminArgs{Force: force}, r.said("drained %s"))
+		},
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if the others have no majority")
+	return cmd
+}
+
+func (r *adminRemote) showStatus(s server.AdminStatus) error {
+	drained := ""
+	if s.Drained {
+		drained = ", drained"
+	}
+	fmt.Fprintf(r.Stdout, "node %s, version %s%s\n", cli.Escape(s.Node), cli.Escape(s.Version), drained)
+	for _, w := range s.Warnings {
+		fmt.Fprintf(r.Stderr, "warning: %s\n", cli.Escape(w))
+	}
+	return cli.PrintMembers(r.Stdout, s.Members)
+}
+
+func newMemberCmd(a *cli.App) *cobra.Command {
+	r := &adminRemote{App: a}
+	cmd := &cobra.Command{
+		Use:   "member",
+		Short: "List the members of a cluster, or remove one",
+		Long: `Member lists and removes the members of a cluster. To add a node, start it with --join
+and a certificate of the same authority. The flags are those of 'parley admin'.`,
+		Args: cli.OnlySubcommands,
+		RunE: cli.ShowHelp,
+	}
+	r.add(cmd)
+	cmd.AddCommand(
+		&cobra.Command{
+			Use:   "list",
+			Short: "List the members",
+			Args:  cli.ExactArgs(),
+			RunE: func(cmd *cobra.Command, _ []string) error {
+				return runAct(cmd, r, "status", server.AdminArgs{}, r.showStatus)
+			},
+		},
+		&cobra.Command{
+			Use:   "remove NODE",
+			Short: "Remove a member permanently",
+			Long: `Remove removes a node from the cluster, permanently. The node may be running or not.
+The command is refused unless a majority of the remaining voters is reachable.
+
+Then stop the node and delete its data. It must not be started with that data again. The
+cluster refuses all certificates that the name has had until now. The name can come back
+with a new certificate and a new key.`,
+			Args: cli.ExactArgs("the member's name"),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				return runAct(cmd, r, "member-remove", server.AdminArgs{Name: args[0]}, r.said("removed %s"))
+			},
+		},
+	)
+	return cmd
+}

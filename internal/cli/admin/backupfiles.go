@@ -1,0 +1,79 @@
+package admin
+
+import (
+	"fmt"
+	"io"
+	"mime/multipart"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/files"
+)
+
+// receiveWithFiles reads the answer to a request for a backup with files.
+func (r *adminRemote) receiveWithFiles(answer io.Reader, boundary, dir string, readState func(io.Reader) error) error {
+	parts := multipart.NewReader(answer, boundary)
+	state, err := parts.NextPart()
+	if err == nil {
+		err = readState(state)
+	}
+	if err != nil {
+		return err
+	}
+	rest, err := parts.NextPart()
+	if err != nil {
+		return err
+	}
+	report, err := files.Import(dir, rest)
+	if report.Lost.Files > 0 {
+		fmt.Fprintf(r.Stderr, "warning: the backup lacks %v that no node has\n", report.Lost)
+	}
+	return err
+}
+
+// verifyFiles checks the files that a backup names, and returns a line about them. dir may be "".
+func verifyFiles(dir string, named []parley.File) (line string, err error) {
+	switch {
+	case dir == "" && len(named) == 0:
+		return "", nil
+	case dir == "":
+		return fmt.Sprintf("not checked: %v that its messages name; give their directory with --files\n", files.Sum(named)), nil
+	}
+	r, err := files.Verify(dir, named)
+	switch {
+	case err != nil:
+	case len(r.Damaged) > 0:
+		err = fmt.Errorf("missing or damaged in %s: %v; make a new backup after you have deleted %s", dir, r.Lost, strings.Join(r.Damaged, " "))
+	case r.Lost.Files > 0:
+		err = fmt.Errorf("missing in %s: %v; 'parley restore' can use the rest", dir, r.Lost)
+	}
+	return fmt.Sprintf("complete: %v\n", r.Whole), err
+}
+
+func newPruneCmd(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "prune DIR FILE...",
+		Short: "Delete the files that none of these backups needs",
+		Long: `Prune deletes from the directory of 'parley admin backup --files' all that none of the given
+backups names. Give every backup that you keep. Do not prune while a backup is made.`,
+		Example: "  parley backup prune /backup/files /backup/*.parley",
+		Args:    cli.MinArgs("the directory with the files", "the file with a backup"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if _, err := os.Stat(args[0]); err != nil {
+				return err
+			}
+			named, err := fsm.FilesOfBackups(args[1:])
+			if err != nil {
+				return err
+			}
+			deleted, err := files.Prune(args[0], named)
+			fmt.Fprintf(a.Stdout, "deleted %v\n", deleted)
+			return err
+		},
+	}
+}

@@ -1,0 +1,59 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+func (r *adminRemote) eraseCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "erase USER",
+		Short: "Erase the texts of all messages that a user has written",
+		Long: `Erase takes back all messages, edits and reactions that were sent under a name: in rooms,
+in mailboxes, and in what others keep of their talks. Readers still see the name and the
+time. The user may have been deleted. On a terminal, the command asks first.
+
+The user stays: see 'parley admin disable' and 'parley admin delete'. Older backups still
+have the texts. If the command is interrupted, run it again.`,
+		Args: cli.ExactArgs("the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return r.ReportJSON(r.json, r.erase(cmd.Context(), args[0]))
+		},
+	}
+}
+
+func (r *adminRemote) erase(ctx context.Context, user string) error {
+	if cli.IsTerminal(r.Stdin) {
+		if err := cli.Confirm(r.Stdin, r.Stderr, "Erase all that "+cli.Escape(user)+" has written, for good?"); err != nil {
+			return err
+		}
+	}
+	var all server.AdminErased
+	progress := time.Tick(2 * time.Second)
+	for more := true; more; more = all.Next != 0 {
+		var step server.AdminErased
+		if err := r.do(ctx, "user-erase", server.AdminArgs{Name: user, From: all.Next}, &step); err != nil {
+			if all.Next != 0 {
+				err = fmt.Errorf("erased messages: %d; run the command again for the others: %w", all.Messages, err)
+			}
+			return err
+		}
+		all = server.AdminErased{Messages: all.Messages + step.Messages, Bytes: all.Bytes + step.Bytes, Next: step.Next}
+		select {
+		case <-progress:
+			fmt.Fprintf(r.Stderr, "erased messages so far: %d\n", all.Messages)
+		default:
+		}
+	}
+	if r.json {
+		return cli.PrintJSON(r.Stdout, all)
+	}
+	_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n", cli.Escape(user), all.Messages, all.Bytes)
+	return err
+}

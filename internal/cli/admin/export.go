@@ -1,0 +1,130 @@
+package admin
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/name"
+	"github.com/parley-chat/parley/internal/transcript"
+)
+
+const exportHelp = `Export prints messages from a backup, with answers, reactions and edits. It needs no cluster,
+but as much memory as a node.
+
+--room exports a room. --user exports what a user has written anywhere, and the direct
+messages to the user. With both, it exports what the user has written in the room.
+
+A time is ` + transcript.TimeExamples + `.
+Without Z, it is local time. A day in --until is included. The output has times in UTC.`
+
+// export is the command 'backup export'.
+type export struct {
+	*cli.App
+	room, user, since, until, format string
+}
+
+func newExportCmd(a *cli.App) *cobra.Command {
+	e := &export{App: a}
+	cmd := &cobra.Command{
+		Use:   "export FILE...",
+		Short: "Print the messages of a room or a user from a backup",
+		Long:  exportHelp,
+		Example: `  parley backup export night.parley --room '#ops' --since 2026-11-01 --until 2026-11-30
+  parley backup export night.parley --user carl --format json`,
+		Args: cli.MinArgs("the file with the backup"),
+		RunE: func(_ *cobra.Command, files []string) error { return e.run(files) },
+	}
+	f := cmd.Flags()
+	f.StringVar(&e.room, "room", "", "`name` of the room")
+	f.StringVar(&e.user, "user", "", "`name` of the user")
+	f.StringVar(&e.since, "since", "", "only messages from this `time` on")
+	f.StringVar(&e.until, "until", "", "only messages up to this `time`")
+	f.StringVar(&e.format, "format", "markdown", "`form` of the output: markdown, or json with one message in each line")
+	f.Lookup("user").Annotations = map[string][]string{cli.CommandLineOnly: nil} // PARLEY_USER would leave out all others in silence
+	return cmd
+}
+
+func (e *export) run(files fsm.BackupSet) error {
+	period, err := transcript.ParsePeriod(e.since, e.until, time.Now())
+	write := map[string]func(io.Writer, []parley.Message) error{"markdown": exportMarkdown, "json": exportJSON}[e.format]
+	switch {
+	case err != nil:
+		return cli.Usagef("%w", err)
+	case write == nil:
+		return cli.Usagef("--format: %q is neither markdown nor json", e.format)
+	case e.room == "" && e.user == "":
+		return cli.Usagef("parley backup export: give --room or --user")
+	case e.room != "" && !name.IsRoom(e.room):
+		return cli.Usagef("--room: %q does not begin with #", e.room)
+	case name.IsRoom(e.user):
+		return cli.Usagef("--user: %q is a room: give it as --room", e.user)
+	}
+	var messages []parley.Message
+	wrote := false // a deleted user has only messages
+	info, err := files.Verify(func(m parley.Message) {
+		if !e.wants(m) {
+			return
+		}
+		if wrote = true; period.Has(m.Time) {
+			messages = append(messages, m)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, wanted := range []string{e.room, e.user} {
+		if wanted != "" && !wrote && !info.Has(wanted) {
+			return fmt.Errorf("the backup has no %s: check the name, or take another backup", wanted)
+		}
+	}
+	out := bufio.NewWriter(e.Stdout)
+	if err := cmp.Or(write(out, messages), out.Flush()); err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Stderr, "exported messages: %d; the newest entry of the backup is of %s\n", len(messages), info.Time.Format(time.DateTime+" UTC"))
+	return nil
+}
+
+func (e *export) wants(m parley.Message) bool {
+	return (e.room == "" || name.Same(m.To, e.room)) && (e.user == "" || name.Same(m.From, e.user) || name.Same(m.To, e.user))
+}
+
+func exportJSON(w io.Writer, messages []parley.Message) error {
+	for _, m := range messages {
+		if err := cli.PrintMessage(w, m, m.To, true); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// exportMarkdown writes one conversation after the other.
+func exportMarkdown(w io.Writer, messages []parley.Message) error {
+	conversations := make(map[string][]parley.Message)
+	for _, m := range messages {
+		title := m.To
+		if from := cmp.Or(m.From, "(anonymous)"); !name.IsRoom(m.To) {
+			title = min(from, m.To) + " and " + max(from, m.To)
+		}
+		conversations[title] = append(conversations[title], m)
+	}
+	for i, title := range slices.Sorted(maps.Keys(conversations)) {
+		if i > 0 {
+			fmt.Fprintln(w)
+		}
+		if err := transcript.Markdown(w, title, conversations[title], cli.EscapeKeepTabs); err != nil {
+			return err
+		}
+	}
+	return nil
+}

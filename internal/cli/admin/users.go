@@ -1,0 +1,367 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+// userCmds returns the commands for users, the policy, invitations and rooms.
+func (r *adminRemote) userCmds() []*cobra.Command {
+	invite := &cobra.Command{
+		Use:   "invite",
+		Short: "Create, list and revoke invitation codes",
+		Args:  cli.OnlySubcommands,
+		RunE:  cli.ShowHelp,
+	}
+	invite.AddCommand(r.inviteAddCmd(), r.inviteListCmd(), &cobra.Command{
+		Use:   "revoke ID",
+		Short: "Revoke an invitation code",
+		Args:  cli.ExactArgs("the invitation's id"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAct(cmd, r, "invite-revoke", server.AdminArgs{Name: args[0]}, r.said("revoked %s"))
+		},
+	})
+	return []*cobra.Command{
+		r.policyCmd(), r.passwdCmd(), invite, r.deleteCmd(), r.eraseCmd(), r.roomCmd(), r.usersCmd(), r.disableCmd(),
+		&cobra.Command{
+			Use:   "enable USER",
+			Short: "Let a disabled user log in again",
+			Args:  cli.ExactArgs("the user's name"),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				return runAct(cmd, r, "user-enable", server.AdminArgs{Name: args[0]}, r.said("enabled %s"))
+			},
+		},
+		&cobra.Command{
+			Use:   "tokens USER",
+			Short: "List a user's tokens",
+			Args:  cli.ExactArgs("the user's name"),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				return runAct(cmd, r, "token-list", server.AdminArgs{Name: args[0]}, func(t server.AdminTokens) error {
+					return cli.PrintTokens(r.Stdout, t.Tokens)
+				})
+			},
+		},
+		&cobra.Command{
+			Use:   "revoke USER TOKEN",
+			Short: "Revoke a token, by the id that 'parley admin tokens' shows",
+			Args:  cli.ExactArgs("the user's name", "the token's id"),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				return runAct(cmd, r, "token-revoke", server.AdminArgs{Name: args[0], Key: args[1]}, r.said("revoked %s"))
+			},
+		},
+	}
+}
+
+func (r *adminRemote) usersCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "users [PATTERN]",
+		Short: "List all users, or those that match a regular expression, and who is disabled",
+		Args:  cli.MaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			all := []server.AdminUser{}
+			for a := (server.AdminArgs{Value: strings.Join(args, "")}); ; {
+				var page server.AdminUsers
+				if err := r.do(cmd.Context(), "user-list", a, &page); err != nil {
+					return r.ReportJSON(r.json, err)
+				}
+				all = append(all, page.Users...)
+				if a.Name = page.Next; a.Name == "" {
+					break
+				}
+			}
+			if r.json {
+				return cli.PrintJSON(r.Stdout, map[string]any{"users": all})
+			}
+			w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
+			for _, u := range all {
+				fmt.Fprintf(w, "%s\t%s\n", cli.Escape(u.Name), describeUser(u))
+			}
+			return w.Flush()
+		},
+	}
+}
+
+func describeUser(u server.AdminUser) string {
+	var is []string
+	if u.Disabled {
+		is = append(is, "disabled")
+	}
+	if !u.Password {
+		is = append(is, "no password")
+	}
+	if u.Tokens > 0 {
+		is = append(is, fmt.Sprintf("tokens: %d", u.Tokens))
+	}
+	return cmp.Or(strings.Join(is, ", "), "-")
+}
+
+func (r *adminRemote) disableCmd() *cobra.Command {
+	var hooks bool
+	cmd := &cobra.Command{
+		Use:   "disable USER",
+		Short: "End a user's logins and tokens, and refuse new logins",
+		Long: `Disable ends all logins of a user, and refuses new ones. The user keeps its mail and its
+rooms, and 'parley admin enable' undoes the command.
+
+Programs that post into one room with a token of the user go on. Disable lists these
+tokens. --hooks revokes them, too.`,
+		Args: cli.ExactArgs("the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAct(cmd, r, "user-disable", server.AdminArgs{Name: args[0], Tokens: hooks}, func(t server.AdminTokens) error {
+				fmt.Fprintf(r.Stdout, "disabled %s\n", cli.Escape(t.User))
+				switch {
+				case len(t.Tokens) == 0:
+					return nil
+				case t.Revoked:
+					fmt.Fprintln(r.Stdout, "revoked tokens for webhooks:")
+				default:
+					fmt.Fprintln(r.Stdout, "tokens for webhooks that are still valid; revoke them with --hooks:")
+				}
+				return cli.PrintTokens(r.Stdout, t.Tokens)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&hooks, "hooks", false, "also revoke the user's tokens for webhooks")
+	return cmd
+}
+
+func (r *adminRemote) roomCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "room",
+		Short: "List and delete rooms, and give them owners",
+		Args:  cli.OnlySubcommands,
+		RunE:  cli.ShowHelp,
+	}
+	cmd.AddCommand(&cobra.Command{
+		Use:   "list [PATTERN]",
+		Short: "List all rooms, also hidden ones, or those that match a regular expression",
+		Args:  cli.MaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAct(cmd, r, "room-list", server.AdminArgs{Value: strings.Join(args, "")}, func(res struct {
+				Rooms []string `json:"rooms"`
+			}) error {
+				return cli.PrintNames(r.Stdout, res.Rooms)
+			})
+		},
+	}, &cobra.Command{
+		Use:   "delete ROOM",
+		Short: "Delete a room and its messages",
+		Args:  cli.ExactArgs(cli.RoomArg),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAct(cmd, r, "room-delete", server.AdminArgs{Name: args[0]}, r.said("deleted %s"))
+		},
+	}, cli.NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
+		return runAct(cmd, r, "room-grant", server.AdminArgs{Name: room, Key: user, Value: role.String()}, func(map[string]string) error {
+			_, err := fmt.Fprintf(r.Stdout, "%s: granted %s\n", cli.Escape(room), cli.Escape(user))
+			return err
+		})
+	}))
+	return cmd
+}
+
+func (r *adminRemote) deleteCmd() *cobra.Command {
+	var pattern string
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "delete USER | --pattern RE2",
+		Short: "Delete users and their mail",
+		Long: `Delete deletes a user and its mail. With --pattern, it says how many users match, and
+deletes them only with --yes. The pattern can match any part of a name: ^bot matches
+all names that begin with bot.`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			switch byPattern := cmd.Flags().Changed("pattern"); {
+			case byPattern && len(args) > 0:
+				return cli.Usagef("%s: give a user or --pattern, not both", cmd.CommandPath())
+			case byPattern:
+				return nil
+			case yes:
+				return cli.Usagef("%s: --yes needs --pattern", cmd.CommandPath())
+			}
+			return cli.ExactArgs("the user's name")(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return runAct(cmd, r, "user-delete", server.AdminArgs{Name: args[0]}, r.said("deleted %s"))
+			}
+			return r.ReportJSON(r.json, r.deleteMatching(cmd.Context(), pattern, yes))
+		},
+	}
+	cmd.Flags().StringVar(&pattern, "pattern", "", "all users that match this regular `expression` (RE2)")
+	cmd.Flags().BoolVar(&yes, "yes", false, "delete the users that match --pattern")
+	return cmd
+}
+
+// deleteMatching counts the users that match a pattern, and deletes them if yes is set.
+func (r *adminRemote) deleteMatching(ctx context.Context, pattern string, yes bool) error {
+	matched, err := r.allMatching(ctx, "users-count", pattern, func(int) {})
+	if err != nil {
+		return err
+	}
+	deleted := 0
+	if yes {
+		deleted, err = r.allMatching(ctx, "users-delete", pattern, func(n int) {
+			fmt.Fprintf(r.Stderr, "deleted users: %d of %d\n", n, matched)
+		})
+		if err != nil {
+			return fmt.Errorf("deleted users: %d, the others are still there: %w", deleted, err)
+		}
+	}
+	switch {
+	case r.json:
+		return cli.PrintJSON(r.Stdout, map[string]int{"matched": matched, "deleted": deleted})
+	case yes:
+		fmt.Fprintf(r.Stdout, "deleted users: %d\n", deleted)
+	default:
+		fmt.Fprintf(r.Stdout, "matching users: %d; delete them with --yes\n", matched)
+	}
+	return nil
+}
+
+// allMatching repeats an action until it has come to the last user. It calls progress after
+// each request but the last one, with the number of users so far.
+func (r *adminRemote) allMatching(ctx context.Context, act, pattern string, progress func(int)) (n int, err error) {
+	for args := (server.AdminArgs{Value: pattern}); ; {
+		var m server.AdminMatch
+		if err := r.do(ctx, act, args, &m); err != nil {
+			return n, err
+		}
+		n += m.Users
+		if args.Name = m.Next; args.Name == "" {
+			return n, nil
+		}
+		progress(n)
+	}
+}
+
+func (r *adminRemote) policyCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "policy [KEY VALUE]",
+		Short: "Show or change who may do what",
+		Long: `Policy shows the policy of the cluster, or changes one setting of it:
+
+  auth open|required          whether users need a password
+  registration open|invite    whether new users need an invitation code
+  tokens N                    maximum number of tokens of a user
+  invites N                   maximum number of unused invitations
+  file-size SIZE              maximum size of a file, such as 25MB
+  files-per-user SIZE         maximum size of all files of a user
+  files SIZE                  maximum size of all files; 0 turns files off
+  push-hosts HOST...|none     the only hosts to which the cluster sends alerts, such as
+                              ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
+                              the push services of the known browsers
+  push-text on|off            whether alerts have the text, or only who wrote and where
+
+'auth required' locks out users without a password. The command says how many there
+are. On a terminal, it asks first.`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 1 || len(args) > 2 && args[0] != "push-hosts" {
+				return cli.Usagef("parley admin policy: give both KEY and VALUE, or none")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var a server.AdminArgs
+			if len(args) > 0 {
+				a = server.AdminArgs{Key: args[0], Value: strings.Join(args[1:], " ")}
+			}
+			requires, asks := a.Key == "auth" && a.Value == parley.AuthRequired.String(), cli.IsTerminal(r.Stdin)
+			if requires && asks {
+				if err := r.confirmLockout(cmd.Context()); err != nil {
+					return err
+				}
+			}
+			return runAct(cmd, r, "policy", a, func(p server.AdminPolicy) error {
+				if requires && !asks && p.WithoutPassword > 0 {
+					fmt.Fprintf(r.Stderr, "warning: %s\n", lockout(p))
+				}
+				fmt.Fprintf(r.Stdout, "auth %s\nregistration %s\ntokens %d\ninvites %d\n", p.Auth, p.Registration, p.Tokens, p.Invites)
+				_, err := fmt.Fprintf(r.Stdout, "file-size %s\nfiles-per-user %s\nfiles %s\n", cli.FormatExactSize(p.FileSize), cli.FormatExactSize(p.FilesPerUser), cli.FormatExactSize(p.Files))
+				if err == nil {
+					_, err = fmt.Fprintf(r.Stdout, "push-hosts %s\npush-text %s\n", cmp.Or(p.PushHosts, "none"), map[bool]string{true: "on", false: "off"}[p.PushText])
+				}
+				return err
+			})
+		},
+	}
+}
+
+func lockout(p server.AdminPolicy) string {
+	return fmt.Sprintf("users without a password: %d; they cannot log in until 'parley admin passwd USER' gives them one", p.WithoutPassword)
+}
+
+// confirmLockout asks for a confirmation if there are users without a password.
+func (r *adminRemote) confirmLockout(ctx context.Context) error {
+	var p server.AdminPolicy
+	if err := r.do(ctx, "policy", server.AdminArgs{}, &p); err != nil || p.WithoutPassword == 0 {
+		return err
+	}
+	return cli.Confirm(r.Stdin, r.Stderr, lockout(p)+". Continue?")
+}
+
+func (r *adminRemote) passwdCmd() *cobra.Command {
+	var file string
+	var tokens bool
+	cmd := &cobra.Command{
+		Use:   "passwd USER",
+		Short: "Set a user's password",
+		Long: `Passwd sets the password of a user. You type it, or it comes from PARLEY_NEW_PASSWORD.
+All logins with the old password end. Tokens stay valid, unless you give --tokens.`,
+		Args: cli.ExactArgs("the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			l := cli.LoginFlags{Prompt: cli.SecretPrompt(r.Stdin, r.Stderr)}
+			password, err := l.NewPassword("New password of "+cli.Escape(args[0])+": ", file, cli.NewPasswordEnv)
+			if err != nil {
+				return err
+			}
+			return runAct(cmd, r, "user-password", server.AdminArgs{Name: args[0], Secret: string(password), Tokens: tokens}, r.said("password of %s set"))
+		},
+	}
+	cmd.Flags().StringVar(&file, "new-password-file", "", "`file` with the new password, instead of PARLEY_NEW_PASSWORD")
+	cmd.Flags().BoolVar(&tokens, "tokens", false, "also revoke all tokens of the user")
+	return cmd
+}
+
+func (r *adminRemote) inviteAddCmd() *cobra.Command {
+	var uses uint32
+	cmd := &cobra.Command{
+		Use:   "add",
+		Short: "Create an invitation code and print it, once",
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runAct(cmd, r, "invite-add", server.AdminArgs{Value: fmt.Sprint(uses)}, func(i server.AdminInvite) error {
+				_, err := fmt.Fprintln(r.Stdout, i.Code)
+				return err
+			})
+		},
+	}
+	cmd.Flags().Uint32Var(&uses, "uses", 1, "`number` of users that can be created with it")
+	return cmd
+}
+
+func (r *adminRemote) inviteListCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the ids of unused invitation codes",
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runAct(cmd, r, "invite-list", server.AdminArgs{}, func(res struct {
+				Invites []server.AdminInvite `json:"invites"`
+			}) error {
+				w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
+				for _, i := range res.Invites {
+					fmt.Fprintf(w, "%s\t%d left\n", i.ID, i.Uses)
+				}
+				return w.Flush()
+			})
+		},
+	}
+}

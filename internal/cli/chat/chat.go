@@ -1,0 +1,546 @@
+package chat
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/transcript"
+)
+
+// screen reads the lines of a chat and shows its output, on a terminal or in a pipe.
+type screen interface {
+	// lines yields the lines of the input. It ends with the input or with ctx. A line
+	// that cannot be read comes with an error.
+	lines(ctx context.Context) iter.Seq2[string, error]
+	// print shows one line. It is safe for concurrent use. If the output fails, the chat ends.
+	print(line string) error
+	// note shows a line that only people need. It is safe for concurrent use.
+	note(line string)
+	// message shows one message. It is safe for concurrent use.
+	message(m parley.Message) error
+	// identity shows the connected user, "" for none.
+	identity(user string)
+	// open shows the open conversation, "" for none. It returns false if none can be opened.
+	open(conversation string) bool
+	// event shows a change of the connection.
+	event(e client.Event)
+	// close restores the terminal.
+	close()
+}
+
+// backend is a connection to the cluster.
+type backend struct {
+	parley.Service
+	session cli.Session
+	limit   func(context.Context) (context.Context, context.CancelFunc) // for one command
+	receive func(ctx context.Context, user string) iter.Seq2[parley.Message, error]
+	node    func() (id, addr string)
+	close   func()
+}
+
+// chat runs the commands of a person or a script.
+//
+// Commands run one after the other on the goroutine that calls run. While a user is
+// connected, another goroutine shows the user's messages. disconnect ends it and waits
+// for it.
+type chat struct {
+	backend
+	screen screen
+	// connectAs returns another connection to the cluster, on which a user has logged in.
+	connectAs func(parley.Credentials) (backend, error)
+	login     *cli.LoginFlags
+	token     parley.Secret
+
+	opened string // the room or user that commands without a name are about; "" for none
+	speaks bool   // it also gets lines without a slash
+
+	ended struct{ misunderstood, unanswered bool }
+
+	mu       sync.Mutex
+	user     string           // the connected user; "" for none
+	shown    parley.MessageID // the last message
+	progress chan struct{}    // closed and replaced when shown changes or the messages end
+	stop     context.CancelFunc
+	stopped  chan struct{} // closed when the goroutine has ended
+}
+
+func newChatCmd(a *cli.App) *cobra.Command {
+	r := &cli.Remote{}
+	cmd := &cobra.Command{
+		Use:   "chat",
+		Short: "Chat on a terminal, or run chat commands from a pipe",
+		Long: `Chat reads commands, one per line:
+
+` + indent(chatHelp) + `
+
+On a terminal, the prompt shows your user and the node that serves you. Chat asks for
+a password if one is needed. In a pipe, each answer is one line. A password then comes
+from PARLEY_PASSWORD (for connect) or PARLEY_NEW_PASSWORD (for create). Chat shows all
+unread mail before it ends. Messages of rooms do not count as unread, and may be left for
+the next time: use history to see them.
+
+Exit status: 0 if every command got an answer, even a refusal; 2 if a command was not
+understood; 3 if a command got no answer.`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return runChat(cmd.Context(), a, r) },
+	}
+	r.AddFlags(cmd, "maximum `time` for one command")
+	cmd.Flags().Lookup("user").Usage = "connect as this `user` at the start"
+	return cmd
+}
+
+func indent(text string) string { return "  " + strings.ReplaceAll(text, "\n", "\n  ") }
+
+func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
+	here, hangUp := context.WithCancelCause(ctx)
+	defer hangUp(nil)
+	scr, err := openScreen(here, a, hangUp)
+	if err != nil {
+		return err
+	}
+	defer scr.close()
+	r.Login.Prompt = nil // a pipe reads commands, maybe from the same terminal
+	if c, ok := scr.(*console); ok {
+		r.Login.Prompt = c.password
+	}
+	connectAs := func(who parley.Credentials) (backend, error) {
+		c, err := r.Dial(func(cfg *client.Config) {
+			cfg.Credentials = client.Static(who)
+			cfg.Events = func(e client.Event) {
+				e.Err = r.Explain(e.Err)
+				scr.event(e)
+			}
+		})
+		if err != nil {
+			return backend{}, err
+		}
+		return backend{
+			Service: c, session: cli.NewSession(c), node: c.Node, close: func() { c.Close() },
+			limit: func(ctx context.Context) (context.Context, context.CancelFunc) { return r.WithTimeout(ctx, c) },
+			receive: func(ctx context.Context, user string) iter.Seq2[parley.Message, error] {
+				return c.Receive(ctx, user, 0)
+			},
+		}, nil
+	}
+	token, err := cli.ReadSecret(r.Login.TokenFile, cli.TokenEnv)
+	if err != nil {
+		return err
+	}
+	first, err := connectAs(parley.Credentials{Token: token})
+	if err != nil {
+		return err
+	}
+	ch := &chat{backend: first, screen: scr, connectAs: connectAs, login: &r.Login, token: token}
+	if c, ok := scr.(*console); ok {
+		c.t.AutoCompleteCallback = func(line string, pos int, key rune) (string, int, bool) {
+			if key != '\t' {
+				return "", 0, false
+			}
+			typed := ch.complete(here, line[:pos])
+			return typed + line[pos:], len(typed), true
+		}
+	}
+	err = ch.run(here, r.Login.User)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if output := context.Cause(here); output != nil && output != context.Canceled {
+		return output
+	}
+	return err
+}
+
+// run runs commands until the input ends, or until quit.
+func (c *chat) run(ctx context.Context, user string) error {
+	defer func() {
+		c.disconnect()
+		c.close()
+	}()
+	c.progress = make(chan struct{})
+	if user != "" {
+		c.command(ctx, chatCommand{verb: "connect", user: user})
+	}
+	for line, err := range c.screen.lines(ctx) {
+		if err != nil {
+			c.ended.misunderstood = true
+			c.screen.print("not understood: " + cli.Escape(err.Error()))
+			continue
+		}
+		cmd, err := c.parse(line)
+		if err != nil {
+			c.ended.misunderstood = true
+			c.screen.print("not understood: " + cli.Escape(err.Error()))
+			continue
+		}
+		if cmd.verb == "quit" {
+			break
+		}
+		if cmd.verb != "" {
+			c.command(ctx, cmd)
+		}
+	}
+	c.catchUp(ctx)
+	return c.verdict()
+}
+
+func (c *chat) parse(line string) (chatCommand, error) {
+	if text := strings.TrimSpace(line); c.speaks && text != "" && (text[0] != '/' || isPastedLog(text)) {
+		return chatCommand{verb: "say", user: c.opened, text: text}, nil
+	}
+	return parseChat(line)
+}
+
+// isPastedLog reports whether a text that begins with a slash is no command, because it has several lines.
+func isPastedLog(text string) bool {
+	return strings.Contains(text, "\n") && !strings.HasPrefix(text, "/send ")
+}
+
+// open opens a conversation, or closes it. It returns whether lines without a slash go there, which
+// needs a terminal.
+func (c *chat) open(conversation string) bool {
+	c.opened, c.speaks = conversation, c.screen.open(conversation) && conversation != ""
+	return c.speaks
+}
+
+func (c *chat) verdict() error {
+	switch {
+	case c.ended.unanswered:
+		return &cli.QuietError{Code: cli.ExitNoAnswer}
+	case c.ended.misunderstood:
+		return &cli.QuietError{Code: cli.ExitUsage}
+	}
+	return nil
+}
+
+// command runs one command and prints its answer.
+func (c *chat) command(ctx context.Context, cmd chatCommand) {
+	answer, err := c.answer(ctx, cmd)
+	for err != nil {
+		if err = c.askFor(&cmd, err); err != nil {
+			break
+		}
+		answer, err = c.answer(ctx, cmd)
+	}
+	var pe *parley.Error
+	switch {
+	case err == nil && answer == "": // has been printed
+	case err == nil:
+		c.screen.print(answer)
+	case errors.Is(err, context.Canceled): // the person left
+	case errors.As(err, &pe) && (pe.Code.IsAnswer() || pe.Code == parley.CodeBadRequest):
+		c.screen.print("refused: " + cli.Escape(err.Error()))
+	default:
+		c.ended.unanswered = true
+		c.screen.print("error: " + cli.Escape(err.Error()))
+	}
+}
+
+// askFor adds the password or invitation code that a refused command needs. It returns the
+// refusal if there is none.
+func (c *chat) askFor(cmd *chatCommand, refusal error) error {
+	var err error
+	missing, env := &cmd.password, cli.PasswordEnv
+	switch code := parley.CodeOf(refusal); {
+	case cmd.verb == "connect" && code == parley.CodeUnauthenticated && cmd.password == "":
+		cmd.password, err = c.login.Password(cmd.user)
+	case cmd.verb == "create" && code == parley.CodePasswordNeeded && cmd.password == "":
+		env = cli.NewPasswordEnv
+		cmd.password, err = c.login.NewPassword("Password for "+cli.Escape(cmd.user)+": ", "", env)
+	case cmd.verb == "create" && code == parley.CodeInviteNeeded && cmd.invite == "":
+		missing, env = &cmd.invite, cli.InviteEnv
+		if cmd.invite, err = cli.ReadSecret("", env); cmd.invite == "" && c.login.Prompt != nil {
+			cmd.invite, err = c.login.Prompt("Invitation code: ")
+		}
+	default:
+		return refusal
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w; %w", refusal, err)
+	case *missing == "":
+		return fmt.Errorf("%w; set %s", refusal, env)
+	}
+	return nil
+}
+
+// answer runs one command. If the answer is empty, it has been printed already.
+func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	if strings.HasPrefix(cmd.user, "#") && cmd.verb != "members" && c.name() == "" && c.token == "" {
+		return "", parley.Errorf(parley.CodeBadRequest, "rooms need a user: connect first")
+	}
+	switch cmd.verb {
+	case "leave", "history", "members", "topic":
+		cmd.user = cmp.Or(cmd.user, c.opened)
+		needsRoom := cmd.verb == "members" || cmd.verb == "topic"
+		if cmd.user == "" || needsRoom && !strings.HasPrefix(cmd.user, "#") {
+			return "", parley.Errorf(parley.CodeBadRequest, "no room is open: join one first")
+		}
+	}
+	switch cmd.verb {
+	case "say": // a room shows the message to its sender, too
+		sent, err := c.session.Do(ctx, parley.Send{From: c.name(), To: cmd.user, Body: cmd.text})
+		if err == nil { // a person who types an answer has read the conversation
+			c.session.Do(ctx, parley.Mark{User: c.name(), Conversation: cmd.user, UpTo: sent.Message}) //nolint:errcheck // then a device rings
+		}
+		return "", err
+	case "create":
+		_, err := c.session.Do(ctx, parley.CreateUser{Name: cmd.user, Password: cmd.password, Invite: cmd.invite})
+		return "ok: created " + cli.Escape(cmd.user), err
+	case "delete":
+		_, err := c.session.Do(ctx, parley.DeleteUser{Name: cmd.user})
+		return "ok: deleted " + cli.Escape(cmd.user), err
+	case "list":
+		names, err := listUsers(ctx, c, cmd.pattern)
+		for i, name := range names {
+			names[i] = cli.Escape(name)
+		}
+		return "ok: " + listed(names), err
+	case "send":
+		_, err := c.session.Do(ctx, parley.Send{From: c.name(), To: cmd.user, Body: cmd.text})
+		sender := ""
+		if c.name() == "" && c.token == "" {
+			sender = ", from nobody ('connect USER' first to send as USER)"
+		}
+		return fmt.Sprintf("ok: sent to %s%s", cli.Escape(cmd.user), sender), err
+	case "rooms":
+		names, err := listNames(ctx, c, func(after string) parley.Query { return parley.Rooms{Pattern: cmd.pattern, After: after, By: c.name()} })
+		for i, name := range names {
+			names[i] = cli.Escape(name)
+		}
+		return fmt.Sprintf("ok: %d rooms: %s", len(names), strings.Join(names, ", ")), err
+	case "join":
+		return c.join(ctx, cmd.user)
+	case "leave":
+		if cmd.user == c.opened {
+			c.open("")
+		}
+		if !strings.HasPrefix(cmd.user, "#") {
+			return "ok", nil
+		}
+		_, err := c.session.Do(ctx, parley.SetRole{Room: cmd.user, By: c.name(), Role: parley.RoomNobody})
+		return "ok: left " + cli.Escape(cmd.user), err
+	case "members":
+		r, err := showRoom(ctx, c, cmd.user, c.name())
+		if err != nil {
+			return "", err
+		}
+		var members []string
+		for _, m := range r.Members {
+			if m.Role >= parley.RoomMember {
+				members = append(members, cli.Escape(m.User))
+			}
+		}
+		return fmt.Sprintf("ok: %d members: %s", len(members), strings.Join(members, ", ")), nil
+	case "topic":
+		r, err := showRoom(ctx, c, cmd.user, c.name())
+		if err == nil && cmd.text != "" {
+			r.Settings.Topic = cmd.text
+			_, err = c.session.Do(ctx, parley.SetRoom{Name: cmd.user, By: c.name(), Settings: r.Settings})
+		}
+		if err != nil {
+			return "", err
+		}
+		return "ok: " + cli.Escape(cmp.Or(r.Settings.Topic, "no topic")), nil
+	case "history":
+		messages, err := history(ctx, c, parley.History{Of: cmd.user, By: c.name(), Limit: cmp.Or(cmd.limit, 20)}, transcript.Period{})
+		for _, m := range messages {
+			c.screen.message(m)
+		}
+		return fmt.Sprintf("ok: the last %d messages of %s", len(messages), cli.Escape(cmd.user)), err
+	case "connect":
+		return "", c.connect(ctx, cmd.user, cmd.password)
+	case "whoami":
+		return c.whoami(), nil
+	}
+	return chatHelp, nil
+}
+
+// join joins a room, or creates it if there is none. On a terminal, it also opens the
+// conversation, which may be one with a user.
+func (c *chat) join(ctx context.Context, room string) (answer string, err error) {
+	if !strings.HasPrefix(room, "#") && c.open(room) {
+		return "ok: each line goes to the user " + cli.Escape(room), nil
+	}
+	defer func() {
+		if err == nil {
+			c.open(room)
+		}
+	}()
+	_, err = c.session.Do(ctx, parley.SetRole{Room: room, By: c.name(), Role: parley.RoomMember})
+	if parley.CodeOf(err) == parley.CodeNoSuchUser {
+		_, err := c.session.Do(ctx, parley.CreateRoom{Name: room, By: c.name()})
+		return "ok: created " + cli.Escape(room), err
+	}
+	return "ok: joined " + cli.Escape(room), err
+}
+
+// listed is "no users", "1 user: a" or "2 users: a, b".
+func listed(names []string) string {
+	switch len(names) {
+	case 0:
+		return "no users"
+	case 1:
+		return "1 user: " + names[0]
+	}
+	return fmt.Sprintf("%d users: %s", len(names), strings.Join(names, ", "))
+}
+
+func (c *chat) whoami() string {
+	who, where := "nobody: connect as a user", "no node"
+	if name := c.name(); name != "" {
+		who = cli.Escape(name)
+	}
+	if id, addr := c.node(); id != "" {
+		where = fmt.Sprintf("%s (%s)", cli.Escape(id), cli.Escape(addr))
+	}
+	return fmt.Sprintf("ok: you are %s; served by %s", who, where)
+}
+
+func (c *chat) name() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.user
+}
+
+// connect logs in as a user and shows the user's messages from now on. It prints its
+// answer itself, before the messages.
+func (c *chat) connect(ctx context.Context, user string, password parley.Secret) error {
+	who := parley.Credentials{User: user, Password: password}
+	if password == "" {
+		who.Token = c.token
+	}
+	next, err := c.connectAs(who)
+	if err != nil {
+		return err
+	}
+	box, err := mailbox(ctx, next, user)
+	if err == nil {
+		var now parley.Result // its session has the index of the last log entry
+		now, err = next.Get(ctx, parley.OpenSession{})
+		box.Index = now.Session.Index()
+	}
+	if err != nil {
+		next.close()
+		return err
+	}
+	if user != c.name() {
+		c.open("") // the other user may not be in the room
+	}
+	c.disconnect()
+	c.close()
+	c.backend = next
+	receiving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	stopped := make(chan struct{})
+	c.mu.Lock()
+	c.user, c.shown = user, 0
+	c.stop, c.stopped = stop, stopped
+	c.mu.Unlock()
+	c.screen.identity(user)
+	c.screen.print(fmt.Sprintf("ok: connected as %s, %d unread", cli.Escape(user), box.Unread))
+	go func() {
+		defer close(stopped)
+		c.show(receiving, user, box.Index)
+	}()
+	return nil
+}
+
+// show prints the messages of a user until ctx ends or the user is deleted. now is the index
+// of the log when the user connected.
+func (c *chat) show(ctx context.Context, user string, now uint64) {
+	var heading string
+	for m, err := range c.receive(ctx, user) {
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			c.lost(user, err)
+			return
+		}
+		was := heading
+		if heading = "while you were away:"; m.ID.Index() > now {
+			heading = "now:"
+		}
+		if heading != was && (was != "" || m.ID.Index() <= now) {
+			c.screen.note(heading)
+		}
+		if c.screen.message(m) != nil {
+			return // the message stays unread
+		}
+		c.moved(m.ID)
+	}
+}
+
+// moved records the last message that was shown.
+func (c *chat) moved(to parley.MessageID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.shown = to
+	close(c.progress)
+	c.progress = make(chan struct{})
+}
+
+// lost is called when the messages end without disconnect.
+func (c *chat) lost(user string, err error) {
+	c.mu.Lock()
+	c.user = ""
+	close(c.progress)
+	c.progress = make(chan struct{})
+	c.mu.Unlock()
+	c.screen.identity("")
+	c.screen.print(fmt.Sprintf("no longer connected as %s: %s", cli.Escape(user), cli.Escape(err.Error())))
+}
+
+// disconnect ends the goroutine that shows messages, if there is one, and waits for it.
+func (c *chat) disconnect() {
+	c.mu.Lock()
+	stop, stopped := c.stop, c.stopped
+	c.stop, c.stopped, c.user = nil, nil, ""
+	c.mu.Unlock()
+	if stop != nil {
+		stop()
+		<-stopped
+	}
+}
+
+// catchUp waits until all present messages have been shown. So a script that ends with a
+// message to itself sees the message.
+func (c *chat) catchUp(ctx context.Context) {
+	user := c.name()
+	if user == "" || ctx.Err() != nil {
+		return
+	}
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	box, err := mailbox(ctx, c, user)
+	if err != nil || box.Unread == 0 {
+		return
+	}
+	for {
+		c.mu.Lock()
+		done := c.user == "" || c.shown >= box.Last
+		progress := c.progress
+		c.mu.Unlock()
+		if done {
+			return
+		}
+		select {
+		case <-progress:
+		case <-ctx.Done():
+			c.ended.unanswered = true
+			c.screen.print("error: not all messages arrived in time")
+			return
+		}
+	}
+}

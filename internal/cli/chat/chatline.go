@@ -1,0 +1,110 @@
+package chat
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/cli"
+)
+
+// chatCommand is a line of a chat after parsing.
+type chatCommand struct {
+	verb    string // create connect delete list send help whoami quit
+	user    string // create connect delete send; a room for join leave history members
+	pattern string // list
+	text    string // send topic
+	limit   int    // history
+
+	password parley.Secret // create connect
+	invite   parley.Secret // create
+}
+
+const chatHelp = `create USER        create a user
+connect USER       log in as USER, show its messages and send in its name
+delete USER        delete a user and its mail
+list [PATTERN]     list all users, or those that match a regular expression
+send USER TEXT     send a message to a user or a room; a comma may separate them
+rooms [PATTERN]    list the rooms
+join ROOM          join a room, or create it; its messages are shown from then on
+leave [ROOM]       leave a room
+history [ROOM] [N] show the last N messages of a room
+members [ROOM]     show who is in a room
+topic [TEXT]       show or change what the open room is about
+whoami             show who you are, and which node serves you
+help               show this list
+quit               leave
+
+On a terminal, 'join' also opens the room, and 'join USER' a talk with a user. Then each
+line is said there, and commands begin with a slash: /leave, /help. Tab completes
+commands and names.`
+
+// chatVerbs has the arguments of each chat command.
+func chatVerbs() map[string]string {
+	return map[string]string{
+		"create": "USER", "connect": "USER", "delete": "USER", "list": "", "send": "USER TEXT",
+		"rooms": "", "join": "ROOM", "leave": "[ROOM]", "history": "", "members": "[ROOM]", "topic": "[TEXT]",
+		"help": "", "whoami": "", "quit": "",
+	}
+}
+
+// parseChat parses a line. User names have no spaces or commas, so both can separate a
+// name from the text. A slash may precede the verb. An empty line and a comment (#) have no
+// verb.
+func parseChat(line string) (chatCommand, error) {
+	line = strings.TrimSpace(line)
+	if line == "" || line[0] == '#' {
+		return chatCommand{}, nil
+	}
+	verb, rest, _ := strings.Cut(strings.TrimPrefix(line, "/"), " ")
+	rest = strings.TrimSpace(rest)
+	c := chatCommand{verb: strings.ToLower(verb)}
+	if c.verb == "exit" {
+		c.verb = "quit"
+	}
+	needs, known := chatVerbs()[c.verb]
+	switch {
+	case !known:
+		return c, fmt.Errorf("there is no command %q%s (help lists all)", verb, cli.DidYouMean(c.verb, slices.Collect(maps.Keys(chatVerbs()))))
+	case c.verb == "list", c.verb == "rooms":
+		c.pattern = rest
+	case c.verb == "send":
+		end := strings.IndexAny(rest, " ,")
+		if end < 0 {
+			return c, fmt.Errorf("send needs %s", needs)
+		}
+		c.user, c.text = rest[:end], strings.TrimLeft(rest[end+1:], " ")
+	case c.verb == "topic":
+		c.text = rest
+	case c.verb == "history":
+		for _, word := range strings.Fields(rest) {
+			n, err := strconv.Atoi(word)
+			switch {
+			case word[0] == '#':
+				c.user = word
+			case err != nil || n < 1:
+				return c, fmt.Errorf("history needs a ROOM or a number of messages, not %q", word)
+			default:
+				c.limit = n
+			}
+		}
+	case needs == "[ROOM]" && (rest == "" || rest[0] == '#' && !strings.ContainsAny(rest, " ,")):
+		c.user = rest
+	case needs == "[ROOM]":
+		return c, fmt.Errorf("%s needs a ROOM, such as #ops, not %q", c.verb, rest)
+	case needs == "USER", needs == "ROOM":
+		c.user = rest
+		if rest == "" || strings.ContainsAny(rest, " ,") {
+			return c, fmt.Errorf("%s needs one %s", c.verb, needs)
+		}
+	case rest != "":
+		return c, fmt.Errorf("%s takes nothing after it", c.verb)
+	}
+	if c.verb == "send" && c.user == "" {
+		return c, fmt.Errorf("send needs %s", needs)
+	}
+	return c, nil
+}

@@ -1,0 +1,54 @@
+package chat
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/parley-chat/parley/internal/cli"
+)
+
+// maxChoices is how many names a chat shows after Tab.
+const maxChoices = 20
+
+// complete returns what was typed with its last word completed. If there are several ways, it shows them.
+func (c *chat) complete(ctx context.Context, typed string) string {
+	word := typed[strings.LastIndexByte(typed, ' ')+1:]
+	var choices []string
+	switch {
+	case word == typed && (!c.speaks || strings.HasPrefix(word, "/")):
+		word = strings.TrimPrefix(word, "/")
+		choices = slices.DeleteFunc(slices.Sorted(maps.Keys(chatVerbs())), func(verb string) bool { return !strings.HasPrefix(verb, word) })
+	case strings.HasPrefix(word, "@"):
+		word = word[1:]
+		choices = cli.CompleteNames(ctx, c, c.name(), "USER", word)
+	default:
+		choices = cli.CompleteNames(ctx, c, c.name(), "USER|ROOM", word)
+	}
+	before := strings.TrimSuffix(typed, word)
+	switch len(choices) {
+	case 0:
+		return typed
+	case 1:
+		return before + choices[0] + " "
+	}
+	if common := commonPrefix(choices); len(common) > len(word) {
+		typed = before + common
+	}
+	if len(choices) > maxChoices {
+		choices = append(choices[:maxChoices], "…")
+	}
+	c.screen.note(strings.Join(choices, "  "))
+	return typed
+}
+
+func commonPrefix(words []string) string {
+	first, last := slices.Min(words), slices.Max(words)
+	for i, r := range first {
+		if !strings.HasPrefix(last[i:], string(r)) {
+			return first[:i]
+		}
+	}
+	return first
+}

@@ -1,0 +1,179 @@
+package chat
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/photo"
+)
+
+// draft is a message, and perhaps its file.
+type draft struct {
+	parley.Send
+	name string // "": it has none
+	file io.ReadCloser
+}
+
+// send sends a message. ctx has --timeout, which does not count while a file is read and uploaded.
+func sendDraft(ctx context.Context, q *cli.ClientCmd, cmd *cobra.Command, c *client.Client, s cli.Session, m draft) (parley.Result, error) {
+	if m.name == "" {
+		return s.Do(ctx, m.Send)
+	}
+	// An upload without a message would count against the user. This error also says best why no node answers.
+	r, err := parley.Ask(ctx, c, parley.MaySend{From: m.From, To: m.To})
+	token, _ := cli.ReadSecret(q.Login.TokenFile, cli.TokenEnv)
+	if err != nil && (token == "" || r.Code != parley.CodePermissionDenied) { // a webhook speaks without being a member
+		return r, parley.NotSent(err)
+	}
+	content, err := m.readFile(ctx, c)
+	if err != nil {
+		return parley.Result{}, parley.NotSent(err)
+	}
+	for try := 1; ; try++ {
+		f, err := c.Upload(cmd.Context(), m.name, content)
+		if err != nil {
+			return parley.Result{}, parley.NotSent(err)
+		}
+		m.Attributes = m.Attributes.With(map[string]string{parley.AttrFile: f.ID.String()})
+		ctx, cancel := q.WithTimeout(cmd.Context(), c)
+		r, err := s.Do(ctx, m.Send)
+		if cancel(); r.Code != parley.CodeUploadAgain || try == 3 {
+			return r, err
+		}
+	}
+}
+
+// openFile opens a file, or standard input. It returns the name that readers see.
+func openFile(a *cli.App, path string) (file io.ReadCloser, name string, err error) {
+	if path == "-" {
+		return io.NopCloser(a.Stdin), "stdin", nil
+	}
+	file, err = os.Open(path)
+	return file, filepath.Base(path), err
+}
+
+// readFile returns what is sent of the file. It stops at the limit of the cluster, because a device or a pipe
+// may never end.
+func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
+	r, err := parley.Ask(ctx, s, parley.GetPolicy{})
+	if err != nil {
+		return nil, err
+	}
+	limit := r.Policy.WithDefaults().FileSize
+	if limit < 0 {
+		return nil, parley.Errorf(parley.CodePermissionDenied, "an administrator has turned files off")
+	}
+	content, err := io.ReadAll(io.LimitReader(m.file, limit+1))
+	if int64(len(content)) <= limit {
+		return photo.StripLocation(content), err
+	}
+	size := fmt.Sprint("more than ", limit)
+	if f, ok := m.file.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Size() > limit {
+			size = fmt.Sprint(info.Size())
+		}
+	}
+	return nil, parley.Errorf(parley.CodeBodyTooLarge, "%s has %s bytes: limit %d bytes (policy file-size)", m.name, size, limit)
+}
+
+func newFileCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	var path string
+	get := &cobra.Command{
+		Use:   "get ROOM|USER [MESSAGE]",
+		Short: "Save the file of a message",
+		Long: `Get saves the newest file in a room, or in your talk with a user. For another one, give the ID
+of its message, which 'parley history --ids' shows.
+
+Without --output, the file gets its own name in this directory, and replaces no other file.`,
+		Example: "  parley file get '#ops' -o graph.png --user ann",
+		Args:    cobra.MatchAll(cli.MinArgs(cli.RoomArg+" or the user's name"), cli.MaxArgs(2)),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			var id parley.MessageID
+			if len(args) == 2 {
+				if id, err = parley.ParseMessageID(args[1]); err != nil {
+					return cli.Usagef("%s", parley.Refusal(err).Detail)
+				}
+			}
+			if path == "-" && cli.IsTerminal(q.Stdout) {
+				return cli.Usagef("stdout is a terminal: name a file, or send the bytes to another program")
+			}
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, _ cli.Session) error {
+				id, f, err := findFile(ctx, c, parley.History{Of: args[0], By: user}, id)
+				if err != nil {
+					return err
+				}
+				download := func(w io.Writer) error { return c.Download(cmd.Context(), args[0], id, w) }
+				if path == "-" {
+					return download(q.Stdout)
+				}
+				to := cmp.Or(path, filepath.Base(f.Name))
+				err = saveFile(to, path != "", download)
+				return q.PrintResult(err, map[string]any{"id": id, "file": f, "path": to}, "saved %s, %s", cli.Escape(to), parley.FormatSize(f.Size))
+			})
+		},
+	}
+	q.AddFlags(get)
+	get.Flags().StringVarP(&path, "output", "o", "", "`file` to write, or - for stdout")
+	cmd := &cobra.Command{
+		Use:   "file",
+		Short: "Get a file that somebody has sent",
+		Long:  "File gets files. To send one, use 'parley send --file'.",
+		Args:  cli.OnlySubcommands,
+		RunE:  cli.ShowHelp,
+	}
+	cmd.AddCommand(get)
+	return cmd
+}
+
+// findFile returns a message's file, or the newest one of a conversation if id is 0.
+func findFile(ctx context.Context, s parley.Service, q parley.History, id parley.MessageID) (parley.MessageID, parley.File, error) {
+	if id != 0 {
+		q.After, q.Limit = id-1, 1
+	}
+	for {
+		r, err := parley.Ask(ctx, s, q)
+		if err == nil && id != 0 && (len(r.Messages) == 0 || r.Messages[0].ID != id) { // it may be only among the unread mail
+			r, _ = s.Get(ctx, parley.Inbox{User: q.By, After: id - 1, Limit: 1})
+		}
+		for _, m := range slices.Backward(r.Messages) {
+			if f, ok := m.Attributes.File(); ok && (id == 0 || m.ID == id) {
+				return m.ID, f, nil
+			}
+		}
+		switch {
+		case err != nil, id != 0:
+			return 0, parley.File{}, cmp.Or[error](err, parley.ErrNoSuchFile)
+		case len(r.Messages) == 0:
+			return 0, parley.File{}, parley.Errorf(parley.CodeNoSuchFile, "%s has no message with a file", q.Of)
+		}
+		q.Before = r.Messages[0].ID
+	}
+}
+
+// saveFile writes a download to a file.
+func saveFile(path string, replace bool, download func(io.Writer) error) error {
+	switch info, err := os.Lstat(path); {
+	case errors.Is(err, fs.ErrNotExist), err == nil && replace && info.Mode().IsRegular():
+		return cli.WriteFileAtomic(path, download)
+	case err == nil && !replace:
+		return fmt.Errorf("%s exists: name a file with -o", cli.Escape(path))
+	}
+	out, err := os.Create(path) // such as /dev/null, which a rename would replace
+	if err != nil {
+		return err
+	}
+	return errors.Join(download(out), out.Close())
+}

@@ -1,0 +1,150 @@
+package chat
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/transcript"
+)
+
+// historian is the history command.
+type historian struct {
+	cli.ClientCmd
+	before, after, since, until string
+	format                      string
+	limit                       int
+	ids, edits                  bool
+}
+
+func newHistoryCmd(a *cli.App) *cobra.Command {
+	h := &historian{ClientCmd: cli.ClientCmd{App: a}}
+	cmd := &cobra.Command{
+		Use:   "history ROOM|USER",
+		Short: "Show what was said in a room, or with another user",
+		Long: `History prints messages that a room keeps, the oldest first. Only members can read them.
+With the name of another user, it prints what the two have said to each other.
+With --ids or --json, each message has its ID, for --before, --after and 'parley edit'.
+
+--format markdown prints a document, for example for a post-mortem. It has times in UTC,
+answers, reactions and edits.
+
+A time is ` + transcript.TimeExamples + `.`,
+		Example: "  parley history '#ops' --user ann --limit 20\n  parley history bob --user ann\n" +
+			"  parley history '#inc-42' --user ann --since 14:00 --format markdown > inc-42.md",
+		Args: cli.ExactArgs(cli.RoomArg + " or the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !cmd.Flags().Changed("limit") && (h.since != "" || h.format == "markdown") {
+				h.limit = allMessages
+			}
+			query, period, err := h.parse(args[0])
+			if err != nil {
+				return err
+			}
+			return h.RunAsUser(cmd, func(_ context.Context, c *client.Client, _ cli.Session) error {
+				return h.print(cmd.Context(), paged{c, &h.Remote}, query, period)
+			})
+		},
+	}
+	h.AddFlags(cmd)
+	f := cmd.Flags()
+	f.IntVar(&h.limit, "limit", 50, "maximum `number` of messages; --since and --format markdown print all without it")
+	f.StringVar(&h.format, "format", "text", "`form` of the output: text or markdown")
+	f.BoolVar(&h.ids, "ids", false, "print the ID before each message")
+	f.BoolVar(&h.edits, "edits", false, "print the first text of each message, and each edit")
+	f.StringVar(&h.before, "before", "", "only messages before the one with this `id`")
+	f.StringVar(&h.after, "after", "", "only messages after the one with this `id`")
+	f.StringVar(&h.since, "since", "", "only messages from this `time` on")
+	f.StringVar(&h.until, "until", "", "only messages before this `time`")
+	return cmd
+}
+
+const allMessages = math.MaxInt32
+
+func (h *historian) parse(conversation string) (q parley.History, p transcript.Period, err error) {
+	switch {
+	case h.limit < 1:
+		return q, p, cli.Usagef("--limit: %d is less than 1", h.limit)
+	case h.format != "text" && h.format != "markdown":
+		return q, p, cli.Usagef("--format: %q is neither text nor markdown; for JSON, give --json", h.format)
+	case h.format == "markdown" && h.JSON:
+		return q, p, cli.Usagef("give --format markdown or --json, not both")
+	}
+	q = parley.History{Of: conversation, By: h.Login.User, Limit: h.limit, AsSent: h.edits || h.format == "markdown"}
+	if q.Before, err = parley.ParseMessageID(h.before); err != nil && h.before != "" {
+		return q, p, cli.Usagef("--before: %v", err)
+	}
+	if q.After, err = parley.ParseMessageID(h.after); err != nil && h.after != "" {
+		return q, p, cli.Usagef("--after: %v", err)
+	}
+	if p, err = transcript.ParsePeriod(h.since, h.until, time.Now()); err != nil {
+		return q, p, cli.Usagef("%w", err)
+	}
+	return q, p, nil
+}
+
+func (h *historian) print(ctx context.Context, s parley.Service, q parley.History, p transcript.Period) error {
+	messages, err := history(ctx, s, q, p)
+	if err != nil {
+		return err
+	}
+	if q.After != 0 || q.Limit == allMessages {
+		gap, err := missing(ctx, s, q, p.Since)
+		if err != nil {
+			return err
+		}
+		messages = append(gap, messages...)
+	}
+	if h.format == "markdown" {
+		return transcript.Markdown(h.Stdout, q.Of, messages, cli.EscapeKeepTabs)
+	}
+	for _, m := range messages {
+		if err := printStored(&h.ClientCmd, m, h.ids); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// history returns up to q.Limit messages of a period, with as many queries as that takes.
+func history(ctx context.Context, s parley.Service, q parley.History, p transcript.Period) ([]parley.Message, error) {
+	var pages [][]parley.Message
+	for more := true; more && q.Limit > 0; {
+		r, err := parley.Ask(ctx, s, q)
+		if err != nil {
+			return nil, err
+		}
+		if len(r.Messages) == 0 {
+			break
+		}
+		first, last := r.Messages[0], r.Messages[len(r.Messages)-1]
+		page := slices.DeleteFunc(r.Messages, func(m parley.Message) bool { return !p.Has(m.Time) })
+		if q.Limit -= len(page); q.After != 0 { // forwards
+			pages, q.After, more = append(pages, page), last.ID, r.More
+		} else { // backwards from the end
+			pages, q.Before, more = slices.Insert(pages, 0, page), first.ID, !first.Time.Before(p.Since)
+		}
+	}
+	return slices.Concat(pages...), nil
+}
+
+// missing returns what a watch shows if a conversation may have dropped messages after q.After and since a
+// time. Otherwise, it returns nothing.
+func missing(ctx context.Context, s parley.Service, q parley.History, since time.Time) ([]parley.Message, error) {
+	r, err := parley.Ask(ctx, s, parley.History{Of: q.Of, By: q.By, After: 1, Limit: 1, AsSent: true})
+	if err != nil || len(r.Messages) == 0 {
+		return nil, err
+	}
+	oldest := r.Messages[0]
+	if oldest.Number == 1 || oldest.ID <= q.After || oldest.Time.Before(since) {
+		return nil, nil
+	}
+	attributes := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindMissing})
+	return []parley.Message{{ID: oldest.ID - 1, To: q.Of, Time: oldest.Time, Attributes: attributes}}, nil
+}

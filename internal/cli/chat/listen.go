@@ -1,0 +1,172 @@
+package chat
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+)
+
+// listener is the listen command.
+type listener struct {
+	*cli.App
+	cli.Remote
+	json  bool
+	count uint64
+	drain bool
+	quiet bool
+	seen  bool // there was a connection
+
+	stuckUntil time.Time // until then, a failed search belongs to the outage that was reported
+}
+
+func newListenCmd(a *cli.App) *cobra.Command {
+	l := &listener{App: a}
+	cmd := &cobra.Command{
+		Use:   "listen USER",
+		Short: "Print and acknowledge the messages of a user and of its rooms",
+		Long: `Listen prints the unread messages of a user, and what was said in the user's rooms. Then
+it prints new messages as they arrive. It acknowledges a message after printing it, so
+the message is not shown again, on any machine. If listen is killed in between, the next
+'parley listen' repeats the message.
+
+With --drain, messages of rooms may be left for the next time. 'parley history' shows them.
+
+Listen continues when nodes fail. It ends with Ctrl-C (exit status 0), when the user
+is deleted (1), or as --count and --drain say.`,
+		Args: cli.ExactArgs("the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error { return l.run(cmd.Context(), args[0]) },
+	}
+	l.Remote.AddFlags(cmd, "maximum `time` to open the mailbox")
+	f := cmd.Flags()
+	f.BoolVar(&l.json, "json", false, "print one JSON object per line: id, number, from, to, body, time, kind")
+	f.Uint64Var(&l.count, "count", 0, "end after this `number` of messages (0 = never)")
+	f.BoolVar(&l.drain, "drain", false, "end after the mail that was unread at the start, without waiting for messages of rooms")
+	f.BoolVar(&l.quiet, "quiet", false, "do not print lost connections on stderr")
+	return cmd
+}
+
+func (l *listener) run(ctx context.Context, user string) error {
+	l.Login.User = cmp.Or(l.Login.User, user)
+	c, err := l.Dial(func(cfg *client.Config) { cfg.Events = l.report })
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	opening, cancel := l.WithTimeout(ctx, c)
+	box, err := mailbox(opening, c, user)
+	cancel()
+	if err != nil {
+		return l.Login.AddHint(err)
+	}
+	if l.drain && box.Unread == 0 {
+		return nil
+	}
+	last, err := l.printUntil(ctx, c, user, box.Last)
+	if l.count > 0 || l.drain { // print has not acknowledged the last message
+		err = errors.Join(err, acknowledge(ctx, c, user, last, l.Timeout))
+	}
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		return nil // Ctrl-C is the normal end
+	}
+	return err
+}
+
+// errReadElsewhere ends listen --drain when another reader has taken the other messages.
+var errReadElsewhere = errors.New("read elsewhere")
+
+// printUntil calls print. With --drain, it also ends when another reader has taken the
+// other messages.
+func (l *listener) printUntil(ctx context.Context, c *client.Client, user string, end parley.MessageID) (parley.MessageID, error) {
+	if !l.drain {
+		return l.print(ctx, c, user, end)
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	var looking sync.WaitGroup
+	looking.Go(func() {
+		tick := time.NewTicker(time.Second)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+			box, err := c.Get(ctx, parley.Inbox{User: user, Limit: 1})
+			if err == nil && box.Code == parley.CodeOK && (box.Unread == 0 || box.Messages[0].ID > end) {
+				stop(errReadElsewhere)
+			}
+		}
+	})
+	last, err := l.print(ctx, c, user, end)
+	stop(nil)
+	looking.Wait()
+	if errors.Is(err, errReadElsewhere) {
+		err = nil
+	}
+	return last, err
+}
+
+// print prints messages until --count or --drain end it. It returns the ID of the last
+// printed message.
+func (l *listener) print(ctx context.Context, c *client.Client, user string, end parley.MessageID) (parley.MessageID, error) {
+	var last parley.MessageID
+	var n uint64
+	for m, err := range c.Receive(ctx, user, 0) {
+		if err != nil {
+			return last, err
+		}
+		if err := cli.PrintMessage(l.Stdout, m, cmp.Or(m.To, user), l.json); err != nil {
+			return last, err // without m: it stays unread
+		}
+		last = m.ID
+		n++
+		if n == l.count || l.drain && m.ID >= end {
+			return last, nil
+		}
+	}
+	return last, nil
+}
+
+// report prints failovers on stderr. The client reports one event at a time.
+func (l *listener) report(e client.Event) {
+	failover := l.seen
+	l.seen = l.seen || e.Kind == client.Connected
+	switch {
+	case l.quiet || !failover:
+	case e.Kind != client.Retrying:
+		fmt.Fprintf(l.Stderr, "parley: %s\n", cli.Escape(e.String()))
+	case e.Wait >= time.Second: // this is more than an election, and the connection may look sound
+		if e.Time.After(l.stuckUntil) {
+			fmt.Fprintf(l.Stderr, "parley: %s; still trying\n", cli.Escape(e.Err.Error()))
+		}
+		l.stuckUntil = e.Time.Add(3 * e.Wait)
+	}
+}
+
+// mailbox returns the last unread message of a mailbox and the number of unread messages.
+func mailbox(ctx context.Context, s parley.Service, user string) (parley.Result, error) {
+	return parley.Ask(ctx, s, parley.Inbox{User: user, Limit: -1})
+}
+
+// acknowledge acknowledges all messages up to one.
+func acknowledge(ctx context.Context, c *client.Client, user string, upTo parley.MessageID, timeout time.Duration) error {
+	if upTo == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	res, err := parley.Do(ctx, c, parley.Request{Command: parley.Ack{User: user, UpTo: upTo, Rooms: true}})
+	if err != nil {
+		return err
+	}
+	return res.Err()
+}

@@ -1,0 +1,164 @@
+package chat
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+)
+
+func newNotifyCmd(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "notify",
+		Short: "Choose where and when you get alerts",
+		Long: `The cluster alerts your devices when a message for you is still unread after 10 seconds:
+a direct message, @name or @all. A conversation rings at most once a minute. An urgent
+message rings at once, and each minute until somebody confirms it.
+
+A device is a browser, which you add in the chat page, or a URL such as a topic of ntfy.
+To try your devices, send a message to yourself.`,
+		Args: cli.OnlySubcommands,
+		RunE: cli.ShowHelp,
+	}
+	add := func(sub *cobra.Command, run func(*notifier, context.Context, []string) error) {
+		q := &cli.ClientCmd{App: a}
+		sub.RunE = func(sub *cobra.Command, args []string) error {
+			return q.RunWithUserName(sub, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
+				return run(&notifier{q, user, c, s}, ctx, args)
+			})
+		}
+		q.AddFlags(sub)
+		cmd.AddCommand(sub)
+	}
+	add(&cobra.Command{
+		Use: "add URL", Short: "Send alerts to a topic of ntfy, or to any URL", Args: cli.ExactArgs("the URL"),
+		Example: "  parley notify add https://ntfy.example.org/oncall --user ann",
+	}, (*notifier).addDevice)
+	add(&cobra.Command{Use: "remove ID|URL", Short: "Remove a device", Args: cli.ExactArgs("the ID or the URL of the device")}, (*notifier).removeDevice)
+	add(&cobra.Command{Use: "list", Short: "Show your devices and settings", Args: cli.ExactArgs()}, (*notifier).list)
+	add(&cobra.Command{
+		Use: "quiet FROM-UNTIL ZONE | off", Short: "Set the hours in which only urgent messages ring", Args: cobra.MatchAll(cli.MinArgs("the hours"), cli.MaxArgs(2)),
+		Example: "  parley notify quiet 22:00-07:00 Europe/Berlin --user ann",
+	}, (*notifier).setQuiet)
+	add(&cobra.Command{
+		Use: "set ROOM|USER all|normal|muted", Short: "Let all messages of a conversation ring, only those for you, or none",
+		Args: cli.ExactArgs(cli.RoomArg+" or the user's name", "all, normal or muted"),
+	}, (*notifier).setLevel)
+	return cmd
+}
+
+// notifier runs the subcommands of notify for a user.
+type notifier struct {
+	*cli.ClientCmd
+	user    string
+	client  *client.Client
+	session cli.Session
+}
+
+func (n *notifier) set(ctx context.Context, item, value string) error {
+	_, err := n.session.Do(ctx, parley.SetProfile{User: n.user, Item: item, Value: value})
+	return err
+}
+
+// deviceID names a URL without showing it. So a URL that is added twice is one device.
+func deviceID(url string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(url))) }
+
+func (n *notifier) addDevice(ctx context.Context, args []string) error {
+	d, id := parley.Device{Endpoint: args[0]}, deviceID(args[0])
+	if d.Host() == "" {
+		return cli.Usagef("parley notify add: the URL must be like https://ntfy.example.org/oncall, with the host in small letters")
+	}
+	value, _ := json.Marshal(d) // it has only texts
+	if err := n.set(ctx, parley.ItemDevice+id, string(value)); err != nil {
+		return fmt.Errorf("%s: %w", d.Host(), err)
+	}
+	return n.PrintResult(nil, map[string]string{"id": id, "host": d.Host()}, "added device %s at %s", id, d.Host())
+}
+
+func (n *notifier) removeDevice(ctx context.Context, args []string) error {
+	r, err := parley.Ask(ctx, n.client, parley.GetProfile{User: n.user})
+	if err != nil {
+		return err
+	}
+	for _, id := range []string{args[0], deviceID(args[0])} {
+		if r.Profile.Items[parley.ItemDevice+id] != "" {
+			return n.PrintResult(n.set(ctx, parley.ItemDevice+id, ""), map[string]string{"id": id}, "removed device %s", cli.Escape(id))
+		}
+	}
+	return parley.Errorf(parley.CodeBadRequest, "%s has no such device: 'parley notify list' shows the IDs", n.user)
+}
+
+func (n *notifier) setQuiet(ctx context.Context, args []string) error {
+	hours := strings.Join(args, " ")
+	if hours == "off" {
+		hours = ""
+	}
+	return n.PrintResult(n.set(ctx, parley.ItemQuiet, hours), map[string]string{"quiet": hours}, "quiet %s", cmp.Or(hours, "off"))
+}
+
+func (n *notifier) setLevel(ctx context.Context, args []string) error {
+	values, ok := map[string]struct{ ring, muted string }{"all": {ring: "yes"}, "normal": {}, "muted": {muted: "yes"}}[args[1]]
+	if !ok {
+		return cli.Usagef("parley notify set: %q is not all, normal or muted", args[1])
+	}
+	r, err := parley.Ask(ctx, n.client, parley.History{Of: args[0], By: n.user, Limit: 1})
+	if err != nil {
+		return err
+	}
+	created := r.Names[0]
+	err = cmp.Or(n.set(ctx, parley.ItemNotifyAll+created, values.ring), n.set(ctx, parley.ItemMuted+created, values.muted))
+	return n.PrintResult(err, map[string]string{"conversation": created, "level": args[1]}, "%s %s", args[1], cli.Escape(created))
+}
+
+// list shows only the hosts of devices, because their URLs are secrets.
+func (n *notifier) list(ctx context.Context, _ []string) error {
+	r, err := parley.Ask(ctx, n.client, parley.GetProfile{User: n.user})
+	cluster, noPolicy := parley.Ask(ctx, n.client, parley.GetPolicy{})
+	if err := cmp.Or(err, noPolicy); err != nil {
+		return err
+	}
+	items := r.Profile.Items
+	devices, lines := []map[string]any{}, []string{}
+	for _, id := range keysAfter(items, parley.ItemDevice) {
+		d, _ := parley.ParseDevice(items[parley.ItemDevice+id])
+		allowed := cluster.Policy.PushHosts.Service(d.Host()) != ""
+		line := strings.TrimSpace(cli.Escape(fmt.Sprintf("device %s at %s %s", id, d.Host(), d.Label)))
+		if !allowed {
+			line += " (gets no alerts: the policy does not name its host)"
+		}
+		devices, lines = append(devices, map[string]any{"id": id, "host": d.Host(), "label": d.Label, "allowed": allowed}), append(lines, line)
+	}
+	if len(devices) == 0 {
+		lines = append(lines, "no devices")
+	}
+	lines = append(lines, "quiet "+cmp.Or(items[parley.ItemQuiet], "off"))
+	all, muted := keysAfter(items, parley.ItemNotifyAll), keysAfter(items, parley.ItemMuted)
+	for _, conversation := range all {
+		lines = append(lines, "all "+cli.Escape(conversation))
+	}
+	for _, conversation := range muted {
+		lines = append(lines, "muted "+cli.Escape(conversation))
+	}
+	return n.PrintResult(nil, map[string]any{"devices": devices, "quiet": items[parley.ItemQuiet], "all": all, "muted": muted}, "%s", strings.Join(lines, "\n"))
+}
+
+// keysAfter returns the keys that have a prefix, sorted and without it.
+func keysAfter(items map[string]string, prefix string) []string {
+	found := []string{}
+	for _, key := range slices.Sorted(maps.Keys(items)) {
+		if rest, ok := strings.CutPrefix(key, prefix); ok {
+			found = append(found, rest)
+		}
+	}
+	return found
+}

@@ -1,0 +1,345 @@
+package chat
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/name"
+)
+
+func newRoomCmd(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "room",
+		Short: "Create, join and manage rooms",
+		Long: `Room manages rooms, in which several users talk. The name of a room begins with #, so put
+it in quotes: '#ops'. Speak with 'parley send', and read with 'parley listen' and
+'parley history'.
+
+The user that creates a room is its owner, and may do everything. Moderators may invite,
+kick and ban users, and change most settings.`,
+		Args: cli.OnlySubcommands,
+		RunE: cli.ShowHelp,
+	}
+	cmd.AddCommand(
+		newRoomCreateCmd(a), newRoomListCmd(a), newRoomShowCmd(a), newRoomSetCmd(a), newRoomDeleteCmd(a),
+		newRoleCmd(a, "join ROOM", "Join a room", "joined", parley.RoomMember, nil),
+		newRoleCmd(a, "leave ROOM", "Leave a room, or decline an invitation", "left", parley.RoomNobody, nil),
+		newRoleCmd(a, "invite ROOM USER", "Invite a user to a room", "invited", parley.RoomInvited, checkInvite),
+		newRoleCmd(a, "kick ROOM USER", "Remove a user from a room", "removed", parley.RoomNobody, checkKick),
+		newRoleCmd(a, "ban ROOM USER", "Remove a user, who cannot come back", "banned", parley.RoomBanned, nil),
+		newRoleCmd(a, "unban ROOM USER", "Allow a banned user to come back", "allowed", parley.RoomNobody, checkUnban),
+		newRoomGrantCmd(a),
+	)
+	return cmd
+}
+
+// roomSettings are the flags with the settings of a room.
+type roomSettings struct {
+	topic, join string
+	hidden      bool
+	moderated   bool
+	keep, days  uint32
+}
+
+func (s *roomSettings) add(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&s.topic, "topic", "", "what the room is about")
+	f.StringVar(&s.join, "join", "open", "`who` can join: open (everybody) or invite (users who were invited)")
+	f.BoolVar(&s.hidden, "hidden", false, "only members and invited users see that there is the room")
+	f.BoolVar(&s.moderated, "moderated", false, "only moderators and owners can speak")
+	f.String("mention-all", "members", "`who` can call everybody with @all: members or moderators")
+	f.String("send-urgent", "members", "`who` can send urgent messages: members or moderators")
+	f.Uint32Var(&s.keep, "retention-messages", 0, "maximum `number` of kept messages; then the oldest one goes (0 = the maximum of the cluster)")
+	f.Uint32Var(&s.days, "retention-days", 0, "`number` of days after which a message is deleted (0 = never because of its age)")
+}
+
+// change returns the settings with the flags that were given.
+func (s *roomSettings) change(cmd *cobra.Command, old parley.RoomSettings) (parley.RoomSettings, error) {
+	f := cmd.Flags()
+	if f.Changed("topic") {
+		old.Topic = s.topic
+	}
+	if f.Changed("hidden") {
+		old.Hidden = s.hidden
+	}
+	if f.Changed("moderated") {
+		old.Moderated = s.moderated
+	}
+	if f.Changed("retention-messages") {
+		old.RetentionMessages = s.keep
+	}
+	if f.Changed("retention-days") {
+		old.RetentionDays = s.days
+	}
+	if f.Changed("join") {
+		if s.join != "open" && s.join != "invite" {
+			return old, cli.Usagef("--join: %q is neither open nor invite", s.join)
+		}
+		old.InviteOnly = s.join == "invite"
+	}
+	for flag, only := range map[string]*bool{"mention-all": &old.ModeratorsMentionAll, "send-urgent": &old.ModeratorsUrgent} {
+		if who := f.Lookup(flag).Value.String(); f.Changed(flag) {
+			if who != "members" && who != "moderators" {
+				return old, cli.Usagef("--%s: %q is neither members nor moderators", flag, who)
+			}
+			*only = who == "moderators"
+		}
+	}
+	return old, nil
+}
+
+func newRoomCreateCmd(a *cli.App) *cobra.Command {
+	q, s := &cli.ClientCmd{App: a}, &roomSettings{}
+	cmd := &cobra.Command{
+		Use:     "create ROOM",
+		Short:   "Create a room",
+		Example: "  parley room create '#ops' --topic 'disks and so on' --user ann",
+		Args:    cli.ExactArgs(cli.RoomArg),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			settings, err := s.change(cmd, parley.RoomSettings{})
+			if err != nil {
+				return err
+			}
+			return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s cli.Session) error {
+				_, err := s.Do(ctx, parley.CreateRoom{Name: args[0], By: q.Login.User, Settings: settings})
+				return q.PrintResult(err, map[string]any{"room": args[0]}, "created %s", cli.Escape(args[0]))
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	s.add(cmd)
+	return cmd
+}
+
+func newRoomSetCmd(a *cli.App) *cobra.Command {
+	q, s := &cli.ClientCmd{App: a}, &roomSettings{}
+	cmd := &cobra.Command{
+		Use:   "set ROOM",
+		Short: "Change the topic or the settings of a room",
+		Args:  cli.ExactArgs(cli.RoomArg),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, session cli.Session) error {
+				room, err := showRoom(ctx, c, args[0], q.Login.User)
+				if err != nil {
+					return err
+				}
+				settings, err := s.change(cmd, room.Settings)
+				if err != nil {
+					return err
+				}
+				_, err = session.Do(ctx, parley.SetRoom{Name: args[0], By: q.Login.User, Settings: settings})
+				return q.PrintResult(err, map[string]any{"room": args[0]}, "changed %s", cli.Escape(args[0]))
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	s.add(cmd)
+	return cmd
+}
+
+func newRoomDeleteCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	cmd := &cobra.Command{
+		Use:   "delete ROOM",
+		Short: "Delete a room and its messages",
+		Args:  cli.ExactArgs(cli.RoomArg),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s cli.Session) error {
+				_, err := s.Do(ctx, parley.DeleteRoom{Name: args[0], By: q.Login.User})
+				return q.PrintResult(err, map[string]any{"room": args[0]}, "deleted %s", cli.Escape(args[0]))
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	return cmd
+}
+
+// newRoleCmd returns a command that gives a user a role. If check is not nil, it is called with the user's present role,
+// and may refuse the command.
+func newRoleCmd(a *cli.App, use, short, done string, role parley.RoomRole, check func(parley.RoomRole) error) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	wanted := []string{cli.RoomArg}
+	if strings.HasSuffix(use, "USER") {
+		wanted = append(wanted, "the user's name")
+	}
+	cmd := &cobra.Command{
+		Use:   use,
+		Short: short,
+		Args:  cli.ExactArgs(wanted...),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			user := strings.Join(args[1:], "")
+			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, s cli.Session) error {
+				if check != nil {
+					was, known, err := roleIn(ctx, c, args[0], user, q.Login.User)
+					if err == nil && known {
+						err = check(was)
+					}
+					if err != nil {
+						return err
+					}
+				}
+				return setRole(ctx, q, s, args[0], user, done, role)
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	return cmd
+}
+
+// checkInvite refuses to invite a member.
+func checkInvite(was parley.RoomRole) error {
+	if was >= parley.RoomMember {
+		return parley.Errorf(parley.CodeBadRequest, "the user is in the room already")
+	}
+	return nil
+}
+
+// checkKick refuses to lift a ban.
+func checkKick(was parley.RoomRole) error {
+	switch was {
+	case parley.RoomNobody:
+		return parley.Errorf(parley.CodeBadRequest, "the user is not in the room")
+	case parley.RoomBanned:
+		return parley.Errorf(parley.CodeBadRequest, "the user is banned already; 'parley room unban' ends the ban")
+	}
+	return nil
+}
+
+// checkUnban refuses to remove a member.
+func checkUnban(was parley.RoomRole) error {
+	if was != parley.RoomBanned {
+		return parley.Errorf(parley.CodeBadRequest, "the user is not banned")
+	}
+	return nil
+}
+
+// roleIn returns the role of a user in a room. It is unknown if the room has more users than ShowRoom returns.
+func roleIn(ctx context.Context, s parley.Service, room, user, by string) (role parley.RoomRole, known bool, err error) {
+	r, err := showRoom(ctx, s, room, by)
+	if err != nil {
+		return 0, false, err
+	}
+	for _, m := range r.Members {
+		if name.Same(m.User, user) {
+			return m.Role, true, nil
+		}
+	}
+	return parley.RoomNobody, len(r.Members) < 1000, nil
+}
+
+func newRoomGrantCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	cmd := cli.NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
+		return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s cli.Session) error {
+			return setRole(ctx, q, s, room, user, "granted", role)
+		})
+	})
+	q.AddFlags(cmd)
+	return cmd
+}
+
+func setRole(ctx context.Context, q *cli.ClientCmd, s cli.Session, room, user, done string, role parley.RoomRole) error {
+	_, err := s.Do(ctx, parley.SetRole{Room: room, By: q.Login.User, User: user, Role: role})
+	user = cmp.Or(user, q.Login.User)
+	if err == nil && role == parley.RoomInvited { // as IRC clients and the page tell it
+		notice := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice})
+		_, _ = s.Do(ctx, parley.Send{From: q.Login.User, To: user, Body: "You are invited to " + room + ".", Attributes: notice}) // the invitation is valid anyway
+	}
+	return q.PrintResult(err, map[string]any{"room": room, "user": user, "role": role.String()}, "%s: %s %s", cli.Escape(room), done, cli.Escape(user))
+}
+
+func newRoomListCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	cmd := &cobra.Command{
+		Use:   "list [PATTERN]",
+		Short: "List all rooms, or those that match a regular expression",
+		Args:  cli.MaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return q.Run(cmd, nil, func(ctx context.Context, c *client.Client, _ cli.Session) error {
+				names, err := listNames(ctx, c, func(after string) parley.Query {
+					return parley.Rooms{Pattern: strings.Join(args, ""), After: after, By: q.Login.User}
+				})
+				if err != nil {
+					return err
+				}
+				if q.JSON {
+					return cli.PrintJSON(q.Stdout, map[string][]string{"rooms": names})
+				}
+				return cli.PrintNames(q.Stdout, names)
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	return cmd
+}
+
+// showRoom returns the description of a room.
+func showRoom(ctx context.Context, s parley.Service, name, by string) (*parley.Room, error) {
+	r, err := parley.Ask(ctx, s, parley.ShowRoom{Name: name, By: by})
+	return r.Room, err
+}
+
+func newRoomShowCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	cmd := &cobra.Command{
+		Use:   "show ROOM",
+		Short: "Show the topic, the settings and the members of a room",
+		Args:  cli.ExactArgs(cli.RoomArg),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return q.Run(cmd, nil, func(ctx context.Context, c *client.Client, _ cli.Session) error {
+				r, err := showRoom(ctx, c, args[0], q.Login.User)
+				if err != nil {
+					return err
+				}
+				join := "open"
+				if r.Settings.InviteOnly {
+					join = "invite"
+				}
+				if !q.JSON {
+					if r.Settings.Hidden {
+						join += ", hidden"
+					}
+					if r.Settings.Moderated {
+						join += ", moderated"
+					}
+					if r.Settings.ModeratorsMentionAll {
+						join += ", mention-all moderators"
+					}
+					if r.Settings.ModeratorsUrgent {
+						join += ", send-urgent moderators"
+					}
+					if n := r.Settings.RetentionMessages; n > 0 {
+						join += fmt.Sprintf(", retention-messages %d", n)
+					}
+					if n := r.Settings.RetentionDays; n > 0 {
+						join += fmt.Sprintf(", retention-days %d", n)
+					}
+					var b strings.Builder
+					fmt.Fprintf(&b, "%s  %s\njoin %s, %d messages with %d bytes\n", cli.Escape(r.Name), cli.Escape(r.Settings.Topic), join, r.Messages, r.Bytes)
+					for _, m := range r.Members {
+						fmt.Fprintf(&b, "%-10s %s\n", m.Role, cli.Escape(m.User))
+					}
+					_, err := fmt.Fprint(q.Stdout, b.String())
+					return err
+				}
+				members := []map[string]string{}
+				for _, m := range r.Members {
+					members = append(members, map[string]string{"user": m.User, "role": m.Role.String()})
+				}
+				return cli.PrintJSON(q.Stdout, map[string]any{
+					"room": r.Name, "topic": r.Settings.Topic, "join": join, "hidden": r.Settings.Hidden, "moderated": r.Settings.Moderated, "retention_messages": r.Settings.RetentionMessages, "retention_days": r.Settings.RetentionDays,
+					"messages": r.Messages, "bytes": r.Bytes, "members": members, "moderators_mention_all": r.Settings.ModeratorsMentionAll, "moderators_urgent": r.Settings.ModeratorsUrgent,
+				})
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	return cmd
+}

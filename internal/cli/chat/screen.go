@@ -1,0 +1,334 @@
+package chat
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/term"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+)
+
+// openScreen returns a terminal screen if input and output are a terminal, and otherwise
+// a pipe. It is used until ctx ends. hangUp is called when the person leaves, and with an
+// error when the output fails.
+func openScreen(ctx context.Context, a *cli.App, hangUp context.CancelCauseFunc) (screen, error) {
+	if cli.IsTerminal(a.Stdin) && cli.IsTerminal(a.Stdout) {
+		return openConsole(ctx, a.Stdin.(*os.File), a.Stdout.(*os.File), func() { hangUp(nil) })
+	}
+	return &pipe{in: a.Stdin, out: a.Stdout, hangUp: hangUp}, nil
+}
+
+// pipe is a screen without a terminal: lines in, lines out.
+type pipe struct {
+	in     io.Reader
+	hangUp context.CancelCauseFunc
+
+	mu  sync.Mutex
+	out io.Writer
+}
+
+var _ screen = (*pipe)(nil)
+
+func (p *pipe) print(line string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, err := fmt.Fprintln(p.out, line)
+	if err != nil {
+		p.hangUp(err)
+	}
+	return err
+}
+
+func (p *pipe) note(string) {}
+
+func (p *pipe) message(m parley.Message) error {
+	if m.To != "" || m.Attributes.Kind() != "" {
+		return p.print(cli.FormatMessage(m, cli.Escape))
+	}
+	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, cli.FormatSender(m), cli.Escape(m.Attributes.NameFile(m.Body))))
+}
+
+func (p *pipe) identity(string)    {}
+func (p *pipe) open(string) bool   { return false }
+func (p *pipe) event(client.Event) {}
+func (p *pipe) close()             {}
+
+// lines reads on its own goroutine. Nothing can interrupt that goroutine while it waits
+// for input, so it ends after its next line, or with the process.
+func (p *pipe) lines(ctx context.Context) iter.Seq2[string, error] {
+	type input struct {
+		line string
+		err  error
+	}
+	return func(yield func(string, error) bool) {
+		inputs := make(chan input)
+		go func() {
+			defer close(inputs)
+			br := bufio.NewReader(p.in)
+			for {
+				line, err := readLine(br)
+				if err == io.EOF {
+					return
+				}
+				select {
+				case inputs <- input{line, err}:
+				case <-ctx.Done():
+					return
+				}
+				if err != nil && !errors.Is(err, errLineTooLong) {
+					return
+				}
+			}
+		}()
+		for {
+			select {
+			case in, ok := <-inputs:
+				if !ok || !yield(in.line, in.err) {
+					return
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// maxLine is the maximum length of a line in a chat. The limit of the cluster is usually
+// lower.
+const maxLine = 1 << 20
+
+var errLineTooLong = fmt.Errorf("a line of more than %d bytes", maxLine)
+
+// readLine reads a line without its end. The last line may lack a newline. A line that
+// is too long is skipped.
+func readLine(br *bufio.Reader) (string, error) {
+	var line []byte
+	for {
+		part, err := br.ReadSlice('\n')
+		if len(line) <= maxLine {
+			line = append(line, part...)
+		}
+		if errors.Is(err, bufio.ErrBufferFull) || err == io.EOF && len(part) > 0 {
+			continue
+		}
+		switch {
+		case err != nil && len(line) == 0:
+			return "", err
+		case len(line) > maxLine:
+			return "", errLineTooLong
+		}
+		return strings.TrimRight(string(line), "\r\n"), nil
+	}
+}
+
+// console is a screen on a terminal. term.Terminal does line editing and history.
+type console struct {
+	t      *term.Terminal
+	pastes *pastes
+	in     int // file descriptor
+	out    io.Writer
+	before *term.State
+	hangUp func()
+	unwind func() // stops to react to a new window size
+	color  bool
+
+	mu      sync.Mutex
+	user    string
+	node    string // "" while not connected
+	problem string // the last one shown
+
+	conversation string // the open one
+}
+
+var _ screen = (*console)(nil)
+
+func openConsole(ctx context.Context, in, out *os.File, hangUp func()) (*console, error) {
+	c := &console{in: int(in.Fd()), out: out, hangUp: hangUp, color: os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"}
+	c.pastes = &pastes{keys: bufio.NewReader(typedKeys(ctx, in, hangUp))}
+	c.t = term.NewTerminal(struct {
+		io.Reader
+		io.Writer
+	}{c.pastes, out}, "")
+	resize := func() {
+		if width, height, err := term.GetSize(int(out.Fd())); err == nil && width > 0 {
+			_ = c.t.SetSize(width, height)
+		}
+	}
+	resize()
+	c.prompt()
+	var err error
+	if c.before, err = term.MakeRaw(c.in); err != nil {
+		return nil, err
+	}
+	c.t.SetBracketedPasteMode(true)
+	c.unwind = onResize(resize)
+	return c, nil
+}
+
+func (c *console) close() {
+	c.unwind()
+	c.t.SetBracketedPasteMode(false)
+	_, _ = io.WriteString(c.out, "\r\x1b[K") // no prompt is left behind
+	_ = term.Restore(c.in, c.before)
+}
+
+func (c *console) lines(context.Context) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for {
+			line, err := c.t.ReadLine()
+			if err != nil {
+				c.hangUp()
+				return
+			}
+			if !yield(c.pastes.expand(line)) {
+				return
+			}
+		}
+	}
+}
+
+// password has the person type a secret, which is not shown.
+func (c *console) password(prompt string) (parley.Secret, error) {
+	text, err := c.t.ReadPassword(prompt)
+	return parley.Secret(text), err
+}
+
+// keys are the input of a terminal. They are read at once, so that Ctrl-C also ends a
+// command that waits for its answer.
+type keys struct {
+	ctx   context.Context
+	typed chan []byte
+	rest  []byte
+}
+
+// typedKeys reads keys until ctx ends. It calls hangUp at Ctrl-C, and when the terminal
+// closes.
+func typedKeys(ctx context.Context, in io.Reader, hangUp func()) *keys {
+	k := &keys{ctx: ctx, typed: make(chan []byte, 1024)}
+	go func() { // ends with the process if nobody types
+		defer hangUp()
+		for {
+			buf := make([]byte, 256)
+			n, err := in.Read(buf)
+			if err != nil || bytes.IndexByte(buf[:n], 3) >= 0 {
+				return
+			}
+			select {
+			case k.typed <- buf[:n]:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return k
+}
+
+func (k *keys) Read(p []byte) (int, error) {
+	if len(k.rest) == 0 {
+		select {
+		case k.rest = <-k.typed:
+		case <-k.ctx.Done():
+			return 0, io.EOF
+		}
+	}
+	n := copy(p, k.rest)
+	k.rest = k.rest[n:]
+	return n, nil
+}
+
+func (c *console) print(text string) error {
+	_, err := fmt.Fprintln(c.t, text)
+	return err
+}
+
+func (c *console) note(text string) {
+	text = "-- " + cli.Escape(text)
+	if c.color {
+		text = string(c.t.Escape.Yellow) + text + string(c.t.Escape.Reset)
+	}
+	c.print(text)
+}
+
+func (c *console) message(m parley.Message) error {
+	at, format := m.Time.Local(), time.TimeOnly
+	if time.Since(at) > 12*time.Hour {
+		format = time.DateTime
+	}
+	text, name := cli.FormatMessage(m, cli.EscapeLines), cli.FormatMessage(m, func(string) string { return "" })
+	if c.color {
+		text = string(c.t.Escape.Cyan) + at.Format(format) + " " + name + string(c.t.Escape.Reset) + text[len(name):]
+	} else {
+		text = at.Format(format) + " " + text
+	}
+	return c.print(text)
+}
+
+func (c *console) identity(user string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.user = user
+	c.prompt()
+}
+
+func (c *console) open(conversation string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.conversation, c.pastes.speaks = conversation, conversation != ""
+	c.prompt()
+	return true
+}
+
+// event shows that a node was lost, and which node serves now.
+func (c *console) event(e client.Event) {
+	c.mu.Lock()
+	text := e.String()
+	if e.Node == c.node && e.Kind != client.Lost { // a new connection after a login
+		text = ""
+	}
+	switch e.Kind {
+	case client.Connected:
+		c.node, c.problem = e.Node, ""
+	case client.Lost:
+		c.node = ""
+	case client.Retrying: // shown once for each kind of problem
+		text = fmt.Sprint(e.Err)
+		problem, _, _ := strings.Cut(text, ":")
+		text += "; still trying"
+		if problem == c.problem {
+			text = ""
+		}
+		c.problem = problem
+	}
+	c.prompt()
+	c.mu.Unlock()
+	if text != "" {
+		c.note(text)
+	}
+}
+
+// prompt sets the prompt, such as alice@n1 #ops>. mu must be held after openConsole.
+func (c *console) prompt() {
+	node := c.node
+	if node == "" {
+		node = "(no node)"
+	}
+	if c.user != "" {
+		node = c.user + "@" + node
+	}
+	if c.conversation != "" {
+		node += " " + c.conversation
+	}
+	c.t.SetPrompt(cli.Escape(node) + "> ")
+}

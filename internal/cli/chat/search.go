@@ -1,0 +1,100 @@
+package chat
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/name"
+	"github.com/parley-chat/parley/internal/transcript"
+)
+
+func newSearchCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	var limit uint
+	var ids bool
+	cmd := &cobra.Command{
+		Use:   "search WORDS...",
+		Short: "Find messages in all your rooms and talks",
+		Long: `Search prints the messages that have all the words, the newest first. It also finds parts of
+words, and ignores case. Double quotes keep words together. These words are filters:
+
+  from:ann       what this user or this webhook has said
+  in:#ops        in this room; in:bob is the talk with bob
+  since:monday   from this time on
+  until:14:00    before this time
+
+A time is ` + transcript.TimeExamples + `.`,
+		Example: "  parley search 'db-2 timeout' --user ann\n  parley search '\"no route\" from:bob in:#ops since:monday' --user ann",
+		Args:    cli.MinArgs("the text to find"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			query, err := transcript.ParseSearch(strings.Join(args, " "), time.Now())
+			if err != nil {
+				return cli.Usagef("%w", err)
+			}
+			query.By, query.Limit = q.Login.User, int(limit)
+			return q.RunAsUser(cmd, func(_ context.Context, c *client.Client, _ cli.Session) error {
+				return printMatches(cmd.Context(), q, paged{c, &q.Remote}, query, ids)
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	cmd.Flags().UintVar(&limit, "limit", 50, "maximum `number` of messages (0 = all)")
+	cmd.Flags().BoolVar(&ids, "ids", false, "print the ID before each message")
+	return cmd
+}
+
+// search prints messages as the cluster finds them.
+func printMatches(ctx context.Context, q *cli.ClientCmd, s parley.Service, query parley.Search, ids bool) error {
+	for found, limit := 0, query.Limit; ; {
+		r, err := parley.Ask(ctx, s, query)
+		if err != nil {
+			return err
+		}
+		for _, m := range r.Messages {
+			if !q.JSON && !name.IsRoom(m.To) { // all talks are in one list
+				m.From += " to " + m.To
+			}
+			if err := printStored(q, m, ids); err != nil {
+				return err
+			}
+		}
+		switch found += len(r.Messages); {
+		case r.More && (limit == 0 || found < limit):
+			query.Before, query.Limit = r.Last, max(limit-found, 0)
+			continue
+		case r.More:
+			fmt.Fprintf(q.Stderr, "parley: these are the newest %d; --limit 0 prints all\n", found)
+		case found == 0:
+			fmt.Fprintln(q.Stderr, "parley: nothing found")
+		}
+		return nil
+	}
+}
+
+// printKept prints a message of a room or a talk, perhaps after its ID.
+func printStored(q *cli.ClientCmd, m parley.Message, withID bool) error {
+	if withID && !q.JSON {
+		fmt.Fprint(q.Stdout, m.ID, " ")
+	}
+	return cli.PrintMessage(q.Stdout, m, m.To, q.JSON)
+}
+
+// paged is a client for commands that read any number of pages. --timeout counts for each page.
+type paged struct {
+	*client.Client
+	remote *cli.Remote
+}
+
+// Get implements [parley.Service].
+func (p paged) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
+	ctx, cancel := p.remote.WithTimeout(ctx, p.Client)
+	defer cancel()
+	return p.Client.Get(ctx, q)
+}

@@ -1,0 +1,134 @@
+package chat
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+func newTokenCmd(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "token",
+		Short: "Create, list and revoke tokens for programs",
+		Long: `A token lets a program act as a user, within its scope, until the token expires or is
+revoked. Programs pass it in PARLEY_TOKEN or --token-file.
+
+A send-only token for one room is a webhook. It belongs to the room, and speaks in the name of
+the room. It stays when its maker leaves, and ends with a kick or a ban of its maker.`,
+		Args: cli.OnlySubcommands,
+		RunE: cli.ShowHelp,
+	}
+	cmd.AddCommand(newTokenIssueCmd(a), newTokenListCmd(a), newTokenRevokeCmd(a))
+	return cmd
+}
+
+func newTokenIssueCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	var scope, room, label string
+	var expires time.Duration
+	cmd := &cobra.Command{
+		Use:   "issue",
+		Short: "Create a token and print it, once",
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("room") && room == "" {
+				return cli.Usagef("--room: the name of the room is empty")
+			}
+			t := parley.Token{Room: room, Label: label}
+			var err error
+			if t.Scope, err = parley.ParseScope(scope); err != nil {
+				return cli.Usagef("--scope: %w", err)
+			}
+			if expires < 0 {
+				return cli.Usagef("--expires: %v must not be negative", expires)
+			}
+			if expires > 0 {
+				t.Expires = time.Now().Add(expires)
+			}
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
+				text := t.Issue(user)
+				_, err := s.Do(ctx, parley.AddToken{User: user, Token: t})
+				answer := map[string]any{"user": user, "id": t.Hash.ID().String(), "token": string(text)}
+				if !t.IsWebhook() {
+					return q.PrintResult(err, answer, "%s", string(text))
+				}
+				scheme := map[bool]string{false: "http", true: "https"}[q.UsesTLS()]
+				_, node := c.Node()
+				hook := fmt.Sprintf("%s://%s/hooks/%s", scheme, node, string(text))
+				answer["url"] = hook
+				return q.PrintResult(err, answer, "%s\nURL for webhooks: %s", string(text), hook)
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	f := cmd.Flags()
+	f.StringVar(&scope, "scope", parley.ScopeFull.String(), "`scope` of the token: full, send-only or read-only")
+	f.StringVar(&room, "room", "", "the only `room` that the token can be used for, such as '#ops'; needs --scope send-only or read-only")
+	f.StringVar(&label, "label", "", "`description` for people, at most 64 bytes")
+	f.DurationVar(&expires, "expires", 0, "`time` until the token expires (0 = never)")
+	return cmd
+}
+
+func newTokenListCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	var room string
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "List a user's tokens, or the webhooks of a room",
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, _ cli.Session) error {
+				r, err := parley.Ask(ctx, c, parley.Tokens{User: user, Room: room})
+				if err != nil {
+					return err
+				}
+				tokens := server.DescribeTokens(r.Tokens)
+				if q.JSON {
+					return cli.PrintJSON(q.Stdout, map[string]any{"tokens": tokens})
+				}
+				return cli.PrintTokens(q.Stdout, tokens)
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	cmd.Flags().StringVar(&room, "room", "", "list the webhooks of this `room`, and who has made them")
+	return cmd
+}
+
+func newTokenRevokeCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	var all bool
+	var room string
+	cmd := &cobra.Command{
+		Use:   "revoke [ID]",
+		Short: "Revoke a token",
+		Args:  cli.MaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var id parley.TokenID
+			var err error
+			switch {
+			case all == (len(args) > 0):
+				return cli.Usagef("parley token revoke: give ID, as 'parley token list' shows it, or --all")
+			case !all:
+				if id, err = parley.ParseTokenID(args[0]); err != nil {
+					return cli.Usagef("%w", err)
+				}
+			}
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, _ *client.Client, s cli.Session) error {
+				_, err := s.Do(ctx, parley.RevokeToken{User: user, ID: id, Room: room})
+				return q.PrintResult(err, map[string]any{"user": user}, "revoked")
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "revoke all tokens of the user")
+	cmd.Flags().StringVar(&room, "room", "", "only webhooks of this `room`; a moderator can revoke those of others")
+	return cmd
+}

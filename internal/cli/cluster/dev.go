@@ -1,0 +1,267 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/local"
+)
+
+// developer is the dev command. It runs a cluster on this machine.
+type developer struct {
+	*cli.App
+	cfg          local.Config
+	startTimeout time.Duration
+	restartAfter time.Duration
+	share        bool
+	ircPort      int
+
+	exits chan local.Exit
+}
+
+func newDevCmd(a *cli.App) *cobra.Command {
+	d := &developer{App: a}
+	cmd := &cobra.Command{
+		Use:   "dev [-- SERVE-FLAG...]",
+		Short: "Run a whole cluster on this machine",
+		Long: `Dev runs a cluster on this machine. Each node is a 'parley serve' process. Data,
+certificates and logs are in --dir. Dev prints a line for each node, and a line that
+starts with 'ready' when the cluster can be used. It has the link to the chat page.
+
+Kill a node and see what happens: dev starts it again after --restart-after. Ctrl-C
+stops all nodes. The next start with the same --dir continues with the same data.
+
+Every node gets --config and the flags after --, as in 'parley dev -- --max-users 10'.`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if dash := cmd.ArgsLenAtDash(); len(args) > 0 && dash != 0 {
+				return cli.Usagef("%s: unexpected argument %q; flags for the nodes must be after --", cmd.CommandPath(), args[0])
+			}
+			if file := cmd.Flag("config").Value.String(); file != "" {
+				args = append([]string{"--config", file}, args...)
+			}
+			d.cfg.Args = args
+			return d.run(cmd.Context())
+		},
+	}
+	f := cmd.Flags()
+	f.IntVar(&d.cfg.Nodes, "nodes", 3, "`number` of nodes")
+	f.StringVar(&d.cfg.Dir, "dir", "parley-data", "`directory` for data, certificates and logs")
+	f.IntVar(&d.cfg.ClientPort, "client-port", 3000, "client `port` of the first node; the next nodes have the next ports (0 = any free ports)")
+	f.IntVar(&d.cfg.PeerPort, "peer-port", 7000, "peer `port` of the first node (0 = any free ports)")
+	f.IntVar(&d.cfg.OpsPort, "ops-port", 8080, "ops `port` of the first node (0 = any free ports)")
+	f.IntVar(&d.ircPort, "irc-port", 6667, "IRC `port` of the first node (0 = any free ports); a port in use is left out")
+	f.BoolVar(&d.share, "share", false, "let everybody on the local network join, for example with a phone")
+	f.DurationVar(&d.startTimeout, "start-timeout", time.Minute, "maximum `time` until the cluster is ready")
+	f.DurationVar(&d.restartAfter, "restart-after", time.Second, "start a dead node again after this `time` (0 = never)")
+	return cmd
+}
+
+func (d *developer) run(ctx context.Context) error {
+	if d.cfg.Nodes < 1 || d.cfg.Nodes > 99 {
+		return cli.Usagef("--nodes: %d is out of range: it must be from 1 to 99", d.cfg.Nodes)
+	}
+	if err := d.checkDir(); err != nil {
+		return err
+	}
+	if d.share {
+		var err error
+		if d.cfg.ClientHost, err = networkAddress(); err != nil {
+			return err
+		}
+	}
+	d.exits = make(chan local.Exit, 2*d.cfg.Nodes) // a node starts again only after its previous exit was read
+	d.cfg.OnExit = func(e local.Exit) { d.exits <- e }
+	c, err := local.New(ctx, d.cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := c.CheckPorts(); err != nil {
+		return fmt.Errorf("%w; is another cluster running? Choose other ports with --client-port, --peer-port and --ops-port", err)
+	}
+	if err := d.findIRCPorts(c); err != nil {
+		return err
+	}
+	for _, n := range c.Nodes() {
+		if err := d.start(n); err != nil {
+			return err
+		}
+	}
+	if err := d.awaitReady(ctx, c); err != nil {
+		if ctx.Err() != nil { // Ctrl-C
+			return d.stop(c)
+		}
+		return err
+	}
+	d.supervise(ctx, c)
+	return d.stop(c)
+}
+
+// checkDir returns an error if the directory has a cluster with another number of nodes.
+// More nodes would not belong to the cluster, and fewer could lack a majority.
+func (d *developer) checkDir() error {
+	entries, err := os.ReadDir(d.cfg.Dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	nodeDir := regexp.MustCompile(`^n[0-9]+$`)
+	found := 0
+	for _, e := range entries {
+		if e.IsDir() && nodeDir.MatchString(e.Name()) {
+			found++
+		}
+	}
+	if found > 0 && found != d.cfg.Nodes {
+		return fmt.Errorf("%s has a cluster of %d nodes: use --nodes %d or another --dir", d.cfg.Dir, found, found)
+	}
+	return nil
+}
+
+// findIRCPorts chooses the addresses for IRC clients. Other IRC servers often run on the usual
+// ports, so the cluster starts without those that are in use.
+func (d *developer) findIRCPorts(c *local.Cluster) error {
+	taken := map[int]bool{}
+	for i, n := range c.Nodes() {
+		host, _, err := net.SplitHostPort(n.Client)
+		if err != nil {
+			return err
+		}
+		port := d.ircPort + i
+		if d.ircPort == 0 {
+			if port, err = local.FreePort(host, taken); err != nil {
+				return err
+			}
+			taken[port] = true
+		}
+		addr := net.JoinHostPort(host, strconv.Itoa(port))
+		ln, err := net.Listen("tcp", addr)
+		if err != nil {
+			fmt.Fprintf(d.Stderr, "parley: %s serves no IRC clients, choose another --irc-port: %s\n", n.Name, cli.Escape(err.Error()))
+			continue
+		}
+		ln.Close()
+		n.IRC = addr
+	}
+	return nil
+}
+
+// start starts a node and prints its addresses.
+func (d *developer) start(n *local.Node) error {
+	if err := n.Start("--kill-button"); err != nil {
+		return err
+	}
+	chat := ""
+	if n.IRC != "" {
+		chat = " irc " + n.IRC
+	}
+	_, err := fmt.Fprintf(d.Stdout, "node %s pid %d client %s peer %s ops %s%s\n", n.Name, n.PID(), n.Client, n.Peer, n.Ops, chat)
+	return err
+}
+
+// awaitReady waits until all nodes follow a leader.
+func (d *developer) awaitReady(ctx context.Context, c *local.Cluster) error {
+	ctx, cancel := context.WithTimeout(ctx, d.startTimeout)
+	defer cancel()
+	if err := c.WaitReady(ctx); err != nil {
+		return fmt.Errorf("%w (logs are in %s)", err, filepath.Join(d.cfg.Dir, "n*.log"))
+	}
+	s, err := client.New(client.Config{Servers: c.Servers()})
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	status, err := cli.AwaitLeader(ctx, s)
+	if err == nil {
+		err = cli.CheckQuorum(status.Members)
+	}
+	if err != nil {
+		return fmt.Errorf("not ready: %w", err)
+	}
+	_, err = fmt.Fprintf(d.Stdout, "ready: %s leads; open http://%s, or try: parley chat --servers %s\n",
+		cli.LeaderOf(status.Members), c.Servers()[0], strings.Join(c.Servers(), ","))
+	if d.share && err == nil {
+		_, err = fmt.Fprintln(d.Stdout, "everybody on your network can open this link, join, and read along")
+	}
+	return err
+}
+
+// networkAddress returns the address of this machine for others on the local network.
+func networkAddress() (string, error) {
+	c, err := net.Dial("udp", "192.0.2.1:9") // an address for examples; this sends nothing
+	if err != nil {
+		return "", fmt.Errorf("--share needs a network: %w", err)
+	}
+	defer c.Close()
+	host, _, err := net.SplitHostPort(c.LocalAddr().String())
+	return host, err
+}
+
+// supervise reports nodes that have ended and starts them again, until ctx ends. If a node
+// ends soon after its start, the next pause is twice as long.
+func (d *developer) supervise(ctx context.Context, c *local.Cluster) {
+	const soon, maxPause = 10 * time.Second, time.Minute
+	pauses := map[*local.Node]time.Duration{}
+	restart := make(chan *local.Node)
+	for {
+		select {
+		case e := <-d.exits:
+			pause := d.restartAfter
+			if e.After < soon {
+				pause = max(pause, min(2*pauses[e.Node], maxPause))
+			}
+			pauses[e.Node] = pause
+			d.report(e, pause)
+			if d.restartAfter > 0 {
+				time.AfterFunc(pause, func() {
+					select {
+					case restart <- e.Node:
+					case <-ctx.Done():
+					}
+				})
+			}
+		case n := <-restart:
+			if err := d.start(n); err != nil {
+				fmt.Fprintf(d.Stderr, "parley: %s\n", cli.Escape(err.Error()))
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// report prints why a node has ended, and when it will start again.
+func (d *developer) report(e local.Exit, pause time.Duration) {
+	how, next := "ended", "not starting it again"
+	if e.Err != nil {
+		how = "ended: " + e.Err.Error()
+	}
+	if d.restartAfter > 0 {
+		next = fmt.Sprintf("starting it again in %v", pause)
+	}
+	fmt.Fprintf(d.Stderr, "node %s pid %d %s; %s\n", e.Node.Name, e.PID, how, next)
+	if e.Err != nil && e.Err.Error() != "signal: killed" {
+		fmt.Fprintf(d.Stderr, "  last line of %s: %s\n", e.Node.Log, cli.Escape(e.Node.LastLog()))
+	}
+}
+
+// stop stops all nodes in order.
+func (d *developer) stop(c *local.Cluster) error {
+	fmt.Fprintln(d.Stderr, "stopping")
+	return c.Stop(context.Background())
+}

@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node"
+)
+
+const recoverHelp = `Recover begins a new cluster with the data of one node. Use it when a majority of the
+nodes is lost for good, or to go back to a copy of a data directory:
+
+  parley recover --data /var/lib/parley --name n1
+
+First stop all nodes for good. Everything that the cluster has stored after the data of
+this node is lost. Then start this node as before, and the others with --join and empty
+data directories.
+
+On a terminal, the command asks before it changes anything. The previous data stays in
+the data directory until you delete it.`
+
+func newRecoverCmd(a *cli.App) *cobra.Command {
+	var cfg node.RecoverConfig
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Begin a new cluster with the data of one node",
+		Long:  recoverHelp,
+		Args:  cli.ExactArgs(),
+		RunE:  func(*cobra.Command, []string) error { return recoverCluster(a, "recover", cfg) },
+	}
+	addRecoverFlags(cmd, &cfg)
+	return cmd
+}
+
+const restoreHelp = `Restore begins a new cluster with a backup from 'parley admin backup':
+
+  parley restore backup.parley --data /var/lib/parley --name n1
+
+First stop all nodes for good. Everything that the cluster has stored after the backup is
+lost. Then start this node as before, and the others with --join and empty data
+directories.
+
+A backup that was made with --since needs all backups that it continues. Name them in any
+order. Passwords, tokens and invitations are those of the newest one.
+
+On a terminal, the command asks before it changes anything. If the data directory has
+data, it stays there until you delete it.`
+
+func newRestoreCmd(a *cli.App) *cobra.Command {
+	var cfg node.RecoverConfig
+	cmd := &cobra.Command{
+		Use:   "restore FILE...",
+		Short: "Begin a new cluster with a backup",
+		Long:  restoreHelp,
+		Args:  cli.MinArgs("the file with the backup"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			cfg.Backup = args
+			return recoverCluster(a, "restore", cfg)
+		},
+	}
+	addRecoverFlags(cmd, &cfg)
+	return cmd
+}
+
+func addRecoverFlags(cmd *cobra.Command, cfg *node.RecoverConfig) {
+	cmd.Flags().StringVar(&cfg.Dir, "data", "", "data `directory` of the node")
+	cmd.Flags().StringVar(&cfg.Name, "name", "", "`name` of the node")
+	cmd.Flags().StringVar(&cfg.Files, "files", "", "`directory` with the files of messages, from 'parley admin backup --files'")
+	cmd.Flags().BoolVar(&cfg.RevokeTokens, "revoke-tokens", false, "revoke the tokens of all users")
+}
+
+// recover begins a new cluster, for the named command.
+func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
+	if cfg.Dir == "" || cfg.Name == "" {
+		return cli.Usagef("parley %s: --data and --name are needed: the data directory and the name of the node", command)
+	}
+	if _, err := os.Stat(cfg.Files); err != nil && cfg.Files != "" {
+		return cli.Usagef("--files: %w", err)
+	}
+	source := cfg.Dir
+	if cfg.Backup != nil {
+		source = "the backup"
+	}
+	cfg.Confirm = func(newest time.Time, lost files.Amount) error {
+		fmt.Fprintf(a.Stderr, "The newest entry in %s is of %s. Later messages and changes are lost, also acknowledged ones.\n",
+			cli.Escape(source), newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
+		if lost.Files > 0 {
+			fmt.Fprintf(a.Stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", lost)
+		}
+		fmt.Fprintln(a.Stderr, "This begins a new cluster. Nodes of the old one end when they meet it.")
+		if cfg.RevokeTokens {
+			fmt.Fprintln(a.Stderr, "Passwords and invitations will be those of that time. All tokens will be revoked.")
+		} else {
+			fmt.Fprintln(a.Stderr, "Passwords, invitations and tokens will be those of that time. --revoke-tokens revokes all tokens.")
+		}
+		if !cli.IsTerminal(a.Stdin) {
+			return nil
+		}
+		return cli.Confirm(a.Stdin, a.Stderr, "Are all nodes stopped for good, and do you want to continue?")
+	}
+	previous, err := node.Recover(cfg)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.Stdout, "%s is ready. Start it, then start the others with --join and empty data directories.\n", cli.Escape(cfg.Name))
+	if previous != "" {
+		fmt.Fprintf(a.Stdout, "The previous data is in %s.\n", cli.Escape(previous))
+	}
+	return nil
+}

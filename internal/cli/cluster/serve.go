@@ -1,0 +1,189 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+const serveHelp = `Serve runs one node of a cluster until it gets SIGTERM or Ctrl-C. An example:
+
+  parley serve --name n1 --data /var/lib/parley --certs /etc/parley \
+    --members n1=host1:7000,n2=host2:7000,n3=host3:7000 --client-advertise host1:3000
+
+To create a cluster, start every node with the same --members. The nodes wait for
+each other. Use the same flags at every later start; then a majority is enough.
+
+To add a node, or to replace one whose disk was lost, start it with an empty --data
+directory and --join.
+
+If the disk fails or its contents are damaged, the node stops with exit status 1
+and says what to do.`
+
+func newServeCmd(a *cli.App) *cobra.Command {
+	s := &settings{}
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run one node",
+		Long:  serveHelp,
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := s.check(); err != nil {
+				return err
+			}
+			log, err := s.logger(a)
+			if err != nil {
+				return err
+			}
+			return server.Run(cmd.Context(), log, s.Settings)
+		},
+	}
+	groups := s.flagGroups()
+	for _, g := range groups {
+		cmd.Flags().AddFlagSet(g)
+	}
+	cmd.SetUsageFunc(groupedUsage(groups))
+	return cmd
+}
+
+// check finds mistakes in the settings and fills in what follows from others.
+func (s *settings) check() error {
+	switch {
+	case s.Node.Name == "":
+		return cli.Usagef("--name is missing: the name of this node, as in its certificate")
+	case s.Node.Dir == "":
+		return cli.Usagef("--data is missing: the directory for the data of this node")
+	case s.Certs == "":
+		return cli.Usagef("--certs is missing: the directory that 'parley certs %s' made", s.Node.Name)
+	case len(s.members) == 0:
+		return cli.Usagef("--members is missing: the nodes of the cluster, such as n1=host1:7000,n2=host2:7000,n3=host3:7000")
+	case s.ClientPlaintext && (s.ClientCert != "" || s.ClientKey != ""):
+		return cli.Usagef("--client-plaintext and --client-cert exclude each other")
+	case (s.ClientCert == "") != (s.ClientKey == ""):
+		return cli.Usagef("--client-cert and --client-key belong together")
+	}
+	if err := certs.CheckName(s.Node.Name); err != nil {
+		return cli.Usagef("--name: %w", err)
+	}
+	return cmp.Or(s.checkMembers(), s.checkRanges(), s.checkAddresses())
+}
+
+// checkMembers reads --members.
+func (s *settings) checkMembers() error {
+	s.Peers = map[string]string{}
+	for _, m := range s.members {
+		name, addr, ok := strings.Cut(strings.TrimSpace(m), "=")
+		if !ok {
+			return cli.Usagef("--members: %q is not name=host:port", m)
+		}
+		if err := certs.CheckName(name); err != nil {
+			return cli.Usagef("--members: %w", err)
+		}
+		if err := dialable(addr); err != nil {
+			return cli.Usagef("--members: %s: %w", name, err)
+		}
+		if s.Peers[name] != "" {
+			return cli.Usagef("--members: %s is there twice", name)
+		}
+		s.Peers[name] = addr
+	}
+	if s.Peers[s.Node.Name] == "" {
+		return cli.Usagef("--members: add this node, %s=host:port", s.Node.Name)
+	}
+	return nil
+}
+
+// checkAddresses checks the addresses to listen on, and guesses --client-advertise.
+func (s *settings) checkAddresses() error {
+	for flag, addr := range map[string]string{
+		"client-listen": s.ClientListen, "peer-listen": s.PeerListen, "ops-listen": s.OpsListen,
+	} {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return cli.Usagef("--%s: %w", flag, err)
+		}
+	}
+	if s.Node.ClientAddr == "" {
+		var err error
+		if s.Node.ClientAddr, err = reachableAt(s.ClientListen); err != nil {
+			return cli.Usagef("--client-advertise is missing, and the name of this host is unknown: %w", err)
+		}
+	}
+	if err := dialable(s.Node.ClientAddr); err != nil {
+		return cli.Usagef("--client-advertise: %w", err)
+	}
+	for _, origin := range s.WebOrigins {
+		if u, err := url.Parse(origin); err != nil || u.Host == "" || origin != "http://"+u.Host && origin != "https://"+u.Host {
+			return cli.Usagef("--web-origin: %q must be like https://chat.example.org", origin)
+		}
+	}
+	return s.checkProxies()
+}
+
+// checkProxies reads --trusted-proxies.
+func (s *settings) checkProxies() error {
+	for _, proxy := range s.trustedProxies {
+		network, err := netip.ParsePrefix(strings.TrimSpace(proxy))
+		if ip, notIP := netip.ParseAddr(strings.TrimSpace(proxy)); notIP == nil {
+			network, err = ip.Unmap().Prefix(ip.Unmap().BitLen())
+		}
+		if err != nil || network.Addr().Is4In6() {
+			return cli.Usagef("--trusted-proxies: %q must be an IP address or a network, such as 10.0.0.5 or 10.1.0.0/16", proxy)
+		}
+		s.TrustedProxies = append(s.TrustedProxies, network)
+	}
+	return nil
+}
+
+// dialable returns an error if nobody can connect to a host:port.
+func dialable(addr string) error {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return err
+	}
+	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() || port == "" || port == "0" {
+		return fmt.Errorf("%q is not an address to connect to", addr)
+	}
+	return nil
+}
+
+// reachableAt returns the address at which others can connect to a listener. An address
+// to listen on without a host gets the name of this host.
+func reachableAt(listen string) (string, error) {
+	host, port, err := net.SplitHostPort(listen)
+	if err != nil {
+		return "", err
+	}
+	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		if host, err = os.Hostname(); err != nil {
+			return "", err
+		}
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+// logger returns the logger that --log-level and --log-format describe.
+func (s *settings) logger(a *cli.App) (*slog.Logger, error) {
+	var level slog.Level
+	if err := level.UnmarshalText([]byte(s.logLevel)); err != nil {
+		return nil, cli.Usagef("--log-level: %q is not debug, info, warn or error", s.logLevel)
+	}
+	options := &slog.HandlerOptions{Level: level}
+	switch s.logFormat {
+	case "text":
+		return slog.New(slog.NewTextHandler(a.Stderr, options)), nil // it quotes control characters
+	case "json":
+		return slog.New(slog.NewJSONHandler(cli.JSONWriter{W: a.Stderr}, options)), nil
+	}
+	return nil, cli.Usagef("--log-format: %q is neither text nor json", s.logFormat)
+}

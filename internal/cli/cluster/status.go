@@ -1,0 +1,56 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+func newStatusCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the nodes, the leader, and warnings",
+		Long: `Status shows the nodes of the cluster, as one of them sees it. If no node leads, there
+is no quorum, and the exit status is 3.
+
+PROGRAM is the version of the program that a node runs. VERSION is that of the cluster's
+state. "1 of 2" means that this program can do version 2, see 'parley admin upgrade'.
+
+Warnings say what needs attention, the worst first, and what to do. They are on stderr. With
+--json, they are under "warnings".`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			anyNode := func(cfg *client.Config) { cfg.Any = true } // there may be no leader
+			var status server.ClusterStatus
+			err := q.Run(cmd, anyNode, func(ctx context.Context, c *client.Client, _ cli.Session) (err error) {
+				status, err = cli.AwaitLeader(ctx, c)
+				return err
+			})
+			if parley.CodeOf(err) == parley.CodeUnauthenticated {
+				return fmt.Errorf("%w; on the machine of a node, 'parley admin status' needs no login", err)
+			}
+			if err != nil {
+				return err
+			}
+			if q.JSON {
+				err = cli.PrintJSON(q.Stdout, status)
+			} else {
+				for _, w := range status.Warnings {
+					fmt.Fprintf(q.Stderr, "warning: %s\n", cli.Escape(w))
+				}
+				err = cli.PrintMembers(q.Stdout, status.Members)
+			}
+			return errors.Join(err, cli.CheckQuorum(status.Members))
+		},
+	}
+	q.AddFlags(cmd)
+	return cmd
+}

@@ -1,0 +1,205 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/BurntSushi/toml"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// LoadSettings gives the flags that are not on the command line their values from
+// the environment or, failing that, from the config file.
+func LoadSettings(cmd *cobra.Command) error {
+	warnMisspelt(cmd)
+	if err := loadEnv(cmd); err != nil {
+		return err
+	}
+	file := cmd.Flags().Lookup("config")
+	if file == nil || file.Value.String() == "" {
+		return nil
+	}
+	return loadFile(cmd, file.Value.String())
+}
+
+// EnvName is the variable for a flag: --max-conns is PARLEY_MAX_CONNS.
+func EnvName(flag string) string {
+	return "PARLEY_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// getenv returns the value of a variable, "" if there is none. Kubernetes sets
+// variables such as PARLEY_CLIENT_PORT=tcp://10.0.0.1:3000 for a service called
+// parley-client. They are not for flags.
+func getenv(name string) string {
+	value := os.Getenv(name)
+	if strings.HasPrefix(value, "tcp://") {
+		return ""
+	}
+	return value
+}
+
+// CommandLineOnly is the annotation of a flag whose name means something else in other commands.
+const CommandLineOnly = "only-typed"
+
+// meansAnother returns whether another flag has this name, such as --members of 'parley serve'. Then
+// the environment and the first part of the config file are for that one.
+func meansAnother(cmd *cobra.Command, f *pflag.Flag) bool {
+	if _, ok := f.Annotations[CommandLineOnly]; ok {
+		return true
+	}
+	serve, _, err := cmd.Root().Find([]string{"serve"})
+	if err != nil {
+		return false
+	}
+	other := serve.Flags().Lookup(f.Name)
+	return other != nil && other.Value.Type() != f.Value.Type()
+}
+
+func loadEnv(cmd *cobra.Command) error {
+	var errs []error
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		name := EnvName(f.Name)
+		value := getenv(name)
+		if f.Changed || f.Name == "help" || value == "" || meansAnother(cmd, f) { // "" comes from ${VARIABLE:-} in a compose file
+			return
+		}
+		if err := cmd.Flags().Set(f.Name, value); err != nil {
+			errs = append(errs, fmt.Errorf("%s=%q: %w", name, value, errors.Unwrap(err)))
+		}
+	})
+	if len(errs) > 0 {
+		return &usageError{errors.Join(errs...)}
+	}
+	return nil
+}
+
+// warnMisspelt warns of variables that are nearly, but not quite, the name of a flag.
+func warnMisspelt(cmd *cobra.Command) {
+	known := []string{PasswordEnv, NewPasswordEnv, TokenEnv, InviteEnv}
+	for _, flag := range slices.Sorted(maps.Keys(FlagNames(cmd.Root()))) {
+		known = append(known, EnvName(flag))
+	}
+	for _, kv := range os.Environ() {
+		name, _, _ := strings.Cut(kv, "=")
+		if !strings.HasPrefix(name, "PARLEY_") || getenv(name) == "" || slices.Contains(known, name) {
+			continue
+		}
+		if hint := DidYouMean(name, known); hint != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "parley: warning: %s has no effect%s\n", Escape(name), hint)
+		}
+	}
+}
+
+// loadFile reads the config file. A key is the name of a flag, for every command that has
+// the flag. In a table such as [serve], it is for that command only and takes precedence.
+func loadFile(cmd *cobra.Command, path string) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return &usageError{fmt.Errorf("config file: %w", err)}
+	}
+	var file map[string]any
+	if err := toml.Unmarshal(text, &file); err != nil {
+		return Usagef("%s: %w", path, err)
+	}
+	if err := CheckConfigKeys(cmd.Root(), file); err != nil {
+		return Usagef("%s: %w", path, err)
+	}
+	own, _ := file[topCommand(cmd).Name()].(map[string]any)
+	var errs []error
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		value, ok := own[f.Name]
+		if !ok && !meansAnother(cmd, f) {
+			value, ok = file[f.Name]
+		}
+		if _, table := value.(map[string]any); f.Changed || !ok || table {
+			return
+		}
+		if err := setFlag(cmd.Flags(), f, value); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %s: %w", path, f.Name, err))
+		}
+	})
+	if len(errs) > 0 {
+		return &usageError{errors.Join(errs...)}
+	}
+	return nil
+}
+
+// topCommand returns cmd, or the command of which cmd is a subcommand.
+func topCommand(cmd *cobra.Command) *cobra.Command {
+	for cmd.HasParent() && cmd.Parent().HasParent() {
+		cmd = cmd.Parent()
+	}
+	return cmd
+}
+
+// CheckConfigKeys returns an error for a key that is no flag of any command.
+func CheckConfigKeys(root *cobra.Command, file map[string]any) error {
+	all := map[string]bool{}
+	of := map[string]map[string]bool{}
+	for _, cmd := range root.Commands() {
+		own := FlagNames(cmd)
+		of[cmd.Name()] = own
+		maps.Copy(all, own)
+	}
+	for _, key := range slices.Sorted(maps.Keys(file)) {
+		table, isTable := file[key].(map[string]any)
+		switch {
+		case !isTable && !all[key]:
+			return fmt.Errorf("there is no flag --%s", key)
+		case isTable && of[key] == nil:
+			return fmt.Errorf("[%s]: there is no such command", key)
+		}
+		for _, k := range slices.Sorted(maps.Keys(table)) {
+			if !of[key][k] {
+				return fmt.Errorf("[%s]: 'parley %s' has no flag --%s", key, key, k)
+			}
+		}
+	}
+	return nil
+}
+
+// FlagNames returns the flags of cmd and its subcommands.
+func FlagNames(cmd *cobra.Command) map[string]bool {
+	names := map[string]bool{}
+	add := func(f *pflag.Flag) { names[f.Name] = true }
+	cmd.Flags().VisitAll(add)
+	cmd.PersistentFlags().VisitAll(add)
+	delete(names, "help")
+	for _, sub := range cmd.Commands() {
+		maps.Copy(names, FlagNames(sub))
+	}
+	return names
+}
+
+// setFlag sets a flag to a value from TOML.
+func setFlag(flags *pflag.FlagSet, f *pflag.Flag, value any) error {
+	var texts []string
+	list, isList := value.([]any)
+	if !isList {
+		list = []any{value}
+	}
+	for _, v := range list {
+		switch v.(type) {
+		case string, bool, int64, float64:
+			texts = append(texts, fmt.Sprint(v))
+		default:
+			return fmt.Errorf("%v is neither text, a number, true nor false", v)
+		}
+	}
+	if slice, ok := f.Value.(pflag.SliceValue); ok && isList {
+		f.Changed = true
+		return slice.Replace(texts)
+	}
+	if isList {
+		return errors.New("takes one value, not a list")
+	}
+	if err := flags.Set(f.Name, texts[0]); err != nil {
+		return errors.Unwrap(err)
+	}
+	return nil
+}

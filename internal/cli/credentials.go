@@ -1,0 +1,118 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+)
+
+// Environment variables with secrets. Secrets are never arguments, because every user of
+// the machine can list the arguments of processes.
+const (
+	PasswordEnv    = "PARLEY_PASSWORD"
+	NewPasswordEnv = "PARLEY_NEW_PASSWORD"
+	TokenEnv       = "PARLEY_TOKEN"
+	InviteEnv      = "PARLEY_INVITE"
+)
+
+// LoginFlags has the flags for logins.
+type LoginFlags struct {
+	User         string
+	PasswordFile string
+	TokenFile    string
+
+	// Prompt lets a person type a secret. It is nil without a terminal.
+	Prompt func(prompt string) (parley.Secret, error)
+
+	who *parley.Credentials // nil: no login
+}
+
+func (l *LoginFlags) addFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&l.User, "user", "", "log in as this `user`, with the password in PARLEY_PASSWORD")
+	f.StringVar(&l.PasswordFile, "password-file", "", "`file` with the password, instead of PARLEY_PASSWORD")
+	f.StringVar(&l.TokenFile, "token-file", "", "`file` with a token to log in with, instead of PARLEY_TOKEN")
+	cmd.PreRun = func(cmd *cobra.Command, _ []string) { l.Prompt = SecretPrompt(cmd.InOrStdin(), cmd.ErrOrStderr()) }
+}
+
+// Credentials returns what to log in with, or nil for no login. It asks for a password
+// on a terminal if the user has one.
+func (r *Remote) Credentials() (*parley.Credentials, error) {
+	l := &r.Login
+	token, err := ReadSecret(l.TokenFile, TokenEnv)
+	if err != nil || token == "" && l.User == "" {
+		return nil, err
+	}
+	l.who = &parley.Credentials{User: l.User, Token: token}
+	if token != "" {
+		return l.who, nil
+	}
+	l.who.Password, err = ReadSecret(l.PasswordFile, PasswordEnv)
+	if err == nil && l.who.Password == "" && l.Prompt != nil && r.hasPassword() {
+		l.who.Password, err = l.Prompt("Password of " + Escape(l.User) + ": ")
+	}
+	return l.who, err
+}
+
+// AddHint adds how to log in to an error that says that a login is missing.
+func (l *LoginFlags) AddHint(err error) error {
+	switch {
+	case parley.CodeOf(err) != parley.CodeUnauthenticated:
+		return err
+	case l.who == nil:
+		return fmt.Errorf("%w; use --user NAME and PARLEY_PASSWORD, or PARLEY_TOKEN", err)
+	case l.who.Password == "" && l.who.Token == "":
+		return fmt.Errorf("%w; check --user, and set PARLEY_PASSWORD if the user has a password", err)
+	}
+	return err
+}
+
+// Password returns the password of a user from the file, the environment or the person
+// at the terminal.
+func (l *LoginFlags) Password(user string) (Password parley.Secret, err error) {
+	if l.User == "" || l.User == user {
+		Password, err = ReadSecret(l.PasswordFile, PasswordEnv)
+	}
+	if err == nil && Password == "" && l.Prompt != nil {
+		Password, err = l.Prompt("Password of " + Escape(user) + ": ")
+	}
+	return Password, err
+}
+
+// NewPassword returns a new password from the file, the environment, or the person at
+// the terminal, who types it twice. It is "" if there is none.
+func (l *LoginFlags) NewPassword(prompt, file, env string) (parley.Secret, error) {
+	password, err := ReadSecret(file, env)
+	if err != nil || password != "" || l.Prompt == nil {
+		return password, err
+	}
+	if password, err = l.Prompt(prompt); err != nil || password == "" {
+		return "", err
+	}
+	again, err := l.Prompt("Once more: ")
+	if err == nil && again != password {
+		err = errors.New("the two passwords differ")
+	}
+	return password, err
+}
+
+// ReadSecret reads a secret from a file, or without a file from the environment.
+func ReadSecret(file, env string) (parley.Secret, error) {
+	if file == "" {
+		return parley.Secret(os.Getenv(env)), nil
+	}
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return "", Usagef("%w", err)
+	}
+	s := strings.TrimRight(string(b), "\r\n")
+	if s == "" {
+		return "", Usagef("%s is empty", file)
+	}
+	return parley.Secret(s), nil
+}

@@ -1,0 +1,22 @@
+package cli
+
+import (
+	"testing"
+
+	"github.com/parley-chat/parley"
+)
+
+func TestFormatMessage(t *testing.T) {
+	for want, attributes := range map[string]parley.Attributes{
+		"#ops ann: hi":                              "",
+		"* #ops ann hi":                             "kind=action\n",
+		"#ops ann (alerts): hi":                     "kind=notice\nname=alerts\n",
+		"#ops ann reacted: hi":                      "kind=reaction\nre=0000000000001\n",
+		"#ops ann took a message back":              "kind=redaction\nre=0000000000001\n",
+		"older messages of #ops are no longer kept": "kind=missing\n",
+	} {
+		if got := FormatMessage(parley.Message{From: "ann", To: "#ops", Body: "hi", Attributes: attributes}, Escape); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"context"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+// AwaitLeader asks for the status until a node leads a majority, for 2 s at most. An
+// election takes less time. A leader that has just lost its majority does not know it
+// yet.
+func AwaitLeader(ctx context.Context, s parley.Service) (server.ClusterStatus, error) {
+	for end := time.Now().Add(2 * time.Second); ; {
+		status, err := server.GetStatus(ctx, s)
+		majority := 2*countReachable(status.Members) > len(status.Members)
+		if err != nil || majority && CheckQuorum(status.Members) == nil || time.Now().After(end) || !pause.For(ctx, 50*time.Millisecond) {
+			return status, err
+		}
+	}
+}
+
+// LeaderOf returns the name of the leader, or "" if no node leads.
+func LeaderOf(members []parley.Node) string {
+	for _, m := range members {
+		if m.Reachable && m.Role == parley.RoleLeader {
+			return m.ID
+		}
+	}
+	return ""
+}
+
+// CheckQuorum returns an error if no node leads.
+func CheckQuorum(members []parley.Node) error {
+	if LeaderOf(members) != "" {
+		return nil
+	}
+	return parley.Errorf(parley.CodeNoQuorum, "no leader; %d of %d nodes can be reached", countReachable(members), len(members))
+}
+
+func countReachable(members []parley.Node) (n int) {
+	for _, m := range members {
+		if m.Reachable {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,146 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/certs"
+)
+
+// clientPort is the default port for clients.
+const clientPort = "3000"
+
+// Remote has the flags of all commands that use the cluster as a client.
+type Remote struct {
+	Servers []string
+	Timeout time.Duration
+	TLS     bool
+	CA      string
+	Login   LoginFlags
+}
+
+// AddFlags defines the flags. timeout describes --timeout.
+func (r *Remote) AddFlags(cmd *cobra.Command, timeout string) {
+	f := cmd.Flags()
+	f.StringSliceVar(&r.Servers, "servers", []string{"127.0.0.1:3000", "127.0.0.1:3001", "127.0.0.1:3002"},
+		"client `addresses` of the nodes; one is enough")
+	f.DurationVar(&r.Timeout, "timeout", 10*time.Second, timeout)
+	f.BoolVar(&r.TLS, "tls", false, "use TLS, and trust the authorities of the system")
+	r.Login.addFlags(cmd)
+	r.addCompletion(cmd)
+	f.StringVar(&r.CA, "ca", "", "use TLS, and trust the authorities in this `file`; usually ca.pem of the cluster")
+}
+
+const TimeoutUsage = "maximum `time` for the command"
+
+// Dial returns a client. It does not wait for a connection. change may be nil.
+func (r *Remote) Dial(change func(*client.Config)) (*client.Client, error) {
+	cfg, err := r.config()
+	if err != nil {
+		return nil, err
+	}
+	if change != nil {
+		change(&cfg)
+	}
+	if cfg.Credentials == nil {
+		who, err := r.Credentials()
+		if err != nil {
+			return nil, err
+		}
+		if who != nil {
+			cfg.Credentials = client.Static(*who)
+		}
+	}
+	return client.New(cfg)
+}
+
+// config returns the configuration of a client without a login.
+func (r *Remote) config() (cfg client.Config, err error) {
+	if cfg.Servers, err = serverAddresses(r.Servers); err != nil {
+		return cfg, err
+	}
+	if r.Timeout <= 0 {
+		return cfg, Usagef("--timeout: %v must be more than 0", r.Timeout)
+	}
+	cfg.TLS, err = r.tlsConfig()
+	return cfg, err
+}
+
+// hasPassword asks the cluster whether the user needs a password.
+func (r *Remote) hasPassword() bool {
+	cfg, err := r.config()
+	if err != nil {
+		return false // the command itself will report it
+	}
+	cfg.Credentials = client.Static(parley.Credentials{User: r.Login.User})
+	c, err := client.New(cfg)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	ctx, cancel := r.WithTimeout(context.Background(), c)
+	defer cancel()
+	answer, err := c.Get(ctx, parley.Inbox{User: r.Login.User, Limit: -1})
+	return err == nil && answer.Code == parley.CodeUnauthenticated
+}
+
+func (r *Remote) UsesTLS() bool { return r.TLS || r.CA != "" }
+
+func (r *Remote) tlsConfig() (*tls.Config, error) {
+	if !r.UsesTLS() {
+		return nil, nil
+	}
+	cfg, err := certs.ClientConfig(r.CA)
+	if err != nil {
+		return nil, Usagef("--ca: %w", err)
+	}
+	return cfg, nil
+}
+
+// serverAddresses checks addresses, and adds the default port if one is missing.
+func serverAddresses(list []string) ([]string, error) {
+	var out []string
+	for _, s := range list {
+		s = strings.TrimSpace(s)
+		if s == "" {
+			continue
+		}
+		host, port, err := net.SplitHostPort(s)
+		if err != nil {
+			host, port = strings.Trim(s, "[]"), clientPort
+			if strings.Contains(host, ":") && net.ParseIP(host) == nil {
+				return nil, Usagef("--servers: %q is not host:port", s)
+			}
+		}
+		if host == "" {
+			host = "127.0.0.1"
+		}
+		if _, err := net.LookupPort("tcp", port); err != nil {
+			return nil, Usagef("--servers: %q has no valid port", s)
+		}
+		out = append(out, net.JoinHostPort(host, port))
+	}
+	if len(out) == 0 {
+		return nil, Usagef("--servers: no address given")
+	}
+	return out, nil
+}
+
+// withClient runs f with a client and a context that ends as [remote.limit] says.
+func (r *Remote) withClient(ctx context.Context, change func(*client.Config), f func(context.Context, *client.Client, Session) error) error {
+	c, err := r.Dial(change)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	limited, cancel := r.WithTimeout(ctx, c)
+	defer cancel()
+	return r.Login.AddHint(f(limited, c, NewSession(c)))
+}

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/parley-chat/parley"
+)
+
+// Session runs commands once, one after the other. If a command gets no answer, the
+// error says whether the command may still take effect.
+type Session struct {
+	*parley.Session
+	svc parley.Service
+}
+
+func NewSession(svc parley.Service) Session { return Session{parley.NewSession(svc), svc} }
+
+// Do runs a command and waits for its answer. A refusal is an error.
+func (s Session) Do(ctx context.Context, cmd parley.Command) (parley.Result, error) {
+	r, err := s.Session.Do(ctx, cmd)
+	if err == nil {
+		return r, s.explainSize(ctx, cmd, r.Err())
+	}
+	if parley.NotApplied(err) {
+		return r, s.explainSize(ctx, cmd, err)
+	}
+	if _, ok := cmd.(parley.Send); ok {
+		return r, fmt.Errorf("the message may still be delivered: %w", err)
+	}
+	return r, fmt.Errorf("the command may still take effect: %w", err)
+}
+
+// explainSize returns the error of a command, in better words if its text is too long. The cluster cannot say
+// them, because it never gets a text that is larger than a frame.
+func (s Session) explainSize(ctx context.Context, cmd parley.Command, err error) error {
+	send, ok := cmd.(parley.Send)
+	if code := parley.CodeOf(err); !ok || code != parley.CodeBadRequest && code != parley.CodeBodyTooLarge {
+		return err
+	}
+	r, failed := parley.Ask(ctx, s.svc, parley.GetPolicy{})
+	if failed != nil || uint64(len(send.Body)) <= r.MaxBody {
+		return err
+	}
+	return parley.Errorf(parley.CodeBodyTooLarge, "the text has %d bytes, and a message can have %d: shorten it, or send it in parts", len(send.Body), r.MaxBody)
+}

@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+// PrintNames prints a name on each line.
+func PrintNames(w io.Writer, names []string) error {
+	var b strings.Builder
+	for _, name := range names {
+		b.WriteString(Escape(name) + "\n")
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// PrintTokens prints a token on each line.
+func PrintTokens(out io.Writer, tokens []server.AdminToken) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	for _, t := range tokens {
+		expires := "never"
+		if t.Expires != nil {
+			expires = t.Expires.Format(time.RFC3339)
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s", t.ID, strings.TrimSpace(t.Scope+" "+Escape(t.Room)), expires, Escape(t.Label))
+		if t.Maker != "" {
+			fmt.Fprintf(w, "\tmade by %s", Escape(t.Maker))
+		}
+		fmt.Fprintln(w)
+	}
+	return w.Flush()
+}
+
+func PrintMembers(out io.Writer, members []parley.Node) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "NODE\tROLE\tCLIENT\tPEER\tTERM\tAPPLIED\tPROGRAM\tVERSION\tREACHABLE")
+	for _, m := range members {
+		reachable, term, applied, version := "no", "-", "-", "-"
+		if m.Reachable {
+			reachable = "yes"
+			term, applied = strconv.FormatUint(m.Term, 10), strconv.FormatUint(m.Applied, 10)
+			version = strconv.FormatUint(m.Version, 10)
+			if m.MaxVersion > m.Version {
+				version = fmt.Sprintf("%d of %d", m.Version, m.MaxVersion)
+			}
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			Escape(m.ID), Escape(string(m.Role)), Escape(m.Client), Escape(m.Peer), term, applied, Escape(m.BinaryVersion), version, reachable)
+	}
+	return w.Flush()
+}

@@ -1,0 +1,164 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/server"
+)
+
+// refusedTime is how long all servers may refuse connections before a command
+// fails. A node that restarts is back sooner.
+const refusedTime = 2 * time.Second
+
+// WithTimeout returns a context that ends after the timeout, or earlier if waiting
+// cannot help. Its cause says what is wrong, and what to do about it.
+func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		timeout := time.NewTimer(r.Timeout)
+		defer timeout.Stop()
+		tick := time.NewTicker(20 * time.Millisecond)
+		defer tick.Stop()
+		var seen error
+		var h hint
+		var since time.Time // when there was a hint first
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-timeout.C:
+				cancel(fmt.Errorf("no answer within %v: %w", r.Timeout, r.lastError(ctx, c)))
+				return
+			case <-tick.C:
+			}
+			err := c.LastError()
+			if err != seen {
+				seen, h = err, r.hintFor(err)
+			}
+			switch {
+			case h.text == "":
+				since = time.Time{}
+			case since.IsZero():
+				since = time.Now()
+			}
+			// A shorter timeout comes first, also if this process has stood still until both times are over.
+			if h.text != "" && (h.certain || r.Timeout > refusedTime && time.Since(since) >= refusedTime) {
+				cancel(h.add(err))
+				return
+			}
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+// lastError says why there is no answer yet.
+func (r *Remote) lastError(ctx context.Context, c *client.Client) error {
+	if err := c.LastError(); err != nil {
+		return r.Explain(err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if status, err := server.GetStatus(ctx, c); err == nil {
+		if err := CheckQuorum(status.Members); err != nil {
+			return err
+		}
+	}
+	id, addr := c.Node()
+	return parley.Errorf(parley.CodeNoQuorum, "%s (%s) does not answer", id, addr)
+}
+
+// Explain adds advice to a connection error if the cause is likely a wrong flag or certificate.
+func (r *Remote) Explain(err error) error { return r.hintFor(err).add(err) }
+
+// hint is what to do about an error.
+type hint struct {
+	text    string // "" if waiting may help
+	certain bool   // waiting cannot help
+}
+
+func (h hint) add(err error) error {
+	if h.text == "" {
+		return err
+	}
+	return fmt.Errorf("%w; %s", err, h.text)
+}
+
+// hintFor returns a hint if each server failed for a reason that waiting does not remove.
+func (r *Remote) hintFor(err error) hint {
+	var search *client.SearchError
+	if !errors.As(err, &search) {
+		return hint{}
+	}
+	all := hint{certain: true}
+	for addr, err := range search.Servers {
+		h := r.hintForServer(addr, err)
+		if h.text == "" {
+			return h
+		}
+		if all.text == "" || h.certain {
+			all.text = h.text
+		}
+		all.certain = all.certain && h.certain
+	}
+	return all
+}
+
+func (r *Remote) hintForServer(addr string, err error) hint {
+	var name x509.HostnameError
+	var authority x509.UnknownAuthorityError
+	var noTLS tls.RecordHeaderError
+	var dns *net.DNSError
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return hint{text: "is a cluster running? Try 'parley dev', or name its nodes with --servers"}
+	case errors.As(err, &dns) && dns.IsNotFound:
+		return hint{text: "check --servers"}
+	case errors.As(err, &name):
+		return hint{nameInCertificate(name), true}
+	case errors.As(err, &authority):
+		return hint{"--ca must name the ca.pem of this cluster", true}
+	case errors.As(err, &noTLS):
+		return hint{"this port does not use TLS: leave out --ca and --tls", true}
+	case !r.UsesTLS() && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && speaksTLS(addr):
+		return hint{"this port uses TLS: name the cluster's ca.pem with --ca", true}
+	}
+	return hint{}
+}
+
+// nameInCertificate says how a node gets a certificate for the address that was dialed.
+func nameInCertificate(err x509.HostnameError) string {
+	node, nodeErr := certs.NodeName(err.Certificate)
+	if nodeErr != nil {
+		return "name the nodes in --servers as their certificates do"
+	}
+	hosts := slices.DeleteFunc(slices.Clone(err.Certificate.DNSNames), func(name string) bool { return name == node })
+	for _, ip := range err.Certificate.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	hosts = append(hosts, err.Host)
+	return fmt.Sprintf("run 'parley certs node %s --hosts %s' and copy %s.pem to the node", node, strings.Join(hosts, ","), node)
+}
+
+// speaksTLS reports whether a server answers a TLS handshake, with whatever certificate.
+func speaksTLS(addr string) bool {
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: time.Second}, "tcp", addr, nil)
+	if err == nil {
+		conn.Close()
+		return true
+	}
+	var certificate *tls.CertificateVerificationError
+	return errors.As(err, &certificate)
+}
