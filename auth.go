@@ -71,10 +71,14 @@ type Login func(ctx context.Context, c Credentials) (Service, Identity, error)
 
 // Refusals of requests for which the client's login is missing, insufficient or no longer valid.
 var (
-	NeedsLogin = Result{Code: CodeUnauthenticated, Detail: "this needs a login: the user has a password or is disabled, or the cluster requires logins"}
-	NeedsOwner = Result{Code: CodePermissionDenied, Detail: "only the user or an administrator may do this"}
-	NeedsAdmin = Result{Code: CodePermissionDenied, Detail: "only an administrator may do this"}
-	LoginEnded = Result{Code: CodeUnauthenticated, Detail: "the login has ended, because the password has changed, the token was revoked or has expired, or the user was deleted or disabled: log in again"}
+	NeedsLogin = Result{Code: CodeUnauthenticated, Reason: ReasonLoginRequired,
+		Detail: "this needs a login: the user has a password or is disabled, or the cluster requires logins"}
+	NeedsOwner = Result{Code: CodePermissionDenied, Reason: ReasonOtherUser,
+		Detail: "only the user or an administrator may do this"}
+	NeedsAdmin = Result{Code: CodePermissionDenied, Reason: ReasonAdminRequired,
+		Detail: "only an administrator may do this"}
+	LoginEnded = Result{Code: CodeUnauthenticated, Reason: ReasonLoginExpired,
+		Detail: "the login has ended, because the password has changed, the token was revoked or has expired, or the user was deleted or disabled: log in again"}
 )
 
 // Actor is the user or the administrator that makes a request. The [Service] of a
@@ -328,8 +332,11 @@ type StorePassword struct {
 // because of a wrong password. It uses up the command's sequence number, so that the session has
 // no gap. If an earlier attempt with that number took effect, that attempt's answer is returned.
 //
-// Result: Code.
-type Refuse struct{ Code Code }
+// Result: Code and Reason.
+type Refuse struct {
+	Code   Code
+	Reason Reason
+}
 
 // GetPolicy asks for the policy of the cluster.
 //

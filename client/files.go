@@ -134,7 +134,7 @@ func (c *Client) request(r *http.Request, read func(*http.Response) error) error
 	var refusal struct{ Reason, Message string }
 	json.NewDecoder(io.LimitReader(answer.Body, 1<<16)).Decode(&refusal) //nolint:errcheck // a proxy sends no JSON
 	for code := parley.CodeOK + 1; code <= parley.CodeOutcomeUnknown; code++ {
-		if refusal.Reason == code.Reason() {
+		if refusal.Reason == code.Name() {
 			return parley.Errorf(code, "%s", refusal.Message)
 		}
 	}

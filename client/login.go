@@ -67,7 +67,7 @@ func (c *Client) login(ctx context.Context, l *link) error {
 	}
 	r, err := c.loginWith(ctx, l, user, who)
 	if err == nil && r.Code != parley.CodeOK {
-		l.denied = parley.Result{Code: r.Code, Detail: r.Detail}
+		l.denied = parley.Result{Code: r.Code, Reason: r.Reason, Detail: r.Detail}
 	}
 	return err
 }
@@ -119,7 +119,7 @@ func (m *manager) renewTicket(ctx context.Context, now time.Time) time.Time {
 // Another one, such as CodeNoSuchUser, would look like the answer to an earlier attempt.
 func (l *link) do(r parley.Request, done func(parley.Result, error)) {
 	if l.denied.Code != parley.CodeOK {
-		done(parley.Result{Code: parley.CodeUnauthenticated, Detail: l.denied.Detail}, nil)
+		done(parley.Result{Code: parley.CodeUnauthenticated, Reason: l.denied.Reason, Detail: l.denied.Detail}, nil)
 		return
 	}
 	l.conn.Do(r, done)

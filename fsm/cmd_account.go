@@ -104,7 +104,7 @@ func (o *op) fillAccount(c parley.Command) (rep reply) {
 		o.name, o.displayName, rep = foldName(c.Name, parley.CodeBadName)
 		return rep
 	case parley.Refuse:
-		return reply{code: cmp.Or(c.Code, parley.CodeBadRequest)} // CodeOK would be an op without a kind
+		return reply{code: cmp.Or(c.Code, parley.CodeBadRequest), reason: reasonNamed(c.Reason)} // CodeOK would be an op without a kind
 	case parley.StorePassword:
 		a.verifier, a.was, a.rehash = c.Verifier, c.Was, c.Rehash
 		if c.Verifier == "" || len(c.Verifier) > maxVerifier {

@@ -1,33 +1,35 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// reply is the outcome of a command. Sessions keep replies for retries, and there can be
-// millions of them. So a reply is small, and its text is made when a client needs it.
+// reply is the compact form of a command's result. Sessions store replies to answer retries, and
+// there can be millions of them, so a reply holds only numbers. [reply.result] builds the text.
 type reply struct {
-	value  uint64 // the number that reason says
-	size   uint32 // with a refusal because of a size
+	value  uint64 // a result or a limit, as reason tells
+	size   uint32 // a second number for the text of a refusal: a size or a count
 	code   parley.Code
 	reason reason
 }
 
-// reason says why a command was refused, or what the value of a reply is. The numbers are
-// in stored sessions and logs, so they never change.
+// reason is the stored form of a [parley.Reason]. In a reply that is no refusal, it tells which
+// result the value is. The numbers are stored in sessions and in the log, so they never change.
 type reason uint8
 
 const (
-	// The value is a result.
+	// The value of the reply is a log index, an incarnation or a message ID.
 	reasonIndex       reason = 1
 	reasonIncarnation reason = 2
 	reasonMessage     reason = 3
 
-	// The value is a limit.
+	// The value of the reply is the limit that was reached.
 	reasonUnread       reason = 10
 	reasonMailboxBytes reason = 11
 	reasonBody         reason = 12
@@ -42,7 +44,7 @@ const (
 	reasonUninvited    reason = 22
 	reasonRoomsMade    reason = 23
 
-	reasonOrder        reason = 30 // value: the last number in the session
+	reasonOrder        reason = 30 // the value is the session's last sequence number
 	reasonNumbers      reason = 31
 	reasonNameEmpty    reason = 32
 	reasonNameLong     reason = 33
@@ -117,107 +119,200 @@ const (
 	reasonPolicy     reason = 59
 	reasonVerifier   reason = 60
 	reasonTokenRoom  reason = 61
+
+	reasonNoUser reason = 69 // a command about a room names a user who does not exist
+
+	// A gateway has refused the command before it reached the log; see [parley.Refuse].
+	reasonCreationRate    reason = 150
+	reasonPasswordLength  reason = 151
+	reasonPasswordChars   reason = 152
+	reasonCurrentPassword reason = 153
+	reasonUsersEarly      reason = 154
+	reasonUninvitedEarly  reason = 155
 )
 
-// reasonTexts are the details of refusals. {value} and {size} stand for the numbers of the
-// reply.
-var reasonTexts = map[reason]string{
-	reasonUnread:       "limit of {value} unread messages reached",
-	reasonMailboxBytes: "{size} more bytes exceed the limit of {value} bytes of unread messages",
-	reasonBody:         "the text has {size} bytes: limit {value}",
-	reasonMailBytes:    "limit of {value} bytes of unread messages in all mailboxes reached",
-	reasonHistory:      "limit of {value} bytes of kept messages in all rooms reached, and this room has too few to make space",
-	reasonNewMember:    "the room is full, and all its new members together can push out at most {value} of its messages in an hour: try again later",
-	reasonUsers:        "limit of {value} users reached",
-	reasonUninvited:    "limit of {value} users without an invitation reached: ask an administrator for one",
-	reasonWindow:       "limit of {value} stored replies in a session reached: raise Answered",
-	reasonTokens:       "limit of {value} tokens for each user reached: revoke one",
-	reasonInvites:      "limit of {value} invitations reached: revoke one",
-	reasonDiskFull:     "disk nearly full: the cluster accepts no new messages, users and rooms until there is space",
-
-	reasonOrder:        "a command of the session is missing: the last one was number {value}",
-	reasonNumbers:      "Session, Seq and Answered do not fit each other or the command",
-	reasonNameEmpty:    name.ErrEmpty.Error(),
-	reasonNameLong:     name.ErrLong.Error(),
-	reasonNameComma:    name.ErrComma.Error(),
-	reasonNameChars:    name.ErrChars.Error(),
-	reasonNameIsRoom:   name.ErrIsRoom.Error(),
-	reasonNameUser:     name.ErrUser.Error(),
-	reasonNameRoom:     name.ErrRoom.Error(),
-	reasonNameScripts:  name.ErrScripts.Error(),
-	reasonNameReserved: name.ErrReserved.Error(),
-
-	reasonPushHosts:    fmt.Sprintf("push hosts must be like browsers, ntfy.example.org, 10.0.0.5:8080 or *.example.org, in small letters, and have at most %d bytes", parley.MaxPushHosts),
-	reasonDevice:       "a device must be JSON of at most 2048 bytes, with an http or https URL as its endpoint, and with valid keys or none",
-	reasonDeviceHost:   "the cluster may not send alerts to this host: an administrator can allow it with 'parley admin policy push-hosts'",
-	reasonDevices:      "limit of {value} devices for each user reached: remove one with 'parley notify remove'",
-	reasonQuiet:        "quiet hours must be two times and a time zone, such as 22:00-07:00 Europe/Berlin",
-	reasonUrgentLogin:  "an urgent message needs a login with a password or a token: set a password with 'parley passwd'",
-	reasonUrgentRole:   "only moderators and owners can send urgent messages in this room",
-	reasonUrgentAll:    "only moderators and owners can call everybody in this room: name somebody with @ in an urgent message",
-	reasonUrgentKind:   "a message of this kind cannot be urgent",
-	reasonUrgentOpen:   "limit of {value} urgent messages without a confirmation for each sender reached: confirm one, or wait until it has rung for 30 minutes",
-	reasonConfirmLogin: "a confirmation needs a login with a password or a full token: set a password with 'parley passwd'",
-	reasonNotUrgent:    "this conversation has no urgent message with this ID",
-
-	reasonItemKey:  fmt.Sprintf("a key in a profile must be valid UTF-8 with 1 to %d bytes", maxItemKey),
-	reasonProfile:  fmt.Sprintf("limit of %d bytes in the profile of a user reached: delete an item", maxProfile),
-	reasonProfiles: "limit of {value} bytes in the profiles of all users reached: delete an item",
-
-	reasonRooms:       "limit of {value} rooms reached",
-	reasonRoomsOfUser: "limit of {value} rooms for each user reached: leave one",
-	reasonRoomsMade:   "limit of {value} rooms that one user has created reached: delete one",
-	reasonRoomMembers: "limit of {value} members of a room reached",
-	reasonMembers:     "limit of {value} members of all rooms together reached",
-	reasonBans:        "limit of {value} banned users of a room reached: let users join by invitation only",
-	reasonRoom:        "the user's role in the room does not allow this",
-	reasonNoMember:    "only members can speak and read in a room: join it first",
-	reasonModerated:   "only moderators and owners can speak in this room",
-	reasonInvited:     "the room is by invitation only: ask one of its moderators",
-	reasonBanned:      "the user is banned from the room",
-	reasonTopic:       fmt.Sprintf("the topic must be one line of valid UTF-8 with at most %d bytes", maxTopic),
-
-	reasonFrom:    fmt.Sprintf("the sender must have a name that a user can have: at most %d bytes, and no spaces; only webhooks call themselves as they like", maxName),
-	reasonNotUTF8: "the text is not valid UTF-8",
-
-	reasonNoMessage:  "the message to edit or take back is not there, or is no longer kept",
-	reasonNotSender:  "only the sender of a message or a moderator of the room can take it back",
-	reasonNotAuthor:  "only the author of a message can edit it",
-	reasonNoEdit:     "an edit needs a text, and reactions cannot be edited: take the message back instead",
-	reasonEdits:      "limit of {value} edits of a message reached: send a new message",
-	reasonLaterEdits: "the message is too old to edit, because later ones have {value} edits: send a new message",
-	reasonEditBytes:  "there is no space for more edits: limit {value} bytes; send a new message",
-	reasonHooks:      "limit of {value} webhooks of a room reached: revoke one",
-	reasonNoHook:     "the room has no such webhook, or another user has made it: then only a moderator can revoke it",
-	reasonTokenTaken: "there is another token with this ID: make a new one",
-	reasonAttributes: "the attributes of the message are malformed, have more than 512 bytes, or have a kind that only the cluster uses",
-
-	reasonUploadAgain: "the sender has no such upload, it is older than 2 hours, or too few nodes have it: upload the file again",
-	reasonNoFiles:     "an administrator has turned files off",
-	reasonFileSize:    "the file is too large: limit {value} bytes (policy file-size)",
-	reasonFilesOfUser: "limit of {value} bytes or {size} files for each user reached (policy files-per-user): take back messages with files",
-	reasonFiles:       "limit of {value} bytes or {size} files of all users reached (policy files): take back messages with files, or ask an administrator",
-	reasonFileKind:    "only a new message can have a file, and no edit, reaction or redaction",
-	reasonFilePolicy:  "the policy file-size is too large: limit 1 GiB",
-
-	reasonLogin:      parley.NeedsLogin.Detail,
-	reasonStale:      parley.LoginEnded.Detail,
-	reasonNotOwner:   parley.NeedsOwner.Detail,
-	reasonAdmin:      parley.NeedsAdmin.Detail,
-	reasonSender:     "this sender needs a login, because the user of that name has a password or is disabled",
-	reasonPassword:   "the user needs a password",
-	reasonInvite:     "the invitation code is missing, unknown, used up or expired",
-	reasonTokenLabel: fmt.Sprintf("the label of a token must be one line of valid UTF-8: limit %d bytes", maxLabel),
-	reasonTokenRoom:  "a token for a room needs the name of a room, such as #ops, and the scope send-only or read-only",
-	reasonScope:      "the scope of the token is unknown",
-	reasonPolicy:     fmt.Sprintf("the policy has an unknown mode, or too many tokens for each user: limit %d", maxTokens),
-	reasonVerifier:   "passwords and invitation codes must be hashed before they are replicated",
+// reasonInfo is what clients learn about a reason.
+type reasonInfo struct {
+	name parley.Reason // for programs
+	text string        // for people; {value} and {size} stand for the numbers of the reply
 }
 
-// nameReasons are the reasons why a name is refused.
+// reasons has a row for each reason of a refusal.
+var reasons = map[reason]reasonInfo{
+	reasonUnread: {parley.ReasonTooManyUnreadMessages, "limit of {value} unread messages reached"},
+	reasonMailboxBytes: {parley.ReasonTooManyUnreadBytes,
+		"{size} more bytes exceed the limit of {value} bytes of unread messages"},
+	reasonBody: {parley.ReasonTextTooLarge, "the text has {size} bytes: limit {value}"},
+	reasonMailBytes: {parley.ReasonAllMailboxesFull,
+		"limit of {value} bytes of unread messages in all mailboxes reached"},
+	reasonHistory: {parley.ReasonHistoryFull,
+		"limit of {value} bytes of kept messages in all rooms reached, and this room has too few to make space"},
+	reasonNewMember: {parley.ReasonNewMemberRateLimit,
+		"the room is full, and all its new members together can push out at most {value} of its messages in an hour: try again later"},
+	reasonUsers: {parley.ReasonTooManyUsers, "limit of {value} users reached"},
+	reasonUninvited: {parley.ReasonTooManyUninvitedUsers,
+		"limit of {value} users without an invitation reached: ask an administrator for one"},
+	reasonWindow: {parley.ReasonSessionWindowFull,
+		"limit of {value} stored replies in a session reached: raise Answered"},
+	reasonTokens:  {parley.ReasonTooManyTokens, "limit of {value} tokens for each user reached: revoke one"},
+	reasonInvites: {parley.CodeTooManyInvites.Reason(), "limit of {value} invitations reached: revoke one"},
+	reasonDiskFull: {parley.ReasonDiskFull,
+		"disk nearly full: the cluster accepts no new messages, users and rooms until there is space"},
+
+	reasonOrder: {parley.CodeOutOfOrder.Reason(),
+		"a command of the session is missing: the last one was number {value}"},
+	reasonNumbers: {parley.ReasonBadSessionNumbers,
+		"Session, Seq and Answered do not fit each other or the command"},
+	reasonNameEmpty:    {parley.ReasonNameEmpty, name.ErrEmpty.Error()},
+	reasonNameLong:     {parley.ReasonNameTooLong, name.ErrLong.Error()},
+	reasonNameComma:    {parley.ReasonNameHasComma, name.ErrComma.Error()},
+	reasonNameChars:    {parley.ReasonNameHasBadCharacter, name.ErrChars.Error()},
+	reasonNameIsRoom:   {parley.ReasonNameIsRoom, name.ErrIsRoom.Error()},
+	reasonNameUser:     {parley.ReasonBadUserName, name.ErrUser.Error()},
+	reasonNameRoom:     {parley.ReasonBadRoomName, name.ErrRoom.Error()},
+	reasonNameScripts:  {parley.ReasonNameMixesScripts, name.ErrScripts.Error()},
+	reasonNameReserved: {parley.ReasonNameReserved, name.ErrReserved.Error()},
+
+	reasonPushHosts: {parley.ReasonBadPolicy,
+		fmt.Sprintf("push hosts must be like browsers, ntfy.example.org, 10.0.0.5:8080 or *.example.org, in lower case, and have at most %d bytes", parley.MaxPushHosts)},
+	reasonDevice: {parley.ReasonBadDevice,
+		"a device must be JSON of at most 2048 bytes, with an http or https URL as its endpoint, and with valid keys or none"},
+	reasonDeviceHost: {parley.ReasonPushHostNotAllowed,
+		"the cluster may not send notifications to this host: an administrator can allow it with 'parley admin policy push-hosts'"},
+	reasonDevices: {parley.ReasonTooManyDevices,
+		"limit of {value} devices for each user reached: remove one with 'parley notify remove'"},
+	reasonQuiet: {parley.ReasonBadQuietHours,
+		"quiet hours must be two times and a time zone, such as 22:00-07:00 Europe/Berlin"},
+	reasonUrgentLogin: {parley.ReasonUrgentNeedsLogin,
+		"an urgent message needs a login with a password or a token: set a password with 'parley passwd'"},
+	reasonUrgentRole: {parley.ReasonUrgentNeedsModerator,
+		"only moderators and owners can send urgent messages in this room"},
+	reasonUrgentAll: {parley.ReasonMentionAllNeedsModerator,
+		"only moderators and owners can mention everybody in this room: mention somebody with @ in an urgent message"},
+	reasonUrgentKind: {parley.ReasonUrgentNotAllowed, "a message of this kind cannot be urgent"},
+	reasonUrgentOpen: {parley.ReasonTooManyUrgentMessages,
+		"limit of {value} urgent messages without a confirmation for each sender reached: confirm one, or wait until it has notified for 30 minutes"},
+	reasonConfirmLogin: {parley.ReasonUrgentNeedsLogin,
+		"a confirmation needs a login with a password or a full token: set a password with 'parley passwd'"},
+	reasonNotUrgent: {parley.ReasonNoSuchUrgentMessage, "this conversation has no urgent message with this ID"},
+
+	reasonItemKey: {parley.ReasonBadProfileKey,
+		fmt.Sprintf("a key in a profile must be valid UTF-8 with 1 to %d bytes", maxItemKey)},
+	reasonProfile: {parley.ReasonProfileFull,
+		fmt.Sprintf("limit of %d bytes in the profile of a user reached: delete an item", maxProfile)},
+	reasonProfiles: {parley.ReasonAllProfilesFull,
+		"limit of {value} bytes in the profiles of all users reached: delete an item"},
+
+	reasonRooms:       {parley.ReasonTooManyRooms, "limit of {value} rooms reached"},
+	reasonRoomsOfUser: {parley.ReasonTooManyRoomsJoined, "limit of {value} rooms for each user reached: leave one"},
+	reasonRoomsMade: {parley.ReasonTooManyRoomsCreated,
+		"limit of {value} rooms that one user has created reached: delete one"},
+	reasonRoomMembers: {parley.ReasonRoomFull, "limit of {value} members of a room reached"},
+	reasonMembers:     {parley.ReasonTooManyMemberships, "limit of {value} members of all rooms together reached"},
+	reasonBans: {parley.ReasonTooManyBans,
+		"limit of {value} banned users of a room reached: let users join by invitation only"},
+	reasonRoom:      {parley.ReasonRoleTooLow, "the user's role in the room does not allow this"},
+	reasonNoMember:  {parley.ReasonNotAMember, "only members can speak and read in a room: join it first"},
+	reasonModerated: {parley.ReasonRoomModerated, "only moderators and owners can speak in this room"},
+	reasonInvited:   {parley.ReasonRoomInviteOnly, "the room is by invitation only: ask one of its moderators"},
+	reasonBanned:    {parley.ReasonBanned, "the user is banned from the room"},
+	reasonTopic: {parley.ReasonBadTopic,
+		fmt.Sprintf("the topic must be one line of valid UTF-8 with at most %d bytes", maxTopic)},
+
+	reasonFrom: {parley.ReasonBadSender,
+		fmt.Sprintf("the sender must have a name that a user can have: at most %d bytes, and no spaces; only webhooks call themselves as they like", maxName)},
+	reasonNotUTF8: {parley.ReasonInvalidUTF8, "the text is not valid UTF-8"},
+
+	reasonNoMessage: {parley.ReasonNoSuchMessage,
+		"the message to edit or delete is not there, or is no longer kept"},
+	reasonNotSender: {parley.ReasonNotAuthor,
+		"only the sender of a message or a moderator of the room can delete it"},
+	reasonNotAuthor: {parley.ReasonNotAuthor, "only the author of a message can edit it"},
+	reasonNoEdit: {parley.ReasonBadEdit,
+		"an edit needs a text, and reactions cannot be edited: delete the message instead"},
+	reasonEdits: {parley.ReasonTooManyEdits,
+		"limit of {value} edits of a message reached: send a new message"},
+	reasonLaterEdits: {parley.ReasonTooOldToEdit,
+		"the message is too old to edit, because later ones have {value} edits: send a new message"},
+	reasonEditBytes: {parley.ReasonNoSpaceForEdits,
+		"there is no space for more edits: limit {value} bytes; send a new message"},
+	reasonHooks: {parley.ReasonTooManyWebhooks, "limit of {value} webhooks of a room reached: revoke one"},
+	reasonNoHook: {parley.ReasonNoSuchWebhook,
+		"the room has no such webhook, or another user has created it: then only a moderator can revoke it"},
+	reasonTokenTaken: {parley.ReasonTokenIDTaken, "there is another token with this ID: make a new one"},
+	reasonAttributes: {parley.ReasonBadAttributes,
+		"the attributes of the message are malformed, have more than 512 bytes, or have a kind that only the cluster uses"},
+
+	reasonUploadAgain: {parley.CodeUploadAgain.Reason(),
+		"the sender has no such upload, it is older than 2 hours, or too few nodes have it: upload the file again"},
+	reasonNoFiles:  {parley.ReasonFilesDisabled, "an administrator has turned files off"},
+	reasonFileSize: {parley.ReasonFileTooLarge, "the file is too large: limit {value} bytes (policy file-size)"},
+	reasonFilesOfUser: {parley.ReasonUserFileQuota,
+		"limit of {value} bytes or {size} files for each user reached (policy files-per-user): delete messages with files"},
+	reasonFiles: {parley.ReasonClusterFileQuota,
+		"limit of {value} bytes or {size} files of all users reached (policy files): delete messages with files, or ask an administrator"},
+	reasonFileKind: {parley.ReasonFileNotAllowed,
+		"only a new message can have a file, and no edit, reaction or redaction"},
+	reasonFilePolicy: {parley.ReasonBadPolicy, "the policy file-size is too large: limit 1 GiB"},
+
+	reasonLogin:    {parley.ReasonLoginRequired, parley.NeedsLogin.Detail},
+	reasonStale:    {parley.ReasonLoginExpired, parley.LoginEnded.Detail},
+	reasonNotOwner: {parley.ReasonOtherUser, parley.NeedsOwner.Detail},
+	reasonAdmin:    {parley.ReasonAdminRequired, parley.NeedsAdmin.Detail},
+	reasonSender: {parley.ReasonSenderNeedsLogin,
+		"this sender needs a login, because the user of that name has a password or is disabled"},
+	reasonPassword: {parley.CodePasswordNeeded.Reason(), "the user needs a password"},
+	reasonInvite: {parley.CodeInviteNeeded.Reason(),
+		"the invitation code is missing, unknown, used up or expired"},
+	reasonTokenLabel: {parley.ReasonBadTokenLabel,
+		fmt.Sprintf("the label of a token must be one line of valid UTF-8: limit %d bytes", maxLabel)},
+	reasonTokenRoom: {parley.ReasonBadTokenRoom,
+		"a token for a room needs the name of a room, such as #ops, and the scope send-only or read-only"},
+	reasonScope: {parley.ReasonBadTokenScope, "the scope of the token is unknown"},
+	reasonPolicy: {parley.ReasonBadPolicy,
+		fmt.Sprintf("the policy has an unknown mode, or too many tokens for each user: limit %d", maxTokens)},
+	reasonVerifier: {parley.ReasonSecretNotHashed,
+		"passwords and invitation codes must be hashed before they are replicated"},
+
+	reasonNoUser: {parley.ReasonNoSuchUser, ""}, // Explain adds the text, which quotes the request
+
+	reasonCreationRate: {parley.ReasonCreationRateLimit,
+		"this address has created too many users and rooms: try again later"},
+	reasonPasswordLength: {parley.ReasonBadPasswordLength, "the password is too short or too long"},
+	reasonPasswordChars: {parley.ReasonBadPasswordCharacter,
+		"the password has control characters, or is not valid UTF-8"},
+	reasonCurrentPassword: {parley.ReasonWrongCurrentPassword, "the current password is wrong"},
+	reasonUsersEarly:      {parley.ReasonTooManyUsers, "the limit of users is reached"},
+	reasonUninvitedEarly: {parley.ReasonTooManyUninvitedUsers,
+		"the limit of users without an invitation is reached: ask an administrator for one"},
+}
+
+// reasonNamed returns the reason under which a session stores a [parley.Refuse] with this name, or 0
+// if there is none. Such a refusal comes without numbers, so only a text that needs none will do.
+func reasonNamed(public parley.Reason) reason {
+	if public == "" {
+		return 0
+	}
+	for n := range math.MaxUint8 + 1 { // in numeric order, so that all nodes choose the same
+		info := reasons[reason(n)]
+		if info.name == public && !strings.Contains(info.text, "{value}") {
+			return reason(n)
+		}
+	}
+	return 0
+}
+
+// nameReasons maps the errors of package name to reasons.
 var nameReasons = map[error]reason{
-	name.ErrEmpty: reasonNameEmpty, name.ErrLong: reasonNameLong, name.ErrComma: reasonNameComma, name.ErrChars: reasonNameChars,
-	name.ErrScripts: reasonNameScripts, name.ErrIsRoom: reasonNameIsRoom, name.ErrUser: reasonNameUser, name.ErrRoom: reasonNameRoom, name.ErrReserved: reasonNameReserved,
+	name.ErrEmpty:    reasonNameEmpty,
+	name.ErrLong:     reasonNameLong,
+	name.ErrComma:    reasonNameComma,
+	name.ErrChars:    reasonNameChars,
+	name.ErrScripts:  reasonNameScripts,
+	name.ErrIsRoom:   reasonNameIsRoom,
+	name.ErrUser:     reasonNameUser,
+	name.ErrRoom:     reasonNameRoom,
+	name.ErrReserved: reasonNameReserved,
 }
 
 // result returns the reply as clients see it.
@@ -232,22 +327,29 @@ func (p reply) result() parley.Result {
 	case reasonMessage:
 		r.Message = parley.MessageID(p.value)
 	default:
-		r.Detail = strings.NewReplacer("{value}", fmt.Sprint(p.value), "{size}", fmt.Sprint(p.size)).Replace(reasonTexts[p.reason])
+		info := reasons[p.reason]
+		numbers := strings.NewReplacer("{value}", fmt.Sprint(p.value), "{size}", fmt.Sprint(p.size))
+		r.Reason, r.Detail = info.name, numbers.Replace(info.text)
 	}
 	return r
 }
 
-// Explain adds a detail to the answer of [FSM.Apply] if it is a refusal that has none. The state has
-// the answers for retries, so they leave out what the request says.
+// Explain completes a refusal from [FSM.Apply] whose text or reason depends on the request, such as
+// the name of a missing user. Stored replies omit that, because a retry brings the request again.
 func Explain(r parley.Result, q parley.Request) parley.Result {
 	if r.Detail != "" {
 		return r
 	}
 	switch r.Code {
 	case parley.CodeNoSuchUser:
-		r.Detail = NoSuchUser(q.Command.Key()).Detail
+		missing := NoSuchUser(q.Command.Key())
+		r.Reason, r.Detail = cmp.Or(r.Reason, missing.Reason), missing.Detail
 		if c, ok := q.Command.(parley.SetRole); ok && c.User != "" {
 			r.Detail += fmt.Sprintf(", or no user is named %.80q", c.User)
+		}
+	case parley.CodeNoSuchToken:
+		if _, ok := q.Command.(parley.RevokeInvite); ok {
+			r.Reason = parley.ReasonNoSuchInvitation
 		}
 	case parley.CodeNameTaken:
 		r.Detail = fmt.Sprintf("there is a %s %.80q, perhaps in other case", kindOf(q.Command.Key()), q.Command.Key())
@@ -259,9 +361,13 @@ func Explain(r parley.Result, q parley.Request) parley.Result {
 	return r
 }
 
-// NoSuchUser is the error for a user or a room that does not exist.
+// NoSuchUser returns the error for a user or a room that does not exist.
 func NoSuchUser(name string) *parley.Error {
-	return parley.Errorf(parley.CodeNoSuchUser, "no %s is named %.80q", kindOf(name), name)
+	err := parley.Errorf(parley.CodeNoSuchUser, "no %s is named %.80q", kindOf(name), name)
+	if isRoom(name) {
+		err.Reason = parley.ReasonNoSuchRoom
+	}
+	return err
 }
 
 // kindOf returns "room" for the name of a room, and else "user".
@@ -272,15 +378,17 @@ func kindOf(name string) string {
 	return "user"
 }
 
-// Malformed says what is wrong with a request, or nil.
+// Malformed returns an error if a request has no command or inconsistent session numbers, else nil.
 func Malformed(r parley.Request) *parley.Error {
 	switch {
 	case r.Command == nil:
 		return parley.Errorf(parley.CodeBadRequest, "there is no command")
 	case (r.Session == parley.SessionID{}) != (r.Seq == 0):
-		return parley.Errorf(parley.CodeBadRequest, "command %d in session %v: a session and a number belong together", r.Seq, r.Session)
+		return parley.Errorf(parley.CodeBadRequest, "command %d in session %v: a session and a number belong together",
+			r.Seq, r.Session).WithReason(parley.ReasonBadSessionNumbers)
 	case r.Answered != 0 && r.Answered >= r.Seq:
-		return parley.Errorf(parley.CodeBadRequest, "number %d declares %d answered", r.Seq, r.Answered)
+		return parley.Errorf(parley.CodeBadRequest, "number %d declares %d answered",
+			r.Seq, r.Answered).WithReason(parley.ReasonBadSessionNumbers)
 	}
 	return nil
 }

@@ -288,7 +288,7 @@ func (h *history) check(t testing.TB, i int, response any) {
 		t.Fatalf("entry %d: %v", h.logs[i].Index, response)
 	}
 	for j := range got {
-		got[j].Detail = ""
+		got[j].Reason, got[j].Detail = "", "" // the model knows only codes
 	}
 	if fmt.Sprint(got) != fmt.Sprint(h.replies[i]) {
 		t.Fatalf("entry %d:\n got %v\nwant %v", h.logs[i].Index, got, h.replies[i])

@@ -92,7 +92,7 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 		return parley.Result{}, r.Err()
 	}
 	if r.Code == parley.CodeNoSuchUser && r.Detail == "" {
-		r.Detail = NoSuchUser(about).Detail
+		r = parley.Refusal(NoSuchUser(about))
 	}
 	return r, nil
 }
@@ -176,6 +176,7 @@ func (p *page) collectInbox(st *state, name string) {
 	case uint64(p.after) >= st.nextPosition():
 		p.result = parley.Result{
 			Code:   parley.CodeBadRequest,
+			Reason: parley.ReasonForeignMessageID,
 			Detail: fmt.Sprintf("message ID %v is of another cluster, because this one has no ID as great as that", p.after),
 		}
 		return

@@ -63,7 +63,7 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 		return r, err
 	})
 	if !r.Code.IsAnswer() {
-		return parley.Account{}, &parley.Error{Code: r.Code, Detail: r.Detail}
+		return parley.Account{}, r.Err()
 	}
 	return a, nil
 }

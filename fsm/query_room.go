@@ -78,7 +78,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	if r == nil || r.hiddenFrom(by, q.All) {
 		refusal := parley.Result{Code: parley.CodeNoSuchUser}
 		if r != nil && slices.Contains(f.st.removedFrom(key), by) {
-			refusal.Detail = parley.DetailRemoved
+			refusal.Reason, refusal.Detail = parley.ReasonRemovedFromRoom, parley.DetailRemoved
 		}
 		return refusal
 	}

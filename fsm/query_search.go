@@ -101,7 +101,8 @@ func continueAt(r parley.Result, before uint64) parley.Result {
 // newSearch returns a search and an answer without messages, or a refusal.
 func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 	if len(q.Words) > maxWords || len(q.From) > maxWord || slices.ContainsFunc(q.Words, func(w string) bool { return len(w) > maxWord }) {
-		return nil, parley.Result{Code: parley.CodeBadPattern, Detail: fmt.Sprintf("the search is too long: limit %d words of %d bytes", maxWords, maxWord)}
+		return nil, parley.Result{Code: parley.CodeBadPattern, Reason: parley.ReasonSearchTooLong,
+			Detail: fmt.Sprintf("the search is too long: limit %d words of %d bytes", maxWords, maxWord)}
 	}
 	if q.Limit <= 0 || q.Limit > pageMessages {
 		q.Limit = pageMessages

@@ -104,7 +104,7 @@ func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 	for n := 1; !l.more; n++ {
 		if n%64 == 0 && time.Since(began) > maxListTime {
 			if len(l.names) == 0 {
-				return parley.Result{Code: parley.CodeBadPattern, Detail: fmt.Sprintf(
+				return parley.Result{Code: parley.CodeBadPattern, Reason: parley.ReasonPatternTooSlow, Detail: fmt.Sprintf(
 					"no name found within %v: use a simpler pattern, or one that begins with ^ and letters", maxListTime)}, nil
 			}
 			l.more = true

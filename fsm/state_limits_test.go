@@ -18,7 +18,7 @@ func TestDiskFull(t *testing.T) {
 	sent := l.cmd(parley.Send{From: "ann", To: "bob", Body: "text"}).Message
 	l.setLimits(Limits{DiskFull: true})
 	for _, c := range []parley.Command{parley.Send{To: "bob", Body: "x"}, parley.CreateUser{Name: "eve"}, parley.StoreUser{Name: "eve", Verifier: "v"}, parley.CreateRoom{Name: "#full", By: "ann"}} {
-		if r := l.cmd(c); r.Code == parley.CodeOK || !strings.HasPrefix(r.Detail, "disk nearly full") {
+		if r := l.cmd(c); r.Code == parley.CodeOK || r.Reason != parley.ReasonDiskFull {
 			t.Errorf("%T: %+v", c, r)
 		}
 	}
@@ -172,7 +172,7 @@ func TestWhyNotInRoom(t *testing.T) {
 		s.line(line)
 	}
 	for line, want := range map[string]reason{"role eve #ops _ member": reasonBanned, "role bob #ops bob member": reasonRoom} {
-		if got := s.line(line); !strings.Contains(got, reasonTexts[want]) {
+		if got := s.line(line); !strings.Contains(got, reasons[want].text) {
 			t.Errorf("%s: %s", line, got)
 		}
 	}

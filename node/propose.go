@@ -296,7 +296,7 @@ func (p *proposer) add(batch *fsm.Batch, e *entry, c *proposal) {
 func (c *proposal) deliver(r parley.Result) {
 	switch {
 	case !r.Code.IsAnswer():
-		c.done(parley.Result{}, &parley.Error{Code: r.Code, Detail: r.Detail})
+		c.done(parley.Result{}, r.Err())
 	case c.admin != nil:
 		c.done(r, nil)
 	default:

@@ -102,7 +102,7 @@ func (p *pollResult) query(c *conn) (parley.Result, error) {
 	}
 	r.roster.mu.RUnlock()
 	result, err := c.get(parley.ShowRoom{Name: r.key, By: c.nick, Also: slices.Collect(maps.Keys(p.included))})
-	if result.Detail == parley.DetailRemoved {
+	if result.Reason == parley.ReasonRemovedFromRoom {
 		p.removed = map[string]bool{p.requester: true}
 	}
 	if p.found = result.Room; p.found != nil {

@@ -236,7 +236,7 @@ func (a *adapter) outcome(err error) (parley.Result, error) {
 // codeOfReason is the code of that reason.
 func codeOfReason(name string) (parley.Code, bool) {
 	for c := parley.Code(0); c < 1000; c++ {
-		if c.Reason() == name {
+		if c.Name() == name {
 			return c, true
 		}
 	}

@@ -106,8 +106,8 @@ func TestStatuses(t *testing.T) {
 			t.Errorf("%v: status %v", c, s)
 		}
 		for _, file := range []string{"../../api/parley/v1/chat.proto", "../../docs/grpc.md"} {
-			if !mentions(t, file, c.Reason(), status.Code(err)) {
-				t.Errorf("%s does not say that %s comes with %v", file, c.Reason(), status.Code(err))
+			if !mentions(t, file, c.Name(), status.Code(err)) {
+				t.Errorf("%s does not say that %s comes with %v", file, c.Name(), status.Code(err))
 			}
 		}
 	}

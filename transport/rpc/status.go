@@ -121,7 +121,7 @@ func newStatus(c parley.Code, text string) error {
 	if c.Retryable() {
 		return retryable(c, text, !c.NotApplied())
 	}
-	return withDetails(c, text, &errdetails.ErrorInfo{Reason: c.Reason(), Domain: domain})
+	return withDetails(c, text, &errdetails.ErrorInfo{Reason: c.Name(), Domain: domain})
 }
 
 // retryable returns a status that allows a retry. If uncertain is true, the call may still take effect.
@@ -131,7 +131,7 @@ func retryable(c parley.Code, text string, uncertain bool) error {
 		applied = "unknown"
 	}
 	return withDetails(c, text,
-		&errdetails.ErrorInfo{Reason: c.Reason(), Domain: domain, Metadata: map[string]string{"applied": applied}},
+		&errdetails.ErrorInfo{Reason: c.Name(), Domain: domain, Metadata: map[string]string{"applied": applied}},
 		&errdetails.RetryInfo{RetryDelay: durationpb.New(retryAfter)})
 }
 

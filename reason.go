@@ -1,0 +1,299 @@
+package parley
+
+import "errors"
+
+// Reason names the exact cause of a refusal or an error, such as "DISK_FULL". Its [Code] is the
+// class: several reasons can share one. Clients compare reasons, and never the text in Detail.
+//
+// A code that has only one cause needs no constant here: its own name, [Code.Reason], is the
+// reason. The field Reason of a [Result] or an [Error] may be empty then, so read it with
+// [ReasonOf]. New reasons can appear; a client that does not know one goes by the code.
+type Reason string
+
+// ReasonOf returns the reason of the *Error that err is or wraps. If there is none, it returns the
+// name of [CodeOf](err). It returns "" for nil. For a [Result], pass [Result.Err].
+func ReasonOf(err error) Reason {
+	if err == nil {
+		return ""
+	}
+	e, ok := errors.AsType[*Error](err)
+	if ok && e.Reason != "" {
+		return e.Reason
+	}
+	return CodeOf(err).Reason()
+}
+
+// WithReason returns a copy of e with the given reason.
+func (e *Error) WithReason(r Reason) *Error {
+	c := *e
+	c.Reason = r
+	return &c
+}
+
+// Users and rooms that do not exist. The code is [CodeNoSuchUser].
+const (
+	// No user has this name.
+	ReasonNoSuchUser Reason = "NO_SUCH_USER"
+	// No room has this name, or it is hidden from this user.
+	ReasonNoSuchRoom Reason = "NO_SUCH_ROOM"
+	// The room is hidden from this user, who was removed from it.
+	ReasonRemovedFromRoom Reason = "REMOVED_FROM_ROOM"
+)
+
+// Invalid names. The code is [CodeBadName], or [CodeNoSuchUser] where the name must exist already.
+const (
+	// The name is empty.
+	ReasonNameEmpty Reason = "NAME_EMPTY"
+	// The name has more than 64 bytes.
+	ReasonNameTooLong Reason = "NAME_TOO_LONG"
+	// The name contains a comma.
+	ReasonNameHasComma Reason = "NAME_HAS_COMMA"
+	// The name contains a space, an emoji or another forbidden character.
+	ReasonNameHasBadCharacter Reason = "NAME_HAS_BAD_CHARACTER"
+	// A word of the name mixes scripts, such as Latin and Cyrillic.
+	ReasonNameMixesScripts Reason = "NAME_MIXES_SCRIPTS"
+	// The name stands for several users, as "all" does.
+	ReasonNameReserved Reason = "NAME_RESERVED"
+	// A user's name is needed, but this one begins with #.
+	ReasonNameIsRoom Reason = "NAME_IS_ROOM"
+	// A user's name contains a sign that has a meaning in IRC.
+	ReasonBadUserName Reason = "BAD_USER_NAME"
+	// A room's name does not begin with #, or contains * or ?.
+	ReasonBadRoomName Reason = "BAD_ROOM_NAME"
+)
+
+// Invalid patterns. The code is [CodeBadPattern].
+const (
+	// The pattern matched no name within the time limit.
+	ReasonPatternTooSlow Reason = "PATTERN_TOO_SLOW"
+	// The search has too many words, or a word that is too long.
+	ReasonSearchTooLong Reason = "SEARCH_TOO_LONG"
+)
+
+// Invalid texts. The code is [CodeBadText].
+const (
+	// The text is not valid UTF-8.
+	ReasonInvalidUTF8 Reason = "INVALID_UTF8"
+	// The sender's name is not one that a user could have.
+	ReasonBadSender Reason = "BAD_SENDER"
+	// The attributes of the message are malformed, too large or reserved.
+	ReasonBadAttributes Reason = "BAD_ATTRIBUTES"
+	// The topic is too long, or is not one line of UTF-8.
+	ReasonBadTopic Reason = "BAD_TOPIC"
+	// The key of a profile item is empty, too long or not UTF-8.
+	ReasonBadProfileKey Reason = "BAD_PROFILE_KEY"
+	// The description of a device for notifications is invalid.
+	ReasonBadDevice Reason = "BAD_DEVICE"
+	// The quiet hours are not two times and a time zone.
+	ReasonBadQuietHours Reason = "BAD_QUIET_HOURS"
+	// This kind of message cannot be urgent.
+	ReasonUrgentNotAllowed Reason = "URGENT_NOT_ALLOWED"
+	// This kind of message cannot have a file.
+	ReasonFileNotAllowed Reason = "FILE_NOT_ALLOWED"
+)
+
+// Invalid passwords. The code is [CodeBadPassword].
+const (
+	// The new password is too short or too long.
+	ReasonBadPasswordLength Reason = "BAD_PASSWORD_LENGTH"
+	// The new password has control characters, or is not UTF-8.
+	ReasonBadPasswordCharacter Reason = "BAD_PASSWORD_CHARACTER"
+)
+
+// Size limits. The code is [CodeBodyTooLarge].
+const (
+	// The text of the message is too large.
+	ReasonTextTooLarge Reason = "TEXT_TOO_LARGE"
+	// The file is larger than the policy allows.
+	ReasonFileTooLarge Reason = "FILE_TOO_LARGE"
+	// The preview of an image is too large.
+	ReasonPreviewTooLarge Reason = "PREVIEW_TOO_LARGE"
+)
+
+// Quotas for stored data. The code is [CodeMailboxFull]. A full disk also refuses new users and
+// rooms, with [CodeTooManyUsers].
+const (
+	// A disk is nearly full.
+	ReasonDiskFull Reason = "DISK_FULL"
+	// The recipient's mailbox holds too many messages.
+	ReasonTooManyUnreadMessages Reason = "TOO_MANY_UNREAD_MESSAGES"
+	// The recipient's mailbox holds too many bytes.
+	ReasonTooManyUnreadBytes Reason = "TOO_MANY_UNREAD_BYTES"
+	// All mailboxes together hold too many bytes.
+	ReasonAllMailboxesFull Reason = "ALL_MAILBOXES_FULL"
+	// The histories of all rooms together hold too many bytes.
+	ReasonHistoryFull Reason = "HISTORY_FULL"
+	// New members have evicted too many messages of a full room this hour.
+	ReasonNewMemberRateLimit Reason = "NEW_MEMBER_RATE_LIMIT"
+	// The message has been edited too often.
+	ReasonTooManyEdits Reason = "TOO_MANY_EDITS"
+	// The messages after this one have too many edits.
+	ReasonTooOldToEdit Reason = "TOO_OLD_TO_EDIT"
+	// Edits take up too many bytes.
+	ReasonNoSpaceForEdits Reason = "NO_SPACE_FOR_EDITS"
+	// The sender has too many unconfirmed urgent messages.
+	ReasonTooManyUrgentMessages Reason = "TOO_MANY_URGENT_MESSAGES"
+	// The user has too many devices for notifications.
+	ReasonTooManyDevices Reason = "TOO_MANY_DEVICES"
+	// The user's profile is too large.
+	ReasonProfileFull Reason = "PROFILE_FULL"
+	// All profiles together are too large.
+	ReasonAllProfilesFull Reason = "ALL_PROFILES_FULL"
+	// The user has too many files, or too many bytes in files.
+	ReasonUserFileQuota Reason = "USER_FILE_QUOTA"
+	// All users together have too many files, or too many bytes in files.
+	ReasonClusterFileQuota Reason = "CLUSTER_FILE_QUOTA"
+	// The user has too many uploads that no message names yet.
+	ReasonUserUploadQuota Reason = "USER_UPLOAD_QUOTA"
+	// The client's address has too many uploads that no message names yet.
+	ReasonAddressUploadQuota Reason = "ADDRESS_UPLOAD_QUOTA"
+)
+
+// Quotas for users, rooms and members. The code is [CodeTooManyUsers].
+const (
+	// The cluster has too many users.
+	ReasonTooManyUsers Reason = "TOO_MANY_USERS"
+	// Too many users were created without an invitation.
+	ReasonTooManyUninvitedUsers Reason = "TOO_MANY_UNINVITED_USERS"
+	// The cluster has too many rooms.
+	ReasonTooManyRooms Reason = "TOO_MANY_ROOMS"
+	// The user is in too many rooms.
+	ReasonTooManyRoomsJoined Reason = "TOO_MANY_ROOMS_JOINED"
+	// The user has created too many rooms.
+	ReasonTooManyRoomsCreated Reason = "TOO_MANY_ROOMS_CREATED"
+	// The room has too many members.
+	ReasonRoomFull Reason = "ROOM_FULL"
+	// All rooms together have too many members.
+	ReasonTooManyMemberships Reason = "TOO_MANY_MEMBERSHIPS"
+	// The room has too many banned users.
+	ReasonTooManyBans Reason = "TOO_MANY_BANS"
+	// The client's address creates users and rooms too fast.
+	ReasonCreationRateLimit Reason = "CREATION_RATE_LIMIT"
+)
+
+// Tokens, webhooks and invitations. The code is [CodeTooManyTokens] or [CodeNoSuchToken].
+const (
+	// The user has too many tokens.
+	ReasonTooManyTokens Reason = "TOO_MANY_TOKENS"
+	// The room has too many webhooks.
+	ReasonTooManyWebhooks Reason = "TOO_MANY_WEBHOOKS"
+	// The user has no token with this ID.
+	ReasonNoSuchToken Reason = "NO_SUCH_TOKEN"
+	// The room has no webhook with this ID that this user may revoke.
+	ReasonNoSuchWebhook Reason = "NO_SUCH_WEBHOOK"
+	// There is no invitation with this ID.
+	ReasonNoSuchInvitation Reason = "NO_SUCH_INVITATION"
+)
+
+// Failed authentication. The code is [CodeUnauthenticated].
+const (
+	// An anonymous client asked for something that needs a login.
+	ReasonLoginRequired Reason = "LOGIN_REQUIRED"
+	// The password has changed, the token is no longer valid, or the user is deleted or disabled.
+	ReasonLoginExpired Reason = "LOGIN_EXPIRED"
+	// An anonymous client used the name of a user who needs a login.
+	ReasonSenderNeedsLogin Reason = "SENDER_NEEDS_LOGIN"
+	// The user, the password or the token is wrong; which one is not disclosed.
+	ReasonWrongCredentials Reason = "WRONG_CREDENTIALS"
+	// The token or the authorization header is malformed.
+	ReasonMalformedCredentials Reason = "MALFORMED_CREDENTIALS"
+	// A change of password came with the wrong current password.
+	ReasonWrongCurrentPassword Reason = "WRONG_CURRENT_PASSWORD"
+	// An administrator has disabled the user.
+	ReasonUserDisabled Reason = "USER_DISABLED"
+)
+
+// Missing rights. The code is [CodePermissionDenied].
+const (
+	// Only an administrator may do this.
+	ReasonAdminRequired Reason = "ADMIN_REQUIRED"
+	// The request concerns another user's account or mailbox.
+	ReasonOtherUser Reason = "OTHER_USER"
+	// Only nodes may use this command.
+	ReasonNodesOnly Reason = "NODES_ONLY"
+	// The scope or the room of the token does not allow this.
+	ReasonTokenScope Reason = "TOKEN_SCOPE"
+	// This needs a login with the password, not with a token or a ticket.
+	ReasonPasswordLoginRequired Reason = "PASSWORD_LOGIN_REQUIRED"
+	// The user's role in the room does not allow this.
+	ReasonRoleTooLow Reason = "ROLE_TOO_LOW"
+	// The user is not a member of the room.
+	ReasonNotAMember Reason = "NOT_A_MEMBER"
+	// Only moderators and owners may send to the room.
+	ReasonRoomModerated Reason = "ROOM_MODERATED"
+	// Only invited users may join the room.
+	ReasonRoomInviteOnly Reason = "ROOM_INVITE_ONLY"
+	// The user is banned from the room.
+	ReasonBanned Reason = "BANNED"
+	// The message to edit or delete is somebody else's.
+	ReasonNotAuthor Reason = "NOT_AUTHOR"
+	// Sending or confirming an urgent message needs a login.
+	ReasonUrgentNeedsLogin Reason = "URGENT_NEEDS_LOGIN"
+	// Only moderators and owners may send urgent messages to the room.
+	ReasonUrgentNeedsModerator Reason = "URGENT_NEEDS_MODERATOR"
+	// Only moderators and owners may mention everybody in the room.
+	ReasonMentionAllNeedsModerator Reason = "MENTION_ALL_NEEDS_MODERATOR"
+	// The policy does not allow notifications to the device's host.
+	ReasonPushHostNotAllowed Reason = "PUSH_HOST_NOT_ALLOWED"
+	// An administrator has turned files off.
+	ReasonFilesDisabled Reason = "FILES_DISABLED"
+	// The Host header of an HTTP request names no host of this node.
+	ReasonUnknownHost Reason = "UNKNOWN_HOST"
+	// The Origin header of an HTTP request names a site that is not allowed.
+	ReasonUnknownOrigin Reason = "UNKNOWN_ORIGIN"
+)
+
+// Rate limits, and quotas for concurrent work. The code is [CodeOverloaded], so a retry can help.
+const (
+	// Too many logins or password changes are under way.
+	ReasonLoginRateLimit Reason = "LOGIN_RATE_LIMIT"
+	// The client opens new sessions too fast.
+	ReasonSessionRateLimit Reason = "SESSION_RATE_LIMIT"
+	// The session has too many results that the client has not declared answered.
+	ReasonSessionWindowFull Reason = "SESSION_WINDOW_FULL"
+	// The address, the connection or the mailbox has too many watches.
+	ReasonTooManyWatches Reason = "TOO_MANY_WATCHES"
+	// The node has no memory left for the requests of this client.
+	ReasonMemoryQuota Reason = "MEMORY_QUOTA"
+)
+
+// Invalid requests. The code is [CodeBadRequest].
+const (
+	// Session, Seq and Answered contradict each other or the command.
+	ReasonBadSessionNumbers Reason = "BAD_SESSION_NUMBERS"
+	// The message to edit or delete does not exist, or no longer does.
+	ReasonNoSuchMessage Reason = "NO_SUCH_MESSAGE"
+	// The message to confirm does not exist, or is not urgent.
+	ReasonNoSuchUrgentMessage Reason = "NO_SUCH_URGENT_MESSAGE"
+	// The edit has no text, or its target is a reaction.
+	ReasonBadEdit Reason = "BAD_EDIT"
+	// The message ID comes from another cluster.
+	ReasonForeignMessageID Reason = "FOREIGN_MESSAGE_ID"
+	// Another token has this ID.
+	ReasonTokenIDTaken Reason = "TOKEN_ID_TAKEN"
+	// The label of the token is too long, or is not one line of UTF-8.
+	ReasonBadTokenLabel Reason = "BAD_TOKEN_LABEL"
+	// The scope of the token is unknown.
+	ReasonBadTokenScope Reason = "BAD_TOKEN_SCOPE"
+	// A token for a room has an invalid room name, or the full scope.
+	ReasonBadTokenRoom Reason = "BAD_TOKEN_ROOM"
+	// A value of the policy is unknown, malformed or too large.
+	ReasonBadPolicy Reason = "BAD_POLICY"
+	// A password or an invitation code reached the log without being hashed.
+	ReasonSecretNotHashed Reason = "SECRET_NOT_HASHED"
+)
+
+// Refused changes to the cluster itself. The code is [CodeBadRequest], or [CodeUnsupported] for
+// ReasonUpgradePending.
+const (
+	// No node of the cluster has this name.
+	ReasonNoSuchNode Reason = "NO_SUCH_NODE"
+	// The node that should lead is down, drained or behind.
+	ReasonNodeNotReady Reason = "NODE_NOT_READY"
+	// The cluster would be left without a majority, or without a leader.
+	ReasonMajorityAtRisk Reason = "MAJORITY_AT_RISK"
+	// Too few of the future voters have all files.
+	ReasonFilesNotReplicated Reason = "FILES_NOT_REPLICATED"
+	// This needs a newer version of the state than the cluster has yet.
+	ReasonUpgradePending Reason = "UPGRADE_PENDING"
+)
