@@ -22,6 +22,7 @@ const module = "github.com/parley-chat/parley"
 func levels() map[string]int {
 	return map[string]int{
 		"internal/name":  -1, // which names are valid, and which are the same
+		"internal/codec": -1, // CBOR for frames and log entries
 		"internal/pause": -1, // waits, for everybody
 		"internal/fair":  -1, // a part of the processors for expensive work
 		"internal/disk":  -1, // files that stay whole, for log and state

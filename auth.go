@@ -204,6 +204,8 @@ func ParseTokenID(s string) (TokenID, error) {
 
 // Token describes an access token. Only its holder knows the secret text; see [NewToken].
 type Token struct {
+	_ struct{} `cbor:",toarray"` // without field names, a list of 1,024 tokens fits into a frame
+
 	Hash    Hash // in a Result, truncated to the bytes that form the ID
 	Scope   Scope
 	Room    string    // restricts the token to this room; "": no restriction

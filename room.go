@@ -109,7 +109,7 @@ type Rooms struct {
 	After   string
 	Limit   int
 	By      string // include this user's hidden rooms; the [Service] of a login sets it
-	All     bool   // include all hidden rooms; the [Service] of a login sets it
+	All     bool   `cbor:"-"` // include all hidden rooms; the [Service] of a login sets it
 
 	Summaries bool // also fill in Result.Rooms; limits the page to 100 rooms
 }
@@ -124,10 +124,10 @@ const DetailRemoved = "you were removed from this room"
 type ShowRoom struct {
 	Name string
 	By   string // as in Rooms
-	All  bool   // as in Rooms
+	All  bool   `cbor:"-"` // as in Rooms
 	// Also names users who must be listed even if the member list is truncated, which happens
 	// above 1,000 members. Only a node's own gateways can set it: no protocol carries it.
-	Also []string
+	Also []string `cbor:"-"`
 }
 
 // Mark advances a user's read marker in a conversation to UpTo. The marker never moves back.

@@ -6,5 +6,5 @@
 // ([AppendHello], [ParseHello], [ReadWelcome]), and continues with frames that begin with
 // their length ([Frame], [FrameReader], [AppendFrame]).
 //
-// docs/protocol.md describes every byte.
+// docs/protocol.md describes both.
 package wire

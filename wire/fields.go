@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/codec"
 )
 
 // There are two kinds of strings. Text from a server is always valid UTF-8 (appendText,
@@ -29,15 +30,15 @@ func appendBytes(b, s []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// appendTime appends nanoseconds since 1970. It appends 0 only for the zero time, because 0 means
-// "no limit" in a search or a token. A time outside 1970 to 2262 becomes the nearest one inside.
+// appendTime appends nanoseconds since 1970. 0 stands for the zero time. Any other time outside
+// 1970 to 2262 becomes the nearest one inside.
 func appendTime(b []byte, t time.Time) []byte {
 	var n uint64
 	switch s := t.Unix(); {
-	case s > 0 && s < math.MaxInt64/int64(time.Second): // the usual case, and faster than Sub
+	case s > 0 && s < math.MaxInt64/int64(time.Second): // the usual case needs no clamping
 		n = uint64(t.UnixNano())
 	case !t.IsZero():
-		n = uint64(max(t.Sub(time.Unix(0, 0)), 1)) // Sub does not overflow
+		n = uint64(codec.ClampTime(t).UnixNano())
 	}
 	return binary.AppendUvarint(b, n)
 }
@@ -49,8 +50,8 @@ func appendBool(b []byte, v bool) []byte {
 	return append(b, 0)
 }
 
-// fields reads the fields in b. After the first error, bad says what is wrong, b is empty, and
-// all further fields are zero.
+// fields is a cursor that decodes the fields of one frame in order. Its error is sticky: after the
+// first one, bad describes it and every further field reads as zero, so callers check only once.
 type fields struct {
 	b   []byte
 	bad string
@@ -103,17 +104,6 @@ func (d *fields) uvarint() uint64 {
 	return v
 }
 
-// int reads a zigzag-encoded number.
-func (d *fields) int() int {
-	u := d.uvarint()
-	v := int64(u>>1) ^ -int64(u&1)
-	if int64(int(v)) != v {
-		d.fail("a number beyond this machine's integers")
-		return 0
-	}
-	return int(v)
-}
-
 // slice reads a length and as many bytes. The result is part of the frame, so copy it.
 func (d *fields) slice() []byte {
 	n := d.uvarint()
@@ -163,4 +153,29 @@ func (d *fields) count(size int) int {
 		return 0
 	}
 	return int(n)
+}
+
+func (d *fields) code() parley.Code {
+	c := d.uvarint()
+	if c > math.MaxUint16 {
+		d.fail("a code beyond 65535")
+	}
+	return parley.Code(c)
+}
+
+func (d *fields) session() (id parley.SessionID) {
+	if len(d.b) < len(id) {
+		d.fail("ends too early")
+		return id
+	}
+	copy(id[:], d.b)
+	d.b = d.b[len(id):]
+	return id
+}
+
+// rest consumes and returns all remaining bytes. They belong to the frame's buffer.
+func (d *fields) rest() []byte {
+	rest := d.b
+	d.b = nil
+	return rest
 }

@@ -16,8 +16,8 @@ const DefaultMaxFrame = 128 << 10
 const (
 	prefix   = 4 // bytes of the length
 	minFrame = 2 // kind and id
-	// keep is the largest buffer that a FrameReader holds on to between frames.
-	keep = 32 << 10
+	// maxRetained is the largest buffer that a FrameReader holds on to between frames.
+	maxRetained = 32 << 10
 )
 
 // Kind is the type of a frame. The numbers are part of the protocol.
@@ -75,8 +75,8 @@ var (
 	// ErrMalformed means that the frame does not have the fields of its kind. The connection
 	// must be closed.
 	ErrMalformed = errors.New("malformed frame")
-	// ErrUnsupported means that this version does not know the kind of frame, command or
-	// query. The Frame has its Kind and ID, and the next frame can be read.
+	// ErrUnsupported means that this version does not know the kind of frame, the command or
+	// query, or one of their fields. The Frame has its Kind and ID, and the next frame can be read.
 	ErrUnsupported = errors.New("unsupported frame")
 )
 
@@ -172,7 +172,8 @@ func (r *FrameReader) readLarge(f *Frame, n int) error {
 			return cutShort(err, true)
 		}
 	}
-	if r.buf = b; cap(b) > keep {
+	r.buf = b
+	if cap(b) > maxRetained {
 		r.buf = nil
 	}
 	return parseFrame(f, b)
@@ -186,17 +187,18 @@ func cutShort(err error, within bool) error {
 	return err
 }
 
-// AppendFrame appends a frame with its length. If the kind, command or query is unknown, it
-// returns dst unchanged and an error. The caller checks the size.
+// AppendFrame appends a frame with its length. It returns dst unchanged and [ErrUnsupported] if
+// the kind, command or query is unknown, or [ErrTooLarge] if a request has a list of more than 256
+// elements. The caller checks the size against the limit of its connection.
 func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 	start := len(dst)
 	b := begin(dst, f.Kind, f.ID)
-	ok := true
+	var err error
 	switch f.Kind {
 	case KindDo:
-		b, ok = appendRequest(b, &f.Request)
+		b, err = appendRequest(b, &f.Request)
 	case KindGet:
-		b, ok = appendQuery(b, f.Query)
+		b, err = appendQuery(b, f.Query)
 	case KindWatch:
 		b = binary.AppendUvarint(appendRaw(b, f.User), uint64(f.After))
 		b = binary.AppendUvarint(b, f.Credit)
@@ -210,9 +212,10 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 	case KindResult:
 		b = appendResult(b, &f.Result)
 	case KindError:
-		if ok = f.Err != nil; ok {
-			b = appendErr(b, f.Err)
+		if f.Err == nil {
+			return dst, fmt.Errorf("%w: an error frame without an error", ErrUnsupported)
 		}
+		b = appendErr(b, f.Err)
 	case KindPush:
 		b = appendMessages(b, f.Messages)
 	case KindReply:
@@ -220,10 +223,10 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 	case KindRedirect:
 		b = appendText(appendText(b, f.Node), f.Addr)
 	default:
-		ok = false
+		err = fmt.Errorf("%w: kind %d", ErrUnsupported, f.Kind)
 	}
-	if !ok {
-		return dst, fmt.Errorf("%w: kind %d, %T, %T", ErrUnsupported, f.Kind, f.Request.Command, f.Query)
+	if err != nil {
+		return dst, err
 	}
 	if uint64(len(b)-start-prefix) > math.MaxUint32 {
 		return dst, fmt.Errorf("%w: %d bytes", ErrTooLarge, len(b)-start-prefix)
@@ -233,9 +236,9 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 
 // AppendDo is [AppendFrame] for a KindDo.
 func AppendDo(dst []byte, id uint64, r *parley.Request) ([]byte, error) {
-	b, ok := appendRequest(begin(dst, KindDo, id), r)
-	if !ok {
-		return dst, fmt.Errorf("%w: command %T", ErrUnsupported, r.Command)
+	b, err := appendRequest(begin(dst, KindDo, id), r)
+	if err != nil {
+		return dst, err
 	}
 	return end(b, len(dst)), nil
 }
@@ -280,7 +283,8 @@ func parseFrame(f *Frame, b []byte) error {
 	case KindDo:
 		known = d.request(&f.Request)
 	case KindGet:
-		f.Query, known = d.query()
+		f.Query = d.query()
+		known = f.Query != nil
 	case KindWatch:
 		f.User, f.After, f.Credit = d.raw(), d.messageID(), d.uvarint()
 	case KindCredit:

@@ -98,7 +98,7 @@ func samples() []sample {
 		{"cancel", Frame{Kind: KindCancel, ID: 8}},
 		{"call", Frame{Kind: KindCall, ID: 9, Method: "identify", Body: []byte{1, 2, 3}}},
 		{"result ok", Frame{Kind: KindResult, ID: 1, Result: parley.Result{Message: 42}}},
-		{"result refusal", Frame{Kind: KindResult, ID: 1, Result: parley.Result{Code: parley.CodeNameTaken, Detail: "ann exists"}}},
+		{"result refusal", Frame{Kind: KindResult, ID: 1, Result: parley.Result{Code: parley.CodeNameTaken, Reason: "NAME_TAKEN", Detail: "ann exists"}}},
 		{"result created", Frame{Kind: KindResult, ID: 1, Result: parley.Result{Incarnation: 7}}},
 		{"result session", Frame{Kind: KindResult, ID: 3, Result: parley.Result{Session: parley.SessionID{5: 9, 15: 1}}}},
 		{"result session over", Frame{Kind: KindResult, ID: 3, Result: parley.Result{Code: parley.CodeSessionOver, Index: 300}}},
@@ -116,7 +116,7 @@ func samples() []sample {
 		{"result tokens", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Tokens: []parley.Token{{Hash: hash, Label: "pager"}, {Scope: parley.ScopeRead, Expires: at}}}}},
 		{"result invites", Frame{Kind: KindResult, ID: 7, Result: parley.Result{More: true, Invites: []parley.Invite{{Hash: hash, Uses: 1}}}}},
 		{"result ticket", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Incarnation: 300, Ticket: "a ticket"}}},
-		{"error", Frame{Kind: KindError, ID: 1, Err: &parley.Error{Code: parley.CodeNotLeader, Detail: "n2 leads", Leader: "n2"}}},
+		{"error", Frame{Kind: KindError, ID: 1, Err: &parley.Error{Code: parley.CodeNotLeader, Reason: "NOT_LEADER", Detail: "n2 leads", Leader: "n2"}}},
 		{"error connection", Frame{Kind: KindError, Err: &parley.Error{Code: parley.CodeShuttingDown}}},
 		{"push", Frame{Kind: KindPush, ID: 8, Messages: msgs}},
 		{"reply", Frame{Kind: KindReply, ID: 9, Body: []byte("body")}},
@@ -266,18 +266,20 @@ func TestBadFrames(t *testing.T) {
 		{"65-bit number", frame("20 ffffffffffffffffff02"), ErrMalformed, "64 bits"},
 		{"ends in a number", frame("20 ff"), ErrMalformed, "too early"},
 		{"ends before a field", frame("01 07 01 0000"), ErrMalformed, "too early"},
-		{"string beyond the end", frame("01 07 00 01 05 6161"), ErrMalformed, "length beyond"},
-		{"huge string", frame("01 07 00 01 ffffffffffffffffff01"), ErrMalformed, "length beyond"},
-		{"answer not UTF-8", frame("10 01 02 01 02 fffe"), ErrMalformed, "UTF-8"},
+		{"unknown field", frame("01 07 00 02 a1 6158 01"), ErrUnsupported, "kind 1"},
+		{"string beyond the end", frame("01 07 00 03 05 6161"), ErrMalformed, "length beyond"},
+		{"huge string", frame("01 07 00 03 ffffffffffffffffff01"), ErrMalformed, "length beyond"},
+		{"command without fields", frame("01 07 00 02"), ErrMalformed, "EOF"},
+		{"field of another type", frame("01 07 00 02 a1 644e616d65 01"), ErrMalformed, "cannot unmarshal"},
+		{"byte after the fields", frame("01 07 00 02 a0 00"), ErrMalformed, "extraneous"},
+		{"list of 257 words", frame("02 07 12 a1 65576f726473 990101" + strings.Repeat("60", 257)), ErrMalformed, "256"},
+		{"error not UTF-8", frame("11 01 64 00 02fffe 00"), ErrMalformed, "UTF-8"},
 		{"message not UTF-8", frame("12 01 01 0101 00 00 01ff 00 00"), ErrMalformed, "UTF-8"},
 		{"count beyond the end", frame("12 01 ffffff7f 0101"), ErrMalformed, "count beyond"},
 		{"count of more than fit", frame("12 01 05 0101 00 00 00 0101 00 00 00"), ErrMalformed, "count beyond"},
 		{"time beyond 2262", frame("12 01 01 0101 80808080808080808001 00 00"), ErrMalformed, "2262"},
-		{"field that is empty", frame("10 01 00 01 00"), ErrMalformed, "empty field"},
-		{"empty list", frame("10 01 00 10 00"), ErrMalformed, "empty field"},
-		{"field that is unknown", frame("10 01 00 8080808010"), ErrMalformed, "unknown fields"},
 		{"huge code", frame("10 01 808004 00"), ErrMalformed, "65535"},
-		{"bad boolean", frame("10 01 00 8004 01 00 00 00 00 00 01 01 02 00 00 00"), ErrMalformed, "boolean"},
+		{"bad boolean", frame("01 07 02"), ErrMalformed, "boolean"},
 		{"cut within the prefix", []byte{0, 0}, io.ErrUnexpectedEOF, ""},
 		{"cut within the frame", frame("20 01")[:5], io.ErrUnexpectedEOF, ""},
 		{"cut within a large frame", append([]byte{0, 1, 0, 0}, make([]byte, 5000)...), io.ErrUnexpectedEOF, ""},
@@ -325,7 +327,7 @@ func TestLengthIsNoPromise(t *testing.T) {
 func TestLargeBuffersAreNotKept(t *testing.T) {
 	call := mustAppend(t, nil, &Frame{Kind: KindCall, ID: 1, Body: make([]byte, 100<<10)})
 	r := NewFrameReader(bufio.NewReader(bytes.NewReader(call)), 0)
-	if err := r.Read(new(Frame)); err != nil || cap(r.buf) > keep {
+	if err := r.Read(new(Frame)); err != nil || cap(r.buf) > maxRetained {
 		t.Errorf("%d bytes kept, %v", cap(r.buf), err)
 	}
 }
@@ -351,7 +353,7 @@ func TestWhatCannotBeSent(t *testing.T) {
 	}
 }
 
-// No time may become "none". A search would lose its limit, and a token would never expire.
+// No time may become "none".
 func TestTimeOutOfRangeBecomesNearest(t *testing.T) {
 	year := func(y int) time.Time { return time.Date(y, 1, 1, 0, 0, 0, 0, time.UTC) }
 	first, last := time.Unix(0, 1), time.Unix(0, 1<<63-1)

@@ -7,9 +7,12 @@ import (
 	"io"
 	"reflect"
 	"testing"
+
+	"github.com/parley-chat/parley/internal/codec"
 )
 
-// A frame that can be read must be written as the same bytes.
+// A frame that can be read can be written again, and then reads as the same value. CBOR has several
+// encodings of a value, and writing clamps times, so the bytes are stable only from then on.
 func FuzzFrame(f *testing.F) {
 	for _, s := range samples() {
 		f.Add(mustAppend(f, nil, &s.frame))
@@ -35,14 +38,15 @@ func FuzzFrame(f *testing.F) {
 				t.Fatalf("a frame of %d bytes", r.Len())
 			}
 			out := mustAppend(t, nil, &frame)
-			if !bytes.Equal(out, rest[:prefix+r.Len()]) {
-				t.Fatalf("%+v\nread from %x\n written %x", frame, rest[:prefix+r.Len()], out)
-			}
-			var again Frame
-			if again, err = readOne(out, limit); err != nil || !reflect.DeepEqual(again, frame) {
+			again, err := readOne(out, 1<<20)
+			if err != nil || !bytes.Equal(mustAppend(t, nil, &again), out) {
 				t.Fatalf("%+v became %+v, %v", frame, again, err)
 			}
-			rest = rest[len(out):]
+			frame.Request.Command, frame.Query = codec.ClampTimes(frame.Request.Command), codec.ClampTimes(frame.Query)
+			if frame.Kind != KindResult && !reflect.DeepEqual(again, frame) { // results can change their time zones
+				t.Fatalf("%+v became %+v", frame, again)
+			}
+			rest = rest[prefix+r.Len():]
 		}
 	})
 }

@@ -38,33 +38,15 @@ func TestPageHasEveryCode(t *testing.T) {
 	}
 }
 
-// The page must have every kind of frame, command and query.
+// The page must have every kind of frame.
 func TestPageHasEveryKind(t *testing.T) {
 	text := page(t)
 	for row, n := range map[string]int{
 		"Do": int(KindDo), "Get": int(KindGet), "Watch": int(KindWatch), "Credit": int(KindCredit), "Cancel": int(KindCancel),
 		"Call": int(KindCall), "Ping": int(KindPing), "Pong": int(KindPong), "Result": int(KindResult), "Error": int(KindError),
 		"Login": int(KindLogin), "Push": int(KindPush), "Reply": int(KindReply), "Redirect": int(KindRedirect),
-		"CreateUser": cmdCreateUser, "DeleteUser": cmdDeleteUser, "Send": cmdSend, "Ack": cmdAck,
-		"SetPassword": cmdSetPassword, "AddToken": cmdAddToken, "RevokeToken": cmdRevokeToken, "SetPolicy": cmdSetPolicy, "SetDisabled": cmdSetDisabled,
-		"AddInvite": cmdAddInvite, "RevokeInvite": cmdRevokeInvite, "Register": cmdRegister,
-		"GetPolicy": queryPolicy, "Tokens": queryTokens, "Invites": queryInvites,
-		"Users": queryUsers, "Inbox": queryInbox, "Status": queryStatus, "OpenSession": queryOpenSession,
-		"CreateRoom": cmdCreateRoom, "SetRoom": cmdSetRoom, "DeleteRoom": cmdDeleteRoom, "SetRole": cmdSetRole,
-		"Rooms": queryRooms, "ShowRoom": queryShowRoom, "History": queryHistory, "SetProfile": cmdSetProfile, "GetProfile": queryProfile, "Search": querySearch,
 	} {
 		if row = fmt.Sprintf("\n| %d | %s |", n, row); !strings.Contains(text, row) {
-			t.Errorf("no row %q", row[1:])
-		}
-	}
-	for row, bit := range map[string]int{
-		"detail": hasDetail, "session": hasSession, "incarnation": hasIncarnation, "message": hasMessage, "names": hasNames,
-		"more": hasMore, "messages": hasMessages, "unread": hasUnread, "last": hasLast, "nodes": hasNodes,
-		"policy": hasPolicy, "tokens": hasTokens, "invites": hasInvites, "index": hasIndex, "room": hasRoom,
-		"conversations": hasConversations, "activity": hasActivity, "writing": hasWriting,
-		"profile": hasProfile, "rooms": hasRooms, "max body": hasMaxBody,
-	} {
-		if row = fmt.Sprintf("\n| 0x%03x | %s |", bit, row); !strings.Contains(text, row) {
 			t.Errorf("no row %q", row[1:])
 		}
 	}
@@ -81,8 +63,6 @@ func TestPageExample(t *testing.T) {
 	}
 	id := parley.SessionID{4: 1, 5: 4, 6: 0xa1, 15: 0xb2}
 	want := [][]byte{
-		mustAppend(t, nil, &Frame{Kind: KindGet, ID: 1, Query: parley.OpenSession{}}),
-		AppendResult(nil, 1, &parley.Result{Session: id}),
 		do(2, parley.Request{Session: id, Seq: 1, Command: parley.Send{From: "ann", To: "bob", Body: "hi, bob"}}),
 		AppendResult(nil, 2, &parley.Result{Message: 42}),
 	}

@@ -248,6 +248,9 @@ func (c *Conn) finishFrame(start int, err error) error {
 		c.out.buf = c.out.buf[:start]
 		return parley.Errorf(parley.CodeBadRequest, "frame of %d bytes, the connection's limit is %d", size, c.cfg.MaxFrame)
 	}
+	if errors.Is(err, wire.ErrTooLarge) {
+		return parley.Errorf(parley.CodeBadRequest, "%v", err)
+	}
 	if err != nil {
 		return parley.Errorf(parley.CodeUnsupported, "%v", err)
 	}

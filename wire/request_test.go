@@ -1,0 +1,97 @@
+package wire
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley"
+)
+
+// The golden file pins the field names only of types that have a sample.
+func TestEveryCommandAndQueryHasASample(t *testing.T) {
+	sampled := make(map[reflect.Type]bool)
+	for _, s := range samples() {
+		sampled[reflect.TypeOf(s.frame.Request.Command)] = true
+		sampled[reflect.TypeOf(s.frame.Query)] = true
+	}
+	for number := range 256 {
+		for _, zero := range []any{specOf(number).Command, queryTable[uint8(number)]} {
+			if zero != nil && !sampled[reflect.TypeOf(zero)] {
+				t.Errorf("%T has no sample", zero)
+			}
+		}
+	}
+	if specOf(numberSend).Command != (parley.Send{}) || specOf(numberAck).Command != (parley.Ack{}) || specOf(numberActor).Command != nil {
+		t.Error("the numbers of Send, Ack and the actor differ from the table of commands")
+	}
+}
+
+func specOf(number int) parley.CommandSpec {
+	spec, _ := parley.SpecByNumber(uint8(number))
+	return spec
+}
+
+// A client that could set these fields would see hidden rooms, or get answers without a limit.
+func TestFieldsOfGatewaysStayOffTheWire(t *testing.T) {
+	for _, q := range []parley.Query{parley.Rooms{All: true}, parley.ShowRoom{All: true, Also: []string{"ann"}}} {
+		f, err := readOne(mustAppend(t, nil, &Frame{Kind: KindGet, ID: 1, Query: q}), 0)
+		if err != nil || !reflect.ValueOf(f.Query).IsZero() {
+			t.Errorf("%+v arrives as %+v, %v", q, f.Query, err)
+		}
+	}
+	const allIsTrue = "a1 63416c6c f5"
+	for _, number := range []string{"08", "09"} {
+		if f, err := readOne(frame("02 07"+number+allIsTrue), 0); !errors.Is(err, ErrUnsupported) {
+			t.Errorf("%+v, %v", f.Query, err)
+		}
+	}
+}
+
+// A follower forwards requests as they are. None of them may break its connection to the leader.
+func TestOddRequestsAreReadable(t *testing.T) {
+	far, last := time.Date(30_000, 1, 1, 0, 0, 0, 0, time.UTC), time.Unix(0, 1<<63-1).UTC()
+	for _, c := range []struct{ sent, want parley.Command }{
+		{parley.AddToken{Token: parley.Token{Expires: far}}, parley.AddToken{Token: parley.Token{Expires: last}}},
+		{parley.SetProfile{Value: "\xff"}, parley.SetProfile{Value: "\xff"}},
+	} {
+		f, err := readOne(mustAppend(t, nil, &Frame{Kind: KindDo, ID: 1, Request: parley.Request{Command: c.sent}}), 0)
+		if err != nil || f.Request.Command != c.want {
+			t.Errorf("%+v arrives as %+v, %v", c.sent, f.Request.Command, err)
+		}
+	}
+	search := Frame{Kind: KindGet, ID: 1, Query: parley.Search{Words: make([]string, 257)}}
+	if b, err := AppendFrame(nil, &search); !errors.Is(err, ErrTooLarge) || len(b) != 0 {
+		t.Errorf("a search for 257 words: %d bytes, %v", len(b), err)
+	}
+}
+
+// Field names take space. The longest lists that the state machine returns must still fit.
+func TestLongestResultsFitIntoAFrame(t *testing.T) {
+	name, now := strings.Repeat("n", 64), time.Unix(1_800_000_000, 123_456_789)
+	settings := parley.RoomSettings{Topic: strings.Repeat("t", 390)}
+	names := slices.Repeat([]string{name}, 1000)
+	for what, r := range map[string]parley.Result{
+		"names":     {Names: names},
+		"members":   {Room: &parley.Room{Members: slices.Repeat([]parley.RoomMembership{{User: name}}, 1000), Removed: names[:256]}},
+		"rooms":     {Names: names[:100], Rooms: slices.Repeat([]parley.RoomSummary{{Name: name, Settings: settings}}, 100)},
+		"invites":   {Invites: slices.Repeat([]parley.Invite{{Uses: 1 << 20, Expires: now}}, 512)},
+		"tokens":    {Tokens: slices.Repeat([]parley.Token{{Label: name[:48], Expires: now}}, 1024)},
+		"webhooks":  {Tokens: slices.Repeat([]parley.Token{{Room: name, Label: name, Creator: name, Expires: now}}, 256)},
+		"elections": {Activity: &parley.Activity{Elections: make([]parley.Election, 100), Minutes: make([]uint32, 1440)}},
+	} {
+		if _, err := readOne(AppendResult(nil, 1, &r), DefaultMaxFrame); err != nil {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+}
+
+func TestAnswerToASendNeedsNoAllocation(t *testing.T) {
+	buf, r := make([]byte, 0, 64), parley.Result{Message: 42}
+	if n := testing.AllocsPerRun(100, func() { AppendResult(buf, 1, &r) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}

@@ -1,0 +1,94 @@
+package wire
+
+import (
+	"encoding/binary"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/codec"
+)
+
+// minMessage is the size in bytes of an encoded message whose fields are all zero.
+const minMessage = 7
+
+// appendResult appends the code, the message ID and the messages. That is the whole answer to a
+// Send or an Ack. If other fields are set, they follow as CBOR.
+func appendResult(b []byte, r *parley.Result) []byte {
+	b = binary.AppendUvarint(b, uint64(r.Code))
+	b = binary.AppendUvarint(b, uint64(r.Message))
+	b = appendMessages(b, r.Messages)
+	others := *r
+	others.Code, others.Message, others.Messages = 0, 0, nil
+	if reflect.ValueOf(&others).Elem().IsZero() {
+		return b
+	}
+	others.Detail = strings.ToValidUTF8(others.Detail, "\uFFFD") // it can quote a request
+	data, err := codec.Marshal(others)
+	if err != nil { // only types such as functions cause this, whatever their value
+		panic(fmt.Sprintf("parley.Result has a field that CBOR cannot encode: %v", err))
+	}
+	return append(b, data...)
+}
+
+func (d *fields) result(r *parley.Result) {
+	code, id, messages := d.code(), d.messageID(), d.messages()
+	if len(d.b) > 0 {
+		others := new(parley.Result) // decoding into r would move every Frame to the heap
+		if err := codec.Results.Unmarshal(d.rest(), others); err != nil {
+			d.fail(err.Error())
+		}
+		*r = *others
+	}
+	r.Code, r.Message, r.Messages = code, id, messages
+}
+
+func appendMessages(b []byte, messages []parley.Message) []byte {
+	b = binary.AppendUvarint(b, uint64(len(messages)))
+	for i := range messages {
+		m := &messages[i]
+		b = binary.AppendUvarint(b, uint64(m.ID))
+		b = binary.AppendUvarint(b, m.Number)
+		b = appendTime(b, m.Time)
+		b = appendText(b, m.To)
+		b = appendText(b, m.From)
+		b = appendText(b, m.Body)
+		b = appendText(b, string(m.Attributes))
+	}
+	return b
+}
+
+func (d *fields) messages() []parley.Message {
+	n := d.count(minMessage)
+	if n == 0 {
+		return nil
+	}
+	messages := make([]parley.Message, n)
+	all := string(d.b) // one allocation for the texts of all messages
+	text := func() string {
+		length := len(d.valid(d.slice()))
+		end := len(all) - len(d.b)
+		return all[end-length : end]
+	}
+	for i := range messages {
+		m := &messages[i]
+		m.ID, m.Number, m.Time = d.messageID(), d.uvarint(), d.time()
+		m.To, m.From, m.Body, m.Attributes = text(), text(), text(), parley.Attributes(text())
+	}
+	if d.bad != "" {
+		return nil
+	}
+	return messages
+}
+
+func appendErr(b []byte, e *parley.Error) []byte {
+	b = binary.AppendUvarint(b, uint64(e.Code))
+	b = appendText(b, string(e.Reason))
+	b = appendText(b, e.Detail)
+	return appendText(b, e.Leader)
+}
+
+func (d *fields) err() *parley.Error {
+	return &parley.Error{Code: d.code(), Reason: parley.Reason(d.text()), Detail: d.text(), Leader: d.text()}
+}
