@@ -75,13 +75,14 @@ sim: ## simulate SEEDS (1000) clusters with random faults; SEED=n is the first s
 model-files: ## search 20,000 random schedules for one that loses a file; SEED=n is the first seed
 	cd internal/files && $(GO) test -run '^TestModel$$' -count=1 -v -schedules 20000 -seed $(SEED)
 
+# ROW is an alias of SCENARIO.
 .PHONY: matrix
-matrix: ## each fault of the matrix once; ROW=names with commas (ROW=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
-	cd test && $(GO) test -run '^TestMatrix$$' -count=1 -timeout 0 -row '$(or $(ROW),all)' -runs $(RUNS) -seed $(SEED) $(if $(LONG),-long) $(if $(ATTACK),-attack $(ATTACK)) $(if $(KEEP),-keep $(KEEP))
+matrix: ## each scenario of the fault matrix once; SCENARIO=names with commas (SCENARIO=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
+	cd test && $(GO) test -run '^TestMatrix$$' -count=1 -timeout 0 -scenario '$(or $(SCENARIO),$(ROW),all)' -runs $(RUNS) -seed $(SEED) $(if $(LONG),-long) $(if $(ATTACK),-attack $(ATTACK)) $(if $(KEEP),-keep $(KEEP))
 
 .PHONY: hostile
-hostile: ## strangers attack a cluster in all ways: row strangers of the matrix
-	@$(MAKE) --no-print-directory matrix ROW=strangers
+hostile: ## all attacks on a cluster: the scenario attackers of the matrix
+	@$(MAKE) --no-print-directory matrix SCENARIO=attackers
 
 .PHONY: push
 push: ## alerts in real time: dying leaders, urgent messages, 1,000 devices, Chromium; two minutes on a quiet machine

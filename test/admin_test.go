@@ -191,7 +191,7 @@ func TestRemoveLeader(t *testing.T) {
 }
 
 // From afar an administrator's certificate is needed, and nothing else will do.
-func TestAdminFromAfar(t *testing.T) {
+func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
 	t.Parallel()
 	port, err := local.FreePort("127.0.0.1", nil)
 	if err != nil {
@@ -244,7 +244,7 @@ func TestAdminFromAfar(t *testing.T) {
 }
 
 // Whatever a node writes is for its own user only.
-func TestFilesAreOurs(t *testing.T) {
+func TestNodeFilesArePrivate(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)
 	n := c.Nodes()[0]

@@ -15,15 +15,15 @@ import (
 
 // The attacks with files.
 
-// head begins a request of one of the strangers' users.
-func (a *attacker) head(request string, length int) {
-	login := base64.StdEncoding.EncodeToString([]byte(a.user() + ":" + strangersPassword))
+// writeRequestHead begins a request of one of the strangers' users.
+func (a *attacker) writeRequestHead(request string, length int) {
+	login := base64.StdEncoding.EncodeToString([]byte(a.user() + ":" + attackerPassword))
 	fmt.Fprintf(a, "%s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n", request, login, length)
 }
 
 // request returns the body of the answer, or "" if the connection has ended.
 func (a *attacker) request(request, body string) string {
-	a.head(request, len(body))
+	a.writeRequestHead(request, len(body))
 	io.WriteString(a, body)
 	answer, err := http.ReadResponse(bufio.NewReader(a), nil)
 	if err != nil {
@@ -40,7 +40,7 @@ func (a *attacker) sendFile(id string) string {
 
 // endlessUpload is just fast enough to go on.
 func endlessUpload(a *attacker) {
-	a.head("POST /files", 25_000_000)
+	a.writeRequestHead("POST /files", 25_000_000)
 	for err := error(nil); err == nil; time.Sleep(time.Second) {
 		_, err = a.Write(make([]byte, 8<<10))
 	}
@@ -55,7 +55,7 @@ func uploadWithoutMessage(a *attacker) {
 // wrongSize sends more or less than it has announced.
 func wrongSize(a *attacker) {
 	sizes := []int{0, 1, 2_000_000, 1 << 30, -1}
-	a.head(fmt.Sprint("POST /files?preview=", sizes[a.try/len(sizes)%len(sizes)]), sizes[a.try%len(sizes)])
+	a.writeRequestHead(fmt.Sprint("POST /files?preview=", sizes[a.try/len(sizes)%len(sizes)]), sizes[a.try%len(sizes)])
 	a.Write(make([]byte, 1_100_000))
 }
 
@@ -70,22 +70,22 @@ func guessFiles(a *attacker) {
 func deafDownload(a *attacker) {
 	first := func(json string) string { return strings.Split(json+`"""`, `"`)[3] }
 	id := first(a.sendFile(first(a.request("POST /files", strings.Repeat("x", 1<<20)))))
-	a.head("GET /files/"+a.user()+"/"+id, 0)
+	a.writeRequestHead("GET /files/"+a.user()+"/"+id, 0)
 	time.Sleep(10 * time.Second)
 }
 
 // shareFiles lets a user send files, while the strangers use up their shares.
-func shareFiles(e *episode) {
+func shareFiles(e *env) {
 	c := newClientOf(e.T, e.load.client)
 	defer c.Close()
 	c.Session().Do(e.Context(), parley.CreateRoom{Name: "#pictures"}) // an earlier attack may have done it
-	x := experience{who: "files"}
+	x := latencies{who: "files"}
 	member := siteOf(e.T, e.load.client, e.Nodes()[2], "stays:"+usersPassword)
-	for end := time.Now().Add(stateAttack); time.Now().Before(end); pause.For(e.Context(), 100*time.Millisecond) {
+	for end := time.Now().Add(stateAttackDuration); time.Now().Before(end); pause.For(e.Context(), 100*time.Millisecond) {
 		began := time.Now()
 		member.want(200, "graph", member.send(200, "", "#pictures", member.upload("", strings.Repeat("graph", 40_000))), "")
 		x.took = append(x.took, time.Since(began))
 	}
-	wantSafeFiles(member, member.as(strangerWithoutLogin+":"), "#pictures")
-	e.extra = append(e.extra, x.String())
+	wantSafeFiles(member, member.as(anonymousAttacker+":"), "#pictures")
+	e.remarks = append(e.remarks, x.String())
 }

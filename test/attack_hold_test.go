@@ -15,16 +15,16 @@ import (
 // The attacks that make a node hold something for a client: requests, answers, connections.
 
 const (
-	// strangersRoom has long messages with many lines.
-	strangersRoom = "#strangers-lines"
-	// strangerWithoutLogin is a user without a password, who is in that room.
-	strangerWithoutLogin = "stranger"
+	// attackerRoom has long messages with many lines.
+	attackerRoom = "#strangers-lines"
+	// anonymousAttacker is a user without a password, who is in that room.
+	anonymousAttacker = "stranger"
 )
 
 // askForHistory asks for as many bytes as an answer can have.
 func askForHistory(c *h2) error {
 	return errors.Join(c.call(parleyv1.ChatService_History_FullMethodName, ""),
-		c.message(&parleyv1.HistoryRequest{Conversation: strangersRoom, By: strangerWithoutLogin}, true))
+		c.message(&parleyv1.HistoryRequest{Conversation: attackerRoom, By: anonymousAttacker}, true))
 }
 
 // deafHistory asks for history, and reads no answer.
@@ -45,8 +45,8 @@ func unfinishedCalls(a *attacker) {
 	})
 }
 
-// crumbs sends requests in frames of one byte, and never finishes them. Each byte could need a hundred in the node.
-func crumbs(a *attacker) {
+// tinyFrames sends requests in frames of one byte, and never finishes them. Each byte could need a hundred in the node.
+func tinyFrames(a *attacker) {
 	const size = 60_000
 	head := []byte{0, 0, 1, 212, 192} // 120,000 bytes follow
 	a.calls(a.h2(), func(c *h2) error {
@@ -67,8 +67,8 @@ func crumbs(a *attacker) {
 // deafChatHistory asks for history over IRC, and reads no answer.
 func deafChatHistory(a *attacker) {
 	a.tcp.SetReadBuffer(4 << 10)
-	fmt.Fprintf(a, "NICK %s\r\nUSER x 0 * :x\r\nJOIN %s\r\n", strangerWithoutLogin, strangersRoom)
-	block := []byte(strings.Repeat("CHATHISTORY LATEST "+strangersRoom+" * 256\r\n", 8))
+	fmt.Fprintf(a, "NICK %s\r\nUSER x 0 * :x\r\nJOIN %s\r\n", anonymousAttacker, attackerRoom)
+	block := []byte(strings.Repeat("CHATHISTORY LATEST "+attackerRoom+" * 256\r\n", 8))
 	for err := error(nil); err == nil; {
 		_, err = a.Write(block)
 	}

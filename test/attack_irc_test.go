@@ -10,13 +10,13 @@ import (
 
 // asIRC logs in as one of the strangers, and then goes on with lines.
 func (a *attacker) asIRC(lines string) {
-	fmt.Fprintf(a, "PASS %s:%s\r\nNICK %s\r\nUSER x 0 * :x\r\n%s", a.user(), strangersPassword, a.user(), lines)
+	fmt.Fprintf(a, "PASS %s:%s\r\nNICK %s\r\nUSER x 0 * :x\r\n%s", a.user(), attackerPassword, a.user(), lines)
 }
 
 // halfIRC begins a line and the registration, and never ends them.
 func halfIRC(a *attacker) {
 	fmt.Fprintf(a, "NICK %s\r\nCAP LS 302\r\nUSER %s", a.name(), strings.Repeat("x", a.n%400))
-	a.stay()
+	a.idle()
 }
 
 // guessIRC guesses a password.
@@ -27,7 +27,7 @@ func guessIRC(a *attacker) {
 
 // registerIRC creates users.
 func registerIRC(a *attacker) {
-	fmt.Fprintf(a, "PASS %s\r\nNICK %s\r\nUSER x 0 * :x\r\nQUIT\r\n", strangersPassword, a.name())
+	fmt.Fprintf(a, "PASS %s\r\nNICK %s\r\nUSER x 0 * :x\r\nQUIT\r\n", attackerPassword, a.name())
 	io.Copy(io.Discard, a)
 }
 

@@ -45,8 +45,8 @@ type attack struct {
 // attackEnv makes the test program an attacker, with an attack as JSON.
 const attackEnv = "PARLEY_TEST_ATTACK"
 
-// strangersUsers is how many users the strangers have registered: stranger0, stranger1 and so on.
-const strangersUsers = 8
+// attackerUsers is how many users the strangers have registered: stranger0, stranger1 and so on.
+const attackerUsers = 8
 
 // attacks are the ways to attack, by name. Each uses one connection until that ends. The attacks with the
 // name of a protocol are many ways at once. The others have harmed a cluster alone.
@@ -55,11 +55,11 @@ var attacks = map[string][]func(*attacker){
 	"framed":  {floodSessions, floodMail, deafFramed, listNames, guessFramed, registerFramed, longNames},
 	"grpc":    {halfRequests, endlessHeaders, idleStreams, deafReflection, guessRPC, registerRPC},
 	"irc":     {halfIRC, guessIRC, registerIRC, floodIRC, comeAndGoIRC, deafIRC},
-	"http":    {halfPost, endlessHeader, deafWatch, deafPage, guessHTTP, registerHTTP},
+	"http":    {halfPost, endlessHeader, deafWatch, deafWebClient, guessHTTP, registerHTTP},
 
 	"deaf-history":     {deafHistory},
 	"greedy-history":   {greedyHistory},
-	"crumbs":           {crumbs},
+	"tiny-frames":      {tinyFrames},
 	"deaf-chathistory": {deafChatHistory},
 	"unfinished-calls": {unfinishedCalls},
 	"silent-peers":     {silentPeer},
@@ -78,7 +78,7 @@ type attacker struct {
 }
 
 // user is one that the strangers have registered.
-func (a *attacker) user() string { return fmt.Sprint("stranger", a.n%strangersUsers) }
+func (a *attacker) user() string { return fmt.Sprint("stranger", a.n%attackerUsers) }
 
 // name is a new name.
 func (a *attacker) name() string { return fmt.Sprintf("spam-%d-%d-%d", os.Getpid(), a.n, a.try) }
@@ -142,8 +142,8 @@ func startAttack(t *testing.T, a attack) (stop func()) {
 	return stop
 }
 
-// connected returns an error if the nodes together have fewer or more connections.
-func connected(t *testing.T, c *local.Cluster, least, most int) error {
+// checkConnectionCount returns an error if the nodes together have fewer or more connections.
+func checkConnectionCount(t *testing.T, c *local.Cluster, least, most int) error {
 	open := 0.0
 	for _, n := range c.Nodes() {
 		page, err := n.Get(t.Context(), "/metrics")
@@ -199,15 +199,15 @@ func trickle(a *attacker) {
 	})
 }
 
-// stay keeps the connection open and does nothing with it. That is the attack: the node must not
+// idle keeps the connection open and does nothing with it. That is the attack: the node must not
 // wait for this client, nor keep much memory for it.
-func (a *attacker) stay() { time.Sleep(20 * time.Second) }
+func (a *attacker) idle() { time.Sleep(20 * time.Second) }
 
 // deafClassic gets mail and does not read it.
 func deafClassic(a *attacker) {
 	a.tcp.SetReadBuffer(4 << 10)
-	a.Write(wire.AppendClassic(nil, "connect", a.user()+","+strangersPassword))
-	a.stay()
+	a.Write(wire.AppendClassic(nil, "connect", a.user()+","+attackerPassword))
+	a.idle()
 }
 
 // guessClassic guesses a password, or cancels the guess.
@@ -228,7 +228,7 @@ func registerClassic(a *attacker) {
 	i := 0
 	a.repeat(func() []byte {
 		i++
-		return wire.AppendClassic(nil, "create", fmt.Sprintf("%s-%d,%s", a.name(), i, strangersPassword))
+		return wire.AppendClassic(nil, "create", fmt.Sprintf("%s-%d,%s", a.name(), i, attackerPassword))
 	})
 }
 
@@ -253,7 +253,7 @@ func (a *attacker) framed(who parley.Credentials) *mux.Conn {
 }
 
 func (a *attacker) asUser() *mux.Conn {
-	return a.framed(parley.Credentials{User: a.user(), Password: strangersPassword})
+	return a.framed(parley.Credentials{User: a.user(), Password: attackerPassword})
 }
 
 // frames writes frames as fast as the node reads them, and ignores the answers.
@@ -333,7 +333,7 @@ func flood(c *mux.Conn, from string, to func(n int) string) {
 
 // floodMail sends long messages to the strangers' own mailboxes.
 func floodMail(a *attacker) {
-	flood(a.asUser(), "", func(n int) string { return fmt.Sprint("stranger", n%strangersUsers) })
+	flood(a.asUser(), "", func(n int) string { return fmt.Sprint("stranger", n%attackerUsers) })
 }
 
 // deafFramed watches a flooded mailbox many times and reads nothing.
@@ -343,12 +343,12 @@ func deafFramed(a *attacker) {
 	for id := uint64(1); id <= 256; id++ {
 		f := wire.Frame{Kind: wire.KindWatch, ID: id, User: a.user(), Credit: 1 << 20}
 		if id == 1 {
-			f = wire.Frame{Kind: wire.KindLogin, ID: id, Login: parley.Credentials{User: a.user(), Password: strangersPassword}}
+			f = wire.Frame{Kind: wire.KindLogin, ID: id, Login: parley.Credentials{User: a.user(), Password: attackerPassword}}
 		}
 		b, _ = wire.AppendFrame(b, &f)
 	}
 	a.Write(b)
-	a.stay()
+	a.idle()
 }
 
 // listNames lists all users with a pattern that is slow to match.
@@ -389,7 +389,7 @@ func registerFramed(a *attacker) {
 	i := 0
 	a.frames(func() *wire.Frame {
 		i++
-		c := parley.CreateUser{Name: fmt.Sprintf("%s-%d", a.name(), i), Password: strangersPassword}
+		c := parley.CreateUser{Name: fmt.Sprintf("%s-%d", a.name(), i), Password: attackerPassword}
 		if i%2 == 0 {
 			c.Invite = "parleyinvite_AAAAAAAAAAAAAAAAAAAAAA"
 		}
@@ -558,12 +558,12 @@ func registerRPC(a *attacker) {
 	a.calls(a.h2(), func(c *h2) error {
 		i++
 		return errors.Join(c.call(parleyv1.ChatService_CreateUser_FullMethodName, ""),
-			c.message(&parleyv1.CreateUserRequest{Name: fmt.Sprintf("%s-%d", a.name(), i), Password: strangersPassword}, true))
+			c.message(&parleyv1.CreateUserRequest{Name: fmt.Sprintf("%s-%d", a.name(), i), Password: attackerPassword}, true))
 	})
 }
 
-// post returns a call as JSON, whose body lacks some bytes.
-func post(method, login, body string, missing int) []byte {
+// formatPost returns a call as JSON, whose body lacks some bytes.
+func formatPost(method, login, body string, missing int) []byte {
 	b := fmt.Appendf(nil, "POST /parley.v1.ChatService/%s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n",
 		method, len(body)+missing)
 	if login != "" {
@@ -574,7 +574,7 @@ func post(method, login, body string, missing int) []byte {
 
 // halfPost sends a request without its end.
 func halfPost(a *attacker) {
-	a.Write(post("Send", "", strings.Repeat(" ", 64_000), 1))
+	a.Write(formatPost("Send", "", strings.Repeat(" ", 64_000), 1))
 	io.Copy(io.Discard, a)
 }
 
@@ -588,12 +588,12 @@ func endlessHeader(a *attacker) {
 // deafWatch watches a flooded mailbox and reads nothing.
 func deafWatch(a *attacker) {
 	a.tcp.SetReadBuffer(4 << 10)
-	a.Write(post("Watch", a.user()+":"+strangersPassword, fmt.Sprintf(`{"user":%q}`, a.user()), 0))
-	a.stay()
+	a.Write(formatPost("Watch", a.user()+":"+attackerPassword, fmt.Sprintf(`{"user":%q}`, a.user()), 0))
+	a.idle()
 }
 
-// deafPage asks for the page again and again, and reads nothing.
-func deafPage(a *attacker) {
+// deafWebClient asks for the page again and again, and reads nothing.
+func deafWebClient(a *attacker) {
 	a.tcp.SetReadBuffer(4 << 10)
 	for {
 		if _, err := a.Write([]byte("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")); err != nil {
@@ -607,7 +607,7 @@ func guessHTTP(a *attacker) {
 	i := 0
 	a.repeat(func() []byte {
 		i++
-		return post("ClusterStatus", fmt.Sprintf("guessed:%s-%d", a.name(), i), "{}", 0)
+		return formatPost("ClusterStatus", fmt.Sprintf("guessed:%s-%d", a.name(), i), "{}", 0)
 	})
 }
 
@@ -616,7 +616,7 @@ func registerHTTP(a *attacker) {
 	i := 0
 	a.repeat(func() []byte {
 		i++
-		body := fmt.Sprintf(`{"name":"%s-%d","password":%q}`, a.name(), i, strangersPassword)
-		return post("CreateUser", "", body, 0)
+		body := fmt.Sprintf(`{"name":"%s-%d","password":%q}`, a.name(), i, attackerPassword)
+		return formatPost("CreateUser", "", body, 0)
 	})
 }

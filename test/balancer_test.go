@@ -29,8 +29,8 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// faster is by how much all times are shorter than in docs/operations.md.
-const faster = 10
+// speedup is by how much all times are shorter than in docs/operations.md.
+const speedup = 10
 
 // balancer is HAProxy or nginx in front of a cluster, with the settings of docs/operations.md.
 type balancer struct {
@@ -74,7 +74,7 @@ func startBalancer(t *testing.T, c *local.Cluster, language string, command ...s
 		both = append(both, part...)
 	}
 	names := []string{
-		"60s", fmt.Sprint(60/faster, "s"), " host1;", " localhost;", "verifyhost host1", "verifyhost localhost",
+		"60s", fmt.Sprint(60/speedup, "s"), " host1;", " localhost;", "verifyhost host1", "verifyhost localhost",
 		"/etc/" + language + "/chat.example.org.pem", certificate, "/etc/" + language + "/chat.example.org-key.pem", certificate,
 		"/etc/" + language + "/ca.pem", filepath.Join(c.Certs(), "ca.pem"),
 		"http {", "http {\naccess_log off;",
@@ -167,7 +167,7 @@ func TestBalancer(t *testing.T) {
 	t.Parallel()
 	cfg := local.Config{Binary: program, Dir: t.TempDir(), IRC: true, Args: append(append(calm(), patient()...),
 		"--client-plaintext=false", "--trusted-proxies", "127.0.0.1/32", "--web-origin", "https://chat.example.org",
-		"--idle-timeout", (90 * time.Second / faster).String(),
+		"--idle-timeout", (90 * time.Second / speedup).String(),
 	)}
 	runBy(&cfg, os.Args[0])
 	c, err := local.Run(t.Context(), cfg)
@@ -192,7 +192,7 @@ func TestBalancer(t *testing.T) {
 			s := newClientOf(t, client.Config{Servers: c.Servers(), TLS: b.tls}).Session()
 			b.checkFiles(s, name+"-sender")
 			b.checkMail(s, name+"-reader")
-			b.checkQuiet(s, name)
+			b.checkIdleConnections(s, name)
 		})
 	}
 }
@@ -286,8 +286,8 @@ func (b *balancer) checkMail(s *parley.Session, user string) {
 	})
 }
 
-// checkQuiet: after five quiet minutes, all clients get a message on the connection that they have.
-func (b *balancer) checkQuiet(s *parley.Session, name string) {
+// checkIdleConnections: after five quiet minutes, all clients get a message on the connection that they have.
+func (b *balancer) checkIdleConnections(s *parley.Session, name string) {
 	b.Helper()
 	const text = "after the break"
 	arrived := make(chan string, 10)
@@ -334,7 +334,7 @@ func (b *balancer) checkQuiet(s *parley.Session, name string) {
 		arrived <- fmt.Sprintf("grpc %v %v", m, err)
 	}()
 
-	chat := bot(name+"irc", b.irc)
+	chat := newIRCBot(name+"irc", b.irc)
 	joined := make(chan struct{}, 1)
 	chat.AddCallback("366", func(ircmsg.Message) { joined <- struct{}{} })
 	chat.AddDisconnectCallback(func(ircmsg.Message) { arrived <- "irc has lost its connection" })
@@ -356,7 +356,7 @@ func (b *balancer) checkQuiet(s *parley.Session, name string) {
 	select {
 	case early := <-arrived:
 		b.Fatalf("before the message: %s", early)
-	case <-time.After(5 * time.Minute / faster):
+	case <-time.After(5 * time.Minute / speedup):
 	}
 	for _, way := range ways {
 		must(b.T, s, parley.Send{To: name + way, Body: text})

@@ -15,8 +15,8 @@ import (
 	"github.com/parley-chat/parley/client"
 )
 
-// graph is a script for a picture of 1200 × 600 pixels. Its noise makes it larger than two parts.
-const graph = `await (() => {
+// graphImage is a script for a picture of 1200 × 600 pixels. Its noise makes it larger than two parts.
+const graphImage = `await (() => {
   const canvas = new OffscreenCanvas(1200, 600), pen = canvas.getContext('2d'), noise = pen.createImageData(1200, 600);
   noise.data.forEach((_, i) => { noise.data[i] = 255 - 40 * Math.random(); });
   pen.putImageData(noise, 0, 0);
@@ -26,8 +26,8 @@ const graph = `await (() => {
   return canvas.convertToBlob();
 })()`
 
-// give pastes or drops a file, whose content is a script, and sends it with a text.
-func (p person) give(how, name, content, text string) {
+// attachAndSend pastes or drops a file, whose content is a script, and sends it with a text.
+func (p person) attachAndSend(how, name, content, text string) {
 	p.t.Helper()
 	event := map[string]string{"paste": "ClipboardEvent", "drop": "DragEvent"}[how]
 	p.do(script(fmt.Sprintf(`void (async () => {
@@ -51,7 +51,7 @@ func (p person) limitUploads(rate float64) {
 	}
 }
 
-func TestPageFiles(t *testing.T) {
+func TestWebClientFiles(t *testing.T) {
 	t.Parallel()
 	browser, c := startBrowser(t), startCluster(t, 3)
 	dying := leader(t, c)
@@ -65,7 +65,7 @@ func TestPageFiles(t *testing.T) {
 
 	// A picture that waits survives a reload.
 	ann.limitUploads(100_000)
-	ann.give("drop", "dropped.png", graph, "")
+	ann.attachAndSend("drop", "dropped.png", graphImage, "")
 	ann.do(visible(".sending .file:has(img) progress[value]"), chromedp.Reload())
 	ann.limitUploads(-1)
 	wantPictures(ann, 1)
@@ -74,7 +74,7 @@ func TestPageFiles(t *testing.T) {
 	// The node dies in the middle of an upload. The message keeps its place.
 	dying = ann.node(c)
 	ann.limitUploads(100_000)
-	ann.give("paste", "pasted.png", graph, "look at p99")
+	ann.attachAndSend("paste", "pasted.png", graphImage, "look at p99")
 	ann.typeLine("afterwards")
 	eventually(t, func() error {
 		if parts, _ := filepath.Glob(dying.Data + "/*/files/*.part"); len(parts) == 0 {
@@ -92,7 +92,7 @@ func TestPageFiles(t *testing.T) {
 	ben.do(click(".full button"))
 
 	// HTML is no picture, and a long text becomes a file.
-	ann.give("drop", "cat.png", "'"+htmlFile+"'", "")
+	ann.attachAndSend("drop", "cat.png", "'"+htmlFile+"'", "")
 	ben.sees("#log .msg:last-child", "cat.png 31 B · text/html")
 	ann.do(script(`document.querySelector('#text').value = 'disk full\n'.repeat(9000) + 'the end'`), click(".send"))
 	ben.sees("#log .msg:last-child", "text.txt 90 KB")
@@ -108,7 +108,7 @@ func TestPageFiles(t *testing.T) {
 	for _, format := range []string{"jpg", "png", "webp", "tif", "heic", "magick.png"} {
 		photo, _ := os.ReadFile("../internal/photo/testdata/place." + format)
 		want, _ := os.ReadFile("../internal/photo/testdata/without." + format)
-		ann.give("paste", "photo."+format, fmt.Sprintf("Uint8Array.from(atob(%q), c => c.charCodeAt())", base64.StdEncoding.EncodeToString(photo)), "")
+		ann.attachAndSend("paste", "photo."+format, fmt.Sprintf("Uint8Array.from(atob(%q), c => c.charCodeAt())", base64.StdEncoding.EncodeToString(photo)), "")
 		ann.sees("#log .msg:last-child:not(.sending)", "photo."+format)
 		var got bytes.Buffer
 		r, err := parley.Ask(t.Context(), cy, parley.History{Of: "#lobby", By: "Cy", Limit: 1})
@@ -119,7 +119,7 @@ func TestPageFiles(t *testing.T) {
 
 	// An upload can be canceled, and sent again.
 	ann.limitUploads(10_000)
-	ann.give("paste", "slow.png", graph, "")
+	ann.attachAndSend("paste", "slow.png", graphImage, "")
 	ann.do(visible(".sending progress"), click(".sending .cancel"))
 	ann.sees(".sending .wrong", "Not sent")
 	ann.limitUploads(-1)

@@ -18,7 +18,7 @@ import (
 // TestPushToChromium follows Ann's phone. It uses the browser's default context, because no other one can subscribe.
 func TestPushToChromium(t *testing.T) {
 	t.Parallel()
-	v := startVendor(t)
+	v := startFakePushService(t)
 	browser := startChromium(t, "chromium", v.switches...) // the headless shell has no push service
 	c := startClusterOf(t, local.Config{Wrap: func(_ string, argv []string) []string { return slices.Concat([]string{"env"}, v.env, argv) }})
 	home := others(c, leader(t, c))[0]
@@ -44,7 +44,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.do(click(".me"), click("#account .alerts"))
 	ann.sees("#account", "This device rings")
 	ann.do(click("#account summary"))
-	ann.picture("alerts.png")
+	ann.screenshot("alerts.png")
 	ann.do(script(`['22:00', '07:00'].forEach((time, i) => account.querySelectorAll('[type=time]')[i].value = time)`), click("#account details .go"))
 	ann.sees("#account", "Only urgent messages ring 22:00-07:00")
 	chromedp.Cancel(ann.tab)
@@ -52,7 +52,7 @@ func TestPushToChromium(t *testing.T) {
 	// The tab is closed. The notification comes, and its button works although the page's node is dead.
 	home.Kill()
 	worker := person{t, browser}.worker()
-	worker.until(noteShown)
+	worker.until(recordShownTags)
 	id := must(t, bob, parley.Send{To: "#lobby", Body: "db-1 is down", Attributes: "urgent=true\n"}).Message
 	worker.until(fmt.Sprintf(`shown.has("%v")`, id))
 	shown := fmt.Sprintf("%v,Urgent: Bob in #lobby,db-1 is down,Confirm", id)
@@ -63,7 +63,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.sees(".urgent", "confirmed by Ann")
 
 	ann.do(typeInto("#text", "db-2, too"), click("#urgent"))
-	ann.picture("urgent-field.png")
+	ann.screenshot("urgent-field.png")
 	ann.do(click(".send"))
 	ann.sees(".urgent button", "Stop ringing")
 	ann.checkView("urgent")
@@ -88,7 +88,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.do(typeInto("#text", "in a tunnel\r"), chromedp.Reload())
 	ann.sees(".msg", "in a tunnel")
 	ann.sees(".msg", "db-1 is down")
-	ann.picture("offline.png")
+	ann.screenshot("offline.png")
 
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
@@ -99,9 +99,9 @@ func TestPushToChromium(t *testing.T) {
 	ann.until(`Promise.all([caches.keys(), navigator.serviceWorker.getRegistrations()]).then(all => !all.flat().length)`)
 }
 
-// noteShown collects the tags of the notifications that are shown. So getNotifications is not called while Chromium
+// recordShownTags collects the tags of the notifications that are shown. So getNotifications is not called while Chromium
 // is still showing one.
-const noteShown = `(self.shown = new Set(), registration.showNotification = (title, options) =>
+const recordShownTags = `(self.shown = new Set(), registration.showNotification = (title, options) =>
 	ServiceWorkerRegistration.prototype.showNotification.call(registration, title, options).then(() => shown.add(options.tag)))`
 
 // worker waits until the service worker runs, and returns it like a tab.

@@ -20,15 +20,15 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// TestPage uses the chat page in Chromium. The parts share one cluster and one browser, because
+// TestWebClient uses the chat page in Chromium. The parts share one cluster and one browser, because
 // both take seconds to start. With -long, a room has 100,000 messages.
-func TestPage(t *testing.T) {
+func TestWebClient(t *testing.T) {
 	t.Parallel()
 	browser := startBrowser(t)
 	c := startCluster(t, 3)
 	t.Run("views", func(t *testing.T) { testViews(t, browser, c) })
 	t.Run("history", func(t *testing.T) { testHistory(t, browser, c) })
-	t.Run("strangers", func(t *testing.T) { testStrangers(t, browser, c) })
+	t.Run("attackers", func(t *testing.T) { testAttackers(t, browser, c) })
 	t.Run("accounts", func(t *testing.T) { testAccounts(t, browser, c) })
 	t.Run("find", func(t *testing.T) { testFind(t, browser, c) })
 	t.Run("unread", func(t *testing.T) { testUnread(t, browser, c) })
@@ -36,8 +36,8 @@ func TestPage(t *testing.T) {
 	t.Run("members", func(t *testing.T) { testMembers(t, browser, c) })
 }
 
-// TestPageWhileNodesDie: with -long, a node dies 20 times.
-func TestPageWhileNodesDie(t *testing.T) {
+// TestWebClientWhileNodesDie: with -long, a node dies 20 times.
+func TestWebClientWhileNodesDie(t *testing.T) {
 	t.Parallel()
 	browser := startBrowser(t)
 	c := startCluster(t, 3)

@@ -20,12 +20,12 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-var pictures = flag.String("pictures", "", "directory for pictures of all views of the chat page; empty: none")
+var screenshotsFlag = flag.String("screenshots", "", "directory for screenshots of all views of the web client; empty: none")
 
 // testViews checks the main views of the page on phones and desktops, in light and dark. All text
 // must be readable and within the window, and screen readers must know all controls.
 func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
-	furnish(t, c)
+	seedConversations(t, c)
 	p := open(t, browser, c.Nodes()[0].Client)
 	p.do(visible("#nodes:not(:empty)"))
 	p.checkView("enter")
@@ -85,8 +85,8 @@ func (p person) checkView(name string, steps ...chromedp.Action[chromedp.Void]) 
 			p.t.Fatal(err)
 		}
 		for _, node := range tree.Nodes {
-			if !node.Ignored && slices.Contains(controls, value(node.Role)) && value(node.Name) == "" {
-				p.t.Errorf("%s, %d px: a %s has no name", name, size[0], value(node.Role))
+			if !node.Ignored && slices.Contains(controls, axString(node.Role)) && axString(node.Name) == "" {
+				p.t.Errorf("%s, %d px: a %s has no name", name, size[0], axString(node.Role))
 			}
 		}
 		for _, scheme := range []string{"light", "dark"} {
@@ -101,19 +101,19 @@ func (p person) checkView(name string, steps ...chromedp.Action[chromedp.Void]) 
 			for _, fault := range faults {
 				p.t.Errorf("%s, %d px, %s: %s", name, size[0], scheme, fault)
 			}
-			p.picture(fmt.Sprintf("%s-%d-%s.png", name, size[0], scheme))
+			p.screenshot(fmt.Sprintf("%s-%d-%s.png", name, size[0], scheme))
 		}
 	}
 }
 
-// picture saves what the page shows, if somebody wants to see it.
-func (p person) picture(name string) {
-	if *pictures == "" {
+// screenshot saves what the page shows, if somebody wants to see it.
+func (p person) screenshot(name string) {
+	if *screenshotsFlag == "" {
 		return
 	}
 	png, err := chromedp.Run(p.tab, chromedp.CaptureScreenshot())
 	if err == nil {
-		err = os.WriteFile(filepath.Join(*pictures, name), png, 0o644)
+		err = os.WriteFile(filepath.Join(*screenshotsFlag, name), png, 0o644)
 	}
 	if err != nil {
 		p.t.Error(err)
@@ -129,7 +129,7 @@ const pageSize = `(() => {
 // controls are the roles of what people can use.
 var controls = []string{"button", "checkbox", "combobox", "DisclosureTriangle", "link", "log", "searchbox", "spinbutton", "textbox"}
 
-func value(v *accessibility.Value) (s string) {
+func axString(v *accessibility.Value) (s string) {
 	if v != nil {
 		json.Unmarshal(v.Value, &s) //nolint:errcheck // names and roles are texts
 	}
@@ -169,8 +169,8 @@ const findFaults = `(() => {
 	return [...faults];
 })()`
 
-// furnish gives the cluster rooms, people and a conversation.
-func furnish(t *testing.T, c *local.Cluster) {
+// seedConversations gives the cluster rooms, people and a conversation.
+func seedConversations(t *testing.T, c *local.Cluster) {
 	t.Helper()
 	s := newClientOf(t, client.Config{Servers: c.Servers()}).Session()
 	people := []string{"Mara", "Priya", "Jonas", "Tomasz", "Anouk", "Wilhelmina-Konstanze"}

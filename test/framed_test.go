@@ -16,9 +16,9 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// hello opens the framed protocol byte by byte as docs/protocol.md has it and
+// sendHello opens the framed protocol byte by byte as docs/protocol.md has it and
 // returns the answer's command and arguments.
-func hello(t *testing.T, addr, mode string) (net.Conn, string, []string) {
+func sendHello(t *testing.T, addr, mode string) (net.Conn, string, []string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -47,7 +47,7 @@ func TestFollowerRedirects(t *testing.T) {
 	c := startCluster(t, 3)
 	eventually(t, func() error {
 		l := leader(t, c)
-		err := redirects(t, c, l)
+		err := checkRedirects(t, c, l)
 		if now := leader(t, c); now != l {
 			return fmt.Errorf("%s led, now %s does", l.Name, now.Name)
 		}
@@ -58,10 +58,10 @@ func TestFollowerRedirects(t *testing.T) {
 	})
 }
 
-// redirects says what is wrong with the answers to a hello while l leads.
-func redirects(t *testing.T, c *local.Cluster, l *local.Node) error {
+// checkRedirects says what is wrong with the answers to a hello while l leads.
+func checkRedirects(t *testing.T, c *local.Cluster, l *local.Node) error {
 	for _, n := range c.Nodes() {
-		_, command, args := hello(t, n.Client, "leader")
+		_, command, args := sendHello(t, n.Client, "leader")
 		if n == l {
 			if command != "ok" || len(args) < 2 || args[1] != l.Name {
 				return fmt.Errorf("leader %s answers %s %v", n.Name, command, args)
@@ -69,7 +69,7 @@ func redirects(t *testing.T, c *local.Cluster, l *local.Node) error {
 		} else if command != "redirect" || len(args) < 3 || args[1] != l.Name || args[2] != l.Client {
 			return fmt.Errorf("follower %s answers %s %v, want redirect to %s at %s", n.Name, command, args, l.Name, l.Client)
 		}
-		if _, command, args := hello(t, n.Client, "any"); command != "ok" || len(args) < 2 || args[1] != n.Name {
+		if _, command, args := sendHello(t, n.Client, "any"); command != "ok" || len(args) < 2 || args[1] != n.Name {
 			return fmt.Errorf("%s, asked to stay, answers %s %v", n.Name, command, args)
 		}
 	}
@@ -124,7 +124,7 @@ func TestHostileConnections(t *testing.T) {
 		return nil // closed or reset
 	}
 	t.Run("4 GiB frame", func(t *testing.T) {
-		conn, command, _ := hello(t, n.Client, "any")
+		conn, command, _ := sendHello(t, n.Client, "any")
 		if command != "ok" {
 			t.Fatal(command)
 		}

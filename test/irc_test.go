@@ -16,9 +16,9 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// bot returns a client of the library ircevent. It joins #chaos, and connects to the next node when
+// newIRCBot returns a client of the library ircevent. It joins #chaos, and connects to the next node when
 // its node dies.
-func bot(name string, nodes ...string) *ircevent.Connection {
+func newIRCBot(name string, nodes ...string) *ircevent.Connection {
 	b := &ircevent.Connection{
 		Server: nodes[0], Nick: name, ReconnectFreq: 10 * time.Millisecond, Log: log.New(io.Discard, "", 0),
 		// Without server-time, the text of an old message begins with its time.
@@ -44,7 +44,7 @@ func TestIRCWhileNodesDie(t *testing.T) {
 	t.Cleanup(c.Close)
 	n := c.Nodes()
 
-	reader := bot("reader", n[0].IRC, n[1].IRC, n[2].IRC)
+	reader := newIRCBot("reader", n[0].IRC, n[1].IRC, n[2].IRC)
 	got, last := make(map[string]bool), "" // IDs of the messages that the reader has
 	joined, end, done := make(chan struct{}, 10), make(chan struct{}, 10), make(chan struct{}, 10)
 	reader.AddCallback("366", func(ircmsg.Message) { joined <- struct{}{} }) // the reader is in the room
@@ -58,7 +58,7 @@ func TestIRCWhileNodesDie(t *testing.T) {
 			end <- struct{}{}
 		}
 	})
-	writer := bot("writer", n[1].IRC, n[2].IRC, n[0].IRC)
+	writer := newIRCBot("writer", n[1].IRC, n[2].IRC, n[0].IRC)
 	const messages = 150
 	var sent []string // IDs of the messages that the writer got back
 	tried := 0

@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 		os.Exit(runNode(os.Args[2:]))
 	}
 	flag.Set("test.parallel", "12") // more than wait.Overlap, because four tests wait for a browser
-	if flag.Parse(); quick() {
+	if flag.Parse(); isQuickSample() {
 		commitsWithin, healsWithin = patience, patience // other programs may need this machine
 	}
 	os.Exit(func() int {

@@ -22,54 +22,54 @@ import (
 // question whether it has kept its promises. make matrix runs all rows, go test
 // a few quick ones.
 var (
-	matrixRows   = flag.String("row", "", "rows of the matrix to run, with commas; all: every one; list: only print them; empty: the quick sample")
-	matrixRuns   = flag.Int("runs", 1, "how often each row runs")
-	matrixSeed   = flag.Uint64("seed", 0, "seed of a row's first run, the others follow; 0: a random one")
-	matrixKeep   = flag.String("keep", "", "directory for what failed; empty: the system's for temporary files")
-	matrixAttack = flag.String("attack", "", "the only attack of row strangers, such as deaf-history, all or protocols; empty: each")
-	matrixLong   = flag.Bool("long", false, "rows that have a long form run in that")
+	scenarioFlag = flag.String("scenario", "", "comma-separated scenarios to run; all: every one; list: only print them; empty: the quick sample")
+	runsFlag     = flag.Int("runs", 1, "how often each scenario runs")
+	seedFlag     = flag.Uint64("seed", 0, "seed of a scenario's first run, the others follow; 0: a random one")
+	keepFlag     = flag.String("keep", "", "directory for what failed; empty: the system's for temporary files")
+	attackFlag   = flag.String("attack", "", "the only attack of scenario attackers, such as deaf-history, all or protocols; empty: each")
+	matrixLong   = flag.Bool("long", false, "scenarios that have a long form run in that")
 )
 
 // A row is one kind of misfortune.
-type row struct {
-	name    string
-	happens string // what happens, in words
-	passes  string // what must be true beyond what must be always, see the documentation
-	needs   []need
-	sample  bool // is quick, and part of go test
-	run     func(*episode)
+type scenario struct {
+	name   string
+	fault  string // what happens, in words
+	expect string // what must be true beyond what must be always, see the documentation
+	needs  []requirement
+	sample bool // is quick, and part of go test
+	run    func(*env)
 }
 
-// matrix are all rows.
-func matrix() []row {
-	return slices.Concat(processRows(), powerRows(), diskRows(), damageRows(), restoreRows(), fileRows(), networkRows(), proxyRows(), resourceRows(), clockRows(), strangerRows(), ircRows(), upgradeRows(), yearRows(), composeRows())
+// allScenarios are all rows.
+func allScenarios() []scenario {
+	return slices.Concat(processScenarios(), powerScenarios(), diskScenarios(), damageScenarios(), restoreScenarios(), fileScenarios(), networkScenarios(), proxyScenarios(), resourceScenarios(), clockScenarios(), attackerScenarios(), ircScenarios(), upgradeScenarios(), yearScenarios(), composeScenarios())
 }
 
-// quick reports whether only the quick sample runs, as a part of go test.
-func quick() bool { return *matrixRows == "" }
+// isQuickSample reports whether only the quick sample runs, as a part of go test.
+func isQuickSample() bool { return *scenarioFlag == "" }
 
-// times is how often something happens in a row: once in the quick sample.
-func times(n int) int {
-	if quick() {
+// repetitions is how often something happens in a row: once in the quick sample.
+func repetitions(n int) int {
+	if isQuickSample() {
 		return 1
 	}
 	return n
 }
 
 // A need is something that not every machine has.
-type need struct {
-	what    string
-	missing func() string // why it is missing here, "" if it is not
+type requirement struct {
+	what       string
+	whyMissing func() string // why it is missing here, "" if it is not
 }
 
 var (
-	needRoot = need{"root", func() string {
+	needRoot = requirement{"root", func() string {
 		if os.Geteuid() != 0 {
 			return "this is not root"
 		}
 		return ""
 	}}
-	needFUSE = need{"FUSE", func() string {
+	needFUSE = requirement{"FUSE", func() string {
 		f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 		if err != nil {
 			return err.Error()
@@ -79,9 +79,9 @@ var (
 	}}
 )
 
-// needProgram is a program that must be installed.
-func needProgram(name string) need {
-	return need{name, func() string {
+// needBinary is a program that must be installed.
+func needBinary(name string) requirement {
+	return requirement{name, func() string {
 		if _, err := exec.LookPath(name); err != nil {
 			return err.Error()
 		}
@@ -90,37 +90,37 @@ func needProgram(name string) need {
 }
 
 func TestMatrix(t *testing.T) {
-	if *matrixRows == "list" {
-		for _, r := range matrix() {
-			fmt.Printf("%s: %s\n\tpasses if: %s\n", r.name, r.happens, cmp.Or(r.passes, "no promise is broken"))
+	if *scenarioFlag == "list" {
+		for _, r := range allScenarios() {
+			fmt.Printf("%s: %s\n\tpasses if: %s\n", r.name, r.fault, cmp.Or(r.expect, "no promise is broken"))
 		}
 		return
 	}
-	rows, say := chosenRows(t), t.Logf
-	if quick() {
+	scenarios, say := chosenScenarios(t), t.Logf
+	if isQuickSample() {
 		t.Parallel()
 	} else {
 		say = func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
 	}
-	sum := newTally()
-	t.Cleanup(func() { say("%v", sum) }) // when all rows have ended
-	for _, r := range rows {
-		seed := *matrixSeed
+	sum := newSummary()
+	t.Cleanup(func() { say("%v", sum) }) // when all scenarios have ended
+	for _, r := range scenarios {
+		seed := *seedFlag
 		if seed == 0 {
 			seed = 1 + rand.Uint64N(1<<40)
 		}
-		for i := range uint64(*matrixRuns) {
+		for i := range uint64(*runsFlag) {
 			t.Run(fmt.Sprintf("%s/seed=%d", r.name, seed+i), func(t *testing.T) {
-				if quick() {
+				if isQuickSample() {
 					t.Parallel()
 				}
-				if why := r.missing(); why != "" {
+				if why := r.whySkipped(); why != "" {
 					sum.skip(r.name, why)
 					say("%-24s NOT RUN: %s", r.name, why)
 					t.Skip(why)
 				}
 				began := time.Now()
-				o := runEpisode(t, r, seed+i)
+				o := runScenario(t, r, seed+i)
 				sum.add(r.name, o)
 				say("%-24s seed %-14d %4v  %v", r.name, seed+i, time.Since(began).Round(time.Second), o)
 			})
@@ -128,57 +128,57 @@ func TestMatrix(t *testing.T) {
 	}
 }
 
-// missing is why a row cannot run here, "" if it can.
-func (r row) missing() string {
+// whySkipped is why a row cannot run here, "" if it can.
+func (r scenario) whySkipped() string {
 	var all []string
 	for _, n := range r.needs {
-		if why := n.missing(); why != "" {
+		if why := n.whyMissing(); why != "" {
 			all = append(all, fmt.Sprintf("needs %s: %s", n.what, why))
 		}
 	}
 	return strings.Join(all, "; ")
 }
 
-func chosenRows(t *testing.T) []row {
-	rows := matrix()
-	switch *matrixRows {
+func chosenScenarios(t *testing.T) []scenario {
+	scenarios := allScenarios()
+	switch *scenarioFlag {
 	case "":
-		return slices.DeleteFunc(rows, func(r row) bool { return !r.sample })
+		return slices.DeleteFunc(scenarios, func(r scenario) bool { return !r.sample })
 	case "all":
-		return rows
+		return scenarios
 	}
-	var chosen []row
-	for name := range strings.SplitSeq(*matrixRows, ",") {
-		i := slices.IndexFunc(rows, func(r row) bool { return r.name == name })
+	var chosen []scenario
+	for name := range strings.SplitSeq(*scenarioFlag, ",") {
+		i := slices.IndexFunc(scenarios, func(r scenario) bool { return r.name == name })
 		if i < 0 {
-			t.Fatalf("there is no row %q", name)
+			t.Fatalf("there is no scenario %q", name)
 		}
-		chosen = append(chosen, rows[i])
+		chosen = append(chosen, scenarios[i])
 	}
 	return chosen
 }
 
-// runEpisode runs a row once. What is of use after a failure is kept.
-func runEpisode(t *testing.T, r row, seed uint64) *outcome {
-	if *matrixKeep != "" {
-		os.MkdirAll(*matrixKeep, 0o755) //nolint:errcheck // then MkdirTemp fails
+// runScenario runs a row once. What is of use after a failure is kept.
+func runScenario(t *testing.T, r scenario, seed uint64) *outcome {
+	if *keepFlag != "" {
+		os.MkdirAll(*keepFlag, 0o755) //nolint:errcheck // then MkdirTemp fails
 	}
-	dir, err := os.MkdirTemp(*matrixKeep, fmt.Sprintf("parley-matrix-%s-seed-%d-", r.name, seed))
+	dir, err := os.MkdirTemp(*keepFlag, fmt.Sprintf("parley-matrix-%s-seed-%d-", r.name, seed))
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := newEpisode(t, seed, dir)
+	e := newEnv(t, seed, dir)
 	t.Cleanup(func() { // comes last, when all processes have ended
 		if !t.Failed() {
 			os.RemoveAll(dir)
 			return
 		}
-		e.keep(r)
-		t.Logf("everything is in %s\nrepeat it with: make matrix ROW=%s SEED=%d", dir, r.name, seed)
+		e.writeReport(r)
+		t.Logf("everything is in %s\nrepeat it with: make matrix SCENARIO=%s SEED=%d", dir, r.name, seed)
 	})
-	t.Cleanup(e.close) // also when the row has given up
+	t.Cleanup(e.close) // also when the name has given up
 	r.run(e)
-	e.judge()
+	e.checkInvariants()
 	return &e.outcome
 }
 
@@ -190,7 +190,7 @@ type outcome struct {
 	parts      int // into which their history was cut
 	terms      int // that had a leader
 	compared   int // places in the log at which states were compared
-	extra      []string
+	remarks    []string
 }
 
 func (o *outcome) String() string {
@@ -199,37 +199,37 @@ func (o *outcome) String() string {
 	if o.operations > 0 {
 		fmt.Fprintf(&b, ", %d operations", o.operations)
 	}
-	for _, x := range o.extra {
+	for _, x := range o.remarks {
 		fmt.Fprintf(&b, ", %s", x)
 	}
 	return b.String()
 }
 
-// tally sums up.
-type tally struct {
-	mu       sync.Mutex
-	rows     map[string]int // episodes that passed
-	skipped  map[string]string
-	episodes int
+// summary sums up.
+type summary struct {
+	mu        sync.Mutex
+	scenarios map[string]int // episodes that passed
+	skipped   map[string]string
+	runs      int
 	outcome
 }
 
-func newTally() *tally {
-	return &tally{rows: make(map[string]int), skipped: make(map[string]string), outcome: outcome{faults: make(map[string]int)}}
+func newSummary() *summary {
+	return &summary{scenarios: make(map[string]int), skipped: make(map[string]string), outcome: outcome{faults: make(map[string]int)}}
 }
 
-func (s *tally) skip(row, why string) {
+func (s *summary) skip(name, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.skipped[row] = why
+	s.skipped[name] = why
 }
 
 // add is called for episodes that came to their end, whether they passed or not.
-func (s *tally) add(row string, o *outcome) {
+func (s *summary) add(name string, o *outcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.rows[row]++
-	s.episodes++
+	s.scenarios[name]++
+	s.runs++
 	for k, n := range o.faults {
 		s.faults[k] += n
 	}
@@ -242,19 +242,19 @@ func (s *tally) add(row string, o *outcome) {
 	s.compared += o.compared
 }
 
-func (s *tally) String() string {
+func (s *summary) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d rows, %d episodes to their end, %d faults, %d terms; mail: %d sent, %d acknowledged and checked, %d delivered\n",
-		len(s.rows), s.episodes, sumOf(s.faults), s.terms, s.delivery.Sent, s.delivery.Acknowledged, s.delivery.Delivered)
+	fmt.Fprintf(&b, "%d scenarios, %d completed runs, %d faults, %d terms; mail: %d sent, %d acknowledged and checked, %d delivered\n",
+		len(s.scenarios), s.runs, sumOf(s.faults), s.terms, s.delivery.Sent, s.delivery.Acknowledged, s.delivery.Delivered)
 	fmt.Fprintf(&b, "%d operations judged for linearizability in %d parts; states compared at %d places in the log\nfaults:", s.operations, s.parts, s.compared)
 	for _, k := range slices.Sorted(maps.Keys(s.faults)) {
 		fmt.Fprintf(&b, " %s %d,", k, s.faults[k])
 	}
 	text := strings.TrimSuffix(b.String(), ",")
-	for _, row := range slices.Sorted(maps.Keys(s.skipped)) {
-		text += fmt.Sprintf("\nNOT RUN: %s: %s", row, s.skipped[row])
+	for _, name := range slices.Sorted(maps.Keys(s.skipped)) {
+		text += fmt.Sprintf("\nNOT RUN: %s: %s", name, s.skipped[name])
 	}
 	return text
 }

@@ -19,8 +19,8 @@ import (
 // Alerts take real seconds and minutes. So most of this needs -long: make push. Package push has the rules in
 // virtual time.
 
-// phones is a cluster that may call a push service.
-type phones struct {
+// pushCluster is a cluster that may call a push service.
+type pushCluster struct {
 	*pushservice.Service
 	t        *testing.T
 	cluster  *local.Cluster
@@ -28,8 +28,8 @@ type phones struct {
 	url, key string
 }
 
-func startPhones(t *testing.T, args ...string) *phones {
-	p := &phones{Service: pushservice.New(t), t: t}
+func startPushCluster(t *testing.T, args ...string) *pushCluster {
+	p := &pushCluster{Service: pushservice.New(t), t: t}
 	server := httptest.NewServer(p)
 	t.Cleanup(server.Close)
 	p.url, p.cluster = server.URL, startCluster(t, 3, args...)
@@ -48,7 +48,7 @@ func startPhones(t *testing.T, args ...string) *phones {
 }
 
 // addMembers adds users with devices to #ops.
-func (p *phones) addMembers(n int) (users []string) {
+func (p *pushCluster) addMembers(n int) (users []string) {
 	for i := range n {
 		user := fmt.Sprint("u", i)
 		must(p.t, p.session, parley.CreateUser{Name: user})
@@ -59,7 +59,7 @@ func (p *phones) addMembers(n int) (users []string) {
 	return users
 }
 
-func (p *phones) await(alerts int) []pushservice.Notification {
+func (p *pushCluster) awaitNotifications(alerts int) []pushservice.Notification {
 	p.t.Helper()
 	eventuallyFor(p.t, time.Minute+patience, func() error {
 		if got := len(p.Notifications()); got < alerts {
@@ -72,7 +72,7 @@ func (p *phones) await(alerts int) []pushservice.Notification {
 
 func TestPushUrgentWaits(t *testing.T) {
 	t.Parallel()
-	p := startPhones(t)
+	p := startPushCluster(t)
 	p.addMembers(1)
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("a long password"), 0o600); err != nil {
@@ -96,12 +96,12 @@ func TestPushUrgentWaits(t *testing.T) {
 
 	ended := make(chan string, 1)
 	go func() { ended <- run("ann", 0, "send", "#ops", "db-1 is down", "--urgent", "--wait", "5m") }()
-	first := p.await(1)[0]
+	first := p.awaitNotifications(1)[0]
 	if first.Title != "Urgent: ann in #ops" || first.Renotify || strings.Contains(first.Body, "db-1") {
 		t.Errorf("the first alert: %+v", first)
 	}
 	if *matrixLong {
-		second := p.await(2)[1]
+		second := p.awaitNotifications(2)[1]
 		if t.Logf("repeated after %.0f s", second.Time.Sub(first.Time).Seconds()); second.Tag != first.Tag || !second.Renotify {
 			t.Errorf("the second alert: %+v", second)
 		}
@@ -119,7 +119,7 @@ func TestPushWhileLeadersDie(t *testing.T) {
 	if t.Parallel(); !*matrixLong {
 		t.Skip("needs -long: make push")
 	}
-	p := startPhones(t, "--heartbeat-timeout", "250ms")
+	p := startPushCluster(t, "--heartbeat-timeout", "250ms")
 	users, tags, told := p.addMembers(300), make(map[string]string), make(map[string]bool)
 	began, kills := time.Now(), 0
 	for calls, crashes := time.Tick(100*time.Millisecond), time.Tick(2*time.Second); len(told) < len(users); {
@@ -151,7 +151,7 @@ func TestPushToThousand(t *testing.T) {
 	if !*matrixLong {
 		t.Skip("needs -long: make push")
 	}
-	p := startPhones(t)
+	p := startPushCluster(t)
 	users := p.addMembers(1000)
 	p99 := func(until func() bool) time.Duration {
 		var took []time.Duration

@@ -16,9 +16,9 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// exercise is the interface that the exercise's clients have stubs of. It is
+// helloworldProto is the interface that the exercise's clients have stubs of. It is
 // written down here once more so that api/helloworld cannot drift away from it.
-const exercise = `
+const helloworldProto = `
 syntax = "proto3";
 package helloworld;
 service Chat {
@@ -58,7 +58,7 @@ func newPython(t *testing.T) *python {
 	if err := os.MkdirAll(sources, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(sources, "helloworld.proto"), []byte(exercise), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(sources, "helloworld.proto"), []byte(helloworldProto), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for dir, file := range map[string]string{filepath.Dir(sources): "helloworld/helloworld.proto", "../api": "parley/v1/chat.proto"} {

@@ -20,7 +20,7 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-var searched = flag.Int("searched", 0, "number of messages for TestSearchSpeed; 0: skip it")
+var searchedFlag = flag.Int("searched", 0, "number of messages for TestSearchSpeed; 0: skip it")
 
 const (
 	searchRooms = 200
@@ -29,7 +29,7 @@ const (
 
 // TestSearchSpeed searches all that three nodes keep, while somebody else sends. It needs a quiet machine.
 func TestSearchSpeed(t *testing.T) {
-	if *searched == 0 {
+	if *searchedFlag == 0 {
 		t.Skip("needs minutes and 5 GB of disk: make bench-search")
 	}
 	dir := t.TempDir()
@@ -39,7 +39,7 @@ func TestSearchSpeed(t *testing.T) {
 	}
 	t.Cleanup(c.Close)
 	ann, other := newClient(t, c.Servers()...), newClient(t, c.Servers()...).Session()
-	fillRooms(t, ann.Session(), *searched)
+	fillRooms(t, ann.Session(), *searchedFlag)
 	ask := func(q parley.Query) parley.Result {
 		r, err := parley.Ask(t.Context(), ann, q)
 		if err != nil {
@@ -57,7 +57,7 @@ func TestSearchSpeed(t *testing.T) {
 			}
 			found, q.Before, more = found+len(r.Messages), r.Last, r.More
 		}
-		if all = time.Since(began); found != *searched/needleEvery {
+		if all = time.Since(began); found != *searchedFlag/needleEvery {
 			t.Errorf("the search found %d messages", found)
 		}
 	}
@@ -68,7 +68,7 @@ func TestSearchSpeed(t *testing.T) {
 	}
 	p99 := func(all []time.Duration) time.Duration { return slices.Sorted(slices.Values(all))[len(all)*99/100] }
 
-	dropFromMemory(t, dir)
+	dropPageCache(t, dir)
 	besideCold := sendDuring(t, other, search)
 	atMost("file not in memory: first results", first, 300*time.Millisecond)
 	atMost("file not in memory: everything", all, 15*time.Second)
@@ -125,8 +125,8 @@ func fillRooms(t *testing.T, s *parley.Session, n int) {
 	sent.Wait()
 }
 
-// dropFromMemory makes the kernel forget the files in a directory, as far as no node has mapped their pages yet.
-func dropFromMemory(t *testing.T, dir string) {
+// dropPageCache makes the kernel forget the files in a directory, as far as no node has mapped their pages yet.
+func dropPageCache(t *testing.T, dir string) {
 	unix.Sync()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {

@@ -167,7 +167,7 @@ func TestPeerPortUnderLoad(t *testing.T) {
 		must(t, s, parley.Send{From: markedName, To: markedName, Body: fmt.Sprint(markedBody, i)})
 	}
 	follower := others(c, leader(t, c))[0]
-	through(t, follower)
+	sendVia(t, follower)
 	capt.stop()
 
 	plain, total := 0, 0
@@ -191,8 +191,8 @@ func TestPeerPortUnderLoad(t *testing.T) {
 	}
 }
 
-// through sends by a follower, which forwards.
-func through(t *testing.T, n *local.Node) {
+// sendVia sends by a follower, which forwards.
+func sendVia(t *testing.T, n *local.Node) {
 	t.Helper()
 	nc, err := net.Dial("tcp", n.Client)
 	if err != nil {

@@ -1,4 +1,4 @@
-# promtool test rules alerts_test.yml: each alert fires when it should. TestAlerts runs it.
+# promtool test rules alerts_test.yml: each alert fires when it should. TestPrometheusAlerts runs it.
 rule_files: [alerts.yml]
 evaluation_interval: 2m
 tests:

@@ -27,66 +27,66 @@ var (
 	healsWithin   = 30 * time.Second
 )
 
-// episode is one run of a row. A row starts the cluster and the load with start,
+// env is one run of a row. A row starts the cluster and the load with start,
 // lets something happen, says so with fault, makes it good, and returns. What a
 // cluster must keep whatever happens is asked by judge after that.
 //
 // Its methods are for the row's goroutine only.
-type episode struct {
+type env struct {
 	*testing.T
 	outcome
 	seed uint64
 	rng  *rand.Rand
 	dir  string
 
-	*local.Cluster        // nil: not started
-	load           *load  // mail, for its delivery; nil: none, and little to judge
-	talk           *talk  // a little of everything, for its history; nil: none
-	watch          *watch // who leads
-	last           time.Time
+	*local.Cluster                // nil: not started
+	load           *load          // mail, for its delivery; nil: none, and little to judge
+	history        *historyLoad   // a little of everything, for its history; nil: none
+	monitor        *leaderMonitor // who leads
+	lastFault      time.Time
 	disks          map[*local.Node]*disk // of nodes that are on one that can fail
 
-	mu     sync.Mutex
-	trace  []string
-	may    map[string]bool // nodes that may end by themselves
-	ends   []local.Exit    // of those
-	deaths []string        // of the others
+	mu              sync.Mutex
+	trace           []string
+	exitAllowed     map[string]bool // nodes that may end by themselves
+	allowedExits    []local.Exit    // of those
+	unexpectedExits []string        // of the others
 }
 
-func newEpisode(t *testing.T, seed uint64, dir string) *episode {
-	return &episode{
-		T: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), dir: dir, last: time.Now(),
-		outcome: outcome{faults: make(map[string]int)}, may: make(map[string]bool),
+func newEnv(t *testing.T, seed uint64, dir string) *env {
+	return &env{
+		T: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), dir: dir, lastFault: time.Now(),
+		outcome: outcome{faults: make(map[string]int)}, exitAllowed: make(map[string]bool),
 	}
 }
 
-// setting is what is particular about an episode's cluster and load.
-type setting struct {
-	nodes   int                  // 0: 3
-	first   int                  // so many of them start; 0: all
-	args    []string             // of every node; see runNode
-	senders int                  // 0: 4
-	rate    int                  // messages per second; 0: as many as possible, in the quick sample 500
-	boxes   int                  // mailboxes; 0: 4
-	talk    bool                 // have the history checked too
-	clients func() client.Config // how they connect; nil: without a login
-	local   func(*local.Config)  // further changes
-	prepare func(*local.Cluster) // before its first start
-	disks   bool                 // that can lose what was not synced
-	record  bool                 // all that is done to them
+// setup is what is particular about an episode's cluster and load.
+type setup struct {
+	nodes           int                  // 0: 3
+	startNodes      int                  // so many of them start; 0: all
+	args            []string             // of every node; see runNode
+	senders         int                  // 0: 4
+	rate            int                  // messages per second; 0: as many as possible, in the quick sample 500
+	mailboxes       int                  // mailboxes; 0: 4
+	linearizability bool                 // have the history checked too
+	clients         func() client.Config // how they connect; nil: without a login
+	configure       func(*local.Config)  // further changes
+	prepare         func(*local.Cluster) // before its first start
+	faultyDisks     bool                 // that can lose what was not synced
+	recordDisks     bool                 // all that is done to them
 }
 
 // start starts a cluster, waits until it is ready, and puts load on it.
-func (e *episode) start(s setting) {
+func (e *env) start(s setup) {
 	e.Helper()
 	args := s.args
-	if quick() {
-		def(&s.rate, 500)
+	if isQuickSample() {
+		setDefault(&s.rate, 500)
 		args = append(calm(), args...)
 	}
-	cfg := local.Config{Binary: program, Dir: e.dir, Nodes: s.nodes, Args: args, OnExit: e.exited}
-	if s.local != nil {
-		s.local(&cfg)
+	cfg := local.Config{Binary: program, Dir: e.dir, Nodes: s.nodes, Args: args, OnExit: e.recordExit}
+	if s.configure != nil {
+		s.configure(&cfg)
 	}
 	if len(s.args) > 0 {
 		runBy(&cfg, os.Args[0])
@@ -99,11 +99,11 @@ func (e *episode) start(s setting) {
 	if s.prepare != nil {
 		s.prepare(c)
 	}
-	if s.disks {
-		e.openDisks(s.record)
+	if s.faultyDisks {
+		e.openDisks(s.recordDisks)
 	}
-	for _, n := range c.Nodes()[:cmp.Or(s.first, len(c.Nodes()))] {
-		e.begin(n)
+	for _, n := range c.Nodes()[:cmp.Or(s.startNodes, len(c.Nodes()))] {
+		e.startNode(n)
 	}
 	waitReady(e.T, c)
 	if s.senders < 0 {
@@ -113,13 +113,13 @@ func (e *episode) start(s setting) {
 	if s.clients != nil {
 		clients = s.clients()
 	}
-	e.watch = startWatch(clients)
-	senders, boxes := s.senders, s.boxes
-	def(&senders, 4)
-	def(&boxes, 4)
+	e.monitor = startMonitor(clients)
+	senders, boxes := s.senders, s.mailboxes
+	setDefault(&senders, 4)
+	setDefault(&boxes, 4)
 	e.load = startLoad(e.T, clients, "", senders, boxes, s.rate)
-	if s.talk {
-		e.talk = startTalk(e.T, c, e.seed)
+	if s.linearizability {
+		e.history = startHistoryLoad(e.T, c, e.seed)
 	}
 	e.load.awaitAcks(200)
 }
@@ -136,7 +136,7 @@ func runBy(cfg *local.Config, program string) {
 	}
 }
 
-func def[T comparable](v *T, d T) {
+func setDefault[T comparable](v *T, d T) {
 	var zero T
 	if *v == zero {
 		*v = d
@@ -144,45 +144,45 @@ func def[T comparable](v *T, d T) {
 }
 
 // fault counts something that is about to happen, and notes it in the trace.
-func (e *episode) fault(kind, format string, args ...any) {
+func (e *env) fault(kind, format string, args ...any) {
 	e.faults[kind]++
 	e.note("%s: %s", kind, fmt.Sprintf(format, args...))
-	e.last = time.Now()
+	e.lastFault = time.Now()
 }
 
 // healed notes that nothing is wrong any more.
-func (e *episode) healed() { e.last = time.Now() }
+func (e *env) healed() { e.lastFault = time.Now() }
 
-func (e *episode) note(format string, args ...any) {
+func (e *env) note(format string, args ...any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.trace = append(e.trace, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, args...))
 }
 
-// mayEnd says that a node's process may end by itself from now on, or not.
-func (e *episode) mayEnd(n *local.Node, may bool) {
+// allowExit says that a node's process may end by itself from now on, or not.
+func (e *env) allowExit(n *local.Node, may bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.may[n.Name] = may
+	e.exitAllowed[n.Name] = may
 }
 
-// exited is told of the end of each process.
-func (e *episode) exited(x local.Exit) {
+// recordExit is told of the end of each process.
+func (e *env) recordExit(x local.Exit) {
 	if x.Wanted {
 		return
 	}
 	e.note("%s ended by itself: %v: %s", x.Node.Name, x.Err, x.Node.LastLog())
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.may[x.Node.Name] {
-		e.ends = append(e.ends, x)
+	if e.exitAllowed[x.Node.Name] {
+		e.allowedExits = append(e.allowedExits, x)
 		return
 	}
-	e.deaths = append(e.deaths, fmt.Sprintf("%s ended by itself: %v: %s", x.Node.Name, x.Err, x.Node.LastLog()))
+	e.unexpectedExits = append(e.unexpectedExits, fmt.Sprintf("%s ended by itself: %v: %s", x.Node.Name, x.Err, x.Node.LastLog()))
 }
 
-// awaitEnd waits until a node that may end has done so, and returns what it said.
-func (e *episode) awaitEnd(n *local.Node, within time.Duration) string {
+// awaitExit waits until a node that may end has done so, and returns what it said.
+func (e *env) awaitExit(n *local.Node, within time.Duration) string {
 	e.Helper()
 	select {
 	case <-n.Exited():
@@ -193,33 +193,33 @@ func (e *episode) awaitEnd(n *local.Node, within time.Duration) string {
 }
 
 // leader waits for a leader.
-func (e *episode) leader() *local.Node { e.Helper(); return leader(e.T, e.Cluster) }
+func (e *env) leader() *local.Node { e.Helper(); return leader(e.T, e.Cluster) }
 
 // follower returns a random node that does not lead.
-func (e *episode) follower() *local.Node {
+func (e *env) follower() *local.Node {
 	e.Helper()
 	rest := others(e.Cluster, e.leader())
 	return rest[e.rng.IntN(len(rest))]
 }
 
-// begin starts a node.
-func (e *episode) begin(n *local.Node, args ...string) {
+// startNode starts a node.
+func (e *env) startNode(n *local.Node, args ...string) {
 	e.Helper()
 	if err := n.Start(args...); err != nil {
 		e.Fatal(err)
 	}
 }
 
-// whole waits until all nodes are ready.
-func (e *episode) whole() { e.Helper(); waitReady(e.T, e.Cluster) }
+// awaitReady waits until all nodes are ready.
+func (e *env) awaitReady() { e.Helper(); waitReady(e.T, e.Cluster) }
 
-// caughtUp waits until all members have come as far as the leader is now.
-func (e *episode) caughtUp(within time.Duration) {
+// awaitCaughtUp waits until all members have come as far as the leader is now.
+func (e *env) awaitCaughtUp(within time.Duration) {
 	e.Helper()
 	began, goal := time.Now(), uint64(0)
 	for why := "no answer"; ; time.Sleep(50 * time.Millisecond) { // between polls
 		ctx, cancel := context.WithTimeout(e.Context(), 2*time.Second)
-		r, err := e.watch.client.Get(ctx, parley.Status{})
+		r, err := e.monitor.client.Get(ctx, parley.Status{})
 		cancel()
 		if err == nil && goal == 0 {
 			for _, m := range r.Nodes {
@@ -243,18 +243,18 @@ func (e *episode) caughtUp(within time.Duration) {
 	}
 }
 
-// between is a random time.
-func (e *episode) between(least, most time.Duration) time.Duration {
+// randomDuration is a random time.
+func (e *env) randomDuration(least, most time.Duration) time.Duration {
 	return least + time.Duration(e.rng.Int64N(int64(most-least)+1))
 }
 
-// newLeader waits until another node than old leads and commits, and returns it.
-func (e *episode) newLeader(old *local.Node, within time.Duration) *local.Node {
+// awaitNewLeader waits until another node than old leads and commits, and returns it.
+func (e *env) awaitNewLeader(old *local.Node, within time.Duration) *local.Node {
 	e.Helper()
 	began := time.Now()
 	acked := e.load.acked.Load()
 	for {
-		if now := e.watch.leader(); now != "" && now != old.Name && e.load.acked.Load() > acked {
+		if now := e.monitor.leader(); now != "" && now != old.Name && e.load.acked.Load() > acked {
 			return e.Node(now)
 		}
 		if time.Since(began) > within {
@@ -264,26 +264,26 @@ func (e *episode) newLeader(old *local.Node, within time.Duration) *local.Node {
 	}
 }
 
-// judge asks what must be true of every cluster to which nothing bad happens any
+// checkInvariants asks what must be true of every cluster to which nothing bad happens any
 // more.
-func (e *episode) judge() {
-	defer e.wantNoDeaths()
+func (e *env) checkInvariants() {
+	defer e.wantNoUnexpectedExits()
 	if e.load == nil {
 		return
 	}
-	if !e.load.acksWithin(max(time.Until(e.last.Add(commitsWithin)), time.Second)) {
+	if !e.load.acksWithin(max(time.Until(e.lastFault.Add(commitsWithin)), time.Second)) {
 		e.Errorf("nothing is acknowledged %v after the last fault", commitsWithin)
 	}
-	if e.talk != nil {
-		e.talk.finish()
+	if e.history != nil {
+		e.history.finish()
 	}
 	e.delivery = e.load.finish()
-	e.alike()
-	e.stopWatch()
-	e.descriptors()
-	if e.talk != nil {
-		j := e.talk.history.Check(20 * time.Second)
-		e.operations, e.parts = e.talk.history.Len(), j.Parts
+	e.awaitConvergence()
+	e.stopMonitor()
+	e.checkDescriptors()
+	if e.history != nil {
+		j := e.history.history.Check(20 * time.Second)
+		e.operations, e.parts = e.history.history.Len(), j.Parts
 		for i, f := range j.Findings {
 			e.Errorf("%v", f)
 			if page, err := os.Create(filepath.Join(e.dir, fmt.Sprintf("history-%d.html", i+1))); err == nil {
@@ -299,46 +299,46 @@ func (e *episode) judge() {
 	}
 }
 
-// stopWatch ends the watch and judges what it has seen.
-func (e *episode) stopWatch() {
-	e.watch.stop()
-	for _, p := range e.watch.replicas.Problems() {
+// stopMonitor ends the watch and judges what it has seen.
+func (e *env) stopMonitor() {
+	e.monitor.stop()
+	for _, p := range e.monitor.replicas.Problems() {
 		e.Error(p)
 	}
-	compared := e.watch.replicas.Compared()
+	compared := e.monitor.replicas.Compared()
 	e.terms += compared.Terms
 	e.compared += compared.States
 }
 
-// wantNoDeaths complains of nodes that have ended by themselves.
-func (e *episode) wantNoDeaths() {
+// wantNoUnexpectedExits complains of nodes that have ended by themselves.
+func (e *env) wantNoUnexpectedExits() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, d := range e.deaths {
+	for _, d := range e.unexpectedExits {
 		e.Error(d)
 	}
 }
 
-// alike waits until all nodes have the same state at the same place in the log.
-func (e *episode) alike() {
-	deadline := e.last.Add(healsWithin)
+// awaitConvergence waits until all nodes have the same state at the same place in the log.
+func (e *env) awaitConvergence() {
+	deadline := e.lastFault.Add(healsWithin)
 	if soon := time.Now().Add(healsWithin / 2); deadline.Before(soon) {
 		deadline = soon // the mail had to be read first
 	}
 	for {
-		why := e.different()
+		why := e.describeDivergence()
 		if why == "" {
 			return
 		}
 		if time.Now().After(deadline) {
-			e.Errorf("%v after the last fault: %s", time.Since(e.last).Round(time.Second), why)
+			e.Errorf("%v after the last fault: %s", time.Since(e.lastFault).Round(time.Second), why)
 			return
 		}
 		time.Sleep(50 * time.Millisecond) // between polls
 	}
 }
 
-func (e *episode) different() string {
+func (e *env) describeDivergence() string {
 	type digest struct {
 		Index  uint64
 		Digest string
@@ -361,7 +361,7 @@ func (e *episode) different() string {
 		if err != nil {
 			return fmt.Sprintf("%s: %v", n.Name, err)
 		}
-		e.watch.replicas.State(n.Name, d.Index, d.Digest)
+		e.monitor.replicas.State(n.Name, d.Index, d.Digest)
 		if i == 0 {
 			first = d
 		}
@@ -376,8 +376,8 @@ func (e *episode) different() string {
 // its files, its listeners, its connections with other members. The load's clients come on top.
 const maxDescriptors = 56
 
-// descriptors wants the nodes to have closed what is not used any more.
-func (e *episode) descriptors() {
+// checkDescriptors wants the nodes to have closed what is not used any more.
+func (e *env) checkDescriptors() {
 	if runtime.GOOS != "linux" {
 		return
 	}
@@ -398,12 +398,12 @@ func (e *episode) descriptors() {
 }
 
 // close ends what still runs.
-func (e *episode) close() {
-	if e.talk != nil {
-		e.talk.finish()
+func (e *env) close() {
+	if e.history != nil {
+		e.history.finish()
 	}
-	if e.watch != nil {
-		e.watch.stop()
+	if e.monitor != nil {
+		e.monitor.stop()
 	}
 	if e.Cluster != nil {
 		e.closeDisks()
@@ -411,54 +411,54 @@ func (e *episode) close() {
 	}
 }
 
-// keep writes down what explains a failure, beside the nodes' data and logs.
-func (e *episode) keep(r row) {
+// writeReport writes down what explains a failure, beside the nodes' data and logs.
+func (e *env) writeReport(r scenario) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	text := fmt.Sprintf("%s, seed %d: %s\nrepeat it with: make matrix ROW=%s SEED=%d\n\n%s\n", r.name, e.seed, r.happens, r.name, e.seed, strings.Join(e.trace, "\n"))
+	text := fmt.Sprintf("%s, seed %d: %s\nrepeat it with: make matrix SCENARIO=%s SEED=%d\n\n%s\n", r.name, e.seed, r.fault, r.name, e.seed, strings.Join(e.trace, "\n"))
 	if e.load != nil {
 		text += fmt.Sprintf("\n%v\n%s\n", e.load.log.Verdict(), strings.Join(e.load.log.Problems(), "\n"))
 	}
 	err := os.WriteFile(filepath.Join(e.dir, "report.txt"), []byte(text), 0o600)
-	if e.talk != nil {
-		err = errors.Join(err, os.WriteFile(filepath.Join(e.dir, "history.txt"), []byte(strings.Join(e.talk.history.Lines(), "\n")+"\n"), 0o600))
+	if e.history != nil {
+		err = errors.Join(err, os.WriteFile(filepath.Join(e.dir, "history.txt"), []byte(strings.Join(e.history.history.Lines(), "\n")+"\n"), 0o600))
 	}
 	if err != nil {
 		e.Log(err)
 	}
 }
 
-// watch asks the cluster all the time who leads.
-type watch struct {
+// leaderMonitor asks the cluster all the time who leads.
+type leaderMonitor struct {
 	client   *client.Client
 	replicas *check.Replicas
 	cancel   context.CancelFunc
 	done     chan struct{}
 
-	mu   sync.Mutex
-	now  string // who leads
-	term uint64
-	top  uint64 // the highest term that a member has told of
+	mu         sync.Mutex
+	leaderName string // who leads
+	term       uint64
+	maxTerm    uint64 // the highest term that a member has told of
 }
 
-func startWatch(cfg client.Config) *watch {
+func startMonitor(cfg client.Config) *leaderMonitor {
 	cfg.Any = true
 	cl, err := client.New(cfg)
 	if err != nil {
 		panic(err) // a mistake in this file
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watch{client: cl, replicas: check.NewReplicas(), cancel: cancel, done: make(chan struct{})}
+	w := &leaderMonitor{client: cl, replicas: check.NewReplicas(), cancel: cancel, done: make(chan struct{})}
 	go w.run(ctx)
 	return w
 }
 
-func (w *watch) run(ctx context.Context) {
+func (w *leaderMonitor) run(ctx context.Context) {
 	defer close(w.done)
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		w.ask(ctx)
+		w.poll(ctx)
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -466,45 +466,45 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// ask notes who says that it leads. A member's role and term are not of the same
+// poll notes who says that it leads. A member's role and term are not of the same
 // instant, so that only what it says twice counts.
-func (w *watch) ask(ctx context.Context) {
+func (w *leaderMonitor) poll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	r, err := w.client.Get(ctx, parley.Status{})
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	was, term := w.now, w.term
-	w.now, w.term = "", 0
+	was, term := w.leaderName, w.term
+	w.leaderName, w.term = "", 0
 	if err != nil {
 		return
 	}
 	for _, m := range r.Nodes {
-		w.top = max(w.top, m.Term)
+		w.maxTerm = max(w.maxTerm, m.Term)
 		if m.Role != parley.RoleLeader || !m.Reachable {
 			continue
 		}
 		if m.ID == was && m.Term == term {
 			w.replicas.Leads(m.ID, m.Term)
 		}
-		w.now, w.term = m.ID, m.Term
+		w.leaderName, w.term = m.ID, m.Term
 	}
 }
 
-func (w *watch) leader() string {
+func (w *leaderMonitor) leader() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.now
+	return w.leaderName
 }
 
-// highest is the highest term that a member has told of.
-func (w *watch) highest() uint64 {
+// highestTerm is the highest term that a member has told of.
+func (w *leaderMonitor) highestTerm() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.top
+	return w.maxTerm
 }
 
-func (w *watch) stop() {
+func (w *leaderMonitor) stop() {
 	w.cancel()
 	<-w.done
 	w.client.Close()

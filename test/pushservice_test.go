@@ -26,9 +26,9 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// vendor stands in for the push service of Chromium, without the internet. Switches lead the browser to it, and a
+// fakePushService stands in for the push service of Chromium, without the internet. Switches lead the browser to it, and a
 // proxy the nodes. It cannot read what it passes on.
-type vendor struct {
+type fakePushService struct {
 	switches []chromedp.ExecAllocatorOption
 	env      []string // for nodes
 
@@ -36,10 +36,10 @@ type vendor struct {
 	browser       atomic.Pointer[net.Conn]
 }
 
-func startVendor(t *testing.T) *vendor {
-	v, mux := new(vendor), http.NewServeMux()
+func startFakePushService(t *testing.T) *fakePushService {
+	v, mux := new(fakePushService), http.NewServeMux()
 	mux.HandleFunc("/checkin", func(w http.ResponseWriter, _ *http.Request) {
-		w.Write(stanza{}.number(1, 1).number(3, uint64(time.Now().UnixMilli())).fixed(7, 1).fixed(8, 2))
+		w.Write(protoMessage{}.number(1, 1).number(3, uint64(time.Now().UnixMilli())).fixed(7, 1).fixed(8, 2))
 	})
 	mux.HandleFunc("/register", func(w http.ResponseWriter, r *http.Request) {
 		token := rand.Text()
@@ -77,15 +77,15 @@ const (
 )
 
 // serveBrowser answers the login of a browser. The first byte of both sides is a version.
-func (v *vendor) serveBrowser(c net.Conn) {
+func (v *fakePushService) serveBrowser(c net.Conn) {
 	if _, err := io.CopyN(c, c, 1); err == nil {
-		c.Write(stanza{}.text(1, "1").frame(frameLoggedIn))
+		c.Write(protoMessage{}.text(1, "1").frame(frameLoggedIn))
 		v.browser.Store(&c)
 		io.Copy(io.Discard, c)
 	}
 }
 
-func (v *vendor) push(w http.ResponseWriter, r *http.Request) {
+func (v *fakePushService) push(w http.ResponseWriter, r *http.Request) {
 	found, known := v.subscriptions.Load(r.PathValue("token"))
 	switch browser := v.browser.Load(); {
 	case !known:
@@ -95,30 +95,30 @@ func (v *vendor) push(w http.ResponseWriter, r *http.Request) {
 	default:
 		s := found.(url.Values)
 		body, _ := io.ReadAll(r.Body)
-		pair := func(key, value string) string { return string(stanza{}.text(1, key).text(2, value)) }
-		(*browser).Write(stanza{}.text(3, s.Get("sender")).text(5, s.Get("app")).
+		pair := func(key, value string) string { return string(protoMessage{}.text(1, key).text(2, value)) }
+		(*browser).Write(protoMessage{}.text(3, s.Get("sender")).text(5, s.Get("app")).
 			text(7, pair("subtype", cmp.Or(s.Get("X-subtype"), s.Get("subtype")))).text(7, pair("content-encoding", r.Header.Get("Content-Encoding"))).
 			text(9, rand.Text()).text(21, string(body)).frame(frameMessage))
 		w.WriteHeader(http.StatusCreated)
 	}
 }
 
-// stanza is a message of Protocol Buffers. Each method adds a field.
-type stanza []byte
+// protoMessage is a message of Protocol Buffers. Each method adds a field.
+type protoMessage []byte
 
-func (p stanza) text(n protowire.Number, s string) stanza {
+func (p protoMessage) text(n protowire.Number, s string) protoMessage {
 	return protowire.AppendString(protowire.AppendTag(p, n, protowire.BytesType), s)
 }
 
-func (p stanza) number(n protowire.Number, v uint64) stanza {
+func (p protoMessage) number(n protowire.Number, v uint64) protoMessage {
 	return protowire.AppendVarint(protowire.AppendTag(p, n, protowire.VarintType), v)
 }
 
-func (p stanza) fixed(n protowire.Number, v uint64) stanza {
+func (p protoMessage) fixed(n protowire.Number, v uint64) protoMessage {
 	return protowire.AppendFixed64(protowire.AppendTag(p, n, protowire.Fixed64Type), v)
 }
 
-func (p stanza) frame(kind byte) []byte {
+func (p protoMessage) frame(kind byte) []byte {
 	return append(binary.AppendUvarint([]byte{kind}, uint64(len(p))), p...)
 }
 

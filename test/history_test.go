@@ -17,52 +17,52 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// talk does a little of everything to a few users and keeps the history. Lanes
+// historyLoad does a little of everything to a few users and keeps the history. Lanes
 // use the client library, which goes to the leader. Askers put a question to one
 // node, whoever leads, each time over a connection of its own: what a node that is
 // stopped finds in its sockets when it goes on was asked while another one led.
-type talk struct {
+type historyLoad struct {
 	history *check.History
 	cancel  context.CancelFunc
 	done    sync.WaitGroup
 }
 
 const (
-	talkLanes = 3
-	talkThink = 120 * time.Millisecond // at most, between two operations of a lane
-	askEvery  = 150 * time.Millisecond
-	askLimit  = time.Minute // longer than any pause
+	historyLanes  = 3
+	maxThinkTime  = 120 * time.Millisecond // at most, between two operations of a lane
+	queryInterval = 150 * time.Millisecond
+	queryTimeout  = time.Minute // longer than any pause
 )
 
-func startTalk(t *testing.T, c *local.Cluster, seed uint64) *talk {
+func startHistoryLoad(t *testing.T, c *local.Cluster, seed uint64) *historyLoad {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
-	k := &talk{history: check.NewHistory(), cancel: cancel}
-	for i := range talkLanes {
+	k := &historyLoad{history: check.NewHistory(), cancel: cancel}
+	for i := range historyLanes {
 		l := &check.Lane{
 			History: k.history, Number: i, Rand: rand.New(rand.NewPCG(seed, uint64(1+i))),
 			Service: newClientOf(t, client.Config{Servers: c.Servers(), Dial: c.Dial}),
 		}
-		k.done.Go(func() { l.Run(ctx, talkThink) })
+		k.done.Go(func() { l.Run(ctx, maxThinkTime) })
 	}
 	for i, n := range c.Nodes() {
-		k.done.Go(func() { k.asker(ctx, talkLanes+1000*(i+1), c, n.Client) })
+		k.done.Go(func() { k.queryNode(ctx, historyLanes+1000*(i+1), c, n.Client) })
 	}
 	return k
 }
 
 // finish ends all that and waits until it has.
-func (k *talk) finish() {
+func (k *historyLoad) finish() {
 	k.cancel()
 	k.done.Wait()
 }
 
-// asker asks one node for the names of all users, again and again, and does not wait
+// queryNode asks one node for the names of all users, again and again, and does not wait
 // for an answer before the next question, but for one of the last two: many that are
 // open at the same time make a history that takes long to judge. Each question is its
 // own lane, since the answers may come at any time.
-func (k *talk) asker(ctx context.Context, lane int, c *local.Cluster, addr string) {
+func (k *historyLoad) queryNode(ctx context.Context, lane int, c *local.Cluster, addr string) {
 	open := make(chan struct{}, 2)
-	for lane := lane; pause.For(ctx, askEvery); lane++ {
+	for lane := lane; pause.For(ctx, queryInterval); lane++ {
 		select {
 		case open <- struct{}{}:
 		case <-ctx.Done():
@@ -70,7 +70,7 @@ func (k *talk) asker(ctx context.Context, lane int, c *local.Cluster, addr strin
 		}
 		k.done.Go(func() {
 			defer func() { <-open }()
-			ctx, cancel := context.WithTimeout(ctx, askLimit)
+			ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 			defer cancel()
 			op := k.history.Invoke(lane, parley.Users{Pattern: "^u[0-9]"})
 			names, err := classicList(ctx, c, addr, "^u[0-9]")

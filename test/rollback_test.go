@@ -13,9 +13,9 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// TestOldCopy sets the machine of a node back. The leader says so. If messages are lost, the node that has
+// TestRolledBackNodeIsReported sets the machine of a node back. The leader says so. If messages are lost, the node that has
 // them says so, and its data can be recovered.
-func TestOldCopy(t *testing.T) {
+func TestRolledBackNodeIsReported(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
 	s := newClient(t, c.Servers()...).Session()

@@ -18,20 +18,20 @@ import (
 	"github.com/parley-chat/parley/node"
 )
 
-// damageRows are about files that are not as they were written.
-func damageRows() []row {
+// damageScenarios are about files that are not as they were written.
+func damageScenarios() []scenario {
 	const kinds = "a bit is flipped, a sector or page is zero, noise, or half another one, or a file is shorter, in log, vote, state or identity"
-	return []row{
+	return []scenario{
 		{
-			name: "damage-files", happens: "250 copies of a dead node's data are damaged in one place each: " + kinds,
-			passes: "each copy is refused at its start, or serves exactly what the undamaged one serves", run: damageFiles,
+			name: "damage-files", fault: "250 copies of a dead node's data are damaged in one place each: " + kinds,
+			expect: "each copy is refused at its start, or serves exactly what the undamaged one serves", run: damageFiles,
 		},
 		{
-			name: "damage-node", happens: "the data of a killed node are damaged so, ten times", passes: "the process refuses to start and says what to do, and joins again as a new member; or it starts and is none the worse",
+			name: "damage-node", fault: "the data of a killed node are damaged so, ten times", expect: "the process refuses to start and says what to do, and joins again as a new member; or it starts and is none the worse",
 			run: damageNode,
 		},
 		{
-			name: "damage-majority", happens: "the logs of two of three dead nodes are cut in half", passes: "both refuse to start, the third acknowledges nothing; all is there when the files are as they were", run: damageMajority,
+			name: "damage-majority", fault: "the logs of two of three dead nodes are cut in half", expect: "both refuse to start, the third acknowledges nothing; all is there when the files are as they were", run: damageMajority,
 		},
 	}
 }
@@ -53,13 +53,13 @@ func damage(dir string, rng *rand.Rand) (what string, err error) {
 	if err != nil {
 		return "", err
 	}
-	what, b = damaged(b, rng)
+	what, b = corruptBytes(b, rng)
 	rel, err := filepath.Rel(dir, path)
 	return rel + ": " + what, errors.Join(err, os.WriteFile(path, b, 0o600))
 }
 
-// damaged are the bytes of a file with something wrong with them.
-func damaged(b []byte, rng *rand.Rand) (string, []byte) {
+// corruptBytes are the bytes of a file with something wrong with them.
+func corruptBytes(b []byte, rng *rand.Rand) (string, []byte) {
 	if len(b) == 0 {
 		return "nothing, it is empty", b
 	}
@@ -92,8 +92,8 @@ func damaged(b []byte, rng *rand.Rand) (string, []byte) {
 	return fmt.Sprintf("bit %d of byte %d is flipped", bit, at), b
 }
 
-// memory is a directory for data that need no disk.
-func (e *episode) memory() string {
+// ramDir is a directory for data that need no disk.
+func (e *env) ramDir() string {
 	e.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "parley-matrix-")
 	if err != nil {
@@ -106,9 +106,9 @@ func (e *episode) memory() string {
 	return dir
 }
 
-// alone runs a node, the only member of its cluster, in this process, and lets it
+// runSingleNode runs a node, the only member of its cluster, in this process, and lets it
 // be asked once it answers. refused is why it did not start.
-func alone(dir string, rng *rand.Rand, ask func(context.Context, *node.Node) error) (refused, err error) {
+func runSingleNode(dir string, rng *rand.Rand, ask func(context.Context, *node.Node) error) (refused, err error) {
 	port := sim.NewNet(rng).Listen("n1", func(string, uint64) {})
 	defer port.Kill()
 	n, refused := node.Open(context.Background(), node.Config{
@@ -121,23 +121,23 @@ func alone(dir string, rng *rand.Rand, ask func(context.Context, *node.Node) err
 	port.Serve(n)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	_, err = insist(ctx, n, parley.Users{})
+	_, err = retryQuery(ctx, n, parley.Users{})
 	if err == nil {
 		err = ask(ctx, n)
 	}
 	return nil, errors.Join(err, n.Err(), n.Shutdown(ctx))
 }
 
-// everything is all that a node has to show, and the term in which it leads.
-func everything(ctx context.Context, n *node.Node) (shown string, term uint64, err error) {
+// dumpState is all that a node has to show, and the term in which it leads.
+func dumpState(ctx context.Context, n *node.Node) (shown string, term uint64, err error) {
 	var b strings.Builder
-	names, err := insist(ctx, n, parley.Users{})
+	names, err := retryQuery(ctx, n, parley.Users{})
 	if err != nil {
 		return "", 0, err
 	}
 	for _, name := range names.Names {
 		for q := (parley.Inbox{User: name}); ; {
-			r, err := insist(ctx, n, q)
+			r, err := retryQuery(ctx, n, q)
 			if err != nil {
 				return "", 0, err
 			}
@@ -164,8 +164,8 @@ func termOf(ctx context.Context, s parley.Service) (uint64, error) {
 	return r.Nodes[0].Term, nil
 }
 
-// insist asks until there is an answer.
-func insist(ctx context.Context, s parley.Service, q parley.Query) (parley.Result, error) {
+// retryQuery asks until there is an answer.
+func retryQuery(ctx context.Context, s parley.Service, q parley.Query) (parley.Result, error) {
 	for {
 		r, err := s.Get(ctx, q)
 		if err == nil || ctx.Err() != nil || !parley.CodeOf(err).Retryable() {
@@ -199,8 +199,8 @@ func copyFiles(from, to string) error {
 	})
 }
 
-// image kills a cluster's only node and returns a copy of its data.
-func (e *episode) image(n *local.Node, to string) {
+// killAndCopy kills a cluster's only node and returns a copy of its data.
+func (e *env) killAndCopy(n *local.Node, to string) {
 	e.Helper()
 	n.Kill()
 	if err := copyFiles(n.Data, to); err != nil {
@@ -208,12 +208,12 @@ func (e *episode) image(n *local.Node, to string) {
 	}
 }
 
-func damageFiles(e *episode) {
-	e.start(setting{nodes: 1, senders: 2, boxes: 2, args: small(e)})
-	e.grow(20)
-	dir := e.memory()
+func damageFiles(e *env) {
+	e.start(setup{nodes: 1, senders: 2, mailboxes: 2, args: frequentCheckpointFlags(e)})
+	e.sendUnreadMail(20)
+	dir := e.ramDir()
 	image := filepath.Join(dir, "image")
-	e.image(e.Nodes()[0], image) // it starts again in the end, the load waits meanwhile
+	e.killAndCopy(e.Nodes()[0], image) // it starts again in the end, the load waits meanwhile
 	copied := func() string {
 		to := filepath.Join(dir, "copy")
 		if err := errors.Join(os.RemoveAll(to), copyFiles(image, to)); err != nil {
@@ -223,8 +223,8 @@ func damageFiles(e *episode) {
 	}
 	var want string
 	var term uint64
-	refused, err := alone(copied(), e.rng, func(ctx context.Context, n *node.Node) (err error) {
-		want, term, err = everything(ctx, n)
+	refused, err := runSingleNode(copied(), e.rng, func(ctx context.Context, n *node.Node) (err error) {
+		want, term, err = dumpState(ctx, n)
 		return err
 	})
 	if err := errors.Join(refused, err); err != nil {
@@ -240,8 +240,8 @@ func damageFiles(e *episode) {
 		e.fault("damaged copy", "%s", what)
 		var shown string
 		var now uint64
-		refused, err := alone(to, e.rng, func(ctx context.Context, n *node.Node) (err error) {
-			shown, now, err = everything(ctx, n)
+		refused, err := runSingleNode(to, e.rng, func(ctx context.Context, n *node.Node) (err error) {
+			shown, now, err = dumpState(ctx, n)
 			return err
 		})
 		switch {
@@ -255,14 +255,14 @@ func damageFiles(e *episode) {
 			e.Errorf("%s: it was not noticed, and the node leads in term %d, the undamaged one in term %d", what, now, term)
 		}
 	}
-	e.begin(e.Nodes()[0])
-	e.whole()
+	e.startNode(e.Nodes()[0])
+	e.awaitReady()
 	e.healed()
-	e.extra = append(e.extra, fmt.Sprintf("%d of 250 damages noticed, the others without effect", noticed))
+	e.remarks = append(e.remarks, fmt.Sprintf("%d of 250 damages noticed, the others without effect", noticed))
 }
 
-func damageNode(e *episode) {
-	e.start(setting{args: small(e), talk: true})
+func damageNode(e *env) {
+	e.start(setup{args: frequentCheckpointFlags(e), linearizability: true})
 	noticed := 0
 	for range 10 {
 		n := e.follower()
@@ -272,30 +272,30 @@ func damageNode(e *episode) {
 			e.Fatal(err)
 		}
 		e.fault("damaged node", "%s: %s", n.Name, what)
-		e.mayEnd(n, true)
-		e.begin(n)
+		e.allowExit(n, true)
+		e.startNode(n)
 		if err := n.WaitReady(e.Context()); err != nil {
 			noticed++
-			if said := e.awaitEnd(n, patience); !strings.Contains(said, "--join") && !strings.Contains(said, "belongs to node") {
+			if said := e.awaitExit(n, patience); !strings.Contains(said, "--join") && !strings.Contains(said, "belongs to node") {
 				e.Errorf("%s: %s ends and does not say what to do: %s", what, n.Name, said)
 			}
 			if err := n.Wipe(); err != nil {
 				e.Fatal(err)
 			}
-			e.begin(n, "--join")
-			e.whole()
+			e.startNode(n, "--join")
+			e.awaitReady()
 			waitVoters(e.T, e.Servers(), 3)
 		}
-		e.mayEnd(n, false)
-		e.whole()
+		e.allowExit(n, false)
+		e.awaitReady()
 		e.healed()
 		e.load.awaitAcks(100)
 	}
-	e.extra = append(e.extra, fmt.Sprintf("%d of 10 damages noticed", noticed))
+	e.remarks = append(e.remarks, fmt.Sprintf("%d of 10 damages noticed", noticed))
 }
 
-func damageMajority(e *episode) {
-	e.start(setting{args: small(e)})
+func damageMajority(e *env) {
+	e.start(setup{args: frequentCheckpointFlags(e)})
 	e.fault("damaged majority", "")
 	e.Kill()
 	hurt := slices.Clone(e.Nodes())
@@ -307,13 +307,13 @@ func damageMajority(e *episode) {
 		if err := cutInHalf(filepath.Join(n.Data, "group-0")); err != nil {
 			e.Fatal(err)
 		}
-		e.mayEnd(n, true)
+		e.allowExit(n, true)
 	}
 	for _, n := range hurt {
-		e.begin(n)
+		e.startNode(n)
 	}
 	for _, n := range hurt[:2] {
-		if said := e.awaitEnd(n, patience); !strings.Contains(said, "damaged") {
+		if said := e.awaitExit(n, patience); !strings.Contains(said, "damaged") {
 			e.Errorf("%s does not say that it is damaged: %s", n.Name, said)
 		}
 	}
@@ -324,10 +324,10 @@ func damageMajority(e *episode) {
 		if err := errors.Join(n.Wipe(), os.Rename(n.Data+"-image", n.Data)); err != nil {
 			e.Fatal(err)
 		}
-		e.mayEnd(n, false)
-		e.begin(n)
+		e.allowExit(n, false)
+		e.startNode(n)
 	}
-	e.whole()
+	e.awaitReady()
 	e.healed()
 }
 

@@ -68,7 +68,7 @@ func fileScreen(dir, file string) func() string {
 // hexChat runs on a display in memory. Its screen is its log of the room.
 func (t terminals) hexChat() speaker {
 	dir := t.home()
-	t.configure(dir, "servlist.conf", documented(t.e, "HexChat")...)
+	t.configure(dir, "servlist.conf", documentedCommands(t.e, "HexChat")...)
 	t.configure(dir, "hexchat.conf", "gui_slist_skip = 1", "gui_join_dialog = 0", "net_throttle = 0", "irc_logging = 1", "irc_logmask = %c.log")
 	t.open("display", "sh", "-c", `exec Xvfb -terminate -nolisten tcp -displayfd 3 3>"$0"`, filepath.Join(dir, "display")) // it ends with HexChat
 	number := fileScreen(dir, "display")
@@ -86,7 +86,7 @@ func (t terminals) hexChat() speaker {
 }
 
 func (t terminals) erc() speaker {
-	lines := append([]string{"(setq native-comp-deferred-compilation nil erc-auto-query 'bury)"}, documented(t.e, "ERC")...)
+	lines := append([]string{"(setq native-comp-deferred-compilation nil erc-auto-query 'bury)"}, documentedCommands(t.e, "ERC")...)
 	t.open("eve", "emacs", "-Q", "-nw", "-l", t.configure(t.e.dir, "erc.el", append(lines, "(setq erc-join-buffer 'bury)")...))
 	eve := t.speaker("eve")
 	t.waitFor(eve.screen, "to meet the others")
@@ -112,7 +112,7 @@ proc heard {nick host handle room text} {show "<$nick> $text"}
 proc say {nick host handle text} {show "<egg> $text"; putserv "PRIVMSG #lobby :[string map {_ \u8a9e} $text]"}
 bind pubm - * heard
 bind msg - say say
-bind evnt - sighup die`, strings.Join(documented(t.e, "Eggdrop"), "\n"))
+bind evnt - sighup die`, strings.Join(documentedCommands(t.e, "Eggdrop"), "\n"))
 	t.openIn(dir, "egg", "EGG_LANGDIR=/usr/share/eggdrop/language", "eggdrop", "-mn", conf)
 	t.waitFor(t.speaker("egg").screen, "egg joined #lobby")
 	owner := newClient(t.e.T, t.e.Servers()...).Session()

@@ -13,10 +13,10 @@ import (
 	"testing"
 )
 
-// TestAlerts: each metric that the alerts, the dashboard and the documentation name exists in a
+// TestPrometheusAlerts: each metric that the alerts, the dashboard and the documentation name exists in a
 // running cluster, and each alert links to a paragraph that exists. With promtool (Debian:
 // prometheus), each alert fires when it should, and Prometheus understands the dashboard.
-func TestAlerts(t *testing.T) {
+func TestPrometheusAlerts(t *testing.T) {
 	t.Parallel()
 	const dir = "../deploy/prometheus"
 	alerts, err := os.ReadFile(dir + "/alerts.yml")

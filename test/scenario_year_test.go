@@ -22,17 +22,17 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// yearRows are about what happens to a cluster that runs for years.
-func yearRows() []row {
-	return []row{
+// yearScenarios are about what happens to a cluster that runs for years.
+func yearScenarios() []scenario {
+	return []scenario{
 		{
-			name: "year", happens: "all that an operator does in a year, with 400 messages per second: nodes are upgraded from an earlier commit, join, restart, lead, are stolen and replaced; a colleague leaves and is erased; an old copy of a machine comes back; two backups, a lost majority with `recover`, a restore",
-			passes: "no client gets an error, except without a majority. The longest pause of each act is printed",
-			needs:  []need{needGo, needEarlier}, run: yearOfWork,
+			name: "year", fault: "all that an operator does in a year, with 400 messages per second: nodes are upgraded from an earlier commit, join, restart, lead, are stolen and replaced; a colleague leaves and is erased; an old copy of a machine comes back; two backups, a lost majority with `recover`, a restore",
+			expect: "no client gets an error, except without a majority. The longest pause of each act is printed",
+			needs:  []requirement{needGo, needEarlier}, run: yearOfWork,
 		},
 		{
-			name: "full-load", happens: "as many messages as possible for a minute (ten with LONG=1)",
-			passes: "no election; `raft.db` has at most 512 MB, and with LONG=1 it does not grow in the second half", run: fullLoad,
+			name: "full-load", fault: "as many messages as possible for a minute (ten with LONG=1)",
+			expect: "no election; `raft.db` has at most 512 MB, and with LONG=1 it does not grow in the second half", run: fullLoad,
 		},
 	}
 }
@@ -43,7 +43,7 @@ func earlierCommit() (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-var needEarlier = need{"the commit in testdata/earlier-commit", func() string {
+var needEarlier = requirement{"the commit in testdata/earlier-commit", func() string {
 	commit, err := earlierCommit()
 	if err != nil {
 		return err.Error()
@@ -54,8 +54,8 @@ var needEarlier = need{"the commit in testdata/earlier-commit", func() string {
 	return ""
 }}
 
-// earlierProgram builds the program of the earlier commit.
-var earlierProgram = sync.OnceValues(func() (string, error) {
+// buildEarlierBinary builds the program of the earlier commit.
+var buildEarlierBinary = sync.OnceValues(func() (string, error) {
 	commit, err := earlierCommit()
 	if err != nil {
 		return "", err
@@ -72,13 +72,13 @@ var earlierProgram = sync.OnceValues(func() (string, error) {
 	return filepath.Join(dir, "parley"), nil
 })
 
-func yearOfWork(e *episode) {
-	earlier, err := earlierProgram()
+func yearOfWork(e *env) {
+	earlier, err := buildEarlierBinary()
 	if err != nil {
 		e.Fatal(err)
 	}
-	programs, members := installed{"n1": earlier, "n2": earlier, "n3": earlier}, 3
-	e.start(setting{nodes: 5, first: members, rate: 400, talk: true, local: func(cfg *local.Config) {
+	programs, members := nodeBinaries{"n1": earlier, "n2": earlier, "n3": earlier}, 3
+	e.start(setup{nodes: 5, startNodes: members, rate: 400, linearizability: true, configure: func(cfg *local.Config) {
 		cfg.Wrap = func(node string, argv []string) []string {
 			i := slices.Index(argv, "--members") + 1
 			argv[i] = strings.Join(strings.Split(argv[i], ",")[:members], ",")
@@ -94,7 +94,7 @@ func yearOfWork(e *episode) {
 		e.fault(name, "")
 		must(e.T, diary.Session(), parley.Send{To: "diary", Body: name})
 		acts = append(acts, name)
-		e.extra = append(e.extra, fmt.Sprintf("%s %v", name, e.longestGap(do).Round(time.Millisecond)))
+		e.remarks = append(e.remarks, fmt.Sprintf("%s %v", name, e.longestGap(do).Round(time.Millisecond)))
 	}
 	nodes := slices.Clone(e.Nodes()) // the members; a node that was removed is not there
 	follower := func() *local.Node { return nodes[(slices.Index(nodes, e.leader())+1)%len(nodes)] }
@@ -121,7 +121,7 @@ func yearOfWork(e *episode) {
 			nodes = slices.DeleteFunc(nodes, func(other *local.Node) bool { return other == n })
 			wantAdmin(e.T, nodes[0], "member", "remove", n.Name)
 			e.stopAndWipe(n)
-			e.wantBarred(n)
+			e.wantCertificateRevoked(n)
 		}
 	})
 	const written, private = 400, "what carl has written" // with all copies, more than one step of an erasure
@@ -148,7 +148,7 @@ func yearOfWork(e *episode) {
 			}
 		}
 	})
-	act("old copy", func() { e.setBack(follower()) })
+	act("old copy", func() { e.rollBackNode(follower()) })
 	act("replace", func() {
 		e.stopAndWipe(nodes[0])
 		e.join(nodes[0])
@@ -167,7 +167,7 @@ func yearOfWork(e *episode) {
 			n.Kill()
 		}
 		e.stopAndWipe(rest...)
-		e.renew(last, "recover")
+		e.startNewGeneration(last, "recover")
 		e.join(rest...)
 	})
 	e.load.strict.Store(true)
@@ -176,16 +176,16 @@ func yearOfWork(e *episode) {
 	}
 
 	before := e.load.finish()
-	e.talk.finish()
+	e.history.finish()
 	e.fault("restore", "")
 	began := time.Now()
 	if err := e.Stop(e.Context()); err != nil {
 		e.Error(err)
 	}
-	e.renew(nodes[0], "restore", backup, changes)
+	e.startNewGeneration(nodes[0], "restore", backup, changes)
 	e.load = startLoad(e.T, e.load.client, "restored-", 4, 4, 400)
 	e.load.awaitAcks(1)
-	e.extra = append(e.extra, fmt.Sprintf("restore %v", time.Since(began).Round(time.Millisecond)),
+	e.remarks = append(e.remarks, fmt.Sprintf("restore %v", time.Since(began).Round(time.Millisecond)),
 		fmt.Sprintf("%d acknowledged before it", before.Acknowledged))
 	e.load.strict.Store(true)
 	for _, n := range others(e.Cluster, nodes[0]) {
@@ -201,11 +201,11 @@ func yearOfWork(e *episode) {
 	e.healed()
 }
 
-// setBack copies the machine of a follower, and later puts the copy back. The leader must say so.
-func (e *episode) setBack(n *local.Node) {
+// rollBackNode copies the machine of a follower, and later puts the copy back. The leader must say so.
+func (e *env) rollBackNode(n *local.Node) {
 	e.Helper()
 	run := func() {
-		e.begin(n)
+		e.startNode(n)
 		eventually(e.T, func() error { return n.Ready(e.Context()) })
 	}
 	putBack := copyMachine(e.T, n)
@@ -222,14 +222,14 @@ func (e *episode) setBack(n *local.Node) {
 }
 
 // restart restarts one node after the other, as docs/operations.md says.
-func (e *episode) restart(nodes ...*local.Node) {
+func (e *env) restart(nodes ...*local.Node) {
 	e.Helper()
 	for _, n := range nodes {
 		wantAdmin(e.T, n, "admin", "drain")
 		if err := n.Stop(e.Context()); err != nil {
 			e.Error(err)
 		}
-		e.begin(n)
+		e.startNode(n)
 		if status, out, errs := parleyCmd(e.T, "health", "--wait", "60s", "--ops-listen", n.Ops); status != 0 {
 			e.Fatalf("%s after a restart: %s%s", n.Name, out, errs)
 		}
@@ -237,7 +237,7 @@ func (e *episode) restart(nodes ...*local.Node) {
 }
 
 // stopAndWipe stops nodes and deletes their data.
-func (e *episode) stopAndWipe(nodes ...*local.Node) {
+func (e *env) stopAndWipe(nodes ...*local.Node) {
 	e.Helper()
 	for _, n := range nodes {
 		if err := n.Stop(e.Context()); err != nil {
@@ -249,11 +249,11 @@ func (e *episode) stopAndWipe(nodes ...*local.Node) {
 	}
 }
 
-// wantBarred checks that a removed node, which may have been stolen, cannot join with its old certificate.
+// wantCertificateRevoked checks that a removed node, which may have been stolen, cannot join with its old certificate.
 // Then it gets a new one.
-func (e *episode) wantBarred(n *local.Node) {
+func (e *env) wantCertificateRevoked(n *local.Node) {
 	e.Helper()
-	e.begin(n, "--join")
+	e.startNode(n, "--join")
 	eventually(e.T, func() error {
 		log, err := os.ReadFile(n.Log)
 		if err == nil && !strings.Contains(string(log), "its certificate is older") {
@@ -270,14 +270,14 @@ func (e *episode) wantBarred(n *local.Node) {
 }
 
 // join starts nodes without data, one after the other, and waits until they have a vote.
-func (e *episode) join(nodes ...*local.Node) {
+func (e *env) join(nodes ...*local.Node) {
 	e.Helper()
 	for _, n := range nodes {
-		e.begin(n, "--join")
+		e.startNode(n, "--join")
 		eventually(e.T, func() error {
 			ctx, cancel := context.WithTimeout(e.Context(), 2*time.Second)
 			defer cancel()
-			r, err := e.watch.client.Get(ctx, parley.Status{})
+			r, err := e.monitor.client.Get(ctx, parley.Status{})
 			for _, m := range r.Nodes {
 				if m.ID == n.Name && m.Role == parley.RoleFollower {
 					return nil
@@ -288,8 +288,8 @@ func (e *episode) join(nodes ...*local.Node) {
 	}
 }
 
-// renew begins a new generation of the cluster with a node that is the only one.
-func (e *episode) renew(n *local.Node, command ...string) {
+// startNewGeneration begins a new generation of the cluster with a node that is the only one.
+func (e *env) startNewGeneration(n *local.Node, command ...string) {
 	e.Helper()
 	if err := n.Stop(e.Context()); err != nil {
 		e.Error(err)
@@ -297,18 +297,18 @@ func (e *episode) renew(n *local.Node, command ...string) {
 	if status, out, errs := parleyCmd(e.T, append(command, "--data", n.Data, "--name", n.Name)...); status != 0 {
 		e.Fatalf("parley %v: %s%s", command, out, errs)
 	}
-	e.stopWatch() // terms begin at 1 again
-	e.watch = startWatch(e.load.client)
-	e.begin(n)
+	e.stopMonitor() // terms begin at 1 again
+	e.monitor = startMonitor(e.load.client)
+	e.startNode(n)
 }
 
-func fullLoad(e *episode) {
+func fullLoad(e *env) {
 	const maxLog = 512e6
 	length := time.Minute
 	if *matrixLong {
 		length = 10 * time.Minute
 	}
-	e.start(setting{senders: -1})
+	e.start(setup{senders: -1})
 	e.fault("full load", "")
 	half := make(map[string]int64) // sizes of the logs in the first half
 	most := make(map[string]int64)
@@ -339,7 +339,7 @@ func fullLoad(e *episode) {
 		e.Errorf("%v, %v: %q", err, report.Verdict, report.Problems)
 	}
 	for _, n := range e.Nodes() {
-		e.extra = append(e.extra, fmt.Sprintf("raft.db of %s: %d MB, %d MB in the first half", n.Name, most[n.Name]/1e6, half[n.Name]/1e6))
+		e.remarks = append(e.remarks, fmt.Sprintf("raft.db of %s: %d MB, %d MB in the first half", n.Name, most[n.Name]/1e6, half[n.Name]/1e6))
 		if most[n.Name] == 0 || most[n.Name] > maxLog || *matrixLong && most[n.Name] > half[n.Name] {
 			e.Errorf("raft.db of %s has %d bytes, want at most %.0f; in the first half it had %d", n.Name, most[n.Name], maxLog, half[n.Name])
 		}

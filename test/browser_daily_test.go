@@ -19,19 +19,19 @@ import (
 func TestDailyUse(t *testing.T) {
 	t.Parallel()
 	browser, c := startBrowser(t), startCluster(t, 1)
-	furnish(t, c)
+	seedConversations(t, c)
 	address := c.Nodes()[0].Client
-	d := day{open(t, browser, address), browser, address, newClient(t, address).Session()}
+	d := dailyUse{open(t, browser, address), browser, address, newClient(t, address).Session()}
 	d.do(chromedp.EmulateViewport(1440, 940))
 	d.enter("Mara")
 	for _, step := range []struct {
 		name string
-		run  func(day)
+		run  func(dailyUse)
 	}{
-		{"search", day.search}, {"markdown", day.markdown}, {"times", day.times}, {"names", day.names},
-		{"rooms of another device", day.roomsAppear}, {"browse", day.browse}, {"list", day.list}, {"limit", day.limit},
-		{"logs", day.logs}, {"join", day.join}, {"private room", day.private}, {"coming back", day.comeBack}, {"own message", day.ownMessage}, {"phone", day.phone},
-		{"passwords", day.passwords}, {"loading and old browsers", day.loading},
+		{"search", dailyUse.search}, {"markdown", dailyUse.markdown}, {"times", dailyUse.times}, {"names", dailyUse.names},
+		{"rooms of another device", dailyUse.roomsAppear}, {"browse", dailyUse.browse}, {"list", dailyUse.list}, {"limit", dailyUse.limit},
+		{"logs", dailyUse.logs}, {"join", dailyUse.join}, {"private room", dailyUse.private}, {"coming back", dailyUse.comeBack}, {"own message", dailyUse.ownMessage}, {"phone", dailyUse.phone},
+		{"passwords", dailyUse.passwords}, {"loading and old browsers", dailyUse.loading},
 	} {
 		t.Run(step.name, func(t *testing.T) {
 			d.t = t
@@ -40,8 +40,8 @@ func TestDailyUse(t *testing.T) {
 	}
 }
 
-// day is Mara at her desk.
-type day struct {
+// dailyUse is Mara at her desk.
+type dailyUse struct {
 	person
 	browser context.Context
 	address string
@@ -49,13 +49,13 @@ type day struct {
 }
 
 // newRoom starts a room in the page.
-func (d day) newRoom(name string) {
+func (d dailyUse) newRoom(name string) {
 	d.t.Helper()
 	d.do(click("#add"), chromedp.KeyEvent(name+"\r"))
 	d.writesTo("#" + name)
 }
 
-func (d day) search() {
+func (d dailyUse) search() {
 	d.do(typeInto("#find", "ORDERS datab from:pri"))
 	d.sees("#filters", "from:Priya")
 	d.do(chromedp.KeyEvent(kb.Tab))
@@ -74,7 +74,7 @@ func (d day) search() {
 }
 
 // markdown compares the document of the page with that of the terminal.
-func (d day) markdown() {
+func (d dailyUse) markdown() {
 	say := func(body string, attributes parley.Attributes) string {
 		return must(d.t, d.others, parley.Send{From: "Jonas", To: "#incidents", Body: body, Attributes: attributes}).Message.String()
 	}
@@ -92,7 +92,7 @@ func (d day) markdown() {
 }
 
 // times lets somebody speak every three minutes.
-func (d day) times() {
+func (d dailyUse) times() {
 	d.newRoom("slow")
 	d.do(chromedp.EmulateViewport(390, 844), script(`import('/talk.js').then(({ arrived }) => [0, 3, 6, 9].forEach(minute =>
 		arrived({ id: 'v00000000000' + minute, from: 'Jonas', to: '#slow', body: 'minute ' + minute, time: '2026-01-05T12:0' + minute + ':00Z' })))`))
@@ -101,7 +101,7 @@ func (d day) times() {
 	d.until("!" + timeIsVisible)
 	d.do(click(".more .text"))
 	d.until(timeIsVisible)
-	d.picture("tapped.png")
+	d.screenshot("tapped.png")
 	at := d.middleOf(".msg:last-child .text")
 	touch := func(kind string, points ...map[string]float64) {
 		command := cdp.Command[map[string]any, cdp.Empty]{Method: "Input.dispatchTouchEvent"}
@@ -116,7 +116,7 @@ func (d day) times() {
 	d.do(chromedp.EmulateViewport(1440, 940))
 }
 
-func (d day) names() {
+func (d dailyUse) names() {
 	d.newRoom("names")
 	d.do(chromedp.KeyEvent("ask @jo"))
 	d.sees("#commands", "@Jonas")
@@ -132,19 +132,19 @@ func (d day) names() {
 	d.until(`invitees.offsetTop < here.offsetTop`)
 	d.do(typeInto("#invitees", "an"))
 	d.sees("#invitees + ul", "Anouk")
-	d.picture("invite.png")
+	d.screenshot("invite.png")
 	d.do(click("#invitees + ul button"), click("#invitees ~ .go"))
 	d.sees("#invited", "You have invited Anouk.")
 }
 
-func (d day) roomsAppear() {
+func (d dailyUse) roomsAppear() {
 	must(d.t, d.others, parley.SetRole{Room: "#release-2.4", By: "Mara"})
 	must(d.t, d.others, parley.CreateRoom{Name: "#silent", By: "Mara"})
 	d.sees("#rooms", "silent")
 	d.until(`!document.querySelector('.list [href="#release-2.4"]')`)
 }
 
-func (d day) browse() {
+func (d dailyUse) browse() {
 	must(d.t, d.others, parley.CreateRoom{Name: "#coffee", By: "Jonas", Settings: parley.RoomSettings{Topic: "At ten"}})
 	must(d.t, d.others, parley.CreateRoom{Name: "#closed", By: "Jonas", Settings: parley.RoomSettings{InviteOnly: true}})
 	d.do(click("#browse"))
@@ -155,7 +155,7 @@ func (d day) browse() {
 	d.writesTo("#coffee")
 }
 
-func (d day) list() {
+func (d dailyUse) list() {
 	for room, quality := range map[string]string{"#operations": "muted", "#incidents": "favourite"} {
 		d.do(script(fmt.Sprintf(`location.hash = %q`, room)))
 		d.sees("#about", "Leave "+room)
@@ -170,13 +170,13 @@ func (d day) list() {
 	d.do(script(`Object.keys(localStorage).forEach(key => key === 'parley.login' || delete localStorage[key])`), chromedp.Reload()) // as on another device
 	d.sees("#favourites .new", "incidents")
 	d.sees("#muted .row:not(.new)", "operations")
-	d.picture("favourites.png")
+	d.screenshot("favourites.png")
 	d.do(click("#read"))
 	d.until(`!document.querySelector('.list .new')`)
 	d.until(`import('/cluster.js').then(({ call }) => call('ListConversations', { user: 'Mara' })).then(all => all.conversations.every(one => !one.unread))`)
 }
 
-func (d day) limit() {
+func (d dailyUse) limit() {
 	d.newRoom("limit")
 	d.do(script(`text.value = 'ä '.repeat(21845)`), chromedp.KeyEvent("xy"))
 	d.sees("#limit", "has 65,537 bytes, and a message can have 65,536. It will be sent as a file")
@@ -184,7 +184,7 @@ func (d day) limit() {
 	d.wantMessages(strings.Repeat("ä ", 21845) + "x")
 }
 
-func (d day) logs() {
+func (d dailyUse) logs() {
 	d.newRoom("logs")
 	d.sees("#log button", "Invite people")
 	must(d.t, d.others, parley.Send{From: "Mara", To: "#logs", Body: strings.Repeat("02:13:58 db-2 postgres[4127]: out of memory\n", 40)})
@@ -196,7 +196,7 @@ func (d day) logs() {
 }
 
 // join is as on the terminal. testMembers has the words for a removal.
-func (d day) join() {
+func (d dailyUse) join() {
 	d.do(typeInto("#text", "/join #db\r"))
 	d.writesTo("#db")
 	d.do(script(`text.value = '/join jonas'`), click(".send"))
@@ -204,7 +204,7 @@ func (d day) join() {
 }
 
 // private starts a room for invited people. The page must say so, and offer their names.
-func (d day) private() {
+func (d dailyUse) private() {
 	d.do(click("#add"), click("#start [name=inviteOnly]"), chromedp.KeyEvent("plans"))
 	d.pointAt("#start .go")
 	d.until(`document.querySelector('#start .go:hover') && !` + findFaults + `.length`)
@@ -222,7 +222,7 @@ func (d day) private() {
 }
 
 // comeBack returns to a room whose messages the page still has.
-func (d day) comeBack() {
+func (d dailyUse) comeBack() {
 	d.do(script(`location.hash = '#incidents'`))
 	d.sees("#log", "The orders database does not answer")
 	d.do(script(`location.hash = '#lobby'`))
@@ -234,7 +234,7 @@ func (d day) comeBack() {
 }
 
 // ownMessage sends a file while Mara reads older messages. She must see that it has arrived.
-func (d day) ownMessage() {
+func (d dailyUse) ownMessage() {
 	d.do(chromedp.EmulateViewport(1440, 400), script(`location.hash = '#incidents'`))
 	d.sees("#log", "The orders database does not answer")
 	d.do(script(`log.firstChild.scrollIntoView()`))
@@ -247,7 +247,7 @@ func (d day) ownMessage() {
 }
 
 // phone looks for the menu of a room. Three full dots look like one, so they show only a fault.
-func (d day) phone() {
+func (d dailyUse) phone() {
 	defer d.do(chromedp.EmulateViewport(1440, 940))
 	d.do(chromedp.EmulateViewport(390, 844), script(`location.hash = '#lobby'`))
 	d.until(`!chat.dataset.about && !document.querySelector('.node.small').checkVisibility()`)
@@ -278,7 +278,7 @@ func (p person) middleOf(selector string) [2]float64 {
 	return at
 }
 
-func (d day) passwords() {
+func (d dailyUse) passwords() {
 	desk, phone := open(d.t, d.browser, d.address), open(d.t, d.browser, d.address)
 	desk.enter("Noor Ali")
 	desk.sees("#me", "Noor-Ali")
@@ -292,7 +292,7 @@ func (d day) passwords() {
 
 	desk.do(click("#account summary"), typeInto("[name=currentPassword]", "first password?"), typeInto("[name=newPassword]", "second password\r"))
 	desk.sees("#refused", "The old password is wrong")
-	desk.picture("password.png")
+	desk.screenshot("password.png")
 	desk.do(typeInto("[name=currentPassword]", kb.End+kb.Backspace+"\r"), click("#account details:not([open]) + button"))
 	phone.sees("#wrong", "Your login has ended")
 	phone.do(typeInto("#name", "\r"), typeInto("#password", "second password\r"))
@@ -303,7 +303,7 @@ func (d day) passwords() {
 	d.until(`!window.before && !chat.hidden`)
 }
 
-func (d day) loading() {
+func (d dailyUse) loading() {
 	// The first messages do not wait for the list.
 	early := open(d.t, d.browser, d.address)
 	early.enter("Erin")

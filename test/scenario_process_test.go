@@ -10,95 +10,95 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// processRows are about what happens to processes.
-func processRows() []row {
-	return []row{
+// processScenarios are about what happens to processes.
+func processScenarios() []scenario {
+	return []scenario{
 		{
-			name: "kill-leader", happens: "the leader is killed (`kill -9`) under load, five times",
-			passes: "another one leads and commits within 10 s", run: killLeader,
+			name: "kill-leader", fault: "the leader is killed (`kill -9`) under load, five times",
+			expect: "another one leads and commits within 10 s", run: killLeader,
 		},
 		{
-			name: "kill-follower", happens: "a follower is killed under load, five times",
-			passes: "commits go on", run: killFollower,
+			name: "kill-follower", fault: "a follower is killed under load, five times",
+			expect: "commits go on", run: killFollower,
 		},
 		{
-			name: "kill-all", happens: "all nodes are killed at the same moment, three times", sample: true,
-			passes: "", run: killEverybody,
+			name: "kill-all", fault: "all nodes are killed at the same moment, three times", sample: true,
+			expect: "", run: killAll,
 		},
 		{
-			name: "pause-leader-3s", happens: "the leader stands still (SIGSTOP) for 3 s and goes on, three times",
-			passes: "another one leads within 10 s; the former one acknowledges nothing afterwards and answers no question with what is out of date, also not those that wait in its sockets",
-			run:    func(e *episode) { pauseLeader(e, 3, 3*time.Second) },
+			name: "pause-leader-3s", fault: "the leader stands still (SIGSTOP) for 3 s and goes on, three times",
+			expect: "another one leads within 10 s; the former one acknowledges nothing afterwards and answers no question with what is out of date, also not those that wait in its sockets",
+			run:    func(e *env) { pauseLeader(e, 3, 3*time.Second) },
 		},
 		{
-			name: "pause-leader-30s", happens: "the same for 30 s, once", passes: "the same",
-			run: func(e *episode) { pauseLeader(e, 1, 30*time.Second) },
+			name: "pause-leader-30s", fault: "the same for 30 s, once", expect: "the same",
+			run: func(e *env) { pauseLeader(e, 1, 30*time.Second) },
 		},
 		{
-			name: "stop-leader", happens: "the leader is stopped in order (SIGTERM) and started again, three times",
-			passes: "status 0 within 20 s, no pause in writing of more than 5 s", run: stopLeader,
+			name: "stop-leader", fault: "the leader is stopped in order (SIGTERM) and started again, three times",
+			expect: "status 0 within 20 s, no pause in writing of more than 5 s", run: stopLeader,
 		},
 		{
-			name: "rolling-restart", happens: "one node after the other is stopped in order and started again when the former is ready, two rounds",
-			passes: "no pause in writing of more than 5 s", run: rollingRestart,
+			name: "rolling-restart", fault: "one node after the other is stopped in order and started again when the former is ready, two rounds",
+			expect: "no pause in writing of more than 5 s", run: rollingRestart,
 		},
 		{
-			name: "restart-b-kill-c", happens: "a follower that was down is started, and at once the other one is killed, three times",
-			passes: "commits within 10 s", run: restartBKillC,
+			name: "restart-b-kill-c", fault: "a follower that was down is started, and at once the other one is killed, three times",
+			expect: "commits within 10 s", run: restartBKillC,
 		},
 		{
-			name: "restart-storm", happens: "about every second a random node is killed, and started again within 1.5 s, for a minute (ten with LONG=1), with five nodes one time in two",
-			passes: "9 of 10 seconds in which a majority takes connections see a commit; healed within 10 s of the last kill", run: restartStorm,
+			name: "restart-storm", fault: "about every second a random node is killed, and started again within 1.5 s, for a minute (ten with LONG=1), with five nodes one time in two",
+			expect: "9 of 10 seconds in which a majority takes connections see a commit; healed within 10 s of the last kill", run: restartStorm,
 		},
 		{
-			name: "slow-follower", happens: "a follower stands still for 150 ms of every 200 ms, for 20 s",
-			passes: "p99 of sending at most twice that before or after (or 50 ms), it has caught up within 60 s", run: slowFollower,
+			name: "slow-follower", fault: "a follower stands still for 150 ms of every 200 ms, for 20 s",
+			expect: "p99 of sending at most twice that before or after (or 50 ms), it has caught up within 60 s", run: slowFollower,
 		},
 	}
 }
 
-func killLeader(e *episode) {
-	e.start(setting{talk: true})
+func killLeader(e *env) {
+	e.start(setup{linearizability: true})
 	for range 5 {
 		n := e.leader()
 		e.fault("kill leader", "%s", n.Name)
 		n.Kill()
-		e.newLeader(n, commitsWithin)
-		e.begin(n)
-		e.whole()
+		e.awaitNewLeader(n, commitsWithin)
+		e.startNode(n)
+		e.awaitReady()
 	}
 	e.healed()
 }
 
-func killFollower(e *episode) {
-	e.start(setting{talk: true})
+func killFollower(e *env) {
+	e.start(setup{linearizability: true})
 	for range 5 {
 		n := e.follower()
 		e.fault("kill follower", "%s", n.Name)
 		n.Kill()
 		e.load.awaitAcks(1000)
-		e.begin(n)
-		e.whole()
+		e.startNode(n)
+		e.awaitReady()
 	}
 	e.healed()
 }
 
-func killEverybody(e *episode) {
-	e.start(setting{})
-	for range times(3) {
+func killAll(e *env) {
+	e.start(setup{})
+	for range repetitions(3) {
 		e.load.awaitAcks(500 + e.rng.Int64N(1500))
 		e.fault("kill all", "")
 		e.Kill()
 		if err := e.Start(); err != nil {
 			e.Fatal(err)
 		}
-		e.whole()
+		e.awaitReady()
 	}
 	e.healed()
 }
 
-func pauseLeader(e *episode, times int, d time.Duration) {
-	e.start(setting{talk: true})
+func pauseLeader(e *env, times int, d time.Duration) {
+	e.start(setup{linearizability: true})
 	for range times {
 		n := e.leader()
 		e.fault(fmt.Sprintf("pause leader %v", d), "%s", n.Name)
@@ -106,20 +106,20 @@ func pauseLeader(e *episode, times int, d time.Duration) {
 		if err := n.Pause(); err != nil {
 			e.Fatal(err)
 		}
-		e.newLeader(n, commitsWithin)
+		e.awaitNewLeader(n, commitsWithin)
 		time.Sleep(time.Until(began.Add(d)))
 		if err := n.Resume(); err != nil {
 			e.Fatal(err)
 		}
 		e.healed()
-		e.whole()
+		e.awaitReady()
 		e.load.awaitAcks(500)
 	}
 }
 
 // longestGap is the longest time without an acknowledgement while something is
 // done.
-func (e *episode) longestGap(do func()) time.Duration {
+func (e *env) longestGap(do func()) time.Duration {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel() // also when do gives up
 	gap := make(chan time.Duration, 1)
@@ -139,21 +139,21 @@ func (e *episode) longestGap(do func()) time.Duration {
 	return <-gap
 }
 
-func stopLeader(e *episode) {
-	e.start(setting{talk: true})
+func stopLeader(e *env) {
+	e.start(setup{linearizability: true})
 	for range 3 {
 		n := e.leader()
 		e.fault("stop leader", "%s", n.Name)
-		e.stopped(n)
-		e.newLeader(n, commitsWithin)
-		e.begin(n)
-		e.whole()
+		e.stopGracefully(n)
+		e.awaitNewLeader(n, commitsWithin)
+		e.startNode(n)
+		e.awaitReady()
 	}
 	e.healed()
 }
 
-// stopped stops a node in order, and wants writing to go on meanwhile.
-func (e *episode) stopped(n *local.Node) {
+// stopGracefully stops a node in order, and wants writing to go on meanwhile.
+func (e *env) stopGracefully(n *local.Node) {
 	e.Helper()
 	gap := e.longestGap(func() {
 		if err := n.Stop(context.Background()); err != nil {
@@ -165,22 +165,22 @@ func (e *episode) stopped(n *local.Node) {
 	}
 }
 
-func rollingRestart(e *episode) {
-	e.start(setting{talk: true})
+func rollingRestart(e *env) {
+	e.start(setup{linearizability: true})
 	for range 2 {
 		for _, n := range e.Nodes() {
 			e.fault("restart", "%s", n.Name)
-			e.stopped(n)
-			e.begin(n)
-			e.whole()
+			e.stopGracefully(n)
+			e.startNode(n)
+			e.awaitReady()
 			e.load.awaitAcks(200)
 		}
 	}
 	e.healed()
 }
 
-func restartBKillC(e *episode) {
-	e.start(setting{talk: true})
+func restartBKillC(e *env) {
+	e.start(setup{linearizability: true})
 	for range 3 {
 		leader := e.leader()
 		b, c := others(e.Cluster, leader)[0], others(e.Cluster, leader)[1]
@@ -190,25 +190,25 @@ func restartBKillC(e *episode) {
 		e.fault("kill follower", "%s", b.Name)
 		b.Kill()
 		e.load.awaitAcks(2000)
-		time.Sleep(e.between(0, 5*time.Second)) // the leader tries less and less often to reach it
-		e.begin(b)
+		time.Sleep(e.randomDuration(0, 5*time.Second)) // the leader tries less and less often to reach it
+		e.startNode(b)
 		e.fault("kill follower", "%s", c.Name)
 		c.Kill()
 		if !e.load.acksWithin(commitsWithin) {
 			e.Fatalf("nothing is committed %v after %s came back and %s died", commitsWithin, b.Name, c.Name)
 		}
 		e.load.awaitAcks(500)
-		e.begin(c)
-		e.whole()
+		e.startNode(c)
+		e.awaitReady()
 	}
 	e.healed()
 }
 
 // restartStorm counts the seconds in which a majority runs, and those of them in
 // which something is committed.
-func restartStorm(e *episode) {
+func restartStorm(e *env) {
 	nodes := 3 + 2*e.rng.IntN(2)
-	e.start(setting{nodes: nodes})
+	e.start(setup{nodes: nodes})
 	e.note("%d nodes", nodes)
 	length := time.Minute
 	if *matrixLong {
@@ -236,13 +236,13 @@ func restartStorm(e *episode) {
 					e.fault("kill", "%s", n.Name)
 					n.Kill()
 					delete(starting, n)
-					back[n] = now.Add(e.between(100*time.Millisecond, 1500*time.Millisecond))
+					back[n] = now.Add(e.randomDuration(100*time.Millisecond, 1500*time.Millisecond))
 				}
-				kill = now.Add(e.between(700*time.Millisecond, 1300*time.Millisecond))
+				kill = now.Add(e.randomDuration(700*time.Millisecond, 1300*time.Millisecond))
 			}
 			for n, at := range back {
 				if now.After(at) {
-					e.begin(n)
+					e.startNode(n)
 					delete(back, n)
 					starting[n] = true
 				}
@@ -259,10 +259,10 @@ func restartStorm(e *episode) {
 		}
 	}
 	for n := range back {
-		e.begin(n)
+		e.startNode(n)
 	}
 	e.healed()
-	e.extra = append(e.extra, fmt.Sprintf("commits in %d of %d seconds with a majority", commits, seconds))
+	e.remarks = append(e.remarks, fmt.Sprintf("commits in %d of %d seconds with a majority", commits, seconds))
 	if commits*10 < seconds*9 {
 		e.Errorf("commits in only %d of %d seconds in which a majority ran", commits, seconds)
 	}
@@ -274,8 +274,8 @@ func restartStorm(e *episode) {
 }
 
 // slowFollower compares how long sending takes with and without.
-func slowFollower(e *episode) {
-	e.start(setting{senders: 1, boxes: 2})
+func slowFollower(e *env) {
+	e.start(setup{senders: 1, mailboxes: 2})
 	n := e.follower()
 	measure := func(d time.Duration, every func()) time.Duration {
 		stop := time.After(d)
@@ -302,9 +302,9 @@ func slowFollower(e *episode) {
 		time.Sleep(50 * time.Millisecond)
 	})
 	e.healed()
-	e.caughtUp(time.Minute)
+	e.awaitCaughtUp(time.Minute)
 	after := measure(10*time.Second, func() { time.Sleep(100 * time.Millisecond) })
-	e.extra = append(e.extra, fmt.Sprintf("p99 of sending %v, with a slow follower %v, then %v", before, slow, after))
+	e.remarks = append(e.remarks, fmt.Sprintf("p99 of sending %v, with a slow follower %v, then %v", before, slow, after))
 	if limit := max(2*before, 2*after, 50*time.Millisecond); slow > limit {
 		e.Errorf("p99 of sending is %v with a slow follower, %v and %v without: want at most %v", slow, before, after, limit)
 	}

@@ -16,16 +16,16 @@ import (
 	"github.com/parley-chat/parley/internal/lab/check"
 )
 
-// restoreRows are about copies of data that come back.
-func restoreRows() []row {
-	return []row{{
-		name: "restore", happens: "a node's data is copied, more is sent, and the cluster is recovered from the copy; then a node starts with its old data",
-		passes: "each message that is acknowledged after the recovery is shown to its reader once, and the old node stops and says why", run: restoreCopy,
+// restoreScenarios are about copies of data that come back.
+func restoreScenarios() []scenario {
+	return []scenario{{
+		name: "restore", fault: "a node's data is copied, more is sent, and the cluster is recovered from the copy; then a node starts with its old data",
+		expect: "each message that is acknowledged after the recovery is shown to its reader once, and the old node stops and says why", run: restoreCopy,
 	}}
 }
 
-func restoreCopy(e *episode) {
-	e.start(setting{senders: -1})
+func restoreCopy(e *env) {
+	e.start(setup{senders: -1})
 	c := newClientOf(e.T, client.Config{Servers: e.Servers(), Dial: e.Dial})
 	defer c.Close()
 	s := parley.NewSession(c)
@@ -76,10 +76,10 @@ func restoreCopy(e *episode) {
 		}
 	}
 
-	n, image := e.follower(), filepath.Join(e.memory(), "copy")
+	n, image := e.follower(), filepath.Join(e.ramDir(), "copy")
 	acked(before, 200)
-	e.image(n, image)
-	e.begin(n)
+	e.killAndCopy(n, image)
+	e.startNode(n)
 	acked(before, before.Verdict().Acknowledged+200)
 	e.fault("restore", "from a copy of %s", n.Name)
 	for _, n := range e.Nodes() {
@@ -92,23 +92,23 @@ func restoreCopy(e *episode) {
 	if out, err := exec.Command(program, "recover", "--data", n.Data, "--name", n.Name).CombinedOutput(); err != nil {
 		e.Fatalf("%v: %s", err, out)
 	}
-	e.begin(n)
+	e.startNode(n)
 	acked(after, 200)
 	for i, old := range others(e.Cluster, n) {
 		if i == 0 {
-			e.mayEnd(old, true)
-			e.begin(old)
-			if said := e.awaitEnd(old, patience); !strings.Contains(said, "was replaced by a restore") {
+			e.allowExit(old, true)
+			e.startNode(old)
+			if said := e.awaitExit(old, patience); !strings.Contains(said, "was replaced by a restore") {
 				e.Errorf("%s has old data and says: %s", old.Name, said)
 			}
 		}
 		if err := os.RemoveAll(old.Data); err != nil {
 			e.Fatal(err)
 		}
-		e.begin(old, "--join")
+		e.startNode(old, "--join")
 	}
-	e.whole()
-	e.mayEnd(others(e.Cluster, n)[0], false) // only now, because its end is reported a little later
+	e.awaitReady()
+	e.allowExit(others(e.Cluster, n)[0], false) // only now, because its end is reported a little later
 	acked(after, after.Verdict().Acknowledged+200)
 	close(stop)
 	load.Wait()

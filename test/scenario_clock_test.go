@@ -15,18 +15,18 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// clockRows are about clocks that are wrong.
-func clockRows() []row {
-	return []row{{
-		name: "clocks", happens: "the clock of the leader, and then of a follower, is a year ahead and a year behind; one time in two that node is killed then",
-		passes: "at every node, users log in with old and new tokens that expire in an hour; a token for 1 s expires; the times of messages are right; status names the node",
-		needs:  []need{needGo}, run: wrongClocks,
+// clockScenarios are about clocks that are wrong.
+func clockScenarios() []scenario {
+	return []scenario{{
+		name: "clocks", fault: "the clock of the leader, and then of a follower, is a year ahead and a year behind; one time in two that node is killed then",
+		expect: "at every node, users log in with old and new tokens that expire in an hour; a token for 1 s expires; the times of messages are right; status names the node",
+		needs:  []requirement{needGo}, run: wrongClocks,
 	}}
 }
 
-var needGo = needProgram("go")
+var needGo = needBinary("go")
 
-// clocked is this test program with a wall clock that can be moved while it runs.
+// buildClockSkewBinary is this test program with a wall clock that can be moved while it runs.
 //
 // Nothing else moves the clock of one process: Go asks the kernel by way of the
 // vDSO, which neither a preloaded library nor a tracer sees; time namespaces move
@@ -34,7 +34,7 @@ var needGo = needProgram("go")
 // program is built once more, as it is, with another time.Now: the standard library's
 // plus what a file says. Monotonic readings, and with them timers, stay what they
 // are, as when an administrator or NTP sets a clock.
-var clocked = sync.OnceValues(func() (string, error) {
+var buildClockSkewBinary = sync.OnceValues(func() (string, error) {
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
 		return "", err
@@ -50,7 +50,7 @@ var clocked = sync.OnceValues(func() (string, error) {
 	}
 	list, err := overlay.Write(dir, map[string]string{
 		filepath.Join(src, "time.go"): strings.Replace(string(b), now, now+"\tsec += jumpSeconds.Load()\n", 1),
-		filepath.Join(src, "jump.go"): jump,
+		filepath.Join(src, "jump.go"): clockOffsetSource,
 	})
 	if err != nil {
 		return "", err
@@ -62,9 +62,9 @@ var clocked = sync.OnceValues(func() (string, error) {
 	return binary, nil
 })
 
-// jump is a file for package time. It looks every 10 ms, in a goroutine of its own,
+// clockOffsetSource is a file for package time. It looks every 10 ms, in a goroutine of its own,
 // since the runtime asks for the time where nothing may wait.
-const jump = `package time
+const clockOffsetSource = `package time
 
 import (
 	"sync/atomic"
@@ -107,7 +107,7 @@ func readJump(path string) (seconds int64) {
 `
 
 // setClock makes a node's clock wrong by so much.
-func (e *episode) setClock(n *local.Node, by time.Duration) {
+func (e *env) setClock(n *local.Node, by time.Duration) {
 	e.Helper()
 	tmp := clockFile(e.dir, n.Name) + ".new"
 	err := os.WriteFile(tmp, fmt.Append(nil, int64(by/time.Second)), 0o600)
@@ -123,18 +123,18 @@ func clockFile(dir, node string) string { return filepath.Join(dir, node+".clock
 
 const year = 365 * 24 * time.Hour
 
-func wrongClocks(e *episode) {
-	binary, err := clocked()
+func wrongClocks(e *env) {
+	binary, err := buildClockSkewBinary()
 	if err != nil {
 		e.Fatal(err)
 	}
-	e.start(setting{talk: true, local: func(cfg *local.Config) {
+	e.start(setup{linearizability: true, configure: func(cfg *local.Config) {
 		cfg.Wrap = func(node string, argv []string) []string {
 			return append([]string{"env", "CLOCK_FILE=" + clockFile(cfg.Dir, node), binary}, argv[1:]...)
 		}
 	}})
 	const user, password = "holder", "a password for the clocks"
-	must(e.T, parley.NewSession(e.watch.client), parley.CreateUser{Name: user, Password: password})
+	must(e.T, parley.NewSession(e.monitor.client), parley.CreateUser{Name: user, Password: password})
 	owner := parley.Credentials{User: user, Password: password}
 	as := func(c parley.Credentials, n *local.Node) *client.Client {
 		return newClientOf(e.T, client.Config{Servers: []string{n.Client}, Any: true, Dial: e.Dial, Credentials: client.Static(c)})
@@ -177,9 +177,9 @@ func wrongClocks(e *episode) {
 		}
 		e.setClock(n, 0)
 		if kill {
-			e.begin(n)
+			e.startNode(n)
 		}
-		e.whole()
+		e.awaitReady()
 		use()
 	}
 	e.healed()
@@ -202,11 +202,11 @@ func wrongClocks(e *episode) {
 }
 
 // wantClockWarning waits until status names a node because of its clock.
-func (e *episode) wantClockWarning(n *local.Node) {
+func (e *env) wantClockWarning(n *local.Node) {
 	e.Helper()
 	var r parley.Result
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(50 * time.Millisecond) { // between polls
-		r, _ = e.watch.client.Get(e.Context(), parley.Status{})
+		r, _ = e.monitor.client.Get(e.Context(), parley.Status{})
 		if strings.Contains(r.Detail, n.Name+": the clock of this node shows ") {
 			return
 		}

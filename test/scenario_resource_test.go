@@ -21,39 +21,39 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// resourceRows are about what there is too little of: memory, descriptors, readers
+// resourceScenarios are about what there is too little of: memory, descriptors, readers
 // that read.
-func resourceRows() []row {
-	return []row{
+func resourceScenarios() []scenario {
+	return []scenario{
 		{
-			name: "memory-limit", happens: "nodes that get no more than 512 MiB (`RLIMIT_DATA`, half of it for `GOMEMLIMIT`) are sent 192 MiB of mail that nobody reads, beside the load",
-			passes: "all of it is acknowledged and there, also after all nodes were killed; no node ends by itself",
-			needs:  []need{needProgram("prlimit")}, run: memoryLimit,
+			name: "memory-limit", fault: "nodes that get no more than 512 MiB (`RLIMIT_DATA`, half of it for `GOMEMLIMIT`) are sent 192 MiB of mail that nobody reads, beside the load",
+			expect: "all of it is acknowledged and there, also after all nodes were killed; no node ends by itself",
+			needs:  []requirement{needBinary("prlimit")}, run: memoryLimit,
 		},
 		{
-			name: "descriptors", happens: "nodes that get no more than 200 descriptors (`RLIMIT_NOFILE`) are connected to 600 times, for 10 s, three times",
-			passes: "clients that were there go on without a pause of more than 10 s, a new one is served within 10 s of the end; no node ends by itself",
-			needs:  []need{needProgram("prlimit")}, run: descriptors,
+			name: "descriptors", fault: "nodes that get no more than 200 descriptors (`RLIMIT_NOFILE`) are connected to 600 times, for 10 s, three times",
+			expect: "clients that were there go on without a pause of more than 10 s, a new one is served within 10 s of the end; no node ends by itself",
+			needs:  []requirement{needBinary("prlimit")}, run: exhaustDescriptors,
 		},
 		{
-			name: "idle-and-slow-readers", happens: "5,000 readers are connected and get nothing; 500 get much and take nothing in",
-			passes: "no node has grown by more than 400 MiB; p99 of sending by others is stated",
-			needs:  []need{needDescriptors(8000)}, run: manyReaders,
+			name: "idle-and-slow-readers", fault: "5,000 readers are connected and get nothing; 500 get much and take nothing in",
+			expect: "no node has grown by more than 400 MiB; p99 of sending by others is stated",
+			needs:  []requirement{needDescriptors(8000)}, run: manyReaders,
 		},
 		{
-			name: "idle-pages", happens: "5,000 pages watch at one node, get a message, and are silent",
-			passes: "the node has grown by at most 35 KiB for each",
-			needs:  []need{needProc, needDescriptors(8000)}, run: idlePages,
+			name: "idle-pages", fault: "5,000 pages watch at one node, get a message, and are silent",
+			expect: "the node has grown by at most 35 KiB for each",
+			needs:  []requirement{needProc, needDescriptors(8000)}, run: idleWebClients,
 		},
 		{
-			name: "never-acknowledged", happens: "a reader is shown 120,000 messages, an hour's worth at 33 per second, and acknowledges none",
-			passes: "100,000 are taken, the others are refused with the limit named; no node has grown by more than 256 MiB, nor its data beyond 512 MiB; when the reader acknowledges, mail is taken again",
-			needs:  []need{needProc}, run: neverAcknowledged,
+			name: "never-acknowledged", fault: "a reader is shown 120,000 messages, an hour's worth at 33 per second, and acknowledges none",
+			expect: "100,000 are taken, the others are refused with the limit named; no node has grown by more than 256 MiB, nor its data beyond 512 MiB; when the reader acknowledges, mail is taken again",
+			needs:  []requirement{needProc}, run: neverAcknowledged,
 		},
 	}
 }
 
-var needProc = need{"`/proc`", func() string {
+var needProc = requirement{"`/proc`", func() string {
 	if _, err := os.Stat("/proc/self/statm"); err != nil {
 		return err.Error()
 	}
@@ -61,8 +61,8 @@ var needProc = need{"`/proc`", func() string {
 }}
 
 // needDescriptors is a limit of this process on open files.
-func needDescriptors(least int) need {
-	return need{fmt.Sprintf("%d descriptors", least), func() string {
+func needDescriptors(least int) requirement {
+	return requirement{fmt.Sprintf("%d descriptors", least), func() string {
 		limits, err := os.ReadFile("/proc/self/limits")
 		if err != nil {
 			return err.Error()
@@ -76,16 +76,16 @@ func needDescriptors(least int) need {
 	}}
 }
 
-// wrapped starts nodes by way of another program.
-func wrapped(by ...string) func(*local.Config) {
+// wrapNodes starts nodes by way of another program.
+func wrapNodes(by ...string) func(*local.Config) {
 	return func(cfg *local.Config) {
 		cfg.Wrap = func(_ string, argv []string) []string { return append(by[:len(by):len(by)], argv...) }
 	}
 }
 
-// bulk sends messages to a mailbox, many at a time, and returns how many were taken
+// sendBulk sends messages to a mailbox, many at a time, and returns how many were taken
 // and how many refused for which reason.
-func (e *episode) bulk(to string, n, size int) (taken int64, refused map[string]int) {
+func (e *env) sendBulk(to string, n, size int) (taken int64, refused map[string]int) {
 	e.Helper()
 	var mu sync.Mutex
 	var ok atomic.Int64
@@ -115,24 +115,24 @@ func (e *episode) bulk(to string, n, size int) (taken int64, refused map[string]
 	return ok.Load(), refused
 }
 
-func memoryLimit(e *episode) {
+func memoryLimit(e *env) {
 	const limit = 512 << 20
-	e.start(setting{
-		senders: 1,
-		args:    []string{"--checkpoint-bytes", fmt.Sprint(8 << 20), "--queue-bytes", fmt.Sprint(4 << 20)},
-		local:   wrapped("env", "GOMEMLIMIT=256MiB", "prlimit", fmt.Sprintf("--data=%d", limit)),
+	e.start(setup{
+		senders:   1,
+		args:      []string{"--checkpoint-bytes", fmt.Sprint(8 << 20), "--queue-bytes", fmt.Sprint(4 << 20)},
+		configure: wrapNodes("env", "GOMEMLIMIT=256MiB", "prlimit", fmt.Sprintf("--data=%d", limit)),
 	})
 	c := newClientOf(e.T, client.Config{Servers: e.Servers(), Dial: e.Dial})
 	s := c.Session()
 	must(e.T, s, parley.CreateUser{Name: "heap"})
 	const messages, size = 12288, 16 << 10
 	e.fault("memory is short", "%d messages of %d bytes", messages, size)
-	if taken, refused := e.bulk("heap", messages, size); taken != messages {
+	if taken, refused := e.sendBulk("heap", messages, size); taken != messages {
 		e.Errorf("%d of %d messages were taken: %v", taken, messages, refused)
 	}
 	for _, n := range e.Nodes() {
 		if pid := n.PID(); pid != 0 {
-			e.extra = append(e.extra, fmt.Sprintf("%s has %d MiB", n.Name, rss(e.T, pid)>>20))
+			e.remarks = append(e.remarks, fmt.Sprintf("%s has %d MiB", n.Name, rss(e.T, pid)>>20))
 		}
 	}
 	e.fault("kill all", "")
@@ -140,7 +140,7 @@ func memoryLimit(e *episode) {
 	if err := e.Start(); err != nil {
 		e.Fatal(err)
 	}
-	e.whole()
+	e.awaitReady()
 	e.healed()
 	ctx, cancel := context.WithTimeout(e.Context(), patience)
 	defer cancel()
@@ -150,8 +150,8 @@ func memoryLimit(e *episode) {
 	}
 }
 
-func descriptors(e *episode) {
-	e.start(setting{local: wrapped("prlimit", "--nofile=200:200")})
+func exhaustDescriptors(e *env) {
+	e.start(setup{configure: wrapNodes("prlimit", "--nofile=200:200")})
 	for range 3 {
 		n := e.leader()
 		if e.rng.IntN(3) == 0 {
@@ -178,7 +178,7 @@ func descriptors(e *episode) {
 			conn.Close()
 		}
 		e.healed()
-		e.extra = append(e.extra, fmt.Sprintf("%d connections, longest pause %v", len(conns), gap.Round(time.Millisecond)))
+		e.remarks = append(e.remarks, fmt.Sprintf("%d connections, longest pause %v", len(conns), gap.Round(time.Millisecond)))
 		if gap > commitsWithin {
 			e.Errorf("nothing was acknowledged for %v while %s had %d connections", gap, n.Name, len(conns))
 		}
@@ -191,8 +191,8 @@ func descriptors(e *episode) {
 	}
 }
 
-// listener connects as a user with the classic protocol and takes nothing in.
-func listener(addr, user string) (net.Conn, error) {
+// dialSlowReader connects as a user with the classic protocol and takes nothing in.
+func dialSlowReader(addr, user string) (net.Conn, error) {
 	conn, err := net.DialTimeout("tcp", addr, patience)
 	if err != nil {
 		return nil, err
@@ -208,9 +208,9 @@ func listener(addr, user string) (net.Conn, error) {
 	return conn, nil
 }
 
-func manyReaders(e *episode) {
+func manyReaders(e *env) {
 	const idle, slow = 5000, 500
-	e.start(setting{senders: 1, boxes: 2})
+	e.start(setup{senders: 1, mailboxes: 2})
 	s := newClientOf(e.T, client.Config{Servers: e.Servers(), Dial: e.Dial}).Session()
 	for i := range 10 {
 		must(e.T, s, parley.CreateUser{Name: fmt.Sprint("idle", i)})
@@ -221,7 +221,7 @@ func manyReaders(e *episode) {
 		time.Sleep(d)
 		return e.load.latency.quantile(99)
 	}
-	alone, before := p99(5*time.Second), e.resident()
+	alone, before := p99(5*time.Second), e.residentMemory()
 	var conns []net.Conn
 	defer func() {
 		for _, conn := range conns {
@@ -234,7 +234,7 @@ func manyReaders(e *episode) {
 		if i >= idle {
 			user = fmt.Sprint("slow", i%10)
 		}
-		conn, err := listener(e.Nodes()[i%3].Client, user)
+		conn, err := dialSlowReader(e.Nodes()[i%3].Client, user)
 		if err != nil {
 			e.Fatalf("reader %d: %v", i, err)
 		}
@@ -243,21 +243,21 @@ func manyReaders(e *episode) {
 	var fill sync.WaitGroup
 	for i := range 10 {
 		fill.Go(func() {
-			if taken, refused := e.bulk(fmt.Sprint("slow", i), 500, 900); taken != 500 {
+			if taken, refused := e.sendBulk(fmt.Sprint("slow", i), 500, 900); taken != 500 {
 				e.Errorf("%d of 500 messages to slow%d were taken: %v", taken, i, refused)
 			}
 		})
 	}
 	fill.Wait()
 	busy := p99(10 * time.Second)
-	grown := e.growth(before)
-	e.extra = append(e.extra, fmt.Sprintf("p99 of sending %v, alone %v", busy, alone))
-	e.bounded(grown, 400<<20)
+	grown := e.memoryGrowth(before)
+	e.remarks = append(e.remarks, fmt.Sprintf("p99 of sending %v, alone %v", busy, alone))
+	e.wantGrowthBelow(grown, 400<<20)
 	e.healed()
 }
 
-// resident is the memory that each node has, in bytes.
-func (e *episode) resident() map[string]int {
+// residentMemory is the memory that each node has, in bytes.
+func (e *env) residentMemory() map[string]int {
 	all := make(map[string]int)
 	for _, n := range e.Nodes() {
 		all[n.Name] = rss(e.T, n.PID())
@@ -265,33 +265,33 @@ func (e *episode) resident() map[string]int {
 	return all
 }
 
-// growth is the most by which a node has more memory than before.
-func (e *episode) growth(before map[string]int) (most int) {
-	for name, now := range e.resident() {
+// memoryGrowth is the most by which a node has more memory than before.
+func (e *env) memoryGrowth(before map[string]int) (most int) {
+	for name, now := range e.residentMemory() {
 		most = max(most, now-before[name])
 	}
 	return most
 }
 
-// bounded wants nodes not to have grown by too much.
-func (e *episode) bounded(grown, most int) {
+// wantGrowthBelow wants nodes not to have grown by too much.
+func (e *env) wantGrowthBelow(grown, most int) {
 	e.Helper()
-	e.extra = append(e.extra, fmt.Sprintf("grown by %d MiB", grown>>20))
+	e.remarks = append(e.remarks, fmt.Sprintf("grown by %d MiB", grown>>20))
 	if grown > most {
 		e.Errorf("a node has grown by %d MiB, want at most %d", grown>>20, most>>20)
 	}
 }
 
-func neverAcknowledged(e *episode) {
+func neverAcknowledged(e *env) {
 	const limit, sent = 100_000, 120_000
-	e.start(setting{senders: 1, boxes: 2})
+	e.start(setup{senders: 1, mailboxes: 2})
 	c := newClientOf(e.T, client.Config{Servers: e.Servers(), Dial: e.Dial})
 	s := c.Session()
 	must(e.T, s, parley.CreateUser{Name: "never"})
-	before := e.resident()
-	shown, last := e.stare(c, "never")
+	before := e.residentMemory()
+	shown, last := e.watchWithoutAck(c, "never")
 	e.fault("nothing acknowledged", "")
-	taken, refused := e.bulk("never", sent, 100)
+	taken, refused := e.sendBulk("never", sent, 100)
 	if taken != limit {
 		e.Errorf("%d messages were taken, want %d", taken, limit)
 	}
@@ -306,10 +306,10 @@ func neverAcknowledged(e *episode) {
 		}
 		return nil
 	})
-	e.bounded(e.growth(before), 256<<20)
+	e.wantGrowthBelow(e.memoryGrowth(before), 256<<20)
 	for _, n := range e.Nodes() {
 		size := dirSize(n.Data)
-		e.extra = append(e.extra, fmt.Sprintf("data of %s: %d MiB", n.Name, size>>20))
+		e.remarks = append(e.remarks, fmt.Sprintf("data of %s: %d MiB", n.Name, size>>20))
 		if size > 512<<20 {
 			e.Errorf("the data of %s have %d MiB", n.Name, size>>20)
 		}
@@ -319,9 +319,9 @@ func neverAcknowledged(e *episode) {
 	e.healed()
 }
 
-// stare watches a mailbox and acknowledges nothing. It counts what it is shown, and
+// watchWithoutAck watches a mailbox and acknowledges nothing. It counts what it is shown, and
 // keeps the ID of the last message.
-func (e *episode) stare(c *client.Client, user string) (shown *atomic.Int64, last *atomic.Uint64) {
+func (e *env) watchWithoutAck(c *client.Client, user string) (shown *atomic.Int64, last *atomic.Uint64) {
 	shown, last = new(atomic.Int64), new(atomic.Uint64)
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
@@ -355,9 +355,9 @@ func dirSize(dir string) (size int64) {
 	return size
 }
 
-func idlePages(e *episode) {
+func idleWebClients(e *env) {
 	const pages, users = 5000, 250
-	e.start(setting{senders: -1})
+	e.start(setup{senders: -1})
 	setup, n := newClient(e.T, e.Servers()...).Session(), e.leader()
 	for i := range users {
 		must(e.T, setup, parley.CreateUser{Name: fmt.Sprint("page", i)})
@@ -377,7 +377,7 @@ func idlePages(e *episode) {
 		ws.CloseRead(e.Context()) // which answers pings
 	}
 	each := (rss(e.T, n.PID()) - before) / pages
-	e.extra = append(e.extra, fmt.Sprintf("an idle page costs %d KiB", each>>10))
+	e.remarks = append(e.remarks, fmt.Sprintf("an idle page costs %d KiB", each>>10))
 	if each > 35<<10 {
 		e.Errorf("an idle page costs %d bytes", each)
 	}

@@ -19,26 +19,26 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// fileRows are about the files of messages.
-func fileRows() []row {
+// fileScenarios are about the files of messages.
+func fileScenarios() []scenario {
 	const passes = "every file that an acknowledged message names can be read from every node, and has its hash"
-	return []row{{
-		name: "files-power-loss", happens: "all machines lose their power while a file is sent: after the first change to one disk, after the second, and so on, until the message is acknowledged",
-		passes: passes, needs: []need{needRoot, needFUSE}, run: filesPowerLoss,
+	return []scenario{{
+		name: "files-power-loss", fault: "all machines lose their power while a file is sent: after the first change to one disk, after the second, and so on, until the message is acknowledged",
+		expect: passes, needs: []requirement{needRoot, needFUSE}, run: filesPowerLoss,
 	}, {
-		name: "files-replace", happens: "while files are sent, each node in turn loses its data and joins again; then the cluster is restored from a backup, and two empty nodes join",
-		passes: passes, run: filesReplace,
+		name: "files-replace", fault: "while files are sent, each node in turn loses its data and joins again; then the cluster is restored from a backup, and two empty nodes join",
+		expect: passes, run: filesReplace,
 	}}
 }
 
 // uploader is a user who sends files to a room.
 type uploader struct {
-	e      *episode
+	e      *env
 	client *client.Client
 	files  check.Files
 }
 
-func (e *episode) newUploader() *uploader {
+func (e *env) newUploader() *uploader {
 	s := newClient(e.T, e.Servers()...).Session()
 	must(e.T, s, parley.CreateUser{Name: "uploader"})
 	must(e.T, s, parley.CreateRoom{Name: "#files", By: "uploader"})
@@ -68,11 +68,11 @@ func (u *uploader) check() {
 			u.e.Fatalf("%s, %d files: %v", n.Name, u.files.Len(), err)
 		}
 	}
-	u.e.extra = append(u.e.extra, fmt.Sprintf("%d files read from each node", u.files.Len()))
+	u.e.remarks = append(u.e.remarks, fmt.Sprintf("%d files read from each node", u.files.Len()))
 }
 
-func filesPowerLoss(e *episode) {
-	e.start(setting{disks: true, senders: -1})
+func filesPowerLoss(e *env) {
+	e.start(setup{faultyDisks: true, senders: -1})
 	u := e.newUploader()
 	for step, late := 1, 0; late < 3; step++ {
 		n, sent, moment := e.Nodes()[e.rng.IntN(3)], make(chan struct{}), make(chan struct{})
@@ -87,16 +87,16 @@ func filesPowerLoss(e *episode) {
 		e.fault("power loss", "all, at change %d of %s", step, n.Name)
 		e.losePowerAt(moment, n, e.Nodes()...)
 		for _, n := range e.Nodes() {
-			e.begin(n)
+			e.startNode(n)
 		}
-		e.whole()
+		e.awaitReady()
 		<-sent
 	}
 	u.check()
 }
 
-func filesReplace(e *episode) {
-	e.start(setting{senders: -1})
+func filesReplace(e *env) {
+	e.start(setup{senders: -1})
 	u := e.newUploader()
 	ctx, stop := context.WithCancel(e.Context())
 	var sending sync.WaitGroup
@@ -126,7 +126,7 @@ func filesReplace(e *episode) {
 	if status, _, errs := parleyCmd(e.T, "restore", backup, "--files", dir, "--data", n.Data, "--name", n.Name); status != 0 {
 		e.Fatal(errs)
 	}
-	e.begin(n)
+	e.startNode(n)
 	for _, other := range append(others(e.Cluster, n), n) {
 		u.rejoin(other)
 	}
@@ -139,7 +139,7 @@ func (u *uploader) rejoin(n *local.Node) {
 	if err := n.Wipe(); err != nil {
 		u.e.Fatal(err)
 	}
-	u.e.begin(n, "--join")
+	u.e.startNode(n, "--join")
 	eventually(u.e.T, func() error {
 		r, err := u.client.Get(u.e.Context(), parley.Status{})
 		votes := func(m parley.Node) bool {

@@ -17,25 +17,25 @@ import (
 	"github.com/parley-chat/parley/node"
 )
 
-// powerRows are about disks that lose what was not synced when the machine loses
+// powerScenarios are about disks that lose what was not synced when the machine loses
 // its power.
-func powerRows() []row {
-	return []row{
+func powerScenarios() []scenario {
+	return []scenario{
 		{
-			name: "power-loss-node", happens: "one machine loses its power amid a write, sync or change of names, the leader one time in two, five times: of what it had not synced, a random part is gone, by sectors",
-			passes: "another one leads and commits within 10 s; the node starts from what is left", needs: []need{needRoot, needFUSE}, sample: true, run: powerLossNode,
+			name: "power-loss-node", fault: "one machine loses its power amid a write, sync or change of names, the leader one time in two, five times: of what it had not synced, a random part is gone, by sectors",
+			expect: "another one leads and commits within 10 s; the node starts from what is left", needs: []requirement{needRoot, needFUSE}, sample: true, run: powerLossNode,
 		},
 		{
-			name: "power-loss-all", happens: "all machines lose their power at the same moment, five times",
-			passes: "all start from what is left", needs: []need{needRoot, needFUSE}, run: powerLossAll,
+			name: "power-loss-all", fault: "all machines lose their power at the same moment, five times",
+			expect: "all start from what is left", needs: []requirement{needRoot, needFUSE}, run: powerLossAll,
 		},
 		{
-			name: "power-loss-join", happens: "a machine loses its power at a random moment while its node, whose data are lost, joins again and is sent a snapshot, eight times",
-			passes: "it goes on from what is left, and gets its vote", needs: []need{needRoot, needFUSE}, run: powerLossJoin,
+			name: "power-loss-join", fault: "a machine loses its power at a random moment while its node, whose data are lost, joins again and is sent a snapshot, eight times",
+			expect: "it goes on from what is left, and gets its vote", needs: []requirement{needRoot, needFUSE}, run: powerLossJoin,
 		},
 		{
-			name: "power-loss-instants", happens: "all changes that a single node makes to its disk are recorded, from its first start on, while it stores mail and is killed and started; at 150 places among them, between any two writes, syncs and renames, the power is lost",
-			passes: "what is left is started, has everything that was acknowledged by then, in order, and votes in no term again in which it has led", needs: []need{needRoot, needFUSE}, run: powerLossInstants,
+			name: "power-loss-instants", fault: "all changes that a single node makes to its disk are recorded, from its first start on, while it stores mail and is killed and started; at 150 places among them, between any two writes, syncs and renames, the power is lost",
+			expect: "what is left is started, has everything that was acknowledged by then, in order, and votes in no term again in which it has led", needs: []requirement{needRoot, needFUSE}, run: powerLossInstants,
 		},
 	}
 }
@@ -48,7 +48,7 @@ type disk struct {
 
 // openDisks puts the nodes' data on disks that can fail. The nodes have not been
 // started yet.
-func (e *episode) openDisks(record bool) {
+func (e *env) openDisks(record bool) {
 	e.Helper()
 	e.disks = make(map[*local.Node]*disk)
 	for _, n := range e.Nodes() {
@@ -71,7 +71,7 @@ func (e *episode) openDisks(record bool) {
 
 // closeDisks kills the nodes and unmounts their disks. What is on them is kept if
 // the episode has failed.
-func (e *episode) closeDisks() {
+func (e *env) closeDisks() {
 	for n, d := range e.disks {
 		n.SendKill()
 		d.Fail()
@@ -91,12 +91,12 @@ func (e *episode) closeDisks() {
 
 // losePower takes the power from nodes, at the moment at which trigger's disk
 // has seen some more changes, and gives it back.
-func (e *episode) losePower(trigger *local.Node, nodes ...*local.Node) {
+func (e *env) losePower(trigger *local.Node, nodes ...*local.Node) {
 	e.Helper()
 	e.losePowerAt(e.disks[trigger].FreezeAt(1+e.rng.IntN(300)), trigger, nodes...)
 }
 
-func (e *episode) losePowerAt(moment <-chan struct{}, trigger *local.Node, nodes ...*local.Node) {
+func (e *env) losePowerAt(moment <-chan struct{}, trigger *local.Node, nodes ...*local.Node) {
 	e.Helper()
 	select {
 	case <-moment:
@@ -119,7 +119,7 @@ func (e *episode) losePowerAt(moment <-chan struct{}, trigger *local.Node, nodes
 }
 
 // remount gives a node that does not run another disk.
-func (e *episode) remount(n *local.Node, with *faultfs.Disk) {
+func (e *env) remount(n *local.Node, with *faultfs.Disk) {
 	e.Helper()
 	d := e.disks[n]
 	if err := d.Close(); err != nil {
@@ -132,30 +132,30 @@ func (e *episode) remount(n *local.Node, with *faultfs.Disk) {
 	d.Mount = m
 }
 
-// small are flags that make checkpoints frequent.
-func small(e *episode) []string {
-	return []string{"--checkpoint-bytes", fmt.Sprint(64 << 10), "--checkpoint-every", fmt.Sprint(e.between(20*time.Millisecond, time.Second))}
+// frequentCheckpointFlags are flags that make checkpoints frequent.
+func frequentCheckpointFlags(e *env) []string {
+	return []string{"--checkpoint-bytes", fmt.Sprint(64 << 10), "--checkpoint-every", fmt.Sprint(e.randomDuration(20*time.Millisecond, time.Second))}
 }
 
-func powerLossNode(e *episode) {
-	e.start(setting{disks: true, talk: true, args: small(e)})
-	for range times(5) {
+func powerLossNode(e *env) {
+	e.start(setup{faultyDisks: true, linearizability: true, args: frequentCheckpointFlags(e)})
+	for range repetitions(5) {
 		n := e.leader()
 		if e.rng.IntN(2) == 0 {
 			n = e.follower()
 		}
 		e.fault("power loss", "%s", n.Name)
 		e.losePower(n, n)
-		e.newLeader(n, commitsWithin)
-		e.begin(n)
-		e.whole()
+		e.awaitNewLeader(n, commitsWithin)
+		e.startNode(n)
+		e.awaitReady()
 		e.healed()
 		e.load.awaitAcks(200)
 	}
 }
 
-func powerLossAll(e *episode) {
-	e.start(setting{disks: true, args: small(e)})
+func powerLossAll(e *env) {
+	e.start(setup{faultyDisks: true, args: frequentCheckpointFlags(e)})
 	for range 5 {
 		e.load.awaitAcks(100 + e.rng.Int64N(3000))
 		e.fault("power loss of all", "")
@@ -163,16 +163,16 @@ func powerLossAll(e *episode) {
 		if err := e.Start(); err != nil {
 			e.Fatal(err)
 		}
-		e.whole()
+		e.awaitReady()
 		e.healed()
 	}
 }
 
-func powerLossJoin(e *episode) {
-	e.start(setting{disks: true, args: append(small(e), manyEntries()...)})
-	e.grow(50)
+func powerLossJoin(e *env) {
+	e.start(setup{faultyDisks: true, args: append(frequentCheckpointFlags(e), fastTruncationFlags()...)})
+	e.sendUnreadMail(50)
 	for _, n := range e.Nodes() {
-		eventuallyFor(e.T, 4*time.Minute, func() error { return truncated(n) })
+		eventuallyFor(e.T, 4*time.Minute, func() error { return checkLogTruncated(n) })
 	}
 	n := e.follower()
 	for range 8 {
@@ -181,10 +181,10 @@ func powerLossJoin(e *episode) {
 		at := 1 + e.rng.IntN(200)
 		e.fault("power loss while joining", "%s, after %d changes", n.Name, at)
 		moment := e.disks[n].FreezeAt(at)
-		e.begin(n, "--join")
+		e.startNode(n, "--join")
 		e.losePowerAt(moment, n, n)
-		e.begin(n, "--join")
-		e.whole()
+		e.startNode(n, "--join")
+		e.awaitReady()
 		waitVoters(e.T, e.Servers(), 3)
 		e.healed()
 	}
@@ -192,8 +192,8 @@ func powerLossJoin(e *episode) {
 
 // powerLossInstants records what a node does to its disk, and then looks at what
 // would have been left at many moments.
-func powerLossInstants(e *episode) {
-	e.start(setting{nodes: 1, senders: -1, disks: true, record: true, args: small(e)})
+func powerLossInstants(e *env) {
+	e.start(setup{nodes: 1, senders: -1, faultyDisks: true, recordDisks: true, args: frequentCheckpointFlags(e)})
 	n := e.Nodes()[0]
 	d := e.disks[n].Disk()
 	type event struct {
@@ -208,7 +208,7 @@ func powerLossInstants(e *episode) {
 	for range 4 {
 		for range 20 + e.rng.IntN(60) {
 			sent++
-			must(e.T, session, parley.Send{To: "sleeper", Body: body(sent)})
+			must(e.T, session, parley.Send{To: "sleeper", Body: messageBody(sent)})
 			events = append(events, event{d.Changes(), sent, 0})
 		}
 		term, err := termOf(e.Context(), s)
@@ -217,8 +217,8 @@ func powerLossInstants(e *episode) {
 		}
 		events = append(events, event{d.Changes(), sent, term})
 		n.Kill()
-		e.begin(n)
-		e.whole()
+		e.startNode(n)
+		e.awaitReady()
 	}
 	n.Kill()
 	all := d.Changes()
@@ -227,7 +227,7 @@ func powerLossInstants(e *episode) {
 		instants = append(instants, 1+e.rng.IntN(all))
 	}
 	slices.Sort(instants)
-	dir, replay := e.memory(), d.Replay()
+	dir, replay := e.ramDir(), d.Replay()
 	for _, at := range instants {
 		e.fault("power loss at an instant", "%d of %d changes", at, all)
 		var want event
@@ -240,12 +240,12 @@ func powerLossInstants(e *episode) {
 		if err := replay.To(at).PowerLoss(e.rng).CopyTo(to); err != nil {
 			e.Fatal(err)
 		}
-		refused, err := alone(filepath.Join(to, "data"), e.rng, func(ctx context.Context, n *node.Node) error {
+		refused, err := runSingleNode(filepath.Join(to, "data"), e.rng, func(ctx context.Context, n *node.Node) error {
 			if want.mail == 0 { // perhaps it has not even been in a cluster; then it begins a new one
 				return nil
 			}
 			for i, b := range inbox(e.T, n, "sleeper") {
-				if b != body(i+1) {
+				if b != messageBody(i+1) {
 					return fmt.Errorf("message %d is %q", i+1, b)
 				}
 				want.mail--
@@ -268,8 +268,10 @@ func powerLossInstants(e *episode) {
 		os.RemoveAll(to)
 	}
 	e.delivery.Sent, e.delivery.Acknowledged, e.delivery.Delivered = sent, sent, sent
-	e.extra = append(e.extra, fmt.Sprintf("%d changes recorded", all))
+	e.remarks = append(e.remarks, fmt.Sprintf("%d changes recorded", all))
 }
 
-// body is the text of a message by its number.
-func body(n int) string { return fmt.Sprintf("message %d %s", n, strings.Repeat("x", n*37%2000)) }
+// messageBody is the text of a message by its number.
+func messageBody(n int) string {
+	return fmt.Sprintf("message %d %s", n, strings.Repeat("x", n*37%2000))
+}

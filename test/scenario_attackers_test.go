@@ -32,18 +32,18 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// strangerRows are about clients that want to break what was promised to others.
-func strangerRows() []row {
-	return []row{{
-		name: "strangers", happens: "strangers attack a cluster in the ways of `test/attack_*_test.go`: first in each one that once harmed a cluster, then in all of these at the same time, and then in all ways that the protocols offer, with 2,000 connections from 100 addresses, when the cluster requires logins",
-		passes: "a user who stays, one who logs in for each message, and one whose password is guessed can always send; an administrator's commands work; no node has ever had more than 500 MiB",
-		needs:  []need{needProc, needDescriptors(4096)}, run: strangers,
+// attackerScenarios are about clients that want to break what was promised to others.
+func attackerScenarios() []scenario {
+	return []scenario{{
+		name: "attackers", fault: "strangers attack a cluster in the ways of `test/attack_*_test.go`: first in each one that once harmed a cluster, then in all of these at the same time, and then in all ways that the protocols offer, with 2,000 connections from 100 addresses, when the cluster requires logins",
+		expect: "a user who stays, one who logs in for each message, and one whose password is guessed can always send; an administrator's commands work; no node has ever had more than 500 MiB",
+		needs:  []requirement{needProc, needDescriptors(4096)}, run: runAttackers,
 	}}
 }
 
 const (
-	strangersPassword = "a password of strangers"
-	usersPassword     = "correct horse battery"
+	attackerPassword = "a password of strangers"
+	usersPassword    = "correct horse battery"
 )
 
 // attackPlan is an attack on all nodes.
@@ -51,7 +51,7 @@ type attackPlan struct {
 	name             string // key of attacks
 	conns, addresses int
 	port             func(*local.Node) string // nil: the port for clients
-	meanwhile        func(*episode)           // what must be possible beside what everybody does; nil: nothing
+	meanwhile        func(*env)               // what must be possible beside what everybody does; nil: nothing
 }
 
 // harmfulAttacks have harmed a cluster. Each runs alone, and then all run at the same time.
@@ -61,10 +61,10 @@ var harmfulAttacks = []attackPlan{
 	{name: "deaf-chathistory", conns: 60, addresses: 10, port: ircPort},
 	{name: "unfinished-calls", conns: 72, addresses: 1, meanwhile: uploadSlowly},
 	{name: "silent-peers", conns: 600, addresses: 1, port: peerPort, meanwhile: restartFollower},
-	{name: "crumbs", conns: 30, addresses: 10},
+	{name: "tiny-frames", conns: 30, addresses: 10},
 	{name: "fill-mailbox", conns: 30, addresses: 10, meanwhile: writeToVictim},
-	{name: "push-out", conns: 30, addresses: 10, meanwhile: keepHistory},
-	{name: "ctcp", conns: 30, addresses: 10, port: ircPort, meanwhile: hearNothing},
+	{name: "push-out", conns: 30, addresses: 10, meanwhile: checkRoomHistory},
+	{name: "ctcp", conns: 30, addresses: 10, port: ircPort, meanwhile: checkModeratedRoom},
 	{name: "files", conns: 180, addresses: 9, meanwhile: shareFiles},
 }
 
@@ -81,33 +81,33 @@ func ircPort(n *local.Node) string  { return n.IRC }
 func peerPort(n *local.Node) string { return n.Peer }
 
 // restartFollower kills a node that does not lead. It must soon be a member again.
-func restartFollower(e *episode) {
+func restartFollower(e *env) {
 	n := e.Nodes()[0]
-	if e.watch.leader() == n.Name {
+	if e.monitor.leader() == n.Name {
 		n = e.Nodes()[1]
 	}
 	e.fault("restart", "%s", n.Name)
 	n.Kill()
 	began := time.Now()
-	e.begin(n)
-	e.whole()
-	e.extra = append(e.extra, fmt.Sprintf("%s was back after %v", n.Name, time.Since(began).Round(time.Millisecond)))
+	e.startNode(n)
+	e.awaitReady()
+	e.remarks = append(e.remarks, fmt.Sprintf("%s was back after %v", n.Name, time.Since(began).Round(time.Millisecond)))
 }
 
-// stateAttack is how long the attacks on the state go on before their effect is checked.
-const stateAttack = 10 * time.Second
+// stateAttackDuration is how long the attacks on the state go on before their effect is checked.
+const stateAttackDuration = 10 * time.Second
 
 // writeToVictim sends to the user whose mailbox the strangers fill.
-func writeToVictim(e *episode) {
+func writeToVictim(e *env) {
 	s := newClientOf(e.T, e.load.client).Session()
-	for end := time.Now().Add(stateAttack); time.Now().Before(end); pause.For(e.Context(), 100*time.Millisecond) {
+	for end := time.Now().Add(stateAttackDuration); time.Now().Before(end); pause.For(e.Context(), 100*time.Millisecond) {
 		must(e.T, s, parley.Send{To: victim, Body: "a user with a login can always write"})
 	}
 }
 
-// keepHistory checks what newcomers have pushed out of a room.
-func keepHistory(e *episode) {
-	pause.For(e.Context(), stateAttack)
+// checkRoomHistory checks what newcomers have pushed out of a room.
+func checkRoomHistory(e *env) {
+	pause.For(e.Context(), stateAttackDuration)
 	ctx, cancel := context.WithTimeout(e.Context(), patience)
 	defer cancel()
 	c, left := newClientOf(e.T, e.load.client), 0
@@ -124,13 +124,13 @@ func keepHistory(e *episode) {
 			}
 		}
 	}
-	if e.extra = append(e.extra, fmt.Sprintf("%d of %d messages are left in a room", left, victimsMessages)); left < victimsMessages*7/8 {
+	if e.remarks = append(e.remarks, fmt.Sprintf("%d of %d messages are left in a room", left, victimsMessages)); left < victimsMessages*7/8 {
 		e.Errorf("strangers have pushed out %d of %d messages, want an eighth at most", victimsMessages-left, victimsMessages)
 	}
 }
 
-// hearNothing reads what an IRC client gets in a room in which only moderators can speak.
-func hearNothing(e *episode) {
+// checkModeratedRoom reads what an IRC client gets in a room in which only moderators can speak.
+func checkModeratedRoom(e *env) {
 	nc, err := net.Dial("tcp", e.Nodes()[0].IRC)
 	if err != nil {
 		e.Error(err)
@@ -138,7 +138,7 @@ func hearNothing(e *episode) {
 	}
 	defer nc.Close()
 	fmt.Fprintf(nc, "PASS :stays:%s\r\nNICK stays\r\nUSER x 0 * :x\r\nJOIN %s\r\n", usersPassword, silentRoom)
-	nc.SetReadDeadline(time.Now().Add(stateAttack))
+	nc.SetReadDeadline(time.Now().Add(stateAttackDuration))
 	text, _ := io.ReadAll(nc)
 	if !strings.Contains(string(text), silentRoom) || strings.Contains(string(text), "harmful") {
 		e.Errorf("a member of %s has got: %.1000s", silentRoom, text)
@@ -146,7 +146,7 @@ func hearNothing(e *episode) {
 }
 
 // uploadSlowly sends long messages over slow connections. A refusal must be one that clients retry.
-func uploadSlowly(e *episode) {
+func uploadSlowly(e *env) {
 	const clients, patience = 24, 20 * time.Second
 
 	var uploads, refused atomic.Int64
@@ -188,7 +188,7 @@ func uploadSlowly(e *episode) {
 		})
 	}
 	all.Wait()
-	e.extra = append(e.extra, fmt.Sprintf("%d slow uploads, and %d refusals", uploads.Load(), refused.Load()))
+	e.remarks = append(e.remarks, fmt.Sprintf("%d slow uploads, and %d refusals", uploads.Load(), refused.Load()))
 }
 
 // slowConn writes 80 KiB a second.
@@ -205,21 +205,21 @@ func (c slowConn) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// memoryOfNode is the most memory that a node may need while strangers attack. The limit in docker-compose.yml is
+// maxNodeMemory is the most memory that a node may need while strangers attack. The limit in docker-compose.yml is
 // 1 GiB.
-const memoryOfNode = 500 << 20
+const maxNodeMemory = 500 << 20
 
-func strangers(e *episode) {
+func runAttackers(e *env) {
 	withTLS := e.seed%2 == 0 // without it, the attackers need less of their processor time for themselves
-	e.start(setting{senders: 1, local: func(cfg *local.Config) {
-		wrapped("env", "GOMEMLIMIT=900MiB")(cfg) // as in docker-compose.yml
+	e.start(setup{senders: 1, configure: func(cfg *local.Config) {
+		wrapNodes("env", "GOMEMLIMIT=900MiB")(cfg) // as in docker-compose.yml
 		cfg.IRC = true
 		cfg.Args = append(cfg.Args, fmt.Sprintf("--client-plaintext=%v", !withTLS))
-	}, clients: func() client.Config { return e.createStays(withTLS) }})
+	}, clients: func() client.Config { return e.createLoadUser(withTLS) }})
 	e.prepareAttacks()
-	e.extra = append(e.extra, fmt.Sprintf("\n  calm: %v", e.everybody(10*time.Second)))
+	e.remarks = append(e.remarks, fmt.Sprintf("\n  calm: %v", e.runLegitimateClients(10*time.Second)))
 	restartFollower(e)
-	chosen := func(name string) bool { return *matrixAttack == "" || *matrixAttack == name }
+	chosen := func(name string) bool { return *attackFlag == "" || *attackFlag == name }
 	for _, p := range harmfulAttacks {
 		if chosen(p.name) {
 			e.underAttack(p.name, 15*time.Second, p)
@@ -233,14 +233,14 @@ func strangers(e *episode) {
 		e.underAttack("protocols", time.Minute, protocolAttacks...)
 	}
 	// If an IRC client leaves amid its login, the node notices it when the login ends: after 30 s at most.
-	eventuallyFor(e.T, 30*time.Second, func() error { return connected(e.T, e.Cluster, 0, 30) })
+	eventuallyFor(e.T, 30*time.Second, func() error { return checkConnectionCount(e.T, e.Cluster, 0, 30) })
 	e.healed()
 }
 
 // underAttack lets everybody do something while strangers attack, and says how it went.
-func (e *episode) underAttack(name string, d time.Duration, plans ...attackPlan) {
+func (e *env) underAttack(name string, d time.Duration, plans ...attackPlan) {
 	for _, n := range e.Nodes() {
-		forgetPeak(e.T, n)
+		resetPeakMemory(e.T, n)
 	}
 	began := time.Now()
 	var stops []func()
@@ -262,25 +262,25 @@ func (e *episode) underAttack(name string, d time.Duration, plans ...attackPlan)
 			others.Go(func() { p.meanwhile(e) })
 		}
 	}
-	people := e.everybody(d)
+	people := e.runLegitimateClients(d)
 	others.Wait()
 	for _, stop := range stops {
 		stop()
 	}
 	e.healed()
-	text := fmt.Sprintf("\n  %s: %v, %v without a leader", name, people, e.longestPause(began).Round(time.Millisecond))
+	text := fmt.Sprintf("\n  %s: %v, %v without a leader", name, people, e.longestLeaderless(began).Round(time.Millisecond))
 	for _, n := range e.Nodes() {
 		peak := peakMemory(e.T, n)
 		text += fmt.Sprintf(", %s had %d MiB", n.Name, peak>>20)
-		if peak > memoryOfNode {
-			e.Errorf("%s: %s has had %d MiB, want at most %d", name, n.Name, peak>>20, memoryOfNode>>20)
+		if peak > maxNodeMemory {
+			e.Errorf("%s: %s has had %d MiB, want at most %d", name, n.Name, peak>>20, maxNodeMemory>>20)
 		}
 	}
-	e.extra = append(e.extra, text)
+	e.remarks = append(e.remarks, text)
 }
 
-// longestPause returns the longest time without a leader after began, as the nodes saw it.
-func (e *episode) longestPause(began time.Time) (longest time.Duration) {
+// longestLeaderless returns the longest time without a leader after began, as the nodes saw it.
+func (e *env) longestLeaderless(began time.Time) (longest time.Duration) {
 	for _, n := range e.Nodes() {
 		cfg := e.load.client
 		cfg.Servers, cfg.Any = []string{n.Client}, true
@@ -304,15 +304,15 @@ func (e *episode) longestPause(began time.Time) (longest time.Duration) {
 	return longest
 }
 
-// forgetPeak makes peakMemory begin again.
-func forgetPeak(t *testing.T, n *local.Node) {
+// resetPeakMemory makes peakMemory begin again.
+func resetPeakMemory(t *testing.T, n *local.Node) {
 	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", n.PID()), []byte("5"), 0); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// createStays creates the user that the load logs in as, and returns how clients connect.
-func (e *episode) createStays(withTLS bool) client.Config {
+// createLoadUser creates the user that the load logs in as, and returns how clients connect.
+func (e *env) createLoadUser(withTLS bool) client.Config {
 	e.Helper()
 	cfg := client.Config{Servers: e.Servers()}
 	if withTLS {
@@ -330,17 +330,17 @@ func (e *episode) createStays(withTLS bool) client.Config {
 }
 
 // prepareAttacks creates the users, and the room of the strangers.
-func (e *episode) prepareAttacks() {
+func (e *env) prepareAttacks() {
 	setup := newClientOf(e.T, e.load.client).Session()
 	for _, name := range []string{"comes", "guessed", "uploads"} {
 		must(e.T, setup, parley.CreateUser{Name: name, Password: usersPassword})
 	}
-	for i := range strangersUsers {
-		must(e.T, setup, parley.CreateUser{Name: fmt.Sprint("stranger", i), Password: strangersPassword})
+	for i := range attackerUsers {
+		must(e.T, setup, parley.CreateUser{Name: fmt.Sprint("stranger", i), Password: attackerPassword})
 	}
 	strangers := newClientOf(e.T, client.Config{Servers: e.Servers(), TLS: e.load.client.TLS}).Session()
-	must(e.T, strangers, parley.CreateUser{Name: strangerWithoutLogin})
-	must(e.T, strangers, parley.CreateRoom{Name: strangersRoom, By: strangerWithoutLogin})
+	must(e.T, strangers, parley.CreateUser{Name: anonymousAttacker})
+	must(e.T, strangers, parley.CreateRoom{Name: attackerRoom, By: anonymousAttacker})
 	for _, cmd := range []parley.Command{
 		parley.CreateUser{Name: victim, Password: usersPassword},
 		parley.CreateRoom{Name: victimsRoom, Settings: parley.RoomSettings{RetentionMessages: victimsMessages}},
@@ -360,17 +360,17 @@ func (e *episode) prepareAttacks() {
 	}
 	said.Wait()
 	for range 256 {
-		must(e.T, strangers, parley.Send{From: strangerWithoutLogin, To: strangersRoom, Body: strings.Repeat("x\n", 32<<10)})
+		must(e.T, strangers, parley.Send{From: anonymousAttacker, To: attackerRoom, Body: strings.Repeat("x\n", 32<<10)})
 	}
 }
 
-// experience is how long somebody's commands took.
-type experience struct {
+// latencies is how long somebody's commands took.
+type latencies struct {
 	who  string
 	took []time.Duration
 }
 
-func (x experience) String() string {
+func (x latencies) String() string {
 	slices.Sort(x.took)
 	n := len(x.took)
 	if n == 0 {
@@ -379,9 +379,9 @@ func (x experience) String() string {
 	return fmt.Sprintf("%s: %d, p50 %v, p99 %v", x.who, n, x.took[n/2].Round(time.Millisecond/10), x.took[n*99/100].Round(time.Millisecond/10))
 }
 
-// everybody lets users and an administrator do something again and again, for a time. Each
+// runLegitimateClients lets users and an administrator do something again and again, for a time. Each
 // command must succeed.
-func (e *episode) everybody(d time.Duration) []experience {
+func (e *env) runLegitimateClients(d time.Duration) []latencies {
 	stays := newClientOf(e.T, e.load.client)
 	defer stays.Close()
 	session := stays.Session()
@@ -394,14 +394,14 @@ func (e *episode) everybody(d time.Duration) []experience {
 				return err
 			}
 			defer c.Close()
-			return e.say(ctx, c.Session(), user)
+			return e.sendTracked(ctx, c.Session(), user)
 		}
 	}
 	people := []struct {
 		who string
 		do  func(context.Context) error
 	}{
-		{"stays", func(ctx context.Context) error { return e.say(ctx, session, "stays") }},
+		{"stays", func(ctx context.Context) error { return e.sendTracked(ctx, session, "stays") }},
 		{"comes", logIn("comes")},
 		{"guessed", logIn("guessed")},
 		{"administrator", func(context.Context) error {
@@ -411,7 +411,7 @@ func (e *episode) everybody(d time.Duration) []experience {
 			return nil
 		}},
 	}
-	all := make([]experience, len(people))
+	all := make([]latencies, len(people))
 	var done sync.WaitGroup
 	for i, p := range people {
 		done.Go(func() {
@@ -432,8 +432,8 @@ func (e *episode) everybody(d time.Duration) []experience {
 	return all
 }
 
-// say sends one message that the load's reader must get.
-func (e *episode) say(ctx context.Context, s *parley.Session, from string) error {
+// sendTracked sends one message that the load's reader must get.
+func (e *env) sendTracked(ctx context.Context, s *parley.Session, from string) error {
 	ch := make(chan error, 1)
 	e.load.log.Start(ctx, s, check.Stream{From: from, To: e.load.users[0]}, func(err error) { ch <- err })
 	return <-ch

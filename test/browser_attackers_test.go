@@ -17,9 +17,9 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// testStrangers opens a page of another site in the browser. It must be able to read and write
+// testAttackers opens a page of another site in the browser. It must be able to read and write
 // nothing, although this cluster needs no login. Then somebody sends texts that look like markup.
-func testStrangers(t *testing.T, browser context.Context, c *local.Cluster) {
+func testAttackers(t *testing.T, browser context.Context, c *local.Cluster) {
 	s := newClientOf(t, client.Config{Servers: c.Servers()}).Session()
 	must(t, s, parley.CreateUser{Name: "Mallory"})
 	must(t, s, parley.CreateRoom{Name: "#texts", By: "Mallory"})

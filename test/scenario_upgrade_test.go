@@ -18,17 +18,17 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// upgradeRows are about nodes with different programs.
-func upgradeRows() []row {
-	return []row{{
-		name: "upgrade", happens: "nodes get a newer program one by one, the old one again, and the newer one for good; then one goes back",
-		passes: "the new command is refused until the version is raised, and then works; the old program is refused, and says why",
-		needs:  []need{needGo}, run: upgrade,
+// upgradeScenarios are about nodes with different programs.
+func upgradeScenarios() []scenario {
+	return []scenario{{
+		name: "upgrade", fault: "nodes get a newer program one by one, the old one again, and the newer one for good; then one goes back",
+		expect: "the new command is refused until the version is raised, and then works; the old program is refused, and says why",
+		needs:  []requirement{needGo}, run: upgrade,
 	}}
 }
 
-// version2 is a program from the same source that can do a made-up version 2 of the state.
-var version2 = sync.OnceValues(func() (string, error) {
+// buildVersion2 is a program from the same source that can do a made-up version 2 of the state.
+var buildVersion2 = sync.OnceValues(func() (string, error) {
 	text, err := os.ReadFile("testdata/version2.edits")
 	if err != nil {
 		return "", err
@@ -60,22 +60,22 @@ var version2 = sync.OnceValues(func() (string, error) {
 	return binary, nil
 })
 
-// installed has the programs of nodes. The others run the program under test.
-type installed map[string]string
+// nodeBinaries has the programs of nodes. The others run the program under test.
+type nodeBinaries map[string]string
 
 // wrap changes the command line of a node to its program.
-func (i installed) wrap(node string, argv []string) []string {
+func (i nodeBinaries) wrap(node string, argv []string) []string {
 	argv[0] = cmp.Or(i[node], argv[0])
 	return argv
 }
 
-func upgrade(e *episode) {
-	newer, err := version2()
+func upgrade(e *env) {
+	newer, err := buildVersion2()
 	if err != nil {
 		e.Fatal(err)
 	}
-	programs := installed{}
-	e.start(setting{local: func(cfg *local.Config) { cfg.Wrap = programs.wrap }})
+	programs := nodeBinaries{}
+	e.start(setup{configure: func(cfg *local.Config) { cfg.Wrap = programs.wrap }})
 	// each gives the nodes a program one by one, in any order, and calls between before the last one.
 	each := func(kind, program string, between func(last *local.Node)) {
 		e.Helper()
@@ -90,8 +90,8 @@ func upgrade(e *episode) {
 				e.Error(err)
 			}
 			programs[n.Name] = program
-			e.begin(n)
-			e.whole()
+			e.startNode(n)
+			e.awaitReady()
 			e.load.awaitAcks(200)
 		}
 	}
@@ -114,13 +114,13 @@ func upgrade(e *episode) {
 		if err := n.Stop(e.Context()); err != nil {
 			e.Error(err)
 		}
-		e.begin(n)
-		e.whole()
+		e.startNode(n)
+		e.awaitReady()
 	}
 	e.wantPraise(e.follower(), `{"praises":3}`)
 
 	old := e.follower()
-	e.mayEnd(old, true)
+	e.allowExit(old, true)
 	for _, data := range []string{"its data", "no data"} {
 		e.fault("old program", "%s with %s", old.Name, data)
 		if err := old.Stop(e.Context()); err != nil {
@@ -132,8 +132,8 @@ func upgrade(e *episode) {
 			}
 		}
 		programs[old.Name] = program
-		e.begin(old, "--join")
-		said := e.awaitEnd(old, patience)
+		e.startNode(old, "--join")
+		said := e.awaitExit(old, patience)
 		for _, want := range []string{"this program is too old", "the state has version 2", "install the program that the other nodes run"} {
 			if !strings.Contains(said, want) {
 				e.Errorf("the old program with %s said: %s; want %s", data, said, want)
@@ -145,8 +145,8 @@ func upgrade(e *episode) {
 				e.Fatal(err)
 			}
 		}
-		e.begin(old, "--join")
-		e.whole()
+		e.startNode(old, "--join")
+		e.awaitReady()
 	}
 	e.wantPraise(old, `{"praises":4}`)
 	e.healed()
@@ -165,7 +165,7 @@ func upgrade(e *episode) {
 }
 
 // wantPraise runs the new command at a node, and waits for the answer or the refusal.
-func (e *episode) wantPraise(n *local.Node, want string) {
+func (e *env) wantPraise(n *local.Node, want string) {
 	e.Helper()
 	eventually(e.T, func() error {
 		said := e.praise(n)
@@ -179,7 +179,7 @@ func (e *episode) wantPraise(n *local.Node, want string) {
 	})
 }
 
-func (e *episode) praise(n *local.Node) string {
+func (e *env) praise(n *local.Node) string {
 	e.Helper()
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket(n))

@@ -22,34 +22,34 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// ircRows are about people's IRC clients.
-func ircRows() []row {
-	return []row{
+// ircScenarios are about people's IRC clients.
+func ircScenarios() []scenario {
+	return []scenario{
 		{
-			name: "irc-scripts", happens: "the scripts in `transport/irc/testdata` run slowly, while the leader is killed every 2 s; their clients are on two nodes that live",
-			passes: "each client gets exactly the lines that it must get", run: ircScripts,
+			name: "irc-scripts", fault: "the scripts in `transport/irc/testdata` run slowly, while the leader is killed every 2 s; their clients are on two nodes that live",
+			expect: "each client gets exactly the lines that it must get", run: ircScripts,
 		},
 		{
-			name: "irc-clients", happens: "people talk with irssi, WeeChat, HexChat, ERC, an Eggdrop, `parley chat` and the chat page; the nodes of the IRC clients are killed",
-			passes: "each screen has each message once; the screens are printed",
-			needs: []need{
-				needProgram("tmux"), needProgram("irssi"), needProgram("weechat"), needProgram("chromium"),
-				needProgram("hexchat"), needProgram("Xvfb"), needProgram("xdotool"), needProgram("emacs"), needProgram("eggdrop"),
+			name: "irc-clients", fault: "people talk with irssi, WeeChat, HexChat, ERC, an Eggdrop, `parley chat` and the chat page; the nodes of the IRC clients are killed",
+			expect: "each screen has each message once; the screens are printed",
+			needs: []requirement{
+				needBinary("tmux"), needBinary("irssi"), needBinary("weechat"), needBinary("chromium"),
+				needBinary("hexchat"), needBinary("Xvfb"), needBinary("xdotool"), needBinary("emacs"), needBinary("eggdrop"),
 			},
 			run: ircClients,
 		},
 		{
-			name: "irc-crowd", happens: "10,000 IRC clients connect and are silent; then a node is killed, and 5,000 clients log in to another one at once, with tokens",
-			passes: "all get in, the 5,000 within 30 s; the memory of a silent client is stated",
-			needs:  []need{needProc, needDescriptors(12_000)}, run: ircCrowd,
+			name: "irc-crowd", fault: "10,000 IRC clients connect and are silent; then a node is killed, and 5,000 clients log in to another one at once, with tokens",
+			expect: "all get in, the 5,000 within 30 s; the memory of a silent client is stated",
+			needs:  []requirement{needProc, needDescriptors(12_000)}, run: ircCrowd,
 		},
 	}
 }
 
 func withIRC(cfg *local.Config) { cfg.IRC = true }
 
-func ircScripts(e *episode) {
-	e.start(setting{nodes: 5, senders: 1, local: withIRC})
+func ircScripts(e *env) {
+	e.start(setup{nodes: 5, senders: 1, configure: withIRC})
 	n1, n2 := e.Nodes()[0], e.Nodes()[1]
 	scripts := exec.CommandContext(e.Context(), "go", "test", "-count=1", "-run=^TestScripts$", "../transport/irc", "-servers", n1.IRC+","+n2.IRC+","+n1.Client, "-pace", "100ms")
 	done := make(chan error, 1)
@@ -77,15 +77,15 @@ func ircScripts(e *episode) {
 		}
 		e.fault("kill leader", "%s", n.Name)
 		n.Kill()
-		e.newLeader(n, commitsWithin)
-		e.begin(n)
-		e.whole()
+		e.awaitNewLeader(n, commitsWithin)
+		e.startNode(n)
+		e.awaitReady()
 	}
 }
 
 // terminals are programs on screens of tmux.
 type terminals struct {
-	e      *episode
+	e      *env
 	socket string
 }
 
@@ -119,8 +119,8 @@ func (t terminals) screen(name string) string {
 	return t.tmux("capture-pane", "-p", "-t", name)
 }
 
-// documented returns the commands for a client in docs/irc.md, with the ports of these nodes.
-func documented(e *episode, client string) []string {
+// documentedCommands returns the commands for a client in docs/irc.md, with the ports of these nodes.
+func documentedCommands(e *env, client string) []string {
 	doc, err := os.ReadFile("../docs/irc.md")
 	if err != nil {
 		e.Fatal(err)
@@ -133,8 +133,8 @@ func documented(e *episode, client string) []string {
 	return lines[1:] // without the name of the language
 }
 
-func ircClients(e *episode) {
-	e.start(setting{senders: -1, local: withIRC})
+func ircClients(e *env) {
+	e.start(setup{senders: -1, configure: withIRC})
 	t := terminals{e, filepath.Join(e.dir, "tmux")}
 	defer t.tmux("kill-server")
 	lives := e.Nodes()[2]
@@ -145,7 +145,7 @@ func ircClients(e *episode) {
 	t.open("ben", "weechat", "-r", "/set weechat.look.paste_max_lines -1") // else it asks whether quickly typed lines are meant
 	for name, client := range map[string]string{"ann": "irssi", "ben": "WeeChat"} {
 		eventually(e.T, func() error { return wantText(t.screen(name), client) })
-		for _, line := range documented(e, client) {
+		for _, line := range documentedCommands(e, client) {
 			if strings.HasPrefix(line, "/join") { // people wait until the client is connected
 				eventually(e.T, func() error {
 					t.typeLine(name, line)
@@ -188,8 +188,8 @@ func ircClients(e *episode) {
 	}
 	defer func() {
 		for name, p := range people {
-			text := fmt.Sprintf("\n--- %s\n%s", name, blank.ReplaceAllString(p.screen(), "\n"))
-			if e.extra = append(e.extra, text); e.Failed() {
+			text := fmt.Sprintf("\n--- %s\n%s", name, blankLines.ReplaceAllString(p.screen(), "\n"))
+			if e.remarks = append(e.remarks, text); e.Failed() {
 				e.Log(text)
 			}
 		}
@@ -198,14 +198,14 @@ func ircClients(e *episode) {
 	say(everybody...)
 	for _, n := range e.Nodes()[:2] {
 		for _, name := range []string{"ann", "ben", "hanna", "eve", "egg"} {
-			e.acknowledged(name)
+			e.awaitAcknowledged(name)
 		}
 		e.fault("kill", "%s", n.Name)
 		n.Kill()
 		say("carla", "dora", "carla", "dora")
 		say(everybody...)
-		e.begin(n)
-		e.whole()
+		e.startNode(n)
+		e.awaitReady()
 	}
 
 	// ERC does not split these lines. Eggdrop cuts them, and at least one in the middle of a letter.
@@ -217,9 +217,9 @@ func ircClients(e *episode) {
 	}
 }
 
-// acknowledged waits until a user's client has acknowledged all that was said in rooms. The rest
+// awaitAcknowledged waits until a user's client has acknowledged all that was said in rooms. The rest
 // comes again after a crash.
-func (e *episode) acknowledged(user string) {
+func (e *env) awaitAcknowledged(user string) {
 	e.Helper()
 	c := newClient(e.T, e.Servers()...)
 	defer c.Close()
@@ -238,19 +238,19 @@ func (e *episode) acknowledged(user string) {
 	})
 }
 
-// blank are lines without text.
-var blank = regexp.MustCompile(`\n[\s│]*\n`)
+// blankLines are lines without text.
+var blankLines = regexp.MustCompile(`\n[\s│]*\n`)
 
 func wantText(screen, text string) error {
 	if !strings.Contains(screen, text) {
-		return fmt.Errorf("no %q on this screen:\n%s", text, blank.ReplaceAllString(screen, "\n"))
+		return fmt.Errorf("no %q on this screen:\n%s", text, blankLines.ReplaceAllString(screen, "\n"))
 	}
 	return nil
 }
 
-func ircCrowd(e *episode) {
+func ircCrowd(e *env) {
 	const idle, crowd, users = 10_000, 5_000, 100
-	e.start(setting{senders: -1, local: withIRC})
+	e.start(setup{senders: -1, configure: withIRC})
 	dies, n := e.Nodes()[0], e.Nodes()[1]
 	setup := newClient(e.T, e.Servers()...).Session()
 	var passwords []string // with tokens
@@ -265,7 +265,7 @@ func ircCrowd(e *episode) {
 
 	before := rss(e.T, n.PID())
 	disconnect := e.connectIRC(n, idle, func(i int) string { return fmt.Sprintf("NICK idle%d\r\n", i) })
-	e.extra = append(e.extra, fmt.Sprintf("a silent client costs %d KiB right after its login", (rss(e.T, n.PID())-before)/idle>>10))
+	e.remarks = append(e.remarks, fmt.Sprintf("a silent client costs %d KiB right after its login", (rss(e.T, n.PID())-before)/idle>>10))
 	disconnect()
 
 	e.fault("kill", "%s", dies.Name)
@@ -274,14 +274,14 @@ func ircCrowd(e *episode) {
 	disconnect = e.connectIRC(n, crowd, func(i int) string { return passwords[i%users] + fmt.Sprintf("NICK crowd%d\r\n", i%users) })
 	took := time.Since(began)
 	disconnect()
-	e.extra = append(e.extra, fmt.Sprintf("%d logins took %v", crowd, took.Round(time.Millisecond)))
+	e.remarks = append(e.remarks, fmt.Sprintf("%d logins took %v", crowd, took.Round(time.Millisecond)))
 	if took > 30*time.Second {
 		e.Errorf("%d logins took %v", crowd, took)
 	}
 }
 
 // connectIRC connects many clients at once, and waits until all are in.
-func (e *episode) connectIRC(n *local.Node, clients int, login func(int) string) (disconnect func()) {
+func (e *env) connectIRC(n *local.Node, clients int, login func(int) string) (disconnect func()) {
 	e.Helper()
 	conns := make([]net.Conn, clients)
 	var all errgroup.Group

@@ -10,24 +10,24 @@ import (
 	"github.com/parley-chat/parley/internal/lab/check"
 )
 
-// composeRows are about the containers of docker-compose.yml. They do not start
+// composeScenarios are about the containers of docker-compose.yml. They do not start
 // processes of their own: deploy/chaos-compose.sh is cluster, load and judge.
-func composeRows() []row {
-	var rows []row
+func composeScenarios() []scenario {
+	var scenarios []scenario
 	for _, f := range []struct{ name, fault, happens string }{
 		{"compose-kill", "kill", "containers are killed (`docker kill`), mostly the leader's"},
 		{"compose-pause", "freeze", "containers are paused (`docker pause`) for 3 s, mostly the leader's"},
 		{"compose-disconnect", "cut", "containers are cut off from the others (`docker network disconnect`), mostly the leader's"},
 	} {
-		rows = append(rows, row{
-			name: f.name, happens: f.happens + ", for 40 s", passes: "delivery checker only",
-			needs: []need{needCompose}, run: func(e *episode) { compose(e, f.fault) },
+		scenarios = append(scenarios, scenario{
+			name: f.name, fault: f.happens + ", for 40 s", expect: "delivery checker only",
+			needs: []requirement{needCompose}, run: func(e *env) { compose(e, f.fault) },
 		})
 	}
-	return rows
+	return scenarios
 }
 
-var needCompose = need{"Docker with Compose", func() string {
+var needCompose = requirement{"Docker with Compose", func() string {
 	if out, err := exec.Command("docker", "version").CombinedOutput(); err != nil {
 		return fmt.Sprintf("docker version: %v: %.100s", err, out)
 	}
@@ -37,7 +37,7 @@ var needCompose = need{"Docker with Compose", func() string {
 	return ""
 }}
 
-func compose(e *episode, fault string) {
+func compose(e *env, fault string) {
 	log, err := os.Create(filepath.Join(e.dir, "compose.log"))
 	if err != nil {
 		e.Fatal(err)

@@ -26,12 +26,12 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// readsOnWithin is the time in which a reader continues at another node when its node is cut off.
-const readsOnWithin = 8 * time.Second
+// readerFailoverLimit is the time in which a reader continues at another node when its node is cut off.
+const readerFailoverLimit = 8 * time.Second
 
 // readers are connected to one node, each in another way, and read #lobby.
 type readers struct {
-	*episode
+	*env
 	node *local.Node
 	dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	got  chan string       // "WAY TEXT": a message, or why the stream has ended
@@ -40,14 +40,14 @@ type readers struct {
 
 // cutReaders cuts off a node that has readers, four times: the leader, and a follower in both directions and
 // in each.
-func cutReaders(e *episode) {
-	n := startNet(e, setting{rate: 20, prepare: func(c *local.Cluster) {
+func cutReaders(e *env) {
+	n := startNet(e, setup{rate: 20, prepare: func(c *local.Cluster) {
 		for _, node := range c.Nodes() {
 			host, _, _ := net.SplitHostPort(node.Client)
 			node.IRC = net.JoinHostPort(host, "6667")
 		}
 	}})
-	browser := startBrowser(e.T, chromedp.ProxyServer("socks5://"+e.socks(n.Dialer(client2Host))))
+	browser := startBrowser(e.T, chromedp.ProxyServer("socks5://"+e.startSOCKSProxy(n.Dialer(client2Host))))
 	s := newClientOf(e.T, client.Config{Servers: e.Servers(), Dial: e.Dial}).Session()
 	member := func(name string) string {
 		must(e.T, s, parley.CreateUser{Name: name})
@@ -66,12 +66,12 @@ func cutReaders(e *episode) {
 		r.grpc(ctx, member(fmt.Sprint("grpc", i)))
 		r.json(ctx, member(fmt.Sprint("json", i)))
 		r.irc(ctx, member(fmt.Sprint("irc", i)))
-		r.page(ctx, browser, fmt.Sprint("Page", i))
+		r.webClient(ctx, browser, fmt.Sprint("Page", i))
 		before, after := fmt.Sprint("before ", i), fmt.Sprint("after ", i)
 		must(e.T, s, parley.Send{From: writer, To: "#lobby", Body: before})
 		r.want(patience, map[string]string{"client": before, "page": before, "grpc": before, "json": before, "irc": before})
 
-		faults := netns.Split([]string{node.Name}, names(others(e.Cluster, node)))
+		faults := netns.Split([]string{node.Name}, nodeNames(others(e.Cluster, node)))
 		faults = slices.DeleteFunc(faults, func(f netns.Fault) bool {
 			return how == "follower mute" && f.From != node.Name || how == "follower deaf" && f.To != node.Name
 		})
@@ -79,13 +79,13 @@ func cutReaders(e *episode) {
 		began := time.Now()
 		must(e.T, s, parley.Send{From: writer, To: "#lobby", Body: after})
 		ended := codes.Unavailable.String()
-		r.want(time.Until(began.Add(readsOnWithin)), map[string]string{"client": after, "page": after, "grpc": ended, "json": ended})
-		e.extra = append(e.extra, fmt.Sprintf("%s: %v", how, time.Since(began).Round(10*time.Millisecond)))
+		r.want(time.Until(began.Add(readerFailoverLimit)), map[string]string{"client": after, "page": after, "grpc": ended, "json": ended})
+		e.remarks = append(e.remarks, fmt.Sprintf("%s: %v", how, time.Since(began).Round(10*time.Millisecond)))
 		r.want(patience, map[string]string{"irc": "lost the other nodes"})
 		e.heal(n)
 		r.want(patience, map[string]string{"irc": after})
 		cancel()
-		e.whole()
+		e.awaitReady()
 	}
 }
 
@@ -175,7 +175,7 @@ func (r *readers) irc(ctx context.Context, user string) {
 	}()
 }
 
-func (r *readers) page(ctx context.Context, browser context.Context, user string) {
+func (r *readers) webClient(ctx context.Context, browser context.Context, user string) {
 	p := open(r.T, browser, r.node.Client)
 	p.enter(user)
 	go func() {
@@ -188,9 +188,9 @@ func (r *readers) page(ctx context.Context, browser context.Context, user string
 	}()
 }
 
-// socks starts a SOCKS proxy for a browser, and returns its address. It connects only to addresses of the form
+// startSOCKSProxy starts a SOCKS proxy for a browser, and returns its address. It connects only to addresses of the form
 // 10.77.0.1:3000, because a browser also looks for updates of its own.
-func (e *episode) socks(dial func(ctx context.Context, network, addr string) (net.Conn, error)) string {
+func (e *env) startSOCKSProxy(dial func(ctx context.Context, network, addr string) (net.Conn, error)) string {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		e.Fatal(err)

@@ -24,8 +24,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/hooks/shown.golden")
 
-// TestWhatPeopleSee looks at alerts, edits and marks in the page, on the terminal and on IRC.
-func TestWhatPeopleSee(t *testing.T) {
+// TestMessageRendering looks at alerts, edits and marks in the page, on the terminal and on IRC.
+func TestMessageRendering(t *testing.T) {
 	t.Parallel()
 	browser := startBrowser(t)
 	c, err := local.Run(t.Context(), local.Config{Binary: program, Dir: t.TempDir(), Nodes: 1, IRC: true, Args: calm()})
