@@ -52,8 +52,8 @@ sbom: ## what the program is made of, as CycloneDX JSON: parley.cdx.json
 	$(GO) run $(CYCLONEDX) app -json -licenses -main cmd/parley -output parley.cdx.json .
 
 .PHONY: e2e
-e2e: ## clusters of real processes
-	$(GO) test -count=1 -v ./test/
+e2e: ## clusters of real processes: test/e2e, test/browser and a sample of test/matrix
+	$(GO) test -count=1 -v ./test/...
 
 .PHONY: senders
 senders: ## the real Alertmanager and slack-go post to a cluster whose nodes die
@@ -78,15 +78,15 @@ model-files: ## search 20,000 random schedules for one that loses a file; SEED=n
 # ROW is an alias of SCENARIO.
 .PHONY: matrix
 matrix: ## each scenario of the fault matrix once; SCENARIO=names with commas (SCENARIO=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
-	cd test && $(GO) test -run '^TestMatrix$$' -count=1 -timeout 0 -scenario '$(or $(SCENARIO),$(ROW),all)' -runs $(RUNS) -seed $(SEED) $(if $(LONG),-long) $(if $(ATTACK),-attack $(ATTACK)) $(if $(KEEP),-keep $(KEEP))
+	cd test/matrix && $(GO) test -run '^TestMatrix$$' -count=1 -timeout 0 -scenario '$(or $(SCENARIO),$(ROW),all)' -runs $(RUNS) -seed $(SEED) $(if $(LONG),-long) $(if $(ATTACK),-attack $(ATTACK)) $(if $(KEEP),-keep $(KEEP))
 
 .PHONY: hostile
 hostile: ## all attacks on a cluster: the scenario attackers of the matrix
 	@$(MAKE) --no-print-directory matrix SCENARIO=attackers
 
 .PHONY: push
-push: ## alerts in real time: dying leaders, urgent messages, 1,000 devices, Chromium; two minutes on a quiet machine
-	cd test && $(GO) test -run '^TestPush' -count=1 -v -long
+push: ## push notifications in real time: dying leaders, urgent messages, 1,000 devices, Chromium; two minutes on a quiet machine
+	$(GO) test -p 1 -run '^TestPush' -count=1 -v ./test/e2e ./test/browser -long
 
 .PHONY: mutants
 mutants: ## plant bugs, and check that a test catches each one; MUTANT=name plants one
@@ -98,7 +98,7 @@ bench: ## the benchmarks of all packages
 
 .PHONY: bench-search
 bench-search: ## search in ten million messages, in six minutes on a quiet machine
-	cd test && $(GO) test -run '^TestSearchSpeed$$' -count=1 -v -timeout 30m -searched 10000000
+	cd test/e2e && $(GO) test -run '^TestSearchSpeed$$' -count=1 -v -timeout 30m -searched 10000000
 
 .PHONY: bench-peers
 bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet machine

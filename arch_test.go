@@ -95,7 +95,7 @@ func levels() map[string]int {
 // usesLab says which packages may import the laboratory: itself, the tests, and the program for
 // its commands chaos and bench.
 func usesLab(name string) bool {
-	return inLab(name) || name == "test" || name == "internal/cli/loadtest"
+	return inLab(name) || owner(name) == "test" || name == "internal/cli/loadtest"
 }
 
 func inLab(name string) bool { return strings.HasPrefix(name, "internal/lab/") }

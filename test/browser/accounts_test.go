@@ -1,0 +1,78 @@
+package browser
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/test/internal/harness"
+)
+
+// testAccounts follows an invitation link. The login must come back after its token has ended, as
+// long as the browser knows the password. Otherwise, the page says what happened.
+func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
+	n := c.Nodes()[0]
+	harness.MustAdmin(t, n, "admin", "policy", "registration", "invite")
+	defer harness.MustAdmin(t, n, "admin", "policy", "registration", "open")
+	link := "#invite=" + strings.TrimSpace(harness.MustAdmin(t, n, "admin", "invite", "add"))
+	follow := script(fmt.Sprintf(`location.hash = '%s'`, link))
+
+	ines := open(t, browser, n.Client)
+	ines.Do(visible("#password"), follow, hidden("#password"))
+	ines.Enter("Ines")
+	inLobby := visible("#text[placeholder='Write to #lobby']")
+	ines.Do(inLobby, follow, chromedp.Reload(), inLobby)
+
+	first := ines.token()
+	ines.Do(revokeToken)
+	harness.Eventually(t, func() error {
+		if now := ines.token(); now == "" || now == first {
+			return fmt.Errorf("the page has not logged in again")
+		}
+		return nil
+	})
+	ines.Do(inLobby)
+	file := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(file, []byte("correct horse"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	harness.MustAdmin(t, n, "admin", "passwd", "Ines", "--new-password-file", file)
+	ines.Do(revokeToken, visible("#wrong:not(:empty)"))
+	ines.Do(typeInto("#password", "correct horse\r"), inLobby) // the page knows the name
+
+	ivan := open(t, browser, n.Client)
+	ivan.Do(visible("#password"), follow, hidden("#password"),
+		typeInto("#name", "Ivan\r"), visible("#wrong:not(:empty)"))
+	if why, err := chromedp.Run(ivan.Ctx, chromedp.TextContent(chromedp.CSS("#wrong"))); err != nil || !strings.Contains(why, "used up") {
+		t.Errorf("the page says %q about a link that was used, %v", why, err)
+	}
+
+	// Browsers that nobody has logged out must not lock out their user.
+	harness.MustAdmin(t, n, "admin", "policy", "tokens", "1")
+	defer harness.MustAdmin(t, n, "admin", "policy", "tokens", "32")
+	other := open(t, browser, n.Client)
+	other.Do(visible("#password"), typeInto("#name", "INES"),
+		typeInto("#password", "correct horse\r"), inLobby)
+	other.wantText("#me", "Ines")
+}
+
+// token returns the id of the token by which the page is logged in.
+func (p person) token() (id string) {
+	p.T.Helper()
+	harness.Eventually(p.T, func() (err error) { // the page may be loading again
+		id, err = chromedp.Run(p.Ctx, chromedp.Evaluate[string](`JSON.parse(localStorage['parley.login'] ?? '{}').tokenId ?? ''`))
+		return err
+	})
+	return id
+}
+
+// revokeToken ends the token by which the page is logged in.
+var revokeToken = script(`(({ user, tokenId, authorization }) => { fetch('/parley.v1.ChatService/RevokeToken', {
+	method: 'POST', headers: { 'Content-Type': 'application/json', authorization }, body: JSON.stringify({ user, tokenId }),
+}); })(JSON.parse(localStorage['parley.login']))`)

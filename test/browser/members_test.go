@@ -1,0 +1,66 @@
+package browser
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/test/internal/harness"
+)
+
+// testMembers lets Wilma remove Xaver from her room while he has it open. He must be able to join it
+// again, and her page must say so. Then she takes an invitation back that Yara has just followed.
+// Yara must stay in the room.
+func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
+	s := harness.NewClientWith(t, client.Config{Servers: c.Servers()}).Session()
+	for _, name := range []string{"Wilma", "Xaver", "Yara"} {
+		harness.MustDo(t, s, parley.CreateUser{Name: name})
+	}
+	harness.MustDo(t, s, parley.CreateRoom{Name: "#team", By: "Wilma"})
+	xaver := open(t, browser, c.Nodes()[0].Client)
+	xaver.Enter("Xaver")
+	join := []chromedp.Action[chromedp.Void]{click(".outside .go"), visible("#text:focus")}
+	xaver.Do(script(`location.hash = '#team'`))
+	xaver.Do(join...)
+
+	wilma := open(t, browser, c.Nodes()[0].Client)
+	wilma.Enter("Wilma")
+	wilma.Do(script(`location.hash = '#team'`), chromedp.EmulateViewport(1440, 940), script(nextFrame), visible("#about summary"))
+	harness.MustDo(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Xaver"})
+	wilma.wantText("#log summary", "Xaver was removed")
+	xaver.sees(".outside", "You were removed from #team.")
+	xaver.Do(join...)
+	wilma.wantText("#log summary", "Xaver joined")
+	xaver.TypeLine("I am back")
+	xaver.wantMessages("I am back")
+	harness.MustDo(t, s, parley.SetRoom{Name: "#team", By: "Wilma", Settings: parley.RoomSettings{Hidden: true}})
+	harness.MustDo(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Xaver"})
+	xaver.Do(chromedp.Reload())
+	xaver.sees(".outside", "You were removed from #team.")
+
+	harness.MustDo(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Yara", Role: parley.RoomInvited})
+	wilma.wantText("#outside + ul .name", "Yara")
+	wilma.Do(click("#outside + ul button"))
+	harness.MustDo(t, s, parley.SetRole{Room: "#team", By: "Yara", Role: parley.RoomMember})
+	wilma.Do(click("#menu button"))
+	wilma.wantText("#refused", "Yara is in #team already.")
+	wilma.wantText("#away + ul .name", "Yara")
+}
+
+// wantText waits until an element has this text. It lets the page load the members again.
+func (p person) wantText(selector, want string) {
+	p.T.Helper()
+	harness.Eventually(p.T, func() error {
+		got, err := chromedp.Run(p.Ctx, chromedp.Evaluate[string](fmt.Sprintf(
+			`dispatchEvent(new Event('roomchange')), document.querySelector(%q)?.textContent ?? ''`, selector)))
+		if err != nil || got != want {
+			return fmt.Errorf("%s has the text %q, %v", selector, got, err)
+		}
+		return nil
+	})
+}

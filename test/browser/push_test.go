@@ -1,0 +1,123 @@
+package browser
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/chromedp"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/internal/webclient"
+)
+
+// TestPushToChromium follows Ann's phone. It uses the browser's default context, because no other one can subscribe.
+func TestPushToChromium(t *testing.T) {
+	t.Parallel()
+	v := startFakePushService(t)
+	browser := webclient.StartChromium(t, "chromium", v.switches...) // the headless shell has no push service
+	c := harness.StartClusterWith(t, local.Config{Wrap: func(_ string, argv []string) []string { return slices.Concat([]string{"env"}, v.env, argv) }})
+	home := harness.OtherNodes(c, harness.Leader(t, c))[0]
+	harness.MustAdmin(t, home, "admin", "policy", "push-hosts", "browsers")
+	harness.MustAdmin(t, home, "admin", "policy", "push-text", "on")
+	harness.MustDo(t, harness.NewClient(t, c.Servers()...).Session(), parley.CreateUser{Name: "Bob", Password: "a long password"})
+	bob := harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: client.Static(parley.Credentials{User: "Bob", Password: "a long password"})}).Session()
+	harness.MustDo(t, bob, parley.SetRole{Room: "#lobby", Role: parley.RoomMember})
+
+	ann := openTab(t, browser, home.Client)
+	grant := map[string]any{"origin": "http://" + home.Client, "permissions": []string{"notifications"}}
+	if _, err := chromedp.CallBrowser(ann.Ctx, cdp.Command[map[string]any, cdp.Empty]{Method: "Browser.grantPermissions"}, grant); err != nil {
+		t.Fatal(err)
+	}
+	ann.Enter("Ann")
+	ann.until(`import('/away.js').then(away => away.alerting())`)
+	if *harness.Long { // without the internet, subscribe waits for ever
+		ann.Do(script(`void (PushManager.prototype.subscribe = () => new Promise(() => {}))`), click(".me"), click("#account .alerts"))
+		ann.sees("#refused", "this network does not reach the push service")
+		ann.Do(chromedp.Reload())
+		ann.until(`import('/away.js').then(away => away.alerting())`)
+	}
+	ann.Do(click(".me"), click("#account .alerts"))
+	ann.sees("#account", "This device rings")
+	ann.Do(click("#account summary"))
+	ann.screenshot("alerts.png")
+	ann.Do(script(`['22:00', '07:00'].forEach((time, i) => account.querySelectorAll('[type=time]')[i].value = time)`), click("#account details .go"))
+	ann.sees("#account", "Only urgent messages ring 22:00-07:00")
+	chromedp.Cancel(ann.Ctx)
+
+	// The tab is closed. The notification comes, and its button works although the page's node is dead.
+	home.Kill()
+	worker := person{webclient.Tab{T: t, Ctx: browser}}.worker()
+	worker.until(recordShownTags)
+	id := harness.MustDo(t, bob, parley.Send{To: "#lobby", Body: "db-1 is down", Attributes: "urgent=true\n"}).Message
+	worker.until(fmt.Sprintf(`shown.has("%v")`, id))
+	shown := fmt.Sprintf("%v,Urgent: Bob in #lobby,db-1 is down,Confirm", id)
+	worker.until(fmt.Sprintf(`registration.getNotifications().then(([n]) => (self.notification = n) && [n.tag, n.title, n.body, n.actions[0].title] == %q)`, shown))
+	t.Log("registration.getNotifications():", shown)
+	worker.Do(script(`dispatchEvent(new NotificationEvent('notificationclick', { notification, action: 'confirm' }))`))
+	ann = openTab(t, browser, home.Client+"/#lobby")
+	ann.sees(".urgent", "confirmed by Ann")
+
+	ann.Do(typeInto("#text", "db-2, too"), click("#urgent"))
+	ann.screenshot("urgent-field.png")
+	ann.Do(click(".send"))
+	ann.sees(".urgent button", "Stop ringing")
+	ann.checkView("urgent")
+	ann.Do(click(".urgent button"))
+	ann.sees(".mine .urgent", "confirmed by Ann")
+
+	// After 403 the page subscribes anew.
+	v.subscriptions.Clear()
+	harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "still there?", Attributes: "urgent=true\n"})
+	ann.until(`import('/away.js').then(away => !away.alertsHere())`)
+	ann.Do(chromedp.Reload()) // or a minute later
+	ann.until(`import('/away.js').then(away => away.alertsHere())`)
+	id = harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "and now?", Attributes: "urgent=true\n"}).Message
+	worker.until(fmt.Sprintf(`shown.has("%v")`, id))
+
+	// Without any node, the page shows what it had, and keeps what is typed.
+	ann.sees(".list .row", "Bob")
+	c.Kill()
+	ann.Do(chromedp.Reload())
+	ann.sees(".msg", "db-1 is down")
+	ann.sees(".list .row", "Bob")
+	ann.Do(typeInto("#text", "in a tunnel\r"), chromedp.Reload())
+	ann.sees(".msg", "in a tunnel")
+	ann.sees(".msg", "db-1 is down")
+	ann.screenshot("offline.png")
+
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	ann.node(c)
+	ann.Do(click(".me"), click("#account > button:last-child"))
+	ann.until(`!enter.hidden && Object.keys(localStorage).every(key => key === 'parley.nodes')`) // the entrance asks for the nodes again
+	ann.until(`Promise.all([caches.keys(), navigator.serviceWorker.getRegistrations()]).then(all => !all.flat().length)`)
+}
+
+// recordShownTags collects the tags of the notifications that are shown. So getNotifications is not called while Chromium
+// is still showing one.
+const recordShownTags = `(self.shown = new Set(), registration.showNotification = (title, options) =>
+	ServiceWorkerRegistration.prototype.showNotification.call(registration, title, options).then(() => shown.add(options.tag)))`
+
+// worker waits until the service worker runs, and returns it like a tab.
+func (p person) worker() (w person) {
+	wait.Until(p.T, "the service worker runs", func() bool {
+		targets, _ := chromedp.Targets(p.Ctx)
+		for _, target := range targets {
+			if target.Type == "service_worker" && strings.HasSuffix(target.URL, "/worker.js") {
+				tab, cancel := chromedp.NewContext(p.Ctx, chromedp.WithTargetID(target.TargetID))
+				p.T.Cleanup(cancel)
+				w = person{webclient.Tab{T: p.T, Ctx: tab}}
+			}
+		}
+		return w.Ctx != nil
+	})
+	return w
+}

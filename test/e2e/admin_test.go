@@ -1,0 +1,313 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/test/internal/harness"
+)
+
+// logLines returns the lines of a node's log that hold a text.
+func logLines(t *testing.T, n *local.Node, part string) (lines []string) {
+	t.Helper()
+	f, err := os.Open(n.Log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for s := bufio.NewScanner(f); s.Scan(); {
+		if strings.Contains(s.Text(), part) {
+			lines = append(lines, s.Text())
+		}
+	}
+	return lines
+}
+
+// What only administrators may do is done through the socket, and each act is
+// one line in the log of the node that was asked.
+func TestAdmin(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, 3)
+	harness.MustDo(t, harness.NewClient(t, c.Servers()...).Session(), parley.CreateUser{Name: "ann"})
+	first := harness.Leader(t, c)
+	rest := harness.OtherNodes(c, first)
+
+	var view struct {
+		Node    string
+		Members []parley.Node
+	}
+	if err := json.Unmarshal([]byte(harness.MustAdmin(t, rest[0], "admin", "status", "--json")), &view); err != nil || view.Node != rest[0].Name || len(view.Members) != 3 {
+		t.Errorf("status: %+v, %v", view, err)
+	}
+	transfers := 0
+	harness.Eventually(t, func() error { // on a busy machine it may take another try, and others may come to lead
+		if status, out, errs := harness.RunAdmin(t, first, "admin", "transfer", rest[0].Name); status != 0 {
+			return fmt.Errorf("transfer: %s%s", out, errs)
+		}
+		transfers++
+		if l := harness.Leader(t, c); l != rest[0] {
+			return fmt.Errorf("%s leads", l.Name)
+		}
+		return nil
+	})
+	harness.WantAdminRefused(t, first, "n9", "admin", "transfer", "n9")
+	for act, want := range map[string]int{rest[0].Name + " result=ok": transfers, "n9 result=": 1} {
+		ok := strings.HasSuffix(act, "ok")
+		lines := logLines(t, first, "what=transfer args.name="+act)
+		if len(lines) != want || !strings.Contains(lines[0], ` who="uid `) || strings.Contains(lines[0], "result=ok") != ok {
+			t.Errorf("audit log of %s:\n%s", first.Name, strings.Join(lines, "\n"))
+		}
+	}
+
+	// A drained node has no clients and does not lead, and its vote still counts.
+	drained := rest[0]
+	harness.MustAdmin(t, drained, "admin", "drain")
+	harness.WantAdminRefused(t, rest[1], drained.Name+" is drained", "admin", "drain")
+	harness.WantAdminRefused(t, rest[1], drained.Name+" is drained", "admin", "transfer", drained.Name)
+	if _, _, errs := harness.RunAdmin(t, rest[1], "admin", "status"); !strings.Contains(errs, drained.Name+" is drained and serves no clients") {
+		t.Errorf("warnings: %s", errs)
+	}
+	if nc, err := net.Dial("tcp", drained.Client); err == nil {
+		nc.Close()
+		t.Error("a drained node takes clients")
+	}
+	if err := drained.Ready(t.Context()); err == nil || !strings.Contains(err.Error(), "drained") {
+		t.Errorf("a drained node says that it is %v", err)
+	}
+	if out := harness.MustAdmin(t, drained, "admin", "status"); !strings.Contains(out, ", drained") {
+		t.Errorf("status: %s", out)
+	}
+	harness.Eventually(t, func() error { // it may come to lead, and hands over then
+		if harness.Leader(t, c) == drained {
+			return fmt.Errorf("the drained node %s leads", drained.Name)
+		}
+		return nil
+	})
+	harness.MustDo(t, harness.NewClient(t, c.Servers()...).Session(), parley.Send{To: "ann", Body: "two serve"})
+	rest[1].Kill()
+	harness.MustDo(t, harness.NewClient(t, first.Client).Session(), parley.Send{To: "ann", Body: "and the drained one votes"})
+
+	// Without the killed node, no other one can be spared.
+	harness.WantAdminRefused(t, first, rest[1].Name+" does not answer", "admin", "drain")
+
+	// Removal never costs the majority, and is for good.
+	harness.WantAdminRefused(t, first, rest[1].Name, "member", "remove", drained.Name)
+	harness.MustAdmin(t, first, "member", "remove", rest[1].Name)
+	if out := harness.MustAdmin(t, first, "member", "list"); strings.Contains(out, "\n"+rest[1].Name+" ") || !strings.Contains(out, "\n"+drained.Name+" ") {
+		t.Errorf("members after the removal of %s:\n%s", rest[1].Name, out)
+	}
+	if err := drained.Restart(); err != nil {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, func() error { return drained.Ready(t.Context()) }) // the socket of the killed process is in nobody's way
+	harness.MustAdmin(t, drained, "admin", "status")
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
+	defer cancel()
+	if err := drained.Stop(ctx); err != nil {
+		t.Error(err)
+	}
+	if _, err := os.Stat(harness.AdminSocket(drained)); err == nil {
+		t.Error("the socket is left behind")
+	}
+	if status, _, _ := harness.RunAdmin(t, drained, "admin", "status"); status != 3 {
+		t.Errorf("status %d of a node that does not run, want 3", status)
+	}
+}
+
+// TestRemoveLeader: the administrator gets an answer, although it comes through the removed node, or that node
+// was asked. Then the other nodes refuse its certificate.
+func TestRemoveLeader(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, 5)
+	time.Sleep(time.Second) // the time in a certificate has whole seconds, and it must be from an earlier second than the removal
+	for _, itself := range []bool{false, true} {
+		gone := harness.Leader(t, c)
+		asked := gone
+		if !itself {
+			asked = harness.OtherNodes(c, gone)[0]
+		}
+		harness.MustAdmin(t, asked, "member", "remove", gone.Name)
+		harness.Eventually(t, func() error {
+			if err := gone.Ready(t.Context()); err == nil || !strings.Contains(err.Error(), "removed") {
+				return fmt.Errorf("the removed node says that it is %v", err)
+			}
+			return nil
+		})
+		if err := gone.Restart(); err != nil {
+			t.Fatal(err)
+		}
+		harness.Eventually(t, func() error {
+			if len(logLines(t, gone, "its certificate is older")) == 0 {
+				return errors.New("nobody refuses the certificate of the removed node")
+			}
+			return nil
+		})
+		gone.Kill()
+	}
+}
+
+// From afar an administrator's certificate is needed, and nothing else will do.
+func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
+	t.Parallel()
+	port, err := local.FreePort("127.0.0.1", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := fmt.Sprintf("127.0.0.1:%d", port)
+	c := harness.StartCluster(t, 1, "--admin-listen", addr)
+	n := c.Nodes()[0]
+	stranger := t.TempDir()
+	for _, args := range [][]string{
+		{"certs", "client", "ann", "--admin", "--dir", c.Certs()}, {"certs", "client", "bot", "--dir", c.Certs()},
+		{"certs", "init", "--dir", stranger}, {"certs", "client", "ann", "--admin", "--dir", stranger},
+	} {
+		if status, out, errs := harness.RunParley(t, args...); status != 0 {
+			t.Fatalf("%v: %s%s", args, out, errs)
+		}
+	}
+	// The stranger trusts the cluster, so that it is up to the node to refuse it.
+	ca, err := os.ReadFile(filepath.Join(c.Certs(), "ca.pem"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	own, err := os.ReadFile(filepath.Join(stranger, "ca.pem"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(stranger, "ca.pem"), append(ca, own...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	as := func(dir, name string) int {
+		t.Helper()
+		status, out, errs := harness.RunParley(t, "admin", "status", "--admin-server", addr, "--certs", dir, "--as", name)
+		t.Logf("as %s: %s%s", name, out, errs)
+		return status
+	}
+	if as(c.Certs(), "ann") != 0 {
+		t.Error("an administrator is refused")
+	}
+	for what, status := range map[string]int{
+		"a client": as(c.Certs(), "bot"), "a node": as(c.Certs(), n.Name), "another cluster's administrator": as(stranger, "ann"),
+	} {
+		if status == 0 {
+			t.Errorf("%s may administer the cluster", what)
+		}
+	}
+	lines := logLines(t, n, "msg=audit")
+	if len(lines) != 1 || !strings.Contains(lines[0], `who="certificate ann" what=status`) {
+		t.Errorf("audit log:\n%s", strings.Join(lines, "\n"))
+	}
+}
+
+// Whatever a node writes is for its own user only.
+func TestNodeFilesArePrivate(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, 1)
+	n := c.Nodes()[0]
+	s := harness.NewClient(t, n.Client).Session()
+	harness.MustDo(t, s, parley.CreateUser{Name: "ann"})
+	harness.MustDo(t, s, parley.Send{To: "ann", Body: "hello"})
+	for _, dir := range []string{n.Data, c.Certs()} {
+		files := 0
+		err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+			if err != nil {
+				return err
+			}
+			info, err := d.Info()
+			if err != nil {
+				return err
+			}
+			want := fs.FileMode(0o600)
+			switch {
+			case d.IsDir():
+				want = 0o700
+			case dir == c.Certs() && !strings.HasSuffix(path, "-key.pem"): // clients need that of the authority
+				want = 0o644
+			}
+			if got := info.Mode().Perm(); got != want {
+				t.Errorf("%s: mode %04o, want %04o", path, got, want)
+			}
+			files++
+			return nil
+		})
+		if err != nil || files < 4 {
+			t.Errorf("%s: %d files, %v", dir, files, err)
+		}
+	}
+
+	// A key that others can read keeps the node from starting.
+	key := filepath.Join(c.Certs(), n.Name+"-key.pem")
+	n.Kill()
+	if err := os.Chmod(key, 0o640); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-n.Exited():
+	case <-t.Context().Done():
+	}
+	if why := n.LastLog(); !strings.Contains(why, "can be read or changed by others") {
+		t.Errorf("with a key of mode 0640 it said %q", why)
+	}
+}
+
+// TestStatusOfExpiredNode: a node with an expired certificate has all its data. Nothing may advise to
+// delete it, neither on the node itself nor on the others.
+func TestStatusOfExpiredNode(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, 3)
+	n := c.Nodes()[2]
+	n.Kill()
+	ca, err := tls.LoadX509KeyPair(filepath.Join(c.Certs(), "ca.pem"), filepath.Join(c.Certs(), "ca-key.pem"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	files := certs.Paths(c.Certs(), n.Name)
+	own, err := tls.LoadX509KeyPair(files.Cert, files.Key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	expired := *own.Leaf
+	expired.NotAfter = time.Now().Add(-time.Minute)
+	der, err := x509.CreateCertificate(rand.Reader, &expired, ca.Leaf, own.Leaf.PublicKey, ca.PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(files.Cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	for asked, want := range map[*local.Node]string{
+		c.Nodes()[0]: n.Name + " cannot join the others, because its certificate has ended",
+		n:            n.Name + ": the certificate of the peer listener ended on ",
+	} {
+		harness.Eventually(t, func() error {
+			if _, _, errs := harness.RunAdmin(t, asked, "admin", "status"); !strings.Contains(errs, want) || strings.Contains(errs, "empty") {
+				return fmt.Errorf("warnings of %s: %s", asked.Name, errs)
+			}
+			return nil
+		})
+	}
+}

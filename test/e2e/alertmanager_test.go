@@ -1,0 +1,105 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/test/internal/harness"
+)
+
+// TestAlertmanager: the real Alertmanager posts alerts into a room with its settings for Slack. No
+// alert is lost when the leader dies, or the node in the URL.
+func TestAlertmanager(t *testing.T) {
+	program, err := exec.LookPath("prometheus-alertmanager")
+	if err != nil {
+		t.Skip("Alertmanager is not installed: apt-get install prometheus-alertmanager")
+	}
+	c := harness.StartCluster(t, 3)
+	first := harness.Leader(t, c)
+	receiver := harness.OtherNodes(c, first)[0]
+	t.Setenv("PARLEY_PASSWORD", "correct horse")
+	parley := func(args ...string) string {
+		status, out, errs := harness.RunParley(t, append(args, "--servers", strings.Join(c.Servers(), ","))...)
+		if status != 0 {
+			t.Fatalf("parley %v: %s%s", args, out, errs)
+		}
+		return out
+	}
+	parley("create", "robot")
+	parley("room", "create", "#ops", "--user", "robot")
+	token, _, _ := strings.Cut(parley("token", "issue", "--user", "robot", "--room", "#ops", "--scope", "send-only"), "\n")
+
+	dir := t.TempDir()
+	config := fmt.Sprintf(`
+route: {receiver: parley, group_by: [alertname], group_wait: 0s, group_interval: 1s}
+receivers:
+  - name: parley
+    slack_configs:
+      - api_url: http://%s/hooks/%s
+        channel: any
+`, receiver.Client, token)
+	if err := os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	port, err := local.FreePort("127.0.0.1", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := fmt.Sprint("127.0.0.1:", port)
+	log := &strings.Builder{}
+	cmd := exec.Command(program, "--config.file", "config.yml", "--storage.path", "data", "--web.listen-address", address, "--cluster.listen-address=")
+	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, log, log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+		if t.Failed() {
+			t.Log(log)
+		}
+	}()
+	raise := func(alert string) {
+		t.Helper()
+		harness.Eventually(t, func() error { // Alertmanager has to start
+			r, err := http.Post("http://"+address+"/api/v2/alerts", "application/json", strings.NewReader(`[{"labels":{"alertname":"`+alert+`"}}]`))
+			if err == nil {
+				r.Body.Close()
+				if r.StatusCode != http.StatusOK {
+					err = fmt.Errorf("alert %s: %s", alert, r.Status)
+				}
+			}
+			return err
+		})
+	}
+	arrives := func(alert string) {
+		t.Helper()
+		harness.Eventually(t, func() error {
+			if out := parley("history", "#ops", "--user", "robot"); !strings.Contains(out, alert) {
+				return fmt.Errorf("alert %s is not there: %s", alert, out)
+			}
+			return nil
+		})
+	}
+	raise("DiskFull")
+	arrives("DiskFull")
+	first.Kill()
+	raise("LeaderDied")
+	arrives("LeaderDied")
+	if err := first.Start(); err != nil {
+		t.Fatal(err)
+	}
+	harness.WaitReady(t, c)
+	receiver.Kill()
+	raise("ReceiverDied")
+	if err := receiver.Start(); err != nil {
+		t.Fatal(err)
+	}
+	arrives("ReceiverDied")
+}

@@ -1,0 +1,89 @@
+package e2e
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/test/internal/harness"
+)
+
+func TestFiles(t *testing.T) {
+	t.Parallel()
+	c, err := local.Run(t.Context(), local.Config{Binary: harness.Binary, Dir: t.TempDir(), IRC: true, Args: harness.SlowElectionFlags()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	n, setup := c.Nodes()[0], harness.NewClient(t, c.Servers()...).Session()
+	harness.MustDo(t, setup, parley.CreateUser{Name: "ann", Password: harness.Password})
+	harness.MustDo(t, setup, parley.CreateUser{Name: "stranger"})
+	own := harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: client.Static(parley.Credentials{User: "ann", Password: harness.Password})})
+	harness.MustDo(t, own.Session(), parley.CreateRoom{Name: "#ops"})
+	ann := harness.NewFileClient(t, client.Config{}, n, "ann:"+harness.Password)
+	harness.CheckFileSecurity(ann, ann.As("stranger:"), "#ops")
+
+	// Tokens have their scopes.
+	token := func(scope parley.Scope, room string) harness.FileClient {
+		token := parley.Token{Scope: scope, Room: room}
+		text := token.Issue("ann")
+		harness.MustDo(t, own.Session(), parley.AddToken{User: "ann", Token: token})
+		return ann.As(string(text))
+	}
+	id, reader, hook := ann.Upload("", "0123456789"), token(parley.ScopeRead, "#ops"), token(parley.ScopeSend, "#ops")
+	inRoom, direct := ann.Send(200, "", "#ops", id), ann.Send(200, "", "stranger", id)
+	reader.Want(206, "789", inRoom, "", "Range", "bytes=7-")
+	reader.Want(404, "NO_SUCH_FILE", direct, "")
+	reader.Want(403, "", "/files", "x")
+	hook.Want(404, "NO_SUCH_FILE", inRoom, "")
+
+	// All of a long alert is in a file.
+	alert := `{"text": "` + strings.Repeat(`disk full\n`, 10_000) + `the end"}`
+	harness.Eventually(t, func() error { // on a busy machine, the alert does not wait for its file
+		ann.As("").Want(200, "ok", "/hooks/"+hook.Login, alert)
+		r, err := parley.Ask(t.Context(), own, parley.History{Of: "#ops", Limit: 1})
+		var whole strings.Builder
+		if err == nil {
+			err = own.Download(t.Context(), "#ops", r.Messages[0].ID, &whole)
+		}
+		if err == nil && !strings.HasSuffix(strings.TrimSpace(whole.String()), "full\nthe end") {
+			t.Errorf("the file of a long alert has %d bytes", whole.Len())
+		}
+		return err
+	})
+
+	// IRC clients get links, and say the links of their uploads.
+	nc, err := net.Dial("tcp", n.IRC)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	nc.SetDeadline(time.Now().Add(wait.Timeout))
+	lines := bufio.NewScanner(nc)
+	hear := func(text string) {
+		for !strings.Contains(lines.Text(), text) {
+			if !lines.Scan() {
+				t.Fatalf("no line with %q", text)
+			}
+		}
+	}
+	fmt.Fprint(nc, "CAP REQ echo-message\r\nNICK stranger\r\nUSER x 0 * :x\r\nCAP END\r\n")
+	hear("soju.im/FILEHOST=" + ann.URL + "/files ")
+	hear("[file graph.png, 10 B] " + ann.URL + "/#@ann" + direct[len(direct)-14:])
+	h, _ := ann.As("stranger:").Want(201, "", "/files", "x", "Content-Disposition", `attachment; filename="x.txt"`)
+	fmt.Fprintf(nc, "JOIN #ops\r\nPRIVMSG #ops :see %s%s\r\n", ann.URL, h.Get("Location"))
+	hear("#ops :see [file x.txt, 1 B] " + ann.URL + "/#ops/")
+
+	// Without files, old ones can be read, and alerts arrive.
+	harness.MustAdmin(t, n, "admin", "policy", "files", "0")
+	ann.Want(403, "turned files off", "/files", "x")
+	ann.Want(200, "0123456789", inRoom, "")
+	ann.As("").Want(200, "ok", "/hooks/"+hook.Login, alert)
+}

@@ -1,0 +1,61 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+)
+
+// RunParley runs the program to its end and returns its exit status and output.
+func RunParley(t *testing.T, args ...string) (status int, stdout, stderr string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*wait.Timeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, Binary, args...)
+	var out, errs strings.Builder
+	cmd.Stdout, cmd.Stderr = &out, &errs
+	err := cmd.Run()
+	var exit *exec.ExitError
+	switch {
+	case err == nil:
+	case errors.As(err, &exit):
+		status = exit.ExitCode()
+	default:
+		t.Fatalf("parley %v: %v", args, err)
+	}
+	return status, out.String(), errs.String()
+}
+
+// AdminSocket is a node's admin socket.
+func AdminSocket(n *local.Node) string { return filepath.Join(n.Data, "admin.sock") }
+
+// RunAdmin runs an administrative command against a node's socket.
+func RunAdmin(t *testing.T, n *local.Node, args ...string) (status int, stdout, stderr string) {
+	t.Helper()
+	return RunParley(t, append(args, "--admin-socket", AdminSocket(n))...)
+}
+
+// MustAdmin is admin for what must succeed.
+func MustAdmin(t *testing.T, n *local.Node, args ...string) string {
+	t.Helper()
+	status, out, errs := RunAdmin(t, n, args...)
+	if status != 0 {
+		t.Fatalf("parley %v: status %d: %s%s", args, status, out, errs)
+	}
+	return out
+}
+
+// WantAdminRefused is admin for what must not, for a reason.
+func WantAdminRefused(t *testing.T, n *local.Node, why string, args ...string) {
+	t.Helper()
+	status, out, errs := RunAdmin(t, n, args...)
+	if status != 1 || !strings.Contains(errs, why) {
+		t.Errorf("parley %v: status %d, want 1 and %q: %s%s", args, status, why, out, errs)
+	}
+}

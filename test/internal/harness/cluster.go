@@ -1,0 +1,162 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+)
+
+// SlowElectionFlags are flags for nodes on a busy machine. With the default, a short wait for a processor costs an election.
+func SlowElectionFlags() []string { return []string{"--heartbeat-timeout", "3s"} }
+
+// LongTimeoutFlags are flags for tests whose clients do not try again. A second election takes longer than the default.
+func LongTimeoutFlags() []string { return []string{"--command-timeout", wait.Timeout.String()} }
+
+// StartCluster starts a cluster that is stopped when the test ends.
+func StartCluster(t *testing.T, nodes int, args ...string) *local.Cluster {
+	t.Helper()
+	return StartClusterWith(t, local.Config{Nodes: nodes, Args: args})
+}
+
+// StartClusterWith is StartCluster with more to say about it.
+func StartClusterWith(t *testing.T, cfg local.Config) *local.Cluster {
+	t.Helper()
+	cfg.Binary, cfg.Dir, cfg.Args = Binary, t.TempDir(), append(SlowElectionFlags(), cfg.Args...)
+	c, err := local.New(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		c.Close()
+		if t.Failed() {
+			for _, n := range c.Nodes() {
+				tail, _ := n.Tail(4 << 10)
+				t.Logf("--- log of %s\n%s", n.Name, tail)
+			}
+		}
+	})
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	WaitReady(t, c)
+	return c
+}
+
+func WaitReady(t *testing.T, c *local.Cluster) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
+	defer cancel()
+	if err := c.WaitReady(ctx); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Leader waits until the cluster has a leader and returns its process.
+func Leader(t *testing.T, c *local.Cluster) *local.Node {
+	t.Helper()
+	cl := NewClientWith(t, client.Config{Servers: c.Servers(), Dial: c.Dial})
+	defer cl.Close()
+	var found *local.Node
+	Eventually(t, func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		r, err := cl.Get(ctx, parley.Status{})
+		if err != nil {
+			return err
+		}
+		for _, m := range r.Nodes {
+			if m.Role == parley.RoleLeader && m.Reachable {
+				found = c.Node(m.ID)
+				return nil
+			}
+		}
+		return fmt.Errorf("no leader among %+v", r.Nodes)
+	})
+	return found
+}
+
+// OtherNodes returns the nodes of the cluster but one.
+func OtherNodes(c *local.Cluster, but *local.Node) []*local.Node {
+	var ns []*local.Node
+	for _, n := range c.Nodes() {
+		if n != but {
+			ns = append(ns, n)
+		}
+	}
+	return ns
+}
+
+// WaitVoters waits until a number of members can be reached and vote.
+func WaitVoters(t *testing.T, servers []string, n int) {
+	t.Helper()
+	cl := NewClient(t, servers...)
+	defer cl.Close()
+	Eventually(t, func() error {
+		r, err := cl.Get(t.Context(), parley.Status{})
+		if err != nil {
+			return err
+		}
+		voters := 0
+		for _, m := range r.Nodes {
+			if m.Reachable && (m.Role == parley.RoleLeader || m.Role == parley.RoleFollower) {
+				voters++
+			}
+		}
+		if voters != n || len(r.Nodes) != n {
+			return fmt.Errorf("%d voters of %d members: %+v", voters, len(r.Nodes), r.Nodes)
+		}
+		return nil
+	})
+}
+
+// SetNodeBinary has the nodes run by another program than the one that makes their certificates.
+func SetNodeBinary(cfg *local.Config, program string) {
+	wrap := cfg.Wrap
+	cfg.Wrap = func(node string, argv []string) []string {
+		argv[0] = program
+		if wrap != nil {
+			argv = wrap(node, argv)
+		}
+		return argv
+	}
+}
+
+// SaveDataDir kills a node and copies its data. putBack kills the node again, and replaces its data by the copy.
+func SaveDataDir(t *testing.T, n *local.Node) (putBack func()) {
+	t.Helper()
+	n.Kill()
+	old := filepath.Join(t.TempDir(), "old")
+	if err := errors.Join(os.Remove(AdminSocket(n)), os.CopyFS(old, os.DirFS(n.Data))); err != nil {
+		t.Fatal(err)
+	}
+	return func() {
+		t.Helper()
+		n.Kill()
+		if err := errors.Join(os.RemoveAll(n.Data), os.CopyFS(n.Data, os.DirFS(old))); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// ResidentMemory is the resident memory of a process in bytes.
+func ResidentMemory(t *testing.T, pid int) int {
+	t.Helper()
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
+	if err != nil {
+		t.Skipf("memory of a process is read from /proc: %v", err)
+	}
+	var size, resident int
+	if _, err := fmt.Sscan(string(b), &size, &resident); err != nil {
+		t.Fatal(err)
+	}
+	return resident * os.Getpagesize()
+}

@@ -1,0 +1,66 @@
+package harness
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/parley-chat/parley/internal/server"
+)
+
+// runNode is `parley serve` with settings that operators do not have. By these, a
+// cluster soon gets to what would otherwise take hours, or gigabytes.
+func runNode(args []string) int {
+	s := server.DefaultSettings()
+	f := flag.NewFlagSet("serve", flag.ExitOnError)
+	f.StringVar(&s.Node.Name, "name", "", "")
+	f.StringVar(&s.Node.Dir, "data", "", "")
+	f.StringVar(&s.Certs, "certs", "", "")
+	f.BoolVar(&s.Node.Join, "join", false, "")
+	f.StringVar(&s.Node.ClientAddr, "client-listen", "", "")
+	f.StringVar(&s.PeerListen, "peer-listen", "", "")
+	f.StringVar(&s.OpsListen, "ops-listen", "", "")
+	f.StringVar(&s.IRCListen, "irc-listen", "", "")
+	f.DurationVar(&s.CommandTimeout, "command-timeout", s.CommandTimeout, "")
+	f.DurationVar(&s.IdleTimeout, "idle-timeout", 0, "")
+	f.Func("web-origin", "", func(origin string) error { s.WebOrigins = append(s.WebOrigins, origin); return nil })
+	f.Func("trusted-proxies", "", func(network string) error {
+		p, err := netip.ParsePrefix(network)
+		s.TrustedProxies = append(s.TrustedProxies, p)
+		return err
+	})
+	f.BoolVar(&s.ClientPlaintext, "client-plaintext", false, "")
+	f.Func("members", "", func(members string) error {
+		s.Peers = map[string]string{}
+		for member := range strings.SplitSeq(members, ",") {
+			name, addr, _ := strings.Cut(member, "=")
+			s.Peers[name] = addr
+		}
+		return nil
+	})
+
+	n := &s.Node
+	f.DurationVar(&n.HeartbeatTimeout, "heartbeat-timeout", n.HeartbeatTimeout, "")
+	f.DurationVar(&n.SnapshotInterval, "snapshot-interval", 0, "")
+	f.DurationVar(&n.CheckpointEvery, "checkpoint-every", 0, "")
+	f.Int64Var(&n.CheckpointBytes, "checkpoint-bytes", 0, "")
+	f.IntVar(&n.QueueBytes, "queue-bytes", 0, "")
+	f.IntVar(&n.BatchCommands, "batch-commands", 0, "")
+	f.IntVar(&n.InFlight, "entries-in-flight", 0, "")
+	f.Parse(args) //nolint:errcheck // it exits
+	s.ClientListen = n.ClientAddr
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := server.Run(ctx, slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})), s); err != nil {
+		fmt.Fprintln(os.Stderr, "parley:", err) // as the program does; local.Node.LastLog finds it
+		return 1
+	}
+	return 0
+}

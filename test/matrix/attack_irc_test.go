@@ -1,0 +1,56 @@
+package matrix
+
+import (
+	"fmt"
+	"io"
+	"strings"
+)
+
+// The ways to attack over IRC.
+
+// asIRC logs in as one of the strangers, and then goes on with lines.
+func (a *attacker) asIRC(lines string) {
+	fmt.Fprintf(a, "PASS %s:%s\r\nNICK %s\r\nUSER x 0 * :x\r\n%s", a.user(), attackerPassword, a.user(), lines)
+}
+
+// halfIRC begins a line and the registration, and never ends them.
+func halfIRC(a *attacker) {
+	fmt.Fprintf(a, "NICK %s\r\nCAP LS 302\r\nUSER %s", a.name(), strings.Repeat("x", a.n%400))
+	a.idle()
+}
+
+// guessIRC guesses a password.
+func guessIRC(a *attacker) {
+	fmt.Fprintf(a, "PASS guessed:guess-%d-%d\r\nNICK guessed\r\nUSER x 0 * :x\r\n", a.n, a.try)
+	io.Copy(io.Discard, a)
+}
+
+// registerIRC creates users.
+func registerIRC(a *attacker) {
+	fmt.Fprintf(a, "PASS %s\r\nNICK %s\r\nUSER x 0 * :x\r\nQUIT\r\n", attackerPassword, a.name())
+	io.Copy(io.Discard, a)
+}
+
+// floodIRC sends to a room and to a user, as fast as the node reads.
+func floodIRC(a *attacker) {
+	a.asIRC("JOIN #strangers\r\n")
+	block := []byte(strings.Repeat("PRIVMSG #strangers,guessed :"+strings.Repeat("x", 400)+"\r\n", 16))
+	a.repeat(func() []byte { return block })
+}
+
+// comeAndGoIRC joins and leaves rooms that others are in.
+func comeAndGoIRC(a *attacker) {
+	a.asIRC("")
+	block := []byte(strings.Repeat(fmt.Sprintf("JOIN #strangers,#s%d\r\nPART #strangers\r\nMODE #s%d +i\r\n", a.n, a.n), 8))
+	a.repeat(func() []byte { return block })
+}
+
+// deafIRC asks for much, and does not read it.
+func deafIRC(a *attacker) {
+	a.tcp.SetReadBuffer(4 << 10)
+	a.asIRC("JOIN #strangers\r\n")
+	block := []byte(strings.Repeat("LIST\r\nWHO *\r\nCHATHISTORY LATEST #strangers * 256\r\nNAMES #strangers\r\n", 8))
+	for err := error(nil); err == nil; {
+		_, err = a.Write(block)
+	}
+}

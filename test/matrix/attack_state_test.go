@@ -1,0 +1,45 @@
+package matrix
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/parley-chat/parley"
+)
+
+// The attacks on what others have stored, and on what they see.
+
+const (
+	victim      = "victim"   // a user whose mailbox the strangers fill
+	victimsRoom = "#victims" // a room that everybody can join
+	silentRoom  = "#silent"  // a room in which only moderators can speak
+
+	victimsMessages = 1000 // that the first room keeps
+)
+
+// fillMailbox sends long messages to one user.
+func fillMailbox(a *attacker) {
+	flood(a.framed(parley.Credentials{}), "", func(int) string { return victim })
+}
+
+// pushOut joins a room as a new user, and says more than the room keeps.
+func pushOut(a *attacker) {
+	c := a.framed(parley.Credentials{})
+	if c == nil {
+		return
+	}
+	name := a.name()
+	for _, cmd := range []parley.Command{parley.CreateUser{Name: name}, parley.SetRole{Room: victimsRoom, By: name, Role: parley.RoomMember}} {
+		done := make(chan struct{})
+		c.Do(parley.Request{Command: cmd}, func(parley.Result, error) { close(done) })
+		<-done
+	}
+	flood(c, name, func(int) string { return victimsRoom })
+}
+
+// ctcp shows texts to a room in which it cannot speak.
+func ctcp(a *attacker) {
+	fmt.Fprintf(a, "NICK %s\r\nUSER x 0 * :x\r\nJOIN %s\r\n", a.name(), silentRoom)
+	block := []byte(strings.Repeat("PRIVMSG "+silentRoom+" :\x01VERSION harmful\x01\r\nNOTICE "+silentRoom+" :\x01PING harmful\x01\r\n", 8))
+	a.repeat(func() []byte { return block })
+}

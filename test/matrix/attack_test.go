@@ -1,0 +1,622 @@
+package matrix
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/parley-chat/parley"
+	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/wire"
+	"github.com/parley-chat/parley/wire/mux"
+)
+
+// attack is what a process of strangers does.
+type attack struct {
+	Name      string   // key of attacks
+	Servers   []string // addresses of the nodes for the protocol
+	Conns     int      // connections, in equal parts of all ways
+	Addresses int      // of the strangers; 0: 100
+	TLS       bool
+}
+
+// attackEnv makes the test program an attacker, with an attack as JSON.
+const attackEnv = "PARLEY_TEST_ATTACK"
+
+// attackerUsers is how many users the strangers have registered: stranger0, stranger1 and so on.
+const attackerUsers = 8
+
+// attacks are the ways to attack, by name. Each uses one connection until that ends. The attacks with the
+// name of a protocol are many ways at once. The others have harmed a cluster alone.
+var attacks = map[string][]func(*attacker){
+	"classic": {halfHandshake, floodClassic, trickle, deafClassic, guessClassic, registerClassic},
+	"framed":  {floodSessions, floodMail, deafFramed, listNames, guessFramed, registerFramed, longNames},
+	"grpc":    {halfRequests, endlessHeaders, idleStreams, deafReflection, guessRPC, registerRPC},
+	"irc":     {halfIRC, guessIRC, registerIRC, floodIRC, comeAndGoIRC, deafIRC},
+	"http":    {halfPost, endlessHeader, deafWatch, deafWebClient, guessHTTP, registerHTTP},
+
+	"deaf-history":     {deafHistory},
+	"greedy-history":   {greedyHistory},
+	"tiny-frames":      {tinyFrames},
+	"deaf-chathistory": {deafChatHistory},
+	"unfinished-calls": {unfinishedCalls},
+	"silent-peers":     {silentPeer},
+	"fill-mailbox":     {fillMailbox},
+	"push-out":         {pushOut},
+	"ctcp":             {ctcp},
+	"files":            {endlessUpload, uploadWithoutMessage, wrongSize, guessFiles, deafDownload},
+}
+
+// attacker has one connection.
+type attacker struct {
+	net.Conn
+	tcp *net.TCPConn
+	n   int // number of the attacker
+	try int // number of the connection
+}
+
+// user is one that the strangers have registered.
+func (a *attacker) user() string { return fmt.Sprint("stranger", a.n%attackerUsers) }
+
+// name is a new name.
+func (a *attacker) name() string { return fmt.Sprintf("spam-%d-%d-%d", os.Getpid(), a.n, a.try) }
+
+// runAttack attacks until the test ends, or kills it.
+func runAttack(spec string) int {
+	var plan attack
+	if err := json.Unmarshal([]byte(spec), &plan); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	ways := attacks[plan.Name]
+	for n := range plan.Conns {
+		go func() {
+			// Limits for each address must not hide what strangers with many addresses can do.
+			from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 2, 0, byte(1+n%cmp.Or(plan.Addresses, 100)))}}
+			for try := 0; ; try++ {
+				nc, err := from.Dial("tcp", plan.Servers[n/len(ways)%len(plan.Servers)])
+				if err == nil {
+					// Without this, the attack takes all memory that this machine has for TCP.
+					tcp := nc.(*net.TCPConn)
+					tcp.SetReadBuffer(64 << 10)
+					tcp.SetWriteBuffer(64 << 10)
+					if plan.TLS {
+						nc = tls.Client(nc, &tls.Config{InsecureSkipVerify: true})
+					}
+					ways[n%len(ways)](&attacker{nc, tcp, n, try})
+					nc.Close()
+				}
+				time.Sleep(100 * time.Millisecond) // who is thrown out comes again
+			}
+		}()
+	}
+	io.Copy(io.Discard, os.Stdin)
+	return 0
+}
+
+// startAttack attacks from another process until stop is called. The process has the lowest
+// priority, because real strangers do not use the processors of the nodes.
+func startAttack(t *testing.T, a attack) (stop func()) {
+	t.Helper()
+	spec, err := json.Marshal(a)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("nice", "-n", "19", os.Args[0])
+	cmd.Env = append(os.Environ(), attackEnv+"="+string(spec))
+	cmd.Stderr = os.Stderr
+	_, err = cmd.StdinPipe() // it ends with this process
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	stop = sync.OnceFunc(func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	})
+	t.Cleanup(stop)
+	return stop
+}
+
+// checkConnectionCount returns an error if the nodes together have fewer or more connections.
+func checkConnectionCount(t *testing.T, c *local.Cluster, least, most int) error {
+	open := 0.0
+	for _, n := range c.Nodes() {
+		page, err := n.Get(t.Context(), "/metrics")
+		if err != nil {
+			return err
+		}
+		_, rest, _ := strings.Cut(page, "\nparley_connections_open ")
+		line, _, _ := strings.Cut(rest, "\n")
+		v, err := strconv.ParseFloat(line, 64)
+		if err != nil {
+			return err
+		}
+		open += v
+	}
+	if int(open) < least || int(open) > most {
+		return fmt.Errorf("%v connections, want %d to %d", open, least, most)
+	}
+	return nil
+}
+
+// repeat writes the same again and again, and ignores the answers.
+func (a *attacker) repeat(next func() []byte) {
+	go io.Copy(io.Discard, a)
+	for {
+		if _, err := a.Write(next()); err != nil {
+			return
+		}
+	}
+}
+
+// halfHandshake begins a TLS handshake, or not even that.
+func halfHandshake(a *attacker) {
+	if a.n%2 == 0 {
+		a.tcp.Write([]byte{22, 3, 1, 2, 0, 1, 0, 1, 252})
+	}
+	io.Copy(io.Discard, a.tcp)
+}
+
+// floodClassic sends without a login, and lists.
+func floodClassic(a *attacker) {
+	block := slices.Repeat(wire.AppendClassic(wire.AppendClassic(nil, "send", "guessed,"+strings.Repeat("x", 500)), "list", ".*"), 16)
+	a.repeat(func() []byte { return block })
+}
+
+// trickle sends frames a byte at a time.
+func trickle(a *attacker) {
+	frame := wire.AppendClassic(nil, "list", ".*")
+	a.repeat(func() []byte {
+		time.Sleep(200 * time.Millisecond)
+		b := frame[:1]
+		frame = append(frame[1:], b[0])
+		return b
+	})
+}
+
+// idle keeps the connection open and does nothing with it. That is the attack: the node must not
+// wait for this client, nor keep much memory for it.
+func (a *attacker) idle() { time.Sleep(20 * time.Second) }
+
+// deafClassic gets mail and does not read it.
+func deafClassic(a *attacker) {
+	a.tcp.SetReadBuffer(4 << 10)
+	a.Write(wire.AppendClassic(nil, "connect", a.user()+","+attackerPassword))
+	a.idle()
+}
+
+// guessClassic guesses a password, or cancels the guess.
+func guessClassic(a *attacker) {
+	answer := make([]byte, wire.ClassicFrame)
+	for i := 0; ; i++ {
+		if _, err := a.Write(wire.AppendClassic(nil, "connect", fmt.Sprintf("guessed,guess %d %d %d", a.n, a.try, i))); err != nil || a.n%2 == 0 {
+			return
+		}
+		if _, err := io.ReadFull(a, answer); err != nil {
+			return
+		}
+	}
+}
+
+// registerClassic creates users.
+func registerClassic(a *attacker) {
+	i := 0
+	a.repeat(func() []byte {
+		i++
+		return wire.AppendClassic(nil, "create", fmt.Sprintf("%s-%d,%s", a.name(), i, attackerPassword))
+	})
+}
+
+// framed says hello, and logs in.
+func (a *attacker) framed(who parley.Credentials) *mux.Conn {
+	if _, err := a.Write(wire.AppendHello(nil, wire.ModeAny)); err != nil {
+		return nil
+	}
+	in := bufio.NewReader(a)
+	if _, err := wire.ReadWelcome(in); err != nil {
+		return nil
+	}
+	c := mux.NewConn(a, in, mux.ConnConfig{})
+	if who == (parley.Credentials{}) {
+		return c
+	}
+	if r, err := c.Login(context.Background(), who); err != nil || r.Code != parley.CodeOK {
+		c.Close()
+		return nil
+	}
+	return c
+}
+
+func (a *attacker) asUser() *mux.Conn {
+	return a.framed(parley.Credentials{User: a.user(), Password: attackerPassword})
+}
+
+// frames writes frames as fast as the node reads them, and ignores the answers.
+func (a *attacker) frames(next func() *wire.Frame) {
+	if _, err := a.Write(wire.AppendHello(nil, wire.ModeAny)); err != nil {
+		return
+	}
+	id := uint64(0)
+	a.repeat(func() []byte {
+		id++
+		f := next()
+		f.ID = id
+		b, err := wire.AppendFrame(nil, f)
+		if err != nil {
+			panic(err) // a mistake in this file
+		}
+		return b
+	})
+}
+
+// floodSessions opens sessions, each with as many unconfirmed replies as the cluster keeps. Some
+// sessions are shared with other attackers, and some claim a later log index.
+func floodSessions(a *attacker) {
+	var c *mux.Conn
+	if a.n%2 == 0 {
+		c = a.framed(parley.Credentials{})
+	} else {
+		c = a.asUser()
+	}
+	if c == nil {
+		return
+	}
+	defer c.Close()
+	for {
+		r, err := c.Get(context.Background(), parley.OpenSession{})
+		if err != nil {
+			return
+		}
+		shared, late := r.Session, parley.NewSessionID(r.Session.Index()+1<<40)
+		clear(shared[6:])
+		for _, id := range []parley.SessionID{late, shared, r.Session} {
+			var pending sync.WaitGroup
+			for seq := range uint64(4096) {
+				pending.Add(1)
+				c.Do(parley.Request{Session: id, Seq: seq + 1, Command: parley.CreateUser{Name: "guessed"}}, func(_ parley.Result, e error) {
+					if e != nil {
+						err = e
+					}
+					pending.Done()
+				})
+			}
+			pending.Wait()
+			if err != nil && !parley.CodeOf(err).Retryable() {
+				return
+			}
+		}
+	}
+}
+
+// flood sends long messages, each to the next recipient.
+func flood(c *mux.Conn, from string, to func(n int) string) {
+	if c == nil {
+		return
+	}
+	defer c.Close()
+	places := make(chan struct{}, 64)
+	for i := 0; ; i++ {
+		select {
+		case places <- struct{}{}:
+		case <-c.Done():
+			return
+		}
+		send := parley.Send{From: from, To: to(i), Body: strings.Repeat("y", 60<<10)}
+		c.Do(parley.Request{Command: send}, func(parley.Result, error) { <-places })
+	}
+}
+
+// floodMail sends long messages to the strangers' own mailboxes.
+func floodMail(a *attacker) {
+	flood(a.asUser(), "", func(n int) string { return fmt.Sprint("stranger", n%attackerUsers) })
+}
+
+// deafFramed watches a flooded mailbox many times and reads nothing.
+func deafFramed(a *attacker) {
+	a.tcp.SetReadBuffer(4 << 10)
+	b := wire.AppendHello(nil, wire.ModeAny)
+	for id := uint64(1); id <= 256; id++ {
+		f := wire.Frame{Kind: wire.KindWatch, ID: id, User: a.user(), Credit: 1 << 20}
+		if id == 1 {
+			f = wire.Frame{Kind: wire.KindLogin, ID: id, Login: parley.Credentials{User: a.user(), Password: attackerPassword}}
+		}
+		b, _ = wire.AppendFrame(b, &f)
+	}
+	a.Write(b)
+	a.idle()
+}
+
+// listNames lists all users with a pattern that is slow to match.
+func listNames(a *attacker) {
+	c := a.asUser()
+	if c == nil {
+		return
+	}
+	defer c.Close()
+	var pages sync.WaitGroup
+	for range 16 {
+		pages.Go(func() {
+			for {
+				if _, err := c.Get(context.Background(), parley.Users{Pattern: "(.*)(.*)(.*)(.*)(.*)z?[a-z0-9]{0,500}$"}); parley.CodeOf(err) == parley.CodeInterrupted {
+					return
+				}
+			}
+		})
+	}
+	pages.Wait()
+}
+
+// guessFramed logs in with guesses, and leaves before the answer. Half of the guesses are for users
+// that do not exist.
+func guessFramed(a *attacker) {
+	user := "guessed"
+	if a.n%2 == 0 {
+		user = a.name()
+	}
+	b, _ := wire.AppendFrame(wire.AppendHello(nil, wire.ModeAny), &wire.Frame{
+		Kind: wire.KindLogin, ID: 1, Login: parley.Credentials{User: user, Password: parley.Secret(a.name())},
+	})
+	a.Write(b)
+}
+
+// registerFramed creates users, half of them with an invitation that does not exist.
+func registerFramed(a *attacker) {
+	i := 0
+	a.frames(func() *wire.Frame {
+		i++
+		c := parley.CreateUser{Name: fmt.Sprintf("%s-%d", a.name(), i), Password: attackerPassword}
+		if i%2 == 0 {
+			c.Invite = "parleyinvite_AAAAAAAAAAAAAAAAAAAAAA"
+		}
+		return &wire.Frame{Kind: wire.KindDo, Request: parley.Request{Command: c}}
+	})
+}
+
+// longNames logs in as users with very long names. The node must not log them.
+func longNames(a *attacker) {
+	who := parley.Credentials{User: strings.Repeat("n", 100<<10), Token: "parley_"}
+	a.frames(func() *wire.Frame { return &wire.Frame{Kind: wire.KindLogin, Login: who} })
+}
+
+// h2 is an HTTP/2 connection that need not keep the rules of gRPC.
+type h2 struct {
+	*http2.Framer
+	headers bytes.Buffer
+	encoder *hpack.Encoder
+	last    uint32       // stream
+	window  atomic.Int64 // bytes that the node accepts
+	ended   atomic.Int64 // streams that the node has ended
+}
+
+func (a *attacker) h2(settings ...http2.Setting) *h2 {
+	c := &h2{Framer: http2.NewFramer(a, a), last: 1}
+	c.encoder = hpack.NewEncoder(&c.headers)
+	c.window.Store(65535)
+	io.WriteString(a, http2.ClientPreface)
+	c.WriteSettings(settings...)
+	go func() {
+		for {
+			f, err := c.ReadFrame()
+			switch f := f.(type) {
+			case *http2.WindowUpdateFrame:
+				if f.StreamID == 0 {
+					c.window.Add(int64(f.Increment))
+				}
+			case *http2.RSTStreamFrame:
+				c.ended.Add(1)
+			case *http2.HeadersFrame:
+				if f.StreamEnded() {
+					c.ended.Add(1)
+				}
+			}
+			if err != nil && !errors.As(err, new(http2.StreamError)) {
+				a.Close()
+				return
+			}
+		}
+	}()
+	return c
+}
+
+// call begins a call.
+func (c *h2) call(path string, authorization string) error {
+	c.headers.Reset()
+	for _, h := range [][2]string{{":method", "POST"}, {":scheme", "https"}, {":path", path}, {":authority", "parley"},
+		{"content-type", "application/grpc"}, {"te", "trailers"}, {"grpc-timeout", "60S"}, {"authorization", authorization}} {
+		if h[1] != "" {
+			c.encoder.WriteField(hpack.HeaderField{Name: h[0], Value: h[1]})
+		}
+	}
+	c.last += 2
+	return c.WriteHeaders(http2.HeadersFrameParam{StreamID: c.last, BlockFragment: c.headers.Bytes(), EndHeaders: true})
+}
+
+// send sends a part of a message that has size bytes.
+func (c *h2) send(size int, part []byte, end bool) error {
+	part = append([]byte{0, byte(size >> 24), byte(size >> 16), byte(size >> 8), byte(size)}, part...)
+	for chunk := range slices.Chunk(part, 16<<10) {
+		for i := 0; c.window.Load() < int64(len(chunk)); i++ {
+			if time.Sleep(time.Millisecond); i > 10000 {
+				return errors.New("the node reads nothing")
+			}
+		}
+		c.window.Add(-int64(len(chunk)))
+		if err := c.WriteData(c.last, end && len(chunk) < 16<<10, chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// message sends a whole message.
+func (c *h2) message(m proto.Message, end bool) error {
+	b, _ := proto.Marshal(m)
+	return c.send(len(b), b, end)
+}
+
+// calls keeps as many calls open as the node allows.
+func (a *attacker) calls(c *h2, begin func(*h2) error) {
+	for n := int64(0); ; {
+		if n-c.ended.Load() >= 127 {
+			time.Sleep(time.Millisecond)
+			continue
+		}
+		if n++; begin(c) != nil {
+			return
+		}
+	}
+}
+
+// halfRequests sends requests without their end.
+func halfRequests(a *attacker) {
+	half := make([]byte, 60_000)
+	a.calls(a.h2(), func(c *h2) error {
+		if err := c.call(parleyv1.ChatService_Send_FullMethodName, ""); err != nil {
+			return err
+		}
+		return c.send(120_000, half, false)
+	})
+}
+
+// endlessHeaders sends headers without an end.
+func endlessHeaders(a *attacker) {
+	c := a.h2()
+	c.encoder.WriteField(hpack.HeaderField{Name: "x", Value: strings.Repeat("x", 8<<10)})
+	err := c.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: c.headers.Bytes()})
+	for err == nil {
+		err = c.WriteContinuation(1, false, c.headers.Bytes())
+	}
+}
+
+// idleStreams watches the health of the node.
+func idleStreams(a *attacker) {
+	a.calls(a.h2(), func(c *h2) error {
+		if err := c.call("/grpc.health.v1.Health/Watch", ""); err != nil {
+			return err
+		}
+		return c.send(0, nil, true)
+	})
+}
+
+// deafReflection asks what the node serves, again and again, and reads no answer.
+func deafReflection(a *attacker) {
+	question := append([]byte{0x3a, 0x80, 0x78}, make([]byte, 15<<10)...) // list_services
+	a.calls(a.h2(), func(c *h2) error {
+		err := c.call("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", "")
+		for range 4 {
+			if err == nil {
+				err = c.send(len(question), question, false)
+			}
+		}
+		return err
+	})
+}
+
+// guessRPC guesses passwords, and cancels each call at once.
+func guessRPC(a *attacker) {
+	i := 0
+	a.calls(a.h2(), func(c *h2) error {
+		i++
+		guess := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "guessed:%s-%d", a.name(), i))
+		err := errors.Join(c.call(parleyv1.ChatService_ClusterStatus_FullMethodName, "Basic "+guess), c.send(0, nil, true))
+		if i%2 == 0 {
+			c.ended.Add(1)
+			err = errors.Join(err, c.WriteRSTStream(c.last, http2.ErrCodeCancel))
+		}
+		return err
+	})
+}
+
+// registerRPC creates users.
+func registerRPC(a *attacker) {
+	i := 0
+	a.calls(a.h2(), func(c *h2) error {
+		i++
+		return errors.Join(c.call(parleyv1.ChatService_CreateUser_FullMethodName, ""),
+			c.message(&parleyv1.CreateUserRequest{Name: fmt.Sprintf("%s-%d", a.name(), i), Password: attackerPassword}, true))
+	})
+}
+
+// formatPost returns a call as JSON, whose body lacks some bytes.
+func formatPost(method, login, body string, missing int) []byte {
+	b := fmt.Appendf(nil, "POST /parley.v1.ChatService/%s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n",
+		method, len(body)+missing)
+	if login != "" {
+		b = fmt.Appendf(b, "Authorization: Basic %s\r\n", base64.StdEncoding.EncodeToString([]byte(login)))
+	}
+	return fmt.Appendf(b, "\r\n%s", body)
+}
+
+// halfPost sends a request without its end.
+func halfPost(a *attacker) {
+	a.Write(formatPost("Send", "", strings.Repeat(" ", 64_000), 1))
+	io.Copy(io.Discard, a)
+}
+
+// endlessHeader sends a header without an end.
+func endlessHeader(a *attacker) {
+	a.Write([]byte("GET / HTTP/1.1\r\n"))
+	line := []byte("X: " + strings.Repeat("x", 1000) + "\r\n")
+	a.repeat(func() []byte { return line })
+}
+
+// deafWatch watches a flooded mailbox and reads nothing.
+func deafWatch(a *attacker) {
+	a.tcp.SetReadBuffer(4 << 10)
+	a.Write(formatPost("Watch", a.user()+":"+attackerPassword, fmt.Sprintf(`{"user":%q}`, a.user()), 0))
+	a.idle()
+}
+
+// deafWebClient asks for the page again and again, and reads nothing.
+func deafWebClient(a *attacker) {
+	a.tcp.SetReadBuffer(4 << 10)
+	for {
+		if _, err := a.Write([]byte("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")); err != nil {
+			return
+		}
+	}
+}
+
+// guessHTTP guesses passwords.
+func guessHTTP(a *attacker) {
+	i := 0
+	a.repeat(func() []byte {
+		i++
+		return formatPost("ClusterStatus", fmt.Sprintf("guessed:%s-%d", a.name(), i), "{}", 0)
+	})
+}
+
+// registerHTTP creates users.
+func registerHTTP(a *attacker) {
+	i := 0
+	a.repeat(func() []byte {
+		i++
+		body := fmt.Sprintf(`{"name":"%s-%d","password":%q}`, a.name(), i, attackerPassword)
+		return formatPost("CreateUser", "", body, 0)
+	})
+}

@@ -1,0 +1,353 @@
+package matrix
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/lab/sim"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/node"
+	"github.com/parley-chat/parley/test/internal/harness"
+)
+
+// damageScenarios are about files that are not as they were written.
+func damageScenarios() []scenario {
+	const kinds = "a bit is flipped, a sector or page is zero, noise, or half another one, or a file is shorter, in log, vote, state or identity"
+	return []scenario{
+		{
+			name: "damage-files", fault: "250 copies of a dead node's data are damaged in one place each: " + kinds,
+			expect: "each copy is refused at its start, or serves exactly what the undamaged one serves", run: damageFiles,
+		},
+		{
+			name: "damage-node", fault: "the data of a killed node are damaged so, ten times", expect: "the process refuses to start and says what to do, and joins again as a new member; or it starts and is none the worse",
+			run: damageNode,
+		},
+		{
+			name: "damage-majority", fault: "the logs of two of three dead nodes are cut in half", expect: "both refuse to start, the third acknowledges nothing; all is there when the files are as they were", run: damageMajority,
+		},
+	}
+}
+
+// damage changes one file of a data directory, and says what it did.
+func damage(dir string, rng *rand.Rand) (what string, err error) {
+	var files []string
+	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.Type().IsRegular() && d.Name() != "lock" {
+			files = append(files, path)
+		}
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	path := files[rng.IntN(len(files))]
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	what, b = corruptBytes(b, rng)
+	rel, err := filepath.Rel(dir, path)
+	return rel + ": " + what, errors.Join(err, os.WriteFile(path, b, 0o600))
+}
+
+// corruptBytes are the bytes of a file with something wrong with them.
+func corruptBytes(b []byte, rng *rand.Rand) (string, []byte) {
+	if len(b) == 0 {
+		return "nothing, it is empty", b
+	}
+	used := len(b) // most of a new segment is empty; damage shall meet what is written
+	for used > 1 && b[used-1] == 0 {
+		used--
+	}
+	at := rng.IntN(used)
+	size := []int{512, 4096}[rng.IntN(2)]
+	from := at / size * size
+	part := b[from:min(from+size, len(b))]
+	switch rng.IntN(5) {
+	case 0:
+		clear(part)
+		return fmt.Sprintf("%d bytes at %d are 0", len(part), from), b
+	case 1:
+		for i := range part {
+			part[i] = byte(rng.Uint32())
+		}
+		return fmt.Sprintf("%d bytes at %d are noise", len(part), from), b
+	case 2:
+		other := rng.IntN(used) / size * size
+		n := copy(part[len(part)/2:], b[other:min(other+size/2, len(b))])
+		return fmt.Sprintf("%d bytes at %d are those from %d", n, from+len(part)/2, other), b
+	case 3:
+		return fmt.Sprintf("cut off at %d of %d", at, len(b)), b[:at]
+	}
+	bit := rng.IntN(8)
+	b[at] ^= 1 << bit
+	return fmt.Sprintf("bit %d of byte %d is flipped", bit, at), b
+}
+
+// ramDir is a directory for data that need no disk.
+func (e *env) ramDir() string {
+	e.Helper()
+	dir, err := os.MkdirTemp("/dev/shm", "parley-matrix-")
+	if err != nil {
+		dir, err = os.MkdirTemp("", "parley-matrix-")
+	}
+	if err != nil {
+		e.Fatal(err)
+	}
+	e.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
+}
+
+// runSingleNode runs a node, the only member of its cluster, in this process, and lets it
+// be asked once it answers. refused is why it did not start.
+func runSingleNode(dir string, rng *rand.Rand, ask func(context.Context, *node.Node) error) (refused, err error) {
+	port := sim.NewNet(rng).Listen("n1", func(string, uint64) {})
+	defer port.Kill()
+	n, refused := node.Open(context.Background(), node.Config{
+		Name: "n1", Dir: dir, Network: port, HeartbeatTimeout: 50 * time.Millisecond,
+		ClientAddr: "n1:1", PeerAddr: "n1:2",
+	})
+	if refused != nil {
+		return refused, nil
+	}
+	port.Serve(n)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
+	defer cancel()
+	_, err = retryQuery(ctx, n, parley.Users{})
+	if err == nil {
+		err = ask(ctx, n)
+	}
+	return nil, errors.Join(err, n.Err(), n.Shutdown(ctx))
+}
+
+// dumpState is all that a node has to show, and the term in which it leads.
+func dumpState(ctx context.Context, n *node.Node) (shown string, term uint64, err error) {
+	var b strings.Builder
+	names, err := retryQuery(ctx, n, parley.Users{})
+	if err != nil {
+		return "", 0, err
+	}
+	for _, name := range names.Names {
+		for q := (parley.Inbox{User: name}); ; {
+			r, err := retryQuery(ctx, n, q)
+			if err != nil {
+				return "", 0, err
+			}
+			fmt.Fprintf(&b, "%s %v %d\n", name, r.Incarnation, r.Unread)
+			for _, m := range r.Messages {
+				fmt.Fprintf(&b, "\t%v %s %s %v\n", m.ID, m.From, m.Body, m.Time.UnixNano())
+				q.After = m.ID
+			}
+			if !r.More {
+				break
+			}
+		}
+	}
+	term, err = termOf(ctx, n)
+	return b.String(), term, err
+}
+
+// termOf is the term of a cluster of one.
+func termOf(ctx context.Context, s parley.Service) (uint64, error) {
+	r, err := s.Get(ctx, parley.Status{})
+	if err != nil || len(r.Nodes) != 1 {
+		return 0, fmt.Errorf("%d members: %w", len(r.Nodes), err)
+	}
+	return r.Nodes[0].Term, nil
+}
+
+// retryQuery asks until there is an answer.
+func retryQuery(ctx context.Context, s parley.Service, q parley.Query) (parley.Result, error) {
+	for {
+		r, err := s.Get(ctx, q)
+		if err == nil || ctx.Err() != nil || !parley.CodeOf(err).Retryable() {
+			return r, errors.Join(err, r.Err())
+		}
+		time.Sleep(2 * time.Millisecond) // between polls
+	}
+}
+
+// copyFiles copies all files of a data directory.
+func copyFiles(from, to string) error {
+	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		rel, err := filepath.Rel(from, path)
+		if err != nil {
+			return err
+		}
+		switch target := filepath.Join(to, rel); {
+		case d.IsDir():
+			return os.MkdirAll(target, 0o700)
+		case d.Type().IsRegular():
+			b, err := os.ReadFile(path)
+			if err != nil {
+				return err
+			}
+			return os.WriteFile(target, b, 0o600)
+		}
+		return nil // a socket
+	})
+}
+
+// killAndCopy kills a cluster's only node and returns a copy of its data.
+func (e *env) killAndCopy(n *local.Node, to string) {
+	e.Helper()
+	n.Kill()
+	if err := copyFiles(n.Data, to); err != nil {
+		e.Fatal(err)
+	}
+}
+
+func damageFiles(e *env) {
+	e.start(setup{nodes: 1, senders: 2, mailboxes: 2, args: frequentCheckpointFlags(e)})
+	e.sendUnreadMail(20)
+	dir := e.ramDir()
+	image := filepath.Join(dir, "image")
+	e.killAndCopy(e.Nodes()[0], image) // it starts again in the end, the load waits meanwhile
+	copied := func() string {
+		to := filepath.Join(dir, "copy")
+		if err := errors.Join(os.RemoveAll(to), copyFiles(image, to)); err != nil {
+			e.Fatal(err)
+		}
+		return to
+	}
+	var want string
+	var term uint64
+	refused, err := runSingleNode(copied(), e.rng, func(ctx context.Context, n *node.Node) (err error) {
+		want, term, err = dumpState(ctx, n)
+		return err
+	})
+	if err := errors.Join(refused, err); err != nil {
+		e.Fatalf("the undamaged copy: %v", err)
+	}
+	noticed := 0
+	for range 250 {
+		to := copied()
+		what, err := damage(to, e.rng)
+		if err != nil {
+			e.Fatal(err)
+		}
+		e.fault("damaged copy", "%s", what)
+		var shown string
+		var now uint64
+		refused, err := runSingleNode(to, e.rng, func(ctx context.Context, n *node.Node) (err error) {
+			shown, now, err = dumpState(ctx, n)
+			return err
+		})
+		switch {
+		case refused != nil:
+			noticed++
+		case err != nil:
+			e.Errorf("%s: it started, and then: %v", what, err)
+		case shown != want:
+			e.Errorf("%s: it was not noticed, and the node shows %d bytes %.200q… instead of %d bytes", what, len(shown), shown, len(want))
+		case now < term:
+			e.Errorf("%s: it was not noticed, and the node leads in term %d, the undamaged one in term %d", what, now, term)
+		}
+	}
+	e.startNode(e.Nodes()[0])
+	e.awaitReady()
+	e.healed()
+	e.remarks = append(e.remarks, fmt.Sprintf("%d of 250 damages noticed, the others without effect", noticed))
+}
+
+func damageNode(e *env) {
+	e.start(setup{args: frequentCheckpointFlags(e), linearizability: true})
+	noticed := 0
+	for range 10 {
+		n := e.follower()
+		n.Kill()
+		what, err := damage(n.Data, e.rng)
+		if err != nil {
+			e.Fatal(err)
+		}
+		e.fault("damaged node", "%s: %s", n.Name, what)
+		e.allowExit(n, true)
+		e.startNode(n)
+		if err := n.WaitReady(e.Context()); err != nil {
+			noticed++
+			if said := e.awaitExit(n, wait.Timeout); !strings.Contains(said, "--join") && !strings.Contains(said, "belongs to node") {
+				e.Errorf("%s: %s ends and does not say what to do: %s", what, n.Name, said)
+			}
+			if err := n.Wipe(); err != nil {
+				e.Fatal(err)
+			}
+			e.startNode(n, "--join")
+			e.awaitReady()
+			harness.WaitVoters(e.T, e.Servers(), 3)
+		}
+		e.allowExit(n, false)
+		e.awaitReady()
+		e.healed()
+		e.load.AwaitAcks(100)
+	}
+	e.remarks = append(e.remarks, fmt.Sprintf("%d of 10 damages noticed", noticed))
+}
+
+func damageMajority(e *env) {
+	e.start(setup{args: frequentCheckpointFlags(e)})
+	e.fault("damaged majority", "")
+	e.Kill()
+	hurt := slices.Clone(e.Nodes())
+	e.rng.Shuffle(len(hurt), func(i, j int) { hurt[i], hurt[j] = hurt[j], hurt[i] })
+	for _, n := range hurt[:2] {
+		if err := copyFiles(n.Data, n.Data+"-image"); err != nil {
+			e.Fatal(err)
+		}
+		if err := cutInHalf(filepath.Join(n.Data, "group-0")); err != nil {
+			e.Fatal(err)
+		}
+		e.allowExit(n, true)
+	}
+	for _, n := range hurt {
+		e.startNode(n)
+	}
+	for _, n := range hurt[:2] {
+		if said := e.awaitExit(n, wait.Timeout); !strings.Contains(said, "damaged") {
+			e.Errorf("%s does not say that it is damaged: %s", n.Name, said)
+		}
+	}
+	if e.load.AcksWithin(3 * time.Second) {
+		e.Error("something was acknowledged without a majority")
+	}
+	for _, n := range hurt[:2] {
+		if err := errors.Join(n.Wipe(), os.Rename(n.Data+"-image", n.Data)); err != nil {
+			e.Fatal(err)
+		}
+		e.allowExit(n, false)
+		e.startNode(n)
+	}
+	e.awaitReady()
+	e.healed()
+}
+
+// cutInHalf shortens all files of the log under a directory to half of what is
+// written in them.
+func cutInHalf(dir string) error {
+	files, err := filepath.Glob(filepath.Join(dir, "raft*"))
+	if err != nil {
+		return err
+	}
+	for _, path := range files {
+		b, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(path, b[:len(strings.TrimRight(string(b), "\x00"))/2], 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,200 @@
+package matrix
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/parley-chat/parley/internal/lab/overlay"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/test/internal/harness"
+)
+
+// upgradeScenarios are about nodes with different programs.
+func upgradeScenarios() []scenario {
+	return []scenario{{
+		name: "upgrade", fault: "nodes get a newer program one by one, the old one again, and the newer one for good; then one goes back",
+		expect: "the new command is refused until the version is raised, and then works; the old program is refused, and says why",
+		needs:  []requirement{needGo}, run: upgrade,
+	}}
+}
+
+// buildVersion2 is a program from the same source that can do a made-up version 2 of the state.
+var buildVersion2 = sync.OnceValues(func() (string, error) {
+	text, err := os.ReadFile("../testdata/version2.edits")
+	if err != nil {
+		return "", err
+	}
+	_, edits, err := overlay.Parse(string(text))
+	if err != nil {
+		return "", err
+	}
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		return "", err
+	}
+	texts, err := overlay.Apply(root, edits)
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(filepath.Dir(harness.Binary), "version2")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return "", err
+	}
+	list, err := overlay.Write(dir, texts)
+	if err != nil {
+		return "", err
+	}
+	binary := filepath.Join(dir, "parley")
+	if out, err := exec.Command("go", "build", "-overlay", list, "-o", binary, "../../cmd/parley").CombinedOutput(); err != nil {
+		return "", fmt.Errorf("go build: %w\n%s", err, out)
+	}
+	return binary, nil
+})
+
+// nodeBinaries has the programs of nodes. The others run the program under test.
+type nodeBinaries map[string]string
+
+// wrap changes the command line of a node to its program.
+func (i nodeBinaries) wrap(node string, argv []string) []string {
+	argv[0] = cmp.Or(i[node], argv[0])
+	return argv
+}
+
+func upgrade(e *env) {
+	newer, err := buildVersion2()
+	if err != nil {
+		e.Fatal(err)
+	}
+	programs := nodeBinaries{}
+	e.start(setup{configure: func(cfg *local.Config) { cfg.Wrap = programs.wrap }})
+	// each gives the nodes a program one by one, in any order, and calls between before the last one.
+	each := func(kind, program string, between func(last *local.Node)) {
+		e.Helper()
+		nodes := slices.Clone(e.Nodes())
+		e.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+		for i, n := range nodes {
+			if i == len(nodes)-1 {
+				between(n)
+			}
+			e.fault(kind, "%s", n.Name)
+			if err := n.Stop(e.Context()); err != nil {
+				e.Error(err)
+			}
+			programs[n.Name] = program
+			e.startNode(n)
+			e.awaitReady()
+			e.load.AwaitAcks(200)
+		}
+	}
+	each("upgrade", newer, func(last *local.Node) {
+		for _, n := range harness.OtherNodes(e.Cluster, last) {
+			e.wantPraise(n, last.Name+" runs an older version")
+		}
+		harness.WantAdminRefused(e.T, e.Nodes()[0], last.Name+" runs an older version", "admin", "upgrade")
+	})
+	e.wantPraise(e.follower(), "or after 'parley admin upgrade'")
+	each("downgrade", harness.Binary, func(*local.Node) {})
+	each("upgrade", newer, func(*local.Node) {})
+
+	if out := harness.MustAdmin(e.T, e.follower(), "admin", "upgrade"); out != "version 2\n" {
+		e.Errorf("admin upgrade: %q", out)
+	}
+	e.wantPraise(e.follower(), `{"praises":1}`)
+	e.wantPraise(e.leader(), `{"praises":2}`)
+	for _, n := range e.Nodes() { // what they have applied comes from their checkpoints now
+		if err := n.Stop(e.Context()); err != nil {
+			e.Error(err)
+		}
+		e.startNode(n)
+		e.awaitReady()
+	}
+	e.wantPraise(e.follower(), `{"praises":3}`)
+
+	old := e.follower()
+	e.allowExit(old, true)
+	for _, data := range []string{"its data", "no data"} {
+		e.fault("old program", "%s with %s", old.Name, data)
+		if err := old.Stop(e.Context()); err != nil {
+			e.Error(err)
+		}
+		if data == "no data" {
+			if err := old.Wipe(); err != nil {
+				e.Fatal(err)
+			}
+		}
+		programs[old.Name] = harness.Binary
+		e.startNode(old, "--join")
+		said := e.awaitExit(old, wait.Timeout)
+		for _, want := range []string{"this program is too old", "the state has version 2", "install the program that the other nodes run"} {
+			if !strings.Contains(said, want) {
+				e.Errorf("the old program with %s said: %s; want %s", data, said, want)
+			}
+		}
+		programs[old.Name] = newer
+		if data == "no data" {
+			if err := old.Wipe(); err != nil { // it has an identity, but was never in the cluster
+				e.Fatal(err)
+			}
+		}
+		e.startNode(old, "--join")
+		e.awaitReady()
+	}
+	e.wantPraise(old, `{"praises":4}`)
+	e.healed()
+
+	// A new cluster has no previous program to go back to, and needs nobody to raise its version.
+	c, err := local.New(e.Context(), local.Config{Binary: newer, Dir: filepath.Join(e.dir, "new"), Nodes: 1})
+	if err != nil {
+		e.Fatal(err)
+	}
+	defer c.Close()
+	if err := c.Start(); err != nil {
+		e.Fatal(err)
+	}
+	harness.WaitReady(e.T, c)
+	e.wantPraise(c.Nodes()[0], `{"praises":1}`)
+}
+
+// wantPraise runs the new command at a node, and waits for the answer or the refusal.
+func (e *env) wantPraise(n *local.Node, want string) {
+	e.Helper()
+	harness.Eventually(e.T, func() error {
+		said := e.praise(n)
+		switch {
+		case strings.Contains(said, want):
+			return nil
+		case strings.Contains(said, "praises"): // another one would change the number
+			e.Fatalf("praise at %s: %s, want %s", n.Name, said, want)
+		}
+		return fmt.Errorf("praise at %s: %s, want %s", n.Name, said, want)
+	})
+}
+
+func (e *env) praise(n *local.Node) string {
+	e.Helper()
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", harness.AdminSocket(n))
+	}
+	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}, Timeout: wait.Timeout}
+	res, err := c.Post("http://node/v1/praise", "application/json", strings.NewReader("{}"))
+	if err != nil {
+		e.Fatal(err)
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(res.Body)
+	if err != nil {
+		e.Fatal(err)
+	}
+	return string(body)
+}
