@@ -18,7 +18,7 @@ const maxAddrs = 64
 type addrBook struct {
 	configured []string
 	reached    map[string]string // node id → address under which it answered
-	advertised map[string]string // node id → address that the cluster names
+	advertised map[string]string // node id → address that the cluster advertises
 	leader     string            // node id of the last known leader
 	lost       string            // address of the last lost connection
 }
@@ -49,7 +49,7 @@ func (b *addrBook) reachedAt(node, addr string) {
 	}
 }
 
-// advertise records that the cluster names addr for node.
+// advertise records that the cluster advertises addr for node.
 func (b *addrBook) advertise(node, addr string) {
 	_, known := b.advertised[node]
 	if node == "" || addr == "" || !known && len(b.advertised) >= maxAddrs {
@@ -67,7 +67,7 @@ func (b *addrBook) redirect(node, addr string) (first, last target) {
 	return first, b.target(addr, node)
 }
 
-// refresh replaces the advertised addresses by those of the present nodes.
+// refresh replaces the advertised addresses with those of the cluster's current nodes.
 func (b *addrBook) refresh(nodes []parley.Node) {
 	if len(nodes) == 0 || len(nodes) > maxAddrs {
 		return
@@ -105,8 +105,8 @@ func (b *addrBook) targets() []target {
 	return list
 }
 
-// target is node at addr. At a configured address, any node may answer. At another
-// address, it must be this node.
+// target returns the target for node at addr. Any node may answer at a configured address, which
+// may be a load balancer. At any other address, only the expected node is accepted.
 func (b *addrBook) target(addr, node string) target {
 	if slices.Contains(b.configured, addr) {
 		node = ""
@@ -114,8 +114,8 @@ func (b *addrBook) target(addr, node string) target {
 	return target{addr: addr, node: node}
 }
 
-// reachable is the address at which node was reached. Otherwise it is the advertised
-// address, if that is also a configured one.
+// reachable returns the address at which node has answered before, or else its advertised
+// address if that is also a configured one. Otherwise it returns the zero target.
 func (b *addrBook) reachable(node string) target {
 	if addr, ok := b.reached[node]; ok {
 		return b.target(addr, node)

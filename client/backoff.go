@@ -7,29 +7,29 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Many clients lose the same leader at the same moment. So all waits have a large random
-// part, and grow up to a second.
+// The bounds of the client's exponential backoffs. Many clients lose the same leader at the
+// same moment, so all waits have a lot of jitter, which avoids a thundering herd.
 const (
-	firstRound = 20 * time.Millisecond // between two rounds of a search; grows…
-	lastRound  = time.Second           // …up to this
+	minRoundWait = 20 * time.Millisecond // shortest wait between two rounds of a search
+	maxRoundWait = time.Second           // longest wait between two rounds, or two searches
 
-	firstSilence = 50 * time.Millisecond // between two searches while the server is silent; grows too
-	firstTry     = 10 * time.Millisecond // after a refusal; grows…
-	lastTry      = 500 * time.Millisecond
-	maxJitter    = 20 * time.Millisecond // before the first attempt after a lost connection or a redirect
+	minSilenceWait = 50 * time.Millisecond  // shortest wait between searches while the server is silent
+	minRetryWait   = 10 * time.Millisecond  // shortest wait before a query or watch is retried
+	maxRetryWait   = 500 * time.Millisecond // longest such wait
+	maxJitter      = 20 * time.Millisecond  // longest wait before the first attempt after a lost connection or a redirect
 )
 
 // roundWait is the wait after round n of a search, counted from 0.
-func roundWait(n int) time.Duration { return pause.Jitter(grow(firstRound, n, lastRound)) }
+func roundWait(n int) time.Duration { return pause.Jitter(grow(minRoundWait, n, maxRoundWait)) }
 
-// tryWait is the wait after refusal n of a command or query, counted from 0.
-func tryWait(n int) time.Duration { return pause.Jitter(grow(firstTry, n, lastTry)) }
+// retryWait is the wait after failure n of a query or watch, counted from 0.
+func retryWait(n int) time.Duration { return pause.Jitter(grow(minRetryWait, n, maxRetryWait)) }
 
 // silenceWait is the wait after search n for another leader, counted from 0, while the
 // server is silent.
-func silenceWait(n int) time.Duration { return pause.Jitter(grow(firstSilence, n, lastRound)) }
+func silenceWait(n int) time.Duration { return pause.Jitter(grow(minSilenceWait, n, maxRoundWait)) }
 
-// grow is first × 1.5ⁿ, but at most last.
+// grow returns first × 1.5ⁿ, capped at last.
 func grow(first time.Duration, n int, last time.Duration) time.Duration {
 	d := first
 	for ; n > 0 && d < last; n-- {
@@ -41,7 +41,7 @@ func grow(first time.Duration, n int, last time.Duration) time.Duration {
 // headStart is how long the client waits in round n before it tries the next server in
 // parallel.
 func headStart(first time.Duration, n int) time.Duration {
-	return pause.Jitter(grow(first, n, lastHeadStart))
+	return pause.Jitter(grow(first, n, maxHeadStart))
 }
 
 // jitterTimeout shortens a timeout by up to a quarter, at random. Otherwise, clients

@@ -9,7 +9,7 @@ import (
 func TestJitterSpreads(t *testing.T) {
 	const clients = 5000
 	for n := range 12 {
-		for name, wait := range map[string]func(int) time.Duration{"round": roundWait, "try": tryWait} {
+		for name, wait := range map[string]func(int) time.Duration{"round": roundWait, "try": retryWait} {
 			whole := max(wait(n), wait(n), wait(n), wait(n))
 			slot := whole / 20
 			slots := make(map[time.Duration]int)
@@ -31,13 +31,13 @@ func TestBackoffGrows(t *testing.T) {
 	}
 	var sum time.Duration
 	for n := range 5 {
-		sum += grow(firstRound, n, lastRound)
+		sum += grow(minRoundWait, n, maxRoundWait)
 	}
 	if sum > 300*time.Millisecond {
 		t.Errorf("five rounds take up to %v: too slow for a failover", sum)
 	}
 	for _, n := range []int{20, 1000, 1 << 30} {
-		if d := roundWait(n); d < lastRound/2 || d > lastRound {
+		if d := roundWait(n); d < maxRoundWait/2 || d > maxRoundWait {
 			t.Errorf("round %d after %v", n, d)
 		}
 	}

@@ -19,15 +19,15 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Files use HTTP on connections of their own, so that no message waits behind them. They need
-// [Config].Credentials. A transfer can take any time, as long as it goes on.
+// Files are transferred over separate HTTP connections, so that no message waits behind them. They
+// need [Config].Credentials. A transfer has no overall timeout, as long as it makes progress.
 const (
-	stallTimeout = 20 * time.Second // without a byte; then another node is tried
-	fileRetries  = 10 * time.Second // from the first failure to the last round over all nodes
+	stallTimeout = 20 * time.Second // time without progress after which another node is tried
+	fileRetries  = 10 * time.Second // how long to keep retrying after all nodes have failed once
 )
 
-// Upload stores a file. Send a message with its ID in [parley.AttrFile] within two hours. If that is refused
-// with [parley.CodeUploadAgain], do both again.
+// Upload stores a file. To attach it, send a message with its ID in [parley.AttrFile] within two hours.
+// If that is refused with [parley.CodeUploadAgain], repeat both steps.
 func (c *Client) Upload(ctx context.Context, name string, content []byte) (f parley.File, err error) {
 	err = c.tryNodes(ctx, func(site string) error {
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, site+"/files?name="+url.QueryEscape(name), bytes.NewReader(content))
@@ -42,11 +42,12 @@ func (c *Client) Upload(ctx context.Context, name string, content []byte) (f par
 	return f, err
 }
 
-// Download writes the file of a message, and checks its hash. If a node fails, another one sends the rest.
+// Download writes the file attached to a message to w, and verifies its hash. If a node fails, the
+// download resumes on another one.
 func (c *Client) Download(ctx context.Context, conversation string, id parley.MessageID, w io.Writer) error {
 	sum, have := sha256.New(), int64(0)
 	return c.tryNodes(ctx, func(site string) error {
-		of := strings.ReplaceAll(url.PathEscape(conversation), ".", "%2E") // a name is no directory
+		of := strings.ReplaceAll(url.PathEscape(conversation), ".", "%2E") // so that a name such as ".." is not taken for a path segment
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, site+"/files/"+of+"/"+id.String(), nil)
 		if err != nil {
 			return err
@@ -56,17 +57,19 @@ func (c *Client) Download(ctx context.Context, conversation string, id parley.Me
 		}
 		return c.request(r, func(answer *http.Response) error {
 			n, err := io.Copy(io.MultiWriter(output{w}, sum), answer.Body)
-			if have += n; err == nil && !strings.Contains(answer.Header.Get("Etag"), parley.FileHash(sum.Sum(nil)).String()) {
-				return finalError{errors.New("the file has changed on its way: its SHA-256 does not match")}
+			have += n
+			if err == nil && !strings.Contains(answer.Header.Get("Etag"), parley.FileHash(sum.Sum(nil)).String()) {
+				return finalError{errors.New("the file was corrupted in transit: its SHA-256 does not match")}
 			}
 			return err
 		})
 	})
 }
 
-// finalError is one with which no other node can help.
+// finalError marks an error that trying another node cannot fix.
 type finalError struct{ error }
 
+// output marks the errors of the caller's writer as final.
 type output struct{ io.Writer }
 
 func (o output) Write(b []byte) (int, error) {
@@ -77,7 +80,8 @@ func (o output) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// tryNodes calls try with one node after the other, until one has answered.
+// tryNodes calls try with the base URL of one node after another, until one succeeds or gives a
+// definite refusal. If all fail, it starts over with backoff, for up to fileRetries.
 func (c *Client) tryNodes(ctx context.Context, try func(site string) error) (err error) {
 	scheme := "http://"
 	if c.cfg.TLS != nil {
@@ -88,39 +92,42 @@ func (c *Client) tryNodes(ctx context.Context, try func(site string) error) (err
 		c.mu.Lock()
 		targets := c.addrs.targets()
 		c.mu.Unlock()
-		var full, said error
+		var full, nodeErr error
 		for _, t := range targets {
 			err = try(scheme + t.addr)
 			final, isFinal := errors.AsType[finalError](err)
 			switch code := parley.CodeOf(err); {
 			case isFinal:
 				return final.error
-			case code == parley.CodeMailboxFull: // perhaps only the disk of this node
+			case code == parley.CodeMailboxFull: // may be just this node's disk
 				full = err
 			case !code.Retryable(), ctx.Err() != nil:
 				return err
 			case errors.As(err, new(*parley.Error)):
-				said = err
+				nodeErr = err
 			}
 		}
 		if round == 0 {
 			failed = time.Now()
 		}
 		if full != nil || time.Since(failed) > fileRetries || !pause.For(ctx, pause.Backoff(round, 100*time.Millisecond, time.Second)) {
-			return cmp.Or[error](full, said, parley.Errorf(parley.CodeNoQuorum, "no node answers: %v", err))
+			return cmp.Or[error](full, nodeErr, parley.Errorf(parley.CodeNoQuorum, "no node answers: %v", err))
 		}
 	}
 }
 
-// request makes a request as the user of the client. A refusal is an error.
+// request sends an HTTP request with the client's credentials, and passes a successful response to
+// read. It returns a refusal as an error.
 func (c *Client) request(r *http.Request, read func(*http.Response) error) error {
 	if c.cfg.Credentials != nil {
 		who, err := c.cfg.Credentials(r.Context())
 		if err != nil {
 			return finalError{err}
 		}
-		if r.SetBasicAuth(who.User, string(who.Password)); who.Token != "" {
+		if who.Token != "" {
 			r.Header.Set("Authorization", "Bearer "+string(who.Token))
+		} else {
+			r.SetBasicAuth(who.User, string(who.Password))
 		}
 	}
 	answer, err := c.http.RoundTrip(r)
@@ -147,20 +154,20 @@ func (c *Client) newHTTP() *http.Transport {
 		MaxIdleConnsPerHost: 16, IdleConnTimeout: stallTimeout / 2, ExpectContinueTimeout: time.Second,
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			nc, err := c.dial(ctx, addr)
-			return steadyConn{nc}, err
+			return stallTimeoutConn{nc}, err
 		},
 	}
 }
 
-// steadyConn fails if nothing moves in either direction.
-type steadyConn struct{ net.Conn }
+// stallTimeoutConn is a connection that fails after stallTimeout without traffic in either direction.
+type stallTimeoutConn struct{ net.Conn }
 
-func (c steadyConn) Read(b []byte) (int, error) {
+func (c stallTimeoutConn) Read(b []byte) (int, error) {
 	c.SetDeadline(time.Now().Add(stallTimeout)) //nolint:errcheck // Read fails then
 	return c.Conn.Read(b)
 }
 
-func (c steadyConn) Write(b []byte) (int, error) {
+func (c stallTimeoutConn) Write(b []byte) (int, error) {
 	c.SetDeadline(time.Now().Add(stallTimeout)) //nolint:errcheck // Write fails then
 	return c.Conn.Write(b)
 }

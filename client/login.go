@@ -10,9 +10,8 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// loginTime is the maximum duration of a login. The server may delay it after failed
-// ones.
-const loginTime = 12 * time.Second
+// loginTimeout limits a login. It is generous, because the server delays logins after failed ones.
+const loginTimeout = 12 * time.Second
 
 // Static returns the same credentials each time, for [Config.Credentials].
 func Static(c parley.Credentials) func(context.Context) (parley.Credentials, error) {
@@ -37,7 +36,7 @@ func (c *Client) login(ctx context.Context, l *link) error {
 	if c.cfg.Credentials == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, loginTime)
+	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
 	who, err := c.cfg.Credentials(ctx)
 	if err != nil {
@@ -72,7 +71,8 @@ func (c *Client) login(ctx context.Context, l *link) error {
 	return err
 }
 
-// loginWith logs in and keeps the new ticket. A refused login ends the old one.
+// loginWith logs in with the given credentials, and stores the ticket that it gets. A refusal
+// discards the stored ticket.
 func (c *Client) loginWith(ctx context.Context, l *link, user string, who parley.Credentials) (parley.Result, error) {
 	r, err := l.conn.Login(ctx, who)
 	c.mu.Lock()
@@ -103,9 +103,9 @@ func (m *manager) renewTicket(ctx context.Context, now time.Time) time.Time {
 		return s.renewAt
 	}
 	user := s.user
-	s.renewAt = now.Add(time.Minute) // if this fails
+	s.renewAt = now.Add(time.Minute) // when to retry if this attempt fails
 	m.closing.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, loginTime)
+		ctx, cancel := context.WithTimeout(ctx, loginTimeout)
 		defer cancel()
 		if who, err := c.cfg.Credentials(ctx); err == nil && name.Same(who.User, user) {
 			_, _ = c.loginWith(ctx, l, user, who)

@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// A server has a head start before the client tries the next one in parallel. A
-	// server that does not accept the connection may be down, so the next one is tried
-	// sooner. A server that accepts it may only be busy.
+	// Connection attempts are staggered, as in Happy Eyeballs: each server gets a head start before
+	// the next one is tried in parallel. One that has not accepted the connection yet may be down,
+	// so its head start is shorter. One that has accepted it may only be busy.
 	dialHeadStart  = 50 * time.Millisecond
 	helloHeadStart = 100 * time.Millisecond
-	lastHeadStart  = 400 * time.Millisecond // both grow up to this with each round
+	maxHeadStart   = 400 * time.Millisecond // both grow up to this with each round
 
-	// followerAfter is how long the client tries to reach a leader that others name.
-	// Then it uses a follower.
+	// followerAfter is how long the client tries to reach the leader to which it was redirected,
+	// before it settles for a follower.
 	followerAfter = time.Second
 )
 
@@ -35,9 +35,9 @@ type searchTask struct {
 	found  chan *link // receives one value: the connection, or nil
 }
 
-// startSearch starts a search after a wait. If current is nil, the search ends when it
-// has found a server. Otherwise it tries all servers once, to find one that leads
-// instead of current. n is the number of such searches before this one.
+// startSearch starts a search for a server after a wait. If current is nil, the search goes on
+// until it finds one. Otherwise it tries each server once, to see whether another one has taken
+// over from current. n is the number of earlier such searches, for the backoff.
 func (c *Client) startSearch(ctx context.Context, current *link, n int, wait time.Duration) *searchTask {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &searchTask{cancel: cancel, found: make(chan *link, 1)}
@@ -59,26 +59,26 @@ func (s *searchTask) stop() *link {
 }
 
 func (c *Client) findServer(ctx context.Context, current *link, n int) *link {
-	alone := false // the current server has no leader, so the client needs one that has
+	leaderless := false // the current server has no leader, so the client needs one that has
 	if current != nil {
 		c.mu.Lock()
-		alone, current.alone = current.alone, false
+		leaderless, current.leaderless = current.leaderless, false
 		c.mu.Unlock()
 	}
 	mode := wire.ModeLeader
-	if c.cfg.Any && !alone {
+	if c.cfg.Any && !leaderless {
 		mode = wire.ModeAny
 	}
 	s := c.newSearcher(mode, current)
-	s.alone = alone
+	s.leaderless = leaderless
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.stop(cancel)
 	for ; ; n++ {
 		l, err := s.round(ctx, n)
-		if l == nil && !s.redirected.IsZero() && (alone || current == nil && time.Since(s.redirected) >= followerAfter) {
+		if l == nil && !s.redirected.IsZero() && (leaderless || current == nil && time.Since(s.redirected) >= followerAfter) {
 			l = c.connectThrough(ctx, s.follower)
 		}
-		if l == nil && alone && ctx.Err() == nil && !errors.Is(err, errNoOther) { // the server will ask to search again
+		if l == nil && leaderless && ctx.Err() == nil && !errors.Is(err, errNoOther) { // the server will prompt another search
 			c.emit(Event{Kind: Retrying, Err: fmt.Errorf("%s has no majority: %w", current.node, err), Wait: leaderRetry})
 		}
 		if l != nil || current != nil || ctx.Err() != nil {
@@ -89,7 +89,7 @@ func (c *Client) findServer(ctx context.Context, current *link, n int) *link {
 		c.mu.Unlock()
 		wait := roundWait(n)
 		c.emit(Event{Kind: Retrying, Err: err, Wait: wait})
-		if l := s.rest(ctx, wait); l != nil || ctx.Err() != nil {
+		if l := s.waitBetweenRounds(ctx, wait); l != nil || ctx.Err() != nil {
 			return l
 		}
 	}
@@ -105,15 +105,15 @@ func (c *Client) connectThrough(ctx context.Context, follower target) *link {
 	return l
 }
 
-// searcher tries servers until one accepts the client. It tries several servers in
-// parallel, so that a server without an answer does not delay the search.
+// searcher tries servers until one accepts the client. It tries several in parallel, so that
+// an unresponsive server does not delay the search.
 //
 // One goroutine owns it. Each attempt has its own goroutine, and stop waits for them.
 type searcher struct {
-	c       *Client
-	mode    wire.Mode
-	current *link // the present connection, if another leader is wanted; may be nil
-	alone   bool  // its server has no leader
+	c          *Client
+	mode       wire.Mode
+	current    *link // the current connection, when looking for a new leader; otherwise nil
+	leaderless bool  // the server of current knows no leader
 
 	replies chan reply
 	pending map[string]bool // addresses with a pending attempt
@@ -122,11 +122,11 @@ type searcher struct {
 	todo       []target        // not yet tried in this round
 	tried      map[string]bool // tried in this round
 	problems   []problem       // the last error of each address
-	follower   target          // the last server that named another one as the leader
-	redirected time.Time       // when the first server did; zero if none did
+	follower   target          // the last server that redirected to another one
+	redirected time.Time       // time of the first redirect; zero if there was none
 }
 
-// reply is a step of an attempt.
+// reply reports the progress or the outcome of a connection attempt.
 type reply struct {
 	target   target
 	accepted bool // the server accepted the connection; another reply will follow
@@ -204,8 +204,8 @@ func (s *searcher) round(ctx context.Context, n int) (*link, error) {
 	}
 }
 
-// rest waits between two rounds. It returns early if an attempt succeeds.
-func (s *searcher) rest(ctx context.Context, d time.Duration) *link {
+// waitBetweenRounds waits for d. It returns early if an attempt from an earlier round succeeds.
+func (s *searcher) waitBetweenRounds(ctx context.Context, d time.Duration) *link {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	for {
@@ -231,7 +231,7 @@ func (s *searcher) startRound() {
 	defer s.c.mu.Unlock()
 	s.todo = s.c.addrs.targets()
 	s.tried = map[string]bool{"": true}
-	if s.current != nil && !s.alone { // the address may be that of a balancer
+	if s.current != nil && !s.leaderless { // with no leader there, retry the address: it may be a load balancer
 		s.tried[s.current.addr] = true
 	}
 }

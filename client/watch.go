@@ -12,15 +12,15 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Watch implements [parley.Service]. If the connection is lost, it continues on the next
-// one after the last message. No message is missing or repeated. It ends with
-// CodeNoSuchUser when the user is deleted, even if there is a new user of the same name.
+// Watch implements [parley.Service]. If the connection is lost, it resumes after the last
+// message on the next connection, so no message is missed or repeated. It ends with
+// CodeNoSuchUser when the user is deleted, even if a new user takes the name.
 //
-// The consumer may be slow. The server sends only a few messages ahead, and other
-// commands on the connection do not wait.
+// The consumer may be slow. Flow control keeps the server only a few messages ahead, and
+// other requests on the connection are not held up.
 func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
-		after, err := c.beginning(ctx, user, after)
+		after, err := c.resolveStart(ctx, user, after)
 		for try := 0; err == nil; try++ {
 			var l *link
 			if l, err = c.await(ctx); err != nil {
@@ -48,7 +48,7 @@ func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID)
 				c.mu.Unlock()
 				c.notifyManager()
 				err = nil
-				pause.For(ctx, tryWait(try))
+				pause.For(ctx, retryWait(try))
 			}
 		}
 		if ctx.Err() != nil {
@@ -58,9 +58,9 @@ func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID)
 	}
 }
 
-// beginning returns the position before all messages of the present user if after is 0.
-// Then a later user of that name is another one.
-func (c *Client) beginning(ctx context.Context, user string, after parley.MessageID) (parley.MessageID, error) {
+// resolveStart replaces an after of 0 with the user's incarnation, which precedes all of the user's
+// messages. That ties the watch to this user, even if the name is later reused.
+func (c *Client) resolveStart(ctx context.Context, user string, after parley.MessageID) (parley.MessageID, error) {
 	if after != 0 {
 		return after, nil
 	}
@@ -77,24 +77,22 @@ func (c *Client) watchEnd(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", why, ctx.Err())
 }
 
-// When Receive acknowledges.
+// Receive batches its acknowledgments.
 const (
-	ackMessages = 100                   // after this number of messages,
-	ackDelay    = 50 * time.Millisecond // or this long after the first of them
-	lastAck     = time.Second           // maximum time for one acknowledgment
-
-	roomAckDelay = 2 * time.Second // for messages of rooms
+	ackMessages  = 100                   // maximum size of a batch
+	ackDelay     = 50 * time.Millisecond // maximum delay of a batch with a direct message
+	roomAckDelay = 2 * time.Second       // maximum delay of a batch with only messages of rooms
+	ackTimeout   = time.Second           // timeout for sending one acknowledgment
 )
 
-// Receive is Watch for a reader that takes its mail: messages are acknowledged and leave
-// the mailbox. A message counts as read when the loop asks for the next one. If the loop
-// ends with break, its last message stays unread. Messages that the user has sent to others
-// are left out.
+// Receive is like Watch, but also acknowledges the messages, so that they leave the mailbox.
+// A message counts as read when the loop asks for the next one. If the loop ends with break,
+// its last message stays unread. Direct messages that the user has sent to others are left out.
 //
 // Acknowledgments are sent after 50 ms or 100 messages, and when the loop ends. Messages of
-// rooms wait for 2 s, because they need no space in the mailbox of the user. If an
-// acknowledgment is lost with its connection, the next Receive may yield its messages
-// again.
+// rooms wait for 2 s, because they take no space in the user's mailbox. Delivery is at least
+// once: if an acknowledgment is lost with its connection, the next Receive may yield its
+// messages again.
 func (c *Client) Receive(ctx context.Context, user string, from parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
 		a := acker{
@@ -128,18 +126,18 @@ type acker struct {
 	last   chan struct{} // closed by stop
 	done   chan struct{} // closed when run has ended
 
-	mu   sync.Mutex
-	upTo parley.MessageID
-	n    int
-	mail bool // there is one of the mailbox
+	mu        sync.Mutex
+	upTo      parley.MessageID
+	n         int
+	hasDirect bool // the batch has a message from the user's own mailbox
 }
 
 func (a *acker) add(m parley.Message) {
 	a.mu.Lock()
-	a.upTo, a.mail = m.ID, a.mail || m.To == ""
+	a.upTo, a.hasDirect = m.ID, a.hasDirect || m.To == ""
 	a.n++
 	n := a.n
-	if !a.mail {
+	if !a.hasDirect {
 		n = 0
 	}
 	a.mu.Unlock()
@@ -183,28 +181,28 @@ func (a *acker) run(ctx context.Context) {
 func (a *acker) delay() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.mail {
+	if a.hasDirect {
 		return ackDelay
 	}
 	return roomAckDelay
 }
 
-// flush acknowledges the messages that were read. If it fails, they stay due.
+// flush acknowledges the messages that were read. If that fails, it schedules another attempt.
 func (a *acker) flush(ctx context.Context) {
 	a.mu.Lock()
-	upTo, n, mail := a.upTo, a.n, a.mail
-	a.n, a.mail = 0, false
+	upTo, n, mail := a.upTo, a.n, a.hasDirect
+	a.n, a.hasDirect = 0, false
 	a.mu.Unlock()
 	if n == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, lastAck)
+	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
 	defer cancel()
 	ack := parley.Request{Command: parley.Ack{User: a.user, UpTo: upTo, Rooms: true}}
 	if _, err := parley.Do(ctx, a.client, ack); err != nil {
 		a.mu.Lock()
 		a.n++
-		a.mail = a.mail || mail
+		a.hasDirect = a.hasDirect || mail
 		a.mu.Unlock()
 		pause.Notify(a.read)
 	}

@@ -1,6 +1,5 @@
-// Package parleytest helps to test programs that use [parley.Service]. [Fake] is a cluster in
-// memory, with failures that the test chooses. [Run] checks that an implementation keeps the
-// promises of the interface.
+// Package parleytest helps to test code that uses or implements [parley.Service]. [Fake] is an
+// in-memory cluster with fault injection. [Run] is a conformance suite for implementations.
 package parleytest
 
 import (
@@ -52,8 +51,7 @@ type Fake struct {
 
 var _ parley.Subscriber = (*Fake)(nil)
 
-// For returns a function that returns the same service for each address, as gateways need
-// it.
+// For adapts svc for gateways, which want a function from a client's address to a service.
 func For(svc parley.Service) func(address string) parley.Service {
 	return func(string) parley.Service { return svc }
 }
@@ -128,13 +126,13 @@ func (f *Fake) EndWatches(err error) { f.hub.End(err) }
 // Watches returns how many watches are running.
 func (f *Fake) Watches() int { return int(f.hub.Watching()) }
 
-// ForgetSessions forgets all sessions, like a cluster that has no space for them.
+// ForgetSessions evicts all sessions, as a cluster does when it runs out of space for them.
 func (f *Fake) ForgetSessions() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	limits := f.state.Limits()
 	small := limits
-	small.SessionBytes = 1 // for only one session of each class
+	small.SessionBytes = 1 // leaves room for one session per class, which the loop below fills
 	f.batch.AddSetLimits(small)
 	f.commit()
 	for _, as := range []*parley.Actor{nil, {Admin: true}, {User: "nobody", Incarnation: math.MaxUint64}} {
@@ -147,11 +145,11 @@ func (f *Fake) ForgetSessions() {
 // Start implements [parley.Service].
 func (f *Fake) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	f.mu.Lock()
-	judge := f.onStart
+	inject := f.onStart
 	f.mu.Unlock()
 	var fault Fault
-	if judge != nil && (r.Seq == 0 || r.Session.Index() != 0) { // not a request that only asks for an index
-		fault = judge(r)
+	if inject != nil && (r.Seq == 0 || r.Session.Index() != 0) { // not a request that only asks for an index
+		fault = inject(r)
 	}
 	result, err := f.start(ctx, r, fault)
 	if fault.Hold == nil {
@@ -223,10 +221,10 @@ func (f *Fake) commit() parley.Result {
 // Get implements [parley.Service].
 func (f *Fake) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 	f.mu.Lock()
-	judge, nodes := f.onGet, f.nodes
+	inject, nodes := f.onGet, f.nodes
 	f.mu.Unlock()
-	if judge != nil {
-		if err := judge(q); err != nil {
+	if inject != nil {
+		if err := inject(q); err != nil {
 			return parley.Result{}, err
 		}
 	}
@@ -236,7 +234,7 @@ func (f *Fake) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 	switch q := q.(type) {
 	case parley.Status:
 		return parley.Result{Nodes: slices.Clone(nodes)}, nil
-	case parley.Presence: // the fake does not know who writes
+	case parley.Presence: // the fake does not track who is typing
 		key, _, refusal := f.state.Audience(q.Conversation, q.By)
 		if refusal.Code == parley.CodeOK {
 			refusal.Names = f.state.DisplayNames(f.hub.Present(fsm.MailboxesOf(key), math.MaxInt))
@@ -249,10 +247,10 @@ func (f *Fake) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 // Subscribe implements [parley.Subscriber].
 func (f *Fake) Subscribe(ctx context.Context, user string, after parley.MessageID, ready func()) parley.Next {
 	f.mu.Lock()
-	judge := f.onWatch
+	inject := f.onWatch
 	f.mu.Unlock()
-	if judge != nil {
-		if err := judge(user); err != nil {
+	if inject != nil {
+		if err := inject(user); err != nil {
 			return parley.Ended(err)
 		}
 	}
@@ -266,7 +264,7 @@ func (f *Fake) Watch(ctx context.Context, user string, after parley.MessageID) i
 
 var errClosed = parley.Errorf(parley.CodeShuttingDown, "the fake is closed")
 
-// usable returns why there is no answer, or nil.
+// usable returns an error if the Fake is closed or ctx is done.
 func (f *Fake) usable(ctx context.Context) error {
 	if f.isClosed() {
 		return errClosed
@@ -292,7 +290,7 @@ func (f *Fake) Now() time.Time {
 	return now
 }
 
-// The following methods are what package auth needs; see node.Node.
+// The following methods implement auth.Cluster, as node.Node does.
 
 func (f *Fake) Policy() parley.Policy                       { return f.state.Policy() }
 func (f *Fake) TicketKey() string                           { return f.state.TicketKey() }

@@ -9,8 +9,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// subscribed is a service whose Watch uses a subscription. So the checks of watches also
-// check subscriptions, and what is promised only for them.
+// subscribed wraps a service so that Watch goes through Subscribe. That way the checks of watches
+// also cover subscriptions, including the rules for when ready may be called.
 type subscribed struct {
 	parley.Service
 	report func(format string, args ...any)

@@ -1,11 +1,11 @@
-// Package auth decides who may do what. Its [Authorizer] returns one service for each
-// caller: anonymous, a user, or an administrator. Gateways have no other service, so no
+// Package auth does authentication and authorization. Its [Authorizer] returns one service for
+// each caller: anonymous, a user, or an administrator. Gateways have no other service, so no
 // gateway can skip a check.
 //
-// The state machine checks commands once more, at their place in the log. So a command
-// cannot race with a change of a password, a token or the policy. Package auth checks
-// what the state machine does not see: queries, the scopes of tokens, and passwords. It
-// hashes passwords before they are replicated.
+// The state machine checks commands once more, at their position in the log, so a command
+// cannot race with a change of a password, a token or the policy. Package auth checks what the
+// state machine does not see: queries, the scopes of tokens, and passwords. It hashes passwords
+// before they are replicated, and rate-limits logins, new users and new sessions.
 package auth
 
 import (
@@ -24,8 +24,8 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// Cluster is the service of a node without checks, and what the node knows about accounts.
-// After an answer of Get, the other methods know at least what the answer reflects.
+// Cluster is a node's service without access checks, plus the node's local view of the accounts.
+// Once Get has answered, the other methods are at least as up to date as that answer.
 type Cluster interface {
 	parley.Service
 	// Policy returns the policy that is in force.
@@ -48,21 +48,21 @@ type Cluster interface {
 // Config configures an [Authorizer]. Only Cluster is required.
 type Config struct {
 	Cluster Cluster
-	// Params says how expensive it is to hash a password. Default 19 MiB, 2 passes.
+	// Params is the cost of hashing a password. Default 19 MiB, 2 passes.
 	Params Params
 	// Hashes is how many passwords are hashed at the same time. Each needs one CPU and the
 	// memory in Params. Default half of the CPUs, at least 1 and at most 2.
 	Hashes int
-	// MaxWaiting is the maximum number of logins and new passwords that wait. More are
-	// refused as overload. An address can have a quarter of them, and only a sixteenth after
-	// failed logins. Users without failed logins share half of them at any address. Default 64.
+	// MaxWaiting limits the logins and new passwords that are pending; more are refused with
+	// CodeOverloaded. One address may use a quarter of these slots, or a sixteenth after failed
+	// logins, or half for users without failed logins. Default 64.
 	MaxWaiting int
 	// MaxDelay is the maximum delay of a login after failed logins from its address or for
 	// its user. A user is never locked out. Default 2 s.
 	MaxDelay time.Duration
-	// Forget is how long a failed login counts. Default 5 min.
+	// Forget is how long after the last failed login the failures stop counting. Default 5 min.
 	Forget time.Duration
-	// Sweep is how often watches are checked while no message arrives. Default 1 s.
+	// Sweep is how often idle watches are checked for a login that has ended. Default 1 s.
 	Sweep time.Duration
 	// Logger gets failed logins, but no secrets. Default: no logs.
 	Logger *slog.Logger
@@ -86,10 +86,10 @@ type Authorizer struct {
 	cluster Cluster
 	hasher  *hasher
 	limiter *rateLimiter
-	cache   *loginCache // of logins with a password
-	tokens  *loginCache // of others: a stranger can make any number of them
+	cache   *loginCache // logins with a password
+	tokens  *loginCache // logins with a token; separate, because an attacker can create any number
 	metrics metrics
-	guesses fair.LogLines // that are logged
+	guesses fair.LogLines // rate limit for logging wrong passwords
 
 	maxWatches int
 
@@ -103,19 +103,28 @@ type Authorizer struct {
 func New(cfg Config) *Authorizer {
 	cfg.setDefaults()
 	return &Authorizer{
-		cfg: cfg, cluster: cfg.Cluster, hasher: newHasher(cfg), limiter: newRateLimiter(cfg), cache: newLoginCache(), tokens: newLoginCache(),
-		metrics: newMetrics(cfg.Metrics), guesses: fair.LogLines{PerMinute: 600}, maxWatches: maxWatches, watches: make(map[*watch]struct{}), watching: make(map[string]int),
+		cfg:        cfg,
+		cluster:    cfg.Cluster,
+		hasher:     newHasher(cfg),
+		limiter:    newRateLimiter(cfg),
+		cache:      newLoginCache(),
+		tokens:     newLoginCache(),
+		metrics:    newMetrics(cfg.Metrics),
+		guesses:    fair.LogLines{PerMinute: 600},
+		maxWatches: maxWatches,
+		watches:    make(map[*watch]struct{}),
+		watching:   make(map[string]int),
 	}
 }
 
-// Anonymous returns the service for a client without a login. What such clients use up is
-// counted for each address. If the address is "", it is not known: see [transport.Source.Share].
+// Anonymous returns the service for a client without a login. Quotas and rate limits are charged
+// to the client's address, which is "" if it is unknown; see [transport.Source.QuotaKey].
 func (auth *Authorizer) Anonymous(address string) parley.Service {
 	return &service{auth: auth, address: address}
 }
 
 // Admin returns the service for an administrator. It can change users, the policy and
-// invitations, but not read mail. The caller must have checked that the client is an
+// invitations, but cannot read messages. The caller must have checked that the client is an
 // administrator.
 func (auth *Authorizer) Admin() parley.Service {
 	return &service{auth: auth, actor: &parley.Actor{Admin: true}}
@@ -125,9 +134,9 @@ var _ parley.Login = (*Authorizer)(nil).Login
 
 // Login implements [parley.Login].
 //
-// It checks the credentials against the state of this node. Only if they are wrong, it makes
-// sure that the state is up to date, and checks again. The returned service checks the login
-// at each use anyway.
+// It first checks the credentials against this node's possibly stale state. Only if they look
+// wrong does it catch up with the cluster and check again. Accepting stale credentials is safe,
+// because the returned service checks the login at each use.
 func (auth *Authorizer) Login(ctx context.Context, c parley.Credentials) (svc parley.Service, id parley.Identity, err error) {
 	var s *service
 	if c.Token == "" && c.Password == "" {
@@ -141,7 +150,7 @@ func (auth *Authorizer) Login(ctx context.Context, c parley.Credentials) (svc pa
 	}
 	auth.metrics.login(err)
 	if err != nil {
-		if errors.Is(err, errWrong) && c.User != "" && c.Password != "" { // only guesses
+		if errors.Is(err, errWrong) && c.User != "" && c.Password != "" { // log only wrong passwords
 			if ok, dropped := auth.guesses.Allow(time.Now()); ok {
 				auth.cfg.Logger.Info("login failed", "user", fmt.Sprintf("%.80s", c.User), "address", c.Address, "unlogged_before", dropped)
 			}
@@ -156,9 +165,10 @@ var errWrong = parley.Errorf(parley.CodeUnauthenticated, "the user, the password
 
 var errDisabled = parley.Errorf(parley.CodeUnauthenticated, "an administrator has disabled this user")
 
-// checkEnabled returns an error if a user who has proved to be that user is disabled.
+// checkEnabled returns errDisabled for a disabled account. Call it only once the credentials are
+// verified, so that it reveals nothing to an attacker.
 func (auth *Authorizer) checkEnabled(ctx context.Context, a parley.Account) (err error) {
-	if a.Disabled { // perhaps this node does not know yet that it is enabled
+	if a.Disabled { // this node may not know yet that it was enabled again
 		a, err = auth.account(ctx, a.Name)
 	}
 	if err == nil && a.Disabled {
@@ -183,9 +193,9 @@ func (auth *Authorizer) byName(ctx context.Context, c parley.Credentials) (*serv
 	return &service{auth: auth, address: c.Address}, parley.Identity{User: a.Name, Incarnation: a.Incarnation}, nil
 }
 
-// bySecret logs in with a password or a token. The cache answers only for the address that
-// has logged in before. Anywhere else, a quick answer would tell a stranger which guess is
-// right.
+// bySecret logs in with a password, a token or a ticket. A cached login is used only for the
+// address that made it. For any other address, a fast answer would tell an attacker that a
+// guess is right.
 func (auth *Authorizer) bySecret(ctx context.Context, c parley.Credentials) (s *service, err error) {
 	t, isTicket, err := auth.openTicket(ctx, c.Token)
 	if err != nil {
@@ -195,7 +205,7 @@ func (auth *Authorizer) bySecret(ctx context.Context, c parley.Credentials) (s *
 	if c.Token != "" {
 		cache = auth.tokens
 	}
-	if s = cache.find(c); s != nil && s.check() == nil && (c.Token != "" || !auth.limiter.guessed(s.key, c.Address)) {
+	if s = cache.find(c); s != nil && s.check() == nil && (c.Token != "" || !auth.limiter.hasFailures(s.key, c.Address)) {
 		return s, nil
 	}
 	switch {
@@ -223,24 +233,24 @@ func (auth *Authorizer) byPassword(ctx context.Context, c parley.Credentials) (*
 		return nil, err
 	}
 	auth.rehash(ctx, a, c.Password)
-	return auth.owner(c, &a), nil
+	return auth.passwordService(c, &a), nil
 }
 
-// owner returns the service for a user who has logged in with the password.
-func (auth *Authorizer) owner(c parley.Credentials, a *parley.Account) *service {
+// passwordService returns the service for a user who has logged in with a password or a ticket.
+func (auth *Authorizer) passwordService(c parley.Credentials, a *parley.Account) *service {
 	return &service{
 		auth: auth, address: c.Address, key: a.Key, protected: a.Protected,
 		actor: &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: a.Changed},
 	}
 }
 
-// verify returns the account of a name and a password. It takes the same time for a user
-// that does not exist.
+// verify checks a user name and password, and returns the account. It takes just as long for a
+// user that does not exist, so that timing does not reveal names.
 func (auth *Authorizer) verify(ctx context.Context, c parley.Credentials) (a parley.Account, err error) {
 	if a, err = auth.cluster.Account(c.User); err != nil {
 		return a, err
 	}
-	if a.Key != "" { // other spellings of the name count, too
+	if a.Key != "" { // all spellings of the name share one rate limit
 		c.User = a.Key
 	}
 	leave, suspect, err := auth.limiter.enter(ctx, c, a.Verifier != "")
@@ -261,8 +271,7 @@ func (auth *Authorizer) verify(ctx context.Context, c parley.Credentials) (a par
 	return a, err
 }
 
-// rehash stores the password again if it was hashed with other parameters. It does not
-// matter if that fails.
+// rehash upgrades a stored password hash that was made with other parameters. It is best effort.
 func (auth *Authorizer) rehash(ctx context.Context, a parley.Account, password parley.Secret) {
 	if p, _, _, err := parseVerifier(a.Verifier); err != nil || p == auth.cfg.Params {
 		return
@@ -307,12 +316,14 @@ func (auth *Authorizer) byToken(ctx context.Context, c parley.Credentials) (*ser
 		return nil, err
 	}
 	return &service{
-		auth: auth, address: c.Address, key: a.Key, protected: a.Protected, token: true, scope: t.Scope, room: t.Room, label: t.Label, expires: t.Expires,
+		auth: auth, address: c.Address, key: a.Key, protected: a.Protected,
+		token: true, scope: t.Scope, room: t.Room, label: t.Label, expires: t.Expires,
 		actor: &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: uint64(hash.ID())},
 	}, nil
 }
 
-// account returns the credentials of a user as the whole cluster knows them.
+// account returns a user's current credentials. It first runs a linearizable query, which makes
+// this node catch up with the leader.
 func (auth *Authorizer) account(ctx context.Context, user string) (parley.Account, error) {
 	if _, err := auth.cluster.Get(ctx, parley.Inbox{User: user, Limit: -1}); err != nil {
 		return parley.Account{}, err

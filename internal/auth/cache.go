@@ -10,9 +10,9 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// loginCache keeps the services of successful logins. Some clients send their password with
-// every call, and hashing it each time would be slow. The cache has no secrets, only their
-// HMAC with a random key. The caller must check that a service is still valid.
+// loginCache holds the services of successful logins, because some clients send their password
+// with every call and hashing it each time would be slow. It stores no secrets, only their HMAC
+// under a random key. The caller must check that a cached login is still valid.
 type loginCache struct {
 	key [sha256.Size]byte
 
@@ -23,35 +23,35 @@ type loginCache struct {
 const maxCachedLogins = 4096
 
 func newLoginCache() *loginCache {
-	k := &loginCache{all: make(map[[sha256.Size]byte]*service)}
-	rand.Read(k.key[:]) //nolint:errcheck // it never fails
-	return k
+	lc := &loginCache{all: make(map[[sha256.Size]byte]*service)}
+	rand.Read(lc.key[:]) //nolint:errcheck // it never fails
+	return lc
 }
 
-func (k *loginCache) sum(c parley.Credentials) (sum [sha256.Size]byte) {
-	m := hmac.New(sha256.New, k.key[:])
+func (lc *loginCache) sum(c parley.Credentials) (sum [sha256.Size]byte) {
+	m := hmac.New(sha256.New, lc.key[:])
 	for _, s := range []string{c.User, string(c.Password), string(c.Token), c.Address} {
 		fmt.Fprintf(m, "%d %s", len(s), s) //nolint:errcheck // it never fails
 	}
 	return [sha256.Size]byte(m.Sum(nil))
 }
 
-func (k *loginCache) find(c parley.Credentials) *service {
-	sum := k.sum(c)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.all[sum]
+func (lc *loginCache) find(c parley.Credentials) *service {
+	sum := lc.sum(c)
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	return lc.all[sum]
 }
 
-func (k *loginCache) add(c parley.Credentials, s *service) {
-	sum := k.sum(c)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for old := range k.all { // any one
-		if len(k.all) < maxCachedLogins {
+func (lc *loginCache) add(c parley.Credentials, s *service) {
+	sum := lc.sum(c)
+	lc.mu.Lock()
+	defer lc.mu.Unlock()
+	for old := range lc.all { // when full, evict a random entry
+		if len(lc.all) < maxCachedLogins {
 			break
 		}
-		delete(k.all, old)
+		delete(lc.all, old)
 	}
-	k.all[sum] = s
+	lc.all[sum] = s
 }

@@ -9,7 +9,7 @@ import (
 
 var _ parley.Files = (*service)(nil)
 
-// Upload implements [parley.Files]. Who may send as a user may upload as that user.
+// Upload implements [parley.Files]. Uploading as a user needs the same right as sending as that user.
 func (s *service) Upload(ctx context.Context, u parley.Upload) (parley.File, error) {
 	q := s.setReader(parley.MaySend{From: u.By, To: s.room}).(parley.MaySend)
 	refusal, concerns := s.permitQuery(q)
@@ -25,8 +25,8 @@ func (s *service) Upload(ctx context.Context, u parley.Upload) (parley.File, err
 	return f, err
 }
 
-// Download implements [parley.Files]. Who may read the history may read its files. As in Get, the login is
-// checked afterwards.
+// Download implements [parley.Files]. It needs the same right as reading the conversation's history.
+// As in Get, the login is checked after the read.
 func (s *service) Download(ctx context.Context, d parley.Download) (parley.File, io.ReaderAt, error) {
 	q := s.setReader(parley.History{Of: d.Of, By: d.By}).(parley.History)
 	refusal, concerns := s.permitQuery(q)

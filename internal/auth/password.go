@@ -17,7 +17,7 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// Params says how expensive it is to hash a password with argon2id (RFC 9106).
+// Params is the cost of hashing a password with argon2id (RFC 9106).
 type Params struct {
 	Memory uint32 // KiB; default and minimum 19,456 (19 MiB)
 	Passes uint32 // default and minimum 2
@@ -25,14 +25,14 @@ type Params struct {
 
 const (
 	minPassword = 8   // bytes of a new password; older ones stay valid
-	maxPassword = 256 // bytes; hashing must not cost more than planned
+	maxPassword = 256 // bytes; bounds the cost of hashing
 
 	minMemory = 19 << 10
 	minPasses = 2
 	threads   = 1
 	saltSize  = 16
 	keySize   = 32
-	// A stored password with more is damaged.
+	// A stored verifier with a higher cost than this is treated as damaged.
 	maxMemory = 1 << 20
 	maxPasses = 64
 )
@@ -43,14 +43,14 @@ func (p Params) withDefaults() Params {
 
 func defaultHashes() int { return min(2, max(1, runtime.NumCPU()/2)) }
 
-// hasher hashes passwords. Each needs much memory and a CPU, so only a few are hashed at the
-// same time, and the others wait. rateLimiter limits how many wait. Of its suspects, only one
-// waits together with users. The others wait for that one.
+// hasher hashes passwords. A hash takes a CPU and a lot of memory, so only a few run at a time
+// and the rest wait; rateLimiter bounds how many. Hashes that rateLimiter has marked as suspect
+// queue separately, so that at most one of them competes with legitimate logins.
 type hasher struct {
 	params   Params
-	slots    chan struct{} // has an element for each hash that is being computed
+	slots    chan struct{} // semaphore for the hashes that are being computed
 	suspects *fair.CPULimiter
-	dummy    string // verifier of a random password
+	dummy    string // verifier that matches no password, for users without one
 }
 
 func newHasher(cfg Config) *hasher {
@@ -73,11 +73,11 @@ func (h *hasher) hash(ctx context.Context, suspect bool, password parley.Secret)
 	return formatVerifier(h.params, salt, key), nil
 }
 
-// verify returns whether the verifier belongs to the password. It takes the same time
-// without a verifier.
+// verify reports whether the password matches the verifier. If verifier is "", it takes just as
+// long to report false.
 func (h *hasher) verify(ctx context.Context, suspect bool, verifier string, password parley.Secret) (bool, error) {
-	there := verifier != ""
-	if !there {
+	hasPassword := verifier != ""
+	if !hasPassword {
 		verifier = h.dummy
 	}
 	p, salt, want, err := parseVerifier(verifier)
@@ -85,7 +85,7 @@ func (h *hasher) verify(ctx context.Context, suspect bool, verifier string, pass
 		return false, parley.Errorf(parley.CodeUnsupported, "this version cannot read the stored password: %v", err)
 	}
 	key, err := h.derive(ctx, suspect, p, password, salt)
-	return err == nil && subtle.ConstantTimeCompare(key, want) == 1 && there, err
+	return err == nil && subtle.ConstantTimeCompare(key, want) == 1 && hasPassword, err
 }
 
 func (h *hasher) derive(ctx context.Context, suspect bool, p Params, password parley.Secret, salt []byte) (key []byte, err error) {
@@ -104,8 +104,8 @@ func (h *hasher) derive(ctx context.Context, suspect bool, p Params, password pa
 	return argon2.IDKey(canonical(password), salt, p.Passes, p.Memory, threads, keySize), nil
 }
 
-// canonical returns the same bytes for different ways to type the same characters
-// (RFC 8265, OpaqueString).
+// canonical normalizes a password (RFC 8265, OpaqueString), so that different ways of typing the
+// same characters give the same bytes.
 func canonical(password parley.Secret) []byte {
 	if b, err := precis.OpaqueString.Bytes([]byte(password)); err == nil {
 		return b

@@ -12,37 +12,41 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// rateLimiter delays logins after failed ones from the same address or for the same user.
-// The delay is at most maxDelay, so a user is never locked out while someone else guesses
-// the password.
+// rateLimiter enforces the rate limits on logins, new users and new sessions.
 //
-// It also limits how many passwords are checked or wait for it. Half of these places are only
-// for logins whose address or user has no failed logins. So guesses and new users cannot take
-// the places of users with the right password.
+// Failed logins delay later ones from the same address or for the same user, with exponential
+// backoff. The delay is capped at maxDelay, so an attacker cannot lock a user out.
 //
-// It counts in a table of fixed size. An address or a user with the same hash as another one
-// shares its delay.
+// It also limits how many passwords are being checked or are waiting for it. Half of these slots
+// are reserved for logins whose address or user has no recent failures, so guesses and sign-ups
+// cannot crowd out users with the right password.
+//
+// New users and new sessions are limited by token buckets.
+//
+// The counters are in a hash table of fixed size, so that an attacker cannot make it grow.
+// Addresses or users whose hashes collide share their limits.
 type rateLimiter struct {
 	maxDelay time.Duration
 	forget   time.Duration
-	max      int // maximum of pending
+	max      int // number of slots
 	seed     maphash.Seed
 	began    time.Time
 
 	mu       sync.Mutex
 	counts   *[2 * tableSize]counters // the second half is for names that do not exist
-	pending  int                      // logins and new passwords that have a place
-	suspects int                      // those that may have only half of the places
+	pending  int                      // logins and new passwords that hold a slot
+	suspects int                      // suspect ones among them, which may hold only half of the slots
 }
 
-// counters has no pointer, not even that of a time.Time. So the garbage collector skips the table, and
-// unused parts of it need no memory. Its times count from rateLimiter.began.
+// counters is the rate limit state of one address, one user, or one user at one address. Its times
+// are relative to rateLimiter.began, because a time.Time contains a pointer. Without pointers, the
+// garbage collector skips the table, and untouched parts of it use no memory.
 type counters struct {
-	failed   int // since the last pause of forget
-	last     time.Duration
-	pending  int
-	users    tokenBucket // new users of the address
-	sessions tokenBucket // new sessions of the address or user
+	failed   int           // failed logins; reset after rateLimiter.forget without one
+	last     time.Duration // time of the last failure
+	pending  int           // slots held
+	users    tokenBucket   // new users of the address
+	sessions tokenBucket   // new sessions of the address or user
 }
 
 const (
@@ -50,14 +54,14 @@ const (
 	freeFailures = 3 // failures without a delay
 	firstDelay   = 100 * time.Millisecond
 
-	// An address can create so many users at once, and then one more each newUserEvery. The burst
-	// is enough for 'parley bench --users 10000' and another one. Without a limit, one stranger
-	// uses up all names in seconds.
+	// The token bucket for new users: an address can create newUserBurst users at once, and then
+	// one every newUserEvery. The burst allows two runs of 'parley bench --users 10000'. Without
+	// a rate limit, one attacker could fill the cluster's user table in seconds.
 	newUserBurst = 20_000
 	newUserEvery = 100 * time.Millisecond
 
-	// The same for new sessions of an address or a user. Without a limit, one stranger makes the
-	// cluster forget the sessions of all other strangers in seconds.
+	// The token bucket for new sessions of an address or a user. Without a rate limit, one attacker
+	// could evict the sessions of all other anonymous clients in seconds.
 	newSessionBurst = 20_000
 	newSessionEvery = 10 * time.Millisecond
 )
@@ -71,17 +75,17 @@ func newRateLimiter(cfg Config) *rateLimiter {
 
 func (l *rateLimiter) now() time.Duration { return time.Since(l.began) }
 
-// enter waits for the delay of a login or a new password. known says that the user exists and
-// has a password. The User of a new user is "".
+// enter takes a slot for a login or a new password, and waits out the delay that earlier failures
+// have earned. known says that the user exists and has a password. For a new user, c.User is "".
 //
 // The caller then checks or hashes the password, and calls leave with whether it was right.
-// Every other login counts as failed, also if it was canceled. Otherwise a client could cancel
-// each guess that is not answered at once.
+// Anything else counts as a failure, even a canceled login. Otherwise a client could dodge the
+// delay by canceling each guess that is not answered at once.
 //
-// If suspect is true, the hash of the password must not delay those for known users. See hasher.
+// If suspect is true, hashing this password must not delay the logins of known users; see hasher.
 func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known bool) (leave func(ok bool), suspect bool, err error) {
 	keys := l.keys(c)
-	if !known { // otherwise strangers fill the table with names that do not exist, and delay all users
+	if !known { // keep made-up names apart, or they would collide with real users and delay them
 		keys.user += tableSize
 		keys.both += tableSize
 	}
@@ -90,9 +94,9 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 	ofUser, ofAddress := l.delay(keys.user, now), l.delay(keys.address, now)
 	known = known && l.quiet(keys.user, now)
 	suspect = !known && (c.User == "" || !l.quiet(keys.address, now))
-	limit := l.max / 4 // for the address
+	limit := l.max / 4 // slots that this address may hold
 	switch {
-	case c.Address == "": // it may be any number of clients
+	case c.Address == "": // an unknown address may stand for any number of clients
 		limit, ofAddress = l.max, 0
 	case known:
 		limit = l.max / 2
@@ -100,9 +104,11 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 		limit /= 4
 	}
 	if l.counts[keys.address].pending >= max(1, limit) || suspect && l.suspects >= l.max/2 || l.pending >= l.max {
-		l.add(now, keys.both)
+		l.recordFailure(now, keys.both)
 		l.mu.Unlock()
-		return nil, suspect, parley.Errorf(parley.CodeOverloaded, "too many logins and new passwords at the same time: limit %d for %s, and %d for this node", max(1, limit), describeAddress(c.Address), l.max)
+		return nil, suspect, parley.Errorf(parley.CodeOverloaded,
+			"too many logins and new passwords at the same time: limit %d for %s, and %d for this node",
+			max(1, limit), describeAddress(c.Address), l.max)
 	}
 	l.take(keys, suspect, 1)
 	l.mu.Unlock()
@@ -113,7 +119,7 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 		if ok {
 			l.counts[keys.both].failed = 0
 		} else {
-			l.add(l.now(), keys.user, keys.address, keys.both)
+			l.recordFailure(l.now(), keys.user, keys.address, keys.both)
 		}
 	}
 	if delay := max(ofUser, ofAddress); delay > 0 && !pause.For(ctx, delay) {
@@ -123,10 +129,10 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 	return leave, suspect, nil
 }
 
-// describeAddress names an address in a refusal.
+// describeAddress returns an address as it appears in an error message.
 func describeAddress(address string) string { return cmp.Or(address, "an unknown address") }
 
-// take takes n places. mu is held.
+// take takes n slots, or releases them if n is negative. mu is held.
 func (l *rateLimiter) take(keys loginKeys, suspect bool, n int) {
 	l.pending += n
 	if suspect {
@@ -136,11 +142,12 @@ func (l *rateLimiter) take(keys loginKeys, suspect bool, n int) {
 	l.counts[keys.address].pending += n
 }
 
-// tokenBucket limits how often something happens. It is the time at which the whole burst is
-// available again.
+// tokenBucket is a token bucket rate limit that stores only the time at which the bucket will be
+// full again (the generic cell rate algorithm). The zero value is a full bucket.
 type tokenBucket struct{ full time.Duration }
 
-// take uses one of the allowance. If there is none left, it returns the time until the next one.
+// take takes a token from a bucket that holds up to burst tokens and gains one per interval every.
+// If the bucket is empty, it returns the time until the next token.
 func (a *tokenBucket) take(now time.Duration, burst int, every time.Duration) (wait time.Duration) {
 	next := max(a.full, now) + every
 	if wait = next - now - time.Duration(burst)*every; wait > 0 {
@@ -150,16 +157,17 @@ func (a *tokenBucket) take(now time.Duration, burst int, every time.Duration) (w
 	return 0
 }
 
-// newUser counts a new user of an address. If there are too many, it returns how long the
-// address must wait.
+// newUser charges a new user to an address. If that exceeds the rate limit, it returns how long
+// the address must wait.
 func (l *rateLimiter) newUser(address string) (wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.counts[l.keys(parley.Credentials{Address: address}).address].users.take(l.now(), newUserBurst, newUserEvery)
+	keys := l.keys(parley.Credentials{Address: address})
+	return l.counts[keys.address].users.take(l.now(), newUserBurst, newUserEvery)
 }
 
-// newSession counts a new session of an address, and of a user if there was a login. It returns
-// false if there are too many.
+// newSession charges a new session to an address, and to the user if there is one. It reports
+// whether both are within their rate limits.
 func (l *rateLimiter) newSession(user, address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -168,15 +176,15 @@ func (l *rateLimiter) newSession(user, address string) bool {
 		(user == "" || l.counts[keys.user].sessions.take(l.now(), newSessionBurst, newSessionEvery) == 0)
 }
 
-// guessed returns whether logins of this user from this address have failed. Then a right
-// password must wait like a wrong one, also if the node knows it.
-func (l *rateLimiter) guessed(user, address string) bool {
+// hasFailures reports whether logins of this user from this address have failed often enough to be
+// delayed. Then even a cached, correct password must wait, or the timing would give it away.
+func (l *rateLimiter) hasFailures(user, address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.delay(l.keys(parley.Credentials{User: user, Address: address}).both, l.now()) > 0
 }
 
-// failed returns how many logins have failed lately. mu is held.
+// failed returns the number of recent failed logins for a key. mu is held.
 func (l *rateLimiter) failed(k uint64, now time.Duration) int {
 	if now-l.counts[k].last > l.forget {
 		return 0
@@ -184,7 +192,7 @@ func (l *rateLimiter) failed(k uint64, now time.Duration) int {
 	return l.counts[k].failed
 }
 
-// delay returns the delay for one of the keys of a login. mu is held.
+// delay returns the backoff that the failures of a key have earned. mu is held.
 func (l *rateLimiter) delay(k uint64, now time.Duration) time.Duration {
 	n := l.failed(k, now)
 	if n <= freeFailures {
@@ -193,23 +201,23 @@ func (l *rateLimiter) delay(k uint64, now time.Duration) time.Duration {
 	return min(firstDelay<<min(n-freeFailures-1, 20), l.maxDelay)
 }
 
-// quiet returns whether there would be no delay if all pending logins failed. mu is held.
+// quiet reports whether a key would still have no delay if all its pending logins failed. mu is held.
 func (l *rateLimiter) quiet(k uint64, now time.Duration) bool {
 	return l.failed(k, now)+l.counts[k].pending <= freeFailures
 }
 
-// add records a failed login. mu is held.
-func (l *rateLimiter) add(now time.Duration, keys ...uint64) {
+// recordFailure counts a failed login for each key. mu is held.
+func (l *rateLimiter) recordFailure(now time.Duration, keys ...uint64) {
 	for _, k := range keys {
 		l.counts[k].failed = l.failed(k, now) + 1
 		l.counts[k].last = now
 	}
 }
 
-// loginKeys are the places of a login in the table.
+// loginKeys are the indexes of a login's counters in the table.
 type loginKeys struct {
 	user, address uint64
-	both          uint64 // of the user at the address
+	both          uint64 // this user at this address
 }
 
 func (l *rateLimiter) keys(c parley.Credentials) loginKeys {

@@ -12,13 +12,13 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// A ticket proves that its user has logged in with the password lately. The text of a ticket is
+// A ticket proves that its user has recently logged in with a password. Its text is
 //
-//	"parleyticket_" | base64 of: HMAC-SHA256, 32 bytes | end | incarnation | version | user's name
+//	"parleyticket_" | base64 of: HMAC-SHA256, 32 bytes | expiry | incarnation | version | user's name
 //
 // The HMAC covers the rest. Its key is in the replicated state, so every node can check a
-// ticket without hashing. The three numbers have 8 bytes each. The end is in seconds since
-// 1970, in the cluster's time.
+// ticket without hashing a password. The three numbers have 8 bytes each. The expiry is in
+// seconds since 1970, in the cluster's time.
 type ticket struct {
 	expires     time.Time
 	incarnation parley.Incarnation
@@ -33,8 +33,8 @@ const (
 
 var ticketText = base64.RawURLEncoding
 
-// newTicket returns a ticket for a user who has logged in with a password, or "". With a ticket for
-// a ticket, a stolen one would have no end.
+// newTicket returns a ticket for a user who has logged in with a password, and "" for other logins.
+// If a ticket could be exchanged for a new one, a stolen ticket would never expire.
 func (auth *Authorizer) newTicket(s *service) parley.Secret {
 	key := auth.cluster.TicketKey()
 	if key == "" || s.token || s.ticket {
@@ -53,8 +53,8 @@ func signTicket(key string, b []byte) []byte {
 	return m.Sum(nil)
 }
 
-// openTicket checks the signature and the end of a ticket. It returns false if the text is no
-// ticket, but something else.
+// openTicket checks a ticket's signature and expiry. isTicket is false if the text lacks the prefix
+// of a ticket.
 func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t ticket, isTicket bool, err error) {
 	coded, isTicket := strings.CutPrefix(string(text), ticketPrefix)
 	if !isTicket {
@@ -73,8 +73,10 @@ func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t t
 	}
 	sum, b := b[:sha256.Size], b[sha256.Size:]
 	t = ticket{
-		expires: time.Unix(int64(binary.BigEndian.Uint64(b)), 0), incarnation: parley.Incarnation(binary.BigEndian.Uint64(b[8:])),
-		version: binary.BigEndian.Uint64(b[16:]), user: string(b[numbers:]),
+		expires:     time.Unix(int64(binary.BigEndian.Uint64(b)), 0),
+		incarnation: parley.Incarnation(binary.BigEndian.Uint64(b[8:])),
+		version:     binary.BigEndian.Uint64(b[16:]),
+		user:        string(b[numbers:]),
 	}
 	if !hmac.Equal(sum, signTicket(key, b)) || !auth.cluster.Now().Before(t.expires) {
 		return t, true, errWrong
@@ -82,7 +84,7 @@ func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t t
 	return t, true, nil
 }
 
-// byTicket logs in a user whose password has not changed since the login that gave the ticket.
+// byTicket logs in with a ticket, provided that the password has not changed since it was issued.
 func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ticket) (*service, error) {
 	a, err := auth.cluster.Account(t.user)
 	if err == nil && !t.fits(&a) { // perhaps this node is not up to date
@@ -97,7 +99,7 @@ func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ti
 	if err := auth.checkEnabled(ctx, a); err != nil {
 		return nil, err
 	}
-	s := auth.owner(c, &a)
+	s := auth.passwordService(c, &a)
 	s.ticket = true
 	return s, nil
 }

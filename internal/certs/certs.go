@@ -8,7 +8,7 @@
 //	ca-key.pem   its private key, which signs certificates. Do not copy it to the nodes
 //	n1.pem       certificate of node n1
 //	n1-key.pem   its private key
-//	ann.pem      certificate of an operator or a client program, see [IssueClient]
+//	ann.pem      certificate of an operator or a client, see [IssueClient]
 //	ann-key.pem  its private key
 //
 // A node's certificate has the name of the node twice: as the common name, and as a DNS name,
@@ -39,7 +39,7 @@ const (
 	nodeLife = 365 * 24 * time.Hour
 	// renewBefore is the remaining time at which a certificate must be renewed.
 	renewBefore = 30 * 24 * time.Hour
-	// backdate helps nodes whose clocks are behind the issuer's.
+	// backdate is how far NotBefore lies in the past, for nodes whose clocks are behind the issuer's.
 	backdate = time.Hour
 )
 
@@ -78,7 +78,7 @@ func Load(dir, name string) (Files, error) {
 	return f, nil
 }
 
-// Issued returns when this package has made a certificate.
+// Issued returns when a certificate from this package was issued.
 func Issued(cert *x509.Certificate) time.Time { return cert.NotBefore.Add(backdate) }
 
 // CheckName returns an error if name cannot be the name of a node. A name has 1 to 63
@@ -125,7 +125,7 @@ func Init(dir string) error {
 		if !cert.IsCA {
 			return fmt.Errorf("%s is not the certificate of an authority", certFile)
 		}
-		return nil // its key may be in another place
+		return nil // the key may be stored elsewhere
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -137,7 +137,7 @@ func writeCert(file string, template, parent *x509.Certificate, key, parentKey *
 	return writePEM(file, "CERTIFICATE", der)
 }
 
-// writePEM replaces a file in one step, so that no reader sees half of it.
+// writePEM replaces a file atomically, so that no reader sees half of it.
 func writePEM(file, kind string, der []byte) (err error) {
 	tmp, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*") // mode 0600
 	if err != nil {
@@ -148,7 +148,7 @@ func writePEM(file, kind string, der []byte) (err error) {
 			err = errors.Join(err, os.Remove(tmp.Name()))
 		}
 	}()
-	if kind == "CERTIFICATE" { // all users of a machine need that of the authority
+	if kind == "CERTIFICATE" { // certificates are public, and every local user needs the CA's
 		err = tmp.Chmod(0o644)
 	}
 	err = errors.Join(err, pem.Encode(tmp, &pem.Block{Type: kind, Bytes: der}), tmp.Sync(), tmp.Close())

@@ -20,9 +20,9 @@ func checkPrivate(file string) error {
 	return nil
 }
 
-// isPrivate reports whether only the user of this process can read a file. If the file belongs to
-// root, its group can read it, too. Only so can root, such as Kubernetes, give a file to a process
-// of another user.
+// isPrivate reports whether only this process's user can read a file. A file that belongs to root may
+// also be readable by its group, because that is how Kubernetes, for example, hands a secret to a
+// process of another user.
 func isPrivate(mode os.FileMode, owner uint32, user int) bool {
 	if owner == 0 && user != 0 {
 		mode &^= 0o040

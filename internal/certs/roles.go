@@ -46,9 +46,9 @@ func RoleOf(cert *x509.Certificate) Role {
 // Due reports whether a certificate expires in less than 30 days and must be renewed.
 func Due(cert *x509.Certificate) bool { return time.Until(cert.NotAfter) < renewBefore }
 
-// IssueClient creates a certificate for an operator or a program, and a key if there is
-// none. If admin is true, the certificate is that of an administrator. It cannot be used by
-// a node. Like [Issue], it keeps a certificate that need not be renewed.
+// IssueClient creates a certificate for an operator or a bot, and a key if there is none.
+// If admin is true, the certificate is that of an administrator. A node cannot use it. Like
+// [Issue], it keeps an existing certificate that is not due for renewal.
 func IssueClient(dir, name string, admin bool) error {
 	if err := CheckName(name); err != nil {
 		return err

@@ -21,7 +21,7 @@ type Source struct {
 
 	mu        sync.Mutex
 	loaded    *loadedFiles
-	infos     []os.FileInfo // of the files when last was read
+	infos     []os.FileInfo // the files' metadata when they were loaded
 	lastError string        // why the newest files are not used; "" if they are
 	onReload  func()
 }
@@ -49,9 +49,9 @@ func NewSource(files Files, log *slog.Logger) (*Source, error) {
 // Source. Call OnReload before the Source is used concurrently.
 func (s *Source) OnReload(f func()) { s.onReload = f }
 
-// Trust returns a function that returns an error if the other end of a connection has no certificate
-// of the authorities that are trusted now. A connection can be older than a change of them. The
-// function accepts an expired certificate, because it was valid when the connection began.
+// Trust returns a function that checks an established connection against the authorities that are
+// trusted now, which may have changed since its handshake. The function accepts an expired
+// certificate, because it was valid when the connection began.
 func (s *Source) Trust() func(tls.ConnectionState) error {
 	pool := s.current().pool
 	return func(state tls.ConnectionState) error {

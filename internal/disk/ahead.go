@@ -2,22 +2,23 @@ package disk
 
 import "unsafe"
 
-// ReadAhead makes the kernel read a mapped file in large blocks, for a reader that goes from its end to its
-// beginning. bbolt switches the kernel's own read-ahead off, so each page would wait for the disk.
+// ReadAhead prefetches a memory-mapped file in large blocks, for a reader that scans it backwards. bbolt
+// turns the kernel's own read-ahead off, so every page would otherwise wait for the disk.
 type ReadAhead struct {
 	current uintptr
-	asked   map[uintptr]bool // bbolt uses free pages again, so a reader jumps between blocks
+	asked   map[uintptr]bool // blocks already prefetched; bbolt reuses free pages, so a scan jumps around
 }
 
 const aheadBlock = 1 << 20
 
-// Before asks for the block with these bytes of the file, and for the one before it. It does not wait for them.
+// Before prefetches the block that contains mapped, and the block before it. It does not wait for the disk.
 func (r *ReadAhead) Before(mapped []byte) {
 	block := uintptr(unsafe.Pointer(unsafe.SliceData(mapped))) &^ (aheadBlock - 1)
 	if block == r.current {
 		return
 	}
-	if r.current = block; r.asked == nil {
+	r.current = block
+	if r.asked == nil {
 		r.asked = make(map[uintptr]bool)
 	}
 	for _, b := range [...]uintptr{block, block - aheadBlock} {

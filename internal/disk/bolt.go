@@ -17,7 +17,7 @@ import (
 //   - If one of the two meta pages is damaged, bbolt uses the other one. That undoes
 //     the last transaction, for example a vote. A meta page fits into one sector, so
 //     a power loss cannot damage it.
-//   - bbolt reads some pages on a goroutine of its own, where a panic ends the process.
+//   - bbolt reads some pages on a goroutine of its own, where a panic crashes the process.
 //   - bbolt does not notice when a page has lost elements.
 type BoltFile struct {
 	r        io.ReaderAt
@@ -149,14 +149,14 @@ func (f *BoltFile) find(name string) (bucket, error) {
 	return f.buckets[i], nil
 }
 
-// Sequence returns the sequence number of a bucket. It is in the list of buckets, not in a page of
-// the bucket.
+// Sequence returns a bucket's sequence number. It is stored in the list of buckets, so it survives
+// damage to the bucket's own pages.
 func (f *BoltFile) Sequence(name string) uint64 {
 	b, _ := f.find(name)
 	return b.sequence
 }
 
-// Inline reports whether the whole bucket is in the list of buckets.
+// Inline reports whether the bucket is stored inside the list of buckets, without pages of its own.
 func (f *BoltFile) Inline(name string) bool {
 	b, err := f.find(name)
 	return err == nil && b.root == 0
@@ -221,7 +221,8 @@ func (f *BoltFile) page(id uint64, page []byte, depth int, low, high []byte, vis
 	for i := range count {
 		at := headerLen + i*elementLen
 		var kind, offset, keyLen, valueLen uint32
-		if e := page[at:]; flags == leafPage {
+		e := page[at:]
+		if flags == leafPage {
 			kind, offset, keyLen, valueLen = order.Uint32(e), order.Uint32(e[4:]), order.Uint32(e[8:]), order.Uint32(e[12:])
 		} else {
 			offset, keyLen = order.Uint32(e), order.Uint32(e[4:])

@@ -1,4 +1,5 @@
-// Package disk has what the log and the state both need to keep data safe on disk.
+// Package disk has the helpers for durable storage that the Raft log and the state share: fsync,
+// preallocation, page cache advice, and integrity checks for bbolt files.
 package disk
 
 import (
@@ -29,7 +30,7 @@ func CatchPanic(f func() error) (err error) {
 	return f()
 }
 
-// Rename renames a file within its directory. A power loss afterwards does not undo it.
+// Rename renames a file within its directory, and fsyncs the directory so that a power loss cannot undo it.
 func Rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
@@ -37,7 +38,7 @@ func Rename(from, to string) error {
 	return Sync(filepath.Dir(to))
 }
 
-// Sync flushes a file or a directory.
+// Sync fsyncs a file or a directory.
 func Sync(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

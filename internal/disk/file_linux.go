@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Allocate gives an empty file its size, with blocks behind it where the file system can.
+// Allocate extends an empty file to size, and preallocates its blocks if the file system supports that.
 func Allocate(f *os.File, size int64) error {
 	err := onDescriptor(f, func(fd int) error { return unix.Fallocate(fd, 0, 0, size) })
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) {
@@ -16,16 +16,16 @@ func Allocate(f *os.File, size int64) error {
 	return err
 }
 
-// SyncData makes what was written to a file durable, and its size if that has changed, but not
-// its times, which would cost a second write.
+// SyncData is fdatasync: it makes a file's content and size durable, but not its timestamps, which
+// would cost a second write.
 func SyncData(f *os.File) error { return onDescriptor(f, unix.Fdatasync) }
 
-// Uncache tells the kernel that nobody will soon read the first n bytes of a file.
+// Uncache advises the kernel to drop the first n bytes of a file from the page cache.
 func Uncache(f *os.File, n int64) {
 	_ = onDescriptor(f, func(fd int) error { return unix.Fadvise(fd, 0, n, unix.FADV_DONTNEED) }) // it is only advice
 }
 
-// onDescriptor runs a system call on a file, again if a signal interrupts it.
+// onDescriptor runs a system call on a file's descriptor, and retries it on EINTR.
 func onDescriptor(f *os.File, call func(fd int) error) error {
 	c, err := f.SyscallConn()
 	if err != nil {
@@ -38,10 +38,10 @@ func onDescriptor(f *os.File, call func(fd int) error) error {
 	return errors.Join(outer, err)
 }
 
-// willNeed says that mapped memory will be read soon. It is harmless for any other address.
+// willNeed advises the kernel to prefetch mapped memory. It is harmless for any other address.
 func willNeed(address, size uintptr) {
-	const most = 128 << 10 // for some disks, the kernel ignores the rest of a call
-	for done := uintptr(0); done < size; done += most {
-		unix.Syscall(unix.SYS_MADVISE, address+done, most, unix.MADV_WILLNEED) //nolint:errcheck // only advice
+	const step = 128 << 10 // for some disks, the kernel prefetches no more than this per call
+	for done := uintptr(0); done < size; done += step {
+		unix.Syscall(unix.SYS_MADVISE, address+done, step, unix.MADV_WILLNEED) //nolint:errcheck // only advice
 	}
 }

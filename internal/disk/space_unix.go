@@ -4,8 +4,7 @@ package disk
 
 import "golang.org/x/sys/unix"
 
-// Space returns the size of the file system that has a path, and the bytes that this process can
-// still write.
+// Space returns the bytes that this process can still write to the file system of path, and its total size.
 func Space(path string) (free, size uint64, err error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(path, &s); err != nil {

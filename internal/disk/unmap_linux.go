@@ -7,15 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// releaseStep is how much is released before other work gets the processor. A search maps hundreds of
-// megabytes in a second, and messages would wait while all of them are released.
+// releaseStep is how many bytes ReleasePages releases before it lets other work run. A search maps
+// hundreds of megabytes in a second, and releasing them all at once would delay messages.
 const releaseStep = 4 << 20
 
-// ReleasePages takes the pages of a bbolt file out of the memory of this process. They stay in the kernel's
-// cache. Otherwise, each page that was read once counts as memory of the node, up to the size of the file.
+// ReleasePages removes the mapped pages of a bbolt file from this process's resident set. They stay in the
+// page cache. Otherwise every page that was ever read counts as the node's memory, up to the file's size.
 func ReleasePages(db *bbolt.DB) {
 	CatchPanic(func() error { //nolint:errcheck // whoever needs the file reports its errors
-		return db.View(func(tx *bbolt.Tx) error { // meanwhile, bbolt cannot map the file elsewhere
+		return db.View(func(tx *bbolt.Tx) error { // the transaction keeps bbolt from remapping the file
 			for at := int64(0); at < tx.Size(); at += releaseStep {
 				began := time.Now()
 				unix.Syscall(unix.SYS_MADVISE, db.Info().Data+uintptr(at), uintptr(min(releaseStep, tx.Size()-at)), unix.MADV_DONTNEED)

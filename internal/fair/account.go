@@ -1,7 +1,8 @@
 package fair
 
-// Account is what one connection holds of a budget for the bytes that wait for its client. Fast
-// clients cost nothing: they have read before there are many. The connection guards it with its own lock.
+// Account charges one connection's unsent output to a memory budget that all connections share.
+// Clients that keep up cost nothing, because small buffers are free. It is not safe for concurrent
+// use; the connection guards it with its own lock.
 type Account struct {
 	Budget *Semaphore
 	Who    string // the address of the client
@@ -10,13 +11,13 @@ type Account struct {
 }
 
 const (
-	// firstBuffer costs nothing, because the maximum number of connections limits it.
+	// firstBuffer is the size up to which a buffer is free. The limit on connections bounds the total.
 	firstBuffer = 16 << 10
 	accountStep = 16 << 10
 )
 
-// Cover takes what n waiting bytes cost. It returns false if the budget does not have that much for the
-// address.
+// Cover reserves enough of the budget for a buffer of n bytes. It reports false if that would
+// exceed the budget or the address's quota.
 func (a *Account) Cover(n int) bool {
 	more := cost(n) - a.held
 	if more <= 0 {
@@ -29,7 +30,7 @@ func (a *Account) Cover(n int) bool {
 	return true
 }
 
-// Settle returns what is more than n waiting bytes cost.
+// Settle releases whatever is reserved beyond the cost of a buffer of n bytes.
 func (a *Account) Settle(n int) {
 	if less := a.held - cost(n); less > 0 {
 		a.Budget.Release(a.Who, less)
@@ -37,10 +38,11 @@ func (a *Account) Settle(n int) {
 	}
 }
 
-// Err returns why Cover has returned false.
+// Err returns the error that explains why Cover(n) failed.
 func (a *Account) Err(n int) error { return a.Budget.Refusal(a.Who, cost(n)-a.held) }
 
-// cost rounds up, so that the budget is not asked for each message.
+// cost returns the charge for a buffer of n bytes. It rounds up, so that not every message has to
+// lock the budget.
 func cost(n int) int64 {
 	if n <= firstBuffer {
 		return 0

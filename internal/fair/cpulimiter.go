@@ -1,4 +1,5 @@
-// Package fair keeps expensive work to a part of the processors.
+// Package fair has the quotas, rate limits and fair queues that keep one client from using up a
+// node's memory, CPU or slots for pending work.
 package fair
 
 import (
@@ -7,31 +8,32 @@ import (
 	"time"
 )
 
-// CPULimiter limits expensive work to a part of the processors. Each place does one piece of
-// work at a time, in the order of arrival.
+// CPULimiter limits expensive work to a part of the processors. It has a fixed number of slots, each
+// of which runs one job at a time, in the order of arrival.
 //
-// While more than maxWaiting pieces wait, a place rests after its work, for as long as it has
-// worked. If twice as many wait, the rest is twice as long, and so on up to longestRest times.
+// Under overload it also lowers the duty cycle. While more than maxWaiting jobs wait, a slot rests
+// after each job for as long as the job took. If twice as many wait, it rests twice as long, and so
+// on up to a factor of longestRest.
 //
 // Safe for concurrent use. It has no goroutine.
 type CPULimiter struct {
-	places     chan struct{}
+	slots      chan struct{}
 	maxWaiting int64
 	waiting    atomic.Int64
 }
 
 const longestRest = 16
 
-// NewCPULimiter returns a share with this number of places. Both values are at least 1.
-func NewCPULimiter(places, maxWaiting int) *CPULimiter {
-	return &CPULimiter{places: make(chan struct{}, max(1, places)), maxWaiting: int64(max(1, maxWaiting))}
+// NewCPULimiter returns a limiter with this number of slots. Arguments below 1 count as 1.
+func NewCPULimiter(slots, maxWaiting int) *CPULimiter {
+	return &CPULimiter{slots: make(chan struct{}, max(1, slots)), maxWaiting: int64(max(1, maxWaiting))}
 }
 
-// Do runs work in its turn. If ctx ends first, Do returns its cause.
+// Do waits for a slot and runs work. If ctx is done first, Do returns its cause.
 func (s *CPULimiter) Do(ctx context.Context, work func()) error {
 	s.waiting.Add(1)
 	select {
-	case s.places <- struct{}{}:
+	case s.slots <- struct{}{}:
 		s.waiting.Add(-1)
 	case <-ctx.Done():
 		s.waiting.Add(-1)
@@ -41,16 +43,16 @@ func (s *CPULimiter) Do(ctx context.Context, work func()) error {
 	defer func() {
 		rest := s.rest(time.Since(began))
 		if rest == 0 {
-			<-s.places
+			<-s.slots
 			return
 		}
-		time.AfterFunc(rest, func() { <-s.places })
+		time.AfterFunc(rest, func() { <-s.slots })
 	}()
 	work()
 	return nil
 }
 
-// rest returns how long a place rests after it has worked for this time.
+// rest returns how long a slot stays idle after a job of this duration.
 func (s *CPULimiter) rest(worked time.Duration) time.Duration {
 	n := s.waiting.Load()
 	if n <= s.maxWaiting {
@@ -59,5 +61,5 @@ func (s *CPULimiter) rest(worked time.Duration) time.Duration {
 	return worked * time.Duration(min(n/s.maxWaiting, longestRest))
 }
 
-// Waiting returns how many pieces of work wait.
+// Waiting returns the number of jobs that wait for a slot.
 func (s *CPULimiter) Waiting() int { return int(s.waiting.Load()) }

@@ -38,7 +38,7 @@ func TestShare(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		full := NewCPULimiter(1, 1)
-		full.places <- struct{}{}
+		full.slots <- struct{}{}
 		if err := full.Do(ctx, func() { t.Error("worked") }); err == nil || full.Waiting() != 0 {
 			t.Errorf("given up: %v, %d wait", err, full.Waiting())
 		}

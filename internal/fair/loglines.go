@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// LogLines prevents that strangers fill the disk with log lines. It allows PerMinute of them, and counts the
-// others. It is safe for concurrent use.
+// LogLines is a rate limit for log lines that clients can trigger, so that an attacker cannot fill
+// the disk. It allows PerMinute lines in each fixed window of a minute, and counts the ones that it
+// drops. It is safe for concurrent use.
 type LogLines struct {
 	PerMinute int
 

@@ -1,11 +1,12 @@
 package fair
 
-// Quota returns how much of a resource a client can have, such as connections or bytes of memory. Its
-// address is that of [transport.Source.Share]; a client without one has no limit of its own.
+// Quota returns how much of a resource, such as connections or bytes of memory, one client address
+// may hold while used out of total are taken. The address is a [transport.Source.QuotaKey]. The
+// empty address has no quota of its own.
 //
-// While half of the resource is free, there is no limit, so that an office behind one address notices
-// nothing. Then the limit is a quarter, and shrinks faster than what is free. So some addresses that
-// take all they can get leave something to many others.
+// While more than half of the resource is free there is no quota, so that an office behind one
+// address is not affected. After that the quota is free²/total: it starts at a quarter and shrinks
+// faster than the free amount, so a few greedy addresses always leave something for the others.
 func Quota(address string, total, used int) int {
 	free := max(0, total-used)
 	if address == "" || free > total/2 {

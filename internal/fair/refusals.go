@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Refusals says how long a connection waits that goes on with what it may not do. Otherwise
-// strangers could keep a node so busy with refusals that it answers nobody else. The zero value
-// is ready. It is safe for concurrent use.
+// Refusals slows down a connection whose requests keep being refused for lack of rights. Otherwise
+// an attacker could keep a node so busy with refusals that it answers nobody else. The zero value
+// is ready to use. It is safe for concurrent use.
 type Refusals struct{ inRow atomic.Int32 }
 
 const (
-	freeRefusals = 16 // in a row, without a wait
+	freeRefusals = 16 // consecutive refusals before the delay starts
 	refusalPause = 100 * time.Millisecond
 )
 

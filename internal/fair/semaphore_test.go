@@ -26,7 +26,7 @@ func TestSemaphoreServesTheLeastFirst(t *testing.T) {
 		if who == "large" {
 			n = 3
 		}
-		s.claim(who, n, func() { served = append(served, who) })
+		s.enqueue(who, n, func() { served = append(served, who) })
 	}
 	if s.TryAcquire("late", 1) {
 		t.Error("late comes before those who wait")
@@ -87,7 +87,7 @@ func TestSemaphoreNeverHangs(t *testing.T) {
 			n   int64
 		}
 		var held []holding
-		waiting := make(map[*claim]bool)
+		waiting := make(map[*waiter]bool)
 		for range 500 {
 			who, n := fmt.Sprint(rng.IntN(5)), 1+rng.Int64N(6)
 			if who == "0" {
@@ -99,9 +99,9 @@ func TestSemaphoreNeverHangs(t *testing.T) {
 					held = append(held, holding{who, n})
 				}
 			case 1:
-				var c *claim
+				var c *waiter
 				done := false
-				c = s.claim(who, n, func() {
+				c = s.enqueue(who, n, func() {
 					held = append(held, holding{who, n})
 					done = true
 					delete(waiting, c)
@@ -141,7 +141,7 @@ func TestSemaphoreNeverHangs(t *testing.T) {
 			held = held[1:]
 			s.Release(h.who, h.n)
 		}
-		if len(waiting) > 0 || len(s.waiting)+len(s.nobody.claims) > 0 || s.held != 0 {
+		if len(waiting) > 0 || len(s.waiting)+len(s.noAddress.waiters) > 0 || s.held != 0 {
 			t.Fatalf("seed %d: %d still wait, %d are held", seed, len(waiting), s.held)
 		}
 	}

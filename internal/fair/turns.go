@@ -5,26 +5,28 @@ import (
 	"sync"
 )
 
-// Turns lets addresses take turns at a [Share]. Only one piece of work of each address waits there, so an
-// address with a thousand pieces delays others by one.
+// Turns gives client addresses round-robin access to a [CPULimiter]. Only one job of each address is
+// at the limiter at a time, so an address with a thousand jobs delays another address by just one.
 //
 // A nil Turns has no limit. It has no goroutine. It is safe for concurrent use.
 type Turns struct {
-	share *CPULimiter
-	mu    sync.Mutex
-	lanes map[string]*lane
+	limiter *CPULimiter
+	mu      sync.Mutex
+	lanes   map[string]*lane
 }
 
-// lane is where the work of one address waits.
+// lane is the queue of one address.
 type lane struct {
-	first chan struct{} // full while a piece is at the share
-	work  int
+	first chan struct{} // full while one of its jobs is at the limiter
+	jobs  int           // number of jobs, waiting or running
 }
 
-// NewTurns returns the turns for a share.
-func NewTurns(share *CPULimiter) *Turns { return &Turns{share: share, lanes: make(map[string]*lane)} }
+// NewTurns returns a Turns that runs its jobs through limiter.
+func NewTurns(limiter *CPULimiter) *Turns {
+	return &Turns{limiter: limiter, lanes: make(map[string]*lane)}
+}
 
-// Do runs work in the turn of an address. If ctx ends first, Do returns its cause.
+// Do runs work when it is the turn of the address who. If ctx is done first, Do returns its cause.
 func (t *Turns) Do(ctx context.Context, who string, work func()) error {
 	if t == nil {
 		work()
@@ -35,13 +37,13 @@ func (t *Turns) Do(ctx context.Context, who string, work func()) error {
 	select {
 	case l.first <- struct{}{}:
 		defer func() { <-l.first }()
-		return t.share.Do(ctx, work)
+		return t.limiter.Do(ctx, work)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// count adds to the work of an address, and returns its lane.
+// count adds n to the number of jobs of an address, and returns its lane. Empty lanes are deleted.
 func (t *Turns) count(who string, n int) *lane {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -50,7 +52,7 @@ func (t *Turns) count(who string, n int) *lane {
 		l = &lane{first: make(chan struct{}, 1)}
 		t.lanes[who] = l
 	}
-	if l.work += n; l.work == 0 {
+	if l.jobs += n; l.jobs == 0 {
 		delete(t.lanes, who)
 	}
 	return l

@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// Yielder lets long work give way between its steps. Otherwise, a thread that wakes on its processor waits for
-// the end of a time slice. These are milliseconds, several times for each message.
+// Yielder lets long-running work give up the CPU between its steps. Without it, a thread that wakes
+// on the same CPU waits for the end of the time slice, which adds milliseconds to a message's
+// latency several times over.
 //
-// On a busy machine, the work would hardly go on. So it gives away at most half of its time.
+// So that the work still makes progress on a busy machine, it yields at most half of its time.
 type Yielder struct {
 	began time.Time
 	given time.Duration
 }
 
-// Yield lets goroutines and threads run that wait for this processor.
+// Yield lets other goroutines and threads run that are waiting for this CPU.
 func (y *Yielder) Yield() {
 	now := time.Now()
 	if y.began.IsZero() {

@@ -15,9 +15,10 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// The files of backups are in a directory like that of a node. No node may use a directory here.
+// A backup stores its files in a directory with the same layout as a node's. The functions in this
+// file that take a directory must not be given one that a running node manages.
 
-// content returns the description of a file, and its bytes with the preview.
+// content returns a file's metadata, and a reader for its bytes followed by its preview.
 func (s *store) content(f parley.File) (parley.File, io.Reader, error) {
 	f, err := s.describe(f)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -26,14 +27,15 @@ func (s *store) content(f parley.File) (parley.File, io.Reader, error) {
 	return f, newReader(f, partSize, s.read), err
 }
 
-// Report says what has become of some files.
+// Report summarizes how many of the files in a copy or verification were intact.
 type Report struct {
 	Whole   Amount
 	Lost    Amount   // missing or damaged
-	Damaged []string // their names in the directory
+	Damaged []string // file names of the damaged ones
 }
 
-// add counts a file with the outcome of reading it. It returns errors that say nothing about the file.
+// add records the outcome err of reading a file. It returns err if that means neither that the file
+// is missing nor that it is damaged.
 func (r *Report) add(f parley.File, err error) error {
 	switch {
 	case err == nil:
@@ -49,7 +51,7 @@ func (r *Report) add(f parley.File, err error) error {
 	return nil
 }
 
-// List returns the files that a directory has. It makes the directory if it is missing.
+// List returns the IDs of the readable files in dir, which it creates if necessary.
 func List(dir string) ([]parley.FileID, error) {
 	s := newStore(dir)
 	err := s.open()
@@ -60,24 +62,25 @@ func List(dir string) ([]parley.FileID, error) {
 	}), err
 }
 
-// exported is a line of JSON before the bytes of a file. A lost one has none.
+// exported is the line of JSON that precedes each file in an export. No bytes follow a lost file.
 type exported struct {
 	File parley.File `json:"file"`
 	Lost bool        `json:"lost,omitempty"`
 }
 
-// Export writes named files for [Import], apart from those that the backup has.
-func (k *Replicator) Export(ctx context.Context, w io.Writer, named []parley.File, has []parley.FileID) error {
+// Export streams the referenced files to w for [Import]. It skips those in has, which the backup
+// already contains.
+func (r *Replicator) Export(ctx context.Context, w io.Writer, referenced []parley.File, has []parley.FileID) error {
 	skip := make(map[parley.FileID]bool)
 	for _, id := range has {
 		skip[id] = true
 	}
 	lines := json.NewEncoder(w)
-	for _, f := range named {
+	for _, f := range referenced {
 		if skip[f.ID] {
 			continue
 		}
-		found, content, err := k.open(ctx, f.ID, partSize)
+		found, content, err := r.open(ctx, f.ID, partSize)
 		switch {
 		case errors.Is(err, errLost):
 			err = lines.Encode(exported{f, true})
@@ -93,9 +96,11 @@ func (k *Replicator) Export(ctx context.Context, w io.Writer, named []parley.Fil
 	return nil
 }
 
-// Import stores what [Keeper.Export] writes.
+// Import stores the files from a stream that [Replicator.Export] has written.
 func Import(dir string, from io.Reader) (r Report, err error) {
-	for s, in := newStore(dir), bufio.NewReaderSize(from, maxJSON); ; {
+	s := newStore(dir)
+	in := bufio.NewReaderSize(from, maxJSON)
+	for {
 		var e exported
 		line, err := in.ReadSlice('\n')
 		if err == io.EOF && len(line) == 0 {
@@ -115,13 +120,13 @@ func Import(dir string, from io.Reader) (r Report, err error) {
 	}
 }
 
-// Copy copies those of the named files that a directory lacks, from another one.
-func Copy(dir string, named []parley.File, from string) (r Report, err error) {
+// Copy copies the referenced files that dir lacks from the directory from.
+func Copy(dir string, referenced []parley.File, from string) (r Report, err error) {
 	s := newStore(dir)
 	if err := s.open(); err != nil {
 		return r, err
 	}
-	for _, f := range named {
+	for _, f := range referenced {
 		if _, err := s.describe(f); err == nil {
 			r.Whole.add(f)
 			continue
@@ -137,21 +142,21 @@ func Copy(dir string, named []parley.File, from string) (r Report, err error) {
 	return r, nil
 }
 
-// Link is Copy within the data of a node. It needs no space if the file system has hard links.
-func Link(dir string, named []parley.File, from string) (Report, error) {
+// Link is like Copy, but uses hard links where the file system allows it, which needs no extra space.
+func Link(dir string, referenced []parley.File, from string) (Report, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return Report{}, err
 	}
 	to, source := newStore(dir), newStore(from)
-	for _, f := range named {
+	for _, f := range referenced {
 		_ = os.Link(source.pathOf(f), to.pathOf(f)) // Copy does the rest, and syncs the directory
 	}
-	return Copy(dir, named, from)
+	return Copy(dir, referenced, from)
 }
 
-// Verify reads every byte of the named files in a directory.
-func Verify(dir string, named []parley.File) (r Report, err error) {
-	for _, f := range named {
+// Verify reads the referenced files in dir in full, and checks their checksums and hashes.
+func Verify(dir string, referenced []parley.File) (r Report, err error) {
+	for _, f := range referenced {
 		_, content, err := newStore(dir).content(f)
 		if err == nil {
 			err = checkHash(f, content, func(r io.Reader) error {
@@ -166,14 +171,14 @@ func Verify(dir string, named []parley.File) (r Report, err error) {
 	return r, nil
 }
 
-// Prune deletes all but the named files from a directory.
-func Prune(dir string, named []parley.File) (deleted Amount, err error) {
+// Prune deletes all files from dir except the referenced ones.
+func Prune(dir string, referenced []parley.File) (deleted Amount, err error) {
 	s := newStore(dir)
 	if err := s.open(); err != nil {
 		return deleted, err
 	}
-	for _, f := range named {
-		delete(s.whole, f.ID)
+	for _, f := range referenced {
+		delete(s.complete, f.ID)
 	}
 	for _, id := range s.list() {
 		f, _ := s.find(id)

@@ -1,13 +1,13 @@
-// Package files keeps the bytes of files on the nodes of a cluster. The log says that a file exists, and
-// never has its bytes. A message that names a file is acknowledged only when a majority of the voters has
-// the file synced.
+// Package files replicates uploaded files between the nodes of a cluster. The Raft log records only that a
+// file exists, never its bytes. A message that refers to a file is acknowledged only once a majority of the
+// voters has fsynced the file. A file is "referenced" while a retained message has it attached.
 //
-// Each rule here closes a race. ADR 102 lists them, and the tests search for more.
+// Each rule in this package prevents a race. ADR 102 lists them, and the tests search for more.
 //
-//   - upload.go, pending.go: a new file goes to all voters, within limits
-//   - voters.go: who has a file, before a message names it and before the voters change
-//   - tend.go: each node deletes what no message names, and copies what it lacks
-//   - download.go, calls.go: reading, and the calls between nodes
+//   - upload.go, pending.go: sending a new file to all voters, and the quotas for uploads
+//   - voters.go: checking who has a file, before a message refers to it and before the voters change
+//   - reconcile.go: each node deletes unreferenced files, and fetches the ones that it lacks
+//   - download.go, rpc.go: reading files, and the calls between nodes
 //   - store.go, format.go, backup.go: files on disk
 package files
 
@@ -27,48 +27,50 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// Config configures a [Keeper]. Only Sync may be missing.
+// Config configures a [Replicator]. All fields but Sync are required.
 type Config struct {
 	Dir    string
 	Server raft.ServerID // of this node
 	State  *fsm.FSM
-	// Call reaches [Keeper.Handle] on the node with a name.
+	// Call sends a request to [Replicator.Handle] on the named node, and returns its response.
 	Call func(ctx context.Context, node string, head []byte, body *io.SectionReader) ([]byte, error)
-	// Timeout is the maximum time for an answer that needs no disk.
+	// Timeout limits the calls that need no disk access on the other node.
 	Timeout time.Duration
-	// Now returns the cluster's time. It never decides what is deleted.
+	// Now returns an estimate of the cluster's time. Deletions never depend on it, only on the log.
 	Now func() time.Time
 	// Space returns how many bytes the disk has left for files.
 	Space func() int64
-	// Sync flushes a file or a directory. Tests replace it.
+	// Sync fsyncs a file or a directory. Tests replace it.
 	Sync func(*os.File) error
 	// Fatal is called when the disk cannot be trusted any more.
 	Fatal  func(error)
 	Logger *slog.Logger
 }
 
-// Replicator keeps the files of one node. Its methods are safe for concurrent use, but only one goroutine
-// calls Tend. Its own goroutines only make calls, and end with the timeouts of these.
+// Replicator stores one node's files, and exchanges them with the other nodes. Its methods are safe for
+// concurrent use, but only one goroutine may call Reconcile. It needs no Close: its own goroutines only
+// make calls to other nodes, and exit when those time out.
 type Replicator struct {
 	cfg       Config
 	store     *store
 	pending   *pending
-	starting  *fair.Semaphore // see awaitStart
-	lingering chan struct{}   // has a token for each upload that is answered, and still sent to slow voters
-	holds     atomic.Int32    // see Hold
+	starting  *fair.Semaphore // limits the uploads that have just started
+	lingering chan struct{}   // semaphore for uploads that are answered, but still being sent to slow voters
+	holds     atomic.Int32    // number of active calls of Hold
 
-	mu      sync.Mutex
-	health  Health
-	tended  uint64    // FilesChanged of the state at the last Tend
-	nextDue time.Time // of Tend, if nothing changes
+	mu         sync.Mutex
+	health     Health
+	reconciled uint64    // the state's FilesChanged at the last Reconcile
+	nextDue    time.Time // when Reconcile is due even if nothing changes
 }
 
 var _ parley.Files = (*Replicator)(nil)
 
-// Open finds the files in cfg.Dir.
+// Open returns a Replicator for the files in cfg.Dir. It deletes any incomplete ones.
 func Open(cfg Config) (*Replicator, error) {
 	s := newStore(cfg.Dir)
-	if s.fatal = cfg.Fatal; cfg.Sync != nil {
+	s.fatal = cfg.Fatal
+	if cfg.Sync != nil {
 		s.sync = cfg.Sync
 	}
 	if err := s.open(); err != nil {

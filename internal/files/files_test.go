@@ -216,7 +216,7 @@ func TestBackupDirectory(t *testing.T) {
 		a, dir := w.servers[0], filepath.Join(w.dir, "backup")
 		_, taken := w.share(ofAnn(10))
 		f, _ := w.share(ofAnn(partSize + 10))
-		named := w.head.Files()
+		referenced := w.head.Files()
 		release := a.keeper.Hold()
 		w.takeBack(taken)
 		w.pass(3 * time.Hour)
@@ -226,7 +226,7 @@ func TestBackupDirectory(t *testing.T) {
 			var sent bytes.Buffer
 			has, err := List(dir)
 			w.must(err)
-			w.must(a.keeper.Export(t.Context(), &sent, named, has))
+			w.must(a.keeper.Export(t.Context(), &sent, referenced, has))
 			if r, err := Import(dir, &sent); err != nil || r.Whole.Files != copied {
 				w.fail("copy: %+v, %v", r, err)
 			}
@@ -235,7 +235,7 @@ func TestBackupDirectory(t *testing.T) {
 			w.fail("prune: %v, %v", deleted, err)
 		}
 		w.flip(dir, f, partSize)
-		if r, err := Verify(dir, named); err != nil || r.Lost.Files != 2 || len(r.Damaged) != 1 {
+		if r, err := Verify(dir, referenced); err != nil || r.Lost.Files != 2 || len(r.Damaged) != 1 {
 			w.fail("verify: %+v, %v", r, err)
 		}
 		release()

@@ -25,9 +25,9 @@ import (
 //
 // All numbers are big-endian.
 const (
-	blockSize = 64 << 10  // is checked at once, so a reader needs that much memory
-	stepSize  = 256 << 10 // is written at once: system calls cost more than the bytes
-	partSize  = 1 << 20   // is synced at once: with more, the log waits for the disk, and less is slow
+	blockSize = 64 << 10  // unit of checksums, and so the memory that a reader needs
+	stepSize  = 256 << 10 // unit of writes; with smaller ones, system calls dominate
+	partSize  = 1 << 20   // unit of fsyncs; larger ones stall the Raft log's fsyncs, and smaller ones are slow
 	maxJSON   = 4 << 10
 )
 
@@ -35,7 +35,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var steps = sync.Pool{New: func() any { return new([stepSize]byte) }}
 
-// writer writes a file that is not whole yet.
+// writer writes a new file under its temporary name, and computes the checksums of its blocks.
 type writer struct {
 	s      *store
 	path   string
@@ -45,41 +45,44 @@ type writer struct {
 	sums []byte
 }
 
-// write writes the file and its preview. Each part is synced while the next one arrives.
+// write copies the content and the preview from r. Each part is fsynced while the next one arrives.
 func (w *writer) write(r io.Reader) (err error) {
 	var syncing errgroup.Group
 	defer func() { err = cmp.Or(err, syncing.Wait()) }()
 	step := steps.Get().(*[stepSize]byte)
 	defer steps.Put(step)
-	var others fair.Yielder // without it, messages wait for milliseconds at each node of their way
+	var yielder fair.Yielder // without yielding, chat messages are delayed by milliseconds on each node
 	for {
 		n, err := fill(step[:], r)
 		if n == 0 || err != nil {
 			return err
 		}
-		others.Yield()
+		yielder.Yield()
 		for block := range slices.Chunk(step[:n], blockSize) {
 			w.sums = binary.BigEndian.AppendUint32(w.sums, crc32.Checksum(block, castagnoli))
 		}
 		if err := w.s.writeAt(w.path, step[:n], w.size); err != nil {
 			return err
 		}
-		others.Yield()
+		yielder.Yield()
 		if w.size += int64(n); w.size%partSize == 0 {
 			w.onPart(w.size)
 			if err := syncing.Wait(); err != nil {
 				return err
 			}
-			old := w.size - 8*partSize // the voters have still to get the newer parts
+			old := w.size - 8*partSize // newer parts stay in the page cache, because they are still to be sent
 			syncing.Go(func() error { return w.s.flushPart(w.path, old) })
 		}
 	}
 }
 
-// fill reads until b is full or r ends. io.ReadFull would not tell that from a body that is cut off.
+// fill reads until b is full or r ends. Unlike io.ReadFull, it distinguishes a short last read from a
+// truncated body, whose reader returns io.ErrUnexpectedEOF itself.
 func fill(b []byte, r io.Reader) (n int, err error) {
-	for k := 0; n < len(b) && err == nil; n += k {
-		k, err = r.Read(b[n:])
+	for n < len(b) && err == nil {
+		var read int
+		read, err = r.Read(b[n:])
+		n += read
 	}
 	if err == io.EOF {
 		err = nil
@@ -87,7 +90,7 @@ func fill(b []byte, r io.Reader) (n int, err error) {
 	return n, err
 }
 
-// footer writes the rest.
+// footer appends the block checksums and the file's metadata.
 func (w *writer) footer(f parley.File) error {
 	text, err := json.Marshal(f)
 	if err != nil {
@@ -100,7 +103,7 @@ func (w *writer) footer(f parley.File) error {
 	return err
 }
 
-// add stores a file that another store has. r has the file and its preview.
+// add stores a copy of a file from another store. r yields its content and then its preview.
 func (s *store) add(f parley.File, r io.Reader) error {
 	w := writer{s: s, path: s.path(f.ID, extCopy), onPart: func(int64) {}}
 	defer os.Remove(w.path)
@@ -113,7 +116,8 @@ func (s *store) add(f parley.File, r io.Reader) error {
 	return s.commit(w.path, f)
 }
 
-// checkHash lets read read a file and its preview. It returns an error unless they were whole.
+// checkHash passes the content and the preview in r to read. It returns an error unless the content
+// matches the file's SHA-256 and the preview is complete.
 func checkHash(f parley.File, r io.Reader, read func(io.Reader) error) error {
 	sum, preview := sha256.New(), &io.LimitedReader{R: r, N: f.Preview}
 	if err := read(io.MultiReader(io.TeeReader(io.LimitReader(r, f.Size), sum), preview)); err != nil {
@@ -129,7 +133,7 @@ func damaged(f parley.File, what string) error {
 	return fmt.Errorf("%w: file %v: %s does not match", disk.ErrDamaged, f.ID, what)
 }
 
-// describe reads the description of the file with this ID and hash.
+// describe reads the metadata from the footer of the file with the ID and hash of f.
 func (s *store) describe(f parley.File) (found parley.File, err error) {
 	info, err := os.Stat(s.pathOf(f))
 	if err != nil {
@@ -144,13 +148,14 @@ func (s *store) describe(f parley.File) (found parley.File, err error) {
 		return found, damaged(f, "the size")
 	}
 	text := b[max(0, end-int64(binary.BigEndian.Uint32(b[end:]))):end]
-	if crc32.Checksum(text, castagnoli) != binary.BigEndian.Uint32(b[end+4:]) || json.Unmarshal(text, &found) != nil || found.ID != f.ID || found.Hash != f.Hash {
+	intact := crc32.Checksum(text, castagnoli) == binary.BigEndian.Uint32(b[end+4:])
+	if !intact || json.Unmarshal(text, &found) != nil || found.ID != f.ID || found.Hash != f.Hash {
 		return parley.File{}, damaged(f, "the description")
 	}
 	return found, nil
 }
 
-// read reads and checks as many blocks as fit into b. at is the beginning of a block.
+// read reads as many blocks as fit into b, and verifies their CRCs. at must be the start of a block.
 func (s *store) read(f parley.File, b []byte, at int64) ([]byte, error) {
 	b = b[:max(0, min(int64(len(b)), f.Bytes()-at))]
 	sums := make([]byte, (len(b)+blockSize-1)/blockSize*4)
@@ -163,22 +168,22 @@ func (s *store) read(f parley.File, b []byte, at int64) ([]byte, error) {
 	return b, err
 }
 
-// reader reads a file and its preview anywhere, from a source that has only whole blocks.
+// reader gives random access to a file and its preview, on top of a source that reads aligned blocks.
 type reader struct {
 	file parley.File
 	read func(f parley.File, b []byte, at int64) ([]byte, error) // as store.read
 
 	buf  []byte
-	last []byte // what was read last
-	at   int64  // of last
+	last []byte // the blocks that were read last
+	at   int64  // offset of last
 }
 
-// newReader returns a reader that reads so many bytes at once.
+// newReader returns a reader that fetches step bytes at a time through read.
 func newReader(f parley.File, step int64, read func(parley.File, []byte, int64) ([]byte, error)) *io.SectionReader {
 	return io.NewSectionReader(&reader{file: f, read: read, buf: make([]byte, min(step, f.Bytes()))}, 0, f.Bytes())
 }
 
-// ReadAt implements [io.ReaderAt], for one goroutine.
+// ReadAt implements [io.ReaderAt], but is not safe for concurrent use.
 func (r *reader) ReadAt(b []byte, at int64) (n int, err error) {
 	for n < len(b) {
 		if at < r.at || at >= r.at+int64(len(r.last)) {
@@ -188,8 +193,9 @@ func (r *reader) ReadAt(b []byte, at int64) (n int, err error) {
 				return n, err
 			}
 		}
-		k := copy(b[n:], r.last[at-r.at:])
-		n, at = n+k, at+int64(k)
+		copied := copy(b[n:], r.last[at-r.at:])
+		n += copied
+		at += int64(copied)
 	}
 	return n, nil
 }

@@ -11,14 +11,15 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// pending limits the uploads that no message names. The state does not know them, so each node counts
-// its own ones, since its start. A file that was taken back counts again, until it can be deleted.
+// pending enforces the quotas for uploads that no message refers to. The replicated state does not know
+// about them, so each node counts its own, in memory. If a file's message is deleted, the file counts
+// again until it can be removed from disk.
 type pending struct {
 	state *fsm.FSM
 
 	mu        sync.Mutex
-	uploads   map[parley.FileID]*pendingUpload // that a message can still name
-	counted   uint64                           // FilesChanged of the state at the last recount
+	uploads   map[parley.FileID]*pendingUpload // uploads that have not expired yet
+	counted   uint64                           // the state's FilesChanged at the last recount
 	all       int64
 	byOwner   map[parley.Incarnation]int64
 	byAddress map[string]int64
@@ -27,26 +28,31 @@ type pending struct {
 type pendingUpload struct {
 	owner   parley.Incarnation
 	address string
-	bytes   int64 // that have arrived, and not those that were announced
+	bytes   int64 // received so far, rather than announced
 	touched time.Time
-	syncing errgroup.Group // the previous part; only the writer uses it
+	syncing errgroup.Group // fsync of the previous part; only the writer uses it
 
-	writing, whole  bool
-	named, wasNamed bool
+	writing, complete         bool
+	referenced, wasReferenced bool
 }
 
 const (
-	minPending = 100_000_000 // bytes that a user can have
-	minUpload  = 100_000     // bytes for which an upload counts, because it needs memory, too
-	// abandonAfter is the time after which the rest of an upload will not come. The node that sent it has died.
+	minPending = 100_000_000 // lower bound of a user's quota, in bytes
+	minUpload  = 100_000     // minimum charge for an upload in bytes, because it also takes memory
+	// abandonAfter is how long an incomplete upload may be idle before its sender is presumed dead.
 	abandonAfter = 5 * time.Minute
 )
 
 func newPending(state *fsm.FSM) *pending {
-	return &pending{state: state, uploads: make(map[parley.FileID]*pendingUpload), byOwner: make(map[parley.Incarnation]int64), byAddress: make(map[string]int64)}
+	return &pending{
+		state:     state,
+		uploads:   make(map[parley.FileID]*pendingUpload),
+		byOwner:   make(map[parley.Incarnation]int64),
+		byAddress: make(map[string]int64),
+	}
 }
 
-// begin lets the caller write to an upload, from a byte on. Nobody else can, until end.
+// begin gives the caller the exclusive right to write to an upload from offset at, until it calls end.
 func (p *pending) begin(f parley.File, address string, at int64) (*pendingUpload, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,20 +61,20 @@ func (p *pending) begin(f parley.File, address string, at int64) (*pendingUpload
 		u = &pendingUpload{owner: f.Owner, address: address}
 		p.uploads[f.ID] = u
 	}
-	if u == nil || u.writing || u.whole || at > u.bytes {
+	if u == nil || u.writing || u.complete || at > u.bytes {
 		return nil, parley.Errorf(parley.CodeInterrupted, "byte %d does not continue the upload", at)
 	}
 	u.writing = true
 	return u, nil
 }
 
-func (p *pending) end(u *pendingUpload, whole bool) {
+func (p *pending) end(u *pendingUpload, complete bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	u.writing, u.whole, u.touched = false, whole, time.Now()
+	u.writing, u.complete, u.touched = false, complete, time.Now()
 }
 
-// grow lets an upload have so many bytes.
+// grow raises an upload's size to bytes, or returns an error if that exceeds a quota.
 func (p *pending) grow(u *pendingUpload, bytes int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -76,10 +82,10 @@ func (p *pending) grow(u *pendingUpload, bytes int64) error {
 	if more <= 0 {
 		return nil
 	}
-	if p.refuse(u, more) != nil && p.counted != p.state.FilesChanged() {
+	if p.checkQuota(u, more) != nil && p.counted != p.state.FilesChanged() {
 		p.recount()
 	}
-	err := p.refuse(u, more)
+	err := p.checkQuota(u, more)
 	if err == nil {
 		u.bytes += more
 		p.count(u, more)
@@ -87,58 +93,61 @@ func (p *pending) grow(u *pendingUpload, bytes int64) error {
 	return err
 }
 
-// refuse returns why an upload cannot have more bytes. Addresses have shares, because a stranger can be
-// many users. mu is held.
-func (p *pending) refuse(u *pendingUpload, more int64) error {
+// checkQuota returns an error if more bytes would exceed the quota of the upload's user or address.
+// Addresses have quotas because an attacker can create many users. mu is held.
+func (p *pending) checkQuota(u *pendingUpload, more int64) error {
 	policy := p.state.Policy().WithDefaults()
-	ofUser := max(minPending, 2*policy.FileSize)
-	ofAll := max(policy.Files/8, 4*ofUser)
+	userQuota := max(minPending, 2*policy.FileSize)
+	totalQuota := max(policy.Files/8, 4*userQuota)
 	const advice = "files count until a message names them, and again if it is taken back or dropped; try again later, after 2 hours at most"
-	if p.byOwner[u.owner]+more > ofUser {
-		return parley.Errorf(parley.CodeMailboxFull, "the user has too many uploads without a message: limit %s; %s", parley.FormatSize(ofUser), advice)
+	if p.byOwner[u.owner]+more > userQuota {
+		return parley.Errorf(parley.CodeMailboxFull, "the user has too many uploads without a message: limit %s; %s", parley.FormatSize(userQuota), advice)
 	}
-	if most := int64(fair.Quota(u.address, int(ofAll>>10), int(p.all>>10))) << 10; p.byAddress[u.address]+more > most || p.all+more > ofAll {
-		return parley.Errorf(parley.CodeMailboxFull, "the address has too many uploads without a message: limit %s at the moment; %s", parley.FormatSize(most), advice)
+	addressQuota := int64(fair.Quota(u.address, int(totalQuota>>10), int(p.all>>10))) << 10 // in KiB, to fit an int
+	if p.byAddress[u.address]+more > addressQuota || p.all+more > totalQuota {
+		return parley.Errorf(parley.CodeMailboxFull, "the address has too many uploads without a message: limit %s at the moment; %s", parley.FormatSize(addressQuota), advice)
 	}
 	return nil
 }
 
-// count adds bytes of an upload. mu is held.
+// count charges bytes to the quotas, unless a message refers to the upload. mu is held.
 func (p *pending) count(u *pendingUpload, bytes int64) {
-	if !u.named {
+	if !u.referenced {
 		p.all += bytes
 		p.byOwner[u.owner] += bytes
 		p.byAddress[u.address] += bytes
 	}
 }
 
-// recount asks the state which uploads are named. mu is held.
+// recount recomputes the totals, after asking the state which uploads are referenced. mu is held.
 func (p *pending) recount() {
 	p.counted, p.all = p.state.FilesChanged(), 0
 	clear(p.byOwner)
 	clear(p.byAddress)
-	var takenBack int64
+	var redacted int64
 	for id, u := range p.uploads {
-		u.named, _ = p.state.NamesFile(id)
-		if p.count(u, u.bytes); u.named {
-			u.wasNamed = true
-		} else if u.wasNamed {
-			takenBack += u.bytes
+		u.referenced, _ = p.state.NamesFile(id)
+		p.count(u, u.bytes)
+		if u.referenced {
+			u.wasReferenced = true
+		} else if u.wasReferenced {
+			redacted += u.bytes
 		}
 	}
-	// No share has limited these bytes, so they could fill the space of all uploads. They use that of named files first.
-	p.all -= min(takenBack, p.state.FreeForFiles())
+	// The files of deleted messages come back without passing a quota, so they could crowd out all new
+	// uploads. They are charged to the unused space for referenced files first.
+	p.all -= min(redacted, p.state.FreeForFiles())
 }
 
-// arrives returns whether parts of an upload are still coming.
-func (p *pending) arrives(id parley.FileID) bool {
+// isArriving reports whether an upload is incomplete and has recently received a part.
+func (p *pending) isArriving(id parley.FileID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	u := p.uploads[id]
-	return u != nil && !u.whole && time.Since(u.touched) < 2*headStart
+	return u != nil && !u.complete && time.Since(u.touched) < 2*headStart
 }
 
-// forget forgets an upload. It returns false if the upload is unknown, or somebody writes to it.
+// forget stops counting an upload. It reports false if the upload is unknown or is being written.
 func (p *pending) forget(id parley.FileID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,16 +160,16 @@ func (p *pending) forget(id parley.FileID) bool {
 	return true
 }
 
-// expire forgets old uploads, and returns those that have never become whole.
+// expire forgets expired and abandoned uploads, and returns the abandoned ones.
 func (p *pending) expire() (abandoned []parley.FileID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.state.Now()
 	for id, u := range p.uploads {
 		switch {
-		case u.whole && id.Expired(now):
+		case u.complete && id.Expired(now):
 			delete(p.uploads, id)
-		case !u.whole && !u.writing && time.Since(u.touched) > abandonAfter:
+		case !u.complete && !u.writing && time.Since(u.touched) > abandonAfter:
 			delete(p.uploads, id)
 			abandoned = append(abandoned, id)
 		}

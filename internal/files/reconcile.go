@@ -19,7 +19,7 @@ type Amount struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// Sum returns how much some files are.
+// Sum returns the number and total size of files.
 func Sum(files []parley.File) (a Amount) {
 	for _, f := range files {
 		a.add(f)
@@ -39,125 +39,126 @@ func (a Amount) String() string {
 
 // Health is what a node knows about its files.
 type Health struct {
-	Named   Amount // by messages
-	Lacking Amount // on this node, and not lost
-	Lost    Amount
-	Damaged int // found since the start
+	Named   Amount // referenced by messages
+	Lacking Amount // referenced and still to be fetched by this node
+	Lost    Amount // referenced, but no node has them
+	Damaged int    // damaged copies found since the node started
 }
 
-// Health returns what Tend has found.
-func (k *Replicator) Health() Health {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.health
+// Health returns what the last Reconcile found.
+func (r *Replicator) Health() Health {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.health
 }
 
 const (
-	copyRate = 20_000_000      // bytes a second, so that the log has the disk most of the time
-	copyTurn = 5 * time.Second // then newer files come first
+	copyRate = 20_000_000      // bytes per second, which leaves most of the disk's time to the Raft log
+	copyTurn = 5 * time.Second // maximum time of one round of copying, so that new files do not wait for old ones
 )
 
-// Due returns whether Tend may have work.
-func (k *Replicator) Due() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.tended != k.cfg.State.FilesChanged() || k.health.Lacking.Files > 0 || time.Now().After(k.nextDue)
+// Due reports whether Reconcile may have work to do.
+func (r *Replicator) Due() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.reconciled != r.cfg.State.FilesChanged() || r.health.Lacking.Files > 0 || time.Now().After(r.nextDue)
 }
 
-// Reconcile deletes files that no message can name any more, and copies some that this node lacks. It returns
-// whether deletions wait for a log entry, because the time of an idle cluster stands still.
-func (k *Replicator) Reconcile(ctx context.Context) (needsEntry bool) {
-	k.mu.Lock()
-	k.tended, k.nextDue = k.cfg.State.FilesChanged(), time.Now().Add(time.Minute)
-	k.mu.Unlock()
-	for _, id := range k.pending.expire() {
-		os.Remove(k.store.path(id, extPart))
+// Reconcile deletes the files that no message can refer to any more, and fetches some that this node lacks.
+// It reports whether deletions are waiting for a log entry: an idle cluster's time does not advance, so
+// uploads never expire.
+func (r *Replicator) Reconcile(ctx context.Context) (needsEntry bool) {
+	r.mu.Lock()
+	r.reconciled, r.nextDue = r.cfg.State.FilesChanged(), time.Now().Add(time.Minute)
+	r.mu.Unlock()
+	for _, id := range r.pending.expire() {
+		os.Remove(r.store.path(id, extPart))
 	}
-	needsEntry = k.sweep()
-	k.copyLacking(ctx)
+	needsEntry = r.sweep()
+	r.fetchMissing(ctx)
 	return needsEntry
 }
 
-// Hold keeps this node from deleting files, until release is called. A backup needs that.
-func (k *Replicator) Hold() (release func()) {
-	k.holds.Add(1)
-	return func() { k.holds.Add(-1) }
+// Hold stops this node from deleting files until release is called, for the duration of a backup.
+func (r *Replicator) Hold() (release func()) {
+	r.holds.Add(1)
+	return func() { r.holds.Add(-1) }
 }
 
-func (k *Replicator) sweep() (needsEntry bool) {
-	now := k.cfg.Now()
-	for _, id := range k.store.list() {
-		named, ever := k.cfg.State.NamesFile(id)
+func (r *Replicator) sweep() (needsEntry bool) {
+	now := r.cfg.Now()
+	for _, id := range r.store.list() {
+		referenced, ever := r.cfg.State.NamesFile(id)
 		if ever {
-			needsEntry = needsEntry || !named && id.Expired(now)
+			needsEntry = needsEntry || !referenced && id.Expired(now)
 			continue
 		}
-		if k.holds.Load() > 0 { // afterwards: a backup that begins later does not name the file
+		if r.holds.Load() > 0 { // checked after the state: a backup that starts later does not include the file
 			break
 		}
-		if err := k.store.remove(id); err != nil {
-			k.cfg.Logger.Warn("cannot delete a file, retrying after the next start", "error", err)
+		if err := r.store.remove(id); err != nil {
+			r.cfg.Logger.Warn("cannot delete a file, retrying after the next start", "error", err)
 		}
 	}
 	return needsEntry
 }
 
-// copyLacking copies files, the newest first.
-func (k *Replicator) copyLacking(ctx context.Context) {
-	all := k.cfg.State.Files()
-	named := Sum(all)
-	lacking := slices.DeleteFunc(all, func(f parley.File) bool { return k.store.has(f.ID) })
+// fetchMissing copies referenced files that this node lacks from other nodes, newest first.
+func (r *Replicator) fetchMissing(ctx context.Context) {
+	all := r.cfg.State.Files()
+	referenced := Sum(all)
+	lacking := slices.DeleteFunc(all, func(f parley.File) bool { return r.store.has(f.ID) })
 	slices.SortFunc(lacking, func(a, b parley.File) int { return bytes.Compare(b.ID[:], a.ID[:]) })
-	c := &census{}
+	c := &inventory{}
 	if len(lacking) > 0 {
-		servers, _ := k.cfg.State.Servers()
-		c = k.takeCensus(ctx, servers, lacking, func(*census) bool { return false })
+		servers, _ := r.cfg.State.Servers()
+		c = r.takeInventory(ctx, servers, lacking, func(*inventory) bool { return false })
 	}
-	k.report(named, c)
-	defer k.report(named, c)
-	pace := &paced{ctx: ctx, began: time.Now()}
+	r.updateHealth(referenced, c)
+	defer r.updateHealth(referenced, c)
+	pace := &pacedReader{ctx: ctx, began: time.Now()}
 	for i, f := range lacking {
 		if ctx.Err() != nil || time.Since(pace.began) > copyTurn {
 			return
 		}
-		if _, found := c.holder(i); !found || k.pending.arrives(f.ID) || k.store.has(f.ID) || k.cfg.Space() < f.Bytes() {
+		if _, found := c.holder(i); !found || r.pending.isArriving(f.ID) || r.store.has(f.ID) || r.cfg.Space() < f.Bytes() {
 			continue
 		}
 		var err error
-		if f, pace.r, err = k.open(ctx, f.ID, partSize); err == nil {
-			err = k.store.add(f, pace)
+		if f, pace.r, err = r.open(ctx, f.ID, partSize); err == nil {
+			err = r.store.add(f, pace)
 		}
 		if err != nil {
-			k.cfg.Logger.Debug("cannot copy a file, retrying", "file", lacking[i].ID, "error", err) // status says what is lacking
+			r.cfg.Logger.Debug("cannot copy a file, retrying", "file", lacking[i].ID, "error", err) // 'parley status' shows what is missing
 		}
 	}
 }
 
-// report updates the health. The census is of the files that this node lacked.
-func (k *Replicator) report(named Amount, c *census) {
-	h := Health{Named: named}
+// updateHealth recomputes Health from an inventory of the files that this node lacked.
+func (r *Replicator) updateHealth(referenced Amount, c *inventory) {
+	h := Health{Named: referenced}
 	for i, f := range c.files {
 		if c.lost(i) {
 			h.Lost.add(f)
-		} else if !k.store.has(f.ID) {
+		} else if !r.store.has(f.ID) {
 			h.Lacking.add(f)
 		}
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	h.Damaged = k.health.Damaged
-	k.health = h
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	h.Damaged = r.health.Damaged
+	r.health = h
 }
 
-// paced reads at copyRate.
-type paced struct {
+// pacedReader limits a reader to copyRate.
+type pacedReader struct {
 	ctx   context.Context
 	r     io.Reader
 	began time.Time
 	bytes int
 }
 
-func (p *paced) Read(b []byte) (int, error) {
+func (p *pacedReader) Read(b []byte) (int, error) {
 	if !pause.For(p.ctx, time.Duration(p.bytes)*(time.Second/copyRate)-time.Since(p.began)) {
 		return 0, p.ctx.Err()
 	}

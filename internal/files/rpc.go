@@ -14,11 +14,11 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// call is what a node asks another one, as JSON. Bytes can follow it. The answer is a parley.Code of
-// two bytes, and then the result or the text of the error.
+// call is the JSON header of an RPC between nodes, which a body of raw bytes may follow. The response
+// is a two-byte parley.Code, followed by the result or the text of the error.
 type call struct {
 	Method string        `json:"method"`
-	Server raft.ServerID `json:"server"` // who is meant: a node that has lost its data has the same name
+	Server raft.ServerID `json:"server"` // the intended server; a node that has lost its data keeps its name, but not its ID
 	File   parley.File   `json:"file,omitzero"`
 
 	At      int64  `json:"at,omitempty"`
@@ -27,23 +27,23 @@ type call struct {
 }
 
 const (
-	callPut      = "put"      // a part of an upload, as it is stored; the last one has the hash
-	callDrop     = "drop"     // an upload has failed
-	callDescribe = "describe" // → parley.File
-	callHas      = "has"      // IDs → a byte for each
-	callRead     = "read"     // → blocks
+	callPut      = "put"      // stores a part of an upload, in the on-disk format; the last part has the hash
+	callDrop     = "drop"     // deletes the parts of a failed upload
+	callDescribe = "describe" // returns the parley.File
+	callHas      = "has"      // takes file IDs, and returns a byte for each: 1 if the node has it
+	callRead     = "read"     // returns blocks of a file
 )
 
 // diskTimeout is the maximum time of a call that reads or writes a part.
 const diskTimeout = 10 * time.Second
 
 // Handle answers the call of another node.
-func (k *Replicator) Handle(head []byte, body io.Reader) []byte {
+func (r *Replicator) Handle(head []byte, body io.Reader) []byte {
 	var c call
 	var answer []byte
 	err := json.Unmarshal(head, &c)
 	if err == nil {
-		answer, err = k.handle(c, body)
+		answer, err = r.handle(c, body)
 	}
 	if e, ok := errors.AsType[*parley.Error](err); ok {
 		answer = []byte(e.Detail)
@@ -53,37 +53,38 @@ func (k *Replicator) Handle(head []byte, body io.Reader) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(parley.CodeOf(err))), answer...)
 }
 
-func (k *Replicator) handle(c call, body io.Reader) ([]byte, error) {
-	if c.Server != k.cfg.Server {
-		return nil, parley.Errorf(parley.CodeInterrupted, "the call is for server %s, but this is server %s", c.Server, k.cfg.Server)
+func (r *Replicator) handle(c call, body io.Reader) ([]byte, error) {
+	if c.Server != r.cfg.Server {
+		return nil, parley.Errorf(parley.CodeInterrupted, "the call is for server %s, but this is server %s", c.Server, r.cfg.Server)
 	}
 	switch c.Method {
 	case callPut:
-		return nil, k.put(c, body)
+		return nil, r.put(c, body)
 	case callDrop:
-		k.drop(c.File.ID)
+		r.drop(c.File.ID)
 		return nil, nil
 	case callDescribe:
-		f, err := k.describeHere(c.File.ID)
+		f, err := r.describeLocal(c.File.ID)
 		if err != nil {
 			return nil, err
 		}
 		return json.Marshal(f)
 	case callHas:
-		return k.hasHere(body)
+		return r.hasLocal(body)
 	case callRead:
-		return k.readHere(c.File, make([]byte, max(0, min(c.Bytes, partSize))), c.At)
+		return r.readLocal(c.File, make([]byte, max(0, min(c.Bytes, partSize))), c.At)
 	}
 	return nil, parley.Errorf(parley.CodeUnsupported, "call %q", c.Method)
 }
 
 // ask makes a call to a server, which may be this one. body may be nil.
-func (k *Replicator) ask(ctx context.Context, to raft.Server, c call, body *io.SectionReader) ([]byte, error) {
+func (r *Replicator) ask(ctx context.Context, to raft.Server, c call, body *io.SectionReader) ([]byte, error) {
 	if body == nil {
 		body = section(nil)
 	}
-	if c.Server = to.ID; to.ID == k.cfg.Server {
-		return k.handle(c, body)
+	c.Server = to.ID
+	if to.ID == r.cfg.Server {
+		return r.handle(c, body)
 	}
 	head, err := json.Marshal(c)
 	if err != nil {
@@ -91,7 +92,7 @@ func (k *Replicator) ask(ctx context.Context, to raft.Server, c call, body *io.S
 	}
 	ctx, cancel := context.WithTimeout(ctx, diskTimeout)
 	defer cancel()
-	answer, err := k.cfg.Call(ctx, string(to.Address), head, body)
+	answer, err := r.cfg.Call(ctx, string(to.Address), head, body)
 	if err != nil || len(answer) < 2 {
 		return nil, parley.Errorf(parley.CodeNoQuorum, "%s does not answer", to.Address)
 	}
@@ -105,14 +106,15 @@ func section(b []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b)))
 }
 
-// answer is what a server has said.
+// answer is one server's response to a call.
 type answer[T any] struct {
 	from  raft.Server
 	value T
 	err   error
 }
 
-// askAll asks servers at the same time. The channel gets one answer for each, and nobody must read it.
+// askAll calls the servers concurrently. The channel gets one answer for each. It is buffered, so the
+// caller may stop reading early.
 func askAll[T any](servers []raft.Server, ask func(raft.Server) (T, error)) <-chan answer[T] {
 	answers := make(chan answer[T], len(servers))
 	for _, s := range servers {

@@ -18,23 +18,24 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// store is a directory with files:
+// store is a directory of files:
 //
-//	ID.HASH      a whole file, which is synced; see format.go
-//	ID.part      an upload that is not whole yet
-//	ID.copy      a copy that is not whole yet
-//	ID.damaged   a file that was set aside
+//	ID.HASH      a complete, fsynced file, in the format of format.go
+//	ID.part      an incomplete upload
+//	ID.copy      an incomplete copy from another store
+//	ID.damaged   a quarantined file
 //
-// No file stays open while a client or another node is slow. Otherwise they could use up the descriptors.
+// No file stays open while waiting for a client or another node, so slow peers cannot use up the
+// file descriptors.
 type store struct {
 	dir    string
 	sync   func(*os.File) error
 	fatal  func(error)
-	opened chan struct{} // has a token for each open file
+	opened chan struct{} // semaphore for open files
 
-	mu      sync.Mutex
-	whole   map[parley.FileID]parley.FileHash
-	damaged map[parley.FileID]bool
+	mu       sync.Mutex
+	complete map[parley.FileID]parley.FileHash
+	damaged  map[parley.FileID]bool
 }
 
 const (
@@ -43,18 +44,18 @@ const (
 	extDamaged = "damaged"
 )
 
-// maxOpen limits descriptors, and threads that wait for the disk.
+// maxOpen limits the open file descriptors, and with them the threads that block on the disk.
 const maxOpen = 24
 
-// newStore returns a store that can read, and has not changed the directory.
+// newStore returns a store without touching the directory. It can read files before open is called.
 func newStore(dir string) *store {
 	return &store{
 		dir: filepath.Clean(dir), sync: (*os.File).Sync, fatal: func(error) {}, opened: make(chan struct{}, maxOpen),
-		whole: make(map[parley.FileID]parley.FileHash), damaged: make(map[parley.FileID]bool),
+		complete: make(map[parley.FileID]parley.FileHash), damaged: make(map[parley.FileID]bool),
 	}
 }
 
-// open makes the directory, or finds the files in it. It deletes those that are not whole.
+// open creates the directory if necessary, indexes its files, and deletes the incomplete ones.
 func (s *store) open() error {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
@@ -68,7 +69,7 @@ func (s *store) open() error {
 		switch id, ext, _ := strings.Cut(e.Name(), "."); {
 		case f.ID.UnmarshalText([]byte(id)) != nil:
 		case f.Hash.UnmarshalText([]byte(ext)) == nil:
-			s.whole[f.ID] = f.Hash
+			s.complete[f.ID] = f.Hash
 		case ext == extDamaged:
 			s.damaged[f.ID] = true
 		case ext == extPart, ext == extCopy:
@@ -85,21 +86,21 @@ func (s *store) path(id parley.FileID, ext string) string {
 
 func (s *store) pathOf(f parley.File) string { return s.path(f.ID, f.Hash.String()) }
 
-// use calls f with an open file.
-func (s *store) use(path string, flags int, f func(*os.File) error) error {
+// withFile opens a file, calls f with it, and closes it again.
+func (s *store) withFile(path string, flags int, f func(*os.File) error) error {
 	s.opened <- struct{}{}
 	defer func() { <-s.opened }()
-	file, err := os.OpenFile(path, flags|syscall.O_NONBLOCK, 0o600) // changes nothing, but saves Go four system calls
+	file, err := os.OpenFile(path, flags|syscall.O_NONBLOCK, 0o600) // O_NONBLOCK has no effect on files, but saves Go four system calls
 	if err != nil {
 		return err
 	}
 	return cmp.Or(f(file), file.Close())
 }
 
-// flush syncs a file or a directory. After an error, nobody knows what is on the disk (ADR 13). Only a full
-// disk is harmless, because the caller gives the file up.
+// flush fsyncs a file or a directory. A failed fsync is fatal, because nobody knows what is on the disk
+// afterwards (ADR 13). The exception is a full disk, where the caller discards the file.
 func (s *store) flush(path string) error {
-	return s.use(path, os.O_RDONLY, func(f *os.File) error {
+	return s.withFile(path, os.O_RDONLY, func(f *os.File) error {
 		err := s.sync(f)
 		if err != nil && !isFull(err) {
 			s.fatal(err)
@@ -108,13 +109,13 @@ func (s *store) flush(path string) error {
 	})
 }
 
-// flushPart syncs a large file while it grows. Its first bytes leave the kernel's cache, where they would
-// replace the state. To use the same memory again is also a quarter faster.
+// flushPart fsyncs a large file that is still growing, and drops its first uncached bytes from the page
+// cache, where they would evict the node's state. Reusing that memory is also a quarter faster.
 func (s *store) flushPart(path string, uncached int64) error {
 	if err := s.flush(path); err != nil || uncached <= 0 {
 		return err
 	}
-	return s.use(path, os.O_RDONLY, func(f *os.File) error {
+	return s.withFile(path, os.O_RDONLY, func(f *os.File) error {
 		disk.Uncache(f, uncached)
 		return nil
 	})
@@ -122,13 +123,14 @@ func (s *store) flushPart(path string, uncached int64) error {
 
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// writeAt writes a piece of a file. Only the first piece makes the file, so it has no holes.
+// writeAt writes b at an offset. Only a write at offset 0 creates the file, so a file that was deleted in
+// the meantime does not come back with a hole.
 func (s *store) writeAt(path string, b []byte, at int64) error {
 	flags := os.O_WRONLY
 	if at == 0 {
 		flags |= os.O_CREATE
 	}
-	return s.use(path, flags, func(f *os.File) error {
+	return s.withFile(path, flags, func(f *os.File) error {
 		_, err := f.WriteAt(b, at)
 		return err
 	})
@@ -136,7 +138,7 @@ func (s *store) writeAt(path string, b []byte, at int64) error {
 
 // readAt fills b. A file that is too short for that is damaged.
 func (s *store) readAt(path string, b []byte, at int64) error {
-	return s.use(path, os.O_RDONLY, func(f *os.File) error {
+	return s.withFile(path, os.O_RDONLY, func(f *os.File) error {
 		_, err := f.ReadAt(b, at)
 		if err == io.EOF {
 			return fmt.Errorf("%w: %s is too short", disk.ErrDamaged, path)
@@ -145,7 +147,8 @@ func (s *store) readAt(path string, b []byte, at int64) error {
 	})
 }
 
-// commit makes a file whole. From then on, this node says that it has the file.
+// commit durably renames a temporary file to its final name. Only then does this node report that it has
+// the file.
 func (s *store) commit(temp string, f parley.File) error {
 	if err := s.flush(temp); err != nil {
 		return err
@@ -158,16 +161,16 @@ func (s *store) commit(temp string, f parley.File) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.whole[f.ID] = f.Hash
+	s.complete[f.ID] = f.Hash
 	s.removeDamaged(f.ID)
 	return nil
 }
 
-// find returns the ID and the hash of a whole file.
+// find returns the ID and the hash of a complete file.
 func (s *store) find(id parley.FileID) (parley.File, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	hash, ok := s.whole[id]
+	hash, ok := s.complete[id]
 	return parley.File{ID: id, Hash: hash}, ok
 }
 
@@ -176,18 +179,18 @@ func (s *store) has(id parley.FileID) bool {
 	return ok
 }
 
-// list returns the whole files and the damaged ones.
+// list returns the IDs of the complete and the quarantined files.
 func (s *store) list() []parley.FileID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.AppendSeq(slices.Collect(maps.Keys(s.whole)), maps.Keys(s.damaged))
+	return slices.AppendSeq(slices.Collect(maps.Keys(s.complete)), maps.Keys(s.damaged))
 }
 
-// remove deletes a file. If a power loss undoes that, the file is deleted again.
+// remove deletes a file. It needs no fsync: if a power loss brings the file back, it is deleted again.
 func (s *store) remove(id parley.FileID) error {
 	s.mu.Lock()
-	hash, ok := s.whole[id]
-	delete(s.whole, id)
+	hash, ok := s.complete[id]
+	delete(s.complete, id)
 	s.removeDamaged(id)
 	s.mu.Unlock()
 	if !ok {
@@ -196,7 +199,7 @@ func (s *store) remove(id parley.FileID) error {
 	return os.Remove(s.path(id, hash.String()))
 }
 
-// removeDamaged deletes what was set aside of a file. mu is held.
+// removeDamaged deletes the quarantined copy of a file, if there is one. mu is held.
 func (s *store) removeDamaged(id parley.FileID) {
 	if s.damaged[id] {
 		delete(s.damaged, id)
@@ -204,18 +207,19 @@ func (s *store) removeDamaged(id parley.FileID) {
 	}
 }
 
-// setAside is called with the error of reading a file. It returns true if the file was whole, and is damaged.
-func (s *store) setAside(f parley.File, err error) bool {
+// quarantine sets a complete file aside if err, from reading it, shows that it is damaged or gone. It
+// reports whether it did.
+func (s *store) quarantine(f parley.File, err error) bool {
 	if !errors.Is(err, disk.ErrDamaged) && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.EIO) {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.whole[f.ID] != f.Hash {
+	if s.complete[f.ID] != f.Hash {
 		return false
 	}
-	delete(s.whole, f.ID)
+	delete(s.complete, f.ID)
 	s.damaged[f.ID] = true
-	_ = os.Rename(s.pathOf(f), s.path(f.ID, extDamaged)) // otherwise, the new copy replaces it
+	_ = os.Rename(s.pathOf(f), s.path(f.ID, extDamaged)) // if this fails, the new copy overwrites the file
 	return true
 }

@@ -22,47 +22,49 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// upload is a new file on the node that the client has reached. The node writes it to its own disk, and
-// sends the parts from there. So a slow client or a slow voter needs no memory, and delays nobody else.
+// upload is a new file on the node that receives it from the client. The node writes it to its own disk,
+// and sends it to the other voters from there. So a slow client or voter takes no memory, and delays
+// nobody else.
 type upload struct {
-	k       *Replicator
-	from    parley.Upload
-	id      parley.FileID
-	owner   parley.Incarnation
-	pending *pendingUpload
-	ahead   chan struct{} // has a token for each voter that gets the file first
+	replicator *Replicator
+	from       parley.Upload
+	id         parley.FileID
+	owner      parley.Incarnation
+	pending    *pendingUpload
+	ahead      chan struct{} // semaphore for the voters that get a head start
 
-	size  int64  // of what the client has sent
-	start []byte // of that, for the type
+	size  int64  // bytes received from the client
+	start []byte // the first bytes, for detecting the content type
 
 	mu      sync.Mutex
-	stored  int64         // bytes that can be sent
-	file    parley.File   // has its hash when no more bytes follow
-	changed chan struct{} // closed when these change
+	stored  int64         // bytes on disk that are ready to be sent
+	file    parley.File   // its Hash is set once the file is complete
+	changed chan struct{} // closed when stored and file change
 }
 
-// maxLingering is how many uploads can go on after their answer. A voter that misses one copies it later.
+// maxLingering limits the uploads that are still being sent to slow voters after the client has got its
+// answer. A voter that misses a file fetches it later.
 const maxLingering = 64
 
 var errDiskFull = parley.Errorf(parley.CodeMailboxFull, "the disk is too full for files; messages without a file can still be sent")
 
 // Upload implements [parley.Files].
-func (k *Replicator) Upload(ctx context.Context, from parley.Upload) (f parley.File, err error) {
-	u := &upload{k: k, from: from, id: parley.NewFileID(k.cfg.Now()), changed: make(chan struct{})}
-	if u.owner, err = k.cfg.State.MayUpload(from.By, from.Size); err != nil {
+func (r *Replicator) Upload(ctx context.Context, from parley.Upload) (f parley.File, err error) {
+	u := &upload{replicator: r, from: from, id: parley.NewFileID(r.cfg.Now()), changed: make(chan struct{})}
+	if u.owner, err = r.cfg.State.MayUpload(from.By, from.Size); err != nil {
 		return f, err
 	}
 	if len(from.Preview) > parley.MaxPreview {
 		return f, parley.Errorf(parley.CodeBodyTooLarge, "the preview has %d bytes: limit %d", len(from.Preview), parley.MaxPreview)
 	}
-	leave, err := k.awaitStart(ctx, from.Address)
+	leave, err := r.awaitStart(ctx, from.Address)
 	if err != nil {
 		return f, err
 	}
-	servers, _ := k.cfg.State.Servers()
+	servers, _ := r.cfg.State.Servers()
 	voters := votersOf(servers)
-	others := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return s.ID == k.cfg.Server })
-	need := majority(voters) - (len(voters) - len(others)) // of the others
+	others := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return s.ID == r.cfg.Server })
+	need := majority(voters) - (len(voters) - len(others)) // other voters that must store the file
 	u.ahead = make(chan struct{}, need)
 	sending, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	answers := askAll(others, func(s raft.Server) (int64, error) { return u.send(sending, s) })
@@ -76,7 +78,8 @@ func (k *Replicator) Upload(ctx context.Context, from parley.Upload) (f parley.F
 		}
 		select {
 		case a := <-answers:
-			if sent = append(sent, a); a.err == nil {
+			sent = append(sent, a)
+			if a.err == nil {
 				need--
 			}
 		case <-ctx.Done():
@@ -85,29 +88,30 @@ func (k *Replicator) Upload(ctx context.Context, from parley.Upload) (f parley.F
 	}
 	if err != nil {
 		cancel()
-		k.drop(u.id)
+		r.drop(u.id)
 		f = parley.File{}
 	} else {
 		leave()
 	}
-	go k.finish(u.id, err == nil, sent, len(others), answers, cancel)
+	go r.finish(u.id, err == nil, sent, len(others), answers, cancel)
 	return f, err
 }
 
-// Only maxStarting uploads are in their first startTime. One that has failed keeps its place for all that time.
+// At most maxStarting uploads may be in their first startTime. A failed upload holds its slot for all of
+// that time, which rate-limits failures.
 const (
 	maxStarting = 16
 	startTime   = 500 * time.Millisecond
 )
 
-// awaitStart waits for a place, which the address with the fewest gets first. Uploads that are broken off use
-// up no quota, and hundreds of them would fill all queues of the disks and the network. A slow upload costs
-// little, so it keeps nobody waiting for long.
-func (k *Replicator) awaitStart(ctx context.Context, address string) (leave func(), err error) {
-	if err := k.starting.Acquire(ctx, address, 1); err != nil {
+// awaitStart waits for a slot to start an upload; the address with the fewest slots goes first. Aborted
+// uploads use up no quota, so without this, hundreds of them could saturate the disks and the network.
+// The slot is released after startTime at the latest, so that slow uploads do not block others.
+func (r *Replicator) awaitStart(ctx context.Context, address string) (leave func(), err error) {
+	if err := r.starting.Acquire(ctx, address, 1); err != nil {
 		return nil, parley.Errorf(parley.CodeOverloaded, "%v", err)
 	}
-	release := func() { k.starting.Release(address, 1) }
+	release := func() { r.starting.Release(address, 1) }
 	timer := time.AfterFunc(startTime, release)
 	return func() {
 		if timer.Stop() {
@@ -116,12 +120,12 @@ func (k *Replicator) awaitStart(ctx context.Context, address string) (leave func
 	}, nil
 }
 
-// finish waits for the answers of all other voters. If the upload has failed, they delete their parts.
-func (k *Replicator) finish(id parley.FileID, ok bool, sent []answer[int64], others int, answers <-chan answer[int64], cancel func()) {
+// finish waits for the remaining voters to answer. If the upload has failed, it tells them to delete their parts.
+func (r *Replicator) finish(id parley.FileID, ok bool, sent []answer[int64], others int, answers <-chan answer[int64], cancel func()) {
 	defer cancel()
 	select {
-	case k.lingering <- struct{}{}:
-		defer func() { <-k.lingering }()
+	case r.lingering <- struct{}{}:
+		defer func() { <-r.lingering }()
 	default:
 		cancel()
 	}
@@ -130,7 +134,7 @@ func (k *Replicator) finish(id parley.FileID, ok bool, sent []answer[int64], oth
 	}
 	for _, a := range sent {
 		if !ok && a.value > 0 {
-			k.ask(context.Background(), a.from, call{Method: callDrop, File: parley.File{ID: id}}, nil) //nolint:errcheck // they expire anyway
+			r.ask(context.Background(), a.from, call{Method: callDrop, File: parley.File{ID: id}}, nil) //nolint:errcheck // they expire anyway
 		}
 	}
 }
@@ -140,7 +144,7 @@ func noMajority(sent []answer[int64]) error {
 	code, text := parley.CodeNoQuorum, "no majority of the nodes has stored the file"
 	for _, a := range sent {
 		if e, ok := errors.AsType[*parley.Error](a.err); ok {
-			code, text = min(code, e.Code), text+"; "+e.Detail // a refusal says more
+			code, text = min(code, e.Code), text+"; "+e.Detail // prefer a refusal's code, which is lower and more specific
 		}
 	}
 	return parley.Errorf(code, "%s", text)
@@ -148,30 +152,33 @@ func noMajority(sent []answer[int64]) error {
 
 // receive stores what the client sends.
 func (u *upload) receive() (f parley.File, err error) {
-	k := u.k
+	r := u.replicator
 	f = parley.File{ID: u.id, Owner: u.owner}
-	if u.pending, err = k.pending.begin(f, u.from.Address, 0); err != nil {
+	if u.pending, err = r.pending.begin(f, u.from.Address, 0); err != nil {
 		return f, err
 	}
-	defer func() { k.pending.end(u.pending, err == nil) }()
-	if err := k.makeSpace(u.pending, 0, u.from.Size); err != nil {
+	defer func() { r.pending.end(u.pending, err == nil) }()
+	if err := r.reserve(u.pending, 0, u.from.Size); err != nil {
 		return f, err
 	}
 	sum := sha256.New()
-	w := writer{s: k.store, path: k.store.path(u.id, extPart), onPart: func(size int64) { u.publish(size, f) }}
+	w := writer{s: r.store, path: r.store.path(u.id, extPart), onPart: func(size int64) { u.publish(size, f) }}
 	if err := w.write(io.MultiReader(io.TeeReader(u, sum), bytes.NewReader(u.from.Preview))); err != nil {
-		return f, k.explain(err)
+		return f, r.clientError(err)
 	}
-	f.Hash, f.Name, f.Size, f.Preview = parley.FileHash(sum.Sum(nil)), cleanName(u.from.Name), u.size, int64(len(u.from.Preview))
+	f.Hash = parley.FileHash(sum.Sum(nil))
+	f.Name = cleanName(u.from.Name)
+	f.Size = u.size
+	f.Preview = int64(len(u.from.Preview))
 	f.Type = typeOf(u.start)
 	if err := w.footer(f); err != nil {
-		return f, k.explain(err)
+		return f, r.clientError(err)
 	}
 	u.publish(w.size, f)
-	return f, k.explain(k.store.commit(w.path, f))
+	return f, r.clientError(r.store.commit(w.path, f))
 }
 
-// Read reads from the client, as long as the limits allow it.
+// Read reads from the client, and fails once the upload exceeds a quota or the free disk space.
 func (u *upload) Read(b []byte) (int, error) {
 	const sniffed = 512 // by http.DetectContentType
 	n, err := u.from.Body.Read(b)
@@ -180,32 +187,33 @@ func (u *upload) Read(b []byte) (int, error) {
 	}
 	u.start = append(u.start, b[:min(n, sniffed-len(u.start))]...)
 	before := u.size
-	if u.size += int64(n); err == nil && u.size/blockSize == before/blockSize { // the checks need locks
+	u.size += int64(n)
+	if err == nil && u.size/blockSize == before/blockSize { // the checks take locks, so run them once per block
 		return n, nil
 	}
-	if _, err := u.k.cfg.State.MayUpload(u.from.By, u.size); err != nil {
+	if _, err := u.replicator.cfg.State.MayUpload(u.from.By, u.size); err != nil {
 		return 0, err
 	}
-	return n, cmp.Or(u.k.makeSpace(u.pending, u.size+int64(len(u.from.Preview)), stepSize), err)
+	return n, cmp.Or(u.replicator.reserve(u.pending, u.size+int64(len(u.from.Preview)), stepSize), err)
 }
 
-// makeSpace lets an upload grow to a size, if the disk has space for the next bytes.
-func (k *Replicator) makeSpace(u *pendingUpload, size, next int64) error {
-	if k.cfg.Space() < next {
+// reserve charges an upload for size bytes, after checking that the disk has room for the next bytes.
+func (r *Replicator) reserve(u *pendingUpload, size, next int64) error {
+	if r.cfg.Space() < next {
 		return errDiskFull
 	}
-	return k.pending.grow(u, size)
+	return r.pending.grow(u, size)
 }
 
-// explain returns an error for a client, who must not see paths.
-func (k *Replicator) explain(err error) error {
+// clientError turns a disk error into one that is fit for a client, who must not see paths.
+func (r *Replicator) clientError(err error) error {
 	switch {
 	case err == nil, errors.As(err, new(*parley.Error)):
 		return err
 	case isFull(err):
 		return errDiskFull
 	}
-	k.cfg.Logger.Warn("cannot store a file, refusing the upload", "error", err)
+	r.cfg.Logger.Warn("cannot store a file, refusing the upload", "error", err)
 	return parley.Errorf(parley.CodeInterrupted, "this node cannot store the file: try again")
 }
 
@@ -222,7 +230,7 @@ func (u *upload) progress() (stored int64, f parley.File, changed <-chan struct{
 	return u.stored, u.file, u.changed
 }
 
-// send sends the upload to a voter. It returns how many bytes the voter may have got.
+// send streams the upload to a voter, part by part. It returns how many bytes the voter may have received.
 func (u *upload) send(ctx context.Context, to raft.Server) (at int64, err error) {
 	from := &source{upload: u}
 	for ctx.Err() == nil {
@@ -238,7 +246,7 @@ func (u *upload) send(ctx context.Context, to raft.Server) (at int64, err error)
 		if at += c.Bytes; at < stored {
 			c.File = parley.File{ID: f.ID, Owner: f.Owner}
 		}
-		if _, err := u.k.ask(context.WithoutCancel(ctx), to, c, io.NewSectionReader(from, c.At, c.Bytes)); err != nil || c.last() {
+		if _, err := u.replicator.ask(context.WithoutCancel(ctx), to, c, io.NewSectionReader(from, c.At, c.Bytes)); err != nil || c.last() {
 			return at, err
 		}
 		if c.At == 0 {
@@ -248,8 +256,8 @@ func (u *upload) send(ctx context.Context, to raft.Server) (at int64, err error)
 	return at, ctx.Err()
 }
 
-// headStart is for how long only a majority gets a large file: those who were quickest with its first part.
-// They have the network for themselves, and the others have their disks for the log.
+// headStart is how long a large file goes only to a bare majority: the voters that stored its first part
+// soonest. They get all the bandwidth, and the others keep their disks free for the Raft log.
 const headStart = 500 * time.Millisecond
 
 func (u *upload) awaitTurn() (done func()) {
@@ -263,19 +271,20 @@ func (u *upload) awaitTurn() (done func()) {
 
 func (c *call) last() bool { return c.File.Hash != parley.FileHash{} }
 
-// source is an upload for the one goroutine that sends it to a voter.
+// source reads an upload from disk for the one goroutine that sends it to a voter.
 type source struct {
 	*upload
-	others fair.Yielder
+	yielder fair.Yielder
 }
 
-// ReadAt reads what this node has stored.
+// ReadAt reads from the temporary file or, if the upload has been committed since, from the final one.
 func (u *source) ReadAt(b []byte, at int64) (int, error) {
-	u.others.Yield()
-	defer u.others.Yield()
-	s := u.k.store
+	u.yielder.Yield()
+	defer u.yielder.Yield()
+	s := u.replicator.store
 	err := s.readAt(s.path(u.id, extPart), b, at)
-	if _, f, _ := u.progress(); errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		_, f, _ := u.progress()
 		err = s.readAt(s.pathOf(f), b, at)
 	}
 	if err != nil {
@@ -284,57 +293,58 @@ func (u *source) ReadAt(b []byte, at int64) (int, error) {
 	return len(b), nil
 }
 
-// put stores a part of an upload that has reached another node.
-func (k *Replicator) put(c call, body io.Reader) (err error) {
+// put stores a part of an upload that another node is receiving from its client.
+func (r *Replicator) put(c call, body io.Reader) (err error) {
 	id := c.File.ID
-	if now := k.cfg.Now(); id.Expired(now) || id.Time().After(now.Add(time.Minute)) { // it might never be deleted
+	if now := r.cfg.Now(); id.Expired(now) || id.Time().After(now.Add(time.Minute)) { // with such an ID, it might never be deleted
 		return parley.Errorf(parley.CodeNoQuorum, "the upload is of %v, but the cluster's time is %v", id.Time().UTC(), now.UTC())
 	}
-	u, err := k.pending.begin(c.File, c.Address, c.At)
+	u, err := r.pending.begin(c.File, c.Address, c.At)
 	if err != nil {
 		return err
 	}
-	defer func() { k.pending.end(u, err == nil && c.last()) }()
+	defer func() { r.pending.end(u, err == nil && c.last()) }()
 	size, end := c.At+c.Bytes, c.At+c.Bytes
-	if c.last() { // as on the first node, the footer does not count
+	if c.last() { // as on the receiving node, the footer is not charged
 		size = c.File.Bytes()
 	}
-	if err := k.makeSpace(u, size, c.Bytes); err != nil {
+	if err := r.reserve(u, size, c.Bytes); err != nil {
 		return err
 	}
-	path, step := k.store.path(id, extPart), steps.Get().(*[stepSize]byte)
+	path := r.store.path(id, extPart)
+	step := steps.Get().(*[stepSize]byte)
 	defer steps.Put(step)
-	var others fair.Yielder
+	var yielder fair.Yielder
 	for at := c.At; at < end; at += stepSize {
 		b := step[:min(stepSize, end-at)]
 		if _, err := io.ReadFull(body, b); err != nil {
 			return err
 		}
-		others.Yield()
-		if err := k.store.writeAt(path, b, at); err != nil {
-			return k.explain(err)
+		yielder.Yield()
+		if err := r.store.writeAt(path, b, at); err != nil {
+			return r.clientError(err)
 		}
-		others.Yield()
+		yielder.Yield()
 	}
 	if err := u.syncing.Wait(); err != nil {
-		return k.explain(err)
+		return r.clientError(err)
 	}
 	if c.last() {
-		return k.explain(k.store.commit(path, c.File))
+		return r.clientError(r.store.commit(path, c.File))
 	}
-	u.syncing.Go(func() error { return k.store.flushPart(path, end) }) // while the next part arrives
+	u.syncing.Go(func() error { return r.store.flushPart(path, end) }) // while the next part arrives
 	return nil
 }
 
-// drop deletes an upload that has failed. No message can name it, because the client never got its ID.
-func (k *Replicator) drop(id parley.FileID) {
-	if k.pending.forget(id) {
-		os.Remove(k.store.path(id, extPart))
-		k.store.remove(id) //nolint:errcheck // the next start finds it
+// drop deletes a failed upload. No message can refer to it, because the client never got its ID.
+func (r *Replicator) drop(id parley.FileID) {
+	if r.pending.forget(id) {
+		os.Remove(r.store.path(id, extPart))
+		r.store.remove(id) //nolint:errcheck // the next start finds it
 	}
 }
 
-// typeOf returns the type of a file that begins with these bytes.
+// typeOf detects a file's MIME type from its first bytes.
 func typeOf(start []byte) string {
 	if bytes.HasPrefix(bytes.TrimSpace(start), []byte("<")) && bytes.Contains(start, []byte("<svg")) {
 		return "image/svg+xml"

@@ -20,16 +20,17 @@ func votersOf(servers []raft.Server) []raft.Server {
 
 func majority(voters []raft.Server) int { return len(voters)/2 + 1 }
 
-// Count asks the voters for an upload. It returns nil unless a majority has the same file. The leader calls
-// it before a message with the file goes into the log.
+// Count checks whether a majority of the voters has the same file for an upload, and returns nil if not.
+// The leader calls it before it proposes a message with that file.
 //
-// It fails if no majority answers, because a new upload would not help then. Otherwise, a silent voter counts
-// as one without the file. That voter may never return, and only a new upload gives the file to the others.
-func (k *Replicator) Count(ctx context.Context, id parley.FileID) (*fsm.ReplicatedFile, error) {
-	servers, index := k.cfg.State.Servers()
+// It fails if no majority answers, because uploading again would not help then. Otherwise a silent voter
+// counts as not having the file: it may never return, and only a new upload gets the file to the others.
+func (r *Replicator) Count(ctx context.Context, id parley.FileID) (*fsm.ReplicatedFile, error) {
+	servers, index := r.cfg.State.Servers()
 	voters := votersOf(servers)
-	answers := k.describe(ctx, voters, id)
-	same, without, answered := make(map[parley.File]int), 0, 0
+	answers := r.describe(ctx, voters, id)
+	same := make(map[parley.File]int) // voters by the metadata that they report
+	var without, answered int
 	for range voters {
 		a := <-answers
 		if parley.CodeOf(a.err) != parley.CodeNoQuorum {
@@ -51,12 +52,13 @@ func (k *Replicator) Count(ctx context.Context, id parley.FileID) (*fsm.Replicat
 	return nil, nil
 }
 
-// describe asks servers for a file. The calls outlast ctx, because a canceled call costs its connection.
-func (k *Replicator) describe(ctx context.Context, servers []raft.Server, id parley.FileID) <-chan answer[parley.File] {
+// describe asks the servers for a file's metadata. The calls ignore the cancellation of ctx, because
+// canceling a call closes its connection.
+func (r *Replicator) describe(ctx context.Context, servers []raft.Server, id parley.FileID) <-chan answer[parley.File] {
 	return askAll(servers, func(s raft.Server) (f parley.File, err error) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*k.cfg.Timeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*r.cfg.Timeout)
 		defer cancel()
-		b, err := k.ask(ctx, s, call{Method: callDescribe, File: parley.File{ID: id}}, nil)
+		b, err := r.ask(ctx, s, call{Method: callDescribe, File: parley.File{ID: id}}, nil)
 		if err == nil {
 			err = json.Unmarshal(b, &f)
 		}
@@ -64,76 +66,81 @@ func (k *Replicator) describe(ctx context.Context, servers []raft.Server, id par
 	})
 }
 
-// CheckVoters is called before a server gets a vote, or is removed. It returns an error unless half of the
-// later voters lack no file. Then every majority has a node with all files. The result holds only for one
-// configuration, so Raft must get prevIndex with the change.
-func (k *Replicator) CheckVoters(ctx context.Context, server raft.ServerID, votes bool) (prevIndex uint64, err error) {
-	servers, index := k.cfg.State.Servers()
-	named := k.cfg.State.Files() // afterwards: a majority of these voters has the files of all later messages
+// CheckVoters must be called before a server is promoted to voter or is removed. It returns an error unless
+// at least half of the resulting voters have all files, which guarantees that every majority includes such
+// a node. The result holds only for the current configuration, so pass prevIndex to Raft with the change.
+func (r *Replicator) CheckVoters(ctx context.Context, server raft.ServerID, votes bool) (prevIndex uint64, err error) {
+	servers, index := r.cfg.State.Servers()
+	referenced := r.cfg.State.Files() // read after the configuration: any later file is on a majority of these voters
 	after := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool {
 		if s.ID == server {
 			return !votes
 		}
 		return s.Suffrage != raft.Voter
 	})
-	if len(named) == 0 || len(after) == len(votersOf(servers)) {
+	if len(referenced) == 0 || len(after) == len(votersOf(servers)) {
 		return index, nil
 	}
 	var lacking []string
-	enough := func(c *census) bool {
+	enough := func(c *inventory) bool {
 		lacking = c.lacking(after)
 		return 2*len(lacking) <= len(after)
 	}
-	if !enough(k.takeCensus(ctx, servers, named, enough)) {
+	if !enough(r.takeInventory(ctx, servers, referenced, enough)) {
 		return 0, parley.Errorf(parley.CodeBadRequest, "%d of the %d later voters must have all files, but %s: wait until they have copied them, which 'parley status' shows",
 			(len(after)+1)/2, len(after), strings.Join(lacking, ", and "))
 	}
 	return index, nil
 }
 
-// census says which servers have which files.
-type census struct {
+// inventory records which servers have which files.
+type inventory struct {
 	servers []raft.Server
 	files   []parley.File
-	has     map[raft.ServerID][]byte // 1 for each of the files that it has; only of servers that have answered
-	over    bool                     // no more answers come
+	has     map[raft.ServerID][]byte // for each server that has answered, a byte per file: 1 if it has it
+	final   bool                     // all servers have answered or failed
 }
 
-// takeCensus asks all servers, until their answers are enough. It names the files, because a node that
-// lags does not know them.
-func (k *Replicator) takeCensus(ctx context.Context, servers []raft.Server, files []parley.File, enough func(*census) bool) *census {
+// takeInventory asks all servers which of the files they have, and stops early once enough returns true.
+// It sends the file IDs along, because a lagging node does not know about the newest ones.
+func (r *Replicator) takeInventory(ctx context.Context, servers []raft.Server, files []parley.File, enough func(*inventory) bool) *inventory {
 	answers := askAll(servers, func(s raft.Server) (has []byte, err error) {
 		for some := range slices.Chunk(files, blockSize/len(parley.FileID{})) {
 			var ids []byte
 			for _, f := range some {
 				ids = append(ids, f.ID[:]...)
 			}
-			ctx, cancel := context.WithTimeout(ctx, k.cfg.Timeout)
-			b, err := k.ask(ctx, s, call{Method: callHas}, section(ids))
-			if cancel(); err != nil {
+			ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+			b, err := r.ask(ctx, s, call{Method: callHas}, section(ids))
+			cancel()
+			if err != nil {
 				return nil, err
 			}
 			has = append(has, b...)
 		}
 		return has, nil
 	})
-	c := &census{servers: servers, files: files, has: make(map[raft.ServerID][]byte)}
+	c := &inventory{servers: servers, files: files, has: make(map[raft.ServerID][]byte)}
 	for range servers {
 		if a := <-answers; len(a.value) == len(files) {
-			if c.has[a.from.ID] = a.value; enough(c) {
+			c.has[a.from.ID] = a.value
+			if enough(c) {
 				return c
 			}
 		}
 	}
-	c.over = true
+	c.final = true
 	return c
 }
 
-func (k *Replicator) hasHere(body io.Reader) (has []byte, err error) {
+func (r *Replicator) hasLocal(body io.Reader) (has []byte, err error) {
 	ids, err := io.ReadAll(io.LimitReader(body, blockSize))
-	for id := (parley.FileID{}); len(ids) > 0; {
-		ids, has = ids[copy(id[:], ids):], append(has, 0)
-		if k.store.has(id) {
+	for len(ids) > 0 {
+		var id parley.FileID
+		n := copy(id[:], ids)
+		ids = ids[n:]
+		has = append(has, 0)
+		if r.store.has(id) {
 			has[len(has)-1] = 1
 		}
 	}
@@ -141,7 +148,7 @@ func (k *Replicator) hasHere(body io.Reader) (has []byte, err error) {
 }
 
 // holder returns a server that has the i-th file.
-func (c *census) holder(i int) (raft.Server, bool) {
+func (c *inventory) holder(i int) (raft.Server, bool) {
 	for _, s := range c.servers {
 		if has := c.has[s.ID]; has != nil && has[i] == 1 {
 			return s, true
@@ -150,10 +157,10 @@ func (c *census) holder(i int) (raft.Server, bool) {
 	return raft.Server{}, false
 }
 
-// lost returns whether a majority of the voters has answered, and nobody has the i-th file. That happens
-// after a restore from a backup without the file.
-func (c *census) lost(i int) bool {
-	if _, found := c.holder(i); found || !c.over {
+// lost reports whether no server has the i-th file, although a majority of the voters has answered. That
+// happens after a restore from a backup without the file.
+func (c *inventory) lost(i int) bool {
+	if _, found := c.holder(i); found || !c.final {
 		return false
 	}
 	voters := votersOf(c.servers)
@@ -161,9 +168,9 @@ func (c *census) lost(i int) bool {
 	return len(slices.DeleteFunc(voters, func(s raft.Server) bool { return c.has[s.ID] == nil })) >= need
 }
 
-// lacking has a text for each of these servers that may lack a file. Lost files do not count. Otherwise
-// the voters could never change again.
-func (c *census) lacking(servers []raft.Server) (texts []string) {
+// lacking returns a description of each of the servers that lacks files or has not answered. Lost files
+// are ignored, or the voters could never change again.
+func (c *inventory) lacking(servers []raft.Server) (texts []string) {
 	for _, s := range servers {
 		var lacks Amount
 		for i, has := range c.has[s.ID] {

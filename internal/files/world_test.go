@@ -377,15 +377,15 @@ func (w *world) rest() {
 	time.Sleep(2 * abandonAfter)
 	w.catchUp(left...)
 	w.tend(left...)
-	named := slices.DeleteFunc(w.head.Files(), func(f parley.File) bool { return w.lost[f.ID] })
+	referenced := slices.DeleteFunc(w.head.Files(), func(f parley.File) bool { return w.lost[f.ID] })
 	for _, s := range left {
-		for _, f := range named {
+		for _, f := range referenced {
 			if b, _ := os.ReadFile(newStore(s.dir).pathOf(f)); !s.durable(f) || sha256.Sum256(b[:f.Size]) != f.Hash {
 				w.fail("%s lacks %v in the end", s.ID, f.ID)
 			}
 		}
-		if n := len(w.list(s)); n != len(named) || s.keeper.Health().Lacking.Files > 0 {
-			w.fail("%s has %d files in the end, and messages name %d: %+v", s.ID, n, len(named), s.keeper.Health())
+		if n := len(w.list(s)); n != len(referenced) || s.keeper.Health().Lacking.Files > 0 {
+			w.fail("%s has %d files in the end, and messages name %d: %+v", s.ID, n, len(referenced), s.keeper.Health())
 		}
 	}
 }

@@ -25,9 +25,8 @@ type Config struct {
 	Dir    string // holds certificates, data and logs of all nodes; made if missing
 	Nodes  int    // number of nodes, named n1, n2, …; 0: 3
 
-	// The ports of the first node. The other nodes have the next ones. 0 means free ports.
-	// They are outside the range for outgoing connections, so a killed node gets its port
-	// again.
+	// The ports of the first node; the other nodes get the following ones. 0 picks free ports
+	// outside the ephemeral range, so that a killed node can get its port again.
 	ClientPort, PeerPort, OpsPort int
 
 	IRC        bool     // the nodes also serve IRC, on free ports
@@ -36,25 +35,25 @@ type Config struct {
 	Args       []string // further flags for every `parley serve`
 
 	// Wrap, if set, changes the command line of a node, for instance to run it in a network
-	// namespace. The process must keep its id.
+	// namespace. The wrapper must exec the node, so that the PID stays the same.
 	Wrap func(node string, argv []string) []string
 
 	// Dial, if set, connects to the nodes. It is needed if this process cannot reach them
 	// directly. See [Cluster.Dial].
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	// OnExit, if set, is called when a process has ended. It must not wait for the cluster.
+	// OnExit, if set, is called when a process has exited. It must not wait for the cluster.
 	OnExit func(Exit)
 
-	StopTimeout time.Duration // SIGTERM to SIGKILL; 0: 20 s
+	StopTimeout time.Duration // time between SIGTERM and SIGKILL; 0: 20 s
 }
 
-// Exit is the end of a node's process.
+// Exit describes how a node's process exited.
 type Exit struct {
 	Node   *Node
 	PID    int
 	Err    error         // nil: status 0
-	Wanted bool          // by Kill or Stop
+	Wanted bool          // Kill or Stop caused it
 	After  time.Duration // how long it ran
 }
 
@@ -68,7 +67,7 @@ type Cluster struct {
 	close      sync.Once
 	closing    chan struct{} // closed: no process may start
 	noStarts   chan struct{} // closed: no start is pending
-	killed     chan struct{} // closed: all processes have ended
+	killed     chan struct{} // closed: all processes have exited
 	goroutines sync.WaitGroup
 }
 
@@ -161,8 +160,8 @@ func (c *Cluster) layOut() error {
 	return nil
 }
 
-// makeCerts makes missing certificates. Each one is valid for the addresses of all nodes,
-// so one run of the program is enough.
+// makeCerts creates missing certificates. Each one is valid for the addresses of all nodes,
+// so a single run of 'parley certs' is enough.
 func (c *Cluster) makeCerts(ctx context.Context) error {
 	hosts := []string{"localhost"}
 	args := []string{"certs", "--dir", c.certs()}
@@ -175,7 +174,7 @@ func (c *Cluster) makeCerts(ctx context.Context) error {
 	return c.parley(ctx, append(args, "--hosts", strings.Join(hosts, ","))...)
 }
 
-// parley runs the binary to its end.
+// parley runs the binary with args, and waits for it to exit.
 func (c *Cluster) parley(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, c.cfg.Binary, args...)
 	cmd.Env = environ()
@@ -189,8 +188,8 @@ func (c *Cluster) parley(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// environ returns the environment of the nodes. It has no PARLEY_* variables, because they
-// may be only for this process.
+// environ returns the environment for the nodes. It omits the PARLEY_* variables, which may be
+// meant for this process only.
 func environ() []string {
 	var env []string
 	for _, kv := range os.Environ() {
@@ -255,8 +254,8 @@ func (c *Cluster) Start() error {
 	return nil
 }
 
-// WaitReady waits until all started nodes are ready. It fails at once if one of them ends
-// by itself.
+// WaitReady waits until all started nodes are ready. It fails at once if one of them exits
+// unexpectedly.
 func (c *Cluster) WaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -264,7 +263,7 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 	var once sync.Once
 	var wg sync.WaitGroup
 	for _, n := range c.nodes {
-		if n.PID() == 0 && !n.ended() {
+		if n.PID() == 0 && !n.exitedUnexpectedly() {
 			continue
 		}
 		wg.Go(func() {
@@ -278,8 +277,8 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 	return first
 }
 
-// Stop stops all nodes in order. It kills those that have not ended after the timeout, or
-// when ctx ends.
+// Stop shuts all nodes down gracefully. It kills those that have not exited after the timeout,
+// or when ctx is done.
 func (c *Cluster) Stop(ctx context.Context) error {
 	errs := make([]error, len(c.nodes))
 	var wg sync.WaitGroup

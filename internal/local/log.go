@@ -38,18 +38,19 @@ func (n *Node) LastLog() string {
 		from = n.proc.logFrom
 	}
 	n.mu.Unlock()
-	const most = 64 << 10
+	const maxTail = 64 << 10
 	st, err := os.Stat(n.Log)
 	if err != nil {
 		return "no log: " + err.Error()
 	}
-	tail, err := n.Tail(min(most, max(0, st.Size()-from)))
+	tail, err := n.Tail(min(maxTail, max(0, st.Size()-from)))
 	if err != nil {
 		return "no log: " + err.Error()
 	}
 	lines := strings.Split(strings.TrimSpace(tail), "\n")
 	for _, line := range slices.Backward(lines) {
-		if said, ok := strings.CutPrefix(line, "parley: "); ok { // this is how the program reports an error; goroutines may log more lines later
+		// The binary prints its fatal error with this prefix. Other goroutines may still log after it.
+		if said, ok := strings.CutPrefix(line, "parley: "); ok {
 			return said
 		}
 	}

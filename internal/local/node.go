@@ -38,7 +38,7 @@ type process struct {
 	cmd     *exec.Cmd
 	logFrom int64 // position of its first output in the log
 	began   time.Time
-	done    chan struct{} // closed when the process has ended
+	done    chan struct{} // closed when the process has exited
 	err     error         // valid once done is closed
 	wanted  bool          // Kill or Stop was called; guarded by Node.mu
 }
@@ -100,7 +100,7 @@ func (n *Node) argv(args []string) []string {
 	return argv
 }
 
-// wait waits for the end of the process and reports it.
+// wait waits for the process to exit, and calls Config.OnExit.
 func (n *Node) wait(p *process) {
 	err := p.cmd.Wait()
 	n.mu.Lock()
@@ -121,8 +121,8 @@ func (n *Node) PID() int {
 	return 0
 }
 
-// Exited returns a channel that is closed when the process has ended. If the node does not
-// run, the channel is closed already.
+// Exited returns a channel that is closed when the process has exited. If the node is not
+// running, the channel is already closed.
 func (n *Node) Exited() <-chan struct{} {
 	if p := n.current(); p != nil {
 		return p.done
@@ -138,14 +138,14 @@ func (n *Node) current() *process {
 	return n.proc
 }
 
-// ended reports whether the process has ended by itself.
-func (n *Node) ended() bool {
+// exitedUnexpectedly reports whether the process has exited without Kill or Stop.
+func (n *Node) exitedUnexpectedly() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.proc != nil && !n.proc.running() && !n.proc.wanted
 }
 
-// signal sends a signal to the running process. wanted says that the process may end after it.
+// signal sends a signal to the running process. wanted says that it is expected to exit as a result.
 func (n *Node) signal(s os.Signal, wanted bool) (*process, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -160,21 +160,21 @@ func (n *Node) signal(s os.Signal, wanted bool) (*process, error) {
 	return n.proc, nil
 }
 
-// SendKill is [Node.Kill] without the wait. A process that waits for its disk can take a
-// while to end.
+// SendKill is like [Node.Kill], but does not wait. A process that is blocked on its disk can take
+// a while to exit.
 func (n *Node) SendKill() { _, _ = n.signal(os.Kill, true) }
 
-// Kill kills the process (SIGKILL) and waits for its end. The process may be paused. Kill
-// does nothing if the node does not run.
+// Kill sends SIGKILL, which also works on a paused process, and waits for the process to exit.
+// It does nothing if the node is not running.
 func (n *Node) Kill() {
 	if p, err := n.signal(os.Kill, true); err == nil {
 		<-p.done
 	}
 }
 
-// Stop stops the process in order (SIGTERM) and waits for its end. After the timeout, or
-// when ctx ends, it kills the process and returns an error. It does nothing if the node
-// does not run.
+// Stop shuts the process down gracefully (SIGTERM) and waits for it to exit. After the timeout,
+// or when ctx is done, it kills the process and returns an error. It does nothing if the node is
+// not running.
 func (n *Node) Stop(ctx context.Context) error {
 	p, err := n.signal(sigTerm, true)
 	if err != nil {
@@ -188,7 +188,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	defer t.Stop()
 	select {
 	case <-p.done:
-		if p.err != nil && !endedBy(p.err, sigTerm) { // it may not have come far enough to catch the signal
+		if p.err != nil && !endedBy(p.err, sigTerm) { // the signal may have come before its handler was installed
 			return fmt.Errorf("%s: %w: %s", n.Name, p.err, n.LastLog())
 		}
 		return nil
@@ -208,10 +208,16 @@ func (n *Node) Restart(args ...string) error {
 }
 
 // Pause stops the process for a while (SIGSTOP). Its connections stay open.
-func (n *Node) Pause() error { _, err := n.signal(sigStop, false); return err }
+func (n *Node) Pause() error {
+	_, err := n.signal(sigStop, false)
+	return err
+}
 
 // Resume ends a pause (SIGCONT).
-func (n *Node) Resume() error { _, err := n.signal(sigCont, false); return err }
+func (n *Node) Resume() error {
+	_, err := n.signal(sigCont, false)
+	return err
+}
 
 // Wipe deletes the data of a node that does not run, as after a replacement of its disk. The
 // certificate stays.
@@ -235,13 +241,13 @@ func (n *Node) Ready(ctx context.Context) error {
 	return nil
 }
 
-// Get returns a page of the ops listener. A status other than 200 is an error.
+// Get fetches a path from the node's ops listener over HTTP. A status other than 200 is an error.
 func (n *Node) Get(ctx context.Context, path string) (string, error) {
 	return Get(ctx, n.c.cfg.Dial, n.Ops, path)
 }
 
-// Get returns a page of an ops address. A status other than 200 is an error, and the page
-// says why. dial may be nil.
+// Get fetches a path from an ops address over HTTP. A status other than 200 is an error, which the
+// returned body explains. dial may be nil.
 func Get(ctx context.Context, dial func(ctx context.Context, network, addr string) (net.Conn, error), addr, path string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
 	if err != nil {
@@ -261,8 +267,8 @@ func Get(ctx context.Context, dial func(ctx context.Context, network, addr strin
 	return body, err
 }
 
-// WaitReady waits until the node is ready. It fails at once if the process ends or does not
-// run.
+// WaitReady waits until the node is ready. It fails at once if the process exits or is not
+// running.
 func (n *Node) WaitReady(ctx context.Context) error {
 	exited := n.Exited()
 	tick := time.NewTicker(25 * time.Millisecond)

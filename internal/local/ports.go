@@ -8,20 +8,19 @@ import (
 	"sync/atomic"
 )
 
-// Free ports are in this range. It is above the ports of services, and below the ports that
-// systems use for outgoing connections. Otherwise such a connection could take the port of
-// a node that is down.
+// Free ports come from this range, which is above the usual service ports and below the ephemeral
+// ones. Otherwise an outgoing connection could take the port of a node that is down.
 const portFrom, portTo = 15000, 32000
 
-// FreePort tries one port after the other, and each process begins at another one. A port that was
-// returned before may belong to a node that is about to start, or is down.
+// FreePort walks through the range from a random start. It does not go back to a port that it has
+// returned, because that may belong to a node that is about to start or is down.
 var (
 	firstPort = rand.IntN(portTo - portFrom)
 	portsUsed atomic.Int64
 )
 
-// claims keep other processes from choosing the newest ports of this one. A claim is a UDP socket
-// with the number of the port, so the node can still listen on it. Claims end with the process.
+// claims keep other processes from choosing the ports that this one has most recently handed out. A
+// claim is a UDP socket on the same port number, so the node can still listen on it with TCP.
 var claims [1000]atomic.Pointer[net.PacketConn]
 
 // ports returns the client, peer and ops ports of the nodes, and those for IRC if there are any.

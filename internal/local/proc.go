@@ -8,8 +8,8 @@ import (
 
 var errClosed = errors.New("the cluster is closed")
 
-// starter starts all processes from one thread, which lives as long as the cluster. Linux
-// kills a process when the thread that started it ends. So no node outlives this process.
+// starter starts all processes from one OS thread, which lives as long as the cluster. Linux
+// sends Pdeathsig when the thread that started a process exits, so no node outlives this process.
 func (c *Cluster) starter() {
 	runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
 	for open := true; open; {

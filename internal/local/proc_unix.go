@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// tieToParent keeps the terminal's Ctrl-C for the parent, which then stops the
-// process in order. Only Linux can kill a process when its parent dies.
+// tieToParent gives the process its own process group, so that Ctrl-C reaches only the parent, which
+// then stops it gracefully. Only Linux can kill a process when its parent dies.
 func tieToParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 }

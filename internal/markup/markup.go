@@ -1,5 +1,5 @@
-// Package markup knows the marks in the text of a message: `code`, *bold*, _italic_, ~struck~ and
-// [named](https://example.org) links. The chat page has the same rules in text.js.
+// Package markup handles the inline formatting of messages: `code`, *bold*, _italic_, ~strikethrough~ and
+// [labeled](https://example.org) links. The web client implements the same rules.
 package markup
 
 import (
@@ -18,7 +18,8 @@ var (
 	inURL    = strings.NewReplacer("(", "%28", ")", "%29", " ", "%20")
 )
 
-// Link returns a link with a label. If readers would not take it for one, both stand side by side.
+// Link returns the markup for a labeled link. If that would not parse as a link, it returns the label
+// followed by the URL.
 func Link(label, url string) string {
 	label = strings.Join(strings.Fields(label), " ")
 	if label == "" || label == url {
@@ -30,7 +31,7 @@ func Link(label, url string) string {
 	return label + " " + url
 }
 
-// OutsideCode returns a text in which change has replaced each part that is no code.
+// OutsideCode applies change to the parts of text that are not code spans or code blocks.
 func OutsideCode(text string, change func(string) string) string {
 	var b strings.Builder
 	end := 0
@@ -41,8 +42,8 @@ func OutsideCode(text string, change func(string) string) string {
 	return b.String() + change(text[end:])
 }
 
-// Plain returns the body of a message for terminals and IRC clients. What people have typed stays as it
-// is. The text of a program loses its marks, apart from those for code and struck words.
+// Plain returns the body of a message for terminals and IRC clients. Text that people typed is left as it
+// is. Text from a bot or webhook loses its markup, except for code and strikethrough.
 func Plain(m *parley.Message) string {
 	if !name.IsRoom(m.From) && m.Attributes.Get(parley.AttrName) == "" {
 		return m.Attributes.NameFile(m.Body)
@@ -52,7 +53,7 @@ func Plain(m *parley.Message) string {
 	}))
 }
 
-// unmark removes pairs of a mark that stand at the borders of words in one line.
+// unmark removes pairs of an emphasis mark, such as '*', that enclose whole words within one line.
 func unmark(text string, mark rune) string {
 	var b strings.Builder
 	end, open := 0, -1
@@ -78,7 +79,7 @@ func unmark(text string, mark rune) string {
 	return b.String() + text[end:]
 }
 
-// isBorder returns whether a character is a space, one of others, or beyond the end of the text.
+// isBorder reports whether r can delimit emphasis: a space, one of others, or the edge of the text.
 func isBorder(r rune, others string) bool {
 	return r == utf8.RuneError || unicode.IsSpace(r) || strings.ContainsRune(others, r)
 }

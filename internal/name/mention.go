@@ -9,13 +9,13 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// maxTries is how many names Calls checks for each of its two forms. The leader does this for all
-// messages, so a text must not make it slow.
+// maxTries limits the candidate names that Mentions checks for each of the two forms of a mention.
+// The leader scans every message, so no text may make this slow.
 const maxTries = 128
 
-// Mentions yields the places in a text that may call a user: "@ann" anywhere, and "ann:" or "ann," at the
-// start of a line. Links and code call nobody. Each place is the keys of the names that it can mean, the
-// longest first: "@ann." is "ann." or "ann". "@all" and "@here" have the key "all".
+// Mentions yields the possible mentions in a text: "@ann" anywhere, and "ann:" or "ann," at the start
+// of a line. Links and code mention nobody. For each mention it yields the keys of the names that it
+// could mean, longest first: "@ann." is "ann." or "ann". "@all" and "@here" have the key "all".
 func Mentions(text string) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		if !strings.ContainsAny(text, "@:,") {
@@ -47,8 +47,8 @@ func keysOf(names []string) (keys []string) {
 	return keys
 }
 
-// uncheckedKey returns the key of a name, if the name is valid. To check that takes much longer, and a
-// short text can have a hundred names.
+// uncheckedKey is like Key for a valid name, but skips validation. That is much slower, and even a
+// short text can contain a hundred candidates.
 func uncheckedKey(s string) string {
 	if isASCII(s) {
 		return strings.ToLower(s)
@@ -57,7 +57,7 @@ func uncheckedKey(s string) string {
 	return ignored.Replace(norm.NFKC.String(strings.ToLower(s)))
 }
 
-// withoutCode replaces what stands between two marks by a space.
+// withoutCode replaces each code span that is delimited by mark with a space.
 func withoutCode(text, mark string) string {
 	var b strings.Builder
 	for {
@@ -66,7 +66,7 @@ func withoutCode(text, mark string) string {
 		switch {
 		case !closed:
 			return b.String() + text
-		case mark == "`" && strings.Contains(code, "\n"): // a single mark in a line is no code
+		case mark == "`" && strings.Contains(code, "\n"): // inline code cannot span lines
 			after = rest
 		}
 		b.WriteString(before)
@@ -75,7 +75,7 @@ func withoutCode(text, mark string) string {
 	}
 }
 
-// afterAt yields for each @ the names that can follow it.
+// afterAt yields, for each @, the candidate names that follow it.
 func afterAt(text string) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		for word := range strings.FieldsSeq(text) {
@@ -83,10 +83,11 @@ func afterAt(text string) iter.Seq[[]string] {
 			for named := false; strings.Contains(word, "@"); named = true {
 				before, after, _ := strings.Cut(word, "@")
 				last, _ := utf8.DecodeLastRuneInString(before)
-				if inWord(last) || !named && strings.Contains(before, "/") { // a mail address or a path
+				if inWord(last) || !named && strings.Contains(before, "/") { // an email address or a path
 					break
 				}
-				if word = after; !yield(beginnings(after)) {
+				word = after
+				if !yield(namePrefixes(after)) {
 					return
 				}
 			}
@@ -94,9 +95,9 @@ func afterAt(text string) iter.Seq[[]string] {
 	}
 }
 
-// beginnings returns the beginnings of a word that can be a name, the longest first. "ann-marie" does not
-// begin with the name ann, but "ann's" does.
-func beginnings(word string) (names []string) {
+// namePrefixes returns the prefixes of a word that could be a name, longest first. "ann's" has the
+// prefix ann, but "ann-marie" does not.
+func namePrefixes(word string) (names []string) {
 	word = word[:min(len(word), 2*Max)]
 	if i := strings.IndexAny(word, "@,:!?*"); i >= 0 {
 		word = word[:i]
@@ -110,12 +111,13 @@ func beginnings(word string) (names []string) {
 	return names
 }
 
-// inWord returns whether a letter continues a word. Some languages have no space after a name.
+// inWord reports whether r continues a word. Scripts in which no space follows a name never do.
 func inWord(r rune) bool {
-	return unicode.In(r, unicode.L, unicode.N, unicode.M) && !unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Hangul, unicode.Thai)
+	return unicode.In(r, unicode.L, unicode.N, unicode.M) &&
+		!unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Hangul, unicode.Thai)
 }
 
-// beforeColon yields the first word of each line that goes on with a colon or a comma.
+// beforeColon yields the first word of each line if a colon or a comma follows it.
 func beforeColon(text string) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		for line := range strings.Lines(text) {

@@ -1,9 +1,9 @@
-// Package name says which names of users and rooms are valid, how they are shown, and when two
-// names are the same. Nothing else in this module compares names without regard to case.
+// Package name validates the names of users and rooms, decides when two names are the same, and
+// finds mentions in a text. Nothing else in this module compares names case-insensitively.
 //
 // The rules follow RFC 8265 (class IdentifierClass of RFC 8264) and Unicode TR 39. Their tables
-// change with the version of Go. So names are checked before they get into the log, and never
-// when entries are applied.
+// change with the version of Go, so nodes could disagree. Names are therefore checked before they
+// enter the log, and never when entries are applied.
 package name
 
 import (
@@ -20,7 +20,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// Max is the maximum length of a name in bytes: as given, as shown, and of its key.
+// Max is the maximum length of a name in bytes. It applies to the input, the display name and the key.
 const Max = 64
 
 // Reasons why a name is refused.
@@ -38,9 +38,10 @@ var (
 
 // Name is a valid name.
 type Name struct {
-	// Key is the same for all names that are the same. It is a valid name, too.
+	// Key is the case-folded form: two names are the same if their keys are equal. It is itself a
+	// valid name.
 	Key string
-	// DisplayName is the name as its owner has typed it, apart from letters that look the same.
+	// DisplayName is the name as its owner typed it, after Unicode normalization.
 	DisplayName string
 }
 
@@ -87,11 +88,11 @@ func Room(s string) (Name, error) {
 	return Name{Key: "#" + n.Key, DisplayName: "#" + n.DisplayName}, nil
 }
 
-// IsRoom returns whether a valid name is the name of a room.
+// IsRoom reports whether a valid name is the name of a room.
 func IsRoom(s string) bool { return strings.HasPrefix(s, "#") }
 
-// Key returns the key of a user or a room. It returns s itself if s is no valid name. So it never
-// takes an invalid name for a valid one.
+// Key returns the case-folded key of a user's or room's name. An invalid name is returned unchanged,
+// so that it can never match a valid one.
 func Key(s string) string {
 	if n, err := Parse(s); err == nil {
 		return n.Key
@@ -99,13 +100,13 @@ func Key(s string) string {
 	return s
 }
 
-// Same returns whether two names mean the same user or room.
+// Same reports whether two names mean the same user or room.
 func Same(a, b string) bool { return a == b || Key(a) == Key(b) }
 
-// reserved returns whether a key stands for all members of a room.
+// reserved reports whether a key mentions all members of a room, and so cannot name a user.
 func reserved(key string) bool { return key == "all" || key == "here" }
 
-// check checks what users and rooms have in common.
+// check applies the rules that the names of users and rooms have in common.
 func check(s string) (n Name, err error) {
 	switch {
 	case s == "":
@@ -130,8 +131,8 @@ func check(s string) (n Name, err error) {
 	return n, nil
 }
 
-// cache has names that are not ASCII. Checking one takes 10 µs, and the IRC gateway compares names
-// for each client that gets a message.
+// cache memoizes normalize for names that are not ASCII. Normalizing one takes 10 µs, and the IRC
+// gateway compares names for each client that gets a message.
 type cache struct {
 	mu    sync.RWMutex
 	names map[string]Name
@@ -148,7 +149,7 @@ func (c *cache) get(s string) (Name, error) {
 	if ok {
 		return n, nil
 	}
-	s = strings.Clone(s) // it can be a part of a large text
+	s = strings.Clone(s) // s may be a substring that would pin a large text in memory
 	n, err := normalize(s)
 	if err != nil {
 		return Name{}, err
@@ -162,18 +163,18 @@ func (c *cache) get(s string) (Name, error) {
 	return n, nil
 }
 
-// normalize returns the forms of a name that is not ASCII.
+// normalize returns the key and the display name of a name that is not ASCII.
 func normalize(s string) (n Name, err error) {
 	if !utf8.ValidString(s) {
 		return Name{}, ErrChars
 	}
-	n.DisplayName = show(s)
+	n.DisplayName = toDisplayName(s)
 	if n.Key, err = fold(n.DisplayName); err != nil {
 		return Name{}, err
 	}
-	// RFC 8265 does not promise that folding again changes nothing. But a name in a list must be a
-	// name of the same user.
-	if again, err := fold(n.Key); err != nil || again != n.Key || show(n.DisplayName) != n.DisplayName {
+	// RFC 8265 does not promise that folding is idempotent. Refuse names for which it is not, because
+	// a name that the cluster lists must resolve to the same user again.
+	if again, err := fold(n.Key); err != nil || again != n.Key || toDisplayName(n.DisplayName) != n.DisplayName {
 		return Name{}, ErrChars
 	}
 	return n, nil
@@ -188,19 +189,19 @@ func isASCII(s string) bool {
 	return true
 }
 
-// typed are letters with a compatibility form that keyboards have: those of Armenian, Thai and Lao.
-// People want to see them in their names.
-const typed = "\u0587\u0e33\u0eb3\u0edc\u0edd"
+// keyboardLetters are the Armenian, Thai and Lao letters that NFKC would decompose although they
+// have keys of their own. People expect to see them in their display names.
+const keyboardLetters = "\u0587\u0e33\u0eb3\u0edc\u0edd"
 
 // apostrophes replaces the letters that phones type for an apostrophe.
 var apostrophes = strings.NewReplacer("\u2019", "'", "\u2018", "'", "\u02bc", "'", "\u02bb", "'")
 
-// show returns a name as it is shown: in form NFKC, apart from the letters in typed.
-func show(s string) string {
+// toDisplayName normalizes a name to NFKC, except for the keyboardLetters.
+func toDisplayName(s string) string {
 	s = apostrophes.Replace(s)
 	var b strings.Builder
 	for s != "" {
-		i := strings.IndexAny(s, typed)
+		i := strings.IndexAny(s, keyboardLetters)
 		if i < 0 {
 			i = len(s)
 		}
@@ -216,26 +217,27 @@ func show(s string) string {
 // "José.".
 var lower = precis.NewIdentifier(precis.LowerCase(), precis.Norm(norm.NFKC))
 
-// ignored are differences that readers cannot see, or that a capital letter loses: the joiners,
-// which precis allows only within words of some scripts, and the Greek final sigma.
+// ignored removes differences that readers cannot see, or that upper case does not preserve: the
+// zero-width joiners, which precis allows only within words of some scripts, and the Greek final sigma.
 var ignored = strings.NewReplacer("\u200c", "", "\u200d", "", "ς", "σ")
 
-// fold returns the key of a shown name.
-func fold(shown string) (key string, err error) {
-	if key, err = lower.String(norm.NFKC.String(shown)); err != nil {
+// fold returns the key of a display name.
+func fold(displayName string) (key string, err error) {
+	if key, err = lower.String(norm.NFKC.String(displayName)); err != nil {
 		return "", ErrChars
 	}
 	key = ignored.Replace(key)
+	words := strings.FieldsFunc(key, func(r rune) bool { return strings.ContainsRune("-_./", r) })
 	switch {
 	case hasRightToLeft(key) && !bidirule.ValidString(key):
 		return "", ErrChars
-	case slices.ContainsFunc(strings.FieldsFunc(key, func(r rune) bool { return strings.ContainsRune("-_./", r) }), mixesScripts):
-		return "", ErrScripts // a name such as dev-серверы is fine
+	case slices.ContainsFunc(words, mixesScripts): // checked per word, so dev-серверы is fine
+		return "", ErrScripts
 	}
 	return key, nil
 }
 
-// hasRightToLeft returns whether a name has letters that are written from right to left.
+// hasRightToLeft reports whether s has letters that are written from right to left.
 func hasRightToLeft(s string) bool {
 	return strings.ContainsFunc(s, func(r rune) bool {
 		p, _ := bidi.LookupRune(r)
@@ -250,9 +252,9 @@ var mixtures = [][]*unicode.RangeTable{
 	{unicode.Latin, unicode.Han, unicode.Hangul},
 }
 
-// mixesScripts returns whether a word has letters of scripts that no language mixes.
+// mixesScripts reports whether a word combines scripts that no language mixes, as homograph attacks do.
 func mixesScripts(word string) bool {
-	var letters []rune // that belong to one script
+	var letters []rune // without the characters that all scripts share
 	for _, r := range word {
 		if !unicode.In(r, unicode.Common, unicode.Inherited) {
 			letters = append(letters, r)

@@ -1,5 +1,5 @@
-// Package pause waits between retries: until a context ends, longer after each failure, and
-// with jitter. It also wakes goroutines that wait.
+// Package pause has helpers for waiting: a cancelable sleep, exponential backoff with jitter, and a
+// non-blocking wake-up.
 package pause
 
 import (
@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// For waits for d, or until ctx ends. It reports whether ctx has not ended.
+// For sleeps for d, or until ctx is done. It reports whether ctx is still live.
 func For(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil
@@ -23,7 +23,7 @@ func For(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Notify wakes the goroutine that receives from ch, which has space for one value. It never blocks.
+// Notify wakes the goroutine that receives from ch, which must have a buffer of one. It never blocks.
 func Notify(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -31,8 +31,8 @@ func Notify(ch chan<- struct{}) {
 	}
 }
 
-// Backoff returns the delay after failure n, counted from 0. The delay doubles with each
-// failure, from shortest to longest. Half of it is random.
+// Backoff returns the exponential backoff after failure n, counted from 0. The delay doubles with
+// each failure, from shortest up to longest, and then gets [Jitter].
 func Backoff(n int, shortest, longest time.Duration) time.Duration {
 	d := shortest
 	for ; n > 0 && d < longest; n-- {

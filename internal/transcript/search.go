@@ -12,7 +12,8 @@ import (
 
 const maxSearch = 1 << 10 // bytes
 
-// term is a word or a phrase in quotes, perhaps after a filter. Keyboards have other forms of quotes and spaces.
+// term matches a word or a quoted phrase, with an optional filter prefix. It also accepts typographic
+// quotes and Unicode spaces, which some keyboards produce.
 var term = regexp.MustCompile(`(?:(from|in|since|until):)?(?:["“„]([^"“”]+)["“”]?|([^\s\pZ]+))`)
 
 // ParseSearch reads what people type to search, such as `db-2 "no route" from:ann in:#ops since:monday`.

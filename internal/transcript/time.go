@@ -18,8 +18,8 @@ func (p Period) Has(t time.Time) bool {
 	return !t.Before(p.Since) && (p.Until.IsZero() || t.Before(p.Until))
 }
 
-// ParsePeriod reads the values of --since and --until, which may be empty. An until that names a day
-// includes that day. An until without a day is the first such time after since.
+// ParsePeriod parses the values of --since and --until, either of which may be empty. If until is a day,
+// the period includes that day. If it is a time of day, it means the first such time after since.
 func ParsePeriod(since, until string, now time.Time) (p Period, err error) {
 	if since != "" {
 		if p.Since, err = ParseTime(since, now); err != nil {
@@ -42,8 +42,8 @@ func ParsePeriod(since, until string, now time.Time) (p Period, err error) {
 	return p, nil
 }
 
-// ParseTime reads a time in one of the forms of [TimeExamples], or of RFC 3339. Without a zone, it is in that
-// of now, and so is the result. A weekday, or a time without a day, is the last one that has begun.
+// ParseTime parses a time in one of the forms of [TimeExamples], or in RFC 3339. The time zone of now is
+// the default, and that of the result. A weekday or a time of day means its most recent occurrence.
 func ParseTime(s string, now time.Time) (time.Time, error) {
 	for _, parse := range [...]func(string, time.Time) (time.Time, bool){parseAge, parseDay, lastClock, parseDayAndClock} {
 		if t, ok := parse(s, now); ok {
@@ -62,7 +62,7 @@ func parseAge(s string, now time.Time) (time.Time, bool) {
 	return now.Add(-age), err == nil && age >= 0
 }
 
-// parseDay returns the beginning of a day.
+// parseDay parses a date, a weekday, "today" or "yesterday", and returns the start of that day.
 func parseDay(s string, now time.Time) (time.Time, bool) {
 	word := strings.ToLower(s)
 	for ago := range 7 {
@@ -84,7 +84,7 @@ func parseDayAndClock(s string, now time.Time) (time.Time, bool) {
 	return parseClock(s[i+1:], day)
 }
 
-// lastClock returns the last moment up to now at which clocks have shown a time.
+// lastClock parses a time of day, and returns its most recent occurrence up to now.
 func lastClock(s string, now time.Time) (time.Time, bool) {
 	for day := now.AddDate(0, 0, 1); ; day = day.AddDate(0, 0, -1) { // another zone can have tomorrow's date
 		if t, ok := parseClock(s, day); !ok || !t.After(now) {
@@ -93,7 +93,7 @@ func lastClock(s string, now time.Time) (time.Time, bool) {
 	}
 }
 
-// parseClock returns a time on the date of day.
+// parseClock parses a time of day, and returns that time on the date of day.
 func parseClock(s string, day time.Time) (time.Time, bool) {
 	for _, layout := range [...]string{"15:04", "15:04Z07:00", "15:04:05", "15:04:05Z07:00"} {
 		if t, err := time.ParseInLocation(time.DateOnly+" "+layout, day.Format(time.DateOnly)+" "+s, day.Location()); err == nil {

@@ -1,4 +1,5 @@
-// Package transcript writes a conversation as a document, and reads the times that say which part of it.
+// Package transcript exports a conversation as Markdown, and parses the time ranges and search queries
+// that people type.
 package transcript
 
 import (
@@ -14,11 +15,11 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// Markdown writes the messages of one conversation, with times in UTC. The messages are as they were sent,
-// the oldest first. Edits and reactions stand below their message, or alone if that is not among the messages.
-// The chat page writes the same document; see markdown in its text.js.
+// Markdown writes the messages of one conversation, with times in UTC. messages must be oldest first and
+// as they were sent (see parley.History.AsSent). Edits and reactions appear below their message, or on
+// their own if that is not included. The web client exports the same document.
 //
-// visible is called with each line of the document, and returns it as a terminal may get it.
+// visible is applied to each line, so that the caller can escape it for a terminal.
 func Markdown(w io.Writer, title string, messages []parley.Message, visible func(string) string) error {
 	d := document{out: bufio.NewWriter(w), visible: visible, entries: make(map[string]*entry)}
 	d.line("# " + escape(title))
@@ -48,12 +49,13 @@ type entry struct {
 func (d *document) collect(messages []parley.Message) (entries []*entry) {
 	for _, m := range messages {
 		switch kind, subject := m.Attributes.Kind(), d.subject(m); {
-		case kind == parley.KindEdit && m.Body == "": // its message was taken back
+		case kind == parley.KindEdit && m.Body == "": // its message was deleted
 		case subject != nil && verbs[kind] != "":
 			subject.changes = append(subject.changes, m)
 		default:
 			e := &entry{Message: m}
-			d.entries[m.ID.String()], entries = e, append(entries, e)
+			d.entries[m.ID.String()] = e
+			entries = append(entries, e)
 		}
 	}
 	return entries
@@ -64,8 +66,13 @@ func (d *document) subject(m parley.Message) *entry {
 	return d.entries[m.Attributes.Get(parley.AttrRe)]
 }
 
-// verbs say what the kinds of messages do that change another one.
-var verbs = map[string]string{parley.KindEdit: "edited", parley.KindReaction: "reacted to", parley.KindRedaction: "took back", parley.KindConfirm: "confirmed"}
+// verbs describe, by kind, the messages that apply to an earlier message.
+var verbs = map[string]string{
+	parley.KindEdit:      "edited",
+	parley.KindReaction:  "reacted to",
+	parley.KindRedaction: "took back",
+	parley.KindConfirm:   "confirmed",
+}
 
 func (d *document) write(e *entry) {
 	if day := e.Time.UTC().Format(time.DateOnly); day != d.day {
@@ -99,19 +106,19 @@ func (d *document) write(e *entry) {
 	}
 }
 
-// when returns the time of a message, with its date if the heading has another one.
+// when formats the time of a message. It includes the date if that differs from the current heading.
 func (d *document) when(m parley.Message) string {
 	return strings.TrimPrefix(m.Time.UTC().Format(time.DateTime), d.day+" ")
 }
 
 func sender(m parley.Message) string {
-	switch from, program := cmp.Or(m.From, "(anonymous)"), m.Attributes.Get(parley.AttrName); {
-	case program == "":
+	switch from, bot := cmp.Or(m.From, "(anonymous)"), m.Attributes.Get(parley.AttrName); {
+	case bot == "":
 		return escape(from)
 	case name.IsRoom(from):
-		return escape("(program) " + strings.TrimSpace(program))
+		return escape("(program) " + strings.TrimSpace(bot))
 	default:
-		return escape(from + " (" + program + ")")
+		return escape(from + " (" + bot + ")")
 	}
 }
 
@@ -119,12 +126,12 @@ var (
 	lineEnd   = regexp.MustCompile(`\r\n?|\n`)
 	backticks = regexp.MustCompile("`+")
 	special   = regexp.MustCompile("[\\\\`*_~<&\\[\\]]")
-	// active finds HTML, pictures, definitions of links, and links that do not lead to the web.
+	// active matches HTML, images, link definitions, and links whose target is not HTTP.
 	active = regexp.MustCompile(`<\S|!\[|\]:|\]\((?:[^h]|h[^t]|ht[^t]|htt[^p])`)
 )
 
-// quote writes the body of a message. Each line is inside the quote, so no text can pass for a message of
-// somebody else. A text that could change the rest of the document, or load something, becomes a block of code.
+// quote writes the body of a message as a block quote, so that no text can pose as somebody else's message.
+// A body that could affect the rest of the document, or load something, is put in a code block.
 func (d *document) quote(indent string, m parley.Message) {
 	body, lineBreak := m.Attributes.NameFile(m.Body), "  "
 	if m.Attributes.Kind() == parley.KindAction {
@@ -149,7 +156,7 @@ func (d *document) quote(indent string, m parley.Message) {
 	}
 }
 
-// escape returns a text as one line in which nothing has a meaning for Markdown.
+// escape joins s into one line, and escapes the characters that are special in Markdown.
 func escape(s string) string {
 	return special.ReplaceAllString(lineEnd.ReplaceAllString(s, " "), `\$0`)
 }

@@ -16,10 +16,10 @@ func TestMarkdown(t *testing.T) {
 	var messages []parley.Message
 	at := time.Date(2026, 12, 25, 0, 53, 0, 0, time.FixedZone("", 3600))
 	say := func(from, kind, re, body string) string {
-		from, program, _ := strings.Cut(from, "/")
+		from, bot, _ := strings.Cut(from, "/")
 		id := parley.MessageID(len(messages) + 1)
 		at = at.Add(time.Minute)
-		attributes := parley.MakeAttributes(map[string]string{parley.AttrKind: kind, parley.AttrRe: re, parley.AttrName: program})
+		attributes := parley.MakeAttributes(map[string]string{parley.AttrKind: kind, parley.AttrRe: re, parley.AttrName: bot})
 		messages = append(messages, parley.Message{ID: id, From: from, Body: body, Time: at, Attributes: attributes})
 		return id.String()
 	}

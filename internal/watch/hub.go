@@ -1,4 +1,5 @@
-// Package watch delivers new messages to their readers. A node and the fake for tests use it.
+// Package watch fans new messages out to the watches of their readers. Both a node and the fake for
+// tests use it.
 package watch
 
 import (
@@ -14,37 +15,38 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// Hub delivers events of mailboxes to their watchers. All events pass one queue, in the order of
-// the log. The state machine's goroutine only fills the queue. Another one empties it, and exists
+// Hub delivers mailbox events to watchers. All events pass through one queue, in log order. The
+// state machine's goroutine only appends to that queue. Another goroutine drains it, and exists
 // only while there are events.
 //
-// If a watcher's queue is full, the queue is dropped, and the watcher reads the mailbox instead.
+// A slow watcher causes no backpressure: when its own queue is full, the queue is dropped, and the
+// watcher catches up by reading the mailbox.
 type Hub struct {
-	most     int          // watchers of one mailbox
-	watching atomic.Int64 // watchers; Publish costs nothing when there are none
-	queued   atomic.Int64 // bytes in the queues and the pages of all watchers
+	maxWatchers int          // limit on the watchers of one mailbox
+	watching    atomic.Int64 // watchers; Publish costs nothing when there are none
+	queued      atomic.Int64 // bytes in the queues and the pages of all watchers
 
-	overflows, refused atomic.Uint64 // see Overflows and Refused
+	overflows, refused atomic.Uint64 // counters for metrics
 
 	mu     sync.RWMutex
 	boxes  map[string]*box // by the key of the user or room
-	closed error           // why there are no watches any more, or nil
+	closed error           // set by Close; new watches fail with it
 
 	publishing sync.Mutex  // guards the fields below
 	events     []fsm.Event // published, not yet delivered
-	bytes      int64       // of events
+	bytes      int64       // total size of events
 	delivering bool        // there is a goroutine that delivers them
 }
 
-// The maximum size of a watcher's queue, and of all queues and pages together. When many clients do not read,
-// the queues become shorter, and a page is one message. The queue of published events has a limit of hubBytes, too.
+// The limits of one watcher's queue, and of all queues and pages together. When many clients stop reading,
+// queues get shorter and pages shrink to one message. hubBytes also limits the hub's own queue.
 const (
 	watchEvents = 256
 	watchBytes  = 256 << 10
 	hubBytes    = 32 << 20
 )
 
-// pageLimit returns how many messages a watcher may read from the mailbox at a time; 0: as many as it likes.
+// pageLimit returns how many messages a watcher may read from its mailbox at a time, or 0 for no limit.
 func (h *Hub) pageLimit() int {
 	if h.queued.Load() > hubBytes/2 {
 		return 1
@@ -54,15 +56,16 @@ func (h *Hub) pageLimit() int {
 
 // box is a mailbox with watchers, or a room that has a member with watchers. Hub.mu protects it.
 //
-// A user can be in 1,000 rooms, and have many watches. So a room knows its members, and not their watches.
+// A user can be in 1,000 rooms and have many watches. To avoid that product, a room links to its members'
+// boxes rather than to their watchers.
 type box struct {
 	watchers map[*watcher]struct{}
-	rooms    []string          // of a user: the watchers get their events, too
-	asOf     uint64            // the index of the log at which these were the user's rooms
-	members  map[*box]struct{} // of a room
+	rooms    []string          // for a user: the rooms whose events its watchers also get
+	asOf     uint64            // the log index at which rooms was read
+	members  map[*box]struct{} // for a room: its members that have watchers
 }
 
-// all returns everybody who gets the events of the mailbox.
+// all yields every watcher that gets the events of the mailbox. b may be nil.
 func (b *box) all() iter.Seq[*watcher] {
 	return func(yield func(*watcher) bool) {
 		if b == nil {
@@ -91,17 +94,19 @@ type watcher struct {
 
 	mu      sync.Mutex
 	events  []*fsm.Event  // shared with other watchers
-	one     [1]*fsm.Event // the memory of events, as long as the watcher keeps up
+	one     [1]*fsm.Event // backing array of events while the watcher keeps up, which saves an allocation
 	bytes   int64
-	page    int64 // bytes that the watcher has read from the mailbox
-	gone    bool
+	page    int64 // size of the messages that were read from the mailbox but not yet delivered
+	gone    bool  // it has been unsubscribed
 	missed  bool  // the watcher must read the mailbox
-	over    error // why the watch has ended
+	err     error // why the watch has ended
 	waiting bool  // the next event calls ready
 }
 
 // NewHub returns a hub that allows this number of watches of one mailbox.
-func NewHub(most int) *Hub { return &Hub{most: most, boxes: make(map[string]*box)} }
+func NewHub(maxWatchers int) *Hub {
+	return &Hub{maxWatchers: maxWatchers, boxes: make(map[string]*box)}
+}
 
 // Watching returns the number of watches.
 func (h *Hub) Watching() uint64 { return uint64(max(0, h.watching.Load())) }
@@ -112,9 +117,9 @@ func (h *Hub) Overflows() uint64 { return h.overflows.Load() }
 // Refused returns how many watches were refused because the mailbox had too many.
 func (h *Hub) Refused() uint64 { return h.refused.Load() }
 
-// subscribe makes a watcher. The watcher must read the mailbox first, which has everything that was
-// published before. It gets all later events. Their number is limited, because each watcher costs
-// the node time for each message.
+// subscribe registers a watcher, which gets all events from now on. It must first read the mailbox
+// for everything that was published before. The watchers per mailbox are limited, because each one
+// costs CPU time for every message.
 func (h *Hub) subscribe(key string, ready func()) (*watcher, error) {
 	w := &watcher{hub: h, key: key, ready: ready, missed: true}
 	h.mu.Lock()
@@ -123,9 +128,9 @@ func (h *Hub) subscribe(key string, ready func()) (*watcher, error) {
 		return nil, h.closed
 	}
 	b := h.box(key)
-	if len(b.watchers) >= h.most {
+	if len(b.watchers) >= h.maxWatchers {
 		h.refused.Add(1)
-		return nil, parley.Errorf(parley.CodeOverloaded, "the mailbox already has %d watches on this node, which is the maximum", h.most)
+		return nil, parley.Errorf(parley.CodeOverloaded, "the mailbox already has %d watches on this node, which is the maximum", h.maxWatchers)
 	}
 	b.watchers[w] = struct{}{}
 	h.watching.Add(1)
@@ -136,7 +141,8 @@ func (h *Hub) unsubscribe(w *watcher) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	b := h.boxes[w.key]
-	if delete(b.watchers, w); len(b.watchers) == 0 {
+	delete(b.watchers, w)
+	if len(b.watchers) == 0 {
 		h.setRooms(b, nil)
 		delete(h.boxes, w.key)
 	}
@@ -148,11 +154,12 @@ func (h *Hub) unsubscribe(w *watcher) {
 	w.page, w.gone = 0, true
 }
 
-// follow gives all watchers of a user also the events of these rooms, and of no others. index says when they
-// were the user's rooms: another watcher may know newer ones. Events of all mailboxes pass the one queue of
-// a watcher, in the order of the log.
+// follow sets the rooms whose events a user's watchers get. index is the log index at which reader
+// has read the list; the call is ignored if another watcher has set a newer one. Each watcher gets
+// the events of all its mailboxes through one queue, in log order.
 //
-// The other watchers must read the mailbox: events of a new room can be older than the user's joining.
+// The user's other watchers are made to read the mailbox, because the queued events of a new room
+// may predate the user's joining it.
 func (h *Hub) follow(reader *watcher, rooms []string, index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -179,7 +186,8 @@ func (h *Hub) setRooms(b *box, rooms []string) {
 	}
 	for _, name := range b.rooms {
 		room := h.boxes[name]
-		if delete(room.members, b); len(room.members) == 0 {
+		delete(room.members, b)
+		if len(room.members) == 0 {
 			delete(h.boxes, name)
 		}
 	}
@@ -189,7 +197,7 @@ func (h *Hub) setRooms(b *box, rooms []string) {
 	}
 }
 
-// box returns the mailbox of a user or a room. mu is held.
+// box returns the box of a user or a room, and creates it if needed. mu is held.
 func (h *Hub) box(key string) *box {
 	b := h.boxes[key]
 	if b == nil {
@@ -199,14 +207,16 @@ func (h *Hub) box(key string) *box {
 	return b
 }
 
-// Present returns users that watch one of these mailboxes, at most this number.
-func (h *Hub) Present(mailboxes []string, most int) (users []string) {
+// Present returns the keys of the users who are online in these mailboxes, meaning that they have a
+// watch that gets their events. It stops scanning a mailbox when it has found limit users.
+func (h *Hub) Present(mailboxes []string, limit int) (users []string) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	found := make(map[string]bool)
 	for _, key := range mailboxes {
 		for w := range h.boxes[key].all() {
-			if found[w.key] = true; len(found) == most {
+			found[w.key] = true
+			if len(found) == limit {
 				break
 			}
 		}
@@ -214,7 +224,7 @@ func (h *Hub) Present(mailboxes []string, most int) (users []string) {
 	return slices.Collect(maps.Keys(found))
 }
 
-// Close ends all watches with err, also later ones.
+// Close ends all watches with err, and makes future ones fail with it.
 func (h *Hub) Close(err error) {
 	h.mu.Lock()
 	h.closed = err
@@ -222,7 +232,7 @@ func (h *Hub) Close(err error) {
 	h.End(err)
 }
 
-// End ends the watches that there are now with err.
+// End ends the current watches with err. New ones are still accepted.
 func (h *Hub) End(err error) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -233,7 +243,7 @@ func (h *Hub) End(err error) {
 	}
 }
 
-// Publish is called by the state machine after its state has changed. It does not wait.
+// Publish queues events for delivery, without blocking. The state machine calls it after a change.
 func (h *Hub) Publish(events []fsm.Event) {
 	if h.watching.Load() == 0 {
 		return
@@ -243,7 +253,8 @@ func (h *Hub) Publish(events []fsm.Event) {
 	for i := range events {
 		h.bytes += eventSize(&events[i])
 	}
-	if h.events = append(h.events, events...); h.bytes > hubBytes { // all watchers must read their mailboxes
+	h.events = append(h.events, events...)
+	if h.bytes > hubBytes { // overflow: drop the events, and make all watchers read their mailboxes
 		h.events, h.bytes = []fsm.Event{{Kind: fsm.EventReset}}, 0
 	}
 	if !h.delivering && len(h.events) > 0 {
@@ -289,9 +300,11 @@ func (h *Hub) deliver(e *fsm.Event) {
 	}
 	shared := *e
 	shared.Key = ""
-	m := &shared.Message // copies of the texts, which would keep the whole log entry in memory
+	// Copy the strings, which would otherwise pin the whole log entry in memory.
+	m := &shared.Message
 	texts := m.From + m.Body
-	m.From, m.Body, m.Attributes = texts[:len(m.From)], texts[len(m.From):], parley.Attributes(strings.Clone(string(m.Attributes)))
+	m.From, m.Body = texts[:len(m.From)], texts[len(m.From):]
+	m.Attributes = parley.Attributes(strings.Clone(string(m.Attributes)))
 	for w := range box.all() {
 		if !w.offer(&shared) {
 			h.overflows.Add(1)
@@ -299,7 +312,7 @@ func (h *Hub) deliver(e *fsm.Event) {
 	}
 }
 
-// eventSize returns about how much memory an event needs.
+// eventSize estimates the memory that an event takes.
 func eventSize(e *fsm.Event) int64 {
 	return int64(unsafe.Sizeof(*e)-unsafe.Sizeof(e.Message)) + messageSize(&e.Message)
 }
@@ -308,8 +321,8 @@ func messageSize(m *parley.Message) int64 {
 	return int64(unsafe.Sizeof(*m)) + int64(len(m.Body)+len(m.From)+len(m.Attributes))
 }
 
-// hold counts the page that the watcher has read from the mailbox.
-func (w *watcher) hold(page int64) {
+// chargePage charges the hub's memory limit for a page that the watcher has read from the mailbox.
+func (w *watcher) chargePage(page int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.gone {
@@ -324,7 +337,7 @@ func (w *watcher) drop() {
 	w.events, w.one[0], w.bytes = nil, nil, 0
 }
 
-// offer queues an event, or reports that the queue has just overflowed.
+// offer queues an event. It reports false if this event has made the queue overflow.
 func (w *watcher) offer(e *fsm.Event) bool {
 	size := eventSize(e)
 	w.mu.Lock()
@@ -332,7 +345,7 @@ func (w *watcher) offer(e *fsm.Event) bool {
 	full := len(w.events) >= watchEvents || w.bytes+size > min(watchBytes, (hubBytes-w.hub.queued.Load())/4)
 	switch {
 	case w.missed:
-		full = false // known already
+		full = false // the overflow has already been counted
 	case full:
 		w.drop()
 		w.missed = true
@@ -344,29 +357,29 @@ func (w *watcher) offer(e *fsm.Event) bool {
 		w.bytes += size
 		w.hub.queued.Add(size)
 	}
-	w.alert()
+	w.wake()
 	return !full
 }
 
-// miss makes the watcher read the mailbox.
+// miss drops the watcher's queue, and makes it catch up from the mailbox.
 func (w *watcher) miss() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.drop()
 	w.missed = true
-	w.alert()
+	w.wake()
 }
 
 // end makes the watch end with err.
 func (w *watcher) end(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.over = err
-	w.alert()
+	w.err = err
+	w.wake()
 }
 
-// alert calls ready if the watcher waits. mu is held.
-func (w *watcher) alert() {
+// wake calls ready if the watcher is waiting. mu is held.
+func (w *watcher) wake() {
 	if w.waiting {
 		w.waiting = false
 		w.ready()
@@ -374,13 +387,13 @@ func (w *watcher) alert() {
 }
 
 // take returns the oldest event. If missed is true, the watcher must read the mailbox. If there is
-// nothing to return, the next event calls ready. take returns one event at a time, because a client
-// that does not read would keep the others in memory.
+// nothing to return, the next event calls ready. take returns only one event at a time, because
+// events that have left the queue no longer count against the memory limit.
 func (w *watcher) take() (e *fsm.Event, missed bool, over error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	missed, w.missed = w.missed, false
-	if w.page > 0 { // the client has got all of it
+	if w.page > 0 { // the whole page has been delivered
 		w.hub.queued.Add(-w.page)
 		w.page = 0
 	}
@@ -393,6 +406,6 @@ func (w *watcher) take() (e *fsm.Event, missed bool, over error) {
 	if len(w.events) == 0 {
 		w.events, w.one[0] = nil, nil // frees the memory of an idle watch
 	}
-	w.waiting = e == nil && !missed && w.over == nil
-	return e, missed, w.over
+	w.waiting = e == nil && !missed && w.err == nil
+	return e, missed, w.err
 }

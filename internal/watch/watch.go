@@ -8,22 +8,22 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// watch returns the messages of a mailbox, and new ones as they arrive. It subscribes to events,
-// reads the mailbox, and then the events. In this order, no message is missing or repeated.
+// watch yields the messages of a mailbox, and new ones as they arrive. It first subscribes to events,
+// then reads the mailbox, and then the events, so that no message is missed or repeated.
 type watch struct {
 	*watcher
-	state *fsm.FSM
-	ctx   context.Context
-	user  string
-	born  parley.Incarnation // of the user; 0 before the mailbox was read
-	at    parley.MessageID   // the last message that was read, or where to begin
-	from  parley.MessageID   // of a watch from the start: the end of the log when it began
-	page  []parley.Message   // read from the mailbox, not yet returned
-	more  bool               // the mailbox has more than the page
+	state       *fsm.FSM
+	ctx         context.Context
+	user        string
+	incarnation parley.Incarnation // of the user; 0 before the mailbox was read
+	at          parley.MessageID   // cursor: the last message that was read, or where to begin
+	from        parley.MessageID   // for a watch from the start: the end of the log when it began
+	page        []parley.Message   // read from the mailbox, not yet returned
+	more        bool               // the mailbox has more than the page
 }
 
-// Subscribe begins a watch as [parley.Subscriber] describes. The first call of Next reads the
-// mailbox. So before that, the caller can wait until the state is up to date.
+// Subscribe starts a watch as [parley.Subscriber] describes. The mailbox is not read until the first
+// call of Next, so the caller can wait for the state to catch up in between.
 func (h *Hub) Subscribe(ctx context.Context, state *fsm.FSM, user string, after parley.MessageID, ready func()) parley.Next {
 	w, err := h.subscribe(name.Key(user), ready)
 	if err != nil {
@@ -54,7 +54,7 @@ func (v *watch) next() (m parley.Message, ok bool, err error) {
 			case over != nil:
 				err = over
 			case missed:
-				// If the user joins another room after this, an event tells.
+				// If the user joins another room after this, an EventRooms follows.
 				rooms, index := v.state.RoomsOf(v.key)
 				v.hub.follow(v.watcher, rooms, index)
 				err = v.read()
@@ -68,8 +68,7 @@ func (v *watch) next() (m parley.Message, ok bool, err error) {
 	return m, ok, err
 }
 
-// read reads a page of what there is after v.at: unread messages, and what was said in the user's
-// rooms.
+// read reads the next page after v.at, of unread messages and of messages in the user's rooms.
 func (v *watch) read() error {
 	r := v.state.Watched(v.user, v.at, v.from, v.hub.pageLimit())
 	if !r.Code.IsAnswer() {
@@ -81,12 +80,12 @@ func (v *watch) read() error {
 	if v.at <= parley.MessageID(r.Incarnation) {
 		v.from = r.Last
 	}
-	v.born, v.page, v.more = r.Incarnation, r.Messages, r.More
-	size := int64(0) // of what waits until the client takes more
+	v.incarnation, v.page, v.more = r.Incarnation, r.Messages, r.More
+	size := int64(0) // of the messages after the first, which stay buffered
 	for i := 1; i < len(v.page); i++ {
 		size += messageSize(&v.page[i])
 	}
-	v.hold(size)
+	v.chargePage(size)
 	if len(v.page) > 0 {
 		v.at = v.page[len(v.page)-1].ID
 	}
@@ -101,7 +100,7 @@ func (v *watch) event(e *fsm.Event) (m parley.Message, ok bool, err error) {
 	switch {
 	case e.Kind == fsm.EventRooms:
 		v.miss() // the user has joined or left a room
-	case e.Incarnation != v.born && e.Message.To == "": // of a previous user of this name
+	case e.Incarnation != v.incarnation && e.Message.To == "": // of a previous user of this name
 	case e.Kind == fsm.EventDeleted:
 		return m, false, fsm.NoSuchUser(v.user)
 	case e.Message.ID > v.at: // else it was read from the mailbox

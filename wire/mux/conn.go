@@ -98,7 +98,7 @@ func NewConn(nc net.Conn, br wire.Buffer, cfg ConnConfig) *Conn {
 		pending: make(map[uint64]pending),
 		watches: make(map[uint64]*clientWatch),
 	}
-	c.in = wire.NewFrameReader(renewing{br, c}, cfg.MaxFrame)
+	c.in = wire.NewFrameReader(renewingBuffer{br, c}, cfg.MaxFrame)
 	c.out.init(nc, cfg.WriteTimeout, nil)
 	c.out.mu.Lock()
 	c.ping = time.AfterFunc(cfg.PingEvery, c.sendPing)
@@ -297,11 +297,11 @@ func (c *Conn) sendPing() {
 		return
 	}
 	c.lastID++
-	_ = c.post(&wire.Frame{Kind: wire.KindPing, ID: c.lastID}) // a ping can be encoded
+	_ = c.post(&wire.Frame{Kind: wire.KindPing, ID: c.lastID}) // encoding a ping cannot fail
 	c.ping.Reset(c.cfg.PingEvery)
 }
 
-// renewDeadline begins the time that the server may be silent.
+// renewDeadline restarts the idle timeout.
 func (c *Conn) renewDeadline() error {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
@@ -316,14 +316,14 @@ func (c *Conn) allowSilence(d time.Duration) {
 	c.renewDeadline() //nolint:errcheck // reading fails all the same
 }
 
-// renewing is the buffer of a connection. A [wire.FrameReader] calls its Read only for the
-// parts of a large frame. On a slow network, each part shows that the server is alive.
-type renewing struct {
+// renewingBuffer extends the read deadline on each Read. A [wire.FrameReader] calls Read only for the
+// parts of a large frame, and on a slow network each part shows that the server is alive.
+type renewingBuffer struct {
 	wire.Buffer
 	c *Conn
 }
 
-func (r renewing) Read(p []byte) (int, error) {
+func (r renewingBuffer) Read(p []byte) (int, error) {
 	if err := r.c.renewDeadline(); err != nil {
 		return 0, err
 	}
@@ -336,7 +336,7 @@ func (c *Conn) run() {
 	err := c.read()
 	c.out.mu.Lock()
 	if c.out.err != nil {
-		err = c.out.err // reading has failed because writing had
+		err = c.out.err // the write error is the root cause
 	}
 	c.setClosed(err)
 	c.out.mu.Unlock()
@@ -377,7 +377,7 @@ func (c *Conn) read() error {
 		}
 		err := c.in.Read(&f)
 		switch {
-		case errors.Is(err, wire.ErrUnsupported): // from a newer server, which works without it
+		case errors.Is(err, wire.ErrUnsupported): // an optional frame from a newer server
 			continue
 		case err == io.EOF:
 			return c.closedByServer()

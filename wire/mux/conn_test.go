@@ -315,7 +315,7 @@ func TestSlowNetwork(t *testing.T) {
 func TestSlowLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		login := func(context.Context, parley.Credentials) (parley.Service, parley.Identity, error) {
-			time.Sleep(loginTime - time.Second)
+			time.Sleep(loginTimeout - time.Second)
 			return &fake{}, parley.Identity{}, nil
 		}
 		near, far := net.Pipe()

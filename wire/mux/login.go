@@ -8,8 +8,8 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// loginTime is how long a login can take, including the wait for other logins.
-const loginTime = 10 * time.Second
+// loginTimeout limits a login, including the time that it waits behind other logins.
+const loginTimeout = 10 * time.Second
 
 // login handles a login. Later requests use the service of the user. Reading pauses until
 // the login has ended.
@@ -22,7 +22,7 @@ func (s *serverConn) login(ctx context.Context, id uint64, c parley.Credentials)
 		return err
 	}
 	c.Address = s.address
-	ctx, cancel := context.WithTimeout(ctx, loginTime)
+	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
 	svc, who, err := s.cfg.Login(ctx, c)
 	r := parley.Result{Incarnation: who.Incarnation, Ticket: who.Ticket}
@@ -36,10 +36,10 @@ func (s *serverConn) login(ctx context.Context, id uint64, c parley.Credentials)
 	return nil
 }
 
-// Login logs in. Later requests on this connection are those of the user. The Result can
-// have a Ticket for the next login. Until the login has ended, the server answers no pings.
+// Login logs in, so that later requests on this connection are made as the user. The Result may
+// have a Ticket for the next login. The server answers no pings while it checks the login.
 func (c *Conn) Login(ctx context.Context, who parley.Credentials) (parley.Result, error) {
-	c.allowSilence(c.cfg.IdleTimeout + loginTime)
+	c.allowSilence(c.cfg.IdleTimeout + loginTimeout)
 	defer c.allowSilence(c.cfg.IdleTimeout)
 	return c.ask(ctx, &wire.Frame{Kind: wire.KindLogin, Login: who})
 }

@@ -12,38 +12,38 @@ import (
 )
 
 const (
-	// chunk is the maximum number of bytes for one write deadline. A slow peer that makes
-	// progress is not closed.
-	chunk = 64 << 10
-	// keep is the largest buffer that a connection without a pool reuses.
-	keep = 64 << 10
-	// renewEvery is the time after which a read deadline is set again.
+	// writeChunk is how many bytes are written under one deadline, so that a slow peer is not
+	// disconnected as long as it makes progress.
+	writeChunk = 64 << 10
+	// maxReusedBuffer is the largest buffer that a connection without a pool reuses.
+	maxReusedBuffer = 64 << 10
+	// renewEvery is how often a read deadline is extended. Doing it for every frame would be slow.
 	renewEvery = time.Second
 )
 
-// outbox queues frames and writes them, as many as there are with one call. To send a frame,
-// append it to tail and call writeSoon or writeNow, all with mu held. The queue has no limit:
-// callers check size first.
+// outbox queues outgoing frames, and batches all that are waiting into one write. To send a frame,
+// append it to tail and call writeSoon or writeNow, all with mu held. The queue itself is unbounded:
+// callers apply backpressure by checking size first.
 //
-// A goroutine, run, exists while there is something to write. The owner waits for it with
-// waitWritten.
+// A goroutine, run, exists only while there is something to write. waitWritten waits for it.
 //
-// The owner guards its own state with mu too, so each change needs one lock only.
+// The connection that owns the outbox guards its own state with mu too, so that each change takes
+// only one lock.
 type outbox struct {
 	nc      net.Conn
 	timeout time.Duration // for each chunk
 	pool    *wire.Buffers // for buf; nil: the connection keeps its buffers
-	start   func()        // run, bound once
+	start   func()        // the run method, stored so that it is allocated only once
 	direct  *nonblocking  // nil: nc has no non-blocking writes
 
 	mu       sync.Mutex
-	changed  sync.Cond // there is more space, or the owner's state has changed
+	changed  sync.Cond // signaled when space is freed or the owner's state changes
 	buf      []byte    // frames that wait; nil: none
 	spare    []byte    // for the next buf, if there is no pool
 	current  []byte    // frames that are being written; used by whoever has set writing
-	writing  bool      // by run or writeNow
-	deadline time.Time // if set, no frame follows, and all frames must be written by then
-	blocked  bool      // the peer does not read now, so memory covers what waits
+	writing  bool      // run or writeNow is writing current
+	deadline time.Time // set when closing: the remaining frames must be written by then
+	blocked  bool      // the peer is not reading, so the queued bytes are charged to memory
 	memory   fair.Account
 	err      error // writing has failed, or the connection has closed
 }
@@ -69,8 +69,7 @@ func (o *outbox) tail() []byte {
 	return o.buf
 }
 
-// writeSoon lets run write buf, with all frames that are appended until then. The caller
-// holds mu.
+// writeSoon has run write the queued frames, and starts it if necessary. The caller holds mu.
 func (o *outbox) writeSoon() {
 	if !o.writing && o.err == nil {
 		o.writing = true
@@ -78,18 +77,20 @@ func (o *outbox) writeSoon() {
 	}
 }
 
-// writeNow writes what the kernel takes at once, and leaves the rest to run. It saves a
-// goroutine when no other frame will follow soon. The caller holds mu, which is released
-// during the write.
+// writeNow writes as much as the kernel accepts without blocking, and leaves the rest to run. That
+// saves starting a goroutine when no other frame will follow soon. The caller holds mu, which is
+// released during the write.
 func (o *outbox) writeNow() {
 	if o.writing || !o.next() {
 		return
 	}
-	if b := o.current; o.direct != nil {
+	if o.direct != nil {
+		b := o.current
 		o.mu.Unlock()
 		n := o.direct.write(b)
 		o.mu.Lock()
-		if o.advance(n); !o.next() {
+		o.advance(n)
+		if !o.next() {
 			return
 		}
 	}
@@ -117,7 +118,8 @@ func (o *outbox) run() {
 	}
 }
 
-// block is called when the peer does not read. It returns an error if there is no memory for what waits.
+// block is called before a write that will block. It charges the queued bytes to the memory budget,
+// and returns an error if they do not fit.
 func (o *outbox) block() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -148,7 +150,7 @@ func (o *outbox) next() bool {
 // write writes b in chunks.
 func (o *outbox) write(b []byte, limit time.Time) error {
 	for len(b) > 0 {
-		n := min(len(b), chunk)
+		n := min(len(b), writeChunk)
 		if o.direct != nil {
 			if n := o.direct.write(b[:n]); n > 0 {
 				b = b[n:]
@@ -183,7 +185,7 @@ func (o *outbox) advance(n int) {
 	switch {
 	case o.pool != nil:
 		o.pool.Put(b)
-	case cap(b) <= keep:
+	case cap(b) <= maxReusedBuffer:
 		o.spare = b[:0]
 	}
 	o.changed.Broadcast()
@@ -209,7 +211,7 @@ func (o *outbox) close(err error) {
 // nonblocking writes to a TCP connection without waiting.
 type nonblocking struct {
 	raw syscall.RawConn
-	try func(fd uintptr) bool // tryWrite, bound once
+	try func(fd uintptr) bool // the tryWrite method, stored so that it is allocated only once
 	b   []byte
 	n   int
 }
@@ -228,8 +230,8 @@ func newNonblocking(nc net.Conn) *nonblocking {
 	return w
 }
 
-// write writes what the kernel takes at once, and returns how much that was. It returns no
-// error, because the next write fails too.
+// write writes as much of b as the kernel accepts without blocking, and returns that count. It
+// ignores errors, because the blocking write that follows will report them.
 func (w *nonblocking) write(b []byte) int {
 	w.b, w.n = b, 0
 	err := w.raw.Write(w.try)

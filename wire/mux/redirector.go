@@ -16,11 +16,11 @@ type redirector struct {
 	mu      sync.Mutex
 	conns   map[*serverConn]struct{}
 	leader  parley.Leader // the last known leader
-	missing time.Duration // for how long there has been none
+	missing time.Duration // how long no leader has been known
 	loop    *loop         // nil: no connections
 }
 
-// loop stops one run, and waits for it.
+// loop has the channels that stop one call of run, and that signal its exit.
 type loop struct{ quit, ended chan struct{} }
 
 // add adds a connection. If another node leads, the connection gets a redirect.
@@ -32,7 +32,7 @@ func (r *redirector) add(c *serverConn) {
 		r.loop = &loop{quit: make(chan struct{}), ended: make(chan struct{})}
 		go r.run(r.loop)
 	}
-	if leader, _ := r.check(); leader.ID != "" { // it may have come to learn what is wrong
+	if leader, _ := r.check(); leader.ID != "" { // without a leader, do not send it away: it may want the status
 		c.redirect(leader)
 	}
 	r.conns[c] = struct{}{}
@@ -104,5 +104,5 @@ func (s *serverConn) redirect(l parley.Leader) {
 		return
 	}
 	s.out.buf = b
-	s.out.writeNow() // thousands of connections would need as many goroutines
+	s.out.writeNow() // writeSoon would start a goroutine for each of thousands of connections
 }

@@ -26,8 +26,8 @@ type ServerConfig struct {
 	Login parley.Login
 	// Call answers calls between nodes; nil: they are refused with CodeUnsupported.
 	Call func(ctx context.Context, method string, body []byte) ([]byte, error)
-	// Leadership says who leads. The client gets a redirect when another node becomes the
-	// leader, and one to no node while the leader is missing; nil: no redirects, for nodes.
+	// Leadership reports the leader. The client gets a redirect when another node becomes the leader,
+	// and an empty redirect while there is none. It is nil between nodes, which need no redirects.
 	Leadership parley.Leadership
 	// MaxFrame is the maximum number of bytes in a frame after its length; default 128 KiB.
 	MaxFrame int
@@ -37,8 +37,8 @@ type ServerConfig struct {
 	// WriteTimeout closes the connection if the client takes no data for this time. A drain
 	// waits no longer than this for pending commands; default 10 s.
 	WriteTimeout time.Duration
-	// MaxBuffered is how many bytes can wait for a slow client. Beyond it, its watches and
-	// the reading of its commands pause. A query starts only if there is space for its
+	// MaxBuffered is how many bytes may be queued for a slow client. Beyond it, backpressure pauses
+	// its watches and the reading of its commands, and a query starts only if there is space for its
 	// answer; default 256 KiB.
 	MaxBuffered int
 	// MaxPending is how many commands, queries and calls of one connection can be pending
@@ -49,10 +49,11 @@ type ServerConfig struct {
 	MaxPendingBytes int
 	// MaxWatches is the maximum number of watches of one connection; default 256.
 	MaxWatches int
-	// Commands and Queries limit the pending commands and queries of all connections
-	// together. A connection waits with one of them at a time; nil: unlimited.
+	// Commands and Queries limit the pending commands and queries of all connections together. A
+	// connection stops reading while it waits for a slot; nil: unlimited.
 	Commands, Queries *fair.Semaphore
-	// Memory is for frames that do not fit the first buffer of a connection; nil: unlimited.
+	// Memory is the budget for large incoming frames and for output that clients do not read, shared
+	// by all connections; nil: unlimited.
 	Memory *fair.Semaphore
 	// Logger gets a line at debug level when a connection ends; nil: no logs.
 	Logger *slog.Logger
@@ -83,7 +84,7 @@ type Server struct {
 	redirector redirector
 	commands   sync.Pool // of *command
 	buffers    wire.Buffers
-	turns      turns
+	pushes     pushQueue
 }
 
 // NewServer returns a server. It needs no Close.
@@ -100,18 +101,23 @@ func Serve(ctx context.Context, nc net.Conn, br wire.Buffer, cfg ServerConfig) e
 	return NewServer(cfg).Serve(ctx, nc, br, "")
 }
 
-// Serve serves a connection after its hello was accepted. address is what Service and Login get
-// for the client. It ends when the client closes the
-// connection, when the client breaks the protocol, or when ctx ends. If ctx ends, the client
-// gets an error with CodeShuttingDown, and pending commands are answered for up to
-// WriteTimeout. Serve closes nc and waits for all goroutines of the connection. It returns
-// nil if the client closed the connection or ctx ended.
+// Serve serves a connection whose hello has been accepted. address identifies the client to
+// Service and Login.
+//
+// It returns when the client closes the connection or violates the protocol, or when ctx is done.
+// In that last case the connection drains: the client gets CodeShuttingDown, and pending commands
+// are still answered for up to WriteTimeout. Serve closes nc and waits for all goroutines of the
+// connection. It returns nil if the client closed the connection or ctx is done.
 //
 // The calling goroutine reads frames and starts commands in the order of their arrival.
 // Another goroutine writes while there is something to write. Each query and each call has
 // its own goroutine. The watches of all connections share a few.
 func (s *Server) Serve(ctx context.Context, nc net.Conn, br wire.Buffer, address string) error {
-	c := &serverConn{Server: s, nc: nc, address: address, svc: s.cfg.Service(address), in: wire.NewFrameReader(br, s.cfg.MaxFrame)}
+	c := &serverConn{
+		Server: s, nc: nc, address: address,
+		svc: s.cfg.Service(address),
+		in:  wire.NewFrameReader(br, s.cfg.MaxFrame),
+	}
 	c.out.init(nc, s.cfg.WriteTimeout, &s.buffers)
 	c.out.memory = fair.Account{Budget: s.cfg.Memory, Who: address}
 	c.in.Large = c.beginLarge
@@ -129,7 +135,7 @@ type serverConn struct {
 	address string         // of the client
 	svc     parley.Service // for the next requests; only the reading goroutine uses it
 	in      *wire.FrameReader
-	large   int64 // memory for the frame that is being read, if it is large
+	large   int64 // bytes of cfg.Memory held for the frame that is being read
 	out     outbox
 	wg      sync.WaitGroup // queries, calls, watches
 
@@ -140,12 +146,12 @@ type serverConn struct {
 	reserved reservation             // of all pending requests
 	watches  map[uint64]*serverWatch // nil until there is one
 	watching int                     // watches of the service, including canceled ones that have not ended
-	waiting  []*serverWatch          // they push when there is space
+	waiting  []*serverWatch          // watches that are waiting for space in the output
 	draining bool                    // no more requests are read
 	closed   bool                    // no more frames are queued
 }
 
-// reservation is what pending requests count against the limits.
+// reservation is what pending requests hold of a connection's limits.
 type reservation struct {
 	requests int
 	bytes    int // of the requests
@@ -153,7 +159,7 @@ type reservation struct {
 }
 
 var (
-	errDraining = errors.New("draining") // why reading ends after ctx
+	errDraining = errors.New("draining") // reading has ended because the server is shutting down
 	errStopping = parley.Errorf(parley.CodeShuttingDown, "this node is shutting down")
 )
 
@@ -192,7 +198,7 @@ func (s *serverConn) close(err error, cancel context.CancelCauseFunc) error {
 	return err
 }
 
-// drain ends reading.
+// drain starts a graceful shutdown of the connection: it stops the reading of new requests.
 func (s *serverConn) drain() {
 	s.out.mu.Lock()
 	defer s.out.mu.Unlock()
@@ -212,8 +218,8 @@ func (s *serverConn) renewDeadline(now time.Time) error {
 	return s.nc.SetReadDeadline(now.Add(s.cfg.IdleTimeout))
 }
 
-// read handles frames until an error. It waits for frames here and not in handleAll, because
-// an idle connection keeps its stack, and this one is small.
+// read handles frames until there is an error. It blocks here rather than in handleAll, so that an
+// idle connection's goroutine needs only a small stack.
 func (s *serverConn) read(ctx context.Context) error {
 	var renewed time.Time
 	for {
@@ -257,7 +263,8 @@ func (s *serverConn) handleAll(ctx context.Context) error {
 	return nil
 }
 
-// beginLarge waits until there is memory for a large frame. It may arrive slowly, or never.
+// beginLarge reserves memory for a large frame before it is read, because the client may send it
+// slowly, or never finish. It blocks until the budget allows that.
 func (s *serverConn) beginLarge(n int) error {
 	err := s.cfg.Memory.Acquire(s.serving, s.address, int64(n))
 	if err == nil {
@@ -266,8 +273,8 @@ func (s *serverConn) beginLarge(n int) error {
 	return err
 }
 
-// closeReason returns why reading has failed with err. It is often a consequence of
-// something else.
+// closeReason returns the root cause of the read error err, which is often only a side effect of
+// a failed write or a drain.
 func (s *serverConn) closeReason(err error) error {
 	s.out.mu.Lock()
 	defer s.out.mu.Unlock()

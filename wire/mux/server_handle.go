@@ -74,11 +74,14 @@ func (s *serverConn) pendingFull(bytes int) bool {
 	return s.reserved.requests >= s.cfg.MaxPending || s.reserved.requests > 0 && s.reserved.bytes+bytes > s.cfg.MaxPendingBytes
 }
 
-// outputFull reports whether an answer that needs this space would exceed MaxBuffered, or the
-// memory for a client that does not read. One answer is always allowed. The caller holds out.mu.
+// outputFull reports whether reserving space more bytes would exceed MaxBuffered or, if the client is
+// not reading, the memory budget. One answer is always allowed. The caller holds out.mu.
 func (s *serverConn) outputFull(space int) bool {
 	n := s.out.size() + s.reserved.space
-	return n >= s.cfg.MaxBuffered || n > 0 && n+space > s.cfg.MaxBuffered || s.out.blocked && !s.out.memory.Cover(n+space)
+	if n >= s.cfg.MaxBuffered || n > 0 && n+space > s.cfg.MaxBuffered {
+		return true
+	}
+	return s.out.blocked && !s.out.memory.Cover(n+space)
 }
 
 // checkOpen returns an error if the connection is closing. The caller holds out.mu.
@@ -119,20 +122,20 @@ func (s *serverConn) release(reserved reservation) {
 // sendClosed reports whether no more frames can be sent. The caller holds out.mu.
 func (s *serverConn) sendClosed() bool { return s.closed || s.out.err != nil }
 
-// send sends the frame that b has after out.buf. The caller holds out.mu.
+// send queues a frame. b is out.buf with the frame appended. The caller holds out.mu.
 func (s *serverConn) send(b []byte) {
 	s.out.buf = b
 	s.out.writeSoon()
 }
 
-// fits reports whether the frame that b has after out.buf is within the limit. The caller
+// fits reports whether a frame is within MaxFrame. b is out.buf with the frame appended. The caller
 // holds out.mu.
 func (s *serverConn) fits(b []byte) bool {
 	const prefix = 4
 	return len(b)-len(s.out.buf)-prefix <= s.cfg.MaxFrame
 }
 
-// sendTooLarge sends an error instead of the frame that b has after out.buf.
+// sendTooLarge answers request id with an error, in place of the oversized frame at the end of b.
 func (s *serverConn) sendTooLarge(id uint64, b []byte) {
 	err := parley.Errorf(parley.CodeBadRequest, "the answer takes a frame of %d bytes, the connection's limit is %d",
 		len(b)-len(s.out.buf), s.cfg.MaxFrame)

@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// pushBytes is about how many bytes of text one frame with messages has.
+// pushBytes is the approximate size limit for the bodies of the messages in one push frame.
 const pushBytes = 8 << 10
 
 // serverWatch is the server's end of a watch.
@@ -22,7 +22,7 @@ type serverWatch struct {
 	next    parley.Next        // used by push
 
 	// Guarded by out.mu.
-	credit uint64 // how many more messages the client takes
+	credit uint64 // flow control: how many more messages the client will accept
 	paused bool   // push waits for credit
 	ended  bool   // no more frames are sent for it
 }
@@ -53,15 +53,15 @@ func (s *serverConn) watch(ctx context.Context, f *wire.Frame) error {
 	s.wg.Add(1)
 	svc := s.svc
 	go func() {
-		w.next = parley.Subscribe(ctx, svc, user, after, func() { s.turns.add(w) })
-		s.turns.add(w)
+		w.next = parley.Subscribe(ctx, svc, user, after, func() { s.pushes.add(w) })
+		s.pushes.add(w)
 	}()
 	return nil
 }
 
-// push sends the messages that there are, as far as the client has given credit and there is
-// space. All that are ready go in one frame and one write. push needs memory for them, and
-// returns it for the next call.
+// push sends the messages that are ready, as far as the client's credit and the output buffer allow.
+// It batches them into as few frames and writes as possible. ms is scratch space, which it returns
+// for reuse.
 func (w *serverWatch) push(ms []parley.Message) []parley.Message {
 	w.pushing.Lock() // new messages can begin another push before this one has sent its messages
 	defer w.pushing.Unlock()
@@ -81,11 +81,11 @@ func (w *serverWatch) push(ms []parley.Message) []parley.Message {
 			}
 			return ms
 		}
-		most := max(w.credit, 1)
+		limit := max(w.credit, 1)
 		s.out.mu.Unlock()
 		var more bool
 		var err error
-		ms, more, err = w.take(ms[:0], most)
+		ms, more, err = w.take(ms[:0], limit)
 		s.out.mu.Lock()
 		if !w.ended && len(ms) > 0 {
 			if tooLarge := s.pushMessages(w, ms); tooLarge != nil {
@@ -102,10 +102,10 @@ func (w *serverWatch) push(ms []parley.Message) []parley.Message {
 	}
 }
 
-// take appends up to most messages that are ready, and not many more than pushBytes. If more is
-// false, there are no others now, or err says why the watch has ended.
-func (w *serverWatch) take(ms []parley.Message, most uint64) (_ []parley.Message, more bool, err error) {
-	for size := 0; size < pushBytes && uint64(len(ms)) < most; {
+// take appends up to limit ready messages to ms, and stops once they reach pushBytes. more is false
+// if no others are ready, or if the watch has ended with err.
+func (w *serverWatch) take(ms []parley.Message, limit uint64) (_ []parley.Message, more bool, err error) {
+	for size := 0; size < pushBytes && uint64(len(ms)) < limit; {
 		m, ok, err := w.next()
 		if !ok {
 			return ms, false, err
@@ -152,8 +152,8 @@ func (s *serverConn) refuseWatch(w *serverWatch, err error) {
 	s.out.buf = wire.AppendError(s.out.tail(), w.id, err)
 }
 
-// resumeWaiting lets the watches that wait for space push again when there is some, or when they have
-// ended. It is one goroutine for all, because a client that does not read can have hundreds.
+// resumeWaiting reschedules the watches that wait for output space, once there is some or they have
+// ended. One goroutine serves all of a connection's watches, because there can be hundreds.
 func (s *serverConn) resumeWaiting() {
 	s.out.mu.Lock()
 	defer s.out.mu.Unlock()
@@ -163,7 +163,7 @@ func (s *serverConn) resumeWaiting() {
 			if full && !w.ended {
 				return false
 			}
-			s.turns.add(w)
+			s.pushes.add(w)
 			return true
 		})
 		if len(s.waiting) == 0 {
@@ -177,7 +177,7 @@ func (s *serverConn) resumeWaiting() {
 func (w *serverWatch) resume() {
 	if w.paused {
 		w.paused = false
-		w.conn.turns.add(w)
+		w.conn.pushes.add(w)
 	}
 }
 

@@ -10,7 +10,8 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// watchWindow is how many messages the server can send before the consumer has read them.
+// watchWindow is the flow control window of a watch: how many messages the server may send ahead of
+// the consumer.
 const watchWindow = 128
 
 // clientWatch is the client's end of a watch. Its fields are guarded by out.mu.
@@ -92,7 +93,7 @@ func (c *Conn) unsubscribe(id uint64) {
 	}
 	delete(c.watches, id)
 	if c.err == nil {
-		_ = c.post(&wire.Frame{Kind: wire.KindCancel, ID: id}) // it can be encoded
+		_ = c.post(&wire.Frame{Kind: wire.KindCancel, ID: id}) // encoding it cannot fail
 	}
 }
 
@@ -111,7 +112,7 @@ func (c *Conn) grant(id uint64, w *clientWatch, n int) {
 	defer c.out.mu.Unlock()
 	if c.err == nil && w.err == nil {
 		w.credit += n
-		_ = c.post(&wire.Frame{Kind: wire.KindCredit, ID: id, Credit: uint64(n)}) // it can be encoded
+		_ = c.post(&wire.Frame{Kind: wire.KindCredit, ID: id, Credit: uint64(n)}) // encoding it cannot fail
 	}
 }
 
