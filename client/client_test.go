@@ -108,7 +108,7 @@ func TestForeignCluster(t *testing.T) {
 	}
 }
 
-// TestNeverBackToAnOldGeneration has a node with old data that leads after a recovery.
+// TestNeverBackToAnOldGeneration: after a recovery, the client refuses a leader that still has the old data.
 func TestNeverBackToAnOldGeneration(t *testing.T) {
 	cl := newCluster(t, 3)
 	cl.nodes[0].generation, cl.nodes[2].generation = 5, 5

@@ -232,7 +232,8 @@ func (n *testNode) serve(raw net.Conn, cfg *tls.Config) {
 	}
 	serve := mux.ServerConfig{Service: parleytest.For(n.svc), Login: n.login, Leadership: n.leadership}
 	leader, changed := n.leadership()
-	if late := time.After(n.c.hold); mode == wire.ModeLeader {
+	late := time.After(n.c.hold)
+	if mode == wire.ModeLeader {
 		for waiting := true; waiting && leader.ID == ""; {
 			select {
 			case <-changed:

@@ -21,7 +21,8 @@ func (c *cluster) causeFailures(every time.Duration) (end func()) {
 				return
 			case <-time.After(every):
 			}
-			switch node := c.nodes[(i/3)%len(c.nodes)]; i % 3 {
+			node := c.nodes[(i/3)%len(c.nodes)]
+			switch i % 3 {
 			case 0:
 				node.kill()
 				node.restart()

@@ -22,7 +22,7 @@ func (c *cluster) guarded() *auth.Authorizer {
 	return g
 }
 
-// TestLogsInAgain after each failover, and goes on with its session and watch.
+// TestLogsInAgain: after each failover the client logs in again, and continues its session and watch.
 func TestLogsInAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newMemoryCluster(t, 3)
@@ -72,8 +72,7 @@ func TestLogsInAgain(t *testing.T) {
 	})
 }
 
-// TestLoginRefused: everything ends with the reason, and nothing is sent in
-// nobody's name.
+// TestLoginRefused: every request fails with the refusal, and none is sent anonymously instead.
 func TestLoginRefused(t *testing.T) {
 	cl := newCluster(t, 1)
 	cl.guarded() // open: nobody's name would do

@@ -46,7 +46,7 @@ func certificate(t *testing.T, host string) (tls.Certificate, *x509.CertPool) {
 
 func TestTLS(t *testing.T) {
 	cert, pool := certificate(t, "127.0.0.1")
-	_, stranger := certificate(t, "127.0.0.1")
+	_, otherCA := certificate(t, "127.0.0.1")
 	cl := newCluster(t, 2)
 	for _, n := range cl.nodes {
 		n.mu.Lock()
@@ -62,7 +62,7 @@ func TestTLS(t *testing.T) {
 	cl.lead(0)
 	must(t, s, parley.CreateUser{Name: "ann"})
 
-	wrong := open(t, Config{Servers: cl.addrs(0), TLS: &tls.Config{RootCAs: stranger}})
+	wrong := open(t, Config{Servers: cl.addrs(0), TLS: &tls.Config{RootCAs: otherCA}})
 	eventually(t, "refused the certificate", func() bool { return wrong.LastError() != nil })
 	if id, _ := wrong.Node(); id != "" {
 		t.Errorf("connected to %s with an unknown certificate", id)

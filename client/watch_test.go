@@ -274,7 +274,7 @@ func TestReceiveAcknowledgesSoon(t *testing.T) {
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("took %v", took)
 		}
-		// A failing acknowledgement is made good.
+		// A failed acknowledgment is retried.
 		var failures atomic.Int64
 		cl.fake.OnStart(func(r parley.Request) parleytest.Fault {
 			if _, ok := r.Command.(parley.Ack); ok && failures.Add(1) < 3 {

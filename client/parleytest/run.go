@@ -92,7 +92,7 @@ type suite struct {
 	svc     parley.Service
 	ctx     context.Context
 	prefix  string          // of the names of this check's users
-	session *parley.Session // for what is not the point of the check
+	session *parley.Session // for setup commands, which are not under test
 }
 
 func newSuite(t *testing.T, svc parley.Service) *suite {
@@ -190,7 +190,7 @@ func (s *suite) get(q parley.Query) parley.Result {
 	}
 }
 
-// inbox returns the unread mail of a user, who must exist.
+// inbox returns the unread messages of a user, who must exist.
 func (s *suite) inbox(user string) parley.Result {
 	s.Helper()
 	r := s.get(parley.Inbox{User: user})

@@ -60,7 +60,7 @@ func checkSendRefused(s *suite) {
 	}
 }
 
-// mail returns all unread mail of a user, from all pages.
+// mail returns all unread messages of a user, from all pages.
 func (s *suite) mail(user string) []parley.Message {
 	s.Helper()
 	return s.mailPages(parley.Inbox{User: user})
@@ -162,7 +162,7 @@ func checkAck(s *suite) {
 		}
 		s.checkBodies(fmt.Sprintf("after ack of %v", step.upTo), r.Messages, 6-step.unread, 5)
 	}
-	// The ack ahead has not reached into the future.
+	// An Ack beyond the last message must not acknowledge future messages.
 	s.sendFrom(user, 6, 7)
 	s.checkBodies("after an ack ahead", s.mail(user), 6, 7)
 }

@@ -11,8 +11,8 @@ import (
 )
 
 // roomRights is the table in docs/accounts.md, "Rooms", with a row for each condition. A cell says
-// whether a user with this role in a room may do something there: yes, no, or that the user is told
-// that there is no such room. What makes no sense has a dash.
+// what a user with that role gets: yes, no, or the answer that there is no such room. A dash marks
+// combinations that make no sense.
 const roomRights = `
                                owner moderator member invited other  banned administrator
 speak                          yes   yes       yes    no      no     no     no

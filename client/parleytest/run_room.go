@@ -6,8 +6,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// checkRooms: members speak and read, and a watch has mail and rooms in one order. RunRoomRights
-// checks who may do what.
+// checkRooms: members can post and read, and a watch delivers direct and room messages in one order.
+// RunRoomRights checks who may do what.
 func checkRooms(s *suite) {
 	ann, _ := s.create("ann")
 	bob, _ := s.create("bob")
@@ -86,7 +86,7 @@ func checkRooms(s *suite) {
 			s.Errorf("%q sees the hidden rooms %q", by, got)
 		}
 	}
-	s.ok(parley.SetRole{Room: room, By: ann, Role: parley.RoomMember}) // who joins again stays the owner
+	s.ok(parley.SetRole{Room: room, By: ann, Role: parley.RoomMember}) // an owner who joins again stays the owner
 	s.ok(parley.SetRoom{Name: room, By: ann})
 	s.ok(parley.SetRole{Room: room, By: ann, Role: parley.RoomNobody})
 	s.ok(parley.SetRole{Room: room, By: cy, Role: parley.RoomMember}) // the first one in an empty room is its owner

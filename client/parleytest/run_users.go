@@ -28,7 +28,7 @@ func checkBadNames(s *suite) {
 		s.prefix + strings.Repeat("é", (66-len(s.prefix))/2),
 	} {
 		s.want(parley.CodeBadName, parley.CreateUser{Name: name})
-		// Nobody can bear such a name.
+		// No user can have such a name.
 		s.want(parley.CodeNoSuchUser, parley.DeleteUser{Name: name})
 		s.want(parley.CodeNoSuchUser, parley.Send{To: name, Body: "b"})
 		s.want(parley.CodeNoSuchUser, parley.Ack{User: name})
@@ -161,7 +161,7 @@ func checkUsersPages(s *suite) {
 	if whole.More {
 		s.Error("a page with the last name says that there is more")
 	}
-	// The place to go on from need not exist (any more), and its case does not matter.
+	// The cursor After need not name an existing user, and its case does not matter.
 	s.ok(parley.DeleteUser{Name: want[2]})
 	for _, after := range []string{want[2], strings.ToUpper(want[2])} {
 		r := s.get(parley.Users{Pattern: "^" + s.prefix, After: after})

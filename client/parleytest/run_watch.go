@@ -180,7 +180,7 @@ func checkWatchTwo(s *suite) {
 	other, _ := s.create("other")
 	s.send(user, 3)
 	a, b := s.watch(user, 0), s.watch(user, 0)
-	stranger := s.watch(other, 0)
+	bystander := s.watch(other, 0)
 	a.expect(1, 3)
 	s.sendFrom(user, 4, 6) // b has not even begun to read
 	a.expect(4, 6)
@@ -189,7 +189,7 @@ func checkWatchTwo(s *suite) {
 	s.sendFrom(user, 7, 8)
 	b.expect(7, 8)
 	s.send(other, 1)
-	stranger.expect(1, 1)
+	bystander.expect(1, 1)
 }
 
 // A reader without delay gets all messages, even if another reader acknowledges them at
@@ -242,7 +242,7 @@ func checkWatchPreviousUser(s *suite) {
 }
 
 // An ID that the cluster has not reached is refused. Otherwise the watch would wait for that
-// ID, and miss all mail until then.
+// ID, and miss all messages until then.
 func checkWatchOtherCluster(s *suite) {
 	user, _ := s.create("u")
 	foreign := s.send(user, 1)[0] + 1<<40

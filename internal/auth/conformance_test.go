@@ -7,7 +7,7 @@ import (
 	"github.com/parley-chat/parley/client/parleytest"
 )
 
-// TestConformance: whom the guard lets in is served as if there were no guard.
+// TestConformance: an authorized client is served exactly as if there were no Authorizer.
 func TestConformance(t *testing.T) {
 	parleytest.Run(t, func(t *testing.T) parley.Service {
 		fake := parleytest.NewFake()

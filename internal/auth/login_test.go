@@ -18,8 +18,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// TestUnknownUserLooksLikeWrongPassword in text. In time they do the same work:
-// TestSameWork.
+// TestUnknownUserLooksLikeWrongPassword compares the error texts. TestSameWork covers the timing.
 func TestUnknownUserLooksLikeWrongPassword(t *testing.T) {
 	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
 	var texts []string
@@ -46,8 +45,7 @@ func someToken(user string) parley.Secret {
 	return text
 }
 
-// TestSameWork: as many hashes, and as many questions to the cluster, whether
-// there is such a user or not.
+// TestSameWork: a login costs the same hashes and cluster queries whether or not the user exists.
 func TestSameWork(t *testing.T) {
 	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
 	work := func(user string) (asked int) {
@@ -116,7 +114,7 @@ func TestTokenExpiresInClusterTime(t *testing.T) {
 	}
 }
 
-// TestSenderCannotBeForged by somebody who is logged in.
+// TestSenderCannotBeForged: a user who is logged in cannot send in another user's name.
 func TestSenderCannotBeForged(t *testing.T) {
 	for _, mode := range []parley.AuthMode{parley.AuthRequired, parley.AuthOpen} {
 		s := newStage(t, parley.Policy{Auth: mode}, "ann")
@@ -142,7 +140,8 @@ func TestSenderCannotBeForged(t *testing.T) {
 	}
 }
 
-// TestLoginEnds when what it was by does, for commands, queries and watches.
+// TestLoginEnds: once its password, token or user is gone, a login is refused for commands,
+// queries and watches.
 func TestLoginEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		as  string
@@ -220,8 +219,8 @@ func TestLoginEnds(t *testing.T) {
 	}
 }
 
-// TestDisabledUserCannotLogIn with anything but a token for a webhook. Only who has the right
-// password or token hears the reason. After the user is enabled, everything works as before.
+// TestDisabledUserCannotLogIn: only a disabled user's webhooks still work. The reason is revealed
+// only to a client with the right password or token. Enabling the user restores everything.
 func TestDisabledUserCannotLogIn(t *testing.T) {
 	s := newStage(t, parley.Policy{}, "ann")
 	_, id, err := s.guard.Login(s.ctx, s.creds["ann"])
@@ -253,8 +252,8 @@ func TestDisabledUserCannotLogIn(t *testing.T) {
 	}
 }
 
-// TestWatchShowsNothingAfterwards: between the end of a login and the end of its
-// watch, no message is shown.
+// TestWatchShowsNothingAfterwards: a watch delivers no message after its login has ended, even
+// before the watch itself is closed.
 func TestWatchShowsNothingAfterwards(t *testing.T) {
 	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
 	s.guard.cfg.Sweep = time.Hour
@@ -278,8 +277,8 @@ func TestWatchShowsNothingAfterwards(t *testing.T) {
 	}
 }
 
-// TestSetPasswordAgain: a numbered change of a password that is started again,
-// because its answer was lost, is answered as the first time.
+// TestSetPasswordAgain: a SetPassword that is retried in a session, because its answer was lost,
+// gets the first answer again.
 func TestSetPasswordAgain(t *testing.T) {
 	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
 	id := parley.NewSessionID(1)
@@ -308,13 +307,13 @@ func TestBadPasswords(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, r, err)
 		}
 	}
-	// Two ways to type the same.
+	// Two Unicode forms of the same password.
 	s.must(s.as["any"], parley.CreateUser{Name: "zoe", Password: "Zoe\u0308 secret"})
 	s.login(parley.Credentials{User: "zoe", Password: "Zo\u00eb secret"})
 }
 
-// TestRehash: a password that was hashed under other parameters is hashed anew
-// when it is used, and what is logged in stays so.
+// TestRehash: a password that was hashed with other parameters is rehashed at the next login, and
+// existing logins stay valid.
 func TestRehash(t *testing.T) {
 	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
 	before, _ := s.fake.Account("ann")
@@ -332,8 +331,8 @@ func TestRehash(t *testing.T) {
 	s.login(parley.Credentials{User: "ann", Password: annsPassword})
 }
 
-// keepApart gives a new throttle a seed with which these users and addresses share no counter.
-// With a random seed, any two of them share one in 1 of tableSize runs.
+// keepApart picks a hash seed for a rate limiter with which these users and addresses do not collide.
+// With a random seed, any two of them would collide once in tableSize runs.
 func keepApart(f *rateLimiter, users []string, addresses ...string) {
 	for ; ; f.seed = maphash.MakeSeed() {
 		counters := make(map[uint64]bool)
@@ -349,8 +348,8 @@ func keepApart(f *rateLimiter, users []string, addresses ...string) {
 	}
 }
 
-// TestFailuresSlowDown logins from the same address and for the same account, and
-// nobody else; and never for longer than MaxDelay.
+// TestFailuresSlowDown: failed logins delay later ones from the same address or for the same user,
+// but no others, and never by more than MaxDelay.
 func TestFailuresSlowDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fake := parleytest.NewFake()
@@ -386,7 +385,7 @@ func TestFailuresSlowDown(t *testing.T) {
 		if got := took(parley.Credentials{User: "cy", Password: "x", Address: "10.0.0.3"}); got != 0 {
 			t.Errorf("another address and account: %v", got)
 		}
-		for range 40 { // behind a balancer that does not tell their addresses
+		for range 40 { // behind a load balancer that hides their addresses
 			took(parley.Credentials{User: "ann", Password: "wrong"})
 		}
 		if got := took(parley.Credentials{User: "cy", Password: "x"}); got != 0 {
@@ -399,9 +398,8 @@ func TestFailuresSlowDown(t *testing.T) {
 	})
 }
 
-// TestKnownPasswordWaits: a node that knows the password must not answer before the delay for
-// failed logins, and guesses count that the client has canceled. Otherwise the quick answer tells
-// which guess is right.
+// TestKnownPasswordWaits: even a cached password must wait out the delay for failed logins, and
+// canceled guesses count as failures. Otherwise a fast answer would reveal the right guess.
 func TestKnownPasswordWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
@@ -424,10 +422,10 @@ func TestKnownPasswordWaits(t *testing.T) {
 			took(canceled, "wrong", "10.0.0.2")
 		}
 		if got := took(t.Context(), annsPassword, "10.0.0.1"); got != 0 {
-			t.Errorf("ann waits %v at the address that she has used, because of a stranger at another one", got)
+			t.Errorf("ann waits %v at the address that she has used, because of an attacker at another one", got)
 		}
 		if got := took(t.Context(), annsPassword, "10.0.0.2"); got != g.cfg.MaxDelay {
-			t.Errorf("the right guess at the stranger's address took %v", got)
+			t.Errorf("the right guess at the attacker's address took %v", got)
 		}
 		for range 40 {
 			took(canceled, "wrong", "10.0.0.1")
@@ -438,7 +436,7 @@ func TestKnownPasswordWaits(t *testing.T) {
 	})
 }
 
-// TestManyLogins: only so many are hashed at a time.
+// TestManyLogins: the number of concurrent password hashes is limited.
 func TestManyLogins(t *testing.T) {
 	h := newHasher(Config{Hashes: 1, Params: Params{Memory: 8, Passes: 1}})
 	h.slots <- struct{}{} // one is under way
@@ -453,19 +451,19 @@ func TestManyLogins(t *testing.T) {
 	}
 }
 
-// TestPlaces: what strangers do from a few addresses must leave places for users who log in.
-func TestPlaces(t *testing.T) {
+// TestAttackersLeaveLoginSlots: attackers at a few addresses must leave slots for real users' logins.
+func TestAttackersLeaveLoginSlots(t *testing.T) {
 	at := func(i int) string { return fmt.Sprintf("10.0.0.%d", i) }
 	addresses := []string{"", "10.0.1.1"}
 	for i := range 30 {
 		addresses = append(addresses, at(i))
 	}
-	places := func() *rateLimiter {
+	newLimiter := func() *rateLimiter {
 		f := newRateLimiter(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
 		keepApart(f, []string{"", "ann", "bob"}, addresses...)
 		return f
 	}
-	// fill takes places until there are none, and returns how many it got.
+	// fill takes slots until none is left, and returns how many it got.
 	fill := func(f *rateLimiter, c parley.Credentials, known bool) (n int) {
 		for {
 			if _, _, err := f.enter(t.Context(), c, known); err != nil {
@@ -497,9 +495,9 @@ func TestPlaces(t *testing.T) {
 			return n
 		},
 	} {
-		f := places()
+		f := newLimiter()
 		if n := attack(f); n != 32 {
-			t.Errorf("%s: strangers got %d places", name, n)
+			t.Errorf("%s: attackers got %d slots", name, n)
 		}
 		for user, address := range map[string]string{"ann": "10.0.1.1", "bob": at(1)} {
 			if _, _, err := f.enter(t.Context(), parley.Credentials{User: user, Address: address}, true); err != nil {
@@ -507,16 +505,16 @@ func TestPlaces(t *testing.T) {
 			}
 		}
 	}
-	if n := fill(places(), parley.Credentials{User: "ann", Address: at(1)}, true); n != 16 {
-		t.Errorf("one address got %d places", n)
+	if n := fill(newLimiter(), parley.Credentials{User: "ann", Address: at(1)}, true); n != 16 {
+		t.Errorf("one address got %d slots", n)
 	}
-	if n := fill(places(), parley.Credentials{User: "ann"}, true); n < 32 {
-		t.Errorf("all clients of a balancer that does not tell their addresses got only %d places", n)
+	if n := fill(newLimiter(), parley.Credentials{User: "ann"}, true); n < 32 {
+		t.Errorf("all clients of a balancer that does not tell their addresses got only %d slots", n)
 	}
 }
 
-// TestNewUsers: an address can create many users at once, and then a few. Administrators and other
-// addresses notice nothing.
+// TestNewUsers: sign-ups are rate-limited by address, with a large burst. Administrators and other
+// addresses are not affected.
 func TestNewUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
@@ -556,7 +554,7 @@ func TestNewUsers(t *testing.T) {
 	})
 }
 
-// TestManySessions: one address cannot make the cluster forget the sessions of others in a moment.
+// TestManySessions: new sessions are rate-limited, so one address cannot quickly evict those of others.
 func TestManySessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
@@ -585,7 +583,7 @@ func TestManySessions(t *testing.T) {
 	})
 }
 
-// TestPanicInQueryIsContained: a query that nobody has thought of does not end the node.
+// TestPanicInQueryIsContained: a panic while answering a query does not crash the node.
 func TestPanicInQueryIsContained(t *testing.T) {
 	s := newStage(t, parley.Policy{}, "ann")
 	s.fake.OnGet(func(parley.Query) error { panic("planted") })
@@ -594,7 +592,7 @@ func TestPanicInQueryIsContained(t *testing.T) {
 	}
 }
 
-// TestManyWatches: one address leaves watches, and memory, to others.
+// TestManyWatches: one address cannot use up the watches, and with them the node's memory.
 func TestManyWatches(t *testing.T) {
 	s := newStage(t, parley.Policy{}, "ann")
 	s.guard.maxWatches = 4
@@ -612,8 +610,8 @@ func TestManyWatches(t *testing.T) {
 	}
 }
 
-// TestHashedLast: a node hashes no password for a command that must fail, and a command that is
-// sent again gets its first answer.
+// TestHashedLast: a node hashes no password for a command that is bound to fail, and a retried
+// command gets its first answer.
 func TestHashedLast(t *testing.T) {
 	s := newStage(t, parley.Policy{Registration: parley.RegistrationInvite}, "ann")
 	code, hash := parley.NewInvite()
@@ -686,7 +684,7 @@ func TestSecretsStaySecret(t *testing.T) {
 	}
 }
 
-// TestKnownPasswordsAreQuick, as long as they are right.
+// TestKnownPasswordsAreQuick: a repeated login with the right password is answered from the cache.
 func TestKnownPasswordsAreQuick(t *testing.T) {
 	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
 	s.guard.hasher.slots = nil // hashing blocks
@@ -724,25 +722,25 @@ func BenchmarkHash(b *testing.B) {
 	}
 }
 
-// TestUsersHashFirst: of strangers whose passwords must be hashed, only one waits with the users.
+// TestUsersHashFirst: only one suspect password at a time competes with real users for the hasher.
 func TestUsersHashFirst(t *testing.T) {
 	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
 	h := s.guard.hasher
 	h.slots <- struct{}{} // one is under way
-	const strangers = 8
+	const attackers = 8
 	var all sync.WaitGroup
-	for i := range strangers {
+	for i := range attackers {
 		all.Go(func() {
 			s.must(s.guard.Anonymous(fmt.Sprint("10.0.0.", i)), parley.CreateUser{Name: fmt.Sprint("spam", i), Password: "a password"})
 		})
 	}
-	wait.Until(t, "all other strangers wait for their turn", func() bool { return h.suspects.Waiting() == strangers-1 })
+	wait.Until(t, "all other attackers wait for their turn", func() bool { return h.suspects.Waiting() == attackers-1 })
 	<-h.slots
 	all.Wait()
 }
 
-// TestNamesOfStrangers: failed logins with names that do not exist delay no user.
-func TestNamesOfStrangers(t *testing.T) {
+// TestUnknownNamesDelayNoUser: failed logins with names that do not exist delay no user.
+func TestUnknownNamesDelayNoUser(t *testing.T) {
 	f := newRateLimiter(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
 	for i := range 6 * tableSize {
 		c := parley.Credentials{User: fmt.Sprint("nobody", i), Address: fmt.Sprint(i % 100)}
@@ -756,12 +754,12 @@ func TestNamesOfStrangers(t *testing.T) {
 			delayed++
 		}
 	}
-	if delayed > 10 { // some share their place in the table with an address
+	if delayed > 10 { // a few collide with an address in the hash table
 		t.Errorf("%d of 100 users are delayed", delayed)
 	}
 }
 
-// TestLogOfFailedLogins: strangers cannot fill the disk with it.
+// TestLogOfFailedLogins: the log of failed logins is rate-limited, so an attacker cannot fill the disk.
 func TestLogOfFailedLogins(t *testing.T) {
 	var log bytes.Buffer
 	fake := parleytest.NewFake()
@@ -782,7 +780,7 @@ func TestLogOfFailedLogins(t *testing.T) {
 	}
 }
 
-// TestTokensForgetNoPasswords: many logins with tokens do not make a user's password slow.
+// TestTokensForgetNoPasswords: many logins with tokens do not evict a password from the login cache.
 func TestTokensForgetNoPasswords(t *testing.T) {
 	s := newStage(t, parley.Policy{Auth: parley.AuthRequired}, "ann")
 	who := parley.Credentials{User: "ann", Password: annsPassword}

@@ -9,8 +9,8 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// TestNobodysNames: whatever somebody wants of a user whose name nobody can have, the
-// empty one above all, is answered, and hides nobody else's user behind it.
+// TestNobodysNames: requests about an invalid user name, above all the empty one, get an answer, and
+// never reach another user.
 func TestNobodysNames(t *testing.T) {
 	for _, policy := range []parley.Policy{{}, {Auth: parley.AuthRequired}} {
 		for _, name := range []string{"", " ", ",", "\x00", "\xff", "two\nlines", strings.Repeat("n", 65)} {

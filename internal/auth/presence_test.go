@@ -8,8 +8,7 @@ import (
 	"github.com/parley-chat/parley/client/parleytest"
 )
 
-// TestPresenceOfOthers: a stranger cannot tell others that a user writes, and neither can a program
-// that can only read.
+// TestPresenceOfOthers: neither an anonymous client nor a read-only token can report a user as typing.
 func TestPresenceOfOthers(t *testing.T) {
 	fake := parleytest.NewFake()
 	defer fake.Close()
@@ -44,8 +43,9 @@ func TestPresenceOfOthers(t *testing.T) {
 	}
 }
 
-// TestStrangersStartNoSearch: a refusal after the search would tell by its time whether a user has a word.
-func TestStrangersStartNoSearch(t *testing.T) {
+// TestAnonymousClientsStartNoSearch: the refusal must come before the search, or its timing would
+// reveal whether a user's messages contain a word.
+func TestAnonymousClientsStartNoSearch(t *testing.T) {
 	fake := parleytest.NewFake()
 	defer fake.Close()
 	told := &queries{Cluster: fake}

@@ -32,7 +32,7 @@ import (
 	"github.com/parley-chat/parley/wire/mux"
 )
 
-// serve puts gateways before the stage's guard, as a node does, and returns their port.
+// serve starts gateways in front of the stage's Authorizer, as a node does, and returns their port.
 func (s *stage) serve() string {
 	s.t.Helper()
 	return s.serveAnonymous(s.guard.Anonymous)
@@ -63,8 +63,7 @@ func (s *stage) serveAnonymous(anonymous func(address string) parley.Service, pr
 	return ln.Addr().String()
 }
 
-// TestAddresses: every gateway says at which address a client is that has not logged in, also behind a
-// proxy.
+// TestAddresses: every gateway passes on the address of an anonymous client, even behind a proxy.
 func TestAddresses(t *testing.T) {
 	s := newStage(t, parley.Policy{}, "guest")
 	addresses := make(chan string, 10)
@@ -139,7 +138,7 @@ func TestAddresses(t *testing.T) {
 		clients++
 		client := fmt.Sprint("192.0.2.", clients)
 		header = "PROXY TCP4 " + client + " 192.0.2.9 99 3000\r\n"
-		check(name, "192.0.2.99", client) // who is no proxy cannot forward
+		check(name, "192.0.2.99", client) // only a trusted proxy may forward an address
 	}
 	header = ""
 	for name, want := range map[string]string{"framed": "", "classic": "", "gRPC": "198.51.100.1", "JSON": "198.51.100.2"} {

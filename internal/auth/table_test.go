@@ -258,8 +258,11 @@ func table(t *testing.T, text string) (columns []string, rows map[string][]strin
 		f := strings.Fields(line)
 		if i == 0 {
 			columns = f
-		} else if rows[f[0]] = f[1:]; len(f)-1 != len(columns) {
-			t.Fatalf("%q has %d cells, want %d", line, len(f)-1, len(columns))
+		} else {
+			rows[f[0]] = f[1:]
+			if len(f)-1 != len(columns) {
+				t.Fatalf("%q has %d cells, want %d", line, len(f)-1, len(columns))
+			}
 		}
 	}
 	for _, name := range vocabulary(t) {

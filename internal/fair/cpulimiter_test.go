@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestShare: the work has a maximum at a time, and the places rest longer when more work waits.
-func TestShare(t *testing.T) {
+// TestCPULimiter: only a fixed number of jobs run at a time, and slots rest longer when more jobs wait.
+func TestCPULimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewCPULimiter(2, 3)
 		began := time.Now()

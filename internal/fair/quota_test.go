@@ -2,7 +2,7 @@ package fair
 
 import "testing"
 
-func TestMost(t *testing.T) {
+func TestQuota(t *testing.T) {
 	const total = 16384
 	used := 0
 	take := func(address string) (n int) {
@@ -16,7 +16,7 @@ func TestMost(t *testing.T) {
 		t.Errorf("the first address gets %d", n)
 	}
 	for range 100 {
-		take("stranger")
+		take("attacker")
 	}
 	if free := total - used; free < total/200 {
 		t.Errorf("101 greedy addresses leave %d to others", free)

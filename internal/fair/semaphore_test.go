@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// TestSemaphoreServesTheLeastFirst: those who have nothing yet come before somebody who has much, and
-// one address can have all while nobody else wants any.
+// TestSemaphoreServesTheLeastFirst: an address that holds nothing is served before one that holds a lot,
+// and one address can take everything while nobody else wants any.
 func TestSemaphoreServesTheLeastFirst(t *testing.T) {
-	s := NewSemaphore(4, "places")
+	s := NewSemaphore(4, "slots")
 	for range 4 {
 		if !s.TryAcquire("greedy", 1) {
 			t.Fatal("one address cannot have all")
@@ -43,9 +43,9 @@ func TestSemaphoreServesTheLeastFirst(t *testing.T) {
 	}
 }
 
-// TestBudgetLeavesAShare: however many addresses take all that they can get, the next one gets half
-// as much as each of them has, or more.
-func TestBudgetLeavesAShare(t *testing.T) {
+// TestBudgetLeavesRoomForOthers: however many addresses take all that they can get, the next one still
+// gets at least half as much as each of them.
+func TestBudgetLeavesRoomForOthers(t *testing.T) {
 	const size = 10_000
 	for n := 1; n <= 50; n++ {
 		b := NewBudget(size, "bytes")
@@ -73,14 +73,14 @@ func TestBudgetLeavesAShare(t *testing.T) {
 	}
 }
 
-// TestSemaphoreNeverHangs: with any schedule, what is held stays within the limit, and nobody
-// waits for what is there.
+// TestSemaphoreNeverHangs: under any schedule, the total stays within the limit, and nobody waits
+// for capacity that is free.
 func TestSemaphoreNeverHangs(t *testing.T) {
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		s := NewSemaphore(20, "places")
+		s := NewSemaphore(20, "slots")
 		if seed%2 == 0 {
-			s = NewBudget(20, "places")
+			s = NewBudget(20, "slots")
 		}
 		type holding struct {
 			who string
@@ -150,12 +150,12 @@ func TestSemaphoreNeverHangs(t *testing.T) {
 // TestAcquireEndsWithItsContext: the error names the limit, and nothing is lost.
 func TestAcquireEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewSemaphore(2, "places")
+		s := NewSemaphore(2, "slots")
 		s.TryAcquire("a", 2)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		err := s.Acquire(ctx, "b", 1)
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "2 places: limit 2") {
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "2 slots: limit 2") {
 			t.Errorf("error: %v", err)
 		}
 		go func() {
@@ -172,9 +172,9 @@ func TestAcquireEndsWithItsContext(t *testing.T) {
 	})
 }
 
-// TestIdleAddressesAreForgotten: the memory depends on those who hold something now.
+// TestIdleAddressesAreForgotten: memory use depends only on the addresses that currently hold something.
 func TestIdleAddressesAreForgotten(t *testing.T) {
-	s := NewSemaphore(10, "places")
+	s := NewSemaphore(10, "slots")
 	for i := range 100_000 {
 		who := fmt.Sprint(i)
 		s.TryAcquire(who, 1)
@@ -186,7 +186,7 @@ func TestIdleAddressesAreForgotten(t *testing.T) {
 }
 
 func BenchmarkSemaphore(b *testing.B) {
-	s := NewSemaphore(1<<20, "places")
+	s := NewSemaphore(1<<20, "slots")
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {

@@ -16,7 +16,8 @@ func TestAddressesTakeTurns(t *testing.T) {
 		if got := []string{<-done, <-done, <-done, <-done}; slices.Index(got, "other") != 1 {
 			t.Errorf("the order: %q", got)
 		}
-		if synctest.Wait(); len(turns.lanes) > 0 {
+		synctest.Wait()
+		if len(turns.lanes) > 0 {
 			t.Errorf("lanes are left: %v", turns.lanes)
 		}
 	})

@@ -16,8 +16,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// share uploads a file and sends it to #ops.
-func (w *world) share(u parley.Upload, away ...*server) (parley.File, parley.MessageID) {
+// attach uploads a file and sends it to #ops.
+func (w *world) attach(u parley.Upload, away ...*server) (parley.File, parley.MessageID) {
 	f, err := w.try(w.servers[0], u, away...)
 	w.must(err)
 	id := w.ask(w.servers[0], f)()
@@ -27,7 +27,7 @@ func (w *world) share(u parley.Upload, away ...*server) (parley.File, parley.Mes
 
 func (w *world) read(s *server, id parley.MessageID) ([]byte, error) {
 	defer synctest.Wait()
-	f, r, err := s.keeper.Download(w.t.Context(), parley.Download{Of: "#ops", By: "bob", Message: id})
+	f, r, err := s.replicator.Download(w.t.Context(), parley.Download{Of: "#ops", By: "bob", Message: id})
 	if err != nil {
 		return nil, err
 	}
@@ -35,12 +35,13 @@ func (w *world) read(s *server, id parley.MessageID) ([]byte, error) {
 }
 
 func (w *world) refused(err error, code parley.Code, text string) {
-	if w.t.Helper(); parley.CodeOf(err) != code || !strings.Contains(err.Error(), text) {
+	w.t.Helper()
+	if parley.CodeOf(err) != code || !strings.Contains(err.Error(), text) {
 		w.fail("got %v, want %v with %q", err, code, text)
 	}
 }
 
-// flip changes a byte of a file. A negative place counts from the end.
+// flip changes one byte of a file. A negative offset counts from the end.
 func (w *world) flip(dir string, f parley.File, at int) {
 	path := newStore(dir).pathOf(f)
 	b, err := os.ReadFile(path)
@@ -56,7 +57,7 @@ func TestEveryNodeReadsEverySize(t *testing.T) {
 			for _, preview := range []string{"", "preview"} {
 				u := ofAnn(size)
 				u.Preview = []byte(preview)
-				f, id := w.share(u, w.servers[2])
+				f, id := w.attach(u, w.servers[2])
 				for _, s := range w.servers {
 					if b, err := w.read(s, id); err != nil || string(b) != string(content(size))+preview || f.Hash != sha256.Sum256(b[:size]) {
 						w.fail("%s has %d of %d bytes: %v", s.ID, len(b), size, err)
@@ -74,7 +75,7 @@ func TestCountFailsOnlyWithoutMajority(t *testing.T) {
 		f := w.upload(leader, other)
 		count := func(found bool, code parley.Code, away ...*server) {
 			w.without(away, func() {
-				if c, err := leader.keeper.Count(w.t.Context(), f.ID); found != (c != nil) || parley.CodeOf(err) != code {
+				if c, err := leader.replicator.Count(w.t.Context(), f.ID); found != (c != nil) || parley.CodeOf(err) != code {
 					w.fail("%d voters are silent: got %v, %v", len(away), c, err)
 				}
 			})
@@ -89,12 +90,12 @@ func TestDamageIsRepaired(t *testing.T) {
 	for _, at := range []int{0, 2 * blockSize, 3*blockSize + 5, -20, -8, -1} {
 		inWorld(t, 3, func(w *world) {
 			a, b := w.servers[0], w.servers[1]
-			f, id := w.share(ofAnn(3 * blockSize))
+			f, id := w.attach(ofAnn(3 * blockSize))
 			w.flip(a.dir, f, at)
 			w.flip(b.dir, f, at)
 			for _, s := range []*server{a, b} {
-				if got, err := w.read(s, id); !bytes.Equal(got, content(3*blockSize)) || s.keeper.Health().Damaged != 1 {
-					w.fail("byte %d: %s has read %d bytes: %v, %+v", at, s.ID, len(got), err, s.keeper.Health())
+				if got, err := w.read(s, id); !bytes.Equal(got, content(3*blockSize)) || s.replicator.Health().Damaged != 1 {
+					w.fail("byte %d: %s has read %d bytes: %v, %+v", at, s.ID, len(got), err, s.replicator.Health())
 				}
 			}
 			w.rest()
@@ -119,14 +120,14 @@ func TestFailedUploadLeavesNothing(t *testing.T) {
 		_, err = w.try(a, ofAnn(10), c)
 		w.refused(err, parley.CodeMailboxFull, "n1: the disk is too full")
 		for _, s := range w.servers {
-			if left := w.list(s); len(left) > 0 || s.keeper.pending.all != 0 {
-				w.fail("%s has %v, and counts %d bytes", s.ID, left, s.keeper.pending.all)
+			if left := w.list(s); len(left) > 0 || s.replicator.pending.all != 0 {
+				w.fail("%s has %v, and counts %d bytes", s.ID, left, s.replicator.pending.all)
 			}
 		}
 	})
 }
 
-func TestUploadsWithoutMessageHaveShares(t *testing.T) {
+func TestUnattachedUploadsHaveQuotas(t *testing.T) {
 	t.Parallel()
 	inWorld(t, 1, func(w *world) {
 		a := w.servers[0]
@@ -141,9 +142,9 @@ func TestUploadsWithoutMessageHaveShares(t *testing.T) {
 			}
 			return n
 		}
-		_, taken := w.share(ofAnn(1))
-		w.share(ofAnn(1))
-		w.takeBack(taken) // its bytes stay, so it counts
+		_, taken := w.attach(ofAnn(1))
+		w.attach(ofAnn(1))
+		w.redact(taken) // its bytes stay, so it counts
 		if n := fill("ann", "here"); n != minPending/minUpload-1 {
 			w.fail("ann has made %d uploads", n)
 		}
@@ -152,7 +153,8 @@ func TestUploadsWithoutMessageHaveShares(t *testing.T) {
 		w.refused(upload("eve", "here"), parley.CodeMailboxFull, "the address has too many")
 		w.must(upload("eve", "there"))
 
-		if w.now = w.now.Add(3 * time.Hour); !a.keeper.Reconcile(t.Context()) {
+		w.now = w.now.Add(3 * time.Hour)
+		if !a.replicator.Reconcile(t.Context()) {
 			w.fail("an idle cluster would keep the uploads")
 		}
 		w.rest()
@@ -160,38 +162,38 @@ func TestUploadsWithoutMessageHaveShares(t *testing.T) {
 	})
 }
 
-// A stranger sends as much as all uploads without a message may have, and takes it back.
-func TestTakenBackFilesLeaveSpaceForOthers(t *testing.T) {
+// An attacker attaches as many bytes as the quota for all unattached uploads, and deletes the messages.
+func TestFilesOfDeletedMessagesLeaveSpaceForOthers(t *testing.T) {
 	inWorld(t, 1, func(w *world) {
 		a := w.servers[0]
-		takeBack := func(bytes int64) {
-			f, id := w.share(parley.Upload{By: "ann", Address: "there", Body: strings.NewReader("x")})
-			a.keeper.pending.uploads[f.ID].bytes = bytes
-			w.tend(a)
-			w.takeBack(id)
+		redact := func(bytes int64) {
+			f, id := w.attach(parley.Upload{By: "ann", Address: "there", Body: strings.NewReader("x")})
+			a.replicator.pending.uploads[f.ID].bytes = bytes
+			w.reconcile(a)
+			w.redact(id)
 			w.catchUp(a)
-			w.tend(a)
+			w.reconcile(a)
 		}
 		upload := func(address string) error {
 			_, err := w.try(a, parley.Upload{By: "eve", Address: address, Body: strings.NewReader("x")})
 			return err
 		}
-		takeBack(3 << 30)
+		redact(3 << 30)
 		w.refused(upload("there"), parley.CodeMailboxFull, "taken back")
 		w.must(upload("here"))
 
 		w.do(parley.SetPolicy{Policy: parley.Policy{Files: 2 << 30}}) // the disk is planned for this
 		w.catchUp(a)
-		w.tend(a)
+		w.reconcile(a)
 		w.refused(upload("here"), parley.CodeMailboxFull, "too many uploads")
 	})
 }
 
-// TestBrokenUploadsDelayNobody: uploads that are broken off cost no quota, so they must not come at any rate.
+// TestBrokenUploadsDelayNobody: aborted uploads use up no quota, so they must be rate-limited.
 func TestBrokenUploadsDelayNobody(t *testing.T) {
 	inWorld(t, 1, func(w *world) {
 		const many = 10 * maxStarting
-		k, began := w.servers[0].keeper, time.Now()
+		k, began := w.servers[0].replicator, time.Now()
 		var broken sync.WaitGroup
 		for range many {
 			broken.Go(func() {
@@ -205,7 +207,8 @@ func TestBrokenUploadsDelayNobody(t *testing.T) {
 				w.fail("ann's upload took %v, %v", time.Since(asked), err)
 			}
 		}
-		if broken.Wait(); time.Since(began) < (many/maxStarting-1)*startTime {
+		broken.Wait()
+		if time.Since(began) < (many/maxStarting-1)*startTime {
 			w.fail("%d broken uploads took only %v", many, time.Since(began))
 		}
 	})
@@ -214,19 +217,19 @@ func TestBrokenUploadsDelayNobody(t *testing.T) {
 func TestBackupDirectory(t *testing.T) {
 	inWorld(t, 1, func(w *world) {
 		a, dir := w.servers[0], filepath.Join(w.dir, "backup")
-		_, taken := w.share(ofAnn(10))
-		f, _ := w.share(ofAnn(partSize + 10))
+		_, taken := w.attach(ofAnn(10))
+		f, _ := w.attach(ofAnn(partSize + 10))
 		referenced := w.head.Files()
-		release := a.keeper.Hold()
-		w.takeBack(taken)
+		release := a.replicator.Hold()
+		w.redact(taken)
 		w.pass(3 * time.Hour)
 		w.catchUp(a)
-		w.tend(a)
+		w.reconcile(a)
 		for _, copied := range []int{2, 0} {
 			var sent bytes.Buffer
 			has, err := List(dir)
 			w.must(err)
-			w.must(a.keeper.Export(t.Context(), &sent, referenced, has))
+			w.must(a.replicator.Export(t.Context(), &sent, referenced, has))
 			if r, err := Import(dir, &sent); err != nil || r.Whole.Files != copied {
 				w.fail("copy: %+v, %v", r, err)
 			}

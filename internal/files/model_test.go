@@ -16,7 +16,7 @@ var (
 	seed      = flag.Uint64("seed", 0, "of the first schedule (0 = random)")
 )
 
-// TestRaces has the shortest schedule for each race of ADR 102. The world checks the promises at each step.
+// TestRaces runs the shortest schedule for each race of ADR 102. The world checks the invariants at each step.
 func TestRaces(t *testing.T) {
 	for name, race := range map[string]func(w *world, a, b, c *server){
 		"power is lost after the answer": func(w *world, a, b, c *server) {
@@ -48,22 +48,22 @@ func TestRaces(t *testing.T) {
 		"the last message is deleted": func(w *world, a, b, c *server) {
 			f := w.upload(a)
 			first, commit := w.ask(a, f)(), w.ask(a, f)
-			w.takeBack(first)
+			w.redact(first)
 			w.catchUp(a, b)
-			w.tend(a, b)
+			w.reconcile(a, b)
 			commit()
 		},
 		"clocks are ahead": func(w *world, a, b, c *server) {
 			commit := w.ask(a, w.upload(a))
 			a.clock, b.clock = 3*time.Hour, 3*time.Hour
-			w.tend(a, b)
+			w.reconcile(a, b)
 			commit()
 		},
 		"the message is late": func(w *world, a, b, c *server) {
 			commit := w.ask(a, w.upload(a))
 			w.pass(3 * time.Hour)
 			w.catchUp(a, b)
-			w.tend(a, b)
+			w.reconcile(a, b)
 			commit()
 		},
 		"empty nodes get votes": func(w *world, a, b, c *server) {
@@ -113,7 +113,7 @@ func TestRaces(t *testing.T) {
 	}
 }
 
-// TestModel searches random schedules for one that loses a file, or leaves bytes for ever.
+// TestModel searches random schedules for one that loses a file, or never deletes one.
 func TestModel(t *testing.T) {
 	t.Parallel()
 	first := *seed
@@ -128,7 +128,8 @@ func TestModel(t *testing.T) {
 			(&schedule{world: w, rng: rng, happened: happened}).run()
 		})
 	}
-	if t.Logf("%d schedules: %v", *schedules, happened); *schedules >= 100 && (happened["messages"] == 0 || happened["changes"] == 0) {
+	t.Logf("%d schedules: %v", *schedules, happened)
+	if *schedules >= 100 && (happened["messages"] == 0 || happened["changes"] == 0) {
 		t.Error("too little has happened")
 	}
 }
@@ -167,7 +168,7 @@ func (x *schedule) some() []*server {
 	return slices.DeleteFunc(slices.Clone(x.servers), func(*server) bool { return x.rng.IntN(4) > 0 })
 }
 
-// propose lets something get its place in the log, now or much later.
+// propose commits something to the log, either now or after an arbitrary delay.
 func (x *schedule) propose(commit func()) {
 	if x.most(runs) && x.rng.IntN(2) == 0 {
 		commit()
@@ -214,19 +215,21 @@ func (x *schedule) sendAgain(leader *server) {
 
 func (x *schedule) delete(*server) {
 	if len(x.messages) > 0 {
-		x.propose(func() { x.takeBack(pick(x, x.messages)) })
+		x.propose(func() { x.redact(pick(x, x.messages)) })
 	}
 }
 
 func (x *schedule) apply(s *server) {
 	at := int(s.state.Applied())
-	if s.state.ApplyBatch(x.log[at:min(at+x.rng.IntN(12), len(x.log))]); x.rng.IntN(2) == 0 {
-		x.without(x.some(), func() { x.tend(s) })
+	s.state.ApplyBatch(x.log[at:min(at+x.rng.IntN(12), len(x.log))])
+	if x.rng.IntN(2) == 0 {
+		x.without(x.some(), func() { x.reconcile(s) })
 	}
 }
 
 func (x *schedule) crash(s *server) {
-	if x.happened["crashes"]++; x.rng.IntN(2) == 0 {
+	x.happened["crashes"]++
+	if x.rng.IntN(2) == 0 {
 		x.losePower(s)
 	} else {
 		s.dieIn = 1 + x.rng.IntN(2)

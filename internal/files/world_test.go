@@ -23,8 +23,8 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// world is a cluster of real keepers and real state machines. The test is their Raft: it decides what is in
-// the log, and how far each server has come.
+// world is a cluster of real replicators and real state machines. The test stands in for Raft: it decides
+// what is in the log, and how much of it each server has applied.
 type world struct {
 	t       *testing.T
 	dir     string
@@ -41,16 +41,16 @@ type server struct {
 	raft.Server
 	dir   string
 	state *fsm.FSM
-	clock time.Duration // by which it is wrong
+	clock time.Duration // its clock's skew
 	space int64
 	away  bool // calls do not reach it
 	gone  bool // its disk is lost
 
-	mu      sync.Mutex
-	keeper  *Replicator      // nil: it does not run
-	dieIn   int              // the process is killed before this flush; 0: never
-	flushed map[string]int64 // bytes, by the ID of the file
-	names   []string         // in the directory, at its last flush
+	mu         sync.Mutex
+	replicator *Replicator      // nil: it does not run
+	dieIn      int              // the process is killed before this flush; 0: never
+	flushed    map[string]int64 // bytes, by the ID of the file
+	names      []string         // in the directory, at its last flush
 }
 
 // inWorld runs f with the voters n0, n1 and so on. ann and bob are members of #ops, and eve is not.
@@ -86,7 +86,8 @@ func (w *world) fail(format string, args ...any) {
 }
 
 func (w *world) must(err error) {
-	if w.t.Helper(); err != nil {
+	w.t.Helper()
+	if err != nil {
 		w.fail("%v", err)
 	}
 }
@@ -120,13 +121,13 @@ func (w *world) start(s *server, index uint64) {
 		Fatal: func(error) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	w.must(err)
-	s.keeper = k
+	s.replicator = k
 }
 
 func (s *server) process() *Replicator {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.keeper
+	return s.replicator
 }
 
 func (w *world) call(_ context.Context, node string, head []byte, body *io.SectionReader) ([]byte, error) {
@@ -143,7 +144,7 @@ func (s *server) sync(f *os.File) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.dieIn == 1 {
-		s.keeper = nil
+		s.replicator = nil
 		return errors.New("killed")
 	}
 	s.dieIn--
@@ -156,7 +157,7 @@ func (s *server) sync(f *os.File) error {
 	return err
 }
 
-// durable returns whether a power loss would leave a file. Of a lost disk, it says what the disk had.
+// durable reports whether a file would survive a power loss. For a lost disk, it uses the disk's last state.
 func (s *server) durable(f parley.File) bool {
 	path := newStore(s.dir).pathOf(f)
 	info, err := os.Stat(path)
@@ -171,9 +172,10 @@ func (w *world) list(s *server) []os.DirEntry {
 
 func (w *world) losePower(s *server) {
 	w.note("%s loses power", s.ID)
-	s.keeper = nil
+	s.replicator = nil
 	for _, e := range w.list(s) {
-		if id, _, _ := strings.Cut(e.Name(), "."); slices.Contains(s.names, e.Name()) {
+		id, _, _ := strings.Cut(e.Name(), ".")
+		if slices.Contains(s.names, e.Name()) {
 			w.must(os.Truncate(filepath.Join(s.dir, e.Name()), s.flushed[id]))
 		} else {
 			w.must(os.Remove(filepath.Join(s.dir, e.Name())))
@@ -183,7 +185,7 @@ func (w *world) losePower(s *server) {
 
 func (w *world) loseDisk(s *server) {
 	w.note("%s loses its disk", s.ID)
-	s.keeper, s.gone = nil, true
+	s.replicator, s.gone = nil, true
 }
 
 // without runs f while some servers cannot be reached.
@@ -234,10 +236,10 @@ func (w *world) catchUp(servers ...*server) {
 	}
 }
 
-func (w *world) tend(servers ...*server) {
+func (w *world) reconcile(servers ...*server) {
 	for _, s := range servers {
 		w.note("%s tends its files at index %d", s.ID, s.state.Applied())
-		w.without(nil, func() { s.keeper.Reconcile(w.t.Context()) })
+		w.without(nil, func() { s.replicator.Reconcile(w.t.Context()) })
 	}
 	w.check()
 }
@@ -247,7 +249,7 @@ func content(size int) []byte { return bytes.Repeat([]byte("0123456789abc"), siz
 
 // try makes an upload, which does not reach some servers.
 func (w *world) try(at *server, u parley.Upload, away ...*server) (f parley.File, err error) {
-	w.without(away, func() { f, err = at.keeper.Upload(w.t.Context(), u) })
+	w.without(away, func() { f, err = at.replicator.Upload(w.t.Context(), u) })
 	w.note("upload at %s: %v, %v", at.ID, f.ID, err)
 	return f, err
 }
@@ -261,10 +263,10 @@ func (w *world) upload(at *server, away ...*server) parley.File {
 	return f
 }
 
-// ask lets a leader, of now or of before, ask for a file. commit gives the message its place in the log.
+// ask has a current or former leader check that a majority has a file. commit appends the message to the log.
 func (w *world) ask(leader *server, f parley.File, away ...*server) (commit func() parley.MessageID) {
 	var counted *fsm.ReplicatedFile
-	w.without(away, func() { counted, _ = leader.keeper.Count(w.t.Context(), f.ID) })
+	w.without(away, func() { counted, _ = leader.replicator.Count(w.t.Context(), f.ID) })
 	w.note("%s asks for %v: %v", leader.ID, f.ID, counted != nil)
 	return func() parley.MessageID {
 		var b fsm.Batch
@@ -281,8 +283,8 @@ func (w *world) ask(leader *server, f parley.File, away ...*server) (commit func
 	}
 }
 
-func (w *world) takeBack(id parley.MessageID) {
-	w.note("index %d: the message of index %d is taken back", len(w.log)+1, id.Index())
+func (w *world) redact(id parley.MessageID) {
+	w.note("index %d: the message of index %d is deleted", len(w.log)+1, id.Index())
 	w.do(parley.Send{From: "ann", To: "#ops", Attributes: parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedaction, parley.AttrRe: id.String()})})
 }
 
@@ -293,11 +295,11 @@ func (w *world) join(s *server) *server {
 	return s
 }
 
-// change lets a leader check a vote for a server, or its removal. commit does what Raft does with the change.
+// change has a leader check a server's promotion or removal. commit applies the change as Raft would.
 func (w *world) change(leader, s *server, votes bool, away ...*server) (commit func() error) {
 	var prevIndex uint64
 	var err error
-	w.without(away, func() { prevIndex, err = leader.keeper.CheckVoters(w.t.Context(), s.ID, votes) })
+	w.without(away, func() { prevIndex, err = leader.replicator.CheckVoters(w.t.Context(), s.ID, votes) })
 	w.note("%s checks whether %s can have a vote (%v): %v", leader.ID, s.ID, votes, err)
 	return func() error {
 		servers, index := w.head.Servers()
@@ -305,7 +307,8 @@ func (w *world) change(leader, s *server, votes bool, away ...*server) (commit f
 		if err != nil || i < 0 || prevIndex != 0 && prevIndex != index {
 			return errors.Join(err, errors.New("not changed"))
 		}
-		if servers[i] = s.Server; !votes {
+		servers[i] = s.Server
+		if !votes {
 			servers = slices.Delete(servers, i, i+1)
 		}
 		if !w.mostOf(servers, runs) {
@@ -335,7 +338,7 @@ func (w *world) recover(from *server) *server {
 	return s
 }
 
-func runs(s *server) bool { return s.keeper != nil }
+func runs(s *server) bool { return s.replicator != nil }
 
 // among returns the servers of a configuration.
 func (w *world) among(servers []raft.Server) []*server {
@@ -344,7 +347,7 @@ func (w *world) among(servers []raft.Server) []*server {
 	})
 }
 
-// most returns whether something is true of a majority of the voters.
+// most reports whether a condition holds for a majority of the voters.
 func (w *world) most(is func(*server) bool) bool {
 	servers, _ := w.head.Servers()
 	return w.mostOf(servers, is)
@@ -355,7 +358,7 @@ func (w *world) mostOf(servers []raft.Server, is func(*server) bool) bool {
 	return 2*len(slices.DeleteFunc(w.among(voters), is)) < len(voters)
 }
 
-// check checks the first promise: a named file is on a disk, whichever minority of the disks is lost.
+// check checks safety: every referenced file survives the loss of any minority of the disks.
 func (w *world) check() {
 	for _, f := range w.head.Files() {
 		if !w.lost[f.ID] && w.most(func(s *server) bool { return !s.gone && !s.durable(f) }) {
@@ -364,19 +367,20 @@ func (w *world) check() {
 	}
 }
 
-// rest checks the second promise: when all is quiet, every server has every named file, and no other one.
+// rest checks convergence: once all is quiet, every server has exactly the referenced files.
 func (w *world) rest() {
 	servers, _ := w.head.Servers()
 	left := slices.DeleteFunc(w.among(servers), func(s *server) bool { return s.gone })
 	w.pass(24 * time.Hour)
 	for _, s := range left {
-		if s.dieIn = 0; !runs(s) {
+		s.dieIn = 0
+		if !runs(s) {
 			w.start(s, 0)
 		}
 	}
 	time.Sleep(2 * abandonAfter)
 	w.catchUp(left...)
-	w.tend(left...)
+	w.reconcile(left...)
 	referenced := slices.DeleteFunc(w.head.Files(), func(f parley.File) bool { return w.lost[f.ID] })
 	for _, s := range left {
 		for _, f := range referenced {
@@ -384,8 +388,8 @@ func (w *world) rest() {
 				w.fail("%s lacks %v in the end", s.ID, f.ID)
 			}
 		}
-		if n := len(w.list(s)); n != len(referenced) || s.keeper.Health().Lacking.Files > 0 {
-			w.fail("%s has %d files in the end, and messages name %d: %+v", s.ID, n, len(referenced), s.keeper.Health())
+		if n := len(w.list(s)); n != len(referenced) || s.replicator.Health().Lacking.Files > 0 {
+			w.fail("%s has %d files in the end, and messages name %d: %+v", s.ID, n, len(referenced), s.replicator.Health())
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// The test program is also the program of the nodes.
+// The test binary also acts as the nodes' binary.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
@@ -52,7 +52,7 @@ func fakeServe(args []string) int {
 		fmt.Println(err)
 		return 1
 	}
-	if slices.Contains(args, "--slow-start") { // has not come to catching signals
+	if slices.Contains(args, "--slow-start") { // has not installed its signal handler yet
 		select {}
 	}
 	term := make(chan os.Signal, 1)
@@ -166,7 +166,7 @@ func TestLifeOfANode(t *testing.T) {
 	}
 }
 
-func TestNodeEndsByItself(t *testing.T) {
+func TestNodeExitsByItself(t *testing.T) {
 	exits := make(chan local.Exit, 10)
 	c := newCluster(t, local.Config{Nodes: 1, OnExit: func(e local.Exit) { exits <- e }})
 	n := c.Node("n1")
@@ -180,7 +180,7 @@ func TestNodeEndsByItself(t *testing.T) {
 	if e := <-exits; e.Wanted || e.Err == nil {
 		t.Errorf("exit %+v", e)
 	}
-	if err := n.Start(); err != nil { // another life, another log
+	if err := n.Start(); err != nil { // a new process, so a new part of the log
 		t.Fatal(err)
 	}
 	if err := n.WaitReady(t.Context()); err != nil {

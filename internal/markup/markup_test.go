@@ -18,7 +18,7 @@ func TestPlain(t *testing.T) {
 		"`*a*`": "", "```\n_a_ [a](https://a.example)\n```": "", "https://a.example/_a_": "", "~not~": "",
 	} {
 		if got := Plain(&parley.Message{From: "#ops", Body: text}); got != cmp.Or(want, text) {
-			t.Errorf("%q of a program is %q, want %q", text, got, cmp.Or(want, text))
+			t.Errorf("%q of a bot is %q, want %q", text, got, cmp.Or(want, text))
 		}
 		if got := Plain(&parley.Message{From: "ann", Body: text}); got != text {
 			t.Errorf("%q of a person is %q", text, got)

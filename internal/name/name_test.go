@@ -78,7 +78,7 @@ func TestSame(t *testing.T) {
 	}
 }
 
-func TestCalls(t *testing.T) {
+func TestMentions(t *testing.T) {
 	for text, want := range map[string]string{
 		"it will do": "", "will: look": "will", "no\nWill, look": "will", "I will, soon": "", "all: build": "", "here, look": "",
 		"ask @ann.": "ann.|ann", "(@Ann)": "ann)|ann", "@ann's": "ann's|ann", "@ann-marie": "ann-marie", "*@ann*": "ann",
@@ -98,8 +98,8 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// TestAllOfUnicode: what is shown, and the key, are names of the same user. Nothing that readers
-// cannot see makes another user.
+// TestAllOfUnicode: for every character, the display name and the key resolve to the same user, and no
+// invisible character makes a different user.
 func TestAllOfUnicode(t *testing.T) {
 	names := 0
 	for r := rune(0x80); r <= unicode.MaxRune; r++ {

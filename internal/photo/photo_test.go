@@ -26,9 +26,9 @@ func read(t testing.TB, name string) []byte {
 	return b
 }
 
-// exiftool has written the places into the pictures, as Exif and as XMP. ImageMagick has made
-// magick.png of a JPEG.
-func TestWithoutPlace(t *testing.T) {
+// exiftool wrote the locations into the test images, as Exif and as XMP. ImageMagick converted a
+// JPEG to magick.png.
+func TestStripLocation(t *testing.T) {
 	for _, format := range formats {
 		got := StripLocation(read(t, "place."+format))
 		if *update {
@@ -66,7 +66,7 @@ func TestEndlessDirectoriesAreSkipped(t *testing.T) {
 	}
 }
 
-func FuzzWithoutPlace(f *testing.F) {
+func FuzzStripLocation(f *testing.F) {
 	for _, format := range formats {
 		f.Add(read(f, "place."+format))
 	}

@@ -10,8 +10,7 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// TestHubKeepsNoEntry: what waits for a watcher does not keep the log entry, of which
-// an event's texts are parts, in memory.
+// TestHubKeepsNoEntry: a queued event must not pin in memory the log entry that its strings came from.
 func TestHubKeepsNoEntry(t *testing.T) {
 	entry := strings.Repeat("box", 100)
 	first := uintptr(unsafe.Pointer(unsafe.StringData(entry)))
@@ -116,8 +115,8 @@ func TestHubFallsBehind(t *testing.T) {
 	}
 }
 
-// TestHubRooms: the rooms of a user need memory once, and not for each watch. A watch that knows only older rooms
-// changes nothing.
+// TestHubRooms: a user's rooms are stored once, not for each watch. A watch with an outdated list of
+// rooms changes nothing.
 func TestHubRooms(t *testing.T) {
 	h := NewHub(100)
 	rooms := make([]string, 1000)

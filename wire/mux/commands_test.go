@@ -53,11 +53,11 @@ func TestConnectionsShareCommands(t *testing.T) {
 }
 
 // A few clients with large messages must not fill the leader's queue.
-func TestLargeCommandsTakeMorePlaces(t *testing.T) {
+func TestLargeCommandsTakeMoreSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		places := fair.NewSemaphore(8, "places")
+		slots := fair.NewSemaphore(8, "slots")
 		svc := newPendingService()
-		c := connect(t, svc, ServerConfig{Commands: places}, ConnConfig{})
+		c := connect(t, svc, ServerConfig{Commands: slots}, ConnConfig{})
 		for n := range uint64(3) {
 			c.do(send(n+1, strings.Repeat("x", 10<<10)))
 		}
@@ -69,8 +69,8 @@ func TestLargeCommandsTakeMorePlaces(t *testing.T) {
 			svc.answer(0)
 		}
 		synctest.Wait()
-		if !places.TryAcquire("", 8) {
-			t.Error("not all places are free again")
+		if !slots.TryAcquire("", 8) {
+			t.Error("not all slots are free again")
 		}
 		c.stop()
 	})

@@ -53,7 +53,8 @@ func TestAnswersCarryWhatTheServiceSaid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got parley.Request
 		svc := &fake{start: func(_ context.Context, r parley.Request, done func(parley.Result, error)) {
-			switch got = r; r.Command.(type) {
+			got = r
+			switch r.Command.(type) {
 			case parley.Ack:
 				done(parley.Result{Code: parley.CodeNoSuchUser, Detail: "no bob"}, nil)
 			case parley.DeleteUser:
@@ -310,8 +311,8 @@ func TestSlowNetwork(t *testing.T) {
 	})
 }
 
-// A server answers no pings while it checks a login, because it waits for other logins. Dead
-// ones are noticed as soon as before again.
+// A server answers no pings while it checks a login, so the client must wait longer. After the
+// login, it must detect a dead server as quickly as before.
 func TestSlowLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		login := func(context.Context, parley.Credentials) (parley.Service, parley.Identity, error) {

@@ -48,7 +48,7 @@ func TestIdleGoroutines(t *testing.T) {
 	}
 }
 
-// term is who leads.
+// term is one period of leadership.
 type term struct {
 	mu      sync.Mutex
 	leader  parley.Leader

@@ -136,7 +136,7 @@ func serving(t testing.TB, nc net.Conn, svc parley.Service, cfg ServerConfig) (c
 	return stop, serve
 }
 
-// raw is a client that says what it likes.
+// raw is a client that can send arbitrary frames.
 type raw struct {
 	t  testing.TB
 	nc net.Conn
@@ -176,7 +176,7 @@ func (r *raw) expect(kind wire.Kind, id uint64) wire.Frame {
 	return f
 }
 
-// outcome is what a done callback was given.
+// outcome holds the arguments of a done callback.
 type outcome struct {
 	result parley.Result
 	err    error

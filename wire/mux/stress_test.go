@@ -85,7 +85,8 @@ func TestEverythingAtOnce(t *testing.T) {
 					begun.Add(1)
 					slot := make(chan struct{})
 					c.Do(send(seq, "x"), func(r parley.Result, err error) {
-						if ended.Add(1); err == nil && r.Message != parley.MessageID(seq) {
+						ended.Add(1)
+						if err == nil && r.Message != parley.MessageID(seq) {
 							t.Errorf("answer %d for %d", r.Message, seq)
 						}
 						close(slot)

@@ -262,7 +262,7 @@ func TestReadyMessagesShareAFrame(t *testing.T) {
 }
 
 // Clients that do not read delay no other client of the node.
-func TestDeafClientsDelayNobody(t *testing.T) {
+func TestClientsThatDoNotReadDelayNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(ServerConfig{Service: only(&fake{watch: flood("x", func(int) {})}), WriteTimeout: time.Hour})
 		dial := func() *raw {
