@@ -31,7 +31,7 @@ ban a member                   yes   yes       no     no      no     no     yes
 ban a moderator                yes   no        no     no      no     no     yes
 ban themselves                 no    no        no     no      no     no     -
 unban a user                   yes   yes       no     no      no     no     yes
-take back a message of others  yes   yes       no     no      no     no     no
+delete a message of others     yes   yes       no     no      no     no     no
 change the settings            yes   yes       no     no      no     no     yes
 change how much is kept        yes   no        no     no      no     no     yes
 make a member a moderator      yes   no        no     no      no     no     yes
@@ -89,7 +89,7 @@ var rightsRows = map[string]struct {
 	"delete the room":           {do: func(c rightsCell) any { return parley.DeleteRoom{Name: c.room, By: c.by} }},
 	"make a member a moderator": {other: parley.RoomMember, do: setRole(parley.RoomModerator)},
 	"make a member an owner":    {other: parley.RoomMember, do: setRole(parley.RoomOwner)},
-	"take back a message of others": {other: parley.RoomMember, do: func(c rightsCell) any {
+	"delete a message of others": {other: parley.RoomMember, do: func(c rightsCell) any {
 		return parley.Send{From: c.by, To: c.room, Attributes: parley.MakeAttributes(map[string]string{
 			parley.AttrKind: parley.KindRedaction, parley.AttrRe: c.said.String(),
 		})}
@@ -111,7 +111,7 @@ func RunRoomRights(t *testing.T, anonymous, admin parley.Service) {
 		"invited": parley.RoomInvited, "banned": parley.RoomBanned,
 	}
 	for _, line := range lines[1:] {
-		const width = len("take back a message of others")
+		const width = 29 // of the first column
 		name := strings.TrimSpace(line[:width])
 		t.Run(name, func(t *testing.T) {
 			s := newSuite(t, anonymous)

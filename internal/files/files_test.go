@@ -179,7 +179,7 @@ func TestFilesOfDeletedMessagesLeaveSpaceForOthers(t *testing.T) {
 			return err
 		}
 		redact(3 << 30)
-		w.refused(upload("there"), parley.CodeMailboxFull, "taken back")
+		w.refused(upload("there"), parley.CodeMailboxFull, "message is deleted")
 		w.must(upload("here"))
 
 		w.do(parley.SetPolicy{Policy: parley.Policy{Files: 2 << 30}}) // the disk is planned for this

@@ -99,7 +99,7 @@ func (p *pending) checkQuota(u *pendingUpload, more int64) error {
 	policy := p.state.Policy().WithDefaults()
 	userQuota := max(minPending, 2*policy.FileSize)
 	totalQuota := max(policy.Files/8, 4*userQuota)
-	const advice = "files count until a message names them, and again if it is taken back or dropped; try again later, after 2 hours at most"
+	const advice = "a file counts until it is attached to a message, and again once that message is deleted or expires; try again later, after 2 hours at most"
 	if p.byOwner[u.owner]+more > userQuota {
 		return parley.Errorf(parley.CodeMailboxFull, "the user has too many uploads without a message: limit %s; %s", parley.FormatSize(userQuota), advice)
 	}

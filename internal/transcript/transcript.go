@@ -70,7 +70,7 @@ func (d *document) subject(m parley.Message) *entry {
 var verbs = map[string]string{
 	parley.KindEdit:      "edited",
 	parley.KindReaction:  "reacted to",
-	parley.KindRedaction: "took back",
+	parley.KindRedaction: "deleted",
 	parley.KindConfirm:   "confirmed",
 }
 
@@ -84,11 +84,11 @@ func (d *document) write(e *entry) {
 	case kind == parley.KindMissing:
 		head = "Older messages are no longer kept."
 	case kind == parley.KindRedacted:
-		head += " (taken back)"
+		head += " (deleted)"
 	case subject != nil:
-		head += fmt.Sprintf(" answered %s (%s)", sender(subject.Message), d.when(subject.Message))
+		head += fmt.Sprintf(" replied to %s (%s)", sender(subject.Message), d.when(subject.Message))
 	case e.Attributes.Get(parley.AttrRe) != "":
-		head += " " + cmp.Or(verbs[kind], "answered") + " an earlier message"
+		head += " " + cmp.Or(verbs[kind], "replied to") + " an earlier message"
 	}
 	if e.Attributes.Urgent() {
 		head += " (urgent)"
@@ -116,7 +116,7 @@ func sender(m parley.Message) string {
 	case bot == "":
 		return escape(from)
 	case name.IsRoom(from):
-		return escape("(program) " + strings.TrimSpace(bot))
+		return escape("(bot) " + strings.TrimSpace(bot))
 	default:
 		return escape(from + " (" + bot + ")")
 	}

@@ -222,9 +222,9 @@ function trimEnd(text, characters) {
 // markdown returns messages as they were sent as a document. It is that of package transcript, and a test
 // compares the two. A node does not write it, because it holds no answer of that size for a client.
 export function markdown(title, messages) {
-  const verbs = { __proto__: null, edit: 'edited', reaction: 'reacted to', redaction: 'took back', confirm: 'confirmed' }, entries = new Map(), lineEnd = /\r\n?|\n/g;
+  const verbs = { __proto__: null, edit: 'edited', reaction: 'reacted to', redaction: 'deleted', confirm: 'confirmed' }, entries = new Map(), lineEnd = /\r\n?|\n/g;
   const escape = (text = '') => text.replace(lineEnd, ' ').replace(/[\\`*_~<&[\]]/g, '\\$&');
-  const sender = ({ from = '(anonymous)', attributes: { name } = {} }) => escape(!name ? from : from[0] === '#' ? `(program) ${name.trim()}` : `${from} (${name})`);
+  const sender = ({ from = '(anonymous)', attributes: { name } = {} }) => escape(!name ? from : from[0] === '#' ? `(bot) ${name.trim()}` : `${from} (${name})`);
   const when = ({ time }) => time.slice(time.startsWith(day) ? 11 : 0, 19).replace('T', ' ');
   const quote = (message, indent = '') => {
     if (message.kind === 'confirm') return '';
@@ -243,7 +243,7 @@ export function markdown(title, messages) {
   for (const entry of entries.values()) {
     const { kind, time, attributes: { re, urgent } = {} } = entry, subject = entries.get(re);
     if (!time.startsWith(day)) parts.push(`## ${format({ weekday: 'long', timeZone: 'UTC' })(new Date(time))}, ${day = time.slice(0, 10)} (UTC)`);
-    const does = kind === 'redacted' ? ' (taken back)' : subject ? ` answered ${sender(subject)} (${when(subject)})` : re ? ` ${verbs[kind] ?? 'answered'} an earlier message` : '';
+    const does = kind === 'redacted' ? ' (deleted)' : subject ? ` replied to ${sender(subject)} (${when(subject)})` : re ? ` ${verbs[kind] ?? 'replied to'} an earlier message` : '';
     parts.push(kind === 'missing' ? 'Older messages are no longer kept.' : `${when(entry)} **${sender(entry)}**${does}${urgent ? ' (urgent)' : ''}${quote(entry)}`);
     for (const change of entry.changes) {
       parts.push(`- ${when(change)} ${sender(change)} ` + (change.kind === 'reaction' ? `reacted: ${escape(change.body)}` : `${verbs[change.kind]} this message${quote(change, '  ')}`));
