@@ -44,11 +44,11 @@ lint-proto: ## the .proto files (buf lint); 'generate' does it too
 	$(GO) run $(BUF) lint api
 
 .PHONY: licences
-licences: ## licences of all that is linked in; fails on one that is not allowed
+licences: ## licences of all linked modules; fails on one that is not allowed
 	GO='$(GO)' .ci/licences
 
 .PHONY: sbom
-sbom: ## what the program is made of, as CycloneDX JSON: parley.cdx.json
+sbom: ## the software bill of materials, as CycloneDX JSON: parley.cdx.json
 	$(GO) run $(CYCLONEDX) app -json -licenses -main cmd/parley -output parley.cdx.json .
 
 .PHONY: e2e
@@ -89,7 +89,7 @@ push: ## push notifications in real time: dying leaders, urgent messages, 1,000 
 	$(GO) test -p 1 -run '^TestPush' -count=1 -v ./test/e2e ./test/browser -long
 
 .PHONY: mutants
-mutants: ## plant bugs, and check that a test catches each one; MUTANT=name plants one
+mutants: ## mutation testing: check that a test catches each mutant; MUTANT=name runs one
 	$(GO) run ./internal/lab/mutants -mutant '$(MUTANT)'
 
 .PHONY: bench
@@ -117,7 +117,7 @@ release: ## archives, Debian packages and checksums, in dist/
 	GO='$(GO)' deploy/release.sh
 
 .PHONY: generate
-generate: ## what is generated from sources
+generate: ## regenerate the generated code
 	$(GO) generate ./...
 
 .PHONY: help

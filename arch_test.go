@@ -23,27 +23,27 @@ func levels() map[string]int {
 	return map[string]int{
 		"internal/name":  -1, // which names are valid, and which are the same
 		"internal/codec": -1, // CBOR for frames and log entries
-		"internal/pause": -1, // waits, for everybody
-		"internal/fair":  -1, // a part of the processors for expensive work
-		"internal/disk":  -1, // files that stay whole, for log and state
-		"internal/photo": -1, // removes where a picture was taken
+		"internal/pause": -1, // context-aware waiting
+		"internal/fair":  -1, // quotas, slots and CPU limits
+		"internal/disk":  -1, // crash-safe files, for the log and the state
+		"internal/photo": -1, // strips the location from photographs
 
-		".":              0, // the vocabulary
+		".":              0, // the core types
 		"internal/local": 0, // starts and stops node processes
 
-		"wire":            1, // bytes and values
+		"wire":            1, // encoding of the classic and the framed protocol
 		"fsm":             1, // deterministic state
-		"internal/markup": 1, // marks in texts
-		"internal/certs":  1, // the private authority
+		"internal/markup": 1, // markup in messages
+		"internal/certs":  1, // the private certificate authority
 		"api/helloworld":  1, // the exercise's gRPC service, generated
 		"api/parley/v1":   1, // the typed gRPC service, generated
 
 		"internal/transcript": 1, // a conversation as a document
 
 		"internal/auth":  2, // who may do what
-		"internal/push":  2, // alerts to the devices of users
+		"internal/push":  2, // notifications to the devices of users
 		"internal/files": 2, // the bytes of files, on all nodes
-		"internal/watch": 2, // new messages to their readers
+		"internal/watch": 2, // delivers new messages to their readers
 		"wire/mux":       2, // both ends of a framed connection
 
 		"node":              3, // one node of the cluster
@@ -74,9 +74,9 @@ func levels() map[string]int {
 
 		"examples/go": 5, // how to use the gRPC services
 
-		// The laboratory: only what tests need.
+		// The test tools.
 		"internal/lab/wait":        -1, // how tests wait for events
-		"internal/lab/overlay":     -1, // other programs from the same source
+		"internal/lab/overlay":     -1, // builds variants of the binary
 		"internal/lab/pages":       -1, // bbolt files with wrong page numbers
 		"internal/lab/iflint":      -1, // a check of make lint
 		"internal/lab/pushservice": -1, // checks and decrypts Web Push
@@ -86,13 +86,13 @@ func levels() map[string]int {
 		"internal/lab/check":       1,  // the checkers
 		"internal/lab/bench/load":  1,  // what load generators share
 		"internal/lab/chaos":       2,  // load, failures and verdict
-		"internal/lab/bench":       2,  // measured load, over interfaces
+		"internal/lab/bench":       2,  // the load generator
 		"internal/lab/sim":         4,  // simulated clusters with faults
-		"internal/lab/mutants":     5,  // plants bugs
+		"internal/lab/mutants":     5,  // mutation testing
 	}
 }
 
-// usesLab says which packages may import the laboratory: itself, the tests, and the program for
+// usesLab says which packages may import the test tools: other test tools, the tests, and the binary for
 // its commands chaos and bench.
 func usesLab(name string) bool {
 	return inLab(name) || owner(name) == "test" || name == "internal/cli/loadtest"
@@ -100,7 +100,7 @@ func usesLab(name string) bool {
 
 func inLab(name string) bool { return strings.HasPrefix(name, "internal/lab/") }
 
-// gateways lists what each gateway sees: the vocabulary, its own protocol, and
+// gateways lists what each gateway may import: the root package, its own protocol, and
 // never what is behind the Service.
 func gateways() map[string][]string {
 	return map[string][]string{
@@ -128,10 +128,10 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// TestImportsCanFail plants offences.
+// TestImportsCanFail checks that forbidden imports are reported.
 func TestImportsCanFail(t *testing.T) {
 	for _, c := range []struct{ name, imported string }{
-		{".", "example.org/x"},           // the vocabulary needs nobody
+		{".", "example.org/x"},           // the root package imports no other module
 		{".", module + "/wire"},          // upwards
 		{"wire", module + "/fsm"},        // sideways
 		{"client", module + "/node"},     // sideways
@@ -197,7 +197,7 @@ func offence(name, path string) string {
 		return fmt.Sprintf("level %d must import lower levels only, that is level %d", level, importedLevel)
 	}
 	if inLab(imported) && !usesLab(name) {
-		return "only tests and the commands chaos and bench use the laboratory"
+		return "only tests and the commands chaos and bench use the test tools"
 	}
 	if allowed, ok := gateways()[owner(name)]; ok && !slices.Contains(allowed, imported) {
 		return "a gateway sees only " + strings.Join(allowed, ", ")
@@ -251,8 +251,8 @@ func listImports(t *testing.T) map[string][]string {
 	return imports
 }
 
-// foldsText lists what lowers or compares texts that are no names, each with the reason. Names are
-// the business of package name.
+// foldsText lists the files that may case-fold strings, each with what it folds. User and room
+// names are folded only by package name.
 func foldsText() map[string]string {
 	return map[string]string{
 		"internal/certs/certs.go":       "domain names",

@@ -46,7 +46,7 @@ x-environment: &environment
   PARLEY_PEER_LISTEN: 0.0.0.0:7000
   PARLEY_OPS_LISTEN: 127.0.0.1:8080
   PARLEY_MEMBERS: n1=n1.peers:7000,n2=n2.peers:7000,n3=n3.peers:7000
-  GOMEMLIMIT: 900MiB # below mem_limit: collect harder before the kernel kills
+  GOMEMLIMIT: 900MiB # below mem_limit: so the garbage collector runs before the OOM killer
 
 services:
   # Makes the private certificate authority and one certificate per node, and
@@ -101,7 +101,7 @@ services:
       peers: { aliases: ["n3.peers"] }
 
 # The names n1.peers … exist on the network "peers" only, which leads nowhere
-# else: whoever is cut from it is cut from the other nodes, not from its clients.
+# else: a node that is disconnected from it loses the other nodes, but not its clients.
 networks:
   clients:
   peers:

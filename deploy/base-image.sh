@@ -7,7 +7,7 @@
 #
 # usage: deploy/base-image.sh
 #   BASE_IMAGE    image to provide           (default golang:1.26)
-#   PULL_TIMEOUT  patience with the registry (default 120s)
+#   PULL_TIMEOUT  timeout of the pull        (default 120s)
 set -euo pipefail
 
 image=${BASE_IMAGE:-golang:1.26}
@@ -76,7 +76,7 @@ echo 'root:x:0:' >"$root/etc/group"
 echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
 
 # The toolchain without its own tests and documents. Settings made with
-# `go env -w` would stay behind on this machine, so those about modules go along.
+# `go env -w` are not part of it, so the module settings are copied as well.
 goroot=$(go env GOROOT)
 changes=(--change 'ENV PATH=/usr/local/go/bin:/bin' --change 'ENV GOPATH=/go' --change 'ENV GOTOOLCHAIN=local')
 changes+=(--change 'WORKDIR /go')

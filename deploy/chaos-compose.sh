@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Runs `parley chaos` against the containers of docker-compose.yml: nodes are
 # killed (docker kill), frozen (docker pause) and cut from their peers (docker
-# network disconnect) in turn, and mended after a while. With --fault, what happens
-# to them can be chosen; term is docker stop.
+# network disconnect) in turn, and repaired after a while. --fault chooses what happens
+# to them; term is docker stop.
 #
 # usage: deploy/chaos-compose.sh [flags of `parley chaos`]
 #        deploy/chaos-compose.sh --fault kill --only-leaders --kills 10 --duration 5m
 #
-# At the end stands, for each fault, for how long nobody could write.
+# At the end it prints, for each fault, how long nobody could write.
 #
 # If the cluster of docker-compose.yml is running, it is used and left running.
 # Otherwise one is started under the project name parley-chaos, and removed with
@@ -77,12 +77,12 @@ find_nodes() {
   done
 }
 
-# cleanup mends what is still broken and removes what was started.
+# cleanup repairs what is still broken and removes what was started.
 cleanup() {
   local file
   for file in "$CHAOS_STATE"/broken-*; do
     if [ -f "$file" ]; then
-      repair_node "${file##*/broken-}" || say "could not mend ${file##*/broken-}"
+      repair_node "${file##*/broken-}" || say "could not repair ${file##*/broken-}"
     fi
   done
   if [ "${started:-}" ]; then

@@ -3,7 +3,7 @@
 #   docker-compose -p parley-five -f docker-compose.yml -f deploy/compose.five.yml up -d --build
 #
 # The project name keeps its volumes apart from those of a three-node cluster: a
-# cluster is born with its members, and this file does not turn one of three into
+# cluster is created with its members, and this file does not turn one of three into
 # one of five. Clients reach the nodes on 127.0.0.1:3000–3004.
 
 x-members: &members

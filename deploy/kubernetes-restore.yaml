@@ -1,4 +1,4 @@
-# Begins a new cluster on Kubernetes with a backup. Everything that is newer than the backup is lost.
+# Starts a new cluster on Kubernetes from a backup. Everything that is newer than the backup is lost.
 # docs/operations.md says more about that. First write the name of your image below.
 #
 #   kubectl scale statefulset parley --replicas 0

@@ -2,10 +2,10 @@
 #
 #   parley certs --hosts parley,parley-0.parley-nodes,parley-1.parley-nodes,parley-2.parley-nodes,localhost \
 #     parley-0 parley-1 parley-2
-#   mv certs/ca-key.pem .         # keep it, but not in the secret: whoever has it can make new nodes
+#   mv certs/ca-key.pem .         # keep it, but not in the secret: it can issue certificates for new nodes
 #   kubectl create secret generic parley-certs --from-file=certs
 #
-# Build the image as the Dockerfile says, and write its name below. Programs in the same namespace use
+# Build the image as the Dockerfile says, and write its name below. Clients in the same namespace use
 # the cluster as parley:3000, with TLS and ca.pem.
 apiVersion: v1
 kind: Service
@@ -55,7 +55,7 @@ spec:
     metadata:
       labels: {app: parley}
     spec:
-      enableServiceLinks: false # they would be variables such as PARLEY_PORT
+      enableServiceLinks: false # they would set variables such as PARLEY_PORT
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -91,7 +91,7 @@ spec:
             - {name: clients, containerPort: 3000}
             - {name: nodes, containerPort: 7000}
             - {name: ops, containerPort: 8080}
-          # There is no liveness probe, because a node ends by itself if it cannot continue.
+          # There is no liveness probe, because a node exits by itself if it cannot continue.
           readinessProbe:
             httpGet: {path: /readyz, port: ops}
             periodSeconds: 2

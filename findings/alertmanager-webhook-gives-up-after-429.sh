@@ -55,7 +55,7 @@ try:
                 urllib.request.urlopen(urllib.request.Request(
                     f"http://{address}/api/v2/alerts", b'[{"labels":{"alertname":"A"}}]', {"Content-Type": "application/json"}))
         except OSError:
-            pass # it still starts
+            pass # it is still starting
 finally:
     am.kill()
 for path in sorted(posts):

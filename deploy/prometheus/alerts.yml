@@ -1,5 +1,5 @@
-# Alerts for a Parley cluster. They need a scrape job named "parley" with port 8080 of each node.
-# docs/operations.md says for each alert what to do.
+# Alerting rules for a Parley cluster. They need a scrape job named "parley" with port 8080 of each node.
+# docs/operations.md has a runbook for each rule.
 groups:
   - name: parley
     interval: 15s
@@ -33,7 +33,7 @@ groups:
           summary: The node {{ $labels.peer }} is {{ $value }} log entries behind, and does not catch up.
           runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#node-lags
       - alert: ParleyDiskSlow
-        # The average of two minutes rises late, because it has many fast entries from before. So irate begins.
+        # The two-minute average rises late, because it includes many earlier fast entries. irate reacts sooner.
         # A disk that is busy for less than 2 s had one slow moment only.
         expr: >-
           (irate(parley_node_flush_seconds_sum[2m]) / irate(parley_node_flush_seconds_count[2m]) > 0.1
@@ -60,10 +60,10 @@ groups:
         expr: parley_certificate_end_seconds - time() < 21 * 86400
         labels: {severity: warning}
         annotations:
-          summary: The certificate of the {{ $labels.listener }} listener at {{ $labels.instance }} {{ if gt $value 0.0 }}ends in {{ $value | humanizeDuration }}{{ else }}has ended{{ end }}.
+          summary: The certificate of the {{ $labels.listener }} listener at {{ $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}.
           runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates
       - alert: ParleyBackupOld
-        # A node that was restored or replaced does not know the backups of before.
+        # A node that was restored or replaced does not know of earlier backups.
         expr: time() - max(max_over_time(parley_backup_time_seconds[2d])) > 2 * 86400
         for: 1h
         labels: {severity: warning}

@@ -1,4 +1,4 @@
-# promtool test rules alerts_test.yml: each alert fires when it should. TestPrometheusAlerts runs it.
+# promtool test rules alerts_test.yml: each alerting rule fires when it should. TestPrometheusAlerts runs it.
 rule_files: [alerts.yml]
 evaluation_interval: 2m
 tests:
@@ -50,9 +50,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, listener: client}
             exp_annotations:
-              summary: The certificate of the client listener at n1 has ended.
+              summary: The certificate of the client listener at n1 has expired.
               runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates
           - exp_labels: {severity: warning, instance: n1, listener: peer}
             exp_annotations:
-              summary: The certificate of the peer listener at n1 ends in 1d 0h 0m 0s.
+              summary: The certificate of the peer listener at n1 expires in 1d 0h 0m 0s.
               runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates
