@@ -18,36 +18,42 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// A backup has the records of a checkpoint, in chunks. See ADR 90.
+// A backup contains the records of a checkpoint, cut into content-addressed chunks. See ADR 90.
 //
-//	backup: backupMagic, backupHeader, chunks, a chunkHeader of zeros, SHA-256 of all that
-//	chunk:  chunkHeader, name of the bucket, keys and values; each of these with its length
+//	backup: backupMagic, backupHeader, chunks, an all-zero chunkHeader, SHA-256 of all the above
+//	chunk:  chunkHeader, then the bucket's name, keys and values, each prefixed with its length
 //
-// A backup that continues an older one has only the heads of the chunks that the older one lists.
+// A full backup contains all chunks. An incremental backup has a base, which is an earlier backup.
+// For each chunk that the base already lists, it contains only the header.
+
+// backupMagic begins every backup file, and names the version of its format.
 const backupMagic = "parley backup 2\n"
 
+// backupHeader describes the state in a backup, and identifies the base of an incremental backup.
 type backupHeader struct {
-	Version, Index uint64 // of the state
-	Time           int64
-	Base           backupSum // of the backup that this one continues; zero: none
-	BaseTime       int64
+	Version  uint64    // format version of the state
+	Index    uint64    // index of the last log entry in the state
+	Time     int64     // the state's clock, in Unix nanoseconds
+	Base     backupSum // checksum of the base backup; zero in a full backup
+	BaseTime int64     // Time of the base backup, to help people find its file
 }
 
 type chunkHeader struct {
 	ID   chunkID
-	Size uint32 // 0: an older backup has the chunk
+	Size uint32 // bytes of chunk data that follow; 0 if an earlier backup has the data
 }
 
 type (
-	backupSum [sha256.Size]byte
-	chunkID   [20]byte // the beginning of the chunk's SHA-256
+	backupSum [sha256.Size]byte // the checksum that ends a backup file, and identifies it
+	chunkID   [20]byte          // a prefix of the SHA-256 of a chunk's data
 )
 
-// BackupSummary is what a node must know of a backup to continue it.
+// BackupSummary is what a node needs to know about a backup to write an incremental backup on top
+// of it.
 type BackupSummary struct {
 	Head   backupHeader
 	Sum    backupSum
-	Chunks []byte // their IDs, in order
+	Chunks []byte // the concatenated IDs of the backup's chunks, in order
 }
 
 func (s *BackupSummary) chunkIDs() (ids []chunkID) {
@@ -59,15 +65,17 @@ func (s *BackupSummary) chunkIDs() (ids []chunkID) {
 	return ids
 }
 
-// Backup writes the newest checkpoint as a backup. Later checkpoints go on meanwhile. The backup
-// continues an older one, unless since is zero.
+// Backup writes the latest checkpoint to w, without blocking later checkpoints. If since is zero,
+// it writes a full backup. Otherwise it writes an incremental backup with since as its base.
 //
-// Unless named is nil, it gets the files that the messages in the backup name.
-func (f *FSM) Backup(w io.Writer, since BackupSummary, named *[]parley.File) error {
+// If attached is not nil, Backup sets it to the files that the messages in the backup refer to.
+func (f *FSM) Backup(w io.Writer, since BackupSummary, attached *[]parley.File) error {
 	if since.Head.Index > f.Applied() {
 		return parley.Errorf(parley.CodeBadRequest, "the older backup is not of this cluster: make a backup without --since")
 	}
-	r, err := f.snaps.stream(func(tx *bbolt.Tx, out io.Writer) error { return writeBackup(out, tx, since, named) })
+	r, err := f.snaps.stream(func(tx *bbolt.Tx, out io.Writer) error {
+		return writeBackup(out, tx, since, attached)
+	})
 	if err != nil {
 		return err
 	}
@@ -78,9 +86,10 @@ func (f *FSM) Backup(w io.Writer, since BackupSummary, named *[]parley.File) err
 	return err
 }
 
-func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, named *[]parley.File) error {
+func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, attached *[]parley.File) error {
 	meta := newVerifier()
-	if err := tx.Bucket(bucketMeta.name).ForEach(func(k, v []byte) error { return meta.value(bucketMeta, k, v) }); err != nil {
+	err := tx.Bucket(bucketMeta.name).ForEach(func(k, v []byte) error { return meta.value(bucketMeta, k, v) })
+	if err != nil {
 		return err
 	}
 	sum := sha256.New()
@@ -89,20 +98,28 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, named *[]parl
 		w.known[id] = true
 	}
 	w.write([]byte(backupMagic))
-	w.write(backupHeader{meta.version, meta.index, meta.now, since.Sum, since.Head.Time})
+	w.write(backupHeader{
+		Version:  meta.version,
+		Index:    meta.index,
+		Time:     meta.now,
+		Base:     since.Sum,
+		BaseTime: since.Head.Time,
+	})
 	files := make(fileSet)
-	meta.ticketKey = "" // a reader could log in to the running cluster as any user, and a restore makes a new key
-	err := walkTx(tx, func(b bucket, key, value []byte) error {
+	// Leave out the ticket key: with it, anybody who reads the backup could log in to the running
+	// cluster as any user. A restored cluster generates a new key anyway.
+	meta.ticketKey = ""
+	err = walkTx(tx, func(b bucket, key, value []byte) error {
 		if b.seed == bucketMeta.seed && bytes.Equal(key, keyPolicy) {
-			value = b.seal(key, meta.policyMeta.append(make([]byte, 4)))
+			value = b.seal(key, meta.policyMeta.append(make([]byte, checksumLen)))
 		}
 		return cmp.Or(files.add(b, key, value), w.add(b, key, value))
 	})
 	if err != nil {
 		return err
 	}
-	if named != nil {
-		*named = slices.Collect(maps.Keys(files))
+	if attached != nil {
+		*attached = slices.Collect(maps.Keys(files))
 	}
 	w.endChunk()
 	w.write(chunkHeader{})
@@ -113,8 +130,8 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, named *[]parl
 	return err
 }
 
-// walkTx is walkFile for the checkpoint as a transaction sees it. It reads the file, because the kernel does
-// not read ahead for the memory map of bbolt.
+// walkTx calls visit with every record of the checkpoint as of a transaction. It reads the file
+// directly, because the kernel does no readahead for bbolt's memory map.
 func walkTx(tx *bbolt.Tx, visit recordVisitor) error {
 	f, err := os.Open(tx.DB().Path())
 	if err != nil {
@@ -128,20 +145,26 @@ func walkTx(tx *bbolt.Tx, visit recordVisitor) error {
 	return walkFile(file, visit)
 }
 
-// chunkWriter cuts records into chunks.
+// chunkWriter groups records into the chunks of a backup. It omits the data of chunks that the
+// base of an incremental backup already lists.
 type chunkWriter struct {
 	out    *bufio.Writer
-	known  map[chunkID]bool // by the older backup
-	bucket bucket
-	chunk  []byte
-	err    error // out keeps its first error, so the last write has it, too
+	known  map[chunkID]bool // chunks that the base backup lists
+	bucket bucket           // bucket of the records in the current chunk
+	chunk  []byte           // data of the current chunk
+	err    error            // result of the last write; bufio.Writer repeats its first error
 }
 
-// Sizes of chunks. The last record can end after maxChunk.
-const minChunk, usualChunk, maxChunk = 2 << 10, 16 << 10, 64 << 10
+// Chunk sizes in bytes.
+const (
+	minChunk   = 2 << 10  // a smaller chunk ends only at the end of its bucket
+	usualChunk = 16 << 10 // average distance between content-defined chunk boundaries
+	maxChunk   = 64 << 10 // a chunk ends with the record that reaches this size
+)
 
-// add adds a record. Its key decides whether it ends the chunk. So a record that is added or deleted
-// does not change all chunks after its own.
+// add appends a record to the current chunk. Chunking is content-defined: the hash of the record's
+// key decides whether the chunk ends after it. So adding or deleting a record does not shift all
+// later chunks, which keeps incremental backups small.
 func (w *chunkWriter) add(b bucket, key, value []byte) error {
 	if _, err := b.open(key, value); err != nil {
 		return err
@@ -149,11 +172,13 @@ func (w *chunkWriter) add(b bucket, key, value []byte) error {
 	if !bytes.Equal(b.name, w.bucket.name) {
 		w.endChunk()
 	}
-	if w.bucket = b; len(w.chunk) == 0 {
+	w.bucket = b
+	if len(w.chunk) == 0 {
 		w.chunk = appendString(w.chunk, b.name)
 	}
 	w.chunk = appendString(appendString(w.chunk, key), value)
-	if n := len(w.chunk); n >= maxChunk || n >= minChunk && int(b.sum(key, nil)%usualChunk) < len(key)+len(value) {
+	isBoundary := int(b.sum(key, nil)%usualChunk) < len(key)+len(value)
+	if n := len(w.chunk); n >= maxChunk || n >= minChunk && isBoundary {
 		w.endChunk()
 	}
 	return w.err
@@ -175,13 +200,14 @@ func (w *chunkWriter) endChunk() {
 
 func (w *chunkWriter) write(v any) { w.err = binary.Write(w.out, binary.BigEndian, v) }
 
-// ReadBackup reads a backup to its end. The error is ErrDamaged if a byte has changed, or if there are too
-// few or too many.
+// ReadBackup reads a whole backup file, verifies its checksum, and returns its summary. The error
+// wraps ErrDamaged if the file is modified, truncated, or followed by extra bytes.
 func ReadBackup(r io.Reader) (BackupSummary, error) {
 	return readBackup(r, func(chunkHeader, int64) {})
 }
 
-// readBackup also calls found with each chunk that the backup has, and with the offset of its data.
+// readBackup is like ReadBackup. It also calls found with the header and the file offset of each
+// chunk whose data is in this file.
 func readBackup(r io.Reader, found func(c chunkHeader, offset int64)) (s BackupSummary, err error) {
 	defer func() {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
@@ -191,9 +217,11 @@ func readBackup(r io.Reader, found func(c chunkHeader, offset int64)) (s BackupS
 	var offset counter
 	sum := sha256.New()
 	in := io.TeeReader(bufio.NewReaderSize(r, maxChunk), io.MultiWriter(sum, &offset))
-	if magic, err := io.ReadAll(io.LimitReader(in, int64(len(backupMagic)))); err != nil {
+	magic, err := io.ReadAll(io.LimitReader(in, int64(len(backupMagic))))
+	if err != nil {
 		return s, err
-	} else if string(magic) != backupMagic {
+	}
+	if string(magic) != backupMagic {
 		return s, damaged("this is no backup: it does not begin with %q", backupMagic)
 	}
 	if err := binary.Read(in, binary.BigEndian, &s.Head); err != nil {
@@ -207,7 +235,8 @@ func readBackup(r io.Reader, found func(c chunkHeader, offset int64)) (s BackupS
 		if c == (chunkHeader{}) {
 			break
 		}
-		if s.Chunks = append(s.Chunks, c.ID[:]...); c.Size > 0 {
+		s.Chunks = append(s.Chunks, c.ID[:]...)
+		if c.Size > 0 {
 			found(c, int64(offset))
 		}
 		if _, err := io.CopyN(io.Discard, in, int64(c.Size)); err != nil {
@@ -215,7 +244,8 @@ func readBackup(r io.Reader, found func(c chunkHeader, offset int64)) (s BackupS
 		}
 	}
 	s.Sum = backupSum(sum.Sum(nil))
-	switch end, err := io.ReadAll(io.LimitReader(in, sha256.Size+1)); {
+	end, err := io.ReadAll(io.LimitReader(in, sha256.Size+1)) // one more byte detects trailing data
+	switch {
 	case err != nil:
 		return s, err
 	case len(end) < sha256.Size:

@@ -19,15 +19,15 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// Generation returns the log index at which the state was recovered last, or 0. Nodes and
-// clients that know a later generation do not use this state.
+// Generation returns the log index at which the cluster was last restored or recovered, or 0 if it
+// never was. Nodes and clients that know a later generation refuse to use this state.
 func (f *FSM) Generation() uint64 {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.st.generation
 }
 
-// Copy copies the state in a directory to a new directory. No FSM may have opened it.
+// Copy copies the checkpoint in directory from to the new directory to. No FSM may have it open.
 func Copy(to, from string) error {
 	in, err := os.Open(filepath.Join(from, checkpointName))
 	if err != nil {
@@ -45,28 +45,32 @@ func Copy(to, from string) error {
 	return errors.Join(err, out.Sync(), out.Close(), disk.Sync(to))
 }
 
-// A new generation must begin after all log indexes that the cluster has ever used. The recovered
-// data does not have the last ones. But the milliseconds since 1970, times 16, are greater than all
-// of them, because no cluster writes 16,000 entries a second for long.
+// A new generation must begin after every log index that the old cluster ever used, although the
+// recovered data lacks the latest entries. So the first index comes from the clock: Unix
+// milliseconds times 16. That is high enough, because no cluster sustains 16,000 entries a second.
 const (
 	indexesPerMilli = 16
-	// maxGeneration leaves half of the 48 bits of an index to the new generation.
+	// maxGeneration leaves half of the 48-bit range of log indexes for the new generation to use.
 	maxGeneration = 1 << 47
-	// indexGap is used if a clock is wrong, or was wrong at the previous recovery.
+	// indexGap is the minimum jump in the log index if the clock gives no usable one, because it is
+	// wrong now or was wrong at the previous recovery.
 	indexGap = 1 << 36
 )
 
+// nextGeneration returns the log index at which a new generation begins.
 func (st *state) nextGeneration(now time.Time) uint64 {
 	if index := uint64(now.UnixMilli()) * indexesPerMilli; index > st.index {
 		return index
 	}
-	return st.index + indexGap + rand.Uint64N(indexGap) // random, because the same data may be recovered again
+	// The random part keeps two recoveries of the same data from getting the same generation.
+	return st.index + indexGap + rand.Uint64N(indexGap)
 }
 
-// BeginGeneration makes the state the beginning of a new cluster, whose only node is server.
-// The log of that cluster is empty and begins after the new generation. See docs/adr/0072.
+// BeginGeneration turns the state into that of a new cluster whose only node is server. It ends
+// all sessions and tickets, and optionally revokes all tokens. The new cluster's log is empty, and
+// continues after the index of the new generation. See ADR 72.
 func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bool) error {
-	if err := f.checkpoint(); err != nil { // revokeTokens reads only the checkpoint
+	if err := f.checkpoint(); err != nil { // so that revokeTokens finds every login in the checkpoint
 		return err
 	}
 	f.mu.Lock()
@@ -74,7 +78,8 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	st := f.st
 	index := st.nextGeneration(now)
 	if index > maxGeneration {
-		return fmt.Errorf("fsm: the new generation would be %d, the maximum is %d: the clock shows %s, check it", index, uint64(maxGeneration), now.UTC().Format(time.DateTime))
+		return fmt.Errorf("fsm: the new generation would be %d, the maximum is %d: the clock shows %s, check it",
+			index, uint64(maxGeneration), now.UTC().Format(time.DateTime))
 	}
 	if revokeTokens {
 		if err := st.revokeTokens(); err != nil {
@@ -90,21 +95,24 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 		st.sessionFloors[i] = index
 	}
 	for id, m := range st.mutableNodes() {
-		if st.nodes[id] = (parley.Node{ID: id, Barred: m.Barred}); m.Barred.IsZero() {
+		if m.Barred.IsZero() {
 			delete(st.nodes, id)
+		} else {
+			st.nodes[id] = parley.Node{ID: id, Barred: m.Barred}
 		}
 	}
-	st.ticketKey = "" // the first leader sets a new one, so tickets of the previous generation end
+	st.ticketKey = "" // invalidates all tickets; the first leader sets a new key
 	st.now = now.UnixNano()
 	st.generation = index
 	conf := raft.Configuration{Servers: []raft.Server{server}}
 	st.raftMeta = raftMeta{index: index, term: 1, confIndex: index, conf: string(raft.EncodeConfiguration(conf))}
-	st.resetNotifications() // the previous cluster has sent them
+	st.resetNotifications() // the previous cluster has already notified about these messages
 	f.applied.advance(index)
 	return nil
 }
 
-// revokeTokens deletes the tokens of all users. All logins must be in the checkpoint.
+// revokeTokens deletes all tokens and webhooks, and the devices registered with those tokens. It
+// reads only the checkpoint, which must be up to date.
 func (st *state) revokeTokens() error {
 	revoked := make(map[string]*login)
 	err := st.readCheckpoint(func(tx *bbolt.Tx) error {

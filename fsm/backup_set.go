@@ -15,11 +15,12 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// BackupSet names the files of a full backup, and of backups that continue it or each other. Their order does
-// not matter. It stands for the state of the newest one.
+// BackupSet lists the files of one full backup and of incremental backups that build on it, in any
+// order. It represents the state in the newest of them.
 type BackupSet []string
 
-// walk checks the files, and then calls visit with each record, in the order of walkFile.
+// walk verifies the backup files, and then calls visit with each record of the newest state, in
+// the same order as walkFile.
 func (c BackupSet) walk(visit recordVisitor) error {
 	var newest BackupSummary
 	var heads []backupHeader
@@ -31,11 +32,14 @@ func (c BackupSet) walk(visit recordVisitor) error {
 			return err
 		}
 		defer f.Close()
-		s, err := readBackup(f, func(c chunkHeader, offset int64) { chunks[c.ID] = io.NewSectionReader(f, offset, int64(c.Size)) })
+		s, err := readBackup(f, func(c chunkHeader, offset int64) {
+			chunks[c.ID] = io.NewSectionReader(f, offset, int64(c.Size))
+		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
-		heads, sums[s.Sum] = append(heads, s.Head), true
+		heads = append(heads, s.Head)
+		sums[s.Sum] = true
 		if s.Head.Index >= newest.Head.Index {
 			newest = s
 		}
@@ -57,18 +61,19 @@ func (c BackupSet) walk(visit recordVisitor) error {
 	return nil
 }
 
-// checkBases checks that all files lead back to the same full backup. So none is missing, and none is there
-// by mistake.
+// checkBases checks that the set has the base of every incremental backup, and only one full
+// backup. This detects both a missing file and one that belongs to another set.
 func (c BackupSet) checkBases(heads []backupHeader, sums map[backupSum]bool) error {
 	full := ""
 	for i, h := range heads {
 		switch {
 		case sums[h.Base]:
 		case h.Base != backupSum{}:
-			return fmt.Errorf("%s continues a backup whose newest entry is of %s: name that file too, and all back to the full backup",
+			return fmt.Errorf("%s is an incremental backup, and its base is missing (newest entry: %s): "+
+				"name that file too, and all back to the full backup",
 				c[i], time.Unix(0, h.BaseTime).UTC().Format(time.DateTime+" UTC"))
 		case full != "":
-			return fmt.Errorf("%s and %s are both full backups: name only one, and those that continue it", full, c[i])
+			return fmt.Errorf("%s and %s are both full backups: name only one, and its incremental backups", full, c[i])
 		default:
 			full = c[i]
 		}
@@ -76,6 +81,7 @@ func (c BackupSet) checkBases(heads []backupHeader, sums map[backupSum]bool) err
 	return nil
 }
 
+// walkChunk calls visit with each record in a chunk of a backup.
 func walkChunk(chunk *io.SectionReader, visit recordVisitor) error {
 	data := make([]byte, chunk.Size())
 	if _, err := chunk.ReadAt(data, 0); err != nil {
@@ -96,9 +102,12 @@ func walkChunk(chunk *io.SectionReader, visit recordVisitor) error {
 	return nil
 }
 
-// FilesOfBackups returns the files that any of these backups names. They may be of several chains.
+// FilesOfBackups returns the uploaded files that messages in any of these backups refer to. The
+// backups may belong to several sets, but the base of each incremental backup must be among them.
 func FilesOfBackups(paths []string) ([]parley.File, error) {
-	files, sums, bases := make(fileSet), map[backupSum]bool{{}: true}, make(map[backupSum]string)
+	files := make(fileSet)
+	sums := map[backupSum]bool{{}: true} // the zero sum is the base of a full backup
+	bases := make(map[backupSum]string)  // each required base, with a file that requires it
 	for _, path := range paths {
 		f, err := os.Open(path)
 		if err != nil {
@@ -111,16 +120,20 @@ func FilesOfBackups(paths []string) ([]parley.File, error) {
 		for i := 0; i < len(chunks) && err == nil; i++ {
 			err = walkChunk(chunks[i], files.add)
 		}
-		if f.Close(); err != nil {
+		f.Close()
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
-		if sums[s.Sum], bases[s.Head.Base] = true, path; s.Head.Version > Version {
+		if s.Head.Version > Version {
 			return nil, TooOld(s.Head.Version)
 		}
+		sums[s.Sum] = true
+		bases[s.Head.Base] = path
 	}
 	for base, path := range bases {
 		if !sums[base] {
-			return nil, fmt.Errorf("%s continues another backup: name that file too, and all back to the full backup", path)
+			return nil, fmt.Errorf("%s is an incremental backup, and its base is missing: "+
+				"name that file too, and all back to the full backup", path)
 		}
 	}
 	return slices.Collect(maps.Keys(files)), nil
@@ -128,24 +141,26 @@ func FilesOfBackups(paths []string) ([]parley.File, error) {
 
 // BackupInfo describes the state in a backup.
 type BackupInfo struct {
-	Time    time.Time `json:"time"` // of the newest command in it
+	Time    time.Time `json:"time"` // timestamp of the newest log entry in the backup
 	Users   uint64    `json:"users"`
-	Version uint64    `json:"version"` // of the state
+	Version uint64    `json:"version"` // format version of the state
 
-	Files []parley.File `json:"-"` // that its messages name
+	Files []parley.File `json:"-"` // uploaded files that the backup's messages refer to
 
 	directory *directory
 }
 
-// Has reports whether the state has a user or a room.
+// Has reports whether the backup contains a user or a room with this name.
 func (i BackupInfo) Has(name string) bool {
 	key, _ := foldConversation(name)
 	return i.directory.get(key) != nil
 }
 
-// Verify checks the files, and every record as at the start of a node. It needs as much memory as a node.
+// Verify checks the backup files, and then every record as a starting node would. It needs as much
+// memory as a node.
 //
-// found is called with each message as it was sent, the oldest first. To is its room or its recipient.
+// It calls found once for each message, oldest first, without applying edits. The message's To is
+// its room or its recipient.
 func (c BackupSet) Verify(found func(parley.Message)) (BackupInfo, error) {
 	v := newVerifier()
 	var last parley.MessageID
@@ -153,7 +168,7 @@ func (c BackupSet) Verify(found func(parley.Message)) (BackupInfo, error) {
 		if err := v.value(b, key, value); err != nil || string(b.name) != string(bucketMail.name) {
 			return err
 		}
-		if m := v.message(beUint64(key), value[4:]); m.ID != last { // else it is another copy
+		if m := v.message(beUint64(key), value[checksumLen:]); m.ID != last { // skip further copies of a direct message
 			last = m.ID
 			found(m)
 		}
@@ -162,10 +177,17 @@ func (c BackupSet) Verify(found func(parley.Message)) (BackupInfo, error) {
 	if err != nil {
 		return BackupInfo{}, err
 	}
-	return BackupInfo{time.Unix(0, v.now).UTC(), v.mailboxes - uint64(len(v.rooms)) - v.dmIndex.count, v.version, v.files.list(), v.directory}, v.complete()
+	info := BackupInfo{
+		Time:      time.Unix(0, v.now).UTC(),
+		Users:     v.mailboxes - uint64(len(v.rooms)) - v.dmIndex.count,
+		Version:   v.version,
+		Files:     v.files.list(),
+		directory: v.directory,
+	}
+	return info, v.complete()
 }
 
-// message decodes a message that the verifier has accepted.
+// message decodes a message that the verifier has accepted, and fills in its recipient.
 func (v *verifier) message(pos uint64, payload []byte) parley.Message {
 	h, text, _ := readHeader(payload)
 	m := (&message{h, string(text)}).public(pos)
@@ -177,10 +199,12 @@ func (v *verifier) message(pos uint64, payload []byte) parley.Message {
 	return m
 }
 
-// restoreBytes is how much Restore writes in one transaction, which is in memory until its end.
+// restoreBytes is the size of each transaction that Restore writes. It bounds memory, because
+// bbolt buffers a transaction until it commits.
 const restoreBytes = 8 << 20
 
-// Restore writes the state to a new directory. [Open] checks its records.
+// Restore writes the backup's state as a checkpoint in a new directory. It verifies only
+// checksums: [Open] validates the records.
 func (c BackupSet) Restore(dir string) (err error) {
 	path := filepath.Join(dir, checkpointName)
 	if err := prepare(dir, path); err != nil {
@@ -195,8 +219,10 @@ func (c BackupSet) Restore(dir string) (err error) {
 	size := 0
 	err = c.walk(func(b bucket, key, value []byte) (err error) {
 		records = append(records, record{b, key, value})
-		if size += len(key) + len(value); size >= restoreBytes {
-			records, size, err = nil, 0, putRecords(db, records)
+		size += len(key) + len(value)
+		if size >= restoreBytes {
+			err = putRecords(db, records)
+			records, size = nil, 0
 		}
 		return err
 	})
@@ -211,9 +237,10 @@ type record struct {
 	key, value []byte
 }
 
+// putRecords writes records to a checkpoint in one transaction, and updates its stamp.
 func putRecords(db *bbolt.DB, records []record) error {
 	return db.Update(func(tx *bbolt.Tx) error {
-		tx.Bucket(bucketMail.name).FillPercent = 1 // no key will be inserted between these
+		tx.Bucket(bucketMail.name).FillPercent = 1 // pack pages fully, because messages are only ever appended
 		meta := tx.Bucket(bucketMeta.name)
 		sum := uint32(meta.Sequence())
 		for _, r := range records {

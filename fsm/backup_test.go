@@ -140,8 +140,8 @@ func TestBackupChain(t *testing.T) {
 	other.cmd(parley.CreateUser{Name: "ann"})
 	foreign, _ := backUp(other, nil)
 	for want, c := range map[string]BackupSet{
-		chain[1] + " continues a backup": chain[1:],
-		chain[3] + " continues a backup": slices.Concat(chain[:2], chain[3:]),
+		chain[1] + " is an incremental backup": chain[1:],
+		chain[3] + " is an incremental backup": slices.Concat(chain[:2], chain[3:]),
 		"are both full backups":          slices.Concat(chain, foreign),
 	} {
 		if err := c.Restore(t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {

@@ -1,28 +1,3 @@
-// Package fsm is the replicated state of Parley: users, mailboxes, sessions, nodes and
-// limits. Only entries of the Raft log change it. Every node applies the same entries and
-// gets the same state.
-//
-// The state is in memory. Now and then a checkpoint writes the changes to a bbolt file,
-// in one synced transaction. The same transaction stores the index of the last entry.
-// After a restart, Raft applies the entries after that index again. The checkpoint is also
-// the snapshot that Raft sends to other nodes. See ADR 2.
-//
-// A query reads the checkpoint and the changes since then. It holds the lock only while
-// it copies what it needs from memory.
-//
-// Three errors are fatal: damaged data, a storage error, and an entry that this program
-// cannot decode. Then the node must stop. Nothing is skipped or repaired.
-//
-// Where to look:
-//
-//   - op.go, entry.go: commands and their encoding as log entries
-//   - version.go: the version of the state
-//   - apply.go, authorize.go: what each command does, and who may do it
-//   - state.go, directory.go, delta.go, recent.go: the state in memory
-//   - checkpoint.go, write.go, record.go, verify.go: the checkpoint file
-//   - backup.go, chain.go: writing and reading backups
-//   - query.go, users.go, account_query.go, search.go: queries
-//   - raft.go, snapshot.go: the interfaces of Raft
 package fsm
 
 import (
@@ -52,17 +27,17 @@ var ErrClosed = errors.New("the state machine is closed")
 type Config struct {
 	// Dir is the directory of the checkpoint file. It is created if it is missing.
 	Dir string
-	// CheckpointBytes is how many bytes of changes in memory, or of log entries, start a
-	// checkpoint. Checkpoints that have mostly new mail are smaller. Default 64 MiB.
+	// CheckpointBytes is the amount of changes in memory, or of applied log entries, that triggers
+	// a checkpoint. One that mostly appends new messages is triggered earlier. Default 64 MiB.
 	CheckpointBytes int64
-	// CheckpointEvery is the longest time until a change is in a checkpoint. Default 30 s.
+	// CheckpointEvery is the interval of periodic checkpoints. Default 30 s.
 	CheckpointEvery time.Duration
 
-	// OnEvents is called with the events of each batch of entries, in the order of the log.
-	// It must not block, and must not keep the slice.
+	// OnEvents is called with the events of each applied batch of entries, in log order. It must
+	// not block, and must not retain the slice.
 	OnEvents func([]Event)
-	// Fatal is called once, when the state cannot be trusted or stored any more. Then no
-	// entry is applied and no query is answered. The process must end. Fatal must not call
+	// Fatal is called once, when the state can no longer be trusted or stored. After that, no
+	// entry is applied and no query is answered, and the process must exit. Fatal must not call
 	// Close.
 	Fatal  func(error)
 	Logger *slog.Logger // default: no logs
@@ -87,35 +62,37 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// FSM is the state machine. Raft applies entries and restores snapshots in one goroutine.
-// Queries may be called concurrently.
+// FSM is the replicated state machine. Raft applies entries and restores snapshots from a single
+// goroutine. Queries may run concurrently with that, and with each other.
 //
-// The FSM owns one goroutine, which writes checkpoints. Close ends it.
+// The FSM runs one background goroutine, which writes checkpoints. Close stops it.
 type FSM struct {
 	cfg  Config
-	path string // of the checkpoint file
+	path string // path of the checkpoint file
 
 	mu       sync.RWMutex
 	st       *state        // protected by mu
-	revision atomic.Uint64 // see Revision
-	version  atomic.Uint64 // see Version
+	revision atomic.Uint64 // incremented whenever an account or the policy changes
+	version  atomic.Uint64 // format version of the state
 
 	applied watermark     // index of the last entry that was applied
 	stored  watermark     // index of the last entry in the checkpoint
-	once    sync.Once     // for err
+	once    sync.Once     // ensures that only the first failure sets err
 	err     error         // why the FSM has failed; set before failed is closed
 	failed  chan struct{} // closed when the FSM has failed or is closed
 
-	snaps *snapshots
+	snaps *snapshots // Raft's snapshot store, backed by the checkpoint file
 
-	checkpoints sync.Mutex    // held while a checkpoint is written or the state is replaced; locked before mu
-	wake        chan struct{} // requests a checkpoint
-	stop        chan struct{} // closed by Close
-	stopped     chan struct{} // closed by the checkpointer
-	closing     atomic.Bool
+	// checkpoints is held while a checkpoint is written or a snapshot replaces the state. It must
+	// be locked before mu.
+	checkpoints sync.Mutex
+	wake        chan struct{} // asks the checkpointer for a checkpoint
+	stop        chan struct{} // closed by Close to stop the checkpointer
+	stopped     chan struct{} // closed when the checkpointer has exited
+	closing     atomic.Bool   // Close has been called
 	closed      chan struct{} // closed at the end of Close
 
-	// Memory that is used again for each batch, by the goroutine that applies.
+	// Decoding buffers, reused for each batch by the goroutine that applies entries.
 	entries []decoded
 	ops     []op
 }
@@ -123,7 +100,7 @@ type FSM struct {
 // checkpointName is the name of the checkpoint file.
 const checkpointName = "state.db"
 
-// Open opens the state in cfg.Dir, or creates it. It verifies the whole file.
+// Open loads the state from cfg.Dir, or creates an empty one. It verifies the whole checkpoint file.
 func Open(cfg Config) (*FSM, error) {
 	if cfg.Dir == "" {
 		return nil, errors.New("fsm: Config.Dir is required")
@@ -138,9 +115,13 @@ func Open(cfg Config) (*FSM, error) {
 
 func newFSM(cfg Config) *FSM {
 	f := &FSM{
-		cfg: cfg.withDefaults(), path: filepath.Join(cfg.Dir, checkpointName),
-		failed: make(chan struct{}), wake: make(chan struct{}, 1),
-		stop: make(chan struct{}), stopped: make(chan struct{}), closed: make(chan struct{}),
+		cfg:     cfg.withDefaults(),
+		path:    filepath.Join(cfg.Dir, checkpointName),
+		failed:  make(chan struct{}),
+		wake:    make(chan struct{}, 1),
+		stop:    make(chan struct{}),
+		stopped: make(chan struct{}),
+		closed:  make(chan struct{}),
 	}
 	f.snaps = &snapshots{fsm: f}
 	return f
@@ -200,18 +181,22 @@ func (f *FSM) Close() error {
 	<-f.stopped
 	err := f.checkpoint()
 	f.snaps.close()
-	f.once.Do(func() { f.err = ErrClosed; close(f.failed) })
+	f.once.Do(func() {
+		f.err = ErrClosed
+		close(f.failed)
+	})
 	f.applied.fail(ErrClosed)
 	f.stored.fail(ErrClosed)
 	if errors.Is(err, ErrDamaged) {
-		return err // bbolt may have panicked while it held its locks
+		return err // do not close the file: bbolt may have panicked while holding its locks
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return errors.Join(err, f.st.db.Close())
 }
 
-// fail ends the use of the state because of err.
+// fail puts the FSM into its permanent failed state, wakes all waiters and calls Config.Fatal.
+// Only the first call has an effect.
 func (f *FSM) fail(err error) {
 	f.once.Do(func() {
 		f.err = err
@@ -232,8 +217,8 @@ func (f *FSM) Err() error {
 	}
 }
 
-// usable returns why the state must not be used, or nil. It also finds an error that fail
-// is not called with yet. The lock is held.
+// usable returns nil if the state may be used, and otherwise the reason. Unlike Err, it also sees a
+// storage error that has not been passed to fail yet. The caller must hold f.mu.
 func (f *FSM) usable() error {
 	if err := f.Err(); err != nil {
 		return err
@@ -241,15 +226,15 @@ func (f *FSM) usable() error {
 	return f.st.err
 }
 
-// Applied returns the index of the last entry that was applied. Raft shows the FSM only
-// commands and configurations, so other entries do not count.
+// Applied returns the index of the last applied entry. Raft passes only commands and
+// configurations to the FSM, so this can lag behind Raft's own applied index.
 func (f *FSM) Applied() uint64 { return f.applied.get() }
 
 // WaitApplied waits until Applied is at least index.
 func (f *FSM) WaitApplied(ctx context.Context, index uint64) error { return f.applied.wait(ctx, index) }
 
 // Nodes returns the nodes of the cluster, sorted by ID. Only ID, Server, Client, Peer,
-// Program and Newest are set.
+// BinaryVersion and MaxVersion are set.
 func (f *FSM) Nodes() []parley.Node {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -264,8 +249,9 @@ func (f *FSM) Nodes() []parley.Node {
 	return nodes
 }
 
-// Barred returns the names of which a node was removed for good. Only ID, Server and Barred are set.
-// Server is the removed server, or "" if another node has the name since.
+// Barred returns the node IDs under which a node was permanently removed, so that its certificates
+// are rejected. Only ID, Server and Barred are set. Server is that of the removed node, or "" if a
+// new node has since taken the ID.
 func (f *FSM) Barred() (barred []parley.Node) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -281,24 +267,30 @@ func (f *FSM) Barred() (barred []parley.Node) {
 	return barred
 }
 
-// Now returns the time of the state: the latest time stamp of an entry that was applied.
+// Now returns the state's clock: the latest timestamp of any applied entry. Unlike the wall clock,
+// it is the same on all nodes at the same log index.
 func (f *FSM) Now() time.Time {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return time.Unix(0, f.st.now)
 }
 
-// Size says how much is in the state.
+// Size counts what the state contains.
 type Size struct {
 	Users, Sessions uint64
-	Messages, Bytes uint64 // in all mailboxes and rooms
+	Messages, Bytes uint64 // totals over all mailboxes, rooms and DM histories
 }
 
-// Size returns how much is in the state.
+// Size returns the current numbers of users, sessions and stored messages.
 func (f *FSM) Size() Size {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return Size{f.st.users(), uint64(len(f.st.sessions)), f.st.messages, f.st.textBytes}
+	return Size{
+		Users:    f.st.users(),
+		Sessions: uint64(len(f.st.sessions)),
+		Messages: f.st.messages,
+		Bytes:    f.st.textBytes,
+	}
 }
 
 // Limits returns the limits that are in force.
@@ -313,23 +305,23 @@ type EventKind uint8
 
 // The kinds of events.
 const (
-	EventMail    EventKind = 1 // the mailbox has a new Message
+	EventMail    EventKind = 1 // a user or a room has a new message
 	EventDeleted EventKind = 2 // the user was deleted
 	EventRooms   EventKind = 4 // the user has joined or left a room
-	EventReset   EventKind = 3 // a snapshot has replaced the state: read all mailboxes again
+	EventReset   EventKind = 3 // a snapshot has replaced the state, so watches must reread their mailboxes
 )
 
-// Event is a change of a mailbox. Its texts share memory with the whole log entry, so copy
-// them to keep them.
+// Event tells watches about a change to a mailbox. Its strings share memory with the whole log
+// entry, so a receiver that retains them should copy them.
 type Event struct {
 	Kind        EventKind
-	Key         string // folded name of the user
+	Key         string // folded name of the user or the room
 	Incarnation parley.Incarnation
-	Message     parley.Message // EventMail
+	Message     parley.Message // set only for EventMail
 }
 
-// NewInMemory returns an empty state for tests. All of it stays in memory, so it is cheap: it has no
-// goroutine, and it needs no Close. It cannot write checkpoints. So it has no snapshots and no Digest.
+// NewInMemory returns an empty FSM for tests. It never writes a checkpoint, so it is cheap, runs
+// no goroutine and needs no Close. For the same reason, snapshots and Digest do not work.
 func NewInMemory(onEvents func([]Event)) (*FSM, error) {
 	db, err := emptyDB()
 	if err != nil {
@@ -342,8 +334,8 @@ func NewInMemory(onEvents func([]Event)) (*FSM, error) {
 	return f, nil
 }
 
-// emptyDB returns the checkpoint of all states in memory. Nothing is ever written to it. The file is
-// deleted at once, because the operating system keeps it for as long as it is open.
+// emptyDB returns the empty, read-only checkpoint that all in-memory FSMs share. The file is
+// unlinked at once, and the operating system keeps it for as long as it is open.
 var emptyDB = sync.OnceValues(func() (*bbolt.DB, error) {
 	dir, err := os.MkdirTemp("", "parley")
 	if err != nil {

@@ -5,29 +5,29 @@ import (
 	"hash/crc32"
 )
 
-// castagnoli is for CRC32C checksums.
+// castagnoli is the table for CRC32C checksums.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendString appends the length of a string and the string.
+// appendString appends a string, prefixed with its length as a varint.
 func appendString[S string | []byte](dst []byte, s S) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(s)))
 	return append(dst, s...)
 }
 
-// uvarint decodes a number like reader.uvarint. n is the length of its encoding, and 0 if
-// there is no valid number.
+// uvarint is like binary.Uvarint, but accepts only the shortest encoding of a number. n is the
+// number of bytes read, or 0 if b does not begin with a valid varint.
 func uvarint(b []byte) (v uint64, n int) {
-	if v, n = binary.Uvarint(b); n <= 0 || n > 1 && b[n-1] == 0 { // none, or not the shortest encoding
+	if v, n = binary.Uvarint(b); n <= 0 || n > 1 && b[n-1] == 0 { // truncated, overflowing, or not the shortest encoding
 		return 0, 0
 	}
 	return v, n
 }
 
-// reader decodes what the append functions encode. It accepts only one encoding for each
-// value. After the first error, bad is true and all values are zero. Strings share the
-// memory of s.
+// reader decodes the binary format of log entries and checkpoint records. It accepts only the
+// canonical encoding of each value. Errors are sticky: after the first one, bad is true and all
+// reads return zero values. Returned strings share memory with the input.
 type reader struct {
-	s   string
+	s   string // the input that has not been read yet
 	bad bool
 }
 
@@ -49,7 +49,7 @@ func (r *reader) uvarint() uint64 {
 	return 0
 }
 
-// small reads a number with a limit.
+// small reads a varint, and fails if it is greater than limit.
 func (r *reader) small(limit uint64) uint64 {
 	v := r.uvarint()
 	if v > limit {
@@ -88,8 +88,10 @@ func (r *reader) bytes(n uint64) string {
 	return b
 }
 
+// string reads a length-prefixed string, and fails if it is longer than limit bytes.
 func (r *reader) string(limit int) string { return r.bytes(r.small(uint64(limit))) }
 
+// int64 reads a number of eight bytes in big-endian order.
 func (r *reader) int64() int64 {
 	var v uint64
 	for _, c := range []byte(r.bytes(8)) {
@@ -100,5 +102,5 @@ func (r *reader) int64() int64 {
 
 func (r *reader) fail() { r.bad, r.s = true, "" }
 
-// done returns whether everything has been read without an error.
+// done reports whether the whole input was read without an error.
 func (r *reader) done() bool { return !r.bad && r.s == "" }

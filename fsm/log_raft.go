@@ -14,11 +14,12 @@ var (
 	_ raft.ConfigurationStore = (*FSM)(nil)
 )
 
-// ErrApplied is the response to an entry that is already part of the state. Its results
-// are not known any more.
+// ErrApplied is the response to a log entry that the state already includes, as in a replay after
+// a restart. The entry is skipped, and its original results are no longer known.
 var ErrApplied = errors.New("entry was applied before")
 
-// applySome holds the lock for about this many commands or bytes. Then queries get a turn.
+// Roughly how much work is applied under one acquisition of the state's lock. Releasing it in
+// between keeps a large batch from starving queries.
 const (
 	maxOpsPerLock   = 2048
 	maxBytesPerLock = 4 << 20
@@ -35,7 +36,8 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	responses := make([]any, len(logs))
 	for i := 0; i < len(logs); {
 		n, err := f.applySome(logs[i:], responses[i:])
-		if i += n; err != nil {
+		i += n
+		if err != nil {
 			for ; i < len(logs); i++ {
 				responses[i] = err
 			}
@@ -46,7 +48,8 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 
 // StoreConfiguration implements raft.ConfigurationStore.
 func (f *FSM) StoreConfiguration(index uint64, c raft.Configuration) {
-	f.ApplyBatch([]*raft.Log{{Index: index, Term: f.term(), Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)}})
+	l := &raft.Log{Index: index, Term: f.term(), Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)}
+	f.ApplyBatch([]*raft.Log{l})
 }
 
 func (f *FSM) term() uint64 {
@@ -55,15 +58,15 @@ func (f *FSM) term() uint64 {
 	return f.st.term
 }
 
-// decoded is a decoded entry. Its commands are f.ops[from:to].
+// decoded is a decoded log entry. Its commands are FSM.ops[from:to].
 type decoded struct {
 	log      *raft.Log
-	stamp    int64
+	stamp    int64 // the leader's timestamp of the entry, in Unix nanoseconds
 	from, to int
 }
 
-// applySome applies the first entries and returns their number. An error means that the
-// FSM has failed.
+// applySome applies as many of the entries as fit one acquisition of the lock, and returns how
+// many. An error means that the FSM has failed.
 func (f *FSM) applySome(logs []*raft.Log, responses []any) (n int, err error) {
 	if err := f.applyBackpressure(); err != nil {
 		return 0, err
@@ -77,7 +80,8 @@ func (f *FSM) applySome(logs []*raft.Log, responses []any) (n int, err error) {
 		}
 		n++
 	}
-	if st.endReadTx(); err == nil {
+	st.endReadTx()
+	if err == nil {
 		err = st.err
 	}
 	events, index := st.events, st.index
@@ -92,7 +96,7 @@ func (f *FSM) applySome(logs []*raft.Log, responses []any) (n int, err error) {
 	if len(events) > 0 {
 		f.cfg.OnEvents(events)
 		clear(events)
-		st.events = events[:0] // only this goroutine uses it
+		st.events = events[:0] // safe without the lock, because only this goroutine uses the slice
 	}
 	f.applied.advance(index)
 	if err != nil {
@@ -101,17 +105,18 @@ func (f *FSM) applySome(logs []*raft.Log, responses []any) (n int, err error) {
 	return n, err
 }
 
-// decode decodes as many entries as applySome may apply. An error belongs to the entry
-// after the returned ones.
+// decode decodes entries until maxOpsPerLock or maxBytesPerLock is reached. If an entry cannot be
+// decoded, it returns the entries before that one, and the error.
 func (f *FSM) decode(logs []*raft.Log) (entries []decoded, err error) {
-	clear(f.ops) // frees the previous entries
+	clear(f.ops) // let the garbage collector free the previous batch's data
 	f.ops = f.ops[:0]
 	clear(f.entries)
 	entries = f.entries[:0]
 	defer func() { f.entries = entries }()
 	size := 0
 	for _, l := range logs {
-		if size += len(l.Data); len(entries) > 0 && (len(f.ops) >= maxOpsPerLock || size > maxBytesPerLock) {
+		size += len(l.Data)
+		if len(entries) > 0 && (len(f.ops) >= maxOpsPerLock || size > maxBytesPerLock) {
 			break
 		}
 		e := decoded{log: l, from: len(f.ops)}
@@ -126,10 +131,10 @@ func (f *FSM) decode(logs []*raft.Log) (entries []decoded, err error) {
 	return entries, nil
 }
 
-// applyEntry applies one entry. The lock is held.
+// applyEntry applies one log entry, and returns the response for Raft. The caller must hold f.mu.
 func (f *FSM) applyEntry(st *state, e decoded) (response any, err error) {
 	defer func() {
-		if p := recover(); p != nil { // every node will end here, and people need to find the entry
+		if p := recover(); p != nil { // every node will crash on this entry, so tell the operator which it is
 			panic(fmt.Sprintf("log entry %d of term %d: %v", e.log.Index, e.log.Term, p))
 		}
 	}()

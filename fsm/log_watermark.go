@@ -6,11 +6,12 @@ import (
 	"sync"
 )
 
-// watermark is a number that grows. Goroutines can wait until it reaches a value.
+// watermark is a monotonically increasing number, such as a log index. Goroutines can wait until
+// it reaches a value.
 type watermark struct {
 	mu      sync.Mutex
 	value   uint64
-	err     error // why it will not grow any more, or nil
+	err     error // once set, waits for a value that has not been reached fail with it
 	waiting []waiter
 }
 
@@ -25,7 +26,8 @@ func (w *watermark) get() uint64 {
 	return w.value
 }
 
-// advance raises the value and wakes the goroutines that wait for it.
+// advance raises the watermark to value, unless it is higher already, and wakes the waiters whose
+// value has been reached.
 func (w *watermark) advance(value uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -33,7 +35,7 @@ func (w *watermark) advance(value uint64) {
 	w.wake(func(v uint64) bool { return v <= w.value })
 }
 
-// fail ends every wait, now and later, with err.
+// fail makes all current and future waits return err, unless their value has been reached.
 func (w *watermark) fail(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -53,7 +55,8 @@ func (w *watermark) wake(which func(uint64) bool) {
 	})
 }
 
-// wait returns nil as soon as the value has been reached.
+// wait blocks until the watermark reaches value. It returns an error if the watermark fails or ctx
+// is done first.
 func (w *watermark) wait(ctx context.Context, value uint64) error {
 	w.mu.Lock()
 	if w.value >= value || w.err != nil {

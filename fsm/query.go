@@ -11,15 +11,16 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// The maximum size of a page of messages or names, so that every result fits a frame.
+// Limits on one page of messages or names, so that every result fits into a protocol frame.
 const (
 	pageMessages = 256
 	pageBytes    = 64 << 10
 )
 
-// begin begins a read transaction on the checkpoint. look is called with the state of the
-// same moment, and copies what it needs. It may keep the older delta.
-func (f *FSM) begin(look func(*state)) (tx *bbolt.Tx, err error) {
+// begin opens a read transaction on the checkpoint. Under the same read lock, it calls collect to
+// copy what the caller needs from memory, so that both views are consistent. collect may retain
+// the older delta, which is immutable.
+func (f *FSM) begin(collect func(*state)) (tx *bbolt.Tx, err error) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	if err := f.usable(); err != nil {
@@ -30,15 +31,15 @@ func (f *FSM) begin(look func(*state)) (tx *bbolt.Tx, err error) {
 		return err
 	})
 	if err == nil {
-		look(f.st)
+		collect(f.st)
 	}
 	return tx, err
 }
 
-// query answers a query: look copies from memory, then read reads the checkpoint without
-// the lock. A storage error is fatal.
-func (f *FSM) query(look func(*state), read func(*bbolt.Tx) (parley.Result, error)) (r parley.Result) {
-	tx, err := f.begin(look)
+// query runs a query in two phases: collect copies from memory under the lock, and then read
+// reads the checkpoint without it. A storage error is fatal to the FSM.
+func (f *FSM) query(collect func(*state), read func(*bbolt.Tx) (parley.Result, error)) (r parley.Result) {
+	tx, err := f.begin(collect)
 	if err == nil {
 		err = disk.CatchPanic(func() error {
 			defer tx.Rollback()
@@ -53,10 +54,10 @@ func (f *FSM) query(look func(*state), read func(*bbolt.Tx) (parley.Result, erro
 	return r
 }
 
-// Get answers a query about the state. The caller has checked that the client may see the answer.
+// Get answers a query from the local state. The caller must have authorized it.
 func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 	var r parley.Result
-	about := "" // the user or the room
+	about := "" // the user or room to name in a "no such user" error
 	switch q := q.(type) {
 	case parley.OpenSession:
 		r.Session = parley.NewSessionID(f.Applied())
@@ -97,7 +98,7 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 	return r, nil
 }
 
-// inbox answers a query. As in all these methods, a code from 100 on means that there is no answer.
+// inbox returns one page of the unacknowledged messages in a user's mailbox.
 func (f *FSM) inbox(q parley.Inbox) parley.Result {
 	name, _, rep := foldName(q.User, parley.CodeNoSuchUser)
 	if rep.code != parley.CodeOK {
@@ -113,10 +114,13 @@ func (f *FSM) inbox(q parley.Inbox) parley.Result {
 	return f.query(func(st *state) { m.collectInbox(st, name) }, m.read)
 }
 
-// Watched returns what a watch of a user shows after a message: unread mail, and what was said
-// in the user's rooms, in the order of the log. If there is no more, Last is the position up to
-// which the watch is complete. What was read elsewhere or sent up to the position began is left out: a
-// watch from the start began there. limit is the maximum number of messages; 0 means that of the service.
+// Watched returns the next page of a user's watch after a message ID: direct messages and the
+// messages of the user's rooms, merged in log order. If there are no more, Result.Last is the
+// position up to which the watch is complete.
+//
+// began is the position at which the watch was opened, if it was opened without a message ID.
+// Direct messages up to there are left out if the user sent them or acknowledged them elsewhere.
+// limit is the maximum number of messages, and 0 selects the default.
 func (f *FSM) Watched(user string, after, began parley.MessageID, limit int) parley.Result {
 	name, _, rep := foldName(user, parley.CodeNoSuchUser)
 	if rep.code != parley.CodeOK {
@@ -124,13 +128,15 @@ func (f *FSM) Watched(user string, after, began parley.MessageID, limit int) par
 	}
 	m := page{after: after, began: began, limit: min(cmp.Or(limit, pageMessages), pageMessages)}
 	return f.query(func(st *state) {
-		if m.collectInbox(st, name); m.result.Code == parley.CodeOK {
+		m.collectInbox(st, name)
+		if m.result.Code == parley.CodeOK {
 			m.collectConversations(st, name)
 			m.result.Last = parley.MessageID(st.nextPosition() - 1)
 		}
 	}, m.read)
 }
 
+// history returns one page of the history of a room, or of the reader's direct messages with a peer.
 func (f *FSM) history(q parley.History) parley.Result {
 	name, refusal := foldConversation(q.Of)
 	reader, _, rep := foldName(q.By, parley.CodeNoSuchUser)
@@ -144,32 +150,33 @@ func (f *FSM) history(q parley.History) parley.Result {
 	return f.query(func(st *state) { m.collectHistory(st, name, reader, uint64(q.Before), q.AsSent) }, m.read)
 }
 
-// mailbox is one page of a mailbox, or of the conversations of a user.
+// page builds one page of messages for a query. Its collect methods select the messages under the
+// state's lock. Then read loads their contents without it.
 type page struct {
-	after parley.MessageID
-	began parley.MessageID // see Watched
-	limit int
+	after parley.MessageID // the page begins after this message
+	began parley.MessageID // a watch leaves out the DM histories up to this position
+	limit int              // maximum number of messages
 
-	result      parley.Result // without messages
-	available   int           // messages after the beginning of the page
-	items       []pageItem    // sorted by position
-	cutoff      uint64        // if it is not 0, the page has enough messages up to this position
-	newestFirst bool          // the page begins with the newest message, which must fit
-	older       *delta
-	now         int64
+	result      parley.Result // the answer so far, without its messages
+	available   int           // number of matching messages, including those that do not fit
+	items       []pageItem    // the selected messages, sorted by position
+	cutoff      uint64        // if not 0, the page is already full with messages up to this position
+	newestFirst bool          // items is reversed, so that the size limit cuts off the oldest messages
+	older       *delta        // the state's older delta, which can be read without the lock
+	now         int64         // the state's clock, used as the time of a "messages are missing" notice
 }
 
-// pageItem is a message of a page.
+// pageItem is a message that was selected for a page, but not loaded yet.
 type pageItem struct {
 	pos      uint64
-	to       string    // the name of the room, the recipient of a message that the reader has sent, or ""
-	redacted bool      // taken back since the last checkpoint
-	missing  bool      // the last message that the room has dropped
-	recent   []byte    // a copy of the message, if it is in the active delta and fits the page
-	edit     *pageItem // the newest one, if the page shows its text
+	to       string    // the value for Message.To: a room, the recipient of a direct message, or ""
+	redacted bool      // the message was redacted, but its stored copy may not show that yet
+	missing  bool      // placeholder for messages that the room dropped before the reader saw them
+	recent   []byte    // a copy of the encoded message, if it is in the active delta and fits the page
+	edit     *pageItem // the message's newest edit, if the page shows edited texts
 }
 
-// collectInbox copies from memory what the page needs.
+// collectInbox selects the messages after p.after in a user's own mailbox.
 func (p *page) collectInbox(st *state, name string) {
 	box := st.directory.get(name)
 	switch {
@@ -193,38 +200,47 @@ func (p *page) collectInbox(st *state, name string) {
 	p.copyRecent(st)
 }
 
-// add adds the messages of a mailbox from number i up to number end, as far as they fit the page.
+// add selects the messages with indexes in [i, end) of a mailbox, as far as they fit the page.
 func (p *page) add(st *state, box *mailbox, i, end int, to string) {
 	p.available += max(end-i, 0)
-	for end = min(end, i+p.limit); i < end && p.push(pageItem{pos: st.directory.position(box, i), to: to}); i++ {
+	end = min(end, i+p.limit)
+	for ; i < end; i++ {
+		if !p.push(pageItem{pos: st.directory.position(box, i), to: to}) {
+			return
+		}
 	}
 }
 
-// push adds a message to the page, or returns false if the page is full of older ones. A user can
-// have 2,000 conversations, and nobody must wait for the lock while all their messages are sorted.
+// push adds a message to the page, or returns false if the page is already full of older ones. It
+// prunes the selection as it grows: a user can have 2,000 conversations, and sorting all their
+// messages would hold the lock for too long.
 func (p *page) push(it pageItem) bool {
 	if p.cutoff != 0 && it.pos > p.cutoff {
 		return false
 	}
-	if p.items = append(p.items, it); len(p.items) > 8*p.limit {
+	p.items = append(p.items, it)
+	if len(p.items) > 8*p.limit {
 		p.sort()
 		p.cutoff = p.items[p.limit-1].pos
 	}
 	return true
 }
 
-// sort sorts the page by position, and keeps what fits it.
+// sort orders the selected messages by position, and discards those beyond the page's limit.
 func (p *page) sort() {
 	slices.SortFunc(p.items, func(a, b pageItem) int { return cmp.Compare(a.pos, b.pos) })
 	p.items = p.items[:min(len(p.items), p.limit)]
 }
 
-// collectConversations merges what was said in the user's rooms into the page. A watch from the start
-// leaves out what the user has shown elsewhere. A watch after a message has everything that
-// came since then, also mail that another client has acknowledged, and what the user has sent.
+// collectConversations merges a user's rooms and DM histories into a page of a watch. A new watch
+// gets only the room messages that the user has not acknowledged. A watch that resumes after a
+// message gets everything since then, including direct messages that the user has sent or that
+// another client has acknowledged.
 func (p *page) collectConversations(st *state, user string) {
-	mailOnly, u, after := p.available, st.directory.get(user), uint64(p.after)
-	if after <= uint64(u.incarnation) { // clients use it as the ID before all messages of the user
+	mailOnly := p.available
+	u := st.directory.get(user)
+	after := uint64(p.after)
+	if after <= uint64(u.incarnation) { // clients use the incarnation as the ID before the user's first message
 		after = u.roomsAckedUpTo
 	} else {
 		firstUnread := st.nextPosition()
@@ -246,8 +262,8 @@ func (p *page) collectConversations(st *state, user string) {
 	}
 }
 
-// addRoom adds what was said in a room after a position. If the room has dropped some of it, a
-// message says that something is missing.
+// addRoom selects a room's messages after a position. If the room has already dropped some of
+// them, it first adds a notice that messages are missing.
 func (p *page) addRoom(st *state, room *mailbox, after uint64) {
 	_, displayName := st.directory.names(room)
 	if room.lastDropped > after {
@@ -257,8 +273,8 @@ func (p *page) addRoom(st *state, room *mailbox, after uint64) {
 	p.add(st, room, st.directory.countUpTo(room, after), int(room.count()), displayName)
 }
 
-// addDM adds the messages of a talk that the mailbox does not have: those that its user has
-// sent, and those that were acknowledged.
+// addDM selects the messages of a DM history that are not in its owner's mailbox: those that the
+// owner sent, and those that were already acknowledged.
 func (p *page) addDM(st *state, dm *mailbox, firstUnread uint64) {
 	_, displayName := st.directory.names(dm)
 	found := 0
@@ -270,13 +286,15 @@ func (p *page) addDM(st *state, dm *mailbox, firstUnread uint64) {
 			continue
 		}
 		p.available++
-		if found++; !p.push(it) {
+		found++
+		if !p.push(it) {
 			return
 		}
 	}
 }
 
-// collectHistory copies from memory what a page of a room's history needs, or of a talk's.
+// collectHistory selects a page of the history of a room, or of the reader's direct messages with
+// a peer. If asSent is true, edits are separate messages. Otherwise they replace the original text.
 func (p *page) collectHistory(st *state, name, reader string, before uint64, asSent bool) {
 	box, to := st.directory.get(name), ""
 	switch r := st.rooms[name]; {
@@ -302,22 +320,24 @@ func (p *page) collectHistory(st *state, name, reader string, before uint64, asS
 	if before != 0 {
 		end = max(i, st.directory.countUpTo(box, before-1))
 	}
-	var l editIndex // without links, edits are messages like all others
+	var l editIndex // an empty index treats edits as ordinary messages
 	if !asSent {
 		l = st.editIndexes[box.incarnation]
 	}
 	i, end = i-l.editsAmongFirst(box, i), end-l.editsAmongFirst(box, end)
-	if p.after == 0 { // the last ones
+	if p.after == 0 { // without a starting point, return the newest messages
 		i = max(i, end-p.limit)
 	}
-	for p.available = end - i; i < end && len(p.items) < p.limit; i++ {
+	p.available = end - i
+	for ; i < end && len(p.items) < p.limit; i++ {
 		it := pageItem{pos: st.directory.position(box, l.indexOfNonEdit(box, i)), to: to}
 		if newest := l.newest(it.pos); newest != it.pos {
 			it.edit = &pageItem{pos: newest}
 		}
 		p.items = append(p.items, it)
 	}
-	if p.newestFirst = p.after == 0; p.newestFirst {
+	p.newestFirst = p.after == 0
+	if p.newestFirst {
 		slices.Reverse(p.items)
 	}
 	if !isRoom(name) {
@@ -326,7 +346,7 @@ func (p *page) collectHistory(st *state, name, reader string, before uint64, asS
 	p.copyRecent(st)
 }
 
-// setRecipients sets the recipient of the messages that the reader of a talk has received.
+// setRecipients names the reader as the recipient of the received messages in a page of DM history.
 func (p *page) setRecipients(st *state, reader string) {
 	_, displayName := st.directory.names(st.directory.get(reader))
 	for i := range p.items {
@@ -336,12 +356,13 @@ func (p *page) setRecipients(st *state, reader string) {
 	}
 }
 
-// copyRecent copies the messages of the page that are in the active delta, as far as they fit.
+// copyRecent copies the selected messages that are in the active delta, which may change once the
+// lock is released. It stops copying when the page's size limit is certainly exceeded.
 func (p *page) copyRecent(st *state) {
 	p.older, p.now = st.older, st.now
 	var copied []byte
 	for i := range p.items {
-		fits := len(copied) <= pageBytes+2*pageMessages*(4+maxHeaderLen)
+		fits := len(copied) <= pageBytes+2*pageMessages*(checksumLen+maxHeaderLen)
 		for it := &p.items[i]; it != nil; it = it.edit {
 			it.redacted = st.redacted[it.pos]
 			if it.pos >= st.active.from && fits {
@@ -353,13 +374,13 @@ func (p *page) copyRecent(st *state) {
 	}
 }
 
-// read makes the result.
+// read loads the selected messages, up to the page's size limit, and returns the query's result.
 func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 	r := p.result
 	size := 0
 	mail := tx.Bucket(bucketMail.name).Cursor()
 	for i, it := range p.items {
-		if size > pageBytes { // of the first message alone; copyRecent may have copied no other
+		if size > pageBytes { // the first message alone is over the limit, so copyRecent may have skipped the rest
 			break
 		}
 		var edit message
@@ -370,7 +391,8 @@ func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 		if err != nil {
 			return parley.Result{}, err
 		}
-		if size += len(msg.text) + len(edit.text); size > pageBytes && i > 0 {
+		size += len(msg.text) + len(edit.text)
+		if size > pageBytes && i > 0 {
 			break
 		}
 		r.Messages = append(r.Messages, msg.public(it.pos))
@@ -382,14 +404,15 @@ func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 			r.Messages[i].Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindMissing})
 		}
 	}
-	if r.More = len(r.Messages) < p.available; p.newestFirst {
+	if p.newestFirst {
 		slices.Reverse(r.Messages)
-		r.More = false // there is nothing after the last one
 	}
+	// A page that ends with the newest message has nothing after it.
+	r.More = !p.newestFirst && len(r.Messages) < p.available
 	return r, nil
 }
 
-// message returns a message of the page.
+// message loads a selected message from the page's own copy, the older delta or the checkpoint.
 func (p *page) message(mail *bbolt.Cursor, it *pageItem) (msg message, err error) {
 	var text []byte
 	switch {
@@ -398,7 +421,7 @@ func (p *page) message(mail *bbolt.Cursor, it *pageItem) (msg message, err error
 	case it.recent != nil:
 		msg.messageHeader, text, err = openRecent(it.recent)
 	case it.pos >= p.older.from:
-		msg.messageHeader, text, err = openRecent(p.older.mail.find(it.pos)) // needs no lock, because older deltas do not change
+		msg.messageHeader, text, err = openRecent(p.older.mail.find(it.pos)) // the older delta is immutable, so this needs no lock
 	default:
 		msg.messageHeader, text, err = txMessage(mail, it.pos)
 	}
@@ -419,7 +442,7 @@ func txMessage(mail *bbolt.Cursor, pos uint64) (h messageHeader, text []byte, er
 	return openMessage(key, value)
 }
 
-// openMessage checks and decodes a record of bucketMail.
+// openMessage verifies the checksum of a record in bucketMail, and decodes the message.
 func openMessage(key, value []byte) (h messageHeader, text []byte, err error) {
 	payload, err := bucketMail.open(key, value)
 	if err != nil {

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 	"strings"
@@ -10,14 +11,14 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Policy returns the policy that is in force, with its defaults.
+// Policy returns the cluster's current policy, with defaults filled in.
 func (f *FSM) Policy() parley.Policy {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.st.policy.WithDefaults()
 }
 
-// TicketKey returns the key that signs tickets, or "" before there is one.
+// TicketKey returns the key that signs login tickets, or "" until the first leader has set one.
 func (f *FSM) TicketKey() string {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -32,25 +33,26 @@ func (f *FSM) UsersWithoutPassword() uint64 {
 	return f.st.users() - f.st.accounts
 }
 
-// Revision returns a number that changes when an account or the policy changes. After it
-// has changed, queries see the change.
+// Revision returns a number that changes whenever an account or the policy changes, so that
+// callers can invalidate their caches. Once it has changed, queries see the new data.
 func (f *FSM) Revision() uint64 { return f.revision.Load() }
 
-// Account returns the credentials of a user or a room. It is for the node only, because it has
-// hashes.
+// Account returns the credentials of a user or a room, or a zero Account if there is none. The
+// result contains password and token hashes, so it must never be sent to a client.
 func (f *FSM) Account(name string) (a parley.Account, err error) {
 	key, rep := foldConversation(name)
 	if rep.code != parley.CodeOK {
 		return parley.Account{}, nil
 	}
 	var payload string
-	known := false // false: the checkpoint has the payload, if there is one
+	known := false // whether the login was resolved in memory, so the checkpoint need not be read
 	r := f.query(func(st *state) {
 		if user := st.directory.get(key); user != nil {
 			a.Key, a.Incarnation = key, user.incarnation
 			_, a.Name = st.directory.names(user)
 		}
-		if known = a.Key == "" || st.accounts == 0 && !isRoom(key); !known {
+		known = a.Key == "" || st.accounts == 0 && !isRoom(key)
+		if !known {
 			payload, known = st.changedRecord(loginKey(key))
 		}
 	}, func(tx *bbolt.Tx) (r parley.Result, err error) {
@@ -88,13 +90,14 @@ func (f *FSM) listTokens(q parley.Tokens) parley.Result {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	for i, t := range tokens {
-		tokens[i].Room, tokens[i].Creator = cmp.Or(f.st.displayName("", t.Room), t.Room), cmp.Or(f.st.displayName("", t.Creator), t.Creator)
+		tokens[i].Room = cmp.Or(f.st.displayName("", t.Room), t.Room)
+		tokens[i].Creator = cmp.Or(f.st.displayName("", t.Creator), t.Creator)
 	}
 	return parley.Result{Tokens: tokens}
 }
 
-// CheckUser returns the refusal that a new user would get now, or CodeOK. So nobody hashes a
-// password in vain.
+// CheckUser returns the refusal that a request to create a user would get now, or CodeOK. It lets
+// the caller skip the expensive password hash for a request that would fail.
 func (f *FSM) CheckUser(r parley.Request) parley.Result {
 	var o op
 	if rep := o.fill(r); rep.code != parley.CodeOK {
@@ -103,7 +106,9 @@ func (f *FSM) CheckUser(r parley.Request) parley.Result {
 	key := inviteKey(o.account.invite)
 	var invitation string
 	known := false
-	answer := f.query(func(st *state) { invitation, known = st.changedRecord(key) }, func(tx *bbolt.Tx) (r parley.Result, err error) {
+	answer := f.query(func(st *state) {
+		invitation, known = st.changedRecord(key)
+	}, func(tx *bbolt.Tx) (r parley.Result, err error) {
 		if !known {
 			invitation, err = txRecord(tx, key)
 		}
@@ -117,19 +122,31 @@ func (f *FSM) CheckUser(r parley.Request) parley.Result {
 	return f.st.refuseUser(&o, invitation).result()
 }
 
+// fillAccount decodes a login record into a.
 func fillAccount(a *parley.Account, payload string) error {
 	l, ok := readLogin(payload)
 	if !ok {
 		return bucketRecords.malformed([]byte(loginKey(a.Key)))
 	}
-	a.Verifier, a.Changed, a.Protected, a.Disabled = l.verifier, l.passwordChanged, parley.MessageID(l.firstPassword), l.disabled
+	a.Verifier = l.verifier
+	a.Changed = l.passwordChanged
+	a.Protected = parley.MessageID(l.firstPassword)
+	a.Disabled = l.disabled
 	for _, t := range l.tokens {
-		a.Tokens = append(a.Tokens, parley.Token{Hash: t.hash, Scope: t.scope, Room: t.room, Label: t.label, Expires: timeOf(t.expires), Creator: t.creator})
+		a.Tokens = append(a.Tokens, parley.Token{
+			Hash:    t.hash,
+			Scope:   t.scope,
+			Room:    t.room,
+			Label:   t.label,
+			Expires: timeOf(t.expires),
+			Creator: t.creator,
+		})
 	}
 	return nil
 }
 
-// txRecord reads a record of bucketRecords, or "".
+// txRecord reads the payload of a record in bucketRecords from the checkpoint, or returns "" if
+// there is none.
 func txRecord(tx *bbolt.Tx, key string) (string, error) {
 	value := tx.Bucket(bucketRecords.name).Get([]byte(key))
 	if value == nil {
@@ -143,18 +160,19 @@ func txRecord(tx *bbolt.Tx, key string) (string, error) {
 const pageInvites = 512
 
 func (f *FSM) listInvites(q parley.Invites) parley.Result {
-	all := make(map[string]string) // records by key
+	all := make(map[string]string) // the invitations' records by key; "" for a deleted one
 	return f.query(func(st *state) {
 		for _, g := range [...]*delta{st.older, st.active} {
 			for k, payload := range g.records {
-				if strings.HasPrefix(k, "i") {
+				if strings.HasPrefix(k, prefixInvite) {
 					all[k] = payload
 				}
 			}
 		}
 	}, func(tx *bbolt.Tx) (r parley.Result, err error) {
 		c := tx.Bucket(bucketRecords.name).Cursor()
-		for k, _ := c.Seek([]byte("i")); k != nil && k[0] == 'i'; k, _ = c.Next() {
+		prefix := []byte(prefixInvite)
+		for k, _ := c.Seek(prefix); bytes.HasPrefix(k, prefix); k, _ = c.Next() {
 			if _, changed := all[string(k)]; !changed {
 				if all[string(k)], err = txRecord(tx, string(k)); err != nil {
 					return r, err
@@ -182,7 +200,7 @@ func invitesAfter(all map[string]string, after parley.TokenID) (r parley.Result,
 			return r, bucketRecords.malformed([]byte(k))
 		}
 		i := parley.Invite{Uses: v.uses, Expires: timeOf(v.expires)}
-		copy(i.Hash[:8], k[1:]) // only what the ID needs
+		copy(i.Hash[:8], k[1:]) // reveal only the part of the hash that forms the ID
 		r.Invites = append(r.Invites, i)
 	}
 	return r, nil

@@ -8,7 +8,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// mailboxOf returns where a user finds the messages of a conversation, or nil.
+// mailboxOf returns the mailbox in which a user reads a conversation: the room, or the user's DM
+// history with a peer. It returns nil if there is none, or if the user is not in the room.
 func (st *state) mailboxOf(user, conversation string) *mailbox {
 	if !isRoom(conversation) {
 		return st.directory.get(dmName(user, conversation))
@@ -19,7 +20,8 @@ func (st *state) mailboxOf(user, conversation string) *mailbox {
 	return st.directory.get(conversation)
 }
 
-// displayNameLen returns the name of a conversation as created. A talk can be with a user who was deleted.
+// displayName returns the display name of a room or a user. For a deleted peer, it falls back to
+// the name that user's DM history has kept.
 func (st *state) displayName(user, conversation string) (displayName string) {
 	box := st.directory.get(conversation)
 	if box == nil {
@@ -32,11 +34,13 @@ func (st *state) displayName(user, conversation string) (displayName string) {
 }
 
 const (
-	pageConversations = 50
-	maxUnreadCount    = 100 // then a count says no more
-	maxExcerpt        = 200 // bytes of the last message's text
+	pageConversations = 50  // maximum number of conversations in one result
+	maxUnreadCount    = 100 // unread counts are capped at this number
+	maxExcerpt        = 200 // bytes of the preview of a conversation's last message
 )
 
+// conversations returns one page of a user's rooms and DM histories, most recently active first,
+// each with its unread count and last message.
 func (f *FSM) conversations(q parley.Conversations) parley.Result {
 	user, self, rep := foldName(q.User, parley.CodeNoSuchUser)
 	if rep.code != parley.CodeOK {
@@ -47,7 +51,7 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 		limit = min(q.Limit, limit)
 	}
 	type found struct {
-		conversation string // its folded name
+		conversation string // folded name of the room or the peer
 		last, read   uint64
 		unread       int
 		displayName  string
@@ -60,7 +64,8 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 		self = st.displayName(user, user)
 		for _, name := range st.joined[user] {
 			if m := st.rooms[name].members[user]; m.role >= parley.RoomMember {
-				all = append(all, found{conversation: name, last: st.lastPosition(st.directory.get(name)), read: max(m.read, m.since)})
+				last := st.lastPosition(st.directory.get(name))
+				all = append(all, found{conversation: name, last: last, read: max(m.read, m.since)})
 			}
 		}
 		for _, name := range st.dmPeers[user] {
@@ -84,7 +89,11 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 	}
 	r := parley.Result{More: len(all) > limit}
 	for _, c := range all[:min(len(all), limit)] {
-		out := parley.Conversation{Name: c.displayName, ReadUpTo: parley.MessageID(c.read &^ copyMask), Active: parley.MessageID(c.last &^ copyMask)}
+		out := parley.Conversation{
+			Name:     c.displayName,
+			ReadUpTo: parley.MessageID(c.read &^ copyMask),
+			Active:   parley.MessageID(c.last &^ copyMask),
+		}
 		page := f.lastMessages(c.conversation, user, c.unread)
 		if !page.Code.IsAnswer() {
 			return page
@@ -99,44 +108,58 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 	return r
 }
 
-// lastMessages returns the end of a conversation with so many unread messages and edits. Edits can fill a
-// page, for example when alerts are resolved. They must not hide the unread messages before them.
+// lastMessages returns the newest messages of a conversation, enough to count the unread ones.
+// unread includes edits. Edits can fill the whole page, for example when a webhook resolves many
+// alerts. Then it also fetches the unread messages before them.
 func (f *FSM) lastMessages(conversation, user string, unread int) parley.Result {
 	page := f.history(parley.History{Of: conversation, By: user, Limit: max(1, min(unread, maxUnreadCount)), AsSent: true})
 	rest := unread - len(page.Messages)
-	if rest <= 0 || !slices.ContainsFunc(page.Messages, func(m parley.Message) bool { return m.Attributes.Kind() == parley.KindEdit }) {
+	isEdit := func(m parley.Message) bool { return m.Attributes.Kind() == parley.KindEdit }
+	if rest <= 0 || !slices.ContainsFunc(page.Messages, isEdit) {
 		return page
 	}
-	older := f.history(parley.History{Of: conversation, By: user, Limit: min(rest, maxUnreadCount), Before: page.Messages[0].ID})
+	older := f.history(parley.History{
+		Of: conversation, By: user, Limit: min(rest, maxUnreadCount), Before: page.Messages[0].ID,
+	})
 	older.Messages = append(older.Messages, page.Messages...)
 	return older
 }
 
-// countUnread returns how many of these messages are new for a user, and whether one of them calls the user.
-func countUnread(messages []parley.Message, user string, read parley.MessageID) (n int, called bool) {
-	calls := make(map[parley.MessageID]bool) // of each unread message
+// countUnread returns how many of the messages a user has not read, and whether any of those
+// mentions the user. read is the user's read marker.
+func countUnread(messages []parley.Message, user string, read parley.MessageID) (n int, mentioned bool) {
+	unread := make(map[parley.MessageID]bool) // for each unread message, whether it mentions the user
 	for _, m := range messages {
+		if m.ID <= read {
+			continue
+		}
 		switch kind := m.Attributes.Kind(); {
-		case m.ID <= read, kind == parley.KindReaction, kind == parley.KindConfirm, kind == parley.KindRedaction, kind == parley.KindRedacted:
+		case kind == parley.KindReaction, kind == parley.KindConfirm:
+		case kind == parley.KindRedaction, kind == parley.KindRedacted:
 		case kind == parley.KindEdit:
 			id, _ := parley.ParseMessageID(m.Attributes.Get(parley.AttrRe))
-			if _, unread := calls[id]; m.From != user && m.Body != "" && (unread || id > read || m.Attributes.Get(parley.AttrAgain) != "") {
-				calls[id] = m.Attributes.Mentions(user)
+			_, counted := unread[id]
+			isUnread := counted || id > read || m.Attributes.Get(parley.AttrAgain) != ""
+			if m.From != user && m.Body != "" && isUnread {
+				unread[id] = m.Attributes.Mentions(user)
 			}
 		case m.From != user:
-			calls[m.ID] = m.Attributes.Mentions(user)
-		case kind != parley.KindNotice: // a person who answers has read, but a person's script has not
+			unread[m.ID] = m.Attributes.Mentions(user)
+		case kind != parley.KindNotice:
+			// A user who writes has read what came before. A notice does not count, because it
+			// comes from the user's bot.
 			read = m.ID
-			clear(calls)
+			clear(unread)
 		}
 	}
-	for _, c := range calls {
-		called = called || c
+	for _, mentions := range unread {
+		mentioned = mentioned || mentions
 	}
-	return min(len(calls), maxUnreadCount), called
+	return min(len(unread), maxUnreadCount), mentioned
 }
 
-// excerpt returns the beginning of a text.
+// excerpt truncates a text to maxExcerpt bytes at a character boundary, and adds an ellipsis if
+// it was longer.
 func excerpt(text string) string {
 	if len(text) <= maxExcerpt {
 		return text
@@ -148,8 +171,8 @@ func excerpt(text string) string {
 	return text[:end] + "…"
 }
 
-// Audience returns the key of a conversation, which is the same for all who take part, and the
-// folded name of the user by. It refuses users who take no part.
+// Audience returns a key that identifies a conversation, and is the same for all participants. It
+// also returns the folded form of the user name by. It refuses a user who is not in the room.
 func (f *FSM) Audience(conversation, by string) (key, user string, refusal parley.Result) {
 	name, rep := foldConversation(conversation)
 	if rep.code == parley.CodeOK {
@@ -172,13 +195,14 @@ func (f *FSM) Audience(conversation, by string) (key, user string, refusal parle
 	return name, user, parley.Result{}
 }
 
-// MaySend answers a query. Package auth has checked that the client is the sender.
+// MaySend returns the refusal that a message would get because its recipient does not exist or
+// its sender may not write in the room, or CodeOK. The caller must have authenticated the sender.
 func (f *FSM) MaySend(q parley.MaySend) parley.Result {
 	to, rep := foldConversation(q.To)
 	if rep.code != parley.CodeOK {
 		return rep.result()
 	}
-	from, _, _ := foldName(q.From, parley.CodeNoSuchUser) // "" is in no room
+	from, _, _ := foldName(q.From, parley.CodeNoSuchUser) // an invalid name folds to "", which is not a member of any room
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	if f.st.directory.get(to) == nil {
@@ -190,16 +214,16 @@ func (f *FSM) MaySend(q parley.MaySend) parley.Result {
 	return parley.Result{}
 }
 
-// MailboxesOf returns the mailboxes whose watches are those of a conversation. The key is one that
-// Audience has returned.
+// MailboxesOf returns the mailboxes whose watches follow a conversation: the room, or both users
+// of a direct conversation. key must come from Audience.
 func MailboxesOf(key string) []string {
-	if one, other, isTalk := splitDMName(key); isTalk {
+	if one, other, isDM := splitDMName(key); isDM {
 		return []string{one, other}
 	}
 	return []string{key}
 }
 
-// DisplayNames returns the names of users as created.
+// DisplayNames returns the display names for the folded names of users. It skips unknown users.
 func (f *FSM) DisplayNames(keys []string) (names []string) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()

@@ -8,26 +8,31 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// NotificationState says where the leader must look for messages that ring.
+// NotificationState tells the leader where to look for messages that need a notification.
 //
-// A mailbox is named by a text that only this package can read. It is that of a room, or of a user's talk with
-// another person. Messages that no talk keeps, such as anonymous ones, ring in the user's own mailbox.
+// Mailbox names are opaque outside this package. Each stands for a room or a DM history. Direct
+// messages that are in no DM history, such as anonymous ones, notify through the user's own mailbox.
 type NotificationState struct {
-	On   bool             // the policy names hosts, and there are devices
-	Key  string           // see Progress
-	UpTo parley.MessageID // see Progress
-	Last parley.MessageID // no later message can ring now
+	On   bool             // the policy allows a push service, and some user has a device
+	Key  string           // the public and the private Web Push key, separated by a space
+	UpTo parley.MessageID // the leader has handled all messages up to this one
+	Last parley.MessageID // no message after this one needs a notification yet
 
 	Candidates []string // mailboxes that may have messages after UpTo
-	Urgent     []Urgent // in the order of their IDs
+	Urgent     []Urgent // unconfirmed urgent messages that are not muted, sorted by ID
 }
 
-// NotificationState returns the present state of alerts.
+// NotificationState returns the current state of push notifications.
 func (f *FSM) NotificationState() NotificationState {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	st := f.st
-	a := NotificationState{On: st.notificationsOn(), Key: st.pushKey, UpTo: parley.MessageID(st.notifiedUpTo), Last: parley.MessageID(st.lastSent)}
+	a := NotificationState{
+		On:   st.notificationsOn(),
+		Key:  st.pushKey,
+		UpTo: parley.MessageID(st.notifiedUpTo),
+		Last: parley.MessageID(st.lastSent),
+	}
 	if a.On {
 		a.Candidates = slices.Collect(maps.Keys(st.candidates))
 		a.Urgent = slices.DeleteFunc(slices.Clone(st.urgent), func(u Urgent) bool { return st.mutes(u.Mailbox, u.From) })
@@ -35,14 +40,16 @@ func (f *FSM) NotificationState() NotificationState {
 	return a
 }
 
-// PendingDeliveries returns the notes that leaders have stored; see [Progress].
+// PendingDeliveries returns the notifications that this or an earlier leader has queued but not
+// sent, as stored with [NotificationProgress].
 func (f *FSM) PendingDeliveries() map[string]string {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return maps.Clone(f.st.deliveries)
 }
 
-// OpenUrgent returns an urgent message, unless somebody has confirmed it or taken it back.
+// OpenUrgent returns the urgent message with the given ID. It returns false if the message is no
+// longer open, for example because it was confirmed or redacted.
 func (f *FSM) OpenUrgent(id parley.MessageID) (Urgent, bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -52,33 +59,43 @@ func (f *FSM) OpenUrgent(id parley.MessageID) (Urgent, bool) {
 	return Urgent{}, false
 }
 
-// Subscriber is a user for whom the messages of a mailbox can ring. The user has a device, may read the messages,
-// and has not muted them.
+// Subscriber is a user who can be notified about the messages of a mailbox: the user has a device,
+// may read the messages, and has not muted the conversation.
 type Subscriber struct {
-	User        string // folded
-	Name        string // as created
+	User        string // the user's folded name
+	Name        string // the user's display name
 	Incarnation parley.Incarnation
-	Room        string           // as created; "" for direct messages
-	Read        parley.MessageID // the read marker
-	Everything  bool             // messages ring even if they do not call the user
-	Quiet       string           // the value of parley.ItemQuiet
-	Devices     []Item           // of the profile
+	Room        string           // the room's display name; "" for direct messages
+	Read        parley.MessageID // the user's read marker in the conversation
+	Everything  bool             // every message notifies, not only those that mention the user
+	Quiet       string           // the user's quiet hours: the value of parley.ItemQuiet
+	Devices     []Item           // the profile items that register the user's devices
 }
 
+// mutes reports whether a user has turned off notifications for a room or a peer.
 func (st *state) mutes(user, conversation string) bool {
 	return st.profiles.of[user].get(parley.ItemMuted+conversation) != ""
 }
 
-// Subscriber returns a user as a listener of a mailbox, or false if the user is none.
+// Subscriber returns a user's notification settings for a mailbox. It returns false if the user is
+// not a subscriber of that mailbox.
 func (f *FSM) Subscriber(mailbox, user string) (Subscriber, bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	st := f.st
-	box, own, p := st.directory.get(mailbox), st.directory.get(user), st.profiles.of[user]
+	box := st.directory.get(mailbox)
 	if box == nil || st.profiles.devices[user] == 0 {
 		return Subscriber{}, false
 	}
-	l := Subscriber{User: user, Incarnation: own.incarnation, Everything: true, Quiet: p.get(parley.ItemQuiet), Devices: p.devices()}
+	own := st.directory.get(user)
+	p := st.profiles.of[user]
+	l := Subscriber{
+		User:        user,
+		Incarnation: own.incarnation,
+		Everything:  true,
+		Quiet:       p.get(parley.ItemQuiet),
+		Devices:     p.devices(),
+	}
 	_, l.Name = st.directory.names(own)
 	_, conversation := st.directory.names(box)
 	if r := st.rooms[mailbox]; r != nil {
@@ -86,25 +103,29 @@ func (f *FSM) Subscriber(mailbox, user string) (Subscriber, bool) {
 		if m.role < parley.RoomMember {
 			return Subscriber{}, false
 		}
-		l.Room, l.Read, l.Everything = conversation, parley.MessageID(max(m.read, m.since)), p.get(parley.ItemNotifyAll+conversation) != ""
+		l.Room = conversation
+		l.Read = parley.MessageID(max(m.read, m.since))
+		l.Everything = p.get(parley.ItemNotifyAll+conversation) != ""
 	} else if box != own {
 		l.Read = parley.MessageID(box.readMarker)
 	}
 	return l, !st.mutes(user, conversation)
 }
 
-// Subscribers returns all listeners of a mailbox.
+// Subscribers returns all users who can be notified about the messages of a mailbox.
 func (f *FSM) Subscribers(mailbox string) (all []Subscriber) {
 	for _, user := range f.possibleSubscribers(mailbox) {
-		if l, ok := f.Subscriber(mailbox, user); ok { // each takes the lock anew, so a large room delays no command
+		if l, ok := f.Subscriber(mailbox, user); ok { // locks once per user, so a large room does not block commands
 			all = append(all, l)
 		}
 	}
 	return all
 }
 
+// possibleSubscribers returns a superset of a mailbox's subscribers. For a room, that is its
+// members or all users with a device, whichever are fewer.
 func (f *FSM) possibleSubscribers(mailbox string) []string {
-	if user, _, isTalk := splitDMName(mailbox); isTalk {
+	if user, _, isDM := splitDMName(mailbox); isDM {
 		return []string{user}
 	}
 	f.mu.RLock()
@@ -118,8 +139,9 @@ func (f *FSM) possibleSubscribers(mailbox string) []string {
 	return slices.Collect(maps.Keys(f.st.profiles.devices))
 }
 
-// Received returns the next messages of a mailbox after an ID, with their newest texts. It looks at no more than limit
-// messages, and leaves out those that do not ring in this mailbox. next is where to go on, or 0 at the end.
+// Received returns the messages of a mailbox after an ID that can cause a notification, with their
+// latest edits applied. It examines at most limit messages. next is the ID after which to
+// continue, or 0 at the end of the mailbox.
 func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (messages []parley.Message, next parley.MessageID, err error) {
 	p := page{limit: min(limit, pageMessages)}
 	r := f.query(func(st *state) {
@@ -137,14 +159,16 @@ func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (messa
 		next = r.Messages[len(r.Messages)-1].ID
 	}
 	for i, m := range r.Messages {
-		if copy := p.items[i].pos & copyMask; copy == copyReceived || copy == 0 && (isRoom(mailbox) || f.notifiesAsMail(mailbox, &m)) {
+		which := p.items[i].pos & copyMask
+		if which == copyReceived || which == 0 && (isRoom(mailbox) || f.notifiesAsMail(mailbox, &m)) {
 			messages = append(messages, m)
 		}
 	}
 	return messages, next, r.Err()
 }
 
-// notifiesAsMail returns whether a message rings in a user's own mailbox.
+// notifiesAsMail reports whether a direct message notifies through its recipient's own mailbox.
+// It does if no DM history has a copy, and its sender is not muted.
 func (f *FSM) notifiesAsMail(user string, m *parley.Message) bool {
 	from := name.Key(m.From)
 	f.mu.RLock()

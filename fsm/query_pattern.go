@@ -9,17 +9,17 @@ import (
 	"unicode/utf8"
 )
 
-// The maximum size of a pattern. Matching can look at each instruction of the compiled
-// pattern for each byte of each name.
+// Limits on a name pattern. They bound the cost of a listing, because matching can execute every
+// instruction of the compiled regular expression for each byte of each name.
 const (
-	maxPattern      = 1 << 10 // bytes
-	maxInstructions = 2000    // instructions
+	maxPattern      = 1 << 10 // bytes of the regular expression
+	maxInstructions = 2000    // instructions of its compiled program
 )
 
-// pattern selects names.
+// pattern is a regular expression that filters a listing of users or rooms by display name.
 type pattern struct {
-	re     *regexp.Regexp // nil: all names match
-	prefix string         // the folded forms of all names that match begin with it
+	re     *regexp.Regexp // nil matches all names
+	prefix string         // common prefix of the folded names that can match; may be ""
 }
 
 func newPattern(text string) (p pattern, err error) {
@@ -36,27 +36,30 @@ func newPattern(text string) (p pattern, err error) {
 	if err != nil {
 		return p, err
 	}
-	if prog, err := syntax.Compile(re.Simplify()); err != nil {
+	prog, err := syntax.Compile(re.Simplify())
+	if err != nil {
 		return p, err
-	} else if len(prog.Inst) > maxInstructions {
+	}
+	if len(prog.Inst) > maxInstructions {
 		return p, fmt.Errorf("the pattern compiles to %d instructions: limit %d", len(prog.Inst), maxInstructions)
 	}
 	p.prefix = keyPrefix(re)
 	return p, nil
 }
 
-// match returns whether a shown name matches.
+// match reports whether a display name matches the pattern.
 func (p *pattern) match(displayName []byte) bool { return p.re == nil || p.re.Match(displayName) }
 
-// keyPrefix returns the prefix of the folded names that can match, "" if it is not known.
-// So a list of "^ann" reads only a part of the names.
+// keyPrefix returns a prefix that all folded names matching re share, or "" if none is known. It
+// turns a listing for "^ann" into a range scan.
 //
-// Patterns match shown names, but the checkpoint is sorted by folded names. Only ASCII
-// folds in a simple way. A capital letter at the end does not count, because an accent may
-// follow. The lower-case letter and the accent can be one character (J and a caron).
+// Patterns match display names, but the checkpoint is sorted by folded names. Only ASCII folds
+// predictably, so the prefix stops at the first other character. A final capital letter is left
+// out, too: if a combining accent follows, folding can merge the two into one character, as with
+// J and a caron.
 func keyPrefix(re *syntax.Regexp) string {
 	var prefix []rune
-	var last rune // the last letter, in upper case if that may match
+	var last rune // the prefix's last character, in upper case if the pattern can match that
 	for i, sub := range flattenConcat(re) {
 		if i == 0 {
 			if sub.Op != syntax.OpBeginText {
@@ -71,7 +74,8 @@ func keyPrefix(re *syntax.Regexp) string {
 			if r >= utf8.RuneSelf {
 				return foldPrefix(prefix, last)
 			}
-			if last = r; sub.Flags&syntax.FoldCase != 0 {
+			last = r
+			if sub.Flags&syntax.FoldCase != 0 {
 				last = unicode.ToUpper(r)
 			}
 			prefix = append(prefix, r)
@@ -80,7 +84,8 @@ func keyPrefix(re *syntax.Regexp) string {
 	return foldPrefix(prefix, last)
 }
 
-// foldPrefix turns a prefix of shown names into one of folded names. last is its last letter.
+// foldPrefix converts an ASCII prefix of display names to a prefix of folded names. It drops the
+// last character if that is a capital letter, which could merge with a following accent.
 func foldPrefix(prefix []rune, last rune) string {
 	if unicode.IsUpper(last) {
 		prefix = prefix[:len(prefix)-1]
@@ -88,7 +93,8 @@ func foldPrefix(prefix []rune, last rune) string {
 	return strings.ToLower(string(prefix))
 }
 
-// flattenConcat returns the expressions that must match one after the other. It opens groups.
+// flattenConcat returns the sequence of subexpressions that re concatenates, looking through
+// capture groups.
 func flattenConcat(re *syntax.Regexp) []*syntax.Regexp {
 	switch re.Op {
 	case syntax.OpCapture:

@@ -10,20 +10,21 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// hiddenFrom returns whether a user, by folded name, must not see that there is the room.
+// hiddenFrom reports whether the room's existence must be concealed from a user, given by folded
+// name. all is set for callers who may see every room.
 func (r *room) hiddenFrom(user string, all bool) bool {
 	return r.settings.Hidden && !all && r.members[user].role < parley.RoomInvited
 }
 
-// pageSummaries is how many summaries of rooms fit into a frame.
+// pageSummaries is the maximum number of room summaries in a result, so that it fits into a frame.
 const pageSummaries = 100
 
 func (f *FSM) listRooms(q parley.Rooms) parley.Result {
 	if q.Summaries && (q.Limit <= 0 || q.Limit > pageSummaries) {
 		q.Limit = pageSummaries
 	}
-	// If hidden rooms fill a page, the next one is long: a listing must not take a search for
-	// each of them.
+	// If all rooms on a page are hidden, fetch the next page without a limit on the count. Otherwise
+	// a small limit could cost one scan for each hidden room.
 	for limit := q.Limit; ; limit = 0 {
 		r := f.list(parley.Users{Pattern: q.Pattern, After: q.After, Limit: limit}, name.Room, true)
 		if len(r.Names) > 0 {
@@ -42,7 +43,8 @@ func (f *FSM) listRooms(q parley.Rooms) parley.Result {
 	}
 }
 
-// summaries describes those of the rooms that the user still sees.
+// summaries returns the summaries of the named rooms. It skips rooms that were deleted or hidden
+// from the user since they were listed.
 func (f *FSM) summaries(q parley.Rooms, names []string) (all []parley.RoomSummary) {
 	by := name.Key(q.By)
 	f.mu.RLock()
@@ -55,7 +57,7 @@ func (f *FSM) summaries(q parley.Rooms, names []string) (all []parley.RoomSummar
 	return all
 }
 
-// visible removes the rooms that are hidden from a user.
+// visible filters out the names of rooms that are hidden from the requesting user.
 func (f *FSM) visible(q parley.Rooms, names []string) []string {
 	by := name.Key(q.By)
 	f.mu.RLock()
@@ -66,8 +68,8 @@ func (f *FSM) visible(q parley.Rooms, names []string) []string {
 	})
 }
 
-// maxListedMembers is the number of members that ShowRoom returns. A page is enough for people. In a
-// larger room, it has the user who asks, and then those with the highest roles.
+// maxListedMembers limits the members that ShowRoom returns. For a larger room, the result has the
+// requesting user and those in ShowRoom.Also, and then the members with the highest roles.
 const maxListedMembers = 1000
 
 func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
@@ -87,7 +89,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	out := &parley.Room{Name: displayName, Created: time.Unix(r.created, 0).UTC(), Settings: r.settings}
 	out.Messages, out.Bytes = f.st.sizeWithoutEdits(box, int(box.count()))
 	out.Members = make([]parley.RoomMembership, 0, len(r.members))
-	inside := q.All || r.members[by].role >= parley.RoomMember // others do not see who is invited or banned
+	inside := q.All || r.members[by].role >= parley.RoomMember // outsiders do not see who is invited or banned
 	for user, m := range r.members {
 		if inside || m.role >= parley.RoomMember || user == by {
 			out.Members = append(out.Members, parley.RoomMembership{User: user, Role: m.role})
@@ -98,7 +100,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 			out.Removed = append(out.Removed, f.st.displayName(user, user))
 		}
 	}
-	f.mu.RUnlock() // nobody must wait while 100,000 names are sorted
+	f.mu.RUnlock() // do not block commands while up to 100,000 names are sorted
 	byName := func(a, b parley.RoomMembership) int { return strings.Compare(a.User, b.User) }
 	if most := maxListedMembers + len(q.Also); len(out.Members) > most {
 		named := map[string]bool{by: true}
@@ -111,7 +113,9 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 			}
 			return int(parley.RoomOwner - m.Role)
 		}
-		slices.SortFunc(out.Members, func(a, b parley.RoomMembership) int { return cmp.Or(rank(a)-rank(b), byName(a, b)) })
+		slices.SortFunc(out.Members, func(a, b parley.RoomMembership) int {
+			return cmp.Or(rank(a)-rank(b), byName(a, b))
+		})
 		out.Members = out.Members[:most]
 	}
 	slices.SortFunc(out.Members, byName)

@@ -19,44 +19,46 @@ import (
 )
 
 const (
-	searchTime = 100 * time.Millisecond // for one answer
-	maxWords   = 16
-	maxWord    = 256      // bytes
-	stepBytes  = 32 << 10 // of messages in one step, which can hold the lock
-	maxEdited  = 100      // of a mailbox, see markLaterEdits
+	searchTime = 100 * time.Millisecond // time budget for one page of search results
+	maxWords   = 16                     // words in one search
+	maxWord    = 256                    // bytes of one search word
+	stepBytes  = 32 << 10               // bytes of messages scanned in one step, which may hold the lock
+	maxEdited  = 100                    // edited messages of one mailbox that a search tracks individually
 )
 
-// search is the work for one answer. It scans all mail from its end, in short steps, and has no index.
-// The scan finds candidates, and the history decides about each. So rights, edits and redactions need no
-// rules here. See ADR 96.
+// search computes one page of full-text search results. There is no index: it scans all messages
+// from newest to oldest, in short steps. The scan only yields candidates, and a history query then
+// confirms each one. That query already handles access rights, edits and redactions. See ADR 96.
 type search struct {
 	parley.Search
 	matcher
-	boxes  map[parley.Incarnation]searchedMailbox
-	edited map[uint64]bool // IDs of messages whose newest text may match
-	before uint64          // an ID; the messages from there on are scanned
-	floor  uint64          // an ID; older messages cannot match
-	since  int64
-	until  int64
+	boxes  map[parley.Incarnation]searchedMailbox // the mailboxes to search, by incarnation
+	edited map[uint64]bool                        // IDs of messages with an edit that may match
+	before uint64                                 // the scan's cursor: only messages with a lower ID remain to be scanned
+	floor  uint64                                 // ID of the oldest message in any searched mailbox
+	since  int64                                  // Search.Since in Unix nanoseconds; 0 if unset
+	until  int64                                  // Search.Until in Unix nanoseconds; 0 if unset
 	ahead  disk.ReadAhead
 
-	// Of one step.
+	// The size scanned and the candidates found in the current step.
 	bytes      int
 	candidates []candidate
 }
 
-// searchedMailbox is a mailbox that the user can read.
+// searchedMailbox is a room or a DM history that a search covers.
 type searchedMailbox struct {
-	conversation    string // its folded name
-	maybeEditedUpTo uint64 // up to this ID, each message may have an edit that matches
+	conversation    string // folded name of the room or the peer
+	maybeEditedUpTo uint64 // any message up to this ID may have a matching edit that the scan misses
 }
 
+// candidate is a message that may match a search, and still has to be confirmed.
 type candidate struct {
 	id           parley.MessageID
 	conversation string
 }
 
-// search answers a query in about this time.
+// search returns one page of search results. When the time limit is reached, it returns what it
+// has found so far, and the position from which to continue.
 func (f *FSM) search(q parley.Search, limit time.Duration) parley.Result {
 	end := time.Now().Add(limit)
 	s, r := f.newSearch(q)
@@ -76,7 +78,8 @@ func (f *FSM) search(q parley.Search, limit time.Duration) parley.Result {
 			}
 			if len(page.Messages) > 0 && page.Messages[0].ID == c.id && s.matches(page.Messages[0]) {
 				m := page.Messages[0]
-				if size += len(m.From) + len(m.Attributes) + len(m.Body); len(r.Messages) > 0 && size > pageBytes {
+				size += len(m.From) + len(m.Attributes) + len(m.Body)
+				if len(r.Messages) > 0 && size > pageBytes {
 					return continueAt(r, uint64(c.id)+copyMask+1)
 				}
 				r.Messages = append(r.Messages, m)
@@ -92,26 +95,33 @@ func (f *FSM) search(q parley.Search, limit time.Duration) parley.Result {
 	return r
 }
 
-// continueAt returns an answer that says where the search goes on.
+// continueAt marks a search result as incomplete. The next page has the messages before the given ID.
 func continueAt(r parley.Result, before uint64) parley.Result {
 	r.More, r.Last = true, parley.MessageID(before)
 	return r
 }
 
-// newSearch returns a search and an answer without messages, or a refusal.
+// newSearch validates a query, and prepares its scan. It returns the search with an empty result,
+// or nil with a refusal.
 func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
-	if len(q.Words) > maxWords || len(q.From) > maxWord || slices.ContainsFunc(q.Words, func(w string) bool { return len(w) > maxWord }) {
-		return nil, parley.Result{Code: parley.CodeBadPattern, Reason: parley.ReasonSearchTooLong,
-			Detail: fmt.Sprintf("the search is too long: limit %d words of %d bytes", maxWords, maxWord)}
+	tooLong := func(word string) bool { return len(word) > maxWord }
+	if len(q.Words) > maxWords || tooLong(q.From) || slices.ContainsFunc(q.Words, tooLong) {
+		detail := fmt.Sprintf("the search is too long: limit %d words of %d bytes", maxWords, maxWord)
+		return nil, parley.Result{Code: parley.CodeBadPattern, Reason: parley.ReasonSearchTooLong, Detail: detail}
 	}
 	if q.Limit <= 0 || q.Limit > pageMessages {
 		q.Limit = pageMessages
 	}
 	s := &search{
-		Search: q, matcher: newMatcher(q), boxes: make(map[parley.Incarnation]searchedMailbox), edited: make(map[uint64]bool),
-		floor: math.MaxUint64, since: stampOf(q.Since), until: stampOf(q.Until),
+		Search:  q,
+		matcher: newMatcher(q),
+		boxes:   make(map[parley.Incarnation]searchedMailbox),
+		edited:  make(map[uint64]bool),
+		floor:   math.MaxUint64,
+		since:   stampOf(q.Since),
+		until:   stampOf(q.Until),
 	}
-	user, _, _ := foldName(q.By, parley.CodeNoSuchUser) // no user is named ""
+	user, _, _ := foldName(q.By, parley.CodeNoSuchUser) // an invalid name folds to "", which no user has
 	incarnation, conversations := f.conversationsOf(user)
 	if incarnation == 0 {
 		return nil, parley.Refusal(NoSuchUser(q.By))
@@ -123,14 +133,15 @@ func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 		conversations = []string{name.Key(q.In)}
 	}
 	for _, c := range conversations {
-		f.mu.RLock() // for one at a time, so that no command waits for all of them
+		f.mu.RLock() // lock once per conversation, so that commands are not blocked for long
 		s.add(f.st, f.st.mailboxOf(user, c), c)
 		f.mu.RUnlock()
 	}
 	return s, parley.Result{Incarnation: incarnation}
 }
 
-// conversationsOf returns the incarnation of a user, or 0, and the folded names of the user's rooms and talks.
+// conversationsOf returns a user's incarnation, and the folded names of the user's rooms and DM
+// peers. The incarnation is 0 if there is no such user.
 func (f *FSM) conversationsOf(user string) (parley.Incarnation, []string) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -141,27 +152,31 @@ func (f *FSM) conversationsOf(user string) (parley.Incarnation, []string) {
 	return box.incarnation, slices.Concat(f.st.joined[user], f.st.dmPeers[user])
 }
 
-// add adds a mailbox, which can be nil. The scan reaches only as far as the mailboxes have messages.
+// add includes a mailbox in the search, and widens the scan's range to cover its messages. box may
+// be nil.
 func (s *search) add(st *state, box *mailbox, conversation string) {
 	if box == nil {
 		return
 	}
-	n := st.directory.countUpTo(box, uint64(s.Before)-1) // 0 becomes the greatest position
+	n := st.directory.countUpTo(box, uint64(s.Before)-1) // an unset Before wraps around to the greatest position
 	if n == 0 {
 		return
 	}
 	first, last := st.directory.position(box, 0), st.directory.position(box, n-1)
-	s.floor, s.before = min(s.floor, first&^copyMask), max(s.before, (last|copyMask)+1)
+	s.floor = min(s.floor, first&^copyMask)
+	s.before = max(s.before, (last|copyMask)+1)
 	s.boxes[box.incarnation] = searchedMailbox{conversation, s.markLaterEdits(st.editIndexes[box.incarnation], last)}
 }
 
-// markLaterEdits notes the messages up to a position that were edited after it. The scan will not see these
-// edits. If there are too many, it returns the ID at which it has stopped.
-func (s *search) markLaterEdits(l editIndex, last uint64) (unsure uint64) {
+// markLaterEdits marks as candidates the messages up to position last that have an edit after it,
+// because the scan may not see those edits. After maxEdited messages it gives up, and returns the
+// ID up to which every message must be treated as a candidate. Otherwise it returns 0.
+func (s *search) markLaterEdits(l editIndex, last uint64) (maybeEditedUpTo uint64) {
 	most := len(s.edited) + maxEdited
 	for _, v := range slices.Backward(l.byOriginal[:l.countEditsUpTo(last)]) {
 		if v.pos > last {
-			if s.edited[v.original] = true; len(s.edited) == most {
+			s.edited[v.original] = true
+			if len(s.edited) == most {
 				return v.original
 			}
 		}
@@ -169,7 +184,7 @@ func (s *search) markLaterEdits(l editIndex, last uint64) (unsure uint64) {
 	return 0
 }
 
-// scanRecent begins a step with the messages in memory.
+// scanRecent begins a step of the search by scanning the two deltas. It runs under the state's lock.
 func (s *search) scanRecent(st *state) {
 	s.bytes, s.candidates = 0, s.candidates[:0]
 	for _, d := range [...]*delta{st.active, st.older} {
@@ -182,7 +197,7 @@ func (s *search) scanRecent(st *state) {
 	}
 }
 
-// scanStored ends a step with the messages in the checkpoint.
+// scanStored uses the rest of a step's budget to scan the checkpoint. It runs without the lock.
 func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 	if s.bytes >= stepBytes || s.before <= s.floor {
 		return r, nil
@@ -194,7 +209,7 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 	}
 	for key, value := first(); key != nil; key, value = c.Prev() {
 		s.ahead.Before(value)
-		h, text, ok := readHeader(value[4:]) // the history checks the checksums of candidates
+		h, text, ok := readHeader(value[checksumLen:]) // no checksum here: the history query verifies those of candidates
 		if !ok {
 			return r, bucketMail.malformed(key)
 		}
@@ -206,8 +221,8 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 	return r, nil
 }
 
-// scan looks at the next older message. It returns false if the step ends before it. No step ends between
-// the copies of a message.
+// scan examines the next older message, and collects it if it is a candidate. It returns false if
+// the step must end before this message. A step never ends between the copies of a direct message.
 func (s *search) scan(pos uint64, h *messageHeader, text []byte) bool {
 	id := pos &^ copyMask
 	switch {
@@ -227,27 +242,30 @@ func (s *search) scan(pos uint64, h *messageHeader, text []byte) bool {
 			s.edited[h.editOf] = true
 		}
 	case s.until != 0 && h.time >= s.until:
-	case id <= box.maybeEditedUpTo || s.edited[id] || s.hasWords(text[body:]) || h.attrLen > 0 && s.fileHasWord(text[h.senderLen:body]):
+	case id <= box.maybeEditedUpTo, s.edited[id], s.hasWords(text[body:]),
+		h.attrLen > 0 && s.fileHasWord(text[h.senderLen:body]):
 		s.candidates = append(s.candidates, candidate{parley.MessageID(id), box.conversation})
 	}
 	return true
 }
 
-// matches decides about a candidate, as the history shows it.
+// matches reports whether a candidate really matches the search, with its latest edit applied.
 func (s *search) matches(m parley.Message) bool {
 	switch m.Attributes.Kind() {
 	case parley.KindReaction, parley.KindConfirm, parley.KindRedaction, parley.KindRedacted:
 		return false
 	}
-	ofHook := isRoom(m.From) && bytes.Equal(s.fold([]byte(m.Attributes.Get(parley.AttrName))), s.sender)
-	return (s.From == "" || ofHook || name.Same(m.From, s.From)) && s.hasWords([]byte(m.Body+"\n"+m.Attributes.Get(parley.AttrFileName)))
+	// A webhook sends in the name of its room, and has its own name in an attribute.
+	fromWebhook := isRoom(m.From) && bytes.Equal(s.fold([]byte(m.Attributes.Get(parley.AttrName))), s.sender)
+	senderMatches := s.From == "" || fromWebhook || name.Same(m.From, s.From)
+	return senderMatches && s.hasWords([]byte(m.Body+"\n"+m.Attributes.Get(parley.AttrFileName)))
 }
 
-// matcher finds words in texts, without regard to case. It sees millions of texts in a second, so it
-// allocates nothing.
+// matcher does case-insensitive substring matching for a search. It processes millions of texts
+// per second, so it reuses one buffer instead of allocating.
 type matcher struct {
-	words  [][]byte // folded
-	sender []byte   // folded
+	words  [][]byte // the search words, in lower case
+	sender []byte   // the sender to search for, in lower case; empty matches any
 	buf    []byte
 }
 
@@ -262,7 +280,7 @@ func newMatcher(q parley.Search) (m matcher) {
 	return m
 }
 
-// hasSender returns whether the sender's name is somewhere in a text.
+// hasSender reports whether a text contains the sender to search for. It is a cheap prefilter.
 func (m *matcher) hasSender(text []byte) bool {
 	return len(m.sender) == 0 || bytes.Contains(m.fold(text), m.sender)
 }
@@ -277,7 +295,8 @@ func (m *matcher) hasWords(text []byte) bool {
 	return true
 }
 
-// fileHasWord returns whether attributes name a file with one of the words. The body or an edit can have the others.
+// fileHasWord reports whether a message's attributes have a file name that contains any search
+// word. One is enough for a candidate, because the body or an edit can contain the others.
 func (m *matcher) fileHasWord(attributes []byte) bool {
 	_, rest, ok := bytes.Cut(attributes, []byte("\n"+parley.AttrFileName+"="))
 	if !ok {
@@ -288,13 +307,13 @@ func (m *matcher) fileHasWord(attributes []byte) bool {
 	return slices.ContainsFunc(m.words, func(w []byte) bool { return bytes.Contains(file, w) })
 }
 
-// fold returns a text in small letters. It is valid until the next call.
+// fold converts a text to lower case. The result is valid until the next call.
 func (m *matcher) fold(text []byte) []byte {
 	const each, high = 0x0101010101010101, 0x8080808080808080
 	out := m.buf[:0]
 	for len(text) > 0 {
 		if len(text) >= 8 {
-			if x := binary.LittleEndian.Uint64(text); x&high == 0 { // eight characters of ASCII
+			if x := binary.LittleEndian.Uint64(text); x&high == 0 { // fast path: convert eight ASCII bytes at once (SWAR)
 				capitals := (x + each*(0x80-'A')) &^ (x + each*(0x7f-'Z')) & high
 				out, text = binary.LittleEndian.AppendUint64(out, x|capitals>>2), text[8:]
 				continue
@@ -312,10 +331,11 @@ func (m *matcher) fold(text []byte) []byte {
 	return out
 }
 
-// lowerCase has the small form of the characters with one or two bytes, such as Latin, Greek and Cyrillic ones.
+// lowerCase is a lookup table with the lower case of all characters that take one or two bytes in
+// UTF-8, which include Latin, Greek and Cyrillic.
 var lowerCase = func() (all [0x800]rune) {
 	for r := range all {
-		all[r] = unicode.ToLower(unicode.ToUpper(rune(r))) // ς and σ have the same capital
+		all[r] = unicode.ToLower(unicode.ToUpper(rune(r))) // going through upper case maps both ς and σ to σ
 	}
 	return all
 }()

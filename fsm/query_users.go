@@ -14,17 +14,18 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// manyNames is how many new names make a list slow. Then a checkpoint sorts them.
+// manyNames is the number of names changed since the last checkpoint above which sorting them
+// makes listings slow. A listing then requests a checkpoint, which stores them sorted.
 const manyNames = 10_000
 
-// maxListTime is the maximum time for a page of names. A pattern can need 2 ms for each name, which
-// is half an hour for a million users. Nobody waits for that, but other lists would.
+// maxListTime is the time budget for one page of names. A pathological pattern can take 2 ms per
+// name, or half an hour for a million users, and would hold up other listings.
 const maxListTime = 2 * time.Second
 
 func (f *FSM) listUsers(q parley.Users) parley.Result { return f.list(q, name.User, false) }
 
-// list returns a page of names. The order comes from the checkpoint, which is sorted by folded
-// name. Users that were created or deleted since then are sorted here, and merged with the others.
+// list returns one page of the names of users or rooms, sorted by folded name. It merges the
+// checkpoint, which is already sorted, with the names created or deleted since.
 func (f *FSM) list(q parley.Users, parse func(string) (name.Name, error), rooms bool) parley.Result {
 	p, err := newPattern(q.Pattern)
 	if err != nil {
@@ -35,12 +36,12 @@ func (f *FSM) list(q parley.Users, parse func(string) (name.Name, error), rooms 
 		l.prefix = "#"
 	}
 	if q.After != "" {
-		l.after = q.After // also if it is no name: it can be compared with names
+		l.after = q.After // even an invalid name works as a cursor, because it is only compared
 		if n, err := parse(q.After); err == nil {
 			l.after = n.Key
 		}
 	}
-	var changes [][]nameChange // append-only, so they can be read without the lock
+	var changes [][]nameChange // these slices are append-only, so they can be read without the lock
 	return f.query(func(st *state) {
 		for _, d := range [...]*delta{st.older, st.active} {
 			if !d.stored {
@@ -48,28 +49,29 @@ func (f *FSM) list(q parley.Users, parse func(string) (name.Name, error), rooms 
 			}
 		}
 	}, func(tx *bbolt.Tx) (parley.Result, error) {
-		if l.sortChanges(changes...); len(l.changes) > manyNames {
+		l.sortChanges(changes...)
+		if len(l.changes) > manyNames {
 			f.requestCheckpoint()
 		}
 		return l.read(tx.Bucket(bucketMailboxes.name).Cursor())
 	})
 }
 
-// listing is one page of names.
+// listing builds one page of the names of users or rooms.
 type listing struct {
 	pattern
-	after string
-	limit int // 0: no limit
-	rooms bool
+	after string // the page begins after this folded name
+	limit int    // maximum number of names; 0 means no limit
+	rooms bool   // list rooms instead of users
 
-	changes []nameChange // since the checkpoint, sorted
+	changes []nameChange // names created or deleted since the checkpoint, sorted
 
-	names []string
-	size  int
-	more  bool
+	names []string // the display names on the page so far
+	size  int      // total bytes of the names on the page
+	more  bool     // the page is complete, and further names may match
 }
 
-// sortChanges keeps the last change of each name that can be on the page.
+// sortChanges sets l.changes to the latest change of each name in the page's range, sorted by name.
 func (l *listing) sortChanges(changes ...[]nameChange) {
 	type numbered struct {
 		nameChange
@@ -93,7 +95,7 @@ func (l *listing) sortChanges(changes ...[]nameChange) {
 	}
 }
 
-// read merges the names in the checkpoint with the changes.
+// read fills the page by merging the names in the checkpoint with those changed since.
 func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 	prefix := []byte(l.prefix)
 	k, v := stored.Seek([]byte(max(l.prefix, l.after)))
@@ -141,7 +143,8 @@ func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 	return parley.Result{Names: l.names, More: l.more}, nil
 }
 
-// add adds a name to the page if it matches. If the page is full, there are more names.
+// add appends a name to the page if it matches the pattern. If the page is full, it sets l.more
+// instead.
 func (l *listing) add(displayName []byte) {
 	switch {
 	case isRoom(string(displayName)) != l.rooms, !l.match(displayName):

@@ -10,20 +10,21 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// state is the replicated state. Users and sessions are in memory. Messages are in memory
-// if they are new, otherwise in the checkpoint. The directory has the positions of each
-// mailbox's messages. A position says where the message is: in the active delta, in
-// the older one or in the checkpoint.
+// state is the replicated state. Rooms, sessions and the metadata of all mailboxes are in memory.
+// A message is in memory while it is recent, and afterwards only in the checkpoint. Its position
+// tells where to find it: in the active delta, in the older delta, or in the checkpoint.
 //
 // FSM.mu protects the state. Only the active delta changes, so the older one can be read
 // without the lock.
 type state struct {
-	db        *bbolt.DB // the checkpoint
-	directory *directory
-	active    *delta // changes since the last rotate
-	older     *delta // changes before that; stored or being stored, and still a cache
+	db        *bbolt.DB  // the checkpoint file
+	directory *directory // all mailboxes, with the positions of their messages
+	active    *delta     // changes since the latest checkpoint began
+	older     *delta     // changes that the latest checkpoint writes; afterwards a read cache
 
-	readTx *bbolt.Tx // read transaction of the batch that is being applied; nil: not needed yet
+	// readTx is the read transaction on the checkpoint for the batch that is being applied. It is
+	// nil until a command needs it.
+	readTx *bbolt.Tx
 
 	raftMeta
 	counts
@@ -32,59 +33,84 @@ type state struct {
 	nodes        map[string]parley.Node
 	sessions     map[parley.SessionID]*session
 	classes      [numClasses]sessionClass
-	rooms        map[string]*room           // by folded name
-	members      int                        // of all rooms, also users who are invited or banned
-	historySpace uint64                     // space of the messages that rooms and talks keep
-	joined       map[string][]string        // rooms of each user; also those to which the user is invited
-	roomsCreated map[parley.Incarnation]int // how many rooms each user has created, and nobody has deleted
+	rooms        map[string]*room           // keyed by folded room name
+	members      int                        // memberships in all rooms, including invitations and bans
+	historySpace uint64                     // bytes that rooms and DM histories count against Limits.MailBytes
+	joined       map[string][]string        // for each user, the rooms joined or invited to
+	roomsCreated map[parley.Incarnation]int // for each user, how many existing rooms the user created
 	profiles     profiles
 	dmIndex
 	notifications
 	editIndexes editIndexes
-	editCount   uint64            // in all links
-	redacted    map[uint64]bool   // positions of messages that were taken back in the two deltas
-	logins      map[string]*login // cache; see login
-	revision    *atomic.Uint64    // counts changes of accounts and of the policy
-	version     *atomic.Uint64    // see FSM.Version
+	editCount   uint64            // number of edits in all rooms and DM histories
+	redacted    map[uint64]bool   // positions of messages that either delta has redacted
+	logins      map[string]*login // cache of decoded logins, by folded name; nil for a user without one
+	revision    *atomic.Uint64    // incremented whenever an account or the policy changes
+	version     *atomic.Uint64    // format version of the state, which FSM.Version reads without the lock
 
-	departures []departure // the latest ones since the last start
+	departures []departure // the latest departures from rooms; lost in a restart
 
 	files        fileIndex
-	filesChanged uint64 // see FSM.FilesChanged
+	filesChanged uint64 // log index since which the set of attached files is unchanged
 
-	events []Event // of the batch that is being applied
-	err    error   // a storage error: the state must not be used any more
+	events []Event // collected for Config.OnEvents while a batch is applied
+	err    error   // a storage error, after which the state must not be used
 }
 
-// newState returns the state that a checkpoint has. revision is incremented with each
-// change of an account or the policy. version gets the version of the state.
+// newState builds the state from the verified contents of a checkpoint. It stores the format
+// version in version, and increments revision whenever an account or the policy changes.
 func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *state {
 	st := &state{
-		db: db, directory: c.directory, older: newDelta(0), active: newDelta(1),
-		raftMeta: c.raftMeta, counts: c.counts, policyMeta: c.policyMeta, limits: c.limits,
-		nodes: c.nodes, rooms: c.rooms, members: c.members, historySpace: c.historySpace, joined: c.joined, roomsCreated: c.roomsCreated, dmIndex: c.dmIndex,
-		editIndexes: c.editIndexes, editCount: c.editCount, redacted: make(map[uint64]bool), profiles: c.profiles, notifications: c.notifications,
-		logins: make(map[string]*login), revision: revision, version: version,
-		files: c.files, filesChanged: c.index,
+		db:            db,
+		directory:     c.directory,
+		older:         newDelta(0),
+		active:        newDelta(1),
+		raftMeta:      c.raftMeta,
+		counts:        c.counts,
+		policyMeta:    c.policyMeta,
+		limits:        c.limits,
+		nodes:         c.nodes,
+		rooms:         c.rooms,
+		members:       c.members,
+		historySpace:  c.historySpace,
+		joined:        c.joined,
+		roomsCreated:  c.roomsCreated,
+		profiles:      c.profiles,
+		dmIndex:       c.dmIndex,
+		notifications: c.notifications,
+		editIndexes:   c.editIndexes,
+		editCount:     c.editCount,
+		redacted:      make(map[uint64]bool),
+		logins:        make(map[string]*login),
+		revision:      revision,
+		version:       version,
+		files:         c.files,
+		filesChanged:  c.index,
 	}
 	version.Store(c.version)
-	st.older.raftMeta, st.older.stored = c.raftMeta, true
+	st.older.raftMeta = c.raftMeta
+	st.older.stored = true
 	st.older.from, st.active.from = st.nextPosition(), st.nextPosition()
 	st.loadSessions(c.sessions)
 	st.loadCandidates()
 	return st
 }
 
-// nextPosition returns the position of the next command.
+// nextPosition returns the position of the first command in the next log entry.
 func (st *state) nextPosition() uint64 { return position(st.index+1, 0) }
 
-// rotate starts a new delta and returns the previous one.
+// rotate freezes the active delta, starts a new one, and returns the frozen delta for the
+// checkpoint to write.
 func (st *state) rotate() *delta {
 	d := st.active
-	st.counts.sessions, st.counts.nodes = uint64(len(st.sessions)), uint64(len(st.nodes))
-	d.raftMeta, d.counts, d.limits, d.policyMeta = st.raftMeta, st.counts, st.limits, st.policyMeta
+	st.counts.sessions = uint64(len(st.sessions))
+	st.counts.nodes = uint64(len(st.nodes))
+	d.raftMeta = st.raftMeta
+	d.counts = st.counts
+	d.limits = st.limits
+	d.policyMeta = st.policyMeta
 	d.version = st.version.Load()
-	for _, pos := range st.older.redacted { // from now on, they are read from the checkpoint
+	for _, pos := range st.older.redacted { // the checkpoint has these redactions by now
 		delete(st.redacted, pos)
 	}
 	st.older, st.active = d, newDelta(d.number+1)
@@ -92,7 +118,7 @@ func (st *state) rotate() *delta {
 	return d
 }
 
-// unstoredBytes returns the size of all changes that are not in a checkpoint.
+// unstoredBytes estimates the memory used by changes that no checkpoint has stored yet.
 func (st *state) unstoredBytes() int64 {
 	if st.older.stored {
 		return st.active.memory()
@@ -100,7 +126,8 @@ func (st *state) unstoredBytes() int64 {
 	return st.active.memory() + st.older.memory()
 }
 
-// readCheckpoint calls fn with a read transaction on the checkpoint.
+// readCheckpoint calls fn with a read transaction on the checkpoint. All commands of a batch share
+// the transaction, which stays open until endReadTx.
 func (st *state) readCheckpoint(fn func(*bbolt.Tx) error) error {
 	return disk.CatchPanic(func() (err error) {
 		if st.readTx == nil {
@@ -112,7 +139,7 @@ func (st *state) readCheckpoint(fn func(*bbolt.Tx) error) error {
 	})
 }
 
-// endReadTx ends the transaction that read has begun.
+// endReadTx ends the read transaction of the current batch, if a command has opened one.
 func (st *state) endReadTx() {
 	tx := st.readTx
 	if tx == nil {
@@ -124,7 +151,7 @@ func (st *state) endReadTx() {
 	}
 }
 
-// addMailbox adds the mailbox of a user, a room or a talk. The strings are copied.
+// addMailbox creates the mailbox of a user, a room or a DM history. The strings are copied.
 func (st *state) addMailbox(name, displayName string, inc parley.Incarnation) *mailbox {
 	box := st.directory.add(name, displayName, mailboxMeta{incarnation: inc})
 	c := st.active.change(st.directory, box)
@@ -145,7 +172,8 @@ func (st *state) removeMailbox(box *mailbox) {
 	st.mailboxes--
 }
 
-// recordNameChange tells the lists of users and rooms about a name that was created or deleted.
+// recordNameChange records that a user or a room was created or deleted, so that listings reflect
+// it before the next checkpoint. DM histories are never listed.
 func (st *state) recordNameChange(c *change) {
 	if c.name < afterDMNames {
 		return
@@ -154,13 +182,22 @@ func (st *state) recordNameChange(c *change) {
 	st.active.bytes += costName
 }
 
-// appendMessage appends a message to a mailbox and returns it. pos is the position of its
-// command. The text is copied. The stored numbers of the mailbox do not change, because
-// verify derives the rest from the mail.
+// appendMessage appends the message of a send command to a mailbox, and returns it. pos is the
+// position under which it is stored. The text is copied. The mailbox's own record need not be
+// rewritten, because verify recomputes its totals from the messages.
 func (st *state) appendMessage(box *mailbox, pos uint64, o *op) message {
 	box.added++
 	box.addedBytes += uint64(len(o.text))
-	m := message{messageHeader{box: box.incarnation, number: box.added, time: st.now, end: box.addedBytes, senderLen: uint8(o.from), attrLen: uint16(o.attr), editOf: o.edits, keyHash: o.key}, o.text}
+	m := message{text: o.text, messageHeader: messageHeader{
+		box:       box.incarnation,
+		number:    box.added,
+		time:      st.now,
+		end:       box.addedBytes,
+		senderLen: uint8(o.from),
+		attrLen:   uint16(o.attr),
+		editOf:    o.edits,
+		keyHash:   o.key,
+	}}
 	st.active.mail.add(pos, m.messageHeader, m.text)
 	st.directory.push(box, pos)
 	if o.file != nil {
@@ -175,7 +212,8 @@ func (st *state) appendMessage(box *mailbox, pos uint64, o *op) message {
 	return m
 }
 
-// removeOldest removes the first n messages of a mailbox, which are read. n is not 0.
+// removeOldest removes the n oldest messages of a mailbox, and updates its metadata. n must not
+// be 0.
 func (st *state) removeOldest(box *mailbox, n int) {
 	end := st.endOffset(box, n-1)
 	st.removeMessages(box, n, end)
@@ -184,7 +222,8 @@ func (st *state) removeOldest(box *mailbox, n int) {
 	st.active.change(st.directory, box)
 }
 
-// removeMessages removes the first n messages of a mailbox. end is the end of the last one; see head.
+// removeMessages deletes the n oldest messages of a mailbox, with their files and index entries.
+// end is the end offset of the last of them. The caller updates the mailbox's metadata.
 func (st *state) removeMessages(box *mailbox, n int, end uint64) {
 	for i := range n {
 		pos := st.directory.position(box, i)
@@ -206,24 +245,26 @@ func (st *state) removeMessages(box *mailbox, n int, end uint64) {
 	}
 }
 
-// space returns how much space messages need, with texts of so many bytes.
+// space returns what a number of messages counts against Limits.MailBytes: the bytes of their
+// texts, and a fixed overhead for each.
 func space(messages, bytes uint64) uint64 { return bytes + costMessage*messages }
 
-// spaceToFree returns how much space a mailbox must free before it takes a message of this size, and the limit
-// that says so. keeps says that it is that of a room or a talk. The result is never more than the message
-// needs. So nobody loses history because others have filled the space.
-func (st *state) spaceToFree(o *op, keeps bool, box mailboxMeta, size uint64) (spaceToFree, limit uint64) {
+// spaceToFree returns how much space a mailbox must free before a message of the given size fits
+// the cluster-wide quota, and that quota. isHistory is true for a room or a DM history. The excess
+// is at most what the new message needs, so nobody loses more history than they add just because
+// others have filled the cluster.
+func (st *state) spaceToFree(o *op, isHistory bool, box mailboxMeta, size uint64) (excess, limit uint64) {
 	size = space(1, size)
 	used := st.historySpace + costEdit*st.editCount
-	if !keeps {
+	if !isHistory {
 		used = space(st.messages, st.textBytes) - st.historySpace
 	}
-	limit = st.mailboxQuota(o, keeps, box.space()+size)
+	limit = st.mailboxQuota(o, isHistory, box.space()+size)
 	return min(size, max(used+size, limit)-limit), limit
 }
 
-// countToFree returns how many of the oldest messages of a mailbox need this much space. It returns 0
-// if all of them need less.
+// countToFree returns how many of its oldest messages a mailbox must drop to free the needed
+// space. It returns 0 if even dropping all of them is not enough.
 func (st *state) countToFree(box *mailbox, needed uint64) int {
 	if box.space() < needed {
 		return 0
@@ -235,7 +276,8 @@ func (st *state) countToFree(box *mailbox, needed uint64) int {
 	return n
 }
 
-// endOffset returns the end of the i-th unread message; see head.
+// endOffset returns the total text bytes ever added to a mailbox, up to and including the message
+// that is now at index i.
 func (st *state) endOffset(box *mailbox, i int) (end uint64) {
 	if i+1 == int(box.count()) {
 		return box.addedBytes
@@ -243,12 +285,13 @@ func (st *state) endOffset(box *mailbox, i int) (end uint64) {
 	return st.loadMessage(st.directory.position(box, i), nil).end
 }
 
-// loadMessage returns the head of a message that a mailbox has. It copies the text to *text, unless
-// that is nil.
+// loadMessage returns the header of the message at pos, which must exist. If text is not nil, it
+// also copies the message's text to *text. A storage error sets st.err.
 func (st *state) loadMessage(pos uint64, text *string) (h messageHeader) {
-	found := func(itsHead messageHeader, itsText []byte, err error) error {
-		if h = itsHead; err == nil && text != nil {
-			*text = string(itsText)
+	found := func(header messageHeader, storedText []byte, err error) error {
+		h = header
+		if err == nil && text != nil {
+			*text = string(storedText)
 		}
 		return err
 	}
@@ -269,7 +312,7 @@ func (st *state) loadMessage(pos uint64, text *string) (h messageHeader) {
 	return h
 }
 
-// publicMessage returns a message that a mailbox has, as readers see it.
+// publicMessage returns the message at pos as clients see it. The message must exist.
 func (st *state) publicMessage(pos uint64) parley.Message {
 	var m message
 	m.messageHeader = st.loadMessage(pos, &m.text)
@@ -277,10 +320,10 @@ func (st *state) publicMessage(pos uint64) parley.Message {
 	return m.public(pos)
 }
 
-// mutableNodes returns a map of the nodes that may be changed.
+// mutableNodes returns the table of nodes for modification. The table is copy-on-write.
 func (st *state) mutableNodes() map[string]parley.Node {
 	if st.active.nodes == nil {
-		st.nodes = maps.Clone(st.nodes) // the older delta may still be read
+		st.nodes = maps.Clone(st.nodes) // a checkpoint may still be writing the older delta's map
 		st.active.nodes = st.nodes
 	}
 	return st.nodes

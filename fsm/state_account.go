@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -13,90 +14,107 @@ import (
 )
 
 const (
-	maxVerifier = 256 // bytes of a hashed password with its parameters
-	maxLabel    = 64  // bytes of a token's label
-	maxTokens   = 1 << 10
+	maxVerifier = 256     // bytes of a password hash, including its parameters
+	maxLabel    = 64      // bytes of a token's label
+	maxTokens   = 1 << 10 // tokens of one login that the record format allows
 )
 
-// policyMeta has the policy, the key for tickets, and the numbers of logins and invitations.
+// policyMeta is the checkpoint's record of cluster-wide authentication state.
 type policyMeta struct {
-	policy    parley.Policy // without defaults
-	accounts  uint64        // users with a password, and disabled ones: see login
-	invites   uint64
-	ticketKey string // "" until the first leader has set it
+	policy    parley.Policy // as the administrator set it, without defaults filled in
+	accounts  uint64        // number of users who have a password or are disabled
+	invites   uint64        // number of stored invitations
+	ticketKey string        // key that signs login tickets; "" until the first leader sets it
 }
 
 func (m *policyMeta) append(dst []byte) []byte {
 	dst = appendPolicy(dst, m.policy)
-	return appendString(binary.AppendUvarint(binary.AppendUvarint(dst, m.accounts), m.invites), m.ticketKey)
+	dst = binary.AppendUvarint(dst, m.accounts)
+	dst = binary.AppendUvarint(dst, m.invites)
+	return appendString(dst, m.ticketKey)
 }
 
 func readPolicyMeta(payload string) (m policyMeta, ok bool) {
 	r := reader{s: payload}
 	m.policy = readPolicy(&r)
-	m.accounts, m.invites, m.ticketKey = r.uvarint(), r.uvarint(), r.string(maxNodeText)
+	m.accounts = r.uvarint()
+	m.invites = r.uvarint()
+	m.ticketKey = r.string(maxNodeText)
 	return m, r.done()
 }
 
 func appendPolicy(dst []byte, p parley.Policy) []byte {
 	dst = append(dst, byte(p.Auth), byte(p.Registration))
-	dst = appendBool(appendString(dst, string(p.PushHosts)), p.PushText)
+	dst = appendString(dst, string(p.PushHosts))
+	dst = appendBool(dst, p.PushText)
 	for _, limit := range [...]int64{p.FileSize, p.FilesPerUser, p.Files} {
 		dst = binary.AppendUvarint(dst, uint64(limit))
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.Tokens)), uint64(p.Invites))
+	dst = binary.AppendUvarint(dst, uint64(p.Tokens))
+	return binary.AppendUvarint(dst, uint64(p.Invites))
 }
 
 func readPolicy(r *reader) parley.Policy {
 	p := parley.Policy{Auth: parley.AuthMode(r.byte()), Registration: parley.RegistrationMode(r.byte())}
-	p.PushHosts, p.PushText = parley.PushHosts(strings.Clone(r.string(parley.MaxPushHosts))), r.bool()
-	p.FileSize, p.FilesPerUser, p.Files = int64(r.uvarint()), int64(r.uvarint()), int64(r.uvarint())
-	p.Tokens, p.Invites = uint32(r.small(maxTokens)), uint32(r.small(1<<32-1))
+	p.PushHosts = parley.PushHosts(strings.Clone(r.string(parley.MaxPushHosts)))
+	p.PushText = r.bool()
+	p.FileSize = int64(r.uvarint())
+	p.FilesPerUser = int64(r.uvarint())
+	p.Files = int64(r.uvarint())
+	p.Tokens = uint32(r.small(maxTokens))
+	p.Invites = uint32(r.small(math.MaxUint32))
 	if p.Auth > parley.AuthRequired || p.Registration > parley.RegistrationInvite {
-		r.fail() // a newer version wrote it
+		r.fail() // an unknown mode, which only a newer binary can have written
 	}
 	return p
 }
 
-// login has the password and the tokens of a user. Nobody can act without a login as a user that has
-// one. A user without a password has a login only while it is disabled.
-// The login of a room has only its webhooks, and does not count among the accounts.
-// A login in the state does not change, it is replaced.
+// login holds a user's credentials: the password hash and the tokens. Anonymous clients cannot act
+// as a user who has a login. A user without a password has one only while disabled.
+//
+// A room can have a login, too. It holds the room's webhooks, and does not count as an account.
+//
+// A login in the state is immutable: a change replaces it.
 type login struct {
 	incarnation     parley.Incarnation
-	verifier        string // the hashed password; "": the user has none
-	passwordChanged uint64 // position of the command that set the password
+	verifier        string // the password hash; "" if the user has no password
+	passwordChanged uint64 // position of the command that set the current password
 	firstPassword   uint64 // position of the command that set the first password
-	disabled        bool   // see parley.SetDisabled
+	disabled        bool   // an administrator has disabled the user with parley.SetDisabled
 	tokens          []token
 }
 
+// token is a stored API token or webhook. Only the hash of its secret is kept.
 type token struct {
 	hash    parley.Hash
 	scope   parley.Scope
-	room    string // folded; "": not for one room only
+	room    string // folded name of the room that the token is restricted to; "" if none
 	label   string
-	expires int64 // time of the state; 0: never
+	expires int64 // Unix nanoseconds, compared with state.now; 0 means never
 
-	// In the login of a room.
-	creator string // folded name
-	member  member // what the maker is in the room, or was before leaving it; without the read marker
+	// These are set only for a webhook in the login of its room.
+	creator string // folded name of the user who created the webhook
+	member  member // the creator's current or last membership in the room, without read marker
 }
 
-// The keys of bucketRecords. Rooms and members have others; see roomKey and memberKey.
-func loginKey(name string) string { return "u" + name }
+// loginKey returns the key in bucketRecords of a user's or a room's login.
+func loginKey(name string) string { return prefixLogin + name }
 
-func inviteKey(h parley.Hash) string { return "i" + string(h[:]) }
+// inviteKey returns the key in bucketRecords of the invitation with the given hash.
+func inviteKey(h parley.Hash) string { return prefixInvite + string(h[:]) }
 
-// invitePrefix returns the prefix of the keys of all invitations with an ID.
+// invitePrefix returns the key prefix of the invitations with the given ID. An ID is the first
+// eight bytes of the hash.
 func invitePrefix(id parley.TokenID) string {
-	return string(binary.BigEndian.AppendUint64([]byte("i"), uint64(id)))
+	return string(binary.BigEndian.AppendUint64([]byte(prefixInvite), uint64(id)))
 }
 
 func (l *login) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(l.incarnation))
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, l.passwordChanged), l.firstPassword)
-	dst = appendBool(appendString(dst, l.verifier), l.disabled)
+	dst = binary.AppendUvarint(dst, l.passwordChanged)
+	dst = binary.AppendUvarint(dst, l.firstPassword)
+	dst = appendString(dst, l.verifier)
+	dst = appendBool(dst, l.disabled)
 	dst = binary.AppendUvarint(dst, uint64(len(l.tokens)))
 	for i := range l.tokens {
 		dst = l.tokens[i].append(dst)
@@ -106,7 +124,13 @@ func (l *login) append(dst []byte) []byte {
 
 func readLogin(payload string) (*login, bool) {
 	r := reader{s: payload}
-	l := &login{incarnation: parley.Incarnation(r.uvarint()), passwordChanged: r.uvarint(), firstPassword: r.uvarint(), verifier: r.string(maxVerifier), disabled: r.bool()}
+	l := &login{
+		incarnation:     parley.Incarnation(r.uvarint()),
+		passwordChanged: r.uvarint(),
+		firstPassword:   r.uvarint(),
+		verifier:        r.string(maxVerifier),
+		disabled:        r.bool(),
+	}
 	for range r.small(maxTokens) {
 		l.tokens = append(l.tokens, readToken(&r))
 	}
@@ -116,7 +140,7 @@ func readLogin(payload string) (*login, bool) {
 	return l, r.done() && l.incarnation != 0 && l.firstPassword != 0 && l.passwordChanged >= l.firstPassword
 }
 
-// clone returns a copy that shares no memory with a log entry.
+// clone returns a deep copy of the login, so that the cache does not pin a log entry in memory.
 func (l *login) clone() *login {
 	c := *l
 	c.verifier, c.tokens = strings.Clone(l.verifier), slices.Clone(l.tokens)
@@ -132,7 +156,9 @@ func (t *token) append(dst []byte) []byte {
 	dst = appendString(appendString(dst, t.room), t.label)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(t.expires))
 	if t.isWebhook() {
-		dst = binary.AppendUvarint(append(appendString(dst, t.creator), byte(t.member.role)), t.member.since)
+		dst = appendString(dst, t.creator)
+		dst = append(dst, byte(t.member.role))
+		dst = binary.AppendUvarint(dst, t.member.since)
 	}
 	return dst
 }
@@ -140,9 +166,13 @@ func (t *token) append(dst []byte) []byte {
 func readToken(r *reader) (t token) {
 	copy(t.hash[:], r.bytes(uint64(len(t.hash))))
 	t.scope = parley.Scope(r.byte())
-	t.room, t.label, t.expires = r.string(maxName), r.string(maxLabel), r.int64()
+	t.room = r.string(maxName)
+	t.label = r.string(maxLabel)
+	t.expires = r.int64()
 	if t.isWebhook() {
-		t.creator, t.member.role, t.member.since = r.string(maxName), parley.RoomRole(r.small(uint64(parley.RoomOwner))), r.uvarint()
+		t.creator = r.string(maxName)
+		t.member.role = parley.RoomRole(r.small(uint64(parley.RoomOwner)))
+		t.member.since = r.uvarint()
 	}
 	if t.scope > parley.ScopeRead || t.expires < 0 || !utf8.ValidString(t.label) {
 		r.fail()
@@ -150,13 +180,13 @@ func readToken(r *reader) (t token) {
 	return t
 }
 
-// expired returns whether a token or an invitation has expired.
+// expired reports whether an expiry time has passed. An expiry time of 0 never does.
 func expired(expires, now int64) bool { return expires != 0 && expires <= now }
 
-// invite is an invitation with uses left.
+// invite is a stored invitation to register a user.
 type invite struct {
-	uses    uint32
-	expires int64 // time of the state; 0: never
+	uses    uint32 // how many more users can register with it
+	expires int64  // Unix nanoseconds, compared with state.now; 0 means never
 }
 
 func (v invite) append(dst []byte) []byte {
@@ -166,14 +196,16 @@ func (v invite) append(dst []byte) []byte {
 
 func readInvite(payload string) (v invite, ok bool) {
 	r := reader{s: payload}
-	v.uses, v.expires = uint32(r.small(1<<32-1)), r.int64()
+	v.uses = uint32(r.small(math.MaxUint32))
+	v.expires = r.int64()
 	return v, r.done() && v.uses > 0 && v.expires >= 0
 }
 
-// keyedRecord checks a record of bucketRecords.
+// keyedRecord loads a record of bucketRecords, whose key prefix tells its type. It reports whether
+// the record is well-formed.
 func (v *verifier) keyedRecord(key, payload string) bool {
 	switch {
-	case strings.HasPrefix(key, "u"):
+	case strings.HasPrefix(key, prefixLogin):
 		l, ok := readLogin(payload)
 		if !isRoom(key[1:]) {
 			v.foundAccounts++
@@ -181,23 +213,24 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		}
 		box := v.directory.get(key[1:])
 		return ok && box != nil && box.incarnation == l.incarnation
-	case strings.HasPrefix(key, "i") && len(key) == len(inviteKey(parley.Hash{})):
+	case strings.HasPrefix(key, prefixInvite) && len(key) == len(inviteKey(parley.Hash{})):
 		v.foundInvites++
 		_, ok := readInvite(payload)
 		return ok
 	case strings.HasPrefix(key, keyNotifications):
 		return v.notificationRecord(key, payload)
-	case strings.HasPrefix(key, "p"):
+	case strings.HasPrefix(key, prefixProfile):
 		return v.profileRecord(key, payload)
-	case strings.HasPrefix(key, "f"):
+	case strings.HasPrefix(key, prefixFile):
 		return v.fileRecord(key, payload)
-	case strings.HasPrefix(key, "r"), strings.HasPrefix(key, "m"):
+	case strings.HasPrefix(key, prefixRoom), strings.HasPrefix(key, prefixMember):
 		return v.roomRecord(key, payload)
 	}
 	return false
 }
 
-// changedRecord returns a record of bucketRecords, if one of the deltas has it.
+// changedRecord looks for a record of bucketRecords in the two deltas. If ok is false, the
+// checkpoint is up to date for this key. An empty payload means that the record was deleted.
 func (st *state) changedRecord(key string) (payload string, ok bool) {
 	if payload, ok = st.active.records[key]; !ok {
 		payload, ok = st.older.records[key]
@@ -205,7 +238,7 @@ func (st *state) changedRecord(key string) (payload string, ok bool) {
 	return payload, ok
 }
 
-// record returns a record of bucketRecords, or "".
+// record returns the current payload of a record in bucketRecords, or "" if there is none.
 func (st *state) record(key string) (payload string) {
 	if payload, ok := st.changedRecord(key); ok {
 		return payload
@@ -220,18 +253,25 @@ func (st *state) record(key string) (payload string) {
 	return payload
 }
 
-// setAccountRecord changes a record of bucketRecords. "" deletes it.
-func (st *state) setAccountRecord(key, payload string) {
+// setRecord stores a record of bucketRecords, or deletes it if the payload is empty. Logins and
+// invitations use setAccountRecord instead.
+func (st *state) setRecord(key, payload string) {
 	st.active.bytes += costName + int64(len(key)+len(payload))
 	st.active.records[key] = payload
+}
+
+// setAccountRecord is setRecord for a login or an invitation. It also increments FSM.Revision,
+// which invalidates cached credentials.
+func (st *state) setAccountRecord(key, payload string) {
+	st.setRecord(key, payload)
 	st.revision.Add(1)
 }
 
-// maxLogins is the maximum size of state.logins.
+// maxLogins is the capacity of the cache of decoded logins, which is emptied when it is full.
 const maxLogins = 1 << 14
 
-// login returns the login of a user, or nil if everybody can act as the user. It keeps decoded
-// logins in a cache, because every message needs the login of its sender.
+// login returns the login of a user or a room, or nil if there is none. Anybody can act as a user
+// without a login. Decoded logins are cached, because every message needs that of its sender.
 func (st *state) login(name string) *login {
 	if st.accounts == 0 && !isRoom(name) {
 		return nil
@@ -262,7 +302,7 @@ func (st *state) putLogin(name string, l *login) {
 	st.cacheLogin(name, l.clone())
 }
 
-// dropLogin deletes the login of a user, if there is one.
+// dropLogin deletes the login of a user or a room, if there is one.
 func (st *state) dropLogin(name string) {
 	if st.login(name) == nil {
 		return
@@ -274,6 +314,7 @@ func (st *state) dropLogin(name string) {
 	st.cacheLogin(name, nil)
 }
 
+// timeOf converts Unix nanoseconds to a time in UTC, and 0 to the zero time.
 func timeOf(ns int64) time.Time {
 	if ns == 0 {
 		return time.Time{}
@@ -281,7 +322,7 @@ func timeOf(ns int64) time.Time {
 	return time.Unix(0, ns).UTC()
 }
 
-// token returns the token with an ID, or nil.
+// token returns the login's token with the given ID, or nil. l may be nil.
 func (l *login) token(id parley.TokenID) *token {
 	if l == nil {
 		return nil

@@ -9,42 +9,44 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// delta has the changes since the last checkpoint. Commands change the active delta.
-// After rotate, a delta does not change, and a goroutine stores it.
+// delta collects the changes between two checkpoints. Commands write to the active delta.
+// state.rotate freezes it, and the checkpointer then writes it to disk.
 type delta struct {
-	number      uint64
-	begun       time.Time
-	dueFraction float64    // of Config.CheckpointBytes, which starts the next checkpoint
-	from        uint64     // position of the first command that can have its message in mail
-	mail        recentMail // new messages that are unread
-	removed     []uint64   // positions of older messages that are no longer unread
-	redacted    []uint64   // positions of messages that were taken back
-	changes     [][]change // in blocks of blockChanges; at most one change for each mailbox
-	changed     int        // number of changes
-	names       []nameChange
-	sessions    map[parley.SessionID]*session // nil for a session that is closed
-	nodes       map[string]parley.Node        // all nodes; nil if none has changed
-	records     map[string]string             // of bucketRecords; "" for a deleted one
-	bytes       int64                         // about how much memory all of it needs, without mail
-	logged      int64                         // bytes of log entries
+	number      uint64                        // sequence number of the delta since the state was loaded
+	begun       time.Time                     // when the delta became active
+	dueFraction float64                       // a checkpoint is due at this fraction of Config.CheckpointBytes
+	from        uint64                        // messages from this position on belong to this delta or a later one
+	mail        recentMail                    // messages added in this delta, and not yet removed
+	removed     []uint64                      // positions of removed messages that an earlier delta added
+	redacted    []uint64                      // positions of messages that were redacted in this delta
+	changes     [][]change                    // changed mailboxes, each at most once, in blocks of blockChanges
+	changed     int                           // number of changed mailboxes
+	names       []nameChange                  // users and rooms created or deleted, in log order
+	sessions    map[parley.SessionID]*session // changed sessions; nil for one that was evicted
+	nodes       map[string]parley.Node        // the whole table of nodes; nil if it is unchanged
+	records     map[string]string             // changed records of bucketRecords; "" for a deleted one
+	bytes       int64                         // estimated memory use, not counting the messages in mail
+	logged      int64                         // total size of the log entries applied in this delta
 
-	// Set by rotate.
+	// The state's metadata at the end of the delta, which state.rotate copies here.
 	raftMeta
 	counts
 	policyMeta
 	limits  Limits
-	version uint64 // of the state: the checkpoint is written as it says
-	stored  bool   // the state's lock protects it
+	version uint64 // format version of the state, which decides the checkpoint's encoding
+
+	stored bool // the checkpoint has been written; protected by FSM.mu
 }
 
-// change is a mailbox whose numbers must be stored.
+// change is a copy of a changed mailbox's metadata, for the next checkpoint to write.
 type change struct {
 	name, displayName string
 	deleted           bool
 	mailboxMeta
 }
 
-// A single slice of many thousand changes would be copied again and again while it grows.
+// blockChanges is the number of changes in one block of delta.changes. Blocks avoid the repeated
+// copying of one large slice as it grows.
 const blockChanges = 256
 
 // nameChange is a user or a room that was created or deleted.
@@ -53,39 +55,43 @@ type nameChange struct {
 	deleted           bool
 }
 
-// About how much memory things need, without their texts.
+// Estimated memory overheads in bytes, on top of any text. They decide when a checkpoint is due,
+// and some also count against quotas.
 const (
-	costChange  = 128
-	costRemoval = 8
-	costName    = 48
-	costItem    = 64
-	costDevice  = 1024 // beside its item, for the notes about its alerts
-	costSession = 160
-	costReply   = 16
-	costMessage = 500             // 100 on disk. But each needs 16 bytes of memory, which is more scarce
-	costEdit    = 2 * costMessage // beside its message, for 32 bytes in links
+	costChange  = 128             // a changed mailbox in a delta
+	costRemoval = 8               // a removed message in a delta
+	costName    = 48              // a changed name or record in a delta
+	costItem    = 64              // an item of a profile
+	costDevice  = 1024            // extra for a profile item that is a device, for its pending deliveries
+	costSession = 160             // a session, without its replies
+	costReply   = 16              // a reply that a session keeps for retries
+	costMessage = 500             // a message: 100 on disk, but its 16 bytes of memory are scarcer
+	costEdit    = 2 * costMessage // extra for an edit, for its 32 bytes in the editIndex
 )
 
-// newDelta returns an empty delta. All nodes apply the same entries. The random share
-// keeps them from writing their checkpoints at the same time.
+// newDelta returns an empty delta. Its checkpoint threshold has random jitter: all nodes apply the
+// same entries, and would otherwise write their checkpoints at the same moment.
 func newDelta(number uint64) *delta {
 	return &delta{
-		number: number, begun: time.Now(), dueFraction: 1 - rand.Float64()/4,
-		sessions: make(map[parley.SessionID]*session), records: make(map[string]string),
+		number:      number,
+		begun:       time.Now(),
+		dueFraction: 1 - rand.Float64()/4,
+		sessions:    make(map[parley.SessionID]*session),
+		records:     make(map[string]string),
 	}
 }
 
-// memory returns about how many bytes of memory the delta needs.
+// memory estimates how many bytes of memory the delta uses.
 func (d *delta) memory() int64 { return d.bytes + d.mail.bytes }
 
-// isMostlyAppends returns whether storing the delta means mostly to append mail. Other changes
-// write a page each, if many mailboxes have changed.
+// isMostlyAppends reports whether writing the delta would mostly append new messages, which is
+// cheap. In contrast, each changed mailbox or removed message can dirty a whole page of the file.
 func (d *delta) isMostlyAppends() bool {
 	const page = 4 << 10
 	return int64(page*(d.changed+len(d.removed))) <= d.mail.bytes
 }
 
-// change records that a mailbox has changed.
+// change copies a mailbox's current metadata into the delta, and returns the copy.
 func (d *delta) change(t *directory, box *mailbox) *change {
 	if box.delta != d.number {
 		box.delta, box.changeIndex = d.number, uint32(d.changed)
@@ -104,11 +110,12 @@ func (d *delta) change(t *directory, box *mailbox) *change {
 
 func (d *delta) at(i uint32) *change { return &d.changes[i/blockChanges][i%blockChanges] }
 
-// byName returns the last change of each name, sorted by name.
+// byName returns the changed mailboxes sorted by name. If a name was deleted and created again,
+// only its latest change is included.
 func (d *delta) byName() []*change {
 	all := make([]*change, d.changed)
 	for i := range all {
-		all[len(all)-1-i] = d.at(uint32(i)) // the newest first
+		all[len(all)-1-i] = d.at(uint32(i)) // newest first, because CompactFunc keeps the first of each name
 	}
 	slices.SortStableFunc(all, func(a, b *change) int { return strings.Compare(a.name, b.name) })
 	return slices.CompactFunc(all, func(a, b *change) bool { return a.name == b.name })

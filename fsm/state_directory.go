@@ -5,36 +5,39 @@ import (
 	"sort"
 )
 
-// directory has all mailboxes in memory. There can be millions of them, and the garbage
-// collector would follow each pointer in every cycle. So mailboxes have no pointers: they
-// refer to each other and to their names by numbers. See ADR 61.
+// directory is a hash table of all mailboxes, keyed by folded name. There can be millions, and the
+// garbage collector would follow each of their pointers in every cycle. So mailboxes contain no
+// pointers: they refer to each other by slot number, and to their names by offset. See ADR 61.
 type directory struct {
 	blocks    []*mailboxBlock
-	allocated uint32            // mailboxes in all blocks, in use or free
-	free      []uint32          // numbers of mailboxes that are free
-	index     map[uint32]uint32 // by the hash of the folded name: number of the first mailbox, plus 1
-	queues    map[uint32]*queue[uint64]
-	hash      func(name string) uint32
+	allocated uint32                    // number of slots handed out so far, whether in use or free
+	free      []uint32                  // slots of deleted mailboxes, for reuse
+	index     map[uint32]uint32         // from the hash of a folded name to the first slot of its chain, plus 1
+	queues    map[uint32]*queue[uint64] // by slot: the message positions of mailboxes that have spilled
+	hash      func(name string) uint32  // replaced by tests to force collisions
 }
 
-// mailbox is the mailbox of a user, a room or a talk, with the positions of its messages.
+// mailbox is the message queue of a user, a room or a DM history. It holds only the positions of
+// the messages. Their contents are in a delta or in the checkpoint.
 type mailbox struct {
 	mailboxMeta
-	inline                 [3]uint64 // positions of up to 3 unread messages
-	inlineCount            uint8     // how many elements of inline are in use
-	spilled                bool      // the positions did not fit inline, so all are in directory.queues
-	keyLen, displayNameLen uint8     // lengths of the folded and the shown name; shown is 0 if they are equal
-	namesOffset            uint32    // where the names begin in the block
-	slot                   uint32    // of this mailbox
-	next                   uint32    // number of the next mailbox with the same hash, plus 1; 0: none
-	changeIndex            uint32    // of its change in the delta below
-	delta                  uint64    // number of the last delta that has a change of this mailbox
+	inline         [3]uint64 // message positions, if there are so few; saves an allocation
+	inlineCount    uint8     // how many elements of inline are in use
+	spilled        bool      // the positions did not fit inline, so all are in directory.queues
+	keyLen         uint8     // length of the folded name
+	displayNameLen uint8     // length of the display name; 0 if it equals the folded name
+	namesOffset    uint32    // offset of the two names in mailboxBlock.names
+	slot           uint32    // index of this mailbox in the directory
+	next           uint32    // slot of the next mailbox with the same hash, plus 1; 0 ends the chain
+	changeIndex    uint32    // index of this mailbox in the changes of the delta that last changed it
+	delta          uint64    // number of the delta that last changed this mailbox
 }
 
+// blockMailboxes is the number of mailboxes that are allocated together.
 const blockMailboxes = 256
 
-// mailboxBlock is memory for mailboxes and their names. The garbage collector reads a
-// value up to its last pointer only, so the slice comes first.
+// mailboxBlock is a slab of mailboxes and their names. The garbage collector scans a value only up
+// to its last pointer, so the slice must be the first field.
 type mailboxBlock struct {
 	names     []byte
 	unused    int // bytes in names that belong to deleted mailboxes
@@ -44,14 +47,16 @@ type mailboxBlock struct {
 func newDirectory() *directory {
 	seed := maphash.MakeSeed()
 	return &directory{
-		index: make(map[uint32]uint32), queues: make(map[uint32]*queue[uint64]),
-		hash: func(name string) uint32 { return uint32(maphash.String(seed, name)) },
+		index:  make(map[uint32]uint32),
+		queues: make(map[uint32]*queue[uint64]),
+		hash:   func(name string) uint32 { return uint32(maphash.String(seed, name)) },
 	}
 }
 
-func (t *directory) at(number uint32) (*mailboxBlock, *mailbox) {
-	b := t.blocks[number/blockMailboxes]
-	return b, &b.mailboxes[number%blockMailboxes]
+// at returns the mailbox in a slot, and the block that contains it.
+func (t *directory) at(slot uint32) (*mailboxBlock, *mailbox) {
+	b := t.blocks[slot/blockMailboxes]
+	return b, &b.mailboxes[slot%blockMailboxes]
 }
 
 // get returns the mailbox with a folded name, or nil. The pointer is valid until the mailbox
@@ -67,39 +72,47 @@ func (t *directory) get(name string) *mailbox {
 	return nil
 }
 
-// names returns copies of the folded and the shown name.
+// names returns copies of a mailbox's folded name and display name.
 func (t *directory) names(box *mailbox) (name, displayName string) {
 	b, _ := t.at(box.slot)
 	both := string(b.names[box.namesOffset:][:int(box.keyLen)+int(box.displayNameLen)])
-	if name = both[:box.keyLen]; box.displayNameLen == 0 {
+	name = both[:box.keyLen]
+	if box.displayNameLen == 0 {
 		return name, name
 	}
 	return name, both[box.keyLen:]
 }
 
-// isHistory returns whether a mailbox is that of a room or a talk, which keep what was read.
+// isHistory reports whether a mailbox is a room or a DM history. Unlike a user's mailbox, these
+// keep messages after they have been read.
 func (t *directory) isHistory(box *mailbox) bool {
 	b, _ := t.at(box.slot)
 	first := b.names[box.namesOffset]
-	return first == '#' || first == ' '
+	return first == '#' || first == dmPrefix[0]
 }
 
-// add adds a mailbox. There must be none with that name. The strings are copied.
-func (t *directory) add(name, displayName string, n mailboxMeta) *mailbox {
-	var number uint32
+// add creates a mailbox. The name must not be in use. The strings are copied.
+func (t *directory) add(name, displayName string, meta mailboxMeta) *mailbox {
+	var slot uint32
 	if n := len(t.free); n > 0 {
-		number, t.free = t.free[n-1], t.free[:n-1]
+		slot, t.free = t.free[n-1], t.free[:n-1]
 	} else {
 		if t.allocated%blockMailboxes == 0 {
 			t.blocks = append(t.blocks, new(mailboxBlock))
 		}
-		number = t.allocated
+		slot = t.allocated
 		t.allocated++
 	}
-	b, box := t.at(number)
+	b, box := t.at(slot)
 	sum := t.hash(name)
-	*box = mailbox{mailboxMeta: n, slot: number, next: t.index[sum], namesOffset: uint32(len(b.names)), keyLen: uint8(len(name))}
-	t.index[sum] = number + 1
+	*box = mailbox{
+		mailboxMeta: meta,
+		slot:        slot,
+		next:        t.index[sum],
+		namesOffset: uint32(len(b.names)),
+		keyLen:      uint8(len(name)),
+	}
+	t.index[sum] = slot + 1
 	b.names = append(b.names, name...)
 	if displayName != name {
 		box.displayNameLen = uint8(len(displayName))
@@ -108,7 +121,7 @@ func (t *directory) add(name, displayName string, n mailboxMeta) *mailbox {
 	return box
 }
 
-// remove removes a mailbox that has no mail.
+// remove deletes a mailbox from the directory. The mailbox must be empty.
 func (t *directory) remove(box *mailbox) {
 	name, _ := t.names(box)
 	sum := t.hash(name)
@@ -128,8 +141,8 @@ func (t *directory) remove(box *mailbox) {
 	b.clear(box)
 }
 
-// clear frees a mailbox. When half of the names belong to deleted ones, the others are
-// copied to a new slice.
+// clear frees the slot of a mailbox. It compacts the block's names once more than half of their
+// bytes belong to deleted mailboxes.
 func (b *mailboxBlock) clear(box *mailbox) {
 	b.unused += int(box.keyLen) + int(box.displayNameLen)
 	*box = mailbox{}
@@ -146,7 +159,7 @@ func (b *mailboxBlock) clear(box *mailbox) {
 	b.names, b.unused = names, 0
 }
 
-// position returns the position of the i-th unread message.
+// position returns the log position of a mailbox's i-th message, counted from the oldest.
 func (t *directory) position(box *mailbox, i int) uint64 {
 	if box.spilled {
 		return *t.queues[box.slot].at(i)
@@ -154,20 +167,20 @@ func (t *directory) position(box *mailbox, i int) uint64 {
 	return box.inline[i]
 }
 
-// countUpTo returns how many unread messages have a position up to pos. All copies of a message
-// count as one position.
+// countUpTo returns how many messages in a mailbox have a position of at most pos. It ignores the
+// bits that distinguish the copies of a direct message.
 func (t *directory) countUpTo(box *mailbox, pos uint64) int {
 	pos |= copyMask
 	return sort.Search(int(box.count()), func(i int) bool { return t.position(box, i) > pos })
 }
 
-// has returns whether a mailbox has a message at a position.
+// has reports whether a mailbox contains the message at exactly this position.
 func (t *directory) has(box *mailbox, pos uint64) bool {
 	i := t.countUpTo(box, pos) - 1
 	return i >= 0 && t.position(box, i) == pos
 }
 
-// push adds the position of a new message.
+// push appends the position of a new message to a mailbox.
 func (t *directory) push(box *mailbox, pos uint64) {
 	switch n := int(box.inlineCount); {
 	case box.spilled:
@@ -182,7 +195,7 @@ func (t *directory) push(box *mailbox, pos uint64) {
 	}
 }
 
-// drop removes the first n positions.
+// drop removes the positions of a mailbox's n oldest messages.
 func (t *directory) drop(box *mailbox, n int) {
 	if !box.spilled {
 		box.inlineCount = uint8(copy(box.inline[:], box.inline[n:box.inlineCount]))
@@ -198,6 +211,6 @@ func (t *directory) drop(box *mailbox, n int) {
 		}
 		delete(t.queues, box.slot)
 	case left < cap(q.buf)/8:
-		*q = q.clone() // frees most of the memory
+		*q = q.clone() // release the unused capacity
 	}
 }

@@ -8,16 +8,17 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// A talk is what a user and another person have said to each other, as the user keeps it.
-// It is a mailbox without readers, beside the mail that is not read yet: that mail is
-// deleted when it is acknowledged. Each of the two has a talk of its own, so nobody can
-// delete what the other one keeps.
-//
-// The name of a talk has both names. It begins with a space, so it is no name of a user, and
-// lists of users begin after it.
+// A DM history is one user's copy of the direct messages exchanged with one other user, the peer.
+// It is a mailbox of its own, because the user's main mailbox deletes messages once they are
+// acknowledged. Each of the two users has a separate history, so neither can make the other one
+// lose messages.
+
+// dmName returns the mailbox name of user's DM history with other. It begins with a space, so it
+// cannot collide with a user or a room, and sorts before all of them.
 func dmName(user, other string) string { return dmPrefix + user + " " + other }
 
-// splitDMName returns the two users of a talk, by the name of the talk.
+// splitDMName returns the owner and the peer of a DM history. ok is false if name is not that of a
+// DM history.
 func splitDMName(name string) (user, other string, ok bool) {
 	name, ok = strings.CutPrefix(name, dmPrefix)
 	user, other, both := strings.Cut(name, " ")
@@ -25,25 +26,27 @@ func splitDMName(name string) (user, other string, ok bool) {
 }
 
 const (
-	dmPrefix     = " "
-	maxDMName    = 2*maxName + 2
-	afterDMNames = "!" // no name is between the talks and this
+	dmPrefix     = " "           // begins the mailbox name of every DM history
+	maxDMName    = 2*maxName + 2 // bytes of such a name
+	afterDMNames = "!"           // sorts after all DM histories, and before all users and rooms
 )
 
-// A message between two users is stored up to three times, under three positions in a row.
+// A direct message is stored up to three times, at consecutive positions. The copy in the
+// recipient's mailbox has the position of the command, and the others add these offsets.
 const (
-	copyReceived = 1 // in the recipient's talk
-	copySent     = 2 // in the sender's talk
-	copyMask     = 3 // the bits of a position that say which copy it is
+	copyReceived = 1 // the copy in the recipient's DM history
+	copySent     = 2 // the copy in the sender's DM history
+	copyMask     = 3 // the bits of a position that tell the copies of a direct message apart
 )
 
-// dmIndex is the index of all talks: for each user, the folded names of the others.
+// dmIndex lists the DM histories of all users.
 type dmIndex struct {
-	dmPeers map[string][]string
-	count   uint64
+	dmPeers map[string][]string // for each user, the folded names of the peers
+	count   uint64              // number of DM histories in the cluster
 }
 
-// storeDMCopies adds a message to the talks of its sender and its recipient.
+// storeDMCopies adds a direct message to the DM histories of its recipient and its sender. It does
+// nothing if the sender is not a user, or if DM histories are turned off.
 func (st *state) storeDMCopies(o *op, to *mailbox) {
 	from := o.speaker()
 	sender := st.directory.get(from)
@@ -63,17 +66,18 @@ func (st *state) storeDMCopies(o *op, to *mailbox) {
 	}
 }
 
-// storeDMCopy adds a copy of a message to a talk, and returns it. If there is no space for more history, the
-// talk first drops its oldest messages. If they do not free enough, storeDMCopy returns nil. It also does that
-// if it would need a new talk, and there are too many.
+// storeDMCopy adds a copy of a message to user's DM history with other, and returns the copy. It
+// drops the oldest messages as Limits.DMHistory and the space quota require. It stores nothing and
+// returns nil if that cannot free enough space, or if a new history would exceed its quota.
 func (st *state) storeDMCopy(o *op, user, other, displayName string, pos uint64) *message {
-	name, size := dmName(user, other), uint64(len(o.text))
-	box, numbers := st.directory.get(name), mailboxMeta{}
+	name := dmName(user, other)
+	box := st.directory.get(name)
+	var meta mailboxMeta
 	if box != nil {
-		numbers = box.mailboxMeta
+		meta = box.mailboxMeta
 	}
-	excess, _ := st.spaceToFree(o, true, numbers, size)
-	if o.edits != 0 { // refuseEdit has found space for it
+	excess, _ := st.spaceToFree(o, true, meta, uint64(len(o.text)))
+	if o.edits != 0 { // the space for an edit was checked before it was accepted
 		if box == nil {
 			return nil
 		}
@@ -104,14 +108,18 @@ func (st *state) storeDMCopy(o *op, user, other, displayName string, pos uint64)
 	return &m
 }
 
-// evictDMs deletes the talks of a user that were silent for the longest time. Talks in which the user
-// does not speak come first. Otherwise strangers could push out all others. To look at all talks takes
-// long, so it deletes many of them.
+// dmEvictionBatch is how many DM histories of a user are evicted at once. Ranking all of them is
+// slow, so it should not happen for every new peer.
+const dmEvictionBatch = maxDMs / 20
+
+// evictDMs makes room for new DM histories of a user, by deleting the least recently active ones.
+// Histories to which the user has not contributed lately go first. Otherwise an attacker with many
+// names could displace all real conversations.
 func (st *state) evictDMs(user string) {
 	type dm struct {
-		other  string
-		speaks bool
-		last   uint64
+		other       string
+		userHasSent bool
+		last        uint64
 	}
 	var all []dm
 	for _, other := range st.dmPeers[user] {
@@ -120,22 +128,25 @@ func (st *state) evictDMs(user string) {
 	}
 	slices.SortFunc(all, func(a, b dm) int {
 		switch {
-		case a.speaks && !b.speaks:
+		case a.userHasSent && !b.userHasSent:
 			return 1
-		case b.speaks && !a.speaks:
+		case b.userHasSent && !a.userHasSent:
 			return -1
 		}
 		return cmp.Compare(a.last, b.last)
 	})
-	for _, t := range all[:maxDMs/20] {
+	for _, t := range all[:dmEvictionBatch] {
 		st.removeDM(user, t.other)
 	}
 }
 
-// hasSentRecently returns whether the user of a talk has sent one of its last 100 messages.
+// recentDMs is how many of a DM history's newest messages hasSentRecently examines.
+const recentDMs = 100
+
+// hasSentRecently reports whether the owner of a DM history sent any of its newest messages.
 func (st *state) hasSentRecently(dm *mailbox) bool {
 	n := int(dm.count())
-	for i := max(n-100, 0); i < n; i++ {
+	for i := max(n-recentDMs, 0); i < n; i++ {
 		if st.directory.position(dm, i)&copyMask == copySent {
 			return true
 		}
@@ -143,6 +154,7 @@ func (st *state) hasSentRecently(dm *mailbox) bool {
 	return false
 }
 
+// removeDM deletes user's DM history with other. The peer's own history is not affected.
 func (st *state) removeDM(user, other string) {
 	st.removeMailbox(st.directory.get(dmName(user, other)))
 	st.dmPeers[user] = slices.DeleteFunc(st.dmPeers[user], func(s string) bool { return s == other })
@@ -152,7 +164,8 @@ func (st *state) removeDM(user, other string) {
 	st.dmIndex.count--
 }
 
-// lastPosition returns the position of the last message that a mailbox keeps, or of its creation.
+// lastPosition returns the position of a mailbox's newest message, or of the mailbox's creation if
+// it is empty.
 func (st *state) lastPosition(box *mailbox) uint64 {
 	if box.count() == 0 {
 		return uint64(box.incarnation)
@@ -165,5 +178,5 @@ func (t *dmIndex) add(user, other string) {
 	t.count++
 }
 
-// users returns the number of users. Rooms and talks have mailboxes, too.
+// users returns the number of users: all mailboxes that are neither rooms nor DM histories.
 func (st *state) users() uint64 { return st.mailboxes - uint64(len(st.rooms)) - st.dmIndex.count }

@@ -7,29 +7,33 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// editIndex finds the edits of a room or a talk, and its messages with a key. It is not stored: verify
-// makes it from the heads of the messages. Most mailboxes have none.
+// editIndex indexes the messages of one room or DM history that are edits, and those that a
+// webhook can update later through parley.AttrKey. It is not stored: verify rebuilds it from the
+// message headers. Most mailboxes have no such messages, and no index.
 type editIndex struct {
-	edits        []editOffset // in the order of the log
-	droppedBytes uint64       // end of the last edit that the mailbox has dropped
-	byOriginal   []editRef    // by the ID of the edited message, then in the order of the log
-	keys         []keyRef     // by parley.AttrKey, in the order of the log; at most maxKeys
+	edits        []editOffset // all edits in the mailbox, in log order
+	droppedBytes uint64       // total size of the edits that the mailbox has already dropped
+	byOriginal   []editRef    // edits sorted by the ID of the edited message, then in log order
+	keys         []keyRef     // the newest maxKeys messages with a parley.AttrKey, in log order
 }
 
+// editOffset locates an edit within its mailbox.
 type editOffset struct {
-	number uint64 // in the mailbox
-	end    uint64 // bytes of all edits up to this one
+	number uint64 // the edit's sequence number among all messages of the mailbox
+	end    uint64 // running total of the mailbox's edit bytes, including this edit
 }
 
-// editRef leads from an ID or a key to the position of a message.
+// editRef maps the ID of an edited message to the position of one of its edits.
 type editRef struct{ original, pos uint64 }
 
+// keyRef maps the hash of a webhook's parley.AttrKey to the position of a message with that key.
 type keyRef struct{ keyHash, pos uint64 }
 
-// editIndexes has the links of each mailbox.
+// editIndexes holds the editIndex of each mailbox that has one, by the mailbox's incarnation.
 type editIndexes map[parley.Incarnation]editIndex
 
-// add adds the newest message of a room or a talk. It returns by how much the number of edits grows.
+// add indexes a message that was just appended to a room or a DM history. It returns the number of
+// edits added: 1 if the message is an edit, and otherwise 0.
 func (all editIndexes) add(pos uint64, h *messageHeader, size uint64) (edits uint64) {
 	if h.editOf == 0 && h.keyHash == 0 {
 		return 0
@@ -46,27 +50,32 @@ func (all editIndexes) add(pos uint64, h *messageHeader, size uint64) (edits uin
 	return edits
 }
 
-// trimEditIndex forgets the first n messages of a mailbox.
+// trimEditIndex updates the edit index before a mailbox removes its n oldest messages.
 func (st *state) trimEditIndex(box *mailbox, n int) {
 	l, ok := st.editIndexes[box.incarnation]
 	if !ok || n == 0 {
 		return
 	}
-	last, edits := st.directory.position(box, n-1), l.editsAmongFirst(box, n)
+	last := st.directory.position(box, n-1)
+	edits := l.editsAmongFirst(box, n)
 	st.editCount -= uint64(edits)
 	l.droppedBytes += l.editBytes(edits)
-	l.edits, l.byOriginal = l.edits[edits:], l.byOriginal[l.countEditsUpTo(last):]
-	l.keys = l.keys[sort.Search(len(l.keys), func(i int) bool { return l.keys[i].pos > last }):]
-	if st.editIndexes[box.incarnation] = l; len(l.edits)+len(l.keys) == 0 {
+	l.edits = l.edits[edits:]
+	l.byOriginal = l.byOriginal[l.countEditsUpTo(last):]
+	droppedKeys := sort.Search(len(l.keys), func(i int) bool { return l.keys[i].pos > last })
+	l.keys = l.keys[droppedKeys:]
+	st.editIndexes[box.incarnation] = l
+	if len(l.edits)+len(l.keys) == 0 {
 		delete(st.editIndexes, box.incarnation)
 	}
 }
 
+// countEditsUpTo returns the number of edits whose original message has an ID of at most id.
 func (l editIndex) countEditsUpTo(id uint64) int {
 	return sort.Search(len(l.byOriginal), func(i int) bool { return l.byOriginal[i].original > id })
 }
 
-// editsOf returns the edits of a message that the mailbox keeps, the oldest first.
+// editsOf returns the edits of the message at pos, oldest first.
 func (l editIndex) editsOf(pos uint64) []editRef {
 	id := pos &^ copyMask
 	return l.byOriginal[l.countEditsUpTo(id-1):l.countEditsUpTo(id)]
@@ -80,7 +89,7 @@ func (l editIndex) newest(pos uint64) uint64 {
 	return pos
 }
 
-// withKey returns the position of the newest message with a key, or 0.
+// withKey returns the position of the newest message with the given key hash, or 0 if there is none.
 func (l editIndex) withKey(key uint64) uint64 {
 	for _, k := range slices.Backward(l.keys) {
 		if k.keyHash == key {
@@ -90,12 +99,12 @@ func (l editIndex) withKey(key uint64) uint64 {
 	return 0
 }
 
-// editsAmongFirst returns how many of the first n messages of the mailbox are edits.
+// editsAmongFirst returns how many of a mailbox's n oldest messages are edits.
 func (l editIndex) editsAmongFirst(box *mailbox, n int) int {
 	return sort.Search(len(l.edits), func(i int) bool { return l.edits[i].number > box.removed+uint64(n) })
 }
 
-// editBytes returns the size of the first n edits.
+// editBytes returns the total text size of the mailbox's n oldest edits.
 func (l editIndex) editBytes(n int) uint64 {
 	if n == 0 {
 		return 0
@@ -103,12 +112,13 @@ func (l editIndex) editBytes(n int) uint64 {
 	return l.edits[n-1].end - l.droppedBytes
 }
 
-// indexOfNonEdit returns where the i-th message that is no edit stands among all messages of the mailbox.
+// indexOfNonEdit converts an index that skips edits to an index among all messages of the mailbox.
 func (l editIndex) indexOfNonEdit(box *mailbox, i int) int {
 	return i + sort.Search(len(l.edits), func(k int) bool { return int(l.edits[k].number-box.removed)-1-k > i })
 }
 
-// countOverLimit returns how many messages the mailbox must drop, so that at most keep remain. Edits do not count.
+// countOverLimit returns how many of its oldest messages a mailbox must drop so that at most keep
+// remain. Edits do not count towards keep, but the result includes those that are dropped.
 func (l editIndex) countOverLimit(box *mailbox, keep uint64) int {
 	kept := box.count() - uint64(len(l.edits))
 	if kept <= keep {
@@ -117,7 +127,8 @@ func (l editIndex) countOverLimit(box *mailbox, keep uint64) int {
 	return l.indexOfNonEdit(box, int(kept-keep)-1) + 1
 }
 
-// sizeWithoutEdits returns the number and the size of the first n messages of a mailbox. Edits do not count.
+// sizeWithoutEdits returns the count and the text size of a mailbox's n oldest messages, leaving
+// out the edits among them.
 func (st *state) sizeWithoutEdits(box *mailbox, n int) (messages, bytes uint64) {
 	if n == 0 {
 		return 0, 0

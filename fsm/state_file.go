@@ -9,32 +9,40 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// The state says which files exist: those that a kept message names. Package files has their bytes. See ADR 102.
+// The replicated state decides which uploaded files exist: those attached to a stored message. It
+// holds only their metadata. Package files stores and replicates their contents. See ADR 102.
 
-// ReplicatedFile is a file that a majority of the voters has on disk.
+// ReplicatedFile is an uploaded file that a majority of Raft's voters has written to disk.
 type ReplicatedFile struct {
 	parley.File
-	Configuration uint64 // the log index that has made them the voters; see FSM.Servers
+	Configuration uint64 // log index of the Raft configuration that defined those voters
 }
 
-// fileIndex finds the named files. bucketRecords has a record for each copy of a message with a file.
+// fileIndex tracks the files that are attached to messages, and their use of the storage quotas.
+// It is rebuilt from bucketRecords, which has a record for each copy of a message with a file.
 type fileIndex struct {
-	at     map[uint64]*attachedFile // by the position of the message
+	at     map[uint64]*attachedFile // keyed by the position of the message
 	byID   map[parley.FileID]*attachedFile
-	usedBy map[parley.Incarnation]fileUse
-	used   fileUse
+	usedBy map[parley.Incarnation]fileUse // quota use of each uploader
+	used   fileUse                        // quota use of the whole cluster
 }
 
+// attachedFile is a file with a reference count.
 type attachedFile struct {
-	parley.File // without name and type, which the message has
-	messages    int
+	parley.File     // without file name and media type, which are attributes of the message
+	messages    int // how many stored copies of messages refer to the file
 }
 
-// fileUse is what counts against a limit. A file needs its bytes only once, but memory for each message.
+// fileUse is what files count against a quota. A file's bytes count once, and each message that
+// refers to it counts separately, because it needs memory.
 type fileUse struct{ bytes, messages int64 }
 
 func newFileIndex() fileIndex {
-	return fileIndex{at: make(map[uint64]*attachedFile), byID: make(map[parley.FileID]*attachedFile), usedBy: make(map[parley.Incarnation]fileUse)}
+	return fileIndex{
+		at:     make(map[uint64]*attachedFile),
+		byID:   make(map[parley.FileID]*attachedFile),
+		usedBy: make(map[parley.Incarnation]fileUse),
+	}
 }
 
 func (x *fileIndex) add(pos uint64, file parley.File) {
@@ -49,22 +57,24 @@ func (x *fileIndex) add(pos uint64, file parley.File) {
 	x.count(f.Owner, 0, 1)
 }
 
+// count adjusts the quota use of an uploader and of the cluster. The amounts may be negative.
 func (x *fileIndex) count(owner parley.Incarnation, bytes, messages int64) {
 	x.used = fileUse{x.used.bytes + bytes, x.used.messages + messages}
 	use := fileUse{x.usedBy[owner].bytes + bytes, x.usedBy[owner].messages + messages}
-	if x.usedBy[owner] = use; use == (fileUse{}) {
+	x.usedBy[owner] = use
+	if use == (fileUse{}) {
 		delete(x.usedBy, owner)
 	}
 }
 
-// attachFile records that the message at a position has a file.
+// attachFile records that a file is attached to the message at pos.
 func (st *state) attachFile(pos uint64, f parley.File) {
 	st.files.add(pos, f)
 	st.filesChanged = st.index + 1
 	st.setRecord(fileKey(pos), string(appendFile(nil, f)))
 }
 
-// detachFile forgets the file of a message that is deleted or taken back, if it has one.
+// detachFile releases the file of a message that is removed or redacted, if it has one.
 func (st *state) detachFile(pos uint64) {
 	x := &st.files
 	f := x.at[pos]
@@ -73,7 +83,8 @@ func (st *state) detachFile(pos uint64) {
 	}
 	delete(x.at, pos)
 	x.count(f.Owner, 0, -1)
-	if f.messages--; f.messages == 0 {
+	f.messages--
+	if f.messages == 0 {
 		delete(x.byID, f.ID)
 		x.count(f.Owner, -f.Bytes(), 0)
 	}
@@ -81,7 +92,8 @@ func (st *state) detachFile(pos uint64) {
 	st.setRecord(fileKey(pos), "")
 }
 
-// refuseFileSpace returns why the policy has no space for a file.
+// refuseFileSpace checks a file against the policy's size limit, its owner's quota and the
+// cluster's quota. It returns the refusal, or the zero reply if the file fits.
 func (st *state) refuseFileSpace(as *actor, f parley.File) reply {
 	p := st.policy.WithDefaults()
 	switch {
@@ -104,7 +116,8 @@ func (u fileUse) refuse(f parley.File, limit int64, why reason) reply {
 	return reply{}
 }
 
-func fileKey(pos uint64) string { return string(mailKey([]byte("f"), pos)) }
+// fileKey returns the key in bucketRecords for the file that is attached to the message at pos.
+func fileKey(pos uint64) string { return string(mailKey([]byte(prefixFile), pos)) }
 
 func appendFile(dst []byte, f parley.File) []byte {
 	dst = append(append(dst, f.ID[:]...), f.Hash[:]...)
@@ -117,23 +130,25 @@ func appendFile(dst []byte, f parley.File) []byte {
 func readFile(r *reader) (f parley.File) {
 	copy(f.ID[:], r.bytes(uint64(len(f.ID))))
 	copy(f.Hash[:], r.bytes(uint64(len(f.Hash))))
-	f.Owner, f.Size, f.Preview = parley.Incarnation(r.uvarint()), int64(r.small(parley.MaxFileSize)), int64(r.small(parley.MaxPreview))
+	f.Owner = parley.Incarnation(r.uvarint())
+	f.Size = int64(r.small(parley.MaxFileSize))
+	f.Preview = int64(r.small(parley.MaxPreview))
 	return f
 }
 
-// fileRecord adds a record of a checkpoint to the contents.
+// fileRecord loads a file attachment from a checkpoint, and reports whether it is well-formed.
 func (c *contents) fileRecord(key, payload string) bool {
 	r := reader{s: payload}
 	c.files.add(beUint64([]byte(key[1:])), readFile(&r))
 	return r.done() && len(key) == len(fileKey(0))
 }
 
-// fileSet collects the files of a backup.
+// fileSet collects the files that the messages in a backup refer to.
 type fileSet map[parley.File]bool
 
-// add is a recordVisitor.
+// add is a recordVisitor that collects file attachments, and ignores all other records.
 func (s fileSet) add(b bucket, key, value []byte) error {
-	if b.seed != bucketRecords.seed || !bytes.HasPrefix(key, []byte("f")) {
+	if b.seed != bucketRecords.seed || !bytes.HasPrefix(key, []byte(prefixFile)) {
 		return nil
 	}
 	payload, err := b.open(key, value)
@@ -149,7 +164,7 @@ func (x *fileIndex) list() []parley.File {
 	return all
 }
 
-// Files returns the files that messages name, without names and types.
+// Files returns all files that are attached to stored messages, without file names and media types.
 func (f *FSM) Files() []parley.File {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -163,14 +178,15 @@ func (f *FSM) FilesChanged() uint64 {
 	return f.st.filesChanged
 }
 
-// FreeForFiles returns how many bytes of the policy's limit for all files no message uses.
+// FreeForFiles returns how many bytes remain of the cluster's storage quota for files.
 func (f *FSM) FreeForFiles() int64 {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return max(0, f.st.policy.WithDefaults().Files-f.st.files.used.bytes)
 }
 
-// NamesFile returns whether a message names a file. ever says whether one does, or can do so later.
+// NamesFile reports whether a stored message refers to a file now, and whether one ever can. Once
+// an upload has expired, no new message can attach it.
 func (f *FSM) NamesFile(id parley.FileID) (now, ever bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -178,7 +194,8 @@ func (f *FSM) NamesFile(id parley.FileID) (now, ever bool) {
 	return now, now || !id.Expired(timeOf(f.st.now))
 }
 
-// MayUpload returns the owner of a user's uploads, or the refusal that a message with such a file would get now.
+// MayUpload checks the quotas before a user uploads a file of the given size. It returns the
+// user's incarnation, which will own the file, and the refusal that sending the file would get now.
 func (f *FSM) MayUpload(user string, size int64) (parley.Incarnation, error) {
 	key, _ := foldConversation(user)
 	f.mu.RLock()
@@ -187,10 +204,13 @@ func (f *FSM) MayUpload(user string, size int64) (parley.Incarnation, error) {
 	if box == nil {
 		return 0, NoSuchUser(user)
 	}
-	return box.incarnation, f.st.refuseFileSpace(&actor{kind: asUser, name: key}, parley.File{Owner: box.incarnation, Size: size}).result().Err()
+	uploader := &actor{kind: asUser, name: key}
+	rep := f.st.refuseFileSpace(uploader, parley.File{Owner: box.incarnation, Size: size})
+	return box.incarnation, rep.result().Err()
 }
 
-// FileOf returns the file of a message that the reader can read, without name and type.
+// FileOf returns the file attached to a message, without file name and media type. It returns
+// parley.ErrNoSuchFile if there is none, or if the user may not read the message.
 func (f *FSM) FileOf(d parley.Download) (parley.File, error) {
 	of, _ := foldConversation(d.Of)
 	by, _, _ := foldName(d.By, parley.CodeNoSuchUser)
@@ -198,7 +218,7 @@ func (f *FSM) FileOf(d parley.Download) (parley.File, error) {
 	defer f.mu.RUnlock()
 	st := f.st
 	boxes := []*mailbox{st.mailboxOf(by, of)}
-	if !isRoom(of) { // the talk may have dropped a message that is still unread
+	if !isRoom(of) { // the DM history may have dropped a message that is still in the user's mailbox
 		boxes = append(boxes, st.directory.get(by))
 	}
 	for _, box := range boxes {
@@ -212,8 +232,8 @@ func (f *FSM) FileOf(d parley.Download) (parley.File, error) {
 	return parley.File{}, parley.ErrNoSuchFile
 }
 
-// Servers returns Raft's configuration as far as the state has come, and its log index. That index is the
-// same on all nodes at each position.
+// Servers returns the latest Raft configuration that the state has applied, and its log index.
+// Commands may depend on that index, because it is the same on all nodes at any point of the log.
 func (f *FSM) Servers() (servers []raft.Server, index uint64) {
 	f.mu.RLock()
 	conf, index := f.st.conf, f.st.confIndex

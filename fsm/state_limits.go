@@ -2,49 +2,50 @@ package fsm
 
 import "cmp"
 
-// Limits are limits of the whole cluster. They are part of the replicated state
-// ([Batch.AddSetLimits]), so that every node gives the same answers. 0 means the default.
-// appendLimits and readLimits have their bytes: a new field changes the format.
+// Limits are the configurable limits of the cluster. They are part of the replicated state
+// ([Batch.AddSetLimits]), so that every node gives the same answers. 0 selects the default.
+// Adding a field changes the stored format, which appendLimits and readLimits define.
 type Limits struct {
-	BodyBytes       uint64 // bytes in the text of a message; default 64 KiB, maximum 1 MiB
-	MailboxMessages uint64 // unread messages in a mailbox; default 100,000
-	MailboxBytes    uint64 // bytes of unread messages in a mailbox; default 256 MiB
-	MailBytes       uint64 // bytes of all messages, see mailboxQuota; default 10 GiB
-	DMHistory       uint64 // messages that each of two people keeps of their talk; default 1,000
-	Users           uint64 // default 1,000,000
-	// SessionBytes is the memory for the sessions of users; default 64 MiB. Clients without
-	// a login share half as much, and administrators a sixteenth.
+	BodyBytes       uint64 // bytes in the body of a message; default 64 KiB, maximum 1 MiB
+	MailboxMessages uint64 // messages in one user's mailbox or one room; default 100,000
+	MailboxBytes    uint64 // bytes in one user's mailbox or one room; default 256 MiB
+	MailBytes       uint64 // bytes of all messages, half unread and half history; default 10 GiB
+	DMHistory       uint64 // direct messages that a user keeps for each peer; default 1,000
+	Users           uint64 // users in the cluster; default 1,000,000
+	// SessionBytes is the memory quota for the sessions of logged-in users; default 64 MiB. On top
+	// of that, anonymous clients get half as much, and administrators a sixteenth.
 	SessionBytes uint64
-	// DiskFull refuses new messages, users and rooms, because too few nodes have much space left.
-	// The leader sets it.
+	// DiskFull makes the cluster refuse new messages, users and rooms. The leader sets it when too
+	// few nodes have enough free disk space.
 	DiskFull bool
 }
 
-// Limits that no setting changes. Another value needs a new version of the state, because all
-// nodes must give the same answers.
+// Fixed limits. Changing one requires a new version of the state, because all nodes must give the
+// same answers.
 const (
-	maxTopic         = 390       // bytes
-	maxRooms         = 100_000   // in the cluster
-	maxRoomMembers   = 100_000   // of one room
-	maxRoomsOfUser   = 1000      // in which a user is, or to which the user is invited
-	maxRoomsCreated  = 10_000    // by one user, also those that the user has left
-	maxMembers       = 1_000_000 // of all rooms, with those who are invited or banned; each needs up to 300 bytes of memory
-	maxDMs           = 1000      // of each user; see evictDMs
-	maxAllDMs        = 500_000   // of all users; each needs 400 bytes of memory
-	maxBans          = 1000      // of one room; the names need not be those of users, so nothing else limits them
-	maxRetentionDays = 36500
-	maxItemKey       = 128      // bytes of a key in a profile
-	maxProfile       = 64 << 10 // bytes of a user's profile
-	maxProfiles      = 64 << 20 // bytes of all profiles, which are in memory
-	maxDevices       = 10       // of one user
-	maxUrgent        = 10_000   // open urgent messages in the cluster
-	maxEdits         = 20       // of one message
-	maxLaterEdits    = 10_000   // of later messages; an edit moves them in links.versions, also when a node starts
-	maxKeys          = 4000     // messages of a room that parley.AttrKey finds: the newest ones
-	maxWebhooks      = 256      // of one room
+	maxTopic         = 390       // bytes of a room's topic
+	maxRooms         = 100_000   // rooms in the cluster
+	maxRoomMembers   = 100_000   // members of one room
+	maxRoomsOfUser   = 1000      // rooms that one user has joined or is invited to
+	maxRoomsCreated  = 10_000    // rooms created by one user, including those the user has left
+	maxMembers       = 1_000_000 // memberships, invitations and bans in all rooms; up to 300 bytes of memory each
+	maxDMs           = 1000      // DM histories of one user; beyond that, inactive ones are evicted
+	maxAllDMs        = 500_000   // DM histories in the cluster; 400 bytes of memory each
+	maxBans          = 1000      // bans in one room; any name can be banned, so the user limit is no bound
+	maxRetentionDays = 36500     // longest retention period that a room can have
+	maxItemKey       = 128       // bytes of a key in a profile
+	maxProfile       = 64 << 10  // bytes of a user's profile
+	maxProfiles      = 64 << 20  // bytes of all profiles, which are in memory
+	maxDevices       = 10        // devices that one user can register for notifications
+	maxUrgent        = 10_000    // unconfirmed urgent messages in the cluster
+	maxEdits         = 20        // edits of one message
+	maxLaterEdits    = 10_000    // edits of newer messages that a new edit may shift in the sorted edit index
+	maxKeys          = 4000      // newest messages of a room that a webhook can find by parley.AttrKey
+	maxWebhooks      = 256       // webhooks of one room
 )
 
-// NoDMHistory as Limits.DMHistory keeps no messages between people after they were read.
+// NoDMHistory is the value of Limits.DMHistory that turns DM histories off. A direct message is
+// then deleted as soon as its recipient acknowledges it.
 const NoDMHistory = 1 << 62
 
 // WithDefaults returns the limits with the default for every limit that is 0.

@@ -7,31 +7,34 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// messageHeader is a message without its text.
+// messageHeader is the metadata that is stored in front of a message's text.
 type messageHeader struct {
-	box       parley.Incarnation // of the user whose mailbox it is in
-	number    uint64             // number in the mailbox
-	time      int64              // ns since 1970
-	end       uint64             // bytes of all messages of the mailbox up to this one
-	senderLen uint8              // length of the sender's name in the text
-	attrLen   uint16             // length of the attributes in the text
+	box       parley.Incarnation // identifies the mailbox that contains the message
+	number    uint64             // sequence number of the message in its mailbox, from 1
+	time      int64              // when the message was sent, in Unix nanoseconds
+	end       uint64             // running total of the mailbox's text bytes, including this message
+	senderLen uint8              // length of the sender's name, with which the text begins
+	attrLen   uint16             // length of the attributes, which follow the sender's name
 
-	// These stay when a message is taken back, because links is made of them. At most one is not 0.
+	// These survive a redaction, because the editIndex is rebuilt from them. At most one is set.
 	editOf  uint64 // the ID of the message that this one edits
-	keyHash uint64 // a hash of the webhook and parley.AttrKey
+	keyHash uint64 // hash of the sending webhook and its parley.AttrKey
 
-	redacted bool // the sender has taken it back
+	redacted bool // the message was deleted for all readers
 }
 
-const flagRedacted = 0x80 // in the byte with the length of the sender's name, which has at most maxName
+// flagRedacted marks a redacted message in the encoded header. It is the top bit of the sender's
+// length, which is free because a name has at most maxName bytes.
+const flagRedacted = 0x80
 
-// Flags in the number with the length of the attributes. Each says that a number follows.
+// Flags in the encoded header, in the bits above the attributes' length. Each announces one more
+// varint: editOf or keyHash.
 const (
 	flagEdits = 1 << 16
 	flagKey   = 1 << 17
 )
 
-// maxHeaderLen is the maximum length of an encoded head.
+// maxHeaderLen is the maximum size of an encoded messageHeader, in bytes.
 const maxHeaderLen = 4*binary.MaxVarintLen64 + 8 + 1 + 3
 
 func (h *messageHeader) append(dst []byte) []byte {
@@ -39,20 +42,26 @@ func (h *messageHeader) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, h.number)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.time))
 	dst = binary.AppendUvarint(dst, h.end)
-	if dst = append(dst, h.senderLen); h.redacted {
-		dst[len(dst)-1] |= flagRedacted
+	senderLen := h.senderLen
+	if h.redacted {
+		senderLen |= flagRedacted
 	}
-	switch attr := uint64(h.attrLen); {
+	dst = append(dst, senderLen)
+	attrLen := uint64(h.attrLen)
+	switch {
 	case h.editOf != 0:
-		return binary.AppendUvarint(binary.AppendUvarint(dst, attr|flagEdits), h.editOf)
+		dst = binary.AppendUvarint(dst, attrLen|flagEdits)
+		return binary.AppendUvarint(dst, h.editOf)
 	case h.keyHash != 0:
-		return binary.AppendUvarint(binary.AppendUvarint(dst, attr|flagKey), h.keyHash)
+		dst = binary.AppendUvarint(dst, attrLen|flagKey)
+		return binary.AppendUvarint(dst, h.keyHash)
 	default:
-		return binary.AppendUvarint(dst, attr)
+		return binary.AppendUvarint(dst, attrLen)
 	}
 }
 
-// redact overwrites the text of an encoded message, without the sender's name.
+// redact marks an encoded message as redacted, and zeroes its attributes and body in place. The
+// sender's name and the size stay.
 func redact(payload []byte) {
 	h, text, ok := readHeader(payload)
 	if !ok || h.redacted {
@@ -63,12 +72,13 @@ func redact(payload []byte) {
 	clear(text[h.senderLen:])
 }
 
+// message is a stored message: its header and its text.
 type message struct {
 	messageHeader
-	text string // the sender's name, the attributes and the body
+	text string // the sender's name, the attributes and the body, concatenated
 }
 
-// readHeader decodes a message without copying its text.
+// readHeader decodes a stored message. The returned text aliases payload.
 func readHeader(payload []byte) (h messageHeader, text []byte, ok bool) {
 	box, n := uvarint(payload)
 	payload = payload[n:]
@@ -77,32 +87,46 @@ func readHeader(payload []byte) (h messageHeader, text []byte, ok bool) {
 	if n == 0 || k == 0 || len(payload) < 8 {
 		return messageHeader{}, nil, false
 	}
-	h.time, payload = int64(binary.BigEndian.Uint64(payload)), payload[8:]
+	h.time = int64(binary.BigEndian.Uint64(payload))
+	payload = payload[8:]
 	end, n := uvarint(payload)
 	if n == 0 || n == len(payload) {
 		return messageHeader{}, nil, false
 	}
 	h.box, h.number, h.end = parley.Incarnation(box), id, end
-	h.senderLen, h.redacted, payload = payload[n]&^flagRedacted, payload[n]&flagRedacted != 0, payload[n+1:]
+	h.senderLen = payload[n] &^ flagRedacted
+	h.redacted = payload[n]&flagRedacted != 0
+	payload = payload[n+1:]
 	attr, n := uvarint(payload)
-	h.attrLen, payload = uint16(attr), payload[n:]
+	h.attrLen = uint16(attr)
+	payload = payload[n:]
 	flags := attr - uint64(h.attrLen)
-	switch k = 0; flags {
+	extra := 0
+	switch flags {
 	case flagEdits:
-		h.editOf, k = uvarint(payload)
+		h.editOf, extra = uvarint(payload)
 	case flagKey:
-		h.keyHash, k = uvarint(payload)
+		h.keyHash, extra = uvarint(payload)
 	}
-	payload = payload[k:]
-	return h, payload, n > 0 && (flags == 0 || h.editOf|h.keyHash != 0) && int(h.senderLen)+int(h.attrLen) <= len(payload)
+	text = payload[extra:]
+	flagsValid := flags == 0 || h.editOf != 0 || h.keyHash != 0
+	return h, text, n > 0 && flagsValid && int(h.senderLen)+int(h.attrLen) <= len(text)
 }
 
-// public returns the message as readers see it. pos is its position in the log.
+// public converts a stored message to the form that clients see. pos is its position in the log.
 func (m *message) public(pos uint64) parley.Message {
-	msg := parley.Message{ID: parley.MessageID(pos &^ copyMask), Number: m.number, From: m.text[:m.senderLen], Time: time.Unix(0, m.time).UTC()}
+	msg := parley.Message{
+		ID:     parley.MessageID(pos &^ copyMask),
+		Number: m.number,
+		From:   m.text[:m.senderLen],
+		Time:   time.Unix(0, m.time).UTC(),
+	}
 	switch {
-	case m.redacted && m.editOf != 0: // readers must not show it as one more message that was taken back
-		msg.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: parley.MessageID(m.editOf).String()})
+	case m.redacted && m.editOf != 0: // stays an edit, so clients do not show it as another deleted message
+		msg.Attributes = parley.MakeAttributes(map[string]string{
+			parley.AttrKind: parley.KindEdit,
+			parley.AttrRe:   parley.MessageID(m.editOf).String(),
+		})
 		return msg
 	case m.redacted:
 		msg.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedacted})

@@ -9,28 +9,31 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// notifications is what the state knows for package push, which runs on the leader. See ADR 99.
+// notifications is the replicated state behind push notifications. Package push sends them from
+// the leader, and records its progress here so that the next leader can continue. See ADR 99.
 type notifications struct {
-	pushKey      string            // see Progress
-	notifiedUpTo uint64            // position up to which the leader has looked for messages that ring
-	deliveries   map[string]string // of the leader, for the next leader
-	urgent       []Urgent          // in the order of the log
+	pushKey      string            // the public and the private Web Push key, separated by a space
+	notifiedUpTo uint64            // the leader has handled all messages up to this position
+	deliveries   map[string]string // pending deliveries, in an encoding that package push defines
+	urgent       []Urgent          // unconfirmed urgent messages, in log order
 
-	// These are not stored, and no command depends on them.
-	candidates map[string]uint64 // mailboxes in which a message after alerted can ring, with the position of the last one
-	lastSent   uint64            // no message is after this position
+	// candidates maps each mailbox that may have messages to notify about to the position of its
+	// newest message. Like lastSent, it is not stored, and no command depends on it.
+	candidates map[string]uint64
+	lastSent   uint64 // no message to notify about has a later position
 }
 
-// The keys in bucketRecords. All begin with keyNotifications.
+// The keys in bucketRecords of the notification state. All begin with keyNotifications.
 const (
 	keyNotifications = "n"
 	keyPushKey       = "nk"
 	keyNotifiedUpTo  = "np"
-	keyDelivery      = "nn" // before the key of a note
-	keyUrgent        = "nu" // before the ID of a message
+	keyDelivery      = "nn" // followed by the key of a pending delivery
+	keyUrgent        = "nu" // followed by the ID of an urgent message
 )
 
-// notificationRecord adds a record of a checkpoint to the contents.
+// notificationRecord loads a record of the notification state from a checkpoint, and reports
+// whether it is well-formed.
 func (a *notifications) notificationRecord(key, payload string) bool {
 	switch {
 	case key == keyPushKey:
@@ -49,12 +52,14 @@ func (a *notifications) notificationRecord(key, payload string) bool {
 	return true
 }
 
-// notificationsOn returns whether any message can ring.
+// notificationsOn reports whether notifications can be sent at all: the policy allows a push
+// service, and some user has a device.
 func (st *state) notificationsOn() bool {
 	return len(st.profiles.devices) > 0 && st.policy.PushHosts != ""
 }
 
-// resetNotifications is called when alerting begins or ends. No earlier message rings then, unless it is urgent.
+// resetNotifications discards all pending deliveries, and marks all messages so far as handled.
+// Only urgent ones can still notify. It is called when notifications are turned on or off.
 func (st *state) resetNotifications() {
 	for key := range st.deliveries {
 		st.putDelivery(key, "")
@@ -62,20 +67,24 @@ func (st *state) resetNotifications() {
 	st.putNotifiedUpTo(st.nextPosition() - 1)
 }
 
+// putNotifiedUpTo records that the leader has handled all messages up to pos.
 func (st *state) putNotifiedUpTo(pos uint64) {
 	st.notifiedUpTo = pos
 	st.setRecord(keyNotifiedUpTo, string(binary.BigEndian.AppendUint64(nil, pos)))
 	maps.DeleteFunc(st.candidates, func(_ string, last uint64) bool { return last <= pos })
 }
 
+// putDelivery stores a pending delivery, or deletes it if value is empty.
 func (st *state) putDelivery(key, value string) {
-	if st.deliveries[key] = value; value == "" {
+	st.deliveries[key] = value
+	if value == "" {
 		delete(st.deliveries, key)
 	}
 	st.setRecord(keyDelivery+key, value)
 }
 
-// notifiedMailbox returns the mailbox that says whether a stored message is read.
+// notifiedMailbox returns the mailbox through which a new message notifies: the recipient's DM
+// history if that has a copy, and otherwise the room or the recipient's own mailbox.
 func (st *state) notifiedMailbox(o *op) string {
 	if !isRoom(o.name) && st.dmHasCopy(o.name, o.speaker(), o.pos) {
 		return dmName(o.name, o.speaker())
@@ -83,16 +92,18 @@ func (st *state) notifiedMailbox(o *op) string {
 	return o.name
 }
 
-// dmHasCopy returns whether a user keeps a copy of a message from another one.
+// dmHasCopy reports whether user's DM history with from contains the message received at pos.
 func (st *state) dmHasCopy(user, from string, pos uint64) bool {
 	dm := st.directory.get(dmName(user, from))
 	return dm != nil && st.directory.has(dm, pos+copyReceived)
 }
 
-// trackForNotification is called with each message that was stored.
+// trackForNotification updates the notification state for a message that was just stored. It
+// opens or confirms an urgent message, and marks the mailbox for the leader to examine.
 func (st *state) trackForNotification(o *op) {
 	if o.attr > 0 {
-		if st.closeUrgent(st.confirms(o)); o.attributes().Urgent() {
+		st.closeUrgent(st.confirms(o))
+		if o.attributes().Urgent() {
 			st.openUrgent(o)
 		}
 	}
@@ -102,9 +113,11 @@ func (st *state) trackForNotification(o *op) {
 	}
 }
 
-// loadCandidates finds the news in a state that comes from a checkpoint.
+// loadCandidates rebuilds the set of mailboxes with messages to notify about, after the state was
+// loaded from a checkpoint.
 func (st *state) loadCandidates() {
-	if st.candidates = make(map[string]uint64); !st.notificationsOn() {
+	st.candidates = make(map[string]uint64)
+	if !st.notificationsOn() {
 		return
 	}
 	names := slices.Collect(maps.Keys(st.rooms))
@@ -116,7 +129,8 @@ func (st *state) loadCandidates() {
 	}
 	for _, name := range names {
 		if last := st.lastPosition(st.directory.get(name)) &^ copyMask; last > st.notifiedUpTo {
-			st.candidates[name], st.lastSent = last, max(st.lastSent, last)
+			st.candidates[name] = last
+			st.lastSent = max(st.lastSent, last)
 		}
 	}
 }

@@ -7,23 +7,24 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// profiles has the items that clients keep for each user. bucketRecords has a record for each item,
-// so a small command never writes a large profile again.
+// profiles holds each user's profile: key-value items in which clients keep settings and devices.
+// Each item is a separate record in bucketRecords, so changing one does not rewrite the profile.
 type profiles struct {
-	of      map[string]profile // by folded name
-	devices map[string]int     // how many each user has; users without one are left out
-	space   uint64
+	of      map[string]profile // keyed by folded user name
+	devices map[string]int     // number of devices of each user who has any
+	space   uint64             // bytes that all profiles count against maxProfiles
 }
 
 type profile struct {
 	items []profileItem // sorted by key
-	space uint64
+	space uint64        // bytes that the items count against maxProfile
 }
 
 type profileItem struct{ key, value string }
 
-func profileKey(user, key string) string { return "p" + user + "\x00" + key }
+func profileKey(user, key string) string { return prefixProfile + user + "\x00" + key }
 
+// space returns how many bytes the item counts against the profile quotas.
 func (it profileItem) space() uint64 {
 	if it.value == "" {
 		return 0
@@ -35,16 +36,19 @@ func (it profileItem) space() uint64 {
 	return size
 }
 
-// find returns the place of a key, and the space that its item uses. That is 0 if there is no such item.
+// find returns the index at which key is or would be inserted, and the space that its item uses.
+// The space is 0 if there is no such item.
 func (p profile) find(key string) (i int, space uint64) {
-	i, found := slices.BinarySearchFunc(p.items, key, func(it profileItem, key string) int { return strings.Compare(it.key, key) })
+	i, found := slices.BinarySearchFunc(p.items, key, func(it profileItem, key string) int {
+		return strings.Compare(it.key, key)
+	})
 	if !found {
 		return i, 0
 	}
 	return i, p.items[i].space()
 }
 
-// get returns the value of an item, or "".
+// get returns the value of a profile item, or "" if there is none.
 func (p profile) get(key string) string {
 	if i, space := p.find(key); space > 0 {
 		return p.items[i].value
@@ -52,7 +56,7 @@ func (p profile) get(key string) string {
 	return ""
 }
 
-// set stores an item, or deletes it if it has no value. The strings are kept.
+// set stores a profile item in memory, or deletes it if its value is empty. It retains the strings.
 func (all *profiles) set(user string, it profileItem) {
 	p := all.of[user]
 	i, was := p.find(it.key)
@@ -62,22 +66,26 @@ func (all *profiles) set(user string, it profileItem) {
 	if it.value != "" {
 		p.items = slices.Insert(p.items, i, it)
 	}
-	if len(p.items) < cap(p.items)/2 { // deleted items count no longer, so they must free their memory
+	if len(p.items) < cap(p.items)/2 { // release spare capacity, which no quota accounts for
 		p.items = slices.Clone(p.items)
 	}
 	p.space += it.space() - was
 	all.space += it.space() - was
-	if all.of[user] = p; len(p.items) == 0 {
+	all.of[user] = p
+	if len(p.items) == 0 {
 		delete(all.of, user)
 	}
-	if all.devices[user] = len(p.devices()); all.devices[user] == 0 {
+	all.devices[user] = len(p.devices())
+	if all.devices[user] == 0 {
 		delete(all.devices, user)
 	}
 }
 
+// putItem stores or deletes a profile item, in memory and for the next checkpoint.
 func (st *state) putItem(user string, it profileItem) {
 	was := st.notificationsOn()
-	if st.profiles.set(strings.Clone(user), it); st.notificationsOn() != was {
+	st.profiles.set(strings.Clone(user), it)
+	if st.notificationsOn() != was {
 		st.resetNotifications()
 	}
 	st.setRecord(profileKey(user, it.key), it.value)
@@ -96,7 +104,7 @@ func (st *state) dropProfile(user string) {
 	}
 }
 
-// profileRecord adds a record of a checkpoint to the contents.
+// profileRecord loads a profile item from a checkpoint, and reports whether it is well-formed.
 func (c *contents) profileRecord(key, payload string) bool {
 	user, item, _ := strings.Cut(key[1:], "\x00")
 	c.profiles.set(user, profileItem{item, payload})
@@ -120,14 +128,15 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 	}
 	for _, room := range f.st.joined[user] {
 		if m := f.st.rooms[room].members[user]; m.role >= parley.RoomMember {
-			p.Rooms += m.since * (m.since | 1) // with a plain sum, one new room could make up for two old ones
+			// Profile.Rooms is a hash of the join positions. It sums their squares, because in a
+			// plain sum one new room could cancel out two rooms that the user has left.
+			p.Rooms += m.since * (m.since | 1)
 		}
 	}
 	return parley.Result{Profile: p, Incarnation: box.incarnation}
 }
 
-// Devices are items of profiles. See ADR 100.
-
+// isDevice reports whether the item registers a device for notifications. See ADR 100.
 func (it profileItem) isDevice() bool { return strings.HasPrefix(it.key, parley.ItemDevice) }
 
 func (p profile) devices() (all []Item) {
@@ -137,14 +146,16 @@ func (p profile) devices() (all []Item) {
 	return all
 }
 
-// dropDevices removes all devices of a user, because somebody else may have added them.
+// dropDevices removes all notification devices of a user. It is used when somebody other than the
+// account's owner may have registered them.
 func (st *state) dropDevices(user string) {
 	for _, d := range st.profiles.of[user].devices() {
 		st.dropItem(user, d.Key)
 	}
 }
 
-// publicPushKey returns the key with which browsers subscribe, or "" if the cluster sends no alerts.
+// publicPushKey returns the public Web Push key with which browsers subscribe, or "" if the policy
+// allows no notifications.
 func (st *state) publicPushKey() string {
 	if st.policy.PushHosts == "" {
 		return ""

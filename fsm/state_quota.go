@@ -6,12 +6,12 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// The shares. What a client stores is counted, and everybody has a share of each limit. A share says how
-// much can be in use after a command. So it bounds what one kind of client can use up, and the rest
-// remains for others. See ADR 83.
+// Quotas. Everything that a client can store counts against a limit. A quota is the part of that
+// limit which may be in use after a command from one kind of client. It bounds what such clients
+// can exhaust, and reserves the rest for more trusted ones. See ADR 83.
 
-// quota is the share of the actor in a limit for all. Strangers, who have no login, leave a quarter to
-// users. Administrators have no limit.
+// quota returns how much of a cluster-wide limit the actor may fill. Anonymous clients must leave
+// a quarter for logged-in users. Administrators are exempt.
 func (a *actor) quota(limit uint64) uint64 {
 	switch a.kind {
 	case anonymous:
@@ -22,16 +22,16 @@ func (a *actor) quota(limit uint64) uint64 {
 	return limit
 }
 
-// sessionQuota is the maximum number of bytes for the sessions of a class.
+// sessionQuota returns the memory quota, in bytes, for all sessions of one class of clients.
 func (l *Limits) sessionQuota(class int) uint64 {
 	return l.SessionBytes / [numClasses]uint64{classAnonymous: 2, classUser: 1, classAdmin: 16}[class]
 }
 
-// uninvitedQuota is how many users there can be before a new one needs an invitation.
+// uninvitedQuota returns the number of users beyond which registering requires an invitation.
 func (l *Limits) uninvitedQuota() uint64 { return l.Users - l.Users/4 }
 
-// memberQuota is the share of a new member in maxMembers. Invitations and bans leave a half to users who
-// join, because one user can make any number of them.
+// memberQuota returns how much of maxMembers may be in use after a user is given this role.
+// Invitations and bans must leave half for real members, because one user can issue any number.
 func (a *actor) memberQuota(role parley.RoomRole) uint64 {
 	if role < parley.RoomMember {
 		return a.quota(maxMembers / 2)
@@ -39,7 +39,8 @@ func (a *actor) memberQuota(role parley.RoomRole) uint64 {
 	return a.quota(maxMembers)
 }
 
-// profileQuota is the share of a profile of this size in maxProfiles. Large profiles leave a half to small ones.
+// profileQuota returns how much of maxProfiles may be in use after a profile grows to this size.
+// Large profiles must leave half for small ones.
 func (a *actor) profileQuota(size uint64) uint64 {
 	if size > maxProfile/16 {
 		return a.quota(maxProfiles / 2)
@@ -47,9 +48,9 @@ func (a *actor) profileQuota(size uint64) uint64 {
 	return a.quota(maxProfiles)
 }
 
-// senderQuota is the share of a sender in a limit for the unread messages of a user. used is how much
-// will be in use. Users with a login leave an eighth to those whom the reader has answered, because
-// strangers can have many logins where everybody can register.
+// senderQuota returns how much of a limit on a user's mailbox the sender of a message may fill.
+// used is the amount in use once the message is stored. The last eighth is reserved for senders to
+// whom the recipient has recently written, because open registration gives an attacker many logins.
 func (st *state) senderQuota(o *op, limit, used uint64) uint64 {
 	rest := limit - limit/8
 	if o.as.kind == asUser && used > rest && st.limits.DMHistory != NoDMHistory {
@@ -60,11 +61,12 @@ func (st *state) senderQuota(o *op, limit, used uint64) uint64 {
 	return o.as.quota(limit)
 }
 
-// mailboxQuota is the share of a message in Limits.MailBytes. Unread mail has one half, and history, which is
-// what rooms and talks keep, has the other. Neither takes from the other.
+// mailboxQuota returns the cluster-wide space quota that applies to a new message. box is the
+// space that its mailbox will use. Limits.MailBytes is split into two independent halves: one for
+// unread messages, and one for the history of rooms and direct messages.
 //
-// A quarter of each half is divided equally among all mailboxes, rooms and talks that there can be. So each
-// has space for some short messages, however much others store. box is the space that the mailbox will use.
+// A quarter of each half is reserved, and divided equally among the maximum number of mailboxes.
+// So every mailbox has room for a few short messages, however much the others store.
 func (st *state) mailboxQuota(o *op, history bool, box uint64) uint64 {
 	half, boxes := st.limits.MailBytes/2, st.limits.Users
 	if history {
@@ -76,31 +78,35 @@ func (st *state) mailboxQuota(o *op, history bool, box uint64) uint64 {
 	return o.as.quota(half - half/4)
 }
 
-// newMemberQuota is how many messages from before their joining all new members of a room can push out in
-// an hour of the clock. Two such hours are in any hour, so seven eighths of a full room stay. few says that
-// the room is full because its owner wants to keep few messages. There, new members can say something, too.
-func (a *actor) newMemberQuota(messages uint64, few bool) uint64 {
+// newMemberQuota returns how many messages from before they joined all new members of a room may
+// together evict in one clock hour. That is a sixteenth of the room. Any 60 minutes span at most
+// two clock hours, so seven eighths of a full room survive them.
+//
+// atRetentionLimit is true if the room is full because of its own retention setting, which can be
+// tiny. The quota is then at least 100, so that new members can take part at all.
+func (a *actor) newMemberQuota(messages uint64, atRetentionLimit bool) uint64 {
 	quota := max(messages/16, 1)
-	if few {
+	if atRetentionLimit {
 		quota = max(quota, 100)
 	}
 	return a.quota(quota)
 }
 
-// editQuota is how many bytes all edits in a room or a talk can have. They are beside its other messages.
-// New members leave three quarters to the others.
+// editQuota returns how many bytes the edits in a room or a DM history may use, in addition to its
+// other messages. A room's new members may fill only a quarter of that.
 func (st *state) editQuota(o *op, box *mailbox) uint64 {
 	limit := st.limits.MailboxBytes
 	if r := st.rooms[o.name]; r != nil {
-		if m := st.senderIn(r, o); m.role < parley.RoomModerator && st.isNew(box, st.directory.countUpTo(box, m.since)) {
+		m := st.senderIn(r, o)
+		if m.role < parley.RoomModerator && st.isNew(box, st.directory.countUpTo(box, m.since)) {
 			limit /= 4
 		}
 	}
 	return o.as.quota(limit)
 }
 
-// urgentQuota is how many open urgent messages one sender can have, if the cluster has so many. A half of
-// maxUrgent is for senders who have none.
+// urgentQuota returns how many unconfirmed urgent messages one sender may have, given the number
+// open in the whole cluster. Half of maxUrgent is reserved for senders who have none.
 func urgentQuota(open int) uint64 {
 	switch {
 	case open < maxUrgent/2:
@@ -111,20 +117,23 @@ func urgentQuota(open int) uint64 {
 	return 0
 }
 
-// fileQuota is the share of a sender in Policy.Files. own is what the sender uses. The last quarter is for users
-// with a login and few files. Webhooks do not get it, because one user can make many rooms.
+// fileQuota returns how much of Policy.Files may be in use after a sender attaches a file. own is
+// the sender's current use. The last quarter is reserved for logged-in users with few files.
+// Webhooks are excluded from it, because one user can create many rooms.
 func (a *actor) fileQuota(p parley.Policy, own fileUse) int64 {
-	if a.kind == asUser && !isRoom(a.name) && own.bytes < p.FilesPerUser/16 && own.messages < fileMessageQuota(p.FilesPerUser)/16 {
+	hasFewFiles := own.bytes < p.FilesPerUser/16 && own.messages < fileMessageQuota(p.FilesPerUser)/16
+	if a.kind == asUser && !isRoom(a.name) && hasFewFiles {
 		return p.Files
 	}
 	return p.Files - p.Files/4
 }
 
-// fileMessageQuota is how many kept messages can have a file, under a limit of so many bytes. Each needs up to 400
-// bytes of memory.
+// fileMessageQuota returns how many stored messages may have a file attached, under a file quota
+// of limit bytes. Their number needs a bound, because each uses up to 400 bytes of memory.
 func fileMessageQuota(limit int64) int64 { return max(1000, limit/100_000) }
 
-// webhookQuota is the share of a member in maxWebhooks. A quarter is for moderators.
+// webhookQuota returns how many webhooks a room may have after a member with this role adds one.
+// A quarter of maxWebhooks is reserved for moderators and owners.
 func webhookQuota(role parley.RoomRole) uint64 {
 	if role < parley.RoomModerator {
 		return maxWebhooks - maxWebhooks/4

@@ -7,24 +7,23 @@ import (
 	"sort"
 )
 
-// recentMail has the messages since the last checkpoint, in the order of the log and in
-// the format of the checkpoint. They share large blocks of memory, because the garbage
-// collector would follow a pointer for each message.
+// recentMail holds the messages that one delta has added, in log order and already encoded for the
+// checkpoint. They are packed into large blocks, so that the garbage collector does not have to
+// follow a pointer for each message.
 type recentMail struct {
-	blocks []*mailBlock // none is empty
-	spare  *mailBlock   // an empty block to use again, or nil
-	bytes  int64        // of memory
+	blocks []*mailBlock // in log order; each has at least one live message
+	spare  *mailBlock   // an emptied block kept for reuse, or nil
+	bytes  int64        // memory used by the messages in all blocks
 }
 
-// mailBlock is memory for messages that followed each other. It is freed when all of them
-// are removed.
+// mailBlock is an arena for consecutive messages. It is freed when all of them have been removed.
 type mailBlock struct {
-	buf  []byte // for each message: space for its checksum, then the message
-	refs []messageRef
-	live int // messages that are not removed
+	buf  []byte       // the encoded messages, each preceded by room for its checksum
+	refs []messageRef // one for each message in buf, sorted by position
+	live int          // number of messages that have not been removed
 }
 
-// messageRef says where a message begins in its block.
+// messageRef locates a message within a mailBlock.
 type messageRef struct {
 	pos     uint64 // position in the log, which is the key of the message
 	offset  uint32
@@ -32,17 +31,18 @@ type messageRef struct {
 }
 
 const (
-	mailBlockBytes = 256 << 10 // a longer message gets a block of its own
-	costRef        = 16
+	mailBlockBytes = 256 << 10 // size of a mailBlock; a longer message gets a block of its own
+	costRef        = 16        // bytes of memory for a messageRef
 )
 
-// add adds a message after all others. The text is copied.
+// add appends a message, whose position must be the greatest so far. The text is copied.
 func (r *recentMail) add(pos uint64, h messageHeader, text string) {
-	size := 4 + maxHeaderLen + len(text)
+	size := checksumLen + maxHeaderLen + len(text)
 	n := len(r.blocks)
 	if n == 0 || len(r.blocks[n-1].buf)+size > cap(r.blocks[n-1].buf) {
 		b := r.spare
-		if r.spare = nil; b == nil || size > cap(b.buf) {
+		r.spare = nil
+		if b == nil || size > cap(b.buf) {
 			b = &mailBlock{buf: make([]byte, 0, max(size, mailBlockBytes))}
 		}
 		r.blocks = append(r.blocks, b)
@@ -51,13 +51,15 @@ func (r *recentMail) add(pos uint64, h messageHeader, text string) {
 	b := r.blocks[n-1]
 	was := len(b.buf)
 	b.refs = append(b.refs, messageRef{pos: pos, offset: uint32(was)})
-	b.buf = append(h.append(append(b.buf, 0, 0, 0, 0)), text...)
+	b.buf = append(b.buf, 0, 0, 0, 0) // the checkpoint fills in the checksum
+	b.buf = h.append(b.buf)
+	b.buf = append(b.buf, text...)
 	b.live++
 	r.bytes += int64(len(b.buf)-was) + costRef
 }
 
-// find returns a message in the format of the checkpoint, without a checksum. The slice
-// must not be changed. It is nil if the message is not there.
+// find returns the encoded message at pos, or nil if it is absent. Its checksum may not be filled
+// in yet. The caller must not modify the slice.
 func (r *recentMail) find(pos uint64) []byte {
 	if _, b, i := r.search(pos); b != nil && !b.refs[i].removed {
 		return b.value(i)
@@ -65,32 +67,35 @@ func (r *recentMail) find(pos uint64) []byte {
 	return nil
 }
 
-// openRecent decodes a message that find returned.
+// openRecent decodes a message that recentMail.find returned. A missing message means that the
+// state is corrupt.
 func openRecent(value []byte) (h messageHeader, text []byte, err error) {
 	if value == nil {
-		return messageHeader{}, nil, damaged("an unread message is not in memory")
+		return messageHeader{}, nil, damaged("a recent message is not in memory")
 	}
-	h, text, _ = readHeader(value[4:])
+	h, text, _ = readHeader(value[checksumLen:])
 	return h, text, nil
 }
 
-// remove removes a message, if it is there.
+// remove marks the message at pos as removed, and frees its block if no live message is left.
 func (r *recentMail) remove(pos uint64) {
 	k, b, i := r.search(pos)
 	if b == nil || b.refs[i].removed {
 		return
 	}
 	b.refs[i].removed = true
-	if b.live--; b.live > 0 {
+	b.live--
+	if b.live > 0 {
 		return
 	}
 	r.bytes -= int64(len(b.buf)) + costRef*int64(len(b.refs))
 	b.buf, b.refs = b.buf[:0], b.refs[:0]
-	r.blocks, r.spare = slices.Delete(r.blocks, k, k+1), b
+	r.blocks = slices.Delete(r.blocks, k, k+1)
+	r.spare = b
 }
 
-// search returns the block of a message, and the numbers of the block and of the message
-// in it. The block is nil if the message was never there.
+// search finds the message at pos by binary search. It returns the index of its block, the block,
+// and its index within the block. The block is nil if no block has the message.
 func (r *recentMail) search(pos uint64) (k int, b *mailBlock, i int) {
 	k, found := slices.BinarySearchFunc(r.blocks, pos, func(b *mailBlock, pos uint64) int {
 		return cmp.Compare(b.refs[0].pos, pos)
@@ -102,14 +107,15 @@ func (r *recentMail) search(pos uint64) (k int, b *mailBlock, i int) {
 		return 0, nil, 0
 	}
 	b = r.blocks[k]
-	i = sort.Search(len(b.refs), func(i int) bool { return b.refs[i].pos >= pos }) // unlike BinarySearchFunc, it is inlined
+	// sort.Search is faster here than slices.BinarySearchFunc, because it is inlined.
+	i = sort.Search(len(b.refs), func(i int) bool { return b.refs[i].pos >= pos })
 	if i == len(b.refs) || b.refs[i].pos != pos {
 		return 0, nil, 0
 	}
 	return k, b, i
 }
 
-// value returns the i-th message.
+// value returns the block's i-th encoded message.
 func (b *mailBlock) value(i int) []byte {
 	from, to := int(b.refs[i].offset), len(b.buf)
 	if i+1 < len(b.refs) {
@@ -118,7 +124,7 @@ func (b *mailBlock) value(i int) []byte {
 	return b.buf[from:to:to]
 }
 
-// all calls fn with every message, in order.
+// all calls fn with every message that has not been removed, in log order.
 func (r *recentMail) all(fn func(pos uint64, value []byte)) {
 	for _, b := range r.blocks {
 		for i, s := range b.refs {
@@ -129,7 +135,7 @@ func (r *recentMail) all(fn func(pos uint64, value []byte)) {
 	}
 }
 
-// before yields the messages before a position, the newest first.
+// before yields the messages with a position less than pos, newest first.
 func (r *recentMail) before(pos uint64) iter.Seq2[uint64, []byte] {
 	return func(yield func(uint64, []byte) bool) {
 		n := sort.Search(len(r.blocks), func(k int) bool { return r.blocks[k].refs[0].pos >= pos })
@@ -144,10 +150,10 @@ func (r *recentMail) before(pos uint64) iter.Seq2[uint64, []byte] {
 	}
 }
 
-// queue is a first-in, first-out queue that uses its memory again.
+// queue is a FIFO queue in a slice, which reuses the space of dropped elements.
 type queue[T any] struct {
 	buf  []T
-	head int // buf[:head] was dropped
+	head int // index in buf of the first element; those before it were dropped
 }
 
 func (q *queue[T]) len() int { return len(q.buf) - q.head }
@@ -156,7 +162,7 @@ func (q *queue[T]) len() int { return len(q.buf) - q.head }
 func (q *queue[T]) at(i int) *T { return &q.buf[q.head+i] }
 
 func (q *queue[T]) push(v T) {
-	if len(q.buf) == cap(q.buf) && q.head > len(q.buf)/2 { // move the elements to the front
+	if len(q.buf) == cap(q.buf) && q.head > len(q.buf)/2 { // compact the slice instead of growing it
 		n := copy(q.buf, q.buf[q.head:])
 		clear(q.buf[n:])
 		q.buf, q.head = q.buf[:n], 0
@@ -173,7 +179,7 @@ func (q *queue[T]) drop(n int) {
 	}
 }
 
-// clone returns a copy that shares no memory.
+// clone returns a copy of the queue with its own, tightly sized buffer.
 func (q *queue[T]) clone() queue[T] {
 	return queue[T]{buf: append([]T(nil), q.buf[q.head:]...)}
 }

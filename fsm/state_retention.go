@@ -8,24 +8,33 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// countOverRetention returns how many of the oldest messages a room must drop, so that new ones of this size fit.
-// Edits do not count.
+// Retention bounds a room's history by count, size and age. A new message makes the room drop its
+// oldest ones when it is over the count or the size. For age, the leader periodically asks
+// RoomsPastRetention, and proposes a command that runs applyRetention.
+
+// countOverRetention returns how many of its oldest messages a room must drop, so that new
+// messages of the given count and total size fit its retention setting and the mailbox limits.
+// Edits do not count against these.
 func (st *state) countOverRetention(box *mailbox, r *room, messages, size uint64) int {
-	most := st.limits.MailboxMessages
+	limit := st.limits.MailboxMessages
 	if keep := uint64(r.settings.RetentionMessages); keep > 0 {
-		most = min(most, keep)
+		limit = min(limit, keep)
 	}
 	_, bytes := st.sizeWithoutEdits(box, int(box.count()))
 	l := st.editIndexes[box.incarnation]
-	for n := l.countOverLimit(box, most-messages); ; n = l.indexOfNonEdit(box, n-l.editsAmongFirst(box, n)) + 1 {
-		if _, dropped := st.sizeWithoutEdits(box, n); bytes-dropped+size <= st.limits.MailboxBytes {
+	n := l.countOverLimit(box, limit-messages)
+	for {
+		_, dropped := st.sizeWithoutEdits(box, n)
+		if bytes-dropped+size <= st.limits.MailboxBytes {
 			return n
 		}
+		// Also drop the next message that is not an edit.
+		n = l.indexOfNonEdit(box, n-l.editsAmongFirst(box, n)) + 1
 	}
 }
 
-// dropOldest deletes messages of a room, and keeps the position of the last of them. So a
-// member that has not seen it learns that something is missing.
+// dropOldest deletes a room's n oldest messages. It remembers the position of the last one, so
+// that a watch can tell a member who had not seen it that messages are missing.
 func (st *state) dropOldest(box *mailbox, n int) {
 	box.lastDropped = st.directory.position(box, n-1)
 	st.removeOldest(box, n)
@@ -34,14 +43,17 @@ func (st *state) dropOldest(box *mailbox, n int) {
 // maxRetentionBatch is the maximum number of messages that one command deletes because of their age.
 const maxRetentionBatch = 1000
 
-// applyRetention deletes the oldest messages of a room that are older than its settings say.
+// applyRetention deletes up to maxRetentionBatch messages that are older than a room's retention
+// period.
 func (st *state) applyRetention(name string) {
 	r, box := st.rooms[name], st.directory.get(name)
 	if r == nil || r.settings.RetentionDays == 0 {
 		return
 	}
-	n, oldest := 0, st.now-r.retention()
-	for n < min(int(box.count()), maxRetentionBatch) && st.loadMessage(st.directory.position(box, n), nil).time < oldest {
+	cutoff := st.now - r.retention()
+	limit := min(int(box.count()), maxRetentionBatch)
+	n := 0
+	for n < limit && st.loadMessage(st.directory.position(box, n), nil).time < cutoff {
 		n++
 	}
 	if n > 0 {
@@ -49,23 +61,24 @@ func (st *state) applyRetention(name string) {
 	}
 }
 
-// retention returns how long a room keeps its messages, in nanoseconds.
+// retention returns the room's retention period in nanoseconds, or 0 if it has none.
 func (r *room) retention() int64 {
 	return min(int64(r.settings.RetentionDays), maxRetentionDays) * int64(24*time.Hour)
 }
 
-// RoomsPastRetention returns rooms that keep messages for longer than their settings say, at most max.
+// RoomsPastRetention returns the folded names of up to max rooms whose oldest message has outlived
+// the room's retention period.
 func (f *FSM) RoomsPastRetention(max int) (names []string) {
 	type oldest struct {
-		name string
-		time int64
-		page page
+		name   string
+		cutoff int64 // messages from before this time have expired
+		page   page
 	}
 	var rooms []oldest
 	answer := f.query(func(st *state) {
 		for name, r := range st.rooms {
 			if box := st.directory.get(name); r.settings.RetentionDays > 0 && box.count() > 0 {
-				o := oldest{name: name, time: st.now - r.retention(), page: page{limit: 1}}
+				o := oldest{name: name, cutoff: st.now - r.retention(), page: page{limit: 1}}
 				o.page.add(st, box, 0, 1, "")
 				o.page.copyRecent(st)
 				rooms = append(rooms, o)
@@ -78,7 +91,7 @@ func (f *FSM) RoomsPastRetention(max int) (names []string) {
 			if err != nil || len(names) == max {
 				return parley.Result{}, err
 			}
-			if m.time < o.time {
+			if m.time < o.cutoff {
 				names = append(names, o.name)
 			}
 		}

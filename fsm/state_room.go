@@ -9,39 +9,40 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// room is what the state knows of a room beside its mailbox. The mailbox is in the
-// directory, under the name of the room, and all its messages count as unread.
-//
-// bucketRecords has a record for each room and for each member.
+// room holds a room's settings and members. Its messages are in the mailbox with the room's name.
+// bucketRecords has one record for each room, and one for each member.
 type room struct {
 	settings parley.RoomSettings
-	members  map[string]member         // by folded name; also users who are invited or banned
-	count    [parley.RoomOwner + 1]int // members with each role
-	creator  parley.Incarnation        // of the user that has created the room; 0: an administrator
-	created  int64                     // in seconds since 1970
+	members  map[string]member         // keyed by folded name; includes invited and banned users
+	count    [parley.RoomOwner + 1]int // number of members with each role
+	creator  parley.Incarnation        // the user who created the room; 0 for an administrator
+	created  int64                     // time of creation, in Unix seconds
 	evicted  hourlyEviction
 }
 
-// hourlyEviction is how much of a room its new members have pushed out in an hour of the clock. See pushOut.
+// hourlyEviction counts how much of a full room's history was dropped in one clock hour to make
+// space for messages from new members. newMemberQuota limits it.
 type hourlyEviction struct {
-	hour     uint64 // since 1970
-	fraction uint64 // of the room, which has wholeRoom
+	hour     uint64 // the hour that is being counted, in hours since the Unix epoch
+	fraction uint64 // part of the history that was dropped, in units of 1/wholeRoom
 }
 
+// wholeRoom is 1 in the fixed-point fractions that measure parts of a room's history.
 const wholeRoom = 1 << 32
 
-// roomFraction returns n/all as a part of wholeRoom.
+// roomFraction returns n/all as a fixed-point fraction of wholeRoom. n must not be far above all.
 func roomFraction(n, all uint64) uint64 {
 	high, low := bits.Mul64(n, wholeRoom)
 	part, _ := bits.Div64(high, low, max(all, 1))
 	return part
 }
 
-// set changes a member. RoomNobody deletes it.
+// set updates a user's membership in memory. The role RoomNobody removes it.
 func (r *room) set(user string, m member) {
 	r.count[r.members[user].role]--
 	r.count[m.role]++
-	if r.members[user] = m; m.role == parley.RoomNobody {
+	r.members[user] = m
+	if m.role == parley.RoomNobody {
 		delete(r.members, user)
 	}
 }
@@ -51,23 +52,25 @@ func (r *room) size() int {
 	return r.count[parley.RoomMember] + r.count[parley.RoomModerator] + r.count[parley.RoomOwner]
 }
 
-// lockedWithout returns whether a room could stay closed for ever if a user with this role leaves.
+// lockedWithout reports whether an invite-only room could become inaccessible for good if a user
+// with this role left it: the user is its last owner, or the last one who is in it or invited.
 func (r *room) lockedWithout(role parley.RoomRole) bool {
 	lastOwner := role == parley.RoomOwner && r.count[role] == 1
 	lastOfAll := role >= parley.RoomMember && r.size()+r.count[parley.RoomInvited] == 1
 	return r.settings.InviteOnly && (lastOwner || lastOfAll)
 }
 
+// member is a user's relation to a room. The zero value means that there is none.
 type member struct {
 	role  parley.RoomRole
 	since uint64 // position of the command that made the user a member
-	read  uint64 // read marker: a position
+	read  uint64 // read marker: the position up to which the user has read the room
 }
 
-func roomKey(name string) string         { return "r" + name }
-func memberKey(room, user string) string { return "m" + room + "\x00" + user }
+func roomKey(name string) string         { return prefixRoom + name }
+func memberKey(room, user string) string { return prefixMember + room + "\x00" + user }
 
-// putRoom stores the settings of a room.
+// putRoom stores a room's record, which has everything but its members and messages.
 func (st *state) putRoom(name string, r *room) {
 	payload := (&roomOp{settings: r.settings}).appendSettings(nil)
 	for _, v := range [...]uint64{uint64(r.creator), r.evicted.hour, r.evicted.fraction, uint64(r.created)} {
@@ -76,7 +79,8 @@ func (st *state) putRoom(name string, r *room) {
 	st.setRecord(roomKey(name), string(payload))
 }
 
-// putMember stores the role of a user in a room, and tells the user's watches.
+// putMember changes a user's membership in a room, updates the user's list of rooms, and emits an
+// event for the user's watches.
 func (st *state) putMember(name string, r *room, user string, m member) {
 	user, name = strings.Clone(user), strings.Clone(name)
 	st.storeMember(name, r, user, m)
@@ -84,38 +88,37 @@ func (st *state) putMember(name string, r *room, user string, m member) {
 	if m.role > parley.RoomBanned {
 		rooms = append(rooms, name)
 	}
-	if st.joined[user] = rooms; len(rooms) == 0 {
+	st.joined[user] = rooms
+	if len(rooms) == 0 {
 		delete(st.joined, user)
 	}
 	st.events = append(st.events, Event{Kind: EventRooms, Key: user})
 }
 
-// storeMember stores a member. The strings are kept.
+// storeMember writes a membership to the room and to the next checkpoint. Unlike putMember, it
+// emits no event, and retains the strings without copying them.
 func (st *state) storeMember(name string, r *room, user string, m member) {
 	before := len(r.members)
 	r.set(user, m)
 	st.members += len(r.members) - before
-	payload := ""
+	var payload []byte // empty deletes the record
 	if m.role != parley.RoomNobody {
-		payload = string(binary.AppendUvarint(binary.AppendUvarint([]byte{byte(m.role)}, m.since), m.read))
+		payload = []byte{byte(m.role)}
+		payload = binary.AppendUvarint(payload, m.since)
+		payload = binary.AppendUvarint(payload, m.read)
 	}
-	st.setRecord(memberKey(name, user), payload)
+	st.setRecord(memberKey(name, user), string(payload))
 }
 
-// leaveRooms removes a deleted user from all rooms. Bans stay.
+// leaveRooms removes a deleted user from all rooms. Bans of the name remain.
 func (st *state) leaveRooms(user string) {
 	for _, name := range slices.Clone(st.joined[user]) {
 		st.putMember(name, st.rooms[name], user, member{})
 	}
 }
 
-// setRecord changes a record of bucketRecords that says nothing about logins.
-func (st *state) setRecord(key, payload string) {
-	st.active.bytes += costName + int64(len(key)+len(payload))
-	st.active.records[key] = payload
-}
-
-// roomRecord adds a record of a checkpoint to the contents.
+// roomRecord loads a room or a membership from a checkpoint, and reports whether the record is
+// well-formed.
 func (c *contents) roomRecord(key, payload string) bool {
 	r := reader{s: payload}
 	name, user, isMember := strings.Cut(key[1:], "\x00")
@@ -129,10 +132,11 @@ func (c *contents) roomRecord(key, payload string) bool {
 	}
 	if !isMember {
 		known.settings = readSettings(&r)
-		known.creator, known.evicted = parley.Incarnation(r.uvarint()), hourlyEviction{r.uvarint(), r.uvarint()}
+		known.creator = parley.Incarnation(r.uvarint())
+		known.evicted = hourlyEviction{hour: r.uvarint(), fraction: r.uvarint()}
 		known.created = int64(r.uvarint())
 		c.roomsCreated[known.creator]++
-		return key[0] == 'r' && r.done()
+		return strings.HasPrefix(key, prefixRoom) && r.done()
 	}
 	m := member{role: parley.RoomRole(r.small(uint64(parley.RoomOwner))), since: r.uvarint(), read: r.uvarint()}
 	known.set(user, m)
@@ -140,30 +144,37 @@ func (c *contents) roomRecord(key, payload string) bool {
 	if m.role > parley.RoomBanned {
 		c.joined[user] = append(c.joined[user], name)
 	}
-	return key[0] == 'm' && r.done()
+	return strings.HasPrefix(key, prefixMember) && r.done()
 }
 
-// departure says how a user has ceased to be a member of a room. Clients that miss a member ask for it within
-// seconds. So departures are not stored, and no command depends on them.
+// departure records that a user left a room or was removed from it, so that clients can say which.
+// They ask within seconds, so departures are kept only in memory, and no command depends on them.
 type departure struct {
 	room, user parley.Incarnation
-	name       string // of the user, folded
-	removed    bool   // by somebody else
+	name       string // the user's folded name
+	removed    bool   // somebody else removed the user
 }
 
 const (
-	maxDepartures = 4096 // of all rooms
-	maxRemoved    = 100  // in an answer
+	maxDepartures = 4096 // latest departures that are remembered, across all rooms
+	maxRemoved    = 100  // departed users of one room that a query considers
 )
 
 func (st *state) recordDeparture(room, user string, removed bool) {
-	d := departure{st.directory.get(room).incarnation, st.directory.get(user).incarnation, strings.Clone(user), removed}
+	d := departure{
+		room:    st.directory.get(room).incarnation,
+		user:    st.directory.get(user).incarnation,
+		name:    strings.Clone(user),
+		removed: removed,
+	}
 	st.departures = append(st.departures[max(0, len(st.departures)+1-maxDepartures):], d)
 }
 
-// removedFrom returns the folded names of users who were removed from a room, and have not come back.
+// removedFrom returns the folded names of users who were recently removed from a room by somebody
+// else, and have not rejoined.
 func (st *state) removedFrom(room string) (users []string) {
-	incarnation, seen := st.directory.get(room).incarnation, make(map[parley.Incarnation]bool)
+	incarnation := st.directory.get(room).incarnation
+	seen := make(map[parley.Incarnation]bool)
 	for _, d := range slices.Backward(st.departures) {
 		if d.room != incarnation || len(seen) == maxRemoved || seen[d.user] {
 			continue

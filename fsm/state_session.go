@@ -11,31 +11,32 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// sessionWindow is the maximum number of replies that a session keeps. The client declares them
-// answered with its next commands.
+// sessionWindow is the maximum number of replies that a session keeps for retries. A client frees
+// them by declaring in later commands which replies it has received.
 const sessionWindow = 4096
 
-// session is what the state remembers to recognise retries.
+// session deduplicates the commands of one client. It remembers the replies that the client may
+// not have received, so that a retry gets the same reply and takes effect only once.
 type session struct {
 	id         parley.SessionID
-	answered   uint64        // the client has declared the commands up to this number answered
-	lastUsed   uint64        // position of the last command
-	owner      uint64        // see actor.owner
-	delta      uint64        // number of the delta that may change it
-	lruElement *list.Element // in sessionClass.order
-	replies    queue[reply]  // to the commands after answered
+	answered   uint64        // the client has received the replies up to this sequence number
+	lastUsed   uint64        // position of the session's latest command
+	owner      uint64        // who opened the session: a user's incarnation, ownerAdmin, or 0 if anonymous
+	delta      uint64        // number of the delta that owns this copy; a later delta must clone it
+	lruElement *list.Element // the session's entry in the LRU list of its class
+	replies    queue[reply]  // replies to the commands after answered, in sequence order
 }
 
-// last returns the number of the last command that was applied.
+// last returns the sequence number of the session's last applied command.
 func (s *session) last() uint64 { return s.answered + uint64(s.replies.len()) }
 
-// cost returns about how many bytes of memory the session needs. All nodes must agree,
-// because they forget sessions by it.
+// cost estimates the session's memory in bytes. It must be the same on all nodes, because it
+// decides which sessions are evicted.
 func (s *session) cost() uint64 { return costSession + costReply*uint64(s.replies.len()) }
 
-// Each class of clients has its own memory for sessions. If it is full, the class's least
-// used session is forgotten. So a client is never refused, and strangers cannot make the
-// state forget the sessions of users.
+// Each class of clients has its own memory quota for sessions. When that is exceeded, the class's
+// least recently used session is evicted. So a new session is never refused, and anonymous clients
+// cannot evict the sessions of users.
 const (
 	classAnonymous = iota
 	classUser
@@ -43,10 +44,10 @@ const (
 	numClasses
 )
 
-// sessionClass is the sessions of one class.
+// sessionClass is the LRU cache of sessions for one class of clients.
 type sessionClass struct {
-	bytes uint64
-	lru   list.List // of *session, the least used first
+	bytes uint64    // total cost of the sessions in the class
+	lru   list.List // elements are *session, least recently used first
 }
 
 func classOf(owner uint64) int {
@@ -59,12 +60,12 @@ func classOf(owner uint64) int {
 	return classUser
 }
 
-// applyInSession applies a command of a session, unless it is a retry.
+// applyInSession applies a command exactly once: a retry gets the stored reply instead.
 //
-// The first command of a session opens it. But a session that was forgotten must not be
-// opened again, because a late copy of its first command would take effect twice. An ID has
-// the log index at its birth. floors has the greatest one that was forgotten in each class.
-// Older IDs are over.
+// The first command of a session opens it. An evicted session must never be reopened, because a
+// delayed copy of its first command would take effect twice. So each session ID contains the log
+// index at which it was created, and sessionFloors has the highest such index evicted from each
+// class. An unknown session at or below that floor is refused.
 func applyInSession(st *state, o *op) reply {
 	here, owner := o.pos>>16, o.as.owner()
 	over := reply{code: parley.CodeSessionOver, reason: reasonIndex, value: here}
@@ -104,8 +105,9 @@ func applyInSession(st *state, o *op) reply {
 	return p
 }
 
-// AnswerIndex answers the first request of a new client, which only asks for an index for its session.
-// It needs no log entry.
+// AnswerIndex answers the first request of a new client, whose session ID has no log index yet.
+// The answer tells the client which index to use, and needs no log entry. only is false for any
+// other request, which must go through the log.
 func (f *FSM) AnswerIndex(r parley.Request) (answer parley.Result, only bool) {
 	index := f.Applied()
 	if r.Session == (parley.SessionID{}) || r.Session.Index() != 0 || index == 0 {
@@ -121,10 +123,12 @@ func (f *FSM) HasSession(id parley.SessionID) bool {
 	return f.st.sessions[id] != nil
 }
 
-// loadSessions takes the sessions of a checkpoint into the state.
+// loadSessions installs the sessions of a checkpoint, and rebuilds their LRU order.
 func (st *state) loadSessions(sessions map[parley.SessionID]*session) {
 	st.sessions = sessions
-	byUse := slices.SortedFunc(maps.Values(sessions), func(a, b *session) int { return cmp.Compare(a.lastUsed, b.lastUsed) })
+	byUse := slices.SortedFunc(maps.Values(sessions), func(a, b *session) int {
+		return cmp.Compare(a.lastUsed, b.lastUsed)
+	})
 	for _, s := range byUse {
 		st.addToClass(s)
 	}
@@ -136,8 +140,8 @@ func (st *state) addToClass(s *session) {
 	c.bytes += s.cost()
 }
 
-// mutableSession returns a session that may be changed, or nil if there is none. If the older
-// delta has the session, that delta keeps its version, and the state gets a copy.
+// mutableSession returns a session for modification, or nil if there is none. Sessions are
+// copy-on-write, because a checkpoint may be writing the version in the older delta.
 func (st *state) mutableSession(id parley.SessionID) *session {
 	s := st.sessions[id]
 	if s == nil || s.delta == st.active.number {
@@ -161,7 +165,8 @@ func (st *state) putSession(s *session) {
 	st.active.bytes += int64(s.cost())
 }
 
-// evictSessions makes space for the session that was just used.
+// evictSessions evicts least recently used sessions until a class is within its quota. It always
+// keeps the most recent one.
 func (st *state) evictSessions(class int) {
 	c := &st.classes[class]
 	for c.bytes > st.limits.sessionQuota(class) && c.lru.Len() > 1 {
@@ -174,14 +179,14 @@ func (st *state) evictSessions(class int) {
 	}
 }
 
-// touchSession makes a session the last one to be forgotten.
+// touchSession marks a session as the most recently used of its class.
 func (st *state) touchSession(s *session, pos uint64) {
 	s.lastUsed = pos
 	st.classes[classOf(s.owner)].lru.MoveToBack(s.lruElement)
 }
 
-// dropAnsweredReplies deletes the replies up to a number that the client has declared answered. The
-// session may be changed.
+// dropAnsweredReplies frees the replies up to the sequence number that the client has declared
+// received. The session must come from mutableSession, or be new.
 func (st *state) dropAnsweredReplies(s *session, answered uint64) {
 	if answered <= s.answered {
 		return
@@ -193,7 +198,8 @@ func (st *state) dropAnsweredReplies(s *session, answered uint64) {
 	st.active.bytes -= costReply * int64(n)
 }
 
-// storeReply stores the reply to the next command of a session that may be changed.
+// storeReply remembers the reply to a session's next command, for retries. The session must come
+// from mutableSession, or be new.
 func (st *state) storeReply(s *session, p reply) {
 	s.replies.push(p)
 	st.classes[classOf(s.owner)].bytes += costReply

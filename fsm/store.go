@@ -10,24 +10,23 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// ErrDamaged is in the chain of every error about stored data that is not what was
-// written.
+// ErrDamaged is wrapped by every error that reports corrupt stored data.
 var ErrDamaged = disk.ErrDamaged
 
 func damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
 }
 
-// mapBytes is the address space for the checkpoint file, which needs no memory. If the
-// file grows beyond it, checkpoints wait for all readers, also for a snapshot that is
-// being sent. Then everything else waits, too.
+// mapBytes is the address space reserved for bbolt's memory map, which costs no memory. If the
+// file outgrows it, bbolt must remap and waits for all readers, including a snapshot that is being
+// sent. That would stall checkpoints, and eventually all writes.
 const mapBytes = 128 << 30
 
 // openDB opens a checkpoint file that has been verified.
 func openDB(path string) (db *bbolt.DB, err error) {
 	err = disk.CatchPanic(func() (err error) {
 		db, err = bbolt.Open(path, 0o600, &bbolt.Options{
-			Timeout:         time.Second, // if another process has opened it
+			Timeout:         time.Second, // how long to wait for the file lock if another process holds it
 			NoFreelistSync:  true,        // cheaper commits; bbolt rebuilds the list when it opens the file
 			FreelistType:    bbolt.FreelistMapType,
 			InitialMmapSize: mapBytes,
@@ -38,11 +37,12 @@ func openDB(path string) (db *bbolt.DB, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	disk.ReleasePages(db) // bbolt has looked at all of them
+	disk.ReleasePages(db) // rebuilding the freelist has paged in the whole file
 	return db, nil
 }
 
-// ReleasePages is [disk.ReleasePages] for the checkpoint.
+// ReleasePages removes the checkpoint's memory-mapped pages from the process's resident memory.
+// See [disk.ReleasePages].
 func (f *FSM) ReleasePages() {
 	f.mu.RLock()
 	db := f.st.db
@@ -50,8 +50,8 @@ func (f *FSM) ReleasePages() {
 	disk.ReleasePages(db)
 }
 
-// createDB creates an empty checkpoint as a temporary file and renames it. A crash leaves
-// a complete file or none.
+// createDB creates an empty checkpoint atomically, by renaming a temporary file. A crash leaves
+// either a complete file or none.
 func createDB(path string) error {
 	tmp := path + tempSuffix
 	db, err := openDB(tmp)
@@ -74,5 +74,5 @@ func createDB(path string) error {
 	return disk.Rename(tmp, path)
 }
 
-// tempSuffix is the end of the names of temporary files.
+// tempSuffix ends the names of temporary files, which Open deletes after a crash.
 const tempSuffix = ".tmp"

@@ -11,8 +11,7 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Checkpoint waits until a synced checkpoint has everything that was applied before the
-// call.
+// Checkpoint waits until everything applied before the call is in an fsynced checkpoint.
 func (f *FSM) Checkpoint(ctx context.Context) error {
 	index := f.Applied()
 	if f.stored.get() < index {
@@ -24,7 +23,8 @@ func (f *FSM) Checkpoint(ctx context.Context) error {
 // requestCheckpoint wakes the checkpointer. It never blocks.
 func (f *FSM) requestCheckpoint() { pause.Notify(f.wake) }
 
-// checkpointer writes checkpoints on request, and every CheckpointEvery.
+// checkpointer is the goroutine that writes checkpoints, on request and every
+// Config.CheckpointEvery.
 func (f *FSM) checkpointer() {
 	defer close(f.stopped)
 	ticker := time.NewTicker(f.cfg.CheckpointEvery)
@@ -39,7 +39,7 @@ func (f *FSM) checkpointer() {
 		case <-ticker.C:
 		}
 		if err := f.checkpoint(); err != nil {
-			return // the FSM has failed
+			return // checkpoint has already reported the fatal error
 		}
 	}
 }
@@ -63,48 +63,54 @@ func (f *FSM) checkpoint() error {
 	d.stored = true
 	f.mu.Unlock()
 	f.stored.advance(d.index)
-	f.cfg.Logger.Debug("checkpoint", "index", d.index, "sessions", len(d.sessions), "bytes", d.memory(), "took", time.Since(start))
+	f.cfg.Logger.Debug("checkpoint",
+		"index", d.index, "sessions", len(d.sessions), "bytes", d.memory(), "took", time.Since(start))
 	return nil
 }
 
-// rotate starts a new delta and returns the previous one, which must be stored. It
-// returns nil if nothing has changed.
+// rotate starts a new delta, and returns the previous one for the caller to write. It returns a
+// nil delta if nothing has changed since the last checkpoint.
 func (f *FSM) rotate() (*delta, *bbolt.DB, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err := f.usable(); err != nil { // perhaps an entry was applied in part
+	if err := f.usable(); err != nil { // never store a state in which an entry may be half applied
 		return nil, nil, err
 	}
-	if f.st.raftMeta == f.st.older.raftMeta { // every change has an index
+	if f.st.raftMeta == f.st.older.raftMeta { // no entry was applied, so nothing has changed
 		return nil, nil, nil
 	}
 	select {
-	case <-f.wake: // this checkpoint is the requested one
+	case <-f.wake: // this checkpoint also satisfies a pending request
 	default:
 	}
 	return f.st.rotate(), f.st.db, nil
 }
 
-// New mail is appended to the file. Many small checkpoints of it write no more than a
-// large one, and the Raft log waits less for the disk. Other changes write a page of the
-// file for almost every user that has changed.
+// A delta that mostly appends messages is written early. Many small appends write no more data
+// than a large one, and delay the Raft log's fsyncs on the same disk less. Other changes dirty
+// about one page for each mailbox, so they are better batched.
 const (
-	smallCheckpointDivisor  = 64 // of CheckpointBytes
-	smallCheckpointInterval = 100 * time.Millisecond
+	smallCheckpointDivisor  = 64                     // an early checkpoint needs CheckpointBytes divided by this
+	smallCheckpointInterval = 100 * time.Millisecond // minimum age of a delta for an early checkpoint
 )
 
-// checkpointDue returns whether it is time to store a delta.
+// checkpointDue reports whether a delta has grown enough to be written.
 func (f *FSM) checkpointDue(d *delta) bool {
 	size, limit := d.memory(), f.cfg.CheckpointBytes
-	return size >= int64(d.dueFraction*float64(limit)) || d.logged >= limit ||
-		size >= limit/smallCheckpointDivisor && d.isMostlyAppends() && time.Since(d.begun) >= smallCheckpointInterval
+	if size >= int64(d.dueFraction*float64(limit)) || d.logged >= limit {
+		return true
+	}
+	return size >= limit/smallCheckpointDivisor && d.isMostlyAppends() &&
+		time.Since(d.begun) >= smallCheckpointInterval
 }
 
-// maxUnstored is how many times CheckpointBytes can be in memory and not stored yet.
+// maxUnstored limits the changes that wait in memory for a checkpoint, as a multiple of
+// Config.CheckpointBytes.
 const maxUnstored = 4
 
-// applyBackpressure delays Apply when the state changes faster than checkpoints can store it.
-// Many short delays replace one long stop when memory is full.
+// applyBackpressure slows down Apply when the state changes faster than checkpoints can store it.
+// It adds short delays as memory fills up, to avoid one long stall at the limit. At the limit, it
+// waits for a checkpoint.
 func (f *FSM) applyBackpressure() error {
 	f.mu.RLock()
 	unstored := f.st.unstoredBytes()
@@ -120,11 +126,11 @@ func (f *FSM) applyBackpressure() error {
 	return f.Err()
 }
 
-// maxThrottle is the delay before each batch of entries when memory is almost full.
+// maxThrottle is the longest backpressure delay before a batch of entries.
 const maxThrottle = 50 * time.Millisecond
 
-// throttle returns the delay for a number of bytes that are not stored yet. It grows from
-// half of the limit on.
+// throttle returns the backpressure delay for a backlog of unstored bytes. It rises linearly, from
+// 0 at half of the limit to maxThrottle at the limit.
 func throttle(unstored, limit int64) time.Duration {
 	return time.Duration(max(0, 2*float64(unstored)/float64(limit)-1) * float64(maxThrottle))
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// Digest returns a checksum of the whole state, and the index of the last entry in it. All
-// nodes have the same checksum at the same index. Digest writes a checkpoint and reads it.
+// Digest returns a SHA-256 of the whole state, and the index of the last entry in it. All nodes
+// have the same digest at the same index, so comparing them detects divergence. Digest is
+// expensive: it writes a checkpoint, and reads all of it.
 func (f *FSM) Digest() (index uint64, sum string, err error) {
 	if err := f.Checkpoint(context.Background()); err != nil {
 		return 0, "", err
@@ -41,7 +42,8 @@ func digest(tx *bbolt.Tx) (string, error) {
 			if err != nil {
 				return err
 			}
-			if string(b.name) == string(bucketMeta.name) && string(k) == string(keyRaft) { // answers depend only on confIndex
+			// Of Raft's metadata, only confIndex affects what commands do.
+			if string(b.name) == string(bucketMeta.name) && string(k) == string(keyRaft) {
 				m, _ := readRaftMeta(payload)
 				payload = binary.AppendUvarint(nil, m.confIndex)
 			}

@@ -9,52 +9,70 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// bucket is a bucket of the checkpoint file. Each value begins with a CRC32C of the bucket's
-// name, the key and the rest of the value. It is checked before a value is shown or applied.
+// bucket describes a bbolt bucket of the checkpoint file. Each value begins with a CRC32C over the
+// bucket's name, the key and the payload, which is verified before the payload is used.
 type bucket struct {
 	name []byte
-	seed uint32 // checksum of the name
+	seed uint32 // CRC of the bucket's name, with which the checksum of each value starts
 }
+
+// checksumLen is the size of the CRC32C in front of each value in the checkpoint.
+const checksumLen = 4
 
 func newBucket(name string) bucket {
 	return bucket{[]byte(name), crc32.Checksum([]byte(name), castagnoli)}
 }
 
-// The buckets and their keys.
+// The buckets of the checkpoint file.
 var (
-	bucketRecords   = newBucket("accounts")                                                                         // loginKey, inviteKey, roomKey, memberKey, profileKey and keyNotifications
-	bucketMail      = newBucket("mail")                                                                             // mailKey
-	bucketMeta      = newBucket("meta")                                                                             // see below
-	bucketNodes     = newBucket("nodes")                                                                            // node ID
-	bucketSessions  = newBucket("sessions")                                                                         // SessionID
-	bucketMailboxes = newBucket("users")                                                                            // folded name
-	buckets         = []bucket{bucketRecords, bucketMail, bucketMeta, bucketNodes, bucketSessions, bucketMailboxes} // sorted
+	bucketRecords   = newBucket("accounts") // records of several types, told apart by a key prefix
+	bucketMail      = newBucket("mail")     // the messages of all mailboxes, keyed by position
+	bucketMeta      = newBucket("meta")     // one record each for the version, limits and other metadata
+	bucketNodes     = newBucket("nodes")    // the cluster's nodes, keyed by node ID
+	bucketSessions  = newBucket("sessions") // client sessions, keyed by session ID
+	bucketMailboxes = newBucket("users")    // the metadata of each mailbox, keyed by folded name
 )
 
-// The keys of bucket meta.
-var (
-	keyFormat = []byte("format") // version of the state, and of all records; stays the first key
-	keyLimits = []byte("limits") // Limits
-	keyRaft   = []byte("raft")   // raftMeta
-	keyState  = []byte("state")  // counts
-	keyPolicy = []byte("policy") // policyMeta
+// buckets lists all buckets of the checkpoint file, sorted by name.
+var buckets = []bucket{bucketRecords, bucketMail, bucketMeta, bucketNodes, bucketSessions, bucketMailboxes}
+
+// The one-byte key prefixes in bucketRecords. keyNotifications is one more.
+const (
+	prefixFile    = "f"
+	prefixInvite  = "i"
+	prefixMember  = "m"
+	prefixProfile = "p"
+	prefixRoom    = "r"
+	prefixLogin   = "u"
 )
 
-// seal writes the checksum to the first four bytes of value.
+// The keys in bucketMeta.
+var (
+	keyFormat = []byte("format") // format version of the state; must sort first, to be read first
+	keyLimits = []byte("limits") // its value is the encoded Limits
+	keyRaft   = []byte("raft")   // its value is the encoded raftMeta
+	keyState  = []byte("state")  // its value is the encoded counts
+	keyPolicy = []byte("policy") // its value is the encoded policyMeta
+)
+
+// numMetaKeys is the number of keys that bucketMeta must have.
+const numMetaKeys = 5
+
+// seal computes the checksum of a value, and writes it into the value's first four bytes.
 func (b bucket) seal(key, value []byte) []byte {
-	binary.BigEndian.PutUint32(value, b.sum(key, value[4:]))
+	binary.BigEndian.PutUint32(value, b.sum(key, value[checksumLen:]))
 	return value
 }
 
-// open checks a value and returns it without the checksum.
+// open verifies the checksum of a value, and returns the payload that follows it.
 func (b bucket) open(key, value []byte) ([]byte, error) {
-	if len(value) < 4 || binary.BigEndian.Uint32(value) != b.sum(key, value[4:]) {
+	if len(value) < checksumLen || binary.BigEndian.Uint32(value) != b.sum(key, value[checksumLen:]) {
 		return nil, damaged("bucket %s, key %x: the checksum does not match", b.name, key)
 	}
-	return value[4:], nil
+	return value[checksumLen:], nil
 }
 
-// checksum returns the checksum of a sealed value, or 0 if there is no value.
+// checksum returns the checksum stored in a value, or 0 if the value is nil.
 func checksum(value []byte) uint32 {
 	if value == nil {
 		return 0
@@ -120,7 +138,8 @@ func readMailbox(name string, payload []byte) (m mailboxMeta, displayName []byte
 	m.incarnation = parley.Incarnation(numbers[0])
 	m.removed, m.removedBytes = numbers[1], numbers[2]
 	m.added, m.addedBytes = m.removed, m.removedBytes
-	switch slot := numbers[3]; {
+	slot := numbers[3]
+	switch {
 	case isRoom(name):
 		m.lastDropped = slot
 	case strings.HasPrefix(name, dmPrefix):
@@ -131,27 +150,36 @@ func readMailbox(name string, payload []byte) (m mailboxMeta, displayName []byte
 	return m, payload, m.incarnation > 0
 }
 
-// mailKey appends the key of a message, which is its position in the log. So a checkpoint
-// appends new messages to the end of the bucket, whoever gets them.
+// mailKey appends the key of a message in bucketMail, which is its big-endian position. New
+// messages therefore go to the end of the bucket, whichever mailbox they are for.
 func mailKey(dst []byte, pos uint64) []byte { return binary.BigEndian.AppendUint64(dst, pos) }
 
-// appendNode appends a node without its ID.
+// appendNode appends the encoding of a node, without the ID, which is the record's key.
 func appendNode(dst []byte, n parley.Node) []byte {
 	for _, text := range [...]string{n.Server, n.Client, n.Peer, n.BinaryVersion} {
 		dst = appendString(dst, text)
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(dst, n.MaxVersion), uint64(stampOf(n.Barred)))
+	dst = binary.AppendUvarint(dst, n.MaxVersion)
+	return binary.AppendUvarint(dst, uint64(stampOf(n.Barred)))
 }
 
 func readNode(id string, r *reader) parley.Node {
 	return parley.Node{
-		ID: id, Server: r.string(maxNodeText), Client: r.string(maxNodeText), Peer: r.string(maxNodeText),
-		BinaryVersion: r.string(maxNodeText), MaxVersion: r.uvarint(), Barred: timeOf(int64(r.uvarint())),
+		ID:            id,
+		Server:        r.string(maxNodeText),
+		Client:        r.string(maxNodeText),
+		Peer:          r.string(maxNodeText),
+		BinaryVersion: r.string(maxNodeText),
+		MaxVersion:    r.uvarint(),
+		Barred:        timeOf(int64(r.uvarint())),
 	}
 }
 
 func appendLimits(dst []byte, l Limits) []byte {
-	for _, v := range [...]uint64{l.BodyBytes, l.MailboxMessages, l.MailboxBytes, l.MailBytes, l.DMHistory, l.Users, l.SessionBytes} {
+	numbers := [...]uint64{
+		l.BodyBytes, l.MailboxMessages, l.MailboxBytes, l.MailBytes, l.DMHistory, l.Users, l.SessionBytes,
+	}
+	for _, v := range numbers {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	return appendBool(dst, l.DiskFull)
@@ -159,17 +187,22 @@ func appendLimits(dst []byte, l Limits) []byte {
 
 func readLimits(r *reader) Limits {
 	return Limits{
-		BodyBytes: r.uvarint(), MailboxMessages: r.uvarint(), MailboxBytes: r.uvarint(), MailBytes: r.uvarint(),
-		DMHistory: r.uvarint(), Users: r.uvarint(), SessionBytes: r.uvarint(),
-		DiskFull: r.bool(),
+		BodyBytes:       r.uvarint(),
+		MailboxMessages: r.uvarint(),
+		MailboxBytes:    r.uvarint(),
+		MailBytes:       r.uvarint(),
+		DMHistory:       r.uvarint(),
+		Users:           r.uvarint(),
+		SessionBytes:    r.uvarint(),
+		DiskFull:        r.bool(),
 	}
 }
 
-// raftMeta is what Raft must know about the state.
+// raftMeta is the metadata that Raft needs in order to use the state as a snapshot.
 type raftMeta struct {
-	index, term uint64 // of the last entry that was applied
-	confIndex   uint64 // index of the latest configuration
-	conf        string // the configuration, in Raft's encoding
+	index, term uint64 // index and term of the last applied entry
+	confIndex   uint64 // log index of the latest Raft configuration
+	conf        string // the latest Raft configuration, in Raft's own encoding
 }
 
 func (m *raftMeta) append(dst []byte) []byte {
@@ -186,19 +219,21 @@ func readRaftMeta(payload []byte) (m raftMeta, ok bool) {
 	return m, !r.bad
 }
 
-// counts are the time of the state, its generation, the floors of the sessions, and the numbers
-// of records. With the numbers, verify finds that a record is missing.
+// counts is the checkpoint's record of global numbers: the clock, the generation, the session
+// floors, and how many records of each kind exist. The latter let verify detect a missing record.
 type counts struct {
-	now       int64 // latest time stamp of an entry, ns since 1970
+	now       int64 // the state's clock: the latest timestamp of an entry, in Unix nanoseconds
 	mailboxes uint64
 	sessions  uint64
 	nodes     uint64
-	messages  uint64 // messages in all mailboxes
-	textBytes uint64 // bytes of their texts
+	messages  uint64 // number of messages in all mailboxes
+	textBytes uint64 // total size of the texts of all messages
 
-	sessionFloors [numClasses]uint64 // see applyInSession
+	// sessionFloors has, for each class, the highest creation index of any evicted session.
+	// Sessions that are not newer can no longer be opened.
+	sessionFloors [numClasses]uint64
 
-	generation uint64 // see FSM.Generation
+	generation uint64 // log index of the last restore or recovery; 0 if there was none
 }
 
 func (c *counts) append(dst []byte) []byte {
@@ -215,7 +250,11 @@ func (c *counts) append(dst []byte) []byte {
 func readCounts(payload []byte) (c counts, ok bool) {
 	r := reader{s: string(payload)}
 	c.now = r.int64()
-	c.mailboxes, c.sessions, c.nodes, c.messages, c.textBytes = r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint()
+	c.mailboxes = r.uvarint()
+	c.sessions = r.uvarint()
+	c.nodes = r.uvarint()
+	c.messages = r.uvarint()
+	c.textBytes = r.uvarint()
 	for i := range c.sessionFloors {
 		c.sessionFloors[i] = r.uvarint()
 	}

@@ -14,23 +14,23 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// Snapshots returns the snapshot store for Raft. Raft needs the setting
-// NoSnapshotRestoreOnStart with it.
+// Snapshots returns the snapshot store for Raft. Raft must be configured with
+// NoSnapshotRestoreOnStart, because Open has already loaded the checkpoint.
 func (f *FSM) Snapshots() raft.SnapshotStore { return f.snaps }
 
 // snapshots is Raft's snapshot store. The checkpoint file is the only snapshot in it:
 //
 //   - Raft takes a snapshot: the FSM makes sure that the checkpoint reaches its index.
 //   - Raft sends a snapshot: the node sends the checkpoint file from a read
-//     transaction. Later checkpoints go on meanwhile.
+//     transaction, which does not block later checkpoints.
 //   - Raft receives a snapshot: the node writes it to a temporary file, syncs and
 //     verifies it. Then Raft calls Restore, which replaces the checkpoint file.
 type snapshots struct {
 	fsm *FSM
 
-	mu       sync.Mutex // locked before fsm.mu
-	streams  map[*stream]struct{}
-	received *received // verified, but not restored yet; nil: none
+	mu       sync.Mutex           // must be locked before fsm.mu
+	streams  map[*stream]struct{} // snapshots and backups that are being sent
+	received *received            // a snapshot that is verified but not yet restored, or nil
 	closed   bool
 }
 
@@ -64,7 +64,8 @@ func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{snapshotMeta(m, checkpointID, size)}, nil
 }
 
-// begin begins a read transaction on the checkpoint and reads its raftMeta.
+// begin opens a read transaction on the checkpoint, and returns it with the checkpoint's Raft
+// metadata. The caller must roll it back.
 func (s *snapshots) begin() (tx *bbolt.Tx, m raftMeta, err error) {
 	tx, err = s.fsm.begin(func(*state) {})
 	if err != nil {
@@ -93,8 +94,8 @@ func txRaftMeta(tx *bbolt.Tx) (m raftMeta, err error) {
 	return m, nil
 }
 
-// Open implements raft.SnapshotStore. The checkpoint may be newer than it was in List.
-// The returned metadata belongs to the returned data.
+// Open implements raft.SnapshotStore. The checkpoint may have advanced since List, but the
+// returned metadata always matches the returned data.
 func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +103,7 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	case s.closed:
 		return nil, nil, ErrClosed
 	case s.received != nil && s.received.path == id:
-		// Raft opens a received snapshot to restore it, and Restore needs no data.
+		// Raft opens a received snapshot only to pass it to Restore, which ignores the reader.
 		return snapshotMeta(s.received.contents.raftMeta, id, 0), io.NopCloser(strings.NewReader("")), nil
 	case id != checkpointID:
 		return nil, nil, fmt.Errorf("fsm: no snapshot %q", id)
@@ -118,7 +119,8 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}), nil
 }
 
-// stream returns what write makes of the checkpoint.
+// stream runs write in a goroutine on a read transaction of the checkpoint, and returns a reader
+// for its output.
 func (s *snapshots) stream(write func(*bbolt.Tx, io.Writer) error) (*stream, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,8 +134,8 @@ func (s *snapshots) stream(write func(*bbolt.Tx, io.Writer) error) (*stream, err
 	return s.newStream(tx, write), nil
 }
 
-// stream reads the checkpoint as it is in a transaction. Its goroutine ends at
-// the end of the data, with Close or with abort.
+// stream is a pipe through which a goroutine sends a snapshot or a backup from a read transaction.
+// The goroutine exits at the end of the data, or on Close or abort.
 type stream struct {
 	*io.PipeReader
 	snaps *snapshots
@@ -143,7 +145,7 @@ type stream struct {
 
 var errAborted = errors.New("fsm: the state was replaced while its snapshot was being sent")
 
-// newStream starts a stream, which ends the transaction. The lock is held.
+// newStream starts a stream, which takes ownership of tx. The caller must hold s.mu.
 func (s *snapshots) newStream(tx *bbolt.Tx, write func(*bbolt.Tx, io.Writer) error) *stream {
 	st := &stream{snaps: s, done: make(chan struct{})}
 	st.PipeReader, st.out = io.Pipe()
@@ -154,12 +156,12 @@ func (s *snapshots) newStream(tx *bbolt.Tx, write func(*bbolt.Tx, io.Writer) err
 	go func() {
 		defer close(st.done)
 		err := disk.CatchPanic(func() error { return write(tx, st.out) })
-		st.out.CloseWithError(errors.Join(err, tx.Rollback())) // nil means EOF
+		st.out.CloseWithError(errors.Join(err, tx.Rollback())) // a nil error gives the reader io.EOF
 	}()
 	return st
 }
 
-// Close ends the stream.
+// Close stops the stream, and waits until its transaction has ended.
 func (st *stream) Close() error {
 	err := st.PipeReader.Close()
 	<-st.done
@@ -169,13 +171,13 @@ func (st *stream) Close() error {
 	return err
 }
 
-// abort ends the stream with an error for its reader.
+// abort stops the stream, and makes its reader fail with errAborted.
 func (st *stream) abort() {
 	st.out.CloseWithError(errAborted)
 	<-st.done
 }
 
-// lock aborts all streams. No stream starts until unlock.
+// lock aborts all snapshot and backup streams, and keeps new ones from starting until unlock.
 func (s *snapshots) lock() {
 	s.mu.Lock()
 	for st := range s.streams {
@@ -209,7 +211,7 @@ func (s *snapshots) Create(_ raft.SnapshotVersion, index, term uint64, conf raft
 type sink struct {
 	snaps *snapshots
 	meta  raftMeta
-	file  *os.File // of a snapshot that is being received; nil: nothing yet
+	file  *os.File // temporary file for a received snapshot; nil until the first Write
 }
 
 // ID implements raft.SnapshotSink.
@@ -220,7 +222,7 @@ func (s *sink) ID() string {
 	return s.file.Name()
 }
 
-// persist makes sure that the checkpoint reaches the index of the snapshot.
+// persist makes sure that the checkpoint on disk covers the index of Raft's snapshot.
 func (s *sink) persist() error {
 	f := s.snaps.fsm
 	if f.advanceRaftMeta(s.meta) {
@@ -229,18 +231,18 @@ func (s *sink) persist() error {
 	return nil
 }
 
-// advanceRaftMeta tells the state what Raft knows at m.index: the index, the term and the
-// configuration. All commands up to there have been applied. It returns whether the
-// checkpoint must be written for that.
+// advanceRaftMeta brings the state's index, term and configuration up to those of a snapshot that
+// Raft is taking. All commands up to m.index have been applied. It reports whether a checkpoint
+// must be written to cover the snapshot.
 //
-// Raft does not show every entry to the FSM. So the state's own index can be lower than
-// m.index. Raft then deletes the log up to m.index. Without raise, the log would begin
-// after the end of the checkpoint at the next start.
+// Raft does not pass every entry to the FSM, so the state's index can be lower than m.index. But
+// Raft then compacts its log up to m.index. Without this step, a restart would find a gap between
+// the checkpoint and the log.
 func (f *FSM) advanceRaftMeta(m raftMeta) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	st := f.st
-	if st.confIndex <= m.confIndex { // it never goes back, because answers depend on it
+	if st.confIndex <= m.confIndex { // confIndex must never decrease, because the results of commands depend on it
 		st.confIndex, st.conf = m.confIndex, m.conf
 	}
 	if st.index < m.index {
@@ -262,8 +264,8 @@ func (s *sink) Write(p []byte) (n int, err error) {
 	return s.file.Write(p)
 }
 
-// Close implements raft.SnapshotSink. A received snapshot is synced and verified when
-// Close returns nil.
+// Close implements raft.SnapshotSink. If it returns nil, a received snapshot has been fsynced and
+// verified.
 func (s *sink) Close() error {
 	if s.file == nil {
 		return nil
@@ -289,7 +291,8 @@ func (s *sink) verify() (*contents, error) {
 	}
 	c, err := verify(s.file.Name(), s.snaps.fsm.cfg.Logger)
 	if err == nil && (c.index != s.meta.index || c.term != s.meta.term) {
-		err = fmt.Errorf("fsm: received the snapshot of index %d and term %d instead of index %d and term %d", c.index, c.term, s.meta.index, s.meta.term)
+		err = fmt.Errorf("fsm: received the snapshot of index %d and term %d instead of index %d and term %d",
+			c.index, c.term, s.meta.index, s.meta.term)
 	}
 	return c, err
 }
@@ -299,7 +302,7 @@ func (s *sink) Cancel() error {
 	if s.file == nil {
 		return nil
 	}
-	s.file.Close() // perhaps a second time
+	s.file.Close() // the error is ignored, because verify may have closed the file already
 	return os.Remove(s.file.Name())
 }
 
@@ -323,12 +326,12 @@ func (snapshot) Release() {}
 
 var errOldSnapshot = errors.New("fsm: the state is as new as the snapshot, or newer")
 
-// Restore implements raft.FSM. It replaces the state by the snapshot that was received
-// last. After a crash, the node has either the old state or the new one.
+// Restore implements raft.FSM. It atomically replaces the state with the snapshot that was
+// received last: after a crash, the node has either the old state or the new one.
 //
-// An old snapshot returns an error. A message with an old snapshot can arrive late, when
-// a newer one is installed already. hashicorp/raft does not notice that. It would go back
-// and delete log entries that this node has acknowledged.
+// It rejects a snapshot that is not newer than the state. A delayed InstallSnapshot request can
+// arrive after a newer one, and hashicorp/raft does not notice. It would roll back, and delete log
+// entries that this node has acknowledged.
 func (f *FSM) Restore(io.ReadCloser) error {
 	f.checkpoints.Lock()
 	defer f.checkpoints.Unlock()
@@ -349,7 +352,7 @@ func (f *FSM) Restore(io.ReadCloser) error {
 		f.cfg.Logger.Info("ignored an old snapshot", "snapshot", r.contents.index, "applied", applied)
 		return errors.Join(errOldSnapshot, os.Remove(r.path))
 	}
-	if err := disk.Rename(r.path, f.path); err != nil { // now the file may be the old or the new one
+	if err := disk.Rename(r.path, f.path); err != nil { // fatal: the file may now be either the old or the new one
 		err = fmt.Errorf("fsm: restore: %w", err)
 		f.fail(err)
 		return err
@@ -363,7 +366,7 @@ func (f *FSM) Restore(io.ReadCloser) error {
 	f.st = newState(db, r.contents, &f.revision, &f.version)
 	f.revision.Add(1)
 	f.mu.Unlock()
-	if err := old.db.Close(); err != nil { // waits for the readers of the old state
+	if err := old.db.Close(); err != nil { // blocks until queries on the old state have finished
 		f.cfg.Logger.Warn("cannot close the state that the snapshot replaced", "error", err)
 	}
 	f.cfg.OnEvents([]Event{{Kind: EventReset}})

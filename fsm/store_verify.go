@@ -11,7 +11,8 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// contents is what the state keeps in memory of a checkpoint.
+// contents is the part of a checkpoint that is loaded into memory. Its fields become the fields of
+// state with the same names.
 type contents struct {
 	raftMeta
 	counts
@@ -38,16 +39,21 @@ func newContents() contents {
 	return contents{
 		profiles:      profiles{of: make(map[string]profile), devices: make(map[string]int)},
 		notifications: notifications{deliveries: make(map[string]string)},
-		nodes:         make(map[string]parley.Node), sessions: make(map[parley.SessionID]*session),
-		directory: newDirectory(), rooms: make(map[string]*room), joined: make(map[string][]string),
-		editIndexes: make(editIndexes), roomsCreated: make(map[parley.Incarnation]int), dmIndex: dmIndex{dmPeers: make(map[string][]string)},
-		files: newFileIndex(),
+		nodes:         make(map[string]parley.Node),
+		sessions:      make(map[parley.SessionID]*session),
+		directory:     newDirectory(),
+		rooms:         make(map[string]*room),
+		joined:        make(map[string][]string),
+		editIndexes:   make(editIndexes),
+		roomsCreated:  make(map[parley.Incarnation]int),
+		dmIndex:       dmIndex{dmPeers: make(map[string][]string)},
+		files:         newFileIndex(),
 	}
 }
 
-// verify reads a checkpoint file and checks everything in it: the pages, the checksum of
-// each value, and whether records are missing. The file must not be open for writing. A large
-// file takes long, so the log shows the progress.
+// verify loads a checkpoint file and checks all of it: bbolt's page structure, the checksum of
+// each value, and that no record is missing. The file must not be open for writing. A large file
+// takes a while, so verify logs its progress.
 func verify(path string, log *slog.Logger) (*contents, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -65,14 +71,15 @@ func verify(path string, log *slog.Logger) (*contents, error) {
 	return c, nil
 }
 
-// progress logs how much of a file has been read. disk.BoltFile reads it from front to back, and
-// then each page that is in use. Not all are, so the last logged share can be less than 100 %.
+// progress is an io.ReaderAt that logs how far verification has come. disk.BoltFile reads the file
+// once sequentially, and then each page in use again. So the total is twice the file's size, and
+// unused pages keep the percentage below 100.
 type progress struct {
 	f           io.ReaderAt
 	log         *slog.Logger
-	done, total int64 // bytes
+	done, total int64 // bytes read so far, and at most in total
 	every       time.Duration
-	next        time.Time // when to log
+	next        time.Time // earliest time for the next log line
 }
 
 func newProgress(f io.ReaderAt, size int64, log *slog.Logger, every time.Duration) *progress {
@@ -103,23 +110,29 @@ func verifyPages(f io.ReaderAt, size int64) (*contents, error) {
 // verifier checks the records of a checkpoint and collects the contents.
 type verifier struct {
 	contents
-	found counts                          // must be equal to counts in the end
-	meta  map[string]bool                 // keys that were found in bucket meta
-	boxes map[parley.Incarnation]*mailbox // by their incarnation
+	found counts                          // records counted so far; must match the stored counts at the end
+	meta  map[string]bool                 // keys seen so far in bucketMeta
+	boxes map[parley.Incarnation]*mailbox // mailboxes by incarnation, which is how messages refer to them
 
-	foundAccounts, foundInvites uint64 // numbers that were found
+	foundAccounts, foundInvites uint64 // counted so far; must match policyMeta at the end
 }
 
 func newVerifier() *verifier {
-	return &verifier{contents: newContents(), meta: make(map[string]bool), boxes: make(map[parley.Incarnation]*mailbox)}
+	return &verifier{
+		contents: newContents(),
+		meta:     make(map[string]bool),
+		boxes:    make(map[parley.Incarnation]*mailbox),
+	}
 }
 
-// recordVisitor is called with a record of a checkpoint, and checks its checksum.
+// recordVisitor is called with each record of a checkpoint or a backup. The value still has its
+// checksum, which the visitor must verify.
 type recordVisitor func(b bucket, key, value []byte) error
 
-// walkFile calls visit with all records of a checkpoint, and checks its pages.
+// walkFile calls visit with every record of a checkpoint file. It also verifies the file's page
+// structure and its checkpointStamp.
 func walkFile(file *disk.BoltFile, visit recordVisitor) error {
-	var sum uint32 // of the checksums of all values
+	var sum uint32 // sum of the checksums of all values
 	walk := func(b bucket) error {
 		return file.Walk(string(b.name), func(key, value []byte) error {
 			err := visit(b, key, value)
@@ -129,7 +142,8 @@ func walkFile(file *disk.BoltFile, visit recordVisitor) error {
 			return err
 		})
 	}
-	if err := walk(bucketMeta); err != nil { // its first key has the version, and another version can have other buckets
+	// Read the format version first, because another version may have different buckets.
+	if err := walk(bucketMeta); err != nil {
 		return err
 	}
 	var names []string
@@ -139,7 +153,7 @@ func walkFile(file *disk.BoltFile, visit recordVisitor) error {
 	if err := file.CheckBuckets(names...); err != nil {
 		return err
 	}
-	// Mailboxes come before their records and their mail.
+	// Mailboxes must be loaded before the records and messages that refer to them.
 	for _, b := range [...]bucket{bucketMailboxes, bucketRecords, bucketMail, bucketNodes, bucketSessions} {
 		if err := walk(b); err != nil {
 			return err
@@ -151,6 +165,7 @@ func walkFile(file *disk.BoltFile, visit recordVisitor) error {
 	return nil
 }
 
+// value is the recordVisitor that verifies a record and loads it.
 func (v *verifier) value(b bucket, key, value []byte) error {
 	payload, err := b.open(key, value)
 	if err != nil {
@@ -163,24 +178,25 @@ func (v *verifier) value(b bucket, key, value []byte) error {
 	return err
 }
 
-// complete checks that no record is missing.
+// complete compares the records found with the stored counts, to detect missing ones.
 func (v *verifier) complete() error {
 	v.found.now, v.found.sessionFloors = v.now, v.sessionFloors
 	v.found.generation = v.generation
 	switch {
-	case len(v.meta) != 5:
-		return damaged("%d of 5 keys of bucket meta are missing", 5-len(v.meta))
+	case len(v.meta) != numMetaKeys:
+		return damaged("%d of %d keys of bucket meta are missing", numMetaKeys-len(v.meta), numMetaKeys)
 	case v.foundAccounts != v.policyMeta.accounts || v.foundInvites != v.policyMeta.invites:
 		return damaged("found %d accounts and %d invitations instead of %d and %d",
 			v.foundAccounts, v.foundInvites, v.policyMeta.accounts, v.policyMeta.invites)
 	case v.found != v.counts:
 		return damaged("found %d mailboxes, %d messages, %d sessions and %d nodes instead of %d, %d, %d and %d",
-			v.found.mailboxes, v.found.messages, v.found.sessions, v.found.nodes, v.mailboxes, v.messages, v.counts.sessions, v.counts.nodes)
+			v.found.mailboxes, v.found.messages, v.found.sessions, v.found.nodes,
+			v.mailboxes, v.messages, v.counts.sessions, v.counts.nodes)
 	}
 	return nil
 }
 
-// record checks a value and returns whether it is well-formed.
+// record loads the payload of a record from any bucket, and reports whether it is well-formed.
 func (v *verifier) record(b bucket, key, payload []byte) (ok bool, err error) {
 	switch string(b.name) {
 	case "users":
@@ -209,12 +225,14 @@ func (v *verifier) record(b bucket, key, payload []byte) (ok bool, err error) {
 }
 
 func (v *verifier) metaRecord(key string, payload []byte) (ok bool, err error) {
-	switch v.meta[key] = true; key {
+	v.meta[key] = true
+	switch key {
 	case string(keyFormat):
 		if len(payload) != 1 || payload[0] == 0 {
 			return false, nil
 		}
-		if v.version = uint64(payload[0]); v.version > Version {
+		v.version = uint64(payload[0])
+		if v.version > Version {
 			return false, TooOld(v.version)
 		}
 		return true, nil
@@ -235,21 +253,21 @@ func (v *verifier) metaRecord(key string, payload []byte) (ok bool, err error) {
 	return false, nil
 }
 
-// mailbox adds a mailbox, still without mail.
+// mailbox loads the record of a mailbox, and reports whether it is valid. Its messages follow later.
 func (v *verifier) mailbox(name string, payload []byte) bool {
-	u, displayName, ok := readMailbox(name, payload)
-	if one, other, isTalk := splitDMName(name); isTalk {
-		v.dmIndex.add(one, other)
+	meta, displayName, ok := readMailbox(name, payload)
+	if user, peer, isDM := splitDMName(name); isDM {
+		v.dmIndex.add(user, peer)
 	}
-	if !ok || name == "" || len(name) > maxDMName || len(displayName) > maxName || v.boxes[u.incarnation] != nil {
+	if !ok || name == "" || len(name) > maxDMName || len(displayName) > maxName || v.boxes[meta.incarnation] != nil {
 		return false
 	}
-	v.boxes[u.incarnation] = v.directory.add(name, string(displayName), u)
+	v.boxes[meta.incarnation] = v.directory.add(name, string(displayName), meta)
 	return true
 }
 
-// mail adds a message to its mailbox. The messages of a mailbox must be complete and in
-// order.
+// mail adds a message to its mailbox. It reports whether the message directly follows the previous
+// one in that mailbox, and is not newer than the checkpoint.
 func (v *verifier) mail(key []byte, h messageHeader, size uint64) bool {
 	box := v.boxes[h.box]
 	if len(key) != 8 || box == nil || h.number != box.added+1 || h.end != box.addedBytes+size {
@@ -266,6 +284,8 @@ func (v *verifier) mail(key []byte, h messageHeader, size uint64) bool {
 	return pos < position(v.index+1, 0)
 }
 
+// beUint64 decodes a big-endian number from the first eight bytes of b, or returns 0 if b is
+// shorter.
 func beUint64(b []byte) uint64 {
 	r := reader{s: string(b)}
 	return uint64(r.int64())

@@ -9,15 +9,16 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// write writes a delta to the checkpoint, with the index of its last entry. It writes
-// the keys in order, which is faster. It seeks each key that it deletes, because a cursor
-// skips keys when its bucket shrinks.
+// write stores a delta in the checkpoint, with the index of its last entry. It writes keys in
+// sorted order, which is faster in a B+tree. It seeks each key that it deletes, because a bbolt
+// cursor skips keys when its bucket shrinks.
 func (d *delta) write(tx *bbolt.Tx) error {
 	meta := tx.Bucket(bucketMeta.name)
 	w := writer{tx: tx, sum: uint32(meta.Sequence())}
 	boxes := tx.Bucket(bucketMailboxes.name)
 	for _, c := range d.byName() {
-		if w.key = append(w.key[:0], c.name...); c.deleted {
+		w.key = append(w.key[:0], c.name...)
+		if c.deleted {
 			w.delete(boxes, w.key)
 		} else {
 			w.put(boxes, bucketMailboxes, w.key, c.mailboxMeta.append(w.value(), c.displayName))
@@ -47,37 +48,38 @@ func (d *delta) write(tx *bbolt.Tx) error {
 	return w.err
 }
 
-// checkpointStamp returns the sequence number of bucketMeta. It has the number of the transaction that has
-// written the checkpoint, and the sum of the checksums of all values.
+// checkpointStamp returns the integrity stamp of a checkpoint, which is stored as the sequence
+// number of bucketMeta. It combines the ID of the writing transaction with the sum of all values'
+// checksums.
 //
-// A damaged page number can lead to an older version of a page, in which all checksums match. Then
-// the sum differs. If the older page has the stamp itself, the number of the transaction differs from
-// that in the header of the file.
+// It detects a corrupt page number that points to a stale version of a page, whose own checksums
+// are all valid. The sum then differs. If the stale page holds the stamp itself, the transaction ID
+// differs from that in the file's header.
 func checkpointStamp(tx uint64, sum uint32) uint64 { return tx<<32 | uint64(sum) }
 
-// writer writes to a transaction. After the first error it does nothing.
+// writer writes checksummed records to a transaction. After the first error, it does nothing.
 type writer struct {
 	tx    *bbolt.Tx
-	arena []byte // memory for values, which bbolt keeps until the commit
-	key   []byte
-	sum   uint32 // of the checksums of all values
+	arena []byte // backing memory for values, which bbolt references until the commit
+	key   []byte // reused buffer for keys
+	sum   uint32 // running sum of the checksums of all values in the file
 	err   error
 }
 
-// value returns memory for a value. It has space for the checksum, and capacity for the
-// rest.
+// value returns a buffer in the arena to which the caller appends a payload. It already contains
+// room for the checksum.
 func (w *writer) value() []byte {
-	const chunk, least = 1 << 20, 1 << 10
-	if cap(w.arena)-len(w.arena) < least {
-		w.arena = make([]byte, 0, chunk)
+	const arenaBytes, minFree = 1 << 20, 1 << 10
+	if cap(w.arena)-len(w.arena) < minFree {
+		w.arena = make([]byte, 0, arenaBytes)
 	}
 	n := len(w.arena)
 	return append(w.arena[n:n:cap(w.arena)], 0, 0, 0, 0)
 }
 
-// put stores a value that was appended to value().
+// put fills in the checksum of a value that was built on writer.value, and stores it.
 func (w *writer) put(b *bbolt.Bucket, in bucket, key, value []byte) {
-	if len(value) <= cap(w.arena)-len(w.arena) { // else it has grown out of the arena
+	if len(value) <= cap(w.arena)-len(w.arena) { // otherwise append has moved the value out of the arena
 		w.arena = w.arena[:len(w.arena)+len(value)]
 		value = value[:len(value):len(value)]
 	}
@@ -96,26 +98,29 @@ func (w *writer) deleteAt(c *bbolt.Cursor, key []byte) {
 	}
 }
 
-// mail deletes the messages that are no longer unread, and appends the new ones.
+// mail writes a delta's changes to bucketMail: it deletes removed messages, appends new ones, and
+// overwrites redacted ones.
 func (w *writer) mail(b *bbolt.Bucket, d *delta) {
-	slices.Sort(d.removed) // no other goroutine uses it
+	slices.Sort(d.removed) // safe although the delta is frozen, because queries do not read this field
 	c := b.Cursor()
-	for _, pos := range slices.Backward(d.removed) { // bbolt moves all keys of a page after the deleted one
+	// Delete from the end, because bbolt shifts all later keys of a page on each deletion.
+	for _, pos := range slices.Backward(d.removed) {
 		w.key = mailKey(w.key[:0], pos)
 		w.deleteAt(c, w.key)
 	}
-	b.FillPercent = 1 // no key will be inserted between these
+	b.FillPercent = 1 // pack pages fully, because messages are only ever appended
 	d.mail.all(func(pos uint64, value []byte) {
-		if w.key = mailKey(w.key[:0], pos); w.err == nil {
-			w.sum += checksum(bucketMail.seal(w.key, value)) // the key is new
+		if w.err == nil {
+			w.key = mailKey(w.key[:0], pos)
+			w.sum += checksum(bucketMail.seal(w.key, value)) // a new key has no old checksum to subtract
 			w.err = b.Put(w.key, value)
 		}
 	})
 	for _, pos := range d.redacted {
 		w.key = mailKey(w.key[:0], pos)
 		if old := b.Get(w.key); old != nil {
-			value := append(w.value(), old[4:]...)
-			redact(value[4:])
+			value := append(w.value(), old[checksumLen:]...)
+			redact(value[checksumLen:])
 			w.put(b, bucketMail, w.key, value)
 		}
 	}
@@ -133,7 +138,7 @@ func (w *writer) records(changed map[string]string) {
 	}
 }
 
-// nodes replaces all nodes.
+// nodes replaces the contents of bucketNodes with the given table.
 func (w *writer) nodes(nodes map[string]parley.Node) {
 	b := w.tx.Bucket(bucketNodes.name)
 	var removed [][]byte
