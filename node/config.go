@@ -28,7 +28,7 @@ type Network interface {
 	Crashed() <-chan string
 	// SetAddr tells the network the address of a node.
 	SetAddr(name, addr string)
-	// Bar refuses the certificates of a node that were made before a time. Peer.Err at that node
+	// RevokeCerts refuses the certificates of a node that were made before a time. Peer.Err at that node
 	// has CodePermissionDenied.
 	RevokeCerts(name string, before time.Time)
 }

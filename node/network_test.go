@@ -106,11 +106,11 @@ func (f *fabric) tellCrash(name string) {
 	}
 }
 
-func (p *port) Transport() raft.Transport { return p.trans }
-func (p *port) Crashed() <-chan string    { return p.crashed }
-func (p *port) SetAddr(string, string)    {}
-func (p *port) RevokeCerts(string, time.Time)     {}
-func (p *port) Peer(name string) Peer     { return wirePeer{p.f, p.name, name} }
+func (p *port) Transport() raft.Transport     { return p.trans }
+func (p *port) Crashed() <-chan string        { return p.crashed }
+func (p *port) SetAddr(string, string)        {}
+func (p *port) RevokeCerts(string, time.Time) {}
+func (p *port) Peer(name string) Peer         { return wirePeer{p.f, p.name, name} }
 
 // wirePeer is the link from one member to another.
 type wirePeer struct {

@@ -135,7 +135,7 @@ func (p *Port) Crashed() <-chan string { return p.crashed }
 // SetAddr implements node.Network. Names are addresses here.
 func (p *Port) SetAddr(string, string) {}
 
-// Bar has no effect, because the simulation has no certificates.
+// RevokeCerts has no effect, because the simulation has no certificates.
 func (p *Port) RevokeCerts(string, time.Time) {}
 
 // Consumer implements raft.Transport.
