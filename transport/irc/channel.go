@@ -21,7 +21,7 @@ func (c *conn) join(m *ircmsg.Message) error {
 		}
 		return nil
 	}
-	for _, name := range strings.Split(m.Params[0], ",") { // the keys after the names mean nothing here
+	for _, name := range strings.Split(m.Params[0], ",") { // ignore channel keys: rooms have none
 		if name != "" && c.checkRoomName(name) {
 			c.joinRoom(name)
 		}
@@ -29,7 +29,7 @@ func (c *conn) join(m *ircmsg.Message) error {
 	return nil
 }
 
-// checkRoomName answers with an error if no room has such a name.
+// checkRoomName reports whether name can be the name of a room. If not, it replies with an error.
 func (c *conn) checkRoomName(name string) bool {
 	if len(name) > 1 && name[0] == '#' && !strings.ContainsAny(name, " *?") {
 		return true
@@ -47,7 +47,7 @@ func (c *conn) roomNames() (names []string) {
 	return names
 }
 
-// joinedRoom returns a room that the client is in, or nil.
+// joinedRoom returns the named room if the client is in it, and nil otherwise.
 func (c *conn) joinedRoom(name string) *room {
 	c.g.mu.RLock()
 	defer c.g.mu.RUnlock()
@@ -58,15 +58,17 @@ func (c *conn) joinRoom(name string) {
 	if c.joinedRoom(name) != nil {
 		return
 	}
-	c.rateLimit.tokens-- // one command can name many rooms
+	c.rateLimit.charge(1) // one JOIN can name many rooms
 	r := c.g.acquireRoom(name)
 	defer r.release()
-	// The history tells whether the user is a member. Then joining needs no entry in the log.
+	// Only members can read the history, so this query tests membership. A user who is a member
+	// already needs no entry in the Raft log.
 	result, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1, AsSent: true})
 	if err == nil && result.Code == parley.CodeNoSuchUser {
 		result, err = c.do(parley.CreateRoom{Name: name, By: c.nick})
 	}
-	if err == nil && (result.Code == parley.CodePermissionDenied || result.Code == parley.CodeNameTaken) { // somebody has created it just now
+	// The user is not a member yet, or somebody else has just created the room.
+	if err == nil && (result.Code == parley.CodePermissionDenied || result.Code == parley.CodeNameTaken) {
 		result, err = c.setOwnRole(r, parley.RoomMember, "")
 	}
 	if err == nil && result.Code == parley.CodeOK {
@@ -82,9 +84,10 @@ func (c *conn) joinRoom(name string) {
 	}
 }
 
-// setOwnRole joins a room, or leaves it.
+// setOwnRole joins or leaves a room by setting the user's own role in it.
 func (c *conn) setOwnRole(r *room, role parley.RoomRole, reason string) (parley.Result, error) {
-	return r.do(c, parley.SetRole{Room: r.key, By: c.nick, Role: role}, roleChanged{Room: r.key, User: c.nick, Role: role, By: c.nick, Reason: reason})
+	e := roleChanged{Room: r.key, User: c.nick, Role: role, By: c.nick, Reason: reason}
+	return r.do(c, parley.SetRole{Room: r.key, By: c.nick, Role: role}, e)
 }
 
 // otherClients returns the other clients of the same user on this node.
@@ -99,7 +102,7 @@ func (c *conn) otherClients() (others []*conn) {
 	return others
 }
 
-// refuseJoin says why the user could not join a room.
+// refuseJoin replies to a failed JOIN with the numeric that best explains the failure.
 func (c *conn) refuseJoin(name string, result parley.Result, err error) {
 	switch {
 	case err != nil:
@@ -158,8 +161,8 @@ func (c *conn) leaveRoom(name, reason string) {
 	}
 }
 
-// requireMember returns a room that the client is in. Otherwise it answers with an error, and returns
-// nil. The caller must call done.
+// requireMember returns the named room if the client is in it. Otherwise it replies with an error
+// and returns nil. The caller must release the room.
 func (c *conn) requireMember(name string) *room {
 	if c.joinedRoom(name) != nil {
 		return c.g.acquireRoom(name)
@@ -172,8 +175,9 @@ func (c *conn) requireMember(name string) *room {
 	return nil
 }
 
-// requireOperator returns a room in which the client has the rights of an operator. Otherwise it answers
-// with an error, and returns nil. The caller must call done. The room knows the roles of the users.
+// requireOperator returns the named room if the client is a channel operator (a moderator or an
+// owner) in it. Otherwise it replies with an error and returns nil. It polls the room first, so
+// that the roles of the given users are current. The caller must release the room.
 func (c *conn) requireOperator(name string, users ...string) *room {
 	r := c.requireMember(name)
 	if r == nil {
@@ -195,7 +199,7 @@ func (c *conn) requireOperator(name string, users ...string) *room {
 	return nil
 }
 
-// limitTargets returns the first items of a list, and answers with an error if there are more.
+// limitTargets returns at most limit items, and replies with an error if it had to drop some.
 func limitTargets[T any](c *conn, limit int, command string, items []T) []T {
 	if len(items) <= limit {
 		return items
@@ -233,26 +237,28 @@ func (c *conn) topic(m *ircmsg.Message) error {
 	defer r.release()
 	topic, same := ircmsg.TruncateUTF8Safe(m.Params[1], maxTopic), false
 	ok := c.changeSettings("TOPIC", r, func(s *parley.RoomSettings) { s.Topic, same = topic, s.Topic == topic })
-	if ok && same { // then nobody else is told
+	if ok && same { // an unchanged topic is not announced, but the client expects a reply
 		c.reply(line{source: c.g.mask(c.nick), command: "TOPIC", params: []string{r.name, topic}})
 	}
 	return nil
 }
 
-const maxTopic = 390
+const maxTopic = 390 // bytes in a topic, or in the reason of a KICK
 
-// changeSettings changes the settings of a room, which must be fresh. It returns false if that was
-// refused.
+// changeSettings applies change to the settings of a room, and reports whether the cluster accepted
+// them. All settings are written back, so the caller must have polled the room just before.
 func (c *conn) changeSettings(command string, r *room, change func(*parley.RoomSettings)) bool {
 	c.g.mu.RLock()
 	settings := r.settings
 	c.g.mu.RUnlock()
 	change(&settings)
-	result, err := r.do(c, parley.SetRoom{Name: r.key, By: c.nick, Settings: settings}, settingsChanged{r.key, settings, c.nick})
+	cmd := parley.SetRoom{Name: r.key, By: c.nick, Settings: settings}
+	result, err := r.do(c, cmd, settingsChanged{r.key, settings, c.nick})
 	return c.checkChange(command, r, result, err)
 }
 
-// checkChange returns whether a change of a room was possible. If not, it answers with the reason.
+// checkChange reports whether a command that changes a room succeeded. If not, it replies with the
+// reason.
 func (c *conn) checkChange(command string, r *room, result parley.Result, err error) bool {
 	switch {
 	case err == nil && result.Code == parley.CodeOK:
@@ -299,7 +305,8 @@ func (c *conn) replyNames(name string) {
 // maxList is the maximum number of rooms that LIST shows. Each costs a query.
 const maxList = 1000
 
-// list runs LIST. Its filters are names, masks, masks after a !, and the number of members.
+// list runs LIST. It can filter by name, by mask, by negated mask (!mask), and by the number of
+// members (<n, >n).
 func (c *conn) list(m *ircmsg.Message) error {
 	var names, masks, others []string
 	minUsers, maxUsers := 0, math.MaxInt
@@ -339,15 +346,15 @@ func (c *conn) list(m *ircmsg.Message) error {
 		}
 		return nil
 	}
-	err := error(nil)
+	var err error
 	for _, name := range names {
 		err = cmp.Or(err, show(name))
 	}
 	if len(names) == 0 || len(masks) > 0 {
 		q := parley.Rooms{Pattern: strings.Join(masks, "|"), By: c.nick}
 		for shown := 0; err == nil && shown < maxList; {
-			r, e := c.get(q)
-			if err = e; err != nil {
+			var r parley.Result
+			if r, err = c.get(q); err != nil {
 				break
 			}
 			for _, name := range r.Names {
@@ -373,17 +380,19 @@ func (c *conn) list(m *ircmsg.Message) error {
 	return nil
 }
 
-// maskPattern returns a mask with * and ? as a regular expression.
+// maskPattern converts an IRC mask, with the wildcards * and ?, to a regular expression.
 func maskPattern(mask string) string {
 	quoted := regexp.QuoteMeta(mask)
 	return "(?i)^(" + strings.NewReplacer(`\*`, ".*", `\?`, ".").Replace(quoted) + ")$"
 }
 
-// compileMatcher returns a function that matches a pattern of maskPattern.
-func compileMatcher(pattern string) func(string) bool { return regexp.MustCompile(pattern).MatchString }
+// compileMatcher returns a function that reports whether a name matches a pattern from maskPattern.
+func compileMatcher(pattern string) func(string) bool {
+	return regexp.MustCompile(pattern).MatchString
+}
 
-// invite runs INVITE. Everybody can join an open room. So there, an invitation is only a message,
-// and every member can send it.
+// invite runs INVITE. Anybody can join an open room, so any of its members may invite: that only
+// sends a message. An invitation by an operator also gives the user the role "invited".
 func (c *conn) invite(m *ircmsg.Message) error {
 	nick, name := m.Params[0], m.Params[1]
 	r := c.requireMember(name)
@@ -396,7 +405,8 @@ func (c *conn) invite(m *ircmsg.Message) error {
 		return nil
 	}
 	c.g.mu.RLock()
-	role, open := r.role(nick), !r.settings.InviteOnly && r.role(c.nick) < parley.RoomModerator
+	role := r.role(nick)
+	messageOnly := !r.settings.InviteOnly && r.role(c.nick) < parley.RoomModerator
 	c.g.mu.RUnlock()
 	switch {
 	case role >= parley.RoomMember:
@@ -405,7 +415,7 @@ func (c *conn) invite(m *ircmsg.Message) error {
 	case strings.HasPrefix(nick, "#"):
 		c.reply(c.numeric(errNoSuchNick, nick, "No such nick/channel"))
 		return nil
-	case open:
+	case messageOnly:
 		if refusal := c.maySend("INVITE", nick); refusal.command != "" {
 			c.reply(refusal)
 			return nil
@@ -417,9 +427,10 @@ func (c *conn) invite(m *ircmsg.Message) error {
 	c.g.mu.RLock()
 	_, online := c.g.users[fold(nick)]
 	c.g.mu.RUnlock()
-	if !online { // other clients know no INVITE
+	if !online { // only IRC clients understand INVITE, so send a direct message
 		notice := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice})
-		c.submit(parley.Send{From: c.nick, To: nick, Body: "You are invited to " + r.name + ".", Attributes: notice}, sentMessage{echoed: true}) //nolint:errcheck // the invitation is valid anyway
+		send := parley.Send{From: c.nick, To: nick, Body: "You are invited to " + r.name + ".", Attributes: notice}
+		c.submit(send, sentMessage{echoed: true}) //nolint:errcheck // the invitation is valid anyway
 	}
 	p := &relayedLine{From: c.nick, Command: "INVITE", Params: []string{nick, r.name}}
 	c.g.deliverLine(p, c)
@@ -427,7 +438,8 @@ func (c *conn) invite(m *ircmsg.Message) error {
 	return nil
 }
 
-// setRole changes the role of another user. It returns false if that was refused.
+// setRole changes the role of another user and reports whether that succeeded. If not, it replies
+// with the reason.
 func (c *conn) setRole(command string, r *room, e roleChanged) bool {
 	e.Room, e.By = r.key, c.nick
 	result, err := r.do(c, parley.SetRole{Room: e.Room, By: e.By, User: e.User, Role: e.Role}, e)

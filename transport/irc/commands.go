@@ -4,16 +4,16 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 )
 
-// command is what a client can ask for. The error of run ends the connection.
+// command describes one IRC command. If run returns an error, the connection is closed.
 type command struct {
 	run                func(*conn, *ircmsg.Message) error
-	minParams          int  // minimum number of parameters
+	minParams          int  // fewer parameters are refused with ERR_NEEDMOREPARAMS
 	beforeRegistration bool // allowed before the registration is complete
 }
 
 var commands map[string]command
 
-func init() { // some commands use the table
+func init() { // avoids an initialization cycle: HELP reads the table
 	commands = map[string]command{
 		"CAP":          {(*conn).cap, 1, true},
 		"AUTHENTICATE": {(*conn).authenticate, 1, true},

@@ -24,73 +24,79 @@ import (
 
 // conn serves one IRC connection.
 //
-// The handler's goroutine reads lines and runs their commands, one after the other. The outbox
-// has a goroutine while it writes. The watch runs on goroutines of the service.
+// The handler goroutine reads lines and runs their commands in order. The outbox has a goroutine
+// only while it is writing, and the watch runs on the gateway's shared goroutines.
 type conn struct {
 	g   *Gateway
 	nc  net.Conn
 	in  input
 	out *outbox
 
-	parent context.Context // of ctx
-	ctx    context.Context // of all work; it does not end with the drain, so that a command can finish
+	parent context.Context // parent of ctx
+	ctx    context.Context // for all work; outlives the server's drain, so that a running command can finish
 	cancel context.CancelCauseFunc
 
-	// The registration. Only the handler's goroutine uses it, unless the comment says else.
-	caps        atomic.Uint32 // a capability; all goroutines read it
+	// Registration state. Only the handler goroutine uses it, unless noted otherwise.
+	caps        atomic.Uint32 // the enabled capabilities; read by any goroutine
 	capVersion  int
-	negotiating bool // CAP END has not come yet
+	negotiating bool // capability negotiation has begun, and CAP END has not arrived
 	registered  bool
 	connectedAt time.Time
 	nick        string       // the name of the user; it never changes after the registration
-	key         string       // the folded nick, after the registration
-	displayNick atomic.Value // the nick as the client knows it, a string; see profile.Nick
+	key         string       // the case-folded nick; set at registration
+	displayNick atomic.Value // string: the nick in the client's own spelling (profile.Nick); read by any goroutine
 	username    string
 	realname    string
 	userModes   string
-	password    string // of PASS
-	sasl        []byte // what has come of an AUTHENTICATE
+	password    string // from PASS
+	sasl        []byte // the AUTHENTICATE chunks received so far
 	saslStarted bool
-	protected   parley.MessageID // see parley.Identity; 0: the user has no password
-	readOnly    bool             // the login is with a token that cannot send
-	account     string           // the user that SASL has logged in
-	refusedNick string           // the nick that the client could not have without its password
+	protected   parley.MessageID // when the user got a password (parley.Identity.Protected); 0 if there is none
+	readOnly    bool             // the client logged in with a read-only token
+	account     string           // the user who logged in with SASL
+	refusedNick string           // a nick that was refused because it needs a password
 
-	createdUser        bool        // the client has created its user
-	needsSharedWarning atomic.Bool // the client is greeted, and has not heard that its user has another client
+	createdUser        bool        // the user was created by this connection's registration
+	needsSharedWarning atomic.Bool // the client has not yet been warned that another client uses its nick
 
 	login     atomic.Pointer[login]
-	refusals  fair.Refusals
-	rateLimit tokenBucket
+	refusals  fair.Refusals // slows down a client that keeps trying forbidden things
+	rateLimit tokenBucket   // limits the rate of commands
 
 	response   response
 	multiline  multiline
-	quitReason string // the reason of a QUIT
+	quitReason string // shown to others in the QUIT; "" if the client may be about to reconnect
 
-	// These are a part of the picture.
+	// These fields are part of the roster, and guarded by roster.mu.
 	user        *user // nil before the registration
 	rooms       map[string]*room
-	joinedAfter map[string]parley.MessageID // room.last when the client joined
-	monitored   []string
-	closed      bool // no room admits the client any more
+	joinedAfter map[string]parley.MessageID // by room key: the room's last message when the client joined
+	monitored   []string                    // the nicks on the client's MONITOR list
+	closed      bool                        // the connection has ended, and must not be admitted to rooms any more
 
 	mail   mailWatcher
-	memory *fair.Account // for what the mail remembers
+	memory *fair.Account // pays for the read markers that mail keeps
 }
 
 func newConn(g *Gateway, nc net.Conn) *conn {
 	who := transport.SourceOf(nc.RemoteAddr()).QuotaKey()
 	memory := fair.Account{Budget: g.cfg.Memory, Who: who}
 	c := &conn{
-		g: g, nc: nc, in: input{nc: nc, memory: memory}, out: newOutbox(nc, memory), memory: &memory, connectedAt: time.Now(),
-		rooms: make(map[string]*room), joinedAfter: make(map[string]parley.MessageID),
+		g:           g,
+		nc:          nc,
+		in:          input{nc: nc, memory: memory},
+		out:         newOutbox(nc, memory),
+		memory:      &memory,
+		connectedAt: time.Now(),
+		rooms:       make(map[string]*room),
+		joinedAfter: make(map[string]parley.MessageID),
 	}
 	c.login.Store(newLogin(g.cfg.Service(who)))
 	c.mail.c = c
 	return c
 }
 
-// login is what a client may use.
+// login is a client's access to the cluster, with the rights of its current user.
 type login struct {
 	svc     parley.Service
 	session *parley.Session
@@ -98,7 +104,7 @@ type login struct {
 
 func newLogin(svc parley.Service) *login { return &login{svc, parley.NewSession(svc)} }
 
-// has returns whether the client has asked for a capability.
+// has reports whether the client has enabled any of the capabilities in x.
 func (c *conn) has(x capability) bool { return capability(c.caps.Load()).has(x) }
 
 const (
@@ -106,15 +112,15 @@ const (
 	closeTimeout    = 2 * time.Second
 )
 
-// quitError is the reason why a connection ends, in words for the client.
+// quitError ends a connection. Its text is sent to the client in the final ERROR line.
 type quitError string
 
 func (q quitError) Error() string { return string(q) }
 
 // serve serves the connection until the client quits, a limit is reached, or drain ends.
 //
-// A silent client waits in serve and read. They leave most work to others, so that its stack needs
-// only 4 KiB.
+// An idle client's goroutine blocks in serve and read. Both keep their frames small and delegate
+// the real work, so that its stack stays at 4 KiB.
 func (c *conn) serve(drain context.Context) {
 	c.setContext(drain)
 	nc := c.nc
@@ -127,7 +133,7 @@ func (c *conn) serve(drain context.Context) {
 	c.end(drain, err)
 }
 
-// setContext gives the connection a context. Its end also ends the reading.
+// setContext creates the connection's context. Canceling it also interrupts a blocked read.
 func (c *conn) setContext(parent context.Context) {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
 	c.parent, c.ctx, c.cancel = parent, ctx, func(cause error) {
@@ -138,7 +144,8 @@ func (c *conn) setContext(parent context.Context) {
 
 func stopReading(nc net.Conn) { nc.SetReadDeadline(time.Unix(1, 0)) }
 
-// end says goodbye to the client, and to others.
+// end removes the client from the roster, sends it a final ERROR line if there is a reason to give,
+// and closes the connection.
 func (c *conn) end(drain context.Context, err error) {
 	if cause := context.Cause(c.ctx); cause != nil {
 		err = cause
@@ -167,7 +174,7 @@ func (c *conn) end(drain context.Context, err error) {
 func (c *conn) read(drain context.Context) error {
 	for pinged := false; ; {
 		c.setDeadline(pinged)
-		if drain.Err() != nil || c.ctx.Err() != nil { // the deadline may have replaced theirs
+		if drain.Err() != nil || c.ctx.Err() != nil { // setDeadline may have undone their stopReading
 			return context.Canceled
 		}
 		text, err := c.in.next()
@@ -183,7 +190,7 @@ func (c *conn) read(drain context.Context) error {
 	}
 }
 
-// setDeadline limits the time until the next line.
+// setDeadline sets the read deadline for the next line. pinged is true if a PING is unanswered.
 func (c *conn) setDeadline(pinged bool) {
 	timeout := c.g.cfg.IdleTimeout
 	switch {
@@ -195,8 +202,8 @@ func (c *conn) setDeadline(pinged bool) {
 	c.nc.SetReadDeadline(time.Now().Add(timeout))
 }
 
-// handleReadError handles an error in place of a line. It returns whether the client has got a PING, and
-// has not answered yet. An error ends the connection.
+// handleReadError handles a failure to read a line. At the first idle timeout it sends a PING, and
+// reports that it did. If it returns an error, the connection must be closed.
 func (c *conn) handleReadError(err error, pinged bool) (bool, error) {
 	switch {
 	case errors.Is(err, errLongLine):
@@ -214,56 +221,19 @@ func (c *conn) handleReadError(err error, pinged bool) (bool, error) {
 	return true, nil
 }
 
-// People never meet the limit for commands.
-const (
-	commandBurst  = 100
-	commandRate   = 20 // a second, after the burst
-	expensiveCost = 4  // more for a command that many others see, or that asks for much
-)
-
-// isExpensive returns whether a command costs more than others.
-func isExpensive(m *ircmsg.Message) bool {
-	switch m.Command {
-	case "JOIN", "PART", "TOPIC", "KICK", "AWAY", "SETNAME", "NICK", "LIST", "NAMES":
-		return true
-	case "MODE":
-		return len(m.Params) > 2
-	}
-	return false
-}
-
-// tokenBucket limits how often something happens.
-type tokenBucket struct {
-	tokens   float64
-	refilled time.Time
-}
-
-// reserve returns how long the next one must wait. rate is the number of them in a second, after a
-// burst.
-func (b *tokenBucket) reserve(burst, rate float64) time.Duration {
-	now := time.Now()
-	if b.refilled.IsZero() {
-		b.tokens = burst
-	} else {
-		b.tokens = min(b.tokens+now.Sub(b.refilled).Seconds()*rate, burst)
-	}
-	b.refilled = now
-	b.tokens--
-	return time.Duration(max(-b.tokens, 0) * float64(time.Second) / rate)
-}
-
 // handle runs the command in a line. An error ends the connection.
 func (c *conn) handle(text string) error {
 	if text == "" {
 		return nil
 	}
-	if !pause.For(c.ctx, max(c.rateLimit.reserve(commandBurst, commandRate), c.refusals.Delay())) {
+	delay := max(c.rateLimit.reserve(commandBurst, commandRate), c.refusals.Delay())
+	if !pause.For(c.ctx, delay) {
 		return context.Cause(c.ctx)
 	}
 	if err := c.out.wait(c.ctx); err != nil {
 		return context.Cause(c.ctx)
 	}
-	c.rateLimit.tokens -= float64(len(text) / (2 * maxBody)) // readers get it as many lines
+	c.rateLimit.charge(len(text) / bytesPerToken)
 	m, err := parse(text)
 	if c.has(capLabels) {
 		_, c.response.label = m.GetTag("label")
@@ -280,7 +250,7 @@ func (c *conn) handle(text string) error {
 		c.reply(c.numeric(errUnknownCommand, "*", "this is no IRC command: "+err.Error()))
 	default:
 		if isExpensive(&m) {
-			c.rateLimit.tokens -= expensiveCost
+			c.rateLimit.charge(expensiveCost)
 		}
 		return c.run(&m)
 	}
@@ -288,7 +258,7 @@ func (c *conn) handle(text string) error {
 }
 
 func (c *conn) refuseLongLine() {
-	c.multiline.fail("MULTILINE_INVALID", "A line was too long") // the message is not sent without this line
+	c.multiline.fail("MULTILINE_INVALID", "A line was too long") // do not send a message with a line missing
 	c.reply(c.numeric(errInputTooLong, "the line is too long: limit 512 bytes, 64 KiB for a message, and 4096 bytes for tags"))
 }
 
@@ -308,20 +278,21 @@ func (c *conn) run(m *ircmsg.Message) error {
 	return nil
 }
 
-// response collects the lines that answer a command. With a label, they are one line or one batch.
+// response collects the reply lines of the current command. If the command had a label (IRCv3
+// labeled-response), they must go out as a single line or a single batch.
 type response struct {
 	label string
 	lines []line
-	batch string // the open batch of the label; "": none
-	inner string // the open batch of the command; "": none
+	batch string // ID of the open labeled-response batch, or ""
+	inner string // ID of a batch that the command itself has opened, or ""
 }
 
 var lastBatch atomic.Uint64
 
-// newBatchID returns the name of a batch.
+// newBatchID returns an ID for a batch that is unique in this process.
 func newBatchID() string { return strconv.FormatUint(lastBatch.Add(1), 36) }
 
-// reply adds a line to the answer of the current command. Only the handler's goroutine calls it.
+// reply adds a line to the response to the current command. Only the handler goroutine may call it.
 func (c *conn) reply(l line) {
 	if l.batch == "" {
 		l.batch = c.response.inner
@@ -329,20 +300,28 @@ func (c *conn) reply(l line) {
 	c.response.lines = append(c.response.lines, l)
 }
 
-// replyStreaming is reply for long answers. It waits until the client has taken most of the previous lines.
+// maxPendingReplies is how many lines replyStreaming collects before it flushes them.
+const maxPendingReplies = 128
+
+// replyStreaming is like reply, but for long responses: it flushes from time to time, so that a
+// slow client exerts backpressure.
 func (c *conn) replyStreaming(l line) {
-	if c.reply(l); len(c.response.lines) >= 128 {
+	c.reply(l)
+	if len(c.response.lines) >= maxPendingReplies {
 		c.flushResponse()
 	}
 }
 
-// takeResponse removes the lines of the answer that are there. More can follow.
+// takeResponse removes and returns the reply lines collected so far. More may follow, so it opens
+// the labeled-response batch if the command has a label.
 func (c *conn) takeResponse() []line {
 	a := &c.response
 	lines := a.lines
-	if a.lines = nil; a.label != "" && a.batch == "" && len(lines) > 0 {
+	a.lines = nil
+	if a.label != "" && a.batch == "" && len(lines) > 0 {
 		a.batch = newBatchID()
-		c.send(line{source: c.g.server, command: "BATCH", params: []string{"+" + a.batch, "labeled-response"}, label: a.label})
+		params := []string{"+" + a.batch, "labeled-response"}
+		c.send(line{source: c.g.server, command: "BATCH", params: params, label: a.label})
 	}
 	for i := range lines {
 		if lines[i].batch == "" {
@@ -352,10 +331,11 @@ func (c *conn) takeResponse() []line {
 	return lines
 }
 
-// flushResponse sends the lines of the answer that are there.
+// flushResponse sends the reply lines collected so far.
 func (c *conn) flushResponse() { c.sendLines(slices.Values(c.takeResponse())) }
 
-// finishResponse ends the answer.
+// finishResponse sends the rest of the response and closes its batch. A labeled command without
+// any reply gets an ACK.
 func (c *conn) finishResponse() {
 	a := &c.response
 	if a.label != "" && a.batch == "" {
@@ -373,14 +353,14 @@ func (c *conn) finishResponse() {
 	*a = response{}
 }
 
-// isBatch returns whether lines are one batch.
+// isBatch reports whether lines form exactly one batch.
 func isBatch(lines []line) bool {
 	first, last := &lines[0], &lines[len(lines)-1]
 	return first.command == "BATCH" && last.command == "BATCH" && last.params[0] == "-"+first.params[0][1:]
 }
 
-// sendLines queues lines as the client takes them. A message or an answer can be longer than what may
-// wait for a client.
+// sendLines queues lines with backpressure: it waits for the client to read, because one message
+// or response can be larger than the outbox.
 func (c *conn) sendLines(lines iter.Seq[line]) {
 	var b []byte
 	for l := range lines {
@@ -393,7 +373,7 @@ func (c *conn) sendLines(lines iter.Seq[line]) {
 	c.out.add(b)
 }
 
-// send queues a line that answers no command. It can be called on any goroutine.
+// send queues a line that is not part of a response. It never blocks, and any goroutine may call it.
 func (c *conn) send(l line) { c.out.add(l.append(nil, capability(c.caps.Load()))) }
 
 // numeric returns a numeric reply, or another line whose first parameter is the client's nick.
@@ -401,22 +381,29 @@ func (c *conn) numeric(code string, params ...string) line {
 	return line{source: c.g.server, command: code, params: append([]string{c.currentNick()}, params...)}
 }
 
-// currentNick returns the nick as lines to the client have it.
+// currentNick returns the nick by which lines address the client, or "*" before registration.
 func (c *conn) currentNick() string {
 	nick, _ := c.displayNick.Load().(string)
 	return cmp.Or(nick, "*")
 }
 
-// fail answers with a failure that has no numeric.
+// capsWithFail are the capabilities whose specifications use FAIL. A client with any of them
+// understands it.
+const capsWithFail = capStandardReplies | capChatHistory | capReadMarker | capRedaction |
+	capMultiline | capAccounts | capSetname
+
+// fail replies with an error that has no numeric: a standard FAIL reply if the client understands
+// those, and otherwise a NOTICE with the last of the words.
 func (c *conn) fail(command, code string, words ...string) {
-	if c.has(capStandardReplies | capChatHistory | capReadMarker | capRedaction | capMultiline | capAccounts | capSetname) { // these use FAIL
+	if c.has(capsWithFail) {
 		c.reply(line{source: c.g.server, command: "FAIL", params: append([]string{command, code}, words...)})
 		return
 	}
 	c.reply(c.numeric("NOTICE", command+": "+words[len(words)-1]))
 }
 
-// safeParam returns a parameter that can stand before others.
+// safeParam returns s, or "*" if s is empty or begins with a colon. IRC allows such values only in
+// the last parameter of a line.
 func safeParam(s string) string {
 	if s == "" || s[0] == ':' {
 		return "*"
@@ -424,8 +411,8 @@ func safeParam(s string) string {
 	return s
 }
 
-// commandTimeout returns how long a command may take. Who logs in can wait longer, because thousands
-// come back at once after a crash.
+// commandTimeout returns how long a command may take. Registration gets more time, because
+// thousands of clients reconnect at once after a node crashes.
 func (c *conn) commandTimeout() time.Duration {
 	if !c.registered {
 		return max(registerTimeout/2, c.g.cfg.CommandTimeout)
@@ -433,14 +420,14 @@ func (c *conn) commandTimeout() time.Duration {
 	return c.g.cfg.CommandTimeout
 }
 
-// do runs a command of the user, which takes effect once.
+// do runs a command in the user's session, so that it takes effect at most once despite retries.
 func (c *conn) do(cmd parley.Command) (parley.Result, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.commandTimeout())
 	defer cancel()
 	r, err := c.login.Load().session.Do(ctx, cmd)
 	if _, ok := cmd.(parley.SetRole); ok && parley.CodeOf(err) == parley.CodeOutcomeUnknown {
 		// If a retry was refused, the session cannot tell whether the first attempt had an effect.
-		// To set a role twice does no harm, so the user hears the reason for the refusal.
+		// SetRole is idempotent, so send it again: then the user learns the reason for the refusal.
 		r, err = c.login.Load().session.Do(ctx, cmd)
 	}
 	c.refusals.Count(err == nil && r.Code.Forbidden())
@@ -459,7 +446,7 @@ func (c *conn) get(q parley.Query) (r parley.Result, err error) {
 	return r, err
 }
 
-// replyFailure answers a command that the cluster has refused, or that has no result.
+// replyFailure replies to a command that the cluster refused, or did not answer in time.
 func (c *conn) replyFailure(command string, r parley.Result, err error, context ...string) {
 	switch {
 	case parley.NotApplied(err):

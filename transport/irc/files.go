@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley/internal/markup"
 )
 
-// features returns the tokens of numeric 005.
+// features returns the RPL_ISUPPORT (005) tokens, including the URL for file uploads.
 func (g *Gateway) features() []string {
 	if g.cfg.WebURL == "" {
 		return features
@@ -20,7 +20,8 @@ func (g *Gateway) features() []string {
 
 var uploadLink = regexp.MustCompile(`(https?://[^\s/]+)/files/([0-9a-f]{32})\b ?`)
 
-// cutUpload takes the link of an upload out of a text, and returns its ID. The link itself leads nowhere.
+// cutUpload removes the link to an uploaded file from text, and returns the file's ID. The link
+// cannot be opened, so the file is attached to the message instead.
 func (g *Gateway) cutUpload(text string) (rest, id string) {
 	m := uploadLink.FindStringSubmatch(text)
 	if m == nil || m[1] != g.cfg.WebURL {
@@ -29,18 +30,19 @@ func (g *Gateway) cutUpload(text string) (rest, id string) {
 	return strings.TrimSpace(strings.Replace(text, m[0], "", 1)), m[2]
 }
 
-// textOf returns the text of a message. A file is a link to the message on the chat page, where the usual login
-// decides.
+// textOf returns a message as plain text. An attached file becomes a link to the message in the web
+// client, which checks the reader's login as usual.
 func (c *conn) textOf(msg *parley.Message) string {
 	if msg.Attributes.Get(parley.AttrFile) == "" {
 		return markup.Plain(msg)
 	}
-	place, isRoom := strings.CutPrefix(msg.To, "#")
-	if place = url.QueryEscape(place); !isRoom {
-		if place == "" || fold(msg.To) == fold(c.currentNick()) {
-			place = url.QueryEscape(msg.From)
+	conversation, isRoom := strings.CutPrefix(msg.To, "#")
+	conversation = url.QueryEscape(conversation)
+	if !isRoom {
+		if conversation == "" || fold(msg.To) == fold(c.currentNick()) {
+			conversation = url.QueryEscape(msg.From)
 		}
-		place = "@" + place
+		conversation = "@" + conversation
 	}
-	return markup.Plain(msg) + " " + c.g.cfg.WebURL + "/#" + place + "/" + msg.ID.String()
+	return markup.Plain(msg) + " " + c.g.cfg.WebURL + "/#" + conversation + "/" + msg.ID.String()
 }

@@ -37,7 +37,7 @@ func (p *recordingConn) Write(b []byte) (int, error) {
 	return p.text.Write(b)
 }
 
-// failing is a log in which every line is a failure.
+// failing is a log destination that fails the test for every line.
 type failing struct{ t *testing.T }
 
 func (f failing) Write(b []byte) (int, error) {
@@ -72,7 +72,8 @@ func FuzzCommands(f *testing.F) {
 		p := &recordingConn{}
 		c := newConn(g, p)
 		c.ctx, c.cancel = context.WithCancelCause(t.Context())
-		all := "CAP REQ :batch labeled-response message-tags echo-message draft/multiline draft/chathistory\nNICK fuzz\nUSER fuzz 0 * :Fuzz\nCAP END\n" + lines + "\nPING :the watch has shown the messages"
+		all := "CAP REQ :batch labeled-response message-tags echo-message draft/multiline draft/chathistory\n" +
+			"NICK fuzz\nUSER fuzz 0 * :Fuzz\nCAP END\n" + lines + "\nPING :the watch has shown the messages"
 		for i, l := range strings.Split(all, "\n") {
 			if i > 50 || c.handle(strings.TrimSuffix(l, "\r")) != nil {
 				break
@@ -183,8 +184,8 @@ func TestInput(t *testing.T) {
 	}
 }
 
-// TestOutbox: a client that does not read pauses what it asks for. What others do cannot fill the
-// memory, and costs the client its connection.
+// TestOutbox: a client that does not read gets backpressure on its own requests. Lines caused by others
+// cannot be paused, so at the hard limit its connection is closed.
 func TestOutbox(t *testing.T) {
 	server, client := net.Pipe()
 	defer client.Close()
@@ -214,8 +215,8 @@ func TestOutbox(t *testing.T) {
 	}
 }
 
-// TestWrites: messages that are ready are one write, and their PING is another one. Other clients get the same bytes,
-// so nobody writes after them.
+// TestWrites: messages that are ready go out in one write, and their PING in another. The queued bytes are
+// shared with other clients, so the outbox must not append to them in place.
 func TestWrites(t *testing.T) {
 	server, client := net.Pipe()
 	defer client.Close()

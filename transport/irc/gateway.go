@@ -1,8 +1,8 @@
-// Package irc is the gateway for IRC clients. The nick of a client is the name of a user, and
-// channels are rooms. Nothing of IRC is in the log.
+// Package irc is the gateway for IRC clients. A nick is the name of a user, and a channel is a room.
+// Nothing specific to IRC is stored in the Raft log.
 //
-// A user stays in a room while no client is connected. The next client is back in the user's
-// rooms, and gets what was said meanwhile.
+// As with a bouncer, a user stays in a room while no client is connected. The next client rejoins
+// the user's rooms automatically, and receives the messages that it has missed.
 package irc
 
 import (
@@ -24,61 +24,78 @@ import (
 type Config struct {
 	// Node is the name of the node. Required.
 	Node string
-	// Version is the version of the program.
+	// Version is the version of the binary.
 	Version string
-	// WebURL is where browsers find the chat page, such as https://chat.example.org. Files are links to it.
+	// WebURL is the base URL of the web client, such as https://chat.example.org. IRC clients get
+	// files as links to it.
 	WebURL string
-	// Service returns what serves a client at an address that has not logged in. Required.
+	// Service returns the service for an anonymous client at an address. Required.
 	Service func(address string) parley.Service
 	// Login returns the service for a user. Required.
 	Login parley.Login
-	// CommandTimeout is how long a command may take. Then the client gets an error. It should
-	// be longer than an election; default 5 s.
+	// CommandTimeout is how long a command may take before the client gets an error. It should be
+	// longer than an election. The default is 5 s.
 	CommandTimeout time.Duration
-	// IdleTimeout is how long a client may be silent before it gets a PING. The client must
-	// answer within 4/3 of this time. Default 45 s, because balancers end a connection that is quiet for 50 s.
+	// IdleTimeout is how long a client may be silent before it gets a PING, which it must answer
+	// within 4/3 of this time. The default is 45 s, because load balancers commonly close
+	// connections that are idle for 50 s.
 	IdleTimeout time.Duration
-	// Leadership says whether the leader is missing. Then the clients get a notice. nil: it never is.
+	// Leadership tells when the node has lost the leader, so that clients can be sent a notice.
+	// It may be nil.
 	Leadership parley.Leadership
-	// Nodes returns the names of all nodes; nil: this is the only one. Call sends a request to the
-	// gateway of another node, where [Gateway.HandleCall] answers it.
+	// Nodes returns the names of all nodes. If it is nil, this is the only node.
 	Nodes func() []string
-	Call  func(ctx context.Context, node string, body []byte) ([]byte, error)
-	// Memory is for what waits for clients that do not read; nil: unlimited.
+	// Call sends a request to the gateway of another node, where [Gateway.HandleCall] answers it.
+	Call func(ctx context.Context, node string, body []byte) ([]byte, error)
+	// Memory limits the bytes buffered for slow clients. If it is nil, there is no limit.
 	Memory *fair.Semaphore
-	// Logger; nil: none.
+	// Logger receives the gateway's log. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
-// Gateway serves IRC connections. It has no goroutines of its own. Timers look at the rooms
-// that have clients on this node, and tell the other gateways who is here.
+// Gateway serves IRC connections. It has no long-running goroutines: timers poll the rooms that
+// have clients on this node, and send heartbeats to the gateways of the other nodes.
 type Gateway struct {
 	cfg           Config
 	log           *slog.Logger
 	started       time.Time
-	open          atomic.Int64    // all connections
-	leaderMissing atomic.Bool     // the leader is missing, and the clients know it
-	pollSlots     *fair.Semaphore // limits the looks that timers start, by the address of the client that asks
+	open          atomic.Int64    // number of connections, registered or not
+	leaderMissing atomic.Bool     // the clients have been told that the node has lost the leader
+	pollSlots     *fair.Semaphore // limits concurrent background polls, with a quota for each client address
 
 	watches   transport.Watches
-	encodings transport.Encodings // their forms are capabilities
+	encodings transport.Encodings // caches encoded messages for each set of capabilities
 
 	roster
 
-	peersMu sync.Mutex       // locked after picture.mu
+	peersMu sync.Mutex       // guards peers; when both are needed, lock roster.mu first
 	peers   map[string]*peer // the gateways of the other nodes, by node
 }
+
+// maxConcurrentPolls is how many background polls may run at once.
+const maxConcurrentPolls = 4
 
 // New returns a gateway.
 func New(cfg Config) *Gateway {
 	cfg.CommandTimeout = cmp.Or(cfg.CommandTimeout, transport.DefaultCommandTimeout)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 45*time.Second)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	g := &Gateway{cfg: cfg, log: cfg.Logger, started: time.Now(), pollSlots: fair.NewSemaphore(4, "looks at rooms"), peers: make(map[string]*peer)}
+	g := &Gateway{
+		cfg:       cfg,
+		log:       cfg.Logger,
+		started:   time.Now(),
+		pollSlots: fair.NewSemaphore(maxConcurrentPolls, "polls of rooms"),
+		peers:     make(map[string]*peer),
+	}
 	g.watches.Log = g.log
 	g.roster = roster{
-		server: cfg.Node + serverSuffix, broadcast: g.broadcastToPeers, onTick: g.tick,
-		users: make(map[string]*user), external: make(map[string]*externalUser), rooms: make(map[string]*room), monitors: make(map[string]map[*conn]struct{}),
+		server:      cfg.Node + serverSuffix,
+		broadcast:   g.broadcastToPeers,
+		onTick:      g.tick,
+		users:       make(map[string]*user),
+		external:    make(map[string]*externalUser),
+		rooms:       make(map[string]*room),
+		monitors:    make(map[string]map[*conn]struct{}),
 		silentNodes: make(map[string]bool),
 	}
 	return g
@@ -93,8 +110,8 @@ func (g *Gateway) Protocol() transport.Protocol {
 	}}
 }
 
-// serverSuffix makes the name of a node the name of a server, which has a dot.
+// serverSuffix turns a node name into an IRC server name, which must contain a dot.
 const serverSuffix = ".parley"
 
-// fold returns the key of a user or a room, as the cluster has it.
+// fold returns the key of a user or room: its name, case-folded as the cluster does it.
 func fold(s string) string { return name.Key(s) }

@@ -77,7 +77,7 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 		spans[0], err = h.last(0, points[0].before, limit)
 	case "AFTER":
 		spans[0], err = h.first(points[0].after, 0, limit)
-	case "BETWEEN": // the limit counts from the first reference
+	case "BETWEEN": // count from the first reference, which may be the later one
 		if points[0].after <= points[1].after {
 			spans[0], err = h.first(points[0].after, points[1].before, limit)
 		} else {
@@ -92,20 +92,21 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 		return refuse(historyError(err), target, "Messages could not be retrieved: "+err.Error())
 	}
 	end := c.beginBatch("chathistory", h.name())
+	lines := func(m *parley.Message) iter.Seq[line] { return c.messageLines(m, false) }
 	for i := range spans {
-		if err = h.replySpan(&spans[i], func(m *parley.Message) iter.Seq[line] { return c.messageLines(m, false) }); err != nil {
+		if err = h.replySpan(&spans[i], lines); err != nil {
 			break
 		}
 	}
 	end()
-	if err != nil { // there was no leader for a moment, so the client has only the first ones
+	if err != nil { // for example during an election; the client has got only a part
 		return refuse(historyError(err), target, "Some messages could not be retrieved: "+err.Error())
 	}
 	c.mail.historyRequested(target)
 	return nil
 }
 
-// historyError returns the code for an error of a query.
+// historyError returns the FAIL code for the error of a history query.
 func historyError(err error) string {
 	if parley.CodeOf(err).IsAnswer() {
 		return "INVALID_TARGET"
@@ -113,8 +114,8 @@ func historyError(err error) string {
 	return "MESSAGE_ERROR"
 }
 
-// beginBatch begins an answer whose lines are a batch, if the client knows batches. The caller must call end
-// after the last line.
+// beginBatch opens a batch around the following replies, if the client supports batches. The caller
+// must call end after the last of them.
 func (c *conn) beginBatch(params ...string) (end func()) {
 	if !c.has(capBatch) {
 		return func() {}
@@ -142,18 +143,20 @@ func parseTime(ref string) time.Time {
 	return t
 }
 
-// history reads the messages of a room, or of the talk with a person.
+// history reads one conversation for a client: a room, or the direct messages with another user.
 type history struct {
 	c      *conn
 	target string
-	// byTime says that the client may ask for the next page by a time, which has milliseconds. So a page has all
-	// messages of its last millisecond, whatever its limit.
+	// byTime is set if the client may ask for the next page by timestamp. Timestamps have a
+	// resolution of one millisecond, so a page must include all messages of its last millisecond,
+	// even beyond its limit. Otherwise the client would skip some.
 	byTime      bool
-	displayName string // the name of the conversation as it was created; "": no message has told it yet
+	displayName string // of the conversation; "" until a message has revealed it
 }
 
 func (h *history) page(before, after parley.MessageID, limit int) (parley.Result, error) {
-	// A search can take hundreds of pages before it writes a line. The node may have closed the connection meanwhile.
+	// A search can read hundreds of pages before it writes a line. Setting the deadline fails if the
+	// node has closed the connection in the meantime, which ends the search.
 	if err := h.c.nc.SetReadDeadline(time.Time{}); err != nil {
 		return parley.Result{}, err
 	}
@@ -171,18 +174,19 @@ func (h *history) page(before, after parley.MessageID, limit int) (parley.Result
 	return r, err
 }
 
-// span is a part of a conversation. Its messages are read page by page, as the client takes them. Otherwise
-// a client that does not read could make the node keep megabytes.
+// span is a range of messages in a conversation. It is read one page at a time, as the client
+// consumes it, so that a client that does not read cannot pin megabytes of memory.
 type span struct {
-	page          []parley.Message // the first ones, if they are known already
-	after, before parley.MessageID // where the others are, without these IDs; a before of 0 is no limit
-	remaining     int              // how many others there are at most
-	lastMilli     time.Time        // the messages of this millisecond do not count for left; zero: none
+	page          []parley.Message // the first messages, if they have been read already
+	after, before parley.MessageID // exclusive bounds of the other messages; before is 0 if unbounded
+	remaining     int              // limit for the number of other messages
+	lastMilli     time.Time        // messages of this millisecond are included beyond the limit; zero if unused
 }
 
 func (s *span) size() int { return len(s.page) + s.remaining }
 
-// takePage returns the messages of a page that belong to a span. They are in the order of reading.
+// takePage returns the messages of page that belong to s, and counts them against its limit. page
+// must be in the order of reading, which may be backwards.
 func (h *history) takePage(s *span, page []parley.Message) []parley.Message {
 	page = slices.DeleteFunc(page, func(m parley.Message) bool { return hiddenFromHistory(&m) })
 	for i, m := range page {
@@ -191,26 +195,30 @@ func (h *history) takePage(s *span, page []parley.Message) []parley.Message {
 			s.lastMilli = time.Time{}
 			return page[:i]
 		}
-		if s.remaining = max(s.remaining-1, 0); h.byTime {
+		s.remaining = max(s.remaining-1, 0)
+		if h.byTime {
 			s.lastMilli = at
 		}
 	}
 	return page
 }
 
-// nextLimit returns how many messages the next query asks for; 0: the span has ended.
+// nextLimit returns how many messages the next query should ask for, or 0 at the end of the span.
 func (s *span) nextLimit() int {
+	const lookahead = 16 // to find further messages of the last millisecond
 	if s.remaining == 0 && !s.lastMilli.IsZero() {
-		return 16
+		return lookahead
 	}
 	return min(s.remaining, maxHistory)
 }
 
-// last returns the last messages between two IDs, without the IDs themselves. The second one is 0
-// if there is no such limit.
+// last returns the span of the newest limit messages between two IDs, both exclusive. before is 0
+// for no upper bound.
 func (h *history) last(after, before parley.MessageID, limit int) (s span, err error) {
 	s.before = before
-	for back := (span{before: before, remaining: limit}); back.nextLimit() > 0; { // a page has less if messages are long, or if clients do not get some
+	// One query may not be enough: pages are limited in bytes, and some messages are hidden.
+	back := span{before: before, remaining: limit}
+	for back.nextLimit() > 0 {
 		r, err := h.page(back.before, 0, back.nextLimit())
 		page := slices.DeleteFunc(r.Messages, func(m parley.Message) bool { return m.ID <= after })
 		if err != nil || len(page) == 0 {
@@ -222,24 +230,29 @@ func (h *history) last(after, before parley.MessageID, limit int) (s span, err e
 		slices.Reverse(page)
 		if s.size() == 0 {
 			s.page = page
-		} else if len(page) > 0 { // the client gets these first, so all are read again
-			s.after, s.remaining, s.page = page[0].ID-1, s.size()+len(page), nil
+		} else if len(page) > 0 {
+			// Older messages must be sent first. Keep only the bounds, and read it all again later.
+			s.after = page[0].ID - 1
+			s.remaining = s.size() + len(page)
+			s.page = nil
 		}
 	}
 	return s, nil
 }
 
-// first returns the first messages between two IDs, as last does.
+// first is like last, but returns the oldest messages between the two IDs.
 func (h *history) first(after, before parley.MessageID, limit int) (s span, err error) {
 	s = span{after: after, before: before, remaining: limit}
 	s.page, err = h.next(&s)
 	return s, err
 }
 
-// next returns the next messages. There are none after the last one.
+// next returns the next page of a span, or no messages at its end.
 func (h *history) next(s *span) (page []parley.Message, err error) {
-	for page, s.page = s.page, nil; len(page) == 0 && s.nextLimit() > 0; {
-		r, err := h.page(s.before, max(s.after, 1), s.nextLimit()) // 0 would mean the last ones
+	page = s.page
+	s.page = nil
+	for len(page) == 0 && s.nextLimit() > 0 {
+		r, err := h.page(s.before, max(s.after, 1), s.nextLimit()) // an after of 0 would select the newest
 		if err != nil {
 			return nil, err
 		}
@@ -253,7 +266,8 @@ func (h *history) next(s *span) (page []parley.Message, err error) {
 	return page, nil
 }
 
-// replySpan answers with messages. It reads the next ones when the client has taken most of the previous ones.
+// replySpan replies with the messages of a span. It reads the next page only when the client has
+// consumed most of the previous one.
 func (h *history) replySpan(s *span, lines func(*parley.Message) iter.Seq[line]) error {
 	for {
 		page, err := h.next(s)
@@ -273,18 +287,18 @@ func (h *history) replySpan(s *span, lines func(*parley.Message) iter.Seq[line])
 	}
 }
 
-// hiddenFromHistory returns whether a message is not for clients that ask for history.
+// hiddenFromHistory reports whether CHATHISTORY omits a message.
 func hiddenFromHistory(m *parley.Message) bool {
 	switch m.Attributes.Kind() {
 	case parley.KindReaction, parley.KindRedaction, parley.KindRedacted:
 		return true
 	case parley.KindEdit:
-		return m.Body == "" // its message was taken back
+		return m.Body == "" // the edited message was redacted
 	}
 	return false
 }
 
-// name returns the name of the conversation as it was created, if a message has told it.
+// name returns the display name of the conversation if it is known, or else the client's spelling.
 func (h *history) name() string { return cmp.Or(h.displayName, h.target) }
 
 // point is a point in a conversation: a message, or a time.
@@ -293,7 +307,8 @@ type point struct {
 	after  parley.MessageID // less than the IDs of all messages after the point
 }
 
-// parseReference returns the point that a client means, or the code of a failure.
+// parseReference resolves a "msgid=" or "timestamp=" reference. If it is invalid, code is the FAIL
+// code.
 func (h *history) parseReference(ref string) (p point, code string, err error) {
 	kind, value, ok := strings.Cut(ref, "=")
 	switch kind {
@@ -321,8 +336,8 @@ func (h *history) parseReference(ref string) (p point, code string, err error) {
 	return p, "INVALID_PARAMS", nil
 }
 
-// lastIDBefore returns the ID of the last message before a time, or 0. It halves the range of IDs until
-// it is found, because IDs increase with the time.
+// lastIDBefore returns the ID of the last message before t, or 0. It is a binary search over IDs,
+// which increase with time.
 func (h *history) lastIDBefore(t time.Time) (parley.MessageID, error) {
 	r, err := h.page(0, 0, 1)
 	if err != nil || len(r.Messages) == 0 {
@@ -347,8 +362,8 @@ func (h *history) lastIDBefore(t time.Time) (parley.MessageID, error) {
 	return low, nil
 }
 
-// historyTargets answers with the conversations that have their latest message between two times.
-// The limit counts from the first time.
+// historyTargets runs CHATHISTORY TARGETS: it lists the conversations whose latest message is between
+// two times. The limit counts from the time from, which may be the later one.
 func (c *conn) historyTargets(from, to time.Time, limit int) error {
 	first, last := from, to
 	if to.Before(from) {
@@ -369,15 +384,18 @@ func (c *conn) historyTargets(from, to time.Time, limit int) error {
 	if !to.Before(from) {
 		slices.Reverse(found)
 	}
-	for limit < len(found) && found[limit].Last.Time.UnixMilli() == found[limit-1].Last.Time.UnixMilli() { // see history.byTime
+	// As for history.byTime, a page does not end in the middle of a millisecond.
+	for limit < len(found) && found[limit].Last.Time.UnixMilli() == found[limit-1].Last.Time.UnixMilli() {
 		limit++
 	}
-	if found = found[:min(len(found), limit)]; to.Before(from) {
+	found = found[:min(len(found), limit)]
+	if to.Before(from) {
 		slices.Reverse(found) // the oldest comes first
 	}
 	end := c.beginBatch("draft/chathistory-targets")
 	for _, v := range found {
-		c.reply(line{source: c.g.server, command: "CHATHISTORY", params: []string{"TARGETS", v.Name, formatTime(v.Last.Time)}})
+		params := []string{"TARGETS", v.Name, formatTime(v.Last.Time)}
+		c.reply(line{source: c.g.server, command: "CHATHISTORY", params: params})
 	}
 	end()
 	return nil
@@ -395,7 +413,8 @@ func (c *conn) eachConversation(f func(parley.Conversation) bool) error {
 			return err
 		}
 		for _, v := range r.Conversations {
-			if q.Before = v.Active; !f(v) {
+			q.Before = v.Active
+			if !f(v) {
 				return nil
 			}
 		}
@@ -405,7 +424,7 @@ func (c *conn) eachConversation(f func(parley.Conversation) bool) error {
 	}
 }
 
-// redact runs REDACT: it takes a message back.
+// redact runs REDACT, which deletes a message for all readers.
 func (c *conn) redact(m *ircmsg.Message) error {
 	target, id, reason := m.Params[0], m.Params[1], ""
 	if len(m.Params) > 2 {
@@ -430,13 +449,14 @@ func (c *conn) redact(m *ircmsg.Message) error {
 	case r.Code != parley.CodeOK:
 		c.fail("REDACT", "INVALID_TARGET", target, r.Err().Error())
 	}
-	return nil // the watch shows it
+	return nil // the client gets the REDACT line through its watch
 }
 
-// playback is the name that clients with znc.in/playback ask for history.
+// playback is the pseudo-user that clients with the capability znc.in/playback ask for history.
 const playback = "*playback"
 
-// play answers to "PLAY #room,name* 1512345678.9 1512345999": what was said between two times.
+// play runs a playback request such as "PLAY #room,name* 1512345678.9 1512345999". It replies with
+// the messages of these conversations between two Unix times.
 func (c *conn) play(words []string) {
 	if len(words) < 2 || !strings.EqualFold(words[0], "PLAY") {
 		return
@@ -460,7 +480,7 @@ func (c *conn) play(words []string) {
 			case !match(v.Name):
 			case v.Last.Time.After(times[0]):
 				names = append(names, v.Name)
-			default: // the client has all of it
+			default: // the client is up to date
 				c.mail.historyRequested(v.Name)
 			}
 			return true

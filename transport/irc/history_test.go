@@ -26,8 +26,11 @@ func (a *archive) Get(_ context.Context, q parley.Query) (parley.Result, error) 
 	if !ok {
 		return parley.Result{}, nil
 	}
-	found := slices.DeleteFunc(slices.Clone(a.messages), func(m parley.Message) bool { return m.ID <= h.After || h.Before != 0 && m.ID >= h.Before })
-	if n := min(2, h.Limit, len(found)); h.After == 0 {
+	found := slices.DeleteFunc(slices.Clone(a.messages), func(m parley.Message) bool {
+		return m.ID <= h.After || h.Before != 0 && m.ID >= h.Before
+	})
+	n := min(2, h.Limit, len(found))
+	if h.After == 0 {
 		found = found[len(found)-n:]
 	} else {
 		found = found[:n]
@@ -36,8 +39,8 @@ func (a *archive) Get(_ context.Context, q parley.Query) (parley.Result, error) 
 	return parley.Result{Messages: found}, nil
 }
 
-// TestHistoryHasBackpressure: the node reads the next messages only when the client has taken the previous ones, and
-// the client gets all of them in order.
+// TestHistoryHasBackpressure: the node reads the next messages only when the client has consumed the
+// previous ones, and the client gets all of them in order.
 func TestHistoryHasBackpressure(t *testing.T) {
 	for command, want := range map[string][3]int{ // the first message, the last one, and how many may be read at first
 		"LATEST #a * 100":                     {100, 199, 110}, // to find the first one
@@ -52,7 +55,8 @@ func TestHistoryHasBackpressure(t *testing.T) {
 			a := &archive{Fake: parleytest.NewFake()}
 			defer a.Close()
 			for i := range 200 {
-				a.messages = append(a.messages, parley.Message{ID: parley.MessageID(i + 1), From: "ann", To: "#a", Body: fmt.Sprint(i, " ", strings.Repeat("x", 30_000))})
+				body := fmt.Sprint(i, " ", strings.Repeat("x", 30_000))
+				a.messages = append(a.messages, parley.Message{ID: parley.MessageID(i + 1), From: "ann", To: "#a", Body: body})
 			}
 			words := strings.Fields(command)
 			for i, w := range words {

@@ -20,14 +20,14 @@ func (c *conn) ping(m *ircmsg.Message) error {
 		return nil
 	}
 	if c.registered {
-		c.mail.waitQueued(c.g.lastSentTo(c)) // then the PONG says that the client has it
+		c.mail.waitQueued(c.g.lastSentTo(c)) // so the PONG follows all earlier messages
 	}
 	c.reply(line{source: c.g.server, command: "PONG", params: []string{c.g.server, m.Params[0]}})
 	return nil
 }
 
-// lastSentTo returns the last message that a client of this node has sent to the user of c, or to
-// a room of c.
+// lastSentTo returns the ID of the newest message that a client of this node has sent to the user
+// of c, or to one of c's rooms since c joined it.
 func (g *Gateway) lastSentTo(c *conn) (last parley.MessageID) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -52,17 +52,21 @@ func (c *conn) quit(m *ircmsg.Message) error {
 	if c.registered {
 		c.quitReason = reason
 		c.g.mu.RLock()
-		said := c.user.lastRoomMessage
+		last := c.user.lastRoomMessage
 		c.g.mu.RUnlock()
-		c.mail.waitQueued(said) // others get the QUIT after the last message
+		c.mail.waitQueued(last) // so that others see the QUIT after the user's last message
 	}
 	return quitError(reason)
 }
 
-// refuseOtherServer answers a question to another server, which has to be asked itself. The server can be
-// named by a mask, or by a user on it.
+// refuseOtherServer reports whether the target parameter of a query such as MOTD names another
+// server. If so, it replies with an error, because queries are not forwarded. A mask that matches
+// this server, or the nick of any online user, counts as this server.
 func (c *conn) refuseOtherServer(params ...string) bool {
-	if len(params) == 0 || params[0] == "" || compileMatcher(maskPattern(params[0]))(c.g.server) || c.onlineName(params[0]) != "" {
+	if len(params) == 0 || params[0] == "" {
+		return false
+	}
+	if compileMatcher(maskPattern(params[0]))(c.g.server) || c.onlineName(params[0]) != "" {
 		return false
 	}
 	c.reply(c.numeric(errNoSuchServer, params[0], "No such server"))
@@ -80,33 +84,37 @@ func (c *conn) motd(m *ircmsg.Message) error {
 	return nil
 }
 
-// lusers runs LUSERS. It counts the users of IRC clients.
+// lusers runs LUSERS. It counts only users with an IRC client.
 func (c *conn) lusers(*ircmsg.Message) error {
 	g := c.g
 	g.mu.RLock()
-	all, peak, rooms, unknown := len(g.users), g.peakUsers, len(g.rooms), int(g.open.Load())-g.conns
-	online, invisible := 0, 0
+	all, peak := len(g.users), g.peakUsers
+	rooms := len(g.rooms)
+	unknown := int(g.open.Load()) - g.conns
+	local, invisible := 0, 0
 	for _, u := range g.users {
 		if u.Hidden {
 			invisible++
 		}
 		if len(u.conns) > 0 {
-			online++
+			local++
 		}
 	}
 	g.mu.RUnlock()
 	g.peersMu.Lock()
 	others := len(g.peers)
 	g.peersMu.Unlock()
-	c.reply(c.numeric(rplLuserClient, fmt.Sprintf("There are %d users and %d invisible on %d servers", all-invisible, invisible, others+1)))
+	users := fmt.Sprintf("There are %d users and %d invisible on %d servers", all-invisible, invisible, others+1)
+	c.reply(c.numeric(rplLuserClient, users))
 	c.reply(c.numeric(rplLuserOp, "0", "operator(s) online"))
 	c.reply(c.numeric(rplLuserUnknown, fmt.Sprint(unknown), "unknown connection(s)"))
 	c.reply(c.numeric(rplLuserChannels, fmt.Sprint(rooms), "channels formed"))
-	c.reply(c.numeric(rplLuserMe, fmt.Sprintf("I have %d clients and %d servers", online, others)))
+	c.reply(c.numeric(rplLuserMe, fmt.Sprintf("I have %d clients and %d servers", local, others)))
 	current := func(code, which string, n int) {
-		c.reply(c.numeric(code, strconv.Itoa(n), strconv.Itoa(peak), fmt.Sprintf("Current %s users %d, max %d", which, n, peak)))
+		text := fmt.Sprintf("Current %s users %d, max %d", which, n, peak)
+		c.reply(c.numeric(code, strconv.Itoa(n), strconv.Itoa(peak), text))
 	}
-	current(rplLocalUsers, "local", online)
+	current(rplLocalUsers, "local", local)
 	current(rplGlobalUsers, "global", all)
 	return nil
 }
@@ -116,9 +124,7 @@ func (c *conn) version(m *ircmsg.Message) error {
 		return nil
 	}
 	c.reply(c.numeric(rplVersion, c.g.version(), c.g.server, runtime.Version()))
-	for tokens := range slices.Chunk(c.g.features(), 13) {
-		c.reply(c.numeric(rplISupport, append(slices.Clone(tokens), "are supported by this server")...))
-	}
+	c.replyFeatures()
 	return nil
 }
 
@@ -173,20 +179,21 @@ func (c *conn) links(m *ircmsg.Message) error {
 	return nil
 }
 
-// stats runs STATS. Only u has an answer.
+// stats runs STATS. Only "STATS u", the uptime, is supported.
 func (c *conn) stats(m *ircmsg.Message) error {
 	if c.refuseOtherServer(m.Params[1:]...) {
 		return nil
 	}
 	if m.Params[0] == "u" {
 		up := int(time.Since(c.g.started).Seconds())
-		c.reply(c.numeric(rplStatsUptime, fmt.Sprintf("Server Up %d days %d:%02d:%02d", up/86400, up/3600%24, up/60%60, up%60)))
+		text := fmt.Sprintf("Server Up %d days %d:%02d:%02d", up/86400, up/3600%24, up/60%60, up%60)
+		c.reply(c.numeric(rplStatsUptime, text))
 	}
 	c.reply(c.numeric(rplEndOfStats, m.Params[0], "End of /STATS report"))
 	return nil
 }
 
-// help runs HELP. It knows the names of the commands.
+// help runs HELP. It lists the commands, but has no text for each.
 func (c *conn) help(m *ircmsg.Message) error {
 	subject := "*"
 	if len(m.Params) > 0 && m.Params[0] != "" {

@@ -21,35 +21,35 @@ var errLongLine = errors.New("the line is too long")
 // input reads the lines of a client. An idle connection keeps only a small buffer.
 type input struct {
 	nc          net.Conn
-	memory      fair.Account // for a long line
+	memory      fair.Account // pays for the buffer while a long line arrives
 	buf         []byte
 	from        int    // where the next line begins
-	discard     bool   // the rest of a long line is still to come
-	partialRune string // the beginning of a letter, which has ended the previous line
+	discard     bool   // the current line is too long, and is being skipped
+	partialRune string // the first bytes of a UTF-8 sequence that was cut off at the end of the previous line
 }
 
 const (
-	smallInput = 1 << 7
-	maxText    = 64 << 10 // of a message. Some clients do not split what has no spaces
+	smallInput = 1 << 7   // buffer size of an idle connection
+	maxText    = 64 << 10 // bytes in a message; some clients do not split a text without spaces
 	maxInput   = ircmsg.MaxlenTagsFromClient + maxBody + maxText
-	fullLine   = 400 // clients leave space for their name when they cut a line
+	fullLine   = 400 // a line this long may have been split by the client, which leaves room for its prefix
 )
 
-// next returns the next line without its end. The error errLongLine says that a line was
-// skipped. After all other errors but timeouts, the connection has ended.
+// next returns the next line without its line ending. errLongLine means that a line was skipped.
+// Any other error except a timeout means that the connection has ended.
 func (in *input) next() (string, error) {
 	for searched := 0; ; {
 		rest := in.buf[in.from:]
 		if i := bytes.IndexByte(rest[searched:], '\n'); i >= 0 {
 			line := rest[:searched+i]
 			in.from += len(line) + 1
-			if long := in.discard || len(line) >= maxInput; long {
+			if in.discard || len(line) >= maxInput {
 				in.discard = false
 				return "", errLongLine
 			}
 			return in.repairSplitRune(string(bytes.TrimSuffix(line, []byte("\r")))), nil
 		}
-		if in.discard || len(rest) >= maxInput || !in.memory.Cover(2*len(rest)) { // the buffer grows to that
+		if in.discard || len(rest) >= maxInput || !in.memory.Cover(2*len(rest)) { // the buffer doubles
 			in.discard, rest = true, nil
 		}
 		searched = len(rest)
@@ -62,17 +62,20 @@ func (in *input) next() (string, error) {
 			in.buf = slices.Grow(in.buf, len(in.buf))
 		}
 		n, err := in.nc.Read(in.buf[len(in.buf):cap(in.buf)])
-		if in.buf = in.buf[:len(in.buf)+n]; n == 0 && err != nil {
+		in.buf = in.buf[:len(in.buf)+n]
+		if n == 0 && err != nil {
 			return "", err
 		}
 	}
 }
 
-// repairSplitRune repairs the lines of clients that cut a long text after a number of bytes. Half a letter at the end of a full
-// line is dropped. If the next text begins with the other half, it gets the whole letter.
+// repairSplitRune repairs the lines of clients that split long texts in the middle of a UTF-8
+// sequence. It removes an incomplete sequence from the end of a full line, and prepends it to the
+// next line's text if that begins with the remaining bytes.
 func (in *input) repairSplitRune(line string) string {
 	half := in.partialRune
-	if in.partialRune = ""; utf8.ValidString(line) {
+	in.partialRune = ""
+	if utf8.ValidString(line) {
 		return line
 	}
 	if head, text, _ := strings.Cut(line, " :"); text != "" && !utf8.RuneStart(text[0]) {
@@ -90,8 +93,8 @@ func (in *input) repairSplitRune(line string) string {
 
 var errNotUTF8 = errors.New("the line is not valid UTF-8: set your client to UTF-8")
 
-// parse returns the command in a line. It is lenient where clients would not notice a refusal: they have shown the
-// message already, or have closed the window.
+// parse parses a line. It tolerates overlong lines and invalid UTF-8 in some commands whose refusal
+// the user would not notice, because the client has already shown the message or closed the window.
 func parse(line string) (ircmsg.Message, error) {
 	m, err := ircmsg.ParseLineStrict(line, true, maxBody)
 	if errors.Is(err, ircmsg.ErrorBodyTooLong) {
@@ -100,9 +103,9 @@ func parse(line string) (ircmsg.Message, error) {
 			if len(m.Params) == 2 && !strings.Contains(m.Params[0], playback) && !isCTCPRequest(m.Params[1]) {
 				m, err = ircmsg.ParseLineStrict(line, true, 0)
 			}
-		case "USER", "QUIT", "PART", "KICK", "AWAY", "TOPIC": // the text is cut
+		case "USER", "QUIT", "PART", "KICK", "AWAY", "TOPIC": // accept the truncated text
 			for i, p := range m.Params {
-				m.Params[i] = strings.Clone(p) // or the whole line would stay in memory
+				m.Params[i] = strings.Clone(p) // do not keep the whole line alive
 			}
 			err = nil
 		}

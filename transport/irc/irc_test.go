@@ -44,7 +44,7 @@ type cluster struct {
 	Ports map[string][]string // addresses of each node
 }
 
-// With these, the scripts run with another cluster.
+// These flags run the scripts against an external cluster.
 var (
 	servers = flag.String("servers", "", "IRC `addresses` of n1 and n2, and the client address of n1, with commas, for TestScripts")
 	pace    = flag.Duration("pace", 0, "`time` between two steps of a script")
@@ -73,7 +73,8 @@ func TestMain(m *testing.M) {
 		os.Exit(runSecondNode(text))
 	}
 	wait.Overlap()
-	if flag.Parse(); flag.Lookup("test.fuzz").Value.String() != "" {
+	flag.Parse()
+	if flag.Lookup("test.fuzz").Value.String() != "" {
 		os.Exit(m.Run()) // fuzzing needs no nodes
 	}
 	if all := strings.Split(*servers, ","); len(all) == 3 {
@@ -166,9 +167,9 @@ func run(m *testing.M) int {
 //	NAME pages SUB ROOM N        the client reads N messages by their times, with CHATHISTORY SUB
 //	NAME is pinged after TIME    the next line is a PING, and comes then
 //	wait TIME                    time passes
-//	program NAME WHAT…           a user does something with a program that is no IRC client: see script.program
+//	api NAME WHAT…               a user acts through the API instead of IRC: see script.apiStep
 //
-// A script whose name ends in .virtual.txt has a cluster in memory, and its time costs nothing.
+// A script whose name ends in .virtual.txt runs in virtual time, against a fake cluster.
 //
 // The first tag with the value $ID, for any word ID, sets it. Later, $ID stands for that value.
 // {3*ab} stands for ababab, and {ff} for this byte.
@@ -201,7 +202,8 @@ func (s *script) run(file string) {
 		if l = strings.TrimSpace(l); l == "" || strings.HasPrefix(l, "#") {
 			continue
 		}
-		if s.at = fmt.Sprintf("%s:%d: %s", file, i+1, l); s.virtual == nil {
+		s.at = fmt.Sprintf("%s:%d: %s", file, i+1, l)
+		if s.virtual == nil {
 			time.Sleep(*pace)
 		} else {
 			synctest.Wait()
@@ -217,8 +219,8 @@ func (s *script) run(file string) {
 	}
 }
 
-// TestLongMessages: a message or an answer can be longer than what may wait for a client. It must not end the
-// connection. Otherwise, one message would keep all members of a room away, because each new connection gets it.
+// TestLongMessages: a message or a response that is larger than the outbox must not close the connection.
+// Otherwise one message would lock all members out of a room, because each new connection gets it again.
 func TestLongMessages(t *testing.T) {
 	c := (&script{t: t}).dial("n1")
 	c.register("patient", []string{"batch", "draft/chathistory"})
@@ -236,7 +238,7 @@ func TestLongMessages(t *testing.T) {
 	}
 }
 
-// call makes a call that is no IRC. login is empty, or "user:password@".
+// call makes a JSON call over HTTP. login is empty, or "user:password@".
 func call(t *testing.T, login, method string, request map[string]string) (answer map[string]string) {
 	t.Helper()
 	b, _ := json.Marshal(request)
@@ -249,7 +251,7 @@ func call(t *testing.T, login, method string, request map[string]string) (answer
 	return answer
 }
 
-// TestReadOnlyToken: a program whose token can only read shows others nothing.
+// TestReadOnlyToken: a client with a read-only token cannot make any text visible to others.
 func TestReadOnlyToken(t *testing.T) {
 	s := &script{t: t, clients: make(map[string]*client)}
 	run := func(lines ...string) {
@@ -273,7 +275,7 @@ func TestReadOnlyToken(t *testing.T) {
 		"spy > QUIT :buy this", "spy < ERROR *", "owl < :spy!~spy@user/spy QUIT :Quit: ", "owl .", "elk .")
 }
 
-// TestBanElsewhere: a removal or a ban must not look as if the user had left, whatever program has sent it.
+// TestBanElsewhere: a removal or a ban through another protocol must not look as if the user had left.
 func TestBanElsewhere(t *testing.T) {
 	t.Parallel()
 	s := &script{t: t, clients: make(map[string]*client)}
@@ -299,7 +301,8 @@ func TestBanElsewhere(t *testing.T) {
 	}
 }
 
-// TestPasswordElsewhere: a new password ends the client, which is back before its user counts as gone.
+// TestPasswordElsewhere: a password set through another protocol disconnects the client. It reconnects
+// within the grace period, and must then be shown as logged in.
 func TestPasswordElsewhere(t *testing.T) {
 	s := &script{t: t, clients: make(map[string]*client)}
 	s.step("connect quail")
@@ -360,8 +363,8 @@ type script struct {
 	at      string
 	clients map[string]*client
 	values  map[string]string             // of variables
-	cluster parley.Service                // for programs; nil: none has run yet
-	watches map[string]context.CancelFunc // of programs, by user
+	cluster parley.Service                // for api steps; nil before the first
+	watches map[string]context.CancelFunc // cancel the watches of api steps, by user
 	virtual *virtual                      // nil: the time is real
 }
 
@@ -391,7 +394,8 @@ func (s *script) step(l string) {
 		words := strings.Fields(rest)
 		name, node, _ := strings.Cut(words[0], "@")
 		c := s.dial(cmp.Or(node, "n1"))
-		if s.clients[name] = c; first == "connect" {
+		s.clients[name] = c
+		if first == "connect" {
 			nick, _, _ := strings.Cut(name, "/")
 			c.register(nick, words[1:])
 		}
@@ -520,10 +524,11 @@ func (c *client) read() string {
 	return ""
 }
 
-// matches returns whether a line is as a script wants it.
+// matches reports whether a received line matches the pattern of a script.
 func (s *script) matches(want, got string) bool {
 	if rest, ok := strings.CutPrefix(want, "@ "); ok {
-		if want = rest; strings.HasPrefix(got, "@") {
+		want = rest
+		if strings.HasPrefix(got, "@") {
 			return false
 		}
 	}

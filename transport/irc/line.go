@@ -13,10 +13,10 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 )
 
-// capability is a set of extensions that a client has asked for.
+// capability is a set of IRCv3 capabilities, as a bit mask.
 type capability uint32
 
-// has returns whether the set has one of x.
+// has reports whether c contains any of the capabilities in x.
 func (c capability) has(x capability) bool { return c&x != 0 }
 
 const (
@@ -47,32 +47,51 @@ const (
 	capPlayback
 )
 
-// capabilities are the extensions by their names.
+// capabilities maps the names used in CAP to the supported capabilities.
 var capabilities = map[string]capability{
-	"account-notify": capAccountNotify, "draft/account-registration": capAccounts, "account-tag": capAccountTag, "away-notify": capAwayNotify, "batch": capBatch,
-	"cap-notify": capCapNotify, "draft/chathistory": capChatHistory, "chghost": capChghost, "echo-message": capEchoMessage,
-	"extended-join": capExtendedJoin, "invite-notify": capInviteNotify, "labeled-response": capLabels,
-	"message-tags": capMessageTags, "multi-prefix": capMultiPrefix, "draft/read-marker": capReadMarker,
-	"draft/message-redaction": capRedaction, "draft/multiline": capMultiline, "draft/no-implicit-names": capNoNames, "sasl": capSASL, "znc.in/self-message": capSelfMessage,
-	"server-time": capServerTime, "setname": capSetname, "standard-replies": capStandardReplies,
-	"userhost-in-names": capUserhostInNames, "znc.in/playback": capPlayback,
+	"account-notify":             capAccountNotify,
+	"account-tag":                capAccountTag,
+	"away-notify":                capAwayNotify,
+	"batch":                      capBatch,
+	"cap-notify":                 capCapNotify,
+	"chghost":                    capChghost,
+	"draft/account-registration": capAccounts,
+	"draft/chathistory":          capChatHistory,
+	"draft/message-redaction":    capRedaction,
+	"draft/multiline":            capMultiline,
+	"draft/no-implicit-names":    capNoNames,
+	"draft/read-marker":          capReadMarker,
+	"echo-message":               capEchoMessage,
+	"extended-join":              capExtendedJoin,
+	"invite-notify":              capInviteNotify,
+	"labeled-response":           capLabels,
+	"message-tags":               capMessageTags,
+	"multi-prefix":               capMultiPrefix,
+	"sasl":                       capSASL,
+	"server-time":                capServerTime,
+	"setname":                    capSetname,
+	"standard-replies":           capStandardReplies,
+	"userhost-in-names":          capUserhostInNames,
+	"znc.in/playback":            capPlayback,
+	"znc.in/self-message":        capSelfMessage,
 }
 
-// capValues are what CAP LS says about extensions.
+// capValues are the values that CAP LS 302 appends to the names of capabilities.
 var capValues = map[string]string{
-	"sasl": "=PLAIN", "draft/multiline": fmt.Sprintf("=max-bytes=%d,max-lines=%d", multilineBytes, multilineLines),
+	"sasl":            "=PLAIN",
+	"draft/multiline": fmt.Sprintf("=max-bytes=%d,max-lines=%d", multilineBytes, multilineLines),
 }
 
-// line is a message to a client. What the client has asked for decides how it looks.
+// line is an IRC message to a client. The client's capabilities decide which tags are encoded.
 type line struct {
 	source, command string
 	params          []string
 
-	time     time.Time         // zero: now
-	id       string            // of a message
-	account  string            // of the source; "": none
+	time     time.Time         // for the time tag; zero means now
+	id       string            // for the msgid tag
+	account  string            // the source's account, or "" if it is not logged in
 	tags     map[string]string // only for clients with message-tags
-	batch    string            // the batch that has the line
+	batch    string            // ID of the enclosing batch, or ""
 	label    string            // the label of the command that the line answers
 	realname string            // the real name of a user who has joined, for extended-join
 }
@@ -85,7 +104,7 @@ func (l *line) addTags(tags map[string]string) {
 	maps.Copy(l.tags, tags)
 }
 
-// append appends the line as a client with these capabilities gets it.
+// append encodes the line for a client with the given capabilities, and appends it to dst.
 func (l *line) append(dst []byte, caps capability) []byte {
 	tags := make(map[string]string)
 	if caps&capMessageTags != 0 {
@@ -119,44 +138,45 @@ func (l *line) append(dst []byte, caps capability) []byte {
 		params = append(params[:len(params):len(params)], account, l.realname)
 	}
 	for i, p := range params[:max(len(params)-1, 0)] {
-		if valid := strings.ReplaceAll(safeParam(p), " ", "_"); valid != p { // a client has sent it
+		if valid := strings.ReplaceAll(safeParam(p), " ", "_"); valid != p { // it may quote a client's input
 			params = slices.Clone(params)
 			params[i] = valid
 		}
 	}
 	m := ircmsg.MakeMessage(tags, l.source, l.command, params...)
 	if l.command == "PRIVMSG" || l.command == "NOTICE" {
-		m.ForceTrailing() // some programs expect it
+		m.ForceTrailing() // some clients expect the colon
 	}
 	b, err := m.LineBytesStrict(false, maxBody)
-	if errors.Is(err, ircmsg.ErrorTagsTooLong) && l.tags != nil { // tags must not hide a message
+	if errors.Is(err, ircmsg.ErrorTagsTooLong) && l.tags != nil { // drop the tags rather than the message
 		bare := *l
 		bare.tags = nil
 		return bare.append(dst, caps)
 	}
 	if err != nil && b == nil {
-		return dst // the callers know what a parameter can be
+		return dst // callers pass only parameters that can be encoded
 	}
 	return append(dst, b...)
 }
 
-// timeFormat is that of server-time.
+// timeFormat is the format of IRCv3 server-time.
 const timeFormat = "2006-01-02T15:04:05.000Z"
 
 func formatTime(t time.Time) string { return t.UTC().Format(timeFormat) }
 
-// nickOf returns the sender of a message as a nick. Anonymous senders choose any name, so it
-// may be no valid one. An asterisk is in no user's name.
+// nickOf converts the sender of a message to a valid nick. Anonymous senders can choose any name.
+// A name that had to be changed begins with an asterisk, which no user's name contains.
 func nickOf(from string) string {
 	if from == "" {
 		return "*anonymous"
 	}
-	if room, isWebhook := strings.CutPrefix(from, "#"); isWebhook { // clients take a nick with # for a channel
+	if room, isWebhook := strings.CutPrefix(from, "#"); isWebhook { // clients would mistake the nick for a channel
 		return "*" + strings.TrimPrefix(nickOf(room), "*")
 	}
-	if from[0] == ':' || strings.ContainsFunc(from, func(r rune) bool { return r == '!' || r == '@' || unicode.IsSpace(r) || !unicode.IsPrint(r) }) {
+	invalid := func(r rune) bool { return r == '!' || r == '@' || unicode.IsSpace(r) || !unicode.IsPrint(r) }
+	if from[0] == ':' || strings.ContainsFunc(from, invalid) {
 		return "*" + strings.Map(func(r rune) rune {
-			if r == '!' || r == '@' || unicode.IsSpace(r) || !unicode.IsPrint(r) {
+			if invalid(r) {
 				return '_'
 			}
 			return r
@@ -165,24 +185,26 @@ func nickOf(from string) string {
 	return from
 }
 
-// part is a part of a text that fits a line.
+// part is a piece of a message's text that fits into one IRC line.
 type part struct {
 	text      string
-	continues bool // the part before it is on the same line of the text
+	continues bool // it continues the previous part without a line break
 }
 
-// maxLines is how many lines of a text are shown as lines. The others follow each other without a break.
-// Otherwise, one message could need 100 times its size in memory for each client.
+// maxLines limits how many lines a text is split into; further line breaks become spaces. Without
+// the limit, a message of many short lines could take 100 times its size for each client.
 const maxLines = 1000
 
-// splitText returns a text as parts of at most size bytes. cuts are places where parts end. Only
-// batches can have empty lines.
+// splitText splits text into parts of at most size bytes: at line breaks, at the byte offsets in
+// cuts, and otherwise preferably after a space. Empty lines are kept only if empty is true, because
+// only a multiline batch can carry them.
 func splitText(text string, cuts []int, size int, empty bool) (parts []part) {
 	begin := 0
 	for _, l := range strings.SplitN(text, "\n", maxLines) {
 		for continues := false; ; continues = true {
 			end := len(l)
-			if i := slices.IndexFunc(cuts, func(cut int) bool { return cut > begin }); i >= 0 && cuts[i]-begin < end && utf8.RuneStart(l[cuts[i]-begin]) {
+			i := slices.IndexFunc(cuts, func(cut int) bool { return cut > begin })
+			if i >= 0 && cuts[i]-begin < end && utf8.RuneStart(l[cuts[i]-begin]) {
 				end = cuts[i] - begin
 			}
 			if end > size {
@@ -194,7 +216,9 @@ func splitText(text string, cuts []int, size int, empty bool) (parts []part) {
 			if end > 0 || empty {
 				parts = append(parts, part{stripLineBreaks(strings.ReplaceAll(l[:end], "\n", " ")), continues})
 			}
-			if begin, l = begin+end, l[end:]; l == "" {
+			begin += end
+			l = l[end:]
+			if l == "" {
 				break
 			}
 		}
@@ -203,7 +227,7 @@ func splitText(text string, cuts []int, size int, empty bool) (parts []part) {
 	return parts
 }
 
-// stripLineBreaks removes the characters that would end a line.
+// stripLineBreaks removes CR, LF and NUL, which cannot appear inside an IRC line.
 func stripLineBreaks(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\r' || r == '\n' || r == 0 {

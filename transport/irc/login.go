@@ -37,7 +37,7 @@ func (c *conn) cap(m *ircmsg.Message) error {
 			}
 			names = append(names, name)
 		}
-		half := len(names) / 2 // all of them fill more than a line
+		half := len(names) / 2 // the whole list does not fit into one line
 		if version >= 302 {
 			answer("LS", "*", strings.Join(names[:half], " "))
 			answer("LS", strings.Join(names[half:], " "))
@@ -70,7 +70,7 @@ func (c *conn) cap(m *ircmsg.Message) error {
 			}
 		}
 		answer("ACK", request)
-		c.finishResponse() // this line does not have the new capabilities
+		c.finishResponse() // send the ACK before the new capabilities take effect
 		c.caps.Store(caps)
 	case "END":
 		c.negotiating = false
@@ -81,7 +81,7 @@ func (c *conn) cap(m *ircmsg.Message) error {
 	return nil
 }
 
-// pass runs PASS. It has the password of the user, or a token, perhaps after "user:".
+// pass runs PASS. Its parameter is a password or a token, optionally prefixed with "user:".
 func (c *conn) pass(m *ircmsg.Message) error {
 	if c.registered {
 		c.reply(c.numeric(errAlreadyRegistred, "You may not reregister"))
@@ -131,14 +131,15 @@ func (c *conn) setNick(m *ircmsg.Message) error {
 	return c.register()
 }
 
-// isService returns whether other networks have a service of this name. Many clients send it a
-// password when they connect, so nobody must get that.
+// isService reports whether nick is a service on other IRC networks, such as NickServ. Many clients
+// send it their password when they connect, so no user may receive its messages.
 func isService(nick string) bool {
 	kind, ok := strings.CutSuffix(fold(nick), "serv")
 	return ok && slices.Contains([]string{"auth", "bot", "chan", "global", "host", "memo", "nick", "oper", "sasl"}, kind)
 }
 
-// canBeNick returns whether a client can use a nick. It is a user's name that means nothing else on IRC.
+// canBeNick reports whether nick is a valid user name that cannot be mistaken for a service or a
+// server.
 func canBeNick(nick string) bool {
 	_, err := name.User(nick)
 	return err == nil && !isService(nick) && !strings.HasSuffix(fold(nick), serverSuffix)
@@ -188,12 +189,14 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 	}
 	c.saslStarted, c.sasl = false, nil
 	c.account = id.User
-	c.reply(c.numeric(rplLoggedIn, id.User+"!"+safeParam(c.username)+"@"+hostPrefix+id.User, id.User, "You are now logged in as "+id.User))
+	mask := id.User + "!" + safeParam(c.username) + "@" + hostPrefix + id.User
+	c.reply(c.numeric(rplLoggedIn, mask, id.User, "You are now logged in as "+id.User))
 	c.reply(c.numeric(rplSASLSuccess, "SASL authentication successful"))
 	return nil
 }
 
-// credentials returns the credentials of a user with a password or with a token in its place.
+// credentials returns the credentials for a login. secret is a token if it parses as one, and a
+// password otherwise.
 func credentials(user, secret, address string) parley.Credentials {
 	who := parley.Credentials{User: user, Address: address}
 	if _, _, err := parley.ParseToken(parley.Secret(secret)); err == nil {
@@ -204,7 +207,7 @@ func credentials(user, secret, address string) parley.Credentials {
 	return who
 }
 
-// logIn makes the client act as a user.
+// logIn authenticates the client. From then on, its commands run with the rights of that user.
 func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
 	var svc parley.Service
 	ctx, cancel := context.WithTimeout(c.ctx, c.commandTimeout())
@@ -240,7 +243,7 @@ func (c *conn) registerAccount(m *ircmsg.Message) error {
 	case fold(name) != c.key:
 		return refuse("ACCOUNT_NAME_MUST_BE_NICK", "The account must have the name of your nick")
 	}
-	c.mail.sending.Lock() // the watch ends with the new password, and waits for the new login
+	c.mail.sending.Lock() // a new password ends the watch, which must not resume before the new login
 	defer c.mail.sending.Unlock()
 	r, err := c.do(parley.SetPassword{User: c.nick, New: password})
 	switch {
@@ -251,11 +254,13 @@ func (c *conn) registerAccount(m *ircmsg.Message) error {
 	case r.Code != parley.CodeOK:
 		return refuse("ACCOUNT_EXISTS", r.Err().Error())
 	}
-	if _, err := c.logIn(parley.Credentials{User: c.nick, Password: password, Address: transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()}); err != nil {
+	address := transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()
+	if _, err := c.logIn(parley.Credentials{User: c.nick, Password: password, Address: address}); err != nil {
 		return quitError(err.Error())
 	}
-	done := line{source: c.g.server, command: "REGISTER", params: []string{"SUCCESS", c.nick, "Your nick has a password now. Set it in your client, too: as the server password " +
-		c.nick + ":PASSWORD, or for SASL. Otherwise, you get another nick when you connect again."}}
+	text := "Your nick has a password now. Set it in your client, too: as the server password " +
+		c.nick + ":PASSWORD, or for SASL. Otherwise, you get another nick when you connect again."
+	done := line{source: c.g.server, command: "REGISTER", params: []string{"SUCCESS", c.nick, text}}
 	if !c.has(capAccounts) { // the client would show an unknown command, some as an error
 		done.command, done.params = "NOTICE", done.params[1:]
 	}
@@ -265,7 +270,8 @@ func (c *conn) registerAccount(m *ircmsg.Message) error {
 	return nil
 }
 
-// register completes the registration when everything for it is there.
+// register completes the registration once NICK and USER have arrived and capability negotiation
+// has ended. Until then it does nothing.
 func (c *conn) register() error {
 	if c.registered || c.negotiating || c.nick == "" || c.username == "" {
 		return nil
@@ -275,7 +281,7 @@ func (c *conn) register() error {
 		c.reply(c.numeric(errSASLAborted, "SASL authentication aborted"))
 	}
 	if c.account != "" {
-		c.nick = c.account // whatever the client has chosen
+		c.nick = c.account // the SASL account overrides NICK
 	} else {
 		ok, err := c.logInByNick()
 		if !ok {
@@ -288,8 +294,8 @@ func (c *conn) register() error {
 	return c.welcome()
 }
 
-// logInByNick logs in the user without SASL. If there is no such user, it makes one. It returns false
-// if the client must choose another nick.
+// logInByNick logs in a client that has not used SASL, and creates the user if there is none. It
+// returns false if the client must choose another nick.
 func (c *conn) logInByNick() (ok bool, err error) {
 	user, secret := c.nick, c.password
 	if before, after, found := strings.Cut(secret, ":"); found {
@@ -328,7 +334,8 @@ func (c *conn) logInByNick() (ok bool, err error) {
 	return true, nil
 }
 
-// refuseNick answers that the login of a user has failed.
+// refuseNick replies to a failed login. If the client merely picked a protected nick, it may try
+// another one. If it sent a wrong secret, or the cluster requires a login, the connection is closed.
 func (c *conn) refuseNick(user, secret string, why error) (ok bool, err error) {
 	if secret != "" {
 		c.reply(c.numeric(errPasswdMismatch, "cannot log in as "+user+": "+why.Error()))
@@ -342,6 +349,7 @@ func (c *conn) refuseNick(user, secret string, why error) (ok bool, err error) {
 		return false, quitError("this cluster needs a login: use SASL, or PASS user:password")
 	}
 	c.refusedNick = user
-	c.reply(c.numeric(errNicknameInUse, user, "Nickname is already in use: it has a password or is disabled. With a password, log in with SASL, or with PASS user:password"))
+	c.reply(c.numeric(errNicknameInUse, user, "Nickname is already in use: it has a password or is disabled. "+
+		"With a password, log in with SASL, or with PASS user:password"))
 	return false, nil
 }

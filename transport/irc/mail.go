@@ -12,36 +12,36 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// mailWatcher shows the messages of a user, and what is said in the user's rooms. It watches the
-// mailbox, and resumes the watch after an interruption, so that the client does not notice a
-// change of leader.
+// mailWatcher delivers a user's direct messages and room messages to one client. It resumes its watch
+// after an interruption, so that the client does not notice a change of leader.
 //
-// A PING with the ID of the last message follows the messages. The PONG of the client says that
-// it has them. Then the gateway acknowledges them, and the next client of the user does not get
-// them again. What the client was left to ask for is not acknowledged until it has asked.
+// IRC has no acknowledgements, so the gateway follows messages with a PING that carries the ID of the
+// last one. The PONG proves that the client has them. The gateway then acknowledges them to the
+// cluster, and the user's next client does not get them again. A backlog that was left for the client
+// to fetch as history stays unacknowledged until the client has fetched it.
 //
-// It has no goroutine while there are no messages.
+// A mailWatcher has no goroutine while there are no messages.
 type mailWatcher struct {
 	c           *conn
 	watched     transport.Resumption // used by the watch only
-	backlogEnd  parley.MessageID     // messages up to this one are from before the connection
-	skipBacklog bool                 // the client asks for the history of rooms by itself
+	backlogEnd  parley.MessageID     // messages up to this ID are the backlog from before the connection
+	skipBacklog bool                 // the client fetches the backlog of rooms itself, as history
 
-	// sending is held while the client sends a message, or gets another login. So the watch knows
-	// whether a message of the user comes from this client.
+	// sending is held while the client sends a message or changes its login. The watch locks it to
+	// learn reliably whether a message of the user was sent by this client.
 	sending sync.Mutex
-	sent    []sentMessage // messages of this client that the watch has not shown
+	sent    []sentMessage // this client's messages that have not come back through the watch yet
 
 	mu           sync.Mutex
-	readTo       map[string]parley.MessageID // what the user has read elsewhere, by conversation
-	firstSkipped map[string]parley.MessageID // by room: the first message that was left out, until the client asks
-	lastQueued   parley.MessageID            // the last message that was queued
-	advanced     chan struct{}               // closed when shown changes; nil: nobody waits
-	pinged       progress                    // of the PING that has no PONG yet; zero: none
-	acked        progress
-	timer        *time.Timer // of the next PING; nil: none
-	pingLimit    tokenBucket
-	acking       bool // the PONG has come
+	readTo       map[string]parley.MessageID // by conversation key: the user's read marker
+	firstSkipped map[string]parley.MessageID // by conversation key: the first skipped message, until the client fetches it
+	lastQueued   parley.MessageID            // the last message that the watch has handled
+	advanced     chan struct{}               // closed when lastQueued changes; nil if nobody waits
+	pinged       progress                    // what the unanswered PING covers; zero if there is none
+	acked        progress                    // what has been acknowledged to the cluster
+	timer        *time.Timer                 // sends the next PING; nil if none is scheduled
+	pingLimit    tokenBucket                 // rate limit for PINGs
+	acking       bool                        // the PONG has arrived, and the acknowledgement is in flight
 	ended        bool
 	acks         sync.WaitGroup
 }
@@ -50,25 +50,25 @@ type mailWatcher struct {
 type sentMessage struct {
 	id     parley.MessageID
 	label  string
-	echoed bool // the client has got its echo
+	echoed bool // the watch must not echo it to the client
 }
 
 const (
-	// The PING follows after ackDelay, and later if there are many clients. All clients of a
-	// node together cause about ackRate acknowledgements a second, because each is a command.
+	// A PING follows a message after ackDelay, or later if there are many clients. Each
+	// acknowledgement is a Raft command, so a node aims for at most ackRate of them per second.
 	ackDelay = 200 * time.Millisecond
 	ackRate  = 200
-	// Some clients count a PONG as one of the commands that they may send in a time. So there is
-	// a PING every 5 s at most, after the first ones.
+	// pingBurst and pingRate (per second) configure a token bucket for PINGs: after a burst, one
+	// every 5 s. Some clients count PONGs against their own rate limit for sending.
 	pingBurst, pingRate = 4, 0.2
 )
 
-// start begins to show messages.
+// start starts the watch.
 func (m *mailWatcher) start() {
 	go m.watch(m.c.ctx)
 }
 
-// stop ends the context of the connection, and waits for a pending acknowledgement.
+// stop cancels the connection's context, and waits for an acknowledgement that is in flight.
 func (m *mailWatcher) stop() {
 	m.mu.Lock()
 	m.ended = true
@@ -93,7 +93,7 @@ func (m *mailWatcher) watch(ctx context.Context) {
 	}, m.c.out.flush)
 }
 
-// resume resumes the watch after err, if that is possible. If not, the connection ends.
+// resume restarts the watch after err if possible, and otherwise closes the connection.
 func (m *mailWatcher) resume(ctx context.Context, login *login, err error) {
 	if m.watched.Resume(ctx, err) || m.hasNewLogin(login) {
 		m.watch(ctx)
@@ -102,23 +102,24 @@ func (m *mailWatcher) resume(ctx context.Context, login *login, err error) {
 	}
 }
 
-// hasNewLogin returns whether REGISTER has replaced a login.
+// hasNewLogin reports whether REGISTER has replaced the login old.
 func (m *mailWatcher) hasNewLogin(old *login) bool {
 	m.sending.Lock()
 	defer m.sending.Unlock()
 	return m.c.login.Load() != old
 }
 
-// deliver queues a message as soon as there is space.
+// deliver queues a message from the watch for the client. It blocks while the outbox is full.
 func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
 	c := m.c
 	if err := c.out.wait(ctx); err != nil {
 		return err
 	}
 	from := fold(msg.From)
-	own, mine := from == c.key, sentMessage{}
+	own := from == c.key
+	var mine sentMessage
 	if own {
-		c.out.add(nil) // previous messages do not wait with find
+		c.out.add(nil) // start writing earlier messages, because takeSent can block
 		mine = m.takeSent(msg.ID)
 	}
 	if msg.ID > m.backlogEnd || !m.skipsBacklog(msg, own) {
@@ -127,7 +128,7 @@ func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
 		}
 		switch {
 		case c.wouldMisattribute(msg):
-		case mine.id == 0 || msg.To == "": // somebody writes to oneself
+		case mine.id == 0 || msg.To == "": // not from this client, or the user wrote to themselves
 			c.sendMessage(msg, msg.ID <= m.backlogEnd)
 		case !mine.echoed && c.has(capEchoMessage):
 			c.echo(msg, mine)
@@ -145,7 +146,8 @@ func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
 	return nil
 }
 
-// skipsBacklog returns whether the client does not get a message from before its connection.
+// skipsBacklog reports whether a backlog message is withheld from the client, because the user has
+// read it or because the client will fetch it as history. It records the latter case.
 func (m *mailWatcher) skipsBacklog(msg *parley.Message, own bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -160,13 +162,14 @@ func (m *mailWatcher) skipsBacklog(msg *parley.Message, own bool) bool {
 	return true
 }
 
-// historyRequested notes that the client has got the history of a conversation.
+// historyRequested records that the client has fetched the history of a conversation, so that its
+// skipped backlog can be acknowledged.
 func (m *mailWatcher) historyRequested(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	key := fold(name)
 	if _, known := m.readTo[key]; known && m.skipBacklog && strings.HasPrefix(key, "#") {
-		m.readTo[key] = m.backlogEnd // the watch may not have come so far
+		m.readTo[key] = m.backlogEnd // the watch may not have reached the end of the backlog yet
 	}
 	if m.firstSkipped[key] != 0 {
 		delete(m.firstSkipped, key)
@@ -174,10 +177,11 @@ func (m *mailWatcher) historyRequested(name string) {
 	}
 }
 
-// progress is how far a client has the messages: those to its user, and those in rooms.
+// progress is a pair of high-water marks: up to which ID a client has its direct messages, and its
+// room messages.
 type progress struct{ mail, rooms parley.MessageID }
 
-// progress returns what the answer to a PING would confirm. mu is held.
+// progress returns what a PONG would prove if a PING were sent now. The caller holds mu.
 func (m *mailWatcher) progress() progress {
 	p := progress{m.lastQueued, m.lastQueued}
 	for _, first := range m.firstSkipped {
@@ -186,10 +190,11 @@ func (m *mailWatcher) progress() progress {
 	return p
 }
 
-// conversationOf returns the folded name of the room or the person that a message belongs to.
+// conversationOf returns the key of the room or user whose conversation a message belongs to.
 func conversationOf(msg *parley.Message) string { return fold(cmp.Or(msg.To, msg.From)) }
 
-// takeSent returns what this client has sent under an ID. It waits if the client sends just now.
+// takeSent returns the record of the message id if this client sent it, and drops the records up to
+// it. It waits for a send in progress, whose ID is not known yet.
 func (m *mailWatcher) takeSent(id parley.MessageID) (found sentMessage) {
 	m.sending.Lock()
 	defer m.sending.Unlock()
@@ -202,31 +207,35 @@ func (m *mailWatcher) takeSent(id parley.MessageID) (found sentMessage) {
 	return found
 }
 
-// schedulePing makes sure that a PING follows. mu is held.
+// schedulePing schedules a PING if there is something to acknowledge and no PING is pending. The
+// caller holds mu.
 func (m *mailWatcher) schedulePing() {
 	if m.pinged.mail != 0 || m.timer != nil || m.ended || m.progress() == m.acked {
 		return
 	}
 	m.c.g.mu.RLock()
-	turn := time.Duration(m.c.g.conns) * time.Second / ackRate
+	spread := time.Duration(m.c.g.conns) * time.Second / ackRate
 	m.c.g.mu.RUnlock()
-	turn += rand.N(turn/2 + 1) // jitter, because the members of a room get a message at the same time
-	delay := max(ackDelay, turn, m.pingLimit.reserve(pingBurst, pingRate))
+	spread += rand.N(spread/2 + 1) // jitter, because the members of a room get a message at the same time
+	delay := max(ackDelay, spread, m.pingLimit.reserve(pingBurst, pingRate))
 	m.timer = time.AfterFunc(delay, m.ping)
 }
 
 func (m *mailWatcher) ping() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.timer = nil; m.ended {
+	m.timer = nil
+	if m.ended {
 		return
 	}
 	m.pinged = m.progress()
 	l := line{command: "PING", params: []string{m.pinged.mail.String()}}
-	m.c.out.addAlone(l.append(nil, capability(m.c.caps.Load()))) // with TLS, catgirl shows the end of a burst only when more comes
+	// The PING gets its own write: over TLS, the client catgirl shows the end of a burst only when
+	// more data arrives.
+	m.c.out.addAlone(l.append(nil, capability(m.c.caps.Load())))
 }
 
-// pong acknowledges the messages before a PING.
+// pong handles a PONG. If it answers the pending PING, the messages before that are acknowledged.
 func (m *mailWatcher) pong(text string) {
 	id, err := parley.ParseMessageID(text)
 	m.mu.Lock()
@@ -246,7 +255,9 @@ func (m *mailWatcher) pong(text string) {
 		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.pinged, m.acking = (progress{}), false; err == nil {
+		m.pinged = progress{}
+		m.acking = false
+		if err == nil {
 			m.acked = now
 		}
 		m.schedulePing()
@@ -254,10 +265,10 @@ func (m *mailWatcher) pong(text string) {
 }
 
 func (m *mailWatcher) acknowledge(upTo parley.MessageID, rooms bool) error {
-	// The client has the messages, also if it ends the connection now.
+	// The client has the messages, so acknowledge them even if it disconnects now.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.c.ctx), m.c.g.cfg.CommandTimeout)
 	defer cancel()
-	// An acknowledgement needs no session, because repeating it changes nothing.
+	// An acknowledgement is idempotent, so it needs no session.
 	r := parley.Request{Command: parley.Ack{User: m.c.nick, UpTo: upTo, Rooms: rooms}}
 	return transport.Retry(ctx, func() error {
 		_, err := parley.Do(ctx, m.c.login.Load().svc, r)
@@ -265,8 +276,8 @@ func (m *mailWatcher) acknowledge(upTo parley.MessageID, rooms bool) error {
 	})
 }
 
-// waitQueued waits until the client has a message, but not for long: the watch may have left it
-// out.
+// waitQueued waits until the watch has handled the message id. It gives up after half a second,
+// because the watch may never yield that message.
 func (m *mailWatcher) waitQueued(id parley.MessageID) {
 	const longest = 500 * time.Millisecond
 	timeout := time.NewTimer(longest)

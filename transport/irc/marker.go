@@ -10,11 +10,11 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// A read marker is a message for the cluster, and a time for IRC clients. Mostly, that is the time of the
-// message. Other times are in the user's profile.
+// The cluster stores a read marker as a message ID, but IRC clients use a timestamp. Usually that is
+// the time of the message. A later timestamp from a client is kept in the user's profile.
 const (
-	markersItem = "irc-read" // a line for each conversation: its folded name, a space, and the marker
-	maxMarkers  = 50         // lines; the oldest one gives way
+	markersItem = "irc-read" // profile item with one line per conversation: its key, a space, and the marker
+	maxMarkers  = 50         // lines in that item; the least recently set one is dropped
 )
 
 // markread runs MARKREAD: it shows or moves the read marker of a conversation.
@@ -56,21 +56,22 @@ func (c *conn) markread(m *ircmsg.Message) error {
 		h.storeMarker(t)
 	}
 	moved := &markerMoved{c.nick, h.target, formatMarker(marker)}
-	if c.reply(moved.line(c.g)); !t.IsZero() {
+	c.reply(moved.line(c.g))
+	if !t.IsZero() {
 		c.g.notifyMarker(moved, c)
 		c.g.broadcast(peerEvent{Read: moved})
 	}
 	return nil
 }
 
-// markerMoved says that a client has set a read marker.
+// markerMoved tells a user's other clients, on any node, about a new read marker.
 type markerMoved struct{ User, Conversation, Marker string }
 
 func (m *markerMoved) line(g *Gateway) line {
 	return line{source: g.server, command: "MARKREAD", params: []string{m.Conversation, m.Marker}}
 }
 
-// notifyMarker tells the user's other clients on this node.
+// notifyMarker sends a new read marker to the user's clients on this node, except one.
 func (g *Gateway) notifyMarker(m *markerMoved, except *conn) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -81,7 +82,7 @@ func (g *Gateway) notifyMarker(m *markerMoved, except *conn) {
 	}
 }
 
-// setClusterMarker moves the marker of the cluster to the last message up to a time.
+// setClusterMarker moves the cluster's read marker to the last message at or before t.
 func (h *history) setClusterMarker(t time.Time) error {
 	id, err := h.lastIDBefore(t.Add(time.Millisecond))
 	if err != nil {
@@ -94,7 +95,8 @@ func (h *history) setClusterMarker(t time.Time) error {
 	return r.Err()
 }
 
-// markerTime returns the time of the last message up to an ID, or a later time that a client has set.
+// markerTime converts the read marker upTo to a timestamp: the time of the last message up to that
+// ID, or a later time that a client has set.
 func (h *history) markerTime(upTo parley.MessageID) time.Time {
 	t, _ := h.loadMarker()
 	if upTo == 0 {
@@ -106,10 +108,11 @@ func (h *history) markerTime(upTo parley.MessageID) time.Time {
 	return t
 }
 
-// loadMarker returns the time in the profile, and the lines of the other conversations.
+// loadMarker returns this conversation's timestamp from the user's profile, and the lines of the
+// other conversations.
 func (h *history) loadMarker() (t time.Time, others []string) {
 	r, _ := h.c.get(parley.GetProfile{User: h.c.nick})
-	if r.Profile == nil { // then the time of the message must do
+	if r.Profile == nil { // the caller falls back to the time of the message
 		return t, nil
 	}
 	for l := range strings.Lines(r.Profile.Items[markersItem]) {
@@ -125,7 +128,8 @@ func (h *history) loadMarker() (t time.Time, others []string) {
 func (h *history) storeMarker(t time.Time) {
 	_, others := h.loadMarker()
 	lines := slices.Insert(others[:min(len(others), maxMarkers-1)], 0, fold(h.target)+" "+formatMarker(t)+"\n")
-	h.c.do(parley.SetProfile{User: h.c.nick, Item: markersItem, Value: strings.Join(lines, "")}) //nolint:errcheck // as in loadMarker
+	set := parley.SetProfile{User: h.c.nick, Item: markersItem, Value: strings.Join(lines, "")}
+	h.c.do(set) //nolint:errcheck // without it, the time of the message is used
 }
 
 func formatMarker(t time.Time) string {

@@ -23,7 +23,7 @@ const (
 
 // message runs PRIVMSG, NOTICE and TAGMSG.
 func (c *conn) message(m *ircmsg.Message) error {
-	// Nobody answers a NOTICE, not even with an error.
+	// IRC forbids automatic replies to a NOTICE, including errors.
 	quiet := m.Command == "NOTICE"
 	refuse := func(l line) error {
 		if !quiet {
@@ -61,12 +61,13 @@ func (c *conn) message(m *ircmsg.Message) error {
 	return nil
 }
 
-// isCTCPRequest returns whether a text is a CTCP request or its answer, which is for programs.
+// isCTCPRequest reports whether text is a CTCP request or reply other than ACTION. These are meant
+// for client software, not for people.
 func isCTCPRequest(text string) bool {
 	return strings.HasPrefix(text, ctcp) && !strings.HasPrefix(text, ctcpAction)
 }
 
-// sendTo sends a message to one user or room. The result is a refusal, or an empty line.
+// sendTo sends a message to one user or room. It returns the error reply, or a zero line on success.
 func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	if to == playback && c.has(capPlayback) {
 		c.play(strings.Fields(text))
@@ -80,7 +81,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	re := cmp.Or(tags["+draft/reply"], tags["+reply"])
 	if _, err := parley.ParseMessageID(re); err == nil {
 		attributes[parley.AttrRe] = re
-		delete(tags, "+draft/reply") // said adds it again
+		delete(tags, "+draft/reply") // messageLines restores it from the attribute
 	}
 	action, isAction := strings.CutPrefix(text, ctcpAction)
 	reaction := cmp.Or(tags["+draft/react"], tags["+react"])
@@ -89,10 +90,10 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 		text, attributes[parley.AttrKind] = reaction, parley.KindReaction
 		delete(tags, "+draft/react")
 	case m.Command == "TAGMSG", isCTCPRequest(text):
-		if typing, ok := tags["+typing"]; ok { // the others see that in the chat page, too
-			c.get(parley.Presence{Conversation: to, By: c.nick, Typing: typing == "active"}) //nolint:errcheck // it does not matter
+		if typing, ok := tags["+typing"]; ok { // the web client shows typing, too
+			c.get(parley.Presence{Conversation: to, By: c.nick, Typing: typing == "active"}) //nolint:errcheck // best effort
 		}
-		return c.relay(m, to, text) // nobody wants to read it later
+		return c.relay(m, to, text) // not worth storing
 	case isAction:
 		text, attributes[parley.AttrKind] = strings.TrimSuffix(action, ctcp), parley.KindAction
 	case m.Command == "NOTICE":
@@ -104,20 +105,22 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	attributes[parley.AttrTags] = formatTags(tags)
 	text, attributes[parley.AttrFile] = c.g.cutUpload(text)
 	isRoom, echo := strings.HasPrefix(to, "#"), c.has(capEchoMessage)
-	// A room shows the message to everybody in the same order. The copy of a direct message may be
-	// missing in the watch, and one label can stand for several messages. These echoes are answers.
-	answer := !isRoom || c.response.label != "" && strings.Contains(m.Params[0], ",")
+	// The echo of a room message normally comes through the watch, so that all members see the same
+	// order. Echo at once instead for a direct message, whose copy the watch may never yield, and
+	// for a labeled command with several targets, which needs a single response.
+	echoNow := !isRoom || c.response.label != "" && strings.Contains(m.Params[0], ",")
 	send := parley.Send{From: c.nick, To: to, Body: text, Attributes: parley.MakeAttributes(attributes)}
-	r, err := c.submit(send, sentMessage{label: c.response.label, echoed: answer})
+	r, err := c.submit(send, sentMessage{label: c.response.label, echoed: echoNow})
 	switch {
 	case err != nil || r.Code != parley.CodeOK:
 		return c.sendRefusal(m.Command, to, r, err)
-	case !answer && echo:
-		c.response.label = "" // the echo has it
+	case !echoNow && echo:
+		c.response.label = "" // the echo from the watch carries the label
 	case echo:
 		msg := parley.Message{ID: r.Message, From: c.nick, To: to, Body: text, Time: time.Now(), Attributes: send.Attributes}
-		if kept, err := (&history{c: c, target: to}).page(r.Message+1, 0, 1); err == nil && len(kept.Messages) > 0 && kept.Messages[0].ID == r.Message {
-			msg.Time, msg.Attributes = kept.Messages[0].Time, kept.Messages[0].Attributes
+		stored, err := (&history{c: c, target: to}).page(r.Message+1, 0, 1)
+		if err == nil && len(stored.Messages) > 0 && stored.Messages[0].ID == r.Message {
+			msg.Time, msg.Attributes = stored.Messages[0].Time, stored.Messages[0].Attributes
 		}
 		for l := range c.messageLines(&msg, false) {
 			c.reply(l)
@@ -131,7 +134,11 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	return line{}
 }
 
-// submit sends a message, and remembers that it comes from this client.
+// maxSent limits mailWatcher.sent. Without DM history, direct messages never come back through the
+// watch, so their records would pile up.
+const maxSent = 100
+
+// submit sends a message to the cluster, and records that it came from this client.
 func (c *conn) submit(send parley.Send, mine sentMessage) (parley.Result, error) {
 	m := &c.mail
 	m.sending.Lock()
@@ -140,22 +147,26 @@ func (c *conn) submit(send parley.Send, mine sentMessage) (parley.Result, error)
 	if err != nil || r.Code != parley.CodeOK {
 		return r, err
 	}
-	mine.id, mine.label = r.Message, strings.Clone(mine.label) // without the rest of its line
-	if m.sent = append(m.sent, mine); len(m.sent) > 100 {      // the cluster keeps no talks, so the watch does not bring them
+	mine.id = r.Message
+	mine.label = strings.Clone(mine.label) // do not keep the whole line alive
+	m.sent = append(m.sent, mine)
+	if len(m.sent) > maxSent {
 		m.sent = m.sent[1:]
 	}
 	c.g.apply(c, messageSent{send.To, r.Message})
 	return r, nil
 }
 
-// controlOffset is where control characters are in [parley.AttrTags]: in a range for private use. Attributes cannot have them.
+// controlOffset shifts control characters into a Unicode private use area when tags are stored in
+// [parley.AttrTags], because attributes cannot contain control characters.
 const controlOffset = 0x10ff00
 
-// formatTags returns client-only tags as an attribute.
+// formatTags encodes client-only tags as the value of [parley.AttrTags].
 func formatTags(tags map[string]string) string {
 	var b strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(tags)) {
-		if b.WriteString(key); tags[key] != "" {
+		b.WriteString(key)
+		if tags[key] != "" {
 			b.WriteString("=" + ircmsg.EscapeTagValue(tags[key]))
 		}
 		b.WriteByte(';')
@@ -168,7 +179,7 @@ func formatTags(tags map[string]string) string {
 	}, b.String())
 }
 
-// parseTags is the inverse of formatTags. Anybody can send the attribute, so it may be anything.
+// parseTags is the inverse of formatTags. Its input is untrusted: any client can set the attribute.
 func parseTags(text string) map[string]string {
 	tags := make(map[string]string)
 	text = strings.Map(func(r rune) rune {
@@ -183,7 +194,7 @@ func parseTags(text string) map[string]string {
 	return tags
 }
 
-// sendRefusal returns the refusal of a message.
+// sendRefusal returns the error reply for a message that was refused or got no answer.
 func (c *conn) sendRefusal(command, to string, r parley.Result, err error) line {
 	name := to
 	isRoom := strings.HasPrefix(to, "#")
@@ -202,8 +213,8 @@ func (c *conn) sendRefusal(command, to string, r parley.Result, err error) line 
 	return c.numeric(rplTryAgain, command, "the message to "+name+" was refused: "+r.Err().Error())
 }
 
-// maySend returns a refusal if the client cannot send to a user or a room, and else an empty line.
-// Nobody gets a line of the client that the cluster does not store before this.
+// maySend asks the cluster whether the client may send to a user or room. It returns the error reply,
+// or a zero line if it may. Text that reaches others without being stored must pass this check.
 func (c *conn) maySend(command, to string) line {
 	r, err := c.get(parley.MaySend{From: c.nick, To: to})
 	if err != nil || r.Code != parley.CodeOK {
@@ -212,7 +223,7 @@ func (c *conn) maySend(command, to string) line {
 	return line{}
 }
 
-// relay passes a message on to the clients that are here, and keeps it nowhere.
+// relay forwards a message to the recipient's IRC clients on all nodes, without storing it.
 func (c *conn) relay(m *ircmsg.Message, to, text string) line {
 	if refusal := c.maySend(m.Command, to); refusal.command != "" {
 		return refusal
@@ -230,22 +241,23 @@ func (c *conn) relay(m *ircmsg.Message, to, text string) line {
 		p.Params = append(p.Params, text)
 	}
 	c.g.broadcast(peerEvent{Line: p})
-	if l := c.g.deliverLine(p, c); c.has(capEchoMessage) {
+	l := c.g.deliverLine(p, c)
+	if c.has(capEchoMessage) {
 		c.reply(l)
 	}
 	return line{}
 }
 
-// wouldMisattribute returns whether the client would take a message for a talk with itself: its user has sent it to
-// another person.
+// wouldMisattribute reports whether msg is the user's own direct message to somebody else, and the
+// client does not expect such copies. It would show the message as a conversation with itself.
 func (c *conn) wouldMisattribute(msg *parley.Message) bool {
 	if c.has(capEchoMessage|capSelfMessage) || msg.To == "" || strings.HasPrefix(msg.To, "#") {
 		return false
 	}
-	return fold(msg.To) != c.key && msg.Attributes.Kind() != parley.KindRedaction // that answers a REDACT
+	return fold(msg.To) != c.key && msg.Attributes.Kind() != parley.KindRedaction // a REDACT needs its reply
 }
 
-// echo shows the client its own message in a room.
+// echo sends the client its own room message, with the label of the command that sent it.
 func (c *conn) echo(msg *parley.Message, mine sentMessage) {
 	lines := slices.Collect(c.messageLines(msg, false))
 	switch {
@@ -259,15 +271,18 @@ func (c *conn) echo(msg *parley.Message, mine sentMessage) {
 		for i := range lines {
 			lines[i].batch = batch
 		}
-		open := line{source: c.g.server, command: "BATCH", params: []string{"+" + batch, "labeled-response"}, label: mine.label}
-		lines = append(append([]line{open}, lines...), line{source: c.g.server, command: "BATCH", params: []string{"-" + batch}})
+		params := []string{"+" + batch, "labeled-response"}
+		open := line{source: c.g.server, command: "BATCH", params: params, label: mine.label}
+		end := line{source: c.g.server, command: "BATCH", params: []string{"-" + batch}}
+		lines = slices.Concat([]line{open}, lines, []line{end})
 	}
 	c.sendLines(slices.Values(lines))
 }
 
-// sendMessage queues a message of the watch, which flushes the outbox. old is as for said.
+// sendMessage queues a message from the watch, which flushes the outbox afterwards. A short, live
+// message is encoded once for all clients with the same capabilities. old is true for the backlog.
 func (c *conn) sendMessage(msg *parley.Message, old bool) {
-	if old || len(msg.Body) > 8*maxBody || strings.Count(msg.Body, "\n") > 16 { // these can be many lines
+	if old || len(msg.Body) > 8*maxBody || strings.Count(msg.Body, "\n") > 16 { // may be many lines
 		c.sendLines(c.messageLines(msg, old))
 		return
 	}
@@ -280,22 +295,23 @@ func (c *conn) sendMessage(msg *parley.Message, old bool) {
 	}))
 }
 
-// messageLines returns a message as lines for the client. old says that it is from before the connection.
+// messageLines converts a message to IRC lines for the client. old is true for a message from before
+// the connection.
 //
-// A message can be 1,000 lines. So each is made when the client takes it.
+// A message can have 1,000 lines, so they are produced lazily.
 func (c *conn) messageLines(msg *parley.Message, old bool) iter.Seq[line] {
 	return c.messageLinesFor(capability(c.caps.Load()), msg, old)
 }
 
-// messageLinesFor is said for certain capabilities. The lines for a room depend on nothing else of the client, because
-// other clients get them, too.
+// messageLinesFor is like messageLines, for the given capabilities. For a room message, the result
+// must not depend on anything else about the client, because it is cached and shared.
 func (c *conn) messageLinesFor(caps capability, msg *parley.Message, old bool) iter.Seq[line] {
 	only := func(lines ...line) iter.Seq[line] { return slices.Values(lines) }
 	values := msg.Attributes.Map()
 	to, from := cmp.Or(msg.To, c.currentNick()), nickOf(msg.From)
 	c.g.mu.RLock()
 	l := c.g.lineOf(from, "PRIVMSG")
-	if u := c.g.users[fold(from)]; u != nil && msg.ID < u.Protected { // anybody can have sent it
+	if u := c.g.users[fold(from)]; u != nil && msg.ID < u.Protected { // sent before the user had a password
 		l.account = ""
 	}
 	c.g.mu.RUnlock()
@@ -327,18 +343,18 @@ func (c *conn) messageLinesFor(caps capability, msg *parley.Message, old bool) i
 		}
 		return only(l)
 	case parley.KindEdit:
-		if msg.Body == "" { // its message was taken back
+		if msg.Body == "" { // the edited message was redacted
 			return only()
 		}
-		if values[parley.AttrName]+values[parley.AttrHook] != "" { // no bot must answer a program
+		if values[parley.AttrName]+values[parley.AttrHook] != "" { // from a bot or webhook: bots do not reply to a NOTICE
 			l.command = "NOTICE"
 		}
 		text = "(correction) " + text
 	case parley.KindRedacted:
 		return only()
 	case parley.KindMissing:
-		l = line{source: c.g.server, command: "NOTICE", params: []string{to, "Older messages of " + to + " are no longer kept."}, time: msg.Time}
-		return only(l)
+		params := []string{to, "Older messages of " + to + " are no longer kept."}
+		return only(line{source: c.g.server, command: "NOTICE", params: params, time: msg.Time})
 	}
 	if msg.Attributes.Urgent() {
 		text = "(urgent) " + text
@@ -362,8 +378,8 @@ func (c *conn) messageLinesFor(caps capability, msg *parley.Message, old bool) i
 			if !yield(l) {
 				return
 			}
-			l.id = ""                                   // two lines with one ID would be one message
-			if len(values[parley.AttrTags]) > maxBody { // or 1,000 short lines would be megabytes
+			l.id = ""                                   // clients would drop further lines with the same ID as duplicates
+			if len(values[parley.AttrTags]) > maxBody { // large tags on 1,000 lines would be megabytes
 				l.tags = nil
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-const maxModes = 4 // with a parameter, in one command
+const maxModes = 4 // modes with a parameter in one MODE command
 
 // mode runs MODE.
 func (c *conn) mode(m *ircmsg.Message) error {
@@ -34,8 +34,8 @@ func (c *conn) mode(m *ircmsg.Message) error {
 	return nil
 }
 
-// modesOf returns the modes of a room. Only members speak in a room, and only moderators set its
-// topic. So n and t are always there.
+// modesOf returns a room's settings as channel modes. +n and +t are always set, because only members
+// can send to a room, and only moderators can set its topic.
 func modesOf(s *parley.RoomSettings) string {
 	modes := "+nt"
 	for _, flag := range roomFlags {
@@ -46,7 +46,7 @@ func modesOf(s *parley.RoomSettings) string {
 	return modes
 }
 
-// roleModeArg is a mode that is the role of a user.
+// roleModeArg is a channel mode with a parameter that changes a user's role: o, b or I.
 type roleModeArg struct {
 	sign string
 	on   bool
@@ -80,7 +80,7 @@ func (c *conn) roomMode(name, modes string, params []string) {
 			}
 		default:
 			c.reply(c.numeric(errUnknownMode, sign, "is unknown mode char to me"))
-			if len(params) > 0 && (strings.Contains("aehkqv", sign) || sign == "l" && on) { // elsewhere, these have one
+			if len(params) > 0 && (strings.Contains("aehkqv", sign) || sign == "l" && on) { // skip the parameter that these take on other servers
 				params = params[1:]
 			}
 		}
@@ -116,7 +116,8 @@ func (c *conn) roomMode(name, modes string, params []string) {
 func (c *conn) roleMode(r *room, m roleModeArg) {
 	nick, ok := maskedNick(m.who)
 	if !ok {
-		c.reply(c.numeric(errInvalidModeParam, r.name, m.sign, m.who, "name one user, as in nick!*@*: users have no addresses here"))
+		const text = "name one user, as in nick!*@*: users have no addresses here"
+		c.reply(c.numeric(errInvalidModeParam, r.name, m.sign, m.who, text))
 		return
 	}
 	c.g.mu.RLock()
@@ -129,7 +130,8 @@ func (c *conn) roleMode(r *room, m roleModeArg) {
 			c.reply(c.numeric(errUserNotInChannel, nick, r.name, "They aren't on that channel"))
 			return
 		}
-		if role = parley.RoomMember; m.on {
+		role = parley.RoomMember
+		if m.on {
 			role = max(was, parley.RoomModerator)
 		}
 	case "b":
@@ -149,7 +151,8 @@ func (c *conn) roleMode(r *room, m roleModeArg) {
 	c.setRole("MODE", r, roleChanged{User: nick, Role: role})
 }
 
-// maskedNick returns the nick in a mask that means one user, by the nick or by the host.
+// maskedNick returns the user that a ban or invite mask names, by nick or by host. ok is false if the
+// mask does not name exactly one user.
 func maskedNick(mask string) (nick string, ok bool) {
 	nick, _, _ = strings.Cut(mask, "!")
 	_, host, _ := strings.Cut(mask, "@")
@@ -182,8 +185,8 @@ func (c *conn) listRole(name, sign string) {
 	c.reply(c.numeric(end, r.Room.Name, text))
 }
 
-// userModes are the modes of users: bot, invisible, operator, and who wants to get WALLOPS. Nobody
-// is an operator, because administrators use 'parley admin'.
+// userModes are the supported user modes: bot, invisible, operator and WALLOPS. Nobody can become an
+// IRC operator, because administrators use 'parley admin'.
 const userModes = "Biow"
 
 // userMode runs MODE for a user.
@@ -198,7 +201,8 @@ func (c *conn) userMode(m *ircmsg.Message) {
 	case len(m.Params) == 1:
 		c.reply(c.numeric(rplUserModeIs, "+"+c.userModes))
 	default:
-		on, unknown, added, removed := true, false, "", ""
+		on, unknown := true, false
+		var added, removed string
 		for _, sign := range strings.Split(m.Params[1], "") {
 			has := strings.Contains(c.userModes, sign)
 			switch {
@@ -227,7 +231,7 @@ func (c *conn) userMode(m *ircmsg.Message) {
 	}
 }
 
-// formatModes returns modes that were given and removed, such as "+i-s".
+// formatModes formats a mode change, such as "+i-s".
 func formatModes(added, removed string) (signs string) {
 	if added != "" {
 		signs = "+" + added
@@ -238,11 +242,11 @@ func formatModes(added, removed string) (signs string) {
 	return signs
 }
 
-// userExists returns whether there is a user.
+// userExists reports whether there is a user with this name, online or not.
 func (c *conn) userExists(name string) bool {
 	if name == "" || strings.HasPrefix(name, "#") {
 		return false
 	}
-	r, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1}) // of the talk with the user
+	r, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1}) // the DM history with an unknown user is refused
 	return err == nil && r.Code == parley.CodeOK
 }

@@ -15,25 +15,25 @@ const (
 	multilineLines = 100
 	tagConcat      = "draft/multiline-concat"
 
-	// attrCuts is the attribute with the places where a client has cut long lines, in bytes. Others
-	// get the same parts.
+	// attrCuts is the message attribute with the byte offsets at which the sender split long lines,
+	// so that recipients get the same parts.
 	attrCuts = "cuts"
-	maxCuts  = 100 // bytes of the attribute
+	maxCuts  = 100 // maximum length of that attribute, in bytes
 )
 
-// multiline is the message that a client sends as a batch.
+// multiline collects a message that a client is sending as a batch.
 type multiline struct {
-	batch  string // "": none
+	batch  string // ID of the open batch, or ""
 	target string
 	label  string
-	first  ircmsg.Message // its command and tags are those of the message
+	first  ircmsg.Message // supplies the command and the tags of the whole message
 	lines  int
 	text   strings.Builder
 	cuts   []string
-	failed []string // the failure that the end of the batch gets
+	failed []string // FAIL code and parameters to reply with when the batch ends; nil if it is valid
 }
 
-// add adds a line to the batch. It returns false if the line is a message of its own.
+// add reports whether m belongs to the open batch, and if so consumes it.
 func (b *multiline) add(m *ircmsg.Message) bool {
 	_, batch := m.GetTag("batch")
 	if b.batch == "" || batch != b.batch {
@@ -44,7 +44,9 @@ func (b *multiline) add(m *ircmsg.Message) bool {
 	}
 	concat := m.HasTag(tagConcat)
 	switch {
-	case len(m.Params) < 2 || m.Command == "TAGMSG" || b.lines > 0 && m.Command != b.first.Command || concat && (b.lines == 0 || m.Params[1] == ""):
+	case len(m.Params) < 2, m.Command == "TAGMSG",
+		b.lines > 0 && m.Command != b.first.Command,
+		concat && (b.lines == 0 || m.Params[1] == ""):
 		b.fail("MULTILINE_INVALID", "Invalid line in a multiline batch")
 		return true
 	case fold(m.Params[0]) != fold(b.target):
@@ -57,7 +59,8 @@ func (b *multiline) add(m *ircmsg.Message) bool {
 	default:
 		b.text.WriteByte('\n')
 	}
-	if b.lines++; b.lines > multilineLines {
+	b.lines++
+	if b.lines > multilineLines {
 		b.fail("MULTILINE_MAX_LINES", strconv.Itoa(multilineLines), "Too many lines")
 	}
 	if b.text.Len()+len(m.Params[1]) > multilineBytes {
@@ -69,16 +72,17 @@ func (b *multiline) add(m *ircmsg.Message) bool {
 	return true
 }
 
-// fail makes the batch end with a failure.
+// fail marks the batch as invalid. The client gets the failure when it ends the batch.
 func (b *multiline) fail(failure ...string) { b.failed = failure }
 
 // batchCommand runs BATCH.
 func (c *conn) batchCommand(m *ircmsg.Message) error {
 	b, name := &c.multiline, m.Params[0]
+	opensMultiline := strings.HasPrefix(name, "+") && len(m.Params) == 3 && m.Params[1] == "draft/multiline"
 	switch {
-	case strings.HasPrefix(name, "+") && len(m.Params) == 3 && m.Params[1] == "draft/multiline" && c.has(capMultiline) && b.batch == "":
+	case opensMultiline && c.has(capMultiline) && b.batch == "":
 		*b = multiline{batch: name[1:], target: m.Params[2], label: c.response.label, first: *m}
-		c.response.label = "" // the end of the batch has the answer
+		c.response.label = "" // the response comes when the batch ends
 	case b.batch != "" && name == "-"+b.batch:
 		done := c.multiline
 		c.multiline = multiline{}
@@ -90,7 +94,8 @@ func (c *conn) batchCommand(m *ircmsg.Message) error {
 			c.fail("BATCH", "MULTILINE_INVALID", "The message has no text")
 		default:
 			done.first.SetTag(attrCuts, strings.Join(done.cuts, ","))
-			if l := c.sendTo(&done.first, done.target, done.text.String()); l.command != "" && done.first.Command != "NOTICE" {
+			l := c.sendTo(&done.first, done.target, done.text.String())
+			if l.command != "" && done.first.Command != "NOTICE" {
 				c.reply(l)
 			}
 		}
@@ -100,7 +105,8 @@ func (c *conn) batchCommand(m *ircmsg.Message) error {
 	return nil
 }
 
-// multilineBatch returns a message as a batch. l has its source and tags.
+// multilineBatch returns the parts of a message as a draft/multiline batch. l supplies the source,
+// the command and the tags.
 func multilineBatch(l line, to string, parts []part) iter.Seq[line] {
 	return func(yield func(line) bool) {
 		name := newBatchID()
@@ -122,7 +128,7 @@ func multilineBatch(l line, to string, parts []part) iter.Seq[line] {
 	}
 }
 
-// parseCuts returns the places in attrCuts. Anybody can send the attribute, so it may be anything.
+// parseCuts parses the value of attrCuts. Its input is untrusted: any client can set the attribute.
 func parseCuts(text string) (cuts []int) {
 	for s := range strings.SplitSeq(text, ",") {
 		if n, err := strconv.Atoi(s); err == nil {

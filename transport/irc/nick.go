@@ -8,19 +8,23 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// connReplaced ends the work of a conn, and another one goes on with the connection.
+// connReplaced is returned by a NICK command to make serve continue the connection with a new conn.
 type connReplaced struct{ conn *conn }
 
 func (connReplaced) Error() string { return "the client has another nick" }
 
-// rename makes the client another user, who joins the rooms of the client. The old user stays as
-// it is, and others see that the nick has changed. It is for users without a password.
+// rename runs NICK after registration, for a user without a password. Users cannot be renamed, so the
+// client logs in as another user, who joins the same rooms. The old user is left as it is. Other IRC
+// clients see an ordinary nick change.
 func (c *conn) rename(nick string) error {
 	next := newConn(c.g, c.nc)
-	next.in, next.out, next.rateLimit, next.memory = c.in, c.out, c.rateLimit, c.memory
-	next.setContext(c.parent) // not c.ctx, because the contexts of thousands of nicks would stay in memory
+	next.in, next.out = c.in, c.out
+	next.rateLimit = c.rateLimit
+	next.memory = c.memory
+	next.setContext(c.parent) // not c.ctx, or each nick change would keep the previous context alive
 	next.caps.Store(c.caps.Load())
-	next.capVersion, next.username, next.realname, next.nick = c.capVersion, c.username, c.realname, nick
+	next.capVersion = c.capVersion
+	next.nick, next.username, next.realname = nick, c.username, c.realname
 	ok, err := next.logInByNick()
 	for _, l := range next.response.lines {
 		l.params[0] = c.nick
@@ -32,7 +36,7 @@ func (c *conn) rename(nick string) error {
 	}
 	roles := make(map[string]parley.RoomRole)
 	for _, name := range c.roomNames() {
-		r, err := next.get(parley.History{Of: name, By: next.nick, Limit: 1, AsSent: true}) // as in joinRoom
+		r, err := next.get(parley.History{Of: name, By: next.nick, Limit: 1, AsSent: true}) // tests membership
 		if err == nil && r.Code == parley.CodePermissionDenied {
 			r, err = next.do(parley.SetRole{Room: name, By: next.nick, Role: parley.RoomMember})
 		}
@@ -43,7 +47,8 @@ func (c *conn) rename(nick string) error {
 		if !c.owns(name) { // only owners can pass their rights on
 			continue
 		}
-		if r, err := c.do(parley.SetRole{Room: name, By: c.nick, User: next.nick, Role: parley.RoomOwner}); err == nil && r.Code == parley.CodeOK {
+		r, err = c.do(parley.SetRole{Room: name, By: c.nick, User: next.nick, Role: parley.RoomOwner})
+		if err == nil && r.Code == parley.CodeOK {
 			roles[fold(name)] = parley.RoomOwner
 		}
 	}
@@ -53,7 +58,8 @@ func (c *conn) rename(nick string) error {
 	next.registered, next.key = true, fold(next.nick)
 	c.mail.stop()
 	c.g.apply(next, clientReplaced{c, roles})
-	c.response.lines, next.response = append(c.response.lines, next.response.lines...), response{}
+	c.response.lines = append(c.response.lines, next.response.lines...)
+	next.response = response{}
 	next.mail.start()
 	return connReplaced{next}
 }
@@ -65,10 +71,10 @@ func (c *conn) owns(name string) bool {
 	return r != nil && r.role(c.nick) == parley.RoomOwner
 }
 
-// clientReplaced says that a client takes the place of an old one, which had another nick.
+// clientReplaced is the event that the acting conn takes over from old after a nick change.
 type clientReplaced struct {
 	old   *conn
-	roles map[string]parley.RoomRole // see nickChanged
+	roles map[string]parley.RoomRole // the new user's roles, by room key
 }
 
 func (e clientReplaced) applyTo(ro *roster) {
@@ -76,31 +82,36 @@ func (e clientReplaced) applyTo(ro *roster) {
 	ro.emit(next, ro.lineOf(old.nick, "NICK", next.nick))
 	rooms, monitored := maps.Clone(old.rooms), old.monitored
 	for _, r := range rooms {
-		r.refs++ // the client may be the only one
+		r.refs++ // keep the room in the roster even if this was its only client
 	}
 	clientClosed{old}.applyTo(ro)
 	nick := nickChanged{Was: old.nick, Now: next.profile(), Roles: e.roles}
 	ro.broadcast(peerEvent{Nick: &nick})
 	nick.applyTo(ro)
 	clientRegistered{next}.applyTo(ro)
-	changed := slices.DeleteFunc(slices.Clone(monitored), func(name string) bool { return fold(name) != old.key && fold(name) != next.key })
+	changed := slices.DeleteFunc(slices.Clone(monitored), func(name string) bool {
+		return fold(name) != old.key && fold(name) != next.key
+	})
 	monitorListChanged{next, monitored, changed}.applyTo(ro)
 	for _, r := range rooms {
 		if role := r.role(next.nick); role < parley.RoomMember {
 			ro.emit(next, r.partLine(next.nick, roleChanged{}))
-		} else if r.add(next); role == parley.RoomMember && r.role(old.nick) > role {
-			ro.emit(next, r.lineBy("", "MODE", r.name, "-o", next.nick))
+		} else {
+			r.add(next)
+			if role == parley.RoomMember && r.role(old.nick) > role {
+				ro.emit(next, r.lineBy("", "MODE", r.name, "-o", next.nick))
+			}
 		}
 		r.refs--
 		r.dropIfUnused()
 	}
 }
 
-// nickChanged says that a client has left a user, and is about to enter as another one.
+// nickChanged is the event that a client has left the user Was, and is about to register as Now.
 type nickChanged struct {
 	Was   string
 	Now   profile
-	Roles map[string]parley.RoomRole // of the new user in the rooms that it has joined, by folded name
+	Roles map[string]parley.RoomRole // the new user's roles in the rooms that it has joined, by room key
 }
 
 func (e nickChanged) applyTo(ro *roster) {
@@ -111,11 +122,13 @@ func (e nickChanged) applyTo(ro *roster) {
 			roles[r] = max(e.Roles[r.key], r.members[key].Role)
 		}
 	}
-	if old != nil && !old.offlineSince.IsZero() && !ro.isOnline(key) { // otherwise both are here, and the new one joins
+	// Announce a NICK only if one user goes and the other appears. Otherwise the new one just joins.
+	if old != nil && !old.offlineSince.IsZero() && !ro.isOnline(key) {
 		ro.notifyNeighbours(old.Name, ro.lineOf(old.Name, "NICK", e.Now.Name), 0)
 		ro.removeUser(old, "")
-		ro.addUser(e.Now, roles).offlineSince = time.Now() // until the client has entered
-		for r := range roles {                             // as the clients see it now
+		ro.addUser(e.Now, roles).offlineSince = time.Now() // until the client has registered
+		// After a NICK, clients assume that the user has kept the old roles.
+		for r := range roles {
 			r.members[key] = parley.RoomMembership{User: e.Now.Name, Role: r.role(e.Was)}
 		}
 	}

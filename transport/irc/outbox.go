@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// holdLimit is how many bytes may wait for a flush.
+	// holdLimit is how many bytes hold collects before it starts writing without a flush.
 	holdLimit = 8 << 10
-	// softLimit is how many bytes may wait for a client before its commands and messages
-	// pause. Messages wait in the mailbox.
+	// softLimit is the number of queued bytes at which backpressure begins: the client's commands
+	// and its watch pause, and new messages stay in the mailbox.
 	softLimit = 64 << 10
-	// hardLimit is how many bytes may wait at all, if the node has memory for them. What others do in the
-	// rooms of the client does not pause. So a client that does not read loses its connection.
+	// hardLimit is the number of queued bytes above which the connection is closed. Lines caused by
+	// other users, such as JOINs, cannot be paused, so a client that does not read gets there.
 	hardLimit = 1 << 20
-	// writeTimeout is how long a client may take no byte.
+	// writeTimeout is how long a write may make no progress before the connection is closed.
 	writeTimeout = 30 * time.Second
 )
 
@@ -31,13 +31,13 @@ type outbox struct {
 	writer transport.TimedWriter // only run uses it
 
 	mu      sync.Mutex
-	memory  fair.Account // for the queue, while the client does not read
+	memory  fair.Account // pays for the queued bytes
 	buf     []byte
-	cut     int           // where in buf a write begins; 0: anywhere
+	cut     int           // offset in buf at which a new write must begin; 0 if there is none
 	writing int           // bytes that run has taken from buf and not yet written
 	running bool          // run is running
 	closed  bool          // add discards lines
-	changed chan struct{} // closed when run has written something; nil: nobody waits
+	changed chan struct{} // closed when run has made progress; nil if nobody waits
 }
 
 func newOutbox(nc net.Conn, memory fair.Account) *outbox {
@@ -52,7 +52,7 @@ func (o *outbox) add(lines []byte) {
 	o.start()
 }
 
-// addAlone is add for a line that is not written together with the previous ones.
+// addAlone is like add, but the line is not combined with earlier ones in a single write.
 func (o *outbox) addAlone(line []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -61,16 +61,18 @@ func (o *outbox) addAlone(line []byte) {
 	o.start()
 }
 
-// hold is add for a caller that calls flush soon. Many messages are one write then, and need no other goroutine.
+// hold is like add, but leaves the writing to a flush, which the caller must call soon. This batches
+// many messages into one write, without starting a goroutine.
 func (o *outbox) hold(lines []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.queue(lines); len(o.buf) >= holdLimit {
+	o.queue(lines)
+	if len(o.buf) >= holdLimit {
 		o.start()
 	}
 }
 
-// flush writes the queue, unless another goroutine does.
+// flush writes the queue on the calling goroutine, unless another goroutine is writing already.
 func (o *outbox) flush() {
 	o.mu.Lock()
 	idle := !o.running
@@ -81,7 +83,8 @@ func (o *outbox) flush() {
 	}
 }
 
-// queue keeps lines, and does not change them. mu is held.
+// queue appends lines to the buffer, or closes the connection if they do not fit. It may retain the
+// slice, which other clients share, but never modifies it. The caller holds mu.
 func (o *outbox) queue(lines []byte) {
 	if o.closed || len(lines) == 0 {
 		return
@@ -98,7 +101,7 @@ func (o *outbox) queue(lines []byte) {
 	}
 }
 
-// start makes sure that the queue is written. mu is held.
+// start starts the writing goroutine if it is needed. The caller holds mu.
 func (o *outbox) start() {
 	if !o.running && len(o.buf) > 0 {
 		o.running = true
@@ -106,19 +109,19 @@ func (o *outbox) start() {
 	}
 }
 
-// full returns whether the client has to read before it gets more.
+// full reports whether the queue has reached softLimit.
 func (o *outbox) full() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return len(o.buf)+o.writing >= softLimit
 }
 
-// waitingSpace is about how much memory a connection has beside the queue while it waits: a page of
-// messages, and lines.
+// waitingSpace estimates the memory that a connection holds besides its queue while it is blocked in
+// wait: a page of messages, and their lines.
 const waitingSpace = 192 << 10
 
-// wait waits until less than softLimit is queued, or until ctx ends. If there is no memory for what waits, the
-// connection ends.
+// wait blocks until less than softLimit is queued, or until ctx ends. It closes the connection if the
+// client's memory quota cannot cover the wait.
 func (o *outbox) wait(ctx context.Context) error {
 	o.mu.Lock()
 	if size := len(o.buf) + o.writing; size >= softLimit && !o.memory.Cover(size+waitingSpace) {
@@ -160,8 +163,10 @@ func (o *outbox) run() {
 	defer o.mu.Unlock()
 	for {
 		b := o.buf
-		if o.buf = nil; o.cut > 0 {
-			b, o.buf, o.cut = b[:o.cut], b[o.cut:], 0
+		o.buf = nil
+		if o.cut > 0 {
+			b, o.buf = b[:o.cut], b[o.cut:]
+			o.cut = 0
 		}
 		o.writing = len(b)
 		for len(b) > 0 && !o.closed {
@@ -169,14 +174,16 @@ func (o *outbox) run() {
 			n, err := o.writer.Write(b[:min(len(b), softLimit)])
 			o.mu.Lock()
 			b = b[n:]
-			if o.writing = len(b); n == 0 && err != nil {
+			o.writing = len(b)
+			if n == 0 && err != nil {
 				o.closed = true
 				o.nc.Close()
 			}
 			o.notify()
 		}
 		if len(o.buf) == 0 || o.closed {
-			o.buf, o.cut, o.writing, o.running = nil, 0, 0, false
+			o.buf, o.cut = nil, 0
+			o.writing, o.running = 0, false
 			o.memory.Settle(0)
 			o.notify()
 			return
@@ -184,7 +191,7 @@ func (o *outbox) run() {
 	}
 }
 
-// notify wakes all goroutines in wait. mu is held.
+// notify wakes all goroutines in waitFor. The caller holds mu.
 func (o *outbox) notify() {
 	if o.changed != nil {
 		close(o.changed)

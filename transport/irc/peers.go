@@ -9,10 +9,11 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// The gateways tell each other what their clients do. Nothing of it is in the log, and nothing
-// depends on it but what people see at once.
+// The gateways of all nodes tell each other what their clients do. This is best effort and bypasses
+// the Raft log: it only serves to show changes at once, and no stored state depends on it.
 
-// peerEvent is a fact for the other gateways, or something that they pass on to clients. One field is set.
+// peerEvent is a roster event for the other gateways, or something that they pass on to their clients.
+// Exactly one field is set.
 type peerEvent struct {
 	Online  *userOnline      `json:",omitempty"`
 	Offline *userOffline     `json:",omitempty"`
@@ -25,7 +26,8 @@ type peerEvent struct {
 	Line   *relayedLine `json:",omitempty"`
 }
 
-// relayedLine is a line of a client for others, who are its first parameter.
+// relayedLine is a client's line that is forwarded to other clients without being stored. Params[0]
+// is the recipient: a user or a room.
 type relayedLine struct {
 	From, Command string
 	Params        []string
@@ -33,27 +35,28 @@ type relayedLine struct {
 	Tags          map[string]string `json:",omitempty"`
 }
 
-// peerUpdate is what one call tells a gateway.
+// peerUpdate is the body of a call from one gateway to another.
 type peerUpdate struct {
 	Instance string // start time of the sender's gateway; a new value means that the node has restarted
-	Full     bool   // the events are all that there is to know, so far
+	Full     bool   // a full resync begins: the events replace all that the receiver knew of the sender's users
 	Events   []peerEvent
 }
 
-// peer is the gateway of another node. Gateway.telling protects it.
+// peer is the gateway of another node. It is guarded by Gateway.peersMu.
 type peer struct {
-	queue     []peerEvent // it does not know them yet
-	needsFull bool        // it has to know everything. Then there is no queue
-	instance  string      // as in its news
-	sending   bool        // send is running
-	lastHeard time.Time   // when the last call came from it
+	queue     []peerEvent // not sent yet
+	needsFull bool        // it needs a full resync; until then nothing is queued
+	instance  string      // its last known peerUpdate.Instance
+	sending   bool        // runSender is running
+	lastHeard time.Time   // when its last call arrived
 }
 
 const (
-	heartbeat        = 5 * time.Second // between two calls; after three missing ones, the node has no clients
-	maxQueueForLarge = 1000            // events for a peer, after which the queue takes no long ones
-	maxQueue         = 20_000          // events for a peer, of about 500 bytes
-	// maxCallSize is the size at which a call takes no more events. No event is longer, so the call fits into a frame.
+	heartbeat        = 5 * time.Second // interval between calls; after three missed ones, a node's users count as disconnected
+	maxQueueForLarge = 1000            // queue length at which events that can be large are dropped
+	maxQueue         = 20_000          // queue length at which a full resync replaces the queue; an event has about 500 bytes
+	// maxCallSize is the size at which a call takes no more events. Larger events are dropped, so a
+	// call stays below twice this size and fits into a frame.
 	maxCallSize = wire.DefaultMaxFrame/2 - 1<<10
 	peerTimeout = 5 * time.Second
 )
@@ -65,9 +68,9 @@ func (g *Gateway) broadcastToPeers(e peerEvent) {
 	for node, p := range g.peers {
 		switch {
 		case p.needsFull:
-			continue // a tick begins to send everything
+			continue // the next tick starts the full resync
 		case (e.Line != nil || e.Nick != nil) && len(p.queue) >= maxQueueForLarge:
-			continue // these can be long, and nobody misses one
+			continue // these can be large, and losing one is harmless
 		case len(p.queue) >= maxQueue:
 			p.queue, p.needsFull = nil, true
 			continue
@@ -77,7 +80,7 @@ func (g *Gateway) broadcastToPeers(e peerEvent) {
 	}
 }
 
-// startSender makes sure that send runs. Gateway.telling is held.
+// startSender starts runSender for a peer unless it is running. The caller holds peersMu.
 func (g *Gateway) startSender(node string, p *peer) {
 	if !p.sending {
 		p.sending = true
@@ -85,18 +88,21 @@ func (g *Gateway) startSender(node string, p *peer) {
 	}
 }
 
-// runSender sends the queue to a node. It ends when the queue is empty, or when the node does not answer.
+// runSender sends updates to a peer until its queue is empty, or until it does not answer.
 func (g *Gateway) runSender(node string, p *peer) {
 	for more := true; more; {
-		update, began := g.nextUpdate(p), time.Now()
-		run, err := g.call(node, update)
+		update := g.nextUpdate(p)
+		began := time.Now()
+		instance, err := g.call(node, update)
 		g.peersMu.Lock()
 		if err != nil {
-			g.log.Debug("cannot tell another node who is here, retrying", "node", node, "error", err)
-			p.queue, p.needsFull, more = nil, true, p.lastHeard.After(began) // then it has just started
+			g.log.Debug("cannot tell another node who is online, retrying", "node", node, "error", err)
+			p.queue, p.needsFull = nil, true
+			more = p.lastHeard.After(began) // it has called meanwhile, so it has just started
 		} else {
-			if run != p.instance {
-				p.instance, p.needsFull = run, !update.Full
+			if instance != p.instance {
+				p.instance = instance
+				p.needsFull = !update.Full
 			}
 			more = len(p.queue) > 0 || p.needsFull
 		}
@@ -105,7 +111,8 @@ func (g *Gateway) runSender(node string, p *peer) {
 	}
 }
 
-// nextUpdate takes the events for one call from the queue.
+// nextUpdate takes the events for one call from a peer's queue. If the peer needs a full resync, it
+// first refills the queue with all users of this node.
 func (g *Gateway) nextUpdate(p *peer) peerUpdate {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -121,15 +128,16 @@ func (g *Gateway) nextUpdate(p *peer) peerUpdate {
 		}
 	}
 	for size := 0; size < maxCallSize && len(p.queue) > 0; p.queue = p.queue[1:] {
-		text, _ := json.Marshal(p.queue[0])                 // call reports an error
-		if size += len(text) + 1; len(text) < maxCallSize { // only lines and nicks can be longer
+		text, _ := json.Marshal(p.queue[0]) // call reports an error
+		size += len(text) + 1
+		if len(text) < maxCallSize { // only relayed lines and nick changes can be larger
 			update.Events = append(update.Events, p.queue[0])
 		}
 	}
 	return update
 }
 
-// peer returns the gateway of a node. Gateway.telling is held.
+// peer returns the state of a node's gateway, creating it if needed. The caller holds peersMu.
 func (g *Gateway) peer(node string) *peer {
 	if g.peers[node] == nil {
 		g.peers[node] = &peer{needsFull: true}
@@ -137,7 +145,8 @@ func (g *Gateway) peer(node string) *peer {
 	return g.peers[node]
 }
 
-func (g *Gateway) call(node string, update peerUpdate) (run string, err error) {
+// call sends an update to a node, and returns the instance ID of that node's gateway.
+func (g *Gateway) call(node string, update peerUpdate) (instance string, err error) {
 	body, err := json.Marshal(update)
 	if err != nil {
 		return "", err
@@ -152,12 +161,14 @@ func (g *Gateway) call(node string, update peerUpdate) (run string, err error) {
 func (g *Gateway) HandleCall(node string, body []byte) ([]byte, error) {
 	var update peerUpdate
 	if err := json.Unmarshal(body, &update); err != nil {
-		return nil, parley.Errorf(parley.CodeBadRequest, "news from %s: %v", node, err)
+		return nil, parley.Errorf(parley.CodeBadRequest, "update from %s: %v", node, err)
 	}
 	g.peersMu.Lock()
 	p := g.peer(node)
-	if p.lastHeard = time.Now(); p.instance != update.Instance { // it has started again, and knows nothing
-		p.instance, p.queue, p.needsFull = update.Instance, nil, true
+	p.lastHeard = time.Now()
+	if p.instance != update.Instance { // the peer has restarted, and knows nothing
+		p.instance = update.Instance
+		p.queue, p.needsFull = nil, true
 		g.startSender(node, p)
 	}
 	g.peersMu.Unlock()
@@ -170,11 +181,12 @@ func (g *Gateway) HandleCall(node string, body []byte) ([]byte, error) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	if g.silentNodes[node] {
-		return nil, nil // as if this gateway had started again, so the other one tells everything
+		return nil, nil // an empty instance ID looks like a restart, so the peer sends a full resync
 	}
 	return []byte(g.instanceID()), nil
 }
 
+// instanceID identifies this run of the gateway, so that peers can detect a restart.
 func (g *Gateway) instanceID() string { return g.started.Format(time.RFC3339Nano) }
 
 // applyPeerEvent applies an event of another node.
@@ -193,7 +205,9 @@ func (g *Gateway) applyPeerEvent(node string, e *peerEvent) {
 	case e.Room != nil:
 		g.apply(nil, e.Room)
 	case e.Shared != nil:
-		if asks := !e.Shared.Reply; g.warnShared(e.Shared.Name, asks) && asks {
+		isQuery := !e.Shared.Reply
+		hasClient := g.warnShared(e.Shared.Name, isQuery)
+		if hasClient && isQuery {
 			g.broadcast(peerEvent{Shared: &sharedNick{Name: e.Shared.Name, Reply: true}})
 		}
 	case e.Read != nil:
@@ -203,8 +217,8 @@ func (g *Gateway) applyPeerEvent(node string, e *peerEvent) {
 	}
 }
 
-// tick tells the other nodes that this one is alive, and notes which ones are not. It runs as long
-// as somebody is here.
+// tick sends heartbeats to the other nodes, and detects nodes that have stopped sending theirs. It
+// runs once per heartbeat while any IRC user is online.
 func (g *Gateway) tick() {
 	var nodes []string
 	if g.cfg.Nodes != nil {
@@ -233,8 +247,8 @@ func (g *Gateway) tick() {
 	g.apply(nil, heartbeatElapsed{})
 }
 
-// checkLeader tells the clients when this node loses or finds the other nodes. The clients stay, because
-// many would not connect again for minutes.
+// checkLeader sends the clients a notice when this node loses or regains the leader. It does not
+// disconnect them, because many would wait for minutes before they reconnect.
 func (g *Gateway) checkLeader() {
 	if g.cfg.Leadership == nil {
 		return
@@ -248,7 +262,8 @@ func (g *Gateway) checkLeader() {
 	}
 	text := "This node has found the other nodes again."
 	if alone {
-		text = "This node has lost the other nodes. New messages come when it finds them again, or when you connect to another node."
+		text = "This node has lost the other nodes. " +
+			"New messages come when it finds them again, or when you connect to another node."
 	}
 	for _, u := range g.users {
 		for c := range u.conns {
@@ -257,7 +272,8 @@ func (g *Gateway) checkLeader() {
 	}
 }
 
-// deliverLine gives a line to the clients of this node that it is for.
+// deliverLine sends a relayed line to its recipients on this node, and returns it for an echo. In a
+// room, the client except is skipped.
 func (g *Gateway) deliverLine(p *relayedLine, except *conn) line {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -265,7 +281,8 @@ func (g *Gateway) deliverLine(p *relayedLine, except *conn) line {
 	l.id = p.ID
 	l.addTags(p.Tags)
 	var conns map[*conn]struct{}
-	if u := g.users[fold(p.Params[0])]; u != nil { // first, because a question makes a room of any name
+	// Check users first: a query such as "NAMES bob" briefly puts a room of any name into the roster.
+	if u := g.users[fold(p.Params[0])]; u != nil {
 		conns, except = u.conns, nil // a client that writes to its own user gets the line, too
 	} else if r := g.rooms[fold(p.Params[0])]; r != nil {
 		conns = r.conns

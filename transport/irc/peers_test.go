@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestFullUpdateSpansCalls: what a node says about all its users can be more than one call takes.
+// TestFullUpdateSpansCalls: a full resync of a node's users can be too large for one call.
 func TestFullUpdateSpansCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)
@@ -22,7 +22,8 @@ func TestFullUpdateSpansCalls(t *testing.T) {
 	})
 }
 
-// TestFullUpdateAfterPause: the others forget the users of a node that stands still, although none of its calls fails.
+// TestFullUpdateAfterPause: the other nodes drop the users of a frozen node. It must send them again,
+// although none of its calls has failed.
 func TestFullUpdateAfterPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)

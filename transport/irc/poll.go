@@ -11,23 +11,27 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// This file talks with the cluster about rooms, and makes facts of its answers. picture.mu is not held.
+// This file polls the cluster for the state of rooms, and turns the results into roster events.
+// Its functions are called without roster.mu.
 
 const (
-	// minPoll and maxPoll are the limits of the time between two looks at a room. The time
-	// is short after something has happened in the room.
+	// minPoll and maxPoll bound the interval between background polls of a room. It backs off
+	// exponentially, and is reset by activity in the room.
 	minPoll, maxPoll = 2 * time.Second, 16 * time.Second
-	// pollRate is the maximum number of such looks of a node in a second. The time between
-	// them is longer if there are many rooms.
+	// pollRate is the node's rate limit for background polls, per second. With many rooms, the
+	// interval grows to stay below it.
 	pollRate = 100
-	// eventDelay is how long a look waits for the facts of commands and other gateways, which know who has made a change.
+	// eventDelay is how long a poll result yields to events from local commands and other gateways.
+	// Those are preferred because they name the author of a change.
 	eventDelay = 250 * time.Millisecond
-	// senderDelay is how long a message waits for the JOIN of its sender. Strangers can keep a look waiting.
+	// senderDelay is how long a message may be held back so that its sender's JOIN comes first. It
+	// is short because an attacker can stall the poll that finds the sender.
 	senderDelay = 100 * time.Millisecond
 )
 
-// lockOrder waits for the facts of running commands, but not for long. A command waits in the share of its client's
-// address, so a stranger could hold up the whole room. The next look repairs facts that come in the wrong order.
+// lockOrder serializes the room's commands and polls, so that their events are applied in order. It
+// gives up after eventDelay: a command can be stalled by the quota of its client's address, and an
+// attacker must not block the whole room. The next poll repairs events that were out of order.
 func (r *room) lockOrder() (done func()) {
 	select {
 	case r.orderLock <- struct{}{}:
@@ -37,7 +41,7 @@ func (r *room) lockOrder() (done func()) {
 	}
 }
 
-// do runs a command that changes the room. If it succeeds, the fact is true.
+// do runs a command that changes the room, and applies e to the roster if it succeeds.
 func (r *room) do(c *conn, cmd parley.Command, e event) (parley.Result, error) {
 	defer r.lockOrder()()
 	result, err := c.do(cmd)
@@ -47,13 +51,14 @@ func (r *room) do(c *conn, cmd parley.Command, e event) (parley.Result, error) {
 	return result, err
 }
 
-// pollOptions is what a look asks beside the settings and the members of a room.
+// pollOptions selects extra data for a poll, beyond the room's settings and members.
 type pollOptions struct {
-	presence bool     // who has an open client; all nodes are asked
-	users    []string // the roles of these users, however large the room is
+	presence bool     // find out who is online, which queries all nodes
+	users    []string // include the roles of these users even if the member list is truncated
 }
 
-// poll brings the room up to date, with the rights of a client. The result is that of [parley.ShowRoom].
+// poll refreshes the room in the roster, using the rights of client c. It returns the result of
+// [parley.ShowRoom].
 func (r *room) poll(c *conn, opts pollOptions) (parley.Result, error) {
 	p, err := r.beginPoll(c, opts)
 	if err != nil {
@@ -73,7 +78,8 @@ func (p *pollResult) apply() {
 	p.room.roster.apply(nil, p)
 }
 
-// beginPoll asks who is here, if that is needed. It waits for slow nodes, so no lock is held.
+// beginPoll starts a poll, and queries who is online if opts asks for that or the room has never been
+// polled. That query waits for slow nodes, so no lock is held.
 func (r *room) beginPoll(c *conn, opts pollOptions) (*pollResult, error) {
 	p := &pollResult{room: r, began: time.Now(), requester: c.key, included: keysOf(opts.users)}
 	r.roster.mu.RLock()
@@ -83,14 +89,14 @@ func (r *room) beginPoll(c *conn, opts pollOptions) (*pollResult, error) {
 		return p, nil
 	}
 	present, err := c.get(parley.Presence{Conversation: r.key, By: c.nick})
-	if err == nil && present.Code == parley.CodeOK { // only members may know
+	if err == nil && present.Code == parley.CodeOK { // presence is visible only to members
 		p.online = keysOf(present.Names)
 		maps.Copy(p.included, p.online)
 	}
 	return p, err
 }
 
-// query asks for the settings and the members.
+// query fetches the room's settings and members.
 func (p *pollResult) query(c *conn) (parley.Result, error) {
 	r := p.room
 	r.roster.mu.RLock()
@@ -105,7 +111,8 @@ func (p *pollResult) query(c *conn) (parley.Result, error) {
 	if result.Reason == parley.ReasonRemovedFromRoom {
 		p.removed = map[string]bool{p.requester: true}
 	}
-	if p.found = result.Room; p.found != nil {
+	p.found = result.Room
+	if p.found != nil {
 		p.removed = keysOf(p.found.Removed)
 		p.members = make(map[string]parley.RoomMembership, len(p.found.Members))
 		for _, m := range p.found.Members {
@@ -115,7 +122,8 @@ func (p *pollResult) query(c *conn) (parley.Result, error) {
 	return result, err
 }
 
-// describesRoom returns whether the cluster has said something about the room.
+// describesRoom reports whether a ShowRoom result is conclusive: it has the room, or says that the
+// client can see no such room.
 func describesRoom(r parley.Result, err error) bool {
 	return err == nil && (r.Room != nil || r.Code == parley.CodeNoSuchUser)
 }
@@ -128,29 +136,30 @@ func keysOf(names []string) map[string]bool {
 	return keys
 }
 
-// admit takes a client into the room, if its user is a member. by is as for picture.apply. read is the user's read
-// marker, 0 for a new member.
-func (r *room) admit(by, c *conn, read parley.MessageID) {
+// admit adds client c to the room if its user is a member. actor is passed to roster.apply. read is
+// the user's read marker, or 0 for a new member.
+func (r *room) admit(actor, c *conn, read parley.MessageID) {
 	marker := ""
 	if c.has(capReadMarker) {
 		marker = formatMarker((&history{c: c, target: r.key}).markerTime(read))
 	}
-	r.roster.apply(by, clientAdmitted{r, c, marker})
+	r.roster.apply(actor, clientAdmitted{r, c, marker})
 	r.polling.Do(func() { c.g.schedulePoll(r, minPoll, time.Now()) })
 }
 
-// schedulePoll looks at a room from time to time, as long as it is in the picture. wait is the time between the last
-// poll and the next one, unless something happens in the room.
+// schedulePoll polls a room in the background for as long as it is in the roster. The next poll is
+// due wait after last, or sooner if there is activity in the room.
 func (g *Gateway) schedulePoll(r *room, wait time.Duration, last time.Time) {
 	time.AfterFunc(minPoll, func() {
 		g.mu.RLock()
-		forgotten, least := g.rooms[r.key] != r, time.Duration(len(g.rooms))*time.Second/pollRate
+		dropped := g.rooms[r.key] != r
+		least := time.Duration(len(g.rooms)) * time.Second / pollRate
 		g.mu.RUnlock()
 		if r.pollSoon.Swap(false) {
 			wait = minPoll
 		}
 		switch {
-		case forgotten:
+		case dropped:
 		case time.Since(last) < max(wait, least):
 			g.schedulePoll(r, wait, last)
 		default:
@@ -160,7 +169,8 @@ func (g *Gateway) schedulePoll(r *room, wait time.Duration, last time.Time) {
 	})
 }
 
-// pollAsAnyClient looks at a room with the rights of one of its clients. If the room is gone for that client, the next one asks.
+// pollAsAnyClient polls a room with the rights of one of its clients. If that client can no longer
+// see the room, it tries the next one.
 func (g *Gateway) pollAsAnyClient(r *room) {
 	g.mu.RLock()
 	conns := slices.Collect(maps.Keys(r.conns))
@@ -170,23 +180,26 @@ func (g *Gateway) pollAsAnyClient(r *room) {
 		g.pollSlots.Acquire(context.Background(), address, 1) //nolint:errcheck // the context never ends
 		p, err := r.beginPoll(c, pollOptions{presence: true})
 		answered := err == nil && describesRoom(p.query(c))
-		if g.pollSlots.Release(address, 1); !answered {
+		g.pollSlots.Release(address, 1)
+		if !answered {
 			return // the next poll may succeed
 		}
 		if i == 0 {
 			time.Sleep(eventDelay)
 		}
-		if p.apply(); p.found != nil {
+		p.apply()
+		if p.found != nil {
 			return
 		}
 	}
 }
 
-// ensureJoined makes sure that the client is in the room of a message. The user may have joined elsewhere. from is the
-// folded name of the sender.
+// ensureJoined prepares the client for a message to the room to. It admits the client if its user
+// has joined through another client, and tries to announce the sender if it is not listed yet. from
+// is the sender's key, and old is true for a message from before the connection.
 func (c *conn) ensureJoined(to, from string, old bool) {
 	c.g.mu.RLock()
-	r := c.rooms[to] // most names are their own key, and this runs for each member
+	r := c.rooms[to] // fast path, run for each member: most names need no folding
 	if r == nil {
 		r = c.rooms[fold(to)]
 	}
@@ -204,18 +217,20 @@ func (c *conn) ensureJoined(to, from string, old bool) {
 	}
 }
 
-// checkSender looks at the room because somebody speaks who is not listed. A person's JOIN should come before
-// the message. Scripts are never listed, so all their messages together cause one look in a second.
+// checkSender polls the room because of a message from a sender who is not listed, so that clients
+// see the sender's JOIN first. Bots without a watch are never listed, so these polls have a rate
+// limit of one per second.
 func (r *room) checkSender(c *conn) {
 	r.senderMu.Lock()
 	defer r.senderMu.Unlock()
-	if r.pollSoon.Store(true); time.Since(r.senderChecked) < time.Second {
+	r.pollSoon.Store(true)
+	if time.Since(r.senderChecked) < time.Second {
 		return
 	}
-	ctx, looked := context.WithTimeout(c.ctx, senderDelay)
+	ctx, done := context.WithTimeout(c.ctx, senderDelay)
 	go func() {
-		defer looked()
-		r.poll(c, pollOptions{presence: true}) //nolint:errcheck // then the JOIN comes with a poll
+		defer done()
+		r.poll(c, pollOptions{presence: true}) //nolint:errcheck // a later poll announces the sender
 	}()
 	<-ctx.Done()
 	r.senderChecked = time.Now()

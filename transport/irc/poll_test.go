@@ -12,7 +12,7 @@ import (
 	"github.com/parley-chat/parley/client/parleytest"
 )
 
-// withAttackers runs a test in which ann and bob are in #a. The strangers s0 to s2 have one address.
+// withAttackers runs a test in which ann and bob are in #a. The attackers s0 to s2 share one address.
 func withAttackers(t *testing.T, test func(*script)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)
@@ -24,11 +24,11 @@ func withAttackers(t *testing.T, test func(*script)) {
 	})
 }
 
-// stallAttackers lets what the strangers ask about rooms wait, as if their address had used up its share.
+// stallAttackers stalls the attackers' room queries and role changes, as if their quota were exhausted.
 func (v *virtual) stallAttackers() {
 	stall := func(by string) error {
 		if strings.HasPrefix(by, "s") {
-			return parley.Errorf(parley.CodeOverloaded, "planted")
+			return parley.Errorf(parley.CodeOverloaded, "injected")
 		}
 		return nil
 	}
@@ -45,7 +45,8 @@ func (v *virtual) stallAttackers() {
 func (s *script) within(limit time.Duration, lines ...string) {
 	s.t.Helper()
 	began := time.Now()
-	if s.steps(lines...); time.Since(began) > limit {
+	s.steps(lines...)
+	if time.Since(began) > limit {
 		s.fatalf("it took %v", time.Since(began))
 	}
 }
@@ -69,7 +70,7 @@ func TestAttackersDelayNoPoll(t *testing.T) {
 	})
 }
 
-// A question about a room puts it into the picture, whatever the answer is.
+// A poll puts its room into the roster whatever the result is. That must not reveal a hidden room.
 func TestPollRevealsNoHiddenRoom(t *testing.T) {
 	withAttackers(t, func(s *script) {
 		s.steps("connect cy@n2", "cy > JOIN #b", "cy << * 366 *", "api cy hides #b", "connect dee@n2")
@@ -85,7 +86,8 @@ func TestPollShadowsNoUser(t *testing.T) {
 	})
 }
 
-// TestLatePollAdmitsClient: in a large room, a later look can come first, and leave out the client that has asked.
+// TestLatePollAdmitsClient: in a large room, a later poll can overtake a client's own, and omit that
+// client from its truncated list. The client must still be admitted.
 func TestLatePollAdmitsClient(t *testing.T) {
 	withAttackers(t, func(s *script) {
 		s.steps("api b fills #a 1010", "api s0 joins #a")

@@ -10,16 +10,16 @@ import (
 
 // profile is what IRC clients see of a user.
 type profile struct {
-	Name     string // as created
-	Nick     string `json:",omitempty"` // the same name as NICK has written it; "": as created
-	Username string // as the user's first client has said
+	Name     string // the display name
+	Nick     string `json:",omitempty"` // another spelling of Name, chosen with NICK; "" if there is none
+	Username string // from the USER command of the user's first client
 	Realname string
 	Since    time.Time
-	Away     string `json:",omitempty"` // "": the user is not away
-	// Protected is 0 if the user has no password. See parley.Identity.
+	Away     string `json:",omitempty"` // the away message; "" if the user is not away
+	// Protected tells since when the user has a password, and is 0 without one. See [parley.Identity].
 	Protected parley.MessageID `json:",omitempty"`
-	Bot       bool             `json:",omitempty"` // the user says that it is a program
-	Hidden    bool             `json:",omitempty"` // WHO shows the user only to who is in the same room
+	Bot       bool             `json:",omitempty"` // user mode +B
+	Hidden    bool             `json:",omitempty"` // user mode +i: WHO lists the user only to those who share a room
 }
 
 func (p *profile) nick() string { return cmp.Or(p.Nick, p.Name) }
@@ -28,25 +28,31 @@ func (p *profile) nick() string { return cmp.Or(p.Nick, p.Name) }
 type user struct {
 	profile
 	conns           map[*conn]struct{}   // the clients on this node
-	nodes           map[string]time.Time // the other nodes that have clients of the user, and when they said so
-	offlineSince    time.Time            // since when there is no client; zero: there is one
+	nodes           map[string]time.Time // the other nodes with clients of the user, and when each last reported that
+	offlineSince    time.Time            // when the last client was lost; zero while there is one
 	lastDM          parley.MessageID     // the last direct message that a client of this node has sent to the user
-	lastRoomMessage parley.MessageID     // the last message that a client of this node has sent to a room
+	lastRoomMessage parley.MessageID     // the user's last message to a room through this node
 
-	lastActive time.Time // when a client of this node last sent a message
+	lastActive time.Time // when the user last sent a message through this node
 }
 
-// reconnectGrace is how long a user without a client still counts as here, unless the client has said
-// that it leaves. When a node dies, its clients connect to another one, and nobody sees a QUIT.
+// reconnectGrace is how long a user whose last client vanished still counts as online. When a node
+// dies, its clients have this long to reconnect to another one before anybody sees a QUIT.
 const reconnectGrace = 30 * time.Second
 
-// profile returns what the client says of its user.
+// profile returns the user's profile as this client has given it.
 func (c *conn) profile() profile {
-	return profile{Name: c.nick, Username: c.username, Realname: cmp.Or(c.publicText(c.realname), c.nick), Protected: c.protected, Since: time.Now()}
+	return profile{
+		Name:      c.nick,
+		Username:  c.username,
+		Realname:  cmp.Or(c.publicText(c.realname), c.nick),
+		Protected: c.protected,
+		Since:     time.Now(),
+	}
 }
 
-// publicText returns a text of the client that others will see although it is no message, or "" if the
-// client cannot send.
+// publicText filters text that others see outside of messages, such as a real name or a QUIT reason.
+// It returns "" for a read-only client, which must not be able to publish anything.
 func (c *conn) publicText(text string) string {
 	if c.readOnly {
 		return ""
@@ -54,29 +60,31 @@ func (c *conn) publicText(text string) string {
 	return text
 }
 
-// clientRegistered says that a client has registered.
+// clientRegistered is the event that a local client has completed its registration.
 type clientRegistered struct{ conn *conn }
 
 func (e clientRegistered) applyTo(ro *roster) {
 	c := e.conn
 	u := ro.users[c.key]
 	if u == nil {
-		// The next clients of the user do not change the profile, because the others would have to know.
+		// Only the first client sets the profile. Changing it for each later one would have to be
+		// announced to everybody.
 		u = ro.addUser(c.profile(), nil)
 	}
 	now := u.profile
-	now.Protected = c.protected // another program can have set a password since the previous client
+	now.Protected = c.protected // a password may have been set through another protocol in the meantime
 	ro.updateProfile(u, now)
 	c.user, u.offlineSince = u, time.Time{}
 	c.displayNick.Store(u.nick())
 	u.conns[c] = struct{}{}
-	if ro.conns++; ro.conns == 1 {
-		ro.ticker.Reset(0) // the tick begins to tell the others
+	ro.conns++
+	if ro.conns == 1 {
+		ro.ticker.Reset(0) // start the heartbeats to the other nodes now
 	}
 	ro.broadcast(peerEvent{Online: &userOnline{profile: u.profile}})
 }
 
-// clientClosed says that a client has ended.
+// clientClosed is the event that a local client's connection has ended.
 type clientClosed struct{ conn *conn }
 
 func (e clientClosed) applyTo(ro *roster) {
@@ -90,13 +98,14 @@ func (e clientClosed) applyTo(ro *roster) {
 		return
 	}
 	ro.conns--
-	if delete(c.user.conns, c); len(c.user.conns) == 0 {
+	delete(c.user.conns, c)
+	if len(c.user.conns) == 0 {
 		ro.broadcast(peerEvent{Offline: &userOffline{Name: c.nick, Reason: c.quitReason}})
 		ro.checkOffline(c.user, c.quitReason, time.Now())
 	}
 }
 
-// userOnline says that another node has a client of a user, who has this profile now.
+// userOnline is the event that a user with this profile has a client on another node.
 type userOnline struct {
 	profile
 	node string
@@ -111,7 +120,7 @@ func (e userOnline) applyTo(ro *roster) {
 	u.nodes[e.node], u.offlineSince = time.Now(), time.Time{}
 }
 
-// userOffline says that another node has no client of a user any more.
+// userOffline is the event that a user's last client on another node has gone.
 type userOffline struct {
 	Name, Reason string
 	node         string
@@ -124,11 +133,11 @@ func (e userOffline) applyTo(ro *roster) {
 	}
 }
 
-// nodeLost says that another node has no clients that this one knows of.
+// nodeLost is the event that the list of users on another node is no longer valid.
 type nodeLost struct {
 	node   string
 	since  time.Time
-	silent bool // false: the node tells all its users now
+	silent bool // the node's heartbeats have stopped; if false, it is sending a full resync
 }
 
 func (e nodeLost) applyTo(ro *roster) {
@@ -136,7 +145,8 @@ func (e nodeLost) applyTo(ro *roster) {
 		delete(ro.silentNodes, e.node)
 	}
 	for _, u := range ro.users {
-		if said, there := u.nodes[e.node]; there && said.Sub(e.since) < 3*heartbeat { // else the node is back just now
+		// A much later report means that the node has just come back.
+		if reported, ok := u.nodes[e.node]; ok && reported.Sub(e.since) < 3*heartbeat {
 			delete(u.nodes, e.node)
 			ro.silentNodes[e.node] = e.silent
 			ro.checkOffline(u, "", e.since)
@@ -144,7 +154,7 @@ func (e nodeLost) applyTo(ro *roster) {
 	}
 }
 
-// heartbeatElapsed says that a heartbeat has passed.
+// heartbeatElapsed is the periodic event that expires users who have not come back.
 type heartbeatElapsed struct{}
 
 func (heartbeatElapsed) applyTo(ro *roster) {
@@ -165,9 +175,15 @@ func (heartbeatElapsed) applyTo(ro *roster) {
 	}
 }
 
-// addUser adds a user who had no IRC client. The rooms in renamed have got a NICK, and need no JOIN.
+// addUser adds a user who had no IRC client, and announces the user's JOIN. The rooms in renamed are
+// skipped, because they have seen a NICK instead.
 func (ro *roster) addUser(who profile, renamed map[*room]parley.RoomRole) *user {
-	u := &user{profile: who, conns: make(map[*conn]struct{}), nodes: make(map[string]time.Time), lastActive: time.Now()}
+	u := &user{
+		profile:    who,
+		conns:      make(map[*conn]struct{}),
+		nodes:      make(map[string]time.Time),
+		lastActive: time.Now(),
+	}
 	key := fold(u.Name)
 	listed := ro.isOnline(key)
 	if listed {
@@ -186,7 +202,7 @@ func (ro *roster) addUser(who profile, renamed map[*room]parley.RoomRole) *user 
 	return u
 }
 
-// announceOnline tells the rooms of a user, by folded name, that the user is here again.
+// announceOnline sends a JOIN to the rooms of a user who has come online, except the given ones.
 func (ro *roster) announceOnline(key string, except map[*room]parley.RoomRole) {
 	for _, r := range ro.rooms {
 		if _, told := except[r]; !told && isMember(r.members[key]) {
@@ -195,7 +211,8 @@ func (ro *roster) announceOnline(key string, except map[*room]parley.RoomRole) {
 	}
 }
 
-// checkOffline is called when a node has no client of a user any more. Without a reason, the user may be back soon.
+// checkOffline is called when a user's last client on some node has gone. If no client is left
+// anywhere, it removes the user at once if there is a QUIT reason, and else starts the reconnectGrace.
 func (ro *roster) checkOffline(u *user, reason string, at time.Time) {
 	switch {
 	case len(u.conns)+len(u.nodes) > 0:
@@ -206,7 +223,8 @@ func (ro *roster) checkOffline(u *user, reason string, at time.Time) {
 	}
 }
 
-// removeUser removes a user. Others see the reason, although a message still reaches the user.
+// removeUser removes a user from the roster, and announces a QUIT unless reason is empty. The user
+// stays a member of all rooms, and can still be sent messages.
 func (ro *roster) removeUser(u *user, reason string) {
 	if reason != "" {
 		ro.notifyNeighbours(u.Name, ro.lineOf(u.Name, "QUIT", reason), 0)
@@ -216,16 +234,16 @@ func (ro *roster) removeUser(u *user, reason string) {
 	ro.notifyMonitors(u.Name)
 }
 
-// departedUser is a user who has left.
+// departedUser is a user who has gone offline, as WHOWAS reports it.
 type departedUser struct {
 	profile
 	at time.Time
 }
 
-const maxDeparted = 1000 // so many answers WHOWAS knows
+const maxDeparted = 1000 // entries kept for WHOWAS
 
-// hasJustLeft returns whether an IRC client of a user has ended shortly before a time, or after it. Its watch
-// ends a moment later, and must not look like another client. picture.mu is held.
+// hasJustLeft reports whether a user left IRC no more than a second before at, or later. The user's
+// watch ends a moment after that, and must not be mistaken for another client. The caller holds mu.
 func (ro *roster) hasJustLeft(key string, at time.Time) bool {
 	for _, u := range slices.Backward(ro.departed) {
 		if at.Sub(u.at) > time.Second {
@@ -238,19 +256,20 @@ func (ro *roster) hasJustLeft(key string, at time.Time) bool {
 	return false
 }
 
-// externalUser is a user who reads with another program, such as the page. Only looks find guests.
+// externalUser is a user who is online without IRC, for example in the web client. Only polls
+// discover such users.
 type externalUser struct {
 	name    string
 	seen    time.Time
-	missing time.Time // since when looks do not find the guest; zero: the last one did
+	missing time.Time // when polls stopped finding the user; zero if the last one did
 }
 
 const (
-	externalGrace = 3 * time.Second // a page that loads again, or changes its node, causes no QUIT
-	externalTTL   = 5 * time.Minute // if no look says anything about the guest
+	externalGrace = 3 * time.Second // no QUIT for a web client that reloads, or moves to another node
+	externalTTL   = 5 * time.Minute // how long an external user stays listed if no poll confirms it
 )
 
-// updateExternalUsers notes which members of a room have an open client.
+// updateExternalUsers adds and removes external users according to the presence in a poll result.
 func (ro *roster) updateExternalUsers(p *pollResult) {
 	for key, m := range p.members {
 		switch g := ro.external[key]; {
@@ -262,7 +281,7 @@ func (ro *roster) updateExternalUsers(p *pollResult) {
 			}
 		case p.online[key]:
 			g.seen, g.missing = p.began, time.Time{}
-		case len(p.online) >= maxListedMembers: // the answer leaves some out
+		case len(p.online) >= maxListedMembers: // the list is truncated, so absence proves nothing
 		case g.missing.IsZero() || p.began.Sub(g.missing) < externalGrace:
 			g.missing = cmp.Or(g.missing, p.began)
 			p.room.pollSoon.Store(true)
@@ -272,14 +291,14 @@ func (ro *roster) updateExternalUsers(p *pollResult) {
 	}
 }
 
-// removeExternalUser removes a guest.
+// removeExternalUser removes an external user, and announces a QUIT.
 func (ro *roster) removeExternalUser(key string) {
 	name := ro.external[key].name
 	ro.notifyNeighbours(name, ro.lineOf(name, "QUIT", "Connection closed"), 0)
 	delete(ro.external, key)
 }
 
-// profileChanged says that a client has changed what others see of its user.
+// profileChanged is the event that the acting client edits its user's profile with this function.
 type profileChanged func(*profile)
 
 func (e profileChanged) applyTo(ro *roster) {
@@ -290,10 +309,10 @@ func (e profileChanged) applyTo(ro *roster) {
 	ro.broadcast(peerEvent{Online: &userOnline{profile: u.profile}})
 }
 
-// updateProfile changes what others see of a user, and tells them.
+// updateProfile replaces a user's profile, and announces the differences.
 func (ro *roster) updateProfile(u *user, now profile) {
 	old := u.profile
-	now.Name, now.Username, now.Since = old.Name, old.Username, old.Since // the same user may have two clients
+	now.Name, now.Username, now.Since = old.Name, old.Username, old.Since // a second client does not change these
 	if now.nick() != old.nick() {
 		ro.notifyNeighboursAndSelf(u, ro.lineOf(u.Name, "NICK", now.nick()), 0)
 		for c := range u.conns {
@@ -312,7 +331,7 @@ func (ro *roster) updateProfile(u *user, now profile) {
 	}
 }
 
-// messageSent says that a client has sent a message.
+// messageSent is the event that the acting client has sent a message.
 type messageSent struct {
 	to string
 	id parley.MessageID
@@ -321,14 +340,15 @@ type messageSent struct {
 func (e messageSent) applyTo(ro *roster) {
 	from := ro.actor.user
 	from.lastActive = time.Now()
-	if u := ro.users[fold(e.to)]; u != nil { // first, as in deliver
+	if u := ro.users[fold(e.to)]; u != nil { // users first, because a queried room can have any name
 		u.lastDM = max(u.lastDM, e.id)
 	} else if r := ro.rooms[fold(e.to)]; r != nil {
 		r.last, from.lastRoomMessage = max(r.last, e.id), max(from.lastRoomMessage, e.id)
 	}
 }
 
-// monitorListChanged says which users a client waits for. The client hears whether those in report are here.
+// monitorListChanged is the event that a client's MONITOR list is now names. The client is told the
+// current status of the nicks in report.
 type monitorListChanged struct {
 	conn          *conn
 	names, report []string
@@ -337,7 +357,8 @@ type monitorListChanged struct {
 func (e monitorListChanged) applyTo(ro *roster) {
 	c := e.conn
 	for key := range keysOf(c.monitored) {
-		if delete(ro.monitors[key], c); len(ro.monitors[key]) == 0 {
+		delete(ro.monitors[key], c)
+		if len(ro.monitors[key]) == 0 {
 			delete(ro.monitors, key)
 		}
 	}
@@ -353,7 +374,7 @@ func (e monitorListChanged) applyTo(ro *roster) {
 	}
 }
 
-// notifyMonitors tells the clients that wait for a user.
+// notifyMonitors sends a user's online status to the clients that MONITOR the user.
 func (ro *roster) notifyMonitors(name string) {
 	for c := range ro.monitors[fold(name)] {
 		c.send(ro.monitorLine(c, name))
@@ -367,8 +388,8 @@ func (ro *roster) monitorLine(c *conn, name string) line {
 	return c.numeric(rplMonOffline, name)
 }
 
-// neighbours returns the clients that are in a room with a user, and what each sees of a line about the user.
-// Nobody is told in large rooms.
+// neighbours returns the local clients that share a room with a user, each with the version of l that
+// it may see. Large rooms do not count.
 func (ro *roster) neighbours(name string, l line) map[*conn]line {
 	lines, key := make(map[*conn]line), fold(name)
 	for _, r := range ro.rooms {
@@ -385,15 +406,15 @@ func (ro *roster) neighbours(name string, l line) map[*conn]line {
 	return lines
 }
 
-// notifyNeighbours gives a line to the neighbours of a user that have a capability; 0 stands for all. The client
-// that has caused the line does not get it.
+// notifyNeighbours sends l to the clients that share a room with a user and have the needed
+// capability, or to all of them if needed is 0. The acting client is skipped.
 func (ro *roster) notifyNeighbours(name string, l line, needed capability) {
 	lines := ro.neighbours(name, l)
 	delete(lines, ro.actor)
 	ro.emitEach(lines, needed)
 }
 
-// notifyNeighboursAndSelf gives a line to the neighbours of a user, and to all clients of the user.
+// notifyNeighboursAndSelf is like notifyNeighbours, but includes all of the user's own clients.
 func (ro *roster) notifyNeighboursAndSelf(u *user, l line, needed capability) {
 	lines := ro.neighbours(u.Name, l)
 	for c := range u.conns {

@@ -14,38 +14,42 @@ import (
 )
 
 const (
-	// largeRoom is the number of members above which only the users concerned are told who joins and leaves.
+	// largeRoom is the number of members above which joins, parts and role changes are announced
+	// only to the users involved.
 	largeRoom = 500
-	// maxListedMembers is the number of members from which on the cluster and NAMES leave some out.
+	// maxListedMembers is the length at which the cluster and NAMES truncate a list of members.
 	maxListedMembers = 1000
 )
 
-// room is a room with clients on this node.
+// room is the roster's view of a room that has clients on this node, or is in use by a command.
 type room struct {
 	roster *roster
-	key    string // the folded name
+	key    string // the case-folded name
 
-	// These are for look.go.
-	orderLock     chan struct{} // full from a command to its fact, so that facts are in order
-	pollSoon      atomic.Bool   // the next poll comes soon
-	polling       sync.Once
-	senderMu      sync.Mutex // held during checkSender
-	senderChecked time.Time  // when that last happened
+	// Polling state, which roster.mu does not guard.
+	orderLock     chan struct{} // held from the start of a command until its event is applied; see lockOrder
+	pollSoon      atomic.Bool   // there was activity, so reset the poll interval
+	polling       sync.Once     // starts the background polls
+	senderMu      sync.Mutex    // held during checkSender
+	senderChecked time.Time     // when checkSender last polled
 
-	// The rest is a part of the picture.
-	name        string // it never changes after the first look
-	settings    parley.RoomSettings
-	topicBy     string // who has set the topic; "": unknown
-	topicAt     time.Time
-	members     map[string]parley.RoomMembership // by folded name; with those who are invited or banned
-	polledAt    time.Time                        // when the last look began; zero: there was none
-	roleEventAt map[string]time.Time             // facts since then: by folded name, and "" for the settings
-	conns       map[*conn]struct{}
-	refs        int              // goroutines that use the room; it stays in the picture
-	last        parley.MessageID // the last message that a client of this node has sent
+	// The remaining fields are guarded by roster.mu.
+	name     string // the display name; constant after the first poll
+	settings parley.RoomSettings
+	topicBy  string // who set the topic, or "" if unknown
+	topicAt  time.Time
+	members  map[string]parley.RoomMembership // by user key; includes invited and banned users
+	conns    map[*conn]struct{}
+	refs     int              // number of acquireRoom calls not yet released; they keep the room in the roster
+	last     parley.MessageID // the last message that a client of this node has sent to the room
+
+	// A poll result must not override an event that is newer than its query.
+	polledAt        time.Time            // when the last applied poll sent its query; zero before the first
+	roleEventAt     map[string]time.Time // by user key: when an event last set the user's role
+	settingsEventAt time.Time            // when an event last set the settings
 }
 
-// acquireRoom returns a room. The caller must call done.
+// acquireRoom returns the named room, adding it to the roster if needed. The caller must release it.
 func (ro *roster) acquireRoom(name string) *room {
 	e := roomRefsChanged{name: name, delta: 1}
 	ro.apply(nil, &e)
@@ -54,7 +58,7 @@ func (ro *roster) acquireRoom(name string) *room {
 
 func (r *room) release() { r.roster.apply(nil, &roomRefsChanged{name: r.key, delta: -1}) }
 
-// roomRefsChanged says that a room is used by one goroutine more, or less.
+// roomRefsChanged is the event that adjusts the reference count of a room.
 type roomRefsChanged struct {
 	name  string
 	delta int
@@ -65,8 +69,13 @@ func (e *roomRefsChanged) applyTo(ro *roster) {
 	key := fold(e.name)
 	if ro.rooms[key] == nil {
 		ro.rooms[key] = &room{
-			roster: ro, key: key, name: e.name, orderLock: make(chan struct{}, 1),
-			members: make(map[string]parley.RoomMembership), roleEventAt: make(map[string]time.Time), conns: make(map[*conn]struct{}),
+			roster:      ro,
+			key:         key,
+			name:        e.name,
+			orderLock:   make(chan struct{}, 1),
+			members:     make(map[string]parley.RoomMembership),
+			roleEventAt: make(map[string]time.Time),
+			conns:       make(map[*conn]struct{}),
 		}
 	}
 	e.room = ro.rooms[key]
@@ -74,7 +83,7 @@ func (e *roomRefsChanged) applyTo(ro *roster) {
 	e.room.dropIfUnused()
 }
 
-// dropIfUnused deletes a room that nobody uses.
+// dropIfUnused removes the room from the roster if it has neither clients nor references.
 func (r *room) dropIfUnused() {
 	if len(r.conns) == 0 && r.refs == 0 && r.roster.rooms[r.key] == r {
 		delete(r.roster.rooms, r.key)
@@ -93,11 +102,12 @@ func (r *room) remove(c *conn) {
 	r.dropIfUnused()
 }
 
-// clientAdmitted says that a client of a member is in a room now. It gets the topic and the members.
+// clientAdmitted is the event that a member's client enters a room. The client is sent its JOIN, the
+// topic, the read marker and the list of members.
 type clientAdmitted struct {
 	room   *room
 	conn   *conn
-	marker string // see MARKREAD
+	marker string // the read marker, formatted for MARKREAD
 }
 
 func (e clientAdmitted) applyTo(ro *roster) {
@@ -116,7 +126,7 @@ func (e clientAdmitted) applyTo(ro *roster) {
 	if !c.has(capNoNames) {
 		lines = append(lines, r.names(c)...)
 	}
-	if c == ro.actor { // the answer must be queued before the lines of the next fact
+	if c == ro.actor { // queue the response now, ahead of the lines of the next event
 		c.response.lines = append(c.response.lines, lines...)
 		lines = c.takeResponse()
 	}
@@ -125,11 +135,11 @@ func (e clientAdmitted) applyTo(ro *roster) {
 	}
 }
 
-// roleChanged says that a user has another role in a room.
+// roleChanged is the event that a user's role in a room has changed.
 type roleChanged struct {
 	Room, User string
 	Role       parley.RoomRole
-	By         string // "": unknown
+	By         string // the author of the change, or "" if unknown
 	Kick       bool   `json:",omitempty"`
 	Reason     string `json:",omitempty"`
 }
@@ -146,19 +156,20 @@ func (e roleChanged) applyTo(ro *roster) {
 
 func isMember(m parley.RoomMembership) bool { return m.Role >= parley.RoomMember }
 
-// setRole changes the role of the user with a folded name, and tells the clients.
+// setRole sets the role of the user with this key, and announces it as JOIN, PART, KICK or MODE.
 func (r *room) setRole(key string, e roleChanged) {
 	was, now := r.members[key], parley.RoomMembership{User: e.User, Role: e.Role}
 	if isMember(was) {
-		now.User = was.User // as created, and not as an operator has typed it
+		now.User = was.User // keep the display name, not the operator's spelling
 	}
-	if r.members[key] = now; now.Role == parley.RoomNobody {
+	r.members[key] = now
+	if now.Role == parley.RoomNobody {
 		delete(r.members, key)
 	}
 	if was.Role == now.Role || len(r.conns) == 0 {
 		return
 	}
-	if r.roster.actor == nil { // more may follow there, or come in the wrong order
+	if r.roster.actor == nil { // a remote change: more may follow, or arrive out of order
 		r.pollSoon.Store(true)
 	}
 	mode := func(signs, param string) {
@@ -187,7 +198,8 @@ func (r *room) setRole(key string, e roleChanged) {
 	}
 }
 
-// announceRole gives a line about a role to the clients of the user and of the author, or to all in the room.
+// announceRole sends a line about a role change to the clients of the affected user and of the author,
+// or to the whole room if all is true.
 func (r *room) announceRole(e roleChanged, all bool, l line) {
 	user, by := fold(e.User), fold(e.By)
 	for c := range r.conns {
@@ -197,14 +209,14 @@ func (r *room) announceRole(e roleChanged, all bool, l line) {
 	}
 }
 
-// announce gives a line to all clients in the room.
+// announce sends a line to all of the room's clients on this node.
 func (r *room) announce(l line) {
 	for c := range r.conns {
 		r.roster.emit(c, l)
 	}
 }
 
-// announceJoin tells that a member is in the room, or is here again.
+// announceJoin announces that a member has joined or come online, with away status and operator mode.
 func (r *room) announceJoin(m parley.RoomMembership) {
 	if r.isLarge() {
 		return
@@ -222,7 +234,7 @@ func (r *room) announceJoin(m parley.RoomMembership) {
 	}
 }
 
-// settingsChanged says that a room has other settings.
+// settingsChanged is the event that a room has new settings.
 type settingsChanged struct {
 	Room     string
 	Settings parley.RoomSettings
@@ -234,12 +246,12 @@ func (e settingsChanged) applyTo(ro *roster) {
 		ro.broadcast(peerEvent{Room: &e})
 	}
 	if r := ro.rooms[fold(e.Room)]; r != nil {
-		r.roleEventAt[""] = time.Now()
+		r.settingsEventAt = time.Now()
 		r.setSettings(e.Settings, e.By)
 	}
 }
 
-// roomFlags are the settings of a room that are modes.
+// roomFlags maps channel modes to the settings of a room.
 var roomFlags = []struct {
 	sign  string
 	value func(*parley.RoomSettings) *bool
@@ -249,7 +261,7 @@ var roomFlags = []struct {
 	{"s", func(s *parley.RoomSettings) *bool { return &s.Hidden }},
 }
 
-// setSettings changes the settings, and tells the clients.
+// setSettings stores new settings, and announces the differences as MODE and TOPIC.
 func (r *room) setSettings(now parley.RoomSettings, by string) {
 	was := r.settings
 	if was == now {
@@ -275,18 +287,18 @@ func (r *room) setSettings(now parley.RoomSettings, by string) {
 	}
 }
 
-// pollResult is what the cluster has answered to a look at a room.
+// pollResult is the event that carries the cluster's answer to a poll. Its maps are indexed by user key.
 type pollResult struct {
 	room      *room
-	began     time.Time                        // before the question who is here
-	queriedAt time.Time                        // before the question for the rest
-	requester string                           // folded name
-	included  map[string]bool                  // by folded name: the users whom the answer does not leave out
-	needed    map[string]bool                  // by folded name: the users whose roles a command of the asker needs
-	found     *parley.Room                     // nil: the room is deleted, or hidden from the asker
-	members   map[string]parley.RoomMembership // those of found, by folded name
-	removed   map[string]bool                  // by folded name: the users who have not left by themselves
-	online    map[string]bool                  // by folded name: the members with an open client; nil: not known
+	began     time.Time                        // just before the presence query
+	queriedAt time.Time                        // just before the ShowRoom query
+	requester string                           // key of the user whose rights the poll used
+	included  map[string]bool                  // users whom the answer includes even if it is truncated
+	needed    map[string]bool                  // users whose roles the requester's command depends on
+	found     *parley.Room                     // nil if the room does not exist, or is hidden from the requester
+	members   map[string]parley.RoomMembership // found.Members as a map
+	removed   map[string]bool                  // users who were removed, as opposed to leaving
+	online    map[string]bool                  // members who are online; nil if unknown
 }
 
 func (p *pollResult) applyTo(ro *roster) {
@@ -300,7 +312,8 @@ func (p *pollResult) applyTo(ro *roster) {
 	}
 }
 
-// addNeeded adds the needed users. A later look at a large room has come first, and can have left them out.
+// addNeeded adds only the needed users from an outdated result. In a large room, the newer poll that
+// overtook it may have been truncated before them.
 func (p *pollResult) addNeeded(r *room) {
 	for key := range p.needed {
 		if m, found := p.members[key]; found && r.members[key].Role == parley.RoomNobody && p.isNewer(key) {
@@ -317,7 +330,8 @@ func (p *pollResult) update(r *room) {
 		r.polledAt = p.queriedAt
 		maps.DeleteFunc(r.roleEventAt, func(_ string, at time.Time) bool { return at.Before(p.queriedAt) })
 	}
-	for key, m := range r.members { // members leave first, so that they hear nothing that came after their removal
+	// Apply departures first, so that a removed member sees nothing that happened after the removal.
+	for key, m := range r.members {
 		switch now, found := p.members[key]; {
 		case isMember(now) || !p.isNewer(key):
 		case found:
@@ -330,7 +344,7 @@ func (p *pollResult) update(r *room) {
 			r.setRole(key, gone)
 		}
 	}
-	if p.found != nil && p.isNewer("") {
+	if p.found != nil && r.settingsEventAt.Before(p.queriedAt) {
 		r.setSettings(p.found.Settings, "")
 	}
 	for key, m := range p.members {
@@ -340,10 +354,10 @@ func (p *pollResult) update(r *room) {
 	}
 }
 
-// isNewer returns whether the look knows better than the facts about a key of room.told.
+// isNewer reports whether the poll is newer than the last event about the role of the user with this key.
 func (p *pollResult) isNewer(key string) bool { return p.room.roleEventAt[key].Before(p.queriedAt) }
 
-// shouldDrop returns whether the picture must forget a user who is not in the answer.
+// shouldDrop reports whether a user who is missing from the result must be dropped from the room.
 func (p *pollResult) shouldDrop(key string, m parley.RoomMembership) bool {
 	switch {
 	case key == p.requester:
@@ -353,12 +367,13 @@ func (p *pollResult) shouldDrop(key string, m parley.RoomMembership) bool {
 	case len(p.members) < maxListedMembers || p.included[key]:
 		return true
 	}
-	// The answer leaves users out. The picture needs those who are here, and those whom a running command concerns.
+	// The result is truncated. Keep users who are online, and those whom a running command may need,
+	// unless too many have piled up.
 	r := p.room
 	return !r.roster.isOnline(key) && (r.refs == 0 || len(r.members) > 2*len(p.members))
 }
 
-// The rest of this file only reads the picture. picture.mu is held.
+// The rest of this file only reads the roster. Callers hold roster.mu.
 
 // role returns the role of a user, as far as it is known.
 func (r *room) role(name string) parley.RoomRole { return r.members[fold(name)].Role }
@@ -373,13 +388,19 @@ func (r *room) lineBy(author, command string, params ...string) line {
 	return r.roster.lineOf(author, command, params...)
 }
 
-// joinLine returns the line that says that a user has joined.
+// joinLine returns the JOIN line for a user.
 func (r *room) joinLine(name string) line {
 	_, realname := r.roster.userInfoLocked(name)
-	return line{source: r.roster.maskLocked(name), command: "JOIN", params: []string{r.name}, realname: realname, account: r.roster.accountLocked(name)}
+	return line{
+		source:   r.roster.maskLocked(name),
+		command:  "JOIN",
+		params:   []string{r.name},
+		realname: realname,
+		account:  r.roster.accountLocked(name),
+	}
 }
 
-// partLine returns the line that says that a user has left.
+// partLine returns the PART or KICK line for a user who is no longer a member.
 func (r *room) partLine(name string, e roleChanged) line {
 	switch {
 	case e.Kick || e.Role == parley.RoomBanned:
@@ -390,8 +411,8 @@ func (r *room) partLine(name string, e roleChanged) line {
 	return r.lineBy(name, "PART", r.name)
 }
 
-// listedMembers returns the members who are here, sorted by name. Only clients in the room see those who are invisible.
-// A long list has only the operators and the client's own user after its first maxListedMembers.
+// listedMembers returns the online members that c may see, sorted by key. Invisible users are listed
+// only to clients in the room. Beyond maxListedMembers, only operators and c's own user are added.
 func (r *room) listedMembers(c *conn) (members []parley.RoomMembership) {
 	_, in := r.conns[c]
 	for _, key := range slices.Sorted(maps.Keys(r.members)) {
@@ -404,14 +425,18 @@ func (r *room) listedMembers(c *conn) (members []parley.RoomMembership) {
 	return members
 }
 
-// names returns the members as the answer to NAMES.
+// maxNamesBytes is how many bytes of names go into one RPL_NAMREPLY, leaving room for its prefix.
+const maxNamesBytes = 300
+
+// names returns the reply to NAMES.
 func (r *room) names(c *conn) (lines []line) {
-	sign, written := "=", r.roster.nickLocked
+	sign := "="
+	format := r.roster.nickLocked
 	if r.settings.Hidden {
 		sign = "@"
 	}
 	if c.has(capUserhostInNames) {
-		written = r.roster.maskLocked
+		format = r.roster.maskLocked
 	}
 	var names []string
 	size := 0
@@ -420,11 +445,12 @@ func (r *room) names(c *conn) (lines []line) {
 		names, size = names[:0], 0
 	}
 	for _, m := range r.listedMembers(c) {
-		name := prefixOf(m.Role) + written(m.User)
-		if size+len(name) > 300 {
+		name := prefixOf(m.Role) + format(m.User)
+		if size+len(name) > maxNamesBytes {
 			add()
 		}
-		names, size = append(names, name), size+len(name)+1
+		names = append(names, name)
+		size += len(name) + 1
 	}
 	if len(names) > 0 {
 		add()
@@ -432,7 +458,7 @@ func (r *room) names(c *conn) (lines []line) {
 	return append(lines, c.numeric(rplEndOfNames, r.name, "End of /NAMES list"))
 }
 
-// topic returns the topic, and who has set it, if this node has seen that.
+// topic returns the reply to TOPIC. It names the author only if this node saw the topic being set.
 func (r *room) topic(c *conn) []line {
 	lines := []line{c.numeric(rplTopic, r.name, r.settings.Topic)}
 	if r.topicBy != "" {
@@ -441,13 +467,13 @@ func (r *room) topic(c *conn) []line {
 	return lines
 }
 
-// canSpeak returns whether a member can speak in the room.
+// canSpeak reports whether a member may send to the room. In a moderated room, only operators may.
 func (r *room) canSpeak(name string) bool {
 	return !r.settings.Moderated || r.role(name) >= parley.RoomModerator
 }
 
-// visibleLine returns what the members of the room see of a line about a user. If the user cannot speak
-// there, the line has no text of the user.
+// visibleLine returns the version of a line about a user that the room may see. If the user cannot
+// speak there, any text that the user chose is removed, so that it cannot bypass moderation.
 func (r *room) visibleLine(l line, name string) line {
 	switch {
 	case r.canSpeak(name):
@@ -464,10 +490,10 @@ func (r *room) visibleLine(l line, name string) line {
 	return l
 }
 
-// anyHost makes a nick a mask.
+// anyHost is appended to a nick to form a mask that matches it on any host.
 const anyHost = "!*@*"
 
-// prefixOf returns the sign before the name of a member.
+// prefixOf returns the membership prefix for a role: "@" for channel operators.
 func prefixOf(role parley.RoomRole) string {
 	if role >= parley.RoomModerator {
 		return "@"

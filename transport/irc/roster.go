@@ -5,53 +5,54 @@ import (
 	"time"
 )
 
-// roster is what the clients of this node were told about users and rooms.
+// roster is this node's view of users and rooms, as its IRC clients have been told it.
 //
-// Everybody may read it under mu.RLock. Only apply changes it, with one fact at a time. A fact changes the picture
-// and queues the lines for the clients in one step, so the clients always agree with the picture.
-// Facts have three sources:
-//   - A client of this node has done something. The fact says who and why, and the other gateways get it, too.
-//   - Another gateway tells such a fact (peers.go). It can be late, or get lost.
-//   - The cluster has answered a look at a room (look.go). This finds what other programs have done, and repairs
-//     lost facts. It names no author, and never overrules a fact that came after the question.
+// Any goroutine may read it under mu.RLock. Only apply changes it, one event at a time. An event
+// updates the roster and queues the resulting lines in one step, so the clients always agree with the
+// roster. Events have three sources:
+//   - A command of a local client. The event names the author and the reason, and is also sent to
+//     the other gateways.
+//   - Another gateway (peers.go). Such an event can be late or lost.
+//   - A poll of the cluster (poll.go). It finds changes made through other protocols, and repairs
+//     lost events. It names no author, and never overrides an event that is newer than its query.
 //
-// The facts about users are in presence.go and rename.go, those about rooms in room.go.
+// The events for users are in presence.go and nick.go, and those for rooms are in room.go.
 type roster struct {
 	server    string          // the source of lines without an author
-	broadcast func(peerEvent) // queues a fact for the other gateways
-	onTick    func()          // is called each heartbeat, as long as somebody is here
+	broadcast func(peerEvent) // queues an event for the other gateways
+	onTick    func()          // called once per heartbeat while any IRC user is online
 
-	mu     sync.RWMutex // nothing waits under it
-	actor  *conn        // during apply: see there
-	ticker *time.Timer  // nil: nobody is here
+	mu     sync.RWMutex // never held while blocking
+	actor  *conn        // during apply: the client whose command caused the event, or nil
+	ticker *time.Timer  // calls onTick; nil while no IRC user is online
 
-	// The keys are folded names.
-	users    map[string]*user              // with an IRC client on some node
-	external map[string]*externalUser      // with other clients only
-	rooms    map[string]*room              // with clients on this node
-	monitors map[string]map[*conn]struct{} // the clients that want to know whether a user is here
+	// These maps are indexed by case-folded name.
+	users    map[string]*user              // users with an IRC client on some node
+	external map[string]*externalUser      // users who are online only with other kinds of clients
+	rooms    map[string]*room              // rooms with clients on this node, or in use by a command
+	monitors map[string]map[*conn]struct{} // the clients that MONITOR each nick
 
-	silentNodes map[string]bool // the nodes whose users were removed because the node was silent
+	silentNodes map[string]bool // nodes whose users were removed because their heartbeats stopped
 
-	conns     int            // registered clients
-	departed  []departedUser // users who have left, the oldest one first
-	peakUsers int            // maximum of users so far
+	conns     int            // number of registered clients on this node
+	departed  []departedUser // users who have left, oldest first
+	peakUsers int            // high-water mark of len(users)
 }
 
-// event is something that has happened to users or rooms.
+// An event is a change to users or rooms. Its applyTo method runs with roster.mu held.
 type event interface{ applyTo(*roster) }
 
-// apply changes the picture. by is the client whose handler calls it, or nil. This client gets its lines as the answer
-// to its command.
-func (ro *roster) apply(by *conn, e event) {
+// apply applies an event to the roster. actor is the client whose handler goroutine is calling, or
+// nil. The actor receives its lines as part of the response to its current command.
+func (ro *roster) apply(actor *conn, e event) {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
-	ro.actor = by
+	ro.actor = actor
 	e.applyTo(ro)
 	ro.actor = nil
 }
 
-// emit gives a line about the current fact to a client.
+// emit sends a client a line that results from the event being applied.
 func (ro *roster) emit(c *conn, l line) {
 	if c == ro.actor {
 		c.reply(l)
@@ -60,10 +61,10 @@ func (ro *roster) emit(c *conn, l line) {
 	}
 }
 
-// isOnline returns whether a user, by folded name, has an open client. picture.mu is held.
+// isOnline reports whether the user with this key has any kind of client. The caller holds mu.
 func (ro *roster) isOnline(key string) bool { return ro.users[key] != nil || ro.external[key] != nil }
 
-// clientsOf returns the clients that a user has on this node. picture.mu is held.
+// clientsOf returns a user's clients on this node. The caller holds mu.
 func (ro *roster) clientsOf(name string) map[*conn]struct{} {
 	if u := ro.users[fold(name)]; u != nil {
 		return u.conns
@@ -71,7 +72,7 @@ func (ro *roster) clientsOf(name string) map[*conn]struct{} {
 	return nil
 }
 
-// nickLocked returns a name as its user wants it to be written.
+// nickLocked returns a user's name in the spelling that the user has chosen with NICK.
 func (ro *roster) nickLocked(name string) string {
 	if u := ro.users[fold(name)]; u != nil {
 		return u.nick()
@@ -79,7 +80,7 @@ func (ro *roster) nickLocked(name string) string {
 	return name
 }
 
-// lineOf returns a line that a user has caused. picture.mu is held.
+// lineOf returns a line with the named user as its source. The caller holds mu.
 func (ro *roster) lineOf(name, command string, params ...string) line {
 	l := line{source: ro.maskLocked(name), command: command, params: params, account: ro.accountLocked(name)}
 	if u := ro.users[fold(name)]; u != nil && u.Bot {
@@ -88,11 +89,11 @@ func (ro *roster) lineOf(name, command string, params ...string) line {
 	return l
 }
 
-// hostPrefix and the name of a user are the host of the user. Clients ban hosts, so no two users have the
-// same. The address of a user is nobody's business.
+// hostPrefix followed by a user's name is that user's IRC host. Real addresses stay private, and each
+// user has a distinct host because clients ban by host.
 const hostPrefix = "user/"
 
-// mask returns the source of what a user does: nick!username@host.
+// mask returns a user's hostmask, nick!username@host.
 func (ro *roster) mask(name string) string {
 	ro.mu.RLock()
 	defer ro.mu.RUnlock()
@@ -104,7 +105,8 @@ func (ro *roster) maskLocked(name string) string {
 	return ro.nickLocked(name) + "!" + username + "@" + hostPrefix + name
 }
 
-// userInfoLocked returns the username and the real name of a user, if an IRC client has said them.
+// userInfoLocked returns the username and real name from a user's USER command, or defaults for a
+// user without an IRC client.
 func (ro *roster) userInfoLocked(name string) (username, realname string) {
 	if u := ro.users[fold(name)]; u != nil {
 		return u.Username, u.Realname
@@ -112,7 +114,7 @@ func (ro *roster) userInfoLocked(name string) (username, realname string) {
 	return "~u", name
 }
 
-// serverOf returns the server that a user is connected to. picture.mu is held.
+// serverOf returns the server that a user is connected to. The caller holds mu.
 func (ro *roster) serverOf(name string) string {
 	if u := ro.users[fold(name)]; u != nil && len(u.conns) == 0 {
 		for node := range u.nodes {
@@ -122,7 +124,7 @@ func (ro *roster) serverOf(name string) string {
 	return ro.server
 }
 
-// accountLocked returns the name of a user who is here with a login, and else "".
+// accountLocked returns the account name of an IRC user who has a password, and "" for anybody else.
 func (ro *roster) accountLocked(name string) string {
 	if u := ro.users[fold(name)]; u != nil && u.Protected != 0 {
 		return u.Name
@@ -130,7 +132,7 @@ func (ro *roster) accountLocked(name string) string {
 	return ""
 }
 
-// awayLine returns the line that says whether a user is away. picture.mu is held.
+// awayLine returns the AWAY line with a user's current status. The caller holds mu.
 func (ro *roster) awayLine(u *user) line {
 	l := ro.lineOf(u.Name, "AWAY")
 	if u.Away != "" {

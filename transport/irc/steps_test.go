@@ -86,7 +86,7 @@ func (s *script) steps(lines ...string) {
 	}
 }
 
-// apiStep runs a step of a user without IRC. The words after the user's name are:
+// apiStep runs a step of a user who does not use IRC. The words after the user's name are:
 //
 //	joins ROOM          the user is created, too
 //	fills ROOM N        so many new users join; their names begin with that of the user
@@ -95,7 +95,7 @@ func (s *script) steps(lines ...string) {
 //	removes ROOM USER
 //	hides ROOM TOPIC…   the room is hidden, and has this topic
 //	deletes ROOM
-//	opens, closes       a watch, as the page does
+//	opens, closes       a watch, as the web client does
 func (s *script) apiStep(words []string) {
 	if s.cluster == nil {
 		c, err := framed.New(framed.Config{Servers: nodes.Ports["n1"][:1]})
@@ -167,7 +167,8 @@ func (c *client) pages(words []string) {
 				if seen[m.Params[1]] {
 					c.s.fatalf("got %s twice", l)
 				}
-				if seen[m.Params[1]] = true; edge == "" || sub == "AFTER" {
+				seen[m.Params[1]] = true
+				if edge == "" || sub == "AFTER" {
 					_, edge = m.GetTag("time")
 				}
 			}
@@ -195,8 +196,8 @@ func (s *script) duration(text string) time.Duration {
 	return d
 }
 
-// TestLargeRoomRejoinsAfterCrash: after a crash, many members of a large room connect at once. The cluster lists none of them
-// unless it is asked, and each must be in the room again.
+// TestLargeRoomRejoinsAfterCrash: many members of a large room reconnect at once. The truncated member
+// list includes them only on request, and each must be admitted again.
 func TestLargeRoomRejoinsAfterCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := virtualScript(t)

@@ -13,7 +13,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Questions about users, and what users say about themselves.
+// This file has the commands that query users, and those that set a user's own status.
 
 const (
 	maxAway      = 390
@@ -22,7 +22,9 @@ const (
 
 // who runs WHO and WHOX.
 func (c *conn) who(m *ircmsg.Message) error {
-	mask, fields, operators := "*", "", false
+	mask := "*"
+	var fields string
+	var operators bool
 	if len(m.Params) > 0 && m.Params[0] != "" {
 		mask = m.Params[0]
 	}
@@ -34,7 +36,7 @@ func (c *conn) who(m *ircmsg.Message) error {
 		c.replyStreaming(c.whoReply(fields, channel, role, name))
 	}
 	switch {
-	case operators: // there are none
+	case operators: // there are no IRC operators
 	case strings.HasPrefix(mask, "#"):
 		r := c.g.acquireRoom(mask)
 		defer r.release()
@@ -67,8 +69,8 @@ func (c *conn) who(m *ircmsg.Message) error {
 	return nil
 }
 
-// usersLike returns the users with IRC clients that match a mask, sorted. Invisible users
-// must be named, or be in a room with the client.
+// usersLike returns the sorted names of the IRC users who match a mask. An invisible user is included
+// only if the mask is the exact name, or if the user shares a room with the client.
 func (c *conn) usersLike(mask string) (names []string) {
 	if mask == "0" {
 		mask = "*"
@@ -78,7 +80,7 @@ func (c *conn) usersLike(mask string) (names []string) {
 	for _, u := range c.g.users {
 		names = append(names, u.Name)
 	}
-	c.g.mu.RUnlock() // nobody must wait while thousands of names are matched
+	c.g.mu.RUnlock() // matching thousands of names is too slow to do under the lock
 	names = slices.DeleteFunc(names, func(name string) bool { return !match(name) })
 	slices.Sort(names)
 	c.g.mu.RLock()
@@ -89,7 +91,8 @@ func (c *conn) usersLike(mask string) (names []string) {
 	})
 }
 
-// sharesRoom returns whether a user is in a room with the client. picture.mu is held.
+// sharesRoom reports whether u is in a room with the client, or is its own user. The caller holds
+// roster.mu.
 func (c *conn) sharesRoom(u *user) bool {
 	for _, r := range c.rooms {
 		if r.role(u.Name) >= parley.RoomMember {
@@ -109,21 +112,34 @@ func (c *conn) whoReply(fields, channel string, role parley.RoomRole, name strin
 	if u != nil && u.Away != "" {
 		flags = "G"
 	}
-	if flags += prefixOf(role); u != nil && u.Bot {
+	flags += prefixOf(role)
+	if u != nil && u.Bot {
 		flags += "B"
 	}
 	server := c.g.serverOf(name)
 	if fields == "" {
-		return c.numeric(rplWhoReply, channel, username, hostPrefix+name, server, c.g.nickLocked(name), flags, "0 "+realname)
+		nick := c.g.nickLocked(name)
+		return c.numeric(rplWhoReply, channel, username, hostPrefix+name, server, nick, flags, "0 "+realname)
 	}
 	fields, token, _ := strings.Cut(fields, ",")
 	if account == "" {
 		account = "0"
 	}
 	var params []string
-	for _, f := range []struct{ letter, value string }{ // in this order, whatever the client writes
-		{"t", cmp.Or(token, "0")}, {"c", channel}, {"u", username}, {"i", "255.255.255.255"}, {"h", hostPrefix + name}, {"s", server},
-		{"n", c.g.nickLocked(name)}, {"f", flags}, {"d", "0"}, {"l", "0"}, {"a", account}, {"o", "n/a"}, {"r", realname},
+	for _, f := range []struct{ letter, value string }{ // WHOX fixes the order of the fields
+		{"t", cmp.Or(token, "0")},
+		{"c", channel},
+		{"u", username},
+		{"i", "255.255.255.255"},
+		{"h", hostPrefix + name},
+		{"s", server},
+		{"n", c.g.nickLocked(name)},
+		{"f", flags},
+		{"d", "0"},
+		{"l", "0"},
+		{"a", account},
+		{"o", "n/a"},
+		{"r", realname},
 	} {
 		if strings.Contains(fields, f.letter) {
 			params = append(params, f.value)
@@ -156,7 +172,8 @@ func (c *conn) whois(m *ircmsg.Message) error {
 	c.reply(c.numeric(rplWhoisUser, nick, username, hostPrefix+name, "*", realname))
 	var channels []string
 	for key, r := range c.g.rooms {
-		hidden := r.settings.Hidden || len(r.conns) == 0 || u != nil && u.Hidden // without clients, no poll learns the settings
+		// A room without clients is not polled, so its settings may be stale: assume that it is hidden.
+		hidden := r.settings.Hidden || len(r.conns) == 0 || u != nil && u.Hidden
 		if role := r.role(nick); role >= parley.RoomMember && (!hidden || c.rooms[key] != nil) {
 			channels = append(channels, prefixOf(role)+r.name)
 		}
@@ -175,7 +192,7 @@ func (c *conn) whois(m *ircmsg.Message) error {
 	if u != nil && u.Away != "" {
 		c.reply(c.numeric(rplAway, nick, u.Away))
 	}
-	if u != nil && len(u.conns) > 0 { // other nodes do not say when their users are active
+	if u != nil && len(u.conns) > 0 { // idle times are known only for this node's clients
 		idle := int(time.Since(u.lastActive).Seconds())
 		c.reply(c.numeric(rplWhoisIdle, nick, strconv.Itoa(idle), fmt.Sprint(u.Since.Unix()), "seconds idle, signon time"))
 	}
@@ -220,7 +237,8 @@ func (c *conn) ison(m *ircmsg.Message) error {
 	return nil
 }
 
-// isOnline returns the name of a user who has a client on some node, and else "".
+// onlineName returns the display name of a user who is online with any kind of client on any node,
+// and "" otherwise.
 func (c *conn) onlineName(nick string) string {
 	c.g.mu.RLock()
 	if u := c.g.users[fold(nick)]; u != nil {
@@ -231,9 +249,10 @@ func (c *conn) onlineName(nick string) string {
 	if !canBeNick(nick) {
 		return ""
 	}
-	c.rateLimit.tokens-- // all nodes are asked
+	c.rateLimit.charge(1) // the query goes to all nodes
 	r, err := c.get(parley.Presence{Conversation: nick, By: c.nick})
-	if i := slices.IndexFunc(r.Names, func(name string) bool { return fold(name) == fold(nick) }); err == nil && i >= 0 {
+	i := slices.IndexFunc(r.Names, func(name string) bool { return fold(name) == fold(nick) })
+	if err == nil && i >= 0 {
 		return r.Names[i]
 	}
 	return ""
@@ -294,7 +313,8 @@ func (c *conn) monitor(m *ircmsg.Message) error {
 	case "S":
 		e.report = e.names
 	}
-	if c.g.apply(c, e); refused != nil {
+	c.g.apply(c, e)
+	if refused != nil {
 		c.reply(c.numeric(errMonListIsFull, fmt.Sprint(maxMonitored), strings.Join(refused, ","), "Monitor list is full."))
 	}
 	return nil

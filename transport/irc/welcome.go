@@ -12,24 +12,54 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// features are the tokens of numeric 005.
+// features are the RPL_ISUPPORT (005) tokens that do not depend on the configuration.
 var features = []string{
-	"AWAYLEN=" + fmt.Sprint(maxAway), "BOT=B", "CASEMAPPING=ascii", "CHANLIMIT=#:1000", "CHANMODES=Ib,,,imnst", "CHANNELLEN=64", "CHANTYPES=#",
-	"CHATHISTORY=" + fmt.Sprint(maxHistory), "ELIST=MNU", "HOSTLEN=" + fmt.Sprint(len(hostPrefix)+name.Max), "INVEX=I", "KICKLEN=" + fmt.Sprint(maxTopic),
-	"MAXLIST=b:1000,I:100000", "MODES=" + fmt.Sprint(maxModes),
-	"MONITOR=" + fmt.Sprint(maxMonitored), "MSGREFTYPES=msgid,timestamp", "NAMELEN=" + fmt.Sprint(maxRealname), "NETWORK=Parley",
-	"NICKLEN=" + fmt.Sprint(name.Max), "PREFIX=(o)@", "SAFELIST", "TARGMAX=JOIN:,KICK:4,LIST:,MONITOR:,NAMES:4,NOTICE:4,PART:,PRIVMSG:4,TAGMSG:4,WHOIS:1",
-	"TOPICLEN=" + fmt.Sprint(maxTopic), "USERLEN=17", "UTF8ONLY", "WHOX",
+	"AWAYLEN=" + fmt.Sprint(maxAway),
+	"BOT=B",
+	"CASEMAPPING=ascii",
+	"CHANLIMIT=#:1000",
+	"CHANMODES=Ib,,,imnst",
+	"CHANNELLEN=64",
+	"CHANTYPES=#",
+	"CHATHISTORY=" + fmt.Sprint(maxHistory),
+	"ELIST=MNU",
+	"HOSTLEN=" + fmt.Sprint(len(hostPrefix)+name.Max),
+	"INVEX=I",
+	"KICKLEN=" + fmt.Sprint(maxTopic),
+	"MAXLIST=b:1000,I:100000",
+	"MODES=" + fmt.Sprint(maxModes),
+	"MONITOR=" + fmt.Sprint(maxMonitored),
+	"MSGREFTYPES=msgid,timestamp",
+	"NAMELEN=" + fmt.Sprint(maxRealname),
+	"NETWORK=Parley",
+	"NICKLEN=" + fmt.Sprint(name.Max),
+	"PREFIX=(o)@",
+	"SAFELIST",
+	"TARGMAX=JOIN:,KICK:4,LIST:,MONITOR:,NAMES:4,NOTICE:4,PART:,PRIVMSG:4,TAGMSG:4,WHOIS:1",
+	"TOPICLEN=" + fmt.Sprint(maxTopic),
+	"USERLEN=17",
+	"UTF8ONLY",
+	"WHOX",
 }
 
-// welcome completes the registration: it greets the client, takes it back to the rooms of the
-// user, and shows what was said since the user's last client.
+// replyFeatures replies with the RPL_ISUPPORT lines.
+func (c *conn) replyFeatures() {
+	const tokensPerLine = 13 // with the nick and the text, that makes IRC's limit of 15 parameters
+	for tokens := range slices.Chunk(c.g.features(), tokensPerLine) {
+		c.reply(c.numeric(rplISupport, append(slices.Clone(tokens), "are supported by this server")...))
+	}
+}
+
+// welcome completes the registration. It greets the client, rejoins the user's rooms, and starts to
+// deliver the messages that the user has missed.
 func (c *conn) welcome() error {
 	rooms, err := c.loadConversations()
 	if err != nil {
 		return quitError(err.Error())
 	}
-	c.registered, c.key, c.password = true, fold(c.nick), ""
+	c.registered = true
+	c.key = fold(c.nick)
+	c.password = ""
 	c.g.apply(c, clientRegistered{c})
 	for _, l := range []line{
 		c.numeric(rplWelcome, "Welcome to the Parley chat, "+c.nick),
@@ -39,14 +69,14 @@ func (c *conn) welcome() error {
 	} {
 		c.reply(l)
 	}
-	for tokens := range slices.Chunk(c.g.features(), 13) {
-		c.reply(c.numeric(rplISupport, append(slices.Clone(tokens), "are supported by this server")...))
-	}
-	c.lusers(&ircmsg.Message{})                                     //nolint:errcheck // always nil
-	c.motd(&ircmsg.Message{})                                       //nolint:errcheck // always nil
-	if c.refusedNick != "" && fold(c.refusedNick) != fold(c.nick) { // many clients take another nick, and do not say why
-		c.reply(line{source: c.g.server, command: "NOTICE", params: []string{c.nick, "You are " + c.nick + ", because " + c.refusedNick +
-			" has a password. To be " + c.refusedNick + ", connect with the server password " + c.refusedNick + ":PASSWORD, or with SASL."}})
+	c.replyFeatures()
+	c.lusers(&ircmsg.Message{}) //nolint:errcheck // always nil
+	c.motd(&ircmsg.Message{})   //nolint:errcheck // always nil
+	if refused := c.refusedNick; refused != "" && fold(refused) != fold(c.nick) {
+		// Many clients fall back to another nick without telling the user why.
+		text := "You are " + c.nick + ", because " + refused + " has a password. To be " + refused +
+			", connect with the server password " + refused + ":PASSWORD, or with SASL."
+		c.reply(line{source: c.g.server, command: "NOTICE", params: []string{c.nick, text}})
 	}
 	c.finishResponse()
 	if c.protected == 0 && !c.createdUser {
@@ -62,14 +92,16 @@ func (c *conn) welcome() error {
 	return nil
 }
 
-// sharedNick says that a user without a password has a new client. A gateway with another client of the user
-// answers. So a client that comes from a dead node is not taken for a second one.
+// sharedNick asks the other gateways whether they have a client of a user without a password. Those
+// that do send it back with Reply set. Asking is safer than trusting the roster, which still lists the
+// old connection of a client that has just left a dead node.
 type sharedNick struct {
 	Name  string
 	Reply bool `json:",omitempty"`
 }
 
-// checkShared warns the clients of a user without a password, if there are several. They can be of different people.
+// checkShared warns the clients of a user without a password if there is more than one. They may
+// belong to different people, who would read each other's direct messages.
 func (c *conn) checkShared() {
 	c.needsSharedWarning.Store(true)
 	c.g.mu.RLock()
@@ -78,16 +110,17 @@ func (c *conn) checkShared() {
 	if shared {
 		c.g.warnShared(c.nick, true)
 	}
-	// Other nodes are asked second. Otherwise their answer could come first, and the client would be warned twice.
+	// Ask the other nodes only now. If their reply came first, the client would be warned twice.
 	c.g.broadcast(peerEvent{Shared: &sharedNick{Name: c.nick}})
-	if !shared && !back { // the other one may be the page
+	if !shared && !back { // the other client may not be an IRC client
 		if r, _ := c.get(parley.Presence{Conversation: c.nick, By: c.nick}); len(r.Names) > 0 {
 			c.g.warnShared(c.nick, false)
 		}
 	}
 }
 
-// warnShared warns all clients of a user on this node, or only new ones. It returns whether there is a client.
+// warnShared sends the warning about a shared nick to a user's clients on this node: to all of them, or
+// only to those not yet warned. It reports whether the user has a client on this node.
 func (g *Gateway) warnShared(name string, all bool) bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -104,7 +137,8 @@ func (g *Gateway) version() string {
 	return "parley-" + strings.ReplaceAll(safeParam(g.cfg.Version), " ", "-")
 }
 
-// loadConversations returns the rooms of the user. It notes what the user has read.
+// loadConversations returns the user's rooms. It also initializes c.mail with the user's read markers
+// and the end of the backlog.
 func (c *conn) loadConversations() (rooms []parley.Conversation, err error) {
 	m := &c.mail
 	m.readTo, m.firstSkipped = make(map[string]parley.MessageID), make(map[string]parley.MessageID)
@@ -126,16 +160,17 @@ func (c *conn) loadConversations() (rooms []parley.Conversation, err error) {
 		return true
 	})
 	m.lastQueued = m.backlogEnd
-	if n := len(m.readTo) * readMarkerSize; err == nil && !c.memory.Cover(n) { // a user can have 2,000, and thousands of clients
+	// A user can have 2,000 conversations and thousands of clients, so the markers count for the quota.
+	if n := len(m.readTo) * readMarkerSize; err == nil && !c.memory.Cover(n) {
 		err = parley.Errorf(parley.CodeOverloaded, "no memory for %d conversations: %v", len(m.readTo), c.memory.Err(n))
 	}
 	return rooms, err
 }
 
-// readMarkerSize is about how much memory mail.readTo needs for each conversation.
+// readMarkerSize estimates the bytes of one entry in mailWatcher.readTo.
 const readMarkerSize = 128
 
-// rejoin takes the client to a room that the user is in.
+// rejoin admits a newly registered client to a room that its user is a member of.
 func (c *conn) rejoin(v parley.Conversation) {
 	r := c.g.acquireRoom(v.Name)
 	defer r.release()
@@ -144,7 +179,7 @@ func (c *conn) rejoin(v parley.Conversation) {
 	c.g.mu.RUnlock()
 	if !known {
 		if _, err := r.poll(c, pollOptions{}); err != nil {
-			return // a message in the room tries again
+			return // the next message in the room triggers another attempt
 		}
 	}
 	r.admit(nil, c, v.ReadUpTo)
