@@ -8,28 +8,29 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// backlog is what the kernel buffers for a connection, because the client does not read, or sends more than
-// the node takes.
+// backlog tracks the bytes in a connection's kernel buffers. They pile up when the client does not
+// read, or sends faster than the node reads.
 type backlog struct {
 	memory fair.Account
-	unsent int  // bytes that the client's TCP has not confirmed
-	stuck  bool // these did not change for a while
+	unsent int  // bytes that the client's TCP has not acknowledged
+	stuck  bool // unsent did not change between the last two sweeps
 }
 
-// sweepInterval is the time between two looks at the kernel's buffers. With thousands of connections it is longer,
-// so that it never costs one percent of a processor.
+// sweepInterval returns the time between two sweeps. It grows with the number of connections, so that
+// sweeping costs less than one percent of a processor.
 func sweepInterval(conns int) time.Duration {
 	return max(time.Second, time.Duration(conns)*250*time.Microsecond)
 }
 
-// startSweep makes sure that sweep runs as long as there are connections. mu is held.
+// startSweep schedules sweep, which then repeats while there are connections. The caller holds mu.
 func (s *Server) startSweep() {
 	if s.sweeper == nil {
 		s.sweeper = time.AfterFunc(sweepInterval(len(s.conns)), s.sweep)
 	}
 }
 
-// sweep lets clients pay for what the kernel buffers for them. Connections for which there is no memory end.
+// sweep charges each connection's kernel buffers to the memory quota of its client, and resets the
+// connections that exceed it.
 func (s *Server) sweep() {
 	s.mu.Lock()
 	conns := maps.Clone(s.conns)
@@ -39,9 +40,11 @@ func (s *Server) sweep() {
 		received, unsent int
 	}
 	found := make(map[net.Conn]buffered)
-	done, part := 0, max(128, len(conns)/8)
+	done := 0
+	batch := max(128, len(conns)/8)
 	for nc := range conns {
-		if done++; done%part == 0 { // all at once would delay a message to a large room by half
+		done++
+		if done%batch == 0 { // without pauses, a message to a large room would take 50% longer
 			time.Sleep(15 * time.Millisecond)
 		}
 		if tcp, ok := TCPConn(nc); ok {
@@ -72,9 +75,11 @@ func (s *Server) sweep() {
 			setReset(now.tcp, stuck)
 		}
 		b.unsent = now.unsent
-		size := 2 * (now.received + now.unsent) // the kernel needs about as much for its own structures
-		if b.memory.Settle(size); !b.memory.Cover(size) {
-			s.log.Debug("closing a connection, because it takes too much memory of the kernel", "client", source, "error", b.memory.Err(size))
+		size := 2 * (now.received + now.unsent) // the kernel's overhead about doubles it
+		b.memory.Settle(size)
+		if !b.memory.Cover(size) {
+			s.log.Debug("closing a connection, because it takes too much memory of the kernel",
+				"client", source, "error", b.memory.Err(size))
 			setReset(now.tcp, true)
 			now.tcp.Close()
 		}
@@ -86,7 +91,7 @@ func (s *Server) sweep() {
 	s.sweeper.Reset(sweepInterval(len(s.conns)))
 }
 
-// forgetBacklog is called when the kernel buffers nothing for a connection any more. mu is held.
+// forgetBacklog releases the quota charged for a connection's kernel buffers. The caller holds mu.
 func (s *Server) forgetBacklog(nc net.Conn) {
 	b := s.backlogs[nc]
 	if b == nil {
@@ -99,8 +104,8 @@ func (s *Server) forgetBacklog(nc net.Conn) {
 	}
 }
 
-// setReset decides what happens when the node closes a connection while the client does not read. Usually, the
-// kernel tries for minutes to send the rest, and keeps it in memory. A reset frees the memory.
+// setReset sets whether closing the connection sends a TCP reset (SO_LINGER 0). After a normal close,
+// the kernel keeps unsent data for minutes and tries to deliver it. A reset frees it at once.
 func setReset(tcp *net.TCPConn, reset bool) {
 	linger := -1
 	if reset {

@@ -14,8 +14,8 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// TestKernelBuffersCount: what the kernel buffers for clients that do not read takes from their memory. The
-// connections that are too many end with a reset, so that the kernel keeps nothing for them.
+// TestKernelBuffersCount: kernel buffers count against the memory quota of clients that do not read.
+// Connections beyond the quota are reset, so that the kernel keeps nothing for them.
 func TestKernelBuffersCount(t *testing.T) {
 	memory := fair.NewBudget(1<<20, "bytes")
 	ended := make(chan error, 100)

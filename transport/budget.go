@@ -13,38 +13,41 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// Budget is what a node has for all its clients. All gateways take from it before they read a request,
-// and before they make an answer. Each address has a share. The zero value has no limits.
+// Budget holds the resources that a node shares among its clients, with a quota for each address.
+// Gateways acquire from it before they read a request or build a response. The zero value has no
+// limits.
 //
-// SECURITY.md says what remains for others.
+// SECURITY.md describes how much an attacker must leave to others.
 type Budget struct {
-	// Memory is for what clients can hold as long as they like: requests that do not arrive completely,
-	// answers that are not read, and connections that need much.
+	// Memory limits the bytes that clients can pin indefinitely: incomplete requests, unread
+	// responses, and connections with unusually large state.
 	Memory *fair.Semaphore
-	// Commands are pending commands. A large one counts as several, see [fair.Places].
+	// Commands limits pending commands. A large command takes several slots; see [fair.Slots].
 	Commands *fair.Semaphore
-	// Queries are those that are being answered. Raft has no priority over them, so it would wait
-	// for their goroutines if there were many.
+	// Queries limits concurrent queries. Go has no goroutine priorities, so too many of them would
+	// starve Raft.
 	Queries *fair.Semaphore
-	// Searches have a part of the processors. They are no Queries, because they wait much longer.
+	// Searches limits the processor time of searches. They do not count as Queries, because they wait
+	// much longer.
 	Searches *fair.Turns
-	// MaxConns is how many connections the memory limit allows. It is for what each one needs in any case.
+	// MaxConns is how many connections fit into the memory limit, at the fixed cost of each.
 	MaxConns int
 
-	leadership parley.Leadership // nil: there is always a leader
+	leadership parley.Leadership // nil means that there is always a leader
 }
 
-// The heap grows to twice of what is used. So these parts of the memory limit (GOMEMLIMIT) are small.
+// How the memory limit (GOMEMLIMIT) is divided. The fractions are small because the garbage collector
+// lets the heap grow to twice its live size.
 const (
-	memoryDivisor = 8 // an eighth is for [Budget].Memory
-	connsDivisor  = 4 // a quarter is for connections
-	connMemory    = 48 << 10
-	defaultMemory = 1 << 30 // for [Budget].Memory, if there is no limit
+	memoryDivisor = 8        // an eighth is for [Budget].Memory
+	connsDivisor  = 4        // a quarter is for connections
+	connMemory    = 48 << 10 // bytes that any connection needs
+	defaultMemory = 1 << 30  // for [Budget].Memory, if there is no limit
 
 	maxCommands = 2048
 	maxQueries  = 64
 
-	maxSearchers = 4 // addresses that wait; with more, the processors rest between searches
+	maxSearchers = 4 // waiting addresses above which the processors idle between searches
 )
 
 // NewBudget returns the budget of a node.
@@ -64,13 +67,13 @@ func NewBudget(leadership parley.Leadership) *Budget {
 	}
 }
 
-// Service returns a function that returns the service for a client at an address. It takes from the budget
-// for each command and each query.
+// Service wraps the services that of returns, so that each command and query is charged to the quota
+// of the client's address.
 func (b *Budget) Service(of func(address string) parley.Service) func(address string) parley.Service {
 	return func(address string) parley.Service { return client{of(address), b, address} }
 }
 
-// Login is Service for clients that log in.
+// Login is like [Budget.Service], for clients that log in.
 func (b *Budget) Login(login parley.Login) parley.Login {
 	return func(ctx context.Context, who parley.Credentials) (parley.Service, parley.Identity, error) {
 		svc, id, err := login(ctx, who)
@@ -81,7 +84,8 @@ func (b *Budget) Login(login parley.Login) parley.Login {
 	}
 }
 
-// client is the service for one client. Two of them are equal if they are for the same login.
+// client is a service that charges the budget for one client. Values for the same login and address
+// compare equal.
 type client struct {
 	svc parley.Service
 	b   *Budget
@@ -158,12 +162,12 @@ func (c client) Subscribe(ctx context.Context, user string, after parley.Message
 	return parley.Subscribe(ctx, c.svc, user, after, ready)
 }
 
-// noticeTimeout is the maximum time for which clients wait for the notice of a new leader. The
-// notice comes late if the address of the leader is not known yet.
+// noticeTimeout is the longest that a request waits for this node to learn of a new leader. That can
+// take longer than the election if the leader's address is not known yet.
 const noticeTimeout = time.Second
 
-// awaitLeader waits while there is no leader. Thousands of clients wait for the same notice. If they all
-// asked again and again, they would delay the election.
+// awaitLeader waits while there is no leader. Thousands of clients then wait on one channel; if they
+// all kept retrying instead, they would delay the election.
 func (b *Budget) awaitLeader(ctx context.Context) {
 	if b.leadership == nil {
 		return

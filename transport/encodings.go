@@ -7,29 +7,33 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// Encodings keeps the bytes that clients get for the newest messages of rooms. So a message is encoded once, and not
-// for each member. The zero value is ready for use.
+// Encodings is a direct-mapped cache of encoded room messages, so that a message is encoded once
+// rather than once per member. The zero value is ready for use.
 type Encodings struct {
 	slots [64]atomic.Pointer[encoding]
 }
 
 type encoding struct {
-	message parley.Message // not only its ID: a message that is taken back keeps that
+	message parley.Message // the cache key; the ID is not enough, because redaction keeps it
 	variant uint64
 	bytes   []byte
 }
 
-// maxEncoding limits the memory of a slot.
+// maxEncoding is the size in bytes of the largest encoding that is cached.
 const maxEncoding = 16 << 10
 
-// Get returns the bytes of a message, and calls encode if it does not have them. Clients with the same form get the
-// same bytes. Nobody may change them.
+// Get returns the encoding of m, and calls encode on a cache miss. variant identifies everything else
+// that the encoding depends on, such as a client's capabilities. The result is shared, and must not be
+// modified.
 func (e *Encodings) Get(m *parley.Message, variant uint64, encode func() []byte) []byte {
 	if !name.IsRoom(m.To) {
 		return encode()
 	}
-	const mix = 0x9e3779b97f4a7c15                                    // the top bits of a product with it depend on all bits
-	slot := &e.slots[(m.Number+variant*mix>>58)%uint64(len(e.slots))] // so the last messages of a room are all there
+	// Fibonacci hashing of the variant picks an offset. Consecutive messages of a room then use
+	// consecutive slots, and do not evict each other.
+	const goldenRatio = 0x9e3779b97f4a7c15
+	offset := variant * goldenRatio >> 58
+	slot := &e.slots[(m.Number+offset)%uint64(len(e.slots))]
 	if known := slot.Load(); known != nil && known.variant == variant && known.message == *m {
 		return known.bytes
 	}

@@ -31,7 +31,7 @@ func (g greeter) handle(ctx context.Context, nc net.Conn) {
 		switch {
 		case err != nil: // there is no answer now, for example without a leader
 			fmt.Fprintln(nc, "error:", err)
-		case inbox.Code != parley.CodeOK: // the answer is no
+		case inbox.Code != parley.CodeOK: // the cluster has refused
 			fmt.Fprintln(nc, "sorry:", inbox.Err())
 		default:
 			fmt.Fprintf(nc, "hello %s, %d messages wait for you\n", name, inbox.Unread)

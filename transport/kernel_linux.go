@@ -8,33 +8,36 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitUnsent limits how many bytes the kernel buffers that it cannot send yet, because the client does not
-// read. Bytes that are on their way do not count, so fast clients are not slower.
+// limitUnsent limits the bytes that the kernel queues before it can send them (TCP_NOTSENT_LOWAT).
+// Bytes in flight do not count, so this does not slow down clients that keep reading.
 func limitUnsent(tcp *net.TCPConn, n int) error {
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return err
 	}
 	var failed error
-	err = raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, n) })
+	err = raw.Control(func(fd uintptr) {
+		failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, n)
+	})
 	return errors.Join(err, failed)
 }
 
-// limitSegments sets segmentSize for a listener. For an accepted connection, it would be too late.
+// limitSegments sets the maximum segment size (MSS) of a listener to segmentSize. It is negotiated in
+// the TCP handshake, so setting it on an accepted connection would be too late.
 func limitSegments(_, _ string, raw syscall.RawConn) error {
 	return raw.Control(func(fd uintptr) {
 		unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segmentSize) //nolint:errcheck // the port also works without it
 	})
 }
 
-// kernelBytes returns how many bytes the kernel has for a connection: those that the node has not read, and
-// those that the client's TCP has not confirmed.
+// kernelBytes returns the bytes in a connection's kernel buffers: those that the node has not read,
+// and those that the client's TCP has not acknowledged.
 func kernelBytes(tcp *net.TCPConn) (received, unsent int) {
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return 0, 0
 	}
-	raw.Control(func(fd uintptr) { //nolint:errcheck // then it has none
+	raw.Control(func(fd uintptr) { //nolint:errcheck // a closed connection has no buffers
 		received, _ = unix.IoctlGetInt(int(fd), unix.SIOCINQ)
 		unsent, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
 	})

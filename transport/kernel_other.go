@@ -13,5 +13,5 @@ func limitUnsent(*net.TCPConn, int) error { return nil }
 // limitSegments does nothing on this system.
 func limitSegments(string, string, syscall.RawConn) error { return nil }
 
-// kernelBytes is unknown on this system.
+// kernelBytes returns zeros, because the sizes are not known on this system.
 func kernelBytes(*net.TCPConn) (received, unsent int) { return 0, 0 }

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// Listener gives connections to a server that accepts them by itself, such as those of gRPC
-// and of net/http.
+// Listener is an in-process [net.Listener]. It hands connections that a [Server] has accepted to a
+// server that insists on its own accept loop, such as those of gRPC and net/http.
 type Listener struct {
 	conns  chan net.Conn
 	once   sync.Once
@@ -19,8 +19,8 @@ func NewListener() *Listener {
 	return &Listener{conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
-// Serve gives a connection to the server, and waits until the connection is closed. If the
-// server has ended, Serve closes the connection.
+// Serve hands a connection to Accept, and waits until the connection is closed. If the listener is
+// closed, Serve closes the connection.
 func (l *Listener) Serve(nc net.Conn) {
 	c := &notifyingConn{Conn: nc, closed: make(chan struct{})}
 	select {
@@ -56,7 +56,7 @@ type addr struct{}
 func (addr) Network() string { return "parley" }
 func (addr) String() string  { return "client port" }
 
-// notifyingConn is a connection with a channel that is closed with it.
+// notifyingConn is a connection that signals its Close by closing a channel.
 type notifyingConn struct {
 	net.Conn
 	once   sync.Once
@@ -72,7 +72,7 @@ func (c *notifyingConn) Close() error {
 // NetConn returns the connection that this one wraps.
 func (c *notifyingConn) NetConn() net.Conn { return c.Conn }
 
-// CloseWrite closes the direction to the client, if the connection can do that.
+// CloseWrite half-closes the connection, if the underlying one supports that.
 func (c *notifyingConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func closeWrite(nc net.Conn) error {

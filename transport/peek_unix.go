@@ -24,7 +24,7 @@ func peek(tcp *net.TCPConn, p []byte, have int) (n int, err error) {
 		for err == unix.EINTR {
 			n, _, err = unix.Recvfrom(int(fd), p, unix.MSG_PEEK)
 		}
-		// Waiting ends with the next event, which is one of something new.
+		// Returning false waits until the socket becomes readable again, that is, for new data.
 		return err != unix.EAGAIN && (err != nil || n == 0 || n > have)
 	})
 	switch {

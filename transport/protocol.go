@@ -14,18 +14,18 @@ import (
 type Protocol struct {
 	// Name is the protocol's name in the metrics.
 	Name string
-	// First is what each client of this protocol sends first. If it is empty, the protocol
-	// serves all clients that none of the protocols before it in [Config.Protocols] serves.
+	// First is the prefix that every client of this protocol sends first. An empty prefix matches all
+	// clients that no earlier protocol in [Config.Protocols] has matched.
 	First string
 	// Handle serves a connection.
 	Handle Handler
 }
 
-// detectProtocol returns the protocol that the client speaks, and the connection for its
-// handler. All bytes that the client has sent can be read from that connection. If only is not
-// nil, it is the protocol. If the connection has ended, the protocol is nil.
+// detectProtocol returns the protocol that the client speaks, and a connection from which the handler
+// can read all of the client's bytes. If only is not nil, it is used without sniffing. The protocol is
+// nil if the connection has ended or matches none.
 //
-// It is a function of its own so that an idle connection keeps nothing of it on its stack.
+// This is a separate function so that its frame is not on the stack of an idle connection.
 func (s *Server) detectProtocol(ctx context.Context, nc net.Conn, only *Protocol) (*Protocol, net.Conn) {
 	source, err := s.identify(ctx, nc)
 	if secure, ok := nc.(*tls.Conn); ok && err == nil {
@@ -46,8 +46,8 @@ func (s *Server) detectProtocol(ctx context.Context, nc net.Conn, only *Protocol
 	return nil, nil
 }
 
-// sniff waits until the first bytes of a connection tell its protocol. The returned connection begins
-// with these bytes.
+// sniff waits until the first bytes of a connection identify its protocol. The returned connection
+// still begins with these bytes.
 func (s *Server) sniff(ctx context.Context, nc net.Conn) (p *Protocol, conn net.Conn, err error) {
 	stop := context.AfterFunc(ctx, func() { nc.SetReadDeadline(time.Unix(1, 0)) })
 	conn = nc
@@ -69,7 +69,7 @@ func (s *Server) handshake(ctx context.Context, nc *tls.Conn) error {
 	return nc.HandshakeContext(ctx)
 }
 
-// sniffByPeek waits until the first bytes tell the protocol. It leaves them on the connection.
+// sniffByPeek identifies the protocol without consuming any bytes.
 func (s *Server) sniffByPeek(ctx context.Context, tcp *net.TCPConn) (*Protocol, error) {
 	first := make([]byte, s.longestFirst)
 	for n := 0; ; {
@@ -86,8 +86,8 @@ func (s *Server) sniffByPeek(ctx context.Context, tcp *net.TCPConn) (*Protocol, 
 	}
 }
 
-// sniffByRead is sniffByPeek for connections without a way to peek. It takes the first
-// bytes, and returns a connection that begins with them again.
+// sniffByRead identifies the protocol of a connection that cannot peek. It consumes the first bytes,
+// and returns a connection that replays them.
 func (s *Server) sniffByRead(ctx context.Context, nc net.Conn) (*Protocol, net.Conn, error) {
 	first := make([]byte, s.longestFirst)
 	var err error
@@ -107,8 +107,8 @@ func (s *Server) sniffByRead(ctx context.Context, nc net.Conn) (*Protocol, net.C
 	}
 }
 
-// match returns the protocol of a connection that begins with b. It is certain when no
-// further byte can change the answer. No protocol at all is an answer too.
+// match returns the protocol of a connection that begins with b, or nil if there is none. certain
+// reports whether further bytes cannot change the result.
 func (s *Server) match(b []byte) (p *Protocol, certain bool) {
 	for i := range s.cfg.Protocols {
 		p := &s.cfg.Protocols[i]
@@ -120,7 +120,7 @@ func (s *Server) match(b []byte) (p *Protocol, certain bool) {
 	return nil, true
 }
 
-// setSniffDeadline limits the time for the rest of the first bytes after n of them have come. A
+// setSniffDeadline sets the deadline for the rest of the prefix, once n > 0 bytes have arrived. A
 // client may be silent before its first byte for any time.
 func (s *Server) setSniffDeadline(ctx context.Context, nc net.Conn, n int) error {
 	if n == 0 {
@@ -129,11 +129,11 @@ func (s *Server) setSniffDeadline(ctx context.Context, nc net.Conn, n int) error
 	if err := nc.SetReadDeadline(time.Now().Add(s.cfg.HandshakeTimeout)); err != nil {
 		return err
 	}
-	// If ctx has ended by now, this may have replaced the deadline that its end has set.
+	// If ctx has ended, the call above may have overwritten the deadline that interrupts the read.
 	return context.Cause(ctx)
 }
 
-// replayConn is a connection of which the first bytes have been read already.
+// replayConn is a connection whose reads first return head, the bytes that sniffing has consumed.
 type replayConn struct {
 	net.Conn
 	head []byte
@@ -153,5 +153,5 @@ func (r *replayConn) Read(p []byte) (int, error) {
 // NetConn returns the connection that this one wraps.
 func (r *replayConn) NetConn() net.Conn { return r.Conn }
 
-// CloseWrite closes the direction to the client, if the connection can do that.
+// CloseWrite half-closes the connection, if the underlying one supports that.
 func (r *replayConn) CloseWrite() error { return closeWrite(r.Conn) }

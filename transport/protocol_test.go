@@ -90,7 +90,7 @@ func TestProtocol(t *testing.T) {
 	}
 }
 
-// overTLS serves over TLS, and returns with what clients trust it.
+// overTLS serves over TLS, and also returns the client configuration that trusts the server.
 func overTLS(t *testing.T, cfg transport.Config) (*running, *tls.Config) {
 	t.Helper()
 	dir := t.TempDir()
@@ -136,8 +136,7 @@ func TestProtocolTLS(t *testing.T) {
 	}
 }
 
-// TestFirstBytesTimeout: a client may be silent for as long as it likes, but what it
-// has begun it must finish.
+// TestFirstBytesTimeout: a client may be silent for any time, but must complete a prefix that it has begun.
 func TestFirstBytesTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := transport.New(config(time.Second))
@@ -172,7 +171,7 @@ func TestFirstBytesTimeout(t *testing.T) {
 	})
 }
 
-// TestFirstBytesTimeoutTCP: the same where the bytes are peeked at.
+// TestFirstBytesTimeoutTCP is TestFirstBytesTimeout for TCP, where the server peeks at the prefix.
 func TestFirstBytesTimeoutTCP(t *testing.T) {
 	r := serve(t, config(20*time.Millisecond))
 	silent, begun, gone := r.dial(), r.dial(), r.dial()
@@ -213,8 +212,8 @@ func TestDrainBeforeFirstBytes(t *testing.T) {
 	}
 }
 
-// TestDrainAmidFirstBytes: the context ends while the first bytes come, and the
-// time for the rest of them is set after that.
+// TestDrainAmidFirstBytes: the context ends while the prefix arrives, just before the server sets the
+// deadline for the rest of it.
 func TestDrainAmidFirstBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -229,8 +228,7 @@ func TestDrainAmidFirstBytes(t *testing.T) {
 	})
 }
 
-// ending is a connection whose reads return when end has been called and has had
-// its effects.
+// ending is a connection that calls end during a read, and returns only when that has taken effect.
 type ending struct {
 	net.Conn
 	end func()
@@ -243,7 +241,7 @@ func (e *ending) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// FuzzProtocol: whatever comes, in whatever pieces, reaches one handler, whole.
+// FuzzProtocol: any bytes, however they are split, reach one handler intact.
 func FuzzProtocol(f *testing.F) {
 	for _, c := range firstBytes {
 		f.Add([]byte(strings.Join(c.pieces, "")), uint8(len(c.pieces[0])))

@@ -15,10 +15,10 @@ import (
 	"github.com/pires/go-proxyproto"
 )
 
-// identify returns who has opened a connection. If that was a trusted proxy, it may begin with a header
-// of the PROXY protocol, also before a TLS handshake. identify takes exactly that header.
+// identify returns the client behind a connection. A connection from a trusted proxy may begin with a
+// PROXY protocol header, ahead of any TLS handshake. identify consumes exactly that header.
 //
-// A proxy sends no header if it forwards HTTP requests, or for some health checks.
+// The header is optional: proxies omit it when they forward HTTP requests, and in some health checks.
 func (s *Server) identify(ctx context.Context, nc net.Conn) (Source, error) {
 	source := newSource(nc.RemoteAddr(), s.cfg.TrustedProxies)
 	tcp, ok := TCPConn(nc)
@@ -41,8 +41,8 @@ func (s *Server) identify(ctx context.Context, nc net.Conn) (Source, error) {
 	return source, nil
 }
 
-// readHeader reads the header of the PROXY protocol, or returns nil if there is none. A client with TLS
-// must begin at once.
+// readHeader reads a PROXY protocol header, or returns nil if there is none. On a TLS port (secure),
+// even the first byte must arrive within the handshake timeout.
 func (s *Server) readHeader(ctx context.Context, tcp *net.TCPConn, secure bool) (*proxyproto.Header, error) {
 	var first [maxHeaderV1]byte
 	if secure {
@@ -80,8 +80,8 @@ const (
 	minHeaderV2 = 16  // bytes; the last two are the length of the rest
 )
 
-// headerSize returns the size of the header with which a connection begins, or 0 if there is none. It is
-// certain when no further byte can change the answer.
+// headerSize returns the size of the PROXY protocol header at the start of b, or 0 if there is none.
+// certain reports whether further bytes cannot change the result.
 func headerSize(b []byte) (size int, certain bool) {
 	v1, v2 := []byte("PROXY "), proxyproto.SIGV2
 	switch {
@@ -110,11 +110,11 @@ func (p *proxiedConn) RemoteAddr() net.Addr { return p.source }
 // NetConn returns the connection that this one wraps.
 func (p *proxiedConn) NetConn() net.Conn { return p.Conn }
 
-// CloseWrite closes the direction to the client, if the connection can do that.
+// CloseWrite half-closes the connection, if the underlying one supports that.
 func (p *proxiedConn) CloseWrite() error { return closeWrite(p.Conn) }
 
-// proxiedTCP is proxied for TCP without TLS. It is a [syscall.Conn], which gateways need to use little
-// memory for idle clients.
+// proxiedTCP is like proxiedConn, for plain TCP. It remains a [syscall.Conn], which gateways need to
+// wait for idle clients without holding a buffer.
 type proxiedTCP struct {
 	*net.TCPConn
 	source Source

@@ -42,11 +42,11 @@ func header(t *testing.T, version byte, client string, extra ...proxyproto.TLV) 
 	return string(b)
 }
 
-// tellClient says who the client is, and then what it has sent.
+// tellClient is a handler that replies with the client's address, and then with what the client sent.
 func tellClient(_ context.Context, nc net.Conn) {
 	s := transport.SourceOf(nc.RemoteAddr())
 	_, raw := nc.(syscall.Conn)
-	fmt.Fprintf(nc, "%s share=%q proxied=%v raw=%v ", s, s.QuotaKey(), s.Proxied(), raw)
+	fmt.Fprintf(nc, "%s key=%q proxied=%v raw=%v ", s, s.QuotaKey(), s.Proxied(), raw)
 	io.Copy(nc, nc)
 }
 
@@ -55,15 +55,15 @@ func TestProxyProtocol(t *testing.T) {
 	plain := serve(t, cfg)
 	secure, client := overTLS(t, cfg)
 	large := proxyproto.TLV{Type: 0xE0, Value: bytes.Repeat([]byte("x"), 3000)}
-	const ann = `192.0.2.1:99 share="192.0.2.1" proxied=true `
+	const ann = `192.0.2.1:99 key="192.0.2.1" proxied=true `
 	for _, c := range []struct{ name, header, want string }{
 		{"version 1", header(t, 1, "192.0.2.1:99"), ann},
 		{"version 2", header(t, 2, "192.0.2.1:99"), ann},
 		{"more than an address", header(t, 2, "192.0.2.1:99", large), ann},
-		{"IPv6", header(t, 2, "[2001:db8::1]:99"), `[2001:db8::1]:99 share="2001:db8::/64" proxied=true `},
-		{"health check", header(t, 2, ""), `share="" proxied=true `},
-		{"unknown client", "PROXY UNKNOWN\r\n", `share="" proxied=true `},
-		{"no header", "", `share="" proxied=true `},
+		{"IPv6", header(t, 2, "[2001:db8::1]:99"), `[2001:db8::1]:99 key="2001:db8::/64" proxied=true `},
+		{"health check", header(t, 2, ""), `key="" proxied=true `},
+		{"unknown client", "PROXY UNKNOWN\r\n", `key="" proxied=true `},
+		{"no header", "", `key="" proxied=true `},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, first := range []string{"x", "PROX!", preface} {
@@ -89,7 +89,7 @@ func TestProxyProtocol(t *testing.T) {
 	cfg.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 	forged := header(t, 1, "192.0.2.1:99") + "x"
 	if got := exchange(t, serve(t, cfg).dial(), forged); !strings.HasPrefix(got, "127.0.0.1:") || !strings.HasSuffix(got, "proxied=false raw=true "+forged) {
-		t.Errorf("a stranger with a header: got %q", got)
+		t.Errorf("an untrusted client with a header: got %q", got)
 	}
 }
 
@@ -117,8 +117,8 @@ func TestSilentProxy(t *testing.T) {
 	}
 }
 
-// TestConnsBehindProxy: the clients of a proxy are counted by their own addresses, and what was counted
-// is given back.
+// TestConnsBehindProxy: the clients of a proxy count against the quotas of their own addresses, and
+// closing a connection releases its slot.
 func TestConnsBehindProxy(t *testing.T) {
 	var mu sync.Mutex
 	var log bytes.Buffer

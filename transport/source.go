@@ -7,17 +7,17 @@ import (
 	"strings"
 )
 
-// Source says who has opened a connection or made a request. All gateways log clients by it, and
-// limit them by its [Source.Share].
+// Source identifies the client behind a connection or a request. Gateways use it in logs, and charge
+// quotas to its [Source.QuotaKey].
 //
 // It is a [net.Addr], so a connection can carry it as its RemoteAddr.
 type Source struct {
-	addr netip.AddrPort // invalid: the client is at a socket without an IP address
-	// proxies are the trusted ones. They are nil if the client has connected without a proxy.
+	addr netip.AddrPort // invalid if the client has no IP address, as on a Unix socket
+	// proxies are the networks of the trusted proxies, or nil if the client has connected directly.
 	proxies []netip.Prefix
 }
 
-// SourceOf returns who is at the other end of a connection with this RemoteAddr.
+// SourceOf returns the Source for a connection's RemoteAddr.
 func SourceOf(a net.Addr) Source {
 	switch a := a.(type) {
 	case Source:
@@ -28,7 +28,7 @@ func SourceOf(a net.Addr) Source {
 	return Source{}
 }
 
-// newSource is SourceOf with the trusted proxies. A client that is none of them has connected without one.
+// newSource is like SourceOf, but marks the source as proxied if it is one of the trusted proxies.
 func newSource(a net.Addr, trusted []netip.Prefix) Source {
 	s := SourceOf(a)
 	s.proxies = trusted
@@ -38,17 +38,17 @@ func newSource(a net.Addr, trusted []netip.Prefix) Source {
 	return s
 }
 
-// unmap returns the IPv4 address for an IPv6 address that contains one. A port for all addresses
-// has only IPv6 addresses. It also removes the zone, because no network contains an address with one.
+// unmap converts an IPv4-mapped IPv6 address, as a dual-stack listener reports it, to plain IPv4. It
+// also strips the zone, because no [netip.Prefix] contains an address with one.
 func unmap(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port())
 }
 
-// QuotaKey returns whose share of a node the client uses. That is an IPv4 address, or the first 64 bits
-// of an IPv6 address, because a host can use all addresses that begin with them.
+// QuotaKey returns the key to which the client's use of the node is charged: its IPv4 address, or the
+// /64 prefix of its IPv6 address, because one host can use a whole /64.
 //
-// It is "" for a proxy, which may have any number of clients, and for a socket without an IP address.
-// They have no limit of their own.
+// The key is "" for a proxy, which may have any number of clients, and for a socket without an IP
+// address. These have no quota of their own.
 func (s Source) QuotaKey() string {
 	ip := s.addr.Addr()
 	switch {
@@ -60,18 +60,18 @@ func (s Source) QuotaKey() string {
 	return netip.PrefixFrom(ip, 64).Masked().String()
 }
 
-// Proxied returns whether there is a proxy between the client and the node. Then the node's TCP
-// connection says nothing about the client.
+// Proxied reports whether there is a proxy between the client and the node. If so, the state of the
+// node's TCP connection says nothing about the client.
 func (s Source) Proxied() bool { return s.proxies != nil }
 
-// isProxy returns whether the address is that of a trusted proxy.
+// isProxy reports whether the address is that of a trusted proxy.
 func (s Source) isProxy() bool {
 	return slices.ContainsFunc(s.proxies, func(p netip.Prefix) bool { return p.Contains(s.addr.Addr()) })
 }
 
-// OfRequest returns who has made a request on the connection. forwarded are the lines of its header
-// X-Forwarded-For. Each proxy appends the address of its client, so the last address that is no
-// trusted proxy counts. Clients can write anything before it.
+// OfRequest returns the client behind an HTTP request on this connection. forwarded holds the values of
+// its X-Forwarded-For header. Each proxy appends the address of its own client, so the rightmost
+// address that is not a trusted proxy counts. The client can forge anything to the left of that.
 func (s Source) OfRequest(forwarded []string) Source {
 	if !s.isProxy() || len(forwarded) == 0 {
 		return s
@@ -87,7 +87,8 @@ func (s Source) OfRequest(forwarded []string) Source {
 			}
 			addr = netip.AddrPortFrom(ip, 0)
 		}
-		if s.addr = unmap(addr); !s.isProxy() {
+		s.addr = unmap(addr)
+		if !s.isProxy() {
 			return s
 		}
 	}
@@ -108,5 +109,5 @@ func (s Source) String() string {
 	return s.addr.String()
 }
 
-// MarshalText makes logs in JSON show the same as others.
+// MarshalText implements [encoding.TextMarshaler], so that JSON logs show the same text as String.
 func (s Source) MarshalText() ([]byte, error) { return []byte(s.String()), nil }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// through returns who is at an address, if these are the trusted proxies.
+// through returns the Source of a connection from an address, given the trusted proxies.
 func through(addr string, proxies ...string) Source {
 	var trusted []netip.Prefix
 	for _, p := range proxies {
@@ -24,11 +24,11 @@ func TestQuotaKey(t *testing.T) {
 			t.Errorf("%s: %s, want %s", addr, got, want)
 		}
 		if got := through(addr, "::/0", "0.0.0.0/0").QuotaKey(); got != "" {
-			t.Errorf("%s is a proxy, and has the share of %s", addr, got)
+			t.Errorf("%s is a proxy, and has the quota key %s", addr, got)
 		}
 	}
 	if got := SourceOf(&net.UnixAddr{Name: "@"}); got.QuotaKey() != "" || got.String() != "local" {
-		t.Errorf("a socket of this host: %s with the share of %q", got, got.QuotaKey())
+		t.Errorf("a socket of this host: %s with the quota key %q", got, got.QuotaKey())
 	}
 }
 
@@ -56,7 +56,7 @@ func TestOfRequest(t *testing.T) {
 		connection := through(c.from, "10.0.0.0/8")
 		got := connection.OfRequest(c.forwarded)
 		if got.QuotaKey() != c.key || got.String() != c.log {
-			t.Errorf("%s: %s with the share of %q, want %s and %q", c.name, got, got.QuotaKey(), c.log, c.key)
+			t.Errorf("%s: %s with the quota key %q, want %s and %q", c.name, got, got.QuotaKey(), c.log, c.key)
 		}
 		if again := got.OfRequest(nil); again.String() != c.log {
 			t.Errorf("%s: then %s", c.name, again)

@@ -22,29 +22,30 @@ import (
 
 // Config configures a [Server].
 type Config struct {
-	// Protocols are what clients may speak. The first one that matches serves. Required.
+	// Protocols are the protocols that clients may speak. The first match wins. Required.
 	Protocols []Protocol
-	// HandshakeTimeout limits the TLS handshake. It also limits the
-	// rest of the first bytes, if they tell the protocol. Default 5 s.
+	// HandshakeTimeout limits the TLS handshake, and the time from a client's first byte until its
+	// protocol is known. Default 5 s.
 	HandshakeTimeout time.Duration
-	// MaxConns is the maximum number of open connections. Further ones are closed at
-	// once. Default 16,384. Each may cost half a MiB in the worst case. When few are free, each
-	// address has a limit, too. See [fair.Most].
+	// MaxConns is the maximum number of open connections; further ones are closed at once. Each can
+	// cost half a MiB in the worst case. Each address also has a quota, which shrinks as the server
+	// fills up; see [fair.Quota]. Default 16,384.
 	MaxConns int
-	// TrustedProxies are the balancers and proxies that say at which address a client is. They do so
-	// with the PROXY protocol, or with X-Forwarded-For. See [Source].
+	// TrustedProxies are the load balancers and proxies that may report a client's address, with the
+	// PROXY protocol or with X-Forwarded-For. See [Source].
 	TrustedProxies []netip.Prefix
-	// SocketBuffer is how many bytes the kernel buffers on their way to a client, and a quarter of it from
-	// the client. If it is 0, the kernel decides. It may then take megabytes for a client that does not read.
+	// SocketBuffer is the size of the kernel's send buffer for each client, in bytes. The receive
+	// buffer is a quarter of it. If it is 0, the kernel decides, and may spend megabytes on a client
+	// that does not read.
 	SocketBuffer int
-	// Memory is for what the kernel buffers for clients; nil: unlimited.
+	// Memory is charged for the bytes in the kernel's socket buffers. If it is nil, there is no limit.
 	Memory *fair.Semaphore
 	// DrainTimeout is how long handlers may take to finish after the server was stopped.
 	// Then the server closes their connections. Default 10 s.
 	DrainTimeout time.Duration
-	// Logger; nil: none.
+	// Logger receives the server's log. If it is nil, nothing is logged.
 	Logger *slog.Logger
-	// Metrics; nil: none.
+	// Metrics is where the server registers its metrics. It may be nil.
 	Metrics prometheus.Registerer
 }
 
@@ -73,10 +74,10 @@ type Server struct {
 
 	mu            sync.Mutex
 	conns         map[net.Conn]Source
-	connsByKey    map[string]int        // number of connections by Source.Share
+	connsByKey    map[string]int        // number of connections for each Source.QuotaKey
 	refusalLogged time.Time             // when a refusal was last logged
-	backlogs      map[net.Conn]*backlog // of connections for which the kernel buffers something
-	sweeper       *time.Timer           // nil: there are no connections
+	backlogs      map[net.Conn]*backlog // the connections with bytes in their kernel buffers
+	sweeper       *time.Timer           // runs sweep; nil once there are no connections
 }
 
 // New returns a server. All its listeners share its limits.
@@ -100,8 +101,8 @@ func New(cfg Config) *Server {
 // fails, Serve does the same and returns the error.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error { return s.ServeOnly(ctx, ln, nil) }
 
-// ServeOnly is Serve for a port with one protocol, whatever the clients send first. If the
-// protocol is nil, it is one of [Config].Protocols.
+// ServeOnly is like Serve, for a port that is dedicated to the protocol only. If only is nil, each
+// connection's protocol is detected among [Config].Protocols.
 func (s *Server) ServeOnly(ctx context.Context, ln net.Listener, only *Protocol) error {
 	handlers, stopHandlers := context.WithCancel(ctx)
 	defer stopHandlers()
@@ -137,7 +138,8 @@ func (s *Server) accept(ctx context.Context, ln net.Listener, start func(net.Con
 		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return err
 		}
-		// There are no file descriptors left, or the client has already closed the connection.
+		// Probably the process is out of file descriptors, or the client has already closed the
+		// connection. Retry with exponential backoff.
 		s.log.Error("cannot accept a connection, retrying", "error", err, "delay", delay)
 		select {
 		case <-time.After(delay):
@@ -162,15 +164,15 @@ func (s *Server) admit(nc net.Conn) bool {
 	return true
 }
 
-// track counts a connection for a client. The connection may have been counted for a proxy before.
-// count returns false if the client has too many.
+// track counts a connection against the quota of source, and reports whether it fits. If the connection
+// was counted for a proxy before, it is moved.
 func (s *Server) track(nc net.Conn, source Source) bool {
 	s.mu.Lock()
 	s.untrack(nc)
 	key := source.QuotaKey()
 	quota := fair.Quota(key, s.cfg.MaxConns, len(s.conns))
 	ok := len(s.conns) < s.cfg.MaxConns && s.connsByKey[key] < quota
-	log := !ok && time.Since(s.refusalLogged) > time.Second // at most one line a second
+	log := !ok && time.Since(s.refusalLogged) > time.Second // rate limit: one line per second
 	if log {
 		s.refusalLogged = time.Now()
 	}
@@ -181,7 +183,8 @@ func (s *Server) track(nc net.Conn, source Source) bool {
 	}
 	s.mu.Unlock()
 	if log {
-		s.log.Warn("maximum number of connections reached, refusing more", "maximum", s.cfg.MaxConns, "for_this_address", quota, "client", source)
+		s.log.Warn("maximum number of connections reached, refusing more",
+			"maximum", s.cfg.MaxConns, "for_this_address", quota, "client", source)
 	}
 	if !ok {
 		s.metrics.refused.Inc()
@@ -189,7 +192,8 @@ func (s *Server) track(nc net.Conn, source Source) bool {
 	return ok
 }
 
-// untrack forgets a connection. It returns the client for whom the connection was counted. mu is held.
+// untrack removes a connection from the counts, and returns the source that it was counted for. The
+// caller holds mu.
 func (s *Server) untrack(nc net.Conn) Source {
 	source, ok := s.conns[nc]
 	if !ok {
@@ -198,7 +202,8 @@ func (s *Server) untrack(nc net.Conn) Source {
 	delete(s.conns, nc)
 	s.forgetBacklog(nc)
 	key := source.QuotaKey()
-	if s.connsByKey[key]--; s.connsByKey[key] == 0 {
+	s.connsByKey[key]--
+	if s.connsByKey[key] == 0 {
 		delete(s.connsByKey, key)
 	}
 	return source
@@ -212,7 +217,8 @@ func (s *Server) serve(ctx context.Context, nc net.Conn, only *Protocol, running
 	}
 }
 
-// finishConn is deferred by serve. If a handler panics, only its connection ends.
+// finishConn closes and untracks a connection. serve defers it, and it recovers from a panic in the
+// handler, so that only that connection ends.
 func (s *Server) finishConn(nc net.Conn, running *sync.WaitGroup) {
 	problem := recover()
 	nc.Close()
@@ -252,8 +258,9 @@ func (s *Server) drain(running *sync.WaitGroup) {
 	<-done
 }
 
-// segmentSize limits the TCP segments of clients, in bytes. On loopback, they would be larger than the window
-// that [Config].SocketBuffer can leave. Linux then sends only every 200 ms. Other networks have smaller ones anyway.
+// segmentSize is the maximum TCP segment size for clients, in bytes. On loopback, segments would
+// otherwise exceed the receive window that [Config].SocketBuffer leaves, and Linux would send only
+// every 200 ms. Real networks have smaller segments anyway.
 const segmentSize = 16 << 10
 
 // Listen opens a TCP port for [Server.Serve].

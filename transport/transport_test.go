@@ -79,14 +79,14 @@ func (r *running) dial() net.Conn {
 	return nc
 }
 
-// echo answers until the client or the server has had enough.
+// echo is a handler that echoes until the client closes the connection or the server stops.
 func echo(ctx context.Context, nc net.Conn) {
 	stop := context.AfterFunc(ctx, func() { nc.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 	io.Copy(nc, nc)
 }
 
-// answers reports whether an echo server serves nc, as against having closed it.
+// answers reports whether an echo server still serves nc, and has not closed it.
 func answers(nc net.Conn) bool {
 	nc.Write([]byte("x"))
 	_, err := nc.Read(make([]byte, 1))
@@ -187,7 +187,7 @@ func TestPanicIsContained(t *testing.T) {
 		b := make([]byte, 1)
 		nc.Read(b)
 		if b[0] == '!' {
-			panic("planted")
+			panic("injected")
 		}
 		nc.Write(b)
 	}
@@ -203,7 +203,7 @@ func TestPanicIsContained(t *testing.T) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if s := log.String(); !strings.Contains(s, "planted") || !strings.Contains(s, "transport_test.go") {
+	if s := log.String(); !strings.Contains(s, "injected") || !strings.Contains(s, "transport_test.go") {
 		t.Errorf("the log does not tell of it: %s", s)
 	}
 }
@@ -222,7 +222,7 @@ func TestPanicInWatchIsContained(t *testing.T) {
 	watches := transport.Watches{Log: slog.New(slog.NewTextHandler(&log, nil))}
 	watches.Subscribe(t.Context(), fake, "ann", 0, func(_ parley.Message, err error) bool {
 		if err == nil {
-			panic("planted")
+			panic("injected")
 		}
 		end <- err
 		return false
@@ -230,7 +230,7 @@ func TestPanicInWatchIsContained(t *testing.T) {
 	if err := <-end; parley.CodeOf(err).Retryable() {
 		t.Errorf("the watch would come to the same message again: %v", err)
 	}
-	if !strings.Contains(log.String(), "planted") {
+	if !strings.Contains(log.String(), "injected") {
 		t.Errorf("the log does not tell of it: %s", &log)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Retry calls f until it succeeds. It gives up when waiting cannot help, or when ctx ends,
-// and returns the last error.
+// Retry calls f with exponential backoff until it succeeds, its error is not retryable, or ctx ends.
+// It returns the last error.
 func Retry(ctx context.Context, f func() error) error {
 	for n := 0; ; n++ {
 		err := f()
@@ -26,8 +26,8 @@ func Retry(ctx context.Context, f func() error) error {
 // backoff returns the delay before retry n+1.
 func backoff(n int) time.Duration { return pause.Backoff(n, 5*time.Millisecond, 320*time.Millisecond) }
 
-// Watch is [parley.Service.Watch], but it goes on after the last message when the watch is
-// interrupted, for example because the leader has changed.
+// Watch is like [parley.Service.Watch], but resumes after the last message when the watch is
+// interrupted, for example by a change of leader.
 func Watch(ctx context.Context, svc parley.Service, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
 		for r := (Resumption{After: after}); ; {
@@ -50,17 +50,17 @@ func Watch(ctx context.Context, svc parley.Service, user string, after parley.Me
 	}
 }
 
-// Watches runs the watches of a gateway. They take turns on a few goroutines, which exist only while there are
-// messages. A new goroutine for each member of a room would cost more than the rest of the work.
+// Watches is a worker pool for the watches of a gateway. Its few goroutines exist only while there are
+// messages. Starting a goroutine for each member of a room would cost more than the delivery itself.
 type Watches struct {
 	Log *slog.Logger
 
 	mu          sync.Mutex
-	first, last *watchTask // a queue that needs no allocations, so a large room causes no garbage
-	standby     bool       // a goroutine has started, and has taken nothing from the queue yet
+	first, last *watchTask // intrusive FIFO list, so that a message to a large room allocates nothing
+	standby     bool       // a worker has been started, and has not taken a task yet
 }
 
-// watchTask is a watch in the queue. It is there at most once.
+// watchTask is a watch that has messages ready. It is in the queue at most once.
 type watchTask struct {
 	run  func()
 	next *watchTask
@@ -78,8 +78,9 @@ func (w *Watches) add(t *watchTask) {
 	w.ensureStandby()
 }
 
-// ensureStandby makes sure that the queue does not wait for a watch that blocks. The spare goroutine runs only when
-// a processor is free. mu is held.
+// ensureStandby starts another worker if tasks are queued and none is on standby, so that a blocked
+// watch cannot stall the queue. The new worker runs only when a processor is free, which keeps the pool
+// small. The caller holds mu.
 func (w *Watches) ensureStandby() {
 	if w.first != nil && !w.standby {
 		w.standby = true
@@ -89,23 +90,28 @@ func (w *Watches) ensureStandby() {
 
 func (w *Watches) run() {
 	w.mu.Lock()
-	for w.standby = false; w.first != nil; w.mu.Lock() {
+	w.standby = false
+	for w.first != nil {
 		t := w.first
 		w.first, t.next = t.next, nil
 		w.ensureStandby()
 		w.mu.Unlock()
 		t.run()
+		w.mu.Lock()
 	}
 	w.mu.Unlock()
 }
 
-// Subscribe is [parley.Service.Watch] with a callback, and returns at once. show is called with everything that
-// Watch would yield. It may block, and calls never overlap. flush, unless it is nil, is called when no further
-// message is ready. It may block, too, but the next calls do not wait for it.
+// Subscribe is like [parley.Service.Watch] with a callback, and returns at once. show is called with
+// everything that Watch would yield. It may block, and its calls never overlap. flush, if not nil, is
+// called when no further message is ready. It may block too, but later calls do not wait for it.
 //
-// The watch ends when show returns false, or after the call of show with an error. If show panics, the
-// panic is logged, and show is called with an error. So one message cannot end the node.
-func (w *Watches) Subscribe(ctx context.Context, svc parley.Service, user string, after parley.MessageID, show func(parley.Message, error) bool, flush func()) {
+// The watch ends when show returns false, or has been called with an error. If show panics, the panic
+// is logged and show is called with an error, so that one message cannot crash the node.
+func (w *Watches) Subscribe(
+	ctx context.Context, svc parley.Service, user string, after parley.MessageID,
+	show func(parley.Message, error) bool, flush func(),
+) {
 	ctx, cancel := context.WithCancel(ctx)
 	var next parley.Next
 	showAll := func() {
@@ -137,17 +143,17 @@ func (w *Watches) Subscribe(ctx context.Context, svc parley.Service, user string
 	}()
 }
 
-// Resumption remembers how far a watch has come, to resume it after an interruption.
-// [Watch] does all that is needed, unless a gateway uses [Watches].
+// Resumption tracks the progress of a watch, so that it can be resumed after an interruption. Only
+// gateways that use [Watches] need it; [Watch] resumes by itself.
 type Resumption struct {
-	After parley.MessageID // the last message
+	After parley.MessageID // the last message received
 
-	resumed  parley.MessageID // After, when the watch was last resumed
+	resumed  parley.MessageID // the value of After when the watch was last resumed
 	failures int              // resumptions in a row that brought no message
 }
 
-// Resume reports whether a watch that ended with err can be resumed. It waits before it
-// returns true, longer after each failure.
+// Resume reports whether a watch that ended with err can be resumed. Before it returns true, it waits
+// with exponential backoff.
 func (r *Resumption) Resume(ctx context.Context, err error) bool {
 	if r.After != r.resumed {
 		r.resumed, r.failures = r.After, 0

@@ -35,13 +35,14 @@ func TestBlockedWatchDelaysNoOther(t *testing.T) {
 		}
 		synctest.Wait()
 		do(parley.Send{To: "ann", Body: "!"})
-		if synctest.Wait(); shown.Load() != all {
+		synctest.Wait()
+		if shown.Load() != all {
 			t.Errorf("%d of %d watches have the message", shown.Load(), all)
 		}
 	})
 }
 
-// Members of a room share the bytes of a message, and nobody gets those of another message or form.
+// Members of a room share the encoding of a message, and nobody gets that of another message or variant.
 func TestEncodings(t *testing.T) {
 	var e transport.Encodings
 	encoded := 0
@@ -59,7 +60,7 @@ func TestEncodings(t *testing.T) {
 	if encoded != 2 {
 		t.Errorf("two forms were encoded %d times", encoded)
 	}
-	get(parley.Message{ID: said.ID, To: said.To}, 0) // taken back
+	get(parley.Message{ID: said.ID, To: said.To}, 0) // redacted
 	for variant := range uint64(200) {
 		get(said, variant)
 	}

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TimedWriter writes to a connection, with a time limit for each write. Moving a timer each time is expensive, so
-// a write may take a tenth more.
+// TimedWriter writes to a connection with a timeout for each write. Resetting the deadline for every
+// write is expensive, so it is reset lazily, and a write may take up to 10% longer than Timeout.
 type TimedWriter struct {
 	Conn    net.Conn
 	Timeout time.Duration

@@ -9,7 +9,7 @@ import (
 	"github.com/parley-chat/parley/transport/classic"
 )
 
-// guarded is a world whose gateway has what a node gives it: a guard.
+// guarded is a world whose gateway checks logins and rights, as on a real node.
 type guarded struct {
 	*world
 	guard *auth.Authorizer
@@ -36,8 +36,7 @@ func (g *guarded) admin(c parley.Command) {
 	}
 }
 
-// TestClassicOpen: clients that know nothing of passwords need know nothing, and
-// what others have a password for is not theirs.
+// TestClassicOpen: in an open cluster, clients need no password, but cannot act as a user who has one.
 func TestClassicOpen(t *testing.T) {
 	w := newGuarded(t, parley.Policy{})
 	w.admin(parley.CreateUser{Name: "ann", Password: "ann's password"})

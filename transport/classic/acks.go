@@ -12,44 +12,44 @@ import (
 )
 
 const (
-	// Mail is acknowledged every ackEvery, or when ackCount messages were received.
+	// Acknowledgements are batched: one is sent every ackEvery, or after ackCount messages.
 	ackEvery = 50 * time.Millisecond
 	ackCount = 100
-	// minPoll and maxPoll are the limits for the delay between two checks of what TCP has
-	// confirmed.
+	// minPoll and maxPoll bound the exponential backoff between two polls of the TCP state.
 	minPoll = time.Millisecond
 	maxPoll = 250 * time.Millisecond
 )
 
-// acks acknowledges the mail that the client has received. The protocol has no
-// acknowledgements, so a message counts as received when the client's TCP has confirmed its
-// last byte. A successful write is not enough.
+// acks acknowledges to the cluster the messages that the client has received. The classic protocol has
+// no acknowledgements, so a message counts as received when the client's TCP has confirmed (sent an ACK
+// for) its last byte. A successful write is not enough.
 //
-// Behind a proxy, TCP only tells what the proxy has taken. There, a message counts as received when the
-// client sends a command after an answer that followed the message. See also [listeners].
+// Behind a proxy, TCP only tells what the proxy has received. There, a message counts as received when
+// the client sends a command after an answer that followed the message. [passiveReaders] handles
+// clients that never do.
 //
-// Its goroutine, run, runs while messages are unconfirmed or not acknowledged.
+// Its goroutine, run, exists only while messages are unconfirmed or unacknowledged.
 type acks struct {
 	log     *slog.Logger
 	metrics *metrics
-	probe   probe           // nil: TCP does not tell what it has confirmed, so no mail is acknowledged
+	probe   probe           // nil if TCP's state is not available; then nothing is acknowledged
 	exact   bool            // each byte written is one byte in the TCP stream; false with TLS
-	proxied *passiveReaders // not nil: TCP ends at a proxy
+	proxied *passiveReaders // nil unless the TCP connection ends at a proxy
 	timeout time.Duration   // for one acknowledgement
 	stall   time.Duration   // after this time without a confirmation, stalled is called
 	stalled func()
 
-	running sync.WaitGroup // of run
+	running sync.WaitGroup // waits for run
 
 	mu           sync.Mutex
 	active       bool               // run will check again
 	stop         context.CancelFunc // ends run; nil before the first run
 	sent         []sent             // messages that TCP has not confirmed, oldest first
-	atProxy      []due              // messages that a proxy has taken, by user and turn
+	atProxy      []due              // messages that only the proxy is known to have, by user and answersBefore
 	due          []due              // messages to acknowledge, one value for each user
-	lastProgress time.Time          // of the last confirmation
-	acked        time.Time          // of the last acknowledgement; used by run only
-	wake         chan struct{}      // has a value if sent has grown; nil before the first message
+	lastProgress time.Time          // when TCP last confirmed a message, or sent became non-empty
+	acked        time.Time          // when run last acknowledged; used by run only
+	wake         chan struct{}      // signals run that there is new work; nil before the first message
 }
 
 // sent is a message that TCP has not confirmed.
@@ -58,13 +58,13 @@ type sent struct {
 	position uint64 // in the TCP stream; the message is received when TCP confirms it
 }
 
-// due are messages of one user. mark is the last one.
+// due is a run of count messages for one user, of which mark is the last.
 type due struct {
 	mark
 	count int
 }
 
-// mergeDue adds messages to those of the same user and turn.
+// mergeDue merges d into the entry with the same user and answersBefore, or appends it.
 func mergeDue(all []due, d due) []due {
 	for i := range all {
 		if same := &all[i]; same.user == d.user && same.answersBefore == d.answersBefore {
@@ -77,8 +77,8 @@ func mergeDue(all []due, d due) []due {
 	return append(all, d)
 }
 
-// written records messages that were written. offset is that of the next byte. The messages
-// are acknowledged when TCP has confirmed them, unless ctx ends before.
+// written records messages that the outbox has written; offset is the position in its buffer after the
+// last written byte. They are acknowledged once TCP has confirmed them, unless ctx ends first.
 func (r *acks) written(ctx context.Context, marks []mark, offset int) {
 	if r.probe == nil {
 		return
@@ -102,7 +102,7 @@ func (r *acks) written(ctx context.Context, marks []mark, offset int) {
 	r.start(ctx)
 }
 
-// start makes run check again. The caller holds mu.
+// start wakes run, starting it if needed. The caller holds mu.
 func (r *acks) start(ctx context.Context) {
 	if r.wake == nil {
 		r.wake = make(chan struct{}, 1)
@@ -115,8 +115,8 @@ func (r *acks) start(ctx context.Context) {
 	}
 }
 
-// commandReceived is called when the client sends a command after it has got so many answers. So it has read
-// what was before the last one.
+// commandReceived is called when a client sends a command after it was sent this many answers. Behind a
+// proxy, that is the proof that it has read all messages before the last of them.
 func (r *acks) commandReceived(ctx context.Context, answers uint64) {
 	if r.proxied == nil {
 		return
@@ -214,7 +214,8 @@ func (r *acks) checkConfirmed() (progress, open bool) {
 	}
 	n := 0
 	for n < len(r.sent) && (c.empty || r.sent[n].position <= c.upTo) {
-		if d := (due{r.sent[n].mark, 1}); r.proxied == nil {
+		d := due{r.sent[n].mark, 1}
+		if r.proxied == nil {
 			r.addDue(d)
 		} else {
 			r.atProxy = mergeDue(r.atProxy, d)
@@ -239,7 +240,8 @@ func (r *acks) addDue(d due) {
 	r.due = mergeDue(r.due, d)
 }
 
-// addExpired adds to due what a proxy has taken long ago, if d is taken now. The caller holds mu.
+// addExpired records that the proxy has received d, and makes due the earlier messages that have been
+// unproven for too long. The caller holds mu.
 func (r *acks) addExpired(d due) {
 	if d.id = r.proxied.taken(d.incarnation, d.id); d.id != 0 {
 		r.addDue(d)
@@ -286,8 +288,8 @@ func (r *acks) putBack(d due) {
 	r.due = append(r.due, d)
 }
 
-// ack acknowledges messages of one user. It retries until the timeout. An acknowledgement
-// needs no session, because repeating it changes nothing.
+// ack acknowledges the messages of one user, and retries until the timeout. An acknowledgement is
+// idempotent, so it needs no session.
 func (r *acks) ack(ctx context.Context, d due) error {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
@@ -300,8 +302,10 @@ func (r *acks) ack(ctx context.Context, d due) error {
 
 // waitReceived waits until TCP has confirmed all messages, but not longer than timeout.
 func (r *acks) waitReceived(ctx context.Context, timeout time.Duration) {
-	for end, poll := time.Now().Add(timeout), minPoll; ; poll *= 2 {
-		if _, open := r.checkConfirmed(); !open || time.Now().After(end) || !pause.For(ctx, poll) {
+	deadline := time.Now().Add(timeout)
+	for poll := minPoll; ; poll *= 2 {
+		_, open := r.checkConfirmed()
+		if !open || time.Now().After(deadline) || !pause.For(ctx, poll) {
 			return
 		}
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/parley-chat/parley/transport/classic"
 )
 
-// dialDeaf connects a client whose kernel takes little on its behalf.
+// dialDeaf connects a client with a tiny receive buffer.
 func (w *world) dialDeaf() (*client, *net.TCPConn) {
 	w.Helper()
 	d := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) (err error) {
@@ -63,8 +63,8 @@ func (w *world) fill(n int) []string {
 	return texts
 }
 
-// TestLostConnection: what the client's TCP has not confirmed stays unread, to
-// the message, however the connection ends.
+// TestLostConnection: exactly the messages that the client's TCP has not confirmed stay unread, however
+// the connection ends.
 func TestLostConnection(t *testing.T) {
 	t.Parallel()
 	for name, kill := range map[string]func(*net.TCPConn){
@@ -102,8 +102,7 @@ func TestLostConnection(t *testing.T) {
 	}
 }
 
-// TestSlowReader: nothing is buffered for it beyond the limits; it gets all, at
-// its own pace.
+// TestSlowReader: a slow client gets all its mail at its own pace, and the node's buffers stay bounded.
 func TestSlowReader(t *testing.T) {
 	t.Parallel()
 	reg := prometheus.NewRegistry()
@@ -117,7 +116,7 @@ func TestSlowReader(t *testing.T) {
 		now := int(counter(t, reg, "parley_classic_messages_pushed_total"))
 		paused := now > 0 && now == last
 		last = now
-		time.Sleep(20 * time.Millisecond) // between two looks
+		time.Sleep(20 * time.Millisecond) // between two polls
 		return paused
 	})
 	if kib := last - w.received(nc)/1024; kib > 256+256 {
@@ -146,7 +145,7 @@ func counter(t *testing.T, reg *prometheus.Registry, name string) (sum float64) 
 	return sum
 }
 
-// TestReadAndGone: a client that reads and leaves at once has read.
+// TestReadAndGone: mail counts as read even if the client disconnects right after reading it.
 func TestReadAndGone(t *testing.T) {
 	for _, n := range []int{1, 50, 500} {
 		w := newWorld(t, classic.Config{})
@@ -163,8 +162,7 @@ func TestReadAndGone(t *testing.T) {
 	}
 }
 
-// TestHalfClose: a client that says all it has to say and closes its direction
-// gets its answers.
+// TestHalfClose: a client that sends its commands and half-closes the connection still gets its answers.
 func TestHalfClose(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	c := w.dial()
@@ -177,8 +175,7 @@ func TestHalfClose(t *testing.T) {
 	w.allRead("u")
 }
 
-// TestAcksAreBatched: not one acknowledgement per message, neither of a queue nor
-// of live ones.
+// TestAcksAreBatched: acknowledgements are batched, for queued mail and for live mail.
 func TestAcksAreBatched(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	const queued, live = 3000, 1000
@@ -206,8 +203,8 @@ func TestAcksAreBatched(t *testing.T) {
 	}
 }
 
-// TestNothingConfirmed: a client whose TCP stops confirming is given up, even if
-// all that it was sent fits into the kernel's buffer.
+// TestNothingConfirmed: a client whose TCP stops confirming is disconnected, even if all that it was
+// sent fits into the kernel's buffer.
 func TestNothingConfirmed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, classic.Config{IdleTimeout: 100 * time.Millisecond, WriteTimeout: time.Hour})
@@ -304,7 +301,7 @@ func TestDrain(t *testing.T) {
 	w.wantUnread("u")
 }
 
-// TestClientGoes: whatever a client leaves in the middle of, nothing stays behind.
+// TestClientGoes: nothing leaks, at whatever point a client disconnects.
 func TestClientGoes(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	w.run(parley.CreateUser{Name: "u"})
@@ -319,8 +316,7 @@ func TestClientGoes(t *testing.T) {
 	}
 }
 
-// TestMultipath: of a connection about which the kernel does not tell enough,
-// no mail is taken as read.
+// TestMultipath: with Multipath TCP the kernel cannot tell what was received, so no mail counts as read.
 func TestMultipath(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	texts := w.fill(3)

@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley/transport/classic"
 )
 
-// TestConversation is the exercise's.
+// TestConversation runs the example conversation of the original exercise.
 func TestConversation(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	a, b := w.dial(), w.dial()
@@ -161,8 +161,7 @@ func (l lateWatch) Watch(ctx context.Context, user string, after parley.MessageI
 	}
 }
 
-// TestDeleteSelf: who deletes the user it is connected as is nobody from the
-// answer on.
+// TestDeleteSelf: a client that deletes its own user is anonymous as soon as it gets the answer.
 func TestDeleteSelf(t *testing.T) {
 	fake := parleytest.NewFake()
 	w := newWorld(t, classic.Config{Service: parleytest.For(lateWatch{fake})})
@@ -209,8 +208,7 @@ func TestSenderName(t *testing.T) {
 	}
 }
 
-// TestConnectSwitches: a second connect on the same connection is one to
-// another user, and the end of the first.
+// TestConnectSwitches: a second connect on a connection switches the user, and ends the first user's mail.
 func TestConnectSwitches(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	for _, u := range []string{"a", "b"} {
@@ -230,8 +228,8 @@ func TestConnectSwitches(t *testing.T) {
 	w.allRead("a")
 }
 
-// TestConnectAgain: what a connection has been sent does not come again because
-// it has not been acknowledged yet.
+// TestConnectAgain: a repeated connect does not resend mail to the same connection, even if that mail has
+// not been acknowledged yet.
 func TestConnectAgain(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	for _, u := range []string{"a", "b"} {

@@ -11,14 +11,14 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// Commands of the frames that a client gets.
+// The command fields of the frames that the gateway sends.
 const (
 	answerOK     = "ok"
 	answerNotOK  = "notok"  // the command was refused or not understood
 	answerError  = "error"  // there was no answer in time; the command may still take effect
 	answerQueued = ""       // not sent: the command has queued its answer itself
-	frameList    = "list"   // names
-	frameText    = "string" // a message
+	frameList    = "list"   // carries user names
+	frameText    = "string" // carries a message
 )
 
 // command runs one command and queues its answer.
@@ -50,8 +50,8 @@ func (c *conn) command(ctx context.Context, f wire.Classic) error {
 	return c.reply(ctx, answer)
 }
 
-// do runs a command once. If there is no answer in time, it returns an error, and the
-// command may still take effect.
+// do runs a command in a session, so that it takes effect at most once. If there is no answer in time,
+// it returns an error, and the command may still take effect.
 func (c *conn) do(ctx context.Context, cmd parley.Command) (parley.Code, error) {
 	ctx, cancel := c.withCommandTimeout(ctx)
 	defer cancel()
@@ -62,7 +62,8 @@ func (c *conn) do(ctx context.Context, cmd parley.Command) (parley.Code, error) 
 	r, err := session.Do(ctx, cmd)
 	c.refusals.Count(err == nil && r.Code.Forbidden())
 	if err != nil {
-		c.g.log.Debug("classic command failed", "client", transport.SourceOf(c.nc.RemoteAddr()), "command", cmd.Key(), "error", err)
+		c.g.log.Debug("classic command failed",
+			"client", transport.SourceOf(c.nc.RemoteAddr()), "command", cmd.Key(), "error", err)
 	}
 	return r.Code, err
 }
@@ -200,7 +201,8 @@ func (c *conn) login(ctx context.Context, user, password string) (parley.Service
 	if c.g.cfg.Login == nil || password == "" {
 		return nil, parley.Errorf(parley.CodeUnauthenticated, "this node has no logins")
 	}
-	who := parley.Credentials{User: user, Password: parley.Secret(password), Address: transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()}
+	address := transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()
+	who := parley.Credentials{User: user, Password: parley.Secret(password), Address: address}
 	svc, _, err := c.g.cfg.Login(ctx, who)
 	return svc, err
 }
@@ -214,7 +216,7 @@ func onNewStack(f func() string) (answer string) {
 		answer = f()
 	}()
 	if p := <-done; p != nil {
-		panic(p) // here, it ends only the connection
+		panic(p) // on the handler goroutine, a panic ends only the connection
 	}
 	return answer
 }
@@ -240,8 +242,8 @@ func (c *conn) waitCaughtUp(ctx context.Context, m *mailWatcher) error {
 			delay = min(2*delay, maxDelay)
 			timer.Reset(delay)
 		}
-		// The client may be slow, or there is no leader. Or another connection has acknowledged
-		// the rest of the mail. Then the watch does not bring it, and the answer is due.
+		// The client may be slow, or there may be no leader. Or another connection has acknowledged the
+		// remaining mail: then the watch will never yield it, and the answer must be sent from here.
 		r, err := c.get(ctx, parley.Inbox{User: m.user, Limit: 1})
 		switch {
 		case err != nil && m.cancelAnswer():
@@ -256,9 +258,9 @@ func (c *conn) waitCaughtUp(ctx context.Context, m *mailWatcher) error {
 	}
 }
 
-// canBeName reports whether a name has a valid length and no comma, space or control
-// character. Otherwise the answer is "notok", even to delete. The cluster has more rules for
-// names, but to delete a user who cannot exist is "ok".
+// canBeName reports whether a name has a valid length and no comma, space or control character. Any
+// command with another name gets "notok". The cluster has stricter rules, but deleting a user whose
+// name breaks only those gets "ok", like deleting any unknown user.
 func canBeName(name string) bool {
 	return name != "" && len(name) <= 64 && !strings.ContainsFunc(name, func(r rune) bool {
 		return r == ',' || unicode.IsSpace(r) || !unicode.IsGraphic(r)

@@ -20,7 +20,7 @@ import (
 //
 // The handler's goroutine reads frames and runs their commands, one after the other. At its
 // end it waits for the other goroutines, which run only while they have something to do:
-//   - mail.show queues new messages. It runs on goroutines of the service.
+//   - mailWatcher.deliver queues new messages. It runs on the gateway's shared goroutines.
 //   - outbox.run writes to the client.
 //   - acks.run acknowledges the mail that the client has received.
 type conn struct {
@@ -29,26 +29,25 @@ type conn struct {
 	in      *reader
 	out     *outbox
 	acks    *acks
-	svc     parley.Service  // without a login
+	svc     parley.Service  // for an anonymous client
 	session *parley.Session // for commands without a login
-	mail    *mailWatcher    // of the last connected user, see connected; nil: none
-	// queued has the last message that was queued for each user who was connected before.
-	// If the user connects again, messages up to there do not come again, although their
-	// acknowledgement may be pending.
+	mail    *mailWatcher    // of the last connected user, or nil; it may have ended, so use connected
+	// queued holds the last message queued for each user who was connected earlier. If that user
+	// connects again, these messages are not repeated, even if their acknowledgement is still pending.
 	queued map[parley.Incarnation]parley.MessageID
 
-	answers   atomic.Uint64 // number of answers, with the one that is being queued
-	refusals  fair.Refusals
+	answers   atomic.Uint64 // number of answers so far, including one that is being queued
+	refusals  fair.Refusals // slows down a client that keeps trying forbidden things
 	deadlines *deadlines
 	cancel    context.CancelFunc // ends all work
-	stopDrain func() bool        // ends the wait for the drain
+	stopDrain func() bool        // unregisters the callback for the server's drain
 }
 
 const (
 	// closeTimeout is how long a closing connection waits for the client to receive its
 	// last frames.
 	closeTimeout = time.Second
-	// maxQueued limits conn.queued.
+	// maxQueued is the maximum number of users in conn.queued.
 	maxQueued = 64
 )
 
@@ -68,7 +67,12 @@ func newConn(g *Gateway, nc net.Conn) *conn {
 	if transport.SourceOf(nc.RemoteAddr()).Proxied() {
 		c.acks.proxied = &g.passive
 	}
-	c.out = &outbox{nc: nc, timeout: g.cfg.WriteTimeout, limit: g.cfg.Buffered, memory: fair.Account{Budget: g.cfg.Memory, Who: who}}
+	c.out = &outbox{
+		nc:      nc,
+		timeout: g.cfg.WriteTimeout,
+		limit:   g.cfg.Buffered,
+		memory:  fair.Account{Budget: g.cfg.Memory, Who: who},
+	}
 	return c
 }
 
@@ -81,8 +85,8 @@ func (c *conn) serve(drain context.Context) {
 	c.end(drain, err)
 }
 
-// begin connects the parts of c. It returns the context for commands and mail. That context
-// does not end with drain, so that a pending command can finish.
+// begin wires up the parts of c, and returns the context for commands and mail. That context outlives
+// drain, so that a pending command can finish.
 func (c *conn) begin(drain context.Context) context.Context {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(drain))
 	c.cancel = cancel
@@ -91,8 +95,8 @@ func (c *conn) begin(drain context.Context) context.Context {
 	c.out.failed = func(err error) {
 		c.g.log.Debug("cannot write to the client", "client", transport.SourceOf(c.nc.RemoteAddr()), "error", err)
 		if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
-			// The client has closed the connection, but its last commands may be unread. They get as
-			// much time as one command. New users wait long for their hashes.
+			// The client has closed the connection, but its last commands may still be unread. Give them one
+			// command timeout in total: creating a user can wait a long time for the password hash.
 			time.AfterFunc(c.g.cfg.CommandTimeout, cancel)
 			return
 		}
@@ -139,7 +143,7 @@ func (c *conn) next(ctx, drain context.Context) error {
 	waited := c.deadlines.waited()
 	switch {
 	case drain.Err() != nil:
-		// The drain ends the reading by a deadline. Then half a frame looks like a whole one.
+		// The drain interrupts the read with a deadline, which can make half a frame look complete.
 		return drain.Err()
 	case err == nil:
 		if waited { // otherwise the client has sent the command without reading the last answer
@@ -202,8 +206,8 @@ func (c *conn) addAnswer(ctx context.Context, frames []byte) error {
 	return c.out.add(ctx, frames, nil)
 }
 
-// connected returns the mail of the connected user. It returns nil if no user is connected,
-// or if the user was deleted, or if the login has ended.
+// connected returns the mailWatcher of the connected user. It returns nil if no user is connected, the
+// user was deleted, or the login has ended.
 func (c *conn) connected() *mailWatcher {
 	if c.mail != nil {
 		select {
@@ -215,7 +219,7 @@ func (c *conn) connected() *mailWatcher {
 	return c.mail
 }
 
-// disconnect ends the connection of a user. After that, no mail is queued.
+// disconnect stops the mail of the connected user, if any. The network connection stays open.
 func (c *conn) disconnect() {
 	if c.mail != nil {
 		c.mail.stop()

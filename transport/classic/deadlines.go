@@ -10,15 +10,15 @@ import (
 // drain begins, reading ends at once.
 type deadlines struct {
 	nc   net.Conn
-	rest time.Duration // for the rest of a frame
+	rest time.Duration // timeout for the rest of a frame after its first byte
 
-	waits bool // for the next frame; only the reading goroutine uses it
+	waits bool // the reader has blocked for the start of a frame; used only by the reading goroutine
 
 	mu       sync.Mutex
 	draining bool
 }
 
-// waiting sets the deadline for a wait. It is the waiting of a [reader].
+// waiting sets the deadline for a wait. It is the callback that a [reader] calls before it blocks.
 func (d *deadlines) waiting(w wait) {
 	d.waits = d.waits || w == waitFrame
 	d.mu.Lock()
@@ -32,15 +32,15 @@ func (d *deadlines) waiting(w wait) {
 	}
 }
 
-// waited returns whether the node has waited for the frame that it has just read. Otherwise the frame
-// arrived together with the previous one.
+// waited reports whether the node had to wait for the frame that it has just read. If not, the client
+// pipelined it behind the previous one.
 func (d *deadlines) waited() bool {
 	waited := d.waits
 	d.waits = false
 	return waited
 }
 
-// drain ends reading, now and later.
+// drain interrupts the current read, and makes all later ones fail.
 func (d *deadlines) drain() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

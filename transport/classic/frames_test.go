@@ -147,7 +147,7 @@ func TestPartialFrame(t *testing.T) {
 	idle.ask("list", "", "list")
 }
 
-// TestGarbage: garbage is answered, skipped and in the end too much.
+// TestGarbage: garbage is refused and skipped. Too much of it closes the connection.
 func TestGarbage(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	c := w.dial()
@@ -176,7 +176,7 @@ func TestHelloLater(t *testing.T) {
 	c.expect("list", "notok", "list")
 }
 
-// TestFloodGetsBackpressure: a client that only talks is held up, not buffered.
+// TestFloodGetsBackpressure: a client that sends without reading is blocked, so no buffer grows.
 func TestFloodGetsBackpressure(t *testing.T) {
 	w := newWorld(t, classic.Config{WriteTimeout: 100 * time.Millisecond, Buffered: 16 << 10})
 	c := w.dial()
@@ -196,8 +196,7 @@ func TestFloodGetsBackpressure(t *testing.T) {
 	}
 }
 
-// TestDrainInTheMiddle: half a frame that could be a whole one is not taken for
-// one because the gateway stops.
+// TestDrainInTheMiddle: a partial frame is not mistaken for a complete one when the gateway stops.
 func TestDrainInTheMiddle(t *testing.T) {
 	for name, before := range map[string]string{"first": "", "later": padded("delete", "nobody")} {
 		t.Run(name, func(t *testing.T) {

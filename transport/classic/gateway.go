@@ -21,31 +21,32 @@ import (
 
 // Config configures a [Gateway].
 type Config struct {
-	// Service returns what serves a client at an address that has not logged in. Required.
+	// Service returns the service for an anonymous client at an address. Required.
 	Service func(address string) parley.Service
-	// Login returns the service for a user who connects with a password; nil: no logins.
+	// Login returns the service for a user who connects with a password. If it is nil, logins fail.
 	Login parley.Login
 	// FrameTimeout is how long the rest of a frame may take after its first byte; default 5 s.
 	FrameTimeout time.Duration
 	// CommandTimeout is how long a command may take before its answer is "error". It should
 	// be longer than an election; default 5 s.
 	CommandTimeout time.Duration
-	// IdleTimeout closes a connection if the client's TCP confirms nothing of its mail for
-	// this time; default 90 s. Clients themselves may be silent: TCP probes their hosts.
+	// IdleTimeout closes a connection if the client's TCP acknowledges none of its outstanding mail for
+	// this time; default 90 s. A client may stay silent forever, because TCP keep-alive checks its host.
 	IdleTimeout time.Duration
-	// RedeliveryTime is how long mail is repeated to a client behind a proxy that reads it, but sends no
-	// commands. It should be longer than TCP tries to reach a client that has gone; default 1 hour.
+	// RedeliveryTime is how long a message is delivered again on each connect to a client behind a proxy
+	// that reads but never sends a command. It should be longer than TCP keeps retransmitting to a
+	// vanished client; default 1 hour.
 	RedeliveryTime time.Duration
 	// WriteTimeout closes a connection if the client takes no data for this time; default 10 s.
 	WriteTimeout time.Duration
-	// Buffered is how many bytes may wait for a slow client. Then its mail and commands
-	// pause. Mail waits in the mailbox. Default 256 KiB.
+	// Buffered is how many bytes may be queued for a slow client before backpressure pauses its commands
+	// and its mail, which then stays in the mailbox. Default 256 KiB.
 	Buffered int
-	// Memory is for what waits for clients that do not read; nil: unlimited.
+	// Memory limits the bytes buffered for all slow clients. If it is nil, there is no limit.
 	Memory *fair.Semaphore
-	// Logger; nil: none.
+	// Logger receives the gateway's log. If it is nil, nothing is logged.
 	Logger *slog.Logger
-	// Metrics; nil: none.
+	// Metrics is where the gateway registers its metrics. It may be nil.
 	Metrics prometheus.Registerer
 }
 
@@ -70,13 +71,18 @@ func New(cfg Config) *Gateway {
 	cfg.Buffered = cmp.Or(cfg.Buffered, 256<<10)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Gateway{
-		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), watches: transport.Watches{Log: cfg.Logger},
+		cfg:     cfg,
+		log:     cfg.Logger,
+		metrics: newMetrics(cfg.Metrics),
+		watches: transport.Watches{Log: cfg.Logger},
 		passive: passiveReaders{after: cfg.RedeliveryTime, all: make(map[parley.Incarnation]passiveReader)},
 	}
 }
 
-// Protocol is what a [transport.Server] needs to serve classic clients. Classic commands
-// have no common beginning, so it must be the last protocol of the server.
+// Protocol is what a [transport.Server] needs to serve classic clients. Classic commands have no common
+// prefix, so it must be the last protocol of the server.
 func (g *Gateway) Protocol() transport.Protocol {
-	return transport.Protocol{Name: "classic", Handle: func(ctx context.Context, nc net.Conn) { newConn(g, nc).serve(ctx) }}
+	return transport.Protocol{Name: "classic", Handle: func(ctx context.Context, nc net.Conn) {
+		newConn(g, nc).serve(ctx)
+	}}
 }

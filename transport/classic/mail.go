@@ -9,21 +9,21 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// mailWatcher queues the messages of the connected user. It watches the mailbox, and resumes the
-// watch after an interruption, so that the client does not notice a change of leader.
+// mailWatcher delivers the messages of the connected user. It resumes its watch after an interruption,
+// so that the client does not notice a change of leader.
 //
 // It has no goroutine while there is no mail.
 type mailWatcher struct {
 	c           *conn
-	user        string // as the client has written it
+	user        string // in the client's spelling
 	svc         parley.Service
 	session     *parley.Session // for commands of this user; conn's own if there was no login
 	incarnation parley.Incarnation
-	target      parley.MessageID     // the answer to connect follows this message
+	target      parley.MessageID     // the last message that was unread at the connect; the "ok" follows it
 	watched     transport.Resumption // up to the last message queued; used by the watch only
 
 	stop     context.CancelFunc
-	answer   sync.Once
+	answer   sync.Once     // decides once whether connect is answered with "ok"
 	caughtUp chan struct{} // closed when the answer has been queued
 	ended    chan struct{} // closed when the watch has ended for good
 	err      error         // why it has ended; set before ended is closed
@@ -40,7 +40,7 @@ func startMail(ctx context.Context, c *conn, user string, svc parley.Service, r 
 	if svc != c.svc {
 		m.session = parley.NewSession(svc)
 	}
-	m.watched.After = parley.MessageID(r.Incarnation) // a later ID would bring mail that was read elsewhere
+	m.watched.After = parley.MessageID(r.Incarnation) // from the start: a later ID would repeat mail that was read elsewhere
 	if r.Unread == 0 {
 		m.watched.After = r.Last
 	}
@@ -67,7 +67,7 @@ func (m *mailWatcher) watch(ctx context.Context) {
 	}, nil)
 }
 
-// resume resumes the watch after err, if that is possible.
+// resume restarts the watch after err if possible, and otherwise ends the mailWatcher.
 func (m *mailWatcher) resume(ctx context.Context, err error) {
 	if m.watched.Resume(ctx, err) {
 		m.watch(ctx)
@@ -83,9 +83,9 @@ func (m *mailWatcher) resume(ctx context.Context, err error) {
 	close(m.ended)
 }
 
-// deliver queues a message.
+// deliver queues a message from the watch, and the answer to connect once the unread mail is through.
 func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
-	// These clients know no rooms, and messages up to queued came earlier.
+	// Skip room messages, which classic clients do not know, and those that this connection already got.
 	if msg.To != "" || msg.ID <= m.c.queued[m.incarnation] {
 		m.watched.After = msg.ID
 		if msg.ID >= m.target {
@@ -103,7 +103,8 @@ func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
 		text = "(correction) " + text
 	}
 	frames := wire.AppendClassicText(nil, frameText, text)
-	if err := m.c.out.add(ctx, frames, &mark{svc: m.svc, user: m.user, id: msg.ID, incarnation: m.incarnation, answersBefore: m.c.answers.Load()}); err != nil {
+	end := &mark{svc: m.svc, user: m.user, id: msg.ID, incarnation: m.incarnation, answersBefore: m.c.answers.Load()}
+	if err := m.c.out.add(ctx, frames, end); err != nil {
 		return err
 	}
 	m.c.g.metrics.pushed.Inc()
@@ -114,7 +115,7 @@ func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
 	return nil
 }
 
-// answerConnect queues the answer to connect, once.
+// answerConnect queues the "ok" for the connect command. Only the first call has an effect.
 func (m *mailWatcher) answerConnect(ctx context.Context) (err error) {
 	m.answer.Do(func() {
 		if err = m.c.reply(ctx, answerOK); err == nil {
@@ -124,7 +125,7 @@ func (m *mailWatcher) answerConnect(ctx context.Context) (err error) {
 	return err
 }
 
-// cancelAnswer prevents the answer to connect. It returns false if the answer is already queued.
+// cancelAnswer prevents the "ok" for the connect command. It returns false if that is already queued.
 func (m *mailWatcher) cancelAnswer() bool {
 	m.answer.Do(func() {})
 	select {

@@ -14,27 +14,26 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// chunkSize is how many bytes are written before the deadline is set again, and before acks is
-// told what was written.
+// chunkSize is how many bytes are written before the write deadline is renewed and progress is reported.
 const chunkSize = 4 << 10
 
-// mark is the end of a message in the outbox.
+// mark records where a message ends in the outbox, and what is needed to acknowledge it.
 type mark struct {
 	end           int            // offset of the next byte in the outbox's buffer
-	svc           parley.Service // the user's
+	svc           parley.Service // with the user's rights
 	user          string
 	id            parley.MessageID
 	incarnation   parley.Incarnation // of the user
-	answersBefore uint64             // number of answers before the message
+	answersBefore uint64             // number of answers that were queued before the message
 }
 
 // outbox queues frames for a client. Its goroutine, run, writes them and ends when the queue
 // is empty.
 type outbox struct {
 	nc      net.Conn
-	timeout time.Duration // for a chunk
+	timeout time.Duration // for writing one chunk
 	limit   int           // maximum number of bytes in the queue
-	memory  fair.Account  // for the queue, while the client does not read
+	memory  fair.Account  // pays for the queued bytes
 	// written is called by run after a write, with the messages that are now written, and
 	// the offset of the next byte.
 	written func(marks []mark, offset int)
@@ -43,18 +42,18 @@ type outbox struct {
 
 	mu      sync.Mutex
 	buf     []byte
-	marks   []mark        // in buf
+	marks   []mark        // of the messages in buf
 	writing int           // bytes that run has taken from buf and not yet written
 	running bool          // run is running
 	closed  bool          // add returns an error
 	broken  bool          // writing has failed; add discards frames
-	changed chan struct{} // closed when there is more space or run has ended; nil: nobody waits
+	changed chan struct{} // closed when there is more space or run has ended; nil if nobody waits
 }
 
 var errOutboxClosed = errors.New("connection is closing")
 
-// add queues frames as soon as there is space. If m is not nil, the frames are the message
-// that m names. The caller must not use the slice again.
+// add queues frames, and blocks while the queue is full. If the frames are a message, m identifies it.
+// The caller must not use the slice again.
 func (o *outbox) add(ctx context.Context, frames []byte, m *mark) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -142,7 +141,7 @@ func (o *outbox) take() ([]byte, []mark, error) {
 	defer o.mu.Unlock()
 	b, marks := o.buf, o.marks
 	o.memory.Settle(len(b))
-	if !o.memory.Cover(len(b)) { // one message alone
+	if !o.memory.Cover(len(b)) { // add accepts a single message without checking the quota
 		return nil, nil, fmt.Errorf("no memory for mail that waits: %w", o.memory.Err(len(b)))
 	}
 	o.buf, o.marks, o.writing = nil, nil, len(b)
@@ -198,7 +197,7 @@ func (o *outbox) write(b []byte, marks []mark) error {
 func (o *outbox) writeChunk(b []byte, offset int) (n int, err error) {
 	for err == nil && n < chunkSize && offset+n < len(b) {
 		at := offset + n
-		end := at - at%wire.ClassicFrame + wire.ClassicFrame // at is within a frame after a time-out
+		end := at - at%wire.ClassicFrame + wire.ClassicFrame // after a timeout, at can be inside a frame
 		var written int
 		written, err = writeFrame(o.nc, b[at:end])
 		n += written

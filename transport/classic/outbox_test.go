@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestSteadyReader: a client that takes a little all the time is not given up, however long all of it takes.
-// It is given up when it takes nothing more.
+// TestSteadyReader: a client that reads slowly but steadily stays connected, however long it takes. It is
+// disconnected when it stops reading.
 func TestSteadyReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, client := net.Pipe()

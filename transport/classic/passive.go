@@ -7,33 +7,33 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// passiveReaders limits for how long messages are repeated to clients behind a proxy that only connect and
-// read. They never send a command that says that they have read. Without a limit, their mailboxes fill up.
+// passiveReaders limits redelivery to clients behind a proxy that only connect and read. They never send
+// the command that would prove that they have read their mail, so their mailboxes would fill up.
 //
-// It remembers for each user what a proxy has taken. A message counts as read some time after a proxy has
-// taken it, or when maxUnproven newer ones have followed it, because no proxy can hold so many.
+// It tracks for each user which messages a proxy has received. Such a message counts as read after some
+// time, or once maxUnproven newer ones have followed it, because no proxy buffers that many.
 type passiveReaders struct {
-	after time.Duration // when a message counts as read
+	after time.Duration // how long after a proxy received it a message counts as read
 
 	mu  sync.Mutex
 	all map[parley.Incarnation]passiveReader
 }
 
-// passiveReader is what a proxy has taken for one user.
+// passiveReader tracks the messages that a proxy has received for one user.
 type passiveReader struct {
-	next  parley.MessageID // counts as read next, with all before it
+	next  parley.MessageID // the candidate: it and all before it are the next to count as read
 	since time.Time        // when next was chosen
-	last  parley.MessageID // the last message
+	last  parley.MessageID // the newest message received
 	newer int              // number of messages since next was chosen
 }
 
 const (
 	maxPassiveReaders = 1 << 16
-	maxUnproven       = 1 << 15 // each has a frame of 1 KiB
+	maxUnproven       = 1 << 15 // messages of at least 1 KiB each
 )
 
-// taken records that a proxy has taken a message, and all before it. It returns the last message that
-// counts as read, or 0.
+// taken records that a proxy has received all of a user's messages up to id. It returns the ID up to
+// which messages now count as read, or 0 if that has not advanced.
 func (l *passiveReaders) taken(user parley.Incarnation, id parley.MessageID) (read parley.MessageID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,7 +46,7 @@ func (l *passiveReaders) taken(user parley.Incarnation, id parley.MessageID) (re
 		read = e.next
 		e = passiveReader{next: e.last, since: time.Now(), last: e.last}
 	}
-	for other := range l.all { // any one: its messages are repeated for longer
+	for other := range l.all { // random eviction, which only prolongs that user's redelivery
 		if known || len(l.all) < maxPassiveReaders {
 			break
 		}

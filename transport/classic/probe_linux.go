@@ -35,7 +35,7 @@ func newProbe(nc net.Conn) probe {
 	return p
 }
 
-// maxPositionTries is how often position asks until the two numbers fit together.
+// maxPositionTries limits how often position retries to get a consistent reading of its two numbers.
 const maxPositionTries = 8
 
 func (p socketProbe) position() (uint64, error) {
@@ -49,8 +49,8 @@ func (p socketProbe) position() (uint64, error) {
 		if after, err = p.info(); err != nil {
 			break
 		}
-		// If bytes were confirmed between the two questions, the sum is too large. After many
-		// tries that is accepted: the messages then wait until confirmed reports empty.
+		// If bytes were confirmed between the two system calls, the sum is too large. After many tries that
+		// is accepted: the messages then wait until the send buffer is empty.
 		if after.Bytes_acked == before.Bytes_acked || try == maxPositionTries {
 			return after.Bytes_acked + queued, nil
 		}

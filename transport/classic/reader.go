@@ -12,7 +12,7 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// maxGarbage is how many bytes are skipped to find the next frame.
+// maxGarbage is the maximum number of bytes that are skipped in search of the next frame.
 const maxGarbage = 64 << 10
 
 // minBuffer is the minimum size of a reader's buffer.
@@ -62,7 +62,7 @@ type reader struct {
 	// [wait.limit]).
 	waiting func(wait)
 
-	padding       int  // bytes missing for the full size of the previous frame
+	padding       int  // bytes of padding still expected after the previous frame
 	pads          bool // the client pads its frames, so wait for whole ones
 	padsSometimes bool // some frames had no padding, so do not rely on it
 }
@@ -93,7 +93,7 @@ func (r *reader) next() (wire.Classic, error) {
 	}
 	restAnnounced := false
 	for {
-		b, _ := r.br.Peek(min(r.br.Buffered(), window)) // no error: it is there
+		b, _ := r.br.Peek(min(r.br.Buffered(), window)) // cannot fail: the bytes are buffered
 		c := scan(b, r.pads)
 		if c.wait == waitFrame {
 			return r.take(b, c)
@@ -104,7 +104,7 @@ func (r *reader) next() (wire.Classic, error) {
 		}
 		n := len(b)
 		_, err := r.br.Peek(n + 1)
-		b, _ = r.br.Peek(n) // no error: it is there, but may have been moved
+		b, _ = r.br.Peek(n) // cannot fail, but the buffer may have moved
 		switch {
 		case err == nil:
 		case !noMoreBytes(err):
@@ -173,7 +173,7 @@ func (r *reader) take(b []byte, c frameEnd) (wire.Classic, error) {
 // skipGarbage skips a frame that is too long. The next frame begins after a NUL, or with the
 // header that the NUL belongs to.
 func (r *reader) skipGarbage() error {
-	r.br.Discard(wire.ClassicHeader) //nolint:errcheck // it is there
+	r.br.Discard(wire.ClassicHeader) //nolint:errcheck // it is buffered
 	for skipped := 0; skipped < maxGarbage; {
 		b, _ := r.br.Peek(r.br.Buffered())
 		if end := bytes.IndexByte(b, 0); end >= 0 {
@@ -185,7 +185,7 @@ func (r *reader) skipGarbage() error {
 		skipped += n
 		r.waiting(waitMore)
 		if _, err := r.br.Peek(len(b) - n + 1); err != nil {
-			r.br.Discard(r.br.Buffered()) //nolint:errcheck // it is there
+			r.br.Discard(r.br.Buffered()) //nolint:errcheck // it is buffered
 			if !noMoreBytes(err) {
 				return err
 			}

@@ -19,7 +19,7 @@ import (
 // frameEnd is the end of a frame, as far as it is known.
 type frameEnd struct {
 	text int // end of its text
-	next int // begin of the next frame
+	next int // start of the next frame
 	// wait is waitFrame if the end is certain. Otherwise it says what to wait for. After a
 	// timeout, text and next are valid, except for waitRest.
 	wait    wait
@@ -30,7 +30,7 @@ type frameEnd struct {
 // one.
 const window = wire.ClassicFrame + wire.ClassicHeader
 
-// commands are the known commands. They separate frames that arrive together.
+// commands are the known commands. scan uses their names to separate unpadded frames that arrive together.
 var commands = [...]struct {
 	name []byte
 	args bool // it needs arguments
@@ -75,9 +75,10 @@ func padded(frame []byte) (end int, ok bool) {
 	return end, len(bytes.Trim(frame[end:], "\x00")) == 0
 }
 
-// waitAfter returns what to wait for if b ends within a text. b has a whole header.
+// waitAfter returns what to wait for if b, which has a whole header, ends in the middle of a text.
 func waitAfter(b []byte) wait {
-	if len(b) == wire.ClassicHeader && needsArgs(bytes.TrimRight(b, "\x00")) || endsLikeCommand(b[wire.ClassicHeader:]) {
+	lacksArgs := len(b) == wire.ClassicHeader && needsArgs(bytes.TrimRight(b, "\x00"))
+	if lacksArgs || endsLikeCommand(b[wire.ClassicHeader:]) {
 		return waitLikely
 	}
 	return waitMore
@@ -93,7 +94,7 @@ func scanNUL(b []byte, end int) frameEnd {
 	if next >= wire.ClassicFrame {
 		return c // padding
 	}
-	open := next == len(b) // the run may go on
+	open := next == len(b) // more NULs may follow
 	run := next - end
 	if n := commandAtEnd(b[wire.ClassicHeader:end]); n > 0 {
 		// The header of a known command, or padding after a text that ends like one.
@@ -184,8 +185,7 @@ func headerAt(b []byte) (known, certain bool) {
 	return false, true
 }
 
-// endsLikeCommand reports whether a text ends with at least three first letters of a known
-// command.
+// endsLikeCommand reports whether a text ends with the first three or more letters of a known command.
 func endsLikeCommand(text []byte) bool {
 	for _, c := range commands {
 		for n := 3; n <= len(c.name); n++ {

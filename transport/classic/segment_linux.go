@@ -9,8 +9,8 @@ import (
 
 // writeFrame writes a frame so that it is a TCP segment of its own.
 //
-// Original clients take what one recv(1024) returns for a frame. By itself the kernel
-// fills each segment with a frame and a part of the next one. MSG_EOR ends the segment.
+// The exercise's original clients treat the result of each recv(1024) as one frame. Left alone, the
+// kernel would fill each segment with a frame and part of the next one. MSG_EOR ends the segment.
 func writeFrame(nc net.Conn, frame []byte) (n int, err error) {
 	tcp, ok := nc.(syscall.Conn)
 	if !ok {

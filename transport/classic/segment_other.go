@@ -4,5 +4,5 @@ package classic
 
 import "net"
 
-// writeFrame writes a frame. Only on Linux it is certain to be a TCP segment of its own.
+// writeFrame writes a frame. Unlike on Linux, it may share a TCP segment with the next one.
 func writeFrame(nc net.Conn, frame []byte) (int, error) { return nc.Write(frame) }

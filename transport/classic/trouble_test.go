@@ -52,8 +52,7 @@ func TestNoAnswer(t *testing.T) {
 	}
 }
 
-// TestConnectWithoutLeader: the mail is there but cannot be had: connect fails
-// and leaves no user.
+// TestConnectWithoutLeader: if the unread mail cannot be fetched, connect fails and no user is connected.
 func TestConnectWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newPiped(t, classic.Config{CommandTimeout: 50 * time.Millisecond})
@@ -71,8 +70,8 @@ func TestConnectWithoutLeader(t *testing.T) {
 	})
 }
 
-// TestConnectAnswersOnce: the mail is caught up with while a look at the mailbox
-// is under way, and that fails.
+// TestConnectAnswersOnce: connect gets a single answer if the watch catches up while a query of the
+// mailbox is in flight, and that query then fails.
 func TestConnectAnswersOnce(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	w.run(parley.CreateUser{Name: "u"})
@@ -165,7 +164,7 @@ func TestResumesWithoutAcks(t *testing.T) {
 	w.fake.OnStart(nil) // or the connection would wait for its last acknowledgement
 }
 
-// TestDeletedWhileConnecting: between the look into the mailbox and the watch.
+// TestDeletedWhileConnecting: the user is deleted between the query of the mailbox and the watch.
 func TestDeletedWhileConnecting(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	w.run(parley.CreateUser{Name: "u"})
@@ -179,7 +178,7 @@ func TestDeletedWhileConnecting(t *testing.T) {
 	c.silent()
 }
 
-// TestWatchRefused: better no connection than one that brings nothing.
+// TestWatchRefused: if the watch is refused, the connection is closed rather than left without mail.
 func TestWatchRefused(t *testing.T) {
 	w := newWorld(t, classic.Config{})
 	w.run(parley.CreateUser{Name: "u"})
@@ -297,7 +296,7 @@ func TestCommandsOfLostClients(t *testing.T) {
 	}
 }
 
-// TestRefusalsAreRateLimited: a client that goes on with what it may not do must wait.
+// TestRefusalsAreRateLimited: a client that keeps sending forbidden commands is slowed down.
 func TestRefusalsAreRateLimited(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, classic.Config{})

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// electionTime is how long a hello waits for a leader. Clients wait longer for an answer.
+	// electionTime is how long a hello waits for a leader. It is shorter than the clients' timeout.
 	electionTime = 500 * time.Millisecond
 	// jitter is the maximum random delay before waiting clients are sent to a new leader.
 	jitter = 20 * time.Millisecond
@@ -16,8 +16,8 @@ const (
 
 // waitLeader returns the leader. If no leader is known, it waits for an election.
 //
-// When a leader dies, all its clients come to the other nodes at once. Without the wait
-// they would ask again and again, and then all go to the new leader at the same moment.
+// When a leader dies, all its clients reconnect to the other nodes at once. Waiting keeps them from
+// retrying in a loop, and the jitter keeps them from hitting the new leader as a thundering herd.
 func (g *Gateway) waitLeader() parley.Leader {
 	timeout := time.NewTimer(electionTime)
 	defer timeout.Stop()

@@ -15,9 +15,9 @@ func TestWaitLeader(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		now, later parley.Leader
-		after      time.Duration // when later leads
+		after      time.Duration // when later becomes the leader
 		want       parley.Leader
-		from, to   time.Duration // how long it takes
+		from, to   time.Duration // bounds for how long the hello waits
 	}{
 		{"leads", self, nobody, time.Hour, self, 0, 0},
 		{"another leads", other, nobody, time.Hour, other, 0, 0},

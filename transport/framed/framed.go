@@ -17,7 +17,7 @@ import (
 
 // Gateway serves framed connections.
 type Gateway struct {
-	// Generation returns the generation of the node's data. nil: 0.
+	// Generation returns the generation of the node's data. If it is nil, the generation is 0.
 	Generation func() uint64
 
 	nodeID  string
@@ -57,8 +57,8 @@ func (g *Gateway) handle(ctx context.Context, nc net.Conn) {
 	server.Serve(ctx, nc, in, transport.SourceOf(nc.RemoteAddr()).QuotaKey()) //nolint:errcheck // it logs why the connection has ended
 }
 
-// answerHello reads the hello and answers it. It returns what serves the connection
-// after that, or an error if the client is refused or redirected.
+// answerHello reads the client's hello and answers it. It returns the server for the rest of the
+// connection, or an error if the client was refused or redirected.
 func (g *Gateway) answerHello(ctx context.Context, nc net.Conn, in *wire.Input) (*mux.Server, error) {
 	nc.SetReadDeadline(time.Now().Add(g.cfg.IdleTimeout))
 	stop := context.AfterFunc(ctx, func() { nc.SetReadDeadline(time.Unix(1, 0)) })
@@ -67,7 +67,7 @@ func (g *Gateway) answerHello(ctx context.Context, nc net.Conn, in *wire.Input) 
 	if err != nil {
 		return nil, err
 	}
-	hello, _ := wire.ParseClassic(frame) // ParseHello refuses a frame that is none
+	hello, _ := wire.ParseClassic(frame) // ParseHello refuses a malformed frame
 	in.Discard(len(frame))               //nolint:errcheck // it has just been peeked
 	server, answer, refusal := g.accept(hello)
 	nc.SetWriteDeadline(time.Now().Add(g.cfg.WriteTimeout))
@@ -78,8 +78,8 @@ func (g *Gateway) answerHello(ctx context.Context, nc net.Conn, in *wire.Input) 
 	return server, refusal
 }
 
-// accept returns what serves the client, and the answer to its hello. If the client is
-// refused or redirected, accept returns the reason.
+// accept decides on a hello. It returns the encoded answer, and either the server for the connection
+// or the reason why the client is refused or redirected.
 func (g *Gateway) accept(frame wire.Classic) (server *mux.Server, answer []byte, reason error) {
 	mode, refusal := wire.ParseHello(frame)
 	if refusal != nil {

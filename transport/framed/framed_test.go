@@ -224,8 +224,8 @@ func TestHelloRefused(t *testing.T) {
 	}
 }
 
-// TestLeadershipMoves: a client that wants the leader is told who it is now, one
-// that asked to be kept is not.
+// TestLeadershipMoves: a client that follows the leader is redirected to the new one. A client that asked
+// to stay on its node is not.
 func TestLeadershipMoves(t *testing.T) {
 	var l leadership
 	l.set(parley.Leader{ID: "n1", Self: true})
@@ -301,7 +301,7 @@ func TestFramedDrain(t *testing.T) {
 	}
 }
 
-// TestFramedLogin: a login is for what is read behind it.
+// TestFramedLogin: a login applies to the frames that follow it.
 func TestFramedLogin(t *testing.T) {
 	fake := parleytest.NewFake()
 	t.Cleanup(fake.Close)
@@ -352,7 +352,7 @@ func TestFramedLogin(t *testing.T) {
 	}
 }
 
-// TestFramedNoLogin where nobody can.
+// TestFramedNoLogin: a gateway without logins refuses them.
 func TestFramedNoLogin(t *testing.T) {
 	w := newWorld(t, mux.ServerConfig{})
 	conn := w.connect(wire.ModeAny, mux.ConnConfig{})

@@ -29,7 +29,7 @@ func (n *Network) accept() {
 			n.startHandshake(raw)
 		case errors.Is(err, net.ErrClosed):
 			return
-		default: // probably too many open files; this can pass
+		default: // probably out of file descriptors, which can be temporary
 			n.log.Error("peer port cannot accept", "error", err)
 			pause.For(n.ctx, 100*time.Millisecond)
 		}
@@ -42,8 +42,9 @@ type handshake struct {
 	host string // the address of the other end
 }
 
-// startHandshake starts the handshake of a connection. If there are too many, it ends the one of
-// handshakeToEvictLocked. A node needs a few milliseconds for its handshake, so strangers cannot keep it out.
+// startHandshake starts the handshake of an inbound connection. If too many are in progress, it evicts
+// one from the address that has the most. A real node needs only milliseconds, so attackers cannot keep
+// it out by holding connections open.
 func (n *Network) startHandshake(raw net.Conn) {
 	host, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
 	n.mu.Lock()
@@ -60,7 +61,8 @@ func (n *Network) startHandshake(raw net.Conn) {
 	n.handshakes = append(n.handshakes, handshake{raw, host})
 }
 
-// handshakeToEvictLocked returns the index of the oldest handshake of the address that has most. mu is held.
+// handshakeToEvictLocked returns the index of the oldest handshake of the address that has the most.
+// The caller holds mu.
 func (n *Network) handshakeToEvictLocked() (oldest int) {
 	count := make(map[string]int)
 	for _, h := range n.handshakes {
@@ -74,14 +76,15 @@ func (n *Network) handshakeToEvictLocked() (oldest int) {
 	return oldest
 }
 
-// endHandshake removes a handshake. It returns an error if another one has taken its place.
+// endHandshake removes a handshake from the list. It returns an error if the handshake was evicted.
 func (n *Network) endHandshake(raw net.Conn) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	before := len(n.handshakes)
 	n.handshakes = slices.DeleteFunc(n.handshakes, func(h handshake) bool { return h.raw == raw })
 	if len(n.handshakes) == before && !n.closed {
-		return fmt.Errorf("its address has most of the connections that are not authenticated: limit %d for all", n.cfg.MaxHandshakes)
+		return fmt.Errorf("its address has most of the connections that are not authenticated: limit %d for all",
+			n.cfg.MaxHandshakes)
 	}
 	return nil
 }
@@ -100,7 +103,7 @@ func (n *Network) serve(raw net.Conn) {
 	}
 	n.log.Debug("node connected", "peer", c.node, "kind", c.kind, "from", raw.RemoteAddr())
 	if p := n.existingPeer(c.node); p != nil {
-		p.notify() // the node runs, so dial it without a delay
+		p.notify() // the node is up, so redial it without the backoff
 	}
 	switch c.kind {
 	case kindRaft:
@@ -145,7 +148,7 @@ func (n *Network) handshake(raw net.Conn) (*conn, error) {
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	return &conn{Conn: t, raw: s, n: n, node: name, kind: p.kind}, nil
+	return &conn{Conn: t, raw: s, n: n, node: name, kind: p.kind, inbound: true}, nil
 }
 
 // checkPreface returns an error if the connection is refused. name is from the certificate.
@@ -216,7 +219,7 @@ func (n *Network) logRefusal(from net.Addr, err error) {
 	case n.ctx.Err() != nil:
 		return
 	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE):
-		// Another node or a health check has probed the port, or the node's timeout ended.
+		// A crash probe or a health check, or the dialing node has timed out.
 		n.log.Debug("connection to the peer port ended before the node had identified itself", "from", from, "error", err)
 		return
 	case errors.Is(err, errStarting):

@@ -13,7 +13,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// TestAttackersKeepNoNodeOut: strangers who connect and say nothing lose their own connections, and not that
+// TestAttackersKeepNoNodeOut: attackers who connect and stay silent lose their own connections, not that
 // of a node.
 func TestAttackersKeepNoNodeOut(t *testing.T) {
 	const most = 8

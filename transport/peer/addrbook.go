@@ -16,14 +16,14 @@ type addrBook struct {
 type nodeAddrs struct {
 	fixed   string // from the command line
 	learned string // from the cluster
-	good    string // the one of the two that worked last
+	good    string // whichever of fixed and learned worked last
 }
 
 func (b *addrBook) setFixed(name, addr string) {
 	b.update(name, func(e *nodeAddrs) { e.fixed = addr })
 }
 
-// setLearned reports whether the address is new.
+// setLearned records the address that the cluster has for a node, and reports whether it is new.
 func (b *addrBook) setLearned(name, addr string) bool {
 	return b.update(name, func(e *nodeAddrs) { e.learned = addr })
 }

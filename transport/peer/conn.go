@@ -13,28 +13,28 @@ import (
 	"time"
 )
 
-// conn is an authenticated connection with a node. When it fails for a reason other than a
-// timeout or its own Close, it calls the crashDetector.
+// conn is an authenticated connection with a node. If it fails for any reason other than a timeout or
+// its own Close, it asks the crashDetector to probe that node.
 type conn struct {
 	*tls.Conn
-	raw  *socket // beneath TLS
-	n    *Network
-	node string
-	kind kind
-	addr string // outbound: the address that was dialed; inbound: ""
+	raw     *socket // beneath TLS
+	n       *Network
+	node    string
+	kind    kind
+	inbound bool // the other node has dialed
 
-	midMessage bool // inbound, for Raft: a part of a message has arrived
+	midMessage bool // on an inbound Raft connection: part of a message has arrived
 
 	closing atomic.Bool // this side has closed it, or its loss was reported
 	once    sync.Once
 	onClose func() // called by the first Close, nil for none
 }
 
-// Read fails if a message for Raft does not go on within Config.IdleTimeout. While Raft reads a
-// snapshot, it does nothing else, and does not vote. The sender may be frozen.
+// Read implements [net.Conn]. It fails if an inbound Raft message stalls for Config.IdleTimeout. Raft
+// does nothing else while it reads a snapshot, not even vote, so it must not wait for a frozen sender.
 func (c *conn) Read(b []byte) (int, error) {
-	inbound := c.kind == kindRaft && c.addr == ""
-	if inbound {
+	inboundRaft := c.kind == kindRaft && c.inbound
+	if inboundRaft {
 		var end time.Time
 		if c.midMessage {
 			end = time.Now().Add(c.n.cfg.IdleTimeout)
@@ -44,7 +44,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		}
 	}
 	k, err := c.Conn.Read(b)
-	if inbound {
+	if inboundRaft {
 		c.midMessage = true
 	}
 	if err != nil {
@@ -54,7 +54,7 @@ func (c *conn) Read(b []byte) (int, error) {
 }
 
 func (c *conn) Write(b []byte) (int, error) {
-	if c.kind == kindRaft && c.addr == "" {
+	if c.kind == kindRaft && c.inbound {
 		c.midMessage = false // Raft answers each message before it reads the next one
 	}
 	k, err := c.Conn.Write(b)
@@ -68,7 +68,7 @@ func (c *conn) checkEnd(err error) {
 	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
 		return
 	}
-	if !c.closing.Swap(true) && c.kind != kindFiles { // these end when they are idle
+	if !c.closing.Swap(true) && c.kind != kindFiles { // file connections are routinely closed when idle
 		c.n.crashes.connectionLost(c.node, closedByPeer(err))
 	}
 }
@@ -84,8 +84,8 @@ func closedByPeer(err error) bool {
 	return false
 }
 
-// Close closes the connection for its user. It sends no TLS close message, because that
-// could block, and the protocols on top do not need it.
+// Close closes the connection and removes it from the Network. It sends no TLS close_notify, because
+// that could block, and the protocols on top do not need it.
 func (c *conn) Close() error {
 	err := c.closeRaw()
 	c.once.Do(func() {
@@ -123,11 +123,12 @@ func (n *Network) dial(ctx context.Context, name string, k kind) (*conn, error) 
 	return nil, errors.Join(errs...)
 }
 
-// dialAddr tries one address. It can use its share of the time that ctx leaves.
-func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, shares int) (*conn, error) {
+// dialAddr tries one address. It divides the time until the deadline of ctx evenly among the addresses
+// that remain to be tried, including this one.
+func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, remaining int) (*conn, error) {
 	limit := n.cfg.HandshakeTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)/time.Duration(shares))
+		limit = min(limit, time.Until(deadline)/time.Duration(remaining))
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -149,7 +150,7 @@ func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, share
 		raw.Close()
 		return nil, fmt.Errorf("%s at %s: %w", name, addr, err)
 	}
-	c := &conn{Conn: t, raw: raw, n: n, node: name, kind: k, addr: addr}
+	c := &conn{Conn: t, raw: raw, n: n, node: name, kind: k}
 	if !n.track(c) {
 		raw.Close()
 		return nil, net.ErrClosed
@@ -184,7 +185,8 @@ func (n *Network) generation() uint64 {
 	return n.handler.Generation()
 }
 
-// checkGeneration checks the generation of another node, after Serve at the earliest.
+// checkGeneration passes the generation of another node to the handler. Before Serve there is no
+// handler, so the check is deferred until then, and the connection is accepted.
 func (n *Network) checkGeneration(node string, generation uint64) error {
 	if n.isServing() {
 		return n.handler.CheckGeneration(node, generation)
@@ -192,7 +194,7 @@ func (n *Network) checkGeneration(node string, generation uint64) error {
 	n.spawn(func() {
 		select {
 		case <-n.serving:
-			n.handler.CheckGeneration(node, generation) //nolint:errcheck // the node has stopped, if there is an error
+			n.handler.CheckGeneration(node, generation) //nolint:errcheck // on an error, the handler has stopped the node
 		case <-n.ctx.Done():
 		}
 	})
@@ -217,7 +219,7 @@ func (n *Network) track(c *conn) bool {
 		n.conns[c] = struct{}{}
 	}
 	n.mu.Unlock()
-	if open && n.checkCert(c.node, c.ConnectionState()) != nil { // from now on, closeConns finds it
+	if open && n.checkCert(c.node, c.ConnectionState()) != nil { // closeConns catches any later revocation
 		c.Close()
 		return false
 	}

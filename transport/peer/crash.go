@@ -31,10 +31,10 @@ type crashDetector struct {
 	checks map[string]*nodeCheck
 }
 
-// nodeCheck is what the crashDetector knows of one node.
+// nodeCheck is the crashDetector's state for one node.
 type nodeCheck struct {
-	running  bool // a check runs
-	again    bool // another connection was lost in the meantime
+	running  bool // a goroutine is probing the node
+	again    bool // another connection was lost during that probe
 	closed   bool // the other end has closed a connection
 	reported bool // the crash was reported
 }
@@ -63,7 +63,7 @@ func (d *crashDetector) connectionLost(node string, closed bool) {
 	}
 }
 
-// connected is called when a node has proved its name on a new connection.
+// connected is called when a node has authenticated on a new connection. It rearms the crash report.
 func (d *crashDetector) connected(node string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -115,7 +115,7 @@ func (d *crashDetector) hasCrashed(node string, c *nodeCheck) bool {
 	return len(addrs) > 0
 }
 
-// portState is how a port reacts to a connection.
+// portState is how a port reacts to a connection attempt.
 type portState int
 
 const (
@@ -124,8 +124,8 @@ const (
 	portOpen
 )
 
-// probe tests a port until ctx ends. If the connection ends at once, the kernel may be about
-// to end the process, so probe tries again.
+// probe tests a port until ctx ends. If a connection is accepted but ends at once, the kernel may still
+// be tearing the process down, so probe tries again.
 func probe(ctx context.Context, addr string) portState {
 	var d net.Dialer
 	for {

@@ -166,7 +166,7 @@ func TestSilenceIsNoCrash(t *testing.T) {
 	}
 }
 
-// Crashed may have no reader.
+// Crash reports must not block if nobody reads the channel of Network.Crashed.
 func TestCrashesNeverBlock(t *testing.T) {
 	dir := authority(t, "n1")
 	n1, log := listen(t, dir, "n1")

@@ -13,24 +13,24 @@ import (
 	"time"
 )
 
-// Calls about files have connections of their own, so that no heartbeat and no command waits behind a
-// file. A connection has one call at a time:
+// File transfers have connections of their own, to avoid head-of-line blocking of heartbeats and
+// commands. A connection carries one call at a time:
 //
 //	u32 n | n bytes: head | u32 n | n bytes: body      and back:   u32 n | n bytes: answer
 const (
-	fileConns    = 8 // to each node; they are made when they are needed
+	fileConns    = 8 // maximum connections to each node, dialed on demand
 	maxFileFrame = 2 << 20
-	fileIdle     = 5 * time.Second // without calls; then the calling node closes its connections
-	fileTimeout  = time.Minute     // without a whole call; then the called node does
+	fileIdle     = 5 * time.Second // the caller closes its connections after this long without a call
+	fileTimeout  = time.Minute     // the callee closes a connection that does not complete a call in this time
 )
 
-// fileBufferSize is how many bytes of a file take one system call.
+// fileBufferSize is how many bytes of a file are transferred in one system call.
 const fileBufferSize = 256 << 10
 
 var fileBuffers = sync.Pool{New: func() any { return new([fileBufferSize]byte) }}
 
-// socket is a connection beneath TLS, which makes a system call for each record of 16 KiB. A large file
-// would need thousands. So connections for files have a buffer in the direction of the calls.
+// socket is the connection beneath TLS, with optional buffers. TLS makes a system call for each record
+// of 16 KiB, thousands for a large file. So file connections buffer the direction that carries calls.
 type socket struct {
 	net.Conn
 	in  *bufio.Reader // can be nil
@@ -51,9 +51,9 @@ func (s *socket) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// filePool has the connections for files to one node.
+// filePool is the pool of file connections to one node.
 type filePool struct {
-	busy      chan struct{} // a token for each connection that is used
+	busy      chan struct{} // semaphore with one slot for each connection in use
 	idle      chan *conn
 	idleTimer *time.Timer // calls closeIdle
 }
@@ -99,8 +99,9 @@ func (p *Peer) CallFiles(ctx context.Context, head []byte, body *io.SectionReade
 			p.files.idleTimer.Reset(fileIdle)
 			return answer, nil
 		}
-		// An idle connection may have been closed long ago. No other one helps if the body cannot be read.
-		if c.Close(); !reused || ctx.Err() != nil || errors.As(err, new(*fs.PathError)) {
+		// A pooled connection may be stale, so retry on another one, unless reading the body failed.
+		c.Close()
+		if !reused || ctx.Err() != nil || errors.As(err, new(*fs.PathError)) {
 			return answer, err
 		}
 	}
@@ -124,7 +125,8 @@ func exchange(c *conn, head []byte, body *io.SectionReader) ([]byte, error) {
 	}
 	buf := fileBuffers.Get().(*[fileBufferSize]byte)
 	_, err := io.CopyBuffer(c, io.NewSectionReader(body, 0, body.Size()), buf[:])
-	if fileBuffers.Put(buf); err != nil {
+	fileBuffers.Put(buf)
+	if err != nil {
 		return nil, err
 	}
 	if err := c.raw.out.Flush(); err != nil {

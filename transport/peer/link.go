@@ -13,8 +13,7 @@ import (
 )
 
 const (
-	// minRedial is the minimum time between two attempts to connect to a node. maxRedial is
-	// the maximum delay.
+	// minRedial and maxRedial bound the exponential backoff between attempts to connect to a node.
 	minRedial = 25 * time.Millisecond
 	maxRedial = time.Second
 )
@@ -24,12 +23,12 @@ const (
 type Peer struct {
 	n     *Network
 	name  string
-	wake  chan struct{} // asks for an attempt to connect now
+	wake  chan struct{} // signals run to skip the backoff
 	files *filePool
 
 	mu      sync.Mutex
 	conn    *mux.Conn     // nil while there is no connection
-	err     error         // why there is none
+	err     error         // why conn is nil
 	attempt chan struct{} // closed when the next attempt has ended
 }
 
@@ -46,9 +45,8 @@ func newPeer(n *Network, name string) *Peer {
 // once with CodeNotLeader, and the command was not sent. If the connection is lost, done
 // gets CodeInterrupted, and the command may still take effect.
 //
-// Commands arrive in their order. If the connection is lost, this is true only for the
-// commands of a session, because they have numbers. The other node may read commands of the
-// old connection after those of the new one.
+// Commands arrive in the order of the calls. Across a reconnect, that holds only for the numbered
+// commands of a session: the other node may read the old connection after the new one.
 //
 // After the command was sent, the end of ctx has no effect. If the other node is silent, the
 // connection closes after Config.IdleTimeout.
@@ -88,7 +86,7 @@ func (p *Peer) Call(ctx context.Context, method string, body []byte) ([]byte, er
 	return conn.Call(ctx, method, body)
 }
 
-// Err says why there is no connection. It is nil if there is one.
+// Err returns the reason why there is no connection, or nil if there is one.
 func (p *Peer) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -175,7 +173,7 @@ func (p *Peer) set(conn *mux.Conn, err error) {
 	p.attempt = make(chan struct{})
 }
 
-// backOff waits before the next attempt, longer after each failure. notify ends the delay.
+// backOff waits before the next attempt to connect, with exponential backoff. notify cuts it short.
 func (p *Peer) backOff(ctx context.Context, fails int) {
 	if !pause.For(ctx, minRedial) || len(p.n.addrs.addrs(p.name)) > 0 && fails == 0 {
 		return

@@ -42,8 +42,8 @@ type Config struct {
 	// DialTimeout is the maximum time to connect to a node, for all its addresses together;
 	// default 1 s.
 	DialTimeout time.Duration
-	// ProbeTimeout is how long a crashDetector waits for a port. If the port neither answers
-	// nor refuses, that is a crash only if the node has closed a connection; default 100 ms.
+	// ProbeTimeout is how long crash detection waits for a node's port. A port that neither accepts
+	// nor refuses counts as a crash only if the node has closed a connection; default 100 ms.
 	ProbeTimeout time.Duration
 
 	// PingEvery is the time between pings on an idle forwarding connection;
@@ -59,11 +59,11 @@ type Config struct {
 	// MaxFrame is the maximum number of bytes in a forwarded frame. It must not be less than
 	// that of any node's client port; default 128 KiB.
 	MaxFrame int
-	// MaxHandshakes is the maximum number of unauthenticated inbound connections. If there is one more,
-	// the address that has most of them loses one; default 128.
+	// MaxHandshakes is the maximum number of unauthenticated inbound connections. Beyond it, the
+	// address that has the most loses its oldest one; default 128.
 	MaxHandshakes int
 
-	// Logger; nil: none.
+	// Logger receives the network's log. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -96,9 +96,9 @@ type Handler struct {
 	// Call answers calls. from is the name in the caller's certificate; nil: calls are
 	// refused with CodeUnsupported.
 	Call func(ctx context.Context, from, method string, body []byte) ([]byte, error)
-	// Files answers [Peer.CallFiles]. nil: such calls fail.
+	// Files answers [Peer.CallFiles]. If it is nil, such calls fail.
 	Files func(head []byte, body io.Reader) []byte
-	// Generation returns the generation of this node's data. nil: 0.
+	// Generation returns the generation of this node's data. If it is nil, the generation is 0.
 	Generation func() uint64
 	// CheckGeneration is called with the generation of another node, before a connection for
 	// commands and calls is used. An error closes the connection. nil: all are accepted.
@@ -122,7 +122,7 @@ type Network struct {
 	crashes  *crashDetector
 	stream   *stream
 	raft     *raft.NetworkTransport
-	logLines fair.LogLines // about refused connections
+	logLines fair.LogLines // rate limit for log lines about refused connections
 
 	ctx    context.Context // ends when Close begins
 	cancel context.CancelFunc
@@ -136,7 +136,7 @@ type Network struct {
 	handshakes    []handshake        // the oldest one first
 	conns         map[*conn]struct{} // authenticated, both directions
 	peers         map[string]*Peer
-	revokedBefore map[string]time.Time // see Bar
+	revokedBefore map[string]time.Time // by node: certificates issued before this time are refused
 }
 
 // Listen opens the port, accepts Raft connections, and starts to connect to the nodes in
@@ -205,9 +205,9 @@ func (n *Network) Addr() net.Addr { return n.ln.Addr() }
 // Certs returns the certificate of this node.
 func (n *Network) Certs() *certs.Source { return n.source }
 
-// Crashed returns the names of nodes whose process has crashed: a connection has ended, and
-// the port refuses new ones. Each crash is reported once. A host that has vanished silently
-// is not reported. Names are dropped while 64 are unread.
+// Crashed returns a channel with the names of nodes whose process has crashed: a connection has ended,
+// and the port refuses new ones. Each crash is reported once. A host that has vanished silently is not
+// reported. The channel buffers 64 names, and further ones are dropped.
 func (n *Network) Crashed() <-chan string { return n.crashes.crashed }
 
 // SetAddr sets the address that the cluster knows for a node. It is tried beside the one in

@@ -122,7 +122,7 @@ func TestStartKeepsOrder(t *testing.T) {
 	}
 }
 
-// patient lets a test find out whether a network waits for a timeout: it would take too long.
+// patient makes timeouts so long that a test fails if the network waits for one.
 func patient(c *Config) { c.IdleTimeout, c.WriteTimeout = 2*wait.Timeout, 2*wait.Timeout }
 
 // soon shortens the wait for commands that a recorder never answers.

@@ -29,7 +29,7 @@ type kind byte
 const (
 	kindRaft    kind = 1 // hashicorp/raft's network transport
 	kindForward kind = 2 // frames of package wire
-	kindFiles   kind = 3 // see files.go
+	kindFiles   kind = 3 // file transfers, in the format described in files.go
 )
 
 func (k kind) String() string {
@@ -44,15 +44,16 @@ func (k kind) String() string {
 	return fmt.Sprintf("kind %d", byte(k))
 }
 
+// The values of the answer byte.
 const (
 	accepted = 0
 	refused  = 1
-	revoked  = 2 // the certificate; see Network.RevokeCerts
+	revoked  = 2 // the dialer's certificate is revoked; see Network.RevokeCerts
 )
 
 // preface is what the dialing node sends first.
 type preface struct {
-	generation uint64 // of its data, see node.Node.Generation
+	generation uint64 // of the dialer's data; see node.Node.Generation
 	kind       kind
 	from       string
 }

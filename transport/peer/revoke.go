@@ -8,10 +8,10 @@ import (
 	"github.com/parley-chat/parley/internal/certs"
 )
 
-// RevokeCerts refuses the certificates of a node that were made before a time, and closes its connections
-// with such a certificate. A node that was removed can be in the hands of a thief.
+// RevokeCerts refuses the certificates of a node that were issued before a time, and closes the
+// connections that use one. It is for removed nodes, whose keys may have been stolen.
 func (n *Network) RevokeCerts(name string, before time.Time) {
-	before = before.Truncate(time.Second) // as the time in a certificate
+	before = before.Truncate(time.Second) // certificates have whole seconds
 	n.mu.Lock()
 	known := !n.revokedBefore[name].Before(before)
 	if !known {
@@ -20,21 +20,25 @@ func (n *Network) RevokeCerts(name string, before time.Time) {
 	n.mu.Unlock()
 	if !known {
 		n.log.Info("node was removed: its certificates are refused", "peer", name, "made_before", before)
-		n.closeConns(func(c *conn) bool { return c.node == name && n.checkRevokedLocked(name, c.ConnectionState()) != nil })
+		n.closeConns(func(c *conn) bool {
+			return c.node == name && n.checkRevokedLocked(name, c.ConnectionState()) != nil
+		})
 	}
 }
 
-// checkRevokedLocked returns an error if the certificate of a node is barred. The caller holds mu.
+// checkRevokedLocked returns an error if a node's certificate is revoked. The caller holds mu.
 func (n *Network) checkRevokedLocked(name string, state tls.ConnectionState) error {
 	before, made := n.revokedBefore[name], certs.Issued(state.PeerCertificates[0])
 	if !made.Before(before) {
 		return nil
 	}
 	return parley.Errorf(parley.CodePermissionDenied,
-		"%s was removed at %s, and its certificate is older: delete %[1]s.pem and %[1]s-key.pem, and make new ones with 'parley certs node %[1]s'", name, before.UTC().Format(time.RFC3339))
+		"%s was removed at %s, and its certificate is older: delete %[1]s.pem and %[1]s-key.pem, "+
+			"and make new ones with 'parley certs node %[1]s'",
+		name, before.UTC().Format(time.RFC3339))
 }
 
-// checkCert returns an error if a connection with a node must not be used, or not any more.
+// checkCert returns an error if a node's certificate is revoked, or its authority is not trusted.
 func (n *Network) checkCert(name string, state tls.ConnectionState) error {
 	if err := n.source.Trust()(state); err != nil {
 		return err

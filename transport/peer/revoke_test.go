@@ -25,7 +25,7 @@ func TestRevokeCerts(t *testing.T) {
 
 	removed := certs.Issued(n2.Certs().Leaf()).Add(time.Second)
 	n1.RevokeCerts("n2", removed)
-	eventually(t, "n2 hears that it is barred", func() bool { return parley.CodeOf(n2.Peer("n1").Err()) == parley.CodePermissionDenied })
+	eventually(t, "n2 hears that it is revoked", func() bool { return parley.CodeOf(n2.Peer("n1").Err()) == parley.CodePermissionDenied })
 	eventually(t, "n1 does not connect to it", func() bool { return parley.CodeOf(n1.Peer("n2").Err()) == parley.CodePermissionDenied })
 
 	files := certs.Paths(dir, "n2")

@@ -10,9 +10,9 @@ import (
 // unackedLimit is how long sent bytes can stay without a TCP acknowledgement.
 const unackedLimit = 3 * time.Second
 
-// failFast makes the kernel close a connection within seconds if the other host has crashed.
-// Otherwise, the kernel would wait for a quarter of an hour. The kernel of a host that is only busy
-// acknowledges.
+// failFast sets TCP_USER_TIMEOUT, so that the kernel closes a connection within seconds if the other
+// host has crashed, rather than after a quarter of an hour. A host that is merely busy is not affected,
+// because its kernel still acknowledges.
 func failFast(c net.Conn) error {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {

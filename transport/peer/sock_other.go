@@ -4,5 +4,5 @@ package peer
 
 import "net"
 
-// failFast has no portable form: elsewhere keep-alives and time-outs must do.
+// failFast does nothing, because TCP_USER_TIMEOUT is specific to Linux. Keep-alives and timeouts must do.
 func failFast(net.Conn) error { return nil }

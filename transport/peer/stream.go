@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// stream is the part of the Network that raft.NetworkTransport uses.
+// stream adapts the Network to [raft.StreamLayer], for raft.NetworkTransport.
 type stream struct {
 	n        *Network
 	incoming chan *conn
@@ -67,7 +67,7 @@ func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Co
 	defer cancel()
 	c, err := s.n.dial(ctx, string(address), kindRaft)
 	if err != nil {
-		return nil, err // not a nil *conn in a net.Conn
+		return nil, err // avoid a typed nil in the interface
 	}
 	return c, nil
 }
