@@ -62,7 +62,12 @@ func levels() map[string]int {
 		"internal/server": 6, // a running node
 
 		"internal/cli": 7, // flags, output and connections, for all commands
-		"test":         7, // whole processes
+
+		// Tests with real processes.
+		"test":         7, // test/internal: their shared helpers
+		"test/e2e":     8, // end to end
+		"test/browser": 8, // the web client in Chromium
+		"test/matrix":  8, // faults under load
 
 		"internal/cli/chat":     8, // commands for users and bots
 		"internal/cli/admin":    8, // commands for administrators
