@@ -19,10 +19,11 @@ import (
 func TestKernelBuffersCount(t *testing.T) {
 	memory := fair.NewBudget(1<<20, "bytes")
 	ended := make(chan error, 100)
-	r := serve(t, transport.Config{SocketBuffer: 128 << 10, Memory: memory, DrainTimeout: time.Millisecond, Protocols: []transport.Protocol{{Handle: func(_ context.Context, nc net.Conn) {
-		_, err := nc.Write(make([]byte, 8<<20))
-		ended <- err
-	}}}})
+	r := serve(t, transport.Config{SocketBuffer: 128 << 10, Memory: memory, DrainTimeout: time.Millisecond,
+		Protocols: []transport.Protocol{{Handle: func(_ context.Context, nc net.Conn) {
+			_, err := nc.Write(make([]byte, 8<<20))
+			ended <- err
+		}}}})
 	var deaf []net.Conn
 	for range 20 {
 		nc := r.dial()

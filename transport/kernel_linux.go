@@ -26,7 +26,7 @@ func limitUnsent(tcp *net.TCPConn, n int) error {
 // the TCP handshake, so setting it on an accepted connection would be too late.
 func limitSegments(_, _ string, raw syscall.RawConn) error {
 	return raw.Control(func(fd uintptr) {
-		unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segmentSize) //nolint:errcheck // the port also works without it
+		unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segmentSize) //nolint:errcheck // optional
 	})
 }
 

@@ -16,7 +16,8 @@ func newMetrics(reg prometheus.Registerer) metrics {
 		accepted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "parley_connections_accepted_total", Help: "Client connections that were accepted."}),
 		refused: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "parley_connections_refused_total", Help: "Client connections that were closed at once because there were too many."}),
+			Name: "parley_connections_refused_total",
+			Help: "Client connections that were closed at once because there were too many."}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "parley_connection_panics_total", Help: "Client connections that ended by a panic. Each panic is a bug."}),
 		protocols: prometheus.NewCounterVec(prometheus.CounterOpts{

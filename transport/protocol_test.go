@@ -140,7 +140,9 @@ func TestProtocolTLS(t *testing.T) {
 func TestFirstBytesTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := transport.New(config(time.Second))
-		for _, c := range []struct{ silence, pause time.Duration }{{24 * time.Hour, 0}, {time.Minute, 900 * time.Millisecond}, {0, 1100 * time.Millisecond}} {
+		for _, c := range []struct{ silence, pause time.Duration }{
+			{24 * time.Hour, 0}, {time.Minute, 900 * time.Millisecond}, {0, 1100 * time.Millisecond},
+		} {
 			here, there := net.Pipe()
 			done := make(chan struct{})
 			go func() {

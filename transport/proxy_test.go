@@ -51,7 +51,10 @@ func tellClient(_ context.Context, nc net.Conn) {
 }
 
 func TestProxyProtocol(t *testing.T) {
-	cfg := transport.Config{Protocols: []transport.Protocol{{First: "PRI * HTTP/2.0", Handle: tellClient}, {Handle: tellClient}}, TrustedProxies: loopback}
+	cfg := transport.Config{
+		Protocols:      []transport.Protocol{{First: "PRI * HTTP/2.0", Handle: tellClient}, {Handle: tellClient}},
+		TrustedProxies: loopback,
+	}
 	plain := serve(t, cfg)
 	secure, client := overTLS(t, cfg)
 	large := proxyproto.TLV{Type: 0xE0, Value: bytes.Repeat([]byte("x"), 3000)}
@@ -71,7 +74,8 @@ func TestProxyProtocol(t *testing.T) {
 					t.Errorf("got %q", got)
 				}
 			}
-			if got := exchange(t, plain.dial(), append(strings.SplitN(c.header, "", 20), "x")...); !strings.Contains(got, c.want+"raw=true x") {
+			got := exchange(t, plain.dial(), append(strings.SplitN(c.header, "", 20), "x")...)
+			if !strings.Contains(got, c.want+"raw=true x") {
 				t.Errorf("byte by byte: got %q", got)
 			}
 			nc := secure.dial()
@@ -81,14 +85,17 @@ func TestProxyProtocol(t *testing.T) {
 			}
 		})
 	}
-	for _, wrong := range []string{"PROXY TCP4 nobody\r\n", "PROXY " + strings.Repeat("x", 200), string(proxyproto.SIGV2) + "\xff\xff\x00\x01x"} {
+	for _, wrong := range []string{
+		"PROXY TCP4 nobody\r\n", "PROXY " + strings.Repeat("x", 200), string(proxyproto.SIGV2) + "\xff\xff\x00\x01x",
+	} {
 		if got, _ := io.ReadAll(say(plain.dial(), wrong)); len(got) > 0 {
 			t.Errorf("%q: got %q, want the connection closed", wrong, got)
 		}
 	}
 	cfg.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 	forged := header(t, 1, "192.0.2.1:99") + "x"
-	if got := exchange(t, serve(t, cfg).dial(), forged); !strings.HasPrefix(got, "127.0.0.1:") || !strings.HasSuffix(got, "proxied=false raw=true "+forged) {
+	if got := exchange(t, serve(t, cfg).dial(), forged); !strings.HasPrefix(got, "127.0.0.1:") ||
+		!strings.HasSuffix(got, "proxied=false raw=true "+forged) {
 		t.Errorf("an untrusted client with a header: got %q", got)
 	}
 }

@@ -126,7 +126,9 @@ func TestMaxConns(t *testing.T) {
 	if !answers(a) {
 		t.Error("the first connection suffers")
 	}
-	for name, want := range map[string]float64{"parley_connections_open": 2, "parley_connections_refused_total": 1, "parley_connections_accepted_total": 2} {
+	for name, want := range map[string]float64{
+		"parley_connections_open": 2, "parley_connections_refused_total": 1, "parley_connections_accepted_total": 2,
+	} {
 		if got := metric(t, reg, name); got != want {
 			t.Errorf("%s is %v, want %v", name, got, want)
 		}
@@ -305,7 +307,8 @@ func TestAcceptErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	some := errors.New("too many open files")
-	r := start(t, transport.New(transport.Config{Protocols: []transport.Protocol{{Handle: echo}}}), &flaky{Listener: ln, errs: []error{some, some, some}})
+	server := transport.New(transport.Config{Protocols: []transport.Protocol{{Handle: echo}}})
+	r := start(t, server, &flaky{Listener: ln, errs: []error{some, some, some}})
 	if !answers(r.dial()) {
 		t.Error("not served after errors that pass")
 	}

@@ -71,7 +71,10 @@ func TestClassicRequired(t *testing.T) {
 	c.ask("create", "ann,short", "notok")
 	c.ask("create", "ann,a password, with commas", "ok")
 	d.ask("create", "bob,bob's password", "ok")
-	for _, cmd := range [][2]string{{"send", "bob,hello"}, {"list", ""}, {"connect", "ann"}, {"connect", "ann,wrong"}, {"connect", "nobody,wrong"}, {"connect", "ann,"}} {
+	for _, cmd := range [][2]string{
+		{"send", "bob,hello"}, {"list", ""},
+		{"connect", "ann"}, {"connect", "ann,wrong"}, {"connect", "nobody,wrong"}, {"connect", "ann,"},
+	} {
 		c.ask(cmd[0], cmd[1], "notok")
 	}
 	c.ask("delete", "ann", "notok")

@@ -229,7 +229,10 @@ func (u unhurried) Get(ctx context.Context, q parley.Query) (parley.Result, erro
 func TestAckIsRetried(t *testing.T) {
 	t.Parallel()
 	var fake atomic.Pointer[parleytest.Fake]
-	w := newWorld(t, classic.Config{CommandTimeout: 20 * time.Millisecond, Service: func(string) parley.Service { return unhurried{fake.Load()} }})
+	w := newWorld(t, classic.Config{
+		CommandTimeout: 20 * time.Millisecond,
+		Service:        func(string) parley.Service { return unhurried{fake.Load()} },
+	})
 	fake.Store(w.fake)
 	w.fill(3)
 	var refusals atomic.Int64

@@ -27,12 +27,16 @@ func TestFramesReceived(t *testing.T) {
 		{"padded", []string{padded("create", "a"), padded("send", "a,x"), padded("list", "")}, []string{"ok", "ok", "list a"}},
 		{"coalesced", []string{header("create") + "a" + header("create") + "b" + header("send") + "a,x" + header("list")},
 			[]string{"ok", "ok", "ok", "list a,b"}},
-		{"coalesced, padded", []string{padded("create", "a") + padded("create", "b") + padded("list", "")}, []string{"ok", "ok", "list a,b"}},
-		{"commas before the next frame", []string{header("create") + "a" + header("send") + "a,x,y," + header("list") + "z"}, []string{"ok", "ok", "list"}},
+		{"coalesced, padded", []string{padded("create", "a") + padded("create", "b") + padded("list", "")},
+			[]string{"ok", "ok", "list a,b"}},
+		{"commas before the next frame", []string{header("create") + "a" + header("send") + "a,x,y," + header("list") + "z"},
+			[]string{"ok", "ok", "list"}},
 		{"split header", []string{header("create")[:3], header("create")[3:] + "a"}, []string{"ok"}},
 		{"split padded frame", []string{padded("create", "a")[:500], padded("create", "a")[500:]}, []string{"ok"}},
-		{"split between two", []string{header("create") + "a" + "cre", header("create")[3:] + "b", header("list")}, []string{"ok", "ok", "list a,b"}},
-		{"unknown between", []string{header("create") + "a" + header("dance") + "x,y" + header("list")}, []string{"ok", "notok", "list a"}},
+		{"split between two", []string{header("create") + "a" + "cre", header("create")[3:] + "b", header("list")},
+			[]string{"ok", "ok", "list a,b"}},
+		{"unknown between", []string{header("create") + "a" + header("dance") + "x,y" + header("list")},
+			[]string{"ok", "notok", "list a"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // a pause between two pieces would end a frame

@@ -52,7 +52,8 @@ func TestReaderStreams(t *testing.T) {
 		var want []wire.Classic
 		var stream []byte
 		for range 1 + rnd.IntN(20) {
-			c := wire.Classic{Command: []string{"create", "connect", "delete", "list", "send"}[rnd.IntN(5)], Args: text(1+rnd.IntN(30)) + "."}
+			command := []string{"create", "connect", "delete", "list", "send"}[rnd.IntN(5)]
+			c := wire.Classic{Command: command, Args: text(1+rnd.IntN(30)) + "."}
 			if rnd.IntN(10) == 0 {
 				c.Args = text(900) + "."
 			}
@@ -117,7 +118,8 @@ func FuzzReader(f *testing.F) {
 			}
 		}
 		for _, c := range atOnce {
-			if strings.Contains(c.Command+c.Args, "\x00") || !utf8.ValidString(c.Command+c.Args) || len(c.Args) > wire.ClassicText || c.Command == "" {
+			if strings.Contains(c.Command+c.Args, "\x00") || !utf8.ValidString(c.Command+c.Args) ||
+				len(c.Args) > wire.ClassicText || c.Command == "" {
 				t.Fatalf("frame %q", c)
 			}
 		}

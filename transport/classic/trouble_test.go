@@ -106,7 +106,9 @@ func TestLeaderChanges(t *testing.T) {
 	w.run(parley.CreateUser{Name: "u"})
 	reader, sender := w.dial(), w.dial()
 	reader.ask("connect", "u", "ok")
-	codes := []parley.Code{parley.CodeNotLeader, parley.CodeInterrupted, parley.CodeNoQuorum, parley.CodeShuttingDown, parley.CodeOverloaded}
+	codes := []parley.Code{
+		parley.CodeNotLeader, parley.CodeInterrupted, parley.CodeNoQuorum, parley.CodeShuttingDown, parley.CodeOverloaded,
+	}
 	for i, code := range codes {
 		err := parley.Errorf(code, "")
 		var mu sync.Mutex

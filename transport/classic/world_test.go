@@ -61,7 +61,10 @@ func serveOn(t *testing.T, fake *parleytest.Fake, ln net.Listener, cfg classic.C
 	done := make(chan error, 1)
 	go func() {
 		done <- transport.New(transport.Config{
-			Protocols: []transport.Protocol{classic.New(cfg).Protocol()}, SocketBuffer: 128 << 10, HandshakeTimeout: 3 * time.Second, TrustedProxies: proxies,
+			Protocols:        []transport.Protocol{classic.New(cfg).Protocol()},
+			SocketBuffer:     128 << 10,
+			HandshakeTimeout: 3 * time.Second,
+			TrustedProxies:   proxies,
 		}).Serve(ctx, ln)
 	}()
 	w := &world{T: t, fake: fake, addr: ln.Addr().String()}

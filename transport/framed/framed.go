@@ -54,7 +54,8 @@ func (g *Gateway) handle(ctx context.Context, nc net.Conn) {
 		wire.HangUp(nc)
 		return
 	}
-	server.Serve(ctx, nc, in, transport.SourceOf(nc.RemoteAddr()).QuotaKey()) //nolint:errcheck // it logs why the connection has ended
+	key := transport.SourceOf(nc.RemoteAddr()).QuotaKey()
+	server.Serve(ctx, nc, in, key) //nolint:errcheck // it logs why the connection has ended
 }
 
 // answerHello reads the client's hello and answers it. It returns the server for the rest of the

@@ -208,7 +208,8 @@ func (c *conn) help(m *ircmsg.Message) error {
 	}
 	c.reply(c.numeric(rplHelpStart, subject, "Parley is an IRC server for its chat rooms."))
 	c.reply(c.numeric(rplHelpTxt, subject, ""))
-	c.reply(c.numeric(rplHelpTxt, subject, "Your nick is your user, and channels are rooms that everybody in the cluster shares."))
+	c.reply(c.numeric(rplHelpTxt, subject,
+		"Your nick is your user, and channels are rooms that everybody in the cluster shares."))
 	if subject == "*" {
 		for names := range slices.Chunk(slices.Sorted(maps.Keys(commands)), 10) {
 			c.reply(c.numeric(rplHelpTxt, subject, strings.Join(names, " ")))

@@ -121,7 +121,12 @@ func run(m *testing.M) int {
 		}
 	}
 	certificates := nodes.settings("n1").Certs
-	if err := errors.Join(certs.Init(certificates), certs.Issue(certificates, "n1", "127.0.0.1"), certs.Issue(certificates, "n2", "127.0.0.1")); err != nil {
+	err = errors.Join(
+		certs.Init(certificates),
+		certs.Issue(certificates, "n1", "127.0.0.1"),
+		certs.Issue(certificates, "n2", "127.0.0.1"),
+	)
+	if err != nil {
 		panic(err)
 	}
 	text, err := json.Marshal(nodes)
@@ -265,9 +270,13 @@ func TestReadOnlyToken(t *testing.T) {
 	const login = "spy:spys-password@"
 	call(t, login, "SetRole", map[string]string{"room": "#desk", "role": "ROOM_ROLE_MEMBER"})
 	token := call(t, login, "IssueToken", map[string]string{"user": "spy", "scope": "SCOPE_READ_ONLY"})["token"]
-	run("open spy", "spy > CAP REQ message-tags", "spy > PASS spy:"+token, "spy > NICK spy", "spy > USER spy 0 * :buy this", "spy > CAP END",
+	run("open spy", "spy > CAP REQ message-tags", "spy > PASS spy:"+token,
+		"spy > NICK spy", "spy > USER spy 0 * :buy this", "spy > CAP END",
 		"spy << * 366 *", "owl < :spy!~spy@user/spy JOIN #desk")
-	for _, l := range []string{"PRIVMSG owl :\x01VERSION\x01", "@+typing=active TAGMSG owl", "PRIVMSG #desk :\x01VERSION\x01", "INVITE elk #desk", "PART #desk :buy this"} {
+	for _, l := range []string{
+		"PRIVMSG owl :\x01VERSION\x01", "@+typing=active TAGMSG owl", "PRIVMSG #desk :\x01VERSION\x01",
+		"INVITE elk #desk", "PART #desk :buy this",
+	} {
 		run("spy > "+l, "spy < * the token is read-only and does not allow this")
 	}
 	run("spy > SETNAME :buy this", "spy < *can only read", "spy > AWAY :buy this", "spy < * 306 *", "owl < :spy!~spy@user/spy AWAY away",
@@ -295,7 +304,10 @@ func TestBanElsewhere(t *testing.T) {
 		s.step(l)
 	}
 	call(t, "", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy", "role": "ROOM_ROLE_BANNED"})
-	for _, l := range []string{"guy < :n1.parley KICK #calm guy banned", "gil < :n1.parley KICK #calm guy banned", "gil < :n1.parley MODE #calm +b guy!*@*"} {
+	for _, l := range []string{
+		"guy < :n1.parley KICK #calm guy banned", "gil < :n1.parley KICK #calm guy banned",
+		"gil < :n1.parley MODE #calm +b guy!*@*",
+	} {
 		s.at = l
 		s.step(l)
 	}
@@ -308,7 +320,8 @@ func TestPasswordElsewhere(t *testing.T) {
 	s.step("connect quail")
 	call(t, "", "SetPassword", map[string]string{"user": "quail", "newPassword": "quails-password"})
 	for _, s.at = range []string{
-		"quail << ERROR *", "open quail", "quail > PASS quails-password", "quail > NICK quail", "quail > USER u 0 * u", "quail << * 376 *",
+		"quail << ERROR *", "open quail", "quail > PASS quails-password",
+		"quail > NICK quail", "quail > USER u 0 * u", "quail << * 376 *",
 		"quail > WHOIS quail", "quail << * 312 *", "quail < * 330 quail quail quail *",
 	} {
 		s.step(s.at)
@@ -336,7 +349,8 @@ func TestDisabledUser(t *testing.T) {
 		t.Fatal(r, err)
 	}
 	r.Body.Close()
-	run("mole << ERROR *", "mole/phone << ERROR *", "open mole", "mole > NICK mole", "mole > USER mole 0 * :mole", "mole < * 433 * mole :*disabled*")
+	run("mole << ERROR *", "mole/phone << ERROR *",
+		"open mole", "mole > NICK mole", "mole > USER mole 0 * :mole", "mole < * 433 * mole :*disabled*")
 }
 
 func TestTLS(t *testing.T) {

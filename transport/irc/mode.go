@@ -80,7 +80,8 @@ func (c *conn) roomMode(name, modes string, params []string) {
 			}
 		default:
 			c.reply(c.numeric(errUnknownMode, sign, "is unknown mode char to me"))
-			if len(params) > 0 && (strings.Contains("aehkqv", sign) || sign == "l" && on) { // skip the parameter that these take on other servers
+			// Skip the parameter that these modes take on other servers.
+			if len(params) > 0 && (strings.Contains("aehkqv", sign) || sign == "l" && on) {
 				params = params[1:]
 			}
 		}

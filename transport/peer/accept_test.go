@@ -140,7 +140,8 @@ func TestPreface(t *testing.T) {
 	}
 	must(t, writeAnswer(&buf, 7, errors.New(strings.Repeat("because ", 99))))
 	buf.Next(len("rest"))
-	if generation, err := readAnswer(&buf); generation != 7 || err == nil || !strings.Contains(err.Error(), "because because") || buf.Len() != 0 {
+	if generation, err := readAnswer(&buf); generation != 7 || err == nil ||
+		!strings.Contains(err.Error(), "because because") || buf.Len() != 0 {
 		t.Errorf("verdict: %v, %d bytes left", err, buf.Len())
 	}
 }

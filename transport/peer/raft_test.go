@@ -51,7 +51,9 @@ func TestRaftOverTheNetwork(t *testing.T) {
 		cfg := raft.DefaultConfig()
 		cfg.LocalID = raft.ServerID("id-" + name)
 		cfg.Logger = hclogger(log.logger())
-		cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = 250*time.Millisecond, 250*time.Millisecond, 250*time.Millisecond
+		cfg.HeartbeatTimeout = 250 * time.Millisecond
+		cfg.ElectionTimeout = 250 * time.Millisecond
+		cfg.LeaderLeaseTimeout = 250 * time.Millisecond
 		cfg.CommitTimeout = 5 * time.Millisecond
 		store, fsm := raft.NewInmemStore(), &counter{}
 		r, err := raft.NewRaft(cfg, fsm, store, store, raft.NewInmemSnapshotStore(), n.Transport())

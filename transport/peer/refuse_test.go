@@ -146,13 +146,16 @@ func TestNonNodesAreRefused(t *testing.T) {
 	newer := bytes.Clone(hello)
 	newer[len(magic)] = version + 1
 	knockers := map[string]knocker{
-		"clear text":       {nil, append([]byte("create u2\n"), raftBytes...), "not look like a TLS handshake"},
-		"TLS 1.2":          {tls12, hello, "version"},
-		"no preface":       {as(good), append(bytes.Clone(raftBytes), make([]byte, 20)...), "not that of a Parley node"},
-		"newer version":    {as(good), newer, "version 2"},
-		"unknown purpose":  {as(good), intro(preface{kind: 77, from: "n2"}), "kind 77"},
-		"claims other":     {as(good), intro(preface{kind: kindRaft, from: "n3"}), "says that it is"},
-		"our own name":     {as(forged(t, dir, func(c *x509.Certificate) { c.Subject.CommonName, c.DNSNames = "n1", []string{"n1"} })), intro(preface{kind: kindRaft, from: "n1"}), "uses the name of this one"},
+		"clear text":      {nil, append([]byte("create u2\n"), raftBytes...), "not look like a TLS handshake"},
+		"TLS 1.2":         {tls12, hello, "version"},
+		"no preface":      {as(good), append(bytes.Clone(raftBytes), make([]byte, 20)...), "not that of a Parley node"},
+		"newer version":   {as(good), newer, "version 2"},
+		"unknown purpose": {as(good), intro(preface{kind: 77, from: "n2"}), "kind 77"},
+		"claims other":    {as(good), intro(preface{kind: kindRaft, from: "n3"}), "says that it is"},
+		"our own name": {
+			as(forged(t, dir, func(c *x509.Certificate) { c.Subject.CommonName, c.DNSNames = "n1", []string{"n1"} })),
+			intro(preface{kind: kindRaft, from: "n1"}), "uses the name of this one",
+		},
 		"nothing claimed":  {as(good), intro(preface{kind: kindRaft}), "says that it is"},
 		"forward, unnamed": {as(good), intro(preface{kind: kindForward, from: "n3"}), "says that it is"},
 	}
