@@ -14,8 +14,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// testAccounts follows an invitation link. The login must come back after its token has ended, as
-// long as the browser knows the password. Otherwise, the page says what happened.
+// testAccounts registers through an invitation link. When its token is revoked, the web client must
+// log in again as long as it knows the password, and otherwise show an error.
 func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	n := c.Nodes()[0]
 	harness.MustAdmin(t, n, "admin", "policy", "registration", "invite")
@@ -44,7 +44,7 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	}
 	harness.MustAdmin(t, n, "admin", "passwd", "Ines", "--new-password-file", file)
 	ines.Do(revokeToken, visible("#wrong:not(:empty)"))
-	ines.Do(typeInto("#password", "correct horse\r"), inLobby) // the page knows the name
+	ines.Do(typeInto("#password", "correct horse\r"), inLobby) // the web client remembers the name
 
 	ivan := open(t, browser, n.Client)
 	ivan.Do(visible("#password"), follow, hidden("#password"),
@@ -53,7 +53,7 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 		t.Errorf("the page says %q about a link that was used, %v", why, err)
 	}
 
-	// Browsers that nobody has logged out must not lock out their user.
+	// The tokens of browsers that never logged out must not use up the user's quota.
 	harness.MustAdmin(t, n, "admin", "policy", "tokens", "1")
 	defer harness.MustAdmin(t, n, "admin", "policy", "tokens", "32")
 	other := open(t, browser, n.Client)
@@ -62,7 +62,7 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	other.wantText("#me", "Ines")
 }
 
-// token returns the id of the token by which the page is logged in.
+// token returns the ID of the token that the web client is logged in with.
 func (p person) token() (id string) {
 	p.T.Helper()
 	harness.Eventually(p.T, func() (err error) { // the page may be loading again
@@ -72,7 +72,7 @@ func (p person) token() (id string) {
 	return id
 }
 
-// revokeToken ends the token by which the page is logged in.
+// revokeToken revokes the token that the web client is logged in with.
 var revokeToken = script(`(({ user, tokenId, authorization }) => { fetch('/parley.v1.ChatService/RevokeToken', {
 	method: 'POST', headers: { 'Content-Type': 'application/json', authorization }, body: JSON.stringify({ user, tokenId }),
 }); })(JSON.parse(localStorage['parley.login']))`)

@@ -18,8 +18,9 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// testAttackers opens a page of another site in the browser. It must be able to read and write
-// nothing, although this cluster needs no login. Then somebody sends texts that look like markup.
+// testAttackers checks that a page of another origin can neither read from a node nor write to it,
+// although this cluster needs no login. Then it checks that hostile message texts cannot inject
+// HTML or break the layout.
 func testAttackers(t *testing.T, browser context.Context, c *local.Cluster) {
 	s := harness.NewClientWith(t, client.Config{Servers: c.Servers()}).Session()
 	harness.MustDo(t, s, parley.CreateUser{Name: "Mallory"})
@@ -57,8 +58,8 @@ func testAttackers(t *testing.T, browser context.Context, c *local.Cluster) {
 	reader := open(t, browser, c.Nodes()[0].Client)
 	reader.Enter("Emil")
 	reader.Do(chromedp.EmulateViewport(320, 640), script(`location.hash = '#texts'`), click(".outside .go"))
-	texts[3] = strings.ReplaceAll(texts[3], "\u202e", "")                                                 // it would reverse what follows
-	texts[4] = "e" + strings.Repeat("\u0301", 10) + " \U0001f44b" + strings.Repeat("\U0001f3fd\u200d", 5) // thousands would stop the browser
+	texts[3] = strings.ReplaceAll(texts[3], "\u202e", "")                                                 // right-to-left override
+	texts[4] = "e" + strings.Repeat("\u0301", 10) + " \U0001f44b" + strings.Repeat("\U0001f3fd\u200d", 5) // thousands of combining marks would freeze the browser
 	reader.wantMessages(texts...)
 	faults, err := chromedp.Run(reader.Ctx, chromedp.Evaluate[[]string](findFaults))
 	if err != nil || len(faults) > 0 {

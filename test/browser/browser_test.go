@@ -19,8 +19,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
-// TestWebClient uses the chat page in Chromium. The parts share one cluster and one browser, because
-// both take seconds to start. With -long, a room has 100,000 messages.
+// TestWebClient uses the web client in Chromium. The subtests share one cluster and one browser,
+// because both take seconds to start. With -long, a room has 100,000 messages.
 func TestWebClient(t *testing.T) {
 	t.Parallel()
 	browser := webclient.StartBrowser(t)
@@ -35,7 +35,7 @@ func TestWebClient(t *testing.T) {
 	t.Run("members", func(t *testing.T) { testMembers(t, browser, c) })
 }
 
-// TestWebClientWhileNodesDie: with -long, a node dies 20 times.
+// TestWebClientWhileNodesDie uses the web client during failovers. With -long, a node dies 20 times.
 func TestWebClientWhileNodesDie(t *testing.T) {
 	t.Parallel()
 	browser := webclient.StartBrowser(t)
@@ -44,9 +44,9 @@ func TestWebClientWhileNodesDie(t *testing.T) {
 	t.Run("tabs", func(t *testing.T) { testTabs(t, browser, c) })
 }
 
-// testKills lets two people type in their browsers while the node crashes that serves the first
-// one. In the first round, it also leads. Both must see every message once and in the same order,
-// and no key gets lost. Then they talk in private, and one of them loads the page again.
+// testKills has two people type while the node that serves the first one is killed. In the first
+// round, that node is the leader. Both must see every message once and in the same order, and no
+// keystroke may be lost. Then they exchange direct messages, and one of them reloads.
 func testKills(t *testing.T, browser context.Context, c *local.Cluster) {
 	dying := harness.Leader(t, c)
 	ann, ben := open(t, browser, dying.Client), open(t, browser, harness.OtherNodes(c, dying)[0].Client)
@@ -108,11 +108,11 @@ func typeWhile(t *testing.T, ann, ben person, round int, kill func()) {
 	})
 	typing.Wait()
 
-	shown := func(p person) []string { // only this round: the page forgets old messages
+	shown := func(p person) []string { // only this round, because the web client drops old messages
 		return slices.DeleteFunc(p.Messages(), func(s string) bool { return !strings.Contains(s, fmt.Sprintf(" %d.", round)) })
 	}
 	var all []string
-	harness.EventuallyWithin(t, 4*wait.Timeout, func() error { // two nodes on a busy machine elect leaders again and again
+	harness.EventuallyWithin(t, 4*wait.Timeout, func() error { // on a busy machine, the two remaining nodes may need many elections
 		all = shown(ann)
 		if other := shown(ben); len(all) < 2*each || !slices.Equal(all, other) {
 			return fmt.Errorf("round %d: Ann sees %q\nBen sees %q", round, all, other)
@@ -127,8 +127,8 @@ func typeWhile(t *testing.T, ann, ben person, round int, kill func()) {
 	}
 }
 
-// testTabs opens the page in eight tabs. A browser has six connections to a node, for all tabs
-// together. Each tab must show what is new, also that there is no majority.
+// testTabs opens the web client in eight tabs, although a browser allows only six connections to a
+// host across all tabs. Each tab must show new messages, and the loss of the majority.
 func testTabs(t *testing.T, browser context.Context, c *local.Cluster) {
 	n := c.Nodes()[0]
 	first := open(t, browser, n.Client)
@@ -179,7 +179,7 @@ func testTabs(t *testing.T, browser context.Context, c *local.Cluster) {
 	})
 }
 
-// testFind types a whole name. The page must find it, although many longer names contain it.
+// testFind searches for a user's exact name, which must be found although many longer names contain it.
 func testFind(t *testing.T, browser context.Context, c *local.Cluster) {
 	s := harness.NewClientWith(t, client.Config{Servers: c.Servers()}).Session()
 	for i := range 30 {
@@ -190,13 +190,13 @@ func testFind(t *testing.T, browser context.Context, c *local.Cluster) {
 	p.Enter("Xenia")
 	p.Do(typeInto("#find", "li"), visible("#found a"), chromedp.KeyEvent("\r"),
 		visible("#text[placeholder='Write to Li']:focus"))
-	// Links can have a name in another form than the one as created.
+	// Names in links are case-insensitive.
 	p.Do(script(`location.hash = '#LOBBY'`), visible("#text[placeholder='Write to #lobby']"),
 		script(`location.hash = '#@LI'`), visible("#text[placeholder='Write to Li']"))
 }
 
-// testUnread lets Vera start a room, and write to Uma. What Uma reads in one tab must not stay
-// unread in the other one.
+// testUnread has Vera create a room and write to Uma. What Uma reads in one tab must not stay
+// unread in her other tab.
 func testUnread(t *testing.T, browser context.Context, c *local.Cluster) {
 	n := c.Nodes()[0]
 	uma, vera := open(t, browser, n.Client), open(t, browser, n.Client)
@@ -209,7 +209,7 @@ func testUnread(t *testing.T, browser context.Context, c *local.Cluster) {
 	vera.TypeLine("are you there?")
 	uma.Do(visible("#mine .new"))
 	other.Do(click("#mine .new"))
-	harness.Eventually(t, func() error { // the cluster learns every few seconds what was read
+	harness.Eventually(t, func() error { // read markers are sent only every few seconds
 		uma.Do(script(`dispatchEvent(new Event('focus'))`))
 		if title, err := chromedp.Run(uma.Ctx, chromedp.Title()); err != nil || strings.HasPrefix(title, "(") {
 			return fmt.Errorf("the title is %q, %v", title, err)
@@ -218,8 +218,8 @@ func testUnread(t *testing.T, browser context.Context, c *local.Cluster) {
 	})
 }
 
-// testAway sends Olga mail while she is away. No history keeps messages without a sender, so the
-// page must show them, also behind more mail than the cluster returns at a time.
+// testAway sends Olga messages while she is offline. Messages without a sender are in no history,
+// so the web client must get them from the mailbox, even from beyond its first page.
 func testAway(t *testing.T, browser context.Context, c *local.Cluster) {
 	s := harness.NewClientWith(t, client.Config{Servers: c.Servers()}).Session()
 	for _, name := range []string{"Olga", "Piet"} {

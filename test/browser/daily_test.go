@@ -16,7 +16,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
-// TestDailyUse has a step for each of the small things that a team needs of the page every day.
+// TestDailyUse has a subtest for each small feature that a team uses every day. They run in order,
+// in one tab.
 func TestDailyUse(t *testing.T) {
 	t.Parallel()
 	browser, c := webclient.StartBrowser(t), harness.StartCluster(t, 1)
@@ -29,10 +30,22 @@ func TestDailyUse(t *testing.T) {
 		name string
 		run  func(dailyUse)
 	}{
-		{"search", dailyUse.search}, {"markdown", dailyUse.markdown}, {"times", dailyUse.times}, {"names", dailyUse.names},
-		{"rooms of another device", dailyUse.roomsAppear}, {"browse", dailyUse.browse}, {"list", dailyUse.list}, {"limit", dailyUse.limit},
-		{"logs", dailyUse.logs}, {"join", dailyUse.join}, {"private room", dailyUse.private}, {"coming back", dailyUse.comeBack}, {"own message", dailyUse.ownMessage}, {"phone", dailyUse.phone},
-		{"passwords", dailyUse.passwords}, {"loading and old browsers", dailyUse.loading},
+		{"search", dailyUse.search},
+		{"markdown", dailyUse.markdown},
+		{"times", dailyUse.times},
+		{"names", dailyUse.names},
+		{"rooms of another device", dailyUse.roomsAppear},
+		{"browse", dailyUse.browse},
+		{"list", dailyUse.list},
+		{"limit", dailyUse.limit},
+		{"logs", dailyUse.logs},
+		{"join", dailyUse.join},
+		{"private room", dailyUse.private},
+		{"coming back", dailyUse.comeBack},
+		{"own message", dailyUse.ownMessage},
+		{"phone", dailyUse.phone},
+		{"passwords", dailyUse.passwords},
+		{"loading and old browsers", dailyUse.loading},
 	} {
 		t.Run(step.name, func(t *testing.T) {
 			d.T = t
@@ -41,15 +54,15 @@ func TestDailyUse(t *testing.T) {
 	}
 }
 
-// dailyUse is Mara at her desk.
+// dailyUse is the state that the steps of TestDailyUse share: the tab of the user Mara.
 type dailyUse struct {
 	person
 	browser context.Context
 	address string
-	others  *parley.Session // other people, and Mara's other devices
+	others  *parley.Session // acts for other users, and for Mara's other devices
 }
 
-// newRoom starts a room in the page.
+// newRoom creates a room through the web client.
 func (d dailyUse) newRoom(name string) {
 	d.T.Helper()
 	d.Do(click("#add"), chromedp.KeyEvent(name+"\r"))
@@ -74,7 +87,7 @@ func (d dailyUse) search() {
 	d.Do(chromedp.KeyEvent(kb.Escape))
 }
 
-// markdown compares the document of the page with that of the terminal.
+// markdown compares the web client's Markdown export with that of parley history.
 func (d dailyUse) markdown() {
 	say := func(body string, attributes parley.Attributes) string {
 		return harness.MustDo(d.T, d.others, parley.Send{From: "Jonas", To: "#incidents", Body: body, Attributes: attributes}).Message.String()
@@ -92,7 +105,8 @@ func (d dailyUse) markdown() {
 	}
 }
 
-// times lets somebody speak every three minutes.
+// times checks when a message shows its sender and time, with messages three minutes apart. It also
+// opens a message's menu with a long press.
 func (d dailyUse) times() {
 	d.newRoom("slow")
 	d.Do(chromedp.EmulateViewport(390, 844), script(`import('/talk.js').then(({ arrived }) => [0, 3, 6, 9].forEach(minute =>
@@ -196,7 +210,7 @@ func (d dailyUse) logs() {
 	d.until(lines + ` >= 40`)
 }
 
-// join is as on the terminal. testMembers has the words for a removal.
+// join checks that /join opens a room or a DM, as on the terminal.
 func (d dailyUse) join() {
 	d.Do(typeInto("#text", "/join #db\r"))
 	d.writesTo("#db")
@@ -204,7 +218,7 @@ func (d dailyUse) join() {
 	d.writesTo("Jonas")
 }
 
-// private starts a room for invited people. The page must say so, and offer their names.
+// private creates an invite-only room. The web client must label it, and suggest users to invite.
 func (d dailyUse) private() {
 	d.Do(click("#add"), click("#start [name=inviteOnly]"), chromedp.KeyEvent("plans"))
 	d.pointAt("#start .go")
@@ -222,7 +236,7 @@ func (d dailyUse) private() {
 	d.sees("#hint", "You have invited Priya.")
 }
 
-// comeBack returns to a room whose messages the page still has.
+// comeBack returns to a room whose messages are still cached. A divider must precede the new one.
 func (d dailyUse) comeBack() {
 	d.Do(script(`location.hash = '#incidents'`))
 	d.sees("#log", "The orders database does not answer")
@@ -234,7 +248,7 @@ func (d dailyUse) comeBack() {
 	d.sees("#log .since + .msg", "how is it?")
 }
 
-// ownMessage sends a file while Mara reads older messages. She must see that it has arrived.
+// ownMessage sends a file while Mara has scrolled up. The view must jump to her new message.
 func (d dailyUse) ownMessage() {
 	d.Do(chromedp.EmulateViewport(1440, 400), script(`location.hash = '#incidents'`))
 	d.sees("#log", "The orders database does not answer")
@@ -247,7 +261,8 @@ func (d dailyUse) ownMessage() {
 	d.until(`log.parentElement.scrollTop === 0`)
 }
 
-// phone looks for the menu of a room. Three full dots look like one, so they show only a fault.
+// phone checks the room menu at a phone's width. The three status dots could be mistaken for a menu,
+// so they appear only when a node is down.
 func (d dailyUse) phone() {
 	defer d.Do(chromedp.EmulateViewport(1440, 940))
 	d.Do(chromedp.EmulateViewport(390, 844), script(`location.hash = '#lobby'`))
@@ -305,7 +320,7 @@ func (d dailyUse) passwords() {
 }
 
 func (d dailyUse) loading() {
-	// The first messages do not wait for the list.
+	// Messages are shown without waiting for the list of conversations.
 	early := open(d.T, d.browser, d.address)
 	early.Enter("Erin")
 	early.TypeLine("before the list")
@@ -327,7 +342,7 @@ func (d dailyUse) loading() {
 	}
 }
 
-// toList shows the list, also on a phone.
+// toList shows the list of conversations, which a phone hides behind the open one.
 var toList = script(`document.querySelector('.talk .back').click()`)
 
 func typeInto(selector, keys string) chromedp.Action[chromedp.Void] {

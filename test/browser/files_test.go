@@ -17,7 +17,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
-// graphImage is a script for a picture of 1200 × 600 pixels. Its noise makes it larger than two parts.
+// graphImage is a JavaScript expression for a PNG of 1200 × 600 pixels. Random noise makes it large
+// enough for an upload of more than two parts.
 const graphImage = `await (() => {
   const canvas = new OffscreenCanvas(1200, 600), pen = canvas.getContext('2d'), noise = pen.createImageData(1200, 600);
   noise.data.forEach((_, i) => { noise.data[i] = 255 - 40 * Math.random(); });
@@ -28,7 +29,8 @@ const graphImage = `await (() => {
   return canvas.convertToBlob();
 })()`
 
-// attachAndSend pastes or drops a file, whose content is a script, and sends it with a text.
+// attachAndSend attaches a file by "paste" or "drop", and sends it with a text. content is a
+// JavaScript expression.
 func (p person) attachAndSend(how, name, content, text string) {
 	p.T.Helper()
 	event := map[string]string{"paste": "ClipboardEvent", "drop": "DragEvent"}[how]
@@ -41,7 +43,7 @@ func (p person) attachAndSend(how, name, content, text string) {
 	p.TypeLine(text)
 }
 
-// limitUploads lets a tab send so many bytes a second; -1 is no limit.
+// limitUploads throttles the tab's uploads to rate bytes per second; -1 removes the limit.
 func (p person) limitUploads(rate float64) {
 	p.T.Helper()
 	if _, err := chromedp.Call(p.Ctx, network.Enable, network.EnableParams{}); err != nil {
@@ -65,7 +67,7 @@ func TestWebClientFiles(t *testing.T) {
 		p.Do(visible(fmt.Sprintf("#log :nth-child(%d of .msg:not(.sending):has(.file img))", n)))
 	}
 
-	// A picture that waits survives a reload.
+	// An image whose upload is pending survives a reload.
 	ann.limitUploads(100_000)
 	ann.attachAndSend("drop", "dropped.png", graphImage, "")
 	ann.Do(visible(".sending .file:has(img) progress[value]"), chromedp.Reload())
@@ -73,7 +75,7 @@ func TestWebClientFiles(t *testing.T) {
 	wantPictures(ann, 1)
 	wantPictures(ben, 1)
 
-	// The node dies in the middle of an upload. The message keeps its place.
+	// The node dies in the middle of an upload. The message stays ahead of the next one.
 	dying = ann.node(c)
 	ann.limitUploads(100_000)
 	ann.attachAndSend("paste", "pasted.png", graphImage, "look at p99")
@@ -93,7 +95,7 @@ func TestWebClientFiles(t *testing.T) {
 	ben.checkView("picture")
 	ben.Do(click(".full button"))
 
-	// HTML is no picture, and a long text becomes a file.
+	// HTML is not shown as an image, and a text that is too long is sent as a file.
 	ann.attachAndSend("drop", "cat.png", "'"+harness.HTMLFile+"'", "")
 	ben.sees("#log .msg:last-child", "cat.png 31 B · text/html")
 	ann.Do(script(`document.querySelector('#text').value = 'disk full\n'.repeat(9000) + 'the end'`), click(".send"))
@@ -102,7 +104,7 @@ func TestWebClientFiles(t *testing.T) {
 	ben.Do(click("#log .msg:last-child .file"))
 	ben.sees(".full pre", "the end")
 
-	// The page removes a place as the command line does.
+	// The web client strips the location from a photo, with the same result as package photo.
 	s := harness.NewClient(t, c.Servers()...).Session()
 	harness.MustDo(t, s, parley.CreateUser{Name: "Cy"})
 	harness.MustDo(t, s, parley.SetRole{Room: "#lobby", By: "Cy", Role: parley.RoomMember})

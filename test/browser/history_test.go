@@ -15,8 +15,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// testHistory opens a long conversation, and scrolls back. What the user reads must stay in its
-// place while older messages come.
+// testHistory opens a long conversation and scrolls back. The visible messages must not move while
+// older ones are loaded.
 func testHistory(t *testing.T, browser context.Context, c *local.Cluster) {
 	n := 600
 	if *harness.Long {
@@ -102,7 +102,7 @@ func testHistory(t *testing.T, browser context.Context, c *local.Cluster) {
 	})
 }
 
-// firstMessage waits until the page shows a message, and returns the time since it was asked for.
+// firstMessage waits until a message is shown, and returns the milliseconds since navigation began.
 const firstMessage = `new Promise(resolve => {
 	const look = () => document.querySelector('#log .msg') ? resolve(performance.now()) : requestAnimationFrame(look);
 	look();
@@ -123,8 +123,8 @@ const scrollBack = `new Promise(resolve => {
 	look();
 })`
 
-// newestDuringLoad goes to the newest messages when the page loads older ones, and only then
-// gives it the older ones. The page must not show them, because that would leave a gap.
+// newestDuringLoad delays the response with older messages until the web client has jumped to the
+// newest ones. It must then discard that response, which would leave a gap.
 const newestDuringLoad = `{
 	const ask = fetch;
 	fetch = async (url, options) => {
@@ -138,8 +138,8 @@ const newestDuringLoad = `{
 	};
 }`
 
-// sayDuringLoad sends a message after a node has read the end of a history, but before the page
-// gets the answer. The page must show it, although the answer does not have it.
+// sayDuringLoad sends a message after a node has read the end of a history, but before the web client
+// gets the response. The message must be shown, although the response lacks it.
 const sayDuringLoad = `{
 	const ask = fetch;
 	fetch = async (url, options) => {

@@ -13,9 +13,9 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// testMembers lets Wilma remove Xaver from her room while he has it open. He must be able to join it
-// again, and her page must say so. Then she takes an invitation back that Yara has just followed.
-// Yara must stay in the room.
+// testMembers has Wilma remove Xaver from her room while he has it open. He must be able to join
+// again, and her web client must show that. Then she revokes an invitation that Yara has just
+// accepted. Yara must stay in the room.
 func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	s := harness.NewClientWith(t, client.Config{Servers: c.Servers()}).Session()
 	for _, name := range []string{"Wilma", "Xaver", "Yara"} {
@@ -52,7 +52,8 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	wilma.wantText("#away + ul .name", "Yara")
 }
 
-// wantText waits until an element has this text. It lets the page load the members again.
+// wantText waits until an element has exactly this text. Each poll makes the web client reload the
+// room's members.
 func (p person) wantText(selector, want string) {
 	p.T.Helper()
 	harness.Eventually(p.T, func() error {

@@ -17,7 +17,9 @@ import (
 	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
-// TestPushToChromium follows Ann's phone. It uses the browser's default context, because no other one can subscribe.
+// TestPushToChromium subscribes Chromium to notifications, receives and confirms an urgent message,
+// and uses the web client offline. It needs the default browser profile, because no other one can
+// subscribe.
 func TestPushToChromium(t *testing.T) {
 	t.Parallel()
 	v := startFakePushService(t)
@@ -51,7 +53,8 @@ func TestPushToChromium(t *testing.T) {
 	ann.sees("#account", "Only urgent messages ring 22:00-07:00")
 	chromedp.Cancel(ann.Ctx)
 
-	// The tab is closed. The notification comes, and its button works although the page's node is dead.
+	// With the tab closed, the notification arrives, and its button works although the node that
+	// served the web client is dead.
 	home.Kill()
 	worker := person{webclient.Tab{T: t, Ctx: browser}}.worker()
 	worker.until(recordShownTags)
@@ -72,16 +75,16 @@ func TestPushToChromium(t *testing.T) {
 	ann.Do(click(".urgent button"))
 	ann.sees(".mine .urgent", "confirmed by Ann")
 
-	// After 403 the page subscribes anew.
+	// When the push service answers 403, the web client subscribes again.
 	v.subscriptions.Clear()
 	harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "still there?", Attributes: "urgent=true\n"})
 	ann.until(`import('/away.js').then(away => !away.alertsHere())`)
-	ann.Do(chromedp.Reload()) // or a minute later
+	ann.Do(chromedp.Reload()) // without a reload, it would take a minute
 	ann.until(`import('/away.js').then(away => away.alertsHere())`)
 	id = harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "and now?", Attributes: "urgent=true\n"}).Message
 	worker.until(fmt.Sprintf(`shown.has("%v")`, id))
 
-	// Without any node, the page shows what it had, and keeps what is typed.
+	// With all nodes down, the web client shows its cached messages and keeps unsent ones.
 	ann.sees(".list .row", "Bob")
 	c.Kill()
 	ann.Do(chromedp.Reload())
@@ -97,16 +100,16 @@ func TestPushToChromium(t *testing.T) {
 	}
 	ann.node(c)
 	ann.Do(click(".me"), click("#account > button:last-child"))
-	ann.until(`!enter.hidden && Object.keys(localStorage).every(key => key === 'parley.nodes')`) // the entrance asks for the nodes again
+	ann.until(`!enter.hidden && Object.keys(localStorage).every(key => key === 'parley.nodes')`) // the login screen stores the list of nodes again
 	ann.until(`Promise.all([caches.keys(), navigator.serviceWorker.getRegistrations()]).then(all => !all.flat().length)`)
 }
 
-// recordShownTags collects the tags of the notifications that are shown. So getNotifications is not called while Chromium
-// is still showing one.
+// recordShownTags makes the service worker record the tag of each notification once it is shown.
+// The test waits for that, to avoid calling getNotifications while Chromium is still showing one.
 const recordShownTags = `(self.shown = new Set(), registration.showNotification = (title, options) =>
 	ServiceWorkerRegistration.prototype.showNotification.call(registration, title, options).then(() => shown.add(options.tag)))`
 
-// worker waits until the service worker runs, and returns it like a tab.
+// worker waits until the service worker runs, and returns it as a tab in which scripts can run.
 func (p person) worker() (w person) {
 	wait.Until(p.T, "the service worker runs", func() bool {
 		targets, _ := chromedp.Targets(p.Ctx)

@@ -26,11 +26,12 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// fakePushService stands in for the push service of Chromium, without the internet. Switches lead the browser to it, and a
-// proxy the nodes. It cannot read what it passes on.
+// fakePushService replaces Google's push service (FCM), so that Chromium gets notifications without
+// the internet. Command-line switches point the browser at it, and an HTTPS proxy redirects the
+// nodes. It forwards the payloads still encrypted.
 type fakePushService struct {
-	switches []chromedp.ExecAllocatorOption
-	env      []string // for nodes
+	switches []chromedp.ExecAllocatorOption // for Chromium
+	env      []string                       // environment variables for the nodes
 
 	subscriptions sync.Map // url.Values by token
 	browser       atomic.Pointer[net.Conn]
@@ -64,13 +65,15 @@ func startFakePushService(t *testing.T) *fakePushService {
 	})
 	v.env = []string{"HTTPS_PROXY=http://" + proxy, "SSL_CERT_FILE=" + file}
 	v.switches = []chromedp.ExecAllocatorOption{
-		chromedp.IgnoreCertErrors, chromedp.Flag("gcm-checkin-url", service.URL+"/checkin"), chromedp.Flag("gcm-registration-url", service.URL+"/register"),
+		chromedp.IgnoreCertErrors,
+		chromedp.Flag("gcm-checkin-url", service.URL+"/checkin"),
+		chromedp.Flag("gcm-registration-url", service.URL+"/register"),
 		chromedp.Flag("gcm-mcs-endpoint", "https://"+serveConns(t, func(c net.Conn) { v.serveBrowser(tls.Server(c, config)) })),
 	}
 	return v
 }
 
-// The kinds of frames to the browser.
+// Frame tags of MCS, the protocol on Chromium's connection to its push service.
 const (
 	frameLoggedIn = 3
 	frameMessage  = 8
@@ -96,9 +99,14 @@ func (v *fakePushService) push(w http.ResponseWriter, r *http.Request) {
 		s := found.(url.Values)
 		body, _ := io.ReadAll(r.Body)
 		pair := func(key, value string) string { return string(protoMessage{}.text(1, key).text(2, value)) }
-		(*browser).Write(protoMessage{}.text(3, s.Get("sender")).text(5, s.Get("app")).
-			text(7, pair("subtype", cmp.Or(s.Get("X-subtype"), s.Get("subtype")))).text(7, pair("content-encoding", r.Header.Get("Content-Encoding"))).
-			text(9, rand.Text()).text(21, string(body)).frame(frameMessage))
+		message := protoMessage{}.
+			text(3, s.Get("sender")).
+			text(5, s.Get("app")).
+			text(7, pair("subtype", cmp.Or(s.Get("X-subtype"), s.Get("subtype")))).
+			text(7, pair("content-encoding", r.Header.Get("Content-Encoding"))).
+			text(9, rand.Text()).
+			text(21, string(body))
+		(*browser).Write(message.frame(frameMessage))
 		w.WriteHeader(http.StatusCreated)
 	}
 }
@@ -122,7 +130,7 @@ func (p protoMessage) frame(kind byte) []byte {
 	return append(binary.AppendUvarint([]byte{kind}, uint64(len(p))), p...)
 }
 
-// serveConns serves each connection to a new address.
+// serveConns listens on a free port, calls serve for each connection, and returns the address.
 func serveConns(t *testing.T, serve func(net.Conn)) (address string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -137,10 +145,12 @@ func serveConns(t *testing.T, serve func(net.Conn)) (address string) {
 	return l.Addr().String()
 }
 
-// selfSigned returns the settings of a server, and a file with its certificate.
+// selfSigned returns a TLS server configuration with a self-signed certificate for names, and the
+// path of a PEM file with that certificate.
 func selfSigned(t *testing.T, names ...string) (*tls.Config, string) {
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	cert, file := &x509.Certificate{DNSNames: names, NotBefore: time.Now(), NotAfter: time.Now().Add(time.Hour)}, filepath.Join(t.TempDir(), "cert.pem")
+	cert := &x509.Certificate{DNSNames: names, NotBefore: time.Now(), NotAfter: time.Now().Add(time.Hour)}
+	file := filepath.Join(t.TempDir(), "cert.pem")
 	cert.Subject.CommonName = names[0]
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
 	if err = cmp.Or(err, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600)); err != nil {

@@ -27,7 +27,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/hooks/shown.golden")
 
-// TestMessageRendering looks at alerts, edits and marks in the page, on the terminal and on IRC.
+// TestMessageRendering checks how alerts, edits and markup appear in the web client, on the terminal
+// and on IRC.
 func TestMessageRendering(t *testing.T) {
 	t.Parallel()
 	browser := webclient.StartBrowser(t)
@@ -40,7 +41,8 @@ func TestMessageRendering(t *testing.T) {
 	t.Run("edits", func(t *testing.T) { testEdits(t, browser, c.Nodes()[0]) })
 }
 
-// testSenders posts the payloads in testdata/hooks. Each has the shape that its sender uses.
+// testSenders posts the webhook payloads of real tools from test/testdata/hooks, and compares how
+// they are shown with a golden file.
 func testSenders(t *testing.T, browser context.Context, n *local.Node) {
 	s := harness.NewClient(t, n.Client).Session()
 	harness.MustDo(t, s, parley.CreateUser{Name: "maker", Password: harness.Password})
@@ -105,7 +107,7 @@ func testEdits(t *testing.T, browser context.Context, n *local.Node) {
 	}
 	ann.Do(script(`document.querySelector('#text').value = ''`), chromedp.KeyEvent(kb.ArrowUp)) // chromedp has typed Enter into it
 	ann.TypeLine(", @will.")
-	for range 2 { // from the watch, and from the history
+	for range 2 { // first as received live, then as loaded from the history
 		if got := will.markup(0, ".edited"); got != "ann, calls the reader, edited\n<p>it will do, <mark>@will</mark>.</p>" {
 			t.Errorf("after the edit: %s", got)
 		}
@@ -140,7 +142,8 @@ func testEdits(t *testing.T, browser context.Context, n *local.Node) {
 	}
 }
 
-// markup waits until a row of the log has an element. It returns the sender, and the text as plain HTML.
+// markup waits until the message with the index row contains the selector ready. It returns the
+// sender and the message's HTML, without attributes other than href.
 func (p person) markup(row int, ready string) (html string) {
 	p.T.Helper()
 	harness.Eventually(p.T, func() (err error) {
@@ -154,7 +157,8 @@ func (p person) markup(row int, ready string) (html string) {
 	return html
 }
 
-// listenOnIRC joins a room. The returned function returns what the room has said since its last call.
+// listenOnIRC joins a room over IRC. The returned function returns the room's messages since its
+// last call.
 func listenOnIRC(t *testing.T, n *local.Node, room string) func() string {
 	nc, err := net.Dial("tcp", n.IRC)
 	if err != nil {

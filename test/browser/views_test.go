@@ -23,8 +23,8 @@ import (
 
 var screenshotsFlag = flag.String("screenshots", "", "directory for screenshots of all views of the web client; empty: none")
 
-// testViews checks the main views of the page on phones and desktops, in light and dark. All text
-// must be readable and within the window, and screen readers must know all controls.
+// testViews checks the main views at phone and desktop sizes, in the light and the dark theme. All
+// text must have enough contrast and fit the window, and each control needs an accessible name.
 func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
 	seedConversations(t, c)
 	p := open(t, browser, c.Nodes()[0].Client)
@@ -57,8 +57,8 @@ func script(expression string) chromedp.Action[chromedp.Void] {
 	return chromedp.Evaluate[chromedp.Void](expression, chromedp.EvalAwaitPromise)
 }
 
-// click waits for an element and clicks on it. chromedp does that in several steps, and fails if the
-// page draws the element again between them.
+// click waits for an element and clicks it, in one script. chromedp.Click takes several steps, and
+// fails if the element is rendered again between them.
 func click(selector string) chromedp.Action[chromedp.Void] {
 	return script(fmt.Sprintf(`new Promise(done => {
 		const look = () => {
@@ -69,13 +69,15 @@ func click(selector string) chromedp.Action[chromedp.Void] {
 	})`, selector))
 }
 
-// nextFrame waits until the page has taken note of its new size. A hidden page has no frames.
+// nextFrame waits for two animation frames, so that a resize has taken effect. A hidden tab gets no
+// frames, so there is also a timeout.
 const nextFrame = `new Promise(done => {
 	requestAnimationFrame(() => requestAnimationFrame(done));
 	setTimeout(done, document.hidden ? 500 : 10000);
 })`
 
-// checkView checks what the page shows, in all sizes and colours. steps lead to it in each size.
+// checkView checks layout, contrast and accessible names in four window sizes and both themes. It
+// runs steps after each resize, to reach the view.
 func (p person) checkView(name string, steps ...chromedp.Action[chromedp.Void]) {
 	p.T.Helper()
 	for _, size := range [][2]int64{{320, 640}, {390, 844}, {820, 1180}, {1440, 940}} {
@@ -107,7 +109,7 @@ func (p person) checkView(name string, steps ...chromedp.Action[chromedp.Void]) 
 	}
 }
 
-// screenshot saves what the page shows, if somebody wants to see it.
+// screenshot saves an image of the tab, if -screenshots names a directory.
 func (p person) screenshot(name string) {
 	if *screenshotsFlag == "" {
 		return
@@ -127,7 +129,7 @@ const pageSize = `(() => {
 	return [files.length, files.reduce((sum, file) => sum + file.decodedBodySize, 0)];
 })()`
 
-// controls are the roles of what people can use.
+// controls are the accessibility roles that must have a name.
 var controls = []string{"button", "checkbox", "combobox", "DisclosureTriangle", "link", "log", "searchbox", "spinbutton", "textbox"}
 
 func axString(v *accessibility.Value) (s string) {
@@ -137,8 +139,8 @@ func axString(v *accessibility.Value) (s string) {
 	return s
 }
 
-// findFaults returns what is outside of the window, and each text that has not the contrast that
-// people with weak eyes need: 4.5 to 1, by the formula of WCAG 2.
+// findFaults lists the elements that extend beyond the window's sides, and the texts whose contrast
+// ratio is below the 4.5 to 1 of WCAG 2.
 const findFaults = `(() => {
 	const faults = new Set();
 	const rgba = color => { const [r, g, b, a = 1] = color.match(/[\d.]+/g).map(Number); return [r, g, b, a]; };
@@ -170,7 +172,7 @@ const findFaults = `(() => {
 	return [...faults];
 })()`
 
-// seedConversations gives the cluster rooms, people and a conversation.
+// seedConversations creates users, rooms and realistic conversations.
 func seedConversations(t *testing.T, c *local.Cluster) {
 	t.Helper()
 	s := harness.NewClientWith(t, client.Config{Servers: c.Servers()}).Session()

@@ -25,7 +25,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// logLines returns the lines of a node's log that hold a text.
+// logLines returns the lines of a node's log that contain part.
 func logLines(t *testing.T, n *local.Node, part string) (lines []string) {
 	t.Helper()
 	f, err := os.Open(n.Log)
@@ -41,8 +41,8 @@ func logLines(t *testing.T, n *local.Node, part string) (lines []string) {
 	return lines
 }
 
-// What only administrators may do is done through the socket, and each act is
-// one line in the log of the node that was asked.
+// TestAdmin runs status, transfer, drain and member removal through the admin socket. Each transfer
+// must leave one audit line in the log of the node that was asked.
 func TestAdmin(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 3)
@@ -54,11 +54,12 @@ func TestAdmin(t *testing.T) {
 		Node    string
 		Members []parley.Node
 	}
-	if err := json.Unmarshal([]byte(harness.MustAdmin(t, rest[0], "admin", "status", "--json")), &view); err != nil || view.Node != rest[0].Name || len(view.Members) != 3 {
+	statusJSON := harness.MustAdmin(t, rest[0], "admin", "status", "--json")
+	if err := json.Unmarshal([]byte(statusJSON), &view); err != nil || view.Node != rest[0].Name || len(view.Members) != 3 {
 		t.Errorf("status: %+v, %v", view, err)
 	}
 	transfers := 0
-	harness.Eventually(t, func() error { // on a busy machine it may take another try, and others may come to lead
+	harness.Eventually(t, func() error { // on a busy machine, the transfer may fail or another node may win
 		if status, out, errs := harness.RunAdmin(t, first, "admin", "transfer", rest[0].Name); status != 0 {
 			return fmt.Errorf("transfer: %s%s", out, errs)
 		}
@@ -95,7 +96,7 @@ func TestAdmin(t *testing.T) {
 	if out := harness.MustAdmin(t, drained, "admin", "status"); !strings.Contains(out, ", drained") {
 		t.Errorf("status: %s", out)
 	}
-	harness.Eventually(t, func() error { // it may come to lead, and hands over then
+	harness.Eventually(t, func() error { // it may win an election, but must then hand over
 		if harness.Leader(t, c) == drained {
 			return fmt.Errorf("the drained node %s leads", drained.Name)
 		}
@@ -105,10 +106,10 @@ func TestAdmin(t *testing.T) {
 	rest[1].Kill()
 	harness.MustDo(t, harness.NewClient(t, first.Client).Session(), parley.Send{To: "ann", Body: "and the drained one votes"})
 
-	// Without the killed node, no other one can be spared.
+	// With one node dead, draining another one is refused.
 	harness.WantAdminRefused(t, first, rest[1].Name+" does not answer", "admin", "drain")
 
-	// Removal never costs the majority, and is for good.
+	// A removal that would cost the majority is refused. Removing the dead node works.
 	harness.WantAdminRefused(t, first, rest[1].Name, "member", "remove", drained.Name)
 	harness.MustAdmin(t, first, "member", "remove", rest[1].Name)
 	if out := harness.MustAdmin(t, first, "member", "list"); strings.Contains(out, "\n"+rest[1].Name+" ") || !strings.Contains(out, "\n"+drained.Name+" ") {
@@ -117,7 +118,7 @@ func TestAdmin(t *testing.T) {
 	if err := drained.Restart(); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, func() error { return drained.Ready(t.Context()) }) // the socket of the killed process is in nobody's way
+	harness.Eventually(t, func() error { return drained.Ready(t.Context()) }) // the stale socket of the killed process must not block the start
 	harness.MustAdmin(t, drained, "admin", "status")
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
@@ -132,12 +133,14 @@ func TestAdmin(t *testing.T) {
 	}
 }
 
-// TestRemoveLeader: the administrator gets an answer, although it comes through the removed node, or that node
-// was asked. Then the other nodes refuse its certificate.
+// TestRemoveLeader removes the leader, first through a follower and then through the leader itself.
+// The administrator must get an answer both times, and the other nodes must then refuse the removed
+// node's certificate.
 func TestRemoveLeader(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 5)
-	time.Sleep(time.Second) // the time in a certificate has whole seconds, and it must be from an earlier second than the removal
+	// Certificate times have whole seconds, and these must predate the removal.
+	time.Sleep(time.Second)
 	for _, itself := range []bool{false, true} {
 		gone := harness.Leader(t, c)
 		asked := gone
@@ -164,7 +167,7 @@ func TestRemoveLeader(t *testing.T) {
 	}
 }
 
-// From afar an administrator's certificate is needed, and nothing else will do.
+// The remote admin port accepts only an administrator's certificate from the cluster's own CA.
 func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
 	t.Parallel()
 	port, err := local.FreePort("127.0.0.1", nil)
@@ -183,7 +186,7 @@ func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
 			t.Fatalf("%v: %s%s", args, out, errs)
 		}
 	}
-	// The stranger trusts the cluster, so that it is up to the node to refuse it.
+	// The attacker trusts the cluster's CA, so that only the node can refuse the handshake.
 	ca, err := os.ReadFile(filepath.Join(c.Certs(), "ca.pem"))
 	if err != nil {
 		t.Fatal(err)
@@ -217,7 +220,7 @@ func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
 	}
 }
 
-// Whatever a node writes is for its own user only.
+// Only the node's own user can read its data and keys.
 func TestNodeFilesArePrivate(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 1)
@@ -239,7 +242,7 @@ func TestNodeFilesArePrivate(t *testing.T) {
 			switch {
 			case d.IsDir():
 				want = 0o700
-			case dir == c.Certs() && !strings.HasSuffix(path, "-key.pem"): // clients need that of the authority
+			case dir == c.Certs() && !strings.HasSuffix(path, "-key.pem"): // certificates are public: clients need the CA's
 				want = 0o644
 			}
 			if got := info.Mode().Perm(); got != want {

@@ -13,8 +13,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// TestAlertmanager: the real Alertmanager posts alerts into a room with its settings for Slack. No
-// alert is lost when the leader dies, or the node in the URL.
+// TestAlertmanager has the real Alertmanager post alerts into a room through its Slack receiver. No
+// alert may be lost when the leader dies, or the node in the webhook's URL.
 func TestAlertmanager(t *testing.T) {
 	program, err := exec.LookPath("prometheus-alertmanager")
 	if err != nil {
@@ -67,7 +67,7 @@ receivers:
 	}()
 	raise := func(alert string) {
 		t.Helper()
-		harness.Eventually(t, func() error { // Alertmanager has to start
+		harness.Eventually(t, func() error { // retry until Alertmanager has started
 			r, err := http.Post("http://"+address+"/api/v2/alerts", "application/json", strings.NewReader(`[{"labels":{"alertname":"`+alert+`"}}]`))
 			if err == nil {
 				r.Body.Close()

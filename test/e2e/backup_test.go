@@ -11,7 +11,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// TestBackupCommands makes a backup of a running cluster, and begins a new cluster with it.
+// TestBackupCommands takes a full and an incremental backup of a running cluster, verifies the full
+// one, and restores a new cluster from both.
 func TestBackupCommands(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 3)

@@ -31,18 +31,19 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// speedup is by how much all times are shorter than in docs/operations.md.
+// speedup divides the timeouts of docs/operations.md, and the idle time of the test.
 const speedup = 10
 
 // balancer is HAProxy or nginx in front of a cluster, with the settings of docs/operations.md.
 type balancer struct {
 	*testing.T
-	web, clients, irc string // its ports
+	web, clients, irc string // listen addresses
 	tls               *tls.Config
 }
 
-// startBalancer starts a program with the block of its language in docs/operations.md. Only names, ports
-// and times are other ones.
+// startBalancer runs command with the configuration from the code block in docs/operations.md that
+// is tagged with language. It replaces only host names, paths, ports and timeouts, and turns off
+// the access log.
 func startBalancer(t *testing.T, c *local.Cluster, language string, command ...string) *balancer {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/operations.md")
@@ -100,7 +101,8 @@ func startBalancer(t *testing.T, c *local.Cluster, language string, command ...s
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		cmd.Process.Signal(syscall.SIGTERM) // both end their other processes; a job in the background may ignore SIGINT
+		// Both stop their workers on SIGTERM. A background job may ignore SIGINT.
+		cmd.Process.Signal(syscall.SIGTERM)
 		cmd.Wait()
 		if t.Failed() {
 			t.Logf("%s\n%s", config, log)
@@ -120,7 +122,7 @@ func startBalancer(t *testing.T, c *local.Cluster, language string, command ...s
 	return b
 }
 
-// dial connects to a port, from another address than the balancer's.
+// dial connects from 127.0.0.5, so that the nodes' logs can tell the client from the balancer.
 func (b *balancer) dial(ctx context.Context, _, port string) (net.Conn, error) {
 	from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 5)}}
 	return from.DialContext(ctx, "tcp", port)
@@ -144,7 +146,7 @@ func (b *balancer) browser() *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-// call makes a call of the JSON API, as the chat page does.
+// call calls a method of the JSON API, as the web client does. header has pairs of name and value.
 func (b *balancer) call(method, request string, header ...string) *http.Response {
 	b.Helper()
 	r, err := http.NewRequestWithContext(b.Context(), "POST", "https://"+b.web+"/parley.v1.ChatService/"+method, strings.NewReader(request))
@@ -199,10 +201,10 @@ func TestBalancer(t *testing.T) {
 	}
 }
 
-// checkAddresses: the nodes know at which address a client is.
+// checkAddresses checks that the nodes log the client's address, not the balancer's.
 func (b *balancer) checkAddresses(c *local.Cluster, name string) {
 	b.Helper()
-	harness.Eventually(b.T, func() error { // on a busy machine, a password takes longer than the balancer waits here
+	harness.Eventually(b.T, func() error { // on a busy machine, hashing the password can exceed the shortened timeout
 		r := b.call("ListUsers", "{}", "Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(name+"-web:wrong")))
 		if r.StatusCode == http.StatusGatewayTimeout || r.StatusCode == http.StatusServiceUnavailable {
 			return errors.New(r.Status)
@@ -237,7 +239,8 @@ func (b *balancer) checkAddresses(c *local.Cluster, name string) {
 	})
 }
 
-// checkFiles: a file passes both ports, with TLS. It is larger than what nginx accepts by default.
+// checkFiles uploads and downloads a file through the web port and the client port, with TLS. The
+// file is larger than nginx's default limit.
 func (b *balancer) checkFiles(s *parley.Session, user string) {
 	b.Helper()
 	harness.MustDo(b.T, s, parley.CreateUser{Name: user})
@@ -258,7 +261,7 @@ func (b *balancer) checkFiles(s *parley.Session, user string) {
 	}
 }
 
-// checkMail: a classic client that goes without reading loses no mail.
+// checkMail checks that a classic client loses no mail if it disconnects without reading.
 func (b *balancer) checkMail(s *parley.Session, user string) {
 	b.Helper()
 	const waiting = 200
@@ -268,7 +271,7 @@ func (b *balancer) checkMail(s *parley.Session, user string) {
 	}
 	gone := b.classic()
 	gone.send("connect", user)
-	time.Sleep(time.Second) // a node would have acknowledged what the balancer has taken
+	time.Sleep(time.Second) // time for a node to wrongly acknowledge what only the balancer has read
 	gone.conn.Close()
 	time.Sleep(time.Second)
 	c := b.classic()
@@ -277,7 +280,7 @@ func (b *balancer) checkMail(s *parley.Session, user string) {
 		c.expect(fmt.Sprint("string ", i))
 	}
 	c.expect("ok")
-	harness.Eventually(b.T, func() error { // now the client proves that it has read
+	harness.Eventually(b.T, func() error { // a further command proves that the client has read its mail
 		c.ask("list "+user, "list", "^"+user+"$")
 		again := b.classic()
 		again.send("connect", user)
@@ -288,7 +291,8 @@ func (b *balancer) checkMail(s *parley.Session, user string) {
 	})
 }
 
-// checkIdleConnections: after five quiet minutes, all clients get a message on the connection that they have.
+// checkIdleConnections checks that the connections of all protocols survive five idle minutes,
+// divided by speedup, and then deliver a message.
 func (b *balancer) checkIdleConnections(s *parley.Session, name string) {
 	b.Helper()
 	const text = "after the break"

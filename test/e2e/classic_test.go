@@ -15,8 +15,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// classicClient knows the classic protocol from its table and nothing of Parley's
-// packages: a command of 15 bytes, arguments joined by commas, recv(1024).
+// classicClient speaks the classic protocol without using Parley's packages. A frame has 1,024
+// bytes: 15 for the command, then the arguments joined by commas, padded with zeros.
 type classicClient struct {
 	t    *testing.T
 	conn net.Conn
@@ -82,12 +82,13 @@ func (c *classicClient) expect(want string) {
 	}
 }
 
-// The exercise's conversation, against every node and mixed among them.
+// TestClassicConversation runs the example conversation of the original exercise on each node, and
+// then with its clients on different nodes.
 func TestClassicConversation(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 3, harness.LongTimeoutFlags()...)
 	for i := range 4 {
-		at := func(k int) *local.Node { // all on node i, or, the fourth time, each on another
+		at := func(k int) *local.Node { // the node of client k: node i, but a different one for each in the last round
 			if i < 3 {
 				return c.Nodes()[i]
 			}
@@ -113,12 +114,13 @@ func TestClassicConversation(t *testing.T) {
 			b.ask("notok", "connect", "")
 			b.ask("ok", "create", u3)
 			r.send("connect", u3)
-			r.expect("ok") // no mail of the former user3
+			r.expect("ok") // the deleted user's mail is gone
 		})
 	}
 }
 
-// Mail that another client has read does not come, even if this connection has had earlier mail.
+// Mail that another client has acknowledged is not delivered again, even on a connection that
+// received earlier mail of that user.
 func TestClassicReadElsewhere(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 1)

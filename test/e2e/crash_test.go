@@ -37,7 +37,7 @@ func TestUnreadMailSurvivesKillAll(t *testing.T) {
 
 // A node that lost its data must not vote under its old name: without --join it refuses
 // to start. With --join it becomes a new node of the cluster. This happens to each of the
-// three nodes under load, so in the end no disk of the beginning is left.
+// three nodes under load, so in the end none of the original disks is left.
 func TestWipedNodeJoinsAgain(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 3)
@@ -61,19 +61,19 @@ func TestWipedNodeJoinsAgain(t *testing.T) {
 	t.Log(l.Finish())
 }
 
-// refusesToStart starts a node that lost its data, and expects it to end and to say why.
+// refusesToStart starts a node that lost its data, and expects it to exit and to suggest --join.
 func refusesToStart(t *testing.T, n *local.Node) {
 	t.Helper()
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	wait.For(t, n.Name+" ends", n.Exited())
+	wait.For(t, n.Name+" exits", n.Exited())
 	if !strings.Contains(n.LastLog(), "--join") {
 		t.Errorf("%s does not say what to do: %s", n.Name, n.LastLog())
 	}
 }
 
-// The chaos command, in a short form, is its own judge.
+// TestChaosCommand runs a short parley chaos, and checks the verdict that it prints.
 func TestChaosCommand(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), harness.Binary, "chaos", "--duration", "8s", "--kill-every", "2s", "--json", "--dir", t.TempDir())

@@ -44,7 +44,7 @@ func TestFiles(t *testing.T) {
 	reader.Want(403, "", "/files", "x")
 	hook.Want(404, "NO_SUCH_FILE", inRoom, "")
 
-	// All of a long alert is in a file.
+	// The full text of a long alert is attached as a file.
 	alert := `{"text": "` + strings.Repeat(`disk full\n`, 10_000) + `the end"}`
 	harness.Eventually(t, func() error { // on a busy machine, the alert does not wait for its file
 		ann.As("").Want(200, "ok", "/hooks/"+hook.Login, alert)
@@ -59,7 +59,7 @@ func TestFiles(t *testing.T) {
 		return err
 	})
 
-	// IRC clients get links, and say the links of their uploads.
+	// IRC clients get files as links, and attach an upload by sending its link.
 	nc, err := net.Dial("tcp", n.IRC)
 	if err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func TestFiles(t *testing.T) {
 	fmt.Fprintf(nc, "JOIN #ops\r\nPRIVMSG #ops :see %s%s\r\n", ann.URL, h.Get("Location"))
 	hear("#ops :see [file x.txt, 1 B] " + ann.URL + "/#ops/")
 
-	// Without files, old ones can be read, and alerts arrive.
+	// With uploads turned off, existing files can still be read, and long alerts are still accepted.
 	harness.MustAdmin(t, n, "admin", "policy", "files", "0")
 	ann.Want(403, "turned files off", "/files", "x")
 	ann.Want(200, "0123456789", inRoom, "")

@@ -18,8 +18,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// sendHello opens the framed protocol byte by byte as docs/protocol.md has it and
-// returns the answer's command and arguments.
+// sendHello does the handshake of the framed protocol with the raw bytes of docs/protocol.md. It
+// returns the connection, and the command and arguments of the answer.
 func sendHello(t *testing.T, addr, mode string) (net.Conn, string, []string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
@@ -60,7 +60,8 @@ func TestFollowerRedirects(t *testing.T) {
 	})
 }
 
-// checkRedirects says what is wrong with the answers to a hello while l leads.
+// checkRedirects returns an error unless each follower redirects to the leader l, and each node
+// accepts a client that asks for any node.
 func checkRedirects(t *testing.T, c *local.Cluster, l *local.Node) error {
 	for _, n := range c.Nodes() {
 		_, command, args := sendHello(t, n.Client, "leader")
@@ -108,7 +109,7 @@ func TestNobodyReachable(t *testing.T) {
 	}
 }
 
-// Whatever a stranger sends is answered or cut off, costs little, and hurts nobody.
+// An oversized frame or garbage costs a node little memory, and does not affect other clients.
 func TestHostileConnections(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 3)
@@ -145,7 +146,7 @@ func TestHostileConnections(t *testing.T) {
 			}
 			w := bufio.NewWriter(conn)
 			for j := range 64 << 10 {
-				_ = w.WriteByte(byte(j*i*2654435761>>7) ^ byte(j)) // errors: it may hang up early
+				_ = w.WriteByte(byte(j*i*2654435761>>7) ^ byte(j)) // the node may close the connection early
 			}
 			_ = w.Flush()
 			conn.Close()

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestImageVersion: the flags of the Dockerfile give the program its version.
+// TestImageVersion checks that the linker flags in the Dockerfile set the binary's version.
 func TestImageVersion(t *testing.T) {
 	t.Parallel()
 	file, err := os.ReadFile("../../Dockerfile")
@@ -28,9 +28,9 @@ func TestImageVersion(t *testing.T) {
 	}
 }
 
-// The image has nothing in it but the program, which runs as nobody in
-// particular; and the containers have no privileges and cannot write but to their
-// volumes. Where Docker answers and the image has been built, it is asked itself.
+// TestImage checks that the container image is built from scratch and runs as an unprivileged user,
+// and that the containers are read-only and have no capabilities. If Docker has the image, the test
+// inspects it too.
 func TestImage(t *testing.T) {
 	file, err := os.ReadFile("../../Dockerfile")
 	if err != nil {

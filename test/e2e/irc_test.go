@@ -34,8 +34,8 @@ func newIRCBot(name string, nodes ...string) *ircevent.Connection {
 	return b
 }
 
-// TestIRCWhileNodesDie: what a client has sent and got back reaches another client, in order,
-// while the nodes of both are killed.
+// TestIRCWhileNodesDie checks that each message that was echoed to its sender reaches another IRC
+// client, in order, while the nodes of both are killed.
 func TestIRCWhileNodesDie(t *testing.T) {
 	t.Parallel()
 	c, err := local.Run(t.Context(), local.Config{Binary: harness.Binary, Dir: t.TempDir(), IRC: true})
@@ -49,13 +49,15 @@ func TestIRCWhileNodesDie(t *testing.T) {
 	got, last := make(map[string]bool), "" // IDs of the messages that the reader has
 	joined, end, done := make(chan struct{}, 10), make(chan struct{}, 10), make(chan struct{}, 10)
 	reader.AddCallback("366", func(ircmsg.Message) { joined <- struct{}{} }) // the reader is in the room
-	reader.AddConnectCallback(func(ircmsg.Message) { last = "" })            // what was not acknowledged comes again
+	reader.AddConnectCallback(func(ircmsg.Message) { last = "" })            // unacknowledged messages are delivered again
 	reader.AddCallback("PRIVMSG", func(m ircmsg.Message) {
 		_, id := m.GetTag("msgid")
 		if id <= last {
 			t.Errorf("message %s came after %s", id, last)
 		}
-		if got[id], last = true, id; m.Params[1] == "end" {
+		got[id] = true
+		last = id
+		if m.Params[1] == "end" {
 			end <- struct{}{}
 		}
 	})
@@ -63,8 +65,8 @@ func TestIRCWhileNodesDie(t *testing.T) {
 	const messages = 150
 	var sent []string // IDs of the messages that the writer got back
 	tried := 0
-	// write sends the next message when the one before is back. It runs only in callbacks of the
-	// library, which end with their connection.
+	// write sends a message, and the next one when its echo arrives. It runs only in callbacks of the
+	// library, so the chain breaks with the connection and restarts when the writer joins again.
 	var write func()
 	write = func() {
 		text := fmt.Sprint(tried)
@@ -84,11 +86,15 @@ func TestIRCWhileNodesDie(t *testing.T) {
 			if echo == nil { // the connection broke: nobody knows whether this message was sent
 				return
 			}
-			if _, id := echo.GetTag("msgid"); id == "" {
+			_, id := echo.GetTag("msgid")
+			if id == "" {
 				t.Errorf("%s: %v", text, echo.Message)
-			} else if sent = append(sent, id); text == "end" {
-				done <- struct{}{}
-				return
+			} else {
+				sent = append(sent, id)
+				if text == "end" {
+					done <- struct{}{}
+					return
+				}
 			}
 			write()
 		}, nil, "PRIVMSG", "#chaos", text)

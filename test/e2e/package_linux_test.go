@@ -17,8 +17,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// TestPackageFiles: users of the machine can read ca.pem, and the package has what Prometheus and
-// Grafana need.
+// TestPackageFiles checks the file list of the Debian package: every local user can read ca.pem, and
+// the alert rules and the dashboard are included.
 func TestPackageFiles(t *testing.T) {
 	list, err := os.ReadFile("../../deploy/debian/nfpm.yaml")
 	if err != nil {
@@ -41,8 +41,8 @@ func TestPackageFiles(t *testing.T) {
 	}
 }
 
-// TestSystemdUnit does with a node what systemd does by the unit of the Debian package: it waits until
-// the node is ready, and reloads it.
+// TestSystemdUnit plays the part of systemd for the unit of the Debian package: it waits for a node's
+// readiness notification (sd_notify), and runs the unit's ExecReload.
 func TestSystemdUnit(t *testing.T) {
 	t.Parallel()
 	unit, err := os.ReadFile("../../deploy/debian/parley.service")

@@ -15,9 +15,9 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// TestPrometheusAlerts: each metric that the alerts, the dashboard and the documentation name exists in a
-// running cluster, and each alert links to a paragraph that exists. With promtool (Debian:
-// prometheus), each alert fires when it should, and Prometheus understands the dashboard.
+// TestPrometheusAlerts checks that a running cluster exports each metric that the alert rules, the
+// dashboard and the docs name, and that each alert links to an existing heading. With promtool
+// (Debian: prometheus), it also runs the rules' unit tests and parses the dashboard's queries.
 func TestPrometheusAlerts(t *testing.T) {
 	t.Parallel()
 	const dir = "../../deploy/prometheus"
@@ -39,7 +39,7 @@ func TestPrometheusAlerts(t *testing.T) {
 	if len(named) < 10 {
 		t.Errorf("only %d metrics are named", len(named))
 	}
-	harness.Eventually(t, func() error { // some need a second
+	harness.Eventually(t, func() error { // some metrics appear only after a second
 		metrics := ""
 		for _, n := range c.Nodes() {
 			res, err := http.Get("http://" + n.Ops + "/metrics")

@@ -17,10 +17,10 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// Alerts take real seconds and minutes. So most of this needs -long: make push. Package push has the rules in
-// virtual time.
+// Notifications are delayed by real seconds and minutes, so most of these tests need -long (make
+// push). Package push tests the same rules in virtual time.
 
-// pushCluster is a cluster that may call a push service.
+// pushCluster is a cluster together with the fake push service that it sends notifications to.
 type pushCluster struct {
 	*pushservice.Service
 	t        *testing.T
@@ -33,7 +33,8 @@ func startPushCluster(t *testing.T, args ...string) *pushCluster {
 	p := &pushCluster{Service: pushservice.New(t), t: t}
 	server := httptest.NewServer(p)
 	t.Cleanup(server.Close)
-	p.url, p.cluster = server.URL, harness.StartCluster(t, 3, args...)
+	p.url = server.URL
+	p.cluster = harness.StartCluster(t, 3, args...)
 	harness.MustAdmin(t, p.cluster.Nodes()[0], "admin", "policy", "push-hosts", server.Listener.Addr().String())
 	c := harness.NewClient(t, p.cluster.Servers()...)
 	p.session = c.Session()
@@ -60,11 +61,12 @@ func (p *pushCluster) addMembers(n int) (users []string) {
 	return users
 }
 
-func (p *pushCluster) awaitNotifications(alerts int) []pushservice.Notification {
+// awaitNotifications waits until the push service has at least n notifications, and returns all.
+func (p *pushCluster) awaitNotifications(n int) []pushservice.Notification {
 	p.t.Helper()
 	harness.EventuallyWithin(p.t, time.Minute+wait.Timeout, func() error {
-		if got := len(p.Notifications()); got < alerts {
-			return fmt.Errorf("%d of %d alerts", got, alerts)
+		if got := len(p.Notifications()); got < n {
+			return fmt.Errorf("%d of %d notifications", got, n)
 		}
 		return nil
 	})
@@ -80,12 +82,15 @@ func TestPushUrgentWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	run := func(user string, node int, args ...string) string {
-		status, out, _ := harness.RunParley(t, append(args, "--user", user, "--password-file", password, "--timeout", "1m", "--servers", p.cluster.Nodes()[node].Client)...)
+		server := p.cluster.Nodes()[node].Client
+		args = append(args, "--user", user, "--password-file", password, "--timeout", "1m", "--servers", server)
+		status, out, _ := harness.RunParley(t, args...)
 		return fmt.Sprintf("status %d: %s", status, strings.TrimSpace(out))
 	}
 	want := func(got, want string) {
 		t.Helper()
-		if t.Log(got); got != want {
+		t.Log(got)
+		if got != want {
 			t.Fatalf("want %q", want)
 		}
 	}
@@ -99,55 +104,65 @@ func TestPushUrgentWaits(t *testing.T) {
 	go func() { ended <- run("ann", 0, "send", "#ops", "db-1 is down", "--urgent", "--wait", "5m") }()
 	first := p.awaitNotifications(1)[0]
 	if first.Title != "Urgent: ann in #ops" || first.Renotify || strings.Contains(first.Body, "db-1") {
-		t.Errorf("the first alert: %+v", first)
+		t.Errorf("the first notification: %+v", first)
 	}
 	if *harness.Long {
 		second := p.awaitNotifications(2)[1]
-		if t.Logf("repeated after %.0f s", second.Time.Sub(first.Time).Seconds()); second.Tag != first.Tag || !second.Renotify {
-			t.Errorf("the second alert: %+v", second)
+		t.Logf("repeated after %.0f s", second.Time.Sub(first.Time).Seconds())
+		if second.Tag != first.Tag || !second.Renotify {
+			t.Errorf("the reminder: %+v", second)
 		}
-		if err := harness.Leader(t, p.cluster).Restart(); err != nil { // the sender waits on
+		if err := harness.Leader(t, p.cluster).Restart(); err != nil { // the sender must keep waiting
 			t.Fatal(err)
 		}
 		harness.WaitReady(t, p.cluster)
 	}
 	want(run("bob", 1, "confirm", "#ops", first.Tag), "status 0: confirmed "+first.Tag)
-	want(wait.For(t, "the sender ends", ended), "status 0: confirmed by bob")
+	want(wait.For(t, "the sender exits", ended), "status 0: confirmed by bob")
 }
 
-// TestPushWhileLeadersDie calls each of 300 users once. The leader is killed every 2 s, until all are told.
+// TestPushWhileLeadersDie sends each of 300 users a mention or a direct message, and kills the leader
+// every 2 s until all of them are notified.
 func TestPushWhileLeadersDie(t *testing.T) {
-	if t.Parallel(); !*harness.Long {
+	t.Parallel()
+	if !*harness.Long {
 		t.Skip("needs -long: make push")
 	}
 	p := startPushCluster(t, "--heartbeat-timeout", "250ms")
-	users, tags, told := p.addMembers(300), make(map[string]string), make(map[string]bool)
+	users := p.addMembers(300)
+	tags := make(map[string]string) // the message ID that a user's notification must carry
+	notified := make(map[string]bool)
 	began, kills := time.Now(), 0
-	for calls, crashes := time.Tick(100*time.Millisecond), time.Tick(2*time.Second); len(told) < len(users); {
+	sends, crashes := time.Tick(100*time.Millisecond), time.Tick(2*time.Second)
+	for len(notified) < len(users) {
 		select {
 		case <-crashes:
 			if err := harness.Leader(t, p.cluster).Restart(); err != nil {
 				t.Fatal(err)
 			}
-			if kills++; kills > 100 {
-				t.Fatalf("%d of %d users were told", len(told), len(users))
+			kills++
+			if kills > 100 {
+				t.Fatalf("%d of %d users were notified", len(notified), len(users))
 			}
-		case <-calls:
+		case <-sends:
 			if i := len(tags); i < len(users) {
-				call := parley.Send{From: "caller", To: []string{users[i], "#ops"}[i%2], Body: "@" + users[i]}
-				tags[users[i]] = harness.MustDo(t, p.session, call).Message.String()
+				mention := parley.Send{From: "caller", To: []string{users[i], "#ops"}[i%2], Body: "@" + users[i]}
+				tags[users[i]] = harness.MustDo(t, p.session, mention).Message.String()
 			}
 		}
 		for _, a := range p.Notifications() {
-			if told[a.Device] = true; a.Tag != tags[a.Device] || a.Renotify {
+			notified[a.Device] = true
+			if a.Tag != tags[a.Device] || a.Renotify {
 				t.Fatalf("%+v, want tag %s", a, tags[a.Device])
 			}
 		}
 	}
-	t.Logf("%d kills in %.0f s: all %d users were told; %d repeats, each with the tag of the first", kills, time.Since(began).Seconds(), len(users), len(p.Notifications())-len(users))
+	t.Logf("%d kills in %.0f s: all %d users were notified; %d repeats, each with the tag of the first",
+		kills, time.Since(began).Seconds(), len(users), len(p.Notifications())-len(users))
 }
 
-// TestPushToThousand measures, so it needs a quiet machine.
+// TestPushToThousand measures how long it takes to notify 1,000 devices, and how much that slows
+// down other messages. It needs an otherwise idle machine.
 func TestPushToThousand(t *testing.T) {
 	if !*harness.Long {
 		t.Skip("needs -long: make push")
@@ -168,12 +183,14 @@ func TestPushToThousand(t *testing.T) {
 	harness.MustDo(t, p.session, parley.Send{From: "caller", To: "#ops", Body: "@all"})
 	calm := p99(func() bool { return time.Since(due) > 0 })
 	busy := p99(func() bool { return p.Count() >= len(users) || time.Since(due) > wait.Timeout })
-	took, told := time.Since(due), make(map[string]bool)
+	took := time.Since(due)
+	notified := make(map[string]bool)
 	for _, a := range p.Notifications() {
-		told[a.Device] = true
+		notified[a.Device] = true
 	}
-	t.Logf("%d devices were told %.1f s after the alert was due; p99 of messages %v, calm %v: %.2f ×", len(told), took.Seconds(), busy, calm, float64(busy)/float64(calm))
-	if len(told) < len(users) || took > 10*time.Second || busy > calm*3/2 {
+	t.Logf("%d devices were notified %.1f s after it was due; p99 of messages %v, idle %v: %.2f ×",
+		len(notified), took.Seconds(), busy, calm, float64(busy)/float64(calm))
+	if len(notified) < len(users) || took > 10*time.Second || busy > calm*3/2 {
 		t.Error("want all of them within 10 s, and at most 1.5 ×")
 	}
 }

@@ -53,8 +53,7 @@ func TestOneNodeLeftOfThree(t *testing.T) {
 		return nil
 	})
 	got := harness.ReadInbox(t, harness.NewClient(t, c.Servers()...), "ann")
-	// What was refused for want of a majority was not acknowledged; it may still
-	// have taken effect once.
+	// A send that failed for lack of a quorum was not acknowledged, but may still have taken effect.
 	var kept []string
 	for _, b := range got {
 		if b == "one" || b == "two" || b == "three" || b == "four" {

@@ -12,8 +12,9 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// TestRolledBackNodeIsReported sets the machine of a node back. The leader says so. If messages are lost, the node that has
-// them says so, and its data can be recovered.
+// TestRolledBackNodeIsReported rolls a node's data back to an old copy, as restoring a VM snapshot
+// would. The leader must report it. If that loses acknowledged messages, the node that still has
+// them must exit and say so, and its data must be recoverable.
 func TestRolledBackNodeIsReported(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 3)
@@ -72,7 +73,7 @@ func TestRolledBackNodeIsReported(t *testing.T) {
 	}
 	<-n1.Exited()
 	if last := n1.LastLog(); !strings.Contains(last, "acknowledged messages are missing in the cluster") {
-		t.Errorf("n1 ends and says %q", last)
+		t.Errorf("n1 exits and says %q", last)
 	}
 
 	n2.Kill()

@@ -18,8 +18,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// helloworldProto is the interface that the exercise's clients have stubs of. It is
-// written down here once more so that api/helloworld cannot drift away from it.
+// helloworldProto is the gRPC interface of the original exercise, from which existing clients were
+// generated. It is repeated here so that a change to api/helloworld breaks these tests.
 const helloworldProto = `
 syntax = "proto3";
 package helloworld;
@@ -36,15 +36,15 @@ message Response { string message = 1; string name = 2; }
 // compiler.
 type python struct {
 	t      *testing.T
-	python string // program
-	stubs  string // directory
+	python string // the interpreter
+	stubs  string // directory with the generated code
 }
 
 func newPython(t *testing.T) *python {
 	t.Helper()
 	const packages = "python3-grpcio python3-protobuf protobuf-compiler protobuf-compiler-grpc"
 	p := &python{t: t, stubs: t.TempDir()}
-	for _, name := range []string{"python3", "/usr/bin/python3"} { // the latter is Debian's, for which its packages are
+	for _, name := range []string{"python3", "/usr/bin/python3"} { // Debian installs its packages for the latter
 		if exec.Command(name, "-c", "import grpc, google.protobuf").Run() == nil {
 			p.python = name
 		}
@@ -73,7 +73,7 @@ func newPython(t *testing.T) *python {
 	return p
 }
 
-// command is an example with its arguments, not yet started.
+// command returns the command that runs an example. It is not started yet.
 func (p *python) command(name string, args ...string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(p.t.Context(), 2*wait.Timeout)
 	p.t.Cleanup(cancel)
@@ -83,7 +83,7 @@ func (p *python) command(name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// run runs an example to its end.
+// run runs an example until it exits, and returns its output.
 func (p *python) run(stdin, name string, args ...string) string {
 	p.t.Helper()
 	cmd := p.command(name, args...)
@@ -148,8 +148,7 @@ func (c *legacyClient) want(line, message string) {
 	}
 }
 
-// The exercise's stubs, made by Debian's compiler and run by Debian's gRPC, drive
-// everything on every node.
+// TestPythonLegacy uses every helloworld command on every node, from Python.
 func TestPythonLegacy(t *testing.T) {
 	t.Parallel()
 	p := newPython(t)
@@ -182,8 +181,8 @@ func TestPythonLegacy(t *testing.T) {
 	}
 }
 
-// A client that is connected to a surviving node goes on when the leader is
-// killed, and misses nothing.
+// A client that is connected to a surviving node keeps working when the leader is killed, and
+// misses no message.
 func TestPythonLegacySurvivesLeaderKill(t *testing.T) {
 	t.Parallel()
 	p := newPython(t)
@@ -241,7 +240,7 @@ func TestPythonV1SurvivesLeaderKills(t *testing.T) {
 		if _, err := fmt.Fprintf(lines, "line %d\n", i+1); err != nil {
 			t.Fatal(err)
 		}
-		if i%20 == 10 { // with a line under way
+		if i%20 == 10 { // while a line is in flight
 			l := harness.Leader(t, c)
 			l.Kill()
 			if err := l.Start(); err != nil {
@@ -264,7 +263,7 @@ func TestPythonV1SurvivesLeaderKills(t *testing.T) {
 	}
 }
 
-// The example in Go, as its comment says.
+// TestGoExample runs examples/go against each node and compares its output.
 func TestGoExample(t *testing.T) {
 	t.Parallel()
 	example := filepath.Join(t.TempDir(), "example")

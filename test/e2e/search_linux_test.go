@@ -25,10 +25,11 @@ var searchedFlag = flag.Int("searched", 0, "number of messages for TestSearchSpe
 
 const (
 	searchRooms = 200
-	needleEvery = 100_000 // messages
+	needleEvery = 100_000 // one message in this many matches the search
 )
 
-// TestSearchSpeed searches all that three nodes keep, while somebody else sends. It needs a quiet machine.
+// TestSearchSpeed measures a search through all messages of three nodes, and its effect on the
+// latency of another sender. It needs an otherwise idle machine.
 func TestSearchSpeed(t *testing.T) {
 	if *searchedFlag == 0 {
 		t.Skip("needs minutes and 5 GB of disk: make bench-search")
@@ -51,19 +52,24 @@ func TestSearchSpeed(t *testing.T) {
 	var first, all time.Duration
 	search := func() {
 		began, found := time.Now(), 0
-		for q, more := (parley.Search{By: "ann", Words: []string{"db-2", "timeout"}}), true; more; {
+		q := parley.Search{By: "ann", Words: []string{"db-2", "timeout"}}
+		for more := true; more; {
 			r := ask(q)
 			if found == 0 {
 				first = time.Since(began)
 			}
-			found, q.Before, more = found+len(r.Messages), r.Last, r.More
+			found += len(r.Messages)
+			q.Before = r.Last
+			more = r.More
 		}
-		if all = time.Since(began); found != *searchedFlag/needleEvery {
+		all = time.Since(began)
+		if found != *searchedFlag/needleEvery {
 			t.Errorf("the search found %d messages", found)
 		}
 	}
 	atMost := func(what string, got, limit time.Duration) {
-		if t.Logf("%-44s %10v  (limit %v)", what, got.Round(10*time.Microsecond), limit.Round(10*time.Microsecond)); got > limit {
+		t.Logf("%-44s %10v  (limit %v)", what, got.Round(10*time.Microsecond), limit.Round(10*time.Microsecond))
+		if got > limit {
 			t.Fail()
 		}
 	}
@@ -89,7 +95,11 @@ func TestSearchSpeed(t *testing.T) {
 			q := parley.History{Of: fmt.Sprint("#room-", room), By: "ann"}
 			for page := ask(q).Messages; len(page) > 0; page = ask(q).Messages {
 				q.Before = page[0].ID
-				found += len(slices.DeleteFunc(page, func(m parley.Message) bool { return !strings.Contains(strings.ToLower(m.Body), "db-2") }))
+				for _, m := range page {
+					if strings.Contains(strings.ToLower(m.Body), "db-2") {
+						found++
+					}
+				}
 			}
 		}
 	})
@@ -98,7 +108,7 @@ func TestSearchSpeed(t *testing.T) {
 	atMost("a twentieth of that", all, download/20)
 }
 
-// fillRooms sends messages of 3 to 20 words.
+// fillRooms creates searchRooms rooms, and sends n messages of 3 to 20 random words to them.
 func fillRooms(t *testing.T, s *parley.Session, n int) {
 	harness.MustDo(t, s, parley.CreateUser{Name: "ann"})
 	harness.MustDo(t, s, parley.CreateUser{Name: "bob"})
@@ -126,7 +136,8 @@ func fillRooms(t *testing.T, s *parley.Session, n int) {
 	sent.Wait()
 }
 
-// dropPageCache makes the kernel forget the files in a directory, as far as no node has mapped their pages yet.
+// dropPageCache evicts the files below dir from the kernel's page cache. Pages that a node has
+// already mapped stay.
 func dropPageCache(t *testing.T, dir string) {
 	unix.Sync()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

@@ -23,15 +23,15 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// marks are texts that must not turn up where they do not belong.
+// These texts are easy to find. They must not appear where the tests look for secrets.
 const (
 	markedBody     = "MARKED-BODY-7f3a"
 	markedPassword = "MARKED-PASSWORD-91c2"
 	markedName     = "markedname"
 )
 
-// A node's log, at its most talkative, holds no message and no password, and each
-// of its lines is a record.
+// Even at the level debug, a node's log has no message text and no password, and each of its lines
+// is a structured record.
 func TestLogHoldsNoSecrets(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 3, "--log-level", "debug")
@@ -89,7 +89,7 @@ type capture struct {
 	stop  func()
 }
 
-// startCapture listens in as tcpdump would.
+// startCapture captures the TCP payload on these ports with a packet socket, as tcpdump does.
 func startCapture(t *testing.T, ports ...int) *capture {
 	t.Helper()
 	const all = unix.ETH_P_ALL<<8&0xff00 | unix.ETH_P_ALL>>8 // in network order
@@ -117,7 +117,7 @@ func startCapture(t *testing.T, ports ...int) *capture {
 	reading.Go(func() {
 		b := make([]byte, 128<<10)
 		for {
-			late := ctx.Err() != nil // what is in the socket's buffer by now belongs to it
+			late := ctx.Err() != nil // after the stop, drain the socket's buffer once more
 			for range 10_000 {
 				n, _, err := unix.Recvfrom(fd, b, 0)
 				if err != nil {
@@ -133,7 +133,7 @@ func startCapture(t *testing.T, ports ...int) *capture {
 	return c
 }
 
-// packet takes the payload of a TCP segment.
+// packet appends the TCP payload of an IPv4 packet to the buffers of its ports.
 func (c *capture) packet(b []byte) {
 	if len(b) < 40 || b[0]>>4 != 4 || b[9] != unix.IPPROTO_TCP {
 		return
@@ -149,8 +149,8 @@ func (c *capture) packet(b []byte) {
 	}
 }
 
-// Under load nothing that crosses the peer port can be read: no text, no name, and
-// nothing of Raft.
+// Traffic on the peer port is encrypted: under load, it shows no message text, no user name and no
+// field name of Raft.
 func TestPeerPortUnderLoad(t *testing.T) {
 	c := harness.StartCluster(t, 3)
 	port := func(addr string) int {
@@ -193,7 +193,7 @@ func TestPeerPortUnderLoad(t *testing.T) {
 	}
 }
 
-// sendVia sends by a follower, which forwards.
+// sendVia sends a message through a node with the classic protocol. A follower forwards it.
 func sendVia(t *testing.T, n *local.Node) {
 	t.Helper()
 	nc, err := net.Dial("tcp", n.Client)

@@ -14,15 +14,17 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// The attacks with files.
+// Attacks on uploads and downloads.
 
-// writeRequestHead begins a request of one of the strangers' users.
+// writeRequestHead writes the request line and the headers of an HTTP request, logged in as one of
+// the attackers' users.
 func (a *attacker) writeRequestHead(request string, length int) {
 	login := base64.StdEncoding.EncodeToString([]byte(a.user() + ":" + attackerPassword))
-	fmt.Fprintf(a, "%s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n", request, login, length)
+	fmt.Fprintf(a, "%s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\n", request, login)
+	fmt.Fprintf(a, "Content-Type: application/json\r\nContent-Length: %d\r\n\r\n", length)
 }
 
-// request returns the body of the answer, or "" if the connection has ended.
+// request makes an HTTP request and returns the response's body, or "" if the connection broke.
 func (a *attacker) request(request, body string) string {
 	a.writeRequestHead(request, len(body))
 	io.WriteString(a, body)
@@ -39,7 +41,7 @@ func (a *attacker) sendFile(id string) string {
 	return a.request("POST /parley.v1.ChatService/Send", fmt.Sprintf(`{"to": %q, "attributes": {"file": %q}}`, a.user(), id))
 }
 
-// endlessUpload is just fast enough to go on.
+// endlessUpload uploads a large file just fast enough not to be cut off.
 func endlessUpload(a *attacker) {
 	a.writeRequestHead("POST /files", 25_000_000)
 	for err := error(nil); err == nil; time.Sleep(time.Second) {
@@ -47,20 +49,20 @@ func endlessUpload(a *attacker) {
 	}
 }
 
-// uploadWithoutMessage uploads small and large pictures that are HTML.
+// uploadWithoutMessage uploads HTML files of many sizes under an image's name, and never sends them.
 func uploadWithoutMessage(a *attacker) {
 	for body := strings.Repeat(harness.HTMLFile, 1+a.n%7*10_000); a.request("POST /files?name=cat.png", body) != ""; {
 	}
 }
 
-// wrongSize sends more or less than it has announced.
+// wrongSize uploads more or fewer bytes than it has announced.
 func wrongSize(a *attacker) {
 	sizes := []int{0, 1, 2_000_000, 1 << 30, -1}
 	a.writeRequestHead(fmt.Sprint("POST /files?preview=", sizes[a.try/len(sizes)%len(sizes)]), sizes[a.try%len(sizes)])
 	a.Write(make([]byte, 1_100_000))
 }
 
-// guessFiles names uploads, and asks for the files of others.
+// guessFiles attaches guessed file IDs, and requests guessed paths in another user's room.
 func guessFiles(a *attacker) {
 	for i := 0; a.sendFile(parley.NewFileID(time.Now()).String()) != ""; i++ {
 		a.request(fmt.Sprint("GET /files/%23pictures/", parley.MessageID(i<<16)), "")
@@ -75,7 +77,7 @@ func deafDownload(a *attacker) {
 	time.Sleep(10 * time.Second)
 }
 
-// shareFiles lets a user send files, while the strangers use up their shares.
+// shareFiles checks that a user can send and download files while the attackers use up their quotas.
 func shareFiles(e *env) {
 	c := harness.NewClientWith(e.T, e.load.Client)
 	defer c.Close()

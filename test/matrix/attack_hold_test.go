@@ -12,7 +12,8 @@ import (
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 )
 
-// The attacks that make a node hold something for a client: requests, answers, connections.
+// Attacks that make a node hold on to requests, responses or connections. A "deaf" attacker never
+// reads what the node sends.
 
 const (
 	// attackerRoom has long messages with many lines.
@@ -21,7 +22,7 @@ const (
 	anonymousAttacker = "stranger"
 )
 
-// askForHistory asks for as many bytes as an answer can have.
+// askForHistory starts a History call whose response has the maximum size.
 func askForHistory(c *h2) error {
 	return errors.Join(c.call(parleyv1.ChatService_History_FullMethodName, ""),
 		c.message(&parleyv1.HistoryRequest{Conversation: attackerRoom, By: anonymousAttacker}, true))
@@ -45,7 +46,8 @@ func unfinishedCalls(a *attacker) {
 	})
 }
 
-// tinyFrames sends requests in frames of one byte, and never finishes them. Each byte could need a hundred in the node.
+// tinyFrames sends unfinished requests in HTTP/2 frames of one byte. Each such frame could cost the
+// node a hundred bytes of memory.
 func tinyFrames(a *attacker) {
 	const size = 60_000
 	head := []byte{0, 0, 1, 212, 192} // 120,000 bytes follow

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// The ways to attack over IRC.
+// Attacks over IRC.
 
-// asIRC logs in as one of the strangers, and then goes on with lines.
+// asIRC logs in as one of the attackers' users, and then sends lines.
 func (a *attacker) asIRC(lines string) {
 	fmt.Fprintf(a, "PASS %s:%s\r\nNICK %s\r\nUSER x 0 * :x\r\n%s", a.user(), attackerPassword, a.user(), lines)
 }
 
-// halfIRC begins a line and the registration, and never ends them.
+// halfIRC stalls in the middle of a line of the registration.
 func halfIRC(a *attacker) {
 	fmt.Fprintf(a, "NICK %s\r\nCAP LS 302\r\nUSER %s", a.name(), strings.Repeat("x", a.n%400))
 	a.idle()
@@ -45,7 +45,7 @@ func comeAndGoIRC(a *attacker) {
 	a.repeat(func() []byte { return block })
 }
 
-// deafIRC asks for much, and does not read it.
+// deafIRC sends commands with long responses, and reads none.
 func deafIRC(a *attacker) {
 	a.tcp.SetReadBuffer(4 << 10)
 	a.asIRC("JOIN #strangers\r\n")

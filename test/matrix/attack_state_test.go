@@ -7,14 +7,14 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// The attacks on what others have stored, and on what they see.
+// Attacks on the stored messages of other users, and on what those users see.
 
 const (
-	victim      = "victim"   // a user whose mailbox the strangers fill
+	victim      = "victim"   // a user whose mailbox the attackers fill
 	victimsRoom = "#victims" // a room that everybody can join
 	silentRoom  = "#silent"  // a room in which only moderators can speak
 
-	victimsMessages = 1000 // that the first room keeps
+	victimsMessages = 1000 // the retention of victimsRoom
 )
 
 // fillMailbox sends long messages to one user.
@@ -22,7 +22,7 @@ func fillMailbox(a *attacker) {
 	flood(a.framed(parley.Credentials{}), "", func(int) string { return victim })
 }
 
-// pushOut joins a room as a new user, and says more than the room keeps.
+// pushOut joins a room as a new user and floods it, so that retention would evict the older messages.
 func pushOut(a *attacker) {
 	c := a.framed(parley.Credentials{})
 	if c == nil {
@@ -37,7 +37,7 @@ func pushOut(a *attacker) {
 	flood(c, name, func(int) string { return victimsRoom })
 }
 
-// ctcp shows texts to a room in which it cannot speak.
+// ctcp tries to get text into a moderated room, wrapped in CTCP requests and replies.
 func ctcp(a *attacker) {
 	fmt.Fprintf(a, "NICK %s\r\nUSER x 0 * :x\r\nJOIN %s\r\n", a.name(), silentRoom)
 	block := []byte(strings.Repeat("PRIVMSG "+silentRoom+" :\x01VERSION harmful\x01\r\nNOTICE "+silentRoom+" :\x01PING harmful\x01\r\n", 8))

@@ -33,23 +33,25 @@ import (
 	"github.com/parley-chat/parley/wire/mux"
 )
 
-// attack is what a process of strangers does.
+// attack configures one attacker process.
 type attack struct {
 	Name      string   // key of attacks
-	Servers   []string // addresses of the nodes for the protocol
-	Conns     int      // connections, in equal parts of all ways
-	Addresses int      // of the strangers; 0: 100
+	Servers   []string // the nodes' addresses for the attacked protocol
+	Conns     int      // number of connections, divided evenly among the attack's functions
+	Addresses int      // number of source addresses; default 100
 	TLS       bool
 }
 
-// attackEnv makes the test program an attacker, with an attack as JSON.
+// attackEnv is the environment variable that turns the test binary into an attacker process. Its
+// value is an attack, as JSON.
 const attackEnv = "PARLEY_TEST_ATTACK"
 
-// attackerUsers is how many users the strangers have registered: stranger0, stranger1 and so on.
+// attackerUsers is how many users the attackers have registered: stranger0, stranger1 and so on.
 const attackerUsers = 8
 
-// attacks are the ways to attack, by name. Each uses one connection until that ends. The attacks with the
-// name of a protocol are many ways at once. The others have harmed a cluster alone.
+// attacks has the functions of each attack, by its name. A function abuses one connection, and is
+// called again with a new one when it returns. The attacks that are named after a protocol combine
+// many functions. Each of the others once harmed a cluster on its own.
 var attacks = map[string][]func(*attacker){
 	"classic": {halfHandshake, floodClassic, trickle, deafClassic, guessClassic, registerClassic},
 	"framed":  {floodSessions, floodMail, deafFramed, listNames, guessFramed, registerFramed, longNames},
@@ -69,21 +71,21 @@ var attacks = map[string][]func(*attacker){
 	"files":            {endlessUpload, uploadWithoutMessage, wrongSize, guessFiles, deafDownload},
 }
 
-// attacker has one connection.
+// attacker is one connection of an attack.
 type attacker struct {
 	net.Conn
-	tcp *net.TCPConn
-	n   int // number of the attacker
-	try int // number of the connection
+	tcp *net.TCPConn // the connection below TLS
+	n   int          // index of this attacker
+	try int          // how often it has reconnected
 }
 
-// user is one that the strangers have registered.
+// user returns the name of one of the attackers' registered users.
 func (a *attacker) user() string { return fmt.Sprint("stranger", a.n%attackerUsers) }
 
-// name is a new name.
+// name returns a user name that is unique to this connection.
 func (a *attacker) name() string { return fmt.Sprintf("spam-%d-%d-%d", os.Getpid(), a.n, a.try) }
 
-// runAttack attacks until the test ends, or kills it.
+// runAttack is the main function of an attacker process. It attacks until stdin is closed.
 func runAttack(spec string) int {
 	var plan attack
 	if err := json.Unmarshal([]byte(spec), &plan); err != nil {
@@ -93,7 +95,7 @@ func runAttack(spec string) int {
 	ways := attacks[plan.Name]
 	for n := range plan.Conns {
 		go func() {
-			// Limits for each address must not hide what strangers with many addresses can do.
+			// Use many source addresses, so that per-address limits do not hide the attack's effect.
 			from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 2, 0, byte(1+n%cmp.Or(plan.Addresses, 100)))}}
 			for try := 0; ; try++ {
 				nc, err := from.Dial("tcp", plan.Servers[n/len(ways)%len(plan.Servers)])
@@ -108,7 +110,7 @@ func runAttack(spec string) int {
 					ways[n%len(ways)](&attacker{nc, tcp, n, try})
 					nc.Close()
 				}
-				time.Sleep(100 * time.Millisecond) // who is thrown out comes again
+				time.Sleep(100 * time.Millisecond) // then reconnect
 			}
 		}()
 	}
@@ -117,7 +119,7 @@ func runAttack(spec string) int {
 }
 
 // startAttack attacks from another process until stop is called. The process has the lowest
-// priority, because real strangers do not use the processors of the nodes.
+// priority, because real attackers do not compete with the nodes for processors.
 func startAttack(t *testing.T, a attack) (stop func()) {
 	t.Helper()
 	spec, err := json.Marshal(a)
@@ -128,7 +130,7 @@ func startAttack(t *testing.T, a attack) (stop func()) {
 	cmd.Env = append(os.Environ(), attackEnv+"="+string(spec))
 	cmd.Stderr = os.Stderr
 	_, err = cmd.StdinPipe() // it ends with this process
-	if err == nil {
+	if err == nil {          // closes when this process exits, which ends the attack
 		err = cmd.Start()
 	}
 	if err != nil {
@@ -142,7 +144,8 @@ func startAttack(t *testing.T, a attack) (stop func()) {
 	return stop
 }
 
-// checkConnectionCount returns an error if the nodes together have fewer or more connections.
+// checkConnectionCount returns an error unless the nodes together have from least to most open
+// connections.
 func checkConnectionCount(t *testing.T, c *local.Cluster, least, most int) error {
 	open := 0.0
 	for _, n := range c.Nodes() {
@@ -164,7 +167,7 @@ func checkConnectionCount(t *testing.T, c *local.Cluster, least, most int) error
 	return nil
 }
 
-// repeat writes the same again and again, and ignores the answers.
+// repeat writes what next returns until the connection breaks, and discards the responses.
 func (a *attacker) repeat(next func() []byte) {
 	go io.Copy(io.Discard, a)
 	for {
@@ -174,7 +177,7 @@ func (a *attacker) repeat(next func() []byte) {
 	}
 }
 
-// halfHandshake begins a TLS handshake, or not even that.
+// halfHandshake stalls in the middle of a TLS ClientHello, or sends nothing at all.
 func halfHandshake(a *attacker) {
 	if a.n%2 == 0 {
 		a.tcp.Write([]byte{22, 3, 1, 2, 0, 1, 0, 1, 252})
@@ -182,7 +185,7 @@ func halfHandshake(a *attacker) {
 	io.Copy(io.Discard, a.tcp)
 }
 
-// floodClassic sends without a login, and lists.
+// floodClassic floods the node with anonymous send and list commands.
 func floodClassic(a *attacker) {
 	block := slices.Repeat(wire.AppendClassic(wire.AppendClassic(nil, "send", "guessed,"+strings.Repeat("x", 500)), "list", ".*"), 16)
 	a.repeat(func() []byte { return block })
@@ -199,8 +202,8 @@ func trickle(a *attacker) {
 	})
 }
 
-// idle keeps the connection open and does nothing with it. That is the attack: the node must not
-// wait for this client, nor keep much memory for it.
+// idle keeps the connection open and unused for 20 s. The node must neither wait for this client nor
+// hold much memory for it.
 func (a *attacker) idle() { time.Sleep(20 * time.Second) }
 
 // deafClassic gets mail and does not read it.
@@ -210,7 +213,7 @@ func deafClassic(a *attacker) {
 	a.idle()
 }
 
-// guessClassic guesses a password, or cancels the guess.
+// guessClassic guesses passwords. Half of the attackers disconnect before the answer.
 func guessClassic(a *attacker) {
 	answer := make([]byte, wire.ClassicFrame)
 	for i := 0; ; i++ {
@@ -232,7 +235,8 @@ func registerClassic(a *attacker) {
 	})
 }
 
-// framed says hello, and logs in.
+// framed does the handshake of the framed protocol, and logs in unless who is empty. It returns nil
+// if either fails.
 func (a *attacker) framed(who parley.Credentials) *mux.Conn {
 	if _, err := a.Write(wire.AppendHello(nil, wire.ModeAny)); err != nil {
 		return nil
@@ -274,8 +278,8 @@ func (a *attacker) frames(next func() *wire.Frame) {
 	})
 }
 
-// floodSessions opens sessions, each with as many unconfirmed replies as the cluster keeps. Some
-// sessions are shared with other attackers, and some claim a later log index.
+// floodSessions opens sessions, and fills each with as many unacknowledged results as the cluster
+// stores. It also uses session IDs that other attackers share, and IDs with a future log index.
 func floodSessions(a *attacker) {
 	var c *mux.Conn
 	if a.n%2 == 0 {
@@ -313,25 +317,25 @@ func floodSessions(a *attacker) {
 	}
 }
 
-// flood sends long messages, each to the next recipient.
+// flood sends long messages, 64 at a time, until c is closed. Message n goes to to(n).
 func flood(c *mux.Conn, from string, to func(n int) string) {
 	if c == nil {
 		return
 	}
 	defer c.Close()
-	places := make(chan struct{}, 64)
+	slots := make(chan struct{}, 64)
 	for i := 0; ; i++ {
 		select {
-		case places <- struct{}{}:
+		case slots <- struct{}{}:
 		case <-c.Done():
 			return
 		}
 		send := parley.Send{From: from, To: to(i), Body: strings.Repeat("y", 60<<10)}
-		c.Do(parley.Request{Command: send}, func(parley.Result, error) { <-places })
+		c.Do(parley.Request{Command: send}, func(parley.Result, error) { <-slots })
 	}
 }
 
-// floodMail sends long messages to the strangers' own mailboxes.
+// floodMail sends long messages to the attackers' own mailboxes.
 func floodMail(a *attacker) {
 	flood(a.asUser(), "", func(n int) string { return fmt.Sprint("stranger", n%attackerUsers) })
 }
@@ -403,14 +407,14 @@ func longNames(a *attacker) {
 	a.frames(func() *wire.Frame { return &wire.Frame{Kind: wire.KindLogin, Login: who} })
 }
 
-// h2 is an HTTP/2 connection that need not keep the rules of gRPC.
+// h2 is a raw HTTP/2 connection, on which an attacker can break the rules of gRPC.
 type h2 struct {
 	*http2.Framer
 	headers bytes.Buffer
 	encoder *hpack.Encoder
-	last    uint32       // stream
-	window  atomic.Int64 // bytes that the node accepts
-	ended   atomic.Int64 // streams that the node has ended
+	last    uint32       // ID of the newest stream
+	window  atomic.Int64 // the connection's flow-control window, in bytes
+	ended   atomic.Int64 // number of streams that have ended
 }
 
 func (a *attacker) h2(settings ...http2.Setting) *h2 {
@@ -443,7 +447,7 @@ func (a *attacker) h2(settings ...http2.Setting) *h2 {
 	return c
 }
 
-// call begins a call.
+// call opens a new stream with the headers of a gRPC call.
 func (c *h2) call(path string, authorization string) error {
 	c.headers.Reset()
 	for _, h := range [][2]string{{":method", "POST"}, {":scheme", "https"}, {":path", path}, {":authority", "parley"},
@@ -456,12 +460,13 @@ func (c *h2) call(path string, authorization string) error {
 	return c.WriteHeaders(http2.HeadersFrameParam{StreamID: c.last, BlockFragment: c.headers.Bytes(), EndHeaders: true})
 }
 
-// send sends a part of a message that has size bytes.
+// send announces a gRPC message of size bytes on the newest stream, and sends only part of it.
 func (c *h2) send(size int, part []byte, end bool) error {
 	part = append([]byte{0, byte(size >> 24), byte(size >> 16), byte(size >> 8), byte(size)}, part...)
 	for chunk := range slices.Chunk(part, 16<<10) {
 		for i := 0; c.window.Load() < int64(len(chunk)); i++ {
-			if time.Sleep(time.Millisecond); i > 10000 {
+			time.Sleep(time.Millisecond)
+			if i > 10000 {
 				return errors.New("the node reads nothing")
 			}
 		}
@@ -479,20 +484,21 @@ func (c *h2) message(m proto.Message, end bool) error {
 	return c.send(len(b), b, end)
 }
 
-// calls keeps as many calls open as the node allows.
+// calls keeps 127 calls open, each started by begin, until begin fails.
 func (a *attacker) calls(c *h2, begin func(*h2) error) {
 	for n := int64(0); ; {
 		if n-c.ended.Load() >= 127 {
 			time.Sleep(time.Millisecond)
 			continue
 		}
-		if n++; begin(c) != nil {
+		n++
+		if begin(c) != nil {
 			return
 		}
 	}
 }
 
-// halfRequests sends requests without their end.
+// halfRequests sends the first half of each request, and never the rest.
 func halfRequests(a *attacker) {
 	half := make([]byte, 60_000)
 	a.calls(a.h2(), func(c *h2) error {
@@ -513,7 +519,7 @@ func endlessHeaders(a *attacker) {
 	}
 }
 
-// idleStreams watches the health of the node.
+// idleStreams opens health-check streams, which stay open and idle.
 func idleStreams(a *attacker) {
 	a.calls(a.h2(), func(c *h2) error {
 		if err := c.call("/grpc.health.v1.Health/Watch", ""); err != nil {
@@ -523,7 +529,7 @@ func idleStreams(a *attacker) {
 	})
 }
 
-// deafReflection asks what the node serves, again and again, and reads no answer.
+// deafReflection floods the gRPC reflection service with requests, and reads no response.
 func deafReflection(a *attacker) {
 	question := append([]byte{0x3a, 0x80, 0x78}, make([]byte, 15<<10)...) // list_services
 	a.calls(a.h2(), func(c *h2) error {
@@ -562,7 +568,8 @@ func registerRPC(a *attacker) {
 	})
 }
 
-// formatPost returns a call as JSON, whose body lacks some bytes.
+// formatPost returns an HTTP request for a method of the JSON API. Its Content-Length announces
+// missing more bytes than body has.
 func formatPost(method, login, body string, missing int) []byte {
 	b := fmt.Appendf(nil, "POST /parley.v1.ChatService/%s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n",
 		method, len(body)+missing)
@@ -572,7 +579,7 @@ func formatPost(method, login, body string, missing int) []byte {
 	return fmt.Appendf(b, "\r\n%s", body)
 }
 
-// halfPost sends a request without its end.
+// halfPost sends a request without its last byte.
 func halfPost(a *attacker) {
 	a.Write(formatPost("Send", "", strings.Repeat(" ", 64_000), 1))
 	io.Copy(io.Discard, a)
@@ -592,7 +599,7 @@ func deafWatch(a *attacker) {
 	a.idle()
 }
 
-// deafWebClient asks for the page again and again, and reads nothing.
+// deafWebClient requests the web client again and again, and reads nothing.
 func deafWebClient(a *attacker) {
 	a.tcp.SetReadBuffer(4 << 10)
 	for {

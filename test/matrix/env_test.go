@@ -22,17 +22,18 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// How soon a cluster must be well again when nothing is wrong any more. Only make matrix measures it.
+// After the last fault, a cluster must commit again and converge within these limits. Only make
+// matrix enforces them; the quick sample raises them to wait.Timeout.
 var (
 	commitsWithin = 10 * time.Second
 	healsWithin   = 30 * time.Second
 )
 
-// env is one run of a row. A row starts the cluster and the load with start,
-// lets something happen, says so with fault, makes it good, and returns. What a
-// cluster must keep whatever happens is asked by judge after that.
+// env is the environment of one run of a scenario: its cluster, load, random source and trace.
+// A scenario calls start, announces each fault with fault, injects it, repairs it, and returns.
+// Then checkInvariants checks what must hold after any fault.
 //
-// Its methods are for the row's goroutine only.
+// Its methods are not safe for concurrent use.
 type env struct {
 	*testing.T
 	outcome
@@ -40,18 +41,18 @@ type env struct {
 	rng  *rand.Rand
 	dir  string
 
-	*local.Cluster                // nil: not started
-	load           *harness.Load  // mail, for its delivery; nil: none, and little to judge
-	history        *historyLoad   // a little of everything, for its history; nil: none
-	monitor        *leaderMonitor // who leads
-	lastFault      time.Time
-	disks          map[*local.Node]*disk // of nodes that are on one that can fail
+	*local.Cluster                       // nil until start
+	load           *harness.Load         // messages whose delivery is checked; nil if there is no load
+	history        *historyLoad          // operations checked for linearizability; may be nil
+	monitor        *leaderMonitor        // tracks the leader; nil if there is no load
+	lastFault      time.Time             // when the last fault began or was repaired
+	disks          map[*local.Node]*disk // the nodes' FUSE disks, with setup.faultyDisks
 
 	mu              sync.Mutex
 	trace           []string
-	exitAllowed     map[string]bool // nodes that may end by themselves
-	allowedExits    []local.Exit    // of those
-	unexpectedExits []string        // of the others
+	exitAllowed     map[string]bool // names of the nodes that may exit on their own
+	allowedExits    []local.Exit    // exits of those nodes
+	unexpectedExits []string        // exits of other nodes, as error messages
 }
 
 func newEnv(t *testing.T, seed uint64, dir string) *env {
@@ -61,20 +62,21 @@ func newEnv(t *testing.T, seed uint64, dir string) *env {
 	}
 }
 
-// setup is what is particular about an episode's cluster and load.
+// setup configures the cluster and the load of a run.
 type setup struct {
-	nodes           int                  // 0: 3
-	startNodes      int                  // so many of them start; 0: all
-	args            []string             // of every node; see runNode
-	senders         int                  // 0: 4
-	rate            int                  // messages per second; 0: as many as possible, in the quick sample 500
-	mailboxes       int                  // mailboxes; 0: 4
-	linearizability bool                 // have the history checked too
-	clients         func() client.Config // how they connect; nil: without a login
-	configure       func(*local.Config)  // further changes
-	prepare         func(*local.Cluster) // before its first start
-	faultyDisks     bool                 // that can lose what was not synced
-	recordDisks     bool                 // all that is done to them
+	nodes           int                  // size of the cluster; default 3
+	startNodes      int                  // how many nodes are started; default all
+	args            []string             // flags for every node; if set, the test binary runs the nodes
+	noLoad          bool                 // start neither the load nor the leader monitor
+	senders         int                  // default 4
+	rate            int                  // messages per second; default unlimited, but 500 in the quick sample
+	mailboxes       int                  // default 4
+	linearizability bool                 // also run a historyLoad, and check its history
+	clients         func() client.Config // configures the load's clients; default anonymous
+	configure       func(*local.Config)  // changes the cluster's configuration
+	prepare         func(*local.Cluster) // runs before the nodes first start
+	faultyDisks     bool                 // put the data on FUSE disks that can fail and lose unsynced writes
+	recordDisks     bool                 // record every change to those disks, for replay
 }
 
 // start starts a cluster, waits until it is ready, and puts load on it.
@@ -107,7 +109,7 @@ func (e *env) start(s setup) {
 		e.startNode(n)
 	}
 	harness.WaitReady(e.T, c)
-	if s.senders < 0 {
+	if s.noLoad {
 		return
 	}
 	clients := client.Config{Servers: c.Servers(), Dial: c.Dial}
@@ -125,6 +127,7 @@ func (e *env) start(s setup) {
 	e.load.AwaitAcks(200)
 }
 
+// setDefault sets *v to d if *v is the zero value.
 func setDefault[T comparable](v *T, d T) {
 	var zero T
 	if *v == zero {
@@ -132,45 +135,46 @@ func setDefault[T comparable](v *T, d T) {
 	}
 }
 
-// fault counts something that is about to happen, and notes it in the trace.
+// fault counts a fault that is about to be injected, and adds it to the trace.
 func (e *env) fault(kind, format string, args ...any) {
 	e.faults[kind]++
 	e.note("%s: %s", kind, fmt.Sprintf(format, args...))
 	e.lastFault = time.Now()
 }
 
-// healed notes that nothing is wrong any more.
+// healed records that all faults are repaired. The time limits for recovery count from here.
 func (e *env) healed() { e.lastFault = time.Now() }
 
+// note adds a line to the trace in the report of a failed run.
 func (e *env) note(format string, args ...any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.trace = append(e.trace, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, args...))
 }
 
-// allowExit says that a node's process may end by itself from now on, or not.
+// allowExit sets whether a node may exit on its own without failing the run.
 func (e *env) allowExit(n *local.Node, may bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.exitAllowed[n.Name] = may
 }
 
-// recordExit is told of the end of each process.
+// recordExit is called whenever a node's process exits. It ignores exits that the test caused.
 func (e *env) recordExit(x local.Exit) {
 	if x.Wanted {
 		return
 	}
-	e.note("%s ended by itself: %v: %s", x.Node.Name, x.Err, x.Node.LastLog())
+	e.note("%s exited on its own: %v: %s", x.Node.Name, x.Err, x.Node.LastLog())
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.exitAllowed[x.Node.Name] {
 		e.allowedExits = append(e.allowedExits, x)
 		return
 	}
-	e.unexpectedExits = append(e.unexpectedExits, fmt.Sprintf("%s ended by itself: %v: %s", x.Node.Name, x.Err, x.Node.LastLog()))
+	e.unexpectedExits = append(e.unexpectedExits, fmt.Sprintf("%s exited on its own: %v: %s", x.Node.Name, x.Err, x.Node.LastLog()))
 }
 
-// awaitExit waits until a node that may end has done so, and returns what it said.
+// awaitExit waits until a node has exited, and returns the last message of its log.
 func (e *env) awaitExit(n *local.Node, within time.Duration) string {
 	e.Helper()
 	select {
@@ -182,7 +186,10 @@ func (e *env) awaitExit(n *local.Node, within time.Duration) string {
 }
 
 // leader waits for a leader.
-func (e *env) leader() *local.Node { e.Helper(); return harness.Leader(e.T, e.Cluster) }
+func (e *env) leader() *local.Node {
+	e.Helper()
+	return harness.Leader(e.T, e.Cluster)
+}
 
 // follower returns a random node that does not lead.
 func (e *env) follower() *local.Node {
@@ -200,9 +207,12 @@ func (e *env) startNode(n *local.Node, args ...string) {
 }
 
 // awaitReady waits until all nodes are ready.
-func (e *env) awaitReady() { e.Helper(); harness.WaitReady(e.T, e.Cluster) }
+func (e *env) awaitReady() {
+	e.Helper()
+	harness.WaitReady(e.T, e.Cluster)
+}
 
-// awaitCaughtUp waits until all members have come as far as the leader is now.
+// awaitCaughtUp waits until every node has applied the highest index that any node has applied now.
 func (e *env) awaitCaughtUp(within time.Duration) {
 	e.Helper()
 	began, goal := time.Now(), uint64(0)
@@ -232,12 +242,13 @@ func (e *env) awaitCaughtUp(within time.Duration) {
 	}
 }
 
-// randomDuration is a random time.
+// randomDuration returns a duration from least to most, drawn from the run's seeded source.
 func (e *env) randomDuration(least, most time.Duration) time.Duration {
 	return least + time.Duration(e.rng.Int64N(int64(most-least)+1))
 }
 
-// awaitNewLeader waits until another node than old leads and commits, and returns it.
+// awaitNewLeader waits until a node other than old leads and the load gets an acknowledgement. It
+// returns that node.
 func (e *env) awaitNewLeader(old *local.Node, within time.Duration) *local.Node {
 	e.Helper()
 	began := time.Now()
@@ -253,8 +264,10 @@ func (e *env) awaitNewLeader(old *local.Node, within time.Duration) *local.Node 
 	}
 }
 
-// checkInvariants asks what must be true of every cluster to which nothing bad happens any
-// more.
+// checkInvariants checks what must hold once the faults are over: commits resume, acknowledged
+// messages are delivered once and in order, the nodes converge and leak no file descriptors, the
+// history is linearizable, and the nodes shut down cleanly. Without a load, it checks only that no
+// node has exited unexpectedly.
 func (e *env) checkInvariants() {
 	defer e.wantNoUnexpectedExits()
 	if e.load == nil {
@@ -284,11 +297,12 @@ func (e *env) checkInvariants() {
 		}
 	}
 	if err := e.Stop(context.Background()); err != nil {
-		e.Errorf("stopping in order: %v", err)
+		e.Errorf("graceful shutdown: %v", err)
 	}
 }
 
-// stopMonitor ends the watch and judges what it has seen.
+// stopMonitor stops the leader monitor, and fails the run if it saw two leaders in one term or two
+// different states at one index.
 func (e *env) stopMonitor() {
 	e.monitor.stop()
 	for _, p := range e.monitor.replicas.Problems() {
@@ -299,7 +313,7 @@ func (e *env) stopMonitor() {
 	e.compared += compared.States
 }
 
-// wantNoUnexpectedExits complains of nodes that have ended by themselves.
+// wantNoUnexpectedExits fails the run for each node that exited on its own without allowExit.
 func (e *env) wantNoUnexpectedExits() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -308,11 +322,12 @@ func (e *env) wantNoUnexpectedExits() {
 	}
 }
 
-// awaitConvergence waits until all nodes have the same state at the same place in the log.
+// awaitConvergence waits until all nodes have applied the same index, and passes their digests to
+// the monitor for comparison.
 func (e *env) awaitConvergence() {
 	deadline := e.lastFault.Add(healsWithin)
 	if soon := time.Now().Add(healsWithin / 2); deadline.Before(soon) {
-		deadline = soon // the mail had to be read first
+		deadline = soon // draining the mailboxes has used up time
 	}
 	for {
 		why := e.describeDivergence()
@@ -327,6 +342,8 @@ func (e *env) awaitConvergence() {
 	}
 }
 
+// describeDivergence fetches each node's index and digest. It returns "" if all indexes are equal,
+// and otherwise the first difference or error.
 func (e *env) describeDivergence() string {
 	type digest struct {
 		Index  uint64
@@ -361,11 +378,11 @@ func (e *env) describeDivergence() string {
 	return ""
 }
 
-// maxDescriptors is more than a node needs to be a member and to serve the load:
-// its files, its listeners, its connections with other members. The load's clients come on top.
+// maxDescriptors bounds the file descriptors that a node needs for its files, listeners and peer
+// connections. Each client of the load adds one.
 const maxDescriptors = 56
 
-// checkDescriptors wants the nodes to have closed what is not used any more.
+// checkDescriptors fails the run if a node leaks file descriptors. It works only on Linux.
 func (e *env) checkDescriptors() {
 	if runtime.GOOS != "linux" {
 		return
@@ -386,7 +403,7 @@ func (e *env) checkDescriptors() {
 	}
 }
 
-// close ends what still runs.
+// close stops the history load, the monitor and the nodes, and unmounts their disks.
 func (e *env) close() {
 	if e.history != nil {
 		e.history.finish()
@@ -400,24 +417,27 @@ func (e *env) close() {
 	}
 }
 
-// writeReport writes down what explains a failure, beside the nodes' data and logs.
+// writeReport writes the trace, the verdict and the history of a failed run into the directory
+// with the nodes' data and logs.
 func (e *env) writeReport(r scenario) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	text := fmt.Sprintf("%s, seed %d: %s\nrepeat it with: make matrix SCENARIO=%s SEED=%d\n\n%s\n", r.name, e.seed, r.fault, r.name, e.seed, strings.Join(e.trace, "\n"))
+	text := fmt.Sprintf("%s, seed %d: %s\nrepeat it with: make matrix SCENARIO=%s SEED=%d\n\n%s\n",
+		r.name, e.seed, r.fault, r.name, e.seed, strings.Join(e.trace, "\n"))
 	if e.load != nil {
 		text += fmt.Sprintf("\n%v\n%s\n", e.load.Log.Verdict(), strings.Join(e.load.Log.Problems(), "\n"))
 	}
 	err := os.WriteFile(filepath.Join(e.dir, "report.txt"), []byte(text), 0o600)
 	if e.history != nil {
-		err = errors.Join(err, os.WriteFile(filepath.Join(e.dir, "history.txt"), []byte(strings.Join(e.history.history.Lines(), "\n")+"\n"), 0o600))
+		history := strings.Join(e.history.history.Lines(), "\n") + "\n"
+		err = errors.Join(err, os.WriteFile(filepath.Join(e.dir, "history.txt"), []byte(history), 0o600))
 	}
 	if err != nil {
 		e.Log(err)
 	}
 }
 
-// leaderMonitor asks the cluster all the time who leads.
+// leaderMonitor polls the cluster's status every 100 ms, and records the leader of each term.
 type leaderMonitor struct {
 	client   *client.Client
 	replicas *check.Replicas
@@ -425,9 +445,9 @@ type leaderMonitor struct {
 	done     chan struct{}
 
 	mu         sync.Mutex
-	leaderName string // who leads
-	term       uint64
-	maxTerm    uint64 // the highest term that a member has told of
+	leaderName string // "" if the last poll found no leader
+	term       uint64 // that leader's term
+	maxTerm    uint64 // the highest term that any node has reported
 }
 
 func startMonitor(cfg client.Config) *leaderMonitor {
@@ -455,8 +475,8 @@ func (w *leaderMonitor) run(ctx context.Context) {
 	}
 }
 
-// poll notes who says that it leads. A member's role and term are not of the same
-// instant, so that only what it says twice counts.
+// poll fetches the status once. A node does not read its role and its term atomically, so a leader
+// is recorded for a term only if two polls in a row agree.
 func (w *leaderMonitor) poll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -486,7 +506,7 @@ func (w *leaderMonitor) leader() string {
 	return w.leaderName
 }
 
-// highestTerm is the highest term that a member has told of.
+// highestTerm returns the highest term that any node has reported.
 func (w *leaderMonitor) highestTerm() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()

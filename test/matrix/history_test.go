@@ -18,10 +18,10 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// historyLoad does a little of everything to a few users and keeps the history. Lanes
-// use the client library, which goes to the leader. Askers put a question to one
-// node, whoever leads, each time over a connection of its own: what a node that is
-// stopped finds in its sockets when it goes on was asked while another one led.
+// historyLoad runs random operations on a few users, and records them for the linearizability
+// check. Its lanes use the client library, which talks to the leader. It also queries each node
+// directly, on a new connection each time. That exposes stale reads: a paused leader that resumes
+// finds queries in its sockets that were sent while another node led.
 type historyLoad struct {
 	history *check.History
 	cancel  context.CancelFunc
@@ -30,9 +30,9 @@ type historyLoad struct {
 
 const (
 	historyLanes  = 3
-	maxThinkTime  = 120 * time.Millisecond // at most, between two operations of a lane
+	maxThinkTime  = 120 * time.Millisecond // longest pause between two operations of a lane
 	queryInterval = 150 * time.Millisecond
-	queryTimeout  = time.Minute // longer than any pause
+	queryTimeout  = time.Minute // longer than any scenario pauses a node
 )
 
 func startHistoryLoad(t *testing.T, c *local.Cluster, seed uint64) *historyLoad {
@@ -51,16 +51,15 @@ func startHistoryLoad(t *testing.T, c *local.Cluster, seed uint64) *historyLoad 
 	return k
 }
 
-// finish ends all that and waits until it has.
+// finish stops the load and waits for its goroutines.
 func (k *historyLoad) finish() {
 	k.cancel()
 	k.done.Wait()
 }
 
-// queryNode asks one node for the names of all users, again and again, and does not wait
-// for an answer before the next question, but for one of the last two: many that are
-// open at the same time make a history that takes long to judge. Each question is its
-// own lane, since the answers may come at any time.
+// queryNode repeatedly lists the users at one node. At most two queries are pending, because many
+// concurrent operations make the linearizability check slow. Each query gets a lane of its own,
+// since they overlap.
 func (k *historyLoad) queryNode(ctx context.Context, lane int, c *local.Cluster, addr string) {
 	open := make(chan struct{}, 2)
 	for lane := lane; pause.For(ctx, queryInterval); lane++ {
@@ -84,8 +83,8 @@ func (k *historyLoad) queryNode(ctx context.Context, lane int, c *local.Cluster,
 	}
 }
 
-// classicList asks over the classic protocol, in which questions wait in the
-// node's socket until it reads them.
+// classicList lists users over the classic protocol. That needs no handshake, so the query waits
+// in the socket of a paused node.
 func classicList(ctx context.Context, c *local.Cluster, addr, pattern string) (names []string, err error) {
 	conn, err := c.Dial(ctx, "tcp", addr)
 	if err != nil {

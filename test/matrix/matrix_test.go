@@ -18,37 +18,38 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// The matrix is a table of what can happen to a cluster of real processes. Each
-// row is an episode: a cluster under load, something that happens to it, and the
-// question whether it has kept its promises. make matrix runs all rows, go test
-// a few quick ones.
+// The flags of TestMatrix. make matrix sets them.
 var (
 	scenarioFlag = flag.String("scenario", "", "comma-separated scenarios to run; all: every one; list: only print them; empty: the quick sample")
 	runsFlag     = flag.Int("runs", 1, "how often each scenario runs")
 	seedFlag     = flag.Uint64("seed", 0, "seed of a scenario's first run, the others follow; 0: a random one")
-	keepFlag     = flag.String("keep", "", "directory for what failed; empty: the system's for temporary files")
-	attackFlag   = flag.String("attack", "", "the only attack of scenario attackers, such as deaf-history, all or protocols; empty: each")
+	keepFlag     = flag.String("keep", "", "directory for the data and logs of failed runs; empty: the temporary directory")
+	attackFlag   = flag.String("attack", "", "run only this attack of scenario attackers, such as deaf-history, all or protocols; empty: each")
 )
 
-// A row is one kind of misfortune.
+// A scenario is one kind of fault, injected into a cluster of real processes.
 type scenario struct {
 	name   string
-	fault  string // what happens, in words
-	expect string // what must be true beyond what must be always, see the documentation
+	fault  string // describes the fault, for SCENARIO=list and for reports
+	expect string // what must hold in addition to the invariants that checkInvariants checks
 	needs  []requirement
-	sample bool // is quick, and part of go test
+	sample bool // belongs to the quick sample that go test runs
 	run    func(*env)
 }
 
-// allScenarios are all rows.
+// allScenarios returns every scenario of the matrix.
 func allScenarios() []scenario {
-	return slices.Concat(processScenarios(), powerScenarios(), diskScenarios(), damageScenarios(), restoreScenarios(), fileScenarios(), networkScenarios(), proxyScenarios(), resourceScenarios(), clockScenarios(), attackerScenarios(), ircScenarios(), upgradeScenarios(), yearScenarios(), composeScenarios())
+	return slices.Concat(
+		processScenarios(), powerScenarios(), diskScenarios(), damageScenarios(), restoreScenarios(), fileScenarios(),
+		networkScenarios(), proxyScenarios(), resourceScenarios(), clockScenarios(), attackerScenarios(), ircScenarios(),
+		upgradeScenarios(), yearScenarios(), composeScenarios(),
+	)
 }
 
 // isQuickSample reports whether only the quick sample runs, as a part of go test.
 func isQuickSample() bool { return *scenarioFlag == "" }
 
-// repetitions is how often something happens in a row: once in the quick sample.
+// repetitions returns how often a scenario repeats its fault: n times, but once in the quick sample.
 func repetitions(n int) int {
 	if isQuickSample() {
 		return 1
@@ -56,10 +57,10 @@ func repetitions(n int) int {
 	return n
 }
 
-// A need is something that not every machine has.
+// A requirement is something that a scenario needs and not every machine has, such as root.
 type requirement struct {
 	what       string
-	whyMissing func() string // why it is missing here, "" if it is not
+	whyMissing func() string // returns why this machine lacks it, or "" if it has it
 }
 
 var (
@@ -79,7 +80,7 @@ var (
 	}}
 )
 
-// needBinary is a program that must be installed.
+// needBinary requires that an executable is in the PATH.
 func needBinary(name string) requirement {
 	return requirement{name, func() string {
 		if _, err := exec.LookPath(name); err != nil {
@@ -105,7 +106,7 @@ func TestMatrix(t *testing.T) {
 		say = func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
 	}
 	sum := newSummary()
-	t.Cleanup(func() { say("%v", sum) }) // when all scenarios have ended
+	t.Cleanup(func() { say("%v", sum) }) // runs after all scenarios, also parallel ones
 	for _, r := range scenarios {
 		seed := *seedFlag
 		if seed == 0 {
@@ -130,7 +131,7 @@ func TestMatrix(t *testing.T) {
 	}
 }
 
-// whySkipped is why a row cannot run here, "" if it can.
+// whySkipped returns why the scenario cannot run on this machine, or "" if it can.
 func (r scenario) whySkipped() string {
 	var all []string
 	for _, n := range r.needs {
@@ -160,7 +161,7 @@ func chosenScenarios(t *testing.T) []scenario {
 	return chosen
 }
 
-// runScenario runs a row once. What is of use after a failure is kept.
+// runScenario runs a scenario once. If it fails, the nodes' data and logs are kept, with a report.
 func runScenario(t *testing.T, r scenario, seed uint64) *outcome {
 	if *keepFlag != "" {
 		os.MkdirAll(*keepFlag, 0o755) //nolint:errcheck // then MkdirTemp fails
@@ -170,7 +171,7 @@ func runScenario(t *testing.T, r scenario, seed uint64) *outcome {
 		t.Fatal(err)
 	}
 	e := newEnv(t, seed, dir)
-	t.Cleanup(func() { // comes last, when all processes have ended
+	t.Cleanup(func() { // runs last, after all processes have exited
 		if !t.Failed() {
 			os.RemoveAll(dir)
 			return
@@ -178,21 +179,21 @@ func runScenario(t *testing.T, r scenario, seed uint64) *outcome {
 		e.writeReport(r)
 		t.Logf("everything is in %s\nrepeat it with: make matrix SCENARIO=%s SEED=%d", dir, r.name, seed)
 	})
-	t.Cleanup(e.close) // also when the name has given up
+	t.Cleanup(e.close) // also after t.Fatal
 	r.run(e)
 	e.checkInvariants()
 	return &e.outcome
 }
 
-// outcome is what is to be said about an episode that has come to its end.
+// outcome has the statistics of a completed run.
 type outcome struct {
-	faults     map[string]int // that happened, by kind
+	faults     map[string]int // number of injected faults, by kind
 	delivery   check.Verdict
-	operations int // judged for linearizability
-	parts      int // into which their history was cut
-	terms      int // that had a leader
-	compared   int // places in the log at which states were compared
-	remarks    []string
+	operations int      // operations checked for linearizability
+	parts      int      // parts into which their history was split for that check
+	terms      int      // Raft terms in which a leader was seen
+	compared   int      // log indexes at which the states of nodes were compared
+	remarks    []string // measurements to print with the result
 }
 
 func (o *outcome) String() string {
@@ -207,11 +208,11 @@ func (o *outcome) String() string {
 	return b.String()
 }
 
-// summary sums up.
+// summary adds up the outcomes of all runs.
 type summary struct {
 	mu        sync.Mutex
-	scenarios map[string]int // episodes that passed
-	skipped   map[string]string
+	scenarios map[string]int    // number of completed runs, by scenario
+	skipped   map[string]string // why a scenario did not run, by scenario
 	runs      int
 	outcome
 }
@@ -226,7 +227,7 @@ func (s *summary) skip(name, why string) {
 	s.skipped[name] = why
 }
 
-// add is called for episodes that came to their end, whether they passed or not.
+// add records a completed run, whether it passed or not.
 func (s *summary) add(name string, o *outcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -34,7 +34,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// attackerScenarios are about clients that want to break what was promised to others.
+// attackerScenarios returns the scenarios in which hostile clients try to deny service to others.
 func attackerScenarios() []scenario {
 	return []scenario{{
 		name: "attackers", fault: "strangers attack a cluster in the ways of `test/matrix/attack_*_test.go`: first in each one that once harmed a cluster, then in all of these at the same time, and then in all ways that the protocols offer, with 2,000 connections from 100 addresses, when the cluster requires logins",
@@ -47,13 +47,13 @@ const attackerPassword = "a password of strangers"
 
 // attackPlan is an attack on all nodes.
 type attackPlan struct {
-	name             string // key of attacks
-	conns, addresses int
-	port             func(*local.Node) string // nil: the port for clients
-	meanwhile        func(*env)               // what must be possible beside what everybody does; nil: nothing
+	name             string                   // key of attacks
+	conns, addresses int                      // numbers of connections and of source addresses
+	port             func(*local.Node) string // the address to attack; default the client port
+	meanwhile        func(*env)               // an extra check that runs during the attack; may be nil
 }
 
-// harmfulAttacks have harmed a cluster. Each runs alone, and then all run at the same time.
+// harmfulAttacks each once harmed a cluster. They run one by one, and then all at the same time.
 var harmfulAttacks = []attackPlan{
 	{name: "deaf-history", conns: 330, addresses: 10},
 	{name: "greedy-history", conns: 120, addresses: 10},
@@ -67,7 +67,7 @@ var harmfulAttacks = []attackPlan{
 	{name: "files", conns: 180, addresses: 9, meanwhile: shareFiles},
 }
 
-// protocolAttacks are all ways that the protocols offer.
+// protocolAttacks abuse each protocol in many ways at once.
 var protocolAttacks = []attackPlan{
 	{name: "classic", conns: 400, addresses: 100},
 	{name: "framed", conns: 400, addresses: 100},
@@ -79,7 +79,7 @@ var protocolAttacks = []attackPlan{
 func ircPort(n *local.Node) string  { return n.IRC }
 func peerPort(n *local.Node) string { return n.Peer }
 
-// restartFollower kills a node that does not lead. It must soon be a member again.
+// restartFollower kills and restarts a follower, and reports how long it takes to become ready.
 func restartFollower(e *env) {
 	n := e.Nodes()[0]
 	if e.monitor.leader() == n.Name {
@@ -96,7 +96,7 @@ func restartFollower(e *env) {
 // stateAttackDuration is how long the attacks on the state go on before their effect is checked.
 const stateAttackDuration = 10 * time.Second
 
-// writeToVictim sends to the user whose mailbox the strangers fill.
+// writeToVictim checks that a logged-in user can still write to the mailbox that the attackers fill.
 func writeToVictim(e *env) {
 	s := harness.NewClientWith(e.T, e.load.Client).Session()
 	for end := time.Now().Add(stateAttackDuration); time.Now().Before(end); pause.For(e.Context(), 100*time.Millisecond) {
@@ -104,7 +104,7 @@ func writeToVictim(e *env) {
 	}
 }
 
-// checkRoomHistory checks what newcomers have pushed out of a room.
+// checkRoomHistory checks that the attackers' flood has evicted at most an eighth of a room's history.
 func checkRoomHistory(e *env) {
 	pause.For(e.Context(), stateAttackDuration)
 	ctx, cancel := context.WithTimeout(e.Context(), wait.Timeout)
@@ -118,17 +118,20 @@ func checkRoomHistory(e *env) {
 		}
 		more = false
 		for _, m := range r.Messages {
-			if after = m.ID; m.From == "stays" {
-				left, more = left+1, true
+			after = m.ID
+			if m.From == "stays" {
+				left++
+				more = true
 			}
 		}
 	}
-	if e.remarks = append(e.remarks, fmt.Sprintf("%d of %d messages are left in a room", left, victimsMessages)); left < victimsMessages*7/8 {
-		e.Errorf("strangers have pushed out %d of %d messages, want an eighth at most", victimsMessages-left, victimsMessages)
+	e.remarks = append(e.remarks, fmt.Sprintf("%d of %d messages are left in a room", left, victimsMessages))
+	if left < victimsMessages*7/8 {
+		e.Errorf("attackers have pushed out %d of %d messages, want an eighth at most", victimsMessages-left, victimsMessages)
 	}
 }
 
-// checkModeratedRoom reads what an IRC client gets in a room in which only moderators can speak.
+// checkModeratedRoom checks that no text of the attackers reaches an IRC client in a moderated room.
 func checkModeratedRoom(e *env) {
 	nc, err := net.Dial("tcp", e.Nodes()[0].IRC)
 	if err != nil {
@@ -196,7 +199,8 @@ type slowConn struct{ net.Conn }
 func (c slowConn) Write(b []byte) (n int, err error) {
 	for chunk := range slices.Chunk(b, 8<<10) {
 		m, err := c.Conn.Write(chunk)
-		if n += m; err != nil {
+		n += m
+		if err != nil {
 			return n, err
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -204,12 +208,12 @@ func (c slowConn) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// maxNodeMemory is the most memory that a node may need while strangers attack. The limit in docker-compose.yml is
-// 1 GiB.
+// maxNodeMemory is the most memory that a node may use under attack. The limit in docker-compose.yml
+// is 1 GiB.
 const maxNodeMemory = 500 << 20
 
 func runAttackers(e *env) {
-	withTLS := e.seed%2 == 0 // without it, the attackers need less of their processor time for themselves
+	withTLS := e.seed%2 == 0 // without TLS, the attackers have more processor time for the attack itself
 	e.start(setup{senders: 1, configure: func(cfg *local.Config) {
 		wrapNodes("env", "GOMEMLIMIT=900MiB")(cfg) // as in docker-compose.yml
 		cfg.IRC = true
@@ -236,7 +240,8 @@ func runAttackers(e *env) {
 	e.healed()
 }
 
-// underAttack lets everybody do something while strangers attack, and says how it went.
+// underAttack runs attacks for at least d, while legitimate clients keep working. It reports their
+// latencies, and checks each node's peak memory.
 func (e *env) underAttack(name string, d time.Duration, plans ...attackPlan) {
 	for _, n := range e.Nodes() {
 		resetPeakMemory(e.T, n)
@@ -303,7 +308,7 @@ func (e *env) longestLeaderless(began time.Time) (longest time.Duration) {
 	return longest
 }
 
-// resetPeakMemory makes peakMemory begin again.
+// resetPeakMemory resets the kernel's high-water mark of a node's memory, which peakMemory reads.
 func resetPeakMemory(t *testing.T, n *local.Node) {
 	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", n.PID()), []byte("5"), 0); err != nil {
 		t.Fatal(err)
@@ -328,7 +333,7 @@ func (e *env) createLoadUser(withTLS bool) client.Config {
 	return cfg
 }
 
-// prepareAttacks creates the users, and the room of the strangers.
+// prepareAttacks creates the users, rooms and messages that the attacks need.
 func (e *env) prepareAttacks() {
 	setup := harness.NewClientWith(e.T, e.load.Client).Session()
 	for _, name := range []string{"comes", "guessed", "uploads"} {
@@ -363,7 +368,7 @@ func (e *env) prepareAttacks() {
 	}
 }
 
-// latencies is how long somebody's commands took.
+// latencies has the durations of one client's commands.
 type latencies struct {
 	who  string
 	took []time.Duration
@@ -375,11 +380,13 @@ func (x latencies) String() string {
 	if n == 0 {
 		return x.who + ": nothing"
 	}
-	return fmt.Sprintf("%s: %d, p50 %v, p99 %v", x.who, n, x.took[n/2].Round(time.Millisecond/10), x.took[n*99/100].Round(time.Millisecond/10))
+	p50, p99 := x.took[n/2], x.took[n*99/100]
+	return fmt.Sprintf("%s: %d, p50 %v, p99 %v", x.who, n, p50.Round(time.Millisecond/10), p99.Round(time.Millisecond/10))
 }
 
-// runLegitimateClients lets users and an administrator do something again and again, for a time. Each
-// command must succeed.
+// runLegitimateClients repeats commands for the duration d, and each must succeed. The user "stays"
+// keeps one connection, "comes" logs in for each message, and "guessed" does so while attackers guess
+// its password. An administrator creates invitations.
 func (e *env) runLegitimateClients(d time.Duration) []latencies {
 	stays := harness.NewClientWith(e.T, e.load.Client)
 	defer stays.Close()
@@ -431,7 +438,7 @@ func (e *env) runLegitimateClients(d time.Duration) []latencies {
 	return all
 }
 
-// sendTracked sends one message that the load's reader must get.
+// sendTracked sends one message and adds it to the load's log, so that its delivery is checked.
 func (e *env) sendTracked(ctx context.Context, s *parley.Session, from string) error {
 	ch := make(chan error, 1)
 	e.load.Log.Start(ctx, s, check.Stream{From: from, To: e.load.Users[0]}, func(err error) { ch <- err })
@@ -443,7 +450,7 @@ var addresses struct {
 	n int
 }
 
-// newAddress returns an address of this host that no client has had.
+// newAddress returns a new loopback source address, to avoid the nodes' per-address limits.
 func newAddress() net.Addr {
 	addresses.Lock()
 	defer addresses.Unlock()
@@ -451,7 +458,7 @@ func newAddress() net.Addr {
 	return &net.TCPAddr{IP: net.IPv4(127, 1, byte(addresses.n>>8), byte(addresses.n))}
 }
 
-// peakMemory is the most memory that a node has had, in bytes.
+// peakMemory returns the high-water mark of a node's resident memory (VmHWM), in bytes.
 func peakMemory(t *testing.T, n *local.Node) int {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
 	_, rest, _ := strings.Cut(string(b), "VmHWM:")

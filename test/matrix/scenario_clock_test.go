@@ -17,7 +17,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// clockScenarios are about clocks that are wrong.
+// clockScenarios returns the scenarios with wrong clocks.
 func clockScenarios() []scenario {
 	return []scenario{{
 		name: "clocks", fault: "the clock of the leader, and then of a follower, is a year ahead and a year behind; one time in two that node is killed then",
@@ -28,14 +28,12 @@ func clockScenarios() []scenario {
 
 var needGo = needBinary("go")
 
-// buildClockSkewBinary is this test program with a wall clock that can be moved while it runs.
+// buildClockSkewBinary builds a copy of this test binary whose wall clock can be shifted at run time.
 //
-// Nothing else moves the clock of one process: Go asks the kernel by way of the
-// vDSO, which neither a preloaded library nor a tracer sees; time namespaces move
-// the monotonic clocks only; and the machine's own clock is everybody's. So the
-// program is built once more, as it is, with another time.Now: the standard library's
-// plus what a file says. Monotonic readings, and with them timers, stay what they
-// are, as when an administrator or NTP sets a clock.
+// There is no other way to shift the clock of one process: Go reads it through the vDSO, which
+// neither a preloaded library nor a tracer intercepts; time namespaces shift only the monotonic
+// clocks; and the machine's clock is shared. So an overlay patches time.Now to add an offset from a
+// file. Monotonic readings and timers are unaffected, as when an administrator or NTP sets a clock.
 var buildClockSkewBinary = sync.OnceValues(func() (string, error) {
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
@@ -64,8 +62,8 @@ var buildClockSkewBinary = sync.OnceValues(func() (string, error) {
 	return binary, nil
 })
 
-// clockOffsetSource is a file for package time. It looks every 10 ms, in a goroutine of its own,
-// since the runtime asks for the time where nothing may wait.
+// clockOffsetSource is an extra file for package time. It polls the offset file every 10 ms in a
+// goroutine, because time.Now is called in places that must not block.
 const clockOffsetSource = `package time
 
 import (
@@ -108,7 +106,7 @@ func readJump(path string) (seconds int64) {
 }
 `
 
-// setClock makes a node's clock wrong by so much.
+// setClock sets the offset of a node's wall clock.
 func (e *env) setClock(n *local.Node, by time.Duration) {
 	e.Helper()
 	tmp := clockFile(e.dir, n.Name) + ".new"
@@ -203,7 +201,7 @@ func wrongClocks(e *env) {
 	}
 }
 
-// wantClockWarning waits until status names a node because of its clock.
+// wantClockWarning waits until the cluster's status warns about the clock of n.
 func (e *env) wantClockWarning(n *local.Node) {
 	e.Helper()
 	var r parley.Result

@@ -10,8 +10,8 @@ import (
 	"github.com/parley-chat/parley/internal/lab/check"
 )
 
-// composeScenarios are about the containers of docker-compose.yml. They do not start
-// processes of their own: deploy/chaos-compose.sh is cluster, load and judge.
+// composeScenarios returns the scenarios for the containers of docker-compose.yml. They leave the
+// cluster, the load and the verdict to deploy/chaos-compose.sh.
 func composeScenarios() []scenario {
 	var scenarios []scenario
 	for _, f := range []struct{ name, fault, happens string }{

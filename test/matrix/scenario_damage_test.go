@@ -20,7 +20,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// damageScenarios are about files that are not as they were written.
+// damageScenarios returns the scenarios with corrupted files.
 func damageScenarios() []scenario {
 	const kinds = "a bit is flipped, a sector or page is zero, noise, or half another one, or a file is shorter, in log, vote, state or identity"
 	return []scenario{
@@ -38,7 +38,7 @@ func damageScenarios() []scenario {
 	}
 }
 
-// damage changes one file of a data directory, and says what it did.
+// damage corrupts a random file of a data directory, and returns a description of the damage.
 func damage(dir string, rng *rand.Rand) (what string, err error) {
 	var files []string
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -60,12 +60,12 @@ func damage(dir string, rng *rand.Rand) (what string, err error) {
 	return rel + ": " + what, errors.Join(err, os.WriteFile(path, b, 0o600))
 }
 
-// corruptBytes are the bytes of a file with something wrong with them.
+// corruptBytes damages b at a random offset, and returns a description and the damaged bytes.
 func corruptBytes(b []byte, rng *rand.Rand) (string, []byte) {
 	if len(b) == 0 {
 		return "nothing, it is empty", b
 	}
-	used := len(b) // most of a new segment is empty; damage shall meet what is written
+	used := len(b) // skip trailing zeros, so that the damage hits data
 	for used > 1 && b[used-1] == 0 {
 		used--
 	}
@@ -94,7 +94,7 @@ func corruptBytes(b []byte, rng *rand.Rand) (string, []byte) {
 	return fmt.Sprintf("bit %d of byte %d is flipped", bit, at), b
 }
 
-// ramDir is a directory for data that need no disk.
+// ramDir returns a temporary directory, in RAM if /dev/shm is available.
 func (e *env) ramDir() string {
 	e.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "parley-matrix-")
@@ -108,8 +108,8 @@ func (e *env) ramDir() string {
 	return dir
 }
 
-// runSingleNode runs a node, the only member of its cluster, in this process, and lets it
-// be asked once it answers. refused is why it did not start.
+// runSingleNode runs a one-node cluster on dir in this process, calls ask once it serves queries,
+// and shuts it down. refused is the error if the node refused to start.
 func runSingleNode(dir string, rng *rand.Rand, ask func(context.Context, *node.Node) error) (refused, err error) {
 	port := sim.NewNet(rng).Listen("n1", func(string, uint64) {})
 	defer port.Kill()
@@ -130,7 +130,7 @@ func runSingleNode(dir string, rng *rand.Rand, ask func(context.Context, *node.N
 	return nil, errors.Join(err, n.Err(), n.Shutdown(ctx))
 }
 
-// dumpState is all that a node has to show, and the term in which it leads.
+// dumpState returns all users and their mailboxes as text, and the node's term.
 func dumpState(ctx context.Context, n *node.Node) (shown string, term uint64, err error) {
 	var b strings.Builder
 	names, err := retryQuery(ctx, n, parley.Users{})
@@ -157,7 +157,7 @@ func dumpState(ctx context.Context, n *node.Node) (shown string, term uint64, er
 	return b.String(), term, err
 }
 
-// termOf is the term of a cluster of one.
+// termOf returns the Raft term of a one-node cluster.
 func termOf(ctx context.Context, s parley.Service) (uint64, error) {
 	r, err := s.Get(ctx, parley.Status{})
 	if err != nil || len(r.Nodes) != 1 {
@@ -166,7 +166,7 @@ func termOf(ctx context.Context, s parley.Service) (uint64, error) {
 	return r.Nodes[0].Term, nil
 }
 
-// retryQuery asks until there is an answer.
+// retryQuery repeats a query while it fails with a retryable error, until ctx ends.
 func retryQuery(ctx context.Context, s parley.Service, q parley.Query) (parley.Result, error) {
 	for {
 		r, err := s.Get(ctx, q)
@@ -187,7 +187,8 @@ func copyFiles(from, to string) error {
 		if err != nil {
 			return err
 		}
-		switch target := filepath.Join(to, rel); {
+		target := filepath.Join(to, rel)
+		switch {
 		case d.IsDir():
 			return os.MkdirAll(target, 0o700)
 		case d.Type().IsRegular():
@@ -201,7 +202,7 @@ func copyFiles(from, to string) error {
 	})
 }
 
-// killAndCopy kills a cluster's only node and returns a copy of its data.
+// killAndCopy kills a node and copies its data directory.
 func (e *env) killAndCopy(n *local.Node, to string) {
 	e.Helper()
 	n.Kill()
@@ -215,7 +216,7 @@ func damageFiles(e *env) {
 	e.sendUnreadMail(20)
 	dir := e.ramDir()
 	image := filepath.Join(dir, "image")
-	e.killAndCopy(e.Nodes()[0], image) // it starts again in the end, the load waits meanwhile
+	e.killAndCopy(e.Nodes()[0], image) // the load waits until the node starts again below
 	copied := func() string {
 		to := filepath.Join(dir, "copy")
 		if err := errors.Join(os.RemoveAll(to), copyFiles(image, to)); err != nil {
@@ -279,7 +280,7 @@ func damageNode(e *env) {
 		if err := n.WaitReady(e.Context()); err != nil {
 			noticed++
 			if said := e.awaitExit(n, wait.Timeout); !strings.Contains(said, "--join") && !strings.Contains(said, "belongs to node") {
-				e.Errorf("%s: %s ends and does not say what to do: %s", what, n.Name, said)
+				e.Errorf("%s: %s exits and does not say what to do: %s", what, n.Name, said)
 			}
 			if err := n.Wipe(); err != nil {
 				e.Fatal(err)
@@ -333,8 +334,7 @@ func damageMajority(e *env) {
 	e.healed()
 }
 
-// cutInHalf shortens all files of the log under a directory to half of what is
-// written in them.
+// cutInHalf truncates each file of the Raft log in dir to half of its length without trailing zeros.
 func cutInHalf(dir string) error {
 	files, err := filepath.Glob(filepath.Join(dir, "raft*"))
 	if err != nil {

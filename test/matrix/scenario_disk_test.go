@@ -16,7 +16,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// diskScenarios are about disks that fail, hang, are slow or full.
+// diskScenarios returns the scenarios with disks that fail, hang, are slow or are full.
 func diskScenarios() []scenario {
 	fuse := []requirement{needRoot, needFUSE}
 	mount := []requirement{needRoot, needBinary("mount")}
@@ -69,7 +69,7 @@ func diskScenarios() []scenario {
 	}
 }
 
-// failLeaderDisk lets the leader's disk fail, twice.
+// failLeaderDisk makes the leader's disk fail, twice. The node must exit and name the error.
 func failLeaderDisk(e *env, kind string, t faultfs.Trouble) {
 	e.start(setup{faultyDisks: true, linearizability: true, args: frequentCheckpointFlags(e)})
 	for range 2 {
@@ -96,7 +96,8 @@ func diskHangs(e *env) {
 	e.allowExit(n, true)
 	e.disks[n].Freeze()
 	e.awaitNewLeader(n, commitsWithin)
-	time.Sleep(time.Until(e.lastFault.Add(2*commitsWithin - 5*time.Second))) // the node finds out on its own; it cannot end as long as one of its threads hangs
+	// Give the node time to detect the hang. It cannot exit while one of its threads is stuck.
+	time.Sleep(time.Until(e.lastFault.Add(2*commitsWithin - 5*time.Second)))
 	e.disks[n].Fail()
 	e.awaitExit(n, commitsWithin)
 	e.remount(n, e.disks[n].Disk())
@@ -121,7 +122,7 @@ func diskSlow(e *env) {
 	e.awaitCaughtUp(time.Minute)
 }
 
-// diskSlowLeader wants the leader to give way to a node with a faster disk, and no more than that.
+// diskSlowLeader checks that a leader with a slow disk hands over to another node, exactly once.
 func diskSlowLeader(e *env) {
 	const soon, most = 10 * time.Second, 500 * time.Millisecond
 	e.start(setup{faultyDisks: true, senders: 32, args: frequentCheckpointFlags(e)})
@@ -143,15 +144,14 @@ func diskSlowLeader(e *env) {
 	e.healed()
 }
 
-// tmpfs mounts a file system of a size on a directory, which is made, until the
-// episode ends.
+// tmpfs creates dir and mounts a tmpfs of this size on it until the run ends.
 func (e *env) tmpfs(dir, size string) {
 	e.Helper()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		e.Fatal(err)
 	}
 	e.mount("-t", "tmpfs", "-o", "size="+size+",mode=700", "tmpfs", dir)
-	e.Cleanup(func() { // before the directory is removed; the node has been killed by then, or is now
+	e.Cleanup(func() { // stop the nodes first, or the file system is busy
 		e.close()
 		if out, err := exec.Command("umount", dir).CombinedOutput(); err != nil {
 			e.Errorf("umount: %v %s", err, out)
@@ -166,7 +166,7 @@ func (e *env) mount(args ...string) {
 	}
 }
 
-// fill leaves no room in a file system, and returns what makes room.
+// fill fills the file system of dir with a large file. empty removes that file.
 func (e *env) fill(dir string) (empty func()) {
 	e.Helper()
 	path := filepath.Join(dir, "filler")
@@ -186,7 +186,7 @@ func (e *env) fill(dir string) (empty func()) {
 	}
 }
 
-// sendUnreadMail makes the state and the log larger, by mail that nobody reads.
+// sendUnreadMail grows the state and the log by this many messages of 16 KiB that nobody reads.
 func (e *env) sendUnreadMail(mail int) {
 	e.Helper()
 	s := harness.NewClient(e.T, e.Servers()...).Session()
@@ -198,7 +198,7 @@ func (e *env) sendUnreadMail(mail int) {
 	}
 }
 
-// awaitFull waits until a node has ended and said that its disk is full.
+// awaitFull waits until a node has exited, and expects it to name ENOSPC.
 func (e *env) awaitFull(n *local.Node) {
 	e.Helper()
 	if said := e.awaitExit(n, wait.Timeout); !strings.Contains(said, syscall.ENOSPC.Error()) {
@@ -278,12 +278,14 @@ func diskFullSnapshot(e *env) {
 	e.healed()
 }
 
-// fastTruncationFlags are flags with which a log is truncated soon.
+// fastTruncationFlags returns flags that produce many small entries and frequent snapshots, so that
+// the Raft log is soon truncated.
 func fastTruncationFlags() []string {
 	return []string{"--snapshot-interval", "1s", "--batch-commands", "4", "--entries-in-flight", "32"}
 }
 
-// checkLogTruncated says that a node's log still has everything that a new member needs.
+// checkLogTruncated returns an error until a node has truncated its Raft log. From then on, a new
+// node needs a snapshot.
 func checkLogTruncated(n *local.Node) error {
 	said, err := n.Tail(16 << 20)
 	if err == nil && !strings.Contains(said, "compacting logs") {

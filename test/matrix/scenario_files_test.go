@@ -21,7 +21,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// fileScenarios are about the files of messages.
+// fileScenarios returns the scenarios for files that are attached to messages.
 func fileScenarios() []scenario {
 	const passes = "every file that an acknowledged message names can be read from every node, and has its hash"
 	return []scenario{{
@@ -44,10 +44,11 @@ func (e *env) newUploader() *uploader {
 	s := harness.NewClient(e.T, e.Servers()...).Session()
 	harness.MustDo(e.T, s, parley.CreateUser{Name: "uploader"})
 	harness.MustDo(e.T, s, parley.CreateRoom{Name: "#files", By: "uploader"})
-	return &uploader{e: e, client: harness.NewClientWith(e.T, client.Config{Servers: e.Servers(), Credentials: client.Static(parley.Credentials{User: "uploader"})})}
+	cfg := client.Config{Servers: e.Servers(), Credentials: client.Static(parley.Credentials{User: "uploader"})}
+	return &uploader{e: e, client: harness.NewClientWith(e.T, cfg)}
 }
 
-// send sends a file. Only after a fault may it have to begin again.
+// send uploads a file and sends it to #files. It tolerates the errors that a fault can cause.
 func (u *uploader) send(size int) {
 	ctx, cancel := context.WithTimeout(u.e.Context(), wait.Timeout)
 	defer cancel()
@@ -74,10 +75,11 @@ func (u *uploader) check() {
 }
 
 func filesPowerLoss(e *env) {
-	e.start(setup{faultyDisks: true, senders: -1})
+	e.start(setup{faultyDisks: true, noLoad: true})
 	u := e.newUploader()
 	for step, late := 1, 0; late < 3; step++ {
-		n, sent, moment := e.Nodes()[e.rng.IntN(3)], make(chan struct{}), make(chan struct{})
+		n := e.Nodes()[e.rng.IntN(3)]
+		sent, moment := make(chan struct{}), make(chan struct{})
 		frozen := e.disks[n].FreezeAt(step)
 		go func() { u.send(100_000); close(sent) }()
 		select {
@@ -98,7 +100,7 @@ func filesPowerLoss(e *env) {
 }
 
 func filesReplace(e *env) {
-	e.start(setup{senders: -1})
+	e.start(setup{noLoad: true})
 	u := e.newUploader()
 	ctx, stop := context.WithCancel(e.Context())
 	var sending sync.WaitGroup
@@ -118,7 +120,8 @@ func filesReplace(e *env) {
 	sending.Wait()
 	u.check()
 
-	n, backup, dir := e.follower(), filepath.Join(e.dir, "backup"), filepath.Join(e.dir, "files")
+	n := e.follower()
+	backup, dir := filepath.Join(e.dir, "backup"), filepath.Join(e.dir, "files")
 	harness.MustAdmin(e.T, n, "admin", "backup", backup, "--files", dir)
 	e.fault("restore", "on %s", n.Name)
 	e.Kill()
@@ -135,7 +138,8 @@ func filesReplace(e *env) {
 	u.check()
 }
 
-// rejoin replaces a node as docs/operations.md says.
+// rejoin wipes a node and joins it again, as docs/operations.md describes. It waits until the node
+// votes and no node lacks a file.
 func (u *uploader) rejoin(n *local.Node) {
 	n.Kill()
 	if err := n.Wipe(); err != nil {

@@ -24,7 +24,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
-// ircScenarios are about people's IRC clients.
+// ircScenarios returns the scenarios with IRC clients.
 func ircScenarios() []scenario {
 	return []scenario{
 		{
@@ -53,7 +53,8 @@ func withIRC(cfg *local.Config) { cfg.IRC = true }
 func ircScripts(e *env) {
 	e.start(setup{nodes: 5, senders: 1, configure: withIRC})
 	n1, n2 := e.Nodes()[0], e.Nodes()[1]
-	scripts := exec.CommandContext(e.Context(), "go", "test", "-count=1", "-run=^TestScripts$", "../../transport/irc", "-servers", n1.IRC+","+n2.IRC+","+n1.Client, "-pace", "100ms")
+	scripts := exec.CommandContext(e.Context(), "go", "test", "-count=1", "-run=^TestScripts$", "../../transport/irc",
+		"-servers", n1.IRC+","+n2.IRC+","+n1.Client, "-pace", "100ms")
 	done := make(chan error, 1)
 	go func() {
 		out, err := scripts.CombinedOutput()
@@ -67,7 +68,8 @@ func ircScripts(e *env) {
 	for {
 		select {
 		case err := <-done:
-			if e.healed(); err != nil {
+			e.healed()
+			if err != nil {
 				e.Error(err)
 			}
 			return
@@ -85,7 +87,7 @@ func ircScripts(e *env) {
 	}
 }
 
-// terminals are programs on screens of tmux.
+// terminals runs interactive clients, each in a tmux session of its own.
 type terminals struct {
 	e      *env
 	socket string
@@ -100,7 +102,7 @@ func (t terminals) tmux(args ...string) string {
 	return string(out)
 }
 
-// open starts a program on a screen that is high enough for everything.
+// open starts a command in a new session, whose screen is tall enough for the whole conversation.
 func (t terminals) open(name string, command ...string) {
 	t.e.Helper()
 	home := filepath.Join(t.e.dir, name)
@@ -136,7 +138,7 @@ func documentedCommands(e *env, client string) []string {
 }
 
 func ircClients(e *env) {
-	e.start(setup{senders: -1, configure: withIRC})
+	e.start(setup{noLoad: true, configure: withIRC})
 	t := terminals{e, filepath.Join(e.dir, "tmux")}
 	defer t.tmux("kill-server")
 	lives := e.Nodes()[2]
@@ -144,7 +146,7 @@ func ircClients(e *env) {
 	dora.Enter("dora")
 	people := map[string]speaker{"dora": {func(text string) { dora.TypeLine(text) }, func() string { return strings.Join(dora.Messages(), "\n") }}}
 	t.open("ann", "irssi")
-	t.open("ben", "weechat", "-r", "/set weechat.look.paste_max_lines -1") // else it asks whether quickly typed lines are meant
+	t.open("ben", "weechat", "-r", "/set weechat.look.paste_max_lines -1") // otherwise it asks to confirm fast input as a paste
 	for name, client := range map[string]string{"ann": "irssi", "ben": "WeeChat"} {
 		harness.Eventually(e.T, func() error { return wantText(t.screen(name), client) })
 		for _, line := range documentedCommands(e, client) {
@@ -167,7 +169,9 @@ func ircClients(e *env) {
 	harness.Eventually(e.T, func() error { return wantText(t.screen("carla"), "joined #lobby") })
 	typed := regexp.MustCompile(`(?m)^carla@.*$`) // what carla types, after the prompt
 	people["carla"] = speaker{t.speaker("carla").say, func() string { return typed.ReplaceAllString(t.screen("carla"), "") }}
-	people["hanna"], people["eve"], people["egg"] = t.hexChat(), t.erc(), t.eggdrop()
+	people["hanna"] = t.hexChat()
+	people["eve"] = t.erc()
+	people["egg"] = t.eggdrop()
 
 	var said []string
 	say := func(names ...string) {
@@ -191,7 +195,8 @@ func ircClients(e *env) {
 	defer func() {
 		for name, p := range people {
 			text := fmt.Sprintf("\n--- %s\n%s", name, blankLines.ReplaceAllString(p.screen(), "\n"))
-			if e.remarks = append(e.remarks, text); e.Failed() {
+			e.remarks = append(e.remarks, text)
+			if e.Failed() {
 				e.Log(text)
 			}
 		}
@@ -210,7 +215,8 @@ func ircClients(e *env) {
 		e.awaitReady()
 	}
 
-	// ERC does not split these lines. Eggdrop cuts them, and at least one in the middle of a letter.
+	// These lines exceed IRC's limit. ERC sends them whole. Eggdrop truncates them, at least one in the
+	// middle of a UTF-8 sequence.
 	for _, name := range []string{"eve", "egg"} {
 		for _, start := range []string{name + "-", name + "--"} {
 			people[name].say(start + strings.Repeat("語", 200))
@@ -219,8 +225,8 @@ func ircClients(e *env) {
 	}
 }
 
-// awaitAcknowledged waits until a user's client has acknowledged all that was said in rooms. The rest
-// comes again after a crash.
+// awaitAcknowledged waits until a user's client has acknowledged all messages so far. Others would
+// be delivered again after a crash, and appear twice.
 func (e *env) awaitAcknowledged(user string) {
 	e.Helper()
 	c := harness.NewClient(e.T, e.Servers()...)
@@ -240,7 +246,7 @@ func (e *env) awaitAcknowledged(user string) {
 	})
 }
 
-// blankLines are lines without text.
+// blankLines matches runs of screen lines without text.
 var blankLines = regexp.MustCompile(`\n[\s│]*\n`)
 
 func wantText(screen, text string) error {
@@ -252,10 +258,10 @@ func wantText(screen, text string) error {
 
 func ircCrowd(e *env) {
 	const idle, crowd, users = 10_000, 5_000, 100
-	e.start(setup{senders: -1, configure: withIRC})
+	e.start(setup{noLoad: true, configure: withIRC})
 	dies, n := e.Nodes()[0], e.Nodes()[1]
 	setup := harness.NewClient(e.T, e.Servers()...).Session()
-	var passwords []string // with tokens
+	var passwords []string // PASS lines with tokens
 	for i := range users {
 		who := parley.Credentials{User: fmt.Sprint("crowd", i), Password: "correct horse battery"}
 		harness.MustDo(e.T, setup, parley.CreateUser{Name: who.User, Password: who.Password})
@@ -282,7 +288,7 @@ func ircCrowd(e *env) {
 	}
 }
 
-// connectIRC connects many clients at once, and waits until all are in.
+// connectIRC connects many clients at once, and waits until all are registered.
 func (e *env) connectIRC(n *local.Node, clients int, login func(int) string) (disconnect func()) {
 	e.Helper()
 	conns := make([]net.Conn, clients)

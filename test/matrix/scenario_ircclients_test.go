@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// speaker is somebody in #lobby, with a real client.
+// speaker is a user in #lobby, with functions that type into a real client and read its screen.
 type speaker struct {
 	say    func(text string)
 	screen func() string
@@ -26,7 +26,7 @@ func (t terminals) waitFor(screen func() string, text string) {
 	harness.Eventually(t.e.T, func() error { return wantText(screen(), text) })
 }
 
-// home returns a directory for openIn.
+// home creates a world-writable home directory for openIn.
 func (t terminals) home() string {
 	dir, err := os.MkdirTemp("", "parley-client")
 	if err == nil {
@@ -39,7 +39,8 @@ func (t terminals) home() string {
 	return dir
 }
 
-// openIn is open for a client that does not want to run as root. The command can begin with variables.
+// openIn is like open, but runs the command in home, and as nobody if the test runs as root. The
+// command can begin with environment variables.
 func (t terminals) openIn(home, name string, command ...string) {
 	command = append([]string{"env", "-C", home, "HOME=" + home}, command...)
 	if os.Getuid() == 0 {
@@ -66,7 +67,7 @@ func fileScreen(dir, file string) func() string {
 	}
 }
 
-// hexChat runs on a display in memory. Its screen is its log of the room.
+// hexChat starts HexChat on a virtual X display. Its log of the room serves as its screen.
 func (t terminals) hexChat() speaker {
 	dir := t.home()
 	t.configure(dir, "servlist.conf", documentedCommands(t.e, "HexChat")...)
@@ -100,7 +101,7 @@ func (t terminals) erc() speaker {
 	return eve
 }
 
-// eggdrop says what it is told in private. Its screen is a file.
+// eggdrop starts an Eggdrop bot that repeats its direct messages in #lobby. A file serves as its screen.
 func (t terminals) eggdrop() speaker {
 	dir := t.home()
 	conf := t.configure(dir, "egg.conf", `

@@ -16,8 +16,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// networkScenarios are about the network between hosts: every node has a network
-// namespace of its own, and so have clients.
+// networkScenarios returns the scenarios with partitions and packet loss. Each node runs in a
+// network namespace of its own, and the clients in two further ones.
 func networkScenarios() []scenario {
 	scenarios := []scenario{
 		{
@@ -97,7 +97,7 @@ var needNetwork = requirement{"root, `ip`, `nft`, `tc`", func() string {
 	return ""
 }}
 
-// The hosts of clients: those of the episode's load, and others.
+// The network namespaces of clients: one for the main load, and one for further clients.
 const (
 	clientHost  = "clients"
 	client2Host = "clients2"
@@ -131,7 +131,7 @@ func startNet(e *env, s setup) *netns.Net {
 	return n
 }
 
-// cut sets faults of the network and counts them as one.
+// cut injects network faults, and counts them as one.
 func (e *env) cut(n *netns.Net, kind string, faults ...netns.Fault) {
 	e.Helper()
 	e.fault(kind, "%v", faults)
@@ -140,7 +140,7 @@ func (e *env) cut(n *netns.Net, kind string, faults ...netns.Fault) {
 	}
 }
 
-// heal ends the faults of the network.
+// heal removes all network faults.
 func (e *env) heal(n *netns.Net) {
 	e.Helper()
 	if err := n.Set(); err != nil {
@@ -157,31 +157,31 @@ func nodeNames(nodes []*local.Node) (all []string) {
 	return all
 }
 
-// pinnedClient is a client that reaches one node only. While that node has no majority it
-// must acknowledge nothing, and answer no question.
+// pinnedClient is a client that can reach only one node. While that node is in a minority, it must
+// answer neither a command nor a query.
 type pinnedClient struct {
 	e      *env
 	node   *local.Node
 	client *client.Client
 	stream check.Stream
 	cancel context.CancelFunc
-	done   chan int // how often it got no answer
+	done   chan int // receives the number of attempts
 }
 
-// startPinnedClient makes a hostage, which asks until it is let go.
+// startPinnedClient starts a client that sends to n and reads from it until stop is called.
 func (e *env) startPinnedClient(n *local.Node) *pinnedClient {
 	e.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if addr != n.Client { // it may have heard of others
-			return nil, errors.New("a hostage")
+		if addr != n.Client { // the client may have learned of other nodes
+			return nil, errors.New("this client is pinned to one node")
 		}
 		return e.Dial(ctx, network, addr)
 	}
 	h := &pinnedClient{
 		e: e, node: n, cancel: cancel, done: make(chan int, 1),
 		client: harness.NewClientWith(e.T, client.Config{Servers: []string{n.Client}, Any: true, Dial: dial}),
-		stream: check.Stream{From: fmt.Sprintf("hostage%d", sumOf(e.faults)), To: e.load.Users[0]},
+		stream: check.Stream{From: fmt.Sprintf("pinned%d", sumOf(e.faults)), To: e.load.Users[0]},
 	}
 	go h.run(ctx)
 	return h
@@ -206,7 +206,7 @@ func (h *pinnedClient) run(ctx context.Context) {
 	h.done <- refused
 }
 
-// stop ends it; the network is to be healed after that.
+// stop stops the client. Call it before the network is healed.
 func (h *pinnedClient) stop() {
 	h.e.Helper()
 	h.cancel()
@@ -254,8 +254,8 @@ func splitFive(e *env) {
 	}
 }
 
-// oneWay breaks the links between one node and the others in one direction: it is
-// mute, or deaf.
+// oneWay drops the traffic between one node and the others in one direction: outgoing if mute is
+// set, and otherwise incoming.
 func oneWay(e *env, kind string, leader, mute bool) {
 	n := startNet(e, setup{linearizability: true})
 	node := e.leader()
@@ -275,6 +275,8 @@ func oneWay(e *env, kind string, leader, mute bool) {
 	e.awaitReady()
 }
 
+// bridge cuts the link between the leader and one follower, while the third node reaches both. With
+// refuse, connections are rejected instead of dropped.
 func bridge(e *env, refuse bool) {
 	n := startNet(e, setup{linearizability: true})
 	l := e.leader()
@@ -290,8 +292,8 @@ func bridge(e *env, refuse bool) {
 	e.awaitReady()
 }
 
-// wantStableAfter lets something happen, and for a while thereafter wants commits within
-// 10 s and few new terms.
+// wantStableAfter calls happen, and then checks for 20 s (a minute with -long) that commits never
+// pause for longer than commitsWithin, and that there are few elections.
 func (e *env) wantStableAfter(happen func()) {
 	e.Helper()
 	const most = 3 // new terms within a minute
@@ -321,7 +323,8 @@ func clientCut(e *env) {
 	for range 3 {
 		l := e.leader()
 		e.cut(n, "clients cut off from the leader", netns.Cut(client2Host, l.Name)...)
-		if time.Sleep(100 * time.Millisecond); !l2.AcksWithin(commitsWithin) { // what was under way has arrived
+		time.Sleep(100 * time.Millisecond) // for acknowledgements that were in flight
+		if !l2.AcksWithin(commitsWithin) {
 			e.Errorf("clients that are cut off from the leader have no acknowledgement after %v", commitsWithin)
 		}
 		time.Sleep(e.randomDuration(0, 3*time.Second))
@@ -331,7 +334,7 @@ func clientCut(e *env) {
 	e.finishExtraLoad(l2)
 }
 
-// finishExtraLoad ends another load and counts what it did.
+// finishExtraLoad stops and checks a second load, and adds its count to the run's remarks.
 func (e *env) finishExtraLoad(l *harness.Load) {
 	e.Helper()
 	v := l.Finish()
@@ -352,8 +355,8 @@ func followerCut(e *env) {
 	}
 }
 
-// losePackets lets frames be lost: those between nodes, and if writing must go on, clients'
-// too.
+// losePackets drops a percentage of packets for 20 s. If most is 0, it affects only the links between
+// nodes. Otherwise it affects clients too, and commits must not pause for longer than most.
 func losePackets(e *env, percent int, most time.Duration) {
 	n := startNet(e, setup{linearizability: true})
 	var faults []netns.Fault
@@ -385,7 +388,7 @@ func losePackets(e *env, percent int, most time.Duration) {
 }
 
 func limitBandwidth(e *env) {
-	// What four senders have under way takes 10 s at this rate, to two followers.
+	// Only two senders: at this rate, replicating the pending messages of four would take 10 s.
 	n := startNet(e, setup{linearizability: true, senders: 2})
 	limit := func(kbit int) {
 		for _, node := range e.Nodes() {

@@ -19,8 +19,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// powerScenarios are about disks that lose what was not synced when the machine loses
-// its power.
+// powerScenarios returns the scenarios with power loss, in which a disk loses unsynced writes.
 func powerScenarios() []scenario {
 	return []scenario{
 		{
@@ -42,14 +41,14 @@ func powerScenarios() []scenario {
 	}
 }
 
-// disk is where a node's data are.
+// disk is a mounted FUSE file system with fault injection that holds a node's data.
 type disk struct {
 	*faultfs.Mount
 	dir string
 }
 
-// openDisks puts the nodes' data on disks that can fail. The nodes have not been
-// started yet.
+// openDisks puts each node's data directory on a disk with fault injection. Call it before the
+// nodes start.
 func (e *env) openDisks(record bool) {
 	e.Helper()
 	e.disks = make(map[*local.Node]*disk)
@@ -71,8 +70,7 @@ func (e *env) openDisks(record bool) {
 	}
 }
 
-// closeDisks kills the nodes and unmounts their disks. What is on them is kept if
-// the episode has failed.
+// closeDisks kills the nodes and unmounts their disks. If the run has failed, it saves their contents.
 func (e *env) closeDisks() {
 	for n, d := range e.disks {
 		n.SendKill()
@@ -91,13 +89,15 @@ func (e *env) closeDisks() {
 	e.disks = nil
 }
 
-// losePower takes the power from nodes, at the moment at which trigger's disk
-// has seen some more changes, and gives it back.
+// losePower simulates a power loss of nodes after a random number of further changes to trigger's
+// disk.
 func (e *env) losePower(trigger *local.Node, nodes ...*local.Node) {
 	e.Helper()
 	e.losePowerAt(e.disks[trigger].FreezeAt(1+e.rng.IntN(300)), trigger, nodes...)
 }
 
+// losePowerAt waits for moment, kills the nodes, and remounts their disks without a random part of
+// the unsynced writes. It does not restart the nodes.
 func (e *env) losePowerAt(moment <-chan struct{}, trigger *local.Node, nodes ...*local.Node) {
 	e.Helper()
 	select {
@@ -112,7 +112,7 @@ func (e *env) losePowerAt(moment <-chan struct{}, trigger *local.Node, nodes ...
 		n.SendKill()
 	}
 	for _, n := range nodes {
-		e.disks[n].Fail() // so that the process can end
+		e.disks[n].Fail() // unblocks the process, so that it can exit
 		n.Kill()
 	}
 	for _, n := range nodes {
@@ -120,7 +120,7 @@ func (e *env) losePowerAt(moment <-chan struct{}, trigger *local.Node, nodes ...
 	}
 }
 
-// remount gives a node that does not run another disk.
+// remount replaces the disk of a stopped node.
 func (e *env) remount(n *local.Node, with *faultfs.Disk) {
 	e.Helper()
 	d := e.disks[n]
@@ -134,9 +134,10 @@ func (e *env) remount(n *local.Node, with *faultfs.Disk) {
 	d.Mount = m
 }
 
-// frequentCheckpointFlags are flags that make checkpoints frequent.
+// frequentCheckpointFlags returns node flags for small checkpoints, at a random short interval.
 func frequentCheckpointFlags(e *env) []string {
-	return []string{"--checkpoint-bytes", fmt.Sprint(64 << 10), "--checkpoint-every", fmt.Sprint(e.randomDuration(20*time.Millisecond, time.Second))}
+	every := e.randomDuration(20*time.Millisecond, time.Second)
+	return []string{"--checkpoint-bytes", fmt.Sprint(64 << 10), "--checkpoint-every", every.String()}
 }
 
 func powerLossNode(e *env) {
@@ -192,16 +193,17 @@ func powerLossJoin(e *env) {
 	}
 }
 
-// powerLossInstants records what a node does to its disk, and then looks at what
-// would have been left at many moments.
+// powerLossInstants records all changes to a node's disk. It then replays them up to 150 random
+// points, simulates a power loss at each, and starts a node on what is left.
 func powerLossInstants(e *env) {
-	e.start(setup{nodes: 1, senders: -1, faultyDisks: true, recordDisks: true, args: frequentCheckpointFlags(e)})
+	e.start(setup{nodes: 1, noLoad: true, faultyDisks: true, recordDisks: true, args: frequentCheckpointFlags(e)})
 	n := e.Nodes()[0]
 	d := e.disks[n].Disk()
 	type event struct {
-		at, mail int
-		term     uint64
-	} // what was acknowledged, and the term, when so many changes had been made
+		at   int    // number of changes to the disk so far
+		mail int    // number of messages acknowledged by then
+		term uint64 // the node's term, or 0 if it was not read
+	}
 	var events []event
 	s := harness.NewClient(e.T, n.Client)
 	session := s.Session()
@@ -243,7 +245,7 @@ func powerLossInstants(e *env) {
 			e.Fatal(err)
 		}
 		refused, err := runSingleNode(filepath.Join(to, "data"), e.rng, func(ctx context.Context, n *node.Node) error {
-			if want.mail == 0 { // perhaps it has not even been in a cluster; then it begins a new one
+			if want.mail == 0 { // the node may not even have been bootstrapped yet
 				return nil
 			}
 			for i, b := range harness.ReadInbox(e.T, n, "sleeper") {
@@ -273,7 +275,7 @@ func powerLossInstants(e *env) {
 	e.remarks = append(e.remarks, fmt.Sprintf("%d changes recorded", all))
 }
 
-// messageBody is the text of a message by its number.
+// messageBody returns the text of message n. The length varies with n.
 func messageBody(n int) string {
 	return fmt.Sprintf("message %d %s", n, strings.Repeat("x", n*37%2000))
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// processScenarios are about what happens to processes.
+// processScenarios returns the scenarios in which processes are killed, paused or restarted.
 func processScenarios() []scenario {
 	return []scenario{
 		{
@@ -118,11 +118,10 @@ func pauseLeader(e *env, times int, d time.Duration) {
 	}
 }
 
-// longestGap is the longest time without an acknowledgement while something is
-// done.
+// longestGap calls do, and returns the longest time without an acknowledgement meanwhile.
 func (e *env) longestGap(do func()) time.Duration {
 	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel() // also when do gives up
+	defer cancel() // also if do calls Fatal
 	gap := make(chan time.Duration, 1)
 	go func() {
 		var longest time.Duration
@@ -153,7 +152,7 @@ func stopLeader(e *env) {
 	e.healed()
 }
 
-// stopGracefully stops a node in order, and wants writing to go on meanwhile.
+// stopGracefully stops a node with SIGTERM, and checks that commits pause for at most 5 s meanwhile.
 func (e *env) stopGracefully(n *local.Node) {
 	e.Helper()
 	gap := e.longestGap(func() {
@@ -191,7 +190,7 @@ func restartBKillC(e *env) {
 		e.fault("kill follower", "%s", b.Name)
 		b.Kill()
 		e.load.AwaitAcks(2000)
-		time.Sleep(e.randomDuration(0, 5*time.Second)) // the leader tries less and less often to reach it
+		time.Sleep(e.randomDuration(0, 5*time.Second)) // let the leader's reconnect backoff grow
 		e.startNode(b)
 		e.fault("kill follower", "%s", c.Name)
 		c.Kill()
@@ -205,8 +204,8 @@ func restartBKillC(e *env) {
 	e.healed()
 }
 
-// restartStorm counts the seconds in which a majority runs, and those of them in
-// which something is committed.
+// restartStorm kills and restarts random nodes. Of the seconds in which a majority is up, nine in ten
+// must see a commit.
 func restartStorm(e *env) {
 	nodes := 3 + 2*e.rng.IntN(2)
 	e.start(setup{nodes: nodes})
@@ -215,8 +214,8 @@ func restartStorm(e *env) {
 	if *harness.Long {
 		length = 10 * time.Minute
 	}
-	back := make(map[*local.Node]time.Time) // when those that are down start again
-	starting := make(map[*local.Node]bool)  // and whose port does not answer yet
+	back := make(map[*local.Node]time.Time) // killed nodes, and when to restart them
+	starting := make(map[*local.Node]bool)  // restarted nodes whose peer port is not open yet
 	quorate := func() bool {
 		for n := range starting {
 			if conn, err := net.Dial("tcp", n.Peer); err == nil {
@@ -232,7 +231,8 @@ func restartStorm(e *env) {
 		acked, whole := e.load.Acked.Load(), quorate()
 		for second := time.Now(); time.Since(second) < time.Second; time.Sleep(5 * time.Millisecond) {
 			now := time.Now()
-			if n := e.Nodes()[e.rng.IntN(nodes)]; now.After(kill) {
+			n := e.Nodes()[e.rng.IntN(nodes)]
+			if now.After(kill) {
 				if n.PID() != 0 {
 					e.fault("kill", "%s", n.Name)
 					n.Kill()
@@ -274,7 +274,7 @@ func restartStorm(e *env) {
 	}
 }
 
-// slowFollower compares how long sending takes with and without.
+// slowFollower compares the p99 latency of sending before, while and after a follower is slow.
 func slowFollower(e *env) {
 	e.start(setup{senders: 1, mailboxes: 2})
 	n := e.follower()

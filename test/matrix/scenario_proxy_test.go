@@ -12,8 +12,8 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// proxyScenarios are about connections: a proxy stands in front of every node's client
-// port, or of its port for other nodes.
+// proxyScenarios returns the scenarios with faulty TCP connections. A proxy in front of each node's
+// client port or peer port injects the faults.
 func proxyScenarios() []scenario {
 	return []scenario{
 		{
@@ -67,7 +67,7 @@ func proxyScenarios() []scenario {
 	}
 }
 
-// side is whose connections go through proxies.
+// side selects the connections that go through proxies: those of clients, or those between nodes.
 type side string
 
 const (
@@ -79,14 +79,14 @@ const (
 type proxied struct {
 	e       *env
 	side    side
-	proxies map[string]*proxy.Proxy // what goes to each node
+	proxies map[string]*proxy.Proxy // by node name
 }
 
 // startProxied starts a cluster with proxies in front of its nodes.
 func startProxied(e *env, s setup, whose side) *proxied {
 	e.Helper()
 	p := &proxied{e, whose, make(map[string]*proxy.Proxy)}
-	at := make(map[string]string) // proxies' addresses by nodes'
+	at := make(map[string]string) // proxy address by node address
 	s.prepare = func(c *local.Cluster) {
 		for _, n := range c.Nodes() {
 			behind := n.Client
@@ -129,16 +129,17 @@ func (p *proxied) setAll(f proxy.Fault) {
 	}
 }
 
-// pickRandom is the proxy of a random node, and its name.
+// pickRandom returns the proxy and the name of a random node.
 func (p *proxied) pickRandom() (*proxy.Proxy, string) {
 	n := p.e.Nodes()[p.e.rng.IntN(len(p.e.Nodes()))]
 	return p.proxies[n.Name], n.Name
 }
 
-// kind names what happens to connections.
+// kind returns the name under which a fault on this side is counted.
 func (p *proxied) kind(what string) string { return fmt.Sprintf("%s %s", p.side, what) }
 
-// delay delays everything by each of several times, each for as long as d.
+// delay applies each of the delays in by for the duration d. Commits must not pause for longer than
+// most.
 func (p *proxied) delay(d, most time.Duration, by ...time.Duration) {
 	e := p.e
 	for _, late := range by {
@@ -156,11 +157,12 @@ func (p *proxied) delay(d, most time.Duration, by ...time.Duration) {
 	e.healed()
 }
 
-// resets breaks connections of one random node after the other.
+// resets keeps breaking the connections of random nodes, for the duration d.
 func (p *proxied) resets(d time.Duration) {
 	e := p.e
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(e.randomDuration(50*time.Millisecond, 350*time.Millisecond)) {
-		if px, name := p.pickRandom(); e.rng.IntN(2) == 0 {
+		px, name := p.pickRandom()
+		if e.rng.IntN(2) == 0 {
 			e.fault(p.kind("connections torn"), "%s: %d", name, px.Tear())
 		} else {
 			e.fault(p.kind("connections reset"), "%s: %d", name, px.Reset())
@@ -177,7 +179,9 @@ func halfOpen(e *env, whose side) {
 			n = e.follower()
 		}
 		how := [][2]bool{{true, false}, {false, true}, {true, true}}[e.rng.IntN(3)]
-		e.fault(p.kind("connections half-open"), "%s: %d, requests %v, answers %v", n.Name, p.proxies[n.Name].Stall(how[0], how[1]), how[0], how[1])
+		requests, answers := how[0], how[1]
+		stalled := p.proxies[n.Name].Stall(requests, answers)
+		e.fault(p.kind("connections half-open"), "%s: %d, requests %v, answers %v", n.Name, stalled, requests, answers)
 		gap := e.longestGap(func() {
 			time.Sleep(e.randomDuration(2*time.Second, 4*time.Second))
 			e.load.AcksWithin(commitsWithin)
@@ -189,13 +193,13 @@ func halfOpen(e *env, whose side) {
 		e.load.AwaitAcks(500)
 	}
 	e.healed()
-	for _, px := range p.proxies { // nodes keep what is silent for longer than this row takes
+	for _, px := range p.proxies { // nodes would keep the stalled connections beyond the end of the run
 		px.Reset()
 	}
 }
 
-// answersLost lets commands through and not their answers, and then breaks the
-// connections: whoever sent them cannot know how they fared.
+// answersLost passes commands on but withholds their answers, and then resets the connections. The
+// senders cannot know the outcome, and must retry.
 func (p *proxied) answersLost(times int) {
 	e := p.e
 	for range times {

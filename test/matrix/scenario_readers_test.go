@@ -29,16 +29,16 @@ import (
 	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
-// readerFailoverLimit is the time in which a reader continues at another node when its node is cut off.
+// readerFailoverLimit is how soon a reader must continue at another node when its own is partitioned.
 const readerFailoverLimit = 8 * time.Second
 
-// readers are connected to one node, each in another way, and read #lobby.
+// readers is a set of clients, one for each protocol, that read #lobby at the same node.
 type readers struct {
 	*env
 	node *local.Node
 	dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	got  chan string       // "WAY TEXT": a message, or why the stream has ended
-	all  map[string]string // what each way has brought
+	got  chan string       // "PROTOCOL TEXT", where the text is a message or the error that ended the stream
+	all  map[string]string // all text received so far, by protocol
 }
 
 // cutReaders cuts off a node that has readers, four times: the leader, and a follower in both directions and
@@ -112,7 +112,12 @@ func (r *readers) want(within time.Duration, texts map[string]string) {
 }
 
 func (r *readers) client(ctx context.Context, user string, anyNode bool) {
-	c := harness.NewClientWith(r.T, client.Config{Servers: []string{r.node.Client}, Any: anyNode, Dial: r.dial, Events: func(ev client.Event) { r.note("%s: %v", user, ev) }})
+	c := harness.NewClientWith(r.T, client.Config{
+		Servers: []string{r.node.Client},
+		Any:     anyNode,
+		Dial:    r.dial,
+		Events:  func(ev client.Event) { r.note("%s: %v", user, ev) },
+	})
 	go func() {
 		for m, err := range c.Watch(ctx, user, 0) {
 			r.got <- fmt.Sprintf("client %s %v", m.Body, err)
@@ -144,7 +149,8 @@ func (r *readers) grpc(ctx context.Context, user string) {
 }
 
 func (r *readers) json(ctx context.Context, user string) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+r.node.Client+"/parley.v1.ChatService/Watch", strings.NewReader(`{"user":"`+user+`"}`))
+	url := "http://" + r.node.Client + "/parley.v1.ChatService/Watch"
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(`{"user":"`+user+`"}`))
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -191,8 +197,8 @@ func (r *readers) webClient(ctx context.Context, browser context.Context, user s
 	}()
 }
 
-// startSOCKSProxy starts a SOCKS proxy for a browser, and returns its address. It connects only to addresses of the form
-// 10.77.0.1:3000, because a browser also looks for updates of its own.
+// startSOCKSProxy starts a SOCKS5 proxy that lets a browser dial into a network namespace, and
+// returns its address. It accepts only IP addresses, to block the browser's own update checks.
 func (e *env) startSOCKSProxy(dial func(ctx context.Context, network, addr string) (net.Conn, error)) string {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -23,8 +23,8 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// resourceScenarios are about what there is too little of: memory, descriptors, readers
-// that read.
+// resourceScenarios returns the scenarios with scarce memory or file descriptors, and with idle or
+// slow readers.
 func resourceScenarios() []scenario {
 	return []scenario{
 		{
@@ -62,7 +62,7 @@ var needProc = requirement{"`/proc`", func() string {
 	return ""
 }}
 
-// needDescriptors is a limit of this process on open files.
+// needDescriptors requires that this process may open at least so many files (RLIMIT_NOFILE).
 func needDescriptors(least int) requirement {
 	return requirement{fmt.Sprintf("%d descriptors", least), func() string {
 		limits, err := os.ReadFile("/proc/self/limits")
@@ -78,15 +78,15 @@ func needDescriptors(least int) requirement {
 	}}
 }
 
-// wrapNodes starts nodes by way of another program.
+// wrapNodes returns a configuration change that prefixes each node's command line, such as with prlimit.
 func wrapNodes(by ...string) func(*local.Config) {
 	return func(cfg *local.Config) {
 		cfg.Wrap = func(_ string, argv []string) []string { return append(by[:len(by):len(by)], argv...) }
 	}
 }
 
-// sendBulk sends messages to a mailbox, many at a time, and returns how many were taken
-// and how many refused for which reason.
+// sendBulk sends n messages of size bytes, 512 at a time. It returns how many were accepted, and
+// how many failed with each error text.
 func (e *env) sendBulk(to string, n, size int) (taken int64, refused map[string]int) {
 	e.Helper()
 	var mu sync.Mutex
@@ -163,16 +163,16 @@ func exhaustDescriptors(e *env) {
 		var conns []net.Conn
 		gap := e.longestGap(func() {
 			for range 600 {
-				from := net.Dialer{LocalAddr: newAddress(), Timeout: 100 * time.Millisecond} // one address gets fewer
+				from := net.Dialer{LocalAddr: newAddress(), Timeout: 100 * time.Millisecond} // a single address would hit its own limit first
 				conn, err := from.Dial("tcp", n.Client)
 				if err != nil {
-					break // not even the system takes more
+					break // the listen backlog is full
 				}
 				conns = append(conns, conn)
 			}
 			time.Sleep(10 * time.Second)
 		})
-		// Half of so few are for clients, the others for the node.
+		// With so low a limit, clients get half of the descriptors, and the node reserves the rest.
 		if open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.PID())); err != nil || len(open) < 100 || len(open) > 190 {
 			e.Errorf("%s has %d open descriptors, want 100 that clients use up, and some of the others left: %v", n.Name, len(open), err)
 		}
@@ -193,7 +193,7 @@ func exhaustDescriptors(e *env) {
 	}
 }
 
-// dialSlowReader connects as a user with the classic protocol and takes nothing in.
+// dialSlowReader connects as a user with the classic protocol, and never reads.
 func dialSlowReader(addr, user string) (net.Conn, error) {
 	conn, err := net.DialTimeout("tcp", addr, wait.Timeout)
 	if err != nil {
@@ -258,7 +258,7 @@ func manyReaders(e *env) {
 	e.healed()
 }
 
-// residentMemory is the memory that each node has, in bytes.
+// residentMemory returns each node's resident set size in bytes, by name.
 func (e *env) residentMemory() map[string]int {
 	all := make(map[string]int)
 	for _, n := range e.Nodes() {
@@ -267,7 +267,7 @@ func (e *env) residentMemory() map[string]int {
 	return all
 }
 
-// memoryGrowth is the most by which a node has more memory than before.
+// memoryGrowth returns the largest increase of any node's resident memory since before, in bytes.
 func (e *env) memoryGrowth(before map[string]int) (most int) {
 	for name, now := range e.residentMemory() {
 		most = max(most, now-before[name])
@@ -275,7 +275,7 @@ func (e *env) memoryGrowth(before map[string]int) (most int) {
 	return most
 }
 
-// wantGrowthBelow wants nodes not to have grown by too much.
+// wantGrowthBelow reports the memory growth, and fails the run if it exceeds most bytes.
 func (e *env) wantGrowthBelow(grown, most int) {
 	e.Helper()
 	e.remarks = append(e.remarks, fmt.Sprintf("grown by %d MiB", grown>>20))
@@ -321,8 +321,8 @@ func neverAcknowledged(e *env) {
 	e.healed()
 }
 
-// watchWithoutAck watches a mailbox and acknowledges nothing. It counts what it is shown, and
-// keeps the ID of the last message.
+// watchWithoutAck watches a mailbox and never acknowledges. It returns a counter of the received
+// messages, and the ID of the last one.
 func (e *env) watchWithoutAck(c *client.Client, user string) (shown *atomic.Int64, last *atomic.Uint64) {
 	shown, last = new(atomic.Int64), new(atomic.Uint64)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -344,7 +344,7 @@ func (e *env) watchWithoutAck(c *client.Client, user string) (shown *atomic.Int6
 	return shown, last
 }
 
-// dirSize is how many bytes the files of a directory take.
+// dirSize returns the total size of the files below dir.
 func dirSize(dir string) (size int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
@@ -359,7 +359,7 @@ func dirSize(dir string) (size int64) {
 
 func idleWebClients(e *env) {
 	const pages, users = 5000, 250
-	e.start(setup{senders: -1})
+	e.start(setup{noLoad: true})
 	setup, n := harness.NewClient(e.T, e.Servers()...).Session(), e.leader()
 	for i := range users {
 		harness.MustDo(e.T, setup, parley.CreateUser{Name: fmt.Sprint("page", i)})

@@ -18,7 +18,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// restoreScenarios are about copies of data that come back.
+// restoreScenarios returns the scenarios in which a cluster is recovered from an old copy of its data.
 func restoreScenarios() []scenario {
 	return []scenario{{
 		name: "restore", fault: "a node's data is copied, more is sent, and the cluster is recovered from the copy; then a node starts with its old data",
@@ -27,12 +27,12 @@ func restoreScenarios() []scenario {
 }
 
 func restoreCopy(e *env) {
-	e.start(setup{senders: -1})
+	e.start(setup{noLoad: true})
 	c := harness.NewClientWith(e.T, client.Config{Servers: e.Servers(), Dial: e.Dial})
 	defer c.Close()
 	s := parley.NewSession(c)
 	harness.MustDo(e.T, s, parley.CreateUser{Name: "ann"})
-	var log atomic.Pointer[check.Log] // of the messages that are sent now
+	var log atomic.Pointer[check.Log] // where new messages are logged: before, and later after
 	before, after := check.NewLog(), check.NewLog()
 	log.Store(before)
 	stop := make(chan struct{})
@@ -63,7 +63,8 @@ func restoreCopy(e *env) {
 				if err != nil {
 					break
 				}
-				if at = m.ID; m.From == "after" {
+				at = m.ID
+				if m.From == "after" {
 					reader.Deliver(m)
 				}
 			}
@@ -110,11 +111,12 @@ func restoreCopy(e *env) {
 		e.startNode(old, "--join")
 	}
 	e.awaitReady()
-	e.allowExit(harness.OtherNodes(e.Cluster, n)[0], false) // only now, because its end is reported a little later
+	e.allowExit(harness.OtherNodes(e.Cluster, n)[0], false) // only now, because its exit is reported asynchronously
 	acked(after, after.Verdict().Acknowledged+200)
 	close(stop)
 	load.Wait()
-	for end := time.Now().Add(wait.Timeout); after.Missing() > 0 && time.Now().Before(end); time.Sleep(10 * time.Millisecond) { // between polls
+	for end := time.Now().Add(wait.Timeout); after.Missing() > 0 && time.Now().Before(end); {
+		time.Sleep(10 * time.Millisecond) // between polls
 	}
 	stopReading()
 	reading.Wait()

@@ -20,7 +20,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// upgradeScenarios are about nodes with different programs.
+// upgradeScenarios returns the scenarios in which nodes run different binaries.
 func upgradeScenarios() []scenario {
 	return []scenario{{
 		name: "upgrade", fault: "nodes get a newer program one by one, the old one again, and the newer one for good; then one goes back",
@@ -29,7 +29,8 @@ func upgradeScenarios() []scenario {
 	}}
 }
 
-// buildVersion2 is a program from the same source that can do a made-up version 2 of the state.
+// buildVersion2 builds a binary that supports a made-up version 2 of the state, by applying
+// test/testdata/version2.edits to the source.
 var buildVersion2 = sync.OnceValues(func() (string, error) {
 	text, err := os.ReadFile("../testdata/version2.edits")
 	if err != nil {
@@ -62,10 +63,10 @@ var buildVersion2 = sync.OnceValues(func() (string, error) {
 	return binary, nil
 })
 
-// nodeBinaries has the programs of nodes. The others run the program under test.
+// nodeBinaries maps node names to binaries. Nodes that are not listed run the binary under test.
 type nodeBinaries map[string]string
 
-// wrap changes the command line of a node to its program.
+// wrap is a local.Config.Wrap that starts each node with its binary.
 func (i nodeBinaries) wrap(node string, argv []string) []string {
 	argv[0] = cmp.Or(i[node], argv[0])
 	return argv
@@ -78,7 +79,8 @@ func upgrade(e *env) {
 	}
 	programs := nodeBinaries{}
 	e.start(setup{configure: func(cfg *local.Config) { cfg.Wrap = programs.wrap }})
-	// each gives the nodes a program one by one, in any order, and calls between before the last one.
+	// each restarts the nodes with a binary, one by one in random order. It calls between before the
+	// last one.
 	each := func(kind, program string, between func(last *local.Node)) {
 		e.Helper()
 		nodes := slices.Clone(e.Nodes())
@@ -112,7 +114,7 @@ func upgrade(e *env) {
 	}
 	e.wantPraise(e.follower(), `{"praises":1}`)
 	e.wantPraise(e.leader(), `{"praises":2}`)
-	for _, n := range e.Nodes() { // what they have applied comes from their checkpoints now
+	for _, n := range e.Nodes() { // after a restart, the count must come from the checkpoint
 		if err := n.Stop(e.Context()); err != nil {
 			e.Error(err)
 		}
@@ -153,7 +155,7 @@ func upgrade(e *env) {
 	e.wantPraise(old, `{"praises":4}`)
 	e.healed()
 
-	// A new cluster has no previous program to go back to, and needs nobody to raise its version.
+	// A new cluster starts at the newest version, because it has no older binary to roll back to.
 	c, err := local.New(e.Context(), local.Config{Binary: newer, Dir: filepath.Join(e.dir, "new"), Nodes: 1})
 	if err != nil {
 		e.Fatal(err)
@@ -166,7 +168,7 @@ func upgrade(e *env) {
 	e.wantPraise(c.Nodes()[0], `{"praises":1}`)
 }
 
-// wantPraise runs the new command at a node, and waits for the answer or the refusal.
+// wantPraise runs praise, the command that version 2 adds, until its result or refusal contains want.
 func (e *env) wantPraise(n *local.Node, want string) {
 	e.Helper()
 	harness.Eventually(e.T, func() error {
@@ -174,7 +176,7 @@ func (e *env) wantPraise(n *local.Node, want string) {
 		switch {
 		case strings.Contains(said, want):
 			return nil
-		case strings.Contains(said, "praises"): // another one would change the number
+		case strings.Contains(said, "praises"): // it succeeded, so a retry would change the count
 			e.Fatalf("praise at %s: %s, want %s", n.Name, said, want)
 		}
 		return fmt.Errorf("praise at %s: %s, want %s", n.Name, said, want)

@@ -23,7 +23,7 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// yearScenarios are about what happens to a cluster that runs for years.
+// yearScenarios returns the scenarios for a cluster that runs for years.
 func yearScenarios() []scenario {
 	return []scenario{
 		{
@@ -38,7 +38,7 @@ func yearScenarios() []scenario {
 	}
 }
 
-// earlierCommit returns the commit that this program must work with.
+// earlierCommit returns the commit whose binary must be able to share a cluster with the current one.
 func earlierCommit() (string, error) {
 	b, err := os.ReadFile("../testdata/earlier-commit")
 	return strings.TrimSpace(string(b)), err
@@ -55,7 +55,7 @@ var needEarlier = requirement{"the commit in testdata/earlier-commit", func() st
 	return ""
 }}
 
-// buildEarlierBinary builds the program of the earlier commit.
+// buildEarlierBinary builds the binary of earlierCommit.
 var buildEarlierBinary = sync.OnceValues(func() (string, error) {
 	commit, err := earlierCommit()
 	if err != nil {
@@ -97,7 +97,7 @@ func yearOfWork(e *env) {
 		acts = append(acts, name)
 		e.remarks = append(e.remarks, fmt.Sprintf("%s %v", name, e.longestGap(do).Round(time.Millisecond)))
 	}
-	nodes := slices.Clone(e.Nodes()) // the members; a node that was removed is not there
+	nodes := slices.Clone(e.Nodes()) // the current members
 	follower := func() *local.Node { return nodes[(slices.Index(nodes, e.leader())+1)%len(nodes)] }
 
 	act("upgrade", func() {
@@ -125,7 +125,7 @@ func yearOfWork(e *env) {
 			e.wantCertificateRevoked(n)
 		}
 	})
-	const written, private = 400, "what carl has written" // with all copies, more than one step of an erasure
+	const written, private = 400, "what carl has written" // with all copies, enough for an erasure of several steps
 	act("leave", func() {
 		harness.MustDo(e.T, diary.Session(), parley.CreateUser{Name: "carl"})
 		harness.MustDo(e.T, diary.Session(), parley.CreateUser{Name: "friend"})
@@ -202,7 +202,7 @@ func yearOfWork(e *env) {
 	e.healed()
 }
 
-// rollBackNode copies the machine of a follower, and later puts the copy back. The leader must say so.
+// rollBackNode rolls a follower's data back to an earlier copy. The leader's status must report it.
 func (e *env) rollBackNode(n *local.Node) {
 	e.Helper()
 	run := func() {
@@ -250,8 +250,8 @@ func (e *env) stopAndWipe(nodes ...*local.Node) {
 	}
 }
 
-// wantCertificateRevoked checks that a removed node, which may have been stolen, cannot join with its old certificate.
-// Then it gets a new one.
+// wantCertificateRevoked checks that a removed node, which may have been stolen, cannot join with its
+// old certificate. Then it issues a new one.
 func (e *env) wantCertificateRevoked(n *local.Node) {
 	e.Helper()
 	e.startNode(n, "--join")
@@ -289,7 +289,8 @@ func (e *env) join(nodes ...*local.Node) {
 	}
 }
 
-// startNewGeneration begins a new generation of the cluster with a node that is the only one.
+// startNewGeneration stops n, runs parley recover or parley restore on its data, and starts it as the
+// only node of the new cluster.
 func (e *env) startNewGeneration(n *local.Node, command ...string) {
 	e.Helper()
 	if err := n.Stop(e.Context()); err != nil {
@@ -309,7 +310,7 @@ func fullLoad(e *env) {
 	if *harness.Long {
 		length = 10 * time.Minute
 	}
-	e.start(setup{senders: -1})
+	e.start(setup{noLoad: true})
 	e.fault("full load", "")
 	half := make(map[string]int64) // sizes of the logs in the first half
 	most := make(map[string]int64)
@@ -336,7 +337,8 @@ func fullLoad(e *env) {
 			}
 		},
 	})
-	if e.delivery = report.Verdict; err != nil || !report.OK() {
+	e.delivery = report.Verdict
+	if err != nil || !report.OK() {
 		e.Errorf("%v, %v: %q", err, report.Verdict, report.Problems)
 	}
 	for _, n := range e.Nodes() {

@@ -12,7 +12,7 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// RunParley runs the program to its end and returns its exit status and output.
+// RunParley runs the parley binary until it exits, and returns its exit status and output.
 func RunParley(t *testing.T, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*wait.Timeout)
@@ -32,7 +32,7 @@ func RunParley(t *testing.T, args ...string) (status int, stdout, stderr string)
 	return status, out.String(), errs.String()
 }
 
-// AdminSocket is a node's admin socket.
+// AdminSocket returns the path of a node's admin socket.
 func AdminSocket(n *local.Node) string { return filepath.Join(n.Data, "admin.sock") }
 
 // RunAdmin runs an administrative command against a node's socket.
@@ -41,7 +41,7 @@ func RunAdmin(t *testing.T, n *local.Node, args ...string) (status int, stdout, 
 	return RunParley(t, append(args, "--admin-socket", AdminSocket(n))...)
 }
 
-// MustAdmin is admin for what must succeed.
+// MustAdmin is like RunAdmin, but fails the test unless the exit status is 0. It returns stdout.
 func MustAdmin(t *testing.T, n *local.Node, args ...string) string {
 	t.Helper()
 	status, out, errs := RunAdmin(t, n, args...)
@@ -51,7 +51,8 @@ func MustAdmin(t *testing.T, n *local.Node, args ...string) string {
 	return out
 }
 
-// WantAdminRefused is admin for what must not, for a reason.
+// WantAdminRefused runs an administrative command, and expects exit status 1 and the text why on
+// stderr.
 func WantAdminRefused(t *testing.T, n *local.Node, why string, args ...string) {
 	t.Helper()
 	status, out, errs := RunAdmin(t, n, args...)

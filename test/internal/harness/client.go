@@ -17,7 +17,7 @@ func NewClient(t *testing.T, servers ...string) *client.Client {
 	return NewClientWith(t, client.Config{Servers: servers})
 }
 
-// NewClientWith is NewClient with more to say about it.
+// NewClientWith is like NewClient, but takes a configuration.
 func NewClientWith(t *testing.T, cfg client.Config) *client.Client {
 	t.Helper()
 	c, err := client.New(cfg)
@@ -28,7 +28,7 @@ func NewClientWith(t *testing.T, cfg client.Config) *client.Client {
 	return c
 }
 
-// MustDo runs a command and fails the test unless it is answered with CodeOK.
+// MustDo runs a command and fails the test unless the result is CodeOK.
 func MustDo(t *testing.T, s *parley.Session, c parley.Command) parley.Result {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
@@ -43,7 +43,7 @@ func MustDo(t *testing.T, s *parley.Session, c parley.Command) parley.Result {
 	return r
 }
 
-// ReadInbox reads all unread mail of a user without acknowledging it.
+// ReadInbox returns the bodies of all messages in a user's mailbox, without acknowledging them.
 func ReadInbox(t *testing.T, s parley.Service, user string) (bodies []string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)

@@ -15,19 +15,22 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// SlowElectionFlags are flags for nodes on a busy machine. With the default, a short wait for a processor costs an election.
+// SlowElectionFlags returns node flags with a long heartbeat timeout. With the default, a short
+// wait for a processor on a busy machine would cause an election.
 func SlowElectionFlags() []string { return []string{"--heartbeat-timeout", "3s"} }
 
-// LongTimeoutFlags are flags for tests whose clients do not try again. A second election takes longer than the default.
+// LongTimeoutFlags returns node flags for tests whose clients do not retry. The default command
+// timeout is too short for a failover that needs a second election.
 func LongTimeoutFlags() []string { return []string{"--command-timeout", wait.Timeout.String()} }
 
-// StartCluster starts a cluster that is stopped when the test ends.
+// StartCluster starts a cluster with SlowElectionFlags and args, and waits until it is ready. It is
+// stopped when the test ends; a failed test prints the end of each node's log.
 func StartCluster(t *testing.T, nodes int, args ...string) *local.Cluster {
 	t.Helper()
 	return StartClusterWith(t, local.Config{Nodes: nodes, Args: args})
 }
 
-// StartClusterWith is StartCluster with more to say about it.
+// StartClusterWith is like StartCluster, but takes a configuration. It sets cfg.Binary and cfg.Dir.
 func StartClusterWith(t *testing.T, cfg local.Config) *local.Cluster {
 	t.Helper()
 	cfg.Binary, cfg.Dir, cfg.Args = Binary, t.TempDir(), append(SlowElectionFlags(), cfg.Args...)
@@ -51,6 +54,7 @@ func StartClusterWith(t *testing.T, cfg local.Config) *local.Cluster {
 	return c
 }
 
+// WaitReady waits until the cluster is ready, and fails the test after wait.Timeout.
 func WaitReady(t *testing.T, c *local.Cluster) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
@@ -84,7 +88,7 @@ func Leader(t *testing.T, c *local.Cluster) *local.Node {
 	return found
 }
 
-// OtherNodes returns the nodes of the cluster but one.
+// OtherNodes returns all nodes of the cluster except the given one.
 func OtherNodes(c *local.Cluster, but *local.Node) []*local.Node {
 	var ns []*local.Node
 	for _, n := range c.Nodes() {
@@ -95,7 +99,7 @@ func OtherNodes(c *local.Cluster, but *local.Node) []*local.Node {
 	return ns
 }
 
-// WaitVoters waits until a number of members can be reached and vote.
+// WaitVoters waits until the cluster has exactly n nodes, and all of them are reachable voters.
 func WaitVoters(t *testing.T, servers []string, n int) {
 	t.Helper()
 	cl := NewClient(t, servers...)
@@ -118,7 +122,9 @@ func WaitVoters(t *testing.T, servers []string, n int) {
 	})
 }
 
-// SetNodeBinary has the nodes run by another program than the one that makes their certificates.
+// SetNodeBinary makes the nodes run another binary than cfg.Binary, which still creates their
+// certificates. If that is the test binary, os.Args[0], the nodes accept the test-only flags of
+// runNode.
 func SetNodeBinary(cfg *local.Config, program string) {
 	wrap := cfg.Wrap
 	cfg.Wrap = func(node string, argv []string) []string {
@@ -130,7 +136,8 @@ func SetNodeBinary(cfg *local.Config, program string) {
 	}
 }
 
-// SaveDataDir kills a node and copies its data. putBack kills the node again, and replaces its data by the copy.
+// SaveDataDir kills a node and copies its data directory. putBack kills the node again and replaces
+// its data with that copy.
 func SaveDataDir(t *testing.T, n *local.Node) (putBack func()) {
 	t.Helper()
 	n.Kill()
@@ -147,7 +154,7 @@ func SaveDataDir(t *testing.T, n *local.Node) (putBack func()) {
 	}
 }
 
-// ResidentMemory is the resident memory of a process in bytes.
+// ResidentMemory returns the resident set size of a process in bytes. Without /proc, it skips the test.
 func ResidentMemory(t *testing.T, pid int) int {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))

@@ -14,28 +14,39 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// FileClient is a node as a user of files sees it.
+// FileClient uploads and downloads files through the HTTP API of one node.
 type FileClient struct {
 	T     *testing.T
-	URL   string
+	URL   string // scheme, host and port
 	HTTP  *http.Client
-	Login string // USER:PASSWORD, a token, or ""
+	Login string // USER:PASSWORD, a token, or "" for an anonymous client
 }
 
+// NewFileClient returns a FileClient for a node. It uses HTTPS if cfg.TLS is set.
 func NewFileClient(t *testing.T, cfg client.Config, n *local.Node, login string) FileClient {
-	s := FileClient{t, "http://" + n.Client, &http.Client{Transport: &http.Transport{TLSClientConfig: cfg.TLS, DisableKeepAlives: true}}, login}
+	transport := &http.Transport{TLSClientConfig: cfg.TLS, DisableKeepAlives: true}
+	s := FileClient{t, "http://" + n.Client, &http.Client{Transport: transport}, login}
 	if cfg.TLS != nil {
 		s.URL = "https://" + n.Client
 	}
 	return s
 }
 
-func (s FileClient) As(login string) FileClient { s.Login = login; return s }
+// As returns a copy of the client with another login.
+func (s FileClient) As(login string) FileClient {
+	s.Login = login
+	return s
+}
 
-// do makes a request until the node has an answer. With a body, it is a POST.
+// do makes a GET request, or a POST if there is a body. It retries after network errors and the
+// statuses 503 and 504.
 func (s FileClient) do(path, body string, header ...string) (answer *http.Response, text string) {
+	method := http.MethodGet
+	if body != "" {
+		method = http.MethodPost
+	}
 	Eventually(s.T, func() (err error) {
-		r, _ := http.NewRequest(map[bool]string{true: "GET", false: "POST"}[body == ""], s.URL+path, strings.NewReader(body))
+		r, _ := http.NewRequest(method, s.URL+path, strings.NewReader(body))
 		if user, password, ok := strings.Cut(s.Login, ":"); ok {
 			r.SetBasicAuth(user, password)
 		} else if s.Login != "" {
@@ -49,7 +60,8 @@ func (s FileClient) do(path, body string, header ...string) (answer *http.Respon
 		}
 		defer answer.Body.Close()
 		b, err := io.ReadAll(answer.Body)
-		if text = string(b); answer.StatusCode == http.StatusServiceUnavailable || answer.StatusCode == http.StatusGatewayTimeout {
+		text = string(b)
+		if answer.StatusCode == http.StatusServiceUnavailable || answer.StatusCode == http.StatusGatewayTimeout {
 			return fmt.Errorf("%s: %s", path, b)
 		}
 		return err
@@ -57,6 +69,8 @@ func (s FileClient) do(path, body string, header ...string) (answer *http.Respon
 	return answer, text
 }
 
+// Want requests path, with POST if there is a body, and expects a response with this status that
+// contains part. header has pairs of name and value. It returns the response's header and body.
 func (s FileClient) Want(status int, part, path, body string, header ...string) (http.Header, string) {
 	s.T.Helper()
 	answer, text := s.do(path, body, header...)
@@ -66,7 +80,8 @@ func (s FileClient) Want(status int, part, path, body string, header ...string) 
 	return answer.Header, text
 }
 
-// Upload returns the ID of a file that says that it is a picture.
+// Upload uploads content as graph.png with the type image/png, and returns the file's ID. query is
+// appended to the URL, and must be empty or begin with "&".
 func (s FileClient) Upload(query, content string) string {
 	var f parley.File
 	_, text := s.Want(http.StatusCreated, "", "/files?name=graph.png"+query, content, "Content-Type", "image/png")
@@ -74,7 +89,8 @@ func (s FileClient) Upload(query, content string) string {
 	return f.ID.String()
 }
 
-// Send sends a message with a file, and returns the path of the file.
+// Send sends a message with the uploaded file id, and checks the response as Want does. It returns
+// the path at which the file can be downloaded.
 func (s FileClient) Send(status int, part, to, id string) string {
 	s.T.Helper()
 	var sent struct{ MessageID string }
@@ -85,9 +101,12 @@ func (s FileClient) Send(status int, part, to, id string) string {
 	return "/files/" + url.PathEscape(to) + "/" + sent.MessageID
 }
 
+// HTMLFile is file content that would run a script if a node served it as HTML.
 const HTMLFile = "<html><script>alert(1)</script>"
 
-// CheckFileSecurity checks what a stranger can do who knows all about a file in a room.
+// CheckFileSecurity checks that an attacker who knows a file's ID and path can neither download nor
+// attach it, and that no upload is served in a form that could run scripts. member must be in the
+// room; the attacker must be logged in as the user "stranger", who is not.
 func CheckFileSecurity(member, stranger FileClient, room string) {
 	id := member.Upload("", "secret")
 	stranger.Send(400, "UPLOAD_AGAIN", "stranger", id)

@@ -16,26 +16,27 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Load keeps a cluster busy through the client library and keeps a log of what
-// was sent and delivered. Every sender writes to every mailbox in turn, several
-// messages ahead of their answers.
+// Load sends and reads messages through the client library, and logs them so that their delivery
+// can be checked. Each sender writes to the mailboxes round-robin, with up to inFlight messages
+// pending. Each mailbox has one reader.
 type Load struct {
 	t          *testing.T
-	Log        *check.Log
-	Client     client.Config // of every sender and reader
-	prefix     string
-	Users      []string
-	NumClients int // senders and readers
+	Log        *check.Log    // what was sent, acknowledged and delivered
+	Client     client.Config // configuration of the senders
+	prefix     string        // prepended to the names of users and senders
+	Users      []string      // owners of the mailboxes
+	NumClients int           // number of senders and readers
 
 	senders, readers         sync.WaitGroup
 	stopSending, stopReading context.CancelFunc
-	Acked                    atomic.Int64
-	Latency                  LatencyRecorder
-	every                    time.Duration // between two messages of a sender; 0: as fast as possible
-	Strict                   atomic.Bool   // as long as it is set, a message without an answer is an error, too
+	Acked                    atomic.Int64    // number of acknowledged messages
+	Latency                  LatencyRecorder // time until a message is acknowledged
+	every                    time.Duration   // interval between two messages of one sender; 0 means no pause
+	Strict                   atomic.Bool     // while set, a message that times out or has an unknown outcome fails the test
 }
 
-const inFlight = 16 // messages per sender that wait for an answer
+// inFlight is how many messages of one sender may be pending.
+const inFlight = 16
 
 // StartLoad creates the mailboxes, and starts senders and readers. rate is the number of
 // messages per second of all senders together; 0: as many as possible.
@@ -57,11 +58,16 @@ func StartLoad(t *testing.T, cfg client.Config, prefix string, senders, mailboxe
 	for i := range senders {
 		l.senders.Go(func() { l.send(ctx, fmt.Sprintf("%ssender%d", prefix, i)) })
 	}
-	t.Cleanup(func() { l.stopSending(); l.senders.Wait(); l.stopReading(); l.readers.Wait() })
+	t.Cleanup(func() {
+		l.stopSending()
+		l.senders.Wait()
+		l.stopReading()
+		l.readers.Wait()
+	})
 	return l
 }
 
-// credentials are those of the senders, the zero value if they do not log in.
+// credentials returns the senders' login, or the zero value if they are anonymous.
 func (l *Load) credentials() (who parley.Credentials) {
 	if l.Client.Credentials != nil {
 		who, _ = l.Client.Credentials(l.t.Context())
@@ -69,7 +75,8 @@ func (l *Load) credentials() (who parley.Credentials) {
 	return who
 }
 
-// ConfigFor returns how a user connects. If the senders log in, all users have the same password.
+// ConfigFor returns the client configuration for a user. If the senders log in, the user does so
+// too, with the same password.
 func (l *Load) ConfigFor(user string) client.Config {
 	cfg, who := l.Client, l.credentials()
 	if who.User != "" {
@@ -79,7 +86,7 @@ func (l *Load) ConfigFor(user string) client.Config {
 	return cfg
 }
 
-// startReaders starts one reader per mailbox; they go on where the last stopped.
+// startReaders starts one reader for each mailbox.
 func (l *Load) startReaders() {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(l.t.Context()))
 	l.stopReading = cancel
@@ -111,7 +118,7 @@ func (l *Load) send(ctx context.Context, from string) {
 		select {
 		case slots <- struct{}{}:
 		case <-ctx.Done():
-			for range inFlight { // what is under way is answered or given up
+			for range inFlight { // wait until all pending messages have completed
 				slots <- struct{}{}
 			}
 			return
@@ -131,12 +138,13 @@ func (l *Load) send(ctx context.Context, from string) {
 	}
 }
 
-// LatencyRecorder keeps how long it took until messages were acknowledged.
+// LatencyRecorder collects the latencies of acknowledged messages, from Reset until Percentile.
 type LatencyRecorder struct {
 	mu   sync.Mutex
-	took []time.Duration // since the last reset; nil: not measured
+	took []time.Duration // nil while not recording
 }
 
+// Reset discards the samples and starts recording.
 func (l *LatencyRecorder) Reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -151,7 +159,7 @@ func (l *LatencyRecorder) add(d time.Duration) {
 	}
 }
 
-// Percentile is the time that p percent did not exceed; it ends the measurement.
+// Percentile stops recording and returns the pth percentile. There must be at least one sample.
 func (l *LatencyRecorder) Percentile(p int) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -161,7 +169,7 @@ func (l *LatencyRecorder) Percentile(p int) time.Duration {
 	return d
 }
 
-// AcksWithin reports whether another message is acknowledged within a time.
+// AcksWithin reports whether another message is acknowledged within d.
 func (l *Load) AcksWithin(d time.Duration) bool {
 	before := l.Acked.Load()
 	for deadline := time.Now().Add(d); ; time.Sleep(10 * time.Millisecond) { // between polls
@@ -186,8 +194,8 @@ func (l *Load) AwaitAcks(n int64) {
 	})
 }
 
-// Finish stops the senders, waits for the readers to have seen everything and
-// fails the test if anything went wrong on the way.
+// Finish stops the senders, waits until the readers have every acknowledged message, and returns
+// the verdict. It fails the test if the verdict is bad or nothing was acknowledged.
 func (l *Load) Finish() check.Verdict {
 	l.t.Helper()
 	l.stopSending()

@@ -14,8 +14,9 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-// runNode is `parley serve` with settings that operators do not have. By these, a
-// cluster soon gets to what would otherwise take hours, or gigabytes.
+// runNode is `parley serve` with extra flags for internal settings, such as the checkpoint size.
+// With them, a test soon reaches states that would otherwise take hours or gigabytes. It returns
+// the exit status.
 func runNode(args []string) int {
 	s := server.DefaultSettings()
 	f := flag.NewFlagSet("serve", flag.ExitOnError)
@@ -58,8 +59,9 @@ func runNode(args []string) int {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := server.Run(ctx, slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})), s); err != nil {
-		fmt.Fprintln(os.Stderr, "parley:", err) // as the program does; local.Node.LastLog finds it
+	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	if err := server.Run(ctx, log, s); err != nil {
+		fmt.Fprintln(os.Stderr, "parley:", err) // local.Node.LastLog looks for this prefix
 		return 1
 	}
 	return 0

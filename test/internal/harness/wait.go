@@ -7,10 +7,14 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// Eventually polls until f returns nil.
-func Eventually(t *testing.T, f func() error) { t.Helper(); EventuallyWithin(t, wait.Timeout, f) }
+// Eventually polls f until it returns nil. After wait.Timeout, it fails the test with the last error.
+func Eventually(t *testing.T, f func() error) {
+	t.Helper()
+	EventuallyWithin(t, wait.Timeout, f)
+}
 
-func EventuallyWithin(t *testing.T, patience time.Duration, f func() error) {
+// EventuallyWithin is like Eventually, but takes the time limit.
+func EventuallyWithin(t *testing.T, limit time.Duration, f func() error) {
 	t.Helper()
 	began := time.Now()
 	for {
@@ -18,9 +22,10 @@ func EventuallyWithin(t *testing.T, patience time.Duration, f func() error) {
 		if err == nil {
 			return
 		}
-		if time.Since(began) > patience {
-			t.Fatalf("still not after %v: %v", patience, err)
+		if time.Since(began) > limit {
+			t.Fatalf("still failing after %v: %v", limit, err)
 		}
-		time.Sleep(20*time.Millisecond + min(time.Since(began)/4, 200*time.Millisecond)) // polls must not slow down what they wait for
+		// Back off, so that polling does not slow down what it waits for.
+		time.Sleep(20*time.Millisecond + min(time.Since(began)/4, 200*time.Millisecond))
 	}
 }

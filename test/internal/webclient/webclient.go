@@ -16,8 +16,8 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// StartBrowser starts Chromium, or skips the test if there is none. It prefers the headless shell, which
-// has no windows, and needs a third less time.
+// StartBrowser starts Chromium until the test ends, or skips the test if it is not installed. It
+// prefers the headless shell, which is a third faster.
 func StartBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) context.Context {
 	t.Helper()
 	if _, err := exec.LookPath("chromium-headless-shell"); err == nil {
@@ -26,9 +26,11 @@ func StartBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) context
 	return StartChromium(t, "chromium", options...)
 }
 
-// browsers limits how many run at once. If all run together, each needs half as much processor time again.
+// browsers is a semaphore that limits how many browsers run at once. Without it, contention costs
+// each one half as much processor time again.
 var browsers = make(chan struct{}, runtime.NumCPU()+1)
 
+// StartChromium is like StartBrowser, but takes the name of the executable.
 func StartChromium(t *testing.T, program string, options ...chromedp.ExecAllocatorOption) context.Context {
 	t.Helper()
 	path, err := exec.LookPath(program)
@@ -37,7 +39,8 @@ func StartChromium(t *testing.T, program string, options ...chromedp.ExecAllocat
 	}
 	browsers <- struct{}{}
 	t.Cleanup(func() { <-browsers })
-	// Fewer processes are faster. Each window would also load two web pages for its address bar.
+	// These flags reduce the number of processes, which is faster. By default, each window would also
+	// load two web pages for its address bar.
 	options = append(options, chromedp.ExecPath(path), chromedp.NoSandbox,
 		chromedp.Flag("in-process-gpu", true), chromedp.Flag("enable-features", "NetworkServiceInProcess2"),
 		chromedp.Flag("disable-features", "Translate,WebUIOmniboxPopup,WebUIOmniboxAimPopup,SpareRendererForSitePerProcess"))
@@ -51,18 +54,20 @@ func StartChromium(t *testing.T, program string, options ...chromedp.ExecAllocat
 	return ctx
 }
 
-// Tab is somebody who has the page open.
+// Tab is a browser tab that has the web client open.
 type Tab struct {
 	T   *testing.T
-	Ctx context.Context
+	Ctx context.Context // the tab's chromedp context
 }
 
-// Open opens the page of a node, for somebody who has not seen it before.
+// Open opens the web client of the node at address in a fresh browser profile.
 func Open(t *testing.T, browser context.Context, address string) Tab {
 	t.Helper()
 	return OpenTab(t, browser, address, chromedp.WithNewBrowserContext())
 }
 
+// OpenTab opens the web client of the node at address in a new tab. By default, the tab shares the
+// browser profile of parent.
 func OpenTab(t *testing.T, parent context.Context, address string, options ...chromedp.ContextOption) Tab {
 	t.Helper()
 	tab, cancel := chromedp.NewContext(parent, options...)
@@ -78,7 +83,7 @@ func OpenTab(t *testing.T, parent context.Context, address string, options ...ch
 	return p
 }
 
-// Enter types a name, and waits until it is possible to write.
+// Enter logs in by typing a name, and waits until the message field has the focus.
 func (p Tab) Enter(name string) {
 	p.T.Helper()
 	p.Do(
@@ -87,6 +92,7 @@ func (p Tab) Enter(name string) {
 	)
 }
 
+// Do runs actions in the tab, and fails the test after an error or wait.Timeout.
 func (p Tab) Do(steps ...chromedp.Action[chromedp.Void]) {
 	p.T.Helper()
 	ctx, cancel := context.WithTimeout(p.Ctx, wait.Timeout)
@@ -96,14 +102,14 @@ func (p Tab) Do(steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// TypeLine types into whatever has the focus. Any goroutine can call it.
+// TypeLine types text and Enter into the element with the focus. Any goroutine may call it.
 func (p Tab) TypeLine(text string) {
 	if err := chromedp.Do(p.Ctx, chromedp.KeyEvent(text+"\r")); err != nil {
 		p.T.Error(err)
 	}
 }
 
-// Messages returns the kept messages that the page shows.
+// Messages returns the texts of the shown messages, except those that are still being sent.
 func (p Tab) Messages() []string {
 	texts, err := chromedp.Run(p.Ctx, chromedp.Evaluate[[]string](
 		`[...document.querySelectorAll('#log .msg:not(.sending) .text')].map(text => text.textContent)`))
@@ -113,5 +119,6 @@ func (p Tab) Messages() []string {
 	return texts
 }
 
-// PollInterval is how often chromedp looks for an element. With its default of 5 ms, looking would slow down the page.
+// PollInterval makes chromedp look for an element less often. Its default of 5 ms would slow down
+// the web client.
 var PollInterval = chromedp.RetryInterval(60 * time.Millisecond)
