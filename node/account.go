@@ -4,25 +4,29 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// These methods answer from this node's own state. It has at least what every earlier answer of Get
-// has reflected.
+// These methods read this node's own state, without asking the leader. That state is at least as
+// new as the result of any earlier Get on this node.
 
 // Policy returns the policy that is in force.
 func (n *Node) Policy() parley.Policy { return n.fsm.Policy() }
 
-// TicketKey returns the key that signs tickets, or "" if this node does not know it yet.
+// TicketKey returns the cluster's key for signing login tickets, or "" if this node has not
+// received it yet.
 func (n *Node) TicketKey() string { return n.fsm.TicketKey() }
 
-// UsersWithoutPassword returns how many users cannot log in where passwords are required.
+// UsersWithoutPassword returns the number of users who have no password, and so cannot log in if
+// the policy requires one.
 func (n *Node) UsersWithoutPassword() uint64 { return n.fsm.UsersWithoutPassword() }
 
-// Revision changes when an account or the policy changes.
+// Revision returns a number that changes whenever an account or the policy changes. Caches of
+// logins use it to notice that they are stale.
 func (n *Node) Revision() uint64 { return n.fsm.Revision() }
 
-// HasSession reports whether the state remembers a session.
+// HasSession reports whether the replicated state has a record of a client's session.
 func (n *Node) HasSession(id parley.SessionID) bool { return n.fsm.HasSession(id) }
 
-// CheckUser returns the refusal that a new user would get now, or CodeOK.
+// CheckUser returns the refusal that the request to create a user would get now, or CodeOK. It
+// changes nothing.
 func (n *Node) CheckUser(r parley.Request) parley.Result { return n.fsm.CheckUser(r) }
 
 // Account returns the credentials of a user.

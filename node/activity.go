@@ -10,18 +10,18 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// activity is what a node remembers of the last day, for people who look at the cluster. It is in
-// memory only.
+// activity holds the recent elections and message rates that "parley status" can show. It is kept
+// in memory only, so it starts empty after a restart.
 type activity struct {
-	messages atomic.Uint64 // since the node has started
+	messages atomic.Uint64 // the number of new messages since this node started
 
 	mu            sync.Mutex
-	elections     []parley.Election // the newest is the last one
-	minutes       []uint32          // messages in each minute, the newest is the last one
-	counted       uint64            // messages in minutes
-	minuteStart   time.Time         // when the last minute ended
-	leader        string            // the last one
-	leaderLost    time.Time         // since when there is no leader
+	elections     []parley.Election // oldest first
+	minutes       []uint32          // the number of messages in each past minute, oldest first
+	counted       uint64            // the value of messages when the current minute began
+	minuteStart   time.Time         // when the current minute began
+	leader        string            // the current leader, or the last one while there is none
+	leaderLost    time.Time         // since when there has been no leader; zero while there is one
 	leaderCrashed time.Time         // when the network reported that the leader had crashed
 }
 
@@ -30,7 +30,8 @@ const (
 	maxMinutes   = 24 * 60
 )
 
-// recordCrash records that the network reports the crash of a node. Raft notices it later.
+// recordCrash notes the time if the network reports the crash of the leader. Raft notices it only
+// later, so this gives a more exact start for the time without a leader.
 func (a *activity) recordCrash(node string, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -39,13 +40,13 @@ func (a *activity) recordCrash(node string, now time.Time) {
 	}
 }
 
-// recordLeader records who leads, "" for nobody, and since when.
+// recordLeader notes a change of leadership. leader is "" if there is no leader any more.
 func (a *activity) recordLeader(leader string, term uint64, since time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if leader == "" {
 		a.leaderLost = since
-		if since.Sub(a.leaderCrashed) < time.Second { // an older report was wrong
+		if since.Sub(a.leaderCrashed) < time.Second { // an older crash report was a false alarm
 			a.leaderLost = a.leaderCrashed
 		}
 		return
@@ -55,14 +56,17 @@ func (a *activity) recordLeader(leader string, term uint64, since time.Time) {
 		e.Pause = since.Sub(a.leaderLost)
 	}
 	a.leader, a.leaderLost = leader, time.Time{}
-	if a.elections = append(a.elections, e); len(a.elections) > maxElections {
+	a.elections = append(a.elections, e)
+	if len(a.elections) > maxElections {
 		a.elections = a.elections[1:]
 	}
 }
 
-// countMessages counts new messages. Messages that a node only catches up with do not count.
+// countMessages counts the new messages among events. It skips those that are older than a minute,
+// because this node is only catching up with them.
 func (a *activity) countMessages(events []fsm.Event) {
-	n, since := uint64(0), time.Now().Add(-time.Minute)
+	var n uint64
+	since := time.Now().Add(-time.Minute)
 	for i := range events {
 		if e := &events[i]; e.Kind == fsm.EventMail && !isSenderCopy(e) && e.Message.Time.After(since) {
 			n++
@@ -71,10 +75,10 @@ func (a *activity) countMessages(events []fsm.Event) {
 	a.messages.Add(n)
 }
 
-// isSenderCopy returns whether an event is the copy of a direct message for its sender.
+// isSenderCopy reports whether an event is the copy of a direct message for its own sender.
 func isSenderCopy(e *fsm.Event) bool { return e.Message.To != "" && e.Message.To[0] != '#' }
 
-// tick is called each second. It adds a number for each minute.
+// tick closes the current minute's message count once that minute is over. It is called every second.
 func (a *activity) tick(now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -82,20 +86,21 @@ func (a *activity) tick(now time.Time) {
 		return
 	}
 	all := a.messages.Load()
-	if a.minutes = append(a.minutes, uint32(all-a.counted)); len(a.minutes) > maxMinutes {
+	a.minutes = append(a.minutes, uint32(all-a.counted))
+	if len(a.minutes) > maxMinutes {
 		a.minutes = a.minutes[1:]
 	}
 	a.minuteStart, a.counted = now, all
 }
 
-// lastLeader returns the leader, or the last one if there is none.
+// lastLeader returns the name of the current leader, or of the last one while there is none.
 func (a *activity) lastLeader() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.leader
 }
 
-// electionsAfter returns the elections after a time.
+// electionsAfter returns the recorded elections that happened after t, oldest first.
 func (a *activity) electionsAfter(t time.Time) []parley.Election {
 	a.mu.Lock()
 	defer a.mu.Unlock()

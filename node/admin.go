@@ -16,32 +16,32 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// adminRequest is a request that only the leader can carry out.
+// adminRequest is the body of an administrator's call that only the leader can carry out.
 type adminRequest struct {
-	Name      string `json:"name"`      // of a node; "": any
-	Forwarded bool   `json:"passed_on"` // by a follower
+	Name      string `json:"name"`      // the node to remove or to make the leader; "" picks any successor
+	Forwarded bool   `json:"forwarded"` // a follower has forwarded the call, so it must not be forwarded again
 
 	Erasure fsm.Erasure `json:"erasure,omitzero"`
 }
 
-// HandOver transfers leadership to a node, or to the voter with the longest log if name is "".
-// Any node may lead before. It returns when a new leader is known.
+// HandOver transfers leadership to the named node, or to the voter with the longest log if name is
+// "". It may be called on any node, and returns once the new leader is known.
 func (n *Node) HandOver(ctx context.Context, name string) error {
 	return n.runOnLeader(ctx, callTransfer, adminRequest{Name: name})
 }
 
-// Remove removes a node from the cluster permanently, and bars the certificates that the name had until
-// now. The node must not be started again with its data. Its name may join again without data, and with
-// a new certificate (see docs/adr/0006). A leader first transfers
-// leadership. The removal is refused unless a majority of the remaining voters is reachable.
+// Remove removes a node from the cluster for good, and revokes the certificates issued for its name
+// so far. The node must not be started again with its data, but the name may rejoin with an empty
+// data directory and a new certificate (see docs/adr/0006). If the node is the leader, it first
+// transfers leadership. The removal is refused unless a majority of the remaining voters is reachable.
 func (n *Node) Remove(ctx context.Context, name string) error {
 	n.keepConnected(name, duringRemoval)
-	defer n.keepConnected(name, 0) // the answer comes through the removed node if that one led
+	defer n.keepConnected(name, 0) // until then, the response may come through the removed node, if that was the leader
 	return n.runOnLeader(ctx, callRemove, adminRequest{Name: name})
 }
 
-// runOnLeader carries out a request here, or sends it to the leader. While no leader is known, it
-// retries for as long as an election may take.
+// runOnLeader carries out a request if this node is the leader, and otherwise forwards it to the
+// leader. While no leader is known, it retries for as long as an election may take.
 func (n *Node) runOnLeader(ctx context.Context, method string, a adminRequest) error {
 	election, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
@@ -83,6 +83,7 @@ func (n *Node) handleAdmin(ctx context.Context, from, method string, body []byte
 	return n.runOnLeader(ctx, method, a)
 }
 
+// handOver is the leader's side of HandOver.
 func (n *Node) handOver(ctx context.Context, name string) error {
 	if name == "" {
 		if len(n.servers()) == 1 {
@@ -100,14 +101,14 @@ func (n *Node) handOver(ctx context.Context, name string) error {
 		return parley.Errorf(parley.CodeBadRequest, "%s has no vote yet, because it has not caught up", name)
 	}
 	var err error
-	for range handOverTries { // Raft gives the successor one election timeout, which can be too short for a busy node
-		id, lost := n.identify(ctx, name)
+	for range handOverTries {
+		id, unreachable := n.identify(ctx, name)
 		switch {
-		case lost != nil || id.Server != string(successor.ID):
+		case unreachable != nil || id.Server != string(successor.ID):
 			return parley.Errorf(parley.CodeBadRequest, "%s does not answer: start it first", name)
 		case id.Draining:
 			return parley.Errorf(parley.CodeBadRequest, "%s is drained: restart it first", name)
-		case id.Last < n.failedTransfers.minIndex(n.raft.CurrentTerm(), successor.ID): // see failedTransfers
+		case id.Last < n.failedTransfers.minIndex(n.raft.CurrentTerm(), successor.ID):
 			return parley.Errorf(parley.CodeBadRequest, "%s has not caught up: try again later", name)
 		}
 		if err = n.transferTo(ctx, successor); err == nil {
@@ -118,13 +119,16 @@ func (n *Node) handOver(ctx context.Context, name string) error {
 		}
 	}
 	if n.raft.State() != raft.Leader && n.waitForSuccessor(ctx) == nil && n.leader.Load().ID == name {
-		return nil // the successor won after Raft's timeout
+		return nil // the successor did win, but only after Raft had given up
 	}
 	return parley.Errorf(parley.CodeInterrupted, "cannot transfer leadership to %s: %v", name, err)
 }
 
+// handOverTries is how often a leadership transfer is attempted. Raft gives the successor only one
+// election timeout, which can be too short for a busy node.
 const handOverTries = 3
 
+// remove is the leader's side of Remove.
 func (n *Node) remove(ctx context.Context, name string) error {
 	removed, ok := n.findServer(name)
 	if !ok {
@@ -133,7 +137,8 @@ func (n *Node) remove(ctx context.Context, name string) error {
 	if err := n.checkQuorumWithout(ctx, removed); err != nil {
 		return err
 	}
-	if _, err := n.files.CheckVoters(ctx, removed.ID, false); err != nil { // before the certificates are barred
+	// Check now that no file would be lost, because revoking the certificates cannot be undone.
+	if _, err := n.files.CheckVoters(ctx, removed.ID, false); err != nil {
 		return parley.Errorf(parley.CodeBadRequest, "cannot remove %s: %s", name, parley.Refusal(err).Detail)
 	}
 	if removed.ID == n.server {
@@ -142,7 +147,8 @@ func (n *Node) remove(ctx context.Context, name string) error {
 		}
 		return n.runOnLeader(ctx, callRemove, adminRequest{Name: name})
 	}
-	// This comes first. If the removal then fails, finishRemovals repeats it.
+	// Record the revocation before Raft's configuration changes. If that change then fails,
+	// finishRemovals finds the record and completes the removal.
 	n.keepConnected(name, duringRemoval)
 	if err := n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddBarNode(name, string(removed.ID), rand.Text()) }); err != nil {
 		n.keepConnected(name, 0)
@@ -151,25 +157,26 @@ func (n *Node) remove(ctx context.Context, name string) error {
 	return n.removeServer(ctx, removed)
 }
 
-// departure is a node that is being removed. Its connections stay for a while, so that it hears of its removal.
-// Meanwhile, no node can join under its name.
+// departure is the grace period of a node that is being removed. Its certificates stay valid until
+// then, so that it can learn of its removal. Meanwhile, no node can join under its name.
 type departure struct {
 	name  string
 	until time.Time
 }
 
-const duringRemoval = time.Hour // longer than any removal
+// duringRemoval is the grace period while a removal is in progress. It is longer than any removal takes.
+const duringRemoval = time.Hour
 
-// keepConnected keeps the connections with a node that is being removed for some time.
+// keepConnected puts off revoking the certificates of a node that is being removed until d from now.
 func (n *Node) keepConnected(name string, d time.Duration) {
 	n.departure.Store(&departure{name, time.Now().Add(d)})
 }
 
-// removeServer removes a server from the cluster, and tells it.
+// removeServer takes a server out of Raft's configuration, and tells that server about it.
 func (n *Node) removeServer(ctx context.Context, removed raft.Server) error {
 	name := string(removed.Address)
 	n.keepConnected(name, duringRemoval)
-	defer n.keepConnected(name, n.roundTimeout()) // the removed node may wait for the answer
+	defer n.keepConnected(name, n.roundTimeout()) // the removed node may still be waiting for a response
 	index, err := n.changeVoters(ctx, removed, false)
 	if err != nil {
 		return err
@@ -180,10 +187,10 @@ func (n *Node) removeServer(ctx context.Context, removed raft.Server) error {
 	return nil
 }
 
-// sendRemoval sends a removed node the log up to the committed entry at index, which is its removal.
-// Raft stops sending as soon as the leader's own log has that entry. A removed node that does not
-// get the entry would campaign again and again. The message is the one that this node's Raft would
-// have sent as the leader of that term.
+// sendRemoval replicates the log to a removed node up to index, the committed entry that removes it.
+// Raft itself stops replicating to the node as soon as the leader has appended that entry, and a
+// node that never receives it would keep starting elections. The requests are those that this
+// node's Raft would have sent as the leader of the entry's term.
 func (n *Node) sendRemoval(ctx context.Context, removed raft.Server, index uint64) error {
 	var last raft.Log
 	if err := n.entries.GetLog(index, &last); err != nil {
@@ -217,13 +224,15 @@ func (n *Node) sendRemoval(ctx context.Context, removed raft.Server, index uint6
 	return context.Cause(ctx)
 }
 
-// entriesFrom makes a message of committed log entries.
+// entriesFrom builds an AppendEntries request with the committed entries in [from, to], or with as
+// many of them as one request may carry.
 func (n *Node) entriesFrom(from, to uint64) (req raft.AppendEntriesRequest, err error) {
 	req = raft.AppendEntriesRequest{
-		RPCHeader:         raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.server), Addr: []byte(n.cfg.Name)},
+		RPCHeader:         n.rpcHeader(),
 		LeaderCommitIndex: to,
 	}
-	if req.PrevLogEntry = from - 1; from > 1 {
+	req.PrevLogEntry = from - 1
+	if from > 1 {
 		var prev raft.Log
 		if err := n.entries.GetLog(from-1, &prev); err != nil {
 			return req, fmt.Errorf("log entry %d: %w", from-1, err)
@@ -240,8 +249,13 @@ func (n *Node) entriesFrom(from, to uint64) (req raft.AppendEntriesRequest, err 
 	return req, nil
 }
 
-// checkQuorumWithout returns an error unless a majority of the remaining voters is reachable. They must
-// agree to the removal.
+// rpcHeader returns the header that this node's Raft puts on its requests.
+func (n *Node) rpcHeader() raft.RPCHeader {
+	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.server), Addr: []byte(n.cfg.Name)}
+}
+
+// checkQuorumWithout returns an error unless a majority of the voters that remain after a removal
+// is reachable. Without them, the removal could not be committed.
 func (n *Node) checkQuorumWithout(ctx context.Context, removed raft.Server) error {
 	if removed.Suffrage != raft.Voter {
 		return nil
@@ -270,10 +284,11 @@ func (n *Node) checkQuorumWithout(ctx context.Context, removed raft.Server) erro
 	return nil
 }
 
-// PrepareStop tells the other nodes that this node is going to stop. It is refused unless the other
-// nodes have a majority without this one, or if force is set.
+// PrepareStop marks this node as drained, which the other nodes see in its identity. Unless force is
+// set, it is refused if the other nodes would have no majority without this one.
 func (n *Node) PrepareStop(ctx context.Context, force bool) error {
-	before := n.draining.Swap(true) // first, because another node can ask at the same time
+	// Set the mark before checking, so that two nodes that drain at once see each other.
+	before := n.draining.Swap(true)
 	if !force {
 		if err := n.checkCanStop(ctx); err != nil {
 			n.draining.Store(before)
@@ -283,6 +298,8 @@ func (n *Node) PrepareStop(ctx context.Context, force bool) error {
 	return nil
 }
 
+// checkCanStop returns an error unless a majority of the voters, not counting this node, is
+// reachable, up to date and not drained.
 func (n *Node) checkCanStop(ctx context.Context) error {
 	servers := n.servers()
 	identities := n.identifyAll(ctx, serverNames(servers))
@@ -327,11 +344,12 @@ func (n *Node) findServer(name string) (raft.Server, bool) {
 	return servers[i], true
 }
 
-// noSuchNode returns the error for an unknown name.
+// noSuchNode returns the error for a node name that is not in the cluster.
 func (n *Node) noSuchNode(name string) error {
 	return parley.Errorf(parley.CodeBadRequest, "no node is named %.80q; the nodes are %s", name, fmt.Sprint(sorted(serverNames(n.servers()))))
 }
 
+// serverNames returns the node names of servers. Parley uses a node's name as its Raft address.
 func serverNames(servers []raft.Server) (serverNames []string) {
 	for _, s := range servers {
 		serverNames = append(serverNames, string(s.Address))

@@ -14,18 +14,19 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// bootInterval is the time between two attempts to find a cluster.
+// bootInterval is the time between two attempts to form or join a cluster.
 const bootInterval = 100 * time.Millisecond
 
+// sorted returns a sorted copy of names, without duplicates.
 func sorted(names []string) []string {
 	s := slices.Clone(names)
 	slices.Sort(s)
 	return slices.Compact(s)
 }
 
-// boot brings a node without data into a cluster. With Config.Join, that is an existing cluster.
-// Otherwise it is a new one of the configured members. The first member by name bootstraps it, when
-// all members are reachable and none is in a cluster. boot ends when this node is in the cluster.
+// boot brings a node without data into a cluster. With Config.Join, it joins an existing cluster.
+// Otherwise the configured members form a new one: the first of them by name bootstraps it, once all
+// are reachable and none is in a cluster. boot returns when this node is in the cluster.
 func (n *Node) boot(ctx context.Context) {
 	step, what := n.bootstrap, "form"
 	if n.cfg.Join {
@@ -36,12 +37,12 @@ func (n *Node) boot(ctx context.Context) {
 	var last string
 	for !n.inCluster() && n.raft.LastIndex() == 0 { // a node with a log was in a cluster before
 		err := step(ctx)
-		var no *adviceError
+		var permanent *adviceError
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.As(err, &no):
-			n.fatal(no)
+		case errors.As(err, &permanent):
+			n.fatal(permanent)
 			return
 		case err != nil && err.Error() != last:
 			last = err.Error()
@@ -56,23 +57,29 @@ func (n *Node) boot(ctx context.Context) {
 	n.log.Info(n.cfg.Name+" is in the cluster", "server", n.server)
 }
 
-// removed reports whether this node was in the cluster and is no longer.
+// removed reports whether this node was once in the cluster, and has since been removed or replaced.
 func (n *Node) removed() bool {
 	return n.raft.LastIndex() > 0 && (!n.inCluster() || n.replaced.Load())
 }
 
-const removedText = "this node was removed or replaced: stop it; to use it again, move its data directory away and start it with --join"
+const removedText = "this node was removed or replaced: stop it; " +
+	"to use it again, move its data directory away and start it with --join"
 
-// checkReplaced asks the other nodes whether this node is still in the cluster. If it was removed or
-// replaced while it was down, nobody tells it.
+// checkReplaced asks the other nodes, if this one knows no leader, whether it is still in the
+// cluster. A node that was removed or replaced while it was down has no other way to find out.
 func (n *Node) checkReplaced(ctx context.Context) {
 	replaced := false
 	if n.leader.Load().ID == "" && n.raft.LastIndex() > 0 {
 		for _, id := range n.identifyAll(ctx, serverNames(n.servers())) {
-			replaced = replaced || id.Leader != "" && id.Servers[n.cfg.Name] != string(n.server)
+			if id.Leader != "" && id.Servers[n.cfg.Name] != string(n.server) {
+				replaced = true
+			}
 		}
-		for _, name := range serverNames(n.servers()) { // others refuse the certificate of a removed node
-			replaced = replaced || name != n.cfg.Name && parley.CodeOf(n.cfg.Network.Peer(name).Err()) == parley.CodePermissionDenied
+		// The others refuse the certificate of a removed node, so it gets no identities at all.
+		for _, name := range serverNames(n.servers()) {
+			if name != n.cfg.Name && parley.CodeOf(n.cfg.Network.Peer(name).Err()) == parley.CodePermissionDenied {
+				replaced = true
+			}
 		}
 	}
 	n.replaced.Store(replaced)
@@ -82,11 +89,15 @@ func (n *Node) inCluster() bool {
 	return slices.ContainsFunc(n.servers(), func(s raft.Server) bool { return s.ID == n.server })
 }
 
-// bootstrap is one attempt. The error is an *advised if there must not be another one.
+// bootstrap makes one attempt to form a new cluster. It returns an *adviceError if retrying cannot
+// help, and nil also if it is merely waiting for the other members.
 func (n *Node) bootstrap(ctx context.Context) error {
 	names := sorted(n.cfg.Members)
 	if !slices.Contains(names, n.cfg.Name) {
-		return &adviceError{fmt.Errorf("this node, %s, is not among the members %v", n.cfg.Name, names), "give all members of the new cluster, the same on each of them, or use --join"}
+		return &adviceError{
+			fmt.Errorf("this node, %s, is not among the members %v", n.cfg.Name, names),
+			"give all members of the new cluster, the same on each of them, or use --join",
+		}
 	}
 	identities := n.identifyAll(ctx, names)
 	for _, name := range names {
@@ -100,18 +111,18 @@ func (n *Node) bootstrap(ctx context.Context) error {
 				"to add this node, or to replace the one of this name whose data is lost, start it with --join",
 			}
 		}
-		return nil // the cluster includes this node, and the leader will find it
+		return nil // the cluster includes this node, and its leader will make contact
 	}
 	var servers []raft.Server
 	for _, name := range names {
 		id, ok := identities[name]
 		if !ok {
-			return nil // reporter logs that it does not answer
+			return nil // keep waiting; the reporter logs which member is unreachable
 		}
 		if !slices.Equal(id.Members, names) {
 			return fmt.Errorf("%s was told that the members are %v, this node %v", name, id.Members, names)
 		}
-		if !id.MayVote { // else the first election would fail, and the next one comes after a timeout
+		if !id.MayVote { // the first election would fail, and the next would come only after a timeout
 			return nil
 		}
 		servers = append(servers, raft.Server{ID: raft.ServerID(id.Server), Address: raft.ServerAddress(name)})
@@ -121,10 +132,10 @@ func (n *Node) bootstrap(ctx context.Context) error {
 	}
 	err := n.raft.BootstrapCluster(raft.Configuration{Servers: servers}).Error()
 	if errors.Is(err, raft.ErrCantBootstrap) {
-		return nil // another attempt was successful
+		return nil // the cluster has been bootstrapped meanwhile
 	}
 	if err == nil && n.raft.State() == raft.Follower {
-		n.campaign() // a new cluster has no leader, so no heartbeat timeout must pass
+		n.campaign() // a new cluster has no leader, so there is no need to wait for the heartbeat timeout
 	}
 	return err
 }
@@ -132,11 +143,11 @@ func (n *Node) bootstrap(ctx context.Context) error {
 // joinRequest asks the leader to add a server.
 type joinRequest struct {
 	parley.Node
-	Forwarded bool `json:"passed_on"` // by a follower
+	Forwarded bool `json:"forwarded"` // a follower has forwarded the call, so it must not be forwarded again
 }
 
-// join is one attempt to join. The leader adds this node as a learner, and makes it a voter when it
-// has caught up.
+// join makes one attempt to join an existing cluster. The leader adds this node as a learner, and
+// promotes it to a voter when it has caught up.
 func (n *Node) join(ctx context.Context) error {
 	body, err := json.Marshal(joinRequest{Node: n.nodeInfo()})
 	if err != nil {
@@ -162,14 +173,18 @@ func (n *Node) join(ctx context.Context) error {
 		return &adviceError{errors.New("there is no node to join"), "name at least one other node in --members"}
 	}
 	identities := n.identifyAll(ctx, n.cfg.Members)
-	inCluster := func(name string) bool { id, ok := identities[name]; return !ok || len(id.Servers) > 0 }
-	if !slices.ContainsFunc(n.cfg.Members, inCluster) {
+	mayBeInCluster := func(name string) bool {
+		id, ok := identities[name]
+		return !ok || len(id.Servers) > 0
+	}
+	if !slices.ContainsFunc(n.cfg.Members, mayBeInCluster) {
 		return errors.New("no member is in a cluster: to create one, start all members without --join")
 	}
 	return errors.Join(errs...)
 }
 
-// handleJoin adds a server. It replaces a previous server of the same name.
+// handleJoin adds a node to the cluster as a learner, or forwards the request to the leader. An
+// earlier server of the same name is removed first, unless it is still running.
 func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 	l := n.leader.Load()
 	switch {
@@ -191,7 +206,7 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 		return parley.Errorf(parley.CodeInterrupted, "%s is being removed: try again", j.ID)
 	}
 	if j.MaxVersion < n.fsm.Version() {
-		return parley.Errorf(parley.CodeUnsupported, "the state has version %d, and the program of %s can do version %d", n.fsm.Version(), j.ID, j.MaxVersion)
+		return parley.Errorf(parley.CodeUnsupported, "the state has version %d, and the binary of %s supports version %d", n.fsm.Version(), j.ID, j.MaxVersion)
 	}
 	var former raft.ServerID
 	for _, s := range n.servers() {
@@ -205,9 +220,10 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 	if j.Peer != "" {
 		n.cfg.Network.SetAddr(j.ID, j.Peer)
 	}
-	// A follower may have passed the request on before it barred the certificate. A connection from here checks it.
+	// The request may have come through a follower that had not yet revoked the old certificate of a
+	// removed node. Connecting from here makes the leader check the certificate itself.
 	if slices.ContainsFunc(n.fsm.Barred(), func(m parley.Node) bool { return m.ID == j.ID }) {
-		n.barRemoved()
+		n.revokeRemoved()
 		if _, err := n.identify(ctx, j.ID); err != nil {
 			return parley.Errorf(parley.CodeInterrupted, "%s was removed once, and the leader cannot check its certificate: %v", j.ID, err)
 		}

@@ -14,11 +14,11 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// The calls between nodes. Bodies are JSON, except for two calls. callReadIndex sends nothing
-// and returns eight bytes. callCommitted sends a term and an index of eight bytes each, and
-// returns one byte if the entry has not arrived yet.
+// The methods of calls between nodes, each with its request → response. Bodies are JSON, with two
+// exceptions. callReadIndex has no request, and returns an index of eight bytes. callCommitted
+// sends a term and an index of eight bytes each, and returns one byte if the follower lacks that entry.
 const (
-	callIdentify  = "identify"  // → identity
+	callIdentify  = "identify"  // nothing → identity
 	callAnnounce  = "announce"  // parley.Node → nothing; leader only
 	callJoin      = "join"      // joinRequest → nothing; forwarded to the leader
 	callTransfer  = "transfer"  // adminRequest → nothing; forwarded to the leader
@@ -26,37 +26,37 @@ const (
 	callUpgrade   = "upgrade"   // adminRequest → nothing; forwarded to the leader
 	callErase     = "erase"     // adminRequest → nothing; forwarded to the leader
 	callPresence  = "presence"  // presenceCall → presenceCall
-	callReadIndex = "readindex" // leader only
-	callCommitted = "committed" // from the leader
+	callReadIndex = "readindex" // nothing → read index; leader only
+	callCommitted = "committed" // a commit notice from the leader to a follower
 )
 
-// identity is what a node reports about itself, with or without a quorum.
+// identity is a node's report of its own status. Any node can give it, even without a quorum.
 type identity struct {
 	parley.Node
-	Members []string          `json:"members"` // --members, sorted
-	Servers map[string]string `json:"servers"` // name → server id in its Raft configuration; none: not in a cluster yet
-	Leader  string            `json:"leader"`  // who leads, as far as it knows
-	Last    uint64            `json:"last"`    // last index in its log
-	Commit  uint64            `json:"commit"`  // last index it knows to be committed
+	Members []string          `json:"members"` // its --members flag, sorted
+	Servers map[string]string `json:"servers"` // its Raft configuration, name → server ID; empty outside a cluster
+	Leader  string            `json:"leader"`  // the name of the leader, as far as it knows
+	Last    uint64            `json:"last"`    // the last index in its log
+	Commit  uint64            `json:"commit"`  // the last index that it knows to be committed
 
-	LastEntry store.EntryID `json:"last_entry"` // the last one that a client may have an answer to
-	Committed store.EntryID `json:"committed"`  // the newest one that it has applied
+	LastEntry store.EntryID `json:"last_entry"` // its newest entry that may have been acknowledged to a client
+	Committed store.EntryID `json:"committed"`  // the newest entry that it has applied
 
-	Uptime time.Duration `json:"running"` // since the start of its program
+	Uptime time.Duration `json:"uptime"`
 
-	Flush time.Duration `json:"flush"` // see flushes.expected; 0: not known
+	Flush time.Duration `json:"flush"` // the fsync latency to expect if it leads; 0 if unknown
 
-	MissingFiles files.Amount `json:"lacks,omitzero"`
+	MissingFiles files.Amount `json:"missing_files,omitzero"` // attachments that it has yet to copy
 
-	MayVote  bool `json:"votes,omitempty"`     // see ballot.open
-	Draining bool `json:"retiring,omitempty"`  // it is going to stop
-	DiskFull bool `json:"disk_full,omitempty"` // or nearly
+	MayVote  bool `json:"may_vote,omitempty"`  // its voteGuard has finished the check at startup
+	Draining bool `json:"draining,omitempty"`  // it is about to stop, and should not become the leader
+	DiskFull bool `json:"disk_full,omitempty"` // its disk is full or nearly full
 	Public   bool `json:"public,omitempty"`    // clients on other machines can reach it
 
-	Warnings []warning `json:"warnings,omitempty"` // what operators should know about it
+	Warnings []warning `json:"warnings,omitempty"` // its problems that need an operator's attention
 }
 
-// HandleCall answers a call from the node called from.
+// HandleCall serves a [Peer].Call. from is the name of the calling node.
 func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte) ([]byte, error) {
 	if n.stopping.Load() {
 		return nil, errStopping
@@ -95,14 +95,27 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 func (n *Node) identity() identity {
 	l := n.leader.Load()
 	id := identity{
-		Node: n.nodeInfo(), Members: sorted(n.cfg.Members), Servers: make(map[string]string),
-		Leader: l.ID, Last: n.raft.LastIndex(), Commit: n.raft.CommitIndex(), Uptime: time.Since(n.started),
-		Flush: n.flushes.expected(time.Now()), MayVote: n.voteGuard.isOpen(), Draining: n.draining.Load(), DiskFull: n.diskFull.Load(), Public: n.cfg.Public,
-		Warnings: n.warnings(), MissingFiles: n.files.Health().Lacking,
+		Node:         n.nodeInfo(),
+		Members:      sorted(n.cfg.Members),
+		Servers:      make(map[string]string),
+		Leader:       l.ID,
+		Last:         n.raft.LastIndex(),
+		Commit:       n.raft.CommitIndex(),
+		Uptime:       time.Since(n.started),
+		Flush:        n.flushes.expected(time.Now()),
+		MayVote:      n.voteGuard.isOpen(),
+		Draining:     n.draining.Load(),
+		DiskFull:     n.diskFull.Load(),
+		Public:       n.cfg.Public,
+		Warnings:     n.warnings(),
+		MissingFiles: n.files.Health().Lacking,
 	}
-	id.Term, id.Applied, id.Reachable = n.raft.CurrentTerm(), n.fsm.Applied(), true
+	id.Term = n.raft.CurrentTerm()
+	id.Applied = n.fsm.Applied()
+	id.Reachable = true
 	id.Version = n.fsm.Version()
-	id.LastEntry, id.Committed = n.store.EntryID(id.Last), n.store.Committed()
+	id.LastEntry = n.store.EntryID(id.Last)
+	id.Committed = n.store.Committed()
 	suffrage := raft.Nonvoter
 	for _, s := range n.servers() {
 		id.Servers[string(s.Address)] = string(s.ID)
@@ -113,7 +126,7 @@ func (n *Node) identity() identity {
 	switch n.raft.State() {
 	case raft.Leader:
 		id.Role = parley.RoleLeader
-		if id.Committed.Term == n.raft.CurrentTerm() { // nobody has an answer to what is not committed yet
+		if id.Committed.Term == n.raft.CurrentTerm() { // the leader's uncommitted entries have not been acknowledged
 			id.LastEntry = id.Committed
 		}
 	case raft.Candidate:
@@ -127,7 +140,7 @@ func (n *Node) identity() identity {
 	return id
 }
 
-// identify asks another node for its identity.
+// identify asks a node, which may be this one, for its status report.
 func (n *Node) identify(ctx context.Context, name string) (id identity, err error) {
 	if name == n.cfg.Name {
 		return n.identity(), nil
@@ -147,7 +160,8 @@ func (n *Node) identify(ctx context.Context, name string) (id identity, err erro
 	return id, nil
 }
 
-// identifyAll asks several nodes at the same time. The result has only those that answer.
+// identifyAll asks several nodes in parallel for their status reports. Nodes that do not answer in
+// time are missing from the result.
 func (n *Node) identifyAll(ctx context.Context, names []string) map[string]identity {
 	type answer struct {
 		name string
@@ -156,7 +170,7 @@ func (n *Node) identifyAll(ctx context.Context, names []string) map[string]ident
 	}
 	ch := make(chan answer, len(names))
 	for _, name := range names {
-		go func() { // ends with identify's deadline; ch has space for all
+		go func() { // cannot leak: identify has a deadline, and ch has room for every answer
 			id, err := n.identify(ctx, name)
 			ch <- answer{name, id, err}
 		}()
@@ -170,7 +184,7 @@ func (n *Node) identifyAll(ctx context.Context, names []string) map[string]ident
 	return all
 }
 
-// handleAnnounce stores a node's addresses in the table of nodes.
+// handleAnnounce stores a member's addresses and version in the replicated node table.
 func (n *Node) handleAnnounce(ctx context.Context, m parley.Node) error {
 	if !n.leader.Load().Self {
 		return n.notLeader()
@@ -183,8 +197,8 @@ func (n *Node) handleAnnounce(ctx context.Context, m parley.Node) error {
 	return parley.Errorf(parley.CodeBadRequest, "%s with server id %s is not a node of this cluster", m.ID, m.Server)
 }
 
-// status combines what all nodes report. For a node that does not answer, it uses the table
-// of nodes.
+// status answers a [parley.Status] query with what each node reports about itself. For a node that
+// does not answer, it falls back on the replicated node table.
 func (n *Node) status(ctx context.Context) (parley.Result, error) {
 	known := make(map[string]parley.Node)
 	servers := n.servers()
@@ -207,7 +221,7 @@ func (n *Node) status(ctx context.Context) (parley.Result, error) {
 		return parley.Result{}, err
 	}
 	r := parley.Result{Code: parley.CodeOK, Detail: n.formatWarnings(names, identities)}
-	newest := uint64(0) // term of the newest leader; those of older terms no longer lead
+	newest := uint64(0) // the highest term of any leader; a leader of an older term has been deposed
 	for _, id := range identities {
 		if id.Role == parley.RoleLeader {
 			newest = max(newest, id.Term)

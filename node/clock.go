@@ -7,13 +7,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// clockTolerance is how wrong a node's clock may be without a warning. A node that was paused
-// can believe for a moment that the other clocks are late.
+// clockTolerance is the clock skew from which a node warns. It is generous, because for a moment
+// after a pause of its process, a node may believe that the other clocks are behind.
 const clockTolerance = 10 * time.Second
 
-// Now returns the cluster's time. It is the latest time that the clocks of a majority of the
-// voters have reached, so one wrong clock has no effect. It is never before the time of an
-// applied entry. The leader puts it into new entries. See docs/adr/0070.
+// Now returns the cluster's time: the latest time that the clocks of a majority of the voters have
+// reached, so that one wrong clock has no effect. It is never before the timestamp of an applied
+// entry. The leader stamps new entries with it. See docs/adr/0070.
 func (n *Node) Now() time.Time {
 	now := n.fsm.Now()
 	if t := n.majorityTime(); t.After(now) {
@@ -32,8 +32,8 @@ func (n *Node) majorityTime() time.Time {
 	return n.link.MajorityTime(voters)
 }
 
-// clockDifference returns how much the clock of this node is ahead of the cluster's time. It is 0 as
-// long as that time is not known.
+// clockDifference returns how far this node's clock is ahead of the cluster's time. It returns 0
+// until the clocks of a majority are known.
 func (n *Node) clockDifference() time.Duration {
 	if n.majorityTime().IsZero() {
 		return 0
@@ -49,6 +49,7 @@ func (n *Node) clockWarning() string {
 	}
 	now := n.Now()
 	clock := now.Add(difference)
-	return fmt.Sprintf("the clock of this node shows %s, but the cluster's time is %s: set the clock, for example with NTP",
+	return fmt.Sprintf("the clock of this node shows %s, but the cluster's time is %s: "+
+		"set the clock, for example with NTP",
 		clock.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 }

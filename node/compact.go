@@ -1,10 +1,10 @@
 package node
 
-// compact deletes log entries that are in the checkpoint, except for the newest ones.
+// compact deletes the log entries that the checkpoint covers, but leaves the newest keep entries.
 //
-// Raft does it only when the log has grown by snapshotThreshold since its last snapshot, and keeps
-// TrailingLogs. A node that restarts often would never get there. And if entries are large, their
-// number says little about the space that they need.
+// Raft's own compaction is not enough. It runs only when the log has grown by snapshotThreshold
+// entries since the last snapshot, which a node that restarts often may never reach. It also counts
+// entries and not bytes, so it does not bound the size of the log.
 func (n *Node) compact(keep uint64) error {
 	snapshots, err := n.fsm.Snapshots().List()
 	if err != nil || len(snapshots) == 0 {

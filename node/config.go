@@ -21,10 +21,11 @@ import (
 type Network interface {
 	// Transport carries Raft's own messages. A raft.ServerAddress is a node name.
 	Transport() raft.Transport
-	// Peer returns the link to a node for forwarded commands and calls. It does not connect.
+	// Peer returns the handle for forwarding commands and making calls to a node. Getting the
+	// handle does not open a connection.
 	Peer(name string) Peer
-	// Crashed reports the name of a node whose process has crashed. Its connection ended, and
-	// its port refuses new ones. The report may be late or wrong. The channel is never closed.
+	// Crashed delivers the name of a node whose process seems to have crashed: its connection was
+	// closed, and its port refuses new ones. A report may be late or wrong. The channel is never closed.
 	Crashed() <-chan string
 	// SetAddr tells the network the address of a node.
 	SetAddr(name, addr string)
@@ -33,98 +34,105 @@ type Network interface {
 	RevokeCerts(name string, before time.Time)
 }
 
-// Peer is the link to one node.
+// Peer is the connection to one other node.
 type Peer interface {
-	// Err says why there is no connection. It is nil if there is one.
+	// Err returns why the node is not connected, or nil if it is.
 	Err() error
 	// Start forwards a command, with the contract of [parley.Service]. At the
 	// other end it reaches [Node.Local].
 	Start(ctx context.Context, r parley.Request, done func(parley.Result, error))
-	// Call sends a request to the node itself. At the other end it reaches
-	// [Node.HandleCall].
+	// Call makes a remote procedure call to the node. At the other end it reaches [Node.HandleCall].
 	Call(ctx context.Context, method string, body []byte) ([]byte, error)
-	// CallFiles is Call for files, and delays no other calls. At the other end it reaches [Node.HandleFiles].
+	// CallFiles is like Call, but for file transfers, which must not delay other calls. At the other
+	// end it reaches [Node.HandleFiles].
 	CallFiles(ctx context.Context, head []byte, body *io.SectionReader) ([]byte, error)
 }
 
-// Config says how to open a Node.
+// Config configures a Node. Fields that are not marked as required may be left zero.
 type Config struct {
-	Name string // node name, as in its certificate. Required
-	Dir  string // data directory; it is created when missing. Required
+	Name string // the node's name, as in its certificate; required
+	Dir  string // the data directory, which is created if it is missing; required
 
-	ClientAddr string // host:port at which clients reach this node; told to the others
-	PeerAddr   string // host:port at which other nodes reach this one
-	Public     bool   // clients on other machines can reach this node; told to the others
+	// The node announces these to the rest of the cluster.
+	ClientAddr    string // the host:port at which clients reach this node
+	PeerAddr      string // the host:port at which other nodes reach this node
+	Public        bool   // clients on other machines can reach this node
+	BinaryVersion string // the version of this binary, such as v1.2.0
 
-	BinaryVersion string // version of this program, such as v1.2.0; told to the others
-
-	// Members are the names of all nodes of a new cluster, including this one, and the same on
-	// each node. When the cluster exists, they only say which nodes to ask.
+	// Members are the names of all nodes of a new cluster, including this one. They must be the same
+	// on each node. Once the cluster exists, they only tell a node without data whom to contact.
 	Members []string
 	// Join makes a node without data join an existing cluster, which it finds through Members.
 	// It has no effect on a node with data.
 	Join bool
 
-	LogStageBytes int64 // size of the file that takes the newest entries; default 16 MiB, tests use less
+	// LogStageBytes is the size of the staging file, to which new log entries are written first.
+	// The default is 16 MiB. Tests use less.
+	LogStageBytes int64
 
-	Network Network    // how to reach the others. Required
-	Limits  fsm.Limits // quotas that this node sets when it leads; default: those of fsm.Limits
+	Network Network    // connects this node to the others; required
+	Limits  fsm.Limits // the quotas that this node sets for the cluster when it leads; defaults as in fsm.Limits
 
-	HeartbeatTimeout time.Duration // time without a heartbeat before an election; default 250 ms; raise it if hosts or disks stall
-	CommitTimeout    time.Duration // time after which Raft repeats the commit index to followers; default 250 ms
-	SnapshotInterval time.Duration // time between two checks whether the log must be compacted; default 15 s
+	// HeartbeatTimeout is how long a follower waits for a heartbeat before it starts an election.
+	// The default is 250 ms. Raise it if hosts or disks stall.
+	HeartbeatTimeout time.Duration
+	// CommitTimeout is the idle time after which Raft resends the commit index to followers.
+	// The default is 250 ms.
+	CommitTimeout time.Duration
+	// SnapshotInterval is how often Raft checks whether to compact the log. The default is 15 s.
+	SnapshotInterval time.Duration
 
-	QueueCommands int    // maximum number of commands in the queue for the log; default 16384
-	QueueBytes    int    // maximum bytes in that queue; default 32 MiB
-	BatchCommands int    // maximum number of commands in one log entry; default 1024
-	InFlight      int    // maximum number of log entries in flight; default 4
-	TrailingLogs  uint64 // entries kept for followers that lag; default 10240, see MinTrailingLogs
-	LogBytes      int    // bytes of the log from which on fewer entries are kept; default 256 MiB
+	QueueCommands int    // the most commands that may wait to be proposed; default 16384
+	QueueBytes    int    // the most bytes of commands that may wait to be proposed; default 32 MiB
+	BatchCommands int    // the most commands in one log entry; default 1024
+	InFlight      int    // the most log entries that are proposed and not yet applied; default 4
+	TrailingLogs  uint64 // the entries that compaction leaves for lagging followers; default MinTrailingLogs
+	LogBytes      int    // the size of the log above which compaction leaves fewer entries; default 256 MiB
 
-	CheckpointBytes int64         // as in fsm.Config; default 64 MiB
-	CheckpointEvery time.Duration // as in fsm.Config; default 30 s
+	CheckpointBytes int64         // passed on to [fsm.Config]; default 64 MiB
+	CheckpointEvery time.Duration // passed on to [fsm.Config]; default 30 s
 
-	// DiskSpace returns the free space and the size of the disk that has a directory. Default:
-	// what the system says.
+	// DiskSpace returns the free and the total bytes of the disk that holds dir. By default, it asks
+	// the operating system.
 	DiskSpace func(dir string) (free, size uint64, err error)
 
-	Clock func() time.Time // the wall clock; default time.Now; tests make it wrong
+	Clock func() time.Time // the wall clock; default time.Now; tests use it to simulate clock skew
 
-	// Warnings returns warnings for operators, for example about a certificate that ends soon.
-	// They are in the Detail of [parley.Status]. Default: none.
+	// Warnings returns additional warnings for operators, for example about a certificate that
+	// expires soon. They appear in the Detail of the result of [parley.Status].
 	Warnings func() []string
 
-	Logger  *slog.Logger          // default: discard
-	Metrics prometheus.Registerer // default: none
+	Logger  *slog.Logger          // nil discards the log
+	Metrics prometheus.Registerer // nil exports no metrics
 }
 
-// MinTrailingLogs is the minimum of TrailingLogs. It is more than Raft's SnapshotThreshold, and
-// far more than a leader can have uncommitted. With less, a follower that has installed a snapshot
-// may need the next one already (hashicorp/raft #697). Simulated clusters keep less, so that they
-// need snapshots at all.
+// MinTrailingLogs is the lowest safe value of Config.TrailingLogs. It exceeds Raft's
+// SnapshotThreshold, and by far the number of entries that a leader can have uncommitted. With
+// less, a follower that has just installed a snapshot may already need the next one
+// (hashicorp/raft #697). Simulated clusters use less on purpose, to exercise snapshots.
 const (
 	MinTrailingLogs   = 10240
 	snapshotThreshold = 8192
 )
 
-// DefaultHeartbeatTimeout is short, so that an election begins soon after a leader's crash. It is
-// longer than most hosts and disks stall. See docs/adr/0015.
+// DefaultHeartbeatTimeout is short enough for a quick election after the leader fails, yet longer
+// than the usual stalls of hosts and disks. See docs/adr/0015.
 const DefaultHeartbeatTimeout = 250 * time.Millisecond
 
 const (
-	// diskTimeout is the maximum time of one operation on the log. A slower disk counts
-	// as broken and ends the node.
+	// diskTimeout is how long one operation on the log may take. A slower disk counts as broken,
+	// and the node exits.
 	diskTimeout = 5 * time.Second
-	// proposeTimeout is the maximum time until Raft accepts an entry.
+	// proposeTimeout is how long the proposer waits for Raft to accept a new entry.
 	proposeTimeout = time.Second
-	// batchBytes is the size from which an entry takes no more commands.
+	// batchBytes is the size at which a log entry is full, and takes no more commands.
 	batchBytes = 256 << 10
 	// maxWatches is the maximum number of watches of one mailbox on this node.
 	maxWatches = 128
 )
 
-// maxAppendEntries is the maximum number of entries in one Raft message. Each has about batchBytes
-// at most. See docs/adr/0011.
+// maxAppendEntries is the most entries in one AppendEntries request. Together with batchBytes, it
+// bounds the size of the request. See docs/adr/0011.
 const maxAppendEntries = 128
 
 func (c Config) withDefaults() Config {

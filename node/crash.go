@@ -10,11 +10,11 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// rankTimeout is the maximum time to ask the other nodes for the ends of their logs.
+// rankTimeout is how long a node spends comparing logs with the others after the leader's crash.
 const rankTimeout = 50 * time.Millisecond
 
-// watchCrashes starts an election when the network reports that the leader's process has
-// crashed. It does not wait for the heartbeat timeout. A false report only costs an election.
+// watchCrashes starts an election as soon as the network reports that the leader's process has
+// crashed, without waiting for the heartbeat timeout. A false report only costs an election.
 func (n *Node) watchCrashes(ctx context.Context) {
 	for {
 		select {
@@ -27,6 +27,7 @@ func (n *Node) watchCrashes(ctx context.Context) {
 	}
 }
 
+// onCrash makes this node a candidate, when its turn comes, if the crashed node was its leader.
 func (n *Node) onCrash(ctx context.Context, name string) {
 	addr, leader := n.raft.LeaderWithID()
 	term := n.raft.CurrentTerm()
@@ -34,17 +35,17 @@ func (n *Node) onCrash(ctx context.Context, name string) {
 		return
 	}
 	select {
-	case <-n.voteRefusals: // of another election
+	case <-n.voteRefusals: // drop a stale signal from an earlier election
 	default:
 	}
 	rank, ok := n.electionRank(ctx, leader)
 	if !ok {
 		return
 	}
-	// Only the first node campaigns at once. Two candidates in one term would cost another
-	// election timeout, and a disk may take 200 ms to store a vote. The next node waits for
-	// that time, or until it has refused its vote to the first one. That happens if the
-	// crashed leader's last message arrived after rank.
+	// Only the best-ranked node campaigns at once: a split vote would cost another election timeout,
+	// and a disk may need 200 ms to store a vote. The others wait for one heartbeat timeout per rank,
+	// or until they have refused a candidate their vote. That happens if the crashed leader's last
+	// entries arrived here after the ranking.
 	if rank > 0 {
 		select {
 		case <-n.voteRefusals:
@@ -60,12 +61,12 @@ func (n *Node) onCrash(ctx context.Context, name string) {
 	n.campaign()
 }
 
-// electionRank returns this node's position among the remaining voters, who all ask each other.
-// The longest log is first, because a node does not vote for a shorter log than its own.
-// Equal logs are in the order of the configuration. ok is false if this node has no vote.
+// electionRank returns this node's place, from 0, in the order in which the surviving voters should
+// campaign. The longest log comes first, because no node votes for a log shorter than its own. Ties
+// go by the order of Raft's configuration. ok is false if this node is not a voter.
 func (n *Node) electionRank(ctx context.Context, leader raft.ServerID) (electionRank int, ok bool) {
 	var names []string
-	before := make(map[string]bool) // in the configuration
+	before := make(map[string]bool) // the voters that precede this node in the configuration
 	for _, s := range n.servers() {
 		switch {
 		case s.Suffrage != raft.Voter || s.ID == leader:
@@ -93,8 +94,8 @@ func (n *Node) electionRank(ctx context.Context, leader raft.ServerID) (election
 	return electionRank, true
 }
 
-// lastIndexes returns the last log index of some nodes and of this one. It asks until the
-// answers no longer change, because nodes may still store the crashed leader's last messages.
+// lastIndexes returns the last log index of the named nodes and of this one. It polls until the
+// answers are stable, because nodes may still be storing the crashed leader's last entries.
 func (n *Node) lastIndexes(ctx context.Context, names []string) (last map[string]uint64) {
 	ctx, cancel := context.WithTimeout(ctx, rankTimeout)
 	defer cancel()
@@ -112,8 +113,9 @@ func (n *Node) lastIndexes(ctx context.Context, names []string) (last map[string
 	}
 }
 
-// leaderless reports whether a crashed leader has no successor yet. Another candidate may
-// have asked this node for its vote and been refused because its log is shorter.
+// leaderless reports whether a crashed leader still has no successor, so that this node should
+// campaign. That includes a later term in which this node has not voted, because it refused a
+// candidate with a shorter log.
 func (n *Node) leaderless(leader raft.ServerID, term uint64) bool {
 	_, now := n.raft.LeaderWithID()
 	if n.raft.State() != raft.Follower {

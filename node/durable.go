@@ -10,9 +10,9 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// durable is the state machine for Raft. It applies an entry only when this node has the
-// entry on disk. Raft may commit a leader's entry before that, because the leader writes its
-// log at the same time as its followers.
+// durable wraps the state machine so that it applies an entry only once this node has it on disk.
+// Raft may commit an entry before that on the leader, which writes its own log in parallel with
+// replicating it.
 type durable struct {
 	*fsm.FSM
 	store interface {

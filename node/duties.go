@@ -13,8 +13,8 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// runDuties does the leader's duties while this node leads. Otherwise it announces this node to
-// the leader.
+// runDuties does the leader's periodic work while this node leads. On a follower, it announces the
+// node's addresses to the leader. On every node, it keeps the network in step with the node table.
 func (n *Node) runDuties(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
@@ -23,7 +23,7 @@ func (n *Node) runDuties(ctx context.Context) {
 	for {
 		l := n.leader.Load()
 		learned = n.updateAddrs(learned)
-		n.barRemoved()
+		n.revokeRemoved()
 		switch {
 		case !l.Self:
 			d = nil
@@ -44,32 +44,37 @@ func (n *Node) runDuties(ctx context.Context) {
 	}
 }
 
-// duties is what a leader remembers from one tick to the next.
+// duties is the state of the leader's periodic work. Each time of leadership starts with a new one.
 type duties struct {
 	n *Node
 
 	nextPoll      time.Time
 	nextRetention time.Time
-	catchUpIndex  uint64 // committed at the last poll
-	caughtUp      map[raft.ServerID]int
-	lagging       map[string]lag
-	diskFull      bool // see checkDisks
-	shortPolls    int  // polls in a row in which no majority has said that it has space, and a disk is nearly full
+	catchUpIndex  uint64                // the commit index at the last poll, which a learner must reach
+	caughtUp      map[raft.ServerID]int // consecutive polls in which each learner had caught up
+	lagging       map[string]lag        // by node name
+	diskFull      bool                  // too few voters have disk space, so new messages are refused
+	shortPolls    int                   // consecutive polls with a full disk and no reachable majority with space
 }
 
-// lag says how far a node lagged at the last poll.
+// lag is how far a follower was behind the leader's log at the last poll.
 type lag struct {
 	entries uint64
-	times   int // polls in a row without an improvement
+	times   int // consecutive polls in which the lag did not shrink
 }
 
 const (
 	pollInterval  = time.Second
-	promoteAfter  = 3    // polls in a row in which a learner must have caught up
-	lagAlarm      = 4096 // entries
-	lagAlarmAfter = 10   // polls without catching up
+	promoteAfter  = 3    // consecutive polls in which a learner must have caught up to become a voter
+	lagAlarm      = 4096 // the number of missing entries from which a follower counts as lagging
+	lagAlarmAfter = 10   // consecutive polls without progress after which lag is logged as an error
+
+	promoteWarnEvery = 60  // polls between two warnings about a promotion that fails
+	retentionBatch   = 100 // the most rooms whose expired messages one poll deletes
 )
 
+// run does one round of the leader's work. It stops at the first step that fails, and the next
+// round tries again.
 func (d *duties) run(ctx context.Context) {
 	n := d.n
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
@@ -84,7 +89,7 @@ func (d *duties) run(ctx context.Context) {
 		err = n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddSetLimits(limits) })
 	}
 	running := upgradeAfter
-	if err == nil && n.fsm.TicketKey() == "" { // a new cluster, which has no previous program to go back to
+	if err == nil && n.fsm.TicketKey() == "" { // a new cluster, which has no older binary to roll back to
 		running = 0
 		err = n.proposer.admin(ctx, func(b *fsm.Batch) {
 			b.Add(parley.Request{Command: parley.CreateRoom{Name: lobby}, As: &parley.Actor{Admin: true}})
@@ -109,19 +114,19 @@ func (d *duties) run(ctx context.Context) {
 	}
 }
 
-// lobby is the room that a new cluster has.
+// lobby is the room with which every new cluster starts.
 const lobby = "#lobby"
 
-// applyRetention deletes messages of rooms that are older than their settings say. It looks once in a
-// minute, and continues at once while there are such messages.
+// applyRetention deletes the messages that are older than their rooms' retention. It checks once a
+// minute, and at every poll for as long as it finds such messages.
 func (d *duties) applyRetention(ctx context.Context) {
 	if time.Now().Before(d.nextRetention) {
 		return
 	}
-	rooms := d.n.fsm.RoomsPastRetention(100)
+	rooms := d.n.fsm.RoomsPastRetention(retentionBatch)
 	for _, name := range rooms {
 		if err := d.n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddTrimRoom(name) }); err != nil {
-			return // the next tick retries
+			return // the next poll retries
 		}
 	}
 	if len(rooms) == 0 {
@@ -129,7 +134,8 @@ func (d *duties) applyRetention(ctx context.Context) {
 	}
 }
 
-// commitInTerm commits an empty entry in a new term. Reads need one, see leaderReadIndex.
+// commitInTerm commits an empty entry, unless this leader has already committed one of its own in
+// this term. Until then, its commit index is not a valid read index.
 func (n *Node) commitInTerm(ctx context.Context) error {
 	if n.proposer.committedInTerm.Load() == n.raft.CurrentTerm() {
 		return nil
@@ -137,16 +143,19 @@ func (n *Node) commitInTerm(ctx context.Context) error {
 	return n.proposer.admin(ctx, func(*fsm.Batch) {})
 }
 
-// storeNode updates a node in the table of nodes.
+// storeNode writes a node's addresses and versions to the replicated node table, if they have changed.
 func (n *Node) storeNode(ctx context.Context, m parley.Node) error {
-	m = parley.Node{ID: m.ID, Server: m.Server, Client: m.Client, Peer: m.Peer, BinaryVersion: m.BinaryVersion, MaxVersion: m.MaxVersion}
+	m = parley.Node{
+		ID: m.ID, Server: m.Server, Client: m.Client, Peer: m.Peer,
+		BinaryVersion: m.BinaryVersion, MaxVersion: m.MaxVersion,
+	}
 	if slices.Contains(n.fsm.Nodes(), m) {
 		return nil
 	}
 	return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddSetNode(m) })
 }
 
-// pruneNodeTable removes nodes from the table that are no longer in the cluster.
+// pruneNodeTable deletes the nodes that have left Raft's configuration from the replicated node table.
 func (d *duties) pruneNodeTable(ctx context.Context) error {
 	servers := d.n.servers()
 	for _, m := range d.n.fsm.Nodes() {
@@ -161,8 +170,9 @@ func (d *duties) pruneNodeTable(ctx context.Context) error {
 	return nil
 }
 
-// finishRemovals removes servers that are in the cluster although an administrator has removed them.
-// Leadership was lost during the removal, or poll made the node a voter in that moment.
+// finishRemovals completes interrupted removals: of servers whose certificates are revoked, but that
+// are still in Raft's configuration. That happens if leadership changed during the removal, or if
+// the node was promoted to a voter at the same moment.
 func (d *duties) finishRemovals(ctx context.Context) error {
 	for _, m := range d.n.fsm.Barred() {
 		s, ok := d.n.findServer(m.ID)
@@ -185,9 +195,9 @@ func (d *duties) finishRemovals(ctx context.Context) error {
 	return nil
 }
 
-// poll asks all nodes for their progress. A learner that has caught up becomes a voter. If all
-// nodes have run a new program for the given time, poll raises the version of the state. It
-// logs an error if a node lags and does not catch up, which happens (hashicorp/raft #612).
+// poll asks all nodes for their progress, and promotes the learners that have caught up. If all
+// nodes have been running a newer binary for the given time, it upgrades the version of the state.
+// It also logs an error if a follower stays behind, which can happen (hashicorp/raft #612).
 func (d *duties) poll(ctx context.Context, running time.Duration) {
 	n := d.n
 	servers := n.servers()
@@ -209,17 +219,20 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 		if now, _ := n.findServer(id.ID); now != s { // it was removed or replaced in the meantime
 			continue
 		}
-		if d.caughtUp[s.ID]++; d.caughtUp[s.ID] >= promoteAfter {
-			if _, err := n.changeVoters(ctx, s, true); err != nil && d.caughtUp[s.ID]%60 == promoteAfter { // copying files can take long
+		d.caughtUp[s.ID]++
+		if polls := d.caughtUp[s.ID]; polls >= promoteAfter {
+			// The promotion fails until the learner has copied the files, which can take long.
+			if _, err := n.changeVoters(ctx, s, true); err != nil && polls%promoteWarnEvery == promoteAfter {
 				n.log.Warn("cannot make the learner a voter, retrying", "peer", id.ID, "error", err)
 			}
 		}
 	}
 	d.checkDisks(servers, identities)
-	d.catchUpIndex = n.raft.CommitIndex()   // the state machine gets there, see leaderReadIndex
-	_ = n.upgrade(ctx, identities, running) // an error is normal while nodes are upgraded
+	d.catchUpIndex = n.raft.CommitIndex()   // a learner's applied index can reach this, as for a read index
+	_ = n.upgrade(ctx, identities, running) // errors are normal during a rolling upgrade
 }
 
+// checkLag records how far a follower is behind, and logs an error once if it makes no progress.
 func (d *duties) checkLag(id identity) {
 	behind := d.n.raft.LastIndex() - min(id.Last, d.n.raft.LastIndex())
 	d.n.metrics.lag(id.ID, behind)
@@ -238,12 +251,13 @@ func (d *duties) checkLag(id identity) {
 	}
 }
 
-// snapshotAlarm counts the snapshots that are sent to each server.
+// snapshotAlarm records when snapshots were sent to each server, to detect one that keeps needing them.
 type snapshotAlarm struct {
 	mu       sync.Mutex
 	installs map[raft.ServerID][]time.Time
 }
 
+// An error is logged if a server needs installsAlarm snapshots within installsWithin.
 const (
 	installsAlarm  = 3
 	installsWithin = 10 * time.Minute
@@ -264,11 +278,12 @@ func (n *Node) onInstall(id raft.ServerID) {
 	a.installs[id] = recent
 	n.metrics.install()
 	if len(recent) >= installsAlarm {
-		n.log.Error(n.nameOf(id)+" needs repeated snapshots: check its disk and network", "snapshots", len(recent), "within", installsWithin)
+		n.log.Error(n.nameOf(id)+" needs repeated snapshots: check its disk and network",
+			"snapshots", len(recent), "within", installsWithin)
 	}
 }
 
-// nameOf returns the name of a server, or its id if it is not in the cluster.
+// nameOf returns the node name of a server, or its server ID if it is not in the cluster.
 func (n *Node) nameOf(id raft.ServerID) string {
 	for _, s := range n.servers() {
 		if s.ID == id {

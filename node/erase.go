@@ -8,14 +8,15 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// Erase makes one step of erasing what a user has written. The first step begins at 0, and each returns
-// where the next one begins. A step goes on when the leader changes.
+// Erase erases one batch of a user's messages, beginning at the position from. The first call passes
+// 0, and the result says where the next call begins. Erase retries across a change of leader.
 func (n *Node) Erase(ctx context.Context, user string, from parley.MessageID) (e fsm.Erasure, err error) {
 	retry := func(f func() error) error {
 		election, cancel := context.WithTimeout(ctx, leaderlessStep)
 		defer cancel()
 		for {
-			if err := f(); err == nil || n.stopping.Load() || !parley.CodeOf(err).Retryable() || !pause.For(election, tick) {
+			err := f()
+			if err == nil || n.stopping.Load() || !parley.CodeOf(err).Retryable() || !pause.For(election, tick) {
 				return err
 			}
 		}

@@ -30,10 +30,11 @@ func (n *Node) openFiles() (err error) {
 	return err
 }
 
-// spaceForFiles leaves twice the reserve, so that files are refused long before messages.
+// spaceForFiles returns how many more bytes of files this node may store. It keeps twice the disk's
+// reserve free, so that uploads are refused long before messages are.
 func (n *Node) spaceForFiles() int64 {
 	free, size, err := n.cfg.DiskSpace(n.cfg.Dir)
-	if err != nil { // this system does not tell
+	if err != nil { // the operating system cannot report disk space
 		return math.MaxInt64
 	}
 	return int64(free) - 2*int64(Reserve(size))
@@ -41,7 +42,8 @@ func (n *Node) spaceForFiles() int64 {
 
 // Upload implements [parley.Files].
 func (n *Node) Upload(ctx context.Context, u parley.Upload) (parley.File, error) {
-	if err := n.waitReadIndex(ctx, true); err != nil { // for the user, the limits and the voters
+	// The upload is checked against the current user, quotas and voters.
+	if err := n.waitReadIndex(ctx, true); err != nil {
 		return parley.File{}, err
 	}
 	return n.files.Upload(ctx, u)
@@ -55,13 +57,13 @@ func (n *Node) Download(ctx context.Context, d parley.Download) (parley.File, io
 	return n.files.Download(ctx, d)
 }
 
-// Files returns the files of this node, for backups.
+// Files returns this node's file store, from which backups copy attachments.
 func (n *Node) Files() *files.Replicator { return n.files }
 
-// NamedFiles returns how many files the messages have.
+// NamedFiles returns the number and the total size of the files that messages refer to.
 func (n *Node) NamedFiles() files.Amount { return files.Sum(n.fsm.Files()) }
 
-// HandleFiles answers [Peer].CallFiles of another node.
+// HandleFiles serves a [Peer].CallFiles from another node.
 func (n *Node) HandleFiles(head []byte, body io.Reader) []byte {
 	if n.stopping.Load() {
 		return nil
@@ -69,11 +71,12 @@ func (n *Node) HandleFiles(head []byte, body io.Reader) []byte {
 	return n.files.Handle(head, body)
 }
 
-// reconcileFiles deletes and copies files. Each turn looks at all files, so turns are rarer if there are many.
+// reconcileFiles periodically deletes the files that no message refers to, and copies missing ones
+// from other nodes. Each pass visits every file, so the interval grows with their number.
 func (n *Node) reconcileFiles(ctx context.Context) {
 	for wait := tick; pause.For(ctx, wait); {
 		if n.files.Due() && n.files.Reconcile(ctx) && n.leader.Load().Self {
-			_ = n.proposer.admin(ctx, func(*fsm.Batch) {}) // the next turn retries
+			_ = n.proposer.admin(ctx, func(*fsm.Batch) {}) // on an error, the next pass retries
 		}
 		wait = time.Second + time.Duration(n.files.Health().Named.Files)*20*time.Microsecond
 	}
@@ -82,18 +85,22 @@ func (n *Node) reconcileFiles(ctx context.Context) {
 func (n *Node) fileWarnings() (all []warning) {
 	h := n.files.Health()
 	if h.Named.Files > 0 && !n.diskFull.Load() && n.spaceForFiles() <= 0 {
-		all = append(all, warning{fileProblem, "the disk is too full for files, but still has space for messages: make space, or use a larger disk"})
+		all = append(all, warning{fileProblem,
+			"the disk is too full for files, but still has space for messages: make space, or use a larger disk"})
 	}
 	if h.Damaged > 0 {
-		all = append(all, warning{fileProblem, fmt.Sprintf("damaged files since the start: %d; the node copies them again, but check its disk", h.Damaged)})
+		all = append(all, warning{fileProblem,
+			fmt.Sprintf("damaged files since the start: %d; the node copies them again, but check its disk", h.Damaged)})
 	}
 	return all
 }
 
-// changeVoters gives a server a vote, or removes it. It refuses if a file could be lost afterwards.
+// changeVoters promotes a server to a voter if votes is set, and otherwise removes it. It refuses a
+// change after which a file could be lost, and returns the log index of the new configuration.
 func (n *Node) changeVoters(ctx context.Context, s raft.Server, votes bool) (index uint64, err error) {
 	for {
-		prevIndex, err := n.files.CheckVoters(context.WithoutCancel(ctx), s.ID, votes) // a silent node may have used up ctx
+		// Waiting for an unreachable node may already have used up ctx's deadline.
+		prevIndex, err := n.files.CheckVoters(context.WithoutCancel(ctx), s.ID, votes)
 		if err != nil {
 			return 0, err
 		}
@@ -106,29 +113,32 @@ func (n *Node) changeVoters(ctx context.Context, s raft.Server, votes bool) (ind
 		if err = done.Error(); err == nil {
 			return done.Index(), nil
 		}
-		if votes || !n.changedSince(ctx, prevIndex) { // the other change may have removed the learner
+		// Only a removal is retried after a concurrent change. A retried promotion could bring back
+		// a learner that the other change has removed.
+		if votes || !n.changedSince(ctx, prevIndex) {
 			return 0, n.proposeError(err)
 		}
 	}
 }
 
-// changedSince reports whether the log has a later configuration than the one at index.
+// changedSince reports whether Raft's configuration has changed since the one at the given log index.
 func (n *Node) changedSince(ctx context.Context, index uint64) bool {
 	err := n.proposer.admin(ctx, func(*fsm.Batch) {})
 	_, now := n.fsm.Servers()
 	return err == nil && now != index
 }
 
-// fileGate holds messages back while the leader asks the voters for their files. Later commands of the
-// same session wait behind them, and no others do.
+// fileGate holds back a message with an attachment while the leader checks which voters have the
+// file. To keep their order, later commands of the same session wait behind it. Other sessions do not.
 type fileGate struct {
-	held atomic.Int64 // commands
+	held atomic.Int64 // the number of commands that are held back
 
 	mu   sync.Mutex
-	last map[parley.SessionID]chan struct{} // closed when the last held command of the session is in the queue
+	last map[parley.SessionID]chan struct{} // closed when the session's last held command has been queued
 }
 
-// holdForFile returns false if a command can go into the queue at once. Otherwise, it puts it there later.
+// holdForFile reports whether a command has to wait at the fileGate. If so, it takes the command
+// over, and later queues or refuses it. Otherwise the caller must queue it.
 func (p *proposer) holdForFile(c *proposal) bool {
 	send, _ := c.req.Command.(parley.Send)
 	if send.Attributes.Get(parley.AttrFile) == "" && p.fileGate.held.Load() == 0 {
@@ -139,14 +149,14 @@ func (p *proposer) holdForFile(c *proposal) bool {
 	if leave == nil {
 		return false
 	}
-	held := *c // only this copy needs memory of its own
+	held := *c // a copy, so that c does not escape to the heap on the fast path
 	count := func() {
 		defer leave()
 		var err error
 		if hasFile {
 			if p.n.commitInTerm(held.ctx) != nil {
 				err = p.n.notLeader()
-			} else { // now the state knows the voters
+			} else { // after a commit in this term, the state has the current voters
 				held.file, err = p.n.files.Count(held.ctx, file.ID)
 			}
 		}
@@ -166,10 +176,11 @@ func (p *proposer) holdForFile(c *proposal) bool {
 	return true
 }
 
-// maxHeld is the maximum number of commands that are held back. Each has some goroutines.
+// maxHeld is the most commands that may wait at the fileGate. Each of them costs a few goroutines.
 const maxHeld = 2048
 
-// enter makes a command the last one of its session. leave is nil if the command need not wait.
+// enter puts a command at the end of its session's line. The command must wait for before, unless
+// that is nil, and then call leave. If leave is nil, the command need not wait at all.
 func (c *fileGate) enter(session parley.SessionID, hasFile bool) (before <-chan struct{}, leave func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,13 +188,15 @@ func (c *fileGate) enter(session parley.SessionID, hasFile bool) (before <-chan 
 		return nil, nil
 	}
 	mine := make(chan struct{})
-	if c.held.Add(1); session != (parley.SessionID{}) {
+	c.held.Add(1)
+	if session != (parley.SessionID{}) {
 		c.last[session] = mine
 	}
 	return before, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if close(mine); c.last[session] == mine {
+		close(mine)
+		if c.last[session] == mine {
 			delete(c.last, session)
 		}
 		c.held.Add(-1)

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// newRaftLogger returns a logger that writes Raft's log lines to log at level Debug, because
-// reporter logs what operators must know.
+// newRaftLogger returns a logger for hashicorp/raft that writes to log at level Debug. What
+// operators need to know about Raft is logged by the reporter instead.
 func newRaftLogger(log *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off}) // writes nothing itself
 	l.RegisterSink(raftSink{log})
@@ -29,7 +29,7 @@ func (s raftSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		switch v := a.(type) {
 		case hclog.Format:
 			a = fmt.Sprintf(fmt.Sprint(v[0]), v[1:]...)
-		case fmt.Stringer: // a value that Raft changes meanwhile, such as the Raft itself
+		case fmt.Stringer: // format it now, because Raft may keep changing the value
 			a = v.String()
 		}
 		attrs = append(attrs, a)

@@ -13,16 +13,16 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// leadership says who leads, as far as this node knows. It is replaced, never changed.
+// leadership is this node's view of who leads. It is immutable: a change replaces the whole value.
 type leadership struct {
 	parley.Leader
 	server  raft.ServerID
-	since   time.Time
-	changed chan struct{} // closed when it is replaced
+	since   time.Time     // when this leader took over, or when the last one was lost
+	changed chan struct{} // closed when this value is replaced
 }
 
-// Leadership returns who leads, and a channel that is closed when that changes. It names a
-// new leader only when the leader's client address is known.
+// Leadership returns the current leader, and a channel that is closed when that changes. It names
+// another node as the leader only once that node's client address is known.
 func (n *Node) Leadership() (parley.Leader, <-chan struct{}) {
 	l := n.leader.Load()
 	if !l.Self && l.Client == "" {
@@ -31,21 +31,21 @@ func (n *Node) Leadership() (parley.Leader, <-chan struct{}) {
 	return l.Leader, l.changed
 }
 
-// leaderlessStep is the time without a leader after which clients look for one at other nodes, and the time
-// after which they do so again. An election takes less than a second.
+// leaderlessStep is the granularity in which clients are told how long there has been no leader.
+// At each step, they look for a leader at other nodes. A normal election takes less than a second.
 const leaderlessStep = 5 * time.Second
 
-// tick is the time between two checks of everything that has no events.
+// tick is the polling interval for conditions that Raft does not signal.
 const tick = 200 * time.Millisecond
 
-// trackLeader keeps n.leader current, and logs what happens to the nodes.
+// trackLeader keeps n.leader up to date, and has the reporter log changes in the cluster.
 func (n *Node) trackLeader(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var lost raft.ServerAddress
 	report := reporter{n: n}
 	for {
-		select {
+		select { // Raft blocks if this channel is not drained
 		case <-n.leaderCh: // Raft waits for the channel to be read
 		case <-n.observations:
 		case <-ticker.C:
@@ -54,19 +54,20 @@ func (n *Node) trackLeader(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		report.pollLinks(time.Now()) // before an election is recorded, see logElections
+		report.pollLinks(time.Now()) // first, so that a lost connection is dated before the election that it caused
 		n.refreshLeader()
 	}
 }
 
-// forgetLeader makes Raft forget a leader that has been silent for long.
+// forgetLeader works around a livelock in hashicorp/raft, by making a candidate forget a silent leader.
 //
-// A node that campaigns after a transfer or a crash may hear of the winner of its term. Raft
-// records the winner, but the node remains a candidate, and Raft does not check whether a
-// candidate's leader is silent. If the winner crashes then, this node refuses every pre-vote,
-// and nobody can be elected. A new campaign ends that.
+// A node that campaigns after a transfer or a crash may hear from the winner of its term. Raft then
+// records that leader but stays a candidate, and a candidate never times out its leader. If the
+// leader crashes now, this node refuses every pre-vote, and nobody can be elected. Starting a new
+// campaign clears the recorded leader.
 //
-// It returns the silent leader. Raft is told on the second call in a row.
+// It returns the silent leader, if any, for the caller to pass to the next call. The campaign starts
+// only when two consecutive calls find the same one.
 func (n *Node) forgetLeader(before raft.ServerAddress) (lost raft.ServerAddress) {
 	addr, _ := n.raft.LeaderWithID()
 	if addr == "" || n.raft.State() != raft.Candidate || time.Since(n.raft.LastContact()) < 2*n.cfg.HeartbeatTimeout {
@@ -78,14 +79,15 @@ func (n *Node) forgetLeader(before raft.ServerAddress) (lost raft.ServerAddress)
 	return addr
 }
 
-// campaign makes this node a candidate now.
+// campaign makes this node start an election at once, without waiting for a timeout.
 func (n *Node) campaign() { n.link.Inject(campaignNow(), n.quit) }
 
 func campaignNow() *raft.TimeoutNowRequest {
 	return &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
 }
 
-// refreshLeader asks Raft who leads.
+// refreshLeader updates n.leader from Raft. If leadership has changed, it wakes those who wait for
+// that, and updates the metrics.
 func (n *Node) refreshLeader() {
 	n.leaderMu.Lock()
 	defer n.leaderMu.Unlock()
@@ -109,7 +111,7 @@ func (n *Node) refreshLeader() {
 		since = now.since
 		next.Missing = time.Since(since).Truncate(leaderlessStep)
 	case next.ID == "" && !now.Self:
-		since = n.raft.LastContact() // Raft notices the loss much later
+		since = n.raft.LastContact() // the leader was lost then, although Raft notices only after a timeout
 	}
 	if now.Leader == next && now.server == server {
 		return
@@ -130,10 +132,10 @@ func (n *Node) refreshLeader() {
 	}
 }
 
-// Nodes returns the addresses of all nodes, also of those that do not run.
+// Nodes returns the replicated node table: the addresses of all nodes, whether they are running or not.
 func (n *Node) Nodes() []parley.Node { return n.fsm.Nodes() }
 
-// nodeInfo returns this node's entry in the table of nodes.
+// nodeInfo returns this node's entry for the replicated node table.
 func (n *Node) nodeInfo() parley.Node {
 	return parley.Node{
 		ID: n.cfg.Name, Server: string(n.server), Client: n.cfg.ClientAddr, Peer: n.cfg.PeerAddr,
@@ -141,7 +143,8 @@ func (n *Node) nodeInfo() parley.Node {
 	}
 }
 
-// announce tells the leader this node's addresses and program, unless the table has them.
+// announce sends this node's addresses and version to the leader, unless the replicated node table
+// already has them.
 func (n *Node) announce(ctx context.Context, l *leadership) {
 	if slices.Contains(n.fsm.Nodes(), n.nodeInfo()) || !n.inCluster() {
 		return
@@ -149,7 +152,8 @@ func (n *Node) announce(ctx context.Context, l *leadership) {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
 	leader := l.ID
-	if leader == "" { // if this node has moved, the leader cannot reach it before it knows the new address
+	if leader == "" {
+		// If this node's address has changed, the leader cannot reach it. Ask the others who leads.
 		for _, id := range n.identifyAll(ctx, serverNames(n.servers())) {
 			leader = cmp.Or(leader, id.Leader)
 		}
@@ -166,7 +170,8 @@ func (n *Node) announce(ctx context.Context, l *leadership) {
 	}
 }
 
-// updateAddrs tells the network the addresses of the nodes, if the table has changed.
+// updateAddrs passes the peer addresses in the node table on to the network, if the table differs
+// from learned. It returns the table, for the next call.
 func (n *Node) updateAddrs(learned []parley.Node) []parley.Node {
 	now := n.fsm.Nodes()
 	if slices.Equal(now, learned) {
@@ -180,10 +185,11 @@ func (n *Node) updateAddrs(learned []parley.Node) []parley.Node {
 	return now
 }
 
-// barRemoved tells the network which certificates were barred by the removal of a node.
-func (n *Node) barRemoved() {
+// revokeRemoved has the network refuse the certificates of removed nodes. It spares a node whose
+// removal is still in progress, or that is in its grace period.
+func (n *Node) revokeRemoved() {
 	barred := n.fsm.Barred()
-	p := n.departure.Load() // afterwards, because hold comes before the entry that bars
+	p := n.departure.Load() // read second, because a removal sets this before it records the revocation
 	held := p != nil && time.Now().Before(p.until)
 	for _, m := range barred {
 		s, ok := n.findServer(m.ID)
@@ -197,8 +203,8 @@ func (n *Node) barRemoved() {
 	}
 }
 
-// roundTimeout is the maximum time for calls between nodes that need at most one round of
-// Raft. It is long enough for an election.
+// roundTimeout is the deadline for calls between nodes that need at most one round of Raft
+// replication. It is long enough to include an election.
 func (n *Node) roundTimeout() time.Duration { return 4 * n.cfg.HeartbeatTimeout }
 
 // stuckTransfer is the maximum time for which a leadership transfer may block entries. Raft

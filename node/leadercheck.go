@@ -10,12 +10,12 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// leaderCheck confirms that this node still leads. It sends a heartbeat to all voters. If a
-// majority answers that it is still in this term, no other leader was elected before the
-// check began. So this leader knows of everything that was committed until then.
+// leaderCheck confirms that this node is still the leader, as a linearizable read requires. It sends
+// a heartbeat to all voters. If a majority answers in the same term, no other leader was elected
+// before the check began, so this leader knows every entry that was committed by then.
 //
-// Raft's VerifyLeader does not prove that. It accepts the answer to a heartbeat that was sent
-// before the check. This process may have been paused since, and another leader elected.
+// Raft's VerifyLeader does not prove that. It accepts the response to a heartbeat that was sent
+// before the check, and this process may have been paused since, while another leader was elected.
 //
 // There is at most one goroutine for each voter.
 type leaderCheck struct {
@@ -23,24 +23,24 @@ type leaderCheck struct {
 
 	mu     sync.Mutex
 	voters map[raft.ServerID]*voter
-	active *check // nil: nobody waits
+	active *check // the check in progress, or nil
 }
 
-// check is one question to all voters.
+// check is one round of heartbeats that asks all voters to confirm the leader.
 type check struct {
 	term      uint64
-	needed    int
-	answers   map[raft.ServerID]bool
-	confirmed chan struct{} // closed when a majority has said yes
+	needed    int                    // how many other voters must confirm
+	answers   map[raft.ServerID]bool // for each voter that has answered, whether it confirmed
+	confirmed chan struct{}          // closed when enough voters have confirmed
 }
 
 type voter struct {
 	raft.Server
-	busy bool // its goroutine runs
+	busy bool // a goroutine is sending heartbeats to this voter
 }
 
-// confirm returns nil when a majority has been in this term after the call began. There is
-// one call at a time.
+// confirm returns nil once a majority of the voters has confirmed, after the call began, that term
+// is still the current term. It must not be called concurrently.
 func (lc *leaderCheck) confirm(ctx context.Context, term uint64) error {
 	servers := lc.n.servers()
 	c := &check{term: term, answers: make(map[raft.ServerID]bool), confirmed: make(chan struct{})}
@@ -55,7 +55,7 @@ func (lc *leaderCheck) confirm(ctx context.Context, term uint64) error {
 			others = append(others, s)
 		}
 	}
-	c.needed = voters/2 + 1 - (voters - len(others)) // this node is in this term itself
+	c.needed = voters/2 + 1 - (voters - len(others)) // this node counts toward the majority, if it is a voter
 	if c.needed <= 0 {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (lc *leaderCheck) confirm(ctx context.Context, term uint64) error {
 	}
 }
 
-// start starts a check. nil ends the current one.
+// start makes c the active check, and has it sent to the other voters. A nil c ends the active check.
 func (lc *leaderCheck) start(c *check, others []raft.Server) {
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
@@ -92,13 +92,13 @@ func (lc *leaderCheck) start(c *check, others []raft.Server) {
 			lc.voters[s.ID] = v
 		}
 		v.Server = s
-		if !v.busy { // otherwise its goroutine finds the new check when it has finished the previous one
+		if !v.busy { // otherwise the running goroutine picks up the new check when it is done with the old one
 			v.busy = lc.n.background(func() { lc.askVoter(v) })
 		}
 	}
 }
 
-// askVoter asks one voter until the current check has its result.
+// askVoter sends heartbeats to one voter for as long as the active check needs its answer.
 func (lc *leaderCheck) askVoter(v *voter) {
 	for {
 		c, s := lc.current(v)
@@ -106,7 +106,7 @@ func (lc *leaderCheck) askVoter(v *voter) {
 			return
 		}
 		req := raft.AppendEntriesRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(lc.n.server), Addr: []byte(lc.n.cfg.Name)},
+			RPCHeader: lc.n.rpcHeader(),
 			Term:      c.term,
 		}
 		var resp raft.AppendEntriesResponse
@@ -119,7 +119,8 @@ func (lc *leaderCheck) askVoter(v *voter) {
 	}
 }
 
-// current returns the check that v has not answered yet. nil ends v's goroutine.
+// current returns the active check if it still needs v's answer. Otherwise it marks v as idle and
+// returns nil, and v's goroutine must exit.
 func (lc *leaderCheck) current(v *voter) (*check, raft.Server) {
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
@@ -166,7 +167,7 @@ func (lc *leaderCheck) recordNo(c *check, id raft.ServerID) {
 	c.answers[id] = false
 }
 
-// waitToRetry waits before the next attempt to reach a voter. It returns false if the node stops.
+// waitToRetry waits before the next attempt to reach a voter. It returns false if the node is stopping.
 func (lc *leaderCheck) waitToRetry() bool {
 	t := time.NewTimer(lc.n.cfg.HeartbeatTimeout / 10)
 	defer t.Stop()

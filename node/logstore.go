@@ -12,7 +12,7 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// LogEntry is an entry of the log.
+// LogEntry is an entry of the Raft log, as read from a stopped node by [ReadLog].
 type LogEntry struct {
 	Index, Term uint64
 	Sum         uint32 // CRC32C over index, term, type and data
@@ -28,12 +28,12 @@ func ReadLog(dir string, f func(LogEntry)) error {
 	})
 }
 
-// Describe returns what the entry says, for people: a line for each command. The time is that of the
-// commands, and zero for entries that Raft has made for itself.
+// Describe returns the entry in human-readable form, with one line for each command. at is the
+// entry's timestamp, and zero for Raft's internal entries.
 func (e *LogEntry) Describe() (at time.Time, lines []string) {
 	defer func() {
-		if p := recover(); p != nil { // people look at entries that end nodes
-			lines = append(lines, fmt.Sprintf("this program fails to decode the entry, which has %d bytes: %v", len(e.log.Data), p))
+		if p := recover(); p != nil { // this is used to inspect the very entries that crash nodes
+			lines = append(lines, fmt.Sprintf("this binary fails to decode the entry, which has %d bytes: %v", len(e.log.Data), p))
 		}
 	}()
 	switch e.log.Type {

@@ -268,7 +268,7 @@ func TestStatusWarns(t *testing.T) {
 		t.Helper()
 		must(t, auth.New(auth.Config{Cluster: leader}).Admin(), parley.SetPolicy{Policy: parley.Policy{Auth: mode, Registration: registration}})
 	}
-	check([]string{leader.cfg.Name}, "n2: its certificate ends soon", "n2: the disk needs", "everybody who reaches n2 can join the chat: ", "the nodes run different programs (v1 on n1 and n3, v2 on n2): ")
+	check([]string{leader.cfg.Name}, "n2: its certificate ends soon", "n2: the disk needs", "everybody who reaches n2 can join the chat: ", "the nodes run different binaries (v1 on n1 and n3, v2 on n2): ")
 	setPolicy(parley.AuthRequired, parley.RegistrationOpen)
 	check([]string{leader.cfg.Name}, "n2: its certificate", "n2: the disk", "everybody who reaches n2", "the nodes run different")
 	setPolicy(parley.AuthRequired, parley.RegistrationInvite)

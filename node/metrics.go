@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics are the node's metrics.
+// metrics holds the node's Prometheus metrics.
 type metrics struct {
 	reg prometheus.Registerer
 
@@ -17,7 +17,7 @@ type metrics struct {
 	oldCopies                                                 *prometheus.CounterVec
 }
 
-// newMetrics registers with reg; nil means that nobody looks.
+// newMetrics creates the metrics and registers them with reg. If reg is nil, they are not exported.
 func newMetrics(reg prometheus.Registerer) *metrics {
 	if reg == nil {
 		reg = prometheus.NewRegistry()
@@ -34,22 +34,31 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		return h
 	}
 	m.entries = counter("entries_total", "Log entries proposed by this node and committed.")
-	m.failed = counter("entries_failed_total", "Log entries proposed by this node that were refused or whose fate it did not learn.")
+	m.failed = counter("entries_failed_total",
+		"Log entries proposed by this node that were refused or whose outcome is unknown.")
 	m.installs = counter("snapshots_sent_total", "Snapshots sent to nodes that lagged too far.")
-	m.crashes = counter("crash_elections_total", "Elections started because the leader's process had ended.")
-	m.elections = counter("leader_changes_total", "Changes of this node's idea of whether it leads.")
-	m.leaderless = counter("leaderless_seconds_total", "Time without a leader, as this node sees it. It grows when there is a leader again.")
+	m.crashes = counter("crash_elections_total", "Elections started because the leader's process had exited.")
+	m.elections = counter("leader_changes_total", "Changes of the leader, as this node sees them.")
+	m.leaderless = counter("leaderless_seconds_total",
+		"Time without a leader, as this node sees it. It grows when there is a leader again.")
 	m.ops = histogram("entry_commands", "Commands in one log entry.", prometheus.ExponentialBuckets(1, 2, 11))
-	m.latency = histogram("commit_seconds", "From making a log entry to its application.", prometheus.ExponentialBuckets(0.0005, 2, 14))
-	m.flushes = histogram("flush_seconds", "Time of one flush of the log to the disk.", prometheus.ExponentialBuckets(0.0005, 2, 14))
+	latencyBuckets := prometheus.ExponentialBuckets(0.0005, 2, 14)
+	m.latency = histogram("commit_seconds", "Time from proposing a log entry to applying it.", latencyBuckets)
+	m.flushes = histogram("flush_seconds", "Time of one flush of the log to the disk.", latencyBuckets)
 	m.leading = prometheus.NewGauge(prometheus.GaugeOpts{Name: "parley_node_leads", Help: "1 if this node leads."})
-	m.behind = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "parley_node_lag_entries", Help: "Log entries by which another node lags, as the leader sees it."}, []string{"peer"})
-	m.oldCopies = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "parley_node_old_copies_total", Help: "Times that another node came back with an old copy of its data, as the leader saw it."}, []string{"peer"})
+	m.behind = prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "parley_node_lag_entries",
+		Help: "Log entries by which another node lags, as the leader sees it.",
+	}, []string{"peer"})
+	m.oldCopies = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "parley_node_old_copies_total",
+		Help: "Times that another node came back with an old copy of its data, as the leader saw it.",
+	}, []string{"peer"})
 	reg.MustRegister(m.leading, m.behind, m.oldCopies)
 	return m
 }
 
-// registerNode adds what is read from the node when somebody looks.
+// registerNode registers the metrics whose values are read from the node at each scrape.
 func (m *metrics) registerNode(n *Node) {
 	gauge := func(name, help string, value func() uint64) {
 		m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "parley_node_" + name, Help: help},
@@ -68,17 +77,24 @@ func (m *metrics) registerNode(n *Node) {
 	gauge("users", "Users.", func() uint64 { return n.fsm.Size().Users })
 	gauge("sessions", "Sessions that the cluster remembers.", func() uint64 { return n.fsm.Size().Sessions })
 	gauge("messages", "Messages in all mailboxes and rooms.", func() uint64 { return n.fsm.Size().Messages })
-	gauge("message_bytes", "Bytes of the messages in all mailboxes and rooms.", func() uint64 { return n.fsm.Size().Bytes })
-	gauge("file_bytes", "Bytes of the files that messages name.", func() uint64 { return uint64(n.files.Health().Named.Bytes) })
-	gauge("files_lacking", "Files that this node has still to copy.", func() uint64 { return uint64(n.files.Health().Lacking.Files) })
-	gauge("files_lost", "Files that messages name, and no node has.", func() uint64 { return uint64(n.files.Health().Lost.Files) })
-	gauge("disk_free_bytes", "Free space on the disk with the data.", func() uint64 { return n.diskSpace().free })
-	gauge("disk_reserve_bytes", "Free space below which the disk counts as nearly full.", func() uint64 { return Reserve(n.diskSpace().size) })
+	gauge("message_bytes", "Bytes of the messages in all mailboxes and rooms.",
+		func() uint64 { return n.fsm.Size().Bytes })
+	gauge("file_bytes", "Bytes of the files that messages refer to.",
+		func() uint64 { return uint64(n.files.Health().Named.Bytes) })
+	gauge("files_lacking", "Files that this node has yet to copy.",
+		func() uint64 { return uint64(n.files.Health().Lacking.Files) })
+	gauge("files_lost", "Files that messages refer to, and no node has.",
+		func() uint64 { return uint64(n.files.Health().Lost.Files) })
+	gauge("disk_free_bytes", "Free space on the disk with the data.",
+		func() uint64 { return n.diskSpace().free })
+	gauge("disk_reserve_bytes", "Free space below which the disk counts as nearly full.",
+		func() uint64 { return Reserve(n.diskSpace().size) })
 	m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "parley_node_clock_difference_seconds", Help: "How much the clock of this node is ahead of the cluster's time.",
 	}, func() float64 { return n.clockDifference().Seconds() }))
 	gauge("watches", "Open watches.", n.hub.Watching)
-	gauge("lists_waiting", "Lists of users that wait.", func() uint64 { return uint64(n.lists.Waiting()) })
+	gauge("lists_waiting", "Queries for lists of users or rooms that wait for processor time.",
+		func() uint64 { return uint64(n.lists.Waiting()) })
 	gauge("queue_commands", "Commands waiting for the log.", n.proposer.waiting)
 }
 
@@ -105,7 +121,7 @@ func (m *metrics) leads(self bool) {
 
 func (m *metrics) lag(name string, entries uint64) {
 	m.behind.WithLabelValues(name).Set(float64(entries))
-	m.oldCopies.WithLabelValues(name) // Prometheus sees only an increase from 0
+	m.oldCopies.WithLabelValues(name) // export the counter at 0, or Prometheus would miss its first increase
 }
 
 func (m *metrics) install() { m.installs.Inc() }

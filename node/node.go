@@ -1,21 +1,21 @@
-// Package node is one node of the cluster. It puts commands into the replicated log, keeps the
-// log on disk, applies it to the state machine, and answers reads from there.
+// Package node implements one node of the cluster. It proposes commands to the replicated Raft log,
+// stores the log on disk, applies it to the state machine, and answers queries from that state.
 //
-// These run from Open to Shutdown. Each file has the details:
+// These parts run from Open to Shutdown. The named files have the details:
 //
-//	Raft           its own goroutines, on node/internal/store and node/internal/link
-//	proposer       one goroutine makes log entries, one answers the commands in them (propose.go)
-//	notices        tell followers what is committed when no entry follows (notice.go)
-//	reads          one round at a time finds the read index (read.go)
-//	hub            delivers events to watches; its goroutine runs only while there are events (package watch)
-//	follow         keeps track of who leads (leader.go)
-//	lead           the leader's duties: limits, nodes, learners, old messages of rooms (duties.go)
-//	alert          the leader sends alerts to the devices of users (alerts.go, package push)
-//	boot           bootstraps or joins, then ends (boot.go)
-//	crashes        starts an election when the leader has crashed (crash.go)
-//	housekeeping   bounds the log, and watches the space on the disk (disk.go)
-//	reconcileFiles      deletes and copies files (files.go)
-//	askPeers       asks the other nodes for the ends of their logs, then ends (oldcopy.go)
+//	Raft                runs its own goroutines, on top of node/internal/store and node/internal/link
+//	proposer            batches commands into log entries, and delivers their results (propose.go)
+//	commitNotices       tells followers of a commit when no further entry does (notice.go)
+//	readRounds          finds the read index for linearizable queries (read.go)
+//	hub                 delivers new messages to watches (package watch)
+//	trackLeader         keeps track of who leads (leader.go)
+//	runDuties           does the leader's periodic work: quotas, learners, retention (duties.go)
+//	sendNotifications   sends push notifications from the leader (notifications.go, package push)
+//	boot                forms or joins a cluster, and then exits (boot.go)
+//	watchCrashes        starts an election when the leader has crashed (crash.go)
+//	housekeeping        compacts the log, and monitors disk space (disk.go)
+//	reconcileFiles      deletes unused attachments, and copies missing ones (files.go)
+//	askPeers            compares logs with the other nodes at startup, and then exits (oldcopy.go)
 package node
 
 import (
@@ -43,13 +43,13 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// ErrDamaged is in the chain of every error that says that the data directory is damaged.
+// ErrDamaged is wrapped by every error that reports corruption in the data directory.
 var ErrDamaged = store.ErrDamaged
 
 // Node is one node of the cluster. Its methods are safe for concurrent use.
 //
-// Commands wait in a queue. If it is full, they are refused. A watch that is too slow for its
-// queue reads the mailbox instead.
+// Its queues are bounded. Commands are refused while the proposal queue is full, and a watch that
+// falls behind reads from the mailbox instead of its queue.
 type Node struct {
 	cfg     Config
 	log     *slog.Logger
@@ -63,24 +63,24 @@ type Node struct {
 	files        *files.Replicator
 	link         *link.Transport
 	raft         *raft.Raft
-	entries      raft.LogStore // raft's log
-	leaderCh     chan bool     // raft's NotifyCh
-	observations chan raft.Observation
+	entries      raft.LogStore         // the Raft log
+	leaderCh     chan bool             // Raft's NotifyCh, which signals that this node gained or lost leadership
+	observations chan raft.Observation // Raft's reports of a new leader or a new role
 
-	voteRefusals chan struct{} // a token when this node has refused a candidate its vote
+	voteRefusals chan struct{} // signaled when this node has refused a candidate its vote
 
 	proposer      *proposer
 	notices       *commitNotices
 	hub           *watch.Hub
 	push          *push.Sender
-	lists         *fair.CPULimiter // of the processors, for pages of names
-	overviews     *fair.CPULimiter // the same for lists of conversations and of members
-	leaderReads   *readRounds      // of this node as the leader
-	followerReads *readRounds      // of this node as a follower: asks the leader
+	lists         *fair.CPULimiter // limits the processor time for listing users and rooms
+	overviews     *fair.CPULimiter // limits the processor time for listing conversations and members
+	leaderReads   *readRounds      // finds read indexes while this node is the leader
+	followerReads *readRounds      // asks the leader for read indexes while this node is a follower
 	leaderCheck   *leaderCheck
 
 	leader        atomic.Pointer[leadership]
-	leaderMu      sync.Mutex // held while leader is replaced
+	leaderMu      sync.Mutex // serializes the updates of leader
 	activity      activity
 	presence      presence
 	snapshotAlarm snapshotAlarm
@@ -88,20 +88,20 @@ type Node struct {
 	oldCopies     oldCopies
 
 	failedTransfers failedTransfers
-	departure       atomic.Pointer[departure] // nil: no node is being removed
+	departure       atomic.Pointer[departure] // the node that is being removed, or nil
 
-	flushes flushStats // of the log
+	flushes flushStats // the latency of log flushes
 
-	space    atomic.Pointer[diskUsage] // on the disk; nil: not known
-	diskFull atomic.Bool               // see nearlyFull
+	space    atomic.Pointer[diskUsage] // the latest measurement of the disk, or nil
+	diskFull atomic.Bool               // the free space is below the reserve
 
-	replaced  atomic.Bool // see checkReplaced
-	draining  atomic.Bool // see PrepareStop
-	stopping  atomic.Bool
-	quit      chan struct{}      // closed when the background goroutines are to end
-	cancel    context.CancelFunc // of their context
+	replaced  atomic.Bool        // other nodes say that this one was removed or replaced
+	draining  atomic.Bool        // PrepareStop has been called
+	stopping  atomic.Bool        // the node is shutting down or has failed, and refuses requests
+	quit      chan struct{}      // closed when the background goroutines must exit
+	cancel    context.CancelFunc // cancels the context of the background goroutines
 	runningMu sync.Mutex
-	running   sync.WaitGroup // no more are added once quit is closed
+	running   sync.WaitGroup // the background goroutines; none is added once quit is closed
 
 	shutdown sync.Once
 	doneOnce sync.Once
@@ -111,8 +111,8 @@ type Node struct {
 
 var _ parley.Subscriber = (*Node)(nil)
 
-// Open checks the data in cfg.Dir and starts the node. ctx only limits the start. A node without
-// data bootstraps or joins a cluster in the background.
+// Open verifies the data in cfg.Dir and starts the node. ctx applies only to the startup. A node
+// without data bootstraps or joins a cluster in the background.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -128,35 +128,51 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 
 func newNode(cfg Config) *Node {
 	n := &Node{
-		cfg: cfg, log: cfg.Logger, started: time.Now(), metrics: newMetrics(cfg.Metrics),
-		leaderCh: make(chan bool, 64), observations: make(chan raft.Observation, 1), voteRefusals: make(chan struct{}, 1),
-		quit: make(chan struct{}), done: make(chan struct{}),
+		cfg:          cfg,
+		log:          cfg.Logger,
+		started:      time.Now(),
+		metrics:      newMetrics(cfg.Metrics),
+		leaderCh:     make(chan bool, 64),
+		observations: make(chan raft.Observation, 1),
+		voteRefusals: make(chan struct{}, 1),
+		quit:         make(chan struct{}),
+		done:         make(chan struct{}),
 	}
 	n.hub = watch.NewHub(maxWatches)
 	n.activity.minuteStart = n.started
 	n.lists = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, maxWaitingLists)
-	n.overviews = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, math.MaxInt) // thousands come back after a crash, and each needs one
+	// Overviews are not throttled when many wait: after a failover, thousands of clients each need one.
+	n.overviews = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, math.MaxInt)
 	n.leader.Store(&leadership{since: n.started, changed: make(chan struct{})})
 	return n
 }
 
-// open opens the files, and starts Raft and the background goroutines. The identity is written
-// last. So after a crash there is no identity, or everything that belongs to it.
+// open opens the storage, and starts Raft and the background goroutines. A new data directory gets
+// its identity file last, so after a crash it is either complete or still counts as new.
 func (n *Node) open(ctx context.Context) (err error) {
 	if n.dir, err = store.OpenDir(n.cfg.Dir, n.cfg.Name); err != nil {
 		return err
 	}
 	n.server = raft.ServerID(n.dir.Server)
 	n.link, err = link.New(link.Config{
-		Inner: n.cfg.Network.Transport(), Server: n.server, HeartbeatEvery: n.cfg.HeartbeatTimeout / 3,
-		OnInstall: n.onInstall, OnRefusal: func() { pause.Notify(n.voteRefusals) }, Clock: n.cfg.Clock, Logger: n.log,
-		MayVote: n.voteGuard.check, OnOldCopy: n.onOldCopy,
-		MaxVersion: fsm.Version, OnNewer: func(version uint64) { n.fatal(fsm.TooOld(version)) },
+		Inner:          n.cfg.Network.Transport(),
+		Server:         n.server,
+		HeartbeatEvery: n.cfg.HeartbeatTimeout / 3,
+		OnInstall:      n.onInstall,
+		OnRefusal:      func() { pause.Notify(n.voteRefusals) },
+		Clock:          n.cfg.Clock,
+		MayVote:        n.voteGuard.check,
+		OnOldCopy:      n.onOldCopy,
+		MaxVersion:     fsm.Version,
+		OnNewer:        func(version uint64) { n.fatal(fsm.TooOld(version)) },
+		Logger:         n.log,
 	})
 	if err != nil {
 		return err
 	}
-	n.store, err = n.dir.OpenStore(store.Config{Timeout: diskTimeout, Fatal: n.fatal, StageBytes: n.cfg.LogStageBytes, OnFlush: n.observeFlush})
+	n.store, err = n.dir.OpenStore(store.Config{
+		Timeout: diskTimeout, Fatal: n.fatal, StageBytes: n.cfg.LogStageBytes, OnFlush: n.observeFlush,
+	})
 	if err != nil {
 		return err
 	}
@@ -194,7 +210,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// reconcileLog compares the log with the state. It reports whether both are empty.
+// reconcileLog checks at startup that the log continues the checkpoint, and compacts it. It reports
+// whether the node has neither a checkpoint nor a log nor a vote.
 func (n *Node) reconcileLog() (empty bool, err error) {
 	snapshots, err := n.fsm.Snapshots().List()
 	if err != nil {
@@ -216,9 +233,10 @@ func (n *Node) startRaft() (err error) {
 	n.entries = n.store.Log()
 	n.store.Attach()
 	started := make(chan struct{})
-	go func() { // its own goroutine, since a storage error ends the one that meets it
+	go func() { // in its own goroutine, because a storage error terminates the goroutine that hits it
 		defer close(started)
-		n.raft, err = raft.NewRaft(n.raftConfig(), durable{n.fsm, n.store}, n.entries, n.store.Stable(), n.fsm.Snapshots(), n.link)
+		n.raft, err = raft.NewRaft(n.raftConfig(), durable{n.fsm, n.store},
+			n.entries, n.store.Stable(), n.fsm.Snapshots(), n.link)
 	}()
 	<-started
 	if failure := n.Err(); failure != nil {
@@ -274,7 +292,7 @@ func (n *Node) start(empty bool) {
 	n.push = push.New(push.Config{State: n.fsm, Now: n.Now, Logger: n.log, Metrics: n.metrics.reg})
 	n.metrics.registerNode(n)
 	n.refreshLeader()
-	n.barRemoved()
+	n.revokeRemoved()
 	n.background(n.proposer.propose)
 	n.background(n.proposer.deliverResults)
 	n.background(func() { n.notices.run(ctx) })
@@ -290,13 +308,14 @@ func (n *Node) start(empty bool) {
 	}
 }
 
-// publish is called with the events of each batch that was applied.
+// publish passes the events of an applied batch on to the watches and the message statistics.
 func (n *Node) publish(events []fsm.Event) {
 	n.activity.countMessages(events)
 	n.hub.Publish(events)
 }
 
-// background runs f on a goroutine that Shutdown waits for. It returns false if the node stops.
+// background runs f in a goroutine that Shutdown waits for. If the node is stopping, it returns
+// false and does not run f.
 func (n *Node) background(f func()) bool {
 	n.runningMu.Lock()
 	defer n.runningMu.Unlock()
@@ -311,7 +330,7 @@ func (n *Node) background(f func()) bool {
 	return true
 }
 
-// stopped reports whether the background goroutines must end.
+// stopped reports whether the background goroutines must exit.
 func (n *Node) stopped() bool {
 	select {
 	case <-n.quit:
@@ -321,8 +340,8 @@ func (n *Node) stopped() bool {
 	}
 }
 
-// replicates reports whether this node still leads in a term, and a server is still in the
-// cluster.
+// replicates reports whether this node should still send entries of the given term to a server:
+// it is the leader of that term, and the server is in the cluster.
 func (n *Node) replicates(term uint64, id raft.ServerID) bool {
 	if n.raft.State() != raft.Leader || n.raft.CurrentTerm() != term {
 		return false
@@ -335,8 +354,8 @@ func (n *Node) replicates(term uint64, id raft.ServerID) bool {
 	return false
 }
 
-// follows reports whether this node follows a leader in a term. Raft stores a new
-// term, and then sets it, before it votes in it.
+// follows reports whether this node follows the given leader in the given term. If so, it has not
+// voted in a later term, because Raft advances its term before it votes.
 func (n *Node) follows(term uint64, leader raft.ServerID) bool {
 	_, now := n.raft.LeaderWithID()
 	return now == leader && n.raft.State() == raft.Follower && n.raft.CurrentTerm() == term
@@ -347,16 +366,18 @@ func (n *Node) servers() []raft.Server {
 	return slices.Clone(n.raft.GetConfiguration().Configuration().Servers)
 }
 
-// InCluster reports whether this node is in a cluster. A new node first waits for the others.
+// InCluster reports whether this node knows a cluster's configuration. A new node does not, until
+// it has formed or joined one.
 func (n *Node) InCluster() bool { return len(n.servers()) > 0 }
 
-// fatal records why the node cannot continue, and refuses everything from then on. It closes no
-// files, because the disk may hang. The process must end.
+// fatal records why the node cannot continue, and makes it refuse all requests (fail-stop). It
+// closes no files, because the disk may hang. The process must then exit.
 func (n *Node) fatal(err error) {
 	n.doneOnce.Do(func() {
-		var told *adviceError
-		if err = n.withAdvice(err); !errors.As(err, &told) {
-			err = &adviceError{err, fmt.Sprintf("check the disk that holds %s, its health and its free space, then start the node again", n.cfg.Dir)}
+		err = n.withAdvice(err)
+		if _, ok := errors.AsType[*adviceError](err); !ok {
+			err = &adviceError{err, fmt.Sprintf(
+				"check the disk that holds %s, its health and its free space, then start the node again", n.cfg.Dir)}
 		}
 		n.err.Store(&err)
 		n.stopping.Store(true)
@@ -368,21 +389,23 @@ func (n *Node) fatal(err error) {
 	})
 }
 
-// withAdvice adds to an error what to do about it.
+// withAdvice adds advice for the operator to an error whose cause it knows.
 func (n *Node) withAdvice(err error) error {
-	var told *adviceError
+	var advised *adviceError
 	switch {
-	case errors.As(err, &told):
+	case errors.As(err, &advised):
 		return err
 	case errors.Is(err, fsm.ErrVersion):
-		return &adviceError{err, "install the program that the other nodes run, which 'parley status' shows, and start the node again"}
+		return &adviceError{err,
+			"install the binary that the other nodes run, which 'parley status' shows, and start the node again"}
 	case errors.Is(err, ErrDamaged), errors.Is(err, fsm.ErrEntry):
-		return &adviceError{err, fmt.Sprintf("check this host's disk and memory; then move %s away and start node %s again with --join and an empty data directory, while the other nodes run", n.cfg.Dir, n.cfg.Name)}
+		return &adviceError{err, fmt.Sprintf("check this host's disk and memory; then move %s away and start node %s "+
+			"again with --join and an empty data directory, while the other nodes run", n.cfg.Dir, n.cfg.Name)}
 	}
 	return err
 }
 
-// adviceError is an error with what to do about it.
+// adviceError is an error together with what the operator should do about it.
 type adviceError struct {
 	err    error
 	advice string
@@ -391,12 +414,12 @@ type adviceError struct {
 func (a *adviceError) Error() string { return a.err.Error() + "; what to do: " + a.advice }
 func (a *adviceError) Unwrap() error { return a.err }
 
-// Done is closed when the node has stopped, after Shutdown or because it failed.
+// Done returns a channel that is closed when the node has stopped, after Shutdown or a failure.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Err is why the node failed, with what to do about it. The process must then
-// end at once, with a non-zero status and without Shutdown. It is nil as long as
-// the node runs and after a Shutdown.
+// Err returns why the node failed, with advice for the operator. The process must then exit at
+// once, with a non-zero status and without calling Shutdown. Err returns nil while the node runs,
+// and after a Shutdown.
 func (n *Node) Err() error {
 	if err := n.err.Load(); err != nil {
 		return *err
@@ -404,6 +427,6 @@ func (n *Node) Err() error {
 	return nil
 }
 
-// Digest returns a checksum of the whole state after the log entry at index. It is the same
-// on all nodes at that index.
+// Digest returns a checksum of the whole state, and the index of the last log entry applied to it.
+// All nodes have the same checksum at the same index.
 func (n *Node) Digest() (index uint64, sum string, err error) { return n.fsm.Digest() }

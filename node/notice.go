@@ -12,31 +12,32 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// noticeAfter is the time without a new entry after which a leader sends a notice.
+// noticeAfter is how long the leader waits for another entry before it sends a commit notice.
 const noticeAfter = time.Millisecond
 
-// commitNotices tell followers that the last entry is committed. Raft tells them with the next
-// entry, or after the commit timeout, and until then their watches wait for new mail.
+// commitNotices tells followers promptly that the last entry is committed. Raft would tell them only
+// with the next entry or after the commit timeout, and their watches would get new messages that late.
 //
-// Under load there are no notices, because entries follow each other. One goroutine waits, and
-// at most one for each follower sends.
+// Under load no notices are sent, because each entry carries the commit index of those before it.
+// One goroutine waits for commits, and at most one for each follower sends notices.
 type commitNotices struct {
 	n    *Node
 	wake chan struct{}
 
 	mu      sync.Mutex
 	last    committedEntry
-	sending map[string]bool // followers that a goroutine is telling
+	sending map[string]bool // the followers to which a goroutine is sending notices
 }
 
-// committedEntry is an entry that was applied here in its own term.
+// committedEntry is an entry that this leader has proposed and applied in the same term. number is
+// its sequence number in the proposer.
 type committedEntry struct{ number, term, index uint64 }
 
 func newCommitNotices(n *Node) *commitNotices {
 	return &commitNotices{n: n, wake: make(chan struct{}, 1), sending: make(map[string]bool)}
 }
 
-// applied is called with an entry that was applied in its term, if it is the newest one.
+// applied schedules a commit notice for the newest proposed entry, which has just been applied.
 func (t *commitNotices) applied(c committedEntry) {
 	t.mu.Lock()
 	t.last = c
@@ -63,19 +64,21 @@ func (t *commitNotices) run(ctx context.Context) {
 	}
 }
 
-// due returns the last entry, and whether none has been proposed after it.
+// due returns the last applied entry, and reports whether it needs a notice because no entry has
+// been proposed since.
 func (t *commitNotices) due() (committedEntry, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.last, t.last.number == t.n.proposer.lastNumber.Load()
 }
 
-// startSending starts a goroutine that tells a follower, unless one runs.
+// startSending starts a goroutine that sends commit notices to a follower, unless one is running.
+// If the follower lacks the entry, it retries with exponential backoff until the commit timeout.
 func (t *commitNotices) startSending(ctx context.Context, name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.sending[name] {
-		return // its goroutine checks again at its end
+		return // the running goroutine looks for a newer entry before it exits
 	}
 	t.sending[name] = t.n.background(func() {
 		var told committedEntry
@@ -91,7 +94,8 @@ func (t *commitNotices) startSending(ctx context.Context, name string) {
 	})
 }
 
-// continueSending reports whether a follower must be told more. If not, its goroutine ends.
+// continueSending reports whether a follower needs a newer notice than told. If not, the follower's
+// goroutine must exit.
 func (t *commitNotices) continueSending(name string, told committedEntry) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,8 +106,8 @@ func (t *commitNotices) continueSending(name string, told committedEntry) bool {
 	return more
 }
 
-// send tells one follower. It returns false if the follower does not have the entry yet. An
-// unreachable follower does not matter, because Raft tells it too.
+// send sends one commit notice. It returns false if the follower does not have the entry yet, so
+// that the notice should be retried. Errors are ignored, because Raft will tell the follower anyway.
 func (t *commitNotices) send(ctx context.Context, name string, c committedEntry) bool {
 	ctx, cancel := context.WithTimeout(ctx, t.n.roundTimeout())
 	defer cancel()
@@ -113,9 +117,9 @@ func (t *commitNotices) send(ctx context.Context, name string, c committedEntry)
 	return err != nil || len(reply) == 0
 }
 
-// handleCommitted answers call. It gives Raft the message that the leader's Raft would send
-// with the next entry. Raft itself checks whether it has the committed entry. The reply is
-// not empty if this node does not have the entry yet.
+// handleCommitted handles a commit notice on a follower. It hands Raft an AppendEntries request
+// without entries that carries the new commit index, and Raft checks that its log matches. The reply
+// is not empty if this node does not have the entry yet.
 func (n *Node) handleCommitted(from string, body []byte) (reply []byte, err error) {
 	if len(body) != 16 {
 		return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s has %d bytes, not 16", callCommitted, from, len(body))

@@ -8,19 +8,22 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// sendNotifications sends the alerts of the cluster whenever this node leads.
+// sendNotifications runs the sender of push notifications whenever this node is the leader and the
+// policy allows a push service.
 func (n *Node) sendNotifications(ctx context.Context) {
 	for pause.For(ctx, tick) {
 		l, term := n.leader.Load(), n.raft.CurrentTerm()
 		if !l.Self || n.fsm.Policy().PushHosts == "" {
 			continue
 		}
-		if err := n.sendNotificationsInTerm(ctx, l, term); ctx.Err() == nil {
-			n.log.Debug("stopped sending alerts", "error", err)
+		err := n.sendNotificationsInTerm(ctx, l, term)
+		if ctx.Err() == nil {
+			n.log.Debug("stopped sending notifications", "error", err)
 		}
 	}
 }
 
+// sendNotificationsInTerm runs the sender of push notifications until leadership changes.
 func (n *Node) sendNotificationsInTerm(ctx context.Context, l *leadership, term uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -31,12 +34,13 @@ func (n *Node) sendNotificationsInTerm(ctx context.Context, l *leadership, term 
 		case <-ctx.Done():
 		}
 	})
-	// After this entry, the state has all that was stored before, also by commands that got no answer.
+	// Commit an empty entry as a barrier. After it, the state has all progress that was proposed
+	// earlier, even by commands whose result never arrived.
 	if err := n.proposer.admin(ctx, func(*fsm.Batch) {}); err != nil {
 		return err
 	}
 	return n.push.Run(ctx, func(p fsm.NotificationProgress) error {
-		if n.raft.CurrentTerm() != term { // another node may have led in between
+		if n.raft.CurrentTerm() != term { // another node may have been the leader meanwhile
 			return parley.Errorf(parley.CodeNotLeader, "term %d is over", term)
 		}
 		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddProgress(p) })

@@ -15,42 +15,45 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// A machine may get an old copy of its disk back. Its data is sound, but the node has forgotten
-// entries that it had confirmed, and perhaps a vote. So a majority could elect a leader that lacks
-// acknowledged messages. No node can notice that alone. These rules are for all nodes:
+// A machine's disk may be rolled back to an old copy, such as a snapshot of a virtual machine. The
+// data is intact, but the node has forgotten entries that it had acknowledged, and perhaps a vote.
+// A majority could then elect a leader that lacks acknowledged messages. No node can detect that on
+// its own, so every node follows these rules:
 //
-//   - After its start, a node asks the others for the ends of their logs. It votes for no candidate
-//     that lacks a committed entry. For some seconds, it votes for no older log at all. So the node
-//     that has the messages leads.
-//   - A node does not let a leader replace entries that it has applied. It stops and keeps its data.
-//   - A leader remembers what each node has confirmed. It warns if a node has lost some of that.
+//   - At startup, it asks the others where their logs end. It never votes for a candidate that lacks
+//     an entry they have applied. For a few seconds, it votes for no log that is older than theirs.
+//     So a node that has the messages becomes the leader.
+//   - It does not let a leader overwrite entries that it has applied. It exits and keeps its data.
+//   - As the leader, it remembers what each follower has acknowledged, and warns if one loses any of it.
 //
 // See docs/adr/0085.
 
 const (
-	// askPeersTimeout is the maximum time after the start in which a node does not vote because it waits
-	// for answers.
+	// askPeersTimeout is how long a starting node withholds its vote while it waits for the others
+	// to say where their logs end.
 	askPeersTimeout = time.Second
-	// lastEntryTTL is the time in which the last entry of another node counts. That entry may never have
-	// been committed, and its node may be lost.
+	// lastEntryTTL is how long this node refuses candidates that lack another node's last entry.
+	// The rule must expire, because that entry may never have been committed, and its node may be gone.
 	lastEntryTTL = 3 * time.Second
-	// oldCopyWarningTTL is the time in which operators are told of an old copy.
+	// oldCopyWarningTTL is how long "parley status" warns of a node that came back with old data.
 	oldCopyWarningTTL = 24 * time.Hour
 )
 
-// voteGuard decides which votes this node may give, and whether it may be a candidate.
+// voteGuard withholds votes that would be unsafe if this node's disk had been rolled back to an old
+// copy. It applies to votes for other candidates, and to this node's own candidacy.
 type voteGuard struct {
 	mu        sync.Mutex
-	open      bool          // the other nodes have answered, or askPeersTimeout has passed
-	term      uint64        // the latest term of another node: this node may have voted in it
+	open      bool          // votes are allowed: the other nodes have answered, or askPeersTimeout has passed
+	term      uint64        // the highest term among the other nodes, in which this node may already have voted
 	committed store.EntryID // the newest entry that another node has applied
-	last      store.EntryID // the newest entry of another node, until lastUntil
-	lastUntil time.Time
+	last      store.EntryID // the newest last entry among the other nodes' logs
+	lastUntil time.Time     // when last stops being required of candidates
 }
 
 var errVoteWithheld = errors.New("another node has a newer log than the candidate, or has not been asked yet")
 
-// check returns an error if this node must not vote for a log in a term. The term is 0 for a pre-vote.
+// check returns an error if this node must not vote, in the given term, for a candidate whose log
+// ends with last. The term is 0 for a pre-vote.
 func (g *voteGuard) check(term uint64, last store.EntryID) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -70,6 +73,7 @@ func (g *voteGuard) isOpen() bool {
 	return g.open
 }
 
+// learn raises the requirements for candidates to what another node has reported about its log.
 func (g *voteGuard) learn(id identity) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -83,13 +87,16 @@ func (g *voteGuard) learn(id identity) {
 	g.lastUntil = time.Now().Add(lastEntryTTL)
 }
 
-// askPeers asks each other node once for the end of its log. It ends when all have answered.
+// askPeers asks the other nodes at startup where their logs end, and passes that on to the voteGuard.
+// It retries with exponential backoff until each has answered once. It makes this node exit if a
+// majority has committed entries that conflict with its log.
 func (n *Node) askPeers(ctx context.Context) {
 	peers := serverNames(n.servers())
-	if len(peers) == 0 { // this copy may be from before the node was in the cluster
+	if len(peers) == 0 { // the data may be a copy from before this node was in the cluster
 		peers = slices.Clone(n.cfg.Members)
 	}
-	majority, against := len(peers)/2+1, 0
+	majority := len(peers)/2 + 1
+	conflicts := 0
 	peers = slices.DeleteFunc(peers, func(name string) bool { return name == n.cfg.Name })
 	for wait := 10 * time.Millisecond; ; wait = min(2*wait, time.Second) {
 		ask, cancel := context.WithTimeout(ctx, askPeersTimeout)
@@ -97,10 +104,12 @@ func (n *Node) askPeers(ctx context.Context) {
 		cancel()
 		for name, id := range identities {
 			n.voteGuard.learn(id)
-			// The leader of a later term has all committed entries, so there is no later term before them.
+			// The leader of a later term has all committed entries. So an entry here that has a later term
+			// than the other node's committed entry, at the same or a lower index, is a conflict.
 			own := n.store.EntryID(min(id.Committed.Index, n.raft.LastIndex()))
 			if own.Term > id.Committed.Term || twoLeaders(own, id.Committed) {
-				if against++; against == majority { // otherwise this node could lead, and the majority would stop
+				conflicts++
+				if conflicts == majority { // if this node became the leader, that majority would have to exit
 					n.fatal(n.errMissing(own, name, id.Committed))
 					return
 				}
@@ -109,24 +118,29 @@ func (n *Node) askPeers(ctx context.Context) {
 		n.voteGuard.mu.Lock()
 		n.voteGuard.open = true
 		n.voteGuard.mu.Unlock()
-		peers = slices.DeleteFunc(peers, func(name string) bool { _, ok := identities[name]; return ok })
+		peers = slices.DeleteFunc(peers, func(name string) bool {
+			_, answered := identities[name]
+			return answered
+		})
 		if len(peers) == 0 || !pause.For(ctx, wait) {
 			return
 		}
 	}
 }
 
-// twoLeaders reports whether two leaders in one term have made different entries.
+// twoLeaders reports whether a and b have the same index and term but different contents. That
+// proves that one term had two leaders.
 func twoLeaders(a, b store.EntryID) bool {
 	return a.Index == b.Index && a.Term == b.Term && a.Sum != b.Sum && a.Sum != 0 && b.Sum != 0
 }
 
-// checkLeaderLog stops this node if the log of the leader of a term lacks an entry that was applied here.
+// checkLeaderLog compares an entry of the leader's log with this node's log. If it shows that the
+// leader lacks an entry that was applied here, this node exits so as not to lose that entry.
 func (n *Node) checkLeaderLog(leader string, term uint64, theirs store.EntryID) error {
-	committed := n.store.Committed() // first, because the log may change meanwhile
+	committed := n.store.Committed() // read first, because the log may change meanwhile
 	applied := max(n.fsm.Applied(), committed.Index)
 	own := n.store.EntryID(theirs.Index)
-	if own.Index == 0 { // it was deleted after a checkpoint, or has not arrived yet
+	if own.Index == 0 { // the entry has been compacted away, or has not arrived yet
 		own = committed
 	}
 	switch {
@@ -143,18 +157,23 @@ func (n *Node) checkLeaderLog(leader string, term uint64, theirs store.EntryID) 
 	return err
 }
 
+// errMissing returns the fatal error for a committed entry that the named node's log contradicts.
 func (n *Node) errMissing(own store.EntryID, name string, theirs store.EntryID) error {
 	return &adviceError{
-		fmt.Errorf("acknowledged messages are missing in the cluster: entry %d of term %d was committed here, but %s has another log, with entry %d of term %d. Probably another node runs with an old copy of its data",
+		fmt.Errorf("acknowledged messages are missing in the cluster: entry %d of term %d was committed here, "+
+			"but %s has another log, with entry %d of term %d. Probably another node runs with an old copy of its data",
 			own.Index, own.Term, name, theirs.Index, theirs.Term),
-		fmt.Sprintf("keep %s, which has the messages. To go on with the data of the cluster, move it away and start this node with --join. To go back to the data of this node, stop the others and use 'parley recover' here", n.cfg.Dir),
+		fmt.Sprintf("keep %s, which has the messages. "+
+			"To go on with the data of the cluster, move it away and start this node with --join. "+
+			"To go back to the data of this node, stop the others and use 'parley recover' here", n.cfg.Dir),
 	}
 }
 
-// oldCopies are the old copies that this node has noticed as the leader.
+// oldCopies holds the warnings about followers that came back with an old copy of their data while
+// this node was the leader.
 type oldCopies struct {
 	mu    sync.Mutex
-	texts map[string]time.Time // what operators are told, until then
+	texts map[string]time.Time // maps each warning to when it expires
 }
 
 func (o *oldCopies) add(text string) {
@@ -166,7 +185,7 @@ func (o *oldCopies) add(text string) {
 	o.texts[text] = time.Now().Add(oldCopyWarningTTL)
 }
 
-// warnings returns what operators must know.
+// warnings returns the warnings about old copies that have not expired.
 func (o *oldCopies) warnings() (all []warning) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -177,11 +196,12 @@ func (o *oldCopies) warnings() (all []warning) {
 	return all
 }
 
-// onOldCopy is called when a server lacks entries that it had confirmed to this leader. The server gets
-// them again from Raft.
+// onOldCopy warns that a follower has lost entries that it had acknowledged to this leader. Raft
+// sends it those entries again.
 func (n *Node) onOldCopy(id raft.ServerID, had, has uint64) {
 	name := n.nameOf(id)
-	text := fmt.Sprintf("%s runs with an old copy of its data: it had %d log entries and has %d; it gets them again; find out who has set it back", name, had, has)
+	text := fmt.Sprintf("%s runs with an old copy of its data: it had %d log entries and has %d; "+
+		"it gets them again; find out who has set it back", name, had, has)
 	n.log.Warn(text)
 	n.metrics.oldCopies.WithLabelValues(name).Inc()
 	n.oldCopies.add(text)

@@ -11,34 +11,37 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// presence is who writes a message now. Each node remembers what its own clients have said, and
-// asks the others. Nothing of it is in the log.
+// presence tracks which of this node's clients are typing. It is never written to the log: a query
+// collects it from the memory of all nodes.
 type presence struct {
 	mu      sync.Mutex
-	typing  map[string]map[string]time.Time // by conversation and folded name: until when
-	updates int
+	typing  map[string]map[string]time.Time // conversation → case-folded user name → expiry
+	updates int                             // how often typing was set since it was last cleared
 }
 
 const (
-	typingTTL        = 6 * time.Second
-	maxTypingUpdates = 10_000 // on a node; then it forgets all
-	maxPresenceNames = 1000   // names in an answer
-	presenceTimeout  = 300 * time.Millisecond
+	typingTTL        = 6 * time.Second        // how long a user counts as typing after saying so
+	maxTypingUpdates = 10_000                 // after this many, all typing state is dropped to bound its memory
+	maxPresenceNames = 1000                   // the most online or typing users in one result
+	presenceTimeout  = 300 * time.Millisecond // how long a query waits for the other nodes
 )
 
-// presenceCall is what a node asks the others, and what they answer.
+// presenceCall is both the request for a conversation's presence on another node, and the response.
 type presenceCall struct {
-	Conversation string   `json:"conversation"` // see fsm.Audience
-	Online       []string `json:"here,omitempty"`
-	Typing       []string `json:"writing,omitempty"`
+	Conversation string   `json:"conversation"` // the key that fsm.FSM.Audience returns
+	Online       []string `json:"online,omitempty"`
+	Typing       []string `json:"typing,omitempty"`
 }
 
-// handlePresence answers for this node.
+// handlePresence returns which of this node's own clients are online or typing in a conversation.
 func (n *Node) handlePresence(c presenceCall) presenceCall {
-	return presenceCall{Online: n.hub.Present(fsm.MailboxesOf(c.Conversation), maxPresenceNames), Typing: n.presence.typingUsers(c.Conversation, time.Now())}
+	return presenceCall{
+		Online: n.hub.Present(fsm.MailboxesOf(c.Conversation), maxPresenceNames),
+		Typing: n.presence.typingUsers(c.Conversation, time.Now()),
+	}
 }
 
-// set records that a user writes in a conversation, or no longer writes.
+// set records that a user has started or stopped typing in a conversation.
 func (p *presence) set(conversation, user string, isTyping bool, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -46,8 +49,10 @@ func (p *presence) set(conversation, user string, isTyping bool, now time.Time) 
 		delete(p.typing[conversation], user)
 		return
 	}
-	if p.updates++; p.typing == nil || p.updates > maxTypingUpdates {
-		p.typing, p.updates = make(map[string]map[string]time.Time), 0
+	p.updates++
+	if p.typing == nil || p.updates > maxTypingUpdates {
+		p.typing = make(map[string]map[string]time.Time)
+		p.updates = 0
 	}
 	if p.typing[conversation] == nil {
 		p.typing[conversation] = make(map[string]time.Time)
@@ -66,7 +71,8 @@ func (p *presence) typingUsers(conversation string, typingUsers time.Time) (user
 	return users
 }
 
-// getPresence answers a query. A node that does not answer in time has no users.
+// getPresence answers a [parley.Presence] query by merging the answers of all nodes. The users of a
+// node that does not answer in time appear to be offline.
 func (n *Node) getPresence(ctx context.Context, q parley.Presence) (parley.Result, error) {
 	conversation, user, refusal := n.fsm.Audience(q.Conversation, q.By)
 	if refusal.Code != parley.CodeOK {
@@ -101,7 +107,8 @@ func (n *Node) getPresence(ctx context.Context, q parley.Presence) (parley.Resul
 	answers.Wait()
 	var online, typing []string
 	for _, answer := range all {
-		online, typing = append(online, answer.Online...), append(typing, answer.Typing...)
+		online = append(online, answer.Online...)
+		typing = append(typing, answer.Typing...)
 	}
 	unique := func(keys []string) []string {
 		slices.Sort(keys)

@@ -15,58 +15,57 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// proposer puts commands into the log, in the order in which they arrive.
+// proposer appends commands to the Raft log in the order in which they arrive, with group commit.
 //
-// While a log entry is in flight, new commands wait in a queue. When the entry commits, the
-// queued commands become the next entry. More entries are sent in the meantime only if they
-// are full, because each entry costs every node work.
+// While a log entry is in flight, new commands wait in a queue. When that entry commits, they become
+// the next entry. Further entries are proposed in the meantime only if they are full, because every
+// entry costs work on every node.
 //
-// The queue is limited. If it is full, commands are refused. One goroutine, propose, makes the
-// entries. Another one, answer, waits for their results in order.
+// The queue is bounded, and commands are refused while it is full (backpressure). One goroutine,
+// propose, builds the entries. Another, deliverResults, waits for their results in order.
 type proposer struct {
 	n        *Node
 	fileGate fileGate
 
 	mu       sync.Mutex
 	queue    []proposal
-	bytes    int
-	inFlight int // entries
+	bytes    int // the total size of the commands in queue
+	inFlight int // the number of entries that are being built or await their results
 	closed   bool
-	wake     chan struct{} // wakes propose
+	wake     chan struct{} // signals the propose goroutine that an entry may be ready
 
-	stamp      time.Time     // of the newest entry; only propose uses it
-	entries    chan entry    // in flight, in order; propose closes it
-	lastNumber atomic.Uint64 // number of the newest entry
+	stamp      time.Time     // the timestamp of the newest entry; only the propose goroutine uses it
+	entries    chan entry    // the entries in flight, in order; closed by the propose goroutine
+	lastNumber atomic.Uint64 // the sequence number of the newest proposed entry
 
-	// committedInTerm is the last term in which this node has applied an entry that it had
-	// proposed. In that term, everything that previous leaders committed has been applied too.
+	// committedInTerm is the latest term in which this node has applied an entry that it proposed
+	// itself. In that term, it has also applied everything that earlier leaders committed.
 	committedInTerm atomic.Uint64
 
-	// Since when, and in which term, Raft refuses entries because of a leadership transfer.
-	// Only answer uses them.
-	transferSince time.Time
-	transferTerm  uint64
-	lastResult    time.Time // the last entry
+	// These detect a leadership transfer that is stuck. Only the deliverResults goroutine uses them.
+	transferSince time.Time // when Raft began to refuse entries because of a transfer, or zero
+	transferTerm  uint64    // the term of that transfer
+	lastResult    time.Time // when the result of the previous entry arrived
 }
 
-// proposal is a pending command, or an operation of the node itself.
+// proposal is a client's command, or an internal operation of the node, on its way into the log.
 type proposal struct {
-	ctx   context.Context // of the call
+	ctx   context.Context // the caller's context; once it is done, a queued proposal is dropped
 	req   parley.Request
-	file  *fsm.ReplicatedFile // that req names
-	admin func(*fsm.Batch)    // instead of req; adds at most one operation
+	file  *fsm.ReplicatedFile // the attachment of req, if a majority of the voters has it
+	admin func(*fsm.Batch)    // set instead of req for an internal operation; adds at most one to the batch
 	size  int
 	done  func(parley.Result, error)
 }
 
-// entry is a log entry in flight.
+// entry is a log entry that has been proposed, and awaits its results.
 type entry struct {
-	number uint64
+	number uint64 // counts the entries that this node has proposed
 	future raft.ApplyFuture
 	term   uint64
 	begun  time.Time
-	ops    []proposal // for each operation in it
-	empty  []proposal // operations of the node itself that have added nothing
+	ops    []proposal // one for each operation in the entry, in order
+	empty  []proposal // internal proposals that added no operation, and only wait for the commit
 }
 
 func newProposer(n *Node) *proposer {
@@ -78,12 +77,14 @@ func newProposer(n *Node) *proposer {
 
 // start queues a command.
 func (p *proposer) start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
-	if c := (proposal{ctx: ctx, req: r, size: sizeOf(r.Command), done: done}); !p.holdForFile(&c) {
+	c := proposal{ctx: ctx, req: r, size: sizeOf(r.Command), done: done}
+	if !p.holdForFile(&c) {
 		p.enqueue(c)
 	}
 }
 
-// admin runs an operation of the node itself: add adds at most one to an entry.
+// admin proposes an internal operation of the node, and waits until it is applied. add must add at
+// most one operation to the batch. If it adds none, admin acts as a barrier.
 func (p *proposer) admin(ctx context.Context, add func(*fsm.Batch)) error {
 	ch := make(chan error, 1)
 	p.enqueue(proposal{ctx: ctx, admin: add, done: func(_ parley.Result, err error) { ch <- err }})
@@ -118,8 +119,8 @@ func (p *proposer) enqueue(c proposal) {
 	}
 }
 
-// ready reports whether to make an entry: if none is in flight, or if it would be full. mu is
-// held.
+// ready reports whether the queued commands should become an entry now: when no entry is in flight,
+// or when they fill one and the limit allows another. p.mu must be held.
 func (p *proposer) ready() bool {
 	switch commands := len(p.queue); {
 	case commands == 0:
@@ -171,7 +172,7 @@ func (p *proposer) waiting() uint64 {
 	return uint64(len(p.queue))
 }
 
-// close refuses new commands. propose ends after the queued ones.
+// close makes the proposer refuse new commands. It still proposes those that are queued.
 func (p *proposer) close() {
 	p.mu.Lock()
 	p.closed = true
@@ -179,7 +180,7 @@ func (p *proposer) close() {
 	pause.Notify(p.wake)
 }
 
-// propose makes entries until the proposer is closed.
+// propose batches queued commands into log entries and hands them to Raft, until the proposer is closed.
 func (p *proposer) propose() {
 	defer close(p.entries)
 	var batch fsm.Batch
@@ -187,7 +188,7 @@ func (p *proposer) propose() {
 		p.stamp = p.nextStamp(p.stamp)
 		e := p.take(&batch)
 		if len(e.ops) == 0 && e.empty == nil {
-			p.entryDone() // all were answered without the log
+			p.entryDone() // every command was answered without needing the log
 			continue
 		}
 		e.term, e.begun = p.n.raft.CurrentTerm(), time.Now()
@@ -198,8 +199,8 @@ func (p *proposer) propose() {
 	}
 }
 
-// nextStamp returns the time of the next entry. It is the cluster's time, or the time of the
-// previous entry plus a nanosecond if that is later. So the state's time always advances.
+// nextStamp returns the timestamp for the next entry. That is the cluster's time, but at least a
+// nanosecond after the previous entry's, so that timestamps strictly increase.
 func (p *proposer) nextStamp(last time.Time) time.Time {
 	if now := p.n.Now(); now.After(last) {
 		return now
@@ -224,7 +225,7 @@ func (p *proposer) waitForWork() bool {
 	}
 }
 
-// entryDone records that an entry is no longer in flight.
+// entryDone records that an entry is no longer in flight, which may allow the next one.
 func (p *proposer) entryDone() {
 	p.mu.Lock()
 	p.inFlight--
@@ -245,7 +246,7 @@ func (p *proposer) take(batch *fsm.Batch) (e entry) {
 			return e
 		}
 		if e.ops == nil {
-			e.ops = chunk[:0] // those that are added go where they are
+			e.ops = chunk[:0] // filter in place, reusing the chunk's memory
 		}
 		for i := range chunk {
 			p.add(batch, &e, &chunk[i])
@@ -253,8 +254,8 @@ func (p *proposer) take(batch *fsm.Batch) (e entry) {
 	}
 }
 
-// pop removes the oldest commands from the queue: up to most, and no more once
-// they are larger than size.
+// pop removes the oldest commands from the queue: at most limit of them, and no more once they add
+// up to size bytes.
 func (p *proposer) pop(limit, size int) []proposal {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -267,12 +268,12 @@ func (p *proposer) pop(limit, size int) []proposal {
 	chunk := p.queue[:k:k]
 	p.queue = p.queue[k:]
 	if len(p.queue) == 0 {
-		p.queue = nil // frees the memory of the commands
+		p.queue = nil // let the backing array be garbage collected
 	}
 	return chunk
 }
 
-// add puts one command into the batch, or answers it.
+// add adds a proposal to the batch. It answers it at once if it was canceled, or needs no log entry.
 func (p *proposer) add(batch *fsm.Batch, e *entry, c *proposal) {
 	if c.ctx.Err() != nil {
 		c.done(parley.Result{}, parley.Errorf(parley.CodeOverloaded, "canceled in the proposal queue: %v", context.Cause(c.ctx)))
@@ -292,7 +293,8 @@ func (p *proposer) add(batch *fsm.Batch, e *entry, c *proposal) {
 	e.ops = append(e.ops, *c)
 }
 
-// deliver calls done with an answer, or with an error.
+// deliver passes a result to the proposal's callback, as an error if its code is not an answer of
+// the state machine.
 func (c *proposal) deliver(r parley.Result) {
 	switch {
 	case !r.Code.IsAnswer():
@@ -304,7 +306,8 @@ func (c *proposal) deliver(r parley.Result) {
 	}
 }
 
-// deliverResults waits for the results of the entries and delivers them, until propose has ended.
+// deliverResults waits for each entry in flight, in order, and passes the results to its commands.
+// It returns after propose has.
 func (p *proposer) deliverResults() {
 	for e := range p.entries {
 		err := e.future.Error()
@@ -324,6 +327,7 @@ func (p *proposer) deliverResults() {
 	}
 }
 
+// outcome returns the results of an entry's operations. err is what Raft's future has returned.
 func (p *proposer) outcome(e entry, err error) ([]parley.Result, error) {
 	p.checkTransfer(e.term, err)
 	if err != nil {
@@ -334,7 +338,7 @@ func (p *proposer) outcome(e entry, err error) ([]parley.Result, error) {
 		if len(r) != len(e.ops) {
 			return nil, parley.Errorf(parley.CodeInterrupted, "%d results for %d commands", len(r), len(e.ops))
 		}
-		if e.term == p.n.raft.CurrentTerm() { // then it is the entry's own term, too
+		if e.term == p.n.raft.CurrentTerm() { // the term has not changed, so the entry was committed in it
 			p.committedInTerm.Store(e.term)
 			if e.number == p.lastNumber.Load() {
 				p.n.notices.applied(committedEntry{e.number, e.term, e.future.Index()})
@@ -347,8 +351,9 @@ func (p *proposer) outcome(e entry, err error) ([]parley.Result, error) {
 	return nil, parley.Errorf(parley.CodeInterrupted, "the entry has no results")
 }
 
-// checkTransfer ends the node if Raft refuses entries because of a leadership transfer that
-// never ends (hashicorp/raft #696). In another term, or after a pause, it is another transfer.
+// checkTransfer makes the node exit if Raft keeps refusing entries because of a leadership transfer
+// that never finishes (hashicorp/raft #696). A refusal in another term, or after a long time without
+// entries, counts as a new transfer.
 func (p *proposer) checkTransfer(term uint64, err error) {
 	before := p.lastResult
 	p.lastResult = time.Now()
@@ -358,12 +363,15 @@ func (p *proposer) checkTransfer(term uint64, err error) {
 	case p.transferSince.IsZero() || p.transferTerm != term || time.Since(before) > p.n.stuckTransfer():
 		p.transferSince, p.transferTerm = time.Now(), term
 	case time.Since(p.transferSince) > p.n.stuckTransfer():
-		p.n.fatal(&adviceError{errors.New("a leadership transfer does not end (hashicorp/raft #696)"), "start the node again"})
+		p.n.fatal(&adviceError{
+			errors.New("a leadership transfer does not end (hashicorp/raft #696)"),
+			"start the node again",
+		})
 	}
 }
 
-// proposeError turns Raft's error into one that says whether the command was not applied, or may
-// still be applied.
+// proposeError translates an error of Raft into one whose code tells the client whether the command
+// was certainly not applied, or may still be.
 func (n *Node) proposeError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):

@@ -12,8 +12,9 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// waitReadIndex waits until this node's own state has every command that any node
-// acknowledged before the call.
+// waitReadIndex waits until this node's state includes every command that any node acknowledged
+// before the call, which makes a following read linearizable. forward lets a follower ask the leader
+// for the read index. Without it, a follower returns an error.
 func (n *Node) waitReadIndex(ctx context.Context, forward bool) error {
 	if n.stopping.Load() {
 		return errStopping
@@ -40,8 +41,8 @@ func (n *Node) waitReadIndex(ctx context.Context, forward bool) error {
 	return err
 }
 
-// waitApplied waits until the state has the entry at index. A node that is removed before never
-// gets the entry, so its reads must go to another node.
+// waitApplied waits until the state has applied the entry at index. It gives up if this node is
+// removed meanwhile, because the entry would never arrive, and the client must read elsewhere.
 func (n *Node) waitApplied(ctx context.Context, index uint64) error {
 	for {
 		round, cancel := context.WithTimeout(ctx, n.roundTimeout())
@@ -56,7 +57,7 @@ func (n *Node) waitApplied(ctx context.Context, index uint64) error {
 	}
 }
 
-// noQuorum returns CodeNoQuorum if there is no leader.
+// noQuorum turns a "not the leader" error that names no leader to redirect to into CodeNoQuorum.
 func noQuorum(err *parley.Error) *parley.Error {
 	if err.Leader == "" {
 		return &parley.Error{Code: parley.CodeNoQuorum, Detail: err.Detail}
@@ -64,14 +65,14 @@ func noQuorum(err *parley.Error) *parley.Error {
 	return err
 }
 
-// readRounds finds read indexes. There is one round at a time, and all reads that came before it
-// began share it. The goroutine ends when no reads wait.
+// readRounds batches requests for the read index. One round runs at a time, and all reads that
+// arrived before it began share its result. Its goroutine exits when no read is waiting.
 type readRounds struct {
 	n    *Node
-	find func() (uint64, error) // bounded in time
+	find func() (uint64, error) // finds the read index; must time out by itself
 
 	mu      sync.Mutex
-	next    *round // of the reads that wait for the next round
+	next    *round // the round that new reads join, or nil if none is waiting
 	running bool
 }
 
@@ -81,6 +82,7 @@ type round struct {
 	err   error
 }
 
+// get returns a read index from a round that begins after the call.
 func (r *readRounds) get(ctx context.Context) (uint64, error) {
 	r.mu.Lock()
 	if r.next == nil {
@@ -118,12 +120,12 @@ func (r *readRounds) run() {
 	}
 }
 
-// leaderReadIndex returns the read index: the log index that a read on any node must wait for.
+// leaderReadIndex returns the read index: the log index that a node must have applied before it
+// answers a linearizable query.
 //
-// It is Raft's commit index, after this leader has applied an entry in its own term
-// (proposer.committedInTerm). Before that, the commit index may be that of the no-op at the
-// beginning of the term, which the state machine never sees. It may also be too low for what
-// previous leaders have acknowledged.
+// That is Raft's commit index, once this leader has applied an entry of its own in this term. Before
+// that, the commit index may lag behind what earlier leaders have acknowledged. It may also point at
+// the no-op that begins the term, which the state machine never sees.
 func (n *Node) leaderReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
@@ -162,7 +164,7 @@ func (n *Node) askReadIndex(ctx context.Context) (uint64, error) {
 	return binary.BigEndian.Uint64(b), nil
 }
 
-// handleReadIndex is the other end of askReadIndex.
+// handleReadIndex serves a follower's request for the read index.
 func (n *Node) handleReadIndex(ctx context.Context) ([]byte, error) {
 	if !n.leader.Load().Self {
 		return nil, n.notLeader()

@@ -19,20 +19,20 @@ import (
 
 // RecoverConfig says how to recover a cluster from the data of one node, or from a backup.
 type RecoverConfig struct {
-	Dir          string           // data directory of a node that does not run; with Backup, it may be missing
+	Dir          string           // the data directory of a stopped node; may be missing if Backup is set
 	Name         string           // name of that node
-	Backup       fsm.BackupSet    // files from Node.Backup to use instead of the data in Dir, or nil
-	Files        string           // directory with the files of Backup, or ""
+	Backup       fsm.BackupSet    // a backup set to restore instead of the data in Dir, or nil
+	Files        string           // the directory with the backup's attachments, or ""
 	RevokeTokens bool             // revoke the tokens of all users
 	Clock        func() time.Time // default time.Now
-	// Confirm is called before anything changes, with the time of the newest entry in the data, and
-	// the files that are missing. An error ends Recover. Default: nothing.
+	// Confirm, if set, is called before the node's data is replaced, with the time of the newest entry
+	// and the attachments that are missing. If it returns an error, Recover is aborted.
 	Confirm func(newest time.Time, lost files.Amount) error
 }
 
-// Recover makes a node the only one of a new generation of its cluster. It applies the whole log,
-// also entries that may not be committed. The previous data stays in the directory that Recover
-// returns, or "" if there was none. See docs/adr/0072.
+// Recover makes a node the only member of a new generation of its cluster. It applies the whole log,
+// including entries that may not have been committed. It returns the directory in which the previous
+// data remains, or "" if there was none. See docs/adr/0072.
 func Recover(cfg RecoverConfig) (previous string, err error) {
 	if cfg.Clock == nil {
 		cfg.Clock = time.Now
@@ -58,7 +58,8 @@ func Recover(cfg RecoverConfig) (previous string, err error) {
 	return previous, errors.Join(next.Commit(), next.ChownToOwner())
 }
 
-// writeGeneration writes the log and the state of the new generation.
+// writeGeneration fills next with the state, the attachments and the Raft term of the new
+// generation. They come from the backup, or from the node's current data in d.
 func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 	statePath, err := next.StatePath()
 	if err != nil {
@@ -93,7 +94,8 @@ func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 			return err
 		}
 	}
-	found, err := files.Link(next.FilesPath(), f.Files(), d.FilesPath()) // also those that a backup lacks
+	// Reuse the attachments that the node already has, which may include some that the backup lacks.
+	found, err := files.Link(next.FilesPath(), f.Files(), d.FilesPath())
 	if err != nil {
 		return err
 	}
@@ -138,15 +140,17 @@ func replay(f *fsm.FSM, d *store.Dir) (err error) {
 		if err := s.Log().GetLog(i, &entry); err != nil {
 			return err
 		}
-		if entry.Type == raft.LogCommand || entry.Type == raft.LogConfiguration { // messages with files depend on the voters
+		// Configurations count too: whether a message with a file is accepted depends on the voters.
+		if entry.Type == raft.LogCommand || entry.Type == raft.LogConfiguration {
 			f.Apply(&entry)
 		}
 	}
 	return f.Err()
 }
 
-// Backup writes a copy of the state, which has every command that any node acknowledged before the
-// call. ctx limits the time until the first byte is written. For since, see [fsm.FSM.Backup].
+// Backup writes a copy of the state that includes every command that any node acknowledged before
+// the call. ctx applies only until the first byte is written. since selects an incremental backup,
+// see [fsm.FSM.Backup].
 func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary, named *[]parley.File) error {
 	if err := n.checkpointAcknowledged(ctx); err != nil {
 		return err
@@ -154,7 +158,8 @@ func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary,
 	return n.fsm.Backup(w, since, named)
 }
 
-// checkpointAcknowledged waits until the checkpoint has every command that any node acknowledged before the call.
+// checkpointAcknowledged writes a checkpoint that includes every command that any node acknowledged
+// before the call.
 func (n *Node) checkpointAcknowledged(ctx context.Context) error {
 	if err := n.waitReadIndex(ctx, true); err != nil {
 		return err
@@ -165,14 +170,15 @@ func (n *Node) checkpointAcknowledged(ctx context.Context) error {
 // Generation returns the generation of this node's data. It is 0 before the first recovery.
 func (n *Node) Generation() uint64 { return n.fsm.Generation() }
 
-// CheckGeneration ends this node if another node has data of a later generation. Otherwise there
-// would be two clusters that both acknowledge messages.
+// CheckGeneration makes this node exit if another node has data of a later generation, which means
+// that the cluster was restored without it. Otherwise two clusters could both acknowledge messages.
 func (n *Node) CheckGeneration(other string, generation uint64) error {
 	if generation <= n.Generation() || n.raft.LastIndex() == 0 { // a node without data is going to join
 		return nil
 	}
 	err := &adviceError{
-		fmt.Errorf("%s has data of generation %d, this node of generation %d: this data was replaced by a restore", other, generation, n.Generation()),
+		fmt.Errorf("%s has data of generation %d, this node of generation %d: this data was replaced by a restore",
+			other, generation, n.Generation()),
 		fmt.Sprintf("move %s away, and start this node with --join", n.cfg.Dir),
 	}
 	n.fatal(err)

@@ -17,35 +17,35 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// reporter logs what happens to the nodes of the cluster, with one line for each event. It compares
-// what it sees with what it saw before. Only the goroutine of follow uses it.
+// reporter logs changes in the cluster for operators, with one line for each event. It finds them by
+// polling, and comparing with what it saw before. Only the trackLeader goroutine uses it.
 type reporter struct {
 	n          *Node
-	servers    map[string]raft.Server // by name; empty until this node is in a cluster
-	links      map[string]*linkReport // by name
-	election   time.Time              // of the last one that was logged
-	term       uint64                 // of that election
-	leaderless bool                   // it was logged that there is no leader
+	servers    map[string]raft.Server // Raft's configuration, by node name; empty until this node is in a cluster
+	links      map[string]*linkReport // the connections to the other nodes, by node name
+	election   time.Time              // the time of the last election that was handled
+	term       uint64                 // the term of the last election that was logged
+	leaderless bool                   // the current lack of a leader has been logged
 	outside    time.Time              // when this node was last seen not to be in a cluster
 }
 
 // linkReport is what the reporter knows of the connection to another node.
 type linkReport struct {
-	err    error     // why there is no connection; nil: there is one
-	lost   time.Time // since when there is none
-	known  bool      // there was one before
-	logged bool      // that there is none
+	err    error     // why the node is not connected, or nil if it is
+	lost   time.Time // when the connection was lost
+	known  bool      // the node has been connected at least once
+	logged bool      // the loss of the connection has been logged
 }
 
 const (
-	// settleTime is the age from which an event is logged. Then its cause is known.
+	// settleTime is how long the reporter waits before it logs an event, so that it can name the cause.
 	settleTime = 2 * tick
-	// leaderlessAfter is the time without a leader after which this is an event. A new leader is
-	// usually found much sooner.
+	// leaderlessAfter is how long there must be no leader before that is logged. An election
+	// usually takes much less.
 	leaderlessAfter = 2 * time.Second
 )
 
-// poll logs what has happened since the last call. It is called at each tick.
+// poll logs what has changed in the cluster since the last call. It is called at each tick.
 func (r *reporter) poll(now time.Time) {
 	r.pollServers()
 	r.pollLinks(now)
@@ -63,7 +63,9 @@ func (r *reporter) poll(now time.Time) {
 		s, timeout := r.links[name], settleTime
 		led := name == r.n.activity.lastLeader() ||
 			slices.ContainsFunc(pending, func(e parley.Election) bool { return e.Previous == name })
-		if !s.known || led { // the line about the next leader will include it
+		// Wait longer for a node that may still be starting, and for a leader, whose loss is
+		// reported in the same line as its successor.
+		if !s.known || led {
 			timeout = leaderlessAfter
 		}
 		if s.err != nil && !s.logged && now.Sub(s.lost) > timeout {
@@ -72,7 +74,7 @@ func (r *reporter) poll(now time.Time) {
 	}
 }
 
-// pollServers logs changes of the cluster's nodes.
+// pollServers logs the nodes that have joined, become voters, or been removed.
 func (r *reporter) pollServers() {
 	servers := make(map[string]raft.Server)
 	for _, s := range r.n.servers() {
@@ -132,14 +134,14 @@ func (r *reporter) pollLinks(now time.Time) {
 	r.links = links
 }
 
-// reportLoss says that a node has no connection, and why.
+// reportLoss returns the log text for a node that is not connected, and marks the loss as logged.
 func (s *linkReport) reportLoss(name string) string {
 	s.logged = true
 	switch {
-	case !s.known: // the address may be wrong
+	case !s.known: // never connected, so include the error: the address may be wrong
 		return fmt.Sprintf("%s does not answer (%v)", name, s.err)
 	case errors.Is(s.err, syscall.ECONNREFUSED):
-		return name + " is gone (process ended)"
+		return name + " is gone (process exited)"
 	case isTimeout(s.err):
 		return name + " does not answer"
 	}
@@ -151,16 +153,16 @@ func isTimeout(err error) bool {
 	return ok && timeout.Timeout()
 }
 
-// logElections logs new leaders. A previous leader without a connection was the cause only if the
-// connection was lost before the election. Otherwise, the node has transferred leadership and then
-// stopped. A timeout is the cause too, because it notices the loss later.
+// logElections logs each new leader, and what became of the previous one. A lost connection counts
+// as the cause of an election only if it came first. Otherwise the old leader transferred leadership
+// and then stopped. A timeout always counts, because it is detected late.
 func (r *reporter) logElections(now time.Time) {
 	for _, e := range r.n.activity.electionsAfter(r.election) {
 		if now.Sub(e.Time) < settleTime {
 			return
 		}
 		again := e.Leader == e.Previous
-		if again && e.Term == r.term && !r.leaderless { // this node has missed a few heartbeats
+		if again && e.Term == r.term && !r.leaderless { // no real election: this node only missed a few heartbeats
 			r.election = e.Time
 			continue
 		}
@@ -183,16 +185,17 @@ func (r *reporter) logElections(now time.Time) {
 	}
 }
 
-// warningLog remembers which warnings were logged.
+// warningLog records when each kind of warning was last logged and last seen, to avoid repeating it.
 type warningLog map[urgency]warningTimes
 
 type warningTimes struct{ logged, seen time.Time }
 
-// logWarnings logs what needs attention on this node, when it begins and then once a day.
+// logWarnings logs each of this node's warnings when it first appears, and then once a day. One
+// that was absent for ten minutes counts as new.
 func (n *Node) logWarnings(m warningLog, now time.Time) {
 	texts := make(map[urgency][]string)
 	for _, w := range n.warnings() {
-		if w.Urgency == oldCopy { // each one was logged when it was noticed
+		if w.Urgency == oldCopy { // onOldCopy has already logged it
 			continue
 		}
 		texts[w.Urgency] = append(texts[w.Urgency], w.Text)

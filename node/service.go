@@ -11,16 +11,16 @@ import (
 
 var errStopping = parley.Errorf(parley.CodeShuttingDown, "this node is stopping")
 
-// Start implements [parley.Service]. A follower forwards to the leader.
+// Start implements [parley.Service]. A follower forwards the command to the leader.
 //
-// Without a session, commands take effect in the order of their starts only while the same node
-// leads. A command that was forwarded to a previous leader may arrive late.
+// Commands without a session take effect in the order of their Start calls only while the leader
+// stays the same, because a command that was forwarded to the previous leader may arrive late.
 func (n *Node) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	if answer, only := n.fsm.AnswerIndex(r); only {
 		done(answer, nil)
 		return
 	}
-	if err := n.requireVersion(fsm.Needs(r.Command)); err != nil { // an older leader could not read it
+	if err := n.requireVersion(fsm.Needs(r.Command)); err != nil { // a leader with an older binary could not decode the command
 		done(parley.Result{}, err)
 		return
 	}
@@ -32,6 +32,7 @@ func (n *Node) Start(ctx context.Context, r parley.Request, done func(parley.Res
 	n.startLocal(ctx, r, done)
 }
 
+// startLocal proposes a command if this node is the leader, and refuses it otherwise.
 func (n *Node) startLocal(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	switch {
 	case n.stopping.Load():
@@ -47,7 +48,8 @@ func (n *Node) startLocal(ctx context.Context, r parley.Request, done func(parle
 	}
 }
 
-// notLeader is the error for a command that only the leader can accept. Nothing was applied.
+// notLeader returns the error for a request that only the leader can serve. It names the leader, if
+// there is one, and promises that nothing was applied.
 func (n *Node) notLeader() *parley.Error {
 	l := n.leader.Load()
 	switch {
@@ -59,7 +61,8 @@ func (n *Node) notLeader() *parley.Error {
 	return &parley.Error{Code: parley.CodeNotLeader, Detail: n.cfg.Name + " follows " + l.ID, Leader: l.ID}
 }
 
-// maxWaitingLists is how many lists of users may wait before the processors rest between them.
+// maxWaitingLists is how many queries for lists of users or rooms may be waiting before their
+// processor time is throttled.
 const maxWaitingLists = 16
 
 // Get implements [parley.Service].
@@ -75,7 +78,7 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 			r.Activity = n.activity.get()
 		}
 		return r, err
-	case parley.OpenSession: // needs no majority
+	case parley.OpenSession: // needs no read index, so it works without a quorum
 		return n.fsm.Get(q)
 	}
 	if err := n.waitReadIndex(ctx, forward); err != nil {
@@ -96,7 +99,7 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 	return r, err
 }
 
-// limiterFor returns the part of the processors that an expensive query must use, or nil.
+// limiterFor returns the limiter of processor time for an expensive query, or nil for a cheap one.
 func (n *Node) limiterFor(q parley.Query) *fair.CPULimiter {
 	switch q.(type) {
 	case parley.Users, parley.Rooms:
@@ -107,7 +110,8 @@ func (n *Node) limiterFor(q parley.Query) *fair.CPULimiter {
 	return nil
 }
 
-// Local returns this node without forwarding. It serves commands that other nodes forward.
+// Local returns a view of this node that never forwards to the leader. It serves the commands that
+// other nodes have forwarded, so that they cannot travel in circles.
 func (n *Node) Local() parley.Service { return local{n} }
 
 type local struct{ n *Node }

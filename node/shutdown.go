@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Ready returns nil when this node can serve clients. Then a majority confirms a leader, and
-// this node has caught up with the leader.
+// Ready returns nil if this node can serve clients: a majority confirms the leader, and this node
+// has caught up with it.
 func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return err
@@ -50,7 +50,7 @@ func (n *Node) Transfer(ctx context.Context) error {
 	return n.transferToOne(ctx, successors)
 }
 
-// transferToOne transfers leadership to the first successor that takes it.
+// transferToOne tries the successors in order, until one of them takes over leadership.
 func (n *Node) transferToOne(ctx context.Context, successors []raft.Server) error {
 	var errs []error
 	for _, successor := range successors {
@@ -62,18 +62,20 @@ func (n *Node) transferToOne(ctx context.Context, successors []raft.Server) erro
 		if ctx.Err() != nil {
 			break
 		}
-		if n.raft.State() != raft.Leader { // the successor has won after Raft's timeout, because this disk is slow
+		if n.raft.State() != raft.Leader { // the successor won after Raft had given up, as happens with a slow disk
 			return n.waitForSuccessor(ctx)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// successors returns the other reachable voters that fit, the one with the longest log first.
-// Drained nodes are last, because they would transfer leadership again. alone is true if there are
-// no other voters at all.
+// successors returns the other reachable voters for which fits is true, the longest log first.
+// Drained nodes come last, because they would have to transfer leadership again. alone is true if
+// the cluster has no other voter.
 func (n *Node) successors(ctx context.Context, fits func(identity) bool) (successors []raft.Server, alone bool) {
-	servers := slices.DeleteFunc(n.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter || s.ID == n.server })
+	servers := slices.DeleteFunc(n.servers(), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || s.ID == n.server
+	})
 	if len(servers) == 0 {
 		return nil, true
 	}
@@ -94,11 +96,13 @@ func (n *Node) successors(ctx context.Context, fits func(identity) bool) (succes
 }
 
 func (n *Node) transferTo(ctx context.Context, successor raft.Server) error {
-	ctx, cancel := context.WithTimeout(ctx, n.stuckTransfer()) // Raft has no deadline of its own for the last step
+	// Raft has no timeout of its own for the last step of a transfer.
+	ctx, cancel := context.WithTimeout(ctx, n.stuckTransfer())
 	defer cancel()
 	future := n.raft.LeadershipTransferToServer(successor.ID, successor.Address)
 	ch := make(chan error, 1)
-	go func() { ch <- future.Error() }() // Shutdown does not wait for it: a Raft that stops may never answer
+	// Shutdown must not wait for this goroutine, because a stopping Raft may never resolve the future.
+	go func() { ch <- future.Error() }()
 	term, last := n.raft.CurrentTerm(), n.raft.LastIndex()
 	var err error
 	select {
@@ -121,7 +125,7 @@ func (n *Node) transferTo(ctx context.Context, successor raft.Server) error {
 type failedTransfers struct {
 	mu   sync.Mutex
 	term uint64
-	last map[raft.ServerID]uint64 // the leader's last entry at that time
+	last map[raft.ServerID]uint64 // the leader's last log index when the transfer to each server failed
 }
 
 func (f *failedTransfers) add(term uint64, successor raft.ServerID, last uint64) {
@@ -143,6 +147,7 @@ func (f *failedTransfers) minIndex(term uint64, successor raft.ServerID) uint64 
 	return f.last[successor]
 }
 
+// waitForSuccessor waits until another node is known to be the leader.
 func (n *Node) waitForSuccessor(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
@@ -159,13 +164,12 @@ func (n *Node) waitForSuccessor(ctx context.Context) error {
 	}
 }
 
-// Shutdown transfers leadership, answers pending commands, and stops the node. If ctx ends
-// first, goroutines may still run, and the process should end. Only the first call has an
-// effect.
+// Shutdown transfers leadership, answers the pending commands, and stops the node. If ctx is done
+// first, goroutines may still be running, and the process should exit. Only the first call has an effect.
 func (n *Node) Shutdown(ctx context.Context) (err error) {
 	n.shutdown.Do(func() {
 		if n.Err() == nil {
-			// If all nodes stop at once, nobody takes the leadership. Then there must be time left to stop.
+			// If all nodes stop at once, nobody takes over. Keep half of the time for stopping.
 			transfer, cancel := context.WithTimeout(ctx, min(n.roundTimeout(), timeLeft(ctx)/2))
 			if err := n.Transfer(transfer); err != nil {
 				n.log.Warn("cannot transfer leadership, stopping anyway", "error", err)
@@ -178,7 +182,7 @@ func (n *Node) Shutdown(ctx context.Context) (err error) {
 	return err
 }
 
-// timeLeft returns the time until a context ends.
+// timeLeft returns the time until ctx's deadline, or the longest duration if it has none.
 func timeLeft(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return time.Until(deadline)
@@ -222,7 +226,7 @@ func (n *Node) closeStorage() error {
 	return errors.Join(errs...)
 }
 
-// closeAfterFailedOpen closes everything after a failed start.
+// closeAfterFailedOpen releases whatever a failed Open has acquired.
 func (n *Node) closeAfterFailedOpen() {
 	if n.raft != nil {
 		n.raft.Shutdown().Error()
@@ -233,7 +237,8 @@ func (n *Node) closeAfterFailedOpen() {
 	n.closeStorage()
 }
 
-// within waits for f, at most until ctx ends. Then f continues on its own.
+// within runs f and waits for its result, but only until ctx is done. f then keeps running in the
+// background.
 func within(ctx context.Context, f func() error) error {
 	ch := make(chan error, 1)
 	go func() { ch <- f() }()

@@ -6,29 +6,30 @@ import (
 	"time"
 )
 
-// flushStats measures how long this node's disk needs to store log entries. It is safe for
-// concurrent use.
+// flushStats tracks the latency of this node's log flushes (fsync), to detect a disk that is too
+// slow for a leader. It is safe for concurrent use.
 type flushStats struct {
 	mu                sync.Mutex
-	average           time.Duration // of the last ones
-	excess            time.Duration // see maxExcess
-	lastTransfer      time.Time     // when this node last transferred leadership because of its disk
-	averageAtTransfer time.Duration // the average at that time
+	average           time.Duration // exponentially weighted moving average
+	excess            time.Duration // the accumulated time that flushes took beyond goodFlush
+	lastTransfer      time.Time     // when this node last gave up leadership because of its disk
+	averageAtTransfer time.Duration // the average latency when it did
 }
 
 const (
-	// slowFlush is the average time of a flush from which a disk is too slow. While a node leads,
-	// each command waits for at least one flush.
+	// slowFlush is the average flush latency above which operators are warned. While a node leads,
+	// every command waits for at least one of its flushes.
 	slowFlush = 100 * time.Millisecond
-	// A disk is too slow for a leader when the last flushes have lost maxExcess. Each flush loses what
-	// it needs beyond goodFlush, and a faster flush gains. So a short stall of the disk is not enough.
+	// A leader's disk is too slow once its flushes have accumulated maxExcess of latency beyond
+	// goodFlush. Faster flushes drain that sum like a leaky bucket, so a short stall is not enough.
 	maxExcess = time.Second
 	goodFlush = 50 * time.Millisecond
-	// muchFaster is how many times faster the disk of the successor must be.
+	// muchFaster is the factor by which a successor's disk must be faster than the leader's.
 	muchFaster = 4
-	// slowMemory is how long a node expects that its disk gets slow again.
+	// slowMemory is how long a node that gave up leadership keeps reporting the latency that caused it.
 	slowMemory = 10 * time.Minute
-	// transferCooldown is the shortest time between two transfers by one node. If one fails, commands have waited.
+	// transferCooldown is the least time between two attempts to give up leadership. Each attempt
+	// delays commands, even if it fails.
 	transferCooldown = 10 * time.Second
 )
 
@@ -39,7 +40,7 @@ func (f *flushStats) observe(d time.Duration) {
 	f.excess = min(max(f.excess+d-goodFlush, 0), 2*maxExcess)
 }
 
-// get returns the average.
+// get returns the moving average of the flush latency.
 func (f *flushStats) get() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -53,15 +54,16 @@ func (f *flushStats) tooSlow(now time.Time) bool {
 	return f.excess >= maxExcess && now.Sub(f.lastTransfer) >= transferCooldown
 }
 
-// recordTransfer is called when this node transfers leadership because of its disk.
+// recordTransfer notes that this node is giving up leadership because of its slow disk.
 func (f *flushStats) recordTransfer(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.lastTransfer, f.averageAtTransfer = now, f.average
 }
 
-// expected returns the time of a flush that other nodes must expect if this node leads. A follower's
-// disk has less to do, so it can look fast. Leadership would go back and forth.
+// expected returns the flush latency to expect if this node becomes the leader. A follower's disk
+// has less to do, so a slow one can look fast. To keep leadership from flapping, a node that recently
+// gave it up reports at least the latency that it had as the leader.
 func (f *flushStats) expected(now time.Time) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -92,7 +94,8 @@ func (n *Node) transferIfDiskSlow(ctx context.Context) {
 		return
 	}
 	n.flushes.recordTransfer(now)
-	n.log.Warn("the disk of this leader is slow, transferring leadership to a node with a faster one", "flush", flush.Round(time.Millisecond))
+	n.log.Warn("the disk of this leader is slow, transferring leadership to a node with a faster one",
+		"flush", flush.Round(time.Millisecond))
 	if err := n.transferToOne(ctx, successors); err != nil && ctx.Err() == nil {
 		n.log.Warn("cannot transfer leadership away from a slow disk, retrying", "error", err)
 	}

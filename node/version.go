@@ -10,12 +10,13 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// upgradeAfter is how long all nodes must have run a new program before the leader raises the
-// version of the state. Until then, every node can go back to the previous program.
+// upgradeAfter is how long all nodes must have been running a newer binary before the leader
+// upgrades the version of the state. Until then, any node can be rolled back.
 const upgradeAfter = time.Hour
 
-// Upgrade raises the version of the state to the newest one that all nodes can do, and returns it.
-// Then no node can go back to a previous program. Without Upgrade, the leader does it after an hour.
+// Upgrade raises the version of the state to the newest that all nodes support, and returns it.
+// After that, no node can be rolled back to an older binary. Without a call to Upgrade, the leader
+// does the same after an hour.
 func (n *Node) Upgrade(ctx context.Context) (version uint64, err error) {
 	if err := n.runOnLeader(ctx, callUpgrade, adminRequest{}); err != nil {
 		return 0, err
@@ -26,21 +27,24 @@ func (n *Node) Upgrade(ctx context.Context) (version uint64, err error) {
 	return n.fsm.Version(), nil
 }
 
-// upgrade raises the version if all nodes have run their programs for some time. This node leads.
+// upgrade raises the version of the state if all nodes support a newer one, and have been up for at
+// least running. This node must be the leader.
 func (n *Node) upgrade(ctx context.Context, identities map[string]identity, running time.Duration) error {
 	now := n.fsm.Version()
 	version, err := nextVersion(now, n.servers(), identities, running)
 	if err != nil || version == now {
 		return err
 	}
-	n.log.Info("raising the version of the state; previous programs cannot be used any more", "version", version)
+	n.log.Info("raising the version of the state; older binaries cannot be used any more", "version", version)
 	return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddSetVersion(version) })
 }
 
-// nextVersion returns the newest version that all servers can do, learners too. Each must have run
-// its program for some time. The error says why the state has to stay at the version that it has
-// now, although a server can do more.
-func nextVersion(now uint64, servers []raft.Server, identities map[string]identity, running time.Duration) (version uint64, err error) {
+// nextVersion returns the newest version of the state that all servers support, including learners.
+// Each must have been up for at least running. If some server supports more than the current version
+// now, but the state cannot be upgraded, the error says why.
+func nextVersion(
+	now uint64, servers []raft.Server, identities map[string]identity, running time.Duration,
+) (version uint64, err error) {
 	version = now
 	for _, id := range identities {
 		version = max(version, id.MaxVersion)
@@ -53,6 +57,8 @@ func nextVersion(now uint64, servers []raft.Server, identities map[string]identi
 	return version, err
 }
 
+// checkSupport returns an error unless every server is reachable, supports the version, and has been
+// up for at least running.
 func checkSupport(version uint64, servers []raft.Server, identities map[string]identity, running time.Duration) error {
 	for _, s := range servers {
 		id, ok := identities[string(s.Address)]
@@ -62,7 +68,7 @@ func checkSupport(version uint64, servers []raft.Server, identities map[string]i
 		case id.MaxVersion < version:
 			return errOlderBinary(id.Node)
 		case id.Uptime < running:
-			return parley.Errorf(parley.CodeUnsupported, "%s has run its program for less than %v", s.Address, running)
+			return parley.Errorf(parley.CodeUnsupported, "%s has run its binary for less than %v", s.Address, running)
 		}
 	}
 	return nil
@@ -72,7 +78,7 @@ func errOlderBinary(m parley.Node) *parley.Error {
 	return parley.Errorf(parley.CodeUnsupported, "%s runs an older version, %s: upgrade all nodes", m.ID, m.BinaryVersion)
 }
 
-// requireVersion returns an error if the state does not have a version yet.
+// requireVersion returns an error if the state has not been upgraded to the given version yet.
 func (n *Node) requireVersion(version uint64) *parley.Error {
 	if version <= n.fsm.Version() {
 		return nil

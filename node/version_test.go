@@ -27,7 +27,7 @@ func TestNextVersion(t *testing.T) {
 		"all for an hour":            {[]identity{says("n1", 3, hour), says("n2", 3, hour), says("n3", 3, hour)}, hour, 3, ""},
 		"nothing new":                {[]identity{says("n1", 1, 0), says("n2", 1, 0), says("n3", 1, 0)}, hour, 1, ""},
 		"the newest that all can":    {[]identity{says("n1", 2, hour), says("n2", 3, hour), says("n3", 4, hour)}, hour, 2, ""},
-		"one is new for a minute":    {[]identity{says("n1", 2, hour), says("n2", 2, time.Minute), says("n3", 2, hour)}, hour, 1, "n2 has run its program for less than 1h"},
+		"one is new for a minute":    {[]identity{says("n1", 2, hour), says("n2", 2, time.Minute), says("n3", 2, hour)}, hour, 1, "n2 has run its binary for less than 1h"},
 		"an administrator says so":   {[]identity{says("n1", 2, 0), says("n2", 2, 0), says("n3", 2, 0)}, 0, 2, ""},
 		"a voter is old":             {[]identity{says("n1", 1, hour), says("n2", 2, hour), says("n3", 2, hour)}, 0, 1, "n1 runs an older version"},
 		"the learner is old":         {[]identity{says("n1", 2, hour), says("n2", 2, hour), says("n3", 1, hour)}, 0, 1, "n3 runs an older version"},
@@ -66,7 +66,7 @@ func TestTooOldProgram(t *testing.T) {
 	n := c.leader()
 	_ = n.proposer.admin(t.Context(), func(b *fsm.Batch) { b.AddSetVersion(fsm.Version + 1) })
 	<-n.Done()
-	if err := n.Err(); !errors.Is(err, fsm.ErrVersion) || !strings.Contains(err.Error(), "install the program that the other nodes run") || strings.Contains(err.Error(), "disk") {
+	if err := n.Err(); !errors.Is(err, fsm.ErrVersion) || !strings.Contains(err.Error(), "install the binary that the other nodes run") || strings.Contains(err.Error(), "disk") {
 		t.Error(err)
 	}
 	delete(c.nodes, "n1")

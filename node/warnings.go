@@ -14,13 +14,13 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// warning is something that needs an operator's attention.
+// warning is a problem that needs an operator's attention. "parley status" shows it.
 type warning struct {
 	Urgency urgency `json:"urgency"`
 	Text    string  `json:"text"` // what is wrong, and what to do
 }
 
-// urgency is the order of warnings. The most urgent one is the lowest.
+// urgency is the kind of a warning, and also its sort order: the most urgent kind is the lowest.
 type urgency int
 
 const (
@@ -56,13 +56,15 @@ func (n *Node) warnings() (all []warning) {
 		all = append(all, warning{clockWrong, text})
 	}
 	if t := n.flushes.get(); t > slowFlush {
-		all = append(all, warning{diskSlow, fmt.Sprintf("the disk needs %v to store an entry, and each command waits for it while this node leads: use a faster disk, or find out what else uses this one", t.Round(time.Millisecond))})
+		all = append(all, warning{diskSlow, fmt.Sprintf(
+			"the disk needs %v to store an entry, and each command waits for it while this node leads: "+
+				"use a faster disk, or find out what else uses this one", t.Round(time.Millisecond))})
 	}
 	return slices.Concat(all, n.fileWarnings(), n.oldCopies.warnings())
 }
 
-// formatWarnings returns what needs attention in the cluster, one on each line and the worst first. said
-// has the nodes that answer.
+// formatWarnings returns the warnings of the whole cluster, one on each line, the most urgent first.
+// identities has the reports of the nodes that answered.
 func (n *Node) formatWarnings(names []string, identities map[string]identity) string {
 	all := n.clusterWarnings(names, identities)
 	for _, name := range names {
@@ -78,28 +80,32 @@ func (n *Node) formatWarnings(names []string, identities map[string]identity) st
 	return strings.Join(lines, "\n")
 }
 
-// aloneSinceRecovery reports whether no node has joined since the data was recovered or restored.
-// Otherwise, the other members were removed on purpose.
+// aloneSinceRecovery reports whether this node has been the only member ever since its data was
+// recovered or restored. A node that is alone for another reason had the others removed on purpose.
 func (n *Node) aloneSinceRecovery() bool {
 	snapshots, err := n.fsm.Snapshots().List()
-	return err == nil && len(snapshots) > 0 && snapshots[0].ConfigurationIndex == n.Generation() && len(n.servers()) == 1
+	return err == nil && len(snapshots) > 0 && snapshots[0].ConfigurationIndex == n.Generation() &&
+		len(n.servers()) == 1
 }
 
-// unreachableWarning returns the warning for a node that does not answer. err says why there is no connection,
-// or is nil. The data of the node can be sound, so the warning never advises to delete it. A node
-// that has lost its data says so when it starts.
+// unreachableWarning returns the warning for a node that does not answer. err is the connection's
+// error, if any. The warning never advises deleting the node's data, which may well be intact.
+// A node with damaged data says so itself when it starts.
 func unreachableWarning(name string, err error) string {
 	if bad, ok := errors.AsType[x509.CertificateInvalidError](err); ok && bad.Reason == x509.Expired {
-		return fmt.Sprintf("%s cannot join the others, because its certificate has ended or its clock is wrong: renew it with 'parley certs renew'", name)
+		return name + " cannot join the others, because its certificate has expired or its clock is wrong: " +
+			"renew it with 'parley certs renew'"
 	}
 	reason := ""
 	if err != nil {
 		reason = " (" + strings.ReplaceAll(err.Error(), "\n", "; ") + ")" // each warning is one line
 	}
-	return name + " does not answer" + reason + ": start it, or check its network; if its machine is lost, see \"Replace a node\" in docs/operations.md"
+	return name + " does not answer" + reason + ": start it, or check its network; " +
+		`if its machine is lost, see "Replace a node" in docs/operations.md`
 }
 
-// clusterWarnings returns what a node cannot say about itself.
+// clusterWarnings returns the problems that show only when the nodes' reports are compared, such as
+// a lost majority, a lagging node or mixed versions.
 func (n *Node) clusterWarnings(names []string, identities map[string]identity) (all []warning) {
 	var last uint64
 	binaries := make(map[string][]string)
@@ -124,7 +130,10 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 	switch {
 	case lost:
 		slices.Sort(missing)
-		all = append(all, warning{noMajority, fmt.Sprintf("nobody can read or write here: %s reaches %d of %d nodes with a vote, %d are needed; check its network, and start %d of %s; if their machines are lost for good, see \"Recover\" in docs/operations.md",
+		all = append(all, warning{noMajority, fmt.Sprintf(
+			"nobody can read or write here: %s reaches %d of %d nodes with a vote, %d are needed; "+
+				"check its network, and start %d of %s; "+
+				`if their machines are lost for good, see "Recover" in docs/operations.md`,
 			n.cfg.Name, up, voters, need, need-up, strings.Join(missing, ", "))})
 	case voters == 0:
 		all = append(all, warning{noMajority, n.cfg.Name + " is not in a cluster yet: its log says what it waits for"})
@@ -132,7 +141,8 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 	if n.aloneSinceRecovery() {
 		for _, name := range sorted(n.cfg.Members) {
 			if name != n.cfg.Name {
-				all = append(all, warning{nodeDown, name + " is in --members, but not in the cluster: start it with an empty data directory and --join"})
+				all = append(all, warning{nodeDown,
+					name + " is in --members, but not in the cluster: start it with an empty data directory and --join"})
 			}
 		}
 	}
@@ -144,14 +154,20 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 		case id.Draining:
 			all = append(all, warning{nodeDown, name + " is drained and serves no clients: restart it"})
 		case id.Last+lagAlarm < last:
-			all = append(all, warning{nodeLags, fmt.Sprintf("%s is %d log entries behind: wait, and if the number does not fall, check its disk and network", name, last-id.Last)})
+			all = append(all, warning{nodeLags, fmt.Sprintf(
+				"%s is %d log entries behind: wait, and if the number does not fall, check its disk and network",
+				name, last-id.Last)})
 		case id.MissingFiles.Files > 0:
-			all = append(all, warning{fileProblem, fmt.Sprintf("%s lacks %v: wait while it copies them, and if the number does not fall, check its disk and network", name, id.MissingFiles)})
+			all = append(all, warning{fileProblem, fmt.Sprintf(
+				"%s lacks %v: wait while it copies them, and if the number does not fall, check its disk and network",
+				name, id.MissingFiles)})
 		}
 	}
-	if public := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !identities[name].Public }); len(public) > 0 && voters > 0 {
+	public := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !identities[name].Public })
+	if len(public) > 0 && voters > 0 {
 		if p := n.Policy(); p.Auth == parley.AuthOpen || p.Registration == parley.RegistrationOpen {
-			all = append(all, warning{chatOpen, "everybody who reaches " + strings.Join(public, ", ") + " can join the chat: run 'parley admin policy auth required' and 'parley admin policy registration invite'"})
+			all = append(all, warning{chatOpen, "everybody who reaches " + strings.Join(public, ", ") + " can join the chat: " +
+				"run 'parley admin policy auth required' and 'parley admin policy registration invite'"})
 		}
 	}
 	if len(binaries) > 1 {
@@ -160,7 +176,8 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 			each = append(each, fmt.Sprintf("%s on %s", binary, strings.Join(nodes, " and ")))
 		}
 		slices.Sort(each)
-		all = append(all, warning{versionsDiffer, "the nodes run different programs (" + strings.Join(each, ", ") + "): install the newest one on all nodes"})
+		all = append(all, warning{versionsDiffer,
+			"the nodes run different binaries (" + strings.Join(each, ", ") + "): install the newest one on all nodes"})
 	}
 	return all
 }

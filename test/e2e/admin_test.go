@@ -303,7 +303,7 @@ func TestStatusOfExpiredNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	for asked, want := range map[*local.Node]string{
-		c.Nodes()[0]: n.Name + " cannot join the others, because its certificate has ended",
+		c.Nodes()[0]: n.Name + " cannot join the others, because its certificate has expired",
 		n:            n.Name + ": the certificate of the peer listener ended on ",
 	} {
 		harness.Eventually(t, func() error {

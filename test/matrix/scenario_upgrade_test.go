@@ -138,7 +138,7 @@ func upgrade(e *env) {
 		programs[old.Name] = harness.Binary
 		e.startNode(old, "--join")
 		said := e.awaitExit(old, wait.Timeout)
-		for _, want := range []string{"this program is too old", "the state has version 2", "install the program that the other nodes run"} {
+		for _, want := range []string{"this program is too old", "the state has version 2", "install the binary that the other nodes run"} {
 			if !strings.Contains(said, want) {
 				e.Errorf("the old program with %s said: %s; want %s", data, said, want)
 			}

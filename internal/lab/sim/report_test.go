@@ -24,7 +24,7 @@ func TestOneLineForEachEvent(t *testing.T) {
 		c.Crash(leader, true)
 		time.Sleep(time.Second)
 		next := c.leader()
-		expect("the leader crashes", leader+" is gone (process ended); "+next+" leads after T")
+		expect("the leader crashes", leader+" is gone (process exited); "+next+" leads after T")
 		start(leader)
 		expect("it starts again", leader+" is back")
 
@@ -37,7 +37,7 @@ func TestOneLineForEachEvent(t *testing.T) {
 
 		c.Crash(leader, false)
 		c.Crash(other, false)
-		expect("the majority is lost", leader+" is gone (process ended)", other+" is gone (process ended)",
+		expect("the majority is lost", leader+" is gone (process exited)", other+" is gone (process ended)",
 			"nobody can read or write here, because this node finds no leader")
 		start(leader, other)
 		time.Sleep(5 * time.Second)
@@ -48,7 +48,7 @@ func TestOneLineForEachEvent(t *testing.T) {
 				continue
 			}
 			c.Crash(name, true)
-			expect("another node crashes", name+" is gone (process ended)")
+			expect("another node crashes", name+" is gone (process exited)")
 			if err := c.Wipe(name); err != nil {
 				t.Fatal(err)
 			}
@@ -72,13 +72,13 @@ func TestLogNamesTheCause(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Crash(leader, true)
-		expect("leadership is transferred, and the node stops", leader+" no longer leads; "+other+" leads after T", leader+" is gone (process ended)")
+		expect("leadership is transferred, and the node stops", leader+" no longer leads; "+other+" leads after T", leader+" is gone (process exited)")
 		start(leader)
 		expect("it starts again", leader+" is back")
 
 		c.Crash(other, false)
 		within(time.Minute, func() bool { return c.leader() != "" })
-		expect("the leader crashes, and only its silence shows it", other+" is gone (process ended); "+c.leader()+" leads after T")
+		expect("the leader crashes, and only its silence shows it", other+" is gone (process exited); "+c.leader()+" leads after T")
 	})
 }
 

@@ -11,28 +11,29 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// clocks knows the wall clocks of the other servers. A server says what its clock shows when it
-// answers a heartbeat or a candidate. So a leader knows the clocks of a majority from the
-// beginning. Its heartbeats tell them to the others, one of whom may lead next.
+// clocks tracks the wall clocks of the other servers, from which the cluster's time is derived.
+// A server adds its time to its responses to heartbeats and vote requests, so a new leader already
+// knows the clocks of a majority. The leader's heartbeats pass all clocks on to the followers, one
+// of which may be the next leader.
 //
-// Another server's clock is kept as its difference to the monotonic clock of this process. So it
-// advances while that server is away, and does not jump with the wall clock of this node.
-// A message takes time, so the clock of another server is known a little late, never early.
+// Each clock is stored as an offset from this process's monotonic clock. So it keeps advancing while
+// its server is unreachable, and does not jump with this node's wall clock. Because of network
+// latency, the estimate of another clock is slightly behind, and never ahead.
 type clocks struct {
 	self  raft.ServerID
 	wall  func() time.Time // the wall clock of this node
 	start time.Time
 
 	mu     sync.Mutex
-	others map[raft.ServerID]int64 // what the clock showed at start, in nanoseconds since 1970
+	others map[raft.ServerID]int64 // each server's estimated clock at the time start, in Unix nanoseconds
 }
 
 func newClocks(self raft.ServerID, wall func() time.Time) *clocks {
 	return &clocks{self: self, wall: wall, start: time.Now(), others: make(map[raft.ServerID]int64)}
 }
 
-// majority returns the latest time that the clocks of a majority of the voters have reached. Of
-// three clocks, this is the middle one. It returns the zero time if too few clocks are known.
+// majority returns the latest time that the clocks of a majority of the voters have reached. For
+// three voters, that is the median. It returns the zero time if too few clocks are known.
 func (c *clocks) majority(voters []raft.ServerID) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,7 +53,7 @@ func (c *clocks) majority(voters []raft.ServerID) time.Time {
 	return time.Unix(0, times[i])
 }
 
-// learn records clocks that another server has sent with own or all.
+// learn records the clocks that another server has encoded with encodeOwn or encodeAll.
 func (c *clocks) learn(sent []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,10 +69,10 @@ func (c *clocks) learn(sent []byte) {
 	}
 }
 
-// encodeOwn returns what the clock of this server shows.
+// encodeOwn encodes the current time of this server's clock, for a response to the leader or a candidate.
 func (c *clocks) encodeOwn() []byte { return appendClock(nil, c.self, c.wall().UnixNano()) }
 
-// encodeAll returns what all known clocks show.
+// encodeAll encodes the current time of all known clocks, for a heartbeat.
 func (c *clocks) encodeAll() []byte {
 	b := c.encodeOwn()
 	c.mu.Lock()
@@ -82,6 +83,9 @@ func (c *clocks) encodeAll() []byte {
 	return b
 }
 
-func appendClock(b []byte, id raft.ServerID, shows int64) []byte {
-	return binary.BigEndian.AppendUint64(append(append(b, id...), 0), uint64(shows))
+// appendClock appends a server ID, a zero byte, and a time in Unix nanoseconds as 8 big-endian bytes.
+func appendClock(b []byte, id raft.ServerID, unixNano int64) []byte {
+	b = append(b, id...)
+	b = append(b, 0)
+	return binary.BigEndian.AppendUint64(b, uint64(unixNano))
 }

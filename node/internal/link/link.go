@@ -1,13 +1,13 @@
-// Package link is between Raft and the transport to the other nodes. It adds what
+// Package link wraps the transport that carries Raft's messages between nodes. It adds what
 // hashicorp/raft lacks:
 //
-//   - A message reaches only the server id that it is for, not a new server at the same address.
-//   - Entries are checked when they arrive.
-//   - Heartbeats do not wait for a follower's disk.
-//   - A follower that returns gets entries at once.
-//   - Servers tell each other what their wall clocks show.
-//   - A program that is too old for the state gets no entries and no votes.
-//   - A node with an old copy of its data is noticed.
+//   - A message reaches only the server ID that it is meant for, not a new server at the same address.
+//   - The checksums of entries are verified on arrival.
+//   - Heartbeats are answered even while a follower waits for its disk.
+//   - A follower that comes back gets its entries at once, without Raft's backoff.
+//   - Servers exchange the times of their wall clocks.
+//   - A binary that is too old for the state's version gets no entries and no votes.
+//   - A node whose data was rolled back to an old copy is detected.
 package link
 
 import (
@@ -26,25 +26,25 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// Config says how to make a Transport.
+// Config configures a Transport.
 type Config struct {
-	Inner  raft.Transport // must have pre-votes
-	Server raft.ServerID  // this server
-	// HeartbeatEvery is the time between two heartbeats of a leader to a follower that
-	// answers at once. 0 means as often as Raft sends them. Several must fit into
-	// Raft's heartbeat timeout.
+	Inner  raft.Transport // the wrapped transport, which must implement raft.WithPreVote
+	Server raft.ServerID  // the ID of this server
+	// HeartbeatEvery is the interval of a leader's heartbeats to followers that respond promptly.
+	// 0 means as often as Raft sends them. It must be a fraction of Raft's heartbeat timeout.
 	HeartbeatEvery time.Duration
 	OnInstall      func(raft.ServerID) // called before a snapshot is sent to a server
 	OnRefusal      func()              // called when this server has refused its vote to a candidate
 	Clock          func() time.Time    // the wall clock of this node
-	// MayVote returns an error if this server must not vote for a log, and must not be elected with
-	// it. The term is 0 for a pre-vote, which promises nothing.
+	// MayVote returns an error if a candidate whose log ends with last must not get a vote in the given
+	// term. It is also asked when this server is the candidate. The term is 0 for a pre-vote.
 	MayVote func(term uint64, last store.EntryID) error
-	// OnOldCopy is called when the log of a server ends before a committed entry that it had.
+	// OnOldCopy is called when a follower has lost committed entries: it had acknowledged the log up
+	// to index had, and now its log ends at index has.
 	OnOldCopy func(id raft.ServerID, had, has uint64)
-	// MaxVersion is the newest version of the state that this program can do.
+	// MaxVersion is the newest version of the state that this binary supports.
 	MaxVersion uint64
-	// OnNewer is called when the state of another server has a newer version than Newest.
+	// OnNewer is called when another server's state has a version above MaxVersion.
 	OnNewer func(version uint64)
 	Logger  *slog.Logger
 }
@@ -52,47 +52,48 @@ type Config struct {
 // Transport is a raft.Transport with pre-votes. Its goroutines deliver arriving messages
 // to Raft from Start until Close. Close does not close the inner transport.
 type Transport struct {
-	raft.Transport // Inner
+	raft.Transport // Config.Inner
 	prevotes       raft.WithPreVote
 	cfg            Config
 
-	queue    chan raft.RPC // accepted messages except heartbeats, in order
-	queued   atomic.Int64  // messages in queue, or between queue and out
-	out      chan raft.RPC
-	refused  atomic.Bool   // no messages are sent or accepted any more
-	refuse   sync.Once     // closes refusing
-	refusing chan struct{} // closed by Refuse
-	closing  chan struct{} // closed by Close
-	relayed  sync.WaitGroup
+	queue    chan raft.RPC  // accepted messages other than heartbeats, waiting for Raft in order
+	queued   atomic.Int64   // the number of messages in queue, or on their way from it to out
+	out      chan raft.RPC  // the channel from which Raft consumes messages
+	refused  atomic.Bool    // Refuse was called, so no more messages are sent or accepted
+	refuse   sync.Once      // closes refusing
+	refusing chan struct{}  // closed by Refuse
+	closing  chan struct{}  // closed by Close
+	relayed  sync.WaitGroup // the goroutines that Close waits for
 	schedule *schedule
 	clocks   *clocks
 
-	// wanted reports whether entries of a term must still reach a server; nil before
+	// wanted reports whether entries of a term should still be sent to a server. It is nil until
 	// Raft has started.
 	wanted atomic.Pointer[func(term uint64, id raft.ServerID) bool]
 
-	// following reports whether this node follows a leader in a term; nil before Raft
-	// has started.
+	// following reports whether this node follows the given leader in the given term. It is nil
+	// until Raft has started.
 	following atomic.Pointer[func(term uint64, leader raft.ServerID) bool]
 
-	// applied returns the last log entry that was applied here; nil before there is a state.
+	// applied returns the index of the last entry applied here. It is nil until the state is open.
 	applied atomic.Pointer[func() uint64]
 
-	// version returns the version of the state; nil before there is a state.
+	// version returns the version of the state. It is nil until the state is open.
 	version atomic.Pointer[func() uint64]
 
-	// durable limits the commit index that followers hear of; nil: no limit.
+	// durable caps the commit index that is sent to followers at what this node has on disk. If it
+	// is nil, there is no cap.
 	durable atomic.Pointer[func(commit uint64) uint64]
 
-	// entry returns the ID of an entry in the log here; nil before Raft has started.
+	// entry returns the ID of an entry in this node's log. It is nil until Raft has started.
 	entry atomic.Pointer[func(index uint64) store.EntryID]
 
-	// check compares an entry of the leader of a term with the log here; nil before Raft has started.
+	// check compares an entry from the leader with this node's log. It is nil until Raft has started.
 	check atomic.Pointer[func(leader string, term uint64, e store.EntryID) error]
 
 	mu        sync.Mutex
 	answers   map[raft.ServerID]chan struct{} // closed when the server answers the next heartbeat
-	confirmed map[raft.ServerID]uint64        // the last committed entry that the server has confirmed
+	confirmed map[raft.ServerID]uint64        // the highest committed index that each follower has acknowledged
 }
 
 var (
@@ -104,11 +105,11 @@ var (
 	errRefused = errors.New("this node is stopping")
 	errServer  = errors.New("message for another server id: the data of this node was replaced")
 	errDeposed = errors.New("the sender is no longer the leader")
-	errVersion = errors.New("one of the programs is too old")
+	errVersion = errors.New("one of the binaries is too old")
 )
 
-// retryEvery is the time between two attempts to reach a follower. Raft itself would
-// wait for up to 10 s, even when the follower has returned.
+// retryEvery is the interval between attempts to reach a follower. Raft's own backoff grows to
+// 10 s, and would keep a follower waiting that has long come back.
 const retryEvery = 250 * time.Millisecond
 
 // New returns a Transport over cfg.Inner.
@@ -118,22 +119,30 @@ func New(cfg Config) (*Transport, error) {
 		return nil, errors.New("the transport has no pre-votes")
 	}
 	t := &Transport{
-		Transport: cfg.Inner, prevotes: prevotes, cfg: cfg,
-		queue: make(chan raft.RPC, 64), out: make(chan raft.RPC), refusing: make(chan struct{}), closing: make(chan struct{}),
-		schedule: newSchedule(cfg.HeartbeatEvery), clocks: newClocks(cfg.Server, cfg.Clock),
-		answers: make(map[raft.ServerID]chan struct{}), confirmed: make(map[raft.ServerID]uint64),
+		Transport: cfg.Inner,
+		prevotes:  prevotes,
+		cfg:       cfg,
+		queue:     make(chan raft.RPC, 64),
+		out:       make(chan raft.RPC),
+		refusing:  make(chan struct{}),
+		closing:   make(chan struct{}),
+		schedule:  newSchedule(cfg.HeartbeatEvery),
+		clocks:    newClocks(cfg.Server, cfg.Clock),
+		answers:   make(map[raft.ServerID]chan struct{}),
+		confirmed: make(map[raft.ServerID]uint64),
 	}
 	return t, nil
 }
 
-// Start begins to accept messages. Call it once, after all functions are set. A message that is accepted
-// earlier would pass no check, and could replace entries that were applied here.
+// Start begins to accept messages. Call it once, after all the Set methods. A message accepted
+// before that would skip the checks, and could overwrite entries that were applied here.
 func (t *Transport) Start() {
 	t.relayed.Go(t.relay)
 	t.relayed.Go(t.deliverQueue)
 }
 
-// SetWanted sets the function that reports whether entries must still reach a server.
+// SetWanted sets the function that reports whether entries of a term should still be sent to a
+// server. AppendEntries retries for as long as it returns true.
 func (t *Transport) SetWanted(f func(term uint64, id raft.ServerID) bool) { t.wanted.Store(&f) }
 
 // SetFollowing sets the function that reports whether this node follows a leader in a term.
@@ -151,18 +160,18 @@ func (t *Transport) SetVersion(f func() uint64) { t.version.Store(&f) }
 // followers.
 func (t *Transport) SetDurable(f func(commit uint64) uint64) { t.durable.Store(&f) }
 
-// SetEntry sets the function that returns the ID of an entry in the log here.
+// SetEntry sets the function that returns the ID of an entry in this node's log.
 func (t *Transport) SetEntry(f func(index uint64) store.EntryID) { t.entry.Store(&f) }
 
-// SetCheck sets the function that compares an entry of the leader of a term with the log here. If it
-// returns an error, the message is refused.
+// SetCheck sets the function that compares an entry from the leader with this node's log. If it
+// returns an error, the message with that entry is refused.
 func (t *Transport) SetCheck(f func(leader string, term uint64, e store.EntryID) error) {
 	t.check.Store(&f)
 }
 
 // MajorityTime returns the latest time that the wall clocks of a majority of the voters have
-// reached, or the zero time if too few clocks are known. A voter that is away counts by its last
-// known clock.
+// reached, or the zero time if too few clocks are known. The clock of an unreachable voter is
+// extrapolated from its last report.
 func (t *Transport) MajorityTime(voters []raft.ServerID) time.Time { return t.clocks.majority(voters) }
 
 // Refuse refuses all messages from now on, in both directions.
@@ -171,7 +180,7 @@ func (t *Transport) Refuse() {
 	t.refuse.Do(func() { close(t.refusing) })
 }
 
-// Close ends the Transport. Raft must have been shut down.
+// Close stops the Transport's goroutines. Raft must have been shut down.
 func (t *Transport) Close() {
 	t.Refuse()
 	close(t.closing)
@@ -181,12 +190,12 @@ func (t *Transport) Close() {
 // Consumer implements raft.Transport.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.out }
 
-// SetHeartbeatHandler implements raft.Transport. It ignores the handler, which would change
-// Raft's state at the same time as Raft's main loop (hashicorp/raft #695).
+// SetHeartbeatHandler implements raft.Transport. It ignores the handler, which would race with
+// Raft's main loop (hashicorp/raft #695).
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// Inject delivers a message to Raft as if it had arrived. It returns early when stop is
-// closed.
+// Inject delivers a locally built request to Raft as if it had come from another node, and discards
+// the response. It gives up when stop is closed.
 func (t *Transport) Inject(command any, stop <-chan struct{}) {
 	select {
 	case t.out <- raft.RPC{Command: command, RespChan: make(chan raft.RPCResponse, 1)}:
@@ -203,6 +212,7 @@ func (t *Transport) Offer(command any) {
 	}
 }
 
+// relay checks each arriving message, and passes it on to Raft, either directly or through the queue.
 func (t *Transport) relay() {
 	defer close(t.queue)
 	for {
@@ -243,7 +253,8 @@ func (t *Transport) deliverQueue() {
 	}
 }
 
-// tryDeliver delivers entries without the queue, if the queue is empty and Raft is idle.
+// tryDeliver is the fast path that hands a message to Raft directly. It reports whether it could:
+// the queue must be empty, and Raft idle.
 func (t *Transport) tryDeliver(rpc raft.RPC) bool {
 	if t.queued.Load() > 0 {
 		return false
@@ -256,8 +267,8 @@ func (t *Transport) tryDeliver(rpc raft.RPC) bool {
 	}
 }
 
-// interceptResponse makes Raft's answer to a leader or a candidate pass here. It adds the clock of this
-// node, and reports refusals.
+// interceptResponse returns rpc with a response channel that leads through this Transport. That adds
+// this node's clock to Raft's response, and calls OnRefusal if Raft has refused a vote.
 func (t *Transport) interceptResponse(rpc raft.RPC) raft.RPC {
 	asked, fromRaft := rpc, make(chan raft.RPCResponse, 1)
 	t.relayed.Go(func() {
@@ -283,11 +294,11 @@ func (t *Transport) interceptResponse(rpc raft.RPC) raft.RPC {
 	return rpc
 }
 
-// heartbeatTimeout is the maximum time for Raft to accept a heartbeat.
+// heartbeatTimeout is how long a heartbeat waits for Raft before the Transport answers it itself.
 const heartbeatTimeout = 20 * time.Millisecond
 
-// deliverHeartbeat delivers a heartbeat before all queued messages. While Raft is busy, the
-// heartbeat waits on its own goroutine.
+// deliverHeartbeat delivers a heartbeat ahead of all queued messages. If Raft is busy, the heartbeat
+// waits in its own goroutine.
 func (t *Transport) deliverHeartbeat(rpc raft.RPC, a *raft.AppendEntriesRequest) {
 	select {
 	case t.out <- rpc:
@@ -296,12 +307,11 @@ func (t *Transport) deliverHeartbeat(rpc raft.RPC, a *raft.AppendEntriesRequest)
 	}
 }
 
-// answerHeartbeat delivers a heartbeat, or answers it in Raft's place if Raft waits for the
-// disk. Otherwise, two followers with slow disks would depose their leader.
+// answerHeartbeat delivers a heartbeat, or answers it on Raft's behalf if Raft is blocked on the
+// disk. Otherwise, two followers with slow disks would make their leader step down.
 //
-// The answer is correct: this node follows that leader in that term, and has not voted in
-// a later term. It does not change Raft's state. Raft itself hears of the leader by the
-// entries that it is writing.
+// The response is truthful: this node follows that leader in that term, and has not voted in a later
+// one. Raft does not miss the heartbeat, because the entries that it is writing come from the leader, too.
 func (t *Transport) answerHeartbeat(rpc raft.RPC, a *raft.AppendEntriesRequest) {
 	timer := time.NewTimer(heartbeatTimeout)
 	defer timer.Stop()
@@ -322,22 +332,24 @@ func (t *Transport) answerHeartbeat(rpc raft.RPC, a *raft.AppendEntriesRequest) 
 	}, nil)
 }
 
-// answerStaleSnapshot answers a snapshot that is not newer than the state here. It comes late, or a
-// second time because the first answer was lost. Raft would go back to it.
+// answerStaleSnapshot acknowledges and discards a snapshot that is not newer than this node's state,
+// and reports whether rpc was one. Such a snapshot was delayed, or resent after a lost response.
+// Raft would roll the state back to it.
 func (t *Transport) answerStaleSnapshot(rpc raft.RPC) bool {
 	s, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	applied := t.applied.Load()
 	if !ok || applied == nil || (*applied)() < s.LastLogIndex {
 		return false
 	}
-	t.cfg.Logger.Info("ignoring a snapshot that is older than the state", "from", string(s.Addr), "index", s.LastLogIndex)
+	t.cfg.Logger.Info("ignoring a snapshot that is older than the state",
+		"from", string(s.Addr), "index", s.LastLogIndex)
 	discard(rpc)
 	rpc.Respond(&raft.InstallSnapshotResponse{Term: s.Term, Success: true}, nil)
 	return true
 }
 
-// deliver waits until Raft accepts a message. After a shutdown, or when the disk hangs, Raft
-// accepts none. Then the message is refused.
+// deliver blocks until Raft takes a message. Raft takes none after its shutdown or while the disk
+// hangs, so deliver refuses the message once the Transport is refusing or closed.
 func (t *Transport) deliver(rpc raft.RPC) {
 	if t.answerStaleSnapshot(rpc) {
 		return
@@ -390,14 +402,15 @@ func emptyResponse(command any) any {
 	return &raft.TimeoutNowResponse{}
 }
 
-// accept checks a message that has arrived.
+// accept returns an error if an arriving message must not reach Raft. It also strips from the header
+// what the sender's extendHeader has added.
 func (t *Transport) accept(command any) error {
 	if t.refused.Load() {
 		return errRefused
 	}
 	h := header(command)
 	if h == nil {
-		return fmt.Errorf("unexpected command") // the text that Raft looks for
+		return fmt.Errorf("unexpected command") // Raft matches this exact text
 	}
 	addr, server, ok := bytes.Cut(h.Addr, []byte{0})
 	server, rest, _ := bytes.Cut(server, []byte{0})
@@ -426,7 +439,7 @@ func (t *Transport) accept(command any) error {
 	return nil
 }
 
-// mayVote checks a request for a vote, in both directions.
+// mayVote applies Config.MayVote to an incoming or outgoing request for a vote or a pre-vote.
 func (t *Transport) mayVote(request any) error {
 	switch r := request.(type) {
 	case *raft.RequestVoteRequest:
@@ -437,8 +450,8 @@ func (t *Transport) mayVote(request any) error {
 	return nil
 }
 
-// checkEntries checks the entries of a message, and compares them with the log here. The message has
-// the checksum of the entry before them.
+// checkEntries verifies the checksums of a request's entries, and compares the entries with this
+// node's log. sum is the checksum of the entry that precedes them, if the leader has sent it.
 func (t *Transport) checkEntries(a *raft.AppendEntriesRequest, sum []byte) error {
 	before := store.EntryID{Index: a.PrevLogEntry, Term: a.PrevLogTerm}
 	if len(sum) == 4 {
@@ -449,10 +462,11 @@ func (t *Transport) checkEntries(a *raft.AppendEntriesRequest, sum []byte) error
 	}
 	for _, e := range a.Entries {
 		if len(e.Extensions) == 0 {
-			continue // it gets a checksum when it is stored
+			continue // the entry gets its checksum when it is stored
 		}
 		if err := store.Verify(e); err != nil {
-			t.cfg.Logger.Error("refusing a log entry that was damaged on the way; the leader sends it again", "from", string(a.Addr), "error", err)
+			t.cfg.Logger.Error("refusing a log entry that was damaged on the way; the leader sends it again",
+				"from", string(a.Addr), "error", err)
 			return err
 		}
 		if err := t.checkEntry(&a.RPCHeader, a.Term, store.IDOf(e)); err != nil {
@@ -469,26 +483,28 @@ func (t *Transport) checkEntry(h *raft.RPCHeader, term uint64, e store.EntryID) 
 	return nil
 }
 
-// checkVersions checks that each of two programs can do the version of the other one's state.
+// checkVersions returns an error unless the sender and this node each support the version of the
+// other's state. version is that of the sender's state, and newest the highest that it supports.
 func (t *Transport) checkVersions(version, newest uint64) error {
 	here := t.version.Load()
 	switch {
 	case here == nil:
 	case version > t.cfg.MaxVersion:
 		t.cfg.OnNewer(version)
-		return fmt.Errorf("%w: the state has version %d, this program can do version %d", errVersion, version, t.cfg.MaxVersion)
+		return fmt.Errorf("%w: the state has version %d, this binary supports version %d",
+			errVersion, version, t.cfg.MaxVersion)
 	case newest < (*here)():
-		return fmt.Errorf("%w: the state has version %d, the sender can do version %d", errVersion, (*here)(), newest)
+		return fmt.Errorf("%w: the state has version %d, the sender supports version %d", errVersion, (*here)(), newest)
 	}
 	return nil
 }
 
-// terms returns the term of a message with entries, and the term of its newest entry.
+// terms returns the term of a message that carries entries or a snapshot, and the term of its newest
+// entry. For other messages, it returns zeros.
 //
-// A leader has no entries that are newer than its term. But a leader that is deposed while
-// it waits for an answer may send entries that it got from its successor. They are correct.
-// But this node would store them before it stores their term. At the next start, that would
-// look like damage.
+// Normally no entry is newer than the leader's term. But a leader that is deposed while it waits for
+// a response may go on to send entries that it has received from its successor. They are valid, but
+// this node would store them before it stores their term, which looks like corruption at the next start.
 func terms(command any) (term, newest uint64) {
 	switch c := command.(type) {
 	case *raft.AppendEntriesRequest:

@@ -7,21 +7,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// schedule decides when a leader sends its heartbeats. With a timeout of 250 ms, Raft would
-// send one to each follower every 25 to 50 ms, each at its own time. That is most of the work
-// of an idle leader. The schedule sends them to all followers at the same time, and less often.
+// schedule coalesces a leader's heartbeats. With a timeout of 250 ms, Raft would send one to each
+// follower every 25 to 50 ms, on independent timers, which is most of an idle leader's work. The
+// schedule sends them to all followers at the same moment, and less often.
 //
-// This is only for followers that answer at once. A follower that is slow or unreachable
-// gets heartbeats as often as Raft sends them.
+// It applies only to followers that respond promptly. One that is slow or unreachable gets
+// heartbeats as often as Raft sends them.
 type schedule struct {
-	every time.Duration // 0: heartbeats never wait
+	every time.Duration // the interval between heartbeats; 0 turns the schedule off
 	start time.Time     // heartbeats are sent at multiples of every after start
 
 	mu   sync.Mutex
-	last map[raft.ServerID]time.Time // when the last heartbeat was sent, if the server answered it at once
+	last map[raft.ServerID]time.Time // when each promptly responding server was last sent a heartbeat
 }
 
-// promptLimit is the maximum time for an answer at once.
+// promptLimit is the longest round trip of a heartbeat that still counts as a prompt response.
 const promptLimit = 10 * time.Millisecond
 
 func newSchedule(every time.Duration) *schedule {

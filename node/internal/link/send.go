@@ -11,10 +11,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// extendHeader adds the server id to a message's header. Raft itself only uses the address. A
-// node whose data was deleted has the same address and a new server id. It must not answer
-// for the promises of the old one. The version of the state and the newest one that this
-// program can do follow.
+// extendHeader appends the recipient's server ID to the Addr of a message's header, followed by the
+// version of the state and the newest version that this binary supports.
+//
+// Raft itself routes by address only. But a node whose data was wiped has the same address and a new
+// server ID, and it must not answer for the votes and entries of its predecessor.
 func (t *Transport) extendHeader(h raft.RPCHeader, id raft.ServerID) raft.RPCHeader {
 	version := uint64(0)
 	if f := t.version.Load(); f != nil {
@@ -24,9 +25,9 @@ func (t *Transport) extendHeader(h raft.RPCHeader, id raft.ServerID) raft.RPCHea
 	return h
 }
 
-// AppendEntries implements raft.Transport. Heartbeats follow a schedule and are not
-// retried. Entries are retried until they arrive or are no longer wanted. If Raft saw the
-// failures, it would pause for longer and longer.
+// AppendEntries implements raft.Transport. Heartbeats follow the schedule, and are not retried.
+// Entries are retried until they arrive or are no longer wanted. That hides the failures from Raft,
+// which would back off exponentially.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if isHeartbeat(args) {
 		t.sleep(t.schedule.wait(id, time.Now()))
@@ -39,9 +40,10 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 		if t.refused.Load() {
 			return errRefused
 		}
-		req := t.entriesRequest(id, args) // each time, because an in-memory transport delivers the message itself and the receiver changes it
+		// Build the request anew for each attempt: with an in-memory transport, the receiver modifies it.
+		req := t.entriesRequest(id, args)
 		*resp = raft.AppendEntriesResponse{}
-		had := t.confirmedIndex(id) // an answer can be late
+		had := t.confirmedIndex(id) // read before sending, because a response can be overtaken by a later one
 		err := t.Transport.AppendEntries(id, target, &req, resp)
 		if err == nil {
 			t.recordResponse(id, had, args, resp)
@@ -52,7 +54,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 		}
 		timer := time.NewTimer(retryEvery)
 		select {
-		case <-t.nextAnswer(id): // it has returned
+		case <-t.nextAnswer(id): // the follower is back
 		case <-timer.C:
 		case <-t.closing:
 		}
@@ -60,7 +62,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	}
 }
 
-// Heartbeat sends a heartbeat at once.
+// Heartbeat sends a heartbeat at once, bypassing the schedule. It also exchanges clocks with the follower.
 func (t *Transport) Heartbeat(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if t.refused.Load() {
 		return errRefused
@@ -77,7 +79,7 @@ func (t *Transport) Heartbeat(id raft.ServerID, target raft.ServerAddress, args 
 	return err
 }
 
-// sleep waits for d, or until Refuse.
+// sleep waits for d, or until Refuse is called.
 func (t *Transport) sleep(d time.Duration) {
 	if d <= 0 {
 		return
@@ -90,12 +92,14 @@ func (t *Transport) sleep(d time.Duration) {
 	}
 }
 
-// entriesRequest returns the message that is sent instead of Raft's.
+// entriesRequest returns the request to send in place of Raft's. Its header also has the checksum of
+// the preceding entry, and its commit index is capped at what this node has on disk.
 func (t *Transport) entriesRequest(id raft.ServerID, args *raft.AppendEntriesRequest) raft.AppendEntriesRequest {
 	req := *args
 	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
 	if entry := t.entry.Load(); entry != nil {
-		if e := (*entry)(args.PrevLogEntry); e.Term == args.PrevLogTerm { // a deposed leader may have another entry there
+		// The terms differ if this leader was deposed, and the entry has been overwritten.
+		if e := (*entry)(args.PrevLogEntry); e.Term == args.PrevLogTerm {
 			req.Addr = binary.BigEndian.AppendUint32(req.Addr, e.Sum)
 		}
 	}
@@ -111,8 +115,9 @@ func (t *Transport) confirmedIndex(id raft.ServerID) uint64 {
 	return t.confirmed[id]
 }
 
-// recordResponse records an answer to entries. had is what was known of the server when they were sent. A
-// server loses committed entries only with its data.
+// recordResponse tracks the highest committed index that a follower has acknowledged. had is that
+// index as of when the request was sent. If the follower's log now ends before it, its data must
+// have been rolled back, and OnOldCopy is called.
 func (t *Transport) recordResponse(id raft.ServerID, had uint64, sent *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	t.mu.Lock()
 	lost := !resp.Success && resp.Term == sent.Term && resp.LastLog < had
@@ -128,13 +133,14 @@ func (t *Transport) recordResponse(id raft.ServerID, had uint64, sent *raft.Appe
 	}
 }
 
-// isHeartbeat recognises heartbeats as raft.NetworkTransport does.
+// isHeartbeat reports whether a request is a heartbeat, which carries no entries and no log
+// position. raft.NetworkTransport recognizes them in the same way.
 func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
 }
 
-// AppendEntriesPipeline implements raft.Transport. There are no pipelines: after a follower
-// has refused entries, a leader with a pipeline may never send them again (hashicorp/raft #612).
+// AppendEntriesPipeline implements raft.Transport. Pipelining is turned off: after a follower has
+// refused entries, a pipelining leader may never send them again (hashicorp/raft #612).
 func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
@@ -169,10 +175,11 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	return retryOnClosedConn(func() error { return t.prevotes.RequestPreVote(id, target, &req, resp) })
 }
 
-// retryOnClosedConn repeats a request for a vote if its connection was closed. Raft's transport keeps up to
-// three idle connections with a node, and does not notice that the node has restarted.
+// retryOnClosedConn retries a request for a vote that failed on a stale connection. Raft's transport
+// pools up to three idle connections to a node, and does not notice when that node restarts.
 func retryOnClosedConn(request func() error) (err error) {
-	for range 4 {
+	const pooledConns = 3
+	for range pooledConns + 1 {
 		err = request()
 		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 			break

@@ -10,14 +10,13 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// ErrDamaged is in the chain of every error that says that stored bytes are not
-// what was written.
+// ErrDamaged is wrapped by every error that reports corrupted data on disk.
 var ErrDamaged = disk.ErrDamaged
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// An entry's checksum is in raft.Log.Extensions, on disk and between nodes. It has a version of 1
-// byte, and a CRC32C over index, term, type and data.
+// A log entry carries its checksum in raft.Log.Extensions, both on disk and between nodes: one
+// version byte, and a CRC-32C of the entry's index, term, type and data.
 const (
 	sumVersion = 1
 	sumLen     = 5
@@ -42,7 +41,7 @@ func checksum(l *raft.Log) uint32 {
 	return binary.BigEndian.Uint32(l.Extensions[1:])
 }
 
-// seal gives an entry its checksum, or checks the one that it has.
+// seal adds a checksum to an entry that has none, and otherwise verifies the existing one.
 func seal(l *raft.Log) error {
 	if len(l.Extensions) != 0 {
 		return Verify(l)
@@ -55,7 +54,7 @@ func seal(l *raft.Log) error {
 // Verify returns an error unless an entry matches its checksum.
 func Verify(l *raft.Log) error {
 	if len(l.Extensions) != sumLen || l.Extensions[0] != sumVersion {
-		return fmt.Errorf("%w: log entry %d has no checksum that this program knows", ErrDamaged, l.Index)
+		return fmt.Errorf("%w: log entry %d has no checksum that this binary knows", ErrDamaged, l.Index)
 	}
 	if sumOf(l) != [sumLen]byte(l.Extensions) {
 		return fmt.Errorf("%w: log entry %d does not match its checksum", ErrDamaged, l.Index)
@@ -63,12 +62,13 @@ func Verify(l *raft.Log) error {
 	return nil
 }
 
-// sealValue puts a checksum over key and value before the value.
+// sealValue returns value, prefixed with a CRC-32C of key and value.
 func sealValue(key, value []byte) []byte {
 	crc := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
 	return append(binary.BigEndian.AppendUint32(nil, crc), value...)
 }
 
+// openValue verifies and strips the checksum that sealValue has added.
 func openValue(key, sealed []byte) ([]byte, error) {
 	if len(sealed) < 4 {
 		return nil, fmt.Errorf("%w: value of %s is too short", ErrDamaged, key)

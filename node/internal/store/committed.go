@@ -11,17 +11,18 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// committedFile has the index 8, the term 8 and the checksum 4 of the newest entry that this node has
-// applied.
+// committedFile identifies the newest entry that this node has applied. After a CRC, it holds the
+// entry's index (8 bytes), term (8 bytes) and checksum (4 bytes).
 const committedFile = "committed"
 
-// committed keeps that entry. It is written before a client gets an answer, and flushed once a
-// second. So it is right after a crash of the process. After a power loss, it can be a second old.
+// committed is the on-disk high-water mark of applied entries, which reveals a log that has lost its
+// end. It is written before a client gets a result, and fsynced once a second. So it is exact after
+// a crash of the process, and up to a second old after a power loss.
 type committed struct {
 	f        *os.File
 	failStop *failStop
 	entry    atomic.Pointer[EntryID]
-	flushed  *EntryID
+	flushed  *EntryID // the value of entry at the last fsync
 }
 
 func (c *committed) open(dir string, fresh bool) error {
@@ -39,7 +40,11 @@ func (c *committed) open(dir string, fresh bool) error {
 	if err != nil || len(v) != 20 {
 		return fmt.Errorf("%w: %s has %d wrong bytes", ErrDamaged, path, len(b))
 	}
-	c.flushed = &EntryID{binary.BigEndian.Uint64(v), binary.BigEndian.Uint64(v[8:]), binary.BigEndian.Uint32(v[16:])}
+	c.flushed = &EntryID{
+		Index: binary.BigEndian.Uint64(v),
+		Term:  binary.BigEndian.Uint64(v[8:]),
+		Sum:   binary.BigEndian.Uint32(v[16:]),
+	}
 	c.entry.Store(c.flushed)
 	c.f, err = os.OpenFile(path, os.O_WRONLY, 0)
 	return err
@@ -54,21 +59,25 @@ func sealCommitted(e *EntryID) []byte {
 // Committed returns the newest entry that this node has applied.
 func (s *Store) Committed() EntryID { return *s.committed.entry.Load() }
 
-// Commit must be called before a committed entry is applied. It waits until the entry, and all before
-// it, are on disk. It is not called concurrently.
+// Commit must be called before a committed entry is applied. It waits until the log is on disk up to
+// that entry, and records it as the newest applied one. It must not be called concurrently.
 func (s *Store) Commit(e EntryID) error {
-	if err := s.log.waitSynced(e.Index); err != nil || e.Index <= s.Committed().Index { // after a restart, entries are applied again
+	if err := s.log.waitSynced(e.Index); err != nil {
 		return err
 	}
+	if e.Index <= s.Committed().Index { // after a restart, entries are applied again
+		return nil
+	}
 	c := &s.committed
-	if _, err := c.f.WriteAt(sealCommitted(&e), 0); err != nil { // nobody watches for a hang, because the log needs the same disk
+	// This write needs no watchdog: if the disk hangs, the log's next write detects that.
+	if _, err := c.f.WriteAt(sealCommitted(&e), 0); err != nil {
 		return c.failStop.do("writing which entry is committed", func() error { return err })
 	}
 	c.entry.Store(&e)
 	return nil
 }
 
-// FlushCommitted flushes what Commit has written. It is not called concurrently.
+// FlushCommitted fsyncs what Commit has written. It must not be called concurrently.
 func (s *Store) FlushCommitted() error {
 	c := &s.committed
 	now := c.entry.Load()
@@ -79,7 +88,7 @@ func (s *Store) FlushCommitted() error {
 	return c.failStop.do("flushing which entry is committed", func() error { return disk.SyncData(c.f) })
 }
 
-// close flushes and closes the file. It may be called again.
+// close fsyncs and closes the file. Further calls do nothing.
 func (c *committed) close() error {
 	if c.f == nil {
 		return nil

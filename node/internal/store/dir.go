@@ -14,21 +14,21 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// A data directory:
+// The layout of a data directory:
 //
-//	node.json               node name and server id; written last, so that a
+//	node.json               the node's name and server ID; written last, so that a
 //	                        directory without it has never been part of a cluster
-//	spare                   takes space, see package server; may be missing
-//	last-backup             its time is that of the newest backup from this node; may be missing
+//	spare                   the ballast file, see package server; may be missing
+//	last-backup             its modification time is that of this node's newest backup; may be missing
 //	lock                    locked while a process uses the directory
 //	group-0/raft.db         Raft's log, term and vote
-//	group-0/raft.db.stage   the newest entries of the log, see stage
-//	group-0/committed       the newest entry that was applied
+//	group-0/raft.db.stage   the staging file, with the newest entries of the log
+//	group-0/committed       identifies the newest entry that was applied
 //	group-0/state/          the state machine's checkpoint
-//	group-0/files/          the files of messages; the node copies missing ones from the others
+//	group-0/files/          attachments; the node copies missing ones from the others
 //
-// After Replace, node.json names another directory than group-0, with the same files. The old
-// files stay where they were, with their node.json beside them.
+// After Replace, node.json points to another subdirectory with the same layout as group-0. The old
+// subdirectory stays, with a copy of its node.json inside.
 //
 // format is the version of this layout.
 const format = 1
@@ -39,23 +39,24 @@ const (
 	firstData    = "group-0"
 )
 
-// Dir is a node's data directory. Other processes cannot use it meanwhile.
+// Dir is a node's data directory. It is locked against other processes until Close.
 type Dir struct {
 	path string
 	lock *os.File
 	name string
-	data string // name of the directory of log and state
+	data string // the subdirectory with the log and the state, such as "group-0"
 
-	Server string // server id (UUID) of this data in Raft; made at the first start
-	Fresh  bool   // there was no identity, so this data has never been part of a cluster
+	Server string // the Raft server ID, a UUID that is generated at the first start
+	Fresh  bool   // there was no identity file, so this data has never been part of a cluster
 }
 
+// identity is the content of node.json.
 type identity struct {
 	Format   int    `json:"format"`
 	Name     string `json:"name"`
 	Server   string `json:"server"`
 	Data     string `json:"data"`
-	Checksum string `json:"checksum"` // CRC32C of the others
+	Checksum string `json:"checksum"` // the CRC-32C of the other fields
 }
 
 func (id identity) sum() string {
@@ -99,7 +100,7 @@ func lockDir(path string) (*Dir, error) {
 	return &Dir{path: path, lock: lock}, nil
 }
 
-// readIdentity reads the identity, or says that the directory is fresh.
+// readIdentity loads node.json. If that does not exist, it marks the directory as fresh.
 func (d *Dir) readIdentity() error {
 	path := filepath.Join(d.path, identityFile)
 	b, err := os.ReadFile(path)
@@ -117,18 +118,20 @@ func (d *Dir) readIdentity() error {
 	case id.Checksum != id.sum():
 		return fmt.Errorf("%w: %s: checksum %s does not match", ErrDamaged, path, id.Checksum)
 	case id.Format != format:
-		return fmt.Errorf("%s has format %d, this program knows format %d: use the version of Parley that wrote it", path, id.Format, format)
+		return fmt.Errorf("%s has format %d, this binary knows format %d: use the version of Parley that wrote it",
+			path, id.Format, format)
 	}
 	d.Server, d.name, d.data = id.Server, id.Name, id.Data
 	return nil
 }
 
-// Commit writes the identity of a fresh directory. From then on, a missing file is damage.
+// Commit atomically writes the identity file of a fresh directory. From then on, a missing log or
+// state counts as corruption.
 func (d *Dir) Commit() error {
 	if !d.Fresh {
 		return nil
 	}
-	if err := disk.Sync(d.dataPath()); err != nil { // the state machine has made a directory in it
+	if err := disk.Sync(d.dataPath()); err != nil { // make the state machine's new subdirectory durable first
 		return err
 	}
 	id := identity{Format: format, Name: d.name, Server: d.Server, Data: d.data}
@@ -150,8 +153,8 @@ func (d *Dir) OpenStore(cfg Config) (*Store, error) {
 	return Open(cfg)
 }
 
-// StatePath returns the directory of the state machine. It must not be missing or empty, unless the
-// data directory is fresh.
+// StatePath returns the directory of the state machine. It returns ErrDamaged if that is missing or
+// empty, unless the data directory is fresh.
 func (d *Dir) StatePath() (string, error) {
 	path := filepath.Join(d.dataPath(), "state")
 	if d.Fresh {
@@ -164,18 +167,20 @@ func (d *Dir) StatePath() (string, error) {
 	return path, err
 }
 
-// FilesPath returns the directory for the files of messages.
+// FilesPath returns the directory for the attachments of messages.
 func (d *Dir) FilesPath() string { return filepath.Join(d.dataPath(), "files") }
 
-// Replace prepares new data for the node, with a new server id. The node uses the new data after
-// its Commit, which is one rename. old is where the present data stays, or "" if there is none. The
-// new Dir has the same lock, so only d must be closed.
+// Replace prepares an empty subdirectory with a new server ID, for a restore or a recovery. The node
+// switches to it atomically with next.Commit. old is where the current data remains, or "" if there
+// is none. next shares d's lock, so only d must be closed.
 func (d *Dir) Replace() (next *Dir, old string, err error) {
 	server := uuid.NewString()
 	next = &Dir{path: d.path, lock: d.lock, name: d.name, data: "data-" + server, Server: server, Fresh: true}
 	if d.Fresh {
-		if err := os.Remove(d.dataPath()); err != nil { // OpenDir has made it, or it has files
-			return nil, "", fmt.Errorf("%s has data, but %s is missing: use an empty directory: %w", d.path, identityFile, err)
+		// This removes the empty subdirectory that OpenDir has created, and fails if there is data in it.
+		if err := os.Remove(d.dataPath()); err != nil {
+			return nil, "", fmt.Errorf("%s has data, but %s is missing: use an empty directory: %w",
+				d.path, identityFile, err)
 		}
 		return next, "", makeDir(next.dataPath())
 	}
@@ -189,7 +194,7 @@ func (d *Dir) Replace() (next *Dir, old string, err error) {
 	return next, d.dataPath(), makeDir(next.dataPath())
 }
 
-// Discard deletes new data that Commit has not made the data of the node.
+// Discard deletes a subdirectory that Replace has prepared. It must not be called after Commit.
 func (d *Dir) Discard() error { return os.RemoveAll(d.dataPath()) }
 
 // Close unlocks the directory.

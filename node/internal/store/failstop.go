@@ -13,25 +13,24 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// failStop runs operations on the disk. The first operation that fails, or takes
-// longer than timeout, is the last one, and the node must end. Nothing is retried:
-// after a failed fsync, the kernel may have dropped the data, and a second fsync would
-// report success (hashicorp/raft #503, #614, #683).
+// failStop runs disk operations, and makes the node exit at the first one that fails or exceeds the
+// timeout. Nothing is retried: after a failed fsync, the kernel may have dropped the dirty pages, and
+// a second fsync would falsely report success (hashicorp/raft #503, #614, #683).
 type failStop struct {
 	timeout time.Duration
-	fatal   func(error) // called once, if Raft uses the store
+	fatal   func(error) // called once with the first failure, if the store is attached
 
 	once     sync.Once
 	failed   atomic.Bool
-	attached atomic.Bool // Raft uses the store
+	attached atomic.Bool // Raft is using the store
 }
 
 var errFailed = errors.New("storage has failed")
 
-// do runs one operation.
+// do runs one disk operation under a watchdog. what describes it in errors.
 //
-// Raft continues after a storage error, or panics. So once Raft uses the store, do does
-// not return after a failure. It ends the calling goroutine.
+// Raft would either ignore a storage error or panic. So once the store is attached, do does not
+// return after a failure. It terminates the calling goroutine with runtime.Goexit.
 func (s *failStop) do(what string, op func() error) error {
 	if s.failed.Load() {
 		return s.stop(errFailed)
@@ -51,10 +50,10 @@ func (s *failStop) do(what string, op func() error) error {
 	return err
 }
 
-// watch fails if an operation is not done within timeout.
+// watch is the watchdog that reports a failure unless done is closed within the timeout.
 //
-// It waits in several parts. If the whole process was paused, by a signal or with its
-// virtual machine, only the current part has passed when the process continues.
+// It waits in several short steps. If the whole process is suspended, by a signal or with its virtual
+// machine, that uses up only one step, and is not mistaken for a hung disk.
 func (s *failStop) watch(what string, done <-chan struct{}) {
 	const parts = 5
 	for range parts {
@@ -76,7 +75,7 @@ func (s *failStop) fail(err error) {
 	})
 }
 
-// stop returns err, or ends the goroutine if Raft uses the store.
+// stop returns err, or terminates the calling goroutine if the store is attached to Raft.
 func (s *failStop) stop(err error) error {
 	if s.attached.Load() {
 		runtime.Goexit()

@@ -4,8 +4,8 @@ package store
 
 import "os"
 
-// lockFile only opens the file: here the lock that bbolt takes on each of its
-// files has to do.
+// lockFile only opens the file, because this platform has no flock. The locks that bbolt takes on its
+// own files are the only protection against a second process.
 func lockFile(path string, flags int) (*os.File, error) {
 	return os.OpenFile(path, flags, 0o600)
 }

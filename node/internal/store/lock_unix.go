@@ -10,7 +10,8 @@ import (
 	"syscall"
 )
 
-// lockFile holds a lock until the file is closed or the process ends. flags are those of os.OpenFile.
+// lockFile opens a file with the flags of os.OpenFile, and takes an exclusive flock on it. The lock
+// lasts until the file is closed or the process exits.
 func lockFile(path string, flags int) (*os.File, error) {
 	f, err := os.OpenFile(path, flags, 0o600)
 	if err != nil {

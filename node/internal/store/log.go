@@ -13,23 +13,22 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// log is Raft's log. Each entry has a checksum, and there are no gaps.
+// log implements raft.LogStore. Each entry has a checksum, and there are no gaps.
 //
-// A new entry is first in memory, then also in the staging file, and later in
-// raft-boltdb instead of both:
+// A new entry is first appended in memory, then fsynced to the staging file, and eventually moved
+// from both to raft-boltdb:
 //
 //	raft-boltdb | recent: synced to the staging file | recent: unsynced
 //	first                                                         last
 //
-// A leader sends entries to its followers while it writes them itself, so that the
-// disks work at the same time (Ongaro's dissertation, section 10.2.1). So StoreLogs
-// returns to a leader before the entries are synced, and a goroutine writes them.
+// A leader writes entries to its own disk in parallel with replicating them (Ongaro's dissertation,
+// section 10.2.1). So on a leader, StoreLogs returns before the entries are synced, and a goroutine
+// writes them.
 //
-// Raft then counts this node among those that have stored the entries, and may commit
-// them too early. Nobody learns of that: the state machine waits for [Store.Commit], and
-// followers hear of no commit index after [Store.Durable]. A new term ends the leadership,
-// and it is stored only after all entries. So this node does not vote or acknowledge
-// anything in another term before the entries of its own term are synced.
+// Raft then counts this node toward the majority too early, and may commit entries prematurely. That
+// never becomes visible: the state machine waits in [Store.Commit], and the commit index sent to
+// followers is capped by [Store.Durable]. A new term is stored only after all entries are synced, so
+// this node cannot vote or acknowledge anything in a later term while it has unsynced entries.
 type log struct {
 	bolt     *raftboltdb.BoltStore
 	failStop *failStop
@@ -38,40 +37,41 @@ type log struct {
 	stage     *stage
 	moving    sync.Mutex // held while raft-boltdb changes
 
-	mu          sync.Mutex  // taken last
-	first, last uint64      // 0: the log is empty
-	entries     []entryInfo // from first to last
-	bytes       int         // sum of their sizes
-	recent      []*raft.Log
-	unsynced    int       // number of entries at the end of recent that are not synced yet
-	synced      sync.Cond // entries were synced, or the disk has failed
-	snapshot    raft.Log  // last entry of the newest snapshot
+	mu          sync.Mutex  // guards the fields below; acquired after appending and moving
+	first, last uint64      // the range of indexes in the log; both 0 if it is empty
+	entries     []entryInfo // one for each index from first to last
+	bytes       int         // the total size of the data of all entries
+	recent      []*raft.Log // the newest entries, which are not in raft-boltdb yet
+	unsynced    int         // number of entries at the end of recent that are not synced yet
+	synced      sync.Cond   // broadcast when entries have been synced, or the disk has failed
+	snapshot    raft.Log    // a placeholder for the last entry of the newest snapshot
 	closed      bool
 
-	leads         atomic.Pointer[func() bool]
-	write         chan struct{} // wakes the writer
-	quit          chan struct{} // closed when the mover must end
+	leads         atomic.Pointer[func() bool] // reports whether this node is the leader
+	write         chan struct{}               // wakes the goroutine that syncs a leader's entries
+	quit          chan struct{}               // closed to stop the goroutine that moves entries to raft-boltdb
 	writer, mover sync.WaitGroup
 }
 
-// entryInfo is what the log knows of each entry without reading it.
+// entryInfo is the metadata of a log entry that is kept in memory, so that it needs no disk read.
 type entryInfo struct {
 	term      uint64
 	size, sum uint32
 }
 
-// EntryID identifies a log entry. Only two leaders in one term can make entries that differ in the
-// checksum alone.
+// EntryID identifies a log entry. In Raft, index and term are enough for that. The checksum detects
+// the case that must never happen: two leaders in one term, with different entries.
 type EntryID struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
-	Sum   uint32 `json:"sum,omitempty"` // 0: not known
+	Sum   uint32 `json:"sum,omitempty"` // the entry's CRC-32C, or 0 if it is unknown
 }
 
 // IDOf returns the ID of an entry.
 func IDOf(l *raft.Log) EntryID { return EntryID{l.Index, l.Term, checksum(l)} }
 
-// Before reports whether a log that ends with e is older than one that ends with f.
+// Before reports whether a log that ends with e is less up to date than one that ends with f, by
+// the rule of Raft's elections.
 func (e EntryID) Before(f EntryID) bool {
 	return e.Term < f.Term || e.Term == f.Term && e.Index < f.Index
 }
@@ -128,13 +128,13 @@ func (l *log) id(index uint64) EntryID {
 	return EntryID{}
 }
 
-// track records what the log knows of the next entry.
+// track appends the metadata of the next entry to l.entries.
 func (l *log) track(e *raft.Log) {
 	l.entries = append(l.entries, entryInfo{e.Term, uint32(len(e.Data)), checksum(e)})
 	l.bytes += len(e.Data)
 }
 
-// entriesWithin returns how many of the newest entries have at most a number of bytes, but at least 1.
+// entriesWithin returns how many of the newest entries fit into limit bytes, but at least 1.
 func (l *log) entriesWithin(limit int) (entries uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -145,11 +145,11 @@ func (l *log) entriesWithin(limit int) (entries uint64) {
 	return uint64(max(n, 1))
 }
 
-// inMemory copies an entry that is in memory.
+// inMemory copies the entry at index into entry and returns true, if it needs no disk read.
 //
-// That includes the last entry of a snapshot if the log follows the snapshot. If a
-// leader sends the next entries twice, because an answer was lost, Raft compares them
-// with this entry. Without it, the leader would send the snapshot again, and so on.
+// That includes the last entry of a snapshot that the log directly follows. When a leader resends
+// the next entries after a lost response, Raft checks them against that entry. If it were missing,
+// the leader would send the snapshot again and again.
 func (l *log) inMemory(index uint64, entry *raft.Log) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -167,14 +167,15 @@ func (l *log) inMemory(index uint64, entry *raft.Log) bool {
 // StoreLog implements raft.LogStore.
 func (l *log) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements raft.LogStore. If this node leads, it returns before commands
-// are synced. Raft uses all other entries itself, so it waits for them.
+// StoreLogs implements raft.LogStore. On a leader, it returns before entries with commands are
+// synced. It always waits for other entries, such as configurations, because Raft acts on those itself.
 func (l *log) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
 	}
 	leads := l.leads.Load()
-	later := leads != nil && (*leads)() && !slices.ContainsFunc(entries, func(e *raft.Log) bool { return e.Type != raft.LogCommand })
+	onlyCommands := !slices.ContainsFunc(entries, func(e *raft.Log) bool { return e.Type != raft.LogCommand })
+	later := leads != nil && (*leads)() && onlyCommands
 	err := l.failStop.do("appending to the log", func() error { return l.add(entries, later) })
 	if err != nil || later {
 		return err
@@ -228,8 +229,8 @@ func (l *log) sync() error {
 	return nil
 }
 
-// syncSome writes as many entries as one segment of the staging file has space for. It
-// returns false if there were none.
+// syncSome writes as many unsynced entries as fit into one segment of the staging file. It returns
+// false if there was nothing to write.
 func (l *log) syncSome() (more bool, err error) {
 	l.mu.Lock()
 	entries := l.recent[len(l.recent)-l.unsynced:]
@@ -238,7 +239,7 @@ func (l *log) syncSome() (more bool, err error) {
 		return false, nil
 	}
 	written := 0
-	defer func() { // also when the disk has failed and this goroutine ends
+	defer func() { // deferred, so that waiters also wake if a disk failure terminates this goroutine
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.unsynced -= written
@@ -256,8 +257,7 @@ func (l *log) syncSome() (more bool, err error) {
 	return true, nil
 }
 
-// writeForLeader writes the entries that StoreLogs has left to it, until the log is
-// closed or the disk fails.
+// writeForLeader syncs a leader's entries in the background, until the log is closed or the disk fails.
 func (l *log) writeForLeader() {
 	for range l.write {
 		if err := l.sync(); err != nil {
@@ -279,7 +279,7 @@ func (l *log) waitSynced(index uint64) error {
 	return nil
 }
 
-// durable returns commit, or the last synced entry if that is less.
+// durable returns the commit index, capped at the index of the last synced entry.
 func (l *log) durable(commit uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -305,6 +305,7 @@ func (l *log) move() {
 	}
 }
 
+// moveSegment moves a full segment's entries to raft-boltdb, and frees the segment for reuse.
 func (l *log) moveSegment(full segment) error {
 	for more := true; more; {
 		var err error
@@ -317,12 +318,13 @@ func (l *log) moveSegment(full segment) error {
 	return l.stage.release(full)
 }
 
-// moveBytes is about how much one transaction moves. Votes wait for it. Each transaction also writes the
-// last entries of the previous one again, so smaller ones cost more.
+// moveBytes is roughly how much one transaction moves to raft-boltdb. A larger one would delay votes,
+// which use the same database. Smaller ones would cost more, because each transaction rewrites the
+// last entries of the one before.
 const moveBytes = 2 << 20
 
-// moveSome moves entries up to an index to raft-boltdb, in one transaction. It returns
-// false if there were none.
+// moveSome moves the oldest recent entries, up to index to, into raft-boltdb in one transaction. It
+// returns false if there was nothing to move.
 func (l *log) moveSome(to uint64) (more bool, err error) {
 	l.moving.Lock()
 	defer l.moving.Unlock()
@@ -345,7 +347,7 @@ func (l *log) moveSome(to uint64) (more bool, err error) {
 	return true, nil
 }
 
-// dropRecent drops entries up to an index from memory.
+// dropRecent drops the in-memory copies of the entries up to index to.
 func (l *log) dropRecent(to uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -354,7 +356,8 @@ func (l *log) dropRecent(to uint64) {
 		l.recent[n] = nil
 		n++
 	}
-	if l.recent = l.recent[n:]; len(l.recent) == 0 {
+	l.recent = l.recent[n:]
+	if len(l.recent) == 0 {
 		l.recent = nil
 	}
 }
@@ -362,9 +365,9 @@ func (l *log) dropRecent(to uint64) {
 // DeleteRange implements raft.LogStore. Raft deletes old entries after a snapshot
 // (compaction), and the newest ones when a new leader replaces them (truncation).
 //
-// Deleted old entries may come back from the staging file after a crash. That does no
-// harm, because they were committed. The newest ones must not come back. So raft-boltdb
-// gets all entries first, and the staging file starts new cycles.
+// After a crash, compacted entries may reappear from the staging file. That is harmless, because they
+// were committed. Truncated entries must not reappear, so a truncation first moves all entries to
+// raft-boltdb and empties the staging file.
 func (l *log) DeleteRange(low, high uint64) error {
 	if err := l.waitSynced(high); err != nil {
 		return err
@@ -386,11 +389,11 @@ func (l *log) DeleteRange(low, high uint64) error {
 	return nil
 }
 
-// unstage waits until all entries are in raft-boltdb and none are staged.
+// unstage empties the staging file, by waiting until both of its segments have been moved to raft-boltdb.
 func (l *log) unstage() error {
 	l.appending.Lock()
 	defer l.appending.Unlock()
-	for range 2 { // the second time, it waits until the first segment has been moved
+	for range 2 { // the second rotation waits until the segment that was being written has been moved
 		if !l.stage.rotate() {
 			return l.failStop.stop(errFailed)
 		}
@@ -398,8 +401,8 @@ func (l *log) unstage() error {
 	return nil
 }
 
-// cut deletes entries in memory, and stores which ones raft-boltdb must still have. After that,
-// they may be deleted there.
+// cut removes a range from one end of the log in memory, and persists which entries raft-boltdb must
+// still have. Only then may the range be deleted there, or a crash would look like corruption.
 func (l *log) cut(low, high uint64) error {
 	l.moving.Lock()
 	defer l.moving.Unlock()
@@ -434,11 +437,13 @@ func (l *log) cut(low, high uint64) error {
 	return l.stage.saveState()
 }
 
-// deleteChunk is how many entries one transaction deletes. Votes wait for it.
+// deleteChunk is the most entries that one transaction deletes. It is small because votes use the
+// same database, and have to wait for the transaction.
 const deleteChunk = 512
 
-// deleteSome deletes some entries from one end of raft-boltdb that are no longer in the log, in one
-// transaction. It returns false if there were none. A crash between two transactions leaves no gap.
+// deleteSome deletes up to deleteChunk entries that cut has removed from the log, in one transaction.
+// It works inward from one end of raft-boltdb, so a crash between two transactions leaves no gap. It
+// returns false if there was nothing to delete.
 func (l *log) deleteSome() (more bool, err error) {
 	l.moving.Lock()
 	defer l.moving.Unlock()
@@ -451,7 +456,7 @@ func (l *log) deleteSome() (more bool, err error) {
 			return err
 		}
 		switch {
-		case last > keepLast: // Reconcile understands a whole log that lacks its end
+		case last > keepLast: // newest first, because Reconcile can repair a log that only lacks its end
 			first = max(first, keepLast+1, last-min(last, deleteChunk-1))
 		case first < keepFirst:
 			last = min(keepFirst-1, first+deleteChunk-1)
@@ -464,7 +469,7 @@ func (l *log) deleteSome() (more bool, err error) {
 	return more, err
 }
 
-// boltRange returns the first and the last entry in raft-boltdb.
+// boltRange returns the first and the last index in raft-boltdb.
 func (l *log) boltRange() (first, last uint64, err error) {
 	if first, err = l.bolt.FirstIndex(); err != nil {
 		return 0, 0, err
@@ -473,8 +478,8 @@ func (l *log) boltRange() (first, last uint64, err error) {
 	return first, last, err
 }
 
-// deleteFromBolt deletes entries and checks that they are deleted: raft-boltdb deletes
-// while it moves a cursor, and bbolt does not promise that this works.
+// deleteFromBolt deletes entries, and verifies that they are gone. raft-boltdb deletes while it
+// iterates with a cursor, and bbolt does not guarantee that this works.
 func (l *log) deleteFromBolt(low, high uint64) error {
 	if err := l.bolt.DeleteRange(low, high); err != nil {
 		return err
@@ -486,7 +491,7 @@ func (l *log) deleteFromBolt(low, high uint64) error {
 	return err
 }
 
-// close syncs all entries and ends the goroutines. It may be called again.
+// close syncs the remaining entries and stops the goroutines. Further calls do nothing.
 func (l *log) close() error {
 	l.mu.Lock()
 	closed := l.closed || l.quit == nil
@@ -495,7 +500,7 @@ func (l *log) close() error {
 	if closed {
 		return nil
 	}
-	close(l.write) // nobody notifies a closed log
+	close(l.write) // safe, because add does not signal once closed is set
 	l.writer.Wait()
 	close(l.quit)
 	l.mover.Wait()

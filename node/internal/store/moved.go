@@ -7,13 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// movedRange says which entries raft-boltdb has at least: n entries from first on.
+// movedRange describes the entries that raft-boltdb must at least contain: n entries from index first.
 //
-// It is stored beside term and vote, in the page that the header of the file names. Without it, a
-// damaged page number can make a part of the log look like the whole log, or an older version.
+// It is stored next to the term and the vote, in the bbolt page that the file's header points to.
+// Without it, a corrupted page number could make a part of the log, or an older version of it, pass
+// for the whole log.
 type movedRange struct {
 	first, n uint64
-	sum      uint32 // of the checksums of these entries
+	sum      uint32 // the sum of the checksums of these entries
 }
 
 const movedLen = 8 + 8 + 4
@@ -28,22 +29,26 @@ func readMoved(b []byte) movedRange {
 	return movedRange{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:])}
 }
 
-// markFound is called with each entry of the log, in order.
+// markFound checks off an entry of the range. It must be called with each entry of the log, in order.
 func (m *movedRange) markFound(e *raft.Log) {
 	if m.n > 0 && e.Index == m.first {
-		m.first, m.n, m.sum = m.first+1, m.n-1, m.sum-checksum(e)
+		m.first++
+		m.n--
+		m.sum -= checksum(e)
 	}
 }
 
-// checkComplete returns an error unless found was called with all the entries.
+// checkComplete returns an error unless markFound has seen every entry of the range, and their
+// checksums add up.
 func (m *movedRange) checkComplete() error {
 	if m.n == 0 && m.sum == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: log entries before entry %d are missing, or they are older versions", ErrDamaged, m.first+m.n)
+	return fmt.Errorf("%w: log entries before entry %d are missing, or they are older versions",
+		ErrDamaged, m.first+m.n)
 }
 
-// movedRange returns which entries are in raft-boltdb. The caller holds moving.
+// movedRange describes the entries of the log that are now in raft-boltdb. l.moving must be held.
 func (l *log) movedRange() movedRange {
 	l.mu.Lock()
 	defer l.mu.Unlock()

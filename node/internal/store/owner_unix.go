@@ -11,7 +11,7 @@ import (
 )
 
 // ChownToOwner gives the node's files to the owner of the data directory, if this process runs as
-// root. Otherwise, the node's user could not open files that root has made.
+// root. Without that, the node's own user could not open the files after a restore by root.
 func (d *Dir) ChownToOwner() error {
 	info, err := os.Stat(d.path)
 	if err != nil {
@@ -21,7 +21,7 @@ func (d *Dir) ChownToOwner() error {
 	if !ok || owner.Uid == 0 || os.Geteuid() != 0 {
 		return nil
 	}
-	root, err := os.OpenRoot(d.path) // the owner cannot make root follow a link out of the directory
+	root, err := os.OpenRoot(d.path) // so that the owner cannot use a symlink to make root chown other files
 	if err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (d *Dir) ChownToOwner() error {
 			}
 			return root.Lchown(path, int(owner.Uid), int(owner.Gid))
 		})
-		if !errors.Is(walked, fs.ErrNotExist) { // Replace deletes a fresh directory, and Commit writes the identity
+		if !errors.Is(walked, fs.ErrNotExist) { // either may be missing: a fresh subdirectory after Replace, the identity before Commit
 			err = errors.Join(err, walked)
 		}
 	}

@@ -27,7 +27,7 @@ func Read(path string, f func(*raft.Log)) error {
 	switch lock, err := lockFile(filepath.Join(path, lockName), os.O_RDONLY); {
 	case err == nil:
 		defer lock.Close()
-	case !errors.Is(err, fs.ErrNotExist): // a copy can lack the file
+	case !errors.Is(err, fs.ErrNotExist): // a copy of the directory may lack the lock file
 		return err
 	}
 	return readLog(filepath.Join(d.dataPath(), stableFile), f)
@@ -74,7 +74,7 @@ func readLog(path string, f func(*raft.Log)) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	for _, e := range staged {
-		if e.Index <= last { // it is in both files
+		if e.Index <= last { // it was already read from raft-boltdb
 			continue
 		}
 		if err := next(e); err != nil {

@@ -10,18 +10,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The format of the staging file, see stage. A segment is written from its beginning,
-// batch by batch, over what it had before. A batch is in whole sectors. A disk writes a
-// sector completely or not at all:
+// The format of the staging file. A segment is overwritten from its beginning, batch by batch. Each
+// batch fills whole sectors, which a disk writes atomically. A sector has these fields, with their
+// sizes in bytes:
 //
-//	CRC32C 4 (of the sector's place and all that follows), cycle 4, batch 4, content 500
+//	CRC-32C (4), cycle (4), batch number (4), content (500)
 //
-// Batches are counted from 1 in each cycle. So every sector is zero, or of an older cycle,
-// or of a known batch, or damaged. The end of the log is never guessed.
+// The CRC covers the sector's file offset and the other fields. Batches are numbered from 1 in each
+// cycle. So every sector is either zero, left over from an older cycle, part of a known batch, or
+// corrupted. A torn write can be told from corruption, and the end of the log is never guessed.
 //
-// The content of a batch is its length 4, the index of its first entry 8, and entries. An
-// entry is its term 8, type 1, checksum 5 (see checksum.go), length 4, and data. Numbers
-// are little-endian.
+// The content of a batch is its length (4), the index of its first entry (8), and the entries. Each
+// entry has its term (8), type (1), checksum (5), data length (4), and data. Numbers are little-endian.
 const (
 	sector        = 512
 	sectorHead    = 12
@@ -30,18 +30,19 @@ const (
 	entryHead     = 8 + 1 + sumLen + 4
 )
 
-// sectorsFor returns how many sectors a batch has whose entries have a number of bytes.
+// sectorsFor returns how many sectors a batch needs whose encoded entries have the given size.
 func sectorsFor(bytes int) int64 {
 	return int64((batchHead + bytes + sectorContent - 1) / sectorContent)
 }
 
-// appendBatch appends the content of a batch.
+// appendBatch encodes entries as the content of one batch. b must be empty, but may have capacity.
 func appendBatch(b []byte, entries []*raft.Log) []byte {
 	b = append(b, 0, 0, 0, 0)
 	b = binary.LittleEndian.AppendUint64(b, entries[0].Index)
 	for _, e := range entries {
 		b = binary.LittleEndian.AppendUint64(b, e.Term)
-		b = append(append(b, byte(e.Type)), e.Extensions...)
+		b = append(b, byte(e.Type))
+		b = append(b, e.Extensions...)
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Data)))
 		b = append(b, e.Data...)
 	}
@@ -49,7 +50,8 @@ func appendBatch(b []byte, entries []*raft.Log) []byte {
 	return b
 }
 
-// decodeBatch appends the entries of a batch, which must follow the previous ones.
+// decodeBatch decodes the content of a batch, and appends its entries to entries. Their indexes must
+// continue without a gap.
 func decodeBatch(entries []*raft.Log, b []byte) ([]*raft.Log, error) {
 	if len(b) < batchHead {
 		return entries, fmt.Errorf("%w: a batch has %d bytes", ErrDamaged, len(b))
@@ -75,7 +77,8 @@ func decodeBatch(entries []*raft.Log, b []byte) ([]*raft.Log, error) {
 	return entries, nil
 }
 
-// appendSectors appends the sectors of a batch, which begins at a position of the file.
+// appendSectors splits the content of a batch into checksummed sectors, and appends them to b. at is
+// the file offset to which they will be written.
 func appendSectors(b, content []byte, at int64, cycle, batch uint32) []byte {
 	for len(content) > 0 {
 		n := min(len(content), sectorContent)
@@ -93,15 +96,16 @@ func appendSectors(b, content []byte, at int64, cycle, batch uint32) []byte {
 
 var zeros [sector]byte
 
-// sectorSum returns the checksum of a sector at a position of the file.
+// sectorSum returns the checksum of the sector b at the file offset at. Including the offset detects
+// misdirected writes.
 func sectorSum(b []byte, at int64) uint32 {
 	var place [8]byte
 	binary.LittleEndian.PutUint64(place[:], uint64(at))
 	return crc32.Update(crc32.Checksum(place[:], castagnoli), castagnoli, b[4:sector])
 }
 
-// readBatches returns the number of each sector's batch, or 0 if the sector is zero or older. At
-// damage, it returns the numbers before it.
+// readBatches returns the batch number of each sector in b, or 0 for a sector that is zero or from an
+// older cycle. If a sector is corrupted, it returns the numbers before that one, and an error.
 func readBatches(b []byte, at int64, cycle uint32) ([]uint32, error) {
 	batches := make([]uint32, len(b)/sector)
 	for i := range batches {
@@ -115,7 +119,8 @@ func readBatches(b []byte, at int64, cycle uint32) ([]uint32, error) {
 		}
 		switch c := binary.LittleEndian.Uint32(s[4:]); {
 		case c > cycle:
-			return batches[:i], fmt.Errorf("%w: the sector at byte %d is of cycle %d, the last one was %d", ErrDamaged, pos, c, cycle)
+			return batches[:i], fmt.Errorf("%w: the sector at byte %d is of cycle %d, the last one was %d",
+				ErrDamaged, pos, c, cycle)
 		case c == cycle:
 			batches[i] = binary.LittleEndian.Uint32(s[8:])
 		}
@@ -123,9 +128,9 @@ func readBatches(b []byte, at int64, cycle uint32) ([]uint32, error) {
 	return batches, nil
 }
 
-// readSegment appends the entries of a cycle. b is the segment, which begins at a
-// position of the file. A last batch that was not finished does not count. At damage,
-// readSegment appends the entries before it.
+// readSegment appends the entries that were written to the segment b in the given cycle. at is the
+// segment's file offset. A torn last batch is ignored. On corruption, readSegment returns the
+// entries before it, and an error.
 func readSegment(entries []*raft.Log, b []byte, at int64, cycle uint32) ([]*raft.Log, error) {
 	batches, damage := readBatches(b, at, cycle)
 	i, next := 0, uint32(1)
@@ -133,12 +138,13 @@ func readSegment(entries []*raft.Log, b []byte, at int64, cycle uint32) ([]*raft
 		size := binary.LittleEndian.Uint32(b[i*sector+sectorHead:])
 		n := (int(size) + sectorContent - 1) / sectorContent
 		if n == 0 || i+n > len(batches) {
-			return entries, cmp.Or(damage, fmt.Errorf("%w: the batch at byte %d has %d bytes", ErrDamaged, at+int64(i)*sector, size))
+			tooLong := fmt.Errorf("%w: the batch at byte %d has %d bytes", ErrDamaged, at+int64(i)*sector, size)
+			return entries, cmp.Or(damage, tooLong)
 		}
 		if slices.ContainsFunc(batches[i:i+n], func(b uint32) bool { return b != next }) {
 			break
 		}
-		content := make([]byte, 0, n*sectorContent) // the entries keep it
+		content := make([]byte, 0, n*sectorContent) // a new buffer for each batch, because the entries point into it
 		for ; n > 0; n, i = n-1, i+1 {
 			content = append(content, b[i*sector+sectorHead:(i+1)*sector]...)
 		}
@@ -147,9 +153,10 @@ func readSegment(entries []*raft.Log, b []byte, at int64, cycle uint32) ([]*raft
 			return entries, err
 		}
 	}
-	for ; i < len(batches); i++ { // there may be a part of the next batch, but nothing else
+	for ; i < len(batches); i++ { // only sectors of one torn batch may follow
 		if batches[i] != 0 && batches[i] != next {
-			return entries, fmt.Errorf("%w: batch %d is incomplete, but batch %d is there, at byte %d", ErrDamaged, next, batches[i], at+int64(i)*sector)
+			return entries, fmt.Errorf("%w: batch %d is incomplete, but batch %d is there, at byte %d",
+				ErrDamaged, next, batches[i], at+int64(i)*sector)
 		}
 	}
 	return entries, damage

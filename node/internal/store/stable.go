@@ -10,16 +10,16 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// The keys that Raft uses.
+// The keys under which Raft stores its current term and its last vote.
 const (
 	keyTerm     = "CurrentTerm"
 	keyVoteTerm = "LastVoteTerm"
 	keyVoteCand = "LastVoteCand"
 
-	keyVote = "Vote" // both values of a vote as one
+	keyVote = "Vote" // our own key, for the term and the candidate of a vote in a single value
 )
 
-// errNotFound has the text that Raft looks for.
+// errNotFound is returned for a missing key. Raft recognizes it by this exact text.
 var errNotFound = errors.New("not found")
 
 // stable is a raft.StableStore whose values have checksums.
@@ -31,13 +31,13 @@ type stable struct {
 	s *Store
 
 	mu          sync.Mutex
-	voted       bool
-	term        uint64
-	cand        []byte
-	pendingTerm uint64 // term of a vote whose candidate is not known yet
+	voted       bool   // a vote has been stored
+	term        uint64 // the term of the stored vote
+	cand        []byte // the candidate of the stored vote
+	pendingTerm uint64 // the term of a vote whose candidate Raft has yet to set
 }
 
-// load reads and verifies what is stored.
+// load verifies the stored term, and reads the stored vote into memory.
 func (t *stable) load() error {
 	if _, err := t.read(keyTerm); err != nil && !errors.Is(err, errNotFound) {
 		return err
@@ -107,7 +107,8 @@ func (t *stable) Get(key []byte) ([]byte, error) {
 
 // SetUint64 implements raft.StableStore.
 func (t *stable) SetUint64(key []byte, value uint64) error {
-	if string(key) == keyTerm { // see log
+	if string(key) == keyTerm {
+		// A leader syncs its entries in the background. They must be on disk before it enters a new term.
 		if err := t.s.log.waitSynced(math.MaxUint64); err != nil {
 			return err
 		}

@@ -15,38 +15,37 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// stage is the staging file.
+// stage is the staging file, a write-ahead log in front of raft-boltdb.
 //
-// An append to raft-boltdb costs two flushes and several pages. An append to the
-// staging file costs one flush, because the file already has its size. A goroutine moves
-// the entries to raft-boltdb later, many in each transaction.
+// An append to raft-boltdb costs two fsyncs and several pages. An append to the staging file costs
+// one fsync, because the file is preallocated. A goroutine later moves the entries to raft-boltdb,
+// many in each transaction.
 //
-// The file has two segments. While one is written, the other one is moved. If both are
-// full, appends wait. Each use of a segment is a cycle, and cycles are numbered: odd
-// ones are in one segment, even ones in the other. The oldest cycle that still counts is
-// stored in raft-boltdb, next to term and vote. Increasing it is the last step of moving
-// a segment. So after a crash, entries may be in both places, but never in none.
+// The file is a double buffer of two segments: while one is written, the other is moved. If both are
+// full, appends wait. Each use of a segment is a numbered cycle, with the odd cycles in one segment
+// and the even ones in the other. The oldest live cycle is stored in raft-boltdb, next to the term and
+// the vote, and advancing it is the last step of moving a segment. So after a crash, an entry may be
+// in both places, but never in neither.
 //
-// The file is only read at the start. After that, the entries are in memory until they
-// are moved.
+// The file is read only at startup. After that, entries stay in memory until they are moved.
 type stage struct {
 	s    *Store
 	f    *os.File
-	size int64 // of a segment
+	size int64 // the size of each segment in bytes
 
-	oldest uint32     // the oldest cycle that counts
-	moved  movedRange // at the start: what raft-boltdb must have
+	oldest uint32     // the oldest live cycle; sectors of earlier cycles are ignored
+	moved  movedRange // the entries that raft-boltdb must contain; used only at startup
 
 	onFlush func(time.Duration)
 
-	current segment      // the segment that is written
-	full    chan segment // the segment that must be moved
-	free    chan segment // the segment that has been moved; closed when nobody moves any more
+	current segment      // the segment to which entries are appended
+	full    chan segment // passes a full segment to the goroutine that moves its entries
+	free    chan segment // passes it back once they are moved; closed when that goroutine exits
 
-	content, sectors []byte // buffers, reused
+	content, sectors []byte // buffers that each append reuses
 }
 
-// segment is one cycle of a segment.
+// segment is the write position in one half of the staging file, during one cycle.
 type segment struct {
 	cycle uint32
 	end   int64  // number of bytes written
@@ -54,15 +53,16 @@ type segment struct {
 	last  uint64 // index of the last entry
 }
 
-// segmentBytes is the default size of a segment. About two of them can be in memory.
+// segmentBytes is the default size of a segment. The entries of up to two segments are held in memory.
 const segmentBytes = 8 << 20
 
-// keyStage is the key of the oldest cycle that counts and of the size of a segment, 8
-// bytes each, and of moved.
+// keyStage is the key in raft-boltdb for the state of the staging file: the oldest live cycle
+// (8 bytes), the size of a segment (8 bytes), and a movedRange.
 const keyStage = "Stage"
 
-// waitSpace returns how many of the entries fit into the current segment. If none do, it
-// goes on to the other segment. It returns false if nobody moves entries any more.
+// waitSpace returns how many of the entries fit into the current segment. If none fits, it switches
+// to the other segment, and waits until that is free. ok is false if that can no longer happen,
+// because the log is closed or the disk has failed.
 func (t *stage) waitSpace(entries []*raft.Log) (n int, ok bool) {
 	if n := t.countFitting(entries); n > 0 {
 		return n, true
@@ -74,14 +74,16 @@ func (t *stage) waitSpace(entries []*raft.Log) (n int, ok bool) {
 func (t *stage) countFitting(entries []*raft.Log) int {
 	size := 0
 	for i, e := range entries {
-		if size += entryHead + len(e.Data); t.current.end+sectorsFor(size)*sector > t.size {
+		size += entryHead + len(e.Data)
+		if t.current.end+sectorsFor(size)*sector > t.size {
 			return i
 		}
 	}
 	return len(entries)
 }
 
-// rotate goes on to the other segment, after it has been moved.
+// rotate waits until the other segment is free, switches to it, and hands the current one over to be
+// moved. It returns false if the goroutine that moves entries has exited.
 func (t *stage) rotate() bool {
 	next, ok := <-t.free
 	if ok {
@@ -91,7 +93,7 @@ func (t *stage) rotate() bool {
 	return ok
 }
 
-// release lets the segment of a cycle be written again. Its entries are in raft-boltdb.
+// release frees a segment for its next cycle, once its entries are in raft-boltdb.
 func (t *stage) release(moved segment) error {
 	if err := t.setOldest(moved.cycle + 1); err != nil {
 		return err
@@ -105,14 +107,14 @@ func (t *stage) setOldest(cycle uint32) error {
 	return t.saveState()
 }
 
-// saveState stores the value of keyStage. The caller holds moving.
+// saveState writes the state of the staging file to raft-boltdb. The log's moving mutex must be held.
 func (t *stage) saveState() error {
 	v := binary.BigEndian.AppendUint64(nil, uint64(t.oldest))
 	v = binary.BigEndian.AppendUint64(v, uint64(t.size))
 	return t.s.stable.write(keyStage, t.s.log.movedRange().append(v))
 }
 
-// append writes a batch of entries with one flush.
+// append writes entries to the current segment as one batch, with one fsync.
 func (t *stage) append(entries []*raft.Log) error {
 	t.content = appendBatch(t.content[:0], entries)
 	at := t.segmentOffset(t.current.cycle) + t.current.end
@@ -137,13 +139,19 @@ func (t *stage) append(entries []*raft.Log) error {
 	return nil
 }
 
-// segmentOffset returns where the segment of a cycle begins.
+// segmentOffset returns the file offset of the segment that a cycle uses.
 func (t *stage) segmentOffset(cycle uint32) int64 { return int64(cycle%2) * t.size }
 
-// openStage moves all entries in the staging file to raft-boltdb, checks the log, opens the
-// file, and starts the log's goroutines.
+// openStage recovers the log at startup. It moves the entries of the staging file to raft-boltdb,
+// verifies the whole log, opens the staging file for writing, and starts the log's goroutines.
 func (l *log) openStage(s *Store, cfg Config) error {
-	t := &stage{s: s, onFlush: cfg.OnFlush, size: cfg.StageBytes / 2 / sector * sector, full: make(chan segment, 1), free: make(chan segment, 1)}
+	t := &stage{
+		s:       s,
+		onFlush: cfg.OnFlush,
+		size:    cfg.StageBytes / 2 / sector * sector, // half of the file, in whole sectors
+		full:    make(chan segment, 1),
+		free:    make(chan segment, 1),
+	}
 	if t.size == 0 {
 		t.size = segmentBytes
 	}
@@ -163,7 +171,7 @@ func (l *log) openStage(s *Store, cfg Config) error {
 	if err := disk.CatchPanic(s.scan); err != nil {
 		return err
 	}
-	// Part of an unfinished batch may be in the file. In a new cycle it does not count.
+	// The file may contain a torn batch. Skipping to new cycles invalidates its sectors.
 	if err := t.setOldest(cycle + 2); err != nil {
 		return err
 	}
@@ -178,10 +186,10 @@ func (l *log) openStage(s *Store, cfg Config) error {
 	return nil
 }
 
-// stagePath returns the staging file of a log.
+// stagePath returns the path of the staging file that belongs to the raft-boltdb file at path.
 func stagePath(path string) string { return path + ".stage" }
 
-// create makes the staging file, full of zeros.
+// create atomically creates the staging file, preallocated with zeros.
 func (t *stage) create(path string) error {
 	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
 	if err != nil {
@@ -194,13 +202,15 @@ func (t *stage) create(path string) error {
 	return disk.Rename(path+".new", path)
 }
 
-// read returns the entries in the staging file, and the oldest cycle that counts. v is the value of
-// keyStage. At damage, read returns the entries before it.
+// read returns the entries in the staging file, and the oldest live cycle. v is the value stored under
+// keyStage. On corruption, read returns the entries before it, and an error.
 func (t *stage) read(path string, v []byte) (entries []*raft.Log, oldest uint32, err error) {
 	if len(v) != 16+movedLen {
 		return nil, 0, fmt.Errorf("%w: value of %s has %d bytes", ErrDamaged, keyStage, len(v))
 	}
-	oldest, t.size, t.moved = uint32(binary.BigEndian.Uint64(v)), int64(binary.BigEndian.Uint64(v[8:])), readMoved(v[16:])
+	oldest = uint32(binary.BigEndian.Uint64(v))
+	t.size = int64(binary.BigEndian.Uint64(v[8:]))
+	t.moved = readMoved(v[16:])
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && int64(len(b)) != 2*t.size {
 		return nil, 0, fmt.Errorf("%w: it has %d bytes, it was made with %d", ErrDamaged, len(b), 2*t.size)
@@ -217,8 +227,8 @@ func (t *stage) read(path string, v []byte) (entries []*raft.Log, oldest uint32,
 	return entries, oldest, nil
 }
 
-// unstageFile moves all entries in the staging file to raft-boltdb. It returns the oldest cycle
-// that counts.
+// unstageFile moves all entries in the staging file to raft-boltdb at startup. It returns the oldest
+// live cycle.
 func (l *log) unstageFile(path string, v []byte) (oldest uint32, err error) {
 	entries, oldest, err := l.stage.read(path, v)
 	if err != nil {
@@ -233,8 +243,8 @@ func (l *log) unstageFile(path string, v []byte) (oldest uint32, err error) {
 	return oldest, err
 }
 
-// notInBolt returns the staged entries that are not in raft-boltdb yet. It compares those
-// that are in both.
+// notInBolt returns the staged entries that are not in raft-boltdb yet. It verifies that those in both
+// places are the same.
 func (l *log) notInBolt(staged []*raft.Log) ([]*raft.Log, error) {
 	first, last, err := l.boltRange()
 	if err != nil || last == 0 || len(staged) == 0 {
@@ -242,14 +252,15 @@ func (l *log) notInBolt(staged []*raft.Log) ([]*raft.Log, error) {
 	}
 	from, to := staged[0].Index, staged[len(staged)-1].Index
 	if from > last+1 || to < last {
-		return nil, fmt.Errorf("%w: it has log entries %d to %d, but raft-boltdb has %d to %d", ErrDamaged, from, to, first, last)
+		return nil, fmt.Errorf("%w: it has log entries %d to %d, but raft-boltdb has %d to %d",
+			ErrDamaged, from, to, first, last)
 	}
 	for i := max(first, from); i <= last; i++ {
 		var e raft.Log
 		if err := l.bolt.GetLog(i, &e); err != nil {
 			return nil, fmt.Errorf("%w: log entry %d: %v", ErrDamaged, i, err)
 		}
-		if !bytes.Equal(e.Extensions, staged[i-from].Extensions) { // the checksums
+		if !bytes.Equal(e.Extensions, staged[i-from].Extensions) { // Extensions holds the checksum
 			return nil, fmt.Errorf("%w: log entry %d is different in raft-boltdb", ErrDamaged, i)
 		}
 	}

@@ -1,9 +1,8 @@
-// Package store keeps on disk what Raft must not lose: its log, its term and its vote.
-// It also keeps the node's identity.
+// Package store persists what Raft must not lose: its log, its term and its vote. It also manages
+// the node's data directory and identity.
 //
-// It adds to raft-boltdb: a checksum for each value, a check of everything at the start,
-// votes that are stored at once, appends with one flush, and an end of the node at the
-// first disk error.
+// It builds on raft-boltdb, and adds a checksum for each value, a full verification at startup,
+// atomic votes, appends with a single fsync, and fail-stop behavior at the first disk error.
 package store
 
 import (
@@ -22,21 +21,25 @@ import (
 	"github.com/parley-chat/parley/internal/disk"
 )
 
-// stableFile is raft-boltdb's file: term, vote and all but the newest entries.
+// stableFile is the name of raft-boltdb's file, which holds the term, the vote, and all but the newest
+// log entries.
 const stableFile = "raft.db"
 
-// Config says how to open a Store.
+// Config configures a Store.
 type Config struct {
-	Path       string              // raft-boltdb's file
-	Fresh      bool                // the file may be missing, and must not hold anything
-	Timeout    time.Duration       // maximum for one operation on the disk
-	Fatal      func(error)         // called once, after Attach, when an operation has failed or hangs; the process must end
-	OnFlush    func(time.Duration) // called after each flush of the staging file, with its time; default: nothing
-	StageBytes int64               // size of the staging file; default 16 MiB
+	Path       string        // the path of raft-boltdb's file
+	Fresh      bool          // the node is new: missing files are created, and an existing log is an error
+	Timeout    time.Duration // how long a disk operation may take before the disk counts as hung
+	StageBytes int64         // the size of a new staging file; default 16 MiB
+
+	// Fatal is called once if a disk operation fails or hangs after Attach. The process must then exit.
+	Fatal func(error)
+	// OnFlush, if set, is called with the duration of each fsync of the staging file.
+	OnFlush func(time.Duration)
 }
 
-// Store is Raft's log and stable store. After Attach, a disk error ends the goroutine
-// that meets it, so that Raft cannot continue.
+// Store provides Raft's log store and stable store. After Attach, a disk error terminates the
+// goroutine that hits it, so that Raft cannot continue.
 type Store struct {
 	bolt      *raftboltdb.BoltStore
 	failStop  *failStop
@@ -45,7 +48,7 @@ type Store struct {
 	committed committed
 }
 
-// Open opens the files and checks everything in them.
+// Open opens the store's files, and verifies all of their contents.
 func Open(cfg Config) (*Store, error) {
 	if err := checkStable(cfg.Path, cfg.Fresh); err != nil {
 		return nil, err
@@ -59,7 +62,9 @@ func Open(cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("opening %s: %w", cfg.Path, err)
 	}
 	s.stable.s = s
-	s.log.bolt, s.log.failStop, s.log.synced.L = s.bolt, s.failStop, &s.log.mu
+	s.log.bolt = s.bolt
+	s.log.failStop = s.failStop
+	s.log.synced.L = &s.log.mu
 	s.committed.failStop = s.failStop
 	if err := s.load(cfg); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -78,13 +83,13 @@ func (s *Store) load(cfg Config) error {
 		return err
 	}
 	if cfg.Fresh && s.log.last != 0 {
-		return fmt.Errorf("%w: %s holds a log, but %s next to its directory is missing", ErrDamaged, cfg.Path, identityFile)
+		return fmt.Errorf("%w: %s holds a log, but %s next to its directory is missing",
+			ErrDamaged, cfg.Path, identityFile)
 	}
 	return nil
 }
 
-// checkStable verifies the structure of the file of term and vote, which is made
-// if it may be missing.
+// checkStable verifies the structure of raft-boltdb's file. If fresh is set, it creates a missing file.
 func checkStable(path string, fresh bool) error {
 	switch _, err := os.Stat(path); {
 	case errors.Is(err, fs.ErrNotExist) && fresh:
@@ -103,11 +108,11 @@ func checkStable(path string, fresh bool) error {
 	return nil
 }
 
-// walkFile checks the structure of raft-boltdb's file without bbolt. It calls conf with what is
-// stored beside the log, and then logs with the entries of the log, in order.
+// walkFile verifies the structure of raft-boltdb's file with our own parser instead of bbolt. It calls
+// conf with each value of the stable store, and then logs with each log entry, in order.
 //
-// It also checks the names of buckets and keys. If raft-boltdb does not find its
-// bucket, it makes an empty log. If Raft does not find its vote, it votes again.
+// It also verifies the names of buckets and keys, because a corrupted name would go unnoticed:
+// raft-boltdb would create an empty log, or Raft would forget its vote and vote again.
 func walkFile(path string, conf, logs func(key, value []byte) error) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -125,7 +130,7 @@ func walkFile(path string, conf, logs func(key, value []byte) error) error {
 	if err := b.CheckBuckets("conf", "logs"); err != nil {
 		return err
 	}
-	if !b.Inline("conf") { // see moved
+	if !b.Inline("conf") { // movedRange protects the log only if it is stored in the root page
 		return fmt.Errorf("%w: term and vote are not in the list of buckets", ErrDamaged)
 	}
 	err = b.Walk("conf", func(key, value []byte) error {
@@ -141,8 +146,8 @@ func walkFile(path string, conf, logs func(key, value []byte) error) error {
 	return b.Walk("logs", logs)
 }
 
-// create makes the file under another name first: a power loss while bbolt
-// writes its first pages leaves a file that cannot be opened.
+// create creates raft-boltdb's file under a temporary name, and then renames it. A power loss while
+// bbolt writes its first pages would otherwise leave a file that cannot be opened.
 func create(path string) error {
 	temp := path + ".new"
 	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -162,23 +167,27 @@ func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	return raftboltdb.New(raftboltdb.Options{
 		Path: path,
 		BoltOptions: &bbolt.Options{
-			Timeout:         time.Second,
-			NoFreelistSync:  true, // the free list is found by a scan at the start; writing it costs more than the entries do
-			FreelistType:    bbolt.FreelistMapType,
-			InitialMmapSize: 1 << 30, // address space only; growing it waits for all readers
+			Timeout: time.Second,
+			// Writing the free list would cost more than the entries do. It is rebuilt by a scan at startup.
+			NoFreelistSync: true,
+			FreelistType:   bbolt.FreelistMapType,
+			// This reserves only address space. Growing the mapping later would wait for all readers.
+			InitialMmapSize: 1 << 30,
 		},
 	})
 }
 
-// ReleasePages is [disk.ReleasePages] for the log. raft-boltdb has no method that returns its database.
+// ReleasePages calls [disk.ReleasePages] for the log's memory-mapped file. It needs reflection, because
+// raft-boltdb does not expose its database.
 func (s *Store) ReleasePages() {
-	if db := reflect.ValueOf(s.bolt).Elem().FieldByName("conn"); db.IsValid() && db.Type() == reflect.TypeFor[*bbolt.DB]() {
+	db := reflect.ValueOf(s.bolt).Elem().FieldByName("conn")
+	if db.IsValid() && db.Type() == reflect.TypeFor[*bbolt.DB]() {
 		disk.ReleasePages((*bbolt.DB)(db.UnsafePointer()))
 	}
 }
 
-// scan checks every entry of the log, and that none is missing. Terms must not
-// decrease, and the stored term must not be less than those of the log.
+// scan verifies the whole log at startup, and loads the metadata of its entries. No entry may be
+// missing or corrupted, terms must not decrease, and the stored term must be at least the last entry's.
 func (s *Store) scan() error {
 	defer s.ReleasePages()
 	first, last, err := s.log.boltRange()
@@ -194,7 +203,8 @@ func (s *Store) scan() error {
 		case err != nil:
 			return err
 		case entry.Term < term:
-			return fmt.Errorf("%w: log entry %d is of term %d, the previous one of term %d", ErrDamaged, i, entry.Term, term)
+			return fmt.Errorf("%w: log entry %d is of term %d, the previous one of term %d",
+				ErrDamaged, i, entry.Term, term)
 		}
 		term = entry.Term
 		s.log.track(&entry)
@@ -211,15 +221,16 @@ func (s *Store) scan() error {
 	return err
 }
 
-// Reconcile compares the log with the checkpoint of the state machine, which is at an
-// index and term. It deletes entries that the checkpoint has replaced, and fails if
-// entries after the checkpoint are missing.
+// Reconcile checks the log against the state machine's checkpoint, which ends at the given index and
+// term. It deletes a log that an installed snapshot has superseded, and returns ErrDamaged if entries
+// after the checkpoint are missing.
 func (s *Store) Reconcile(index, term uint64) error {
 	s.SetSnapshot(index, term)
 	first, last := s.log.first, s.log.last
 	switch applied := s.Committed().Index; {
 	case applied > max(last, index):
-		return fmt.Errorf("%w: log entry %d was applied, but the log ends at %d and the state at %d", ErrDamaged, applied, last, index)
+		return fmt.Errorf("%w: log entry %d was applied, but the log ends at %d and the state at %d",
+			ErrDamaged, applied, last, index)
 	case last == 0:
 		return nil
 	case first > index+1:
@@ -235,7 +246,7 @@ func (s *Store) Reconcile(index, term uint64) error {
 			return nil
 		}
 	}
-	// Raft installed a snapshot, and the process ended before Raft emptied the log.
+	// Raft installed a snapshot, and the process exited before Raft had emptied the log.
 	return s.log.DeleteRange(first, last)
 }
 
@@ -243,12 +254,12 @@ func (s *Store) Reconcile(index, term uint64) error {
 func (s *Store) SetSnapshot(index, term uint64) {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
-	// It is no real entry. Its wrong checksum keeps followers from storing it.
+	// This is only a placeholder. Its invalid checksum keeps followers from storing it, should it be sent.
 	s.log.snapshot = raft.Log{Index: index, Term: term, Type: raft.LogNoop, Extensions: []byte{0}}
 }
 
-// Empty reports whether there is no log and no vote. If so, it resets the stored term, so
-// that a bootstrap can be repeated that was interrupted. A term alone promises nothing.
+// Empty reports whether there is no log and no vote. If so, it resets the stored term, so that an
+// interrupted bootstrap can be repeated. That is safe, because a term alone promises nothing.
 func (s *Store) Empty() (bool, error) {
 	if s.log.last != 0 || s.stable.voted {
 		return false, nil
@@ -269,21 +280,22 @@ func (s *Store) Voted() uint64 {
 	return s.stable.term
 }
 
-// Attach must be called before Raft gets the store.
+// Attach turns on fail-stop behavior: from now on, a disk error calls Config.Fatal and terminates the
+// calling goroutine. It must be called before Raft gets the store.
 func (s *Store) Attach() { s.failStop.attached.Store(true) }
 
-// SetLeads says how the log finds out whether this node leads. Raft's main goroutine
-// calls leads.
+// SetLeads sets the function that reports whether this node is the leader, whose entries are synced in
+// the background. It is called from Raft's main goroutine.
 func (s *Store) SetLeads(leads func() bool) { s.log.leads.Store(&leads) }
 
 // EntryID returns the ID of a log entry, or the zero ID if the entry is not in the log. It reads no
 // file.
 func (s *Store) EntryID(index uint64) EntryID { return s.log.id(index) }
 
-// EntriesWithin returns how many of the newest log entries have at most a number of bytes.
+// EntriesWithin returns how many of the newest log entries fit into limit bytes, but at least 1.
 func (s *Store) EntriesWithin(limit int) (entries uint64) { return s.log.entriesWithin(limit) }
 
-// Durable returns commit, or the last entry on disk if that is less.
+// Durable returns the commit index, capped at the index of the last entry that is on disk.
 func (s *Store) Durable(commit uint64) uint64 { return s.log.durable(commit) }
 
 // Close closes the files. Raft must have been shut down.
