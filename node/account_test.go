@@ -9,7 +9,7 @@ import (
 	"github.com/parley-chat/parley/internal/auth"
 )
 
-// The login of a deleted user ends on every node, even if a new user has the same name.
+// The login of a deleted user becomes invalid on every node, even if a new user has the same name.
 func TestLoginOfPreviousUser(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)

@@ -13,28 +13,27 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// isMember reports whether the leader has a member of that name.
+// isMember reports whether the leader's configuration has a node of that name.
 func (c *cluster) isMember(name string) bool {
 	_, ok := c.leader().findServer(name)
 	return ok
 }
 
-// third is the name of the member that neither is n nor leads.
+// third returns the name of the node that is neither n nor the leader.
 func (c *cluster) third(n *Node) string {
 	leader := c.leader().cfg.Name
 	return slices.DeleteFunc(slices.Clone(c.names), func(name string) bool { return name == n.cfg.Name || name == leader })[0]
 }
 
-// Whoever is asked, the member goes for good, and its name can come back only as
-// a new server.
+// A removal works through any node. It is permanent: the name can come back only with a new server ID.
 func TestRemove(t *testing.T) {
 	t.Parallel()
 	for _, who := range []string{"a follower", "another follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
 			t.Parallel()
-			c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = 2 * time.Second }) // the read below waits for four
+			c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = 2 * time.Second }) // the read below waits for four of these timeouts
 			must(t, c.leader(), parley.CreateUser{Name: "anna"})
-			for name, n := range c.nodes { // one without a log would not know that it was a member
+			for name, n := range c.nodes { // a node without a log would not know that it had been in the cluster
 				eventually(t, name+" is ready", func() bool { return n.Ready() == nil })
 			}
 			asked, gone := c.leader(), c.follower().cfg.Name
@@ -67,7 +66,7 @@ func TestRemove(t *testing.T) {
 			if err != nil || len(r.Nodes) != 2 {
 				t.Errorf("status: %+v, %v", r.Nodes, err)
 			}
-			// With its old data it has no vote and no leader, and disturbs nobody.
+			// Restarted with its old data, the removed node has no vote and no leader, and disturbs nobody.
 			term := c.leader().raft.CurrentTerm()
 			n := c.start(gone)
 			if err := n.Ready(); err == nil || n.inCluster() {
@@ -85,8 +84,8 @@ func TestRemove(t *testing.T) {
 	}
 }
 
-// TestRemovalIsFinished by the leader if it was interrupted, and if the removed server comes back: poll can
-// make a learner a voter in the moment of its removal.
+// The leader completes a removal that was interrupted. It also removes the server again if it
+// reappears, which happens when a learner is promoted at the moment of its removal.
 func TestRemovalIsFinished(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -104,7 +103,7 @@ func TestRemovalIsFinished(t *testing.T) {
 	}
 	eventually(t, "the server is removed again", func() bool {
 		if p := leader.departure.Load(); p != nil && time.Until(p.until) <= leader.roundTimeout() {
-			leader.keepConnected(p.name, 0) // the test does not wait for this time
+			leader.keepConnected(p.name, 0) // skip the grace period
 		}
 		return isGone()
 	})
@@ -113,8 +112,8 @@ func TestRemovalIsFinished(t *testing.T) {
 	}
 }
 
-// A follower may pass a request to join on before it has barred the certificate. The leader cannot
-// connect to a node with such a certificate, and must not add it.
+// A follower may forward a join request before it has revoked a removed node's certificate. The
+// leader cannot connect to a node with that certificate, and must not add it.
 func TestLeaderChecksRemovedNodeThatJoins(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -131,8 +130,8 @@ func TestLeaderChecksRemovedNodeThatJoins(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeDoesNotLag: the leader measures only nodes of the cluster. Otherwise, the alert for a
-// node that lags would never end.
+// The leader exports the lag only of nodes in the cluster. Otherwise, the monitoring alert for a
+// removed node would never resolve.
 func TestRemovedNodeDoesNotLag(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -149,7 +148,7 @@ func TestRemovedNodeDoesNotLag(t *testing.T) {
 	eventually(t, "one follower is measured", func() bool { return measured() == 1 })
 }
 
-// What would leave the cluster without a majority is refused, and changes nothing.
+// A removal that would leave the cluster without a quorum is refused, and changes nothing.
 func TestRemoveKeepsQuorum(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -176,13 +175,13 @@ func TestRemoveKeepsQuorum(t *testing.T) {
 	if err := leader.Remove(deadline(t, patience), alive); err != nil {
 		t.Fatalf("two become one: %v", err)
 	}
-	c.kill(alive) // it is told of no leader any more
+	c.kill(alive)
 	refused(leader.cfg.Name, "last voter")
 	must(t, leader, parley.CreateUser{Name: "anna"})
 }
 
-// Who does not know yet who leads, that it leads itself for example, is no reason
-// to refuse what an administrator wants.
+// An administrator's request waits while the node does not know the leader yet, even if that is the
+// node itself. It is not refused.
 func TestAdminWaitsForTheLeader(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -222,8 +221,8 @@ func TestHandOver(t *testing.T) {
 	}
 }
 
-// TestHandOverToDeadNode: the leader refuses at once, and goes on. Raft would block until the leader ends (hashicorp/raft
-// #696).
+// The leader refuses at once to hand over to a dead node, and keeps serving. Raft's own transfer
+// would block for as long as the node leads (hashicorp/raft #696).
 func TestHandOverToDeadNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)

@@ -12,10 +12,9 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// BenchmarkSend sends 100-byte messages with 16 × 256 commands in flight. Its
-// allocations are those of all members, so that with one member they are the
-// leader's for a message, once it is a command.
-// PARLEY_TEST_LOG shows what Raft does meanwhile.
+// BenchmarkSend sends 100-byte messages with 16 × 256 commands in flight. It reports the allocations
+// of all nodes together, so the case with one node shows what a command costs the leader.
+// Set PARLEY_TEST_LOG to see Raft's log.
 func BenchmarkSend(b *testing.B) {
 	for _, size := range []int{1, 3} {
 		b.Run(fmt.Sprintf("members=%d", size), func(b *testing.B) { benchmarkSend(b, size, nil) })
@@ -31,7 +30,7 @@ func BenchmarkInFlight(b *testing.B) {
 func benchmarkSend(b *testing.B, size int, tune func(*Config)) {
 	const senders, window = 16, 256
 	c := newCluster(b, size, func(cfg *Config) {
-		cfg.HeartbeatTimeout = 5 * time.Second // an election would be measured otherwise
+		cfg.HeartbeatTimeout = 5 * time.Second // so that no election distorts the measurement
 		if tune != nil {
 			tune(cfg)
 		}
@@ -61,7 +60,7 @@ func benchmarkSend(b *testing.B, size int, tune func(*Config)) {
 			for k := range b.N / senders {
 				slots <- struct{}{}
 				leader.Start(ctx, parley.Request{Command: send}, done)
-				if k%window == 0 { // the mail is read, too
+				if k%window == 0 { // acknowledge the messages, as a reader would
 					slots <- struct{}{}
 					leader.Start(ctx, parley.Request{Command: read}, done)
 				}

@@ -9,8 +9,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// clocks are wall clocks that a test can change.
-type clocks map[string]*atomic.Int64 // how far each node's clock is ahead
+// clocks simulates clock skew. It maps each node's name to how far its wall clock is ahead, in nanoseconds.
+type clocks map[string]*atomic.Int64
 
 func (c clocks) tune(cfg *Config) {
 	ahead := c[cfg.Name]
@@ -26,7 +26,7 @@ func checkTime(t *testing.T, what string, at time.Time) {
 	}
 }
 
-// One wrong clock, also the leader's, changes no time. Status names the node.
+// One wrong clock, even the leader's, does not affect the cluster's time. The status names its node.
 func TestWrongClock(t *testing.T) {
 	t.Parallel()
 	const year = 365 * 24 * time.Hour
@@ -53,8 +53,8 @@ func TestWrongClock(t *testing.T) {
 	}
 }
 
-// A crashed voter counts by its last known clock, also for a leader that has never led before.
-// Here that decides, because one of the two other clocks is wrong.
+// A crashed voter's last known clock still counts toward the cluster's time, even for a leader that
+// has never led before. Here it breaks the tie, because one of the two other clocks is wrong.
 func TestClockOfCrashedVoter(t *testing.T) {
 	t.Parallel()
 	clocks := clocks{"n1": {}, "n2": {}, "n3": {}}

@@ -16,22 +16,23 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// cluster is some members in one process.
+// cluster is a test cluster whose nodes all run in this process.
 type cluster struct {
 	t     testing.TB
 	f     *fabric
 	dir   string
 	names []string
-	nodes map[string]*Node // those that run
+	nodes map[string]*Node // the running nodes, by name
 	tune  func(*Config)
 }
 
 const patience = wait.Timeout
 
-// calm is the heartbeat timeout in tests. With the default, a short wait for a processor costs an election.
+// calm is the heartbeat timeout in tests. It is long, so that a busy machine causes no elections.
 const calm = 5 * time.Second
 
-// hasty is for tests that wait for a heartbeat timeout. In them, another node may lead at any time.
+// hasty sets the default heartbeat timeout, for tests that need it to expire. Such tests must expect
+// the leader to change at any time.
 func hasty(cfg *Config) { cfg.HeartbeatTimeout = DefaultHeartbeatTimeout }
 
 func TestMain(m *testing.M) {
@@ -45,7 +46,7 @@ func newCluster(t testing.TB, size int, tune func(*Config)) *cluster {
 		c.names = append(c.names, fmt.Sprintf("n%d", i+1))
 	}
 	t.Cleanup(c.stopAll)
-	for _, name := range slices.Backward(c.names) { // the first one forms the cluster when it finds the others
+	for _, name := range slices.Backward(c.names) { // start the first node last, so that it can bootstrap at once
 		c.start(name)
 	}
 	return c
@@ -88,14 +89,14 @@ func (c *cluster) startAlone(name string) *Node {
 	return c.leader(name)
 }
 
-// forgetStalls ends the warnings about slow disks that a busy machine has caused.
+// forgetStalls resets the nodes' flush statistics, so that a busy machine causes no slow-disk warnings.
 func (c *cluster) forgetStalls(names ...string) {
 	for _, name := range names {
 		c.nodes[name].flushes.set(0, 0)
 	}
 }
 
-// stop ends a member in an orderly way.
+// stop shuts a node down gracefully.
 func (c *cluster) stop(name string) {
 	c.t.Helper()
 	n := c.nodes[name]
@@ -111,14 +112,14 @@ func (c *cluster) stop(name string) {
 	}
 }
 
-// kill ends a member without a word to the others.
+// kill stops a node abruptly, without transferring leadership or telling the others.
 func (c *cluster) kill(name string) {
 	c.t.Helper()
 	n := c.nodes[name]
 	delete(c.nodes, name)
 	c.f.setNode(name, nil)
 	n.link.Refuse()
-	// A leader waits for its pending entries until its lease ends. As a candidate, it gives them up.
+	// A leader would wait for its pending entries until its lease expires. A candidate fails them at once.
 	defer time.AfterFunc(DefaultHeartbeatTimeout, func() {
 		if n.raft.State() == raft.Leader {
 			n.link.Inject(campaignNow(), nil)
@@ -146,8 +147,8 @@ func (c *cluster) stopAll() {
 	}
 }
 
-// leader waits until all running and connected members agree on a leader among
-// them that serves.
+// leader waits until the named nodes, by default all running ones, agree on a leader among them that
+// is serving, and returns it.
 func (c *cluster) leader(among ...string) *Node {
 	c.t.Helper()
 	if len(among) == 0 {
@@ -170,7 +171,7 @@ func (c *cluster) leader(among ...string) *Node {
 	return leader
 }
 
-// follower returns a member that does not lead.
+// follower returns a running node that is not the leader.
 func (c *cluster) follower() *Node {
 	c.t.Helper()
 	leader := c.leader()
@@ -189,7 +190,7 @@ func deadline(t testing.TB, d time.Duration) context.Context {
 	return ctx
 }
 
-// must runs a command in a session and wants it done.
+// must runs a command in a new session, and fails the test unless it succeeds.
 func must(t testing.TB, s parley.Service, c parley.Command) parley.Result {
 	t.Helper()
 	r, err := parley.NewSession(s).Do(deadline(t, patience), c)
@@ -199,7 +200,7 @@ func must(t testing.TB, s parley.Service, c parley.Command) parley.Result {
 	return r
 }
 
-// announced waits until all members have the whole table.
+// announced waits until every node's replicated node table lists all nodes.
 func (c *cluster) announced() {
 	c.t.Helper()
 	eventually(c.t, "the table on all members", func() bool {
@@ -212,7 +213,7 @@ func (c *cluster) announced() {
 	})
 }
 
-// inbox reads all of a mailbox.
+// inbox returns all messages in a user's mailbox.
 func inbox(t *testing.T, s parley.Service, user string) []parley.Message {
 	t.Helper()
 	var all []parley.Message
@@ -221,7 +222,7 @@ func inbox(t *testing.T, s parley.Service, user string) []parley.Message {
 	for {
 		r, err := s.Get(ctx, q)
 		if err != nil && parley.CodeOf(err).Retryable() && ctx.Err() == nil {
-			time.Sleep(5 * time.Millisecond) // between two polls: another may lead by now
+			time.Sleep(5 * time.Millisecond) // wait before the retry, because the leader may be changing
 			continue
 		}
 		if err != nil || r.Code != parley.CodeOK {

@@ -27,7 +27,8 @@ func TestRoomRights(t *testing.T) {
 
 func TestConformanceLimits(t *testing.T) {
 	t.Parallel()
-	limits := fsm.Limits{Users: 20, BodyBytes: 100, MailboxMessages: 5, MailboxBytes: 350} // which has room for the senders' names, too
+	// MailboxBytes leaves room for the senders' names, too.
+	limits := fsm.Limits{Users: 20, BodyBytes: 100, MailboxMessages: 5, MailboxBytes: 350}
 	parleytest.RunLimits(t, limits, func(t *testing.T) parley.Service {
 		return newCluster(t, 1, func(cfg *Config) { cfg.Limits = limits }).leader()
 	})

@@ -12,8 +12,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Whatever is wrong with the data is found at the start, and the error says what
-// to do.
+// Any corruption of the data directory is detected at startup, and the error says what to do.
 func TestDamagedData(t *testing.T) {
 	marker := []byte("a text that is easily found in a file")
 	stable := filepath.Join("group-0", "raft.db")
@@ -37,12 +36,12 @@ func TestDamagedData(t *testing.T) {
 			}
 		}},
 	} {
-		t.Run(damage.name, func(t *testing.T) { damaged(t, string(marker), damage.do) })
+		t.Run(damage.name, func(t *testing.T) { checkDamageIsDetected(t, string(marker), damage.do) })
 	}
 }
 
-// damaged damages what a node has on disk, and wants it to be found.
-func damaged(t *testing.T, text string, damage func(t *testing.T, dir string)) {
+// checkDamageIsDetected corrupts a stopped node's data directory, and expects the next start to fail.
+func checkDamageIsDetected(t *testing.T, text string, damage func(t *testing.T, dir string)) {
 	c := newCluster(t, 1, nil)
 	must(t, c.leader(), parley.CreateUser{Name: "anna"})
 	must(t, c.leader(), parley.Send{To: "anna", Body: text})
@@ -110,8 +109,7 @@ func remove(t *testing.T, path string) {
 	}
 }
 
-// A node whose storage fails while it runs ends, and says so, and a leader stops
-// leading.
+// A node whose storage fails at run time stops and reports why. If it was the leader, it steps down.
 func TestFailingDisk(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, hasty)

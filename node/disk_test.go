@@ -43,7 +43,7 @@ func TestDiskNearlyFull(t *testing.T) {
 	free["n2"].Store(1 << 20)
 	eventually(t, "a refusal", func() bool { return send().Code == parley.CodeMailboxFull })
 	must(t, c.leader(), parley.Ack{User: "ann", UpTo: 1 << 60})
-	free["n2"].Store(maxReserve + 1) // too little to begin again
+	free["n2"].Store(maxReserve + 1) // above the reserve, but within the hysteresis
 	c.nodes["n2"].measureDisk()
 	if !c.nodes["n2"].diskFull.Load() {
 		t.Error("a node at its reserve changes its mind")
@@ -52,7 +52,7 @@ func TestDiskNearlyFull(t *testing.T) {
 	eventually(t, "messages again", func() bool { return send().Code == parley.CodeOK })
 }
 
-// TestDisksOfMajority: a majority must have space. A node that is away for long has none.
+// A majority of the voters must have disk space. One that has been unreachable for long counts as full.
 func TestDisksOfMajority(t *testing.T) {
 	var d duties
 	check := func(want bool, identities map[string]identity, times int) {

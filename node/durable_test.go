@@ -11,7 +11,7 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// fakeDisk has the entry that was asked for last, or fails, when it is told so.
+// fakeDisk is a store whose Commit blocks until the test lets it succeed or fail.
 type fakeDisk struct {
 	have  chan error
 	asked chan uint64

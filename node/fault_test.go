@@ -15,7 +15,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// others are the names of the running members but one.
+// others returns the names of all running nodes except the given one.
 func (c *cluster) others(name string) (names []string) {
 	for _, other := range c.names {
 		if other != name && c.nodes[other] != nil {
@@ -25,14 +25,14 @@ func (c *cluster) others(name string) (names []string) {
 	return names
 }
 
-// load keeps sending numbered messages through sessions on all members, and
-// reads on all members that must not miss what was acknowledged before.
+// load is a background workload. It sends numbered messages through sessions on all nodes, and checks
+// that reads on all nodes see every message that was acknowledged before them.
 type load struct {
 	t       *testing.T
 	stop    chan struct{}
 	once    sync.Once
 	wg      sync.WaitGroup
-	acked   []atomic.Int64 // by sender: numbers acknowledged so far
+	acked   []atomic.Int64 // how many messages of each sender have been acknowledged
 	reads   atomic.Int64
 	senders int
 }
@@ -73,7 +73,7 @@ func (l *load) total() (sum int64) {
 	return sum
 }
 
-// read checks that what was acknowledged before a read is in its result.
+// read keeps reading from a node, and checks that each result has all messages acknowledged before it.
 func (l *load) read(n *Node) {
 	for {
 		select {
@@ -102,7 +102,7 @@ func (l *load) halt() {
 	l.wg.Wait()
 }
 
-// end stops the load and checks that all is there, once and in order.
+// end stops the load, and checks that every message was stored exactly once and in order.
 func (l *load) end(n *Node) {
 	l.t.Helper()
 	l.halt()
@@ -154,7 +154,7 @@ func TestIsolatedLeaders(t *testing.T) {
 	c.sameDigest()
 }
 
-// sameDigest waits until all members have the same state.
+// sameDigest waits until all nodes have the same state.
 func (c *cluster) sameDigest() {
 	c.t.Helper()
 	var seen string
@@ -197,7 +197,7 @@ func TestMinorityLeader(t *testing.T) {
 	old := c.leader()
 	c.f.isolate(old.cfg.Name, true)
 
-	done := make(chan error, 1) // as the old leader, it still takes it
+	done := make(chan error, 1) // the isolated node still believes that it leads, and accepts the command
 	old.Start(context.Background(), parley.Request{Command: parley.CreateUser{Name: "ghost"}}, func(r parley.Result, err error) {
 		if err == nil {
 			err = fmt.Errorf("acknowledged: %+v", r)
@@ -262,7 +262,7 @@ func TestOneOfThreeLeft(t *testing.T) {
 		}
 	}
 	c.start(names[0])
-	must(t, c.leader(), parley.CreateUser{Name: "carl"}) // bert may exist by now
+	must(t, c.leader(), parley.CreateUser{Name: "carl"}) // a new name, because the earlier attempt to create bert may have committed
 	for _, n := range c.all() {
 		eventually(t, n.cfg.Name+" is ready with one of three down", func() bool { return n.Ready() == nil })
 	}
@@ -300,7 +300,7 @@ func TestRestartKeepsAll(t *testing.T) {
 	c.sameDigest()
 }
 
-// patient lets a test find out whether nodes wait for a heartbeat timeout: it would take too long.
+// patient sets a heartbeat timeout so long that the test fails if any node waits for it.
 func patient(cfg *Config) { cfg.HeartbeatTimeout = 2 * patience }
 
 func TestCrashStartsElectionAtOnce(t *testing.T) {
@@ -309,7 +309,7 @@ func TestCrashStartsElectionAtOnce(t *testing.T) {
 	old := c.leader().cfg.Name
 	must(t, c.leader(), parley.CreateUser{Name: "anna"})
 	c.announced()                   // a node that does not know the cluster yet cannot campaign
-	c.f.tellCrash(c.others(old)[0]) // not the leader: means nothing
+	c.f.tellCrash(c.others(old)[0]) // the crash of a follower must have no effect
 	c.f.isolate(old, true)
 	c.f.tellCrash(old)
 	s := parley.NewSession(c.nodes[c.others(old)[0]])
@@ -319,7 +319,7 @@ func TestCrashStartsElectionAtOnce(t *testing.T) {
 	c.f.isolate(old, false)
 }
 
-// TestTransferNeedsNoTimeout: commands go on across a transfer.
+// Commands continue across a leadership transfer, without waiting for a heartbeat timeout.
 func TestTransferNeedsNoTimeout(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, patient)
@@ -352,7 +352,8 @@ func TestTransferNeedsNoTimeout(t *testing.T) {
 	wg.Wait()
 }
 
-// Whoever has the longest log stands first, wherever it is in the configuration.
+// After the leader's crash, the node with the longest log campaigns first, regardless of its place in
+// the configuration.
 func TestCrashLongestLogFirst(t *testing.T) {
 	t.Parallel()
 	for behind := range 2 {
@@ -363,7 +364,7 @@ func TestCrashLongestLogFirst(t *testing.T) {
 			must(t, old, parley.CreateUser{Name: "anna"})
 			c.f.isolate(others[behind], true)
 			must(t, old, parley.Send{To: "anna", Body: "x"})
-			c.f.isolate(old.cfg.Name, true) // first, else it would send what is missing
+			c.f.isolate(old.cfg.Name, true) // before healing, or the old leader would send the missing entries
 			c.f.heal(others[behind], others[1-behind])
 			if a, b := c.nodes[others[behind]].raft.LastIndex(), c.nodes[others[1-behind]].raft.LastIndex(); a >= b {
 				t.Fatalf("log up to %d, the other one's up to %d: nobody has the longest", a, b)
@@ -378,8 +379,8 @@ func TestCrashLongestLogFirst(t *testing.T) {
 	}
 }
 
-// A member that stood for election at once met the winner of its term, which then
-// was lost. It must forget it, or it will never let anybody else be elected.
+// A candidate hears from the winner of its term, which then fails. The candidate must forget that
+// leader, or it would refuse every pre-vote and nobody could be elected.
 func TestLostWinnerIsForgotten(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.HeartbeatTimeout = 2 * time.Second })

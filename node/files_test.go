@@ -11,7 +11,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// withFile uploads a file of ann, and returns a message with it.
+// withFile uploads a file as ann, and returns a message that has it attached.
 func withFile(t *testing.T, n *Node) (m parley.Send) {
 	eventually(t, "an upload", func() bool {
 		f, err := n.Upload(t.Context(), parley.Upload{By: "ann", Body: strings.NewReader("graph")})
@@ -21,7 +21,7 @@ func withFile(t *testing.T, n *Node) (m parley.Send) {
 	return m
 }
 
-// gated is a network in which calls about files wait, while there is a gate.
+// gated is a network that blocks calls about files for as long as a gate is set.
 type gated struct {
 	Network
 	gate *atomic.Pointer[chan struct{}]
@@ -62,7 +62,7 @@ func TestFileHoldsOnlyItsSession(t *testing.T) {
 	}
 }
 
-// mute is a network in which calls about files fail, while it is on.
+// mute is a network in which calls about files fail while its switch is on.
 type mute struct {
 	Network
 	on *atomic.Bool
@@ -102,7 +102,7 @@ func TestSilentVotersCostNoUpload(t *testing.T) {
 	must(t, c.leader(), m)
 }
 
-// A node whose disk has no space for files takes messages, but must not become the only voter.
+// A node whose disk has no space for files still stores messages, but must not become the only voter.
 func TestRemovalWaitsForFiles(t *testing.T) {
 	t.Parallel()
 	var free atomic.Uint64

@@ -34,18 +34,17 @@ import (
 	"github.com/parley-chat/parley/wire/mux"
 )
 
-// guarded is all that clients meet, put together as the program does: gateways, a
-// guard and a node, which is the only one.
-type guarded struct {
+// fullStack is a single-node cluster behind its gateways and its authorizer, wired up as in the binary.
+type fullStack struct {
 	addr  string
 	guard *auth.Authorizer
 	reg   *prometheus.Registry
 	log   lastError
-	token parley.Secret // ann's
+	token parley.Secret // the login token of the user ann
 	calls *grpc.ClientConn
 }
 
-// lastError is a log that keeps the last line.
+// lastError is a log destination that keeps only the last line.
 type lastError struct{ atomic.Value }
 
 func (l *lastError) Write(line []byte) (int, error) {
@@ -53,9 +52,9 @@ func (l *lastError) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func newGuarded(t testing.TB) *guarded {
+func newGuarded(t testing.TB) *fullStack {
 	n := newCluster(t, 1, nil).leader()
-	g := &guarded{reg: prometheus.NewRegistry()}
+	g := &fullStack{reg: prometheus.NewRegistry()}
 	g.guard = auth.New(auth.Config{Cluster: n, MaxDelay: time.Millisecond, Metrics: g.reg, Logger: slog.New(slog.NewTextHandler(&g.log, &slog.HandlerOptions{Level: slog.LevelError}))})
 	must(t, g.guard.Admin(), parley.CreateUser{Name: "ann", Password: "ann's password"})
 	must(t, g.guard.Admin(), parley.CreateUser{Name: "bob"})
@@ -89,9 +88,9 @@ func newGuarded(t testing.TB) *guarded {
 	return g
 }
 
-// well looks whether the node still answers, has met no panic, and has no call under
-// way that its client has given up.
-func (g *guarded) well(t *testing.T) {
+// checkHealthy checks that the node still answers, has not panicked, and has no call in progress
+// that its client has abandoned.
+func (g *fullStack) checkHealthy(t *testing.T) {
 	t.Helper()
 	if _, err := g.guard.Admin().Get(deadline(t, patience), parley.Users{}); err != nil {
 		t.Fatal("the node does not answer any more:", err)
@@ -114,10 +113,10 @@ func (g *guarded) well(t *testing.T) {
 	eventually(t, "the end of all calls", func() bool { return value("parley_rpc_calls_open") == 0 })
 }
 
-// dice makes choices of bytes; when they are used up, the first of all.
+// dice derives choices from the fuzzer's input. Once that is used up, it always picks the first option.
 type dice struct {
 	b []byte
-	g *guarded
+	g *fullStack
 }
 
 func (d *dice) roll(n int) int {
@@ -138,7 +137,7 @@ func (d *dice) number() uint64 {
 		return uint64(d.roll(8))
 	case 1:
 		return top - uint64(d.roll(6))
-	case 2: // likely a session, or an incarnation
+	case 2: // likely to be a valid session ID or incarnation
 		return uint64(d.roll(64))<<16 | uint64(d.roll(3))
 	}
 	return pick[uint64](d, 1<<31-1, 1<<31, 1<<32-1, 1<<32, 1<<63-1, 1<<63, 4096, 4097, 1<<53)
@@ -276,7 +275,7 @@ func (d *dice) frame() *wire.Frame {
 	return f
 }
 
-// stream is what a framed or a classic client sends.
+// stream generates the bytes that a client of the framed or the classic protocol sends.
 func (d *dice) stream(framed bool) (out []byte) {
 	if !framed {
 		for len(d.b) > 0 {
@@ -293,9 +292,8 @@ func (d *dice) stream(framed bool) (out []byte) {
 	return out
 }
 
-// speak sends what a client of the wire protocols does, and reads until the node has
-// answered all of it.
-func (g *guarded) speak(t *testing.T, out []byte) {
+// speak sends raw bytes over a new connection, and reads until the node has answered all of them.
+func (g *fullStack) speak(t *testing.T, out []byte) {
 	nc, err := net.Dial("tcp", g.addr)
 	if err != nil {
 		t.Fatal(err)
@@ -303,7 +301,7 @@ func (g *guarded) speak(t *testing.T, out []byte) {
 	defer nc.Close()
 	nc.SetDeadline(time.Now().Add(patience))
 	go func() {
-		nc.Write(out) //nolint:errcheck // the node may have had enough
+		nc.Write(out) //nolint:errcheck // the node may already have closed the connection
 		nc.(*net.TCPConn).CloseWrite()
 	}()
 	if _, err := io.Copy(io.Discard, nc); err != nil && strings.Contains(err.Error(), "timeout") {
@@ -311,7 +309,7 @@ func (g *guarded) speak(t *testing.T, out []byte) {
 	}
 }
 
-// raw sends and receives messages as they are on the wire.
+// raw is a gRPC codec that passes already encoded messages through.
 type raw struct{}
 
 func (raw) Name() string { return "proto" }
@@ -325,12 +323,12 @@ func (raw) Unmarshal(b mem.BufferSlice, v any) error {
 
 var _ encoding.CodecV2 = raw{}
 
-// message is a message of a kind, on the wire.
+// message generates an encoded protobuf message of the given type.
 func (d *dice) message(m protoreflect.MessageDescriptor) (b []byte) {
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
 		switch {
-		case d.roll(5) == 4: // is not there
+		case d.roll(5) == 4: // omit the field
 		case f.Kind() == protoreflect.StringKind:
 			b = protowire.AppendString(protowire.AppendTag(b, f.Number(), protowire.BytesType), d.text())
 		case f.Kind() == protoreflect.MessageKind:
@@ -342,7 +340,7 @@ func (d *dice) message(m protoreflect.MessageDescriptor) (b []byte) {
 	return b
 }
 
-// call makes a call.
+// call generates a gRPC call.
 func (d *dice) call() func(context.Context, *grpc.ClientConn) {
 	services := []protoreflect.ServiceDescriptor{
 		parleyv1.File_parley_v1_chat_proto.Services().Get(0), parleyv1.File_parley_v1_chat_proto.Services().Get(0), helloworld.File_helloworld_helloworld_proto.Services().Get(0),
@@ -364,9 +362,9 @@ func (d *dice) call() func(context.Context, *grpc.ClientConn) {
 	}
 }
 
-// FuzzGuarded: whatever clients say, in whatever protocol, the node goes on.
+// FuzzGuarded checks that no input of a client, in any protocol, crashes or blocks the node.
 func FuzzGuarded(f *testing.F) {
-	f.Add([]byte("\x00\x00\x00\x00\x00\x00\x00\x03\x00\x04\x00\x00\x00\x00\x00\x01\x01")) // a watch of nobody's mailbox
+	f.Add([]byte("\x00\x00\x00\x00\x00\x00\x00\x03\x00\x04\x00\x00\x00\x00\x00\x01\x01")) // a watch of a mailbox that does not exist
 	random := rand.New(rand.NewPCG(1, 2))
 	for protocol := range 3 {
 		in := make([]byte, 300)
@@ -380,8 +378,8 @@ func FuzzGuarded(f *testing.F) {
 	f.Fuzz(g.play)
 }
 
-// play lets clients say what the bytes make of it, and looks how the node is then.
-func (g *guarded) play(t *testing.T, in []byte) {
+// play turns the fuzzer's input into client traffic, and then checks the node's health.
+func (g *fullStack) play(t *testing.T, in []byte) {
 	d := &dice{b: in[:min(len(in), 400)], g: g}
 	policy := parley.Policy{Auth: pick(d, parley.AuthOpen, parley.AuthOpen, parley.AuthRequired), Registration: pick(d, parley.RegistrationOpen, parley.RegistrationInvite)}
 	must(t, g.guard.Admin(), parley.SetPolicy{Policy: policy})
@@ -398,5 +396,5 @@ func (g *guarded) play(t *testing.T, in []byte) {
 	default:
 		g.speak(t, d.stream(protocol == 0))
 	}
-	g.well(t)
+	g.checkHealthy(t)
 }

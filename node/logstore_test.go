@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// The logs of members that have stopped are the same.
+// After a clean stop, all nodes have the same log.
 func TestReadLog(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -25,7 +25,7 @@ func TestReadLog(t *testing.T) {
 	for _, name := range c.names {
 		c.kill(name)
 	}
-	var first []uint32 // checksums
+	var first []uint32 // the checksums of the first node's entries
 	for _, name := range c.names {
 		var log []uint32
 		err := ReadLog(filepath.Join(c.dir, name), func(e LogEntry) {
@@ -53,11 +53,11 @@ func TestReadLog(t *testing.T) {
 	}
 }
 
-// An entry that ends nodes must not end the program that shows it.
-func TestWordsOfBadEntries(t *testing.T) {
+// An entry that would crash a node must not crash the command that displays the log.
+func TestDescribeSurvivesBadEntries(t *testing.T) {
 	for _, l := range []raft.Log{
 		{Type: raft.LogCommand, Data: []byte("bad")},
-		{Type: raft.LogConfiguration, Data: []byte("bad")}, // Raft panics
+		{Type: raft.LogConfiguration, Data: []byte("bad")}, // makes Raft's decoder panic
 		{Type: 200},
 	} {
 		e := LogEntry{log: &l}

@@ -18,8 +18,8 @@ import (
 	"github.com/parley-chat/parley/internal/auth"
 )
 
-// A member whose data is lost joins again under a new server id. Until it does,
-// it must not answer for what the lost one has promised.
+// A node whose data is lost rejoins under a new server ID. Until then, it must not answer for the
+// votes and entries of its predecessor.
 func TestWipedMember(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -33,7 +33,7 @@ func TestWipedMember(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	n := c.start(wiped) // as if nothing had happened
+	n := c.start(wiped) // without --join, as if nothing had happened
 	select {
 	case <-n.Done():
 	case <-time.After(patience):
@@ -61,11 +61,11 @@ func TestWipedMember(t *testing.T) {
 	}
 	c.sameDigest()
 	other := c.others(wiped)
-	c.kill(other[0]) // its vote counts
+	c.kill(other[0]) // now the quorum depends on the rejoined node's vote
 	c.f.tellCrash(other[0])
 	must(t, c.leader(), parley.Send{To: "anna", Body: "more"})
 	c.stop(wiped)
-	n = c.start(wiped, func(cfg *Config) { cfg.Join = true }) // which means nothing now
+	n = c.start(wiped, func(cfg *Config) { cfg.Join = true }) // Join has no effect on a node with data
 	eventually(t, "the member is back", func() bool { return n.Ready() == nil })
 
 	c.start(other[0])
@@ -82,7 +82,7 @@ func TestWipedMember(t *testing.T) {
 	}
 }
 
-// Nobody joins under the name of somebody else, or with a program that is too old.
+// A node cannot join under another node's name, or with a binary that is too old.
 func TestJoinIsRefusedToAnImpostor(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -109,17 +109,17 @@ func TestJoinIsRefusedToAnImpostor(t *testing.T) {
 	}
 }
 
-// The member that bootstraps waits for all, and for all to have the same list.
+// The node that bootstraps waits until all members are reachable and have the same list of members.
 func TestBootstrapNeedsAll(t *testing.T) {
 	c := &cluster{t: t, f: newFabric(), dir: t.TempDir(), nodes: make(map[string]*Node), names: []string{"n1", "n2", "n3"}}
 	t.Cleanup(c.stopAll)
 	c.start("n1")
 	c.start("n2")
-	for range 3 { // tries
+	for range 3 { // three attempts to bootstrap
 		if len(c.nodes["n1"].servers()) != 0 {
 			t.Fatal("bootstrapped without n3")
 		}
-		time.Sleep(bootInterval) // one try; that nothing happens can only be waited for
+		time.Sleep(bootInterval) // there is no event to wait for, since nothing should happen
 	}
 	r, err := c.nodes["n1"].Get(deadline(t, patience), parley.Status{})
 	if err != nil || !strings.HasPrefix(r.Detail, "n1 is not in a cluster yet") || !strings.Contains(r.Detail, "n3 does not answer") {
@@ -159,7 +159,7 @@ func TestMembersAreAnnounced(t *testing.T) {
 	})
 }
 
-// Nothing is written when nothing happens, and a message costs one log entry.
+// An idle cluster appends nothing to its log, and a message costs one entry.
 func TestIdleClusterWritesNothing(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -176,7 +176,7 @@ func TestIdleClusterWritesNothing(t *testing.T) {
 		}
 		return time.Since(since) > 2*time.Second
 	})
-	// Each message in a session of its own, as from the command line, is one entry.
+	// A message in a session of its own, as the command line sends it, also costs only one entry.
 	for range 50 {
 		if _, err := parley.NewSession(leader).Do(deadline(t, patience), parley.Send{To: "anna", Body: "hi"}); err != nil {
 			t.Fatal(err)
@@ -213,11 +213,11 @@ func TestFailedStart(t *testing.T) {
 	}
 }
 
-// A member without its data that has not noticed: it must not vote, nor take
-// entries, in the place of the server that had the data.
+// A node that has lost its data, and has not noticed, must neither vote nor accept entries in place of
+// the server that had the data.
 func TestWipedMemberDoesNotCount(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, hasty) // so that it is asked for its vote
+	c := newCluster(t, 3, hasty) // so that the wiped node is asked for its vote
 	must(t, c.leader(), parley.CreateUser{Name: "anna"})
 	leader := c.leader()
 	others := c.others(leader.cfg.Name)
@@ -238,13 +238,14 @@ func TestWipedMemberDoesNotCount(t *testing.T) {
 	must(t, c.leader(leader.cfg.Name, others[1]), parley.Send{To: "anna", Body: "y"})
 }
 
-// TestStatusWarns: each node says what needs attention in the whole cluster, the worst first.
+// The status of any node lists the warnings of the whole cluster, the most urgent first.
 func TestStatusWarns(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) {
-		if cfg.BinaryVersion = "v1"; cfg.Name == "n2" {
+		cfg.BinaryVersion = "v1"
+		if cfg.Name == "n2" {
 			cfg.BinaryVersion, cfg.Public = "v2", true
-			cfg.Warnings = func() []string { return []string{"its certificate ends soon"} }
+			cfg.Warnings = func() []string { return []string{"its certificate expires soon"} }
 		}
 	})
 	leader := c.leader()
@@ -268,7 +269,7 @@ func TestStatusWarns(t *testing.T) {
 		t.Helper()
 		must(t, auth.New(auth.Config{Cluster: leader}).Admin(), parley.SetPolicy{Policy: parley.Policy{Auth: mode, Registration: registration}})
 	}
-	check([]string{leader.cfg.Name}, "n2: its certificate ends soon", "n2: the disk needs", "everybody who reaches n2 can join the chat: ", "the nodes run different binaries (v1 on n1 and n3, v2 on n2): ")
+	check([]string{leader.cfg.Name}, "n2: its certificate expires soon", "n2: the disk needs", "everybody who reaches n2 can join the chat: ", "the nodes run different binaries (v1 on n1 and n3, v2 on n2): ")
 	setPolicy(parley.AuthRequired, parley.RegistrationOpen)
 	check([]string{leader.cfg.Name}, "n2: its certificate", "n2: the disk", "everybody who reaches n2", "the nodes run different")
 	setPolicy(parley.AuthRequired, parley.RegistrationInvite)

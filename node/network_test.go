@@ -12,31 +12,31 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// fabric connects the members of a cluster in memory. Links are cut and healed
-// by name; what is under way on a link that is cut fails.
+// fabric is an in-memory network between the nodes of a test cluster. Tests cut and heal its links by
+// node name. Calls in flight on a link fail when it is cut.
 type fabric struct {
 	mu    sync.Mutex
 	ports map[string]*port
 	cut   map[[2]string]bool
 }
 
-// port is one member's Network.
+// port is one node's connection to the fabric. It implements Network.
 type port struct {
 	f       *fabric
 	name    string
 	trans   *raft.InmemTransport
 	crashed chan string
 
-	node *Node // guarded by f.mu; nil: not running
+	node *Node // nil while the node is not running; guarded by f.mu
 }
 
 func newFabric() *fabric {
 	return &fabric{ports: make(map[string]*port), cut: make(map[[2]string]bool)}
 }
 
-// port makes the network of a member that starts.
+// port creates the Network for a node that is starting.
 func (f *fabric) port(name string) *port {
-	_, trans := raft.NewInmemTransportWithTimeout(raft.ServerAddress(name), calm/2) // a vote waits for the disk
+	_, trans := raft.NewInmemTransportWithTimeout(raft.ServerAddress(name), calm/2) // a long timeout, because a vote waits for the disk
 	p := &port{f: f, name: name, trans: trans, crashed: make(chan string, 8)}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -45,7 +45,7 @@ func (f *fabric) port(name string) *port {
 	return p
 }
 
-// wire makes the transports agree with ports and cut. mu is held.
+// wire connects and disconnects the Raft transports to match f.ports and f.cut. f.mu must be held.
 func (f *fabric) wire() {
 	for a, p := range f.ports {
 		for b, q := range f.ports {
@@ -72,7 +72,7 @@ func (f *fabric) setNode(name string, n *Node) {
 	f.wire()
 }
 
-// isolate cuts or heals all links of a member.
+// isolate cuts or heals all links of a node.
 func (f *fabric) isolate(name string, cut bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -83,7 +83,7 @@ func (f *fabric) isolate(name string, cut bool) {
 	f.wire()
 }
 
-// heal mends the link between two members.
+// heal restores the link between two nodes.
 func (f *fabric) heal(a, b string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -92,7 +92,7 @@ func (f *fabric) heal(a, b string) {
 	f.wire()
 }
 
-// tellCrash does what the real network does when a member's port refuses.
+// tellCrash reports a node's crash to all others, as the real network does when its port refuses connections.
 func (f *fabric) tellCrash(name string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -112,7 +112,7 @@ func (p *port) SetAddr(string, string)        {}
 func (p *port) RevokeCerts(string, time.Time) {}
 func (p *port) Peer(name string) Peer         { return wirePeer{p.f, p.name, name} }
 
-// wirePeer is the link from one member to another.
+// wirePeer implements Peer for the link from one node to another.
 type wirePeer struct {
 	f        *fabric
 	from, to string

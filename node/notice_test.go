@@ -24,8 +24,7 @@ func TestFollowersLearnOfCommits(t *testing.T) {
 	}
 }
 
-// What does not come from the leader of this term, or is not in the log, is
-// left alone.
+// A follower ignores a commit notice that is not from the leader of its term, or for an entry that it lacks.
 func TestNoticesAreChecked(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)

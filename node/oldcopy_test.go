@@ -13,7 +13,7 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// TestVoteGuard: after its start, a node votes only for logs that have what the others had.
+// After its start, a node votes only for candidates whose logs have what the other nodes reported.
 func TestVoteGuard(t *testing.T) {
 	log := func(term, index uint64) store.EntryID { return store.EntryID{Index: index, Term: term} }
 	b := &voteGuard{}
@@ -29,7 +29,7 @@ func TestVoteGuard(t *testing.T) {
 		what  string
 		term  uint64
 		last  store.EntryID
-		later bool // after lastEntryTTL
+		later bool // lastEntryTTL has passed
 		ok    bool
 	}{
 		{"the newest log", 5, log(3, 14), false, true},
@@ -40,7 +40,8 @@ func TestVoteGuard(t *testing.T) {
 		{"a log without a committed entry, later", 5, log(3, 9), true, false},
 		{"a longer log of an earlier term, later", 0, log(2, 60), true, false},
 	} {
-		if b.lastUntil = time.Now().Add(time.Minute); c.later {
+		b.lastUntil = time.Now().Add(time.Minute)
+		if c.later {
 			b.lastUntil = time.Time{}
 		}
 		if err := b.check(c.term, c.last); (err == nil) != c.ok {
@@ -49,7 +50,7 @@ func TestVoteGuard(t *testing.T) {
 	}
 }
 
-// early is a network in which messages wait for a node before it starts.
+// early is a network in which Raft messages are already waiting when the node starts.
 type early struct {
 	Network
 	waiting chan raft.RPC
@@ -68,8 +69,8 @@ func (e early) Transport() raft.Transport {
 
 func (e earlyTransport) Consumer() <-chan raft.RPC { return e.waiting }
 
-// TestEntriesDuringStartAreChecked: a leader sends entries again and again to a node that is away. They arrive
-// while the node opens its files, and must not replace what it has applied.
+// A leader keeps resending entries to a node that is down. Those that arrive while the node is still
+// starting must be checked too, so that they cannot overwrite applied entries.
 func TestEntriesDuringStartAreChecked(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)

@@ -7,7 +7,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestPresence: a node knows who has a watch on another node, and who writes there.
+// A node reports who is online and who is typing, also if those users are connected to another node.
 func TestPresence(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -43,7 +43,7 @@ func TestPresence(t *testing.T) {
 		for { // until the watch has begun
 			r := ask(bob, parley.Presence{Conversation: other, By: "bob"})
 			if !slices.Equal(r.Typing, []string{"Ann"}) {
-				t.Fatalf("%s: %q write", conversation, r.Typing)
+				t.Fatalf("%s: %q are typing", conversation, r.Typing)
 			}
 			if slices.Equal(r.Names, []string{"Ann"}) {
 				break

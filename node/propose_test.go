@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// What is certainly not applied may be taken for that, and nothing else.
+// Only errors of Raft after which a command was certainly not applied are reported as such.
 func TestProposeErrors(t *testing.T) {
 	n := newNode(Config{Name: "n1"}.withDefaults())
 	n.leader.Store(&leadership{Leader: parley.Leader{ID: "n2"}})
@@ -35,8 +35,8 @@ func TestProposeErrors(t *testing.T) {
 	}
 }
 
-// A transfer of leadership that keeps entries out for ever ends the node; two that
-// each do their work, long after one another, do not.
+// A leadership transfer that blocks entries for ever makes the node exit. Two normal transfers that are
+// far apart do not.
 func TestStuckTransfer(t *testing.T) {
 	n := newNode(Config{Name: "n1"}.withDefaults())
 	p := newProposer(n)
@@ -65,12 +65,12 @@ func TestQueueIsBounded(t *testing.T) {
 	const queue = 50
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.QueueCommands, cfg.InFlight, cfg.BatchCommands = queue, 1, 10
-		cfg.HeartbeatTimeout = 2 * time.Second // it leads until all are started
+		cfg.HeartbeatTimeout = 2 * time.Second // the leader must not step down before all commands have been started
 	})
 	leader := c.leader()
 	must(t, leader, parley.CreateUser{Name: "box"})
 	for _, name := range c.others(leader.cfg.Name) {
-		c.f.isolate(name, true) // nothing is committed
+		c.f.isolate(name, true) // so that nothing can be committed
 	}
 	var mu sync.Mutex
 	codes := make(map[parley.Code]int)
@@ -122,8 +122,8 @@ func TestCanceledInTheQueue(t *testing.T) {
 	}
 }
 
-// A follower that has fallen behind the log gets a snapshot, and its watchers
-// look again.
+// A follower that lags behind the leader's compacted log gets a snapshot, and its watches then reread
+// their mailboxes.
 func TestSnapshotInstall(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) {
@@ -144,7 +144,7 @@ func TestSnapshotInstall(t *testing.T) {
 	for i := range snapshotThreshold + 1000 {
 		slots <- struct{}{}
 		leader.Start(ctx, parley.Request{Command: parley.CreateUser{Name: fmt.Sprint("u", i%1000)}}, func(_ parley.Result, err error) {
-			if err != nil && parley.CodeOf(err) != parley.CodeOverloaded { // after a stall; enough others remain
+			if err != nil && parley.CodeOf(err) != parley.CodeOverloaded { // a stall may refuse some commands, but enough remain
 				t.Error(err)
 			}
 			<-slots
@@ -155,7 +155,7 @@ func TestSnapshotInstall(t *testing.T) {
 		first, err := leader.store.Log().FirstIndex()
 		return err == nil && first > 1000
 	})
-	if err := leader.fsm.Checkpoint(deadline(t, patience)); err != nil { // which is the snapshot, with the last message
+	if err := leader.fsm.Checkpoint(deadline(t, patience)); err != nil { // this becomes the snapshot, and includes the last message
 		t.Fatal(err)
 	}
 	c.f.isolate(behind.cfg.Name, false)

@@ -85,7 +85,7 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// TestRecoverChangesNothing wants the data as it was if the recovery is not confirmed.
+// A recovery that is not confirmed leaves the data unchanged.
 func TestRecoverChangesNothing(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
@@ -116,7 +116,7 @@ func TestRecoverChangesNothing(t *testing.T) {
 	}
 }
 
-// TestReplacedNodeStops tells a node of a later generation.
+// A node stops when it learns that another node has data of a later generation.
 func TestReplacedNodeStops(t *testing.T) {
 	t.Parallel()
 	n := newCluster(t, 1, nil).leader()
@@ -131,7 +131,7 @@ func TestReplacedNodeStops(t *testing.T) {
 	}
 }
 
-// TestRestoreBackup begins a cluster with a backup, in an empty directory and in one with data.
+// TestRestoreBackup starts a cluster from a backup, in an empty directory and in one with data.
 func TestRestoreBackup(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)

@@ -8,8 +8,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// A member to which leadership could not be handed over is asked again in the same
-// term only when it has been sent entries since.
+// After a failed leadership transfer, the same successor is tried again in that term only once it has
+// caught up.
 func TestSuccessorAfterFailedTransfer(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)

@@ -9,7 +9,7 @@ import (
 func TestSlowDisk(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		took []time.Duration // of the flushes, again and again
+		took []time.Duration // the flush latencies, which are repeated in a loop
 		want bool
 	}{
 		{"fast", []time.Duration{2 * time.Millisecond}, false},
@@ -35,7 +35,7 @@ func (f *flushStats) set(average, lost time.Duration) {
 	f.average, f.excess = average, lost
 }
 
-// TestLeaderLeavesSlowDisk: leadership goes to each node with a faster disk once, and not back.
+// Leadership moves away from each node whose disk becomes slow, and does not flap back to it.
 func TestLeaderLeavesSlowDisk(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -43,7 +43,7 @@ func TestLeaderLeavesSlowDisk(t *testing.T) {
 	c.announced()
 	for _, n := range c.nodes {
 		n.flushes.set(time.Millisecond, 0)
-		n.flushes.recordTransfer(time.Time{}) // it may leave, unlike in other tests
+		n.flushes.recordTransfer(time.Time{}) // lift the cooldown that the test cluster sets to prevent transfers
 	}
 	led := make(map[*Node]bool)
 	for range 2 {
@@ -53,7 +53,7 @@ func TestLeaderLeavesSlowDisk(t *testing.T) {
 			old.flushes.set(4*time.Second, maxExcess)
 			return c.leader() != old
 		})
-		old.flushes.set(time.Millisecond, 0) // with less to do, its disk is fast
+		old.flushes.set(time.Millisecond, 0) // as a follower it has less to do, so its disk looks fast
 		if now := c.leader(); led[now] {
 			t.Fatalf("%s leads again", now.cfg.Name)
 		}

@@ -10,9 +10,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// A snapshot that comes late, when its successor has been installed and more has
-// been stored, changes nothing: Raft would empty the log, and forget what this
-// member has acknowledged.
+// A delayed snapshot that arrives after a newer one and further entries changes nothing. Left to itself,
+// Raft would empty the log and forget what this node has acknowledged.
 func TestLateSnapshot(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -53,7 +52,7 @@ func TestLateSnapshot(t *testing.T) {
 	if resp := send(); !resp.Success {
 		t.Error("the leader is not told that the snapshot is not needed, and sends it again for ever")
 	}
-	f.link.SetApplied(func() uint64 { return 0 }) // it was not applied yet when it arrived
+	f.link.SetApplied(func() uint64 { return 0 }) // bypass the link's check, as if the newer state had not been applied yet
 	if resp := send(); resp.Success {
 		t.Error("Raft went back to a snapshot")
 	}
@@ -67,7 +66,8 @@ func TestLateSnapshot(t *testing.T) {
 	c.sameDigest()
 }
 
-// A node that is started more often than its log grows truncates it all the same.
+// A node compacts its log at startup, so the log shrinks even if the node restarts too often for Raft
+// to do it.
 func TestTruncateAtStart(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)

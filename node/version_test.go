@@ -47,8 +47,8 @@ func TestNextVersion(t *testing.T) {
 	}
 }
 
-// A command of a version that the cluster does not have yet is refused before the log, with the
-// name of a node that has an older program.
+// A command that needs a newer version of the state is refused before it reaches the log. The error
+// names a node with an older binary.
 func TestNeedVersion(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
@@ -59,8 +59,8 @@ func TestNeedVersion(t *testing.T) {
 	}
 }
 
-// A program that is too old for the cluster stops, and says what to do.
-func TestTooOldProgram(t *testing.T) {
+// A binary that is too old for the cluster's state stops, and says what to do.
+func TestTooOldBinaryStops(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	n := c.leader()
@@ -70,5 +70,5 @@ func TestTooOldProgram(t *testing.T) {
 		t.Error(err)
 	}
 	delete(c.nodes, "n1")
-	_ = n.stop(deadline(t, patience)) // it says the same
+	_ = n.stop(deadline(t, patience)) // returns the same error
 }

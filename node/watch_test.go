@@ -10,8 +10,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// reader watches a mailbox, again from where it was when the watch ends with an
-// error that allows it, and checks that there is neither gap nor repetition.
+// reader watches a mailbox, and resumes from its position after each retryable error. It checks that no
+// message is skipped or repeated.
 func reader(ctx context.Context, t *testing.T, n *Node, user string, got chan<- parley.Message) {
 	var at parley.MessageID
 	last := uint64(0)
@@ -116,8 +116,8 @@ func TestWatchEndsWithTheNode(t *testing.T) {
 	}
 }
 
-// TestWatchOnLaggingFollower: a client can come with the ID of a message that this node has
-// not applied yet. The node catches up, instead of taking the ID for one of another cluster.
+// A client may resume a watch from a message that this node has not applied yet. The node must catch up,
+// and not mistake the ID for one from another cluster.
 func TestWatchOnLaggingFollower(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -143,7 +143,7 @@ func TestWatchOnLaggingFollower(t *testing.T) {
 	}
 }
 
-// TestWatchFromStart: a watch from the start shows no mail that was read elsewhere, also after its first page.
+// A watch from the beginning skips direct messages that were already acknowledged, also beyond its first page.
 func TestWatchFromStart(t *testing.T) {
 	t.Parallel()
 	n := newCluster(t, 1, nil).leader()
@@ -156,7 +156,7 @@ func TestWatchFromStart(t *testing.T) {
 		must(t, n, parley.Send{From: "ann", To: "#ops", Body: "room"})
 	}
 	must(t, n, parley.Send{From: "bob", To: "ann", Body: "read"})
-	must(t, n, parley.Ack{User: "ann", UpTo: 1 << 60}) // leaves the messages of rooms
+	must(t, n, parley.Ack{User: "ann", UpTo: 1 << 60}) // does not remove the messages of rooms
 	must(t, n, parley.Send{From: "ann", To: "bob", Body: "sent"})
 	must(t, n, parley.Send{From: "bob", To: "ann", Body: "unread"})
 	for m, err := range n.Watch(deadline(t, patience), "ann", 0) {
@@ -169,7 +169,7 @@ func TestWatchFromStart(t *testing.T) {
 	}
 }
 
-// TestMissingLeader: a node that is cut off says so after some seconds, and again, until it is back.
+// An isolated node reports after some seconds that it has no leader, and keeps doing so until it is back.
 func TestMissingLeader(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, hasty)

@@ -12,10 +12,10 @@ func TestMajorityTime(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for name, test := range map[string]struct {
 		voters []raft.ServerID
-		self   time.Duration                   // how far ahead the own clock is
-		others map[raft.ServerID]time.Duration // and those that are known
+		self   time.Duration                   // how far this server's clock is ahead
+		others map[raft.ServerID]time.Duration // how far the known clocks of other servers are ahead
 		want   time.Duration
-		none   bool // too few are known
+		none   bool // expect the zero time, because too few clocks are known
 	}{
 		"one voter":                  {[]raft.ServerID{"a"}, year, nil, year, false},
 		"two voters, one ahead":      {[]raft.ServerID{"a", "b"}, year, map[raft.ServerID]time.Duration{"b": 0}, 0, false},
@@ -37,7 +37,7 @@ func TestMajorityTime(t *testing.T) {
 				for id, ahead := range test.others {
 					c.learn(appendClock(nil, id, time.Now().Add(ahead).UnixNano()))
 				}
-				time.Sleep(time.Hour) // the others are away since
+				time.Sleep(time.Hour) // the other servers stay silent meanwhile
 				got := c.majority(test.voters)
 				if want := time.Now().Add(test.want); test.none != got.IsZero() || !test.none && !got.Equal(want) {
 					t.Errorf("%v, want %v (none: %v)", got, want, test.none)

@@ -19,7 +19,7 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// pair is two connected links; b answers what arrives with serve.
+// pair is two connected Transports. Requests that arrive at b are answered by the test's handler.
 type pair struct {
 	a, b   *Transport
 	ia, ib *raft.InmemTransport
@@ -75,7 +75,7 @@ func head() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: 3, ID: []byte("server-a"), Addr: []byte("a")}
 }
 
-// ok answers what Raft would.
+// ok answers any request with success, as a healthy Raft would.
 func ok(rpc raft.RPC) {
 	switch c := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
@@ -92,8 +92,7 @@ func ok(rpc raft.RPC) {
 	}
 }
 
-// Every kind of message reaches the server that it is for, with the header that
-// was sent, and no other.
+// Every kind of message reaches only the server ID that it is meant for, with its original header.
 func TestOnlyTheServerMeant(t *testing.T) {
 	var got atomic.Int64
 	p := newPair(t, func(rpc raft.RPC) {
@@ -162,7 +161,7 @@ func TestDamagedEntryIsRefused(t *testing.T) {
 	}
 	defer s.Close()
 	entry := &raft.Log{Index: 1, Term: 1, Data: []byte("a text")}
-	if err := s.Log().StoreLog(entry); err != nil { // gives it its checksum
+	if err := s.Log().StoreLog(entry); err != nil { // storing the entry adds its checksum
 		t.Fatal(err)
 	}
 	send := func(e raft.Log) error {
@@ -188,7 +187,7 @@ func TestDamagedEntryIsRefused(t *testing.T) {
 	}
 }
 
-func TestHeartbeatsTakeTheCommonWay(t *testing.T) {
+func TestHeartbeatHandlerIsIgnored(t *testing.T) {
 	p := newPair(t, ok)
 	p.a.SetHeartbeatHandler(func(raft.RPC) { t.Error("called") })
 	p.b.SetHeartbeatHandler(func(raft.RPC) { t.Error("called") })
@@ -240,8 +239,7 @@ func TestEntriesWaitForTheServer(t *testing.T) {
 	}
 }
 
-// A former leader's last message may have what it has got from its successor: that
-// is not taken from it.
+// A deposed leader may send entries that it has received from its successor. They are refused.
 func TestNewerThanItsLeader(t *testing.T) {
 	arrived := make(chan any, 4)
 	p := newPair(t, func(rpc raft.RPC) {
@@ -272,7 +270,7 @@ func TestNewerThanItsLeader(t *testing.T) {
 	}
 }
 
-// Entries whose answer does not come in time are sent again, for the same server.
+// Entries whose response times out are sent again, addressed to the same server ID.
 func TestAnswerTooLate(t *testing.T) {
 	t.Parallel()
 	var came atomic.Int64
@@ -290,8 +288,7 @@ func TestAnswerTooLate(t *testing.T) {
 	}
 }
 
-// While Raft is busy, heartbeats of the leader that it follows are answered, and
-// no others.
+// While Raft is busy, the Transport answers heartbeats itself, but only those of the current leader.
 func TestHeartbeatsWhileRaftIsBusy(t *testing.T) {
 	busy, release := make(chan struct{}), make(chan struct{})
 	var taken atomic.Int64
@@ -350,10 +347,10 @@ func TestInject(t *testing.T) {
 	}
 	stop := make(chan struct{})
 	close(stop)
-	p.a.Inject(&raft.TimeoutNowRequest{}, stop) // nobody takes it
+	p.a.Inject(&raft.TimeoutNowRequest{}, stop) // must return, although no Raft consumes the message
 }
 
-// Followers hear of no commit index that is not on this node's own disk.
+// The commit index that followers get never exceeds what the leader has on its own disk.
 func TestCommitIndexIsBounded(t *testing.T) {
 	got := make(chan uint64, 1)
 	p := newPair(t, func(rpc raft.RPC) {
@@ -375,9 +372,8 @@ func TestCommitIndexIsBounded(t *testing.T) {
 	}
 }
 
-// A vote that is refused is told, one that is granted is not; the candidate hears
-// of both.
-func TestRefusalIsTold(t *testing.T) {
+// OnRefusal is called for a refused vote, and not for a granted one. The candidate gets both responses.
+func TestRefusedVoteIsReported(t *testing.T) {
 	told := make(chan struct{}, 8)
 	grant := true
 	_, ia := raft.NewInmemTransportWithTimeout("a", wait.Timeout)
@@ -417,18 +413,18 @@ func TestRefusalIsTold(t *testing.T) {
 	}
 }
 
-// A program that cannot do the version of another server's state gets no entries and no votes, and
-// hears of the newer version.
+// A binary that does not support the version of another server's state gets no entries and no votes.
+// It learns of the newer version through OnNewer.
 func TestOldBinaryIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		name                      string
-		version, newest           uint64 // of the sender
+		version, newest           uint64 // the version of the sender's state, and the newest that it supports
 		versionThere, newestThere uint64
 		refused                   bool
-		newer                     uint64 // what the receiver hears of
+		newer                     uint64 // the version that the receiver's OnNewer should get
 	}{
 		{"the same", 1, 1, 1, 1, false, 0},
-		{"newer programs", 1, 2, 1, 1, false, 0},
+		{"newer binaries", 1, 2, 1, 1, false, 0},
 		{"the sender lags", 1, 2, 2, 2, false, 0},
 		{"the receiver lags", 2, 2, 1, 2, false, 0},
 		{"the sender is too old", 1, 1, 2, 2, true, 0},
@@ -457,14 +453,15 @@ func TestOldBinaryIsRefused(t *testing.T) {
 	}
 }
 
-// TestEntryBeforeIsCompared: a follower gets the checksum of the entry before the new ones. It refuses the
-// message if the entry differs from its own.
+// A follower gets the checksum of the entry that precedes the new ones. It refuses the request if its
+// own entry differs.
 func TestEntryBeforeIsCompared(t *testing.T) {
 	p := newPair(t, ok)
 	p.a.SetEntry(func(index uint64) store.EntryID { return store.EntryID{Index: index, Term: 2, Sum: 77} })
 	var got []store.EntryID
 	p.b.SetCheck(func(leader string, term uint64, e store.EntryID) error {
-		if got = append(got, e); leader != "a" || term != 3 {
+		got = append(got, e)
+		if leader != "a" || term != 3 {
 			t.Errorf("leader %s of term %d", leader, term)
 		}
 		if e.Index == 9 {
@@ -486,11 +483,11 @@ func TestEntryBeforeIsCompared(t *testing.T) {
 	}
 }
 
-// TestOldCopyIsReported: a follower whose log ends before what it had confirmed is reported once. An answer
-// from before the confirmation is not a reason.
+// A follower whose log ends before an entry that it had acknowledged is reported once. A delayed
+// response from before the acknowledgement does not count.
 func TestOldCopyIsReported(t *testing.T) {
 	answer := raft.AppendEntriesResponse{Term: 1, Success: true}
-	var during func() // called before the answer
+	var during func() // if set, runs while the next request is in flight
 	p := newPair(t, func(rpc raft.RPC) {
 		a := answer
 		if f := during; f != nil {

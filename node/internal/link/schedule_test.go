@@ -23,8 +23,8 @@ func (s *slowpoke) AppendEntries(id raft.ServerID, _ raft.ServerAddress, _ *raft
 
 const every = 80 * time.Millisecond
 
-// newPaced returns a link that paces heartbeats, and a function that sends one and
-// says how long after the beginning it left and how long all took.
+// newPaced returns a Transport with a heartbeat schedule, and a function that sends one heartbeat and
+// returns its timing.
 func newPaced(t *testing.T, inner *slowpoke) (*Transport, func(raft.ServerID) time.Duration) {
 	_, inner.InmemTransport = raft.NewInmemTransport("a")
 	c := config(inner, "server-a")
@@ -43,8 +43,8 @@ func newPaced(t *testing.T, inner *slowpoke) (*Transport, func(raft.ServerID) ti
 	}
 }
 
-// Heartbeats go out to all followers that answer at once at the same moments, none
-// later than HeartbeatEvery after the one before.
+// Followers that respond promptly all get their heartbeats at the same moments, at most
+// HeartbeatEvery apart.
 func TestHeartbeatsTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := &slowpoke{took: map[raft.ServerID]time.Duration{"b": time.Millisecond, "c": 2 * time.Millisecond}}
@@ -71,7 +71,7 @@ func TestHeartbeatsTogether(t *testing.T) {
 	})
 }
 
-// What is slow or gone gets its heartbeats when Raft sends them.
+// A slow or unreachable follower gets heartbeats as often as Raft sends them.
 func TestHeartbeatsToTheBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := &slowpoke{took: map[raft.ServerID]time.Duration{"b": 2 * promptLimit}}
@@ -90,8 +90,7 @@ func TestHeartbeatsToTheBusy(t *testing.T) {
 	})
 }
 
-// Heartbeats that ask whether a follower still follows do not wait, and nothing
-// waits any more once the link refuses.
+// The heartbeats of a leader check bypass the schedule, and after Refuse no heartbeat waits for it.
 func TestHeartbeatsThatDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		link, send := newPaced(t, &slowpoke{})

@@ -11,16 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A follower that has entries which were never committed gets a snapshot that ends
-// among them. The library then takes no entries any more, since it goes on to
-// compare with the last of those, which are gone if the log is monotonic and of
-// another term if not; the leader sends the snapshot again, and so on for ever
-// (hashicorp/raft #697). A restart ends that.
+// A follower with uncommitted entries gets a snapshot that ends among them. hashicorp/raft then
+// accepts no more entries, because it keeps comparing them with the last uncommitted one. That is
+// gone if the log is monotonic, and has another term if not. The leader resends the snapshot for
+// ever, until the follower restarts (hashicorp/raft #697).
 //
-// Here it cannot come to that: a leader keeps the last 10,240 entries at least, so
-// that more than so many would have to be uncommitted, and one that leads has four
-// of them under way at most. If the snapshot ends behind all that the follower has,
-// all is well.
+// This cannot happen in Parley. A leader keeps at least the last 10,240 entries, so more than that
+// would have to be uncommitted, but it has at most four in flight. A snapshot that ends beyond the
+// follower's whole log is no problem.
 func TestSnapshotAmongOldEntries(t *testing.T) {
 	t.Run("library", func(t *testing.T) {
 		memory := raft.NewInmemStore()
@@ -46,8 +44,8 @@ func TestSnapshotAmongOldEntries(t *testing.T) {
 	}
 }
 
-// The first entries after a snapshot come again, because the answer was lost. The
-// library alone does not find what they follow, and it needs the snapshot again.
+// The leader resends the first entries after a snapshot, because the response was lost. Without
+// Store.SetSnapshot, hashicorp/raft cannot find the entry before them, and needs the snapshot again.
 func TestEntriesAgainAfterSnapshot(t *testing.T) {
 	memory := raft.NewInmemStore()
 	f := startFollower(t, memory, memory, raft.NewInmemSnapshotStore())
@@ -59,7 +57,7 @@ func TestEntriesAgainAfterSnapshot(t *testing.T) {
 	log := s.Log()
 	snapshots := raft.NewInmemSnapshotStore()
 	f = startFollower(t, log, s.Stable(), snapshots)
-	s.SetSnapshot(5, 2) // what the state machine says when it has been restored
+	s.SetSnapshot(5, 2) // as the node does after it has restored a snapshot
 	if !f.install(3) || !f.append(2, 5, 2, 1) || !f.append(2, 5, 2, 2) {
 		t.Error("entries after the snapshot are not taken")
 	}
@@ -93,7 +91,7 @@ func TestEntriesAgainAfterSnapshot(t *testing.T) {
 	}
 }
 
-// follower is the library's, and leader the end of the test.
+// follower is a real hashicorp/raft follower, to which the test plays the leader.
 type follower struct {
 	t      *testing.T
 	raft   *raft.Raft
@@ -105,7 +103,7 @@ func startFollower(t *testing.T, log raft.LogStore, stable raft.StableStore, sna
 	t.Helper()
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger = "follower", hclog.NewNullLogger()
-	c.HeartbeatTimeout, c.ElectionTimeout = time.Hour, time.Hour // it stays one
+	c.HeartbeatTimeout, c.ElectionTimeout = time.Hour, time.Hour // so that it never campaigns
 	f := &follower{t: t}
 	var trans *raft.InmemTransport
 	f.addr, trans = raft.NewInmemTransportWithTimeout("", time.Minute)
@@ -123,7 +121,7 @@ func (f *follower) stop() { f.raft.Shutdown().Error() }
 
 var head = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("leader"), Addr: []byte("leader")}
 
-// append sends some entries and reports whether they are taken.
+// append sends n entries to the follower, and reports whether it accepts them.
 func (f *follower) append(term, after, afterTerm uint64, n int) bool {
 	f.t.Helper()
 	req := raft.AppendEntriesRequest{RPCHeader: head, Term: term, PrevLogEntry: after, PrevLogTerm: afterTerm}
@@ -137,9 +135,8 @@ func (f *follower) append(term, after, afterTerm uint64, n int) bool {
 	return resp.Success
 }
 
-// install sends some entries of a leader that is deposed, and a snapshot up to
-// entry 5 of the next one, three times if need be. It reports whether an entry is
-// taken after it.
+// install sends the follower old entries from a leader that is then deposed, followed by the next
+// leader's snapshot up to entry 5, up to three times. It reports whether the follower then accepts an entry.
 func (f *follower) install(old int) bool {
 	t := f.t
 	t.Helper()

@@ -13,7 +13,8 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// slowLeader opens the log of a leader that cannot write: appending is locked.
+// slowLeader opens a leader's log whose background writes are blocked until the test unlocks
+// log.appending.
 func slowLeader(t *testing.T) (s *Store, path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "log")
@@ -25,7 +26,8 @@ func slowLeader(t *testing.T) (s *Store, path string) {
 	return s, path
 }
 
-// running reports that f has not returned within a moment; ended waits for it.
+// start runs f in a goroutine. running reports whether f is still blocked after a moment, and ended
+// waits for it to return.
 func start(f func()) (running func() bool, ended func(*testing.T)) {
 	done := make(chan struct{})
 	go func() { defer close(done); f() }()
@@ -44,8 +46,8 @@ func start(f func()) (running func() bool, ended func(*testing.T)) {
 	return running, ended
 }
 
-// A leader's commands are not on disk when StoreLogs returns, and nobody hears of them
-// before they are.
+// On a leader, StoreLogs returns before commands are on disk. Until they are, they are neither applied
+// nor reported as committed.
 func TestLeaderSyncsLater(t *testing.T) {
 	s, path := slowLeader(t)
 	appendEntries(t, s, 11, 20)
@@ -94,7 +96,8 @@ func TestWhatWaitsForSync(t *testing.T) {
 				t.Error("it has not waited")
 			}
 			s.log.appending.Unlock()
-			if ended(t); err != nil {
+			ended(t)
+			if err != nil {
 				t.Fatal(err)
 			}
 			if last, _ := s.log.LastIndex(); last != c.last || s.Durable(last) != last {
@@ -120,7 +123,7 @@ func TestFollowerSyncsAtOnce(t *testing.T) {
 	}
 }
 
-// When the disk fails, nobody who waits for it continues.
+// When the disk fails, no goroutine that waits for it continues.
 func TestSyncFails(t *testing.T) {
 	fatal := make(chan error, 1)
 	s, err := Open(config(filepath.Join(t.TempDir(), "log"), true, func(err error) { fatal <- err }))
@@ -134,7 +137,7 @@ func TestSyncFails(t *testing.T) {
 	s.Attach()
 	s.SetLeads(func() bool { return true })
 	returned := false
-	_, ended := start(func() { // its goroutine ends
+	_, ended := start(func() { // the failure terminates this goroutine
 		if s.log.StoreLog(entry(1)) == nil {
 			s.log.waitSynced(1)
 		}

@@ -15,14 +15,14 @@ func TestReadUntilDamage(t *testing.T) {
 	good := image(t, s, dir)
 	for _, c := range []struct {
 		file    string
-		damaged uint64 // entry
-		last    uint64 // entry before the damage
+		damaged uint64 // the index of the entry to corrupt, or 0 for none
+		last    uint64 // the last entry that Read should return
 	}{
 		{stableFile, 0, 390},
 		{stableFile, 105, 104},
 		{stageFile, 355, 350}, // the whole batch is lost
 	} {
-		text := bytes.Repeat([]byte{byte(c.damaged)}, 100) // other entries have less of this byte
+		text := bytes.Repeat([]byte{byte(c.damaged)}, 100) // no other entry has this many copies of the byte
 		bad := good[c.file]
 		if c.damaged != 0 {
 			bad = bytes.ReplaceAll(bad, text, bytes.Repeat([]byte("x"), 100))

@@ -22,7 +22,7 @@ const stageFile = stableFile + ".stage"
 // files are the contents of a directory, by name.
 type files map[string][]byte
 
-// readFiles reads a directory, the bbolt file without its unused end.
+// readFiles reads all files in a directory. It omits the unused end of the bbolt file.
 func readFiles(t *testing.T, dir string) files {
 	t.Helper()
 	fs := make(files)
@@ -44,7 +44,7 @@ func readFiles(t *testing.T, dir string) files {
 
 func used(b []byte) int { return len(bytes.TrimRight(b, "\x00")) }
 
-// write makes a new directory of them.
+// write writes the files to a new temporary directory, and returns its path.
 func (fs files) write(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -62,8 +62,8 @@ func (fs files) with(name string, b []byte) files {
 	return changed
 }
 
-// stagedLog makes a log in a directory whose appends are staged, in batches of at
-// most 10 entries. It is not closed: what is on disk is what a kill leaves.
+// stagedLog creates a log with the entries from..to, appended in batches of at most 10. The store stays
+// open, so its directory looks as it would after a kill.
 func stagedLog(t *testing.T, from, to uint64) (s *Store, dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -86,7 +86,7 @@ func image(t *testing.T, s *Store, dir string) files {
 	return readFiles(t, dir)
 }
 
-// reopened opens a copy of files.
+// reopened opens a store on a copy of the files.
 func (fs files) reopened(t *testing.T) (*Store, error) {
 	t.Helper()
 	s, err := Open(config(filepath.Join(fs.write(t), stableFile), false, func(error) {}))
@@ -96,8 +96,8 @@ func (fs files) reopened(t *testing.T) (*Store, error) {
 	return s, err
 }
 
-// holds checks that files hold a log that ends at last, begins at first or before
-// it, and can continue.
+// holds checks that the files contain a log that begins at first or earlier, ends at last, and can be
+// appended to.
 func (fs files) holds(t *testing.T, first, last uint64) {
 	t.Helper()
 	s, err := fs.reopened(t)
@@ -106,7 +106,7 @@ func (fs files) holds(t *testing.T, first, last uint64) {
 	}
 	defer s.Close()
 	if f, _ := s.log.FirstIndex(); f < first {
-		first = f // deleted old entries may come back
+		first = f // compacted entries may reappear after a kill
 	}
 	ends(t, s, first, last)
 	appendEntries(t, s, last+1, last+5)
@@ -174,7 +174,8 @@ func TestKillWhileTruncating(t *testing.T) {
 	for truncated := false; !truncated; {
 		select {
 		case err := <-done:
-			if truncated = true; err != nil {
+			truncated = true
+			if err != nil {
 				t.Fatal(err)
 			}
 		default:
@@ -200,8 +201,8 @@ func TestKillWhileTruncating(t *testing.T) {
 	ends(t, again, 0, 0)
 }
 
-// After any operations in any order, and a kill at any time, the log is what it was. Only
-// deleted old entries may come back.
+// After random operations and a kill at any time, the log matches an in-memory model, except that
+// compacted entries may reappear.
 func TestStageAgainstModel(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
@@ -248,7 +249,7 @@ func TestStageAgainstModel(t *testing.T) {
 			dir = fs.write(t)
 			s = open(t, filepath.Join(dir, stableFile), false)
 			matches(t, s, model)
-			if f, _ := s.log.FirstIndex(); len(model) > 0 && f < first() { // for the next comparison
+			if f, _ := s.log.FirstIndex(); len(model) > 0 && f < first() { // delete reappeared entries before the next comparison
 				if err := s.log.DeleteRange(f, first()-1); err != nil {
 					t.Fatal(err)
 				}
@@ -258,12 +259,12 @@ func TestStageAgainstModel(t *testing.T) {
 	s.Close()
 }
 
-// same reports whether two entries are.
+// same reports whether two log entries are equal.
 func same(a, b *raft.Log) bool {
 	return a.Index == b.Index && a.Term == b.Term && a.Type == b.Type && bytes.Equal(a.Data, b.Data) && bytes.Equal(a.Extensions, b.Extensions)
 }
 
-// matches compares a log with what it should hold.
+// matches checks that the store's log has the entries of the model.
 func matches(t *testing.T, s *Store, model []*raft.Log) {
 	t.Helper()
 	last, _ := s.log.LastIndex()
@@ -317,7 +318,7 @@ func TestFlippedBytesInStage(t *testing.T) {
 	}
 }
 
-// Each bit of what was written counts, the last batch's too.
+// Corruption of any written byte of a segment is detected, even in the last batch.
 func TestEveryByteOfASegment(t *testing.T) {
 	s, dir := stagedLog(t, 1, 35)
 	b := image(t, s, dir)[stageFile]
@@ -331,7 +332,7 @@ func TestEveryByteOfASegment(t *testing.T) {
 	}
 }
 
-// torn is a file of which the last write is there in part: some sectors are.
+// torn simulates a torn write: it returns a file with a random subset of the new sectors.
 func torn(before, after []byte) []byte {
 	b := bytes.Clone(before)
 	for at := 0; at < len(b); at += sector {
@@ -342,14 +343,14 @@ func torn(before, after []byte) []byte {
 	return b
 }
 
-// A batch that was not finished before a power loss is ignored, and nothing else. What is
-// left of it must not get into the next batch, which may not be finished either.
+// A batch that a power loss has torn is ignored, and no other. Its leftover sectors must not become
+// part of the next batch, which may be torn as well.
 func TestTornStage(t *testing.T) {
 	t.Parallel()
 	for range 12 {
 		s, dir := stagedLog(t, 1, 30)
 		before := image(t, s, dir)
-		var others []*raft.Log // as long as those that will be there in the end
+		var others []*raft.Log // different entries of the same sizes as the final ones
 		for i := uint64(31); i <= 40; i++ {
 			e := entry(i)
 			e.Data = bytes.Repeat([]byte("x"), len(e.Data))
@@ -387,7 +388,7 @@ func TestMissingStage(t *testing.T) {
 	delete(without, stageFile)
 	unknown := maps.Clone(good)
 	delete(unknown, committedFile)
-	lost := bytes.Clone(b) // the first batch
+	lost := bytes.Clone(b) // the staging file with its first batch wiped out
 	clear(lost[:sector])
 	for what, bad := range map[string]files{
 		"committed missing": unknown, "committed damaged": good.with(committedFile, good[committedFile][1:]),
@@ -401,14 +402,14 @@ func TestMissingStage(t *testing.T) {
 	}
 }
 
-// What is both staged and in raft-boltdb must be the same, and they must join.
+// Entries in both the staging file and raft-boltdb must be equal, and there must be no gap between the two.
 func TestOverlap(t *testing.T) {
 	other := func(i uint64) *raft.Log { e := entry(i); e.Data = append(e.Data, 'x'); return e }
 	for _, c := range []struct {
 		name     string
-		from, to uint64 // in raft-boltdb; staged are 20 to 40
+		from, to uint64 // the entries in raft-boltdb; the staging file has 20 to 40
 		entry    func(uint64) *raft.Log
-		first    uint64 // 0: damaged
+		first    uint64 // the expected first index, or 0 to expect ErrDamaged
 	}{
 		{"nothing", 1, 0, entry, 20},
 		{"joins", 5, 19, entry, 5},
@@ -466,8 +467,7 @@ func TestAppendsWaitForSpace(t *testing.T) {
 	ends(t, s, 1, 400)
 }
 
-// TestKilledWhileEmptied: a node starts again after a kill while it deletes its log, because the leader has sent a
-// snapshot.
+// A node can start again after it was killed while deleting its log for an installed snapshot.
 func TestKilledWhileEmptied(t *testing.T) {
 	s, dir := stagedLog(t, 1, deleteChunk+100)
 	if err := s.log.unstage(); err != nil {
@@ -488,8 +488,8 @@ func TestKilledWhileEmptied(t *testing.T) {
 	}
 }
 
-// TestWrongPageNumber: a page number may lead to an older version of the log, or to a part of it. Each wrong
-// number is noticed, or the log is what it was.
+// A corrupted page number in bbolt's file may point to an older version of the log, or to a part of it.
+// Each such corruption is either detected or leaves the log intact.
 func TestWrongPageNumber(t *testing.T) {
 	t.Parallel()
 	s, dir := stagedLog(t, 1, 150)

@@ -72,7 +72,7 @@ func ends(t *testing.T, s *Store, first, last uint64) {
 	}
 }
 
-// persist votes and sets the term the way Raft does.
+// vote stores a term and a vote in the same steps as Raft does.
 func vote(t *testing.T, s *Store, term uint64, cand string) {
 	t.Helper()
 	err := errors.Join(s.stable.SetUint64([]byte(keyTerm), term), s.stable.SetUint64([]byte(keyVoteTerm), term), s.stable.Set([]byte(keyVoteCand), []byte(cand)))
@@ -92,10 +92,10 @@ func TestLogAndVoteAreKept(t *testing.T) {
 	}
 	vote(t, s, 40, "n1")
 	appendEntries(t, s, 1, 3000)
-	if err := s.log.DeleteRange(1, 1300); err != nil { // three transactions
+	if err := s.log.DeleteRange(1, 1300); err != nil { // takes three transactions
 		t.Fatal(err)
 	}
-	if err := s.log.DeleteRange(2001, 3000); err != nil { // two, from the other end
+	if err := s.log.DeleteRange(2001, 3000); err != nil { // takes two transactions, from the newest end
 		t.Fatal(err)
 	}
 	appendEntries(t, s, 2001, 2010)
@@ -123,7 +123,7 @@ func TestLogAndVoteAreKept(t *testing.T) {
 	ends(t, s, 9000, 9001)
 }
 
-// A crash between the two halves of a vote leaves the former vote, whole.
+// A crash between storing a vote's term and its candidate leaves the previous vote intact.
 func TestVoteIsOneTransaction(t *testing.T) {
 	path := filepath.Join(t.TempDir(), stableFile)
 	s := open(t, path, true)
@@ -131,7 +131,7 @@ func TestVoteIsOneTransaction(t *testing.T) {
 	if err := s.stable.SetUint64([]byte(keyVoteTerm), 5); err != nil {
 		t.Fatal(err)
 	}
-	s.Close() // the candidate never comes
+	s.Close() // crash before the candidate is stored
 	s = open(t, path, false)
 	defer s.Close()
 	term, _ := s.stable.GetUint64([]byte(keyVoteTerm))
@@ -280,8 +280,8 @@ func TestFlippedBytes(t *testing.T) {
 	t.Logf("%d caught in %d bytes", caught, len(good))
 }
 
-// raft-boltdb would make a new bucket for one whose name has changed, and a vote
-// under another name would be forgotten.
+// A corrupted bucket or key name is detected. Otherwise raft-boltdb would create an empty bucket, or
+// Raft would forget its vote.
 func TestRenamedValues(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := open(t, path, true)
@@ -311,7 +311,7 @@ func TestTruncatedFile(t *testing.T) {
 	appendEntries(t, s, 1, 500)
 	unstaged(t, s)
 	s.Close()
-	if err := os.Truncate(path, 20<<10); err != nil { // a fraction of what is in use
+	if err := os.Truncate(path, 20<<10); err != nil { // far less than the file's used size
 		t.Fatal(err)
 	}
 	if s, err := Open(config(path, false, func(error) {})); err == nil {
