@@ -37,7 +37,7 @@ func TestOneLineForEachEvent(t *testing.T) {
 
 		c.Crash(leader, false)
 		c.Crash(other, false)
-		expect("the majority is lost", leader+" is gone (process exited)", other+" is gone (process ended)",
+		expect("the majority is lost", leader+" is gone (process exited)", other+" is gone (process exited)",
 			"nobody can read or write here, because this node finds no leader")
 		start(leader, other)
 		time.Sleep(5 * time.Second)
