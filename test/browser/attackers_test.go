@@ -30,12 +30,12 @@ func testAttackers(t *testing.T, browser context.Context, c *local.Cluster) {
 		w.Header().Set("Content-Type", "text/html")
 	}))
 	t.Cleanup(site.Close)
-	stranger := open(t, browser, strings.TrimPrefix(site.URL, "http://"))
-	read, err := chromedp.Run(stranger.Ctx, chromedp.Evaluate[[]string](fmt.Sprintf(attackPage, c.Nodes()[0].Client), chromedp.EvalAwaitPromise))
+	attacker := open(t, browser, strings.TrimPrefix(site.URL, "http://"))
+	read, err := chromedp.Run(attacker.Ctx, chromedp.Evaluate[[]string](fmt.Sprintf(attackPage, c.Nodes()[0].Client), chromedp.EvalAwaitPromise))
 	if err != nil || len(read) > 0 {
 		t.Errorf("another site can read %q, %v", read, err)
 	}
-	frames, err := chromedp.Call(stranger.Ctx, page.GetFrameTree, cdp.Empty{})
+	frames, err := chromedp.Call(attacker.Ctx, page.GetFrameTree, cdp.Empty{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,11 +63,11 @@ func testAttackers(t *testing.T, browser context.Context, c *local.Cluster) {
 	reader.wantMessages(texts...)
 	faults, err := chromedp.Run(reader.Ctx, chromedp.Evaluate[[]string](findFaults))
 	if err != nil || len(faults) > 0 {
-		t.Errorf("texts of strangers spoil the page: %q, %v", faults, err)
+		t.Errorf("texts of attackers spoil the page: %q, %v", faults, err)
 	}
 	markup, err := chromedp.Run(reader.Ctx, chromedp.Evaluate[int](`document.querySelectorAll('.text :is(a, img, script)').length + (document.title === 'broken')`))
 	if err != nil || markup > 0 {
-		t.Errorf("texts of strangers became %d elements, %v", markup, err)
+		t.Errorf("texts of attackers became %d elements, %v", markup, err)
 	}
 }
 

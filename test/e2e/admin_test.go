@@ -112,8 +112,9 @@ func TestAdmin(t *testing.T) {
 	// A removal that would cost the majority is refused. Removing the dead node works.
 	harness.WantAdminRefused(t, first, rest[1].Name, "member", "remove", drained.Name)
 	harness.MustAdmin(t, first, "member", "remove", rest[1].Name)
-	if out := harness.MustAdmin(t, first, "member", "list"); strings.Contains(out, "\n"+rest[1].Name+" ") || !strings.Contains(out, "\n"+drained.Name+" ") {
-		t.Errorf("members after the removal of %s:\n%s", rest[1].Name, out)
+	members := harness.MustAdmin(t, first, "member", "list")
+	if strings.Contains(members, "\n"+rest[1].Name+" ") || !strings.Contains(members, "\n"+drained.Name+" ") {
+		t.Errorf("members after the removal of %s:\n%s", rest[1].Name, members)
 	}
 	if err := drained.Restart(); err != nil {
 		t.Fatal(err)
@@ -177,10 +178,10 @@ func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
 	addr := fmt.Sprintf("127.0.0.1:%d", port)
 	c := harness.StartCluster(t, 1, "--admin-listen", addr)
 	n := c.Nodes()[0]
-	stranger := t.TempDir()
+	attacker := t.TempDir()
 	for _, args := range [][]string{
 		{"certs", "client", "ann", "--admin", "--dir", c.Certs()}, {"certs", "client", "bot", "--dir", c.Certs()},
-		{"certs", "init", "--dir", stranger}, {"certs", "client", "ann", "--admin", "--dir", stranger},
+		{"certs", "init", "--dir", attacker}, {"certs", "client", "ann", "--admin", "--dir", attacker},
 	} {
 		if status, out, errs := harness.RunParley(t, args...); status != 0 {
 			t.Fatalf("%v: %s%s", args, out, errs)
@@ -191,11 +192,11 @@ func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own, err := os.ReadFile(filepath.Join(stranger, "ca.pem"))
+	own, err := os.ReadFile(filepath.Join(attacker, "ca.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(stranger, "ca.pem"), append(ca, own...), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(attacker, "ca.pem"), append(ca, own...), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	as := func(dir, name string) int {
@@ -208,7 +209,7 @@ func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
 		t.Error("an administrator is refused")
 	}
 	for what, status := range map[string]int{
-		"a client": as(c.Certs(), "bot"), "a node": as(c.Certs(), n.Name), "another cluster's administrator": as(stranger, "ann"),
+		"a client": as(c.Certs(), "bot"), "a node": as(c.Certs(), n.Name), "another cluster's administrator": as(attacker, "ann"),
 	} {
 		if status == 0 {
 			t.Errorf("%s may administer the cluster", what)

@@ -16,7 +16,7 @@ import (
 // TestAlertmanager has the real Alertmanager post alerts into a room through its Slack receiver. No
 // alert may be lost when the leader dies, or the node in the webhook's URL.
 func TestAlertmanager(t *testing.T) {
-	program, err := exec.LookPath("prometheus-alertmanager")
+	binary, err := exec.LookPath("prometheus-alertmanager")
 	if err != nil {
 		t.Skip("Alertmanager is not installed: apt-get install prometheus-alertmanager")
 	}
@@ -53,7 +53,8 @@ receivers:
 	}
 	address := fmt.Sprint("127.0.0.1:", port)
 	log := &strings.Builder{}
-	cmd := exec.Command(program, "--config.file", "config.yml", "--storage.path", "data", "--web.listen-address", address, "--cluster.listen-address=")
+	cmd := exec.Command(binary, "--config.file", "config.yml", "--storage.path", "data",
+		"--web.listen-address", address, "--cluster.listen-address=")
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, log, log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -68,7 +69,8 @@ receivers:
 	raise := func(alert string) {
 		t.Helper()
 		harness.Eventually(t, func() error { // retry until Alertmanager has started
-			r, err := http.Post("http://"+address+"/api/v2/alerts", "application/json", strings.NewReader(`[{"labels":{"alertname":"`+alert+`"}}]`))
+			body := `[{"labels":{"alertname":"` + alert + `"}}]`
+			r, err := http.Post("http://"+address+"/api/v2/alerts", "application/json", strings.NewReader(body))
 			if err == nil {
 				r.Body.Close()
 				if r.StatusCode != http.StatusOK {

@@ -28,7 +28,8 @@ func TestBackupCommands(t *testing.T) {
 	}
 	edit := func(seq uint64) parley.Request {
 		re := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: first.String()})
-		return parley.Request{Session: session.Session, Seq: seq, Command: parley.Send{From: "ann", To: "#ops", Body: fmt.Sprint(seq), Attributes: re}}
+		send := parley.Send{From: "ann", To: "#ops", Body: fmt.Sprint(seq), Attributes: re}
+		return parley.Request{Session: session.Session, Seq: seq, Command: send}
 	}
 	for _, seq := range []uint64{1, 2, 1} {
 		harness.Eventually(t, func() error { _, err := parley.Do(t.Context(), editor, edit(seq)); return err })

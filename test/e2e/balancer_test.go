@@ -169,7 +169,8 @@ func (b *balancer) call(method, request string, header ...string) *http.Response
 // TestBalancer runs the settings for HAProxy and nginx in docs/operations.md.
 func TestBalancer(t *testing.T) {
 	t.Parallel()
-	cfg := local.Config{Binary: harness.Binary, Dir: t.TempDir(), IRC: true, Args: append(append(harness.SlowElectionFlags(), harness.LongTimeoutFlags()...),
+	args := append(harness.SlowElectionFlags(), harness.LongTimeoutFlags()...)
+	cfg := local.Config{Binary: harness.Binary, Dir: t.TempDir(), IRC: true, Args: append(args,
 		"--client-plaintext=false", "--trusted-proxies", "127.0.0.1/32", "--web-origin", "https://chat.example.org",
 		"--idle-timeout", (90 * time.Second / speedup).String(),
 	)}
@@ -249,14 +250,19 @@ func (b *balancer) checkFiles(s *parley.Session, user string) {
 	path := page.Send(200, "", user, page.Upload("", content))
 	page.Want(200, content, path, "")
 
-	program := harness.NewClientWith(b.T, client.Config{Servers: []string{b.clients}, TLS: b.tls, Credentials: client.Static(parley.Credentials{User: user})})
-	f, err := program.Upload(b.Context(), "x.txt", []byte(content))
+	sender := harness.NewClientWith(b.T, client.Config{
+		Servers:     []string{b.clients},
+		TLS:         b.tls,
+		Credentials: client.Static(parley.Credentials{User: user}),
+	})
+	f, err := sender.Upload(b.Context(), "x.txt", []byte(content))
 	if err != nil {
 		b.Fatal(err)
 	}
-	sent := harness.MustDo(b.T, s, parley.Send{From: user, To: user, Attributes: parley.MakeAttributes(map[string]string{parley.AttrFile: f.ID.String()})})
+	attributes := parley.MakeAttributes(map[string]string{parley.AttrFile: f.ID.String()})
+	sent := harness.MustDo(b.T, s, parley.Send{From: user, To: user, Attributes: attributes})
 	var got strings.Builder
-	if err := program.Download(b.Context(), user, sent.Message, &got); err != nil || got.String() != content {
+	if err := sender.Download(b.Context(), user, sent.Message, &got); err != nil || got.String() != content {
 		b.Errorf("the download has %d of %d bytes: %v", got.Len(), len(content), err)
 	}
 }

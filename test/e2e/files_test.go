@@ -24,11 +24,12 @@ func TestFiles(t *testing.T) {
 	t.Cleanup(c.Close)
 	n, setup := c.Nodes()[0], harness.NewClient(t, c.Servers()...).Session()
 	harness.MustDo(t, setup, parley.CreateUser{Name: "ann", Password: harness.Password})
-	harness.MustDo(t, setup, parley.CreateUser{Name: "stranger"})
-	own := harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: client.Static(parley.Credentials{User: "ann", Password: harness.Password})})
+	harness.MustDo(t, setup, parley.CreateUser{Name: "attacker"})
+	login := client.Static(parley.Credentials{User: "ann", Password: harness.Password})
+	own := harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: login})
 	harness.MustDo(t, own.Session(), parley.CreateRoom{Name: "#ops"})
 	ann := harness.NewFileClient(t, client.Config{}, n, "ann:"+harness.Password)
-	harness.CheckFileSecurity(ann, ann.As("stranger:"), "#ops")
+	harness.CheckFileSecurity(ann, ann.As("attacker:"), "#ops")
 
 	// Tokens have their scopes.
 	token := func(scope parley.Scope, room string) harness.FileClient {
@@ -38,7 +39,7 @@ func TestFiles(t *testing.T) {
 		return ann.As(string(text))
 	}
 	id, reader, hook := ann.Upload("", "0123456789"), token(parley.ScopeRead, "#ops"), token(parley.ScopeSend, "#ops")
-	inRoom, direct := ann.Send(200, "", "#ops", id), ann.Send(200, "", "stranger", id)
+	inRoom, direct := ann.Send(200, "", "#ops", id), ann.Send(200, "", "attacker", id)
 	reader.Want(206, "789", inRoom, "", "Range", "bytes=7-")
 	reader.Want(404, "NO_SUCH_FILE", direct, "")
 	reader.Want(403, "", "/files", "x")
@@ -74,10 +75,10 @@ func TestFiles(t *testing.T) {
 			}
 		}
 	}
-	fmt.Fprint(nc, "CAP REQ echo-message\r\nNICK stranger\r\nUSER x 0 * :x\r\nCAP END\r\n")
+	fmt.Fprint(nc, "CAP REQ echo-message\r\nNICK attacker\r\nUSER x 0 * :x\r\nCAP END\r\n")
 	hear("soju.im/FILEHOST=" + ann.URL + "/files ")
 	hear("[file graph.png, 10 B] " + ann.URL + "/#@ann" + direct[len(direct)-14:])
-	h, _ := ann.As("stranger:").Want(201, "", "/files", "x", "Content-Disposition", `attachment; filename="x.txt"`)
+	h, _ := ann.As("attacker:").Want(201, "", "/files", "x", "Content-Disposition", `attachment; filename="x.txt"`)
 	fmt.Fprintf(nc, "JOIN #ops\r\nPRIVMSG #ops :see %s%s\r\n", ann.URL, h.Get("Location"))
 	hear("#ops :see [file x.txt, 1 B] " + ann.URL + "/#ops/")
 

@@ -26,13 +26,14 @@ func TestLoginsSurviveFailover(t *testing.T) {
 	for i := range sessions {
 		who := parley.Credentials{User: fmt.Sprintf("user%d", i), Password: "correct horse battery"}
 		harness.MustDo(t, setup, parley.CreateUser{Name: who.User, Password: who.Password})
-		sessions[i] = harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: func(context.Context) (parley.Credentials, error) {
+		login := func(context.Context) (parley.Credentials, error) {
 			who := who
 			if crashed.Load() {
 				who.Password = "forgotten"
 			}
 			return who, nil
-		}}).Session()
+		}
+		sessions[i] = harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: login}).Session()
 	}
 	send := func() {
 		t.Helper()

@@ -34,7 +34,8 @@ func TestOneNodeLeftOfThree(t *testing.T) {
 		t.Errorf("client library: got %v, want no quorum", err)
 	}
 	classic.ask("error", "send", "ann", "refused")
-	status, stdout, stderr := harness.RunParley(t, "send", "ann", "hello", "--servers", strings.Join(c.Servers(), ","), "--timeout", deadline.String())
+	status, stdout, stderr := harness.RunParley(t, "send", "ann", "hello",
+		"--servers", strings.Join(c.Servers(), ","), "--timeout", deadline.String())
 	if status != 3 || !strings.Contains(stderr, "no quorum") || stdout != "" {
 		t.Errorf("parley send: status %d, stdout %q, stderr %q; want status 3 and a word about the quorum", status, stdout, stderr)
 	}

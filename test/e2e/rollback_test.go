@@ -48,7 +48,8 @@ func TestRolledBackNodeIsReported(t *testing.T) {
 		l := harness.Leader(t, c)
 		metrics, err := l.Get(t.Context(), "/metrics")
 		_, _, warnings := harness.RunAdmin(t, l, "admin", "status")
-		if err != nil || !strings.Contains(metrics, `parley_node_old_copies_total{peer="n2"} 1`) || !strings.Contains(warnings, "n2 runs with an old copy of its data") {
+		if err != nil || !strings.Contains(metrics, `parley_node_old_copies_total{peer="n2"} 1`) ||
+			!strings.Contains(warnings, "n2 runs with an old copy of its data") {
 			return fmt.Errorf("%v\n%s", err, warnings)
 		}
 		return nil

@@ -35,7 +35,8 @@ func TestSearchSpeed(t *testing.T) {
 		t.Skip("needs minutes and 5 GB of disk: make bench-search")
 	}
 	dir := t.TempDir()
-	c, err := local.Run(t.Context(), local.Config{Binary: harness.Binary, Dir: dir, Args: append(harness.SlowElectionFlags(), "--max-mail", "100GiB")})
+	args := append(harness.SlowElectionFlags(), "--max-mail", "100GiB")
+	c, err := local.Run(t.Context(), local.Config{Binary: harness.Binary, Dir: dir, Args: args})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +116,8 @@ func fillRooms(t *testing.T, s *parley.Session, n int) {
 	for room := range searchRooms {
 		harness.MustDo(t, s, parley.CreateRoom{Name: fmt.Sprint("#room-", room), By: "ann"})
 	}
-	words := strings.Fields("The database answers again after deploy of orders-api on web-17.example.org, Priya checks why disk 3 is full: timeout INC-4711 10.0.3.12")
+	words := strings.Fields("The database answers again after deploy of orders-api on web-17.example.org, " +
+		"Priya checks why disk 3 is full: timeout INC-4711 10.0.3.12")
 	var sent sync.WaitGroup
 	for i := range n {
 		var body []byte
@@ -126,7 +128,8 @@ func fillRooms(t *testing.T, s *parley.Session, n int) {
 			body = append(body, "Timeouts at DB-2"...)
 		}
 		sent.Add(1)
-		s.Start(t.Context(), parley.Send{From: "ann", To: fmt.Sprint("#room-", rand.N(searchRooms)), Body: string(body)}, func(r parley.Result, err error) {
+		send := parley.Send{From: "ann", To: fmt.Sprint("#room-", rand.N(searchRooms)), Body: string(body)}
+		s.Start(t.Context(), send, func(r parley.Result, err error) {
 			defer sent.Done()
 			if (err != nil || r.Err() != nil) && !t.Failed() {
 				t.Errorf("message %d: %v, %v", i, r.Err(), err)

@@ -178,7 +178,9 @@ func TestPeerPortUnderLoad(t *testing.T) {
 		plain += bytes.Count(seen, []byte(markedBody))
 		seen = capt.bytes[port(n.Peer)].Bytes()
 		total += len(seen)
-		for _, clear := range []string{markedBody, markedName, "parley-peer", "RPCHeader", "PrevLogEntry", "LeaderCommitIndex", "Entries", "Parley CA"} {
+		for _, clear := range []string{
+			markedBody, markedName, "parley-peer", "RPCHeader", "PrevLogEntry", "LeaderCommitIndex", "Entries", "Parley CA",
+		} {
 			if i := bytes.Index(seen, []byte(clear)); i >= 0 {
 				t.Errorf("%q crosses the peer port of %s in clear text: %q", clear, n.Name, seen[max(0, i-40):min(len(seen), i+80)])
 			}

@@ -17,9 +17,9 @@ import (
 
 const (
 	// attackerRoom has long messages with many lines.
-	attackerRoom = "#strangers-lines"
+	attackerRoom = "#attackers-lines"
 	// anonymousAttacker is a user without a password, who is in that room.
-	anonymousAttacker = "stranger"
+	anonymousAttacker = "attacker"
 )
 
 // askForHistory starts a History call whose response has the maximum size.

@@ -33,23 +33,23 @@ func registerIRC(a *attacker) {
 
 // floodIRC sends to a room and to a user, as fast as the node reads.
 func floodIRC(a *attacker) {
-	a.asIRC("JOIN #strangers\r\n")
-	block := []byte(strings.Repeat("PRIVMSG #strangers,guessed :"+strings.Repeat("x", 400)+"\r\n", 16))
+	a.asIRC("JOIN #attackers\r\n")
+	block := []byte(strings.Repeat("PRIVMSG #attackers,guessed :"+strings.Repeat("x", 400)+"\r\n", 16))
 	a.repeat(func() []byte { return block })
 }
 
 // comeAndGoIRC joins and leaves rooms that others are in.
 func comeAndGoIRC(a *attacker) {
 	a.asIRC("")
-	block := []byte(strings.Repeat(fmt.Sprintf("JOIN #strangers,#s%d\r\nPART #strangers\r\nMODE #s%d +i\r\n", a.n, a.n), 8))
+	block := []byte(strings.Repeat(fmt.Sprintf("JOIN #attackers,#s%d\r\nPART #attackers\r\nMODE #s%d +i\r\n", a.n, a.n), 8))
 	a.repeat(func() []byte { return block })
 }
 
 // deafIRC sends commands with long responses, and reads none.
 func deafIRC(a *attacker) {
 	a.tcp.SetReadBuffer(4 << 10)
-	a.asIRC("JOIN #strangers\r\n")
-	block := []byte(strings.Repeat("LIST\r\nWHO *\r\nCHATHISTORY LATEST #strangers * 256\r\nNAMES #strangers\r\n", 8))
+	a.asIRC("JOIN #attackers\r\n")
+	block := []byte(strings.Repeat("LIST\r\nWHO *\r\nCHATHISTORY LATEST #attackers * 256\r\nNAMES #attackers\r\n", 8))
 	for err := error(nil); err == nil; {
 		_, err = a.Write(block)
 	}

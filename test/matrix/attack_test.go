@@ -46,7 +46,7 @@ type attack struct {
 // value is an attack, as JSON.
 const attackEnv = "PARLEY_TEST_ATTACK"
 
-// attackerUsers is how many users the attackers have registered: stranger0, stranger1 and so on.
+// attackerUsers is how many users the attackers have registered: attacker0, attacker1 and so on.
 const attackerUsers = 8
 
 // attacks has the functions of each attack, by its name. A function abuses one connection, and is
@@ -80,7 +80,7 @@ type attacker struct {
 }
 
 // user returns the name of one of the attackers' registered users.
-func (a *attacker) user() string { return fmt.Sprint("stranger", a.n%attackerUsers) }
+func (a *attacker) user() string { return fmt.Sprint("attacker", a.n%attackerUsers) }
 
 // name returns a user name that is unique to this connection.
 func (a *attacker) name() string { return fmt.Sprintf("spam-%d-%d-%d", os.Getpid(), a.n, a.try) }
@@ -217,7 +217,8 @@ func deafClassic(a *attacker) {
 func guessClassic(a *attacker) {
 	answer := make([]byte, wire.ClassicFrame)
 	for i := 0; ; i++ {
-		if _, err := a.Write(wire.AppendClassic(nil, "connect", fmt.Sprintf("guessed,guess %d %d %d", a.n, a.try, i))); err != nil || a.n%2 == 0 {
+		guess := fmt.Sprintf("guessed,guess %d %d %d", a.n, a.try, i)
+		if _, err := a.Write(wire.AppendClassic(nil, "connect", guess)); err != nil || a.n%2 == 0 {
 			return
 		}
 		if _, err := io.ReadFull(a, answer); err != nil {
@@ -337,7 +338,7 @@ func flood(c *mux.Conn, from string, to func(n int) string) {
 
 // floodMail sends long messages to the attackers' own mailboxes.
 func floodMail(a *attacker) {
-	flood(a.asUser(), "", func(n int) string { return fmt.Sprint("stranger", n%attackerUsers) })
+	flood(a.asUser(), "", func(n int) string { return fmt.Sprint("attacker", n%attackerUsers) })
 }
 
 // deafFramed watches a flooded mailbox many times and reads nothing.
@@ -366,7 +367,8 @@ func listNames(a *attacker) {
 	for range 16 {
 		pages.Go(func() {
 			for {
-				if _, err := c.Get(context.Background(), parley.Users{Pattern: "(.*)(.*)(.*)(.*)(.*)z?[a-z0-9]{0,500}$"}); parley.CodeOf(err) == parley.CodeInterrupted {
+				_, err := c.Get(context.Background(), parley.Users{Pattern: "(.*)(.*)(.*)(.*)(.*)z?[a-z0-9]{0,500}$"})
+				if parley.CodeOf(err) == parley.CodeInterrupted {
 					return
 				}
 			}
@@ -571,8 +573,8 @@ func registerRPC(a *attacker) {
 // formatPost returns an HTTP request for a method of the JSON API. Its Content-Length announces
 // missing more bytes than body has.
 func formatPost(method, login, body string, missing int) []byte {
-	b := fmt.Appendf(nil, "POST /parley.v1.ChatService/%s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n",
-		method, len(body)+missing)
+	b := fmt.Appendf(nil, "POST /parley.v1.ChatService/%s HTTP/1.1\r\nHost: localhost\r\n"+
+		"Content-Type: application/json\r\nContent-Length: %d\r\n", method, len(body)+missing)
 	if login != "" {
 		b = fmt.Appendf(b, "Authorization: Basic %s\r\n", base64.StdEncoding.EncodeToString([]byte(login)))
 	}

@@ -93,7 +93,7 @@ func needBinary(name string) requirement {
 func TestMatrix(t *testing.T) {
 	if *scenarioFlag == "list" {
 		for _, r := range allScenarios() {
-			fmt.Printf("%s: %s\n\tpasses if: %s\n", r.name, r.fault, cmp.Or(r.expect, "no promise is broken"))
+			fmt.Printf("%s: %s\n\tpasses if: %s\n", r.name, r.fault, cmp.Or(r.expect, "no invariant is violated"))
 		}
 		return
 	}
@@ -251,7 +251,8 @@ func (s *summary) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d scenarios, %d completed runs, %d faults, %d terms; mail: %d sent, %d acknowledged and checked, %d delivered\n",
 		len(s.scenarios), s.runs, sumOf(s.faults), s.terms, s.delivery.Sent, s.delivery.Acknowledged, s.delivery.Delivered)
-	fmt.Fprintf(&b, "%d operations judged for linearizability in %d parts; states compared at %d places in the log\nfaults:", s.operations, s.parts, s.compared)
+	fmt.Fprintf(&b, "%d operations checked for linearizability in %d parts; states compared at %d log indexes\nfaults:",
+		s.operations, s.parts, s.compared)
 	for _, k := range slices.Sorted(maps.Keys(s.faults)) {
 		fmt.Fprintf(&b, " %s %d,", k, s.faults[k])
 	}

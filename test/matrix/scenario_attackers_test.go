@@ -37,13 +37,18 @@ import (
 // attackerScenarios returns the scenarios in which hostile clients try to deny service to others.
 func attackerScenarios() []scenario {
 	return []scenario{{
-		name: "attackers", fault: "strangers attack a cluster in the ways of `test/matrix/attack_*_test.go`: first in each one that once harmed a cluster, then in all of these at the same time, and then in all ways that the protocols offer, with 2,000 connections from 100 addresses, when the cluster requires logins",
-		expect: "a user who stays, one who logs in for each message, and one whose password is guessed can always send; an administrator's commands work; no node has ever had more than 500 MiB",
-		needs:  []requirement{needProc, needDescriptors(4096)}, run: runAttackers,
+		name: "attackers",
+		fault: "the attacks of `test/matrix/attack_*_test.go`: first each one that once harmed a cluster, then all " +
+			"of these at once, and then, with logins required, the abuse of all protocols on 2,000 connections " +
+			"from 100 addresses",
+		expect: "a user who stays connected, one who logs in for each message, and one whose password is being " +
+			"guessed can always send; an administrator's commands work; no node ever uses more than 500 MiB",
+		needs: []requirement{needProc, needDescriptors(4096)},
+		run:   runAttackers,
 	}}
 }
 
-const attackerPassword = "a password of strangers"
+const attackerPassword = "a password of attackers"
 
 // attackPlan is an attack on all nodes.
 type attackPlan struct {
@@ -340,11 +345,11 @@ func (e *env) prepareAttacks() {
 		harness.MustDo(e.T, setup, parley.CreateUser{Name: name, Password: harness.Password})
 	}
 	for i := range attackerUsers {
-		harness.MustDo(e.T, setup, parley.CreateUser{Name: fmt.Sprint("stranger", i), Password: attackerPassword})
+		harness.MustDo(e.T, setup, parley.CreateUser{Name: fmt.Sprint("attacker", i), Password: attackerPassword})
 	}
-	strangers := harness.NewClientWith(e.T, client.Config{Servers: e.Servers(), TLS: e.load.Client.TLS}).Session()
-	harness.MustDo(e.T, strangers, parley.CreateUser{Name: anonymousAttacker})
-	harness.MustDo(e.T, strangers, parley.CreateRoom{Name: attackerRoom, By: anonymousAttacker})
+	attackers := harness.NewClientWith(e.T, client.Config{Servers: e.Servers(), TLS: e.load.Client.TLS}).Session()
+	harness.MustDo(e.T, attackers, parley.CreateUser{Name: anonymousAttacker})
+	harness.MustDo(e.T, attackers, parley.CreateRoom{Name: attackerRoom, By: anonymousAttacker})
 	for _, cmd := range []parley.Command{
 		parley.CreateUser{Name: victim, Password: harness.Password},
 		parley.CreateRoom{Name: victimsRoom, Settings: parley.RoomSettings{RetentionMessages: victimsMessages}},
@@ -355,7 +360,7 @@ func (e *env) prepareAttacks() {
 	var said sync.WaitGroup
 	for range victimsMessages {
 		said.Add(1)
-		setup.Start(e.Context(), parley.Send{To: victimsRoom, Body: "said before the strangers came"}, func(r parley.Result, err error) {
+		setup.Start(e.Context(), parley.Send{To: victimsRoom, Body: "said before the attackers came"}, func(r parley.Result, err error) {
 			if err = errors.Join(err, r.Err()); err != nil {
 				e.Error(err)
 			}
@@ -364,7 +369,7 @@ func (e *env) prepareAttacks() {
 	}
 	said.Wait()
 	for range 256 {
-		harness.MustDo(e.T, strangers, parley.Send{From: anonymousAttacker, To: attackerRoom, Body: strings.Repeat("x\n", 32<<10)})
+		harness.MustDo(e.T, attackers, parley.Send{From: anonymousAttacker, To: attackerRoom, Body: strings.Repeat("x\n", 32<<10)})
 	}
 }
 

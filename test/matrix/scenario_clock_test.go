@@ -20,9 +20,13 @@ import (
 // clockScenarios returns the scenarios with wrong clocks.
 func clockScenarios() []scenario {
 	return []scenario{{
-		name: "clocks", fault: "the clock of the leader, and then of a follower, is a year ahead and a year behind; one time in two that node is killed then",
-		expect: "at every node, users log in with old and new tokens that expire in an hour; a token for 1 s expires; the times of messages are right; status names the node",
-		needs:  []requirement{needGo}, run: wrongClocks,
+		name: "clocks",
+		fault: "the clock of the leader, and then of a follower, is a year ahead and a year behind; half of the " +
+			"time, that node is then killed",
+		expect: "at every node, users log in with old and new tokens that expire in an hour; a token for 1 s " +
+			"expires; the times of messages are right; status names the node",
+		needs: []requirement{needGo},
+		run:   wrongClocks,
 	}}
 }
 

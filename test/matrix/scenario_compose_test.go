@@ -14,14 +14,17 @@ import (
 // cluster, the load and the verdict to deploy/chaos-compose.sh.
 func composeScenarios() []scenario {
 	var scenarios []scenario
-	for _, f := range []struct{ name, fault, happens string }{
+	for _, f := range []struct{ name, fault, description string }{
 		{"compose-kill", "kill", "containers are killed (`docker kill`), mostly the leader's"},
 		{"compose-pause", "freeze", "containers are paused (`docker pause`) for 3 s, mostly the leader's"},
 		{"compose-disconnect", "cut", "containers are cut off from the others (`docker network disconnect`), mostly the leader's"},
 	} {
 		scenarios = append(scenarios, scenario{
-			name: f.name, fault: f.happens + ", for 40 s", expect: "delivery checker only",
-			needs: []requirement{needCompose}, run: func(e *env) { compose(e, f.fault) },
+			name:   f.name,
+			fault:  f.description + ", for 40 s",
+			expect: "delivery checker only",
+			needs:  []requirement{needCompose},
+			run:    func(e *env) { compose(e, f.fault) },
 		})
 	}
 	return scenarios

@@ -22,18 +22,27 @@ import (
 
 // damageScenarios returns the scenarios with corrupted files.
 func damageScenarios() []scenario {
-	const kinds = "a bit is flipped, a sector or page is zero, noise, or half another one, or a file is shorter, in log, vote, state or identity"
+	const kinds = "a flipped bit, a sector or page of zeros or noise, half of one overwritten by another, " +
+		"or a truncated file, in the log, the vote, the state or the identity"
 	return []scenario{
 		{
-			name: "damage-files", fault: "250 copies of a dead node's data are damaged in one place each: " + kinds,
-			expect: "each copy is refused at its start, or serves exactly what the undamaged one serves", run: damageFiles,
+			name:   "damage-files",
+			fault:  "250 copies of a dead node's data are damaged in one place each: " + kinds,
+			expect: "the node refuses to start on a copy, or serves exactly what it serves from the undamaged data",
+			run:    damageFiles,
 		},
 		{
-			name: "damage-node", fault: "the data of a killed node are damaged so, ten times", expect: "the process refuses to start and says what to do, and joins again as a new member; or it starts and is none the worse",
+			name:  "damage-node",
+			fault: "the data of a killed node is damaged in the same ways, ten times",
+			expect: "the node refuses to start, says what to do, and joins again as a new member; or it starts and is " +
+				"unaffected",
 			run: damageNode,
 		},
 		{
-			name: "damage-majority", fault: "the logs of two of three dead nodes are cut in half", expect: "both refuse to start, the third acknowledges nothing; all is there when the files are as they were", run: damageMajority,
+			name:   "damage-majority",
+			fault:  "the logs of two of three dead nodes are cut in half",
+			expect: "both refuse to start, and the third acknowledges nothing; nothing is lost once the files are repaired",
+			run:    damageMajority,
 		},
 	}
 }

@@ -20,51 +20,83 @@ import (
 func diskScenarios() []scenario {
 	fuse := []requirement{needRoot, needFUSE}
 	mount := []requirement{needRoot, needBinary("mount")}
-	const ends = "it ends and names its disk, another one leads and commits within 10 s; it starts when the disk is in order"
+	const failStop = "the node exits and names the error, and another node leads and commits within 10 s; " +
+		"it starts again once the disk works"
 	return []scenario{
 		{
-			name: "disk-sync-fails", fault: "the leader's disk answers every sync with EIO", expect: ends, needs: fuse,
-			run: func(e *env) { failLeaderDisk(e, "sync fails", faultfs.Trouble{On: faultfs.Syncs, Err: syscall.EIO}) },
+			name:   "disk-sync-fails",
+			fault:  "the leader's disk answers every sync with EIO",
+			expect: failStop,
+			needs:  fuse,
+			run:    func(e *env) { failLeaderDisk(e, "sync fails", faultfs.Trouble{On: faultfs.Syncs, Err: syscall.EIO}) },
 		},
 		{
-			name: "disk-write-fails", fault: "the leader's disk answers every write with EIO", expect: ends, needs: fuse,
+			name:   "disk-write-fails",
+			fault:  "the leader's disk answers every write with EIO",
+			expect: failStop,
+			needs:  fuse,
 			run: func(e *env) {
 				failLeaderDisk(e, "write fails", faultfs.Trouble{On: faultfs.Writes, Err: syscall.EIO})
 			},
 		},
 		{
-			name: "disk-no-space", fault: "the leader's disk answers every write with ENOSPC", expect: ends, needs: fuse,
+			name:   "disk-no-space",
+			fault:  "the leader's disk answers every write with ENOSPC",
+			expect: failStop,
+			needs:  fuse,
 			run: func(e *env) {
 				failLeaderDisk(e, "no space", faultfs.Trouble{On: faultfs.Writes, Err: syscall.ENOSPC})
 			},
 		},
 		{
-			name: "disk-hangs", fault: "the leader's disk answers nothing any more", expect: "another one leads and commits within 10 s, the node ends when its disk lets it", needs: fuse,
-			run: diskHangs,
+			name:   "disk-hangs",
+			fault:  "the leader's disk stops responding",
+			expect: "another node leads and commits within 10 s; the old leader exits once its disk returns an error",
+			needs:  fuse,
+			run:    diskHangs,
 		},
 		{
-			name: "disk-slow", fault: "a follower's disk takes 100 ms for every sync, for 15 s", expect: "commits go on, it has caught up within 60 s", needs: fuse,
-			run: diskSlow,
+			name:   "disk-slow",
+			fault:  "a follower's disk takes 100 ms for every sync, for 15 s",
+			expect: "commits go on, it has caught up within 60 s",
+			needs:  fuse,
+			run:    diskSlow,
 		},
 		{
-			name: "disk-slow-leader", fault: "the leader's disk takes 125 ms for every sync, for 30 s, and 32 clients send", expect: "another one leads, once; from 10 s on, the p99 of sending is below 500 ms", needs: fuse,
-			run: diskSlowLeader,
+			name:   "disk-slow-leader",
+			fault:  "the leader's disk takes 125 ms for every sync, for 30 s, and 32 clients send",
+			expect: "leadership moves to another node, once; after 10 s, the p99 of sending is below 500 ms",
+			needs:  fuse,
+			run:    diskSlowLeader,
 		},
 		{
-			name: "disk-full-log", fault: "the file system of one node's log is full", expect: "it ends and says so, commits go on; it starts when there is room", needs: mount,
-			run: func(e *env) { diskFull(e, "group-0") },
+			name:   "disk-full-log",
+			fault:  "the file system of one node's log is full",
+			expect: "the node exits and says why, and commits go on; it starts again once there is space",
+			needs:  mount,
+			run:    func(e *env) { diskFull(e, "group-0") },
 		},
 		{
-			name: "disk-full-state", fault: "the file system of one node's state is full when it writes a checkpoint", expect: "the same", needs: mount,
-			run: func(e *env) { diskFull(e, filepath.Join("group-0", "state")) },
+			name:   "disk-full-state",
+			fault:  "the file system of one node's state is full when it writes a checkpoint",
+			expect: "the same",
+			needs:  mount,
+			run:    func(e *env) { diskFull(e, filepath.Join("group-0", "state")) },
 		},
 		{
-			name: "disk-full-start", fault: "the disk of one node gets full, and the node starts again without more space", expect: "it ends and says so; after the start, it catches up, serves reads and says that its disk is nearly full", needs: mount,
-			run: diskFullStart,
+			name:  "disk-full-start",
+			fault: "the disk of one node gets full, and the node starts again without more space",
+			expect: "the node exits and says why; after the restart, it catches up, serves reads and warns that its disk " +
+				"is nearly full",
+			needs: mount,
+			run:   diskFullStart,
 		},
 		{
-			name: "disk-full-snapshot", fault: "a node that has lost its data joins again, and the file system of its state is too small for the snapshot", expect: "it refuses the snapshot and says why, commits go on; it is a member with a vote soon after there is room", needs: mount,
-			run: diskFullSnapshot,
+			name:   "disk-full-snapshot",
+			fault:  "a node that has lost its data joins again, and the file system of its state is too small for the snapshot",
+			expect: "it refuses the snapshot and says why, and commits go on; it becomes a voter soon after there is space",
+			needs:  mount,
+			run:    diskFullSnapshot,
 		},
 	}
 }

@@ -25,11 +25,18 @@ import (
 func fileScenarios() []scenario {
 	const passes = "every file that an acknowledged message names can be read from every node, and has its hash"
 	return []scenario{{
-		name: "files-power-loss", fault: "all machines lose their power while a file is sent: after the first change to one disk, after the second, and so on, until the message is acknowledged",
-		expect: passes, needs: []requirement{needRoot, needFUSE}, run: filesPowerLoss,
+		name: "files-power-loss",
+		fault: "all machines lose power while a file is sent: after the first change to one disk, after the second, " +
+			"and so on, until the message is acknowledged",
+		expect: passes,
+		needs:  []requirement{needRoot, needFUSE},
+		run:    filesPowerLoss,
 	}, {
-		name: "files-replace", fault: "while files are sent, each node in turn loses its data and joins again; then the cluster is restored from a backup, and two empty nodes join",
-		expect: passes, run: filesReplace,
+		name: "files-replace",
+		fault: "while files are sent, each node in turn loses its data and joins again; then the cluster is " +
+			"restored from a backup, and two empty nodes join",
+		expect: passes,
+		run:    filesReplace,
 	}}
 }
 

@@ -28,11 +28,16 @@ import (
 func ircScenarios() []scenario {
 	return []scenario{
 		{
-			name: "irc-scripts", fault: "the scripts in `transport/irc/testdata` run slowly, while the leader is killed every 2 s; their clients are on two nodes that live",
-			expect: "each client gets exactly the lines that it must get", run: ircScripts,
+			name: "irc-scripts",
+			fault: "the scripts in `transport/irc/testdata` run slowly, while the leader is killed every 2 s; their " +
+				"clients use two nodes that stay up",
+			expect: "each client gets exactly the expected lines",
+			run:    ircScripts,
 		},
 		{
-			name: "irc-clients", fault: "people talk with irssi, WeeChat, HexChat, ERC, an Eggdrop, `parley chat` and the chat page; the nodes of the IRC clients are killed",
+			name: "irc-clients",
+			fault: "people chat with irssi, WeeChat, HexChat, ERC, an Eggdrop, `parley chat` and the web client; the " +
+				"nodes of the IRC clients are killed",
 			expect: "each screen has each message once; the screens are printed",
 			needs: []requirement{
 				needBinary("tmux"), needBinary("irssi"), needBinary("weechat"), needBinary("chromium"),
@@ -41,9 +46,12 @@ func ircScenarios() []scenario {
 			run: ircClients,
 		},
 		{
-			name: "irc-crowd", fault: "10,000 IRC clients connect and are silent; then a node is killed, and 5,000 clients log in to another one at once, with tokens",
-			expect: "all get in, the 5,000 within 30 s; the memory of a silent client is stated",
-			needs:  []requirement{needProc, needDescriptors(12_000)}, run: ircCrowd,
+			name: "irc-crowd",
+			fault: "10,000 IRC clients connect and are silent; then a node is killed, and 5,000 clients log in to " +
+				"another one at once, with tokens",
+			expect: "all are registered, the 5,000 within 30 s; the memory per idle client is printed",
+			needs:  []requirement{needProc, needDescriptors(12_000)},
+			run:    ircCrowd,
 		},
 	}
 }
@@ -109,7 +117,8 @@ func (t terminals) open(name string, command ...string) {
 	if err := os.MkdirAll(home, 0o700); err != nil {
 		t.e.Fatal(err)
 	}
-	t.tmux(append([]string{"new-session", "-d", "-s", name, "-x", "150", "-y", "150", "-e", "HOME=" + home, "-e", "LANG=C.UTF-8"}, command...)...)
+	args := []string{"new-session", "-d", "-s", name, "-x", "150", "-y", "150", "-e", "HOME=" + home, "-e", "LANG=C.UTF-8"}
+	t.tmux(append(args, command...)...)
 }
 
 func (t terminals) typeLine(name, line string) {
@@ -144,7 +153,10 @@ func ircClients(e *env) {
 	lives := e.Nodes()[2]
 	dora := webclient.Open(e.T, webclient.StartBrowser(e.T), lives.Client)
 	dora.Enter("dora")
-	people := map[string]speaker{"dora": {func(text string) { dora.TypeLine(text) }, func() string { return strings.Join(dora.Messages(), "\n") }}}
+	people := map[string]speaker{"dora": {
+		say:    dora.TypeLine,
+		screen: func() string { return strings.Join(dora.Messages(), "\n") },
+	}}
 	t.open("ann", "irssi")
 	t.open("ben", "weechat", "-r", "/set weechat.look.paste_max_lines -1") // otherwise it asks to confirm fast input as a paste
 	for name, client := range map[string]string{"ann": "irssi", "ben": "WeeChat"} {
@@ -273,7 +285,8 @@ func ircCrowd(e *env) {
 
 	before := harness.ResidentMemory(e.T, n.PID())
 	disconnect := e.connectIRC(n, idle, func(i int) string { return fmt.Sprintf("NICK idle%d\r\n", i) })
-	e.remarks = append(e.remarks, fmt.Sprintf("a silent client costs %d KiB right after its login", (harness.ResidentMemory(e.T, n.PID())-before)/idle>>10))
+	perClient := (harness.ResidentMemory(e.T, n.PID()) - before) / idle
+	e.remarks = append(e.remarks, fmt.Sprintf("a silent client costs %d KiB right after its login", perClient>>10))
 	disconnect()
 
 	e.fault("kill", "%s", dies.Name)

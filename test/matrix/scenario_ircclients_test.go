@@ -72,7 +72,8 @@ func (t terminals) hexChat() speaker {
 	dir := t.home()
 	t.configure(dir, "servlist.conf", documentedCommands(t.e, "HexChat")...)
 	t.configure(dir, "hexchat.conf", "gui_slist_skip = 1", "gui_join_dialog = 0", "net_throttle = 0", "irc_logging = 1", "irc_logmask = %c.log")
-	t.open("display", "sh", "-c", `exec Xvfb -terminate -nolisten tcp -displayfd 3 3>"$0"`, filepath.Join(dir, "display")) // it ends with HexChat
+	// With -terminate, Xvfb exits when HexChat does.
+	t.open("display", "sh", "-c", `exec Xvfb -terminate -nolisten tcp -displayfd 3 3>"$0"`, filepath.Join(dir, "display"))
 	number := fileScreen(dir, "display")
 	t.waitFor(number, "\n")
 	display := "DISPLAY=:" + strings.TrimSpace(number())
@@ -80,7 +81,8 @@ func (t terminals) hexChat() speaker {
 	screen := fileScreen(dir, "logs/#lobby.log")
 	t.waitFor(screen, "Now talking on #lobby")
 	return speaker{screen: screen, say: func(text string) {
-		xdotool := exec.Command("env", display, "xdotool", "search", "--onlyvisible", "--name", "#lobby", "windowfocus", "type", "--window", "0", text+"\r")
+		xdotool := exec.Command("env", display, "xdotool", "search", "--onlyvisible", "--name", "#lobby",
+			"windowfocus", "type", "--window", "0", text+"\r")
 		if out, err := xdotool.CombinedOutput(); err != nil {
 			t.e.Fatalf("xdotool: %v: %s", err, out)
 		}
@@ -119,6 +121,7 @@ bind evnt - sighup die`, strings.Join(documentedCommands(t.e, "Eggdrop"), "\n"))
 	t.waitFor(t.speaker("egg").screen, "egg joined #lobby")
 	owner := harness.NewClient(t.e.T, t.e.Servers()...).Session()
 	return speaker{screen: fileScreen(dir, "screen"), say: func(text string) {
-		harness.MustDo(t.e.T, owner, parley.Send{From: "owner", To: "egg", Body: "say " + strings.ReplaceAll(text, "語", "_")}) // so it fits a line
+		short := strings.ReplaceAll(text, "語", "_") // fits one IRC line; the bot reverses it
+		harness.MustDo(t.e.T, owner, parley.Send{From: "owner", To: "egg", Body: "say " + short})
 	}}
 }

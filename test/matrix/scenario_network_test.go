@@ -21,65 +21,95 @@ import (
 func networkScenarios() []scenario {
 	scenarios := []scenario{
 		{
-			name: "net-minority-leader", sample: true,
+			name:   "net-minority-leader",
+			sample: true,
 			fault:  "the leader is cut off from the other nodes, not from clients, three times",
-			expect: "another one leads within 10 s; the former one acknowledges nothing and answers no question that only it is asked",
+			expect: "another node leads within 10 s; the old leader acknowledges no command and answers no query",
 			run:    func(e *env) { minorityLeader(e, repetitions(3)) },
 		},
 		{
-			name: "net-split-3-2", fault: "five nodes split into three and two, the leader being on either side, twice",
-			expect: "the three commit within 10 s; the two acknowledge nothing and answer no question", run: splitFive,
+			name:   "net-split-3-2",
+			fault:  "five nodes split into three and two, the leader being on either side, twice",
+			expect: "the three commit within 10 s; the two acknowledge no command and answer no query",
+			run:    splitFive,
 		},
 		{
-			name: "net-leader-mute", fault: "what the leader sends to the other nodes is lost, what they send arrives",
+			name:   "net-leader-mute",
+			fault:  "what the leader sends to the other nodes is lost, what they send arrives",
 			expect: "commits within 10 s; the term grows by at most 3 within a minute (20 s, unless LONG=1)",
 			run:    func(e *env) { oneWay(e, "leader mute", true, true) },
 		},
 		{
-			name: "net-leader-deaf", fault: "what the other nodes send to the leader is lost, what it sends arrives", expect: "the same",
-			run: func(e *env) { oneWay(e, "leader deaf", true, false) },
+			name:   "net-leader-deaf",
+			fault:  "what the other nodes send to the leader is lost, what it sends arrives",
+			expect: "the same",
+			run:    func(e *env) { oneWay(e, "leader deaf", true, false) },
 		},
 		{
-			name: "net-follower-mute", fault: "what a follower sends to the other nodes is lost, what they send arrives", expect: "the same",
-			run: func(e *env) { oneWay(e, "follower mute", false, true) },
+			name:   "net-follower-mute",
+			fault:  "what a follower sends to the other nodes is lost, what they send arrives",
+			expect: "the same",
+			run:    func(e *env) { oneWay(e, "follower mute", false, true) },
 		},
 		{
-			name: "net-follower-deaf", fault: "what the other nodes send to a follower is lost, what it sends arrives", expect: "the same",
-			run: func(e *env) { oneWay(e, "follower deaf", false, false) },
+			name:   "net-follower-deaf",
+			fault:  "what the other nodes send to a follower is lost, what it sends arrives",
+			expect: "the same",
+			run:    func(e *env) { oneWay(e, "follower deaf", false, false) },
 		},
 		{
-			name: "net-bridge", fault: "the leader and a follower do not see each other, the third node sees both", expect: "the same",
-			run: func(e *env) { bridge(e, false) },
+			name:   "net-bridge",
+			fault:  "the leader and a follower cannot reach each other, but the third node reaches both",
+			expect: "the same",
+			run:    func(e *env) { bridge(e, false) },
 		},
 		{
-			name: "net-refused", fault: "the same, but a firewall between the two answers that the port is closed, as if the process were dead", expect: "the same",
-			run: func(e *env) { bridge(e, true) },
+			name:   "net-refused",
+			fault:  "the same, but a firewall between the two answers that the port is closed, as if the process were dead",
+			expect: "the same",
+			run:    func(e *env) { bridge(e, true) },
 		},
 		{
-			name: "net-client-cut", fault: "clients are cut off from the leader only, three times",
-			expect: "they have acknowledgements within 10 s, through other nodes", run: clientCut,
+			name:   "net-client-cut",
+			fault:  "clients are cut off from the leader only, three times",
+			expect: "they have acknowledgements within 10 s, through other nodes",
+			run:    clientCut,
 		},
 		{
-			name: "net-follower-cut", fault: "a follower is cut off and healed, three times",
-			expect: "no pause in writing of more than 5 s; it has caught up within 30 s", run: followerCut,
+			name:   "net-follower-cut",
+			fault:  "a follower is cut off and healed, three times",
+			expect: "no pause in writing of more than 5 s; it has caught up within 30 s",
+			run:    followerCut,
 		},
 		{
-			name: "net-readers", fault: "the leader, and then a follower in both directions and in each, is cut off from the other nodes, not from its readers",
-			expect: "within 8 s, the Go client and the page read on at another node, and streams of gRPC and JSON end with UNAVAILABLE; IRC clients stay", run: cutReaders,
+			name: "net-readers",
+			fault: "the leader, and then a follower in both directions and in each, is cut off from the other nodes, " +
+				"not from its readers",
+			expect: "within 8 s, the Go client and the web client continue at another node, and gRPC and JSON streams " +
+				"end with UNAVAILABLE; IRC clients stay connected",
+			run: cutReaders,
 		},
 		{
-			name: "net-loss-10", fault: "10 % of all frames are lost, for 20 s", expect: "no pause in writing of more than 10 s",
-			run: func(e *env) { losePackets(e, 10, 10*time.Second) },
+			name:   "net-loss-10",
+			fault:  "10 % of all packets are lost, for 20 s",
+			expect: "no pause in writing of more than 10 s",
+			run:    func(e *env) { losePackets(e, 10, 10*time.Second) },
 		},
 		{
-			name: "net-loss-30", fault: "30 % of all frames between nodes are lost, for 20 s", expect: "",
-			run: func(e *env) { losePackets(e, 30, 0) },
+			name:  "net-loss-30",
+			fault: "30 % of all packets between nodes are lost, for 20 s",
+			run:   func(e *env) { losePackets(e, 30, 0) },
 		},
 		{
-			name: "net-256-kbit", fault: "no node sends more than 256 kbit/s, for 20 s", expect: "no pause in writing of more than 10 s", run: limitBandwidth,
+			name:   "net-256-kbit",
+			fault:  "no node sends more than 256 kbit/s, for 20 s",
+			expect: "no pause in writing of more than 10 s",
+			run:    limitBandwidth,
 		},
 		{
-			name: "net-flapping", fault: "the leader's links fail and come back, each for 50 to 600 ms, for 20 s", expect: "", run: flapping,
+			name:  "net-flapping",
+			fault: "the leader's links fail and come back, each for 50 to 600 ms, for 20 s",
+			run:   flapping,
 		},
 	}
 	for i := range scenarios {
@@ -377,9 +407,9 @@ func losePackets(e *env, percent int, most time.Duration) {
 	})
 	dropped, err := n.Dropped()
 	if err != nil || dropped == 0 {
-		e.Errorf("%d frames were lost, %v", dropped, err)
+		e.Errorf("%d packets were lost, %v", dropped, err)
 	}
-	e.remarks = append(e.remarks, fmt.Sprintf("%d frames lost, longest pause %v", dropped, gap.Round(time.Millisecond)))
+	e.remarks = append(e.remarks, fmt.Sprintf("%d packets lost, longest pause %v", dropped, gap.Round(time.Millisecond)))
 	if most > 0 && gap > most {
 		e.Errorf("nothing was acknowledged for %v", gap)
 	}

@@ -23,20 +23,37 @@ import (
 func powerScenarios() []scenario {
 	return []scenario{
 		{
-			name: "power-loss-node", fault: "one machine loses its power amid a write, sync or change of names, the leader one time in two, five times: of what it had not synced, a random part is gone, by sectors",
-			expect: "another one leads and commits within 10 s; the node starts from what is left", needs: []requirement{needRoot, needFUSE}, sample: true, run: powerLossNode,
+			name: "power-loss-node",
+			fault: "one machine loses power during a write, sync or rename, five times, and half of the time it is the " +
+				"leader's; random unsynced sectors are lost",
+			expect: "another node leads and commits within 10 s; the node starts from what is left",
+			needs:  []requirement{needRoot, needFUSE},
+			sample: true,
+			run:    powerLossNode,
 		},
 		{
-			name: "power-loss-all", fault: "all machines lose their power at the same moment, five times",
-			expect: "all start from what is left", needs: []requirement{needRoot, needFUSE}, run: powerLossAll,
+			name:   "power-loss-all",
+			fault:  "all machines lose power at the same moment, five times",
+			expect: "all start from what is left",
+			needs:  []requirement{needRoot, needFUSE},
+			run:    powerLossAll,
 		},
 		{
-			name: "power-loss-join", fault: "a machine loses its power at a random moment while its node, whose data are lost, joins again and is sent a snapshot, eight times",
-			expect: "it goes on from what is left, and gets its vote", needs: []requirement{needRoot, needFUSE}, run: powerLossJoin,
+			name: "power-loss-join",
+			fault: "a machine loses power at a random moment while its wiped node joins again and receives a snapshot, " +
+				"eight times",
+			expect: "the node continues from what is left, and becomes a voter",
+			needs:  []requirement{needRoot, needFUSE},
+			run:    powerLossJoin,
 		},
 		{
-			name: "power-loss-instants", fault: "all changes that a single node makes to its disk are recorded, from its first start on, while it stores mail and is killed and started; at 150 places among them, between any two writes, syncs and renames, the power is lost",
-			expect: "what is left is started, has everything that was acknowledged by then, in order, and votes in no term again in which it has led", needs: []requirement{needRoot, needFUSE}, run: powerLossInstants,
+			name: "power-loss-instants",
+			fault: "all changes of a single node to its disk are recorded from its first start, while it stores mail " +
+				"and is killed and restarted; power is lost at 150 random points between writes, syncs and renames",
+			expect: "a node starts on what is left, has everything that was acknowledged by then, in order, and never " +
+				"leads again in a term in which it has led",
+			needs: []requirement{needRoot, needFUSE},
+			run:   powerLossInstants,
 		},
 	}
 }

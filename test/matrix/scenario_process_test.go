@@ -15,45 +15,67 @@ import (
 func processScenarios() []scenario {
 	return []scenario{
 		{
-			name: "kill-leader", fault: "the leader is killed (`kill -9`) under load, five times",
-			expect: "another one leads and commits within 10 s", run: killLeader,
+			name:   "kill-leader",
+			fault:  "the leader is killed (`kill -9`) under load, five times",
+			expect: "another node leads and commits within 10 s",
+			run:    killLeader,
 		},
 		{
-			name: "kill-follower", fault: "a follower is killed under load, five times",
-			expect: "commits go on", run: killFollower,
+			name:   "kill-follower",
+			fault:  "a follower is killed under load, five times",
+			expect: "commits go on",
+			run:    killFollower,
 		},
 		{
-			name: "kill-all", fault: "all nodes are killed at the same moment, three times", sample: true,
-			expect: "", run: killAll,
+			name:   "kill-all",
+			fault:  "all nodes are killed at the same moment, three times",
+			sample: true,
+			run:    killAll,
 		},
 		{
-			name: "pause-leader-3s", fault: "the leader stands still (SIGSTOP) for 3 s and goes on, three times",
-			expect: "another one leads within 10 s; the former one acknowledges nothing afterwards and answers no question with what is out of date, also not those that wait in its sockets",
-			run:    func(e *env) { pauseLeader(e, 3, 3*time.Second) },
+			name:  "pause-leader-3s",
+			fault: "the leader is paused (SIGSTOP) for 3 s and resumed, three times",
+			expect: "another node leads within 10 s; the old leader acknowledges nothing afterwards and serves no stale " +
+				"read, not even to queries that wait in its sockets",
+			run: func(e *env) { pauseLeader(e, 3, 3*time.Second) },
 		},
 		{
-			name: "pause-leader-30s", fault: "the same for 30 s, once", expect: "the same",
-			run: func(e *env) { pauseLeader(e, 1, 30*time.Second) },
+			name:   "pause-leader-30s",
+			fault:  "the same for 30 s, once",
+			expect: "the same",
+			run:    func(e *env) { pauseLeader(e, 1, 30*time.Second) },
 		},
 		{
-			name: "stop-leader", fault: "the leader is stopped in order (SIGTERM) and started again, three times",
-			expect: "status 0 within 20 s, no pause in writing of more than 5 s", run: stopLeader,
+			name:   "stop-leader",
+			fault:  "the leader is shut down gracefully (SIGTERM) and started again, three times",
+			expect: "exit status 0 within 20 s, no pause in writing of more than 5 s",
+			run:    stopLeader,
 		},
 		{
-			name: "rolling-restart", fault: "one node after the other is stopped in order and started again when the former is ready, two rounds",
-			expect: "no pause in writing of more than 5 s", run: rollingRestart,
+			name:   "rolling-restart",
+			fault:  "each node in turn is shut down gracefully and started again, once the previous one is ready; two rounds",
+			expect: "no pause in writing of more than 5 s",
+			run:    rollingRestart,
 		},
 		{
-			name: "restart-b-kill-c", fault: "a follower that was down is started, and at once the other one is killed, three times",
-			expect: "commits within 10 s", run: restartBKillC,
+			name:   "restart-b-kill-c",
+			fault:  "a follower that was down is started, and at once the other one is killed, three times",
+			expect: "commits within 10 s",
+			run:    restartBKillC,
 		},
 		{
-			name: "restart-storm", fault: "about every second a random node is killed, and started again within 1.5 s, for a minute (ten with LONG=1), with five nodes one time in two",
-			expect: "9 of 10 seconds in which a majority takes connections see a commit; healed within 10 s of the last kill", run: restartStorm,
+			name: "restart-storm",
+			fault: "about every second a random node is killed, and restarted within 1.5 s, for a minute (ten with " +
+				"LONG=1); half of the runs have five nodes",
+			expect: "9 of 10 seconds in which a majority accepts connections see a commit; all nodes are ready within 10 " +
+				"s of the last kill",
+			run: restartStorm,
 		},
 		{
-			name: "slow-follower", fault: "a follower stands still for 150 ms of every 200 ms, for 20 s",
-			expect: "p99 of sending at most twice that before or after (or 50 ms), it has caught up within 60 s", run: slowFollower,
+			name:   "slow-follower",
+			fault:  "a follower is paused for 150 ms of every 200 ms, for 20 s",
+			expect: "p99 of sending at most twice that before or after (or 50 ms), it has caught up within 60 s",
+			run:    slowFollower,
 		},
 	}
 }

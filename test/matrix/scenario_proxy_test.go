@@ -17,7 +17,8 @@ import (
 func proxyScenarios() []scenario {
 	return []scenario{
 		{
-			name: "proxy-client-delay", fault: "what clients send and get takes 50 ms longer each way, then 200 ms, for 8 s each",
+			name:   "proxy-client-delay",
+			fault:  "what clients send and get takes 50 ms longer each way, then 200 ms, for 8 s each",
 			expect: "no pause in writing of more than 5 s",
 			run: func(e *env) {
 				p := startProxied(e, setup{linearizability: true}, clientSide)
@@ -25,7 +26,8 @@ func proxyScenarios() []scenario {
 			},
 		},
 		{
-			name: "proxy-peer-delay-50", fault: "what nodes send each other takes 50 ms longer each way, for 15 s",
+			name:   "proxy-peer-delay-50",
+			fault:  "what nodes send each other takes 50 ms longer each way, for 15 s",
 			expect: "no pause in writing of more than 10 s",
 			run: func(e *env) {
 				p := startProxied(e, setup{linearizability: true}, peerSide)
@@ -33,36 +35,48 @@ func proxyScenarios() []scenario {
 			},
 		},
 		{
-			name: "proxy-peer-delay-200", fault: "the same with 200 ms, where nodes run with `--heartbeat-timeout 2s`", expect: "the same",
+			name:   "proxy-peer-delay-200",
+			fault:  "the same with 200 ms, where nodes run with `--heartbeat-timeout 2s`",
+			expect: "the same",
 			run: func(e *env) {
 				p := startProxied(e, setup{linearizability: true, args: []string{"--heartbeat-timeout", "2s"}}, peerSide)
 				p.delay(15*time.Second, commitsWithin, 200*time.Millisecond)
 			},
 		},
 		{
-			name: "proxy-client-resets", fault: "connections of clients are reset, half of the time in the midst of a frame, about five times a second for 15 s", expect: "",
+			name: "proxy-client-resets",
+			fault: "client connections are reset, half of the time in the middle of a frame, about five times a second " +
+				"for 15 s",
 			run: func(e *env) { startProxied(e, setup{linearizability: true}, clientSide).resets(15 * time.Second) },
 		},
 		{
-			name: "proxy-peer-resets", fault: "the same with connections between nodes", expect: "",
-			run: func(e *env) { startProxied(e, setup{linearizability: true}, peerSide).resets(15 * time.Second) },
+			name:  "proxy-peer-resets",
+			fault: "the same with connections between nodes",
+			run:   func(e *env) { startProxied(e, setup{linearizability: true}, peerSide).resets(15 * time.Second) },
 		},
 		{
-			name: "proxy-client-half-open", fault: "all connections that clients have with the leader fall silent, in one direction or in both, for good, four times; new ones work",
-			expect: "commits within 10 s", run: func(e *env) { halfOpen(e, clientSide) },
+			name: "proxy-client-half-open",
+			fault: "all client connections to the leader stall for good, in one direction or in both, four times; new " +
+				"ones work",
+			expect: "commits within 10 s",
+			run:    func(e *env) { halfOpen(e, clientSide) },
 		},
 		{
-			name: "proxy-peer-half-open", fault: "the same with all connections that other nodes have opened to one node", expect: "the same",
-			run: func(e *env) { halfOpen(e, peerSide) },
+			name:   "proxy-peer-half-open",
+			fault:  "the same with all connections that other nodes have opened to one node",
+			expect: "the same",
+			run:    func(e *env) { halfOpen(e, peerSide) },
 		},
 		{
-			name: "proxy-client-answers-lost", fault: "commands arrive, their answers do not, and then the connections are reset, ten times", expect: "",
+			name:   "proxy-client-answers-lost",
+			fault:  "commands arrive, their answers do not, and then the connections are reset, ten times",
 			sample: true,
 			run:    func(e *env) { startProxied(e, setup{linearizability: true}, clientSide).answersLost(10) },
 		},
 		{
-			name: "proxy-peer-answers-lost", fault: "the same between nodes", expect: "",
-			run: func(e *env) { startProxied(e, setup{linearizability: true}, peerSide).answersLost(10) },
+			name:  "proxy-peer-answers-lost",
+			fault: "the same between nodes",
+			run:   func(e *env) { startProxied(e, setup{linearizability: true}, peerSide).answersLost(10) },
 		},
 	}
 }

@@ -28,29 +28,43 @@ import (
 func resourceScenarios() []scenario {
 	return []scenario{
 		{
-			name: "memory-limit", fault: "nodes that get no more than 512 MiB (`RLIMIT_DATA`, half of it for `GOMEMLIMIT`) are sent 192 MiB of mail that nobody reads, beside the load",
-			expect: "all of it is acknowledged and there, also after all nodes were killed; no node ends by itself",
-			needs:  []requirement{needBinary("prlimit")}, run: memoryLimit,
+			name: "memory-limit",
+			fault: "nodes that are limited to 512 MiB (`RLIMIT_DATA`, half of it for `GOMEMLIMIT`) get 192 MiB of mail " +
+				"that nobody reads, besides the load",
+			expect: "all of it is acknowledged and stored, also after all nodes were killed; no node exits on its own",
+			needs:  []requirement{needBinary("prlimit")},
+			run:    memoryLimit,
 		},
 		{
-			name: "descriptors", fault: "nodes that get no more than 200 descriptors (`RLIMIT_NOFILE`) are connected to 600 times, for 10 s, three times",
-			expect: "clients that were there go on without a pause of more than 10 s, a new one is served within 10 s of the end; no node ends by itself",
-			needs:  []requirement{needBinary("prlimit")}, run: exhaustDescriptors,
+			name: "descriptors",
+			fault: "a node that is limited to 200 file descriptors (`RLIMIT_NOFILE`) gets 600 connections, for 10 s, " +
+				"three times",
+			expect: "existing clients pause for at most 10 s, and a new one is served within 10 s afterwards; no node " +
+				"exits on its own",
+			needs: []requirement{needBinary("prlimit")},
+			run:   exhaustDescriptors,
 		},
 		{
-			name: "idle-and-slow-readers", fault: "5,000 readers are connected and get nothing; 500 get much and take nothing in",
-			expect: "no node has grown by more than 400 MiB; p99 of sending by others is stated",
-			needs:  []requirement{needDescriptors(8000)}, run: manyReaders,
+			name:   "idle-and-slow-readers",
+			fault:  "5,000 readers are connected and get nothing; 500 get many messages and do not read them",
+			expect: "no node grows by more than 400 MiB; the p99 of sending by others is printed",
+			needs:  []requirement{needDescriptors(8000)},
+			run:    manyReaders,
 		},
 		{
-			name: "idle-pages", fault: "5,000 pages watch at one node, get a message, and are silent",
+			name:   "idle-pages",
+			fault:  "5,000 web clients watch at one node, get one message, and are then idle",
 			expect: "the node has grown by at most 35 KiB for each",
-			needs:  []requirement{needProc, needDescriptors(8000)}, run: idleWebClients,
+			needs:  []requirement{needProc, needDescriptors(8000)},
+			run:    idleWebClients,
 		},
 		{
-			name: "never-acknowledged", fault: "a reader is shown 120,000 messages, an hour's worth at 33 per second, and acknowledges none",
-			expect: "100,000 are taken, the others are refused with the limit named; no node has grown by more than 256 MiB, nor its data beyond 512 MiB; when the reader acknowledges, mail is taken again",
-			needs:  []requirement{needProc}, run: neverAcknowledged,
+			name:  "never-acknowledged",
+			fault: "120,000 messages, an hour's worth at 33 per second, are sent to a reader that acknowledges none",
+			expect: "100,000 are accepted, and the others are refused with the limit named; no node grows by more than " +
+				"256 MiB, nor its data beyond 512 MiB; once the reader acknowledges, mail is accepted again",
+			needs: []requirement{needProc},
+			run:   neverAcknowledged,
 		},
 	}
 }
@@ -379,8 +393,8 @@ func idleWebClients(e *env) {
 		ws.CloseRead(e.Context()) // which answers pings
 	}
 	each := (harness.ResidentMemory(e.T, n.PID()) - before) / pages
-	e.remarks = append(e.remarks, fmt.Sprintf("an idle page costs %d KiB", each>>10))
+	e.remarks = append(e.remarks, fmt.Sprintf("an idle web client costs %d KiB", each>>10))
 	if each > 35<<10 {
-		e.Errorf("an idle page costs %d bytes", each)
+		e.Errorf("an idle web client costs %d bytes", each)
 	}
 }

@@ -21,8 +21,12 @@ import (
 // restoreScenarios returns the scenarios in which a cluster is recovered from an old copy of its data.
 func restoreScenarios() []scenario {
 	return []scenario{{
-		name: "restore", fault: "a node's data is copied, more is sent, and the cluster is recovered from the copy; then a node starts with its old data",
-		expect: "each message that is acknowledged after the recovery is shown to its reader once, and the old node stops and says why", run: restoreCopy,
+		name: "restore",
+		fault: "a node's data is copied, more is sent, and the cluster is recovered from the copy; then a node " +
+			"starts with its old data",
+		expect: "each message that is acknowledged after the recovery is delivered once, and the old node exits and " +
+			"says why",
+		run: restoreCopy,
 	}}
 }
 

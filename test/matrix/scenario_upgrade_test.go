@@ -23,9 +23,12 @@ import (
 // upgradeScenarios returns the scenarios in which nodes run different binaries.
 func upgradeScenarios() []scenario {
 	return []scenario{{
-		name: "upgrade", fault: "nodes get a newer program one by one, the old one again, and the newer one for good; then one goes back",
-		expect: "the new command is refused until the version is raised, and then works; the old program is refused, and says why",
-		needs:  []requirement{needGo}, run: upgrade,
+		name:  "upgrade",
+		fault: "nodes get a newer binary one by one, the old one again, and the newer one for good; then one goes back",
+		expect: "the new command is refused until the version is raised, and then works; the old binary then exits, " +
+			"and says why",
+		needs: []requirement{needGo},
+		run:   upgrade,
 	}}
 }
 
@@ -77,11 +80,11 @@ func upgrade(e *env) {
 	if err != nil {
 		e.Fatal(err)
 	}
-	programs := nodeBinaries{}
-	e.start(setup{configure: func(cfg *local.Config) { cfg.Wrap = programs.wrap }})
+	binaries := nodeBinaries{}
+	e.start(setup{configure: func(cfg *local.Config) { cfg.Wrap = binaries.wrap }})
 	// each restarts the nodes with a binary, one by one in random order. It calls between before the
 	// last one.
-	each := func(kind, program string, between func(last *local.Node)) {
+	each := func(kind, binary string, between func(last *local.Node)) {
 		e.Helper()
 		nodes := slices.Clone(e.Nodes())
 		e.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -93,7 +96,7 @@ func upgrade(e *env) {
 			if err := n.Stop(e.Context()); err != nil {
 				e.Error(err)
 			}
-			programs[n.Name] = program
+			binaries[n.Name] = binary
 			e.startNode(n)
 			e.awaitReady()
 			e.load.AwaitAcks(200)
@@ -126,7 +129,7 @@ func upgrade(e *env) {
 	old := e.follower()
 	e.allowExit(old, true)
 	for _, data := range []string{"its data", "no data"} {
-		e.fault("old program", "%s with %s", old.Name, data)
+		e.fault("old binary", "%s with %s", old.Name, data)
 		if err := old.Stop(e.Context()); err != nil {
 			e.Error(err)
 		}
@@ -135,15 +138,15 @@ func upgrade(e *env) {
 				e.Fatal(err)
 			}
 		}
-		programs[old.Name] = harness.Binary
+		binaries[old.Name] = harness.Binary
 		e.startNode(old, "--join")
 		said := e.awaitExit(old, wait.Timeout)
 		for _, want := range []string{"this program is too old", "the state has version 2", "install the binary that the other nodes run"} {
 			if !strings.Contains(said, want) {
-				e.Errorf("the old program with %s said: %s; want %s", data, said, want)
+				e.Errorf("the old binary with %s said: %s; want %s", data, said, want)
 			}
 		}
-		programs[old.Name] = newer
+		binaries[old.Name] = newer
 		if data == "no data" {
 			if err := old.Wipe(); err != nil { // it has an identity, but was never in the cluster
 				e.Fatal(err)

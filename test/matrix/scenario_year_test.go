@@ -27,13 +27,19 @@ import (
 func yearScenarios() []scenario {
 	return []scenario{
 		{
-			name: "year", fault: "all that an operator does in a year, with 400 messages per second: nodes are upgraded from an earlier commit, join, restart, lead, are stolen and replaced; a colleague leaves and is erased; an old copy of a machine comes back; two backups, a lost majority with `recover`, a restore",
-			expect: "no client gets an error, except without a majority. The longest pause of each act is printed",
-			needs:  []requirement{needGo, needEarlier}, run: yearOfWork,
+			name: "year",
+			fault: "all that an operator does in a year, with 400 messages per second: nodes are upgraded from an " +
+				"earlier commit, join, restart, lead, are stolen and replaced; a user leaves and is erased; a " +
+				"machine is rolled back; a full and an incremental backup, a lost majority with `recover`, a restore",
+			expect: "no client gets an error, except without a majority; the longest pause of each step is printed",
+			needs:  []requirement{needGo, needEarlier},
+			run:    yearOfWork,
 		},
 		{
-			name: "full-load", fault: "as many messages as possible for a minute (ten with LONG=1)",
-			expect: "no election; `raft.db` has at most 512 MB, and with LONG=1 it does not grow in the second half", run: fullLoad,
+			name:   "full-load",
+			fault:  "as many messages as possible for a minute (ten with LONG=1)",
+			expect: "no election; `raft.db` has at most 512 MB, and with LONG=1 it does not grow in the second half",
+			run:    fullLoad,
 		},
 	}
 }
@@ -78,12 +84,12 @@ func yearOfWork(e *env) {
 	if err != nil {
 		e.Fatal(err)
 	}
-	programs, members := nodeBinaries{"n1": earlier, "n2": earlier, "n3": earlier}, 3
+	binaries, members := nodeBinaries{"n1": earlier, "n2": earlier, "n3": earlier}, 3
 	e.start(setup{nodes: 5, startNodes: members, rate: 400, linearizability: true, configure: func(cfg *local.Config) {
 		cfg.Wrap = func(node string, argv []string) []string {
 			i := slices.Index(argv, "--members") + 1
 			argv[i] = strings.Join(strings.Split(argv[i], ",")[:members], ",")
-			return programs.wrap(node, argv)
+			return binaries.wrap(node, argv)
 		}
 	}})
 	e.load.Strict.Store(true)
@@ -101,9 +107,9 @@ func yearOfWork(e *env) {
 	follower := func() *local.Node { return nodes[(slices.Index(nodes, e.leader())+1)%len(nodes)] }
 
 	act("upgrade", func() {
-		for _, program := range []string{harness.Binary, earlier, harness.Binary} {
+		for _, binary := range []string{harness.Binary, earlier, harness.Binary} {
 			for _, n := range nodes[:3] {
-				programs[n.Name] = program
+				binaries[n.Name] = binary
 				e.restart(n)
 			}
 		}
@@ -133,7 +139,8 @@ func yearOfWork(e *env) {
 			harness.MustDo(e.T, diary.Session(), parley.Send{From: "carl", To: "friend", Body: private})
 		}
 		harness.MustAdmin(e.T, nodes[0], "admin", "disable", "carl")
-		if r, err := diary.Session().Do(e.Context(), parley.Send{From: "carl", To: "diary", Body: "forged"}); err != nil || r.Code != parley.CodeUnauthenticated {
+		r, err := diary.Session().Do(e.Context(), parley.Send{From: "carl", To: "diary", Body: "forged"})
+		if err != nil || r.Code != parley.CodeUnauthenticated {
 			e.Errorf("a disabled user sends: %+v, %v", r, err)
 		}
 	})

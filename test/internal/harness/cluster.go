@@ -125,10 +125,10 @@ func WaitVoters(t *testing.T, servers []string, n int) {
 // SetNodeBinary makes the nodes run another binary than cfg.Binary, which still creates their
 // certificates. If that is the test binary, os.Args[0], the nodes accept the test-only flags of
 // runNode.
-func SetNodeBinary(cfg *local.Config, program string) {
+func SetNodeBinary(cfg *local.Config, binary string) {
 	wrap := cfg.Wrap
 	cfg.Wrap = func(node string, argv []string) []string {
-		argv[0] = program
+		argv[0] = binary
 		if wrap != nil {
 			argv = wrap(node, argv)
 		}

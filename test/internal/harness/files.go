@@ -106,18 +106,18 @@ const HTMLFile = "<html><script>alert(1)</script>"
 
 // CheckFileSecurity checks that an attacker who knows a file's ID and path can neither download nor
 // attach it, and that no upload is served in a form that could run scripts. member must be in the
-// room; the attacker must be logged in as the user "stranger", who is not.
-func CheckFileSecurity(member, stranger FileClient, room string) {
+// room; the attacker must be logged in as the user "attacker", who is not.
+func CheckFileSecurity(member, attacker FileClient, room string) {
 	id := member.Upload("", "secret")
-	stranger.Send(400, "UPLOAD_AGAIN", "stranger", id)
+	attacker.Send(400, "UPLOAD_AGAIN", "attacker", id)
 	path := member.Send(200, "", room, id)
 	member.Want(200, "secret", path, "")
 	_, missing := member.Want(404, "NO_SUCH_FILE", "/files/%23nowhere/0000000000000", "")
-	stranger.Want(404, missing, path, "")
-	stranger.Want(404, missing, "/files/stranger"+path[len(path)-14:], "")
-	stranger.Want(404, "", "/files/"+id, "")
-	stranger.As("").Want(401, "", path, "")
-	stranger.As(strings.SplitAfter(member.Login, ":")[0]).Want(401, "", path, "")
+	attacker.Want(404, missing, path, "")
+	attacker.Want(404, missing, "/files/attacker"+path[len(path)-14:], "")
+	attacker.Want(404, "", "/files/"+id, "")
+	attacker.As("").Want(401, "", path, "")
+	attacker.As(strings.SplitAfter(member.Login, ":")[0]).Want(401, "", path, "")
 
 	for content, want := range map[string]string{
 		HTMLFile: "application/octet-stream attachment", `<svg onload="alert(1)"/>`: "application/octet-stream attachment",
@@ -126,7 +126,8 @@ func CheckFileSecurity(member, stranger FileClient, room string) {
 		path := member.Send(200, "", room, member.Upload(fmt.Sprint("&preview=", len(content)), content+content))
 		for _, path := range []string{path, path + "?preview"} {
 			h, _ := member.Want(200, content, path, "")
-			got := fmt.Sprint(h.Get("Content-Type"), " ", h.Get("Content-Disposition"), " ", h.Get("X-Content-Type-Options"), " ", h.Get("Content-Security-Policy"))
+			got := fmt.Sprint(h.Get("Content-Type"), " ", h.Get("Content-Disposition"), " ",
+				h.Get("X-Content-Type-Options"), " ", h.Get("Content-Security-Policy"))
 			if got != want+"; filename=graph.png nosniff sandbox; default-src 'none'" {
 				member.T.Errorf("%q at %s has %s", content, path, got)
 			}

@@ -31,9 +31,9 @@ func StartBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) context
 var browsers = make(chan struct{}, runtime.NumCPU()+1)
 
 // StartChromium is like StartBrowser, but takes the name of the executable.
-func StartChromium(t *testing.T, program string, options ...chromedp.ExecAllocatorOption) context.Context {
+func StartChromium(t *testing.T, binary string, options ...chromedp.ExecAllocatorOption) context.Context {
 	t.Helper()
-	path, err := exec.LookPath(program)
+	path, err := exec.LookPath(binary)
 	if err != nil {
 		t.Skip("Chromium is not installed: apt-get install chromium chromium-headless-shell")
 	}
