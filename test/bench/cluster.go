@@ -16,7 +16,7 @@ import (
 // system is a system under comparison.
 type system struct {
 	id, name string
-	binary   string   // runs its servers; "": this program, see serve
+	binary   string   // executable of its servers; if empty, this binary runs them
 	args     []string // further flags of its servers
 	irc      bool     // its clients are IRC clients
 	driver
@@ -24,23 +24,23 @@ type system struct {
 
 // driver uses a cluster through the system's own client library.
 type driver interface {
-	// findLeader returns the name of the node that leads where messages are stored.
+	// findLeader returns the name of the node that leads the replication of messages.
 	findLeader(ctx context.Context, nodes []*local.Node) (string, error)
 	// connect connects to one of the nodes, the first one if it is up. A client with a
 	// window of 1 sends its next message after the previous one is acknowledged.
 	connect(nodes []*local.Node, window int) (bench.Client, error)
 }
 
-// cluster is the running servers of a system: three nodes.
+// cluster is a running three-node cluster of a system.
 type cluster struct {
 	*local.Cluster
 	system
 	dir string
 }
 
-// can returns whether the system can have a load. IRC clients have one of their own, etcd has no rooms, and only
-// Parley has pages.
-func (s system) can(l load) bool {
+// supports reports whether the system can run a load. IRC systems run only the load "irc", etcd has
+// no rooms, and only Parley has a web client.
+func (s system) supports(l load) bool {
 	return s.irc == (l.id == "irc") && (s.id != "etcd" || l.mode != bench.Room) && (s.id == "parley" || l.id != "web")
 }
 
@@ -74,8 +74,8 @@ func (c *cluster) leader(ctx context.Context) (*local.Node, error) {
 	}
 }
 
-// dial returns a function that makes clients of the leader. They know the other nodes only
-// if all is set.
+// dial returns a function that connects clients to the leader. If all is set, they also know the
+// other nodes, and can fail over.
 func (c *cluster) dial(ctx context.Context, window int, all bool) (bench.Dial, error) {
 	leader, err := c.leader(ctx)
 	if err != nil {
@@ -90,8 +90,8 @@ func (c *cluster) dial(ctx context.Context, window int, all bool) (bench.Dial, e
 	return func(func(bool)) (bench.Client, error) { return c.connect(nodes, window) }, nil
 }
 
-// peerClient makes a client of another system a client of the load generator.
-// The other systems need no users and no sessions. So only messages are sent to them.
+// peerClient adapts the client of another system to bench.Client. Those systems need no users or
+// sessions, so every command but Send succeeds without being sent.
 type peerClient struct {
 	// send sends a message and calls done once, when it is acknowledged or has failed.
 	// It may block if the client has a window of 1.

@@ -54,7 +54,7 @@ func (etcdDriver) findLeader(ctx context.Context, nodes []*local.Node) (string, 
 	return "", errors.New("no leader")
 }
 
-// etcdClients counts clients. Each writes keys of its own.
+// etcdClients numbers the clients, so that their keys do not collide.
 var etcdClients atomic.Uint64
 
 // connect returns a client that writes a key for each message, below a prefix for each

@@ -24,7 +24,8 @@ import (
 // put stores a file, and returns when that is acknowledged.
 type put func(content []byte) error
 
-// compareFiles measures files, in turn with what they are compared to.
+// compareFiles compares Parley's uploads with local copies of a large file, and with NATS' object
+// store for small ones.
 func compareFiles(ctx context.Context, s settings, dir string, stdout io.Writer) error {
 	ours, err := parleySystems([]string{s.parley})[0].start(ctx, filepath.Join(dir, "ours"))
 	if err != nil {
@@ -48,19 +49,25 @@ func compareFiles(ctx context.Context, s settings, dir string, stdout io.Writer)
 	var rates [2][]float64
 	for i := 0; i < 2*s.rounds && err == nil; i++ {
 		var rate float64
-		rate, err = pictures([]put{send, store}[i%2], s.duration)
+		rate, err = measureImageRate([]put{send, store}[i%2], s.duration)
 		rates[i%2] = append(rates[i%2], rate)
 	}
-	fmt.Fprintf(stdout, "pictures of 200 KB a second, 16 at a time: Parley %.0f, NATS' object store with synced writes %.0f\n", rates[0], rates[1])
+	fmt.Fprintf(stdout, "images of 200 KB a second, 16 at a time: Parley %.0f, NATS' object store with synced writes %.0f\n",
+		rates[0], rates[1])
 	return err
 }
 
-// parleyFiles returns how a user sends a message with a file, and one without.
+// parleyFiles creates a user and a room. It returns functions that send a message to that room, with
+// a file and without one.
 func parleyFiles(ctx context.Context, c *cluster) (send put, say func() error, err error) {
 	node, who := c.Nodes()[0], parley.Credentials{User: "ann", Password: "correct horse"}
 	for _, args := range [][]string{{"create", "ann"}, {"admin", "policy", "files-per-user", "10GB"}} {
 		cmd := exec.Command(c.binary, args...)
-		cmd.Env = []string{"PARLEY_SERVERS=" + node.Client, "PARLEY_PASSWORD=" + string(who.Password), "PARLEY_ADMIN_SOCKET=" + node.Data + "/admin.sock"}
+		cmd.Env = []string{
+			"PARLEY_SERVERS=" + node.Client,
+			"PARLEY_PASSWORD=" + string(who.Password),
+			"PARLEY_ADMIN_SOCKET=" + node.Data + "/admin.sock",
+		}
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return nil, nil, fmt.Errorf("%w: %s", err, out)
 		}
@@ -85,7 +92,8 @@ func parleyFiles(ctx context.Context, c *cluster) (send put, say func() error, e
 	return send, say, do(files, parley.CreateRoom{Name: "#ops"})
 }
 
-// natsFiles returns how a client of its leader writes to an object store with three replicas.
+// natsFiles creates an object store with three replicas. It returns a function that writes to it
+// through a connection to the store's leader.
 func natsFiles(ctx context.Context, c *cluster) (put, error) {
 	node, err := c.leader(ctx)
 	for err == nil {
@@ -121,7 +129,7 @@ func random(size int) []byte {
 	return b
 }
 
-// times are those of one kind of work, in milliseconds.
+// times collects durations, in milliseconds.
 type times []float64
 
 func (t *times) measure(work func() error) error {
@@ -133,7 +141,7 @@ func (t *times) measure(work func() error) error {
 
 func (t times) percentile(p int) float64 { return slices.Sorted(slices.Values(t))[len(t)*p/100] }
 
-// during measures a message every 5 ms, as long as some work takes.
+// during runs work, and meanwhile calls say every 5 ms and records how long it takes.
 func (t *times) during(say, work func() error) (err error) {
 	done := make(chan error)
 	go func() { done <- work() }()
@@ -147,13 +155,14 @@ func (t *times) during(say, work func() error) (err error) {
 	}
 }
 
-// largeFiles compares a file of 25 MB with three copies on the same disk. Messages are sent beside both.
+// largeFiles compares an upload of 25 MB with three synced copies on the same disk. It also measures
+// how much the upload slows down text messages.
 func largeFiles(dir string, rounds int, send put, say func() error, stdout io.Writer) error {
 	content := random(25_000_000)
 	if err := os.WriteFile(filepath.Join(dir, "file"), content, 0o600); err != nil {
 		return err
 	}
-	rest := func() error { time.Sleep(300 * time.Millisecond); return nil } // the third node is done then
+	rest := func() error { time.Sleep(300 * time.Millisecond); return nil } // lets the third replica finish
 	var ours, copies, calm, busy times
 	for round := range rounds {
 		cp := exec.Command("sh", "-ec", `for to in a$0 b$0 c$0; do cp --reflink=never file $to; sync $to; done`, fmt.Sprint(round))
@@ -173,11 +182,13 @@ func largeFiles(dir string, rounds int, send put, say func() error, stdout io.Wr
 	return nil
 }
 
-// pictures returns how many are stored in a second.
-func pictures(store put, d time.Duration) (float64, error) {
+// measureImageRate stores files of 200 KB, 16 at a time, for d. It returns the files per second.
+func measureImageRate(store put, d time.Duration) (float64, error) {
 	var stored atomic.Int64
 	var all sync.WaitGroup
-	errs, content, began := make([]error, 16), random(200_000), time.Now()
+	errs := make([]error, 16)
+	content := random(200_000)
+	began := time.Now()
 	for i := range errs {
 		all.Go(func() {
 			for ; time.Since(began) < d && errs[i] == nil; stored.Add(1) {

@@ -92,7 +92,7 @@ func (c *ircClient) say(format string, args ...any) error {
 // send reports success when the message is written, because IRC has no acknowledgements.
 func (c *ircClient) send(_ context.Context, to, body string, done func(error)) {
 	if !strings.HasPrefix(to, "#") {
-		done(nil) // see receive
+		done(nil) // only rooms are measured; receive reports the join instead
 		return
 	}
 	c.join.Do(func() {
@@ -107,7 +107,8 @@ func (c *ircClient) send(_ context.Context, to, body string, done func(error)) {
 	done(c.say("PRIVMSG %s :%s", to, body))
 }
 
-// receive joins the room of the user. Its first message says that the user has joined.
+// receive joins the user's room and yields its messages. It first yields "joined", which tells the
+// load generator that this reader is ready.
 func (c *ircClient) receive(ctx context.Context, user string, yield func(string) bool) error {
 	defer context.AfterFunc(ctx, func() { c.nc.Close() })()
 	return c.read(roomOf(user), yield)
@@ -142,5 +143,5 @@ func (c *ircClient) read(room string, yield func(string) bool) error {
 	}
 }
 
-// roomOf returns the room of a run's user. It has the name of the first user.
+// roomOf returns the room of one of the load generator's users. It is named after the first user.
 func roomOf(user string) string { return "#" + user[:strings.LastIndexByte(user, '-')] + "-1" }

@@ -16,7 +16,7 @@ import (
 // messageBytes is the size of all messages.
 const messageBytes = 100
 
-// load is what each system is put under.
+// load is a workload with which each system is measured.
 type load struct {
 	id, name        string
 	mode            bench.Mode
@@ -36,7 +36,7 @@ func allLoads() []load {
 		{id: "push", name: "push to a reader", mode: bench.E2E, senders: 1, window: 1, users: 1},
 		{id: "room", name: "room with 1000 members", mode: bench.Room, senders: 16, window: 16, users: 1000, rate: 100},
 		{id: "irc", name: "room with 1000 IRC clients", mode: bench.Room, senders: 16, window: 16, users: 1000, rate: 50},
-		{id: "web", name: "room with 1000 pages", mode: bench.Room, senders: 16, window: 16, users: 1000, rate: 50},
+		{id: "web", name: "room with 1000 web clients", mode: bench.Room, senders: 16, window: 16, users: 1000, rate: 50},
 		{id: "kill", name: "kill -9 of the leader", kill: true}, // last: it leaves two nodes
 	}
 }
@@ -70,13 +70,22 @@ func (l load) run(ctx context.Context, c *cluster, s settings) (result, error) {
 	}
 	reader := dial
 	if l.id == "web" {
-		if reader, err = c.dialPage(ctx); err != nil {
+		if reader, err = c.dialWebClient(ctx); err != nil {
 			return result{}, err
 		}
 	}
 	r, err := bench.Run(ctx, bench.Config{
-		Dial: dial, DialReader: reader, Mode: l.mode, Senders: l.senders, Window: l.window, Size: messageBytes, Users: l.users, Rate: l.rate,
-		Timeout: time.Minute, Warmup: s.warmup, Duration: s.duration,
+		Dial:       dial,
+		DialReader: reader,
+		Mode:       l.mode,
+		Senders:    l.senders,
+		Window:     l.window,
+		Size:       messageBytes,
+		Users:      l.users,
+		Rate:       l.rate,
+		Timeout:    time.Minute,
+		Warmup:     s.warmup,
+		Duration:   s.duration,
 	})
 	out := result{rate: r.Rate, p50: milliseconds(r.Latency.P50), p99: milliseconds(r.Latency.P99)}
 	if r.Errors > 0 {
@@ -85,10 +94,9 @@ func (l load) run(ctx context.Context, c *cluster, s settings) (result, error) {
 	return out, err
 }
 
-// failover kills the leader under load. It returns the time from the kill to the
-// first acknowledgement of a message that was sent after the kill. Beside the load, a
-// client sends a message every 5 ms, whatever becomes of the previous ones. So the
-// timeout of a client does not add to the result.
+// failover kills the leader under load. It returns the time from the kill to the first
+// acknowledgement of a message that was sent after it. Besides the load, an open-loop client sends
+// a message every 5 ms without waiting for answers, so that client timeouts do not add to the result.
 func failover(ctx context.Context, c *cluster) (time.Duration, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Minute, errors.New("no failover within two minutes"))
 	var running sync.WaitGroup
@@ -100,7 +108,8 @@ func failover(ctx context.Context, c *cluster) (time.Duration, error) {
 		if err != nil {
 			return 0, err
 		}
-		if cfg.Dial = dial; cfg.Rate > 0 {
+		cfg.Dial = dial
+		if cfg.Rate > 0 {
 			cfg.Dial = w.dial(dial)
 		}
 		cfg.Size, cfg.Duration, cfg.Timeout = messageBytes, time.Hour, 10*time.Second

@@ -1,7 +1,7 @@
 // Bench compares Parley with other systems that replicate messages, on this machine.
 // It prints one table. See docs/performance.md.
 //
-// Bench is a module of its own. So the other systems never become a part of Parley.
+// Bench is a module of its own, so that the other systems do not become dependencies of Parley.
 package main
 
 import (
@@ -22,7 +22,7 @@ import (
 )
 
 func main() {
-	if len(os.Args) > 1 && os.Args[1] == "certs" { // by internal/local; the peers need no certificates
+	if len(os.Args) > 1 && os.Args[1] == "certs" { // internal/local runs this, but the other systems need none
 		return
 	}
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
@@ -59,7 +59,7 @@ func parseFlags(args []string, stderr io.Writer) (settings, error) {
 	f.DurationVar(&s.duration, "duration", 3*time.Second, "`time` to measure each load")
 	f.DurationVar(&s.warmup, "warmup", time.Second, "`time` under load before that")
 	f.StringVar(&s.dir, "dir", "", "`directory` for the servers' data (default: the system's for temporary files)")
-	f.StringVar(&s.parley, "parley", "", "parley `programs` to measure, for instance old/parley,new/parley (default: build this source)")
+	f.StringVar(&s.parley, "parley", "", "parley `binaries` to measure, for instance old/parley,new/parley (default: build this source)")
 	if err := f.Parse(args); err != nil {
 		return s, err
 	}
@@ -95,7 +95,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if s.files {
 		return compareFiles(ctx, s, dir, stdout)
 	}
-	systems, err := choose(append(parleySystems(strings.Split(s.parley, ",")), otherSystems()...), s.peers, func(s system) string { return s.id })
+	all := append(parleySystems(strings.Split(s.parley, ",")), otherSystems()...)
+	systems, err := choose(all, s.peers, func(s system) string { return s.id })
 	if err != nil {
 		return err
 	}
@@ -134,8 +135,7 @@ func compare(ctx context.Context, s settings, dir string, systems []system, load
 	cpu := startCPUMeter()
 	var failed error
 	for round := range s.rounds {
-		// Each round begins with another system. So none always finds the machine as the
-		// same other system leaves it.
+		// Rotate the order in each round, so that no system always runs first or last.
 		for i := range systems {
 			sys := systems[(i+round)%len(systems)]
 			report := func(l load, r result) {
@@ -164,7 +164,7 @@ func measure(ctx context.Context, s settings, dir string, sys system, loads []lo
 	}
 	defer func() { err = errors.Join(err, c.close()) }()
 	for _, l := range loads {
-		if !sys.can(l) {
+		if !sys.supports(l) {
 			continue
 		}
 		r, err := l.run(ctx, c, s)

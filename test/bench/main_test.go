@@ -13,7 +13,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/bench"
 )
 
-// TestMain lets the test program be the servers of the other systems.
+// TestMain lets the test binary run the servers of the other systems.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && (os.Args[1] == "certs" || os.Args[1] == "serve") {
 		main()

@@ -114,7 +114,7 @@ type natsClient struct {
 	js jetstream.JetStream
 
 	mu      sync.Mutex
-	pending map[*nats.Msg]func(error) // of publishAsync
+	pending map[*nats.Msg]func(error) // completion callbacks of publishAsync
 }
 
 func (c *natsClient) publish(ctx context.Context, to, body string, done func(error)) {

@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// parleySystems returns the systems for each parley program.
+// parleySystems returns two systems for each parley binary: one with the Go client, one with IRC clients.
 func parleySystems(binaries []string) (systems []system) {
 	for _, b := range binaries {
 		s := system{id: "parley", name: "Parley", binary: b, driver: parleyDriver{}}

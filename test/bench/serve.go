@@ -8,8 +8,7 @@ import (
 	"os/exec"
 )
 
-// otherSystems returns the systems that Parley is compared with. This program runs their
-// servers.
+// otherSystems returns the systems that Parley is compared with. This binary runs their servers.
 func otherSystems() []system {
 	all := []system{
 		{id: "nats-always", name: "NATS JetStream R3, sync always", args: []string{"--kind", "nats-always"}, driver: natsDriver{}},

@@ -69,11 +69,14 @@ func number(v float64) string {
 	return fmt.Sprintf("%.3g", v)
 }
 
-// cpuMeter measures how much CPU time other programs use. Results beside a busy program
-// mean little.
-type cpuMeter struct{ all, own, possible time.Duration }
+// cpuMeter measures how much CPU time other processes use. On a busy machine, the results mean little.
+type cpuMeter struct {
+	all      time.Duration // used by all processes
+	own      time.Duration // used by this process and its children
+	possible time.Duration // available on all CPUs, including idle time
+}
 
-// startCPUMeter starts to measure. Only Linux has the values that it needs.
+// startCPUMeter reads the current counters. It returns the zero value without Linux's /proc/stat.
 func startCPUMeter() cpuMeter {
 	stat, _ := os.ReadFile("/proc/stat")
 	var n [8]time.Duration // user nice system idle iowait irq softirq steal, of all CPUs
@@ -86,7 +89,7 @@ func startCPUMeter() cpuMeter {
 	for _, v := range n {
 		m.possible += v * tick
 	}
-	for _, who := range []int{syscall.RUSAGE_SELF, syscall.RUSAGE_CHILDREN} { // the servers are children, and have ended
+	for _, who := range []int{syscall.RUSAGE_SELF, syscall.RUSAGE_CHILDREN} { // children count once they have exited
 		var used syscall.Rusage
 		_ = syscall.Getrusage(who, &used)
 		m.own += time.Duration(used.Utime.Nano() + used.Stime.Nano())
@@ -94,7 +97,7 @@ func startCPUMeter() cpuMeter {
 	return m
 }
 
-// String returns what other programs have used since the start.
+// String reports the part of the CPU time that other processes have used since startCPUMeter.
 func (m cpuMeter) String() string {
 	now := startCPUMeter()
 	if m.possible == 0 || now.possible == m.possible {

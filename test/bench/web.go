@@ -10,21 +10,22 @@ import (
 	"github.com/parley-chat/parley/internal/lab/bench"
 )
 
-// dialPage returns a function that makes readers of the leader. They watch as the chat page does.
-func (c *cluster) dialPage(ctx context.Context) (bench.Dial, error) {
+// dialWebClient returns a function that connects readers to the leader over WebSocket, as the web
+// client does.
+func (c *cluster) dialWebClient(ctx context.Context) (bench.Dial, error) {
 	leader, err := c.leader(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return func(func(bool)) (bench.Client, error) {
-		return peerClient{receive: page(leader.Client).receive, close: func() {}}, nil
+		return peerClient{receive: webReader(leader.Client).receive, close: func() {}}, nil
 	}, nil
 }
 
-// page is the client address of a node.
-type page string
+// webReader reads messages over WebSocket. Its value is the client address of a node.
+type webReader string
 
-func (p page) receive(ctx context.Context, user string, yield func(string) bool) error {
+func (p webReader) receive(ctx context.Context, user string, yield func(string) bool) error {
 	ws, _, err := websocket.Dial(ctx, "ws://"+string(p)+"/watch", nil)
 	if err != nil {
 		return err
@@ -35,7 +36,8 @@ func (p page) receive(ctx context.Context, user string, yield func(string) bool)
 		return err
 	}
 	for {
-		// The readers share the processors with the nodes. So they use no context here, and no parser.
+		// The readers compete with the nodes for processors, so they avoid the cost of a cancelable
+		// context and of a JSON parser.
 		_, frame, err := ws.Read(context.Background())
 		if err != nil {
 			return err

@@ -1,5 +1,6 @@
-// Package senders lets real programs post to a cluster. It is a module of its own, because Alertmanager needs
-// minutes to build, and Parley must not depend on these programs. Run it with make senders.
+// Package senders has real third-party tools post to a cluster's webhooks. It is a module of its own,
+// because Alertmanager takes minutes to build, and Parley must not depend on these tools. Run it with
+// make senders.
 package senders
 
 import (
@@ -46,7 +47,8 @@ func TestSlackGo(t *testing.T) {
 	}
 }
 
-// TestAlertChangesInPlace: people see one message, while each node and Alertmanager are killed.
+// TestAlertChangesInPlace checks that updates of an alert edit one message, while each node and
+// Alertmanager are killed in turn.
 func TestAlertChangesInPlace(t *testing.T) {
 	r := newRoom(t)
 	am := r.startAlertmanager("webhook_configs: [{url: %q, timeout: 10s}]")
@@ -83,7 +85,8 @@ func TestAlertChangesInPlace(t *testing.T) {
 	t.Logf("1 message with %d edits", len(r.history(true))-1)
 }
 
-// TestNoAlertIsLostOrDoubled sends alerts for Slack, and kills the leader while they arrive.
+// TestNoAlertIsLostOrDoubled sends alerts through Alertmanager's Slack receiver, and kills the leader
+// while they arrive.
 func TestNoAlertIsLostOrDoubled(t *testing.T) {
 	const kills, each = 8, 250
 	r := newRoom(t)
@@ -107,7 +110,8 @@ func TestNoAlertIsLostOrDoubled(t *testing.T) {
 		texts[m.Body] = true
 	}
 	retries := am.count("notification_requests_failed_total")
-	if t.Logf("%d messages, %d different ones, %d kills, %d retries", len(all), len(texts), kills, retries); len(all) != kills*each || len(texts) != len(all) || retries < kills {
+	t.Logf("%d messages, %d different ones, %d kills, %d retries", len(all), len(texts), kills, retries)
+	if len(all) != kills*each || len(texts) != len(all) || retries < kills {
 		t.Fail()
 	}
 }
@@ -125,7 +129,7 @@ type room struct {
 	t      *testing.T
 	client *client.Client
 	token  string
-	victim atomic.Pointer[local.Node] // dies when the next post is stored, before Alertmanager has the answer
+	victim atomic.Pointer[local.Node] // killed after the next post is stored, before Alertmanager gets the response
 }
 
 func newRoom(t *testing.T) *room {
@@ -144,14 +148,16 @@ func newRoom(t *testing.T) *room {
 		}
 		return cl
 	}
-	ann, token := parley.Credentials{User: "ann", Password: "correct horse"}, parley.Token{Scope: parley.ScopeSend, Room: "#ops"}
+	ann := parley.Credentials{User: "ann", Password: "correct horse"}
+	token := parley.Token{Scope: parley.ScopeSend, Room: "#ops"}
 	r.token = string(token.Issue(ann.User))
 	do(client.Config{}, parley.CreateUser{Name: ann.User, Password: ann.Password})
-	r.client = do(client.Config{Credentials: client.Static(ann)}, parley.CreateRoom{Name: "#ops"}, parley.AddToken{User: ann.User, Token: token})
+	r.client = do(client.Config{Credentials: client.Static(ann)},
+		parley.CreateRoom{Name: "#ops"}, parley.AddToken{User: ann.User, Token: token})
 	return r
 }
 
-// built returns the path of a program that build.sh has made.
+// built returns the path of a binary that build.sh has built.
 func built(t *testing.T, name string) string {
 	path, _ := filepath.Abs(filepath.Join("bin", name))
 	if _, err := os.Stat(path); err != nil {
@@ -164,7 +170,8 @@ func (r *room) history(asSent bool) (all []parley.Message) {
 	for q := (parley.History{Of: "#ops", After: 1, AsSent: asSent}); ; q.After = all[len(all)-1].ID {
 		page, err := parley.Ask(r.t.Context(), r.client, q)
 		check(r.t, err)
-		if all = append(all, page.Messages...); !page.More {
+		all = append(all, page.Messages...)
+		if !page.More {
 			return all
 		}
 	}
@@ -188,7 +195,8 @@ func (r *room) restart(n *local.Node) {
 	check(r.t, r.WaitReady(r.t.Context()))
 }
 
-// balance returns an address that leads to the nodes in turn, as a name with several addresses does.
+// balance starts a round-robin TCP proxy for the nodes, and returns its address. It stands in for a
+// DNS name with several addresses.
 func (r *room) balance() string {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	check(r.t, err)
@@ -238,7 +246,7 @@ type alert struct {
 	EndsAt   time.Time         `json:"endsAt,omitzero"`
 }
 
-// startAlertmanager starts one with a receiver, in which %q is the URL of the webhook.
+// startAlertmanager starts Alertmanager with one receiver. In receiver, %q stands for the webhook's URL.
 func (r *room) startAlertmanager(receiver string) *alertmanager {
 	port, err := local.FreePort("127.0.0.1", nil)
 	check(r.t, err)
@@ -269,7 +277,7 @@ func (am *alertmanager) post(alerts []alert) {
 	})
 }
 
-// count returns a metric about the posts for Slack.
+// count returns the value of one of Alertmanager's counters for its Slack integration.
 func (am *alertmanager) count(metric string) (n int) {
 	r, err := http.Get("http://" + am.address + "/metrics")
 	check(am.t, err)
