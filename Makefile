@@ -15,7 +15,7 @@ run: ## three nodes on this machine
 	$(GO) run ./cmd/parley dev
 
 .PHONY: test
-test: ## everything but the slow and the optional; says what was skipped
+test: ## all tests but the slow and optional ones; lists what was skipped
 	@GO='$(GO)' .ci/test ./...
 
 .PHONY: race
@@ -109,7 +109,7 @@ bench-files: ## files, compared with cp and with NATS' object store, in 90 s on 
 	cd test/bench && $(GO) run -mod=mod . -files
 
 .PHONY: bench-smoke
-bench-smoke: ## bench-peers in half a minute
+bench-smoke: ## a short form of bench-peers, in half a minute
 	cd test/bench && $(GO) run -mod=mod . -smoke
 
 .PHONY: release
