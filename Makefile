@@ -32,9 +32,10 @@ fuzz: ## every fuzz target for FUZZTIME (60s)
 	done
 
 .PHONY: lint
-lint: ## gofmt, vet, staticcheck, licences, known vulnerabilities
+lint: ## gofmt, vet, iflint, staticcheck, licences, known vulnerabilities
 	@files=$$(gofmt -l .); [ -z "$$files" ] || { echo "gofmt: $$files"; exit 1; }
 	$(GO) vet ./...
+	$(GO) run ./internal/lab/iflint
 	$(GO) run $(STATICCHECK) ./...
 	GO='$(GO)' .ci/licences
 	.ci/vulncheck $(GOVULNCHECK)
