@@ -314,7 +314,7 @@ type RevokeInvite struct{ ID TokenID }
 // Result: as for CreateUser.
 type StoreUser struct {
 	Name     string
-	Verifier string // as in [Account]; "" for a user without a password
+	Verifier string `log:"secret"` // as in [Account]; "" for a user without a password
 	Invite   Hash   // zero: none
 }
 
@@ -323,7 +323,7 @@ type StoreUser struct {
 // Result: as for SetPassword.
 type StorePassword struct {
 	User     string
-	Verifier string
+	Verifier string `log:"secret"`
 	// Was is the [Account.Changed] at which the current password was checked. If the
 	// password has changed since, the command is refused with [CodeUnauthenticated].
 	Was    uint64

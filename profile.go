@@ -21,7 +21,7 @@ type Profile struct {
 type SetProfile struct {
 	User  string
 	Item  string // the key: 1 to 128 bytes of UTF-8
-	Value string // UTF-8; "" deletes the item
+	Value string `log:"secret"` // UTF-8; "" deletes the item
 }
 
 // GetProfile asks for the profile of a user.

@@ -261,6 +261,8 @@ const (
 const (
 	// Session, Seq and Answered contradict each other or the command.
 	ReasonBadSessionNumbers Reason = "BAD_SESSION_NUMBERS"
+	// The command would not be read from the log as it was written. That is a bug in Parley.
+	ReasonNotEncodable Reason = "NOT_ENCODABLE"
 	// The message to edit or delete does not exist, or no longer does.
 	ReasonNoSuchMessage Reason = "NO_SUCH_MESSAGE"
 	// The message to confirm does not exist, or is not urgent.

@@ -142,7 +142,7 @@ func TestBackupChain(t *testing.T) {
 	for want, c := range map[string]BackupSet{
 		chain[1] + " is an incremental backup": chain[1:],
 		chain[3] + " is an incremental backup": slices.Concat(chain[:2], chain[3:]),
-		"are both full backups":          slices.Concat(chain, foreign),
+		"are both full backups":                slices.Concat(chain, foreign),
 	} {
 		if err := c.Restore(t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

@@ -158,7 +158,7 @@ func (c *clients) batch() *Batch {
 		b.AddSetLimits(Limits{})
 	case 7, 8:
 		for _, name := range c.state.RoomsPastRetention(3) {
-			b.AddTrimRoom(name)
+			b.AddApplyRetention(name)
 		}
 	}
 	return &b

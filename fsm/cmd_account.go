@@ -1,331 +1,178 @@
 package fsm
 
 import (
-	"cmp"
-	"encoding/binary"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 	"unicode/utf8"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/codec"
 )
 
-// accountOp has the fields of the commands about accounts; see opKind.
-type accountOp struct {
-	verifier string
-	invite   parley.Hash // zero: none
-	was      uint64
-	rehash   bool
-	token    token
-	id       parley.TokenID
-	policy   parley.Policy
-	left     invite
-	disabled bool
+// copyLogin returns a copy of a user's login for modification, or a blank login if the user has
+// none. ok is false if there is no such user.
+func (st *state) copyLogin(user string) (l login, ok bool) {
+	box := st.directory.get(user)
+	if box == nil {
+		return login{}, false
+	}
+	if stored := st.login(user); stored != nil {
+		return *stored, true
+	}
+	return login{incarnation: box.incarnation}, true
 }
 
-func (o *op) appendAccount(dst []byte) []byte {
-	a := o.account
-	switch o.kind {
-	case opStoreUser:
-		dst = appendString(appendString(dst, o.name), o.displayName)
-		dst = append(appendString(dst, a.verifier), a.invite[:]...)
-	case opStorePassword:
-		dst = appendString(appendString(dst, o.name), a.verifier)
-		dst = appendBool(binary.AppendUvarint(dst, a.was), a.rehash)
-	case opAddToken:
-		dst = a.token.append(appendString(dst, o.name))
-	case opRevokeToken:
-		dst = appendString(binary.BigEndian.AppendUint64(appendString(dst, o.name), uint64(a.id)), a.token.room)
-	case opSetDisabled:
-		dst = appendBool(appendString(dst, o.name), a.disabled)
-	case opSetPolicy:
-		dst = appendPolicy(dst, a.policy)
-	case opAddInvite:
-		dst = a.left.append(append(dst, a.invite[:]...))
-	case opRevokeInvite:
-		dst = binary.BigEndian.AppendUint64(dst, uint64(a.id))
-	}
-	return dst
-}
-
-func (o *op) readAccount(r *reader) (known bool) {
-	a := &accountOp{}
-	o.account = a
-	switch o.kind {
-	case opStoreUser:
-		o.name, o.displayName, a.verifier = readName(r), r.string(maxName), r.string(maxVerifier)
-		copy(a.invite[:], r.bytes(uint64(len(a.invite))))
-	case opStorePassword:
-		o.name, a.verifier, a.was, a.rehash = readName(r), r.string(maxVerifier), r.uvarint(), r.bool()
-		if a.verifier == "" {
-			r.fail()
-		}
-	case opAddToken:
-		o.name, a.token = readName(r), readToken(r)
-	case opRevokeToken:
-		o.name, a.id, a.token.room = readName(r), parley.TokenID(r.int64()), r.string(maxName)
-	case opSetDisabled:
-		o.name, a.disabled = readName(r), r.bool()
-	case opSetPolicy:
-		a.policy = readPolicy(r)
-	case opAddInvite:
-		copy(a.invite[:], r.bytes(uint64(len(a.invite))))
-		a.left = invite{uses: uint32(r.small(1<<32 - 1)), expires: r.int64()}
-		if a.left.uses == 0 || a.left.expires < 0 {
-			r.fail()
-		}
-	case opRevokeInvite:
-		a.id = parley.TokenID(r.int64())
-	default:
-		return false
-	}
-	return true
-}
-
-// fillAccount is fill for the commands about accounts.
-func (o *op) fillAccount(c parley.Command) (rep reply) {
-	a := &accountOp{}
-	o.account = a
-	switch c := c.(type) {
-	case parley.CreateUser:
-		if c.Password != "" || c.Invite != "" { // secrets must never be in the log
-			return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
-		}
-		return o.fillAccount(parley.StoreUser{Name: c.Name})
-	case parley.StoreUser:
-		o.kind, a.verifier, a.invite = opStoreUser, c.Verifier, c.Invite
-		if len(c.Verifier) > maxVerifier {
-			return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
-		}
-		o.name, o.displayName, rep = foldName(c.Name, parley.CodeBadName)
-		return rep
-	case parley.Refuse:
-		return reply{code: cmp.Or(c.Code, parley.CodeBadRequest), reason: reasonNamed(c.Reason)} // CodeOK would be an op without a kind
-	case parley.StorePassword:
-		a.verifier, a.was, a.rehash = c.Verifier, c.Was, c.Rehash
-		if c.Verifier == "" || len(c.Verifier) > maxVerifier {
-			return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
-		}
-		return o.fillUser(opStorePassword, c.User)
-	case parley.AddToken:
-		t := c.Token
-		a.token = token{hash: t.Hash, scope: t.Scope, label: t.Label, expires: stampOf(t.Expires)}
-		switch {
-		case len(t.Label) > maxLabel || !utf8.ValidString(t.Label) || strings.ContainsFunc(t.Label, unicode.IsControl):
-			return reply{code: parley.CodeBadRequest, reason: reasonTokenLabel}
-		case t.Scope > parley.ScopeRead:
-			return reply{code: parley.CodeBadRequest, reason: reasonScope}
-		case t.Room != "":
-			if a.token.room, _, rep = foldRoom(t.Room, parley.CodeBadRequest); rep.code != parley.CodeOK || t.Scope == parley.ScopeFull {
-				return reply{code: parley.CodeBadRequest, reason: reasonTokenRoom}
-			}
-		}
-		return o.fillUser(opAddToken, c.User)
-	case parley.RevokeToken:
-		if a.id = c.ID; c.Room != "" {
-			if a.token.room, _, rep = foldRoom(c.Room, parley.CodeNoSuchUser); rep.code != parley.CodeOK {
-				return rep
-			}
-		}
-		return o.fillUser(opRevokeToken, c.User)
-	case parley.SetDisabled:
-		a.disabled = c.Disabled
-		return o.fillUser(opSetDisabled, c.User)
-	case parley.SetPolicy:
-		o.kind, a.policy = opSetPolicy, c.Policy
-		if c.Policy.Auth > parley.AuthRequired || c.Policy.Registration > parley.RegistrationInvite || c.Policy.Tokens > maxTokens {
-			return reply{code: parley.CodeBadRequest, reason: reasonPolicy}
-		}
-		if !c.Policy.PushHosts.Valid() {
-			return reply{code: parley.CodeBadRequest, reason: reasonPushHosts}
-		}
-		if c.Policy.FileSize > parley.MaxFileSize {
-			return reply{code: parley.CodeBadRequest, reason: reasonFilePolicy}
-		}
-	case parley.AddInvite:
-		o.kind, a.invite = opAddInvite, c.Invite.Hash
-		a.left = invite{uses: max(c.Invite.Uses, 1), expires: stampOf(c.Invite.Expires)}
-	case parley.RevokeInvite:
-		o.kind, a.id = opRevokeInvite, c.ID
-	default: // also SetPassword, which has a secret
-		return reply{code: parley.CodeUnsupported}
-	}
-	return reply{}
-}
-
-// stampOf returns a time in nanoseconds since 1970, and 0 for the zero time.
-func stampOf(t time.Time) int64 {
-	if t.IsZero() {
-		return 0
-	}
-	return max(int64(t.Sub(time.Unix(0, 0))), 1) // UnixNano overflows after the year 2262
-}
-
-// performAccount is perform for the commands about accounts.
-func performAccount(st *state, o *op) reply {
-	a := o.account
-	switch o.kind {
-	case opStorePassword:
-		return storePassword(st, o)
-	case opAddToken:
-		return addToken(st, o)
-	case opRevokeToken:
-		return revokeToken(st, o)
-	case opSetDisabled:
-		return setDisabled(st, o)
-	case opSetPolicy:
-		was := st.notificationsOn()
-		if st.policy = a.policy; st.notificationsOn() != was {
-			st.resetNotifications()
-		}
-		st.revision.Add(1)
-	case opAddInvite:
-		key := inviteKey(a.invite)
-		if st.record(key) == "" {
-			if limit := uint64(st.policy.WithDefaults().Invites); st.invites >= limit {
-				return reply{code: parley.CodeTooManyInvites, reason: reasonInvites, value: limit}
-			}
-			st.invites++
-		}
-		st.setAccountRecord(key, string(a.left.append(nil)))
-	case opRevokeInvite:
-		return revokeInvite(st, a.id)
-	}
-	return reply{}
-}
-
-func storePassword(st *state, o *op) reply {
-	user := st.directory.get(o.name)
-	if user == nil {
-		return reply{code: parley.CodeNoSuchUser}
-	}
-	now := login{incarnation: user.incarnation}
-	was := st.login(o.name)
-	if was != nil {
-		now = *was
-	}
-	if now.passwordChanged != o.account.was { // the password has changed since the current one was checked
-		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
-	}
-	if now.verifier == "" {
-		now.firstPassword, now.passwordChanged = o.pos, o.pos
-		st.dropDevices(o.name)
-	} else if !o.account.rehash {
-		now.passwordChanged = o.pos
-	}
-	now.verifier = o.account.verifier
-	if was == nil {
+// saveLogin stores the result of copyLogin, and counts the account if it is new.
+func (st *state) saveLogin(user string, l login) {
+	if st.login(user) == nil {
 		st.accounts++
 	}
-	st.putLogin(o.name, &now)
-	return reply{}
+	st.putLogin(user, &l)
 }
 
-func setDisabled(st *state, o *op) reply {
-	user := st.directory.get(o.name)
-	if user == nil {
-		return reply{code: parley.CodeNoSuchUser}
+// storePasswordCmd sets or replaces the hash of a user's password.
+type storePasswordCmd struct{ parley.StorePassword }
+
+func (c *storePasswordCmd) check(actor) reply {
+	if c.Verifier == "" || len(c.Verifier) > maxVerifier {
+		return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
 	}
-	now := login{incarnation: user.incarnation}
-	was := st.login(o.name)
-	if was != nil {
-		now = *was
-	}
-	now.disabled = o.account.disabled
+	return foldUserName(&c.User)
+}
+
+func (c *storePasswordCmd) apply(st *state, from origin) reply {
+	l, ok := st.copyLogin(c.User)
 	switch {
-	case now.verifier == "" && !now.disabled:
-		st.dropLogin(o.name) // everybody can act as the user again
-		return reply{}
-	case was == nil:
-		st.accounts++
+	case !ok:
+		return reply{code: parley.CodeNoSuchUser}
+	case l.passwordChanged != c.Was: // the password has changed since the current one was checked
+		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
+	case l.verifier == "":
+		l.firstPassword, l.passwordChanged = from.pos, from.pos
+		st.dropDevices(c.User) // until now, anybody could add one
+	case !c.Rehash:
+		l.passwordChanged = from.pos
 	}
-	st.putLogin(o.name, &now)
+	l.verifier = c.Verifier
+	st.saveLogin(c.User, l)
 	return reply{}
 }
 
-func addToken(st *state, o *op) reply {
-	if st.directory.get(o.name) == nil {
+// setDisabledCmd locks a user out, or lets the user in again.
+type setDisabledCmd struct{ parley.SetDisabled }
+
+func (c *setDisabledCmd) check(actor) reply { return foldUserName(&c.User) }
+
+func (c *setDisabledCmd) apply(st *state, _ origin) reply {
+	l, ok := st.copyLogin(c.User)
+	if !ok {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	was := st.login(o.name)
-	if was == nil || was.verifier == "" {
+	l.disabled = c.Disabled
+	if l.verifier == "" && !l.disabled {
+		st.dropLogin(c.User) // without a password, any client can act as the user again
+	} else {
+		st.saveLogin(c.User, l)
+	}
+	return reply{}
+}
+
+// addTokenCmd stores the hash of a user's new token. A webhook is also stored with its room.
+type addTokenCmd struct{ parley.AddToken }
+
+func (c *addTokenCmd) check(actor) reply {
+	t := &c.Token
+	switch {
+	case len(t.Label) > maxLabel || !utf8.ValidString(t.Label) || strings.ContainsFunc(t.Label, unicode.IsControl):
+		return reply{code: parley.CodeBadRequest, reason: reasonTokenLabel}
+	case t.Scope > parley.ScopeRead:
+		return reply{code: parley.CodeBadRequest, reason: reasonScope}
+	case t.Room != "":
+		if foldRoomName(&t.Room).refused() || t.Scope == parley.ScopeFull {
+			return reply{code: parley.CodeBadRequest, reason: reasonTokenRoom}
+		}
+	}
+	t.Expires = codec.ClampTime(t.Expires)
+	t.Creator = "" // only results have one
+	return foldUserName(&c.User)
+}
+
+func (c *addTokenCmd) apply(st *state, _ origin) reply {
+	l, ok := st.copyLogin(c.User)
+	switch {
+	case !ok:
+		return reply{code: parley.CodeNoSuchUser}
+	case l.verifier == "":
 		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
 	}
-	t, now := o.account.token, *was
-	if old := was.token(t.hash.ID()); old != nil && old.isWebhook() { // the maker's list must keep it
+	t := token{hash: c.Token.Hash, scope: c.Token.Scope, room: c.Token.Room, label: c.Token.Label, expires: stampOf(c.Token.Expires)}
+	if old := l.token(t.hash.ID()); old != nil && old.isWebhook() { // replacing it would hide the webhook from its creator
 		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
 	}
-	// Expired tokens are deleted here.
-	now.tokens = slices.DeleteFunc(slices.Clone(was.tokens), func(old token) bool {
+	// Expired tokens are deleted now, so that they do not count against the quota.
+	l.tokens = slices.DeleteFunc(slices.Clone(l.tokens), func(old token) bool {
 		return old.hash.ID() == t.hash.ID() || expired(old.expires, st.now)
 	})
-	if limit := uint64(st.policy.WithDefaults().Tokens); uint64(len(now.tokens)) >= limit {
+	if limit := uint64(st.policy.WithDefaults().Tokens); uint64(len(l.tokens)) >= limit {
 		return reply{code: parley.CodeTooManyTokens, reason: reasonTokens, value: limit}
 	}
 	if t.isWebhook() {
-		if rep := st.addWebhook(o.name, t); rep.code != parley.CodeOK {
+		if rep := st.addWebhook(c.User, t); rep.refused() {
 			return rep
 		}
 	}
-	now.tokens = append(now.tokens, t)
-	st.putLogin(o.name, &now)
+	l.tokens = append(l.tokens, t)
+	st.putLogin(c.User, &l)
 	return reply{}
 }
 
-func revokeToken(st *state, o *op) reply {
-	if st.directory.get(o.name) == nil {
+// revokeTokenCmd revokes one or all of a user's tokens, or of a room's webhooks.
+type revokeTokenCmd struct{ parley.RevokeToken }
+
+func (c *revokeTokenCmd) check(actor) reply {
+	if c.Room != "" {
+		if rep := foldRoomName(&c.Room); rep.refused() {
+			return rep
+		}
+	}
+	return foldUserName(&c.User)
+}
+
+// selects reports whether the command is about this token. An ID of 0 selects all.
+func (c *revokeTokenCmd) selects(t token) bool { return c.ID == 0 || t.hash.ID() == c.ID }
+
+func (c *revokeTokenCmd) apply(st *state, from origin) reply {
+	if st.directory.get(c.User) == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	if o.account.token.room != "" {
-		return revokeWebhook(st, o)
+	if c.Room != "" {
+		return c.revokeInRoom(st)
 	}
-	id := o.account.id
-	ended := st.removeTokens(o.name, func(t token) bool { return id == 0 || t.hash.ID() == id })
-	if id != 0 && len(ended) == 0 {
+	revoked := st.removeTokens(c.User, c.selects)
+	if c.ID != 0 && len(revoked) == 0 {
 		return reply{code: parley.CodeNoSuchToken}
 	}
-	if id == 0 && o.as.kind == asAdmin { // the account may have been stolen
-		st.dropDevices(o.name)
+	if c.ID == 0 && from.as.kind == asAdmin { // the account may have been stolen
+		st.dropDevices(c.User)
 	}
-	for _, t := range ended {
-		st.dropItem(o.name, parley.ItemDevice+t.hash.ID().String())
+	for _, t := range revoked {
+		st.dropItem(c.User, parley.ItemDevice+t.hash.ID().String())
 	}
-	st.revokeWebhooks(ended)
+	st.revokeWebhooks(revoked)
 	return reply{}
 }
 
-// revokeInvite removes the invitations with an ID. There is hardly ever more than one.
-func revokeInvite(st *state, id parley.TokenID) reply {
-	prefix := invitePrefix(id)
-	keys := make(map[string]bool)
-	for _, g := range [...]*delta{st.older, st.active} {
-		for k := range g.records {
-			if strings.HasPrefix(k, prefix) {
-				keys[k] = true
-			}
-		}
-	}
-	err := st.readCheckpoint(func(tx *bbolt.Tx) error {
-		c := tx.Bucket(bucketRecords.name).Cursor()
-		for k, _ := c.Seek([]byte(prefix)); strings.HasPrefix(string(k), prefix); k, _ = c.Next() {
-			keys[string(k)] = true
-		}
-		return nil
+// revokeInRoom revokes the selected webhooks that the user has created. A moderator also revokes
+// those of others.
+func (c *revokeTokenCmd) revokeInRoom(st *state) reply {
+	r := st.rooms[c.Room]
+	moderates := r != nil && r.members[c.User].role >= parley.RoomModerator
+	found := st.removeWebhooks(c.Room, func(t token) bool {
+		return c.selects(t) && (moderates || st.madeBy(&t, c.User))
 	})
-	if err != nil {
-		st.err = err
+	if c.ID != 0 && !found {
+		return reply{code: parley.CodeNoSuchToken, reason: reasonNoHook}
 	}
-	found := reply{code: parley.CodeNoSuchToken}
-	for k := range keys { // the order does not matter
-		if st.record(k) != "" {
-			st.invites--
-			st.setAccountRecord(k, "")
-			found = reply{}
-		}
-	}
-	return found
+	return reply{}
 }

@@ -2,54 +2,112 @@ package fsm
 
 import "github.com/parley-chat/parley"
 
-// authorize returns a refusal if the actor may not make the command. This is decided at
-// the command's place in the log, so it cannot race with a change of the policy, a
-// password or a token.
+var (
+	refusedLogin    = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
+	refusedNotOwner = reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}
+	refusedRoomRole = reply{code: parley.CodePermissionDenied, reason: reasonRoom}
+)
+
+// authorize enforces the rights from the table of commands; see [parley.Access]. It runs at the
+// command's position in the log, so it cannot race with a change of the policy, a password or a
+// token. Package auth has already checked the scope of the token.
 func authorize(st *state, o *op) reply {
-	if o.as.kind == asUser && !st.valid(&o.as) {
+	if o.as.kind == asUser && !st.loginIsValid(&o.as) {
 		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
 	}
-	if isRoom(o.as.name) && o.kind != opRefuse && (o.kind != opSend || o.name != o.as.name || o.redacts()) { // a webhook only speaks
-		return reply{code: parley.CodePermissionDenied, reason: reasonRoom}
+	if o.command == nil {
+		return authorizeSend(st, &o.send, &o.as)
 	}
-	switch o.kind {
-	case opSend:
-		return authorizeSend(st, o)
-	case opAck, opMark, opSetProfile, opDelete, opStorePassword, opAddToken, opRevokeToken:
-		return authorizeOwner(st, o)
-	case opSetDisabled, opSetPolicy, opAddInvite, opRevokeInvite:
-		if o.as.kind != asAdmin {
-			return reply{code: parley.CodePermissionDenied, reason: reasonAdmin}
+	c, fromClient := o.command.(clientCommand)
+	switch {
+	case !fromClient:
+		return reply{}
+	case o.as.isWebhook(): // it can only send
+		return refusedRoomRole
+	}
+	switch rights := rowOf(c).rights; rights.Access {
+	case parley.AccessPublic:
+		return reply{}
+	case parley.AccessUser, parley.AccessUserOrAdmin:
+		return authorizeAsUser(st, &o.as, c.Key(), rights)
+	case parley.AccessRoomRole:
+		if c, ok := c.(roomCommand); ok {
+			return authorizeInRoom(st, &o.as, c.issuer())
 		}
+	case parley.AccessAdmin:
+		if o.as.kind == asAdmin {
+			return reply{}
+		}
+		return reply{code: parley.CodePermissionDenied, reason: reasonAdmin}
 	}
-	return reply{}
+	return reply{code: parley.CodePermissionDenied} // the table gives nobody this right
 }
 
-// valid returns whether the login of a user is still valid.
-func (st *state) valid(a *actor) bool {
+// loginIsValid reports whether the password or the token with which a user or a webhook has logged
+// in is still valid.
+func (st *state) loginIsValid(a *actor) bool {
 	l := st.login(a.name)
 	if l == nil || l.incarnation != a.incarnation {
 		return false
 	}
-	if l.passwordChanged == a.credential && !isRoom(a.name) {
+	if l.passwordChanged == a.credential && !a.isWebhook() {
 		return !l.disabled
 	}
 	t := l.token(parley.TokenID(a.credential))
-	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == isRoom(a.name)
+	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == a.isWebhook()
 }
 
-// authorizeOwner checks commands about one user. Only that user may make them, or an
-// administrator. If the policy says AuthOpen and the user has no password, everybody may.
-// Administrators cannot say what a user has read, or change a profile.
-func authorizeOwner(st *state, o *op) reply {
-	open := st.policy.Auth == parley.AuthOpen && o.kind != opAddToken && st.login(o.name) == nil
+// isUnprotected reports whether any client may act as a user without logging in: the policy is
+// open, and the user has no password and is not disabled.
+func (st *state) isUnprotected(user string) bool {
+	return st.policy.Auth == parley.AuthOpen && st.login(user) == nil
+}
+
+// authorizeAsUser checks a command that concerns the account or the data of one user.
+func authorizeAsUser(st *state, as *actor, user string, rights parley.CommandSpec) reply {
 	switch {
-	case o.as.kind == asAdmin && o.kind != opAck && o.kind != opMark && o.kind != opSetProfile, o.as.kind == asUser && o.as.name == o.name:
+	case as.kind == asAdmin && rights.Access == parley.AccessUserOrAdmin:
 		return reply{}
-	case o.as.kind == asAdmin, o.as.kind == asUser && !open:
-		return reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}
-	case !open:
-		return reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
+	case as.kind == asAdmin:
+		return refusedNotOwner
+	case as.kind == asUser && as.name == user, !rights.NeedsPassword && st.isUnprotected(user):
+		return reply{}
+	case as.kind == asUser:
+		return refusedNotOwner
+	}
+	return refusedLogin
+}
+
+// authorizeInRoom checks that the actor is the user who claims to issue a command about a room.
+// The command itself checks that user's role.
+func authorizeInRoom(st *state, as *actor, issuer string) reply {
+	switch {
+	case as.kind == asAdmin:
+		return reply{}
+	case as.kind == asUser && as.name != issuer:
+		return refusedNotOwner
+	case as.kind == anonymous && !st.isUnprotected(issuer):
+		return refusedLogin
+	case st.directory.get(issuer) == nil:
+		return reply{code: parley.CodeNoSuchUser}
+	}
+	return reply{}
+}
+
+// authorizeSend checks that the actor may send in the name that the message claims. For a client
+// that has logged in, package auth has set that name.
+func authorizeSend(st *state, send *sendCmd, as *actor) reply {
+	switch {
+	case as.isWebhook() && (send.to != as.name || send.redacts()):
+		return refusedRoomRole
+	case as.kind == asUser:
+		return reply{}
+	case as.kind == asAdmin:
+		return refusedNotOwner
+	case st.policy.Auth == parley.AuthRequired:
+		return refusedLogin
+	case st.accounts > 0 && send.senderLen > 0 && st.login(send.claimedSender()) != nil:
+		return reply{code: parley.CodeUnauthenticated, reason: reasonSender}
 	}
 	return reply{}
 }

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -73,30 +72,21 @@ func (e *Erasure) add(pos uint64, stored message) {
 }
 
 // AddErase appends a command that erases what [FSM.FindErasure] has found. It is harmless to repeat.
-func (b *Batch) AddErase(e Erasure) { b.add(&op{kind: opErase, erasure: &e}) }
+func (b *Batch) AddErase(e Erasure) { b.addLeaderCommand(&eraseCmd{e.Positions, e.Stored}) }
 
-func (e *Erasure) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, e.Stored), uint64(len(e.Positions)))
-	for _, pos := range e.Positions {
-		dst = binary.AppendUvarint(dst, pos)
-	}
-	return dst
+// eraseCmd redacts the messages at some log positions. Those that were deleted since the search are
+// skipped when the next checkpoint is written.
+type eraseCmd struct {
+	Positions []uint64
+	Stored    uint64 // bytes of these messages
 }
 
-func readErasure(r *reader) *Erasure {
-	e := &Erasure{Stored: r.uvarint()}
-	for range r.small(uint64(len(r.s))) {
-		e.Positions = append(e.Positions, r.uvarint())
-	}
-	return e
-}
-
-// erase takes messages back. Some may have been deleted since the search, and the checkpoint skips those.
-func (st *state) erase(o *op) {
-	for _, pos := range o.erasure.Positions {
-		if pos < o.pos {
+func (c *eraseCmd) apply(st *state, from origin) reply {
+	for _, pos := range c.Positions {
+		if pos < from.pos {
 			st.redactAt(pos)
 		}
 	}
-	st.active.bytes += int64(min(o.erasure.Stored, eraseBytes)) // the checkpoint has them all in memory
+	st.active.bytes += int64(min(c.Stored, eraseBytes)) // writing the checkpoint loads them all into memory
+	return reply{}
 }

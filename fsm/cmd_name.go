@@ -5,32 +5,47 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
+// Names are case-folded before they enter the log, and never while an entry is applied, because
+// Unicode's tables differ between versions of Go.
+
 const maxName = name.Max
 
 func isRoom(s string) bool { return name.IsRoom(s) }
 
-// foldName returns the key and the shown form of a user's name, or a refusal with the given code.
+// foldName returns the case-folded key and the display name of a user. It refuses an invalid name
+// with the given code.
 func foldName(s string, code parley.Code) (key, displayName string, rep reply) {
-	return folded(code, s, name.User)
+	return foldWith(name.User, s, code)
 }
 
-// foldRoom is foldName for the name of a room.
+// foldRoom returns the case-folded key and the display name of a room. It refuses an invalid name
+// with the given code.
 func foldRoom(s string, code parley.Code) (key, displayName string, rep reply) {
-	return folded(code, s, name.Room)
+	return foldWith(name.Room, s, code)
 }
 
-func folded(code parley.Code, s string, parse func(string) (name.Name, error)) (key, displayName string, rep reply) {
+// foldConversation returns the case-folded key of a room or a user that is expected to exist.
+func foldConversation(s string) (string, reply) {
+	key, _, rep := foldWith(name.Parse, s, parley.CodeNoSuchUser)
+	return key, rep
+}
+
+// foldUserName replaces the name of a user that is expected to exist by its case-folded key.
+func foldUserName(user *string) (rep reply) {
+	*user, _, rep = foldName(*user, parley.CodeNoSuchUser)
+	return rep
+}
+
+// foldRoomName replaces the name of a room that is expected to exist by its case-folded key.
+func foldRoomName(room *string) (rep reply) {
+	*room, _, rep = foldRoom(*room, parley.CodeNoSuchUser)
+	return rep
+}
+
+func foldWith(parse func(string) (name.Name, error), s string, code parley.Code) (key, displayName string, rep reply) {
 	n, err := parse(s)
 	if err != nil {
 		rep = reply{code: code, reason: nameReasons[err]}
 	}
 	return n.Key, n.DisplayName, rep
-}
-
-// A conversation is a room, or the talk of two people.
-
-// foldConversation returns the folded name of a room or a user.
-func foldConversation(s string) (string, reply) {
-	key, _, rep := folded(parley.CodeNoSuchUser, s, name.Parse)
-	return key, rep
 }

@@ -1,24 +1,122 @@
 package fsm
 
 import (
-	"strings"
+	"slices"
 
 	"github.com/parley-chat/parley"
 )
 
-// removeNode removes a node from the table. What bars its certificates stays.
-func removeNode(st *state, o *op) {
-	id := strings.Clone(o.node.ID)
-	switch old := st.nodes[id]; {
-	case o.node.Server != "":
-		st.ticketKey = strings.Clone(o.ticketKey)
-		st.mutableNodes()[id] = parley.Node{ID: id, Server: strings.Clone(o.node.Server), Barred: timeOf(st.now)}
-	case old.Barred.IsZero():
-		delete(st.mutableNodes(), id)
-	case !isRemoved(old):
-		st.mutableNodes()[id] = parley.Node{ID: id, Barred: old.Barred}
+// The commands with which the leader administers the cluster itself.
+
+// maxNodeText is the maximum length in bytes of a node's name, of its addresses, and of the key
+// for tickets.
+const maxNodeText = 255
+
+// addNodeCommand appends a command of the leader, if the checkpoint can store its texts. If required
+// is empty or any text is too long, it appends a refusal with CodeBadRequest instead.
+func (b *Batch) addNodeCommand(c command, required string, optional ...string) {
+	tooLong := func(text string) bool { return len(text) > maxNodeText }
+	if required == "" || tooLong(required) || slices.ContainsFunc(optional, tooLong) {
+		c = &refusalCmd{Code: parley.CodeBadRequest}
 	}
+	b.addLeaderCommand(c)
 }
 
-// isRemoved returns whether a row in the table of nodes only bars certificates.
-func isRemoved(m parley.Node) bool { return !m.Barred.IsZero() && m.MaxVersion == 0 }
+// AddSetNode appends a command that stores a node's ID, Server, Client, Peer, BinaryVersion and
+// MaxVersion. The result is CodeBadRequest if ID is empty, or if a text is longer than 255 bytes.
+func (b *Batch) AddSetNode(n parley.Node) {
+	c := &setNodeCmd{n.ID, n.Server, n.Client, n.Peer, n.BinaryVersion, n.MaxVersion}
+	b.addNodeCommand(c, c.ID, c.Server, c.Client, c.Peer, c.BinaryVersion)
+}
+
+// setNodeCmd has the fields of a [parley.Node] that are replicated.
+type setNodeCmd struct {
+	ID, Server, Client, Peer, BinaryVersion string
+	MaxVersion                              uint64
+}
+
+func (c *setNodeCmd) apply(st *state, _ origin) reply {
+	old := st.nodes[c.ID]
+	if isRemoved(old) && old.Server == c.Server { // a removed server stays removed
+		return reply{}
+	}
+	st.mutableNodes()[c.ID] = parley.Node{
+		ID: c.ID, Server: c.Server, Client: c.Client, Peer: c.Peer,
+		BinaryVersion: c.BinaryVersion, MaxVersion: c.MaxVersion, Barred: old.Barred,
+	}
+	return reply{}
+}
+
+// isRemoved reports whether an entry in the table of nodes remains only to bar old certificates.
+func isRemoved(n parley.Node) bool { return !n.Barred.IsZero() && n.MaxVersion == 0 }
+
+// AddRemoveNode appends a command that deletes a node from the table of nodes. Its certificates
+// stay valid, so it can join again.
+func (b *Batch) AddRemoveNode(id string) { b.addNodeCommand(&removeNodeCmd{id}, id) }
+
+type removeNodeCmd struct{ ID string }
+
+func (c *removeNodeCmd) apply(st *state, _ origin) reply {
+	switch old := st.nodes[c.ID]; {
+	case old.Barred.IsZero():
+		delete(st.mutableNodes(), c.ID)
+	case !isRemoved(old): // certificates that were barred earlier stay barred
+		st.mutableNodes()[c.ID] = parley.Node{ID: c.ID, Barred: old.Barred}
+	}
+	return reply{}
+}
+
+// AddBarNode appends a command that removes a node for good, and bars all certificates that were
+// issued for its name until now; see [FSM.Barred]. server is its Raft server ID. ticketKey replaces
+// the key for login tickets, because the removed node could forge tickets with the old one.
+func (b *Batch) AddBarNode(id, server, ticketKey string) {
+	b.addNodeCommand(&barNodeCmd{id, server, ticketKey}, id, server, ticketKey)
+}
+
+type barNodeCmd struct {
+	ID, Server string
+	TicketKey  string `log:"secret"`
+}
+
+func (c *barNodeCmd) apply(st *state, _ origin) reply {
+	st.ticketKey = c.TicketKey
+	st.mutableNodes()[c.ID] = parley.Node{ID: c.ID, Server: c.Server, Barred: timeOf(st.now)}
+	return reply{}
+}
+
+// AddSetTicketKey appends a command that sets the key for login tickets, unless there is one
+// already. The result is CodeBadRequest if the key is empty or longer than 255 bytes.
+func (b *Batch) AddSetTicketKey(key string) { b.addNodeCommand(&setTicketKeyCmd{key}, key) }
+
+type setTicketKeyCmd struct {
+	TicketKey string `log:"secret"`
+}
+
+func (c *setTicketKeyCmd) apply(st *state, _ origin) reply {
+	if st.ticketKey == "" {
+		st.ticketKey = c.TicketKey
+	}
+	return reply{}
+}
+
+// AddSetLimits appends a command that replaces the limits. The defaults are filled in here, because
+// another node's binary may have other defaults.
+func (b *Batch) AddSetLimits(l Limits) { b.addLeaderCommand(&setLimitsCmd{l.WithDefaults()}) }
+
+type setLimitsCmd struct{ Limits }
+
+func (c *setLimitsCmd) apply(st *state, _ origin) reply {
+	st.limits = c.Limits
+	return reply{}
+}
+
+// AddSetVersion appends a command that raises the version of the state. A node whose binary does
+// not support that version exits before it applies the entry.
+func (b *Batch) AddSetVersion(version uint64) { b.addLeaderCommand(&setVersionCmd{version}) }
+
+type setVersionCmd struct{ Version uint64 }
+
+func (c *setVersionCmd) apply(st *state, _ origin) reply {
+	st.version.Store(max(st.version.Load(), c.Version))
+	return reply{}
+}

@@ -1,13 +1,22 @@
 package fsm
 
 import (
-	"strings"
 	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
 )
 
-func (o *op) fillProfile(c parley.SetProfile) reply {
+// setProfileCmd stores or deletes one item of a user's profile.
+type setProfileCmd struct {
+	parley.SetProfile
+	// DeviceHost is the host of the push endpoint, if the item is a device. The leader parses the
+	// URL, because parsers differ between versions of Go.
+	DeviceHost string
+}
+
+func (c *setProfileCmd) item() profileItem { return profileItem{c.Item, c.Value} }
+
+func (c *setProfileCmd) check(actor) reply {
 	switch {
 	case c.Item == "" || len(c.Item) > maxItemKey || !utf8.ValidString(c.Item):
 		return reply{code: parley.CodeBadText, reason: reasonItemKey}
@@ -15,61 +24,51 @@ func (o *op) fillProfile(c parley.SetProfile) reply {
 		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
 	case !utf8.ValidString(c.Value):
 		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
-	}
-	o.item = &profileItem{c.Item, c.Value}
-	if rep := o.checkItem(); rep.code != parley.CodeOK {
-		return rep
-	}
-	return o.fillUser(opSetProfile, c.User)
-}
-
-func setProfile(st *state, o *op) reply {
-	if rep := st.refuseDevice(o); rep.code != parley.CodeOK {
-		return rep
-	}
-	p := st.profiles.of[o.name]
-	_, was := p.find(o.item.key)
-	more := max(o.item.space(), was) - was
-	switch quota := o.as.profileQuota(p.space + more); {
-	case st.directory.get(o.name) == nil:
-		return reply{code: parley.CodeNoSuchUser}
-	case more == 0:
-	case st.limits.DiskFull:
-		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
-	case p.space+more > maxProfile:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
-	case st.profiles.space+more > quota:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfiles, value: quota}
-	}
-	st.putItem(o.name, profileItem{strings.Clone(o.item.key), strings.Clone(o.item.value)})
-	return reply{}
-}
-
-// checkItem checks the items that the cluster reads itself. It runs before the log, because URLs and time
-// zones depend on the version of Go.
-func (o *op) checkItem() reply {
-	switch it := o.item; {
-	case it.value == "":
-	case it.isDevice():
-		d, ok := parley.ParseDevice(it.value)
-		if o.displayName = d.Host(); !ok {
+	case c.Value == "": // deletes the item
+	case c.item().isDevice():
+		device, ok := parley.ParseDevice(c.Value)
+		if !ok {
 			return reply{code: parley.CodeBadText, reason: reasonDevice}
 		}
-	case it.key == parley.ItemQuiet:
-		if _, ok := parley.ParseQuietHours(it.value); !ok {
+		c.DeviceHost = device.Host()
+	case c.Item == parley.ItemQuiet:
+		if _, ok := parley.ParseQuietHours(c.Value); !ok {
 			return reply{code: parley.CodeBadText, reason: reasonQuiet}
 		}
 	}
+	return foldUserName(&c.User)
+}
+
+func (c *setProfileCmd) apply(st *state, from origin) reply {
+	if rep := c.admitDevice(st); rep.refused() {
+		return rep
+	}
+	p := st.profiles.of[c.User]
+	_, oldSpace := p.find(c.Item)
+	growth := max(c.item().space(), oldSpace) - oldSpace
+	switch quota := from.as.profileQuota(p.space + growth); {
+	case st.directory.get(c.User) == nil:
+		return reply{code: parley.CodeNoSuchUser}
+	case growth == 0: // shrinking is allowed even over a quota
+	case st.limits.DiskFull:
+		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
+	case p.space+growth > maxProfile:
+		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
+	case st.profiles.space+growth > quota:
+		return reply{code: parley.CodeMailboxFull, reason: reasonProfiles, value: quota}
+	}
+	st.putItem(c.User, c.item())
 	return reply{}
 }
 
-// refuseDevice returns why a profile cannot have an item, if that is a device.
-func (st *state) refuseDevice(o *op) reply {
+// admitDevice refuses a device whose host the policy does not allow, or one too many for the user.
+// Other items pass.
+func (c *setProfileCmd) admitDevice(st *state) reply {
 	switch {
-	case !o.item.isDevice() || o.item.value == "":
-	case st.policy.PushHosts.Service(o.displayName) == "":
+	case !c.item().isDevice() || c.Value == "":
+	case st.policy.PushHosts.Service(c.DeviceHost) == "":
 		return reply{code: parley.CodePermissionDenied, reason: reasonDeviceHost}
-	case st.profiles.devices[o.name] >= maxDevices && st.profiles.of[o.name].get(o.item.key) == "":
+	case st.profiles.devices[c.User] >= maxDevices && st.profiles.of[c.User].get(c.Item) == "":
 		return reply{code: parley.CodeMailboxFull, reason: reasonDevices, value: maxDevices}
 	}
 	return reply{}

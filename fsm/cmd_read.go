@@ -1,43 +1,70 @@
 package fsm
 
 import (
-	"strings"
+	"encoding/binary"
 
 	"github.com/parley-chat/parley"
 )
 
-func ack(st *state, o *op) reply {
-	box := st.directory.get(o.name)
+// ackCmd deletes the messages that a user has received from the user's mailbox.
+type ackCmd struct{ parley.Ack }
+
+func (c *ackCmd) check(actor) reply { return foldUserName(&c.User) }
+
+func (c *ackCmd) apply(st *state, from origin) reply {
+	box := st.directory.get(c.User)
 	if box == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	if n := st.directory.countUpTo(box, uint64(o.id)); n > 0 {
+	if n := st.directory.countUpTo(box, uint64(c.UpTo)); n > 0 {
 		st.removeOldest(box, n)
 	}
-	if upTo := min(uint64(o.id), o.pos); o.rooms && upTo > box.roomsAckedUpTo {
+	if upTo := min(uint64(c.UpTo), from.pos); c.Rooms && upTo > box.roomsAckedUpTo {
 		box.roomsAckedUpTo = upTo
 		st.active.change(st.directory, box)
 	}
 	return reply{}
 }
 
-// mark moves a read marker forward. A room's is in the member, a talk's in its mailbox.
-func mark(st *state, o *op) reply {
-	box, upTo := st.mailboxOf(o.name, o.conversation), min(uint64(o.id), o.pos)
+func (c *ackCmd) append(dst []byte) []byte {
+	dst = appendString(dst, c.User)
+	dst = binary.AppendUvarint(dst, uint64(c.UpTo))
+	return appendBool(dst, c.Rooms)
+}
+
+func (c *ackCmd) read(r *reader) {
+	c.Ack = parley.Ack{User: readName(r), UpTo: parley.MessageID(r.uvarint()), Rooms: r.bool()}
+}
+
+// markCmd moves a user's read marker in a conversation forward. A room stores the marker with the
+// member, and a history of direct messages stores it with the mailbox.
+type markCmd struct{ parley.Mark }
+
+func (c *markCmd) check(actor) (rep reply) {
+	c.Conversation, rep = foldConversation(c.Conversation)
+	if rep.refused() {
+		return rep
+	}
+	return foldUserName(&c.User)
+}
+
+func (c *markCmd) apply(st *state, from origin) reply {
+	box := st.mailboxOf(c.User, c.Conversation)
+	upTo := min(uint64(c.UpTo), from.pos)
 	switch {
-	case box == nil && isRoom(o.conversation):
+	case box == nil && isRoom(c.Conversation):
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
-	case box == nil: // the two have not talked yet
-	case !isRoom(o.conversation):
+	case box == nil: // the two have no direct messages yet
+	case !isRoom(c.Conversation):
 		if upTo > box.readMarker {
 			box.readMarker = upTo
 			st.active.change(st.directory, box)
 		}
 	default:
-		r := st.rooms[o.conversation]
-		if m := r.members[o.name]; upTo > m.read {
+		r := st.rooms[c.Conversation]
+		if m := r.members[c.User]; upTo > m.read {
 			m.read = upTo
-			st.storeMember(strings.Clone(o.conversation), r, strings.Clone(o.name), m)
+			st.storeMember(c.Conversation, r, c.User, m)
 		}
 	}
 	return reply{}

@@ -19,6 +19,8 @@ type reply struct {
 	reason reason
 }
 
+func (p reply) refused() bool { return p.code != parley.CodeOK }
+
 // reason is the stored form of a [parley.Reason]. In a reply that is no refusal, it tells which
 // result the value is. The numbers are stored in sessions and in the log, so they never change.
 type reason uint8
@@ -107,18 +109,19 @@ const (
 	reasonInvited     reason = 65
 	reasonBanned      reason = 66
 
-	reasonLogin      reason = 50
-	reasonStale      reason = 51
-	reasonNotOwner   reason = 52
-	reasonAdmin      reason = 53
-	reasonSender     reason = 54
-	reasonPassword   reason = 55
-	reasonInvite     reason = 56
-	reasonTokenLabel reason = 57
-	reasonScope      reason = 58
-	reasonPolicy     reason = 59
-	reasonVerifier   reason = 60
-	reasonTokenRoom  reason = 61
+	reasonLogin        reason = 50
+	reasonStale        reason = 51
+	reasonNotOwner     reason = 52
+	reasonAdmin        reason = 53
+	reasonSender       reason = 54
+	reasonPassword     reason = 55
+	reasonInvite       reason = 56
+	reasonTokenLabel   reason = 57
+	reasonScope        reason = 58
+	reasonPolicy       reason = 59
+	reasonVerifier     reason = 60
+	reasonNotEncodable reason = 160
+	reasonTokenRoom    reason = 61
 
 	reasonNoUser reason = 69 // a command about a room names a user who does not exist
 
@@ -271,6 +274,8 @@ var reasons = map[reason]reasonInfo{
 	reasonScope: {parley.ReasonBadTokenScope, "the scope of the token is unknown"},
 	reasonPolicy: {parley.ReasonBadPolicy,
 		fmt.Sprintf("the policy has an unknown mode, or too many tokens for each user: limit %d", maxTokens)},
+	reasonNotEncodable: {parley.ReasonNotEncodable,
+		"the command cannot be stored in the log without a change: this is a bug, please report it"},
 	reasonVerifier: {parley.ReasonSecretNotHashed,
 		"passwords and invitation codes must be hashed before they are replicated"},
 

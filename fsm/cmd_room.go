@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"encoding/binary"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -10,228 +9,190 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// roomOp has the fields of the commands about rooms.
-type roomOp struct {
-	by       string // folded name of the user that makes the command
-	user     string // folded name of the user that it is about
-	role     parley.RoomRole
-	settings parley.RoomSettings
+// roomCommand is a command whose rights are [parley.AccessRoomRole].
+type roomCommand interface {
+	// issuer returns the key of the user in whose name the command is made. It may be "" for an
+	// administrator.
+	issuer() string
 }
 
-// fillRoom sets the fields of a command about a room.
-func (o *op) fillRoom(kind opKind, name, by, user string, role parley.RoomRole, settings parley.RoomSettings) (rep reply) {
-	notFound := parley.CodeNoSuchUser
-	if kind == opCreateRoom {
-		notFound = parley.CodeBadName
+func (c *createRoomCmd) issuer() string { return c.By }
+func (c *setRoomCmd) issuer() string    { return c.By }
+func (c *deleteRoomCmd) issuer() string { return c.By }
+func (c *setRoleCmd) issuer() string    { return c.By }
+
+// foldIssuer case-folds the name of the user who issues a command. An administrator needs none.
+func foldIssuer(by *string, as actor) reply {
+	if *by == "" && as.kind == asAdmin {
+		return reply{}
 	}
-	if o.name, o.displayName, rep = foldRoom(name, notFound); rep.code != parley.CodeOK {
-		return rep
-	}
-	o.kind, o.room = kind, &roomOp{role: role, settings: settings}
-	if len(settings.Topic) > maxTopic || !utf8.ValidString(settings.Topic) || strings.ContainsAny(settings.Topic, "\r\n\x00") {
+	return foldUserName(by)
+}
+
+func checkSettings(s parley.RoomSettings) reply {
+	if len(s.Topic) > maxTopic || !utf8.ValidString(s.Topic) || strings.ContainsAny(s.Topic, "\r\n\x00") {
 		return reply{code: parley.CodeBadText, reason: reasonTopic}
-	}
-	if by != "" || o.as.kind != asAdmin {
-		if o.room.by, _, rep = foldName(by, parley.CodeNoSuchUser); rep.code != parley.CodeOK {
-			return rep
-		}
-	}
-	if user != "" || by == "" && kind == opSetRole { // administrators have no name
-		o.room.user, _, rep = foldName(user, parley.CodeNoSuchUser)
-	}
-	return rep
-}
-
-func (o *op) appendRoom(dst []byte) []byte {
-	r := o.room
-	dst = appendString(appendString(appendString(dst, o.name), r.by), r.user)
-	switch o.kind {
-	case opCreateRoom:
-		return r.appendSettings(appendString(dst, o.displayName))
-	case opSetRoom:
-		return r.appendSettings(dst)
-	case opSetRole:
-		return append(dst, byte(r.role))
-	}
-	return dst
-}
-
-func (o *op) readRoom(r *reader) {
-	o.name = readName(r)
-	o.room = &roomOp{by: r.string(maxName), user: r.string(maxName)}
-	switch o.kind {
-	case opCreateRoom:
-		o.displayName = r.string(maxName)
-		o.room.settings = readSettings(r)
-	case opSetRoom:
-		o.room.settings = readSettings(r)
-	case opSetRole:
-		o.room.role = parley.RoomRole(r.small(uint64(parley.RoomOwner)))
-	}
-	if !isRoom(o.name) {
-		r.fail()
-	}
-}
-
-func (r *roomOp) appendSettings(dst []byte) []byte {
-	dst = appendString(dst, r.settings.Topic)
-	flags := byte(0)
-	if r.settings.Hidden {
-		flags = 1
-	}
-	if r.settings.Moderated {
-		flags |= 2
-	}
-	if r.settings.ModeratorsMentionAll {
-		flags |= 4
-	}
-	if r.settings.ModeratorsUrgent {
-		flags |= 8
-	}
-	dst = append(appendBool(dst, r.settings.InviteOnly), flags)
-	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.settings.RetentionMessages)), uint64(r.settings.RetentionDays))
-}
-
-func readSettings(r *reader) parley.RoomSettings {
-	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.small(15)
-	return parley.RoomSettings{
-		Topic: topic, InviteOnly: inviteOnly, Hidden: flags&1 != 0, Moderated: flags&2 != 0, ModeratorsMentionAll: flags&4 != 0, ModeratorsUrgent: flags&8 != 0,
-		RetentionMessages: uint32(r.small(1<<32 - 1)), RetentionDays: uint32(r.small(1<<32 - 1)),
-	}
-}
-
-// authorizeRoom checks that the actor is the user in by. It returns the role of that user in
-// the room. Administrators have the rights of an owner.
-func authorizeRoom(st *state, o *op) (role parley.RoomRole, rep reply) {
-	by := o.room.by
-	switch {
-	case o.as.kind == asAdmin:
-		return parley.RoomOwner, reply{}
-	case o.as.kind == asUser && o.as.name != by:
-		return 0, reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}
-	case o.as.kind == anonymous && (st.policy.Auth == parley.AuthRequired || st.login(by) != nil):
-		return 0, reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
-	case st.directory.get(by) == nil:
-		return 0, reply{code: parley.CodeNoSuchUser}
-	}
-	if r := st.rooms[o.name]; r != nil {
-		role = r.members[by].role
-	}
-	return role, reply{}
-}
-
-// performRoom is perform for the commands about rooms.
-func performRoom(st *state, o *op) reply {
-	role, rep := authorizeRoom(st, o)
-	if rep.code != parley.CodeOK {
-		return rep
-	}
-	r := st.rooms[o.name]
-	denied := reply{code: parley.CodePermissionDenied, reason: reasonRoom}
-	switch {
-	case o.kind == opCreateRoom:
-		return createRoom(st, o)
-	case r == nil:
-		return reply{code: parley.CodeNoSuchUser}
-	case o.kind == opSetRole:
-		rep := setRole(st, o, r, role)
-		if user := cmp.Or(o.room.user, o.room.by); rep.code == parley.CodeOK && user != o.room.by {
-			st.syncWebhooksWithRole(o.name, user, o.room.role)
-		}
-		return rep
-	case o.kind == opSetRoom:
-		settings := o.room.settings
-		keeps := settings.RetentionMessages == r.settings.RetentionMessages && settings.RetentionDays == r.settings.RetentionDays
-		if role < parley.RoomModerator || role < parley.RoomOwner && !keeps { // to keep less deletes what all have said
-			return denied
-		}
-		r.settings = settings
-		st.putRoom(o.name, r)
-		if box := st.directory.get(o.name); !keeps { // now, because the next message may be that of a new member
-			if n := st.countOverRetention(box, r, 0, 0); n > 0 {
-				st.dropOldest(box, n)
-			}
-		}
-	case o.kind == opDeleteRoom:
-		if role != parley.RoomOwner {
-			return denied
-		}
-		for user := range r.members {
-			st.putMember(o.name, r, user, member{})
-		}
-		st.removeWebhooks(o.name, func(token) bool { return true })
-		delete(st.rooms, o.name)
-		if st.roomsCreated[r.creator]--; st.roomsCreated[r.creator] <= 0 {
-			delete(st.roomsCreated, r.creator)
-		}
-		st.active.records[roomKey(o.name)] = ""
-		st.removeMailbox(st.directory.get(o.name))
 	}
 	return reply{}
 }
 
-func createRoom(st *state, o *op) reply {
-	switch {
-	case st.rooms[o.name] != nil:
+// issuerRole returns the role with which a command is made in the room. Administrators count as owners.
+func (r *room) issuerRole(as actor, issuer string) parley.RoomRole {
+	if as.kind == asAdmin {
+		return parley.RoomOwner
+	}
+	return r.members[issuer].role
+}
+
+// createRoomCmd creates a room whose owner is the issuer, if there is one.
+type createRoomCmd struct {
+	parley.CreateRoom
+	DisplayName string
+}
+
+func (c *createRoomCmd) check(as actor) (rep reply) {
+	c.Name, c.DisplayName, rep = foldRoom(c.Name, parley.CodeBadName)
+	return cmp.Or(rep, checkSettings(c.Settings), foldIssuer(&c.By, as))
+}
+
+func (c *createRoomCmd) apply(st *state, from origin) reply {
+	switch quota := from.as.quota(maxRooms); {
+	case st.rooms[c.Name] != nil:
 		return reply{code: parley.CodeNameTaken}
-	case o.room.by != "" && st.directory.get(o.room.by) == nil:
+	case c.By != "" && st.directory.get(c.By) == nil:
 		return reply{code: parley.CodeNoSuchUser}
 	case st.limits.DiskFull:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
-	case uint64(len(st.rooms)) >= o.as.quota(maxRooms):
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRooms, value: o.as.quota(maxRooms)}
-	case len(st.joined[o.room.by]) >= maxRoomsOfUser:
+	case uint64(len(st.rooms)) >= quota:
+		return reply{code: parley.CodeTooManyUsers, reason: reasonRooms, value: quota}
+	case len(st.joined[c.By]) >= maxRoomsOfUser:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: maxRoomsOfUser}
 	}
-	r := &room{settings: o.room.settings, members: make(map[string]member), created: st.now / int64(time.Second)}
-	if o.room.by != "" {
-		r.creator = st.directory.get(o.room.by).incarnation
+	r := &room{settings: c.Settings, members: make(map[string]member), created: st.now / int64(time.Second)}
+	if c.By != "" {
+		r.creator = st.directory.get(c.By).incarnation
 		if st.roomsCreated[r.creator] >= maxRoomsCreated {
 			return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsMade, value: maxRoomsCreated}
 		}
 		st.roomsCreated[r.creator]++
 	}
-	st.addMailbox(o.name, o.displayName, parley.Incarnation(o.pos))
-	st.rooms[strings.Clone(o.name)] = r
-	st.putRoom(o.name, r)
-	if o.room.by != "" {
-		st.putMember(o.name, r, o.room.by, member{role: parley.RoomOwner, since: o.pos})
+	st.addMailbox(c.Name, c.DisplayName, parley.Incarnation(from.pos))
+	st.rooms[c.Name] = r
+	st.putRoom(c.Name, r)
+	if c.By != "" {
+		st.putMember(c.Name, r, c.By, member{role: parley.RoomOwner, since: from.pos})
 	}
 	return reply{}
 }
 
-// setRole changes the role of a user. by is the role of the user that makes the command.
-func setRole(st *state, o *op, r *room, by parley.RoomRole) reply {
-	user, role := cmp.Or(o.room.user, o.room.by), o.room.role
-	was := r.members[user]
-	if o.room.user == "" && role == parley.RoomMember && was.role >= parley.RoomMember {
-		return reply{} // who joins again stays what they are
+// setRoomCmd replaces the settings of a room. It needs a moderator. A change of the retention needs
+// an owner, because it can delete everybody's messages.
+type setRoomCmd struct{ parley.SetRoom }
+
+func (c *setRoomCmd) check(as actor) reply {
+	return cmp.Or(foldRoomName(&c.Name), checkSettings(c.Settings), foldIssuer(&c.By, as))
+}
+
+func (c *setRoomCmd) apply(st *state, from origin) reply {
+	r := st.rooms[c.Name]
+	if r == nil {
+		return reply{code: parley.CodeNoSuchUser}
 	}
-	most := maxRoomsOfUser
-	if role == parley.RoomInvited { // else strangers could keep a user from joining other rooms
-		most /= 2
+	role := r.issuerRole(from.as, c.By)
+	retentionChanges := c.Settings.RetentionMessages != r.settings.RetentionMessages ||
+		c.Settings.RetentionDays != r.settings.RetentionDays
+	if role < parley.RoomModerator || retentionChanges && role < parley.RoomOwner {
+		return refusedRoomRole
 	}
-	self := user == o.room.by
+	r.settings = c.Settings
+	st.putRoom(c.Name, r)
+	if retentionChanges {
+		// Left to the next message, the deletions could count against the quota of new members.
+		box := st.directory.get(c.Name)
+		if n := st.countOverRetention(box, r, 0, 0); n > 0 {
+			st.dropOldest(box, n)
+		}
+	}
+	return reply{}
+}
+
+// deleteRoomCmd deletes a room with its messages, members and webhooks. It needs an owner.
+type deleteRoomCmd struct{ parley.DeleteRoom }
+
+func (c *deleteRoomCmd) check(as actor) reply {
+	return cmp.Or(foldRoomName(&c.Name), foldIssuer(&c.By, as))
+}
+
+func (c *deleteRoomCmd) apply(st *state, from origin) reply {
+	r := st.rooms[c.Name]
+	switch {
+	case r == nil:
+		return reply{code: parley.CodeNoSuchUser}
+	case r.issuerRole(from.as, c.By) != parley.RoomOwner:
+		return refusedRoomRole
+	}
+	for user := range r.members {
+		st.putMember(c.Name, r, user, member{})
+	}
+	st.removeWebhooks(c.Name, func(token) bool { return true })
+	delete(st.rooms, c.Name)
+	st.roomsCreated[r.creator]--
+	if st.roomsCreated[r.creator] <= 0 {
+		delete(st.roomsCreated, r.creator)
+	}
+	st.active.records[roomKey(c.Name)] = ""
+	st.removeMailbox(st.directory.get(c.Name))
+	return reply{}
+}
+
+// setRoleCmd changes the role of a user in a room. Joining, leaving, inviting, kicking and banning
+// are all such changes.
+type setRoleCmd struct{ parley.SetRole }
+
+func (c *setRoleCmd) check(as actor) reply {
+	if c.Role > parley.RoomOwner {
+		return reply{code: parley.CodeBadRequest}
+	}
+	rep := cmp.Or(foldRoomName(&c.Room), foldIssuer(&c.By, as))
+	if rep.refused() || c.User == "" && c.By != "" { // without a user, the issuer is meant
+		return rep
+	}
+	return foldUserName(&c.User)
+}
+
+func (c *setRoleCmd) apply(st *state, from origin) reply {
+	r := st.rooms[c.Room]
+	if r == nil {
+		return reply{code: parley.CodeNoSuchUser}
+	}
+	user := cmp.Or(c.User, c.By)
+	rep := c.changeRole(st, from, r, user)
+	if !rep.refused() && user != c.By {
+		st.syncWebhooksWithRole(c.Room, user, c.Role)
+	}
+	return rep
+}
+
+func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) reply {
+	was, role, self := r.members[user], c.Role, user == c.By
+	if c.User == "" && role == parley.RoomMember && was.role >= parley.RoomMember {
+		return reply{} // joining again does not demote a moderator
+	}
 	joins := self && role == parley.RoomMember && was.role < parley.RoomMember
-	switch allowed := mayChange(r, by, was.role, role, self); {
+	switch allowed := mayChangeRole(r, r.issuerRole(from.as, c.By), was.role, role, self); {
 	case !allowed && joins && was.role == parley.RoomBanned:
 		return reply{code: parley.CodePermissionDenied, reason: reasonBanned}
 	case !allowed && joins:
 		return reply{code: parley.CodePermissionDenied, reason: reasonInvited}
 	case !allowed:
-		return reply{code: parley.CodePermissionDenied, reason: reasonRoom}
+		return refusedRoomRole
 	case was.role == role, was.role > role && role == parley.RoomInvited: // members need no invitation
 		return reply{}
 	case role > parley.RoomBanned && st.directory.get(user) == nil:
 		return reply{code: parley.CodeNoSuchUser}
-	case was.role == parley.RoomNobody && uint64(len(r.members)) >= o.as.quota(maxRoomMembers):
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomMembers, value: o.as.quota(maxRoomMembers)}
-	case was.role == parley.RoomNobody && uint64(st.members) >= o.as.memberQuota(role):
-		return reply{code: parley.CodeTooManyUsers, reason: reasonMembers, value: o.as.memberQuota(role)}
-	case role == parley.RoomBanned && r.count[parley.RoomBanned] >= maxBans:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonBans, value: maxBans}
-	case was.role <= parley.RoomBanned && role > parley.RoomBanned && len(st.joined[user]) >= most:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: uint64(most)}
+	}
+	if rep := st.checkMemberQuotas(from.as, r, user, role); rep.refused() {
+		return rep
 	}
 	switch {
 	case role == parley.RoomMember && r.size() == 0:
@@ -241,27 +202,59 @@ func setRole(st *state, o *op, r *room, by parley.RoomRole) reply {
 	}
 	now := member{role, was.since, was.read}
 	if was.role < parley.RoomMember {
-		now.since, now.read = o.pos, o.pos
+		now.since, now.read = from.pos, from.pos
 	}
-	st.putMember(o.name, r, user, now)
+	st.putMember(c.Room, r, user, now)
 	if was.role >= parley.RoomMember && role < parley.RoomMember {
-		st.recordDeparture(o.name, user, !self)
+		st.recordDeparture(c.Room, user, !self)
 	}
 	return reply{}
 }
 
-// mayChange returns whether a user with the role by may change the role of a user from was to
-// role. self says that both are the same user.
-func mayChange(r *room, by, was, role parley.RoomRole, self bool) bool {
+// checkMemberQuotas refuses a new role that would exceed the quota of members, of bans, or of the
+// user's rooms.
+func (st *state) checkMemberQuotas(as actor, r *room, user string, role parley.RoomRole) reply {
+	roomsOfUser := maxRoomsOfUser
+	if role == parley.RoomInvited { // otherwise an attacker's invitations could keep a user from joining rooms
+		roomsOfUser /= 2
+	}
+	switch was := r.members[user].role; {
+	case was == parley.RoomNobody && uint64(len(r.members)) >= as.quota(maxRoomMembers):
+		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomMembers, value: as.quota(maxRoomMembers)}
+	case was == parley.RoomNobody && uint64(st.members) >= as.memberQuota(role):
+		return reply{code: parley.CodeTooManyUsers, reason: reasonMembers, value: as.memberQuota(role)}
+	case role == parley.RoomBanned && r.count[parley.RoomBanned] >= maxBans:
+		return reply{code: parley.CodeTooManyUsers, reason: reasonBans, value: maxBans}
+	case was <= parley.RoomBanned && role > parley.RoomBanned && len(st.joined[user]) >= roomsOfUser:
+		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: uint64(roomsOfUser)}
+	}
+	return reply{}
+}
+
+// mayChangeRole reports whether an issuer with the role by may change a user's role from was to
+// role. self says that the issuer is that user.
+func mayChangeRole(r *room, by, was, role parley.RoomRole, self bool) bool {
 	switch {
 	case self && role == parley.RoomNobody:
 		return was != parley.RoomBanned
 	case self && role == parley.RoomMember && was < parley.RoomMember:
 		return was == parley.RoomInvited || was == parley.RoomNobody && !r.settings.InviteOnly || by == parley.RoomOwner
 	case was < parley.RoomMember && role >= parley.RoomMember, self && role == parley.RoomBanned:
-		return false // nobody joins for another user, and no owner locks the room
+		return false // users join by themselves, and an owner cannot lock the room by banning themselves
 	case by == parley.RoomOwner:
 		return true
 	}
 	return by == parley.RoomModerator && was < parley.RoomModerator && role < parley.RoomMember
+}
+
+// AddApplyRetention appends a command that deletes messages which are older than the retention of
+// their room allows. room is a name from [FSM.RoomsPastRetention].
+func (b *Batch) AddApplyRetention(room string) { b.addLeaderCommand(&applyRetentionCmd{room}) }
+
+// applyRetentionCmd carries no cut-off time, so that the room's settings at its place in the log decide.
+type applyRetentionCmd struct{ Room string }
+
+func (c *applyRetentionCmd) apply(st *state, _ origin) reply {
+	st.applyRetention(c.Room)
+	return reply{}
 }

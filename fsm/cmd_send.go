@@ -3,50 +3,69 @@ package fsm
 import (
 	"cmp"
 	"time"
-	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
 )
 
-func send(st *state, o *op) reply {
-	if st.limits.DiskFull && (!o.redacts() || len(o.text) > o.from+o.attr) && st.confirms(o) == 0 {
+// sendCmd is a decoded [parley.Send]. Applying it completes the message with what only the state
+// knows, such as its mentions, and so modifies the command.
+type sendCmd struct {
+	origin // set by apply
+
+	to        string // case-folded name of the user or the room
+	senderKey string // case-folded name of the sender; "" if it equals the name in text
+	// text is the sender's name, the attributes and the body in one string, as a mailbox stores
+	// them. senderLen and attrLen are the lengths of the first two.
+	text      string
+	senderLen int
+	attrLen   int
+	file      *ReplicatedFile // nil for a message without a file
+
+	editOf   uint64 // ID of the message that this one edits, or 0; found while applying
+	alertKey uint64 // hash of the webhook's alert key, or 0; found while applying
+}
+
+// apply stores the message, if the recipient exists, the sender may speak, and the quotas allow it.
+func (send *sendCmd) apply(st *state, from origin) reply {
+	send.origin = from
+	if st.limits.DiskFull && (!send.redacts() || len(send.text) > send.senderLen+send.attrLen) && st.confirms(send) == 0 {
 		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
 	}
-	st.nameSender(o)
-	redacted, rep := findRedacted(st, o)
-	if rep.code != parley.CodeOK {
+	st.nameSender(send)
+	redacted, rep := findRedacted(st, send)
+	if rep.refused() {
 		return rep
 	}
-	box := st.directory.get(o.name)
+	box := st.directory.get(send.to)
 	if box == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	r := st.rooms[o.name]
-	if rep, done := st.prepare(o, box, r); done {
+	r := st.rooms[send.to]
+	if rep, done := st.prepare(send, box, r); done {
 		return rep
 	}
-	if o.file != nil {
-		if rep := st.refuseFile(o); rep.code != parley.CodeOK {
+	if send.file != nil {
+		if rep := st.refuseFile(send); rep.refused() {
 			return rep
 		}
 	}
-	size, lim, drop := uint64(len(o.text)), &st.limits, 0
-	switch body := len(o.text) - o.from - o.attr; {
+	size, lim, drop := uint64(len(send.text)), &st.limits, 0
+	switch body := len(send.text) - send.senderLen - send.attrLen; {
 	case uint64(body) > lim.BodyBytes:
 		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: lim.BodyBytes, size: clip(body)}
-	case r != nil && o.edits != 0: // refuseEdit has found space for it
+	case r != nil && send.editOf != 0: // refuseEdit has found space for it
 	case r != nil && size <= lim.MailboxBytes: // a room drops its oldest messages instead
 		drop = st.countOverRetention(box, r, 1, size)
 	default:
 		messages, bytes := box.count()+1, box.addedBytes-box.removedBytes+size
-		if quota := st.senderQuota(o, lim.MailboxMessages, messages); messages > quota {
+		if quota := st.senderQuota(send, lim.MailboxMessages, messages); messages > quota {
 			return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: quota}
 		}
-		if quota := st.senderQuota(o, lim.MailboxBytes, bytes); bytes > quota {
-			return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clip(len(o.text))}
+		if quota := st.senderQuota(send, lim.MailboxBytes, bytes); bytes > quota {
+			return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clip(len(send.text))}
 		}
 	}
-	if excess, limit := st.spaceToFree(o, r != nil, box.mailboxMeta, size); excess > 0 {
+	if excess, limit := st.spaceToFree(send, r != nil, box.mailboxMeta, size); excess > 0 {
 		older := 0
 		why := reply{code: parley.CodeMailboxFull, reason: reasonMailBytes, value: limit}
 		if r != nil {
@@ -58,132 +77,95 @@ func send(st *state, o *op) reply {
 		drop = max(drop, older)
 	}
 	if drop > 0 {
-		if rep := st.pushOut(o, r, box, drop); rep.code != parley.CodeOK {
+		if rep := st.pushOut(send, r, box, drop); rep.refused() {
 			return rep
 		}
 	}
 	if redacted != 0 { // first, because a redaction can push out its message, whose edits stay
-		st.redact(o, redacted)
+		st.redact(send, redacted)
 	}
 	if drop > 0 {
 		st.dropOldest(box, drop) // only now, because nothing refuses the message any more
 	}
-	m := st.appendMessage(box, o.pos, o)
-	msg := m.public(o.pos)
+	m := st.appendMessage(box, send.pos, send)
+	msg := m.public(send.pos)
 	if r != nil {
 		_, msg.To = st.directory.names(box)
 	}
-	st.events = append(st.events, Event{Kind: EventMail, Key: o.name, Incarnation: box.incarnation, Message: msg})
+	st.events = append(st.events, Event{Kind: EventMail, Key: send.to, Incarnation: box.incarnation, Message: msg})
 	if r == nil {
-		st.storeDMCopies(o, box)
+		st.storeDMCopies(send, box)
 	}
-	st.trackForNotification(o)
-	return reply{reason: reasonMessage, value: o.pos}
+	st.trackForNotification(send)
+	return reply{reason: reasonMessage, value: send.pos}
 }
 
 // prepare completes a message with what only the state knows. r is nil if the mailbox is that of a user. It
 // returns done if the reply is the answer, and nothing is to be stored.
-func (st *state) prepare(o *op, box *mailbox, r *room) (rep reply, done bool) {
+func (st *state) prepare(send *sendCmd, box *mailbox, r *room) (rep reply, done bool) {
 	if r != nil {
-		if rep := r.speak(st.senderIn(r, o), o.redacts() || st.confirms(o) != 0); rep.code != parley.CodeOK {
+		if rep := r.speak(st.senderIn(r, send), send.redacts() || st.confirms(send) != 0); rep.refused() {
 			return rep, true
 		}
-		st.resolveMentions(o, r)
+		st.resolveMentions(send, r)
 	}
-	hook := isRoom(o.as.name)
+	hook := send.as.isWebhook()
 	if hook {
-		st.signWebhook(o)
+		st.signWebhook(send)
 	}
-	switch kind := o.attributes().Kind(); {
-	case o.attributes().Urgent():
-		rep = st.refuseUrgent(o, r)
+	switch kind := send.attributes().Kind(); {
+	case send.attributes().Urgent():
+		rep = st.refuseUrgent(send, r)
 	case kind == parley.KindConfirm:
-		rep = st.refuseConfirmation(o)
+		rep = st.refuseConfirmation(send)
 	case kind == parley.KindEdit:
-		return st.prepareEdit(o)
-	case hook && kind == parley.KindNotice && o.attributes().Get(parley.AttrKey) != "":
-		return st.prepareKeyed(o, box)
+		return st.prepareEdit(send)
+	case hook && kind == parley.KindNotice && send.attributes().Get(parley.AttrKey) != "":
+		return st.prepareKeyed(send, box)
 	}
-	return rep, rep.code != parley.CodeOK
+	return rep, rep.refused()
 }
 
-// loggedAttributes returns the attributes of a message for the log. No client can forge those of the cluster.
-func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
-	calls := ""
-	if kind := c.Attributes.Kind(); isRoom(c.To) && kind != parley.KindReaction && kind != parley.KindRedaction {
-		calls = mentionCandidates(c.Body)
+// speaker returns the case-folded name of the sender, or "" for a message without one.
+func (send *sendCmd) speaker() string {
+	if send.as.kind == asUser {
+		return send.as.name
 	}
-	if calls == "" && c.Attributes == "" {
-		return ""
-	}
-	return c.Attributes.With(describeFile(map[string]string{parley.AttrMentions: calls, parley.AttrEdited: "", parley.AttrAgain: "", parley.AttrHook: ""}, file))
+	return send.claimedSender()
 }
 
-func checkTexts(c parley.Send) reply {
-	switch {
-	case len(c.Body) > maxText:
-		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: maxText, size: clip(len(c.Body))}
-	case !utf8.ValidString(c.Body):
-		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
-	case c.Attributes.Urgent() && !c.Attributes.IsText():
-		return reply{code: parley.CodeBadText, reason: reasonUrgentKind}
-	case !c.Attributes.Valid():
-		return reply{code: parley.CodeBadText, reason: reasonAttributes}
-	}
-	return reply{}
-}
+// claimedSender returns the case-folded name that the message itself gives as its sender.
+func (send *sendCmd) claimedSender() string { return cmp.Or(send.senderKey, send.senderName()) }
 
-// authorizeSend checks the sender's name. A user that has a password must log in to send.
-// Package auth sets the sender's name of a user that is logged in.
-func authorizeSend(st *state, o *op) reply {
-	switch {
-	case o.as.kind == asUser:
-		return reply{}
-	case o.as.kind == asAdmin:
-		return reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}
-	case st.policy.Auth == parley.AuthRequired:
-		return reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
-	case st.accounts == 0 || o.from == 0:
-		return reply{}
-	}
-	if st.login(o.speaker()) != nil {
-		return reply{code: parley.CodeUnauthenticated, reason: reasonSender}
-	}
-	return reply{}
-}
-
-// speaker returns the folded name of a message's sender, or "" if there is none.
-func (o *op) speaker() string {
-	if o.as.kind == asUser {
-		return o.as.name
-	}
-	return cmp.Or(o.sender, o.text[:o.from])
-}
+// senderName returns the name of the sender as readers see it.
+func (send *sendCmd) senderName() string { return send.text[:send.senderLen] }
 
 // nameSender replaces the sender's name by the name as created. So readers only compare texts. The name
 // of a login is the one as created.
-func (st *state) nameSender(o *op) {
-	if o.from == 0 || o.as.kind == asUser {
+func (st *state) nameSender(send *sendCmd) {
+	if send.senderLen == 0 || send.as.kind == asUser {
 		return
 	}
-	by := o.speaker()
+	by := send.speaker()
 	if box := st.directory.get(by); box != nil {
-		if _, displayName := st.directory.names(box); displayName != o.text[:o.from] {
-			o.text, o.from, o.sender = displayName+o.text[o.from:], len(displayName), by
+		if _, displayName := st.directory.names(box); displayName != send.senderName() {
+			send.text, send.senderLen, send.senderKey = displayName+send.text[send.senderLen:], len(displayName), by
 		}
 	}
 }
 
 // attributes returns the attributes of a message that is sent.
-func (o *op) attributes() parley.Attributes { return parley.Attributes(o.text[o.from : o.from+o.attr]) }
+func (send *sendCmd) attributes() parley.Attributes {
+	return parley.Attributes(send.text[send.senderLen : send.senderLen+send.attrLen])
+}
 
 // said returns the body of a message that is applied.
-func (o *op) said() string { return o.text[o.from+o.attr:] }
+func (send *sendCmd) body() string { return send.text[send.senderLen+send.attrLen:] }
 
 // setAttributes changes attributes of a message that is applied.
-func (o *op) setAttributes(changes map[string]string) {
-	a := string(o.attributes().With(changes))
-	o.text, o.attr = o.text[:o.from]+a+o.said(), len(a)
+func (send *sendCmd) setAttributes(changes map[string]string) {
+	a := string(send.attributes().With(changes))
+	send.text, send.attrLen = send.senderName()+a+send.body(), len(a)
 }
 
 // speak returns a refusal if a user cannot speak in the room. silent says that the user only
@@ -204,8 +186,8 @@ func (r *room) speak(user member, silent bool) reply {
 // Members are new until they have heard an hour of what is said. Together they have one counter, because
 // somebody can be many members. It counts parts of the room, by messages or by bytes, whatever is more: many
 // short messages can be as much as a few long ones.
-func (st *state) pushOut(o *op, r *room, box *mailbox, drop int) reply {
-	m := st.senderIn(r, o)
+func (st *state) pushOut(send *sendCmd, r *room, box *mailbox, drop int) reply {
+	m := st.senderIn(r, send)
 	before := st.directory.countUpTo(box, m.since)
 	n := min(drop, before)
 	if n == 0 || m.role >= parley.RoomModerator || !st.isNew(box, before) {
@@ -218,12 +200,12 @@ func (st *state) pushOut(o *op, r *room, box *mailbox, drop int) reply {
 	if hour == r.evicted.hour {
 		part += r.evicted.fraction
 	}
-	quota := o.as.newMemberQuota(kept, kept == uint64(r.settings.RetentionMessages))
+	quota := send.as.newMemberQuota(kept, kept == uint64(r.settings.RetentionMessages))
 	if part > roomFraction(quota, kept) {
 		return reply{code: parley.CodeMailboxFull, reason: reasonNewMember, value: quota}
 	}
 	r.evicted = hourlyEviction{hour, part}
-	st.putRoom(o.name, r)
+	st.putRoom(send.to, r)
 	return reply{}
 }
 

@@ -7,17 +7,17 @@ import (
 )
 
 // refuseFile returns why a message cannot name its file.
-func (st *state) refuseFile(o *op) reply {
-	f, sender := o.file, st.directory.get(o.speaker())
+func (st *state) refuseFile(send *sendCmd) reply {
+	f, sender := send.file, st.directory.get(send.speaker())
 	switch {
 	case sender == nil || sender.incarnation != f.Owner, // the same answer as for an ID that was guessed
 		f.Configuration != st.confIndex, // those who have the file may no longer be a majority
 		f.ID.Expired(timeOf(st.now)):    // nodes may have deleted it
 		return uploadAgain
 	case st.files.byID[f.ID] != nil:
-		return st.refuseFileSpace(&o.as, parley.File{Owner: f.Owner})
+		return st.refuseFileSpace(&send.as, parley.File{Owner: f.Owner})
 	}
-	return st.refuseFileSpace(&o.as, f.File)
+	return st.refuseFileSpace(&send.as, f.File)
 }
 
 var uploadAgain = reply{code: parley.CodeUploadAgain, reason: reasonUploadAgain}

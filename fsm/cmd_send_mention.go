@@ -29,12 +29,12 @@ func mentionCandidates(text string) string {
 }
 
 // resolveMentions replaces the candidates in a message by the members that it calls.
-func (st *state) resolveMentions(o *op, r *room) {
-	places := o.attributes().Get(parley.AttrMentions)
+func (st *state) resolveMentions(send *sendCmd, r *room) {
+	places := send.attributes().Get(parley.AttrMentions)
 	if places == "" {
 		return
 	}
-	mayCallAll := !r.settings.ModeratorsMentionAll || st.senderIn(r, o).role >= parley.RoomModerator
+	mayCallAll := !r.settings.ModeratorsMentionAll || st.senderIn(r, send).role >= parley.RoomModerator
 	var called []string
 	size := 0
 	for place := range strings.SplitSeq(places, " ") {
@@ -50,5 +50,5 @@ func (st *state) resolveMentions(o *op, r *room) {
 			break
 		}
 	}
-	o.setAttributes(map[string]string{parley.AttrMentions: strings.Join(called, " ")})
+	send.setAttributes(map[string]string{parley.AttrMentions: strings.Join(called, " ")})
 }

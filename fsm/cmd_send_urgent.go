@@ -39,22 +39,22 @@ func (a *notifications) findUrgent(id parley.MessageID) (int, bool) {
 }
 
 // refuseUrgent returns why the sender of a message must not make it urgent. r is nil for a message to a user.
-func (st *state) refuseUrgent(o *op, r *room) reply {
-	if o.as.kind != asUser {
+func (st *state) refuseUrgent(send *sendCmd, r *room) reply {
+	if send.as.kind != asUser {
 		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentLogin}
 	}
-	if r != nil && st.senderIn(r, o).role < parley.RoomModerator {
+	if r != nil && st.senderIn(r, send).role < parley.RoomModerator {
 		if r.settings.ModeratorsUrgent {
 			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
 		}
-		if r.settings.ModeratorsMentionAll && o.attributes().Get(parley.AttrMentions) == "" {
+		if r.settings.ModeratorsMentionAll && send.attributes().Get(parley.AttrMentions) == "" {
 			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentAll}
 		}
 	}
 	st.expireUrgent()
 	own := uint64(0)
 	for i := range st.urgent {
-		if st.urgent[i].From == o.text[:o.from] {
+		if st.urgent[i].From == send.senderName() {
 			own++
 		}
 	}
@@ -64,8 +64,8 @@ func (st *state) refuseUrgent(o *op, r *room) reply {
 	return reply{}
 }
 
-func (st *state) openUrgent(o *op) {
-	u := Urgent{parley.MessageID(o.pos), timeOf(st.now), st.notifiedMailbox(o), o.text[:o.from], o.attributes().Get(parley.AttrMentions)}
+func (st *state) openUrgent(send *sendCmd) {
+	u := Urgent{parley.MessageID(send.pos), timeOf(st.now), st.notifiedMailbox(send), send.senderName(), send.attributes().Get(parley.AttrMentions)}
 	payload := string(u.append(nil))
 	u, _ = readUrgent(u.ID, payload) // now it shares no memory with the log entry
 	st.urgent = append(st.urgent, u)
@@ -105,32 +105,32 @@ func (st *state) expireUrgent() {
 	}
 }
 
-// confirms returns the open urgent message that o confirms, or 0.
-func (st *state) confirms(o *op) parley.MessageID {
-	if o.attributes().Kind() != parley.KindConfirm {
+// confirms returns the open urgent message that send confirms, or 0.
+func (st *state) confirms(send *sendCmd) parley.MessageID {
+	if send.attributes().Kind() != parley.KindConfirm {
 		return 0
 	}
-	id, _ := parley.ParseMessageID(o.attributes().Get(parley.AttrRe))
+	id, _ := parley.ParseMessageID(send.attributes().Get(parley.AttrRe))
 	i, open := st.findUrgent(id)
 	if !open {
 		return 0
 	}
-	u, by := &st.urgent[i], o.speaker()
+	u, by := &st.urgent[i], send.speaker()
 	switch {
-	case isRoom(o.name) && u.Mailbox == o.name, u.Mailbox == dmName(by, o.name), u.Mailbox == dmName(o.name, by):
+	case isRoom(send.to) && u.Mailbox == send.to, u.Mailbox == dmName(by, send.to), u.Mailbox == dmName(send.to, by):
 		return id
-	case u.Mailbox == by && u.From == st.displayName(by, o.name): // no talk keeps the message
+	case u.Mailbox == by && u.From == st.displayName(by, send.to): // no talk keeps the message
 		return id
 	}
 	return 0
 }
 
-// refuseConfirmation returns why o cannot confirm a message. More people can confirm one, also when it rings no longer.
-func (st *state) refuseConfirmation(o *op) reply {
-	if o.as.kind != asUser || st.sendsOnly(o) {
+// refuseConfirmation returns why send cannot confirm a message. More people can confirm one, also when it rings no longer.
+func (st *state) refuseConfirmation(send *sendCmd) reply {
+	if send.as.kind != asUser || st.sendsOnly(send) {
 		return reply{code: parley.CodePermissionDenied, reason: reasonConfirmLogin}
 	}
-	if _, pos, m := st.findSubject(o); st.confirms(o) == 0 && (pos == 0 || !m.Attributes.Urgent()) {
+	if _, pos, m := st.findSubject(send); st.confirms(send) == 0 && (pos == 0 || !m.Attributes.Urgent()) {
 		return reply{code: parley.CodeBadRequest, reason: reasonNotUrgent}
 	}
 	return reply{}

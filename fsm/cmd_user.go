@@ -6,62 +6,60 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-func create(st *state, o *op) reply {
-	key, invitation := inviteKey(o.account.invite), ""
-	if st.needsInvite(o) {
+// storeUserCmd creates a user. The password and the invitation code are already hashed.
+type storeUserCmd struct {
+	parley.StoreUser
+	DisplayName string
+}
+
+func (c *storeUserCmd) check(actor) (rep reply) {
+	if len(c.Verifier) > maxVerifier {
+		return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
+	}
+	c.Name, c.DisplayName, rep = foldName(c.Name, parley.CodeBadName)
+	return rep
+}
+
+func (c *storeUserCmd) apply(st *state, from origin) reply {
+	key, invitation := inviteKey(c.Invite), ""
+	if st.needsInvite(from.as) {
 		invitation = st.record(key)
 	}
-	if p := st.refuseUser(o, invitation); p.code != parley.CodeOK {
-		return p
+	if rep := st.admitUser(c, from.as, invitation); rep.refused() {
+		return rep
 	}
 	if invitation != "" {
 		st.useInvite(key, invitation)
 	}
-	if a := o.account; a.verifier != "" {
+	incarnation := parley.Incarnation(from.pos)
+	if c.Verifier != "" {
 		st.accounts++
-		st.putLogin(o.name, &login{incarnation: parley.Incarnation(o.pos), verifier: a.verifier, passwordChanged: o.pos, firstPassword: o.pos})
+		st.putLogin(c.Name, &login{incarnation: incarnation, verifier: c.Verifier, passwordChanged: from.pos, firstPassword: from.pos})
 	}
-	st.addMailbox(o.name, o.displayName, parley.Incarnation(o.pos))
-	return reply{reason: reasonIncarnation, value: o.pos}
+	st.addMailbox(c.Name, c.DisplayName, incarnation)
+	return reply{reason: reasonIncarnation, value: from.pos}
 }
 
-func remove(st *state, o *op) reply {
-	box := st.directory.get(o.name)
-	if box == nil {
-		return reply{code: parley.CodeNoSuchUser}
-	}
-	st.events = append(st.events, Event{Kind: EventDeleted, Key: o.name, Incarnation: box.incarnation})
-	if o.as.kind != asAdmin { // otherwise one person could leave any number of webhooks behind
-		st.revokeWebhooks(st.tokens(o.name))
-	}
-	st.closeUrgentFrom(st.displayName(o.name, o.name))
-	st.removeMailbox(box)
-	st.leaveRooms(o.name)
-	st.dropProfile(o.name)
-	for _, other := range slices.Clone(st.dmPeers[o.name]) {
-		st.removeDM(o.name, other)
-	}
-	return reply{}
+// needsInvite reports whether the actor needs an invitation to create a user: the policy says so,
+// or the quota of users without an invitation is used up.
+func (st *state) needsInvite(as actor) bool {
+	return as.kind != asAdmin && (st.policy.Registration == parley.RegistrationInvite || st.users() >= st.limits.uninvitedQuota())
 }
 
-// needsInvite returns whether a new user needs an invitation.
-func (st *state) needsInvite(o *op) bool {
-	return o.as.kind != asAdmin && (st.policy.Registration == parley.RegistrationInvite || st.users() >= st.limits.uninvitedQuota())
-}
-
-// refuseUser returns why a new user is refused. invitation is the record of the invitation.
-func (st *state) refuseUser(o *op, invitation string) reply {
+// admitUser returns a refusal if the user cannot be created. invitation is the stored record of
+// the invitation that the command names, or "". It changes nothing.
+func (st *state) admitUser(c *storeUserCmd, as actor, invitation string) reply {
 	switch {
-	case st.directory.get(o.name) != nil:
+	case st.directory.get(c.Name) != nil:
 		return reply{code: parley.CodeNameTaken}
 	case st.limits.DiskFull:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
-	case st.users() >= st.limits.Users && o.as.kind != asAdmin:
+	case st.users() >= st.limits.Users && as.kind != asAdmin:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonUsers, value: st.limits.Users}
-	case o.account.verifier == "" && st.policy.Auth == parley.AuthRequired:
+	case c.Verifier == "" && st.policy.Auth == parley.AuthRequired:
 		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
 	}
-	if v, ok := readInvite(invitation); st.needsInvite(o) && (!ok || expired(v.expires, st.now)) {
+	if v, ok := readInvite(invitation); st.needsInvite(as) && (!ok || expired(v.expires, st.now)) {
 		if st.policy.Registration != parley.RegistrationInvite {
 			return reply{code: parley.CodeTooManyUsers, reason: reasonUninvited, value: st.limits.uninvitedQuota()}
 		}
@@ -70,13 +68,39 @@ func (st *state) refuseUser(o *op, invitation string) reply {
 	return reply{}
 }
 
-// useInvite counts a use of an invitation.
+// useInvite counts one use of a valid invitation, and deletes it after its last use.
 func (st *state) useInvite(key, invitation string) {
-	v, _ := readInvite(invitation) // refuseUser has checked it
-	if v.uses--; v.uses == 0 {
+	v, _ := readInvite(invitation)
+	v.uses--
+	if v.uses == 0 {
 		st.invites--
 		st.setAccountRecord(key, "")
 	} else {
 		st.setAccountRecord(key, string(v.append(nil)))
 	}
+}
+
+// deleteUserCmd deletes a user with the mailbox, the memberships, the profile and the user's copies
+// of direct messages.
+type deleteUserCmd struct{ parley.DeleteUser }
+
+func (c *deleteUserCmd) check(actor) reply { return foldUserName(&c.Name) }
+
+func (c *deleteUserCmd) apply(st *state, from origin) reply {
+	box := st.directory.get(c.Name)
+	if box == nil {
+		return reply{code: parley.CodeNoSuchUser}
+	}
+	st.events = append(st.events, Event{Kind: EventDeleted, Key: c.Name, Incarnation: box.incarnation})
+	if from.as.kind != asAdmin { // otherwise one person could leave any number of webhooks behind
+		st.revokeWebhooks(st.tokens(c.Name))
+	}
+	st.closeUrgentFrom(st.displayName(c.Name, c.Name))
+	st.removeMailbox(box)
+	st.leaveRooms(c.Name)
+	st.dropProfile(c.Name)
+	for _, other := range slices.Clone(st.dmPeers[c.Name]) {
+		st.removeDM(c.Name, other)
+	}
+	return reply{}
 }

@@ -26,11 +26,11 @@ func (st *state) tokenOf(a *actor) *token {
 }
 
 // senderIn returns what the sender of a message is in a room. A webhook counts as the member who has made it.
-func (st *state) senderIn(r *room, o *op) member {
-	if o.as.name == o.name {
-		return st.tokenOf(&o.as).member
+func (st *state) senderIn(r *room, send *sendCmd) member {
+	if send.as.name == send.to {
+		return st.tokenOf(&send.as).member
 	}
-	return r.members[o.speaker()]
+	return r.members[send.speaker()]
 }
 
 // tokens returns a copy of the tokens of a user or a room.
@@ -48,7 +48,7 @@ func (st *state) addWebhook(maker string, t token) reply {
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
 	}
 	t.creator, t.member = maker, r.members[maker]
-	if rep := r.speak(t.member, false); rep.code != parley.CodeOK {
+	if rep := r.speak(t.member, false); rep.refused() {
 		return rep
 	}
 	hooks := slices.DeleteFunc(st.tokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
@@ -101,17 +101,6 @@ func (st *state) madeBy(t *token, user string) bool {
 	return t.creator == user && (box == nil || t.member.since > uint64(box.incarnation))
 }
 
-// revokeWebhook ends a webhook of a room, or all of them. Moderators can end those of others.
-func revokeWebhook(st *state, o *op) reply {
-	room, id := o.account.token.room, o.account.id
-	r := st.rooms[room]
-	moderates := r != nil && r.members[o.name].role >= parley.RoomModerator
-	if !st.removeWebhooks(room, func(t token) bool { return (id == 0 || t.hash.ID() == id) && (moderates || st.madeBy(&t, o.name)) }) && id != 0 {
-		return reply{code: parley.CodeNoSuchToken, reason: reasonNoHook}
-	}
-	return reply{}
-}
-
 // syncWebhooksWithRole changes the webhooks of a user to whom somebody gives a role. A kick or a ban ends them.
 func (st *state) syncWebhooksWithRole(room, user string, role parley.RoomRole) {
 	made := func(t token) bool { return st.madeBy(&t, user) }
@@ -129,10 +118,10 @@ func (st *state) syncWebhooksWithRole(room, user string, role parley.RoomRole) {
 }
 
 // signWebhook adds to a message which webhook sends it.
-func (st *state) signWebhook(o *op) {
-	t := st.tokenOf(&o.as)
-	program := cmp.Or(o.attributes().Get(parley.AttrName), t.label)
-	o.setAttributes(map[string]string{parley.AttrHook: t.hash.ID().String(), parley.AttrName: program})
+func (st *state) signWebhook(send *sendCmd) {
+	t := st.tokenOf(&send.as)
+	program := cmp.Or(send.attributes().Get(parley.AttrName), t.label)
+	send.setAttributes(map[string]string{parley.AttrHook: t.hash.ID().String(), parley.AttrName: program})
 }
 
 // retryWindow is the time in which a message with the same key and text is a retry. Alertmanager tries
@@ -141,19 +130,19 @@ const retryWindow = 15 * time.Second
 
 // prepareKeyed makes a webhook's message an edit if the alert with its key still fires. It returns
 // done if the room has the text already.
-func (st *state) prepareKeyed(o *op, box *mailbox) (rep reply, done bool) {
-	values := o.attributes().Map()
+func (st *state) prepareKeyed(send *sendCmd, box *mailbox) (rep reply, done bool) {
+	values := send.attributes().Map()
 	sum := fnv.New64a()
 	sum.Write([]byte(values[parley.AttrHook] + values[parley.AttrKey]))
-	o.key = sum.Sum64() | 1
+	send.alertKey = sum.Sum64() | 1
 	l := st.editIndexes[box.incarnation]
-	pos := l.withKey(o.key)
-	if pos == 0 || !st.isAuthor(o, st.publicMessage(pos)) { // also if it was taken back
+	pos := l.withKey(send.alertKey)
+	if pos == 0 || !st.isAuthor(send, st.publicMessage(pos)) { // also if it was taken back
 		return reply{}, false
 	}
 	last := st.publicMessage(l.newest(pos))
 	before := last.Attributes.Get(parley.AttrFiring)
-	if last.Body == o.said() && before == values[parley.AttrFiring] && (before != "" || timeOf(st.now).Sub(last.Time) < retryWindow) {
+	if last.Body == send.body() && before == values[parley.AttrFiring] && (before != "" || timeOf(st.now).Sub(last.Time) < retryWindow) {
 		return reply{reason: reasonMessage, value: uint64(last.ID)}, true
 	}
 	was, now := readFiring(before), readFiring(values[parley.AttrFiring])
@@ -162,15 +151,15 @@ func (st *state) prepareKeyed(o *op, box *mailbox) (rep reply, done bool) {
 	}
 	changes := map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: parley.MessageID(pos).String()}
 	if now.alerts > was.alerts || now.alerts > 0 && now.newest > was.newest {
-		if o.file != nil { // the new alerts may be only in the file, and edits have none
+		if send.file != nil { // the new alerts may be only in the file, and edits have none
 			return reply{}, false
 		}
 		changes[parley.AttrAgain] = "true"
 	}
-	edit := *o
-	edit.edits, edit.key, edit.file = pos, 0, nil
+	edit := *send
+	edit.editOf, edit.alertKey, edit.file = pos, 0, nil
 	if edit.setAttributes(describeFile(changes, nil)); st.refuseEdit(&edit, box).code == parley.CodeOK { // otherwise it is a new message
-		*o = edit
+		*send = edit
 	}
 	return reply{}, false
 }

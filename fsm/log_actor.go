@@ -62,21 +62,24 @@ func readActor(r *reader) actor {
 	return a
 }
 
-// fill sets the actor of a request.
-func (a *actor) fill(as *parley.Actor) (rep reply) {
+// checkActor converts the actor of a request to the form for the log. With a refusal, it returns
+// the anonymous actor.
+func checkActor(as *parley.Actor) (actor, reply) {
 	switch {
 	case as == nil:
+		return actor{}, reply{}
 	case as.Admin:
-		a.kind = asAdmin
-	default:
-		a.kind, a.incarnation, a.credential = asUser, as.Incarnation, as.Credential
-		a.name, _, rep = folded(parley.CodeUnauthenticated, as.User, name.Parse)
-		if a.incarnation == 0 && rep.code == parley.CodeOK {
-			rep = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
-		}
-		if rep.code != parley.CodeOK {
-			*a = actor{}
-		}
+		return actor{kind: asAdmin}, reply{}
 	}
-	return rep
+	key, _, rep := foldWith(name.Parse, as.User, parley.CodeUnauthenticated)
+	switch {
+	case rep.refused():
+		return actor{}, rep
+	case as.Incarnation == 0:
+		return actor{}, refusedLogin
+	}
+	return actor{kind: asUser, name: key, incarnation: as.Incarnation, credential: as.Credential}, reply{}
 }
+
+// isWebhook reports whether the actor is a webhook. Those log in under the name of their room.
+func (a *actor) isWebhook() bool { return isRoom(a.name) }

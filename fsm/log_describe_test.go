@@ -11,35 +11,28 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestWords compares the words for each kind of command. Secrets must not be among them.
-func TestWords(t *testing.T) {
-	b := everyOp()
-	b.Add(parley.Request{Command: parley.Mark{User: "ann", Conversation: "#ops", UpTo: 1 << 40}})
-	b.Add(parley.Request{Command: parley.Send{To: "#ops", Body: "👍", Attributes: "kind=reaction\nre=000000001c000\n"}})
-	b.Add(parley.Request{Command: parley.SetProfile{User: "ann", Item: "device", Value: "a key"}})
-	b.AddProgress(NotificationProgress{Key: "a key"})
-	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Gone: []GoneDevice{{"ann", Item{"device:1", "a key"}}}})
-	b.AddTrimRoom("#ops")
-	b.AddErase(Erasure{Positions: []uint64{1 << 16, 2 << 16}, Stored: 10})
-	entry := b.Encode(epoch)
+// Each kind of command is described, and no secret is shown.
+func TestDescribeEntry(t *testing.T) {
+	entry := everyOp().Encode(epoch)
 	stamp, commands, err := DescribeEntry(entry, 5)
 	if err != nil || !stamp.Equal(epoch) {
 		t.Errorf("%v, %v", stamp, err)
 	}
 	text := strings.Join(commands, "\n") + "\n"
-	golden(t, "words.golden", text)
-	for _, secret := range []string{"argon2", "a key", "kind "} { // "kind ": a command without words of its own
+	golden(t, "describe.golden", text)
+	for _, secret := range []string{"argon2", "a key", "another key"} {
 		if strings.Contains(text, secret) {
-			t.Errorf("%q is in the words", secret)
+			t.Errorf("%q is in the description", secret)
 		}
 	}
 }
 
-// TestWordsUntilDamage: the commands before one that this program does not know are readable.
-func TestWordsUntilDamage(t *testing.T) {
+// The commands before one that this binary does not know are still described.
+func TestDescribeEntryUpToUnknownCommand(t *testing.T) {
 	b := new(Batch)
 	b.Add(parley.Request{Command: parley.DeleteUser{Name: "bob"}})
-	b.add(&op{kind: 200})
+	b.buf = new(op).appendHeader(b.buf, 200, nil)
+	b.n++
 	if stamp, commands, err := DescribeEntry(b.Encode(epoch), 5); !errors.Is(err, ErrVersion) || len(commands) != 1 || !stamp.Equal(epoch) {
 		t.Errorf("%v %q %v", stamp, commands, err)
 	}
@@ -48,10 +41,10 @@ func TestWordsUntilDamage(t *testing.T) {
 	}
 }
 
-// TestPanicNamesEntry: a bug in a command ends all nodes. What they print must name the entry.
+// TestPanicNamesEntry: a bug in a command crashes all nodes. What they print must name the entry.
 func TestPanicNamesEntry(t *testing.T) {
 	f := newScript(t).f
-	f.ops = []op{{kind: opSetNode}} // without a node
+	f.ops = []op{{command: (*setNodeCmd)(nil)}}
 	defer func() {
 		if p := recover(); !strings.HasPrefix(fmt.Sprint(p), "log entry 12 of term 3: runtime error: ") {
 			t.Errorf("panic %v", p)

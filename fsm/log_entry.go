@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/name"
 )
 
 // An entry is
@@ -43,152 +42,79 @@ type Batch struct {
 	n   int
 }
 
-// Add appends a command.
+// Add appends a client's command, unless the answer is known without the state.
 //
-// Some commands can be refused without the state, for example because of an invalid name.
-// Then Add returns the answer and does not append the command. If the command is in a
-// session, Add appends the refusal instead. The refusal must take its number in the
-// session, and a retry must get it again.
+// That is the case for some refusals, such as that of an invalid name. Add then returns the answer
+// and appends nothing. In a session, it appends the refusal in place of the command instead,
+// because the refusal must use up the sequence number, and a retry must get it again.
 func (b *Batch) Add(r parley.Request) (answer parley.Result, answered bool) {
-	return b.AddCounted(r, nil)
+	return b.AddWithFile(r, nil)
 }
 
-// AddCounted is Add with the file that a message names. It is nil if the leader has found none.
-func (b *Batch) AddCounted(r parley.Request, file *ReplicatedFile) (answer parley.Result, answered bool) {
-	o := op{session: r.Session, seq: r.Seq, answered: r.Answered, file: file}
-	if rep := o.fill(r); rep.code != parley.CodeOK {
-		if o.session == (parley.SessionID{}) || !rep.code.IsAnswer() {
-			return rep.result(), true
-		}
-		o.kind, o.code, o.reason = opRefuse, rep.code, rep.reason
-	}
+// AddWithFile is like Add, for a message that may name an upload. file is that upload, or nil if
+// the leader has not found it on a majority of the voters.
+func (b *Batch) AddWithFile(r parley.Request, file *ReplicatedFile) (answer parley.Result, answered bool) {
 	if b.n == MaxOps {
 		return parley.Result{Code: parley.CodeOverloaded, Detail: "the entry is full"}, true
 	}
-	b.add(&o)
-	return parley.Result{}, false
-}
-
-// fill sets the kind and the fields of the op, or returns a refusal.
-func (o *op) fill(r parley.Request) (rep reply) {
 	if (r.Session == parley.SessionID{}) != (r.Seq == 0) || (r.Seq > 0 && r.Answered >= r.Seq) {
-		return reply{code: parley.CodeBadRequest, reason: reasonNumbers}
+		return reply{code: parley.CodeBadRequest, reason: reasonNumbers}.result(), true
 	}
-	if rep := o.as.fill(r.As); rep.code != parley.CodeOK {
+	o := op{sessionNumbers: sessionNumbers{r.Session, r.Seq, r.Answered}}
+	rep := b.addRequest(&o, r, file)
+	if rep.refused() && rep.code.IsAnswer() && r.Seq > 0 {
+		o.command = &refusalCmd{rep.code, rep.reason}
+		rep = b.add(&o)
+	}
+	return rep.result(), rep.refused()
+}
+
+// addRequest checks the actor and the command of a request, and appends them unless it returns a refusal.
+func (b *Batch) addRequest(o *op, r parley.Request, file *ReplicatedFile) (rep reply) {
+	o.as, rep = checkActor(r.As)
+	if rep.refused() {
 		return rep
 	}
-	switch c := r.Command.(type) {
-	case parley.DeleteUser:
-		return o.fillUser(opDelete, c.Name)
-	case parley.Send:
-		if rep := checkTexts(c); rep.code != parley.CodeOK {
-			return rep
+	if send, ok := r.Command.(parley.Send); ok {
+		checked, rep := checkSend(send, r.As, file)
+		if !rep.refused() {
+			b.buf = checked.append(o.appendHeader(b.entry(), kindSend, file))
+			b.n++
 		}
-		if rep := checkFile(c.Attributes, o.file); rep.code != parley.CodeOK {
-			return rep
-		}
-		if isRoom(o.as.name) {
-			c.From = r.As.User
-		} else if c.From != "" {
-			from, err := name.User(c.From)
-			if err != nil {
-				return reply{code: parley.CodeBadText, reason: reasonFrom}
-			}
-			if c.From = from.DisplayName; from.Key != from.DisplayName {
-				o.sender = from.Key
-			}
-		}
-		if c.Attributes.Kind() == parley.KindConfirm { // it has no text of its sender, because nobody can take it back
-			c.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindConfirm, parley.AttrRe: c.Attributes.Get(parley.AttrRe)})
-			c.Body = "confirmed" // for clients that show only bodies
-		}
-		c.Attributes = loggedAttributes(c, o.file)
-		o.text, o.from, o.attr, o.body = c.From+string(c.Attributes), len(c.From), len(c.Attributes), c.Body
-		o.kind = opSend
-		o.name, rep = foldConversation(c.To)
 		return rep
-	case parley.Ack:
-		o.id, o.rooms = c.UpTo, c.Rooms
-		return o.fillUser(opAck, c.User)
-	case parley.SetProfile:
-		return o.fillProfile(c)
-	case parley.Mark:
-		if o.conversation, rep = foldConversation(c.Conversation); rep.code != parley.CodeOK {
-			return rep
-		}
-		o.id = c.UpTo
-		return o.fillUser(opMark, c.User)
-	case parley.CreateRoom:
-		return o.fillRoom(opCreateRoom, c.Name, c.By, "", 0, c.Settings)
-	case parley.SetRoom:
-		return o.fillRoom(opSetRoom, c.Name, c.By, "", 0, c.Settings)
-	case parley.DeleteRoom:
-		return o.fillRoom(opDeleteRoom, c.Name, c.By, "", 0, parley.RoomSettings{})
-	case parley.SetRole:
-		if c.Role > parley.RoomOwner {
-			return reply{code: parley.CodeBadRequest}
-		}
-		return o.fillRoom(opSetRole, c.Room, c.By, c.User, c.Role, parley.RoomSettings{})
 	}
-	return o.fillAccount(r.Command)
-}
-
-func (o *op) fillUser(kind opKind, name string) (rep reply) {
-	o.kind = kind
-	o.name, _, rep = foldName(name, parley.CodeNoSuchUser)
-	return rep
-}
-
-// maxNodeText is the maximum length of a node's ID and addresses, in bytes.
-const maxNodeText = 255
-
-// AddSetNode appends a command that stores a node's ID, Server, Client, Peer, Program and
-// Newest. The result is CodeBadRequest if ID is empty, or if a text is longer than 255 bytes.
-func (b *Batch) AddSetNode(n parley.Node) {
-	if n.ID == "" || max(len(n.ID), len(n.Server), len(n.Client), len(n.Peer), len(n.BinaryVersion)) > maxNodeText {
-		b.add(&op{kind: opRefuse, code: parley.CodeBadRequest})
-		return
+	o.command, rep = checkRequest(r.Command, o.as)
+	if rep.refused() {
+		return rep
 	}
-	b.add(&op{kind: opSetNode, node: &n})
+	return b.add(o)
 }
 
-// AddRemoveNode appends a command that removes a node from the table. A node with its certificates can
-// come back.
-func (b *Batch) AddRemoveNode(id string) {
-	b.add(&op{kind: opRemoveNode, node: &parley.Node{ID: id[:min(len(id), maxNodeText)]}})
+// add appends an op that is no Send. It refuses one that would not be decoded as it is.
+func (b *Batch) add(o *op) reply {
+	buf, err := o.appendCommand(b.entry())
+	if err != nil {
+		return reply{code: parley.CodeBadRequest, reason: reasonNotEncodable}
+	}
+	b.buf = buf
+	b.n++
+	return reply{}
 }
 
-// AddBarNode appends a command that removes a node for good. server is its Raft server ID. The
-// certificates that the name has had until now are barred; see [FSM.Barred]. ticketKey replaces the key for
-// tickets. The removed node has the previous one, and could make tickets for all users.
-func (b *Batch) AddBarNode(id, server, ticketKey string) {
-	b.add(&op{kind: opRemoveNode, ticketKey: ticketKey, node: &parley.Node{ID: id[:min(len(id), maxNodeText)], Server: server[:min(len(server), maxNodeText)]}})
+// addLeaderCommand appends a command of the leader itself. If that fails, it appends the refusal,
+// so that the caller gets it as the command's result.
+func (b *Batch) addLeaderCommand(c command) {
+	if rep := b.add(&op{command: c}); rep.refused() {
+		b.add(&op{command: &refusalCmd{rep.code, rep.reason}})
+	}
 }
 
-// AddSetTicketKey appends a command that sets the key for tickets, if there is none yet. The
-// key has at most 255 bytes.
-func (b *Batch) AddSetTicketKey(key string) { b.add(&op{kind: opSetTicketKey, ticketKey: key}) }
-
-// AddTrimRoom appends a command that deletes messages of a room that are older than its settings
-// say. The name is one from [FSM.RoomsPastRetention].
-func (b *Batch) AddTrimRoom(name string) { b.add(&op{kind: opTrimRoom, name: name}) }
-
-// AddSetVersion appends a command that raises the version of the state. Programs that cannot
-// do this version stop before they apply the entry.
-func (b *Batch) AddSetVersion(version uint64) { b.add(&op{kind: opSetVersion, version: version}) }
-
-// AddSetLimits appends a command that replaces the limits.
-func (b *Batch) AddSetLimits(l Limits) {
-	l = l.WithDefaults() // now, because other nodes can have other defaults
-	b.add(&op{kind: opSetLimits, limits: &l})
-}
-
-func (b *Batch) add(o *op) {
+// entry returns the bytes of the entry so far. They begin with space for the header.
+func (b *Batch) entry() []byte {
 	if len(b.buf) == 0 {
 		b.buf = append(b.buf, make([]byte, entryHeader)...)
 	}
-	b.buf = o.append(b.buf)
-	b.n++
+	return b.buf
 }
 
 // Len returns the number of commands. At MaxOps, Add returns CodeOverloaded.
@@ -200,9 +126,7 @@ func (b *Batch) Size() int { return max(len(b.buf), entryHeader) }
 // Encode returns the entry with a time stamp. The bytes are valid until the next call of a
 // method. A batch without commands gives a valid entry.
 func (b *Batch) Encode(stamp time.Time) []byte {
-	if len(b.buf) == 0 {
-		b.buf = append(b.buf, make([]byte, entryHeader)...)
-	}
+	b.buf = b.entry()
 	b.buf[0] = byte(max(b.Version, firstVersion))
 	binary.BigEndian.PutUint64(b.buf[5:], uint64(stamp.UnixNano()))
 	binary.BigEndian.PutUint16(b.buf[13:], uint16(b.n))
@@ -230,7 +154,8 @@ func checkEntry(entry []byte) error {
 	return nil
 }
 
-// decodeEntry appends the commands of an entry to ops. They share one copy of the entry.
+// decodeEntry appends the commands of an entry to ops, up to the first that it cannot decode. The
+// texts of all messages share one copy of the entry.
 func decodeEntry(entry []byte, index uint64, ops []op) (stamp int64, _ []op, err error) {
 	if err := checkEntry(entry); err != nil {
 		return 0, ops, err
@@ -239,17 +164,9 @@ func decodeEntry(entry []byte, index uint64, ops []op) (stamp int64, _ []op, err
 	n := int(binary.BigEndian.Uint16(entry[13:]))
 	r := reader{s: string(entry[entryHeader:])}
 	for i := range n {
-		ops = append(ops, op{})
-		o := &ops[len(ops)-1]
-		known := o.read(&r)
-		o.pos = position(index, i)
-		switch {
-		case r.bad:
-			return stamp, ops, fmt.Errorf("%w: command %d is malformed", ErrEntry, i)
-		case !known:
-			return stamp, ops, fmt.Errorf("%w: command %d is of unknown kind %d", ErrVersion, i, o.kind)
-		case o.version > Version:
-			return stamp, ops, TooOld(o.version)
+		ops = append(ops, op{origin: origin{pos: position(index, i)}})
+		if err := ops[len(ops)-1].read(&r); err != nil {
+			return stamp, ops[:len(ops)-1], fmt.Errorf("command %d: %w", i, err)
 		}
 	}
 	if !r.done() {

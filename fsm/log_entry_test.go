@@ -2,12 +2,13 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/hex"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,6 +54,9 @@ func everyOp() *Batch {
 		{Command: parley.DeleteRoom{Name: "#ops", By: "ann"}},
 		{Command: parley.SetRole{Room: "#ops", By: "ann", User: "Bob", Role: parley.RoomInvited}},
 		{Command: parley.Ack{User: "bob", UpTo: 1 << 16, Rooms: true}},
+		{Command: parley.Mark{User: "ann", Conversation: "#ops", UpTo: 1 << 40}},
+		{Command: parley.Send{To: "#ops", Body: "👍", Attributes: "kind=reaction\nre=000000001c000\n"}},
+		{Command: parley.SetProfile{User: "ann", Item: "device:1", Value: `{"endpoint":"https://push.example.org/a key"}`}},
 	} {
 		if answer, answered := b.Add(r); answered {
 			panic(fmt.Sprint(answer))
@@ -85,6 +89,10 @@ func everyOp() *Batch {
 	b.AddSetTicketKey("a key")
 	b.AddSetLimits(Limits{Users: 7})
 	b.AddSetVersion(Version)
+	b.AddProgress(NotificationProgress{Key: "a key"})
+	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Gone: []GoneDevice{{"ann", Item{"device:1", "a key"}}}})
+	b.AddApplyRetention("#ops")
+	b.AddErase(Erasure{Positions: []uint64{1 << 16, 2 << 16}, Stored: 10})
 	return b
 }
 
@@ -98,32 +106,10 @@ func TestEntryGolden(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, o := range ops {
-		displayName := cmp.Or(o.displayName, o.conversation, o.ticketKey)
-		if o.kind == opRemoveNode {
-			displayName, o.node = o.node.ID, nil
+	for _, row := range commandTable.byKind {
+		if !slices.ContainsFunc(ops, func(o op) bool { return rowOf(o.command) == row }) {
+			t.Errorf("everyOp lacks a %v", row.structType)
 		}
-		fmt.Fprintf(&b, "kind %d session %v/%d/%d name %q shown %q text %q from %d up to %d code %d note %d",
-			o.kind, o.session, o.seq, o.answered, o.name, displayName, o.text, o.from, o.id, o.code, o.reason)
-		if o.node != nil {
-			fmt.Fprintf(&b, " member %+v", *o.node)
-		}
-		if o.as.kind != anonymous {
-			fmt.Fprintf(&b, " as %+v", o.as)
-		}
-		if o.sender != "" {
-			fmt.Fprintf(&b, " sender %q", o.sender)
-		}
-		if o.account != nil {
-			fmt.Fprintf(&b, " account %+v", *o.account)
-		}
-		if o.room != nil {
-			fmt.Fprintf(&b, " room %+v", *o.room)
-		}
-		if o.limits != nil {
-			fmt.Fprintf(&b, " limits %+v", *o.limits)
-		}
-		b.WriteByte('\n')
 	}
 	b.WriteString(hex.Dump(new(Batch).Encode(time.Unix(0, 0))))
 	golden(t, "entry.golden", b.String())
@@ -131,7 +117,7 @@ func TestEntryGolden(t *testing.T) {
 
 func TestBatchIsReusable(t *testing.T) {
 	b := new(Batch)
-	one := parley.Request{Command: parley.CreateUser{Name: "bob"}}
+	one := parley.Request{Command: parley.Send{To: "bob", Body: "hi"}}
 	b.Add(one)
 	want := append([]byte(nil), b.Encode(epoch)...)
 	if b.Size() != len(want) || b.Len() != 1 {
@@ -152,7 +138,7 @@ func TestBatchIsReusable(t *testing.T) {
 		b.Add(one)
 		b.Encode(epoch)
 	}); n > 2 { // folding the name
-		t.Errorf("%v allocations for a command", n)
+		t.Errorf("%v allocations for a message", n)
 	}
 }
 
@@ -243,23 +229,16 @@ func TestCheckEntry(t *testing.T) {
 	}
 }
 
-// FuzzEntry: what can be decoded is encoded to the same bytes.
+// FuzzEntry: no bytes make the decoder panic, and each of its errors says whether the entry is
+// damaged or too new.
 func FuzzEntry(f *testing.F) {
-	f.Add(everyOp().Encode(epoch)[entryHeader:], uint16(12))
+	f.Add(everyOp().Encode(epoch)[entryHeader:], uint16(everyOp().Len()))
 	f.Add([]byte{}, uint16(0))
 	f.Fuzz(func(t *testing.T, body []byte, n uint16) {
 		b := Batch{buf: append(make([]byte, entryHeader), body...), n: int(n)}
-		entry := b.Encode(epoch)
-		_, ops, err := decodeEntry(entry, 1, nil)
-		if err != nil {
-			return
-		}
-		var again Batch
-		for i := range ops {
-			again.add(&ops[i])
-		}
-		if got := again.Encode(epoch); !bytes.Equal(got, entry) {
-			t.Errorf("decoded and encoded again:\n%x\n%x", entry, got)
+		_, _, err := DescribeEntry(b.Encode(epoch), 1)
+		if err != nil && !errors.Is(err, ErrEntry) && !errors.Is(err, ErrVersion) {
+			t.Error(err)
 		}
 	})
 }

@@ -99,11 +99,16 @@ func (f *FSM) listTokens(q parley.Tokens) parley.Result {
 // CheckUser returns the refusal that a request to create a user would get now, or CodeOK. It lets
 // the caller skip the expensive password hash for a request that would fail.
 func (f *FSM) CheckUser(r parley.Request) parley.Result {
-	var o op
-	if rep := o.fill(r); rep.code != parley.CodeOK {
+	as, rep := checkActor(r.As)
+	if rep.refused() {
 		return rep.result()
 	}
-	key := inviteKey(o.account.invite)
+	checked, rep := checkRequest(r.Command, as)
+	c, ok := checked.(*storeUserCmd)
+	if rep.refused() || !ok {
+		return cmp.Or(rep, reply{code: parley.CodeUnsupported}).result()
+	}
+	key := inviteKey(c.Invite)
 	var invitation string
 	known := false
 	answer := f.query(func(st *state) {
@@ -119,7 +124,7 @@ func (f *FSM) CheckUser(r parley.Request) parley.Result {
 	}
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return f.st.refuseUser(&o, invitation).result()
+	return f.st.admitUser(c, as, invitation).result()
 }
 
 // fillAccount decodes a login record into a.

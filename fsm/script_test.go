@@ -256,7 +256,7 @@ func (s *script) other(w []string) string {
 		return fmt.Sprint("erased ", messages)
 	case "trim": // what the leader does with all rooms
 		for _, name := range s.f.RoomsPastRetention(10) {
-			b.AddTrimRoom(name)
+			b.AddApplyRetention(name)
 		}
 		if b.Len() == 0 {
 			return "no room is stale"

@@ -185,23 +185,23 @@ func (st *state) recordNameChange(c *change) {
 // appendMessage appends the message of a send command to a mailbox, and returns it. pos is the
 // position under which it is stored. The text is copied. The mailbox's own record need not be
 // rewritten, because verify recomputes its totals from the messages.
-func (st *state) appendMessage(box *mailbox, pos uint64, o *op) message {
+func (st *state) appendMessage(box *mailbox, pos uint64, send *sendCmd) message {
 	box.added++
-	box.addedBytes += uint64(len(o.text))
-	m := message{text: o.text, messageHeader: messageHeader{
+	box.addedBytes += uint64(len(send.text))
+	m := message{text: send.text, messageHeader: messageHeader{
 		box:       box.incarnation,
 		number:    box.added,
 		time:      st.now,
 		end:       box.addedBytes,
-		senderLen: uint8(o.from),
-		attrLen:   uint16(o.attr),
-		editOf:    o.edits,
-		keyHash:   o.key,
+		senderLen: uint8(send.senderLen),
+		attrLen:   uint16(send.attrLen),
+		editOf:    send.editOf,
+		keyHash:   send.alertKey,
 	}}
 	st.active.mail.add(pos, m.messageHeader, m.text)
 	st.directory.push(box, pos)
-	if o.file != nil {
-		st.attachFile(pos, o.file.File)
+	if send.file != nil {
+		st.attachFile(pos, send.file.File)
 	}
 	st.messages++
 	st.textBytes += uint64(len(m.text))
@@ -253,13 +253,13 @@ func space(messages, bytes uint64) uint64 { return bytes + costMessage*messages 
 // the cluster-wide quota, and that quota. isHistory is true for a room or a DM history. The excess
 // is at most what the new message needs, so nobody loses more history than they add just because
 // others have filled the cluster.
-func (st *state) spaceToFree(o *op, isHistory bool, box mailboxMeta, size uint64) (excess, limit uint64) {
+func (st *state) spaceToFree(send *sendCmd, isHistory bool, box mailboxMeta, size uint64) (excess, limit uint64) {
 	size = space(1, size)
 	used := st.historySpace + costEdit*st.editCount
 	if !isHistory {
 		used = space(st.messages, st.textBytes) - st.historySpace
 	}
-	limit = st.mailboxQuota(o, isHistory, box.space()+size)
+	limit = st.mailboxQuota(send, isHistory, box.space()+size)
 	return min(size, max(used+size, limit)-limit), limit
 }
 

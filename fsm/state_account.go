@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/codec"
 )
 
 const (
@@ -333,4 +334,12 @@ func (l *login) token(id parley.TokenID) *token {
 		}
 	}
 	return nil
+}
+
+// stampOf converts a time to the state's form: nanoseconds since 1970, or 0 for the zero time.
+func stampOf(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return codec.ClampTime(t).UnixNano()
 }

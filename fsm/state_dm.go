@@ -47,20 +47,20 @@ type dmIndex struct {
 
 // storeDMCopies adds a direct message to the DM histories of its recipient and its sender. It does
 // nothing if the sender is not a user, or if DM histories are turned off.
-func (st *state) storeDMCopies(o *op, to *mailbox) {
-	from := o.speaker()
+func (st *state) storeDMCopies(send *sendCmd, to *mailbox) {
+	from := send.speaker()
 	sender := st.directory.get(from)
 	if st.limits.DMHistory == NoDMHistory || from == "" || sender == nil {
 		return
 	}
 	_, recipient := st.directory.names(to)
 	_, displayName := st.directory.names(sender)
-	st.storeDMCopy(o, o.name, from, displayName, o.pos+copyReceived)
-	if from == o.name {
+	st.storeDMCopy(send, send.to, from, displayName, send.pos+copyReceived)
+	if from == send.to {
 		return
 	}
-	if m := st.storeDMCopy(o, from, o.name, recipient, o.pos+copySent); m != nil {
-		m := m.public(o.pos)
+	if m := st.storeDMCopy(send, from, send.to, recipient, send.pos+copySent); m != nil {
+		m := m.public(send.pos)
 		m.To = recipient
 		st.events = append(st.events, Event{Kind: EventMail, Key: from, Incarnation: sender.incarnation, Message: m})
 	}
@@ -69,22 +69,22 @@ func (st *state) storeDMCopies(o *op, to *mailbox) {
 // storeDMCopy adds a copy of a message to user's DM history with other, and returns the copy. It
 // drops the oldest messages as Limits.DMHistory and the space quota require. It stores nothing and
 // returns nil if that cannot free enough space, or if a new history would exceed its quota.
-func (st *state) storeDMCopy(o *op, user, other, displayName string, pos uint64) *message {
+func (st *state) storeDMCopy(send *sendCmd, user, other, displayName string, pos uint64) *message {
 	name := dmName(user, other)
 	box := st.directory.get(name)
 	var meta mailboxMeta
 	if box != nil {
 		meta = box.mailboxMeta
 	}
-	excess, _ := st.spaceToFree(o, true, meta, uint64(len(o.text)))
-	if o.edits != 0 { // the space for an edit was checked before it was accepted
+	excess, _ := st.spaceToFree(send, true, meta, uint64(len(send.text)))
+	if send.editOf != 0 { // the space for an edit was checked before it was accepted
 		if box == nil {
 			return nil
 		}
-		return new(st.appendMessage(box, pos, o))
+		return new(st.appendMessage(box, pos, send))
 	}
 	if box == nil {
-		if st.dmIndex.count >= o.as.quota(maxAllDMs) || excess > 0 {
+		if st.dmIndex.count >= send.as.quota(maxAllDMs) || excess > 0 {
 			return nil
 		}
 		if len(st.dmPeers[user]) >= maxDMs {
@@ -104,7 +104,7 @@ func (st *state) storeDMCopy(o *op, user, other, displayName string, pos uint64)
 	if n > 0 {
 		st.removeOldest(box, n)
 	}
-	m := st.appendMessage(box, pos, o)
+	m := st.appendMessage(box, pos, send)
 	return &m
 }
 

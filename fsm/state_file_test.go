@@ -22,7 +22,7 @@ func (s *script) file(r parley.Request, w []string) string {
 		counted = nil
 	}
 	var b Batch
-	if answer, answered := b.AddCounted(r, counted); answered {
+	if answer, answered := b.AddWithFile(r, counted); answered {
 		return "without the log: " + s.result(answer)
 	}
 	return s.apply(&b)

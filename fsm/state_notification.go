@@ -85,11 +85,11 @@ func (st *state) putDelivery(key, value string) {
 
 // notifiedMailbox returns the mailbox through which a new message notifies: the recipient's DM
 // history if that has a copy, and otherwise the room or the recipient's own mailbox.
-func (st *state) notifiedMailbox(o *op) string {
-	if !isRoom(o.name) && st.dmHasCopy(o.name, o.speaker(), o.pos) {
-		return dmName(o.name, o.speaker())
+func (st *state) notifiedMailbox(send *sendCmd) string {
+	if !isRoom(send.to) && st.dmHasCopy(send.to, send.speaker(), send.pos) {
+		return dmName(send.to, send.speaker())
 	}
-	return o.name
+	return send.to
 }
 
 // dmHasCopy reports whether user's DM history with from contains the message received at pos.
@@ -100,16 +100,16 @@ func (st *state) dmHasCopy(user, from string, pos uint64) bool {
 
 // trackForNotification updates the notification state for a message that was just stored. It
 // opens or confirms an urgent message, and marks the mailbox for the leader to examine.
-func (st *state) trackForNotification(o *op) {
-	if o.attr > 0 {
-		st.closeUrgent(st.confirms(o))
-		if o.attributes().Urgent() {
-			st.openUrgent(o)
+func (st *state) trackForNotification(send *sendCmd) {
+	if send.attrLen > 0 {
+		st.closeUrgent(st.confirms(send))
+		if send.attributes().Urgent() {
+			st.openUrgent(send)
 		}
 	}
-	st.lastSent = o.pos
-	if st.notificationsOn() && (isRoom(o.name) || st.profiles.devices[o.name] > 0) {
-		st.candidates[strings.Clone(st.notifiedMailbox(o))] = o.pos
+	st.lastSent = send.pos
+	if st.notificationsOn() && (isRoom(send.to) || st.profiles.devices[send.to] > 0) {
+		st.candidates[strings.Clone(st.notifiedMailbox(send))] = send.pos
 	}
 }
 

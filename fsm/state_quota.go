@@ -51,14 +51,14 @@ func (a *actor) profileQuota(size uint64) uint64 {
 // senderQuota returns how much of a limit on a user's mailbox the sender of a message may fill.
 // used is the amount in use once the message is stored. The last eighth is reserved for senders to
 // whom the recipient has recently written, because open registration gives an attacker many logins.
-func (st *state) senderQuota(o *op, limit, used uint64) uint64 {
+func (st *state) senderQuota(send *sendCmd, limit, used uint64) uint64 {
 	rest := limit - limit/8
-	if o.as.kind == asUser && used > rest && st.limits.DMHistory != NoDMHistory {
-		if dm := st.directory.get(dmName(o.name, o.as.name)); dm == nil || !st.hasSentRecently(dm) {
+	if send.as.kind == asUser && used > rest && st.limits.DMHistory != NoDMHistory {
+		if dm := st.directory.get(dmName(send.to, send.as.name)); dm == nil || !st.hasSentRecently(dm) {
 			return rest
 		}
 	}
-	return o.as.quota(limit)
+	return send.as.quota(limit)
 }
 
 // mailboxQuota returns the cluster-wide space quota that applies to a new message. box is the
@@ -67,7 +67,7 @@ func (st *state) senderQuota(o *op, limit, used uint64) uint64 {
 //
 // A quarter of each half is reserved, and divided equally among the maximum number of mailboxes.
 // So every mailbox has room for a few short messages, however much the others store.
-func (st *state) mailboxQuota(o *op, history bool, box uint64) uint64 {
+func (st *state) mailboxQuota(send *sendCmd, history bool, box uint64) uint64 {
 	half, boxes := st.limits.MailBytes/2, st.limits.Users
 	if history {
 		boxes = maxRooms + maxAllDMs
@@ -75,7 +75,7 @@ func (st *state) mailboxQuota(o *op, history bool, box uint64) uint64 {
 	if box <= half/4/max(boxes, 1) {
 		return half
 	}
-	return o.as.quota(half - half/4)
+	return send.as.quota(half - half/4)
 }
 
 // newMemberQuota returns how many messages from before they joined all new members of a room may
@@ -94,15 +94,15 @@ func (a *actor) newMemberQuota(messages uint64, atRetentionLimit bool) uint64 {
 
 // editQuota returns how many bytes the edits in a room or a DM history may use, in addition to its
 // other messages. A room's new members may fill only a quarter of that.
-func (st *state) editQuota(o *op, box *mailbox) uint64 {
+func (st *state) editQuota(send *sendCmd, box *mailbox) uint64 {
 	limit := st.limits.MailboxBytes
-	if r := st.rooms[o.name]; r != nil {
-		m := st.senderIn(r, o)
+	if r := st.rooms[send.to]; r != nil {
+		m := st.senderIn(r, send)
 		if m.role < parley.RoomModerator && st.isNew(box, st.directory.countUpTo(box, m.since)) {
 			limit /= 4
 		}
 	}
-	return o.as.quota(limit)
+	return send.as.quota(limit)
 }
 
 // urgentQuota returns how many unconfirmed urgent messages one sender may have, given the number

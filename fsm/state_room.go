@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"math"
 	"math/bits"
 	"slices"
 	"strings"
@@ -72,7 +73,7 @@ func memberKey(room, user string) string { return prefixMember + room + "\x00" +
 
 // putRoom stores a room's record, which has everything but its members and messages.
 func (st *state) putRoom(name string, r *room) {
-	payload := (&roomOp{settings: r.settings}).appendSettings(nil)
+	payload := appendSettings(nil, r.settings)
 	for _, v := range [...]uint64{uint64(r.creator), r.evicted.hour, r.evicted.fraction, uint64(r.created)} {
 		payload = binary.AppendUvarint(payload, v)
 	}
@@ -186,4 +187,48 @@ func (st *state) removedFrom(room string) (users []string) {
 		}
 	}
 	return users
+}
+
+// The bits of the flags byte in a stored room's settings.
+const (
+	flagHidden = 1 << iota
+	flagModerated
+	flagModeratorsMentionAll
+	flagModeratorsUrgent
+	allRoomFlags = 1<<iota - 1
+)
+
+// appendSettings appends the settings of a room as the checkpoint stores them.
+func appendSettings(dst []byte, s parley.RoomSettings) []byte {
+	var flags byte
+	if s.Hidden {
+		flags |= flagHidden
+	}
+	if s.Moderated {
+		flags |= flagModerated
+	}
+	if s.ModeratorsMentionAll {
+		flags |= flagModeratorsMentionAll
+	}
+	if s.ModeratorsUrgent {
+		flags |= flagModeratorsUrgent
+	}
+	dst = appendString(dst, s.Topic)
+	dst = append(appendBool(dst, s.InviteOnly), flags)
+	dst = binary.AppendUvarint(dst, uint64(s.RetentionMessages))
+	return binary.AppendUvarint(dst, uint64(s.RetentionDays))
+}
+
+func readSettings(r *reader) parley.RoomSettings {
+	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.small(allRoomFlags)
+	return parley.RoomSettings{
+		Topic:                topic,
+		InviteOnly:           inviteOnly,
+		Hidden:               flags&flagHidden != 0,
+		Moderated:            flags&flagModerated != 0,
+		ModeratorsMentionAll: flags&flagModeratorsMentionAll != 0,
+		ModeratorsUrgent:     flags&flagModeratorsUrgent != 0,
+		RetentionMessages:    uint32(r.small(math.MaxUint32)),
+		RetentionDays:        uint32(r.small(math.MaxUint32)),
+	}
 }

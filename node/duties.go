@@ -125,7 +125,7 @@ func (d *duties) applyRetention(ctx context.Context) {
 	}
 	rooms := d.n.fsm.RoomsPastRetention(retentionBatch)
 	for _, name := range rooms {
-		if err := d.n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddTrimRoom(name) }); err != nil {
+		if err := d.n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddApplyRetention(name) }); err != nil {
 			return // the next poll retries
 		}
 	}

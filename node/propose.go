@@ -286,7 +286,7 @@ func (p *proposer) add(batch *fsm.Batch, e *entry, c *proposal) {
 			e.empty = append(e.empty, *c)
 			return
 		}
-	} else if answer, answered := batch.AddCounted(c.req, c.file); answered {
+	} else if answer, answered := batch.AddWithFile(c.req, c.file); answered {
 		c.deliver(answer)
 		return
 	}

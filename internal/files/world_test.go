@@ -271,7 +271,7 @@ func (w *world) ask(leader *server, f parley.File, away ...*server) (commit func
 	return func() parley.MessageID {
 		var b fsm.Batch
 		send := parley.Send{From: "ann", To: "#ops", Attributes: parley.MakeAttributes(map[string]string{parley.AttrFile: f.ID.String()})}
-		r, answered := b.AddCounted(parley.Request{Command: send}, counted)
+		r, answered := b.AddWithFile(parley.Request{Command: send}, counted)
 		if !answered {
 			r = w.append(raft.LogCommand, b.Encode(w.now)).([]parley.Result)[0]
 		}

@@ -1,0 +1,136 @@
+package fsm
+
+import (
+	"cmp"
+	"reflect"
+
+	"github.com/parley-chat/parley"
+)
+
+// command is a change of the state in the form that the log stores. Its exported fields are encoded
+// as CBOR, so their names are part of the log's format.
+type command interface {
+	// apply makes the change, or returns a refusal. The outcome may depend only on the state, the
+	// command and its origin, so that it is the same on every node. The actor has been authorized.
+	apply(st *state, from origin) reply
+}
+
+// clientCommand is a command that a client can request. It is a struct whose first field embeds the
+// type from package parley, which selects its rights; see [parley.SpecOf].
+type clientCommand interface {
+	command
+	parley.Command
+	// check runs once, on the leader, before the command is logged. It refuses what is invalid in
+	// any state, and replaces names by their case-folded keys. Whatever depends on the version of
+	// Go, such as Unicode tables, belongs here and not in apply.
+	check(as actor) reply
+}
+
+// opKind identifies the type of a command in a log entry. Logs store the numbers, so they never change.
+type opKind uint8
+
+// The kinds that are not in commandTable, because they have a compact encoding or are no command.
+const (
+	kindActor opKind = 1  // prefix of a command whose client has logged in
+	kindSend  opKind = 2  // a sendCmd
+	kindFile  opKind = 34 // prefix of a sendCmd that has a file
+)
+
+// commandTable has one row for each type of command. Any other command is refused.
+var commandTable = indexCommands(map[opKind]command{
+	// Requested by clients.
+	3:  new(ackCmd),
+	4:  new(deleteUserCmd),
+	5:  new(createRoomCmd),
+	6:  new(setRoomCmd),
+	11: new(deleteRoomCmd),
+	12: new(storeUserCmd),
+	13: new(storePasswordCmd),
+	14: new(addTokenCmd),
+	15: new(revokeTokenCmd),
+	16: new(setPolicyCmd),
+	17: new(addInviteCmd),
+	18: new(revokeInviteCmd),
+	21: new(setRoleCmd),
+	22: new(markCmd),
+	24: new(setDisabledCmd),
+	27: new(setProfileCmd),
+
+	// Made by the leader.
+	7:  new(refusalCmd),
+	8:  new(setNodeCmd),
+	9:  new(removeNodeCmd),
+	10: new(setLimitsCmd),
+	19: new(setTicketKeyCmd),
+	20: new(setVersionCmd),
+	23: new(applyRetentionCmd),
+	25: new(eraseCmd),
+	26: new(barNodeCmd),
+	30: new(notificationProgressCmd),
+})
+
+// commandRow describes one type of command.
+type commandRow struct {
+	kind       opKind
+	structType reflect.Type
+	rights     parley.CommandSpec // zero, which allows no client, unless it is a clientCommand
+}
+
+func (row *commandRow) newCommand() command { return reflect.New(row.structType).Interface().(command) }
+
+// commandIndex finds the rows of commandTable.
+type commandIndex struct {
+	byKind    map[opKind]*commandRow
+	byType    map[reflect.Type]*commandRow // by the pointer type that implements command
+	byRequest map[reflect.Type]*commandRow // by the type from package parley
+}
+
+func indexCommands(zeros map[opKind]command) commandIndex {
+	index := commandIndex{
+		byKind:    make(map[opKind]*commandRow),
+		byType:    make(map[reflect.Type]*commandRow),
+		byRequest: make(map[reflect.Type]*commandRow),
+	}
+	for kind, zero := range zeros {
+		row := &commandRow{kind: kind, structType: reflect.TypeOf(zero).Elem()}
+		index.byKind[kind] = row
+		index.byType[reflect.TypeOf(zero)] = row
+		if _, ok := zero.(clientCommand); ok {
+			request := reflect.ValueOf(zero).Elem().Field(0).Interface().(parley.Command)
+			row.rights, _ = parley.SpecOf(request)
+			index.byRequest[reflect.TypeOf(request)] = row
+		}
+	}
+	return index
+}
+
+func rowOf(c command) *commandRow { return commandTable.byType[reflect.TypeOf(c)] }
+
+// checkRequest converts a client's command, other than Send, to the form for the log, or refuses it.
+func checkRequest(request parley.Command, as actor) (command, reply) {
+	switch c := request.(type) {
+	case parley.Refuse: // CodeOK would report a success for a command that was never made
+		return nil, reply{code: cmp.Or(c.Code, parley.CodeBadRequest), reason: reasonNamed(c.Reason)}
+	case parley.CreateUser:
+		if c.Password != "" || c.Invite != "" { // secrets must never be in the log
+			return nil, reply{code: parley.CodeBadRequest, reason: reasonVerifier}
+		}
+		request = parley.StoreUser{Name: c.Name}
+	}
+	row := commandTable.byRequest[reflect.TypeOf(request)]
+	if row == nil { // SetPassword has no row, because it holds secrets
+		return nil, reply{code: parley.CodeUnsupported}
+	}
+	c := row.newCommand().(clientCommand)
+	reflect.ValueOf(c).Elem().Field(0).Set(reflect.ValueOf(request))
+	return c, c.check(as)
+}
+
+// refusalCmd stands in for a command of a session that was refused before it reached the log. It
+// uses up the command's sequence number, and makes the session store the refusal for retries.
+type refusalCmd struct {
+	Code   parley.Code
+	Reason reason
+}
+
+func (c *refusalCmd) apply(*state, origin) reply { return reply{code: c.Code, reason: c.Reason} }
