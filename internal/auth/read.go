@@ -151,7 +151,7 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns s
 		}
 		return s.permitScope(parley.ScopeFull), ""
 	}
-	return s.permitScope(parley.ScopeFull), "" // other queries, also future ones
+	return parley.Result{Code: parley.CodePermissionDenied, Detail: fmt.Sprintf("no rule allows the query %T", q)}, ""
 }
 
 // claimed returns the name that a client without a login says it has.

@@ -122,7 +122,12 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		done(parley.Result{}, err)
 		return
 	}
-	if refusal := s.permit(r.Command); refusal.Code != parley.CodeOK {
+	rights, known := parley.SpecOf(r.Command)
+	if !known {
+		done(parley.Result{}, parley.Errorf(parley.CodeBadRequest, "%T is not in the table of commands", r.Command))
+		return
+	}
+	if refusal := s.permit(r.Command, rights); refusal.Code != parley.CodeOK {
 		done(refusal, nil)
 		return
 	}
@@ -199,37 +204,28 @@ func inRoomBy(c parley.Command, user string) parley.Command {
 	return c
 }
 
-// permit returns a refusal if this caller may never make such a command. The state machine
-// checks the rest.
-func (s *service) permit(c parley.Command) parley.Result {
-	switch c.(type) {
-	case parley.CreateUser:
-		return s.permitScope(parley.ScopeFull)
-	case parley.StoreUser, parley.StorePassword, parley.Refuse:
+// permit enforces the part of a command's rights that depends only on the login: administrator or
+// not, and the scope of the token. The state machine enforces the rest, from the same table.
+func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Result {
+	switch {
+	case rights.Internal:
 		return parley.Result{Code: parley.CodePermissionDenied, Detail: "only nodes may use this command"}
-	case parley.SetDisabled, parley.SetPolicy, parley.AddInvite, parley.RevokeInvite:
-		if !s.admin() {
-			return parley.NeedsAdmin
-		}
-		return parley.Result{}
-	}
-	if s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired {
+	case rights.Access == parley.AccessAdmin && !s.admin():
+		return parley.NeedsAdmin
+	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin
+	case rights.NeedsPassword && (s.token || s.ticket):
+		return refuseToken
 	}
-	switch c := c.(type) {
-	case parley.Send:
-		if s.scope == parley.ScopeSend && c.Attributes.Kind() == parley.KindRedaction { // a moderator's could delete what others say
-			return s.refuseScope()
-		}
-		return s.permitRoom(c.To, parley.ScopeSend)
-	case parley.Ack, parley.Mark:
-		return s.permitScope(parley.ScopeRead)
-	case parley.AddToken:
-		if s.token || s.ticket {
-			return refuseToken
-		}
+	send, ok := c.(parley.Send)
+	if !ok {
+		return s.permitScope(rights.Scope)
 	}
-	return s.permitScope(parley.ScopeFull) // other commands, also future ones
+	// With a moderator's send-only token, a bot could otherwise delete the messages of others.
+	if s.scope == parley.ScopeSend && send.Attributes.Kind() == parley.KindRedaction {
+		return s.refuseScope()
+	}
+	return s.permitRoom(send.To, rights.Scope)
 }
 
 // permitScope returns a refusal if the scope of the token is not enough. A token for one room
