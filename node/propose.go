@@ -134,35 +134,11 @@ func (p *proposer) ready() bool {
 	}
 }
 
-// sizeOf returns about how much space a command needs in memory and in the log. All texts of a client
-// count, because the state machine checks their lengths later.
+// sizeOf estimates how many bytes a queued command takes. Its strings count in full, because their
+// lengths are not validated until it leaves the queue.
 func sizeOf(c parley.Command) int {
-	size := 128 + len(c.Key())
-	switch c := c.(type) {
-	case parley.Send:
-		size += len(c.From) + len(c.Body) + len(c.Attributes)
-	case parley.SetProfile:
-		size += len(c.Item) + len(c.Value)
-	case parley.SetPolicy:
-		size += len(c.Policy.PushHosts)
-	case parley.Mark:
-		size += len(c.Conversation)
-	case parley.CreateRoom:
-		size += len(c.By) + len(c.Settings.Topic)
-	case parley.SetRoom:
-		size += len(c.By) + len(c.Settings.Topic)
-	case parley.DeleteRoom:
-		size += len(c.By)
-	case parley.SetRole:
-		size += len(c.By) + len(c.User)
-	case parley.StoreUser:
-		size += len(c.Verifier)
-	case parley.StorePassword:
-		size += len(c.Verifier)
-	case parley.AddToken:
-		size += len(c.Token.Room) + len(c.Token.Label)
-	}
-	return size
+	const overhead = 128
+	return overhead + parley.SizeOf(c)
 }
 
 // waiting returns the number of queued commands.

@@ -94,23 +94,17 @@ type client struct {
 
 var _ parley.Subscriber = client{}
 
-// Start implements [parley.Service]. Each attempt of a command needs a place. A command that waits for its
-// next attempt has none, so it holds up nobody.
+// Start implements [parley.Service]. Each attempt of a command holds slots in proportion to its
+// size. Between attempts it holds none, so it blocks nobody.
 func (c client) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
-	places := fair.Slots(0)
-	switch cmd := r.Command.(type) {
-	case parley.Send:
-		places = fair.Slots(len(cmd.Body) + len(cmd.Attributes))
-	case parley.SetProfile:
-		places = fair.Slots(len(cmd.Item) + len(cmd.Value))
-	}
+	slots := fair.Slots(parley.SizeOf(r.Command))
 	c.b.awaitLeader(ctx)
-	if err := c.b.Commands.Acquire(ctx, c.who, places); err != nil {
+	if err := c.b.Commands.Acquire(ctx, c.who, slots); err != nil {
 		done(parley.Result{}, parley.Errorf(parley.CodeOverloaded, "canceled before the command had begun: %v", err))
 		return
 	}
 	c.svc.Start(ctx, r, func(result parley.Result, err error) {
-		c.b.Commands.Release(c.who, places)
+		c.b.Commands.Release(c.who, slots)
 		done(result, err)
 	})
 }
