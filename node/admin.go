@@ -328,7 +328,8 @@ func (n *Node) checkCanStop(ctx context.Context) error {
 		if len(missing) > 0 {
 			why = " (" + strings.Join(missing, ", ") + ")"
 		}
-		return parley.Errorf(parley.CodeBadRequest, "without %s, the cluster would have no majority: %d of %d voters are needed, %d would remain%s; use --force to drain it anyway",
+		return parley.Errorf(parley.CodeBadRequest, "without %s, the cluster would have no majority: "+
+			"%d of %d voters are needed, %d would remain%s; use --force to drain it anyway",
 			n.cfg.Name, need, voters, remain, why)
 	}
 	return nil
@@ -346,7 +347,8 @@ func (n *Node) findServer(name string) (raft.Server, bool) {
 
 // noSuchNode returns the error for a node name that is not in the cluster.
 func (n *Node) noSuchNode(name string) error {
-	return parley.Errorf(parley.CodeBadRequest, "no node is named %.80q; the nodes are %s", name, fmt.Sprint(sorted(serverNames(n.servers()))))
+	return parley.Errorf(parley.CodeBadRequest, "no node is named %.80q; the nodes are %v",
+		name, sorted(serverNames(n.servers())))
 }
 
 // serverNames returns the node names of servers. Parley uses a node's name as its Raft address.

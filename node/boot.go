@@ -206,12 +206,13 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 		return parley.Errorf(parley.CodeInterrupted, "%s is being removed: try again", j.ID)
 	}
 	if j.MaxVersion < n.fsm.Version() {
-		return parley.Errorf(parley.CodeUnsupported, "the state has version %d, and the binary of %s supports version %d", n.fsm.Version(), j.ID, j.MaxVersion)
+		return parley.Errorf(parley.CodeUnsupported, "the state has version %d, and the binary of %s supports version %d",
+			n.fsm.Version(), j.ID, j.MaxVersion)
 	}
 	var former raft.ServerID
 	for _, s := range n.servers() {
 		if string(s.ID) == j.Server {
-			return nil // added already
+			return nil // an earlier attempt has already added this server
 		}
 		if string(s.Address) == j.ID {
 			former = s.ID
@@ -225,7 +226,8 @@ func (n *Node) handleJoin(ctx context.Context, j joinRequest) error {
 	if slices.ContainsFunc(n.fsm.Barred(), func(m parley.Node) bool { return m.ID == j.ID }) {
 		n.revokeRemoved()
 		if _, err := n.identify(ctx, j.ID); err != nil {
-			return parley.Errorf(parley.CodeInterrupted, "%s was removed once, and the leader cannot check its certificate: %v", j.ID, err)
+			return parley.Errorf(parley.CodeInterrupted,
+				"%s was removed once, and the leader cannot check its certificate: %v", j.ID, err)
 		}
 	}
 	if former != "" {

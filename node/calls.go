@@ -211,7 +211,7 @@ func (n *Node) status(ctx context.Context) (parley.Result, error) {
 		}
 	}
 	for _, m := range n.fsm.Nodes() {
-		if _, ok := known[m.ID]; ok { // otherwise it was removed a moment ago
+		if _, ok := known[m.ID]; ok { // the table may still list a node that was just removed
 			known[m.ID] = m
 		}
 	}

@@ -29,8 +29,8 @@ type Network interface {
 	Crashed() <-chan string
 	// SetAddr tells the network the address of a node.
 	SetAddr(name, addr string)
-	// RevokeCerts refuses the certificates of a node that were made before a time. Peer.Err at that node
-	// has CodePermissionDenied.
+	// RevokeCerts makes the network refuse the named node's certificates that were issued before the
+	// given time. On that node, Peer.Err then has CodePermissionDenied.
 	RevokeCerts(name string, before time.Time)
 }
 

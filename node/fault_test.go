@@ -112,7 +112,8 @@ func (l *load) end(n *Node) {
 		var k int64
 		fmt.Sscan(m.From, &sender)
 		fmt.Sscan(m.Body, &k)
-		if next[sender]++; k != next[sender] {
+		next[sender]++
+		if k != next[sender] {
 			l.t.Fatalf("sender %d: message %d where %d was due", sender, k, next[sender])
 		}
 	}

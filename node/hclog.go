@@ -11,7 +11,7 @@ import (
 // newRaftLogger returns a logger for hashicorp/raft that writes to log at level Debug. What
 // operators need to know about Raft is logged by the reporter instead.
 func newRaftLogger(log *slog.Logger) hclog.Logger {
-	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off}) // writes nothing itself
+	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off}) // only the sink below produces output
 	l.RegisterSink(raftSink{log})
 	return l
 }

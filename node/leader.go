@@ -45,8 +45,8 @@ func (n *Node) trackLeader(ctx context.Context) {
 	var lost raft.ServerAddress
 	report := reporter{n: n}
 	for {
-		select { // Raft blocks if this channel is not drained
-		case <-n.leaderCh: // Raft waits for the channel to be read
+		select {
+		case <-n.leaderCh: // Raft blocks if this channel is not drained
 		case <-n.observations:
 		case <-ticker.C:
 			lost = n.forgetLeader(lost)

@@ -88,5 +88,6 @@ func (n *Node) requireVersion(version uint64) *parley.Error {
 			return errOlderBinary(m)
 		}
 	}
-	return parley.Errorf(parley.CodeUnsupported, "the cluster can do this %v after the upgrade of its last node, or after 'parley admin upgrade'", upgradeAfter)
+	return parley.Errorf(parley.CodeUnsupported,
+		"the cluster can do this %v after the upgrade of its last node, or after 'parley admin upgrade'", upgradeAfter)
 }

@@ -82,7 +82,8 @@ func TestWatchLargeMail(t *testing.T) {
 		if err != nil || len(m.Body) != len(body) {
 			t.Fatal(len(m.Body), err)
 		}
-		if seen++; seen == 1 {
+		seen++
+		if seen == 1 {
 			for range 20 { // more than a watcher's queue holds
 				must(t, n, parley.Send{To: "box", Body: body})
 			}

@@ -15,7 +15,7 @@ import (
 // heartbeats as often as Raft sends them.
 type schedule struct {
 	every time.Duration // the interval between heartbeats; 0 turns the schedule off
-	start time.Time     // heartbeats are sent at multiples of every after start
+	start time.Time     // the origin of the schedule: heartbeats go out a whole number of intervals after it
 
 	mu   sync.Mutex
 	last map[raft.ServerID]time.Time // when each promptly responding server was last sent a heartbeat

@@ -28,7 +28,9 @@ func (t *Transport) extendHeader(h raft.RPCHeader, id raft.ServerID) raft.RPCHea
 // AppendEntries implements raft.Transport. Heartbeats follow the schedule, and are not retried.
 // Entries are retried until they arrive or are no longer wanted. That hides the failures from Raft,
 // which would back off exponentially.
-func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *Transport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if isHeartbeat(args) {
 		t.sleep(t.schedule.wait(id, time.Now()))
 		begun := time.Now()
@@ -63,7 +65,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 }
 
 // Heartbeat sends a heartbeat at once, bypassing the schedule. It also exchanges clocks with the follower.
-func (t *Transport) Heartbeat(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *Transport) Heartbeat(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if t.refused.Load() {
 		return errRefused
 	}
@@ -118,7 +122,9 @@ func (t *Transport) confirmedIndex(id raft.ServerID) uint64 {
 // recordResponse tracks the highest committed index that a follower has acknowledged. had is that
 // index as of when the request was sent. If the follower's log now ends before it, its data must
 // have been rolled back, and OnOldCopy is called.
-func (t *Transport) recordResponse(id raft.ServerID, had uint64, sent *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+func (t *Transport) recordResponse(
+	id raft.ServerID, had uint64, sent *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) {
 	t.mu.Lock()
 	lost := !resp.Success && resp.Term == sent.Term && resp.LastLog < had
 	switch {
@@ -146,7 +152,9 @@ func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (ra
 }
 
 // RequestVote implements raft.Transport.
-func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *Transport) RequestVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	if t.refused.Load() {
 		return errRefused
 	}
@@ -163,7 +171,9 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, arg
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *Transport) RequestPreVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	if t.refused.Load() {
 		return errRefused
 	}
@@ -189,7 +199,10 @@ func retryOnClosedConn(request func() error) (err error) {
 }
 
 // InstallSnapshot implements raft.Transport.
-func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *Transport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress,
+	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	if t.refused.Load() {
 		return errRefused
 	}
@@ -200,7 +213,9 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 }
 
 // TimeoutNow implements raft.Transport.
-func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (t *Transport) TimeoutNow(
+	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
 	if t.refused.Load() {
 		return errRefused
 	}

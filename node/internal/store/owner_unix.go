@@ -33,7 +33,8 @@ func (d *Dir) ChownToOwner() error {
 			}
 			return root.Lchown(path, int(owner.Uid), int(owner.Gid))
 		})
-		if !errors.Is(walked, fs.ErrNotExist) { // either may be missing: a fresh subdirectory after Replace, the identity before Commit
+		// Some may be missing: a fresh subdirectory after Replace, and the identity file before Commit.
+		if !errors.Is(walked, fs.ErrNotExist) {
 			err = errors.Join(err, walked)
 		}
 	}

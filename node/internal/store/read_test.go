@@ -30,7 +30,8 @@ func TestReadUntilDamage(t *testing.T) {
 		fs := good.with(c.file, bad)
 		at, last := fs.write(t), uint64(0)
 		err := readLog(filepath.Join(at, stableFile), func(e *raft.Log) {
-			if last++; !same(e, sealed(t, last)) {
+			last++
+			if !same(e, sealed(t, last)) {
 				t.Fatalf("entry %d differs", last)
 			}
 		})
