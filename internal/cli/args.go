@@ -47,7 +47,7 @@ func OnlySubcommands(cmd *cobra.Command, args []string) error {
 // the error names the command.
 func (a *App) FlagError(cmd *cobra.Command, err error) error {
 	_, rest, _ := cmd.Root().Find(a.Args)
-	words := withoutFlags(cmd, rest)
+	words := positionalArgs(cmd, rest)
 	if !cmd.HasSubCommands() || len(words) == 0 || cmd.ValidateArgs(words) == nil {
 		return &usageError{err}
 	}
@@ -57,9 +57,9 @@ func (a *App) FlagError(cmd *cobra.Command, err error) error {
 	return OnlySubcommands(cmd, words)
 }
 
-// withoutFlags returns the arguments that are neither flags nor their values. A flag has a value, unless
+// positionalArgs returns the arguments that are neither flags nor their values. A flag has a value, unless
 // the command or a subcommand knows it without one.
-func withoutFlags(cmd *cobra.Command, args []string) []string {
+func positionalArgs(cmd *cobra.Command, args []string) []string {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.ParseErrorsAllowlist.UnknownFlags, flags.Usage = true, func() {}
 	for todo := []*cobra.Command{cmd}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {

@@ -16,7 +16,7 @@ import (
 // LoadSettings gives the flags that are not on the command line their values from
 // the environment or, failing that, from the config file.
 func LoadSettings(cmd *cobra.Command) error {
-	warnMisspelt(cmd)
+	warnMisspelledEnv(cmd)
 	if err := loadEnv(cmd); err != nil {
 		return err
 	}
@@ -46,9 +46,9 @@ func getenv(name string) string {
 // CommandLineOnly is the annotation of a flag whose name means something else in other commands.
 const CommandLineOnly = "only-typed"
 
-// meansAnother returns whether another flag has this name, such as --members of 'parley serve'. Then
+// isShadowedFlag returns whether another flag has this name, such as --members of 'parley serve'. Then
 // the environment and the first part of the config file are for that one.
-func meansAnother(cmd *cobra.Command, f *pflag.Flag) bool {
+func isShadowedFlag(cmd *cobra.Command, f *pflag.Flag) bool {
 	if _, ok := f.Annotations[CommandLineOnly]; ok {
 		return true
 	}
@@ -65,7 +65,7 @@ func loadEnv(cmd *cobra.Command) error {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		name := EnvName(f.Name)
 		value := getenv(name)
-		if f.Changed || f.Name == "help" || value == "" || meansAnother(cmd, f) { // "" comes from ${VARIABLE:-} in a compose file
+		if f.Changed || f.Name == "help" || value == "" || isShadowedFlag(cmd, f) { // "" comes from ${VARIABLE:-} in a compose file
 			return
 		}
 		if err := cmd.Flags().Set(f.Name, value); err != nil {
@@ -78,8 +78,8 @@ func loadEnv(cmd *cobra.Command) error {
 	return nil
 }
 
-// warnMisspelt warns of variables that are nearly, but not quite, the name of a flag.
-func warnMisspelt(cmd *cobra.Command) {
+// warnMisspelledEnv warns of variables that are nearly, but not quite, the name of a flag.
+func warnMisspelledEnv(cmd *cobra.Command) {
 	known := []string{PasswordEnv, NewPasswordEnv, TokenEnv, InviteEnv}
 	for _, flag := range slices.Sorted(maps.Keys(FlagNames(cmd.Root()))) {
 		known = append(known, EnvName(flag))
@@ -113,7 +113,7 @@ func loadFile(cmd *cobra.Command, path string) error {
 	var errs []error
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		value, ok := own[f.Name]
-		if !ok && !meansAnother(cmd, f) {
+		if !ok && !isShadowedFlag(cmd, f) {
 			value, ok = file[f.Name]
 		}
 		if _, table := value.(map[string]any); f.Changed || !ok || table {

@@ -29,7 +29,7 @@ type LoginFlags struct {
 	// Prompt lets a person type a secret. It is nil without a terminal.
 	Prompt func(prompt string) (parley.Secret, error)
 
-	who *parley.Credentials // nil: no login
+	resolved *parley.Credentials // nil: no login
 }
 
 func (l *LoginFlags) addFlags(cmd *cobra.Command) {
@@ -48,15 +48,15 @@ func (r *Remote) Credentials() (*parley.Credentials, error) {
 	if err != nil || token == "" && l.User == "" {
 		return nil, err
 	}
-	l.who = &parley.Credentials{User: l.User, Token: token}
+	l.resolved = &parley.Credentials{User: l.User, Token: token}
 	if token != "" {
-		return l.who, nil
+		return l.resolved, nil
 	}
-	l.who.Password, err = ReadSecret(l.PasswordFile, PasswordEnv)
-	if err == nil && l.who.Password == "" && l.Prompt != nil && r.hasPassword() {
-		l.who.Password, err = l.Prompt("Password of " + Escape(l.User) + ": ")
+	l.resolved.Password, err = ReadSecret(l.PasswordFile, PasswordEnv)
+	if err == nil && l.resolved.Password == "" && l.Prompt != nil && r.hasPassword() {
+		l.resolved.Password, err = l.Prompt("Password of " + Escape(l.User) + ": ")
 	}
-	return l.who, err
+	return l.resolved, err
 }
 
 // AddHint adds how to log in to an error that says that a login is missing.
@@ -64,9 +64,9 @@ func (l *LoginFlags) AddHint(err error) error {
 	switch {
 	case parley.CodeOf(err) != parley.CodeUnauthenticated:
 		return err
-	case l.who == nil:
+	case l.resolved == nil:
 		return fmt.Errorf("%w; use --user NAME and PARLEY_PASSWORD, or PARLEY_TOKEN", err)
-	case l.who.Password == "" && l.who.Token == "":
+	case l.resolved.Password == "" && l.resolved.Token == "":
 		return fmt.Errorf("%w; check --user, and set PARLEY_PASSWORD if the user has a password", err)
 	}
 	return err

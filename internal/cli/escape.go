@@ -13,10 +13,10 @@ import (
 // characters, characters that hide or change the direction of text, and more than maxMarks marks
 // on one letter.
 func Escape(s string) string {
-	if utf8.ValidString(s) && !strings.ContainsFunc(s, unsafeRunes()) {
+	if utf8.ValidString(s) && !strings.ContainsFunc(s, newUnsafeDetector()) {
 		return s
 	}
-	unsafe := unsafeRunes()
+	unsafe := newUnsafeDetector()
 	var b strings.Builder
 	for i := 0; i < len(s); {
 		r, n := utf8.DecodeRuneInString(s[i:])
@@ -66,9 +66,9 @@ func EscapeLines(text string) string {
 // terminal.
 const maxMarks = 10
 
-// unsafeRunes returns a function that reports for each character of a text, in their order, whether
+// newUnsafeDetector returns a function that reports for each character of a text, in their order, whether
 // it must not reach a terminal.
-func unsafeRunes() func(rune) bool {
+func newUnsafeDetector() func(rune) bool {
 	marks := 0
 	return func(r rune) bool {
 		if marks++; !unicode.In(r, unicode.M, unicode.Other_Grapheme_Extend, unicode.Join_Control) && (r < 0x1f3fb || r > 0x1f3ff) { // skin colours
@@ -110,7 +110,7 @@ type JSONWriter struct{ W io.Writer }
 
 func (j JSONWriter) Write(raw []byte) (int, error) {
 	var b strings.Builder
-	unsafe := unsafeRunes()
+	unsafe := newUnsafeDetector()
 	for _, r := range string(raw) {
 		switch {
 		case !unsafe(r) || r == '\n': // only between objects

@@ -36,7 +36,7 @@ func TestPrintJSON(t *testing.T) {
 	if err := PrintJSON(&b, in); err != nil {
 		t.Fatal(err)
 	}
-	unsafe := unsafeRunes()
+	unsafe := newUnsafeDetector()
 	for _, r := range b.String() {
 		if unsafe(r) && r != '\n' {
 			t.Errorf("%q contains %q", b.String(), r)

@@ -31,8 +31,8 @@ func PrintTokens(out io.Writer, tokens []server.AdminToken) error {
 			expires = t.Expires.Format(time.RFC3339)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s", t.ID, strings.TrimSpace(t.Scope+" "+Escape(t.Room)), expires, Escape(t.Label))
-		if t.Maker != "" {
-			fmt.Fprintf(w, "\tmade by %s", Escape(t.Maker))
+		if t.Creator != "" {
+			fmt.Fprintf(w, "\tmade by %s", Escape(t.Creator))
 		}
 		fmt.Fprintln(w)
 	}

@@ -19,9 +19,9 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-// refusedTime is how long all servers may refuse connections before a command
+// refusedGrace is how long all servers may refuse connections before a command
 // fails. A node that restarts is back sooner.
-const refusedTime = 2 * time.Second
+const refusedGrace = 2 * time.Second
 
 // WithTimeout returns a context that ends after the timeout, or earlier if waiting
 // cannot help. Its cause says what is wrong, and what to do about it.
@@ -55,8 +55,8 @@ func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Con
 				since = time.Now()
 			}
 			// A shorter timeout comes first, also if this process has stood still until both times are over.
-			if h.text != "" && (h.certain || r.Timeout > refusedTime && time.Since(since) >= refusedTime) {
-				cancel(h.add(err))
+			if h.text != "" && (h.permanent || r.Timeout > refusedGrace && time.Since(since) >= refusedGrace) {
+				cancel(h.appendTo(err))
 				return
 			}
 		}
@@ -81,15 +81,15 @@ func (r *Remote) lastError(ctx context.Context, c *client.Client) error {
 }
 
 // Explain adds advice to a connection error if the cause is likely a wrong flag or certificate.
-func (r *Remote) Explain(err error) error { return r.hintFor(err).add(err) }
+func (r *Remote) Explain(err error) error { return r.hintFor(err).appendTo(err) }
 
 // hint is what to do about an error.
 type hint struct {
-	text    string // "" if waiting may help
-	certain bool   // waiting cannot help
+	text      string // "" if waiting may help
+	permanent bool   // waiting cannot help
 }
 
-func (h hint) add(err error) error {
+func (h hint) appendTo(err error) error {
 	if h.text == "" {
 		return err
 	}
@@ -102,16 +102,16 @@ func (r *Remote) hintFor(err error) hint {
 	if !errors.As(err, &search) {
 		return hint{}
 	}
-	all := hint{certain: true}
+	all := hint{permanent: true}
 	for addr, err := range search.Servers {
 		h := r.hintForServer(addr, err)
 		if h.text == "" {
 			return h
 		}
-		if all.text == "" || h.certain {
+		if all.text == "" || h.permanent {
 			all.text = h.text
 		}
-		all.certain = all.certain && h.certain
+		all.permanent = all.permanent && h.permanent
 	}
 	return all
 }
@@ -127,7 +127,7 @@ func (r *Remote) hintForServer(addr string, err error) hint {
 	case errors.As(err, &dns) && dns.IsNotFound:
 		return hint{text: "check --servers"}
 	case errors.As(err, &name):
-		return hint{nameInCertificate(name), true}
+		return hint{hostnameAdvice(name), true}
 	case errors.As(err, &authority):
 		return hint{"--ca must name the ca.pem of this cluster", true}
 	case errors.As(err, &noTLS):
@@ -138,8 +138,8 @@ func (r *Remote) hintForServer(addr string, err error) hint {
 	return hint{}
 }
 
-// nameInCertificate says how a node gets a certificate for the address that was dialed.
-func nameInCertificate(err x509.HostnameError) string {
+// hostnameAdvice says how a node gets a certificate for the address that was dialed.
+func hostnameAdvice(err x509.HostnameError) string {
 	node, nodeErr := certs.NodeName(err.Certificate)
 	if nodeErr != nil {
 		return "name the nodes in --servers as their certificates do"

@@ -21,7 +21,7 @@ func (v *server) nodeActions() map[string]adminAction {
 	return map[string]adminAction{
 		"status": func(ctx context.Context, _ AdminArgs) (any, error) {
 			status, err := GetStatus(ctx, v.node)
-			return AdminStatus{v.s.Node.Name, BuildVersion().Version, v.ops.drained.Load(), status}, err
+			return AdminStatus{v.settings.Node.Name, BuildVersion().Version, v.ops.drained.Load(), status}, err
 		},
 		"transfer": func(ctx context.Context, a AdminArgs) (any, error) {
 			err := v.node.HandOver(ctx, a.Name)
@@ -38,13 +38,13 @@ func (v *server) nodeActions() map[string]adminAction {
 		// The administrator has stored a backup. Only the administrator knows that it is complete.
 		"backup-done": func(context.Context, AdminArgs) (any, error) {
 			now := time.Now().UTC().Format(time.RFC3339)
-			return map[string]any{"time": now, "files": v.node.NamedFiles()}, os.WriteFile(filepath.Join(v.s.Node.Dir, backupFile), []byte(now+"\n"), 0o600)
+			return map[string]any{"time": now, "files": v.node.NamedFiles()}, os.WriteFile(filepath.Join(v.settings.Node.Dir, lastBackupFile), []byte(now+"\n"), 0o600)
 		},
 		"drain": func(ctx context.Context, a AdminArgs) (any, error) {
 			if err := v.node.PrepareStop(ctx, a.Force); err != nil {
 				return nil, err
 			}
-			return map[string]string{"drained": v.s.Node.Name}, v.drain(ctx)
+			return map[string]string{"drained": v.settings.Node.Name}, v.drain(ctx)
 		},
 	}
 }
@@ -64,18 +64,18 @@ func (v *server) listenAdmin(files certs.Files) error {
 	actions := v.nodeActions()
 	maps.Copy(actions, v.userActions())
 	v.admin = newAdminServer(v.log, actions, v.backup)
-	v.measureBackups()
-	path := v.s.AdminSocket
+	v.registerBackupMetric()
+	path := v.settings.AdminSocket
 	if path == "" {
-		path = filepath.Join(v.s.Node.Dir, AdminSocketName)
+		path = filepath.Join(v.settings.Node.Dir, AdminSocketName)
 	}
 	if err := v.admin.listenSocket(path); err != nil {
-		if v.s.AdminSocket != "" {
+		if v.settings.AdminSocket != "" {
 			return err
 		}
 		v.log.Warn("cannot open the admin socket, running without it; choose another path with --admin-socket", "path", path, "error", err)
 	}
-	if v.s.AdminListen == "" {
+	if v.settings.AdminListen == "" {
 		return nil
 	}
 	source, err := certs.NewSource(files, v.log)
@@ -83,19 +83,19 @@ func (v *server) listenAdmin(files certs.Files) error {
 		return err
 	}
 	v.certs.add("admin", source)
-	return v.admin.listenTLS(v.s.AdminListen, source)
+	return v.admin.listenTLS(v.settings.AdminListen, source)
 }
 
-// backupFile is a file in the data directory. The time of its last change is that of the newest
+// lastBackupFile is a file in the data directory. The time of its last change is that of the newest
 // complete backup from this node.
-const backupFile = "last-backup"
+const lastBackupFile = "last-backup"
 
-// measureBackups adds the metric for the age of backups.
-func (v *server) measureBackups() {
+// registerBackupMetric adds the metric for the age of backups.
+func (v *server) registerBackupMetric() {
 	v.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "parley_backup_time_seconds", Help: "Unix time of the newest complete backup from this node, or 0.",
 	}, func() float64 {
-		info, err := os.Stat(filepath.Join(v.s.Node.Dir, backupFile))
+		info, err := os.Stat(filepath.Join(v.settings.Node.Dir, lastBackupFile))
 		if err != nil {
 			return 0
 		}

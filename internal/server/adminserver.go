@@ -98,10 +98,10 @@ type adminServer struct {
 }
 
 const (
-	adminConns   = 64               // maximum connections of administrators on other hosts
-	adminBody    = 64 << 10         // maximum bytes of a request
-	summaryBody  = 256 << 20        // of a request for a backup; enough for a state of 128 GiB
-	AdminTimeout = 30 * time.Second // maximum time of an action
+	maxAdminConns    = 64               // maximum connections of administrators on other hosts
+	maxAdminRequest  = 64 << 10         // maximum bytes of a request
+	maxBackupRequest = 256 << 20        // of a request for a backup; enough for a state of 128 GiB
+	AdminTimeout     = 30 * time.Second // maximum time of an action
 )
 
 func newAdminServer(log *slog.Logger, actions map[string]adminAction, backup backupAction) *adminServer {
@@ -151,7 +151,7 @@ func (a *adminServer) listenTLS(addr string, source *certs.Source) error {
 		return err
 	}
 	a.source = source
-	a.serve(tls.NewListener(netutil.LimitListener(ln, adminConns), source.Admin()))
+	a.serve(tls.NewListener(netutil.LimitListener(ln, maxAdminConns), source.Admin()))
 	return nil
 }
 
@@ -177,7 +177,7 @@ func (a *adminServer) close(ctx context.Context) {
 // ServeHTTP runs one action, if the client is an administrator.
 func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := filepath.Base(r.URL.Path)
-	who, err := adminOf(r)
+	who, err := authenticateAdmin(r)
 	if err == nil && r.TLS != nil { // the connection can be older than a change of ca.pem
 		err = a.source.Trust()(*r.TLS)
 	}
@@ -200,10 +200,10 @@ func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		outcome = err.Error()
 	}
 	a.log.Info("audit", "who", who, "what", name, "args", args, "result", outcome)
-	reply(w, result, err)
+	writeJSON(w, result, err)
 }
 
-func reply(w http.ResponseWriter, result any, err error) {
+func writeJSON(w http.ResponseWriter, result any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		w.WriteHeader(http.StatusBadRequest)
@@ -218,7 +218,7 @@ func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who str
 	defer cancel()
 	out := &backupWriter{out: w, conn: http.NewResponseController(w), closing: a.closing}
 	var request BackupRequest
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, summaryBody)).Decode(&request)
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBackupRequest)).Decode(&request)
 	if err == nil || errors.Is(err, io.EOF) {
 		err = a.backup(ctx, out, request)
 	}
@@ -229,7 +229,7 @@ func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who str
 	a.log.Info("audit", "who", who, "what", "backup", "bytes", out.sent, "result", outcome)
 	switch {
 	case err != nil && out.sent == 0:
-		reply(w, nil, err)
+		writeJSON(w, nil, err)
 	case err != nil:
 		panic(http.ErrAbortHandler)
 	}
@@ -264,7 +264,7 @@ func (a *adminServer) run(w http.ResponseWriter, r *http.Request, name string, a
 	case r.Method != http.MethodPost:
 		return nil, parley.Errorf(parley.CodeBadRequest, "method %.20s: an action needs POST", r.Method)
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, adminBody))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxAdminRequest))
 	if err == nil {
 		err = json.Unmarshal(body, args)
 	}
@@ -276,8 +276,8 @@ func (a *adminServer) run(w http.ResponseWriter, r *http.Request, name string, a
 	return action(ctx, *args)
 }
 
-// adminOf returns who sent a request, or an error if it was no administrator.
-func adminOf(r *http.Request) (string, error) {
+// authenticateAdmin returns who sent a request, or an error if it was no administrator.
+func authenticateAdmin(r *http.Request) (string, error) {
 	if r.TLS != nil { // the handshake has checked that it is an administrator
 		name, err := certs.AdminName(*r.TLS)
 		return "certificate " + name, err

@@ -140,7 +140,7 @@ type AdminToken struct {
 	Scope   string     `json:"scope"`
 	Room    string     `json:"room,omitempty"`
 	Label   string     `json:"label"`
-	Maker   string     `json:"maker,omitempty"` // in the list of a room's webhooks
+	Creator string     `json:"maker,omitempty"` // in the list of a room's webhooks
 	Expires *time.Time `json:"expires,omitempty"`
 }
 
@@ -148,7 +148,7 @@ type AdminToken struct {
 func DescribeTokens(tokens []parley.Token) []AdminToken {
 	list := []AdminToken{}
 	for _, t := range tokens {
-		d := AdminToken{ID: t.Hash.ID().String(), Scope: t.Scope.String(), Room: t.Room, Label: t.Label, Maker: t.Creator}
+		d := AdminToken{ID: t.Hash.ID().String(), Scope: t.Scope.String(), Room: t.Room, Label: t.Label, Creator: t.Creator}
 		if !t.Expires.IsZero() {
 			d.Expires = &t.Expires
 		}
@@ -158,9 +158,9 @@ func DescribeTokens(tokens []parley.Token) []AdminToken {
 }
 
 // tokens returns the tokens of a user, or only those for webhooks.
-func (v *server) tokens(ctx context.Context, user string, hooks bool) ([]AdminToken, error) {
+func (v *server) tokens(ctx context.Context, user string, onlyWebhooks bool) ([]AdminToken, error) {
 	r, err := v.ask(ctx, parley.Tokens{User: user})
-	if hooks {
+	if onlyWebhooks {
 		r.Tokens = slices.DeleteFunc(r.Tokens, func(t parley.Token) bool { return !t.IsWebhook() })
 	}
 	return DescribeTokens(r.Tokens), err
@@ -222,8 +222,8 @@ type AdminMatch struct {
 	Next string `json:"next,omitempty"`
 }
 
-// matchTime is how long a request of matchUsers begins new pages of names.
-const matchTime = 2 * time.Second
+// matchBudget is how long a request of matchUsers begins new pages of names.
+const matchBudget = 2 * time.Second
 
 // matchUsers counts the users that match the pattern a.Value and sort after a.Name, and deletes
 // them if remove is set.
@@ -232,7 +232,7 @@ func (v *server) matchUsers(ctx context.Context, a AdminArgs, remove bool) (m Ad
 		return m, parley.Errorf(parley.CodeBadRequest, "the pattern is empty; use . for all users")
 	}
 	q := parley.Users{Pattern: a.Value, After: a.Name}
-	for began := time.Now(); time.Since(began) < matchTime; {
+	for began := time.Now(); time.Since(began) < matchBudget; {
 		r, err := v.ask(ctx, q)
 		if err == nil && remove {
 			err = v.deleteUsers(ctx, r.Names)

@@ -97,8 +97,8 @@ func isPublic(listen string) bool {
 	return err == nil && host != "localhost" && (ip == nil || !ip.IsLoopback())
 }
 
-// quietGRPC sends the errors of gRPC to the node's log, and drops its other messages.
-func quietGRPC(log *slog.Logger) {
+// redirectGRPCLog sends the errors of gRPC to the node's log, and drops its other messages.
+func redirectGRPCLog(log *slog.Logger) {
 	w := slog.NewLogLogger(log.Handler(), slog.LevelWarn).Writer()
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, w))
 }

@@ -23,8 +23,8 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// TestPlaintextIsWarnedOf: at every start, wherever others can reach the port.
-func TestPlaintextIsWarnedOf(t *testing.T) {
+// TestPlaintextCausesWarning: at every start, wherever others can reach the port.
+func TestPlaintextCausesWarning(t *testing.T) {
 	for listen, want := range map[string]bool{
 		":3000": true, "0.0.0.0:3000": true, "192.0.2.1:3000": true, "[::]:3000": true, "chat.example:3000": true,
 		"127.0.0.1:3000": false, "127.8.8.8:3000": false, "[::1]:3000": false, "localhost:3000": false,
@@ -37,9 +37,9 @@ func TestPlaintextIsWarnedOf(t *testing.T) {
 	}
 }
 
-// TestTrust: certificates that are about to end are warned of and measured, until
+// TestExpiringCertificateIsReported: certificates that are about to end are warned of and measured, until
 // they have been renewed.
-func TestTrust(t *testing.T) {
+func TestExpiringCertificateIsReported(t *testing.T) {
 	dir := t.TempDir()
 	if err := certs.Init(dir); err != nil {
 		t.Fatal(err)
@@ -77,8 +77,8 @@ func TestTrust(t *testing.T) {
 	}
 }
 
-// TestHangUp: a node does not die of SIGHUP, and looks at its files.
-func TestHangUp(t *testing.T) {
+// TestSIGHUPReloadsCertificates: a node does not die of SIGHUP, and looks at its files.
+func TestSIGHUPReloadsCertificates(t *testing.T) {
 	// The tests must not die of a signal that comes before reload listens, or after this test. So this is never stopped.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	var out syncBuffer

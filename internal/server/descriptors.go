@@ -2,20 +2,20 @@ package server
 
 import "log/slog"
 
-// ownDescriptors is how many open files a node reserves for itself: for its data, the
+// reservedDescriptors is how many open files a node reserves for itself: for its data, the
 // other nodes and operators.
-const ownDescriptors = 128
+const reservedDescriptors = 128
 
 // maxConnsWithin returns how many client connections are possible if the process can have
 // limit open files. The node reserves at most half of the files.
 func maxConnsWithin(limit uint64, wanted int) int {
-	free := limit - min(ownDescriptors, limit/2)
+	free := limit - min(reservedDescriptors, limit/2)
 	return int(min(uint64(wanted), max(free, 1)))
 }
 
-// boundConns returns how many client connections this process can have. memory is how many its memory limit
-// allows. boundConns warns if that is less than wanted.
-func boundConns(wanted, memory int, log *slog.Logger) int {
+// effectiveMaxConns returns how many client connections this process can have. memory is how many its memory limit
+// allows. effectiveMaxConns warns if that is less than wanted.
+func effectiveMaxConns(wanted, memory int, log *slog.Logger) int {
 	n := wanted
 	if limit, ok := descriptorLimit(); ok {
 		n = maxConnsWithin(limit, wanted)

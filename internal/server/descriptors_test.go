@@ -10,9 +10,9 @@ func TestMaxConnsWithin(t *testing.T) {
 	}{
 		{16384, 1 << 20, 16384},
 		{16384, ^uint64(0), 16384}, // no limit
-		{16384, 16384 + ownDescriptors, 16384},
-		{16384, 16384, 16384 - ownDescriptors},
-		{16384, 1024, 1024 - ownDescriptors},
+		{16384, 16384 + reservedDescriptors, 16384},
+		{16384, 16384, 16384 - reservedDescriptors},
+		{16384, 1024, 1024 - reservedDescriptors},
 		{16384, 200, 100},
 		{50, 200, 50},
 		{16384, 1, 1},

@@ -21,9 +21,9 @@ import (
 // socketBuffer is how many bytes the kernel buffers on their way to a client. Its own limit is megabytes.
 const socketBuffer = 128 << 10
 
-// kill returns what the page calls to kill this node, or nil.
-func (v *server) kill() func() {
-	if !v.s.KillButton {
+// killFunc returns what the page calls to kill this node, or nil.
+func (v *server) killFunc() func() {
+	if !v.settings.KillButton {
 		return nil
 	}
 	return func() {
@@ -33,22 +33,22 @@ func (v *server) kill() func() {
 }
 
 // serveClients starts the gateways. chats are the ports for IRC.
-func (v *server) serveClients(ln net.Listener, chats []net.Listener) {
+func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 	b := v.budget
 	service, login := b.Service(v.auth.Anonymous), b.Login(v.auth.Login)
 	calls := rpc.New(rpc.Config{
-		Service: service, Login: login, NodeID: v.s.Node.Name, Leadership: v.node.Leadership,
-		CommandTimeout: v.s.CommandTimeout, IdleTimeout: v.s.IdleTimeout, MaxFrame: v.s.maxFrame(),
+		Service: service, Login: login, NodeID: v.settings.Node.Name, Leadership: v.node.Leadership,
+		CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(),
 		Memory: b.Memory, Logger: v.log, Metrics: v.reg,
 	})
 	pages := web.New(web.Config{
-		Calls: calls, Login: login, Nodes: v.clientAddresses, Origins: v.s.WebOrigins,
-		IdleTimeout: v.s.IdleTimeout, MaxFrame: v.s.maxFrame(), Logger: v.log, Kill: v.kill(),
-		MaxBody: int(v.s.Node.Limits.BodyBytes), Memory: b.Memory,
+		Calls: calls, Login: login, Nodes: v.clientAddresses, Origins: v.settings.WebOrigins,
+		IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(), Logger: v.log, Kill: v.killFunc(),
+		MaxBody: int(v.settings.Node.Limits.BodyBytes), Memory: b.Memory,
 	})
-	frames := framed.New(v.s.Node.Name, mux.ServerConfig{
+	frames := framed.New(v.settings.Node.Name, mux.ServerConfig{
 		Service: v.auth.Anonymous, Login: v.auth.Login, Leadership: v.node.Leadership,
-		IdleTimeout: v.s.IdleTimeout, MaxFrame: v.s.maxFrame(),
+		IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(),
 		Commands: b.Commands, Queries: b.Queries, Memory: b.Memory, Logger: v.log,
 	})
 	frames.Generation = v.node.Generation
@@ -59,11 +59,11 @@ func (v *server) serveClients(ln net.Listener, chats []net.Listener) {
 			frames.Protocol(),
 			classic.New(classic.Config{ // the last one: it serves all other clients
 				Service: service, Login: login,
-				CommandTimeout: v.s.CommandTimeout, IdleTimeout: v.s.IdleTimeout, Memory: b.Memory, Logger: v.log, Metrics: v.reg,
+				CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout, Memory: b.Memory, Logger: v.log, Metrics: v.reg,
 			}).Protocol(),
 		),
-		MaxConns: boundConns(v.s.MaxConns, b.MaxConns, v.log), TrustedProxies: v.s.TrustedProxies,
-		SocketBuffer: socketBuffer, Memory: b.Memory, DrainTimeout: v.s.DrainTimeout / 2,
+		MaxConns: effectiveMaxConns(v.settings.MaxConns, b.MaxConns, v.log), TrustedProxies: v.settings.TrustedProxies,
+		SocketBuffer: socketBuffer, Memory: b.Memory, DrainTimeout: v.settings.DrainTimeout / 2,
 		Logger: v.log, Metrics: v.reg,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -71,7 +71,7 @@ func (v *server) serveClients(ln net.Listener, chats []net.Listener) {
 	v.clientsClosed = make(chan struct{})
 	relay := v.irc.Protocol()
 	var others sync.WaitGroup
-	for _, chat := range chats {
+	for _, chat := range ircListeners {
 		others.Go(func() {
 			if err := listener.ServeOnly(ctx, chat, &relay); err != nil {
 				v.log.Error("the IRC listener has failed, other clients are still served", "address", chat.Addr(), "error", err)
@@ -94,11 +94,11 @@ const callIRC = "irc"
 // newIRC makes the gateway for IRC, which is connected with those of the other nodes.
 func (v *server) newIRC() *irc.Gateway {
 	return irc.New(irc.Config{
-		Node: v.s.Node.Name, Version: BuildVersion().Version, Service: v.budget.Service(v.auth.Anonymous), Login: v.budget.Login(v.auth.Login),
-		CommandTimeout: v.s.CommandTimeout, IdleTimeout: v.s.IdleTimeout, Memory: v.budget.Memory, Logger: v.log,
-		Leadership: v.node.Leadership, WebURL: v.page(),
+		Node: v.settings.Node.Name, Version: BuildVersion().Version, Service: v.budget.Service(v.auth.Anonymous), Login: v.budget.Login(v.auth.Login),
+		CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout, Memory: v.budget.Memory, Logger: v.log,
+		Leadership: v.node.Leadership, WebURL: v.webClientURL(),
 		Nodes: func() []string {
-			names := maps.Clone(v.s.Peers)
+			names := maps.Clone(v.settings.Peers)
 			for _, n := range v.node.Nodes() {
 				names[n.ID] = n.Peer
 			}
@@ -110,15 +110,15 @@ func (v *server) newIRC() *irc.Gateway {
 	})
 }
 
-// page returns where browsers find the chat page of this node.
-func (v *server) page() string {
+// webClientURL returns where browsers find the chat page of this node.
+func (v *server) webClientURL() string {
 	switch {
-	case len(v.s.WebOrigins) > 0:
-		return v.s.WebOrigins[0]
-	case v.s.ClientPlaintext:
-		return "http://" + v.s.Node.ClientAddr
+	case len(v.settings.WebOrigins) > 0:
+		return v.settings.WebOrigins[0]
+	case v.settings.ClientPlaintext:
+		return "http://" + v.settings.Node.ClientAddr
 	}
-	return "https://" + v.s.Node.ClientAddr
+	return "https://" + v.settings.Node.ClientAddr
 }
 
 // handleCall answers a call from another node.

@@ -45,12 +45,12 @@ type opsNode interface {
 // ops serves the pages for operators: /metrics, /healthz, /readyz and /digest. It starts
 // before the node and ends after it.
 type ops struct {
-	ln      net.Listener
-	server  *http.Server
-	served  chan struct{} // closed when the serving goroutine has ended
-	node    atomic.Pointer[opsNode]
-	ended   atomic.Bool
-	drained atomic.Bool
+	ln       net.Listener
+	server   *http.Server
+	served   chan struct{} // closed when the serving goroutine has ended
+	node     atomic.Pointer[opsNode]
+	stopping atomic.Bool
+	drained  atomic.Bool
 }
 
 // listenOps opens the listener and starts to serve it.
@@ -85,7 +85,7 @@ func listenOps(addr string, reg *prometheus.Registry, log *slog.Logger) (*ops, e
 func (o *ops) ready() error {
 	n := o.node.Load()
 	switch {
-	case o.ended.Load():
+	case o.stopping.Load():
 		return errStopping
 	case o.drained.Load():
 		return errDrained

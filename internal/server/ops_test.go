@@ -48,7 +48,7 @@ func TestOps(t *testing.T) {
 	check("/readyz", 200, "ready")
 	check("/digest", 200, `{"digest":"abc","index":7}`)
 
-	o.ended.Store(true)
+	o.stopping.Store(true)
 	check("/readyz", 503, "stopping")
 	check("/healthz", 200, "ok")
 }

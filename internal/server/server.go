@@ -40,9 +40,9 @@ func (n network) Peer(name string) node.Peer { return n.Network.Peer(name) }
 //	                    node ── peer network ── other nodes
 //	operators ───── ops ─┘
 type server struct {
-	s   Settings
-	log *slog.Logger
-	reg *prometheus.Registry
+	settings Settings
+	log      *slog.Logger
+	reg      *prometheus.Registry
 
 	certs certificates
 	ops   *ops
@@ -65,9 +65,9 @@ type server struct {
 // gRPC has only one logger.
 func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 	log = log.With("node", s.Node.Name)
-	quietGRPC(log)
+	redirectGRPCLog(log)
 	reg := newRegistry()
-	srv := &server{s: s, log: log, reg: reg, certs: certificates{reg: reg}}
+	srv := &server{settings: s, log: log, reg: reg, certs: certificates{reg: reg}}
 	running, stopped := context.WithCancel(ctx)
 	defer stopped()
 	go srv.certs.reload(running, log)
@@ -77,7 +77,7 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 		}
 		return err
 	}
-	go limitGarbage(running)
+	go tuneGC(running)
 	go srv.notifySystemd(running)
 	log.Info("serving", "version", BuildVersion().Version,
 		"clients", s.ClientListen, "peers", s.PeerListen, "ops", srv.ops.ln.Addr().String())
@@ -104,7 +104,7 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 
 // start starts everything. Clients come last.
 func (v *server) start(ctx context.Context) (err error) {
-	s := v.s
+	s := v.settings
 	files, err := certs.Load(s.Certs, s.Node.Name)
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	chats, err := v.listenIRC(files)
+	ircListeners, err := v.listenIRC(files)
 	if err != nil {
 		return err
 	}
@@ -126,11 +126,11 @@ func (v *server) start(ctx context.Context) (err error) {
 		return err
 	}
 	v.certs.add("peer", v.peers.Certs())
-	v.keepSpare()
+	v.manageBallast()
 	if v.node, err = node.Open(ctx, v.nodeConfig()); err != nil {
 		return err
 	}
-	v.keepSpare() // a new node has its directory now
+	v.manageBallast() // a new node has its directory now
 	v.auth = auth.New(auth.Config{
 		Cluster: v.node, Logger: v.log, Metrics: v.reg,
 	})
@@ -143,7 +143,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	})
 	var n opsNode = v.node
 	v.ops.node.Store(&n)
-	v.serveClients(clients, chats)
+	v.serveClients(clients, ircListeners)
 	if err := v.listenAdmin(files); err != nil {
 		return fmt.Errorf("admin listener: %w", err)
 	}
@@ -154,25 +154,25 @@ func (v *server) start(ctx context.Context) (err error) {
 // everything else.
 func (v *server) stop() error {
 	v.log.Info("stopping")
-	v.ops.ended.Store(true)
-	ctx, cancel := context.WithTimeout(context.Background(), v.s.DrainTimeout)
+	v.ops.stopping.Store(true)
+	ctx, cancel := context.WithTimeout(context.Background(), v.settings.DrainTimeout)
 	defer cancel()
-	transfer, end := context.WithTimeout(ctx, v.s.DrainTimeout/4) // if all nodes stop at once, nobody takes the leadership
-	_ = v.node.Transfer(transfer)                                 // Shutdown tries again, and logs an error
+	transfer, end := context.WithTimeout(ctx, v.settings.DrainTimeout/4) // if all nodes stop at once, nobody takes the leadership
+	_ = v.node.Transfer(transfer)                                        // Shutdown tries again, and logs an error
 	end()
 	v.drainClients()
 	select {
 	case <-v.clientsClosed:
-	case <-time.After(v.s.DrainTimeout / 2): // a login can wait longer for a majority
+	case <-time.After(v.settings.DrainTimeout / 2): // a login can wait longer for a majority
 	}
-	admin, end := context.WithTimeout(ctx, v.s.DrainTimeout/10) // an action can wait for a majority, too
+	admin, end := context.WithTimeout(ctx, v.settings.DrainTimeout/10) // an action can wait for a majority, too
 	v.admin.close(admin)
 	end()
 	err := errors.Join(v.node.Shutdown(ctx), v.node.Err())
 	v.peers.Close()
 	v.ops.close(ctx)
 	if err != nil {
-		return fmt.Errorf("node %s: %w", v.s.Node.Name, err)
+		return fmt.Errorf("node %s: %w", v.settings.Node.Name, err)
 	}
 	v.log.Info("stopped")
 	return nil
@@ -180,12 +180,12 @@ func (v *server) stop() error {
 
 // listenClients opens the client port, with TLS unless plain text is allowed.
 func (v *server) listenClients(files certs.Files) (net.Listener, error) {
-	ln, err := transport.Listen(v.s.ClientListen)
+	ln, err := transport.Listen(v.settings.ClientListen)
 	if err != nil {
 		return nil, fmt.Errorf("client listener: %w", err)
 	}
-	if v.s.ClientPlaintext {
-		warnPlaintext(v.log, v.s.ClientListen)
+	if v.settings.ClientPlaintext {
+		warnPlaintext(v.log, v.settings.ClientListen)
 		return ln, nil
 	}
 	cfg, err := v.clientTLS(files, "client")
@@ -201,8 +201,8 @@ func (v *server) listenClients(files certs.Files) (net.Listener, error) {
 // metrics.
 func (v *server) clientTLS(files certs.Files, listener string) (*tls.Config, error) {
 	files.CA = "" // clients need no certificate
-	if v.s.ClientCert != "" {
-		files.Cert, files.Key = v.s.ClientCert, v.s.ClientKey
+	if v.settings.ClientCert != "" {
+		files.Cert, files.Key = v.settings.ClientCert, v.settings.ClientKey
 	}
 	source, err := certs.NewSource(files, v.log)
 	if err != nil {
@@ -214,7 +214,7 @@ func (v *server) clientTLS(files certs.Files, listener string) (*tls.Config, err
 
 // listenIRC opens the ports for IRC, if there are any.
 func (v *server) listenIRC(files certs.Files) (all []net.Listener, err error) {
-	for i, addr := range []string{v.s.IRCListen, v.s.IRCTLSListen} {
+	for i, addr := range []string{v.settings.IRCListen, v.settings.IRCTLSListen} {
 		if addr == "" {
 			continue
 		}
@@ -237,10 +237,10 @@ func (v *server) listenIRC(files certs.Files) (all []net.Listener, err error) {
 }
 
 func (v *server) nodeConfig() node.Config {
-	cfg := v.s.Node
-	cfg.PeerAddr, cfg.Members = v.s.Peers[cfg.Name], slices.Sorted(maps.Keys(v.s.Peers))
+	cfg := v.settings.Node
+	cfg.PeerAddr, cfg.Members = v.settings.Peers[cfg.Name], slices.Sorted(maps.Keys(v.settings.Peers))
 	cfg.Network, cfg.Warnings = network{v.peers}, v.certs.warnings
-	cfg.Public = slices.ContainsFunc([]string{v.s.ClientListen, v.s.IRCListen, v.s.IRCTLSListen}, isPublic)
+	cfg.Public = slices.ContainsFunc([]string{v.settings.ClientListen, v.settings.IRCListen, v.settings.IRCTLSListen}, isPublic)
 	cfg.BinaryVersion = BuildVersion().Version
 	cfg.Logger, cfg.Metrics = v.log, v.reg
 	return cfg

@@ -16,7 +16,7 @@ import (
 // TestClientsUsePlainTCP: a client that would speak MPTCP is answered in TCP, of
 // which the kernel says what has been received.
 func TestClientsUsePlainTCP(t *testing.T) {
-	v := &server{s: Settings{ClientListen: "127.0.0.1:0", ClientPlaintext: true}, log: slog.New(slog.DiscardHandler)}
+	v := &server{settings: Settings{ClientListen: "127.0.0.1:0", ClientPlaintext: true}, log: slog.New(slog.DiscardHandler)}
 	ln, err := v.listenClients(certs.Files{})
 	if err != nil {
 		t.Fatal(err)

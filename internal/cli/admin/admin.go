@@ -21,15 +21,15 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-// adminRemote has the flags of administrative commands.
-type adminRemote struct {
+// adminCmd has the flags of administrative commands.
+type adminCmd struct {
 	*cli.App
 	socket, server, certs, as string
 	timeout                   time.Duration
 	json                      bool
 }
 
-func (r *adminRemote) add(cmd *cobra.Command) {
+func (r *adminCmd) addFlags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
 	f.StringVar(&r.socket, "admin-socket", "parley-data/n1/"+server.AdminSocketName, "admin `socket` in the data directory of the node")
 	f.StringVar(&r.server, "admin-server", "", "`address` of the node's --admin-listen, instead of the socket")
@@ -40,7 +40,7 @@ func (r *adminRemote) add(cmd *cobra.Command) {
 }
 
 // client returns an HTTP client for the node, and the base of its URLs.
-func (r *adminRemote) client() (*http.Client, string, error) {
+func (r *adminCmd) client() (*http.Client, string, error) {
 	t := &http.Transport{DisableKeepAlives: true, ResponseHeaderTimeout: r.timeout}
 	if r.server == "" {
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -62,26 +62,26 @@ func (r *adminRemote) client() (*http.Client, string, error) {
 	return &http.Client{Transport: t}, "https://" + r.server, nil
 }
 
-// do runs an administrative action on the node and decodes its result.
-func (r *adminRemote) do(ctx context.Context, act string, args server.AdminArgs, result any) error {
+// call runs an administrative action on the node and decodes its result.
+func (r *adminCmd) call(ctx context.Context, action string, args server.AdminArgs, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	answer, err := r.post(ctx, act, args)
+	answer, err := r.post(ctx, action, args)
 	if err != nil {
 		return err
 	}
 	defer answer.Close()
-	b, err := io.ReadAll(io.LimitReader(answer, maxAnswer))
+	b, err := io.ReadAll(io.LimitReader(answer, maxResponseBytes))
 	if err != nil {
 		return err
 	}
 	return json.Unmarshal(b, result)
 }
 
-const maxAnswer = 16 << 20
+const maxResponseBytes = 16 << 20
 
 // post runs an administrative action on the node and returns its answer.
-func (r *adminRemote) post(ctx context.Context, act string, args any) (io.ReadCloser, error) {
+func (r *adminCmd) post(ctx context.Context, action string, args any) (io.ReadCloser, error) {
 	client, base, err := r.client()
 	if err != nil {
 		return nil, err
@@ -90,19 +90,19 @@ func (r *adminRemote) post(ctx context.Context, act string, args any) (io.ReadCl
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/v1/"+act, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/v1/"+action, bytes.NewReader(body))
 	if err != nil {
 		return nil, cli.Usagef("--admin-server: %w", err)
 	}
 	res, err := client.Do(req)
 	if err != nil {
-		return nil, r.noAnswer(err)
+		return nil, r.explainNoAnswer(err)
 	}
 	if res.StatusCode == http.StatusOK {
 		return res.Body, nil
 	}
 	defer res.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer))
+	answer, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
 	if err != nil {
 		return nil, err
 	}
@@ -113,8 +113,8 @@ func (r *adminRemote) post(ctx context.Context, act string, args any) (io.ReadCl
 	return nil, &parley.Error{Code: e.Error.Code, Detail: strings.TrimPrefix(e.Error.Detail, e.Error.Name+": ")}
 }
 
-// noAnswer returns the error for a node that has not answered, with a hint.
-func (r *adminRemote) noAnswer(err error) error {
+// explainNoAnswer returns the error for a node that has not answered, with a hint.
+func (r *adminCmd) explainNoAnswer(err error) error {
 	var dial *net.OpError
 	switch {
 	case errors.As(err, &dial) && dial.Op == "remote error": // a TLS alert
@@ -131,10 +131,10 @@ func (r *adminRemote) noAnswer(err error) error {
 		r.socket, server.AdminSocketName)
 }
 
-// runAct runs an action and prints its result, as JSON or with show.
-func runAct[T any](cmd *cobra.Command, r *adminRemote, act string, args server.AdminArgs, show func(T) error) error {
+// runAction runs an action and prints its result, as JSON or with show.
+func runAction[T any](cmd *cobra.Command, r *adminCmd, action string, args server.AdminArgs, show func(T) error) error {
 	var result T
-	err := r.do(cmd.Context(), act, args, &result)
+	err := r.call(cmd.Context(), action, args, &result)
 	switch {
 	case err != nil:
 		return r.ReportJSON(r.json, err)
@@ -144,8 +144,8 @@ func runAct[T any](cmd *cobra.Command, r *adminRemote, act string, args server.A
 	return show(result)
 }
 
-// said returns a function for runAct that prints the one value of a result.
-func (r *adminRemote) said(format string) func(map[string]string) error {
+// printValue returns a function for runAction that prints the one value of a result.
+func (r *adminCmd) printValue(format string) func(map[string]string) error {
 	return func(result map[string]string) (err error) {
 		for _, value := range result {
 			_, err = fmt.Fprintf(r.Stdout, format+"\n", cli.Escape(value))
@@ -155,7 +155,7 @@ func (r *adminRemote) said(format string) func(map[string]string) error {
 }
 
 func newAdminCmd(a *cli.App) *cobra.Command {
-	r := &adminRemote{App: a}
+	r := &adminCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "admin",
 		Short: "Administer a node and its cluster",
@@ -166,14 +166,14 @@ The node logs who did what.`,
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
 	}
-	r.add(cmd)
+	r.addFlags(cmd)
 	cmd.AddCommand(
 		&cobra.Command{
 			Use:   "status",
 			Short: "Show the node and its cluster",
 			Args:  cli.ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				return runAct(cmd, r, "status", server.AdminArgs{}, r.showStatus)
+				return runAction(cmd, r, "status", server.AdminArgs{}, r.showStatus)
 			},
 		},
 		&cobra.Command{
@@ -181,7 +181,7 @@ The node logs who did what.`,
 			Short: "Transfer leadership to a node, or to the best one",
 			Args:  cli.MaxArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAct(cmd, r, "transfer", server.AdminArgs{Name: strings.Join(args, "")}, r.said("leader %s"))
+				return runAction(cmd, r, "transfer", server.AdminArgs{Name: strings.Join(args, "")}, r.printValue("leader %s"))
 			},
 		},
 		&cobra.Command{
@@ -192,7 +192,7 @@ all nodes can do. Then no node can go back to a previous program. Without this c
 cluster does it when all nodes have run the new program for an hour.`,
 			Args: cli.ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				return runAct(cmd, r, "upgrade", server.AdminArgs{}, func(res struct {
+				return runAction(cmd, r, "upgrade", server.AdminArgs{}, func(res struct {
 					Version uint64 `json:"version"`
 				}) error {
 					_, err := fmt.Fprintf(r.Stdout, "version %d\n", res.Version)
@@ -206,7 +206,7 @@ cluster does it when all nodes have run the new program for an hour.`,
 	return cmd
 }
 
-func (r *adminRemote) drainCmd() *cobra.Command {
+func (r *adminCmd) drainCmd() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "drain",
@@ -215,14 +215,14 @@ func (r *adminRemote) drainCmd() *cobra.Command {
 The command is refused if the other nodes would have no majority without this one.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAct(cmd, r, "drain", server.AdminArgs{Force: force}, r.said("drained %s"))
+			return runAction(cmd, r, "drain", server.AdminArgs{Force: force}, r.printValue("drained %s"))
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if the others have no majority")
 	return cmd
 }
 
-func (r *adminRemote) showStatus(s server.AdminStatus) error {
+func (r *adminCmd) showStatus(s server.AdminStatus) error {
 	drained := ""
 	if s.Drained {
 		drained = ", drained"
@@ -235,7 +235,7 @@ func (r *adminRemote) showStatus(s server.AdminStatus) error {
 }
 
 func newMemberCmd(a *cli.App) *cobra.Command {
-	r := &adminRemote{App: a}
+	r := &adminCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "member",
 		Short: "List the members of a cluster, or remove one",
@@ -244,14 +244,14 @@ and a certificate of the same authority. The flags are those of 'parley admin'.`
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
 	}
-	r.add(cmd)
+	r.addFlags(cmd)
 	cmd.AddCommand(
 		&cobra.Command{
 			Use:   "list",
 			Short: "List the members",
 			Args:  cli.ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				return runAct(cmd, r, "status", server.AdminArgs{}, r.showStatus)
+				return runAction(cmd, r, "status", server.AdminArgs{}, r.showStatus)
 			},
 		},
 		&cobra.Command{
@@ -265,7 +265,7 @@ cluster refuses all certificates that the name has had until now. The name can c
 with a new certificate and a new key.`,
 			Args: cli.ExactArgs("the member's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAct(cmd, r, "member-remove", server.AdminArgs{Name: args[0]}, r.said("removed %s"))
+				return runAction(cmd, r, "member-remove", server.AdminArgs{Name: args[0]}, r.printValue("removed %s"))
 			},
 		},
 	)

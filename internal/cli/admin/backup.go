@@ -37,7 +37,7 @@ An existing file is replaced when the new backup is complete. The file has the m
 the hashes of passwords, so protect it. See also 'parley backup verify' and 'parley restore'.`
 
 // backupCmd returns the command that makes a backup.
-func (r *adminRemote) backupCmd() *cobra.Command {
+func (r *adminCmd) backupCmd() *cobra.Command {
 	var older, dir string
 	cmd := &cobra.Command{
 		Use:   "backup FILE|-",
@@ -46,7 +46,7 @@ func (r *adminRemote) backupCmd() *cobra.Command {
 		Args:  cli.ExactArgs("a file for the backup, or - for stdout"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, path := cmd.Context(), args[0]
-			since, err := summarize(older)
+			since, err := readSummary(older)
 			if err != nil {
 				return r.ReportJSON(r.json, fmt.Errorf("--since %s: %w", older, err))
 			}
@@ -57,7 +57,7 @@ func (r *adminRemote) backupCmd() *cobra.Command {
 				}
 				return r.confirmBackup(ctx, dir, receive(r.Stdout))
 			}
-			if older != "" && mayNeed(since, path) {
+			if older != "" && mayDependOn(since, path) {
 				return cli.Usagef("--since: the new backup may need %s, and would replace it: name another file for the new one", path)
 			}
 			err = r.confirmBackup(ctx, dir, cli.WriteFileAtomic(path, receive))
@@ -72,15 +72,15 @@ func (r *adminRemote) backupCmd() *cobra.Command {
 	return cmd
 }
 
-// mayNeed returns whether a file can be in the chain of a backup. A backup names only the one before it, so
+// mayDependOn returns whether a file can be in the chain of a backup. A backup names only the one before it, so
 // every backup counts that is not newer.
-func mayNeed(s fsm.BackupSummary, path string) bool {
-	other, err := summarize(path)
+func mayDependOn(s fsm.BackupSummary, path string) bool {
+	other, err := readSummary(path)
 	return err == nil && other.Head.Index <= s.Head.Index && other.Head.Base != s.Sum
 }
 
-// summarize returns the summary of the backup in a file, or a zero summary if path is "".
-func summarize(path string) (s fsm.BackupSummary, err error) {
+// readSummary returns the summary of the backup in a file, or a zero summary if path is "".
+func readSummary(path string) (s fsm.BackupSummary, err error) {
 	if path == "" {
 		return s, nil
 	}
@@ -94,7 +94,7 @@ func summarize(path string) (s fsm.BackupSummary, err error) {
 
 // receiveBackup copies a backup from the node and checks that it is complete. since is the backup that
 // it continues, or zero. dir gets the files of messages, unless it is "".
-func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer, since fsm.BackupSummary, dir string) (err error) {
+func (r *adminCmd) receiveBackup(ctx context.Context, out io.Writer, since fsm.BackupSummary, dir string) (err error) {
 	request := server.BackupRequest{BackupSummary: since}
 	if dir != "" {
 		request.Boundary = rand.Text()
@@ -124,12 +124,12 @@ func (r *adminRemote) receiveBackup(ctx context.Context, out io.Writer, since fs
 
 // confirmBackup tells the node that a backup is complete, unless err says that it is not. The node
 // keeps the time for the alert about old backups.
-func (r *adminRemote) confirmBackup(ctx context.Context, dir string, err error) error {
+func (r *adminCmd) confirmBackup(ctx context.Context, dir string, err error) error {
 	if err != nil {
 		return err
 	}
 	var done struct{ Files files.Amount }
-	if err := r.do(ctx, "backup-done", server.AdminArgs{}, &done); err != nil {
+	if err := r.call(ctx, "backup-done", server.AdminArgs{}, &done); err != nil {
 		fmt.Fprintf(r.Stderr, "warning: the backup is complete, but the node has not recorded its time: %s\n", cli.Escape(err.Error()))
 	}
 	if dir == "" && done.Files.Files > 0 {

@@ -16,7 +16,7 @@ import (
 )
 
 // receiveWithFiles reads the answer to a request for a backup with files.
-func (r *adminRemote) receiveWithFiles(answer io.Reader, boundary, dir string, readState func(io.Reader) error) error {
+func (r *adminCmd) receiveWithFiles(answer io.Reader, boundary, dir string, readState func(io.Reader) error) error {
 	parts := multipart.NewReader(answer, boundary)
 	state, err := parts.NextPart()
 	if err == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-func (r *adminRemote) eraseCmd() *cobra.Command {
+func (r *adminCmd) eraseCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "erase USER",
 		Short: "Erase the texts of all messages that a user has written",
@@ -28,7 +28,7 @@ have the texts. If the command is interrupted, run it again.`,
 	}
 }
 
-func (r *adminRemote) erase(ctx context.Context, user string) error {
+func (r *adminCmd) erase(ctx context.Context, user string) error {
 	if cli.IsTerminal(r.Stdin) {
 		if err := cli.Confirm(r.Stdin, r.Stderr, "Erase all that "+cli.Escape(user)+" has written, for good?"); err != nil {
 			return err
@@ -38,7 +38,7 @@ func (r *adminRemote) erase(ctx context.Context, user string) error {
 	progress := time.Tick(2 * time.Second)
 	for more := true; more; more = all.Next != 0 {
 		var step server.AdminErased
-		if err := r.do(ctx, "user-erase", server.AdminArgs{Name: user, From: all.Next}, &step); err != nil {
+		if err := r.call(ctx, "user-erase", server.AdminArgs{Name: user, From: all.Next}, &step); err != nil {
 			if all.Next != 0 {
 				err = fmt.Errorf("erased messages: %d; run the command again for the others: %w", all.Messages, err)
 			}

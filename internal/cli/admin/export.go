@@ -27,14 +27,14 @@ messages to the user. With both, it exports what the user has written in the roo
 A time is ` + transcript.TimeExamples + `.
 Without Z, it is local time. A day in --until is included. The output has times in UTC.`
 
-// export is the command 'backup export'.
-type export struct {
+// exportCmd is the command 'backup export'.
+type exportCmd struct {
 	*cli.App
 	room, user, since, until, format string
 }
 
 func newExportCmd(a *cli.App) *cobra.Command {
-	e := &export{App: a}
+	e := &exportCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "export FILE...",
 		Short: "Print the messages of a room or a user from a backup",
@@ -54,7 +54,7 @@ func newExportCmd(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func (e *export) run(files fsm.BackupSet) error {
+func (e *exportCmd) run(files fsm.BackupSet) error {
 	period, err := transcript.ParsePeriod(e.since, e.until, time.Now())
 	write := map[string]func(io.Writer, []parley.Message) error{"markdown": exportMarkdown, "json": exportJSON}[e.format]
 	switch {
@@ -72,7 +72,7 @@ func (e *export) run(files fsm.BackupSet) error {
 	var messages []parley.Message
 	wrote := false // a deleted user has only messages
 	info, err := files.Verify(func(m parley.Message) {
-		if !e.wants(m) {
+		if !e.matches(m) {
 			return
 		}
 		if wrote = true; period.Has(m.Time) {
@@ -95,7 +95,7 @@ func (e *export) run(files fsm.BackupSet) error {
 	return nil
 }
 
-func (e *export) wants(m parley.Message) bool {
+func (e *exportCmd) matches(m parley.Message) bool {
 	return (e.room == "" || name.Same(m.To, e.room)) && (e.user == "" || name.Same(m.From, e.user) || name.Same(m.To, e.user))
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // userCmds returns the commands for users, the policy, invitations and rooms.
-func (r *adminRemote) userCmds() []*cobra.Command {
+func (r *adminCmd) userCmds() []*cobra.Command {
 	invite := &cobra.Command{
 		Use:   "invite",
 		Short: "Create, list and revoke invitation codes",
@@ -27,7 +27,7 @@ func (r *adminRemote) userCmds() []*cobra.Command {
 		Short: "Revoke an invitation code",
 		Args:  cli.ExactArgs("the invitation's id"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAct(cmd, r, "invite-revoke", server.AdminArgs{Name: args[0]}, r.said("revoked %s"))
+			return runAction(cmd, r, "invite-revoke", server.AdminArgs{Name: args[0]}, r.printValue("revoked %s"))
 		},
 	})
 	return []*cobra.Command{
@@ -37,7 +37,7 @@ func (r *adminRemote) userCmds() []*cobra.Command {
 			Short: "Let a disabled user log in again",
 			Args:  cli.ExactArgs("the user's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAct(cmd, r, "user-enable", server.AdminArgs{Name: args[0]}, r.said("enabled %s"))
+				return runAction(cmd, r, "user-enable", server.AdminArgs{Name: args[0]}, r.printValue("enabled %s"))
 			},
 		},
 		&cobra.Command{
@@ -45,7 +45,7 @@ func (r *adminRemote) userCmds() []*cobra.Command {
 			Short: "List a user's tokens",
 			Args:  cli.ExactArgs("the user's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAct(cmd, r, "token-list", server.AdminArgs{Name: args[0]}, func(t server.AdminTokens) error {
+				return runAction(cmd, r, "token-list", server.AdminArgs{Name: args[0]}, func(t server.AdminTokens) error {
 					return cli.PrintTokens(r.Stdout, t.Tokens)
 				})
 			},
@@ -55,13 +55,13 @@ func (r *adminRemote) userCmds() []*cobra.Command {
 			Short: "Revoke a token, by the id that 'parley admin tokens' shows",
 			Args:  cli.ExactArgs("the user's name", "the token's id"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAct(cmd, r, "token-revoke", server.AdminArgs{Name: args[0], Key: args[1]}, r.said("revoked %s"))
+				return runAction(cmd, r, "token-revoke", server.AdminArgs{Name: args[0], Key: args[1]}, r.printValue("revoked %s"))
 			},
 		},
 	}
 }
 
-func (r *adminRemote) usersCmd() *cobra.Command {
+func (r *adminCmd) usersCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "users [PATTERN]",
 		Short: "List all users, or those that match a regular expression, and who is disabled",
@@ -70,7 +70,7 @@ func (r *adminRemote) usersCmd() *cobra.Command {
 			all := []server.AdminUser{}
 			for a := (server.AdminArgs{Value: strings.Join(args, "")}); ; {
 				var page server.AdminUsers
-				if err := r.do(cmd.Context(), "user-list", a, &page); err != nil {
+				if err := r.call(cmd.Context(), "user-list", a, &page); err != nil {
 					return r.ReportJSON(r.json, err)
 				}
 				all = append(all, page.Users...)
@@ -104,7 +104,7 @@ func describeUser(u server.AdminUser) string {
 	return cmp.Or(strings.Join(is, ", "), "-")
 }
 
-func (r *adminRemote) disableCmd() *cobra.Command {
+func (r *adminCmd) disableCmd() *cobra.Command {
 	var hooks bool
 	cmd := &cobra.Command{
 		Use:   "disable USER",
@@ -116,7 +116,7 @@ Programs that post into one room with a token of the user go on. Disable lists t
 tokens. --hooks revokes them, too.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAct(cmd, r, "user-disable", server.AdminArgs{Name: args[0], Tokens: hooks}, func(t server.AdminTokens) error {
+			return runAction(cmd, r, "user-disable", server.AdminArgs{Name: args[0], Tokens: hooks}, func(t server.AdminTokens) error {
 				fmt.Fprintf(r.Stdout, "disabled %s\n", cli.Escape(t.User))
 				switch {
 				case len(t.Tokens) == 0:
@@ -134,7 +134,7 @@ tokens. --hooks revokes them, too.`,
 	return cmd
 }
 
-func (r *adminRemote) roomCmd() *cobra.Command {
+func (r *adminCmd) roomCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "room",
 		Short: "List and delete rooms, and give them owners",
@@ -146,7 +146,7 @@ func (r *adminRemote) roomCmd() *cobra.Command {
 		Short: "List all rooms, also hidden ones, or those that match a regular expression",
 		Args:  cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAct(cmd, r, "room-list", server.AdminArgs{Value: strings.Join(args, "")}, func(res struct {
+			return runAction(cmd, r, "room-list", server.AdminArgs{Value: strings.Join(args, "")}, func(res struct {
 				Rooms []string `json:"rooms"`
 			}) error {
 				return cli.PrintNames(r.Stdout, res.Rooms)
@@ -157,10 +157,10 @@ func (r *adminRemote) roomCmd() *cobra.Command {
 		Short: "Delete a room and its messages",
 		Args:  cli.ExactArgs(cli.RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAct(cmd, r, "room-delete", server.AdminArgs{Name: args[0]}, r.said("deleted %s"))
+			return runAction(cmd, r, "room-delete", server.AdminArgs{Name: args[0]}, r.printValue("deleted %s"))
 		},
 	}, cli.NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
-		return runAct(cmd, r, "room-grant", server.AdminArgs{Name: room, Key: user, Value: role.String()}, func(map[string]string) error {
+		return runAction(cmd, r, "room-grant", server.AdminArgs{Name: room, Key: user, Value: role.String()}, func(map[string]string) error {
 			_, err := fmt.Fprintf(r.Stdout, "%s: granted %s\n", cli.Escape(room), cli.Escape(user))
 			return err
 		})
@@ -168,7 +168,7 @@ func (r *adminRemote) roomCmd() *cobra.Command {
 	return cmd
 }
 
-func (r *adminRemote) deleteCmd() *cobra.Command {
+func (r *adminCmd) deleteCmd() *cobra.Command {
 	var pattern string
 	var yes bool
 	cmd := &cobra.Command{
@@ -190,7 +190,7 @@ all names that begin with bot.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return runAct(cmd, r, "user-delete", server.AdminArgs{Name: args[0]}, r.said("deleted %s"))
+				return runAction(cmd, r, "user-delete", server.AdminArgs{Name: args[0]}, r.printValue("deleted %s"))
 			}
 			return r.ReportJSON(r.json, r.deleteMatching(cmd.Context(), pattern, yes))
 		},
@@ -201,14 +201,14 @@ all names that begin with bot.`,
 }
 
 // deleteMatching counts the users that match a pattern, and deletes them if yes is set.
-func (r *adminRemote) deleteMatching(ctx context.Context, pattern string, yes bool) error {
-	matched, err := r.allMatching(ctx, "users-count", pattern, func(int) {})
+func (r *adminCmd) deleteMatching(ctx context.Context, pattern string, yes bool) error {
+	matched, err := r.forAllMatching(ctx, "users-count", pattern, func(int) {})
 	if err != nil {
 		return err
 	}
 	deleted := 0
 	if yes {
-		deleted, err = r.allMatching(ctx, "users-delete", pattern, func(n int) {
+		deleted, err = r.forAllMatching(ctx, "users-delete", pattern, func(n int) {
 			fmt.Fprintf(r.Stderr, "deleted users: %d of %d\n", n, matched)
 		})
 		if err != nil {
@@ -226,12 +226,12 @@ func (r *adminRemote) deleteMatching(ctx context.Context, pattern string, yes bo
 	return nil
 }
 
-// allMatching repeats an action until it has come to the last user. It calls progress after
+// forAllMatching repeats an action until it has come to the last user. It calls progress after
 // each request but the last one, with the number of users so far.
-func (r *adminRemote) allMatching(ctx context.Context, act, pattern string, progress func(int)) (n int, err error) {
+func (r *adminCmd) forAllMatching(ctx context.Context, action, pattern string, progress func(int)) (n int, err error) {
 	for args := (server.AdminArgs{Value: pattern}); ; {
 		var m server.AdminMatch
-		if err := r.do(ctx, act, args, &m); err != nil {
+		if err := r.call(ctx, action, args, &m); err != nil {
 			return n, err
 		}
 		n += m.Users
@@ -242,7 +242,7 @@ func (r *adminRemote) allMatching(ctx context.Context, act, pattern string, prog
 	}
 }
 
-func (r *adminRemote) policyCmd() *cobra.Command {
+func (r *adminCmd) policyCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "policy [KEY VALUE]",
 		Short: "Show or change who may do what",
@@ -279,9 +279,9 @@ are. On a terminal, it asks first.`,
 					return err
 				}
 			}
-			return runAct(cmd, r, "policy", a, func(p server.AdminPolicy) error {
+			return runAction(cmd, r, "policy", a, func(p server.AdminPolicy) error {
 				if requires && !asks && p.WithoutPassword > 0 {
-					fmt.Fprintf(r.Stderr, "warning: %s\n", lockout(p))
+					fmt.Fprintf(r.Stderr, "warning: %s\n", lockoutWarning(p))
 				}
 				fmt.Fprintf(r.Stdout, "auth %s\nregistration %s\ntokens %d\ninvites %d\n", p.Auth, p.Registration, p.Tokens, p.Invites)
 				_, err := fmt.Fprintf(r.Stdout, "file-size %s\nfiles-per-user %s\nfiles %s\n", cli.FormatExactSize(p.FileSize), cli.FormatExactSize(p.FilesPerUser), cli.FormatExactSize(p.Files))
@@ -294,20 +294,20 @@ are. On a terminal, it asks first.`,
 	}
 }
 
-func lockout(p server.AdminPolicy) string {
+func lockoutWarning(p server.AdminPolicy) string {
 	return fmt.Sprintf("users without a password: %d; they cannot log in until 'parley admin passwd USER' gives them one", p.WithoutPassword)
 }
 
 // confirmLockout asks for a confirmation if there are users without a password.
-func (r *adminRemote) confirmLockout(ctx context.Context) error {
+func (r *adminCmd) confirmLockout(ctx context.Context) error {
 	var p server.AdminPolicy
-	if err := r.do(ctx, "policy", server.AdminArgs{}, &p); err != nil || p.WithoutPassword == 0 {
+	if err := r.call(ctx, "policy", server.AdminArgs{}, &p); err != nil || p.WithoutPassword == 0 {
 		return err
 	}
-	return cli.Confirm(r.Stdin, r.Stderr, lockout(p)+". Continue?")
+	return cli.Confirm(r.Stdin, r.Stderr, lockoutWarning(p)+". Continue?")
 }
 
-func (r *adminRemote) passwdCmd() *cobra.Command {
+func (r *adminCmd) passwdCmd() *cobra.Command {
 	var file string
 	var tokens bool
 	cmd := &cobra.Command{
@@ -322,7 +322,7 @@ All logins with the old password end. Tokens stay valid, unless you give --token
 			if err != nil {
 				return err
 			}
-			return runAct(cmd, r, "user-password", server.AdminArgs{Name: args[0], Secret: string(password), Tokens: tokens}, r.said("password of %s set"))
+			return runAction(cmd, r, "user-password", server.AdminArgs{Name: args[0], Secret: string(password), Tokens: tokens}, r.printValue("password of %s set"))
 		},
 	}
 	cmd.Flags().StringVar(&file, "new-password-file", "", "`file` with the new password, instead of PARLEY_NEW_PASSWORD")
@@ -330,14 +330,14 @@ All logins with the old password end. Tokens stay valid, unless you give --token
 	return cmd
 }
 
-func (r *adminRemote) inviteAddCmd() *cobra.Command {
+func (r *adminCmd) inviteAddCmd() *cobra.Command {
 	var uses uint32
 	cmd := &cobra.Command{
 		Use:   "add",
 		Short: "Create an invitation code and print it, once",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAct(cmd, r, "invite-add", server.AdminArgs{Value: fmt.Sprint(uses)}, func(i server.AdminInvite) error {
+			return runAction(cmd, r, "invite-add", server.AdminArgs{Value: fmt.Sprint(uses)}, func(i server.AdminInvite) error {
 				_, err := fmt.Fprintln(r.Stdout, i.Code)
 				return err
 			})
@@ -347,13 +347,13 @@ func (r *adminRemote) inviteAddCmd() *cobra.Command {
 	return cmd
 }
 
-func (r *adminRemote) inviteListCmd() *cobra.Command {
+func (r *adminCmd) inviteListCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the ids of unused invitation codes",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAct(cmd, r, "invite-list", server.AdminArgs{}, func(res struct {
+			return runAction(cmd, r, "invite-list", server.AdminArgs{}, func(res struct {
 				Invites []server.AdminInvite `json:"invites"`
 			}) error {
 				w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)

@@ -28,8 +28,8 @@ type screen interface {
 	note(line string)
 	// message shows one message. It is safe for concurrent use.
 	message(m parley.Message) error
-	// identity shows the connected user, "" for none.
-	identity(user string)
+	// setUser shows the connected user, "" for none.
+	setUser(user string)
 	// open shows the open conversation, "" for none. It returns false if none can be opened.
 	open(conversation string) bool
 	// event shows a change of the connection.
@@ -41,11 +41,11 @@ type screen interface {
 // backend is a connection to the cluster.
 type backend struct {
 	parley.Service
-	session cli.Session
-	limit   func(context.Context) (context.Context, context.CancelFunc) // for one command
-	receive func(ctx context.Context, user string) iter.Seq2[parley.Message, error]
-	node    func() (id, addr string)
-	close   func()
+	session     cli.Session
+	withTimeout func(context.Context) (context.Context, context.CancelFunc) // for one command
+	receive     func(ctx context.Context, user string) iter.Seq2[parley.Message, error]
+	node        func() (id, addr string)
+	close       func()
 }
 
 // chat runs the commands of a person or a script.
@@ -61,17 +61,17 @@ type chat struct {
 	login     *cli.LoginFlags
 	token     parley.Secret
 
-	opened string // the room or user that commands without a name are about; "" for none
-	speaks bool   // it also gets lines without a slash
+	conversation    string // the room or user that commands without a name are about; "" for none
+	sendsPlainLines bool   // it also gets lines without a slash
 
-	ended struct{ misunderstood, unanswered bool }
+	outcome struct{ misunderstood, unanswered bool }
 
-	mu       sync.Mutex
-	user     string           // the connected user; "" for none
-	shown    parley.MessageID // the last message
-	progress chan struct{}    // closed and replaced when shown changes or the messages end
-	stop     context.CancelFunc
-	stopped  chan struct{} // closed when the goroutine has ended
+	mu        sync.Mutex
+	user      string           // the connected user; "" for none
+	lastShown parley.MessageID // the last message
+	progress  chan struct{}    // closed and replaced when shown changes or the messages end
+	stop      context.CancelFunc
+	stopped   chan struct{} // closed when the goroutine has ended
 }
 
 func newChatCmd(a *cli.App) *cobra.Command {
@@ -111,7 +111,7 @@ func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
 	defer scr.close()
 	r.Login.Prompt = nil // a pipe reads commands, maybe from the same terminal
 	if c, ok := scr.(*console); ok {
-		r.Login.Prompt = c.password
+		r.Login.Prompt = c.readPassword
 	}
 	connectAs := func(who parley.Credentials) (backend, error) {
 		c, err := r.Dial(func(cfg *client.Config) {
@@ -126,7 +126,7 @@ func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
 		}
 		return backend{
 			Service: c, session: cli.NewSession(c), node: c.Node, close: func() { c.Close() },
-			limit: func(ctx context.Context) (context.Context, context.CancelFunc) { return r.WithTimeout(ctx, c) },
+			withTimeout: func(ctx context.Context) (context.Context, context.CancelFunc) { return r.WithTimeout(ctx, c) },
 			receive: func(ctx context.Context, user string) iter.Seq2[parley.Message, error] {
 				return c.Receive(ctx, user, 0)
 			},
@@ -168,17 +168,17 @@ func (c *chat) run(ctx context.Context, user string) error {
 	}()
 	c.progress = make(chan struct{})
 	if user != "" {
-		c.command(ctx, chatCommand{verb: "connect", user: user})
+		c.runCommand(ctx, chatCommand{verb: "connect", target: user})
 	}
 	for line, err := range c.screen.lines(ctx) {
 		if err != nil {
-			c.ended.misunderstood = true
+			c.outcome.misunderstood = true
 			c.screen.print("not understood: " + cli.Escape(err.Error()))
 			continue
 		}
 		cmd, err := c.parse(line)
 		if err != nil {
-			c.ended.misunderstood = true
+			c.outcome.misunderstood = true
 			c.screen.print("not understood: " + cli.Escape(err.Error()))
 			continue
 		}
@@ -186,16 +186,16 @@ func (c *chat) run(ctx context.Context, user string) error {
 			break
 		}
 		if cmd.verb != "" {
-			c.command(ctx, cmd)
+			c.runCommand(ctx, cmd)
 		}
 	}
 	c.catchUp(ctx)
-	return c.verdict()
+	return c.exitError()
 }
 
 func (c *chat) parse(line string) (chatCommand, error) {
-	if text := strings.TrimSpace(line); c.speaks && text != "" && (text[0] != '/' || isPastedLog(text)) {
-		return chatCommand{verb: "say", user: c.opened, text: text}, nil
+	if text := strings.TrimSpace(line); c.sendsPlainLines && text != "" && (text[0] != '/' || isPastedLog(text)) {
+		return chatCommand{verb: "say", target: c.conversation, text: text}, nil
 	}
 	return parseChat(line)
 }
@@ -208,28 +208,28 @@ func isPastedLog(text string) bool {
 // open opens a conversation, or closes it. It returns whether lines without a slash go there, which
 // needs a terminal.
 func (c *chat) open(conversation string) bool {
-	c.opened, c.speaks = conversation, c.screen.open(conversation) && conversation != ""
-	return c.speaks
+	c.conversation, c.sendsPlainLines = conversation, c.screen.open(conversation) && conversation != ""
+	return c.sendsPlainLines
 }
 
-func (c *chat) verdict() error {
+func (c *chat) exitError() error {
 	switch {
-	case c.ended.unanswered:
+	case c.outcome.unanswered:
 		return &cli.QuietError{Code: cli.ExitNoAnswer}
-	case c.ended.misunderstood:
+	case c.outcome.misunderstood:
 		return &cli.QuietError{Code: cli.ExitUsage}
 	}
 	return nil
 }
 
-// command runs one command and prints its answer.
-func (c *chat) command(ctx context.Context, cmd chatCommand) {
-	answer, err := c.answer(ctx, cmd)
+// runCommand runs one command and prints its answer.
+func (c *chat) runCommand(ctx context.Context, cmd chatCommand) {
+	answer, err := c.execute(ctx, cmd)
 	for err != nil {
-		if err = c.askFor(&cmd, err); err != nil {
+		if err = c.addMissingSecret(&cmd, err); err != nil {
 			break
 		}
-		answer, err = c.answer(ctx, cmd)
+		answer, err = c.execute(ctx, cmd)
 	}
 	var pe *parley.Error
 	switch {
@@ -240,22 +240,22 @@ func (c *chat) command(ctx context.Context, cmd chatCommand) {
 	case errors.As(err, &pe) && (pe.Code.IsAnswer() || pe.Code == parley.CodeBadRequest):
 		c.screen.print("refused: " + cli.Escape(err.Error()))
 	default:
-		c.ended.unanswered = true
+		c.outcome.unanswered = true
 		c.screen.print("error: " + cli.Escape(err.Error()))
 	}
 }
 
-// askFor adds the password or invitation code that a refused command needs. It returns the
+// addMissingSecret adds the password or invitation code that a refused command needs. It returns the
 // refusal if there is none.
-func (c *chat) askFor(cmd *chatCommand, refusal error) error {
+func (c *chat) addMissingSecret(cmd *chatCommand, refusal error) error {
 	var err error
 	missing, env := &cmd.password, cli.PasswordEnv
 	switch code := parley.CodeOf(refusal); {
 	case cmd.verb == "connect" && code == parley.CodeUnauthenticated && cmd.password == "":
-		cmd.password, err = c.login.Password(cmd.user)
+		cmd.password, err = c.login.Password(cmd.target)
 	case cmd.verb == "create" && code == parley.CodePasswordNeeded && cmd.password == "":
 		env = cli.NewPasswordEnv
-		cmd.password, err = c.login.NewPassword("Password for "+cli.Escape(cmd.user)+": ", "", env)
+		cmd.password, err = c.login.NewPassword("Password for "+cli.Escape(cmd.target)+": ", "", env)
 	case cmd.verb == "create" && code == parley.CodeInviteNeeded && cmd.invite == "":
 		missing, env = &cmd.invite, cli.InviteEnv
 		if cmd.invite, err = cli.ReadSecret("", env); cmd.invite == "" && c.login.Prompt != nil {
@@ -273,66 +273,68 @@ func (c *chat) askFor(cmd *chatCommand, refusal error) error {
 	return nil
 }
 
-// answer runs one command. If the answer is empty, it has been printed already.
-func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
-	ctx, cancel := c.limit(ctx)
+// execute runs one command. If the answer is empty, it has been printed already.
+func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	if strings.HasPrefix(cmd.user, "#") && cmd.verb != "members" && c.name() == "" && c.token == "" {
+	if strings.HasPrefix(cmd.target, "#") && cmd.verb != "members" && c.currentUser() == "" && c.token == "" {
 		return "", parley.Errorf(parley.CodeBadRequest, "rooms need a user: connect first")
 	}
 	switch cmd.verb {
 	case "leave", "history", "members", "topic":
-		cmd.user = cmp.Or(cmd.user, c.opened)
+		cmd.target = cmp.Or(cmd.target, c.conversation)
 		needsRoom := cmd.verb == "members" || cmd.verb == "topic"
-		if cmd.user == "" || needsRoom && !strings.HasPrefix(cmd.user, "#") {
+		if cmd.target == "" || needsRoom && !strings.HasPrefix(cmd.target, "#") {
 			return "", parley.Errorf(parley.CodeBadRequest, "no room is open: join one first")
 		}
 	}
 	switch cmd.verb {
 	case "say": // a room shows the message to its sender, too
-		sent, err := c.session.Do(ctx, parley.Send{From: c.name(), To: cmd.user, Body: cmd.text})
+		sent, err := c.session.Do(ctx, parley.Send{From: c.currentUser(), To: cmd.target, Body: cmd.text})
 		if err == nil { // a person who types an answer has read the conversation
-			c.session.Do(ctx, parley.Mark{User: c.name(), Conversation: cmd.user, UpTo: sent.Message}) //nolint:errcheck // then a device rings
+			c.session.Do(ctx, parley.Mark{User: c.currentUser(), Conversation: cmd.target, UpTo: sent.Message}) //nolint:errcheck // then a device rings
 		}
 		return "", err
 	case "create":
-		_, err := c.session.Do(ctx, parley.CreateUser{Name: cmd.user, Password: cmd.password, Invite: cmd.invite})
-		return "ok: created " + cli.Escape(cmd.user), err
+		_, err := c.session.Do(ctx, parley.CreateUser{Name: cmd.target, Password: cmd.password, Invite: cmd.invite})
+		return "ok: created " + cli.Escape(cmd.target), err
 	case "delete":
-		_, err := c.session.Do(ctx, parley.DeleteUser{Name: cmd.user})
-		return "ok: deleted " + cli.Escape(cmd.user), err
+		_, err := c.session.Do(ctx, parley.DeleteUser{Name: cmd.target})
+		return "ok: deleted " + cli.Escape(cmd.target), err
 	case "list":
 		names, err := listUsers(ctx, c, cmd.pattern)
 		for i, name := range names {
 			names[i] = cli.Escape(name)
 		}
-		return "ok: " + listed(names), err
+		return "ok: " + formatUsers(names), err
 	case "send":
-		_, err := c.session.Do(ctx, parley.Send{From: c.name(), To: cmd.user, Body: cmd.text})
+		_, err := c.session.Do(ctx, parley.Send{From: c.currentUser(), To: cmd.target, Body: cmd.text})
 		sender := ""
-		if c.name() == "" && c.token == "" {
+		if c.currentUser() == "" && c.token == "" {
 			sender = ", from nobody ('connect USER' first to send as USER)"
 		}
-		return fmt.Sprintf("ok: sent to %s%s", cli.Escape(cmd.user), sender), err
+		return fmt.Sprintf("ok: sent to %s%s", cli.Escape(cmd.target), sender), err
 	case "rooms":
-		names, err := listNames(ctx, c, func(after string) parley.Query { return parley.Rooms{Pattern: cmd.pattern, After: after, By: c.name()} })
+		names, err := listNames(ctx, c, func(after string) parley.Query {
+			return parley.Rooms{Pattern: cmd.pattern, After: after, By: c.currentUser()}
+		})
 		for i, name := range names {
 			names[i] = cli.Escape(name)
 		}
 		return fmt.Sprintf("ok: %d rooms: %s", len(names), strings.Join(names, ", ")), err
 	case "join":
-		return c.join(ctx, cmd.user)
+		return c.join(ctx, cmd.target)
 	case "leave":
-		if cmd.user == c.opened {
+		if cmd.target == c.conversation {
 			c.open("")
 		}
-		if !strings.HasPrefix(cmd.user, "#") {
+		if !strings.HasPrefix(cmd.target, "#") {
 			return "ok", nil
 		}
-		_, err := c.session.Do(ctx, parley.SetRole{Room: cmd.user, By: c.name(), Role: parley.RoomNobody})
-		return "ok: left " + cli.Escape(cmd.user), err
+		_, err := c.session.Do(ctx, parley.SetRole{Room: cmd.target, By: c.currentUser(), Role: parley.RoomNobody})
+		return "ok: left " + cli.Escape(cmd.target), err
 	case "members":
-		r, err := showRoom(ctx, c, cmd.user, c.name())
+		r, err := showRoom(ctx, c, cmd.target, c.currentUser())
 		if err != nil {
 			return "", err
 		}
@@ -344,23 +346,23 @@ func (c *chat) answer(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 		return fmt.Sprintf("ok: %d members: %s", len(members), strings.Join(members, ", ")), nil
 	case "topic":
-		r, err := showRoom(ctx, c, cmd.user, c.name())
+		r, err := showRoom(ctx, c, cmd.target, c.currentUser())
 		if err == nil && cmd.text != "" {
 			r.Settings.Topic = cmd.text
-			_, err = c.session.Do(ctx, parley.SetRoom{Name: cmd.user, By: c.name(), Settings: r.Settings})
+			_, err = c.session.Do(ctx, parley.SetRoom{Name: cmd.target, By: c.currentUser(), Settings: r.Settings})
 		}
 		if err != nil {
 			return "", err
 		}
 		return "ok: " + cli.Escape(cmp.Or(r.Settings.Topic, "no topic")), nil
 	case "history":
-		messages, err := history(ctx, c, parley.History{Of: cmd.user, By: c.name(), Limit: cmp.Or(cmd.limit, 20)}, transcript.Period{})
+		messages, err := fetchHistory(ctx, c, parley.History{Of: cmd.target, By: c.currentUser(), Limit: cmp.Or(cmd.limit, 20)}, transcript.Period{})
 		for _, m := range messages {
 			c.screen.message(m)
 		}
-		return fmt.Sprintf("ok: the last %d messages of %s", len(messages), cli.Escape(cmd.user)), err
+		return fmt.Sprintf("ok: the last %d messages of %s", len(messages), cli.Escape(cmd.target)), err
 	case "connect":
-		return "", c.connect(ctx, cmd.user, cmd.password)
+		return "", c.connect(ctx, cmd.target, cmd.password)
 	case "whoami":
 		return c.whoami(), nil
 	}
@@ -378,16 +380,16 @@ func (c *chat) join(ctx context.Context, room string) (answer string, err error)
 			c.open(room)
 		}
 	}()
-	_, err = c.session.Do(ctx, parley.SetRole{Room: room, By: c.name(), Role: parley.RoomMember})
+	_, err = c.session.Do(ctx, parley.SetRole{Room: room, By: c.currentUser(), Role: parley.RoomMember})
 	if parley.CodeOf(err) == parley.CodeNoSuchUser {
-		_, err := c.session.Do(ctx, parley.CreateRoom{Name: room, By: c.name()})
+		_, err := c.session.Do(ctx, parley.CreateRoom{Name: room, By: c.currentUser()})
 		return "ok: created " + cli.Escape(room), err
 	}
 	return "ok: joined " + cli.Escape(room), err
 }
 
-// listed is "no users", "1 user: a" or "2 users: a, b".
-func listed(names []string) string {
+// formatUsers is "no users", "1 user: a" or "2 users: a, b".
+func formatUsers(names []string) string {
 	switch len(names) {
 	case 0:
 		return "no users"
@@ -399,7 +401,7 @@ func listed(names []string) string {
 
 func (c *chat) whoami() string {
 	who, where := "nobody: connect as a user", "no node"
-	if name := c.name(); name != "" {
+	if name := c.currentUser(); name != "" {
 		who = cli.Escape(name)
 	}
 	if id, addr := c.node(); id != "" {
@@ -408,7 +410,7 @@ func (c *chat) whoami() string {
 	return fmt.Sprintf("ok: you are %s; served by %s", who, where)
 }
 
-func (c *chat) name() string {
+func (c *chat) currentUser() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.user
@@ -425,7 +427,7 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 	if err != nil {
 		return err
 	}
-	box, err := mailbox(ctx, next, user)
+	box, err := peekMailbox(ctx, next, user)
 	if err == nil {
 		var now parley.Result // its session has the index of the last log entry
 		now, err = next.Get(ctx, parley.OpenSession{})
@@ -435,7 +437,7 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 		next.close()
 		return err
 	}
-	if user != c.name() {
+	if user != c.currentUser() {
 		c.open("") // the other user may not be in the room
 	}
 	c.disconnect()
@@ -444,28 +446,28 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 	receiving, stop := context.WithCancel(context.WithoutCancel(ctx))
 	stopped := make(chan struct{})
 	c.mu.Lock()
-	c.user, c.shown = user, 0
+	c.user, c.lastShown = user, 0
 	c.stop, c.stopped = stop, stopped
 	c.mu.Unlock()
-	c.screen.identity(user)
+	c.screen.setUser(user)
 	c.screen.print(fmt.Sprintf("ok: connected as %s, %d unread", cli.Escape(user), box.Unread))
 	go func() {
 		defer close(stopped)
-		c.show(receiving, user, box.Index)
+		c.showMessages(receiving, user, box.Index)
 	}()
 	return nil
 }
 
-// show prints the messages of a user until ctx ends or the user is deleted. now is the index
+// showMessages prints the messages of a user until ctx ends or the user is deleted. now is the index
 // of the log when the user connected.
-func (c *chat) show(ctx context.Context, user string, now uint64) {
+func (c *chat) showMessages(ctx context.Context, user string, now uint64) {
 	var heading string
 	for m, err := range c.receive(ctx, user) {
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
-			c.lost(user, err)
+			c.handleReceiveError(user, err)
 			return
 		}
 		was := heading
@@ -478,27 +480,27 @@ func (c *chat) show(ctx context.Context, user string, now uint64) {
 		if c.screen.message(m) != nil {
 			return // the message stays unread
 		}
-		c.moved(m.ID)
+		c.markShown(m.ID)
 	}
 }
 
-// moved records the last message that was shown.
-func (c *chat) moved(to parley.MessageID) {
+// markShown records the last message that was shown.
+func (c *chat) markShown(to parley.MessageID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.shown = to
+	c.lastShown = to
 	close(c.progress)
 	c.progress = make(chan struct{})
 }
 
-// lost is called when the messages end without disconnect.
-func (c *chat) lost(user string, err error) {
+// handleReceiveError is called when the messages end without disconnect.
+func (c *chat) handleReceiveError(user string, err error) {
 	c.mu.Lock()
 	c.user = ""
 	close(c.progress)
 	c.progress = make(chan struct{})
 	c.mu.Unlock()
-	c.screen.identity("")
+	c.screen.setUser("")
 	c.screen.print(fmt.Sprintf("no longer connected as %s: %s", cli.Escape(user), cli.Escape(err.Error())))
 }
 
@@ -517,19 +519,19 @@ func (c *chat) disconnect() {
 // catchUp waits until all present messages have been shown. So a script that ends with a
 // message to itself sees the message.
 func (c *chat) catchUp(ctx context.Context) {
-	user := c.name()
+	user := c.currentUser()
 	if user == "" || ctx.Err() != nil {
 		return
 	}
-	ctx, cancel := c.limit(ctx)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	box, err := mailbox(ctx, c, user)
+	box, err := peekMailbox(ctx, c, user)
 	if err != nil || box.Unread == 0 {
 		return
 	}
 	for {
 		c.mu.Lock()
-		done := c.user == "" || c.shown >= box.Last
+		done := c.user == "" || c.lastShown >= box.Last
 		progress := c.progress
 		c.mu.Unlock()
 		if done {
@@ -538,7 +540,7 @@ func (c *chat) catchUp(ctx context.Context) {
 		select {
 		case <-progress:
 		case <-ctx.Done():
-			c.ended.unanswered = true
+			c.outcome.unanswered = true
 			c.screen.print("error: not all messages arrived in time")
 			return
 		}

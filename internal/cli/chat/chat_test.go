@@ -24,7 +24,7 @@ func newTestChat(t *testing.T, f *parleytest.Fake, in io.Reader, out io.Writer) 
 		screen: &pipe{in: in, out: out}, login: &cli.LoginFlags{},
 		backend: backend{
 			Service: f, session: cli.NewSession(f), close: func() {},
-			limit: func(ctx context.Context) (context.Context, context.CancelFunc) {
+			withTimeout: func(ctx context.Context) (context.Context, context.CancelFunc) {
 				return context.WithTimeout(ctx, wait.Timeout)
 			},
 			node: func() (string, string) { return "n1", "127.0.0.1:3000" },
@@ -105,8 +105,8 @@ ok: deleted user2
 	}
 }
 
-// TestChatAnswerMarksAsRead: otherwise the phone of a person who chats rings for the messages on the screen.
-func TestChatAnswerMarksAsRead(t *testing.T) {
+// TestChatSayingMarksAsRead: otherwise the phone of a person who chats rings for the messages on the screen.
+func TestChatSayingMarksAsRead(t *testing.T) {
 	f := parleytest.NewFake()
 	defer f.Close()
 	if _, err := converse(t, f, "create a\ncreate b\nconnect b\nsend a hi\n"); err != nil {
@@ -114,7 +114,7 @@ func TestChatAnswerMarksAsRead(t *testing.T) {
 	}
 	c := newTestChat(t, f, nil, io.Discard)
 	c.user = "a"
-	c.command(t.Context(), chatCommand{verb: "say", user: "b", text: "hello"})
+	c.runCommand(t.Context(), chatCommand{verb: "say", target: "b", text: "hello"})
 	r, err := parley.Ask(t.Context(), f, parley.Conversations{User: "a"})
 	if err != nil || r.Conversations[0].ReadUpTo != r.Conversations[0].Last.ID {
 		t.Errorf("%+v, %v", r.Conversations, err)
@@ -220,7 +220,7 @@ func TestChatExitStatus(t *testing.T) {
 }
 
 // A command without an answer says whether it may still take effect.
-func TestChatSaysWhatIsSent(t *testing.T) {
+func TestChatSaysWhetherCommandMayTakeEffect(t *testing.T) {
 	f := parleytest.NewFake()
 	defer f.Close()
 	for _, c := range []struct {
@@ -238,7 +238,7 @@ func TestChatSaysWhatIsSent(t *testing.T) {
 		})
 		var out bytes.Buffer
 		chat := newTestChat(t, f, strings.NewReader("send a hello\n"), &out)
-		chat.limit = func(ctx context.Context) (context.Context, context.CancelFunc) {
+		chat.withTimeout = func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, 50*time.Millisecond)
 		}
 		if err := chat.run(t.Context(), ""); cli.ExitCode(err) != cli.ExitNoAnswer || !strings.HasPrefix(out.String(), c.want) {

@@ -14,7 +14,7 @@ import (
 // chatCommand is a line of a chat after parsing.
 type chatCommand struct {
 	verb    string // create connect delete list send help whoami quit
-	user    string // create connect delete send; a room for join leave history members
+	target  string // create connect delete send; a room for join leave history members
 	pattern string // list
 	text    string // send topic
 	limit   int    // history
@@ -76,7 +76,7 @@ func parseChat(line string) (chatCommand, error) {
 		if end < 0 {
 			return c, fmt.Errorf("send needs %s", needs)
 		}
-		c.user, c.text = rest[:end], strings.TrimLeft(rest[end+1:], " ")
+		c.target, c.text = rest[:end], strings.TrimLeft(rest[end+1:], " ")
 	case c.verb == "topic":
 		c.text = rest
 	case c.verb == "history":
@@ -84,7 +84,7 @@ func parseChat(line string) (chatCommand, error) {
 			n, err := strconv.Atoi(word)
 			switch {
 			case word[0] == '#':
-				c.user = word
+				c.target = word
 			case err != nil || n < 1:
 				return c, fmt.Errorf("history needs a ROOM or a number of messages, not %q", word)
 			default:
@@ -92,18 +92,18 @@ func parseChat(line string) (chatCommand, error) {
 			}
 		}
 	case needs == "[ROOM]" && (rest == "" || rest[0] == '#' && !strings.ContainsAny(rest, " ,")):
-		c.user = rest
+		c.target = rest
 	case needs == "[ROOM]":
 		return c, fmt.Errorf("%s needs a ROOM, such as #ops, not %q", c.verb, rest)
 	case needs == "USER", needs == "ROOM":
-		c.user = rest
+		c.target = rest
 		if rest == "" || strings.ContainsAny(rest, " ,") {
 			return c, fmt.Errorf("%s needs one %s", c.verb, needs)
 		}
 	case rest != "":
 		return c, fmt.Errorf("%s takes nothing after it", c.verb)
 	}
-	if c.verb == "send" && c.user == "" {
+	if c.verb == "send" && c.target == "" {
 		return c, fmt.Errorf("send needs %s", needs)
 	}
 	return c, nil

@@ -17,14 +17,14 @@ func (c *chat) complete(ctx context.Context, typed string) string {
 	word := typed[strings.LastIndexByte(typed, ' ')+1:]
 	var choices []string
 	switch {
-	case word == typed && (!c.speaks || strings.HasPrefix(word, "/")):
+	case word == typed && (!c.sendsPlainLines || strings.HasPrefix(word, "/")):
 		word = strings.TrimPrefix(word, "/")
 		choices = slices.DeleteFunc(slices.Sorted(maps.Keys(chatVerbs())), func(verb string) bool { return !strings.HasPrefix(verb, word) })
 	case strings.HasPrefix(word, "@"):
 		word = word[1:]
-		choices = cli.CompleteNames(ctx, c, c.name(), "USER", word)
+		choices = cli.CompleteNames(ctx, c, c.currentUser(), "USER", word)
 	default:
-		choices = cli.CompleteNames(ctx, c, c.name(), "USER|ROOM", word)
+		choices = cli.CompleteNames(ctx, c, c.currentUser(), "USER|ROOM", word)
 	}
 	before := strings.TrimSuffix(typed, word)
 	switch len(choices) {

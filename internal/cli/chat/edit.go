@@ -39,7 +39,7 @@ A message can be edited 20 times.`,
 			}
 			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) (err error) {
 				if len(args) == 2 {
-					if id, err = lastSaid(ctx, c, to, user); err != nil {
+					if id, err = lastEditable(ctx, c, to, user); err != nil {
 						return err
 					}
 				}
@@ -53,9 +53,9 @@ A message can be edited 20 times.`,
 	return cmd
 }
 
-// lastSaid returns the last message of a user in a conversation that can be edited.
-func lastSaid(ctx context.Context, s parley.Service, conversation, user string) (parley.MessageID, error) {
-	for m, err := range backward(ctx, s, conversation, user) {
+// lastEditable returns the last message of a user in a conversation that can be edited.
+func lastEditable(ctx context.Context, s parley.Service, conversation, user string) (parley.MessageID, error) {
+	for m, err := range newestFirst(ctx, s, conversation, user) {
 		if err != nil || name.Same(m.From, user) && m.Attributes.IsText() {
 			return m.ID, err
 		}
@@ -63,8 +63,8 @@ func lastSaid(ctx context.Context, s parley.Service, conversation, user string) 
 	return 0, parley.Errorf(parley.CodeBadRequest, "%s has no message of %s to edit", conversation, user)
 }
 
-// backward yields the history of a conversation, the newest message first.
-func backward(ctx context.Context, s parley.Service, conversation, user string) iter.Seq2[parley.Message, error] {
+// newestFirst yields the history of a conversation, the newest message first.
+func newestFirst(ctx context.Context, s parley.Service, conversation, user string) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
 		for q := (parley.History{Of: conversation, By: user}); ; {
 			r, err := parley.Ask(ctx, s, q)

@@ -22,13 +22,13 @@ import (
 // draft is a message, and perhaps its file.
 type draft struct {
 	parley.Send
-	name string // "": it has none
-	file io.ReadCloser
+	fileName string // "": it has none
+	file     io.ReadCloser
 }
 
 // send sends a message. ctx has --timeout, which does not count while a file is read and uploaded.
 func sendDraft(ctx context.Context, q *cli.ClientCmd, cmd *cobra.Command, c *client.Client, s cli.Session, m draft) (parley.Result, error) {
-	if m.name == "" {
+	if m.fileName == "" {
 		return s.Do(ctx, m.Send)
 	}
 	// An upload without a message would count against the user. This error also says best why no node answers.
@@ -42,7 +42,7 @@ func sendDraft(ctx context.Context, q *cli.ClientCmd, cmd *cobra.Command, c *cli
 		return parley.Result{}, parley.NotSent(err)
 	}
 	for try := 1; ; try++ {
-		f, err := c.Upload(cmd.Context(), m.name, content)
+		f, err := c.Upload(cmd.Context(), m.fileName, content)
 		if err != nil {
 			return parley.Result{}, parley.NotSent(err)
 		}
@@ -85,7 +85,7 @@ func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 			size = fmt.Sprint(info.Size())
 		}
 	}
-	return nil, parley.Errorf(parley.CodeBodyTooLarge, "%s has %s bytes: limit %d bytes (policy file-size)", m.name, size, limit)
+	return nil, parley.Errorf(parley.CodeBodyTooLarge, "%s has %s bytes: limit %d bytes (policy file-size)", m.fileName, size, limit)
 }
 
 func newFileCmd(a *cli.App) *cobra.Command {

@@ -14,8 +14,8 @@ import (
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
-// historian is the history command.
-type historian struct {
+// historyCmd is the history command.
+type historyCmd struct {
 	cli.ClientCmd
 	before, after, since, until string
 	format                      string
@@ -24,7 +24,7 @@ type historian struct {
 }
 
 func newHistoryCmd(a *cli.App) *cobra.Command {
-	h := &historian{ClientCmd: cli.ClientCmd{App: a}}
+	h := &historyCmd{ClientCmd: cli.ClientCmd{App: a}}
 	cmd := &cobra.Command{
 		Use:   "history ROOM|USER",
 		Short: "Show what was said in a room, or with another user",
@@ -48,7 +48,7 @@ A time is ` + transcript.TimeExamples + `.`,
 				return err
 			}
 			return h.RunAsUser(cmd, func(_ context.Context, c *client.Client, _ cli.Session) error {
-				return h.print(cmd.Context(), paged{c, &h.Remote}, query, period)
+				return h.print(cmd.Context(), perPageTimeout{c, &h.Remote}, query, period)
 			})
 		},
 	}
@@ -67,7 +67,7 @@ A time is ` + transcript.TimeExamples + `.`,
 
 const allMessages = math.MaxInt32
 
-func (h *historian) parse(conversation string) (q parley.History, p transcript.Period, err error) {
+func (h *historyCmd) parse(conversation string) (q parley.History, p transcript.Period, err error) {
 	switch {
 	case h.limit < 1:
 		return q, p, cli.Usagef("--limit: %d is less than 1", h.limit)
@@ -89,13 +89,13 @@ func (h *historian) parse(conversation string) (q parley.History, p transcript.P
 	return q, p, nil
 }
 
-func (h *historian) print(ctx context.Context, s parley.Service, q parley.History, p transcript.Period) error {
-	messages, err := history(ctx, s, q, p)
+func (h *historyCmd) print(ctx context.Context, s parley.Service, q parley.History, p transcript.Period) error {
+	messages, err := fetchHistory(ctx, s, q, p)
 	if err != nil {
 		return err
 	}
 	if q.After != 0 || q.Limit == allMessages {
-		gap, err := missing(ctx, s, q, p.Since)
+		gap, err := retentionGap(ctx, s, q, p.Since)
 		if err != nil {
 			return err
 		}
@@ -112,8 +112,8 @@ func (h *historian) print(ctx context.Context, s parley.Service, q parley.Histor
 	return nil
 }
 
-// history returns up to q.Limit messages of a period, with as many queries as that takes.
-func history(ctx context.Context, s parley.Service, q parley.History, p transcript.Period) ([]parley.Message, error) {
+// fetchHistory returns up to q.Limit messages of a period, with as many queries as that takes.
+func fetchHistory(ctx context.Context, s parley.Service, q parley.History, p transcript.Period) ([]parley.Message, error) {
 	var pages [][]parley.Message
 	for more := true; more && q.Limit > 0; {
 		r, err := parley.Ask(ctx, s, q)
@@ -134,9 +134,9 @@ func history(ctx context.Context, s parley.Service, q parley.History, p transcri
 	return slices.Concat(pages...), nil
 }
 
-// missing returns what a watch shows if a conversation may have dropped messages after q.After and since a
+// retentionGap returns what a watch shows if a conversation may have dropped messages after q.After and since a
 // time. Otherwise, it returns nothing.
-func missing(ctx context.Context, s parley.Service, q parley.History, since time.Time) ([]parley.Message, error) {
+func retentionGap(ctx context.Context, s parley.Service, q parley.History, since time.Time) ([]parley.Message, error) {
 	r, err := parley.Ask(ctx, s, parley.History{Of: q.Of, By: q.By, After: 1, Limit: 1, AsSent: true})
 	if err != nil || len(r.Messages) == 0 {
 		return nil, err

@@ -15,21 +15,21 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// listener is the listen command.
-type listener struct {
+// listenCmd is the listen command.
+type listenCmd struct {
 	*cli.App
 	cli.Remote
-	json  bool
-	count uint64
-	drain bool
-	quiet bool
-	seen  bool // there was a connection
+	json         bool
+	count        uint64
+	drain        bool
+	quiet        bool
+	wasConnected bool // there was a connection
 
-	stuckUntil time.Time // until then, a failed search belongs to the outage that was reported
+	outageUntil time.Time // until then, a failed search belongs to the outage that was reported
 }
 
 func newListenCmd(a *cli.App) *cobra.Command {
-	l := &listener{App: a}
+	l := &listenCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "listen USER",
 		Short: "Print and acknowledge the messages of a user and of its rooms",
@@ -54,15 +54,15 @@ is deleted (1), or as --count and --drain say.`,
 	return cmd
 }
 
-func (l *listener) run(ctx context.Context, user string) error {
+func (l *listenCmd) run(ctx context.Context, user string) error {
 	l.Login.User = cmp.Or(l.Login.User, user)
-	c, err := l.Dial(func(cfg *client.Config) { cfg.Events = l.report })
+	c, err := l.Dial(func(cfg *client.Config) { cfg.Events = l.reportEvent })
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	opening, cancel := l.WithTimeout(ctx, c)
-	box, err := mailbox(opening, c, user)
+	box, err := peekMailbox(opening, c, user)
 	cancel()
 	if err != nil {
 		return l.Login.AddHint(err)
@@ -70,7 +70,7 @@ func (l *listener) run(ctx context.Context, user string) error {
 	if l.drain && box.Unread == 0 {
 		return nil
 	}
-	last, err := l.printUntil(ctx, c, user, box.Last)
+	last, err := l.printUntilDone(ctx, c, user, box.Last)
 	if l.count > 0 || l.drain { // print has not acknowledged the last message
 		err = errors.Join(err, acknowledge(ctx, c, user, last, l.Timeout))
 	}
@@ -83,9 +83,9 @@ func (l *listener) run(ctx context.Context, user string) error {
 // errReadElsewhere ends listen --drain when another reader has taken the other messages.
 var errReadElsewhere = errors.New("read elsewhere")
 
-// printUntil calls print. With --drain, it also ends when another reader has taken the
+// printUntilDone calls print. With --drain, it also ends when another reader has taken the
 // other messages.
-func (l *listener) printUntil(ctx context.Context, c *client.Client, user string, end parley.MessageID) (parley.MessageID, error) {
+func (l *listenCmd) printUntilDone(ctx context.Context, c *client.Client, user string, end parley.MessageID) (parley.MessageID, error) {
 	if !l.drain {
 		return l.print(ctx, c, user, end)
 	}
@@ -117,7 +117,7 @@ func (l *listener) printUntil(ctx context.Context, c *client.Client, user string
 
 // print prints messages until --count or --drain end it. It returns the ID of the last
 // printed message.
-func (l *listener) print(ctx context.Context, c *client.Client, user string, end parley.MessageID) (parley.MessageID, error) {
+func (l *listenCmd) print(ctx context.Context, c *client.Client, user string, end parley.MessageID) (parley.MessageID, error) {
 	var last parley.MessageID
 	var n uint64
 	for m, err := range c.Receive(ctx, user, 0) {
@@ -136,24 +136,24 @@ func (l *listener) print(ctx context.Context, c *client.Client, user string, end
 	return last, nil
 }
 
-// report prints failovers on stderr. The client reports one event at a time.
-func (l *listener) report(e client.Event) {
-	failover := l.seen
-	l.seen = l.seen || e.Kind == client.Connected
+// reportEvent prints failovers on stderr. The client reports one event at a time.
+func (l *listenCmd) reportEvent(e client.Event) {
+	failover := l.wasConnected
+	l.wasConnected = l.wasConnected || e.Kind == client.Connected
 	switch {
 	case l.quiet || !failover:
 	case e.Kind != client.Retrying:
 		fmt.Fprintf(l.Stderr, "parley: %s\n", cli.Escape(e.String()))
 	case e.Wait >= time.Second: // this is more than an election, and the connection may look sound
-		if e.Time.After(l.stuckUntil) {
+		if e.Time.After(l.outageUntil) {
 			fmt.Fprintf(l.Stderr, "parley: %s; still trying\n", cli.Escape(e.Err.Error()))
 		}
-		l.stuckUntil = e.Time.Add(3 * e.Wait)
+		l.outageUntil = e.Time.Add(3 * e.Wait)
 	}
 }
 
-// mailbox returns the last unread message of a mailbox and the number of unread messages.
-func mailbox(ctx context.Context, s parley.Service, user string) (parley.Result, error) {
+// peekMailbox returns the last unread message of a mailbox and the number of unread messages.
+func peekMailbox(ctx context.Context, s parley.Service, user string) (parley.Result, error) {
 	return parley.Ask(ctx, s, parley.Inbox{User: user, Limit: -1})
 }
 

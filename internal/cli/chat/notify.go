@@ -30,11 +30,11 @@ To try your devices, send a message to yourself.`,
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
 	}
-	add := func(sub *cobra.Command, run func(*notifier, context.Context, []string) error) {
+	add := func(sub *cobra.Command, run func(*notifyCmd, context.Context, []string) error) {
 		q := &cli.ClientCmd{App: a}
 		sub.RunE = func(sub *cobra.Command, args []string) error {
 			return q.RunWithUserName(sub, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
-				return run(&notifier{q, user, c, s}, ctx, args)
+				return run(&notifyCmd{q, user, c, s}, ctx, args)
 			})
 		}
 		q.AddFlags(sub)
@@ -43,29 +43,29 @@ To try your devices, send a message to yourself.`,
 	add(&cobra.Command{
 		Use: "add URL", Short: "Send alerts to a topic of ntfy, or to any URL", Args: cli.ExactArgs("the URL"),
 		Example: "  parley notify add https://ntfy.example.org/oncall --user ann",
-	}, (*notifier).addDevice)
-	add(&cobra.Command{Use: "remove ID|URL", Short: "Remove a device", Args: cli.ExactArgs("the ID or the URL of the device")}, (*notifier).removeDevice)
-	add(&cobra.Command{Use: "list", Short: "Show your devices and settings", Args: cli.ExactArgs()}, (*notifier).list)
+	}, (*notifyCmd).addDevice)
+	add(&cobra.Command{Use: "remove ID|URL", Short: "Remove a device", Args: cli.ExactArgs("the ID or the URL of the device")}, (*notifyCmd).removeDevice)
+	add(&cobra.Command{Use: "list", Short: "Show your devices and settings", Args: cli.ExactArgs()}, (*notifyCmd).list)
 	add(&cobra.Command{
 		Use: "quiet FROM-UNTIL ZONE | off", Short: "Set the hours in which only urgent messages ring", Args: cobra.MatchAll(cli.MinArgs("the hours"), cli.MaxArgs(2)),
 		Example: "  parley notify quiet 22:00-07:00 Europe/Berlin --user ann",
-	}, (*notifier).setQuiet)
+	}, (*notifyCmd).setQuiet)
 	add(&cobra.Command{
 		Use: "set ROOM|USER all|normal|muted", Short: "Let all messages of a conversation ring, only those for you, or none",
 		Args: cli.ExactArgs(cli.RoomArg+" or the user's name", "all, normal or muted"),
-	}, (*notifier).setLevel)
+	}, (*notifyCmd).setLevel)
 	return cmd
 }
 
-// notifier runs the subcommands of notify for a user.
-type notifier struct {
+// notifyCmd runs the subcommands of notify for a user.
+type notifyCmd struct {
 	*cli.ClientCmd
 	user    string
 	client  *client.Client
 	session cli.Session
 }
 
-func (n *notifier) set(ctx context.Context, item, value string) error {
+func (n *notifyCmd) set(ctx context.Context, item, value string) error {
 	_, err := n.session.Do(ctx, parley.SetProfile{User: n.user, Item: item, Value: value})
 	return err
 }
@@ -73,7 +73,7 @@ func (n *notifier) set(ctx context.Context, item, value string) error {
 // deviceID names a URL without showing it. So a URL that is added twice is one device.
 func deviceID(url string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(url))) }
 
-func (n *notifier) addDevice(ctx context.Context, args []string) error {
+func (n *notifyCmd) addDevice(ctx context.Context, args []string) error {
 	d, id := parley.Device{Endpoint: args[0]}, deviceID(args[0])
 	if d.Host() == "" {
 		return cli.Usagef("parley notify add: the URL must be like https://ntfy.example.org/oncall, with the host in small letters")
@@ -85,7 +85,7 @@ func (n *notifier) addDevice(ctx context.Context, args []string) error {
 	return n.PrintResult(nil, map[string]string{"id": id, "host": d.Host()}, "added device %s at %s", id, d.Host())
 }
 
-func (n *notifier) removeDevice(ctx context.Context, args []string) error {
+func (n *notifyCmd) removeDevice(ctx context.Context, args []string) error {
 	r, err := parley.Ask(ctx, n.client, parley.GetProfile{User: n.user})
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func (n *notifier) removeDevice(ctx context.Context, args []string) error {
 	return parley.Errorf(parley.CodeBadRequest, "%s has no such device: 'parley notify list' shows the IDs", n.user)
 }
 
-func (n *notifier) setQuiet(ctx context.Context, args []string) error {
+func (n *notifyCmd) setQuiet(ctx context.Context, args []string) error {
 	hours := strings.Join(args, " ")
 	if hours == "off" {
 		hours = ""
@@ -106,7 +106,7 @@ func (n *notifier) setQuiet(ctx context.Context, args []string) error {
 	return n.PrintResult(n.set(ctx, parley.ItemQuiet, hours), map[string]string{"quiet": hours}, "quiet %s", cmp.Or(hours, "off"))
 }
 
-func (n *notifier) setLevel(ctx context.Context, args []string) error {
+func (n *notifyCmd) setLevel(ctx context.Context, args []string) error {
 	values, ok := map[string]struct{ ring, muted string }{"all": {ring: "yes"}, "normal": {}, "muted": {muted: "yes"}}[args[1]]
 	if !ok {
 		return cli.Usagef("parley notify set: %q is not all, normal or muted", args[1])
@@ -121,7 +121,7 @@ func (n *notifier) setLevel(ctx context.Context, args []string) error {
 }
 
 // list shows only the hosts of devices, because their URLs are secrets.
-func (n *notifier) list(ctx context.Context, _ []string) error {
+func (n *notifyCmd) list(ctx context.Context, _ []string) error {
 	r, err := parley.Ask(ctx, n.client, parley.GetProfile{User: n.user})
 	cluster, noPolicy := parley.Ask(ctx, n.client, parley.GetPolicy{})
 	if err := cmp.Or(err, noPolicy); err != nil {
@@ -129,7 +129,7 @@ func (n *notifier) list(ctx context.Context, _ []string) error {
 	}
 	items := r.Profile.Items
 	devices, lines := []map[string]any{}, []string{}
-	for _, id := range keysAfter(items, parley.ItemDevice) {
+	for _, id := range keysWithPrefix(items, parley.ItemDevice) {
 		d, _ := parley.ParseDevice(items[parley.ItemDevice+id])
 		allowed := cluster.Policy.PushHosts.Service(d.Host()) != ""
 		line := strings.TrimSpace(cli.Escape(fmt.Sprintf("device %s at %s %s", id, d.Host(), d.Label)))
@@ -142,7 +142,7 @@ func (n *notifier) list(ctx context.Context, _ []string) error {
 		lines = append(lines, "no devices")
 	}
 	lines = append(lines, "quiet "+cmp.Or(items[parley.ItemQuiet], "off"))
-	all, muted := keysAfter(items, parley.ItemNotifyAll), keysAfter(items, parley.ItemMuted)
+	all, muted := keysWithPrefix(items, parley.ItemNotifyAll), keysWithPrefix(items, parley.ItemMuted)
 	for _, conversation := range all {
 		lines = append(lines, "all "+cli.Escape(conversation))
 	}
@@ -152,8 +152,8 @@ func (n *notifier) list(ctx context.Context, _ []string) error {
 	return n.PrintResult(nil, map[string]any{"devices": devices, "quiet": items[parley.ItemQuiet], "all": all, "muted": muted}, "%s", strings.Join(lines, "\n"))
 }
 
-// keysAfter returns the keys that have a prefix, sorted and without it.
-func keysAfter(items map[string]string, prefix string) []string {
+// keysWithPrefix returns the keys that have a prefix, sorted and without it.
+func keysWithPrefix(items map[string]string, prefix string) []string {
 	found := []string{}
 	for _, key := range slices.Sorted(maps.Keys(items)) {
 		if rest, ok := strings.CutPrefix(key, prefix); ok {

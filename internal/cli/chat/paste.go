@@ -14,16 +14,16 @@ const pasteBegin, pasteEnd = "\x1b[200~", "\x1b[201~"
 // maxTyped is the number of characters from which the line editor drops keys.
 const maxTyped = 4096
 
-// pastes stands between the keys and the line editor, which has one short line. It replaces a pasted text by
+// pasteFilter stands between the keys and the line editor, which has one short line. It replaces a pasted text by
 // a label. Otherwise, each line of a log would be a message or a command. One goroutine uses it.
-type pastes struct {
-	keys   *bufio.Reader
-	speaks bool // a conversation is open. Otherwise, pasted lines are commands
-	out    bytes.Buffer
-	pairs  []string // each label, and its text
+type pasteFilter struct {
+	keys           *bufio.Reader
+	inConversation bool // a conversation is open. Otherwise, pasted lines are commands
+	out            bytes.Buffer
+	replacements   []string // each label, and its text
 }
 
-func (p *pastes) Read(b []byte) (int, error) {
+func (p *pasteFilter) Read(b []byte) (int, error) {
 	for p.out.Len() == 0 {
 		key, err := p.keys.ReadByte()
 		if err != nil {
@@ -47,7 +47,7 @@ func (p *pastes) Read(b []byte) (int, error) {
 }
 
 // skip reads these keys if they come next. It waits for no key after one that differs.
-func (p *pastes) skip(keys string) bool {
+func (p *pasteFilter) skip(keys string) bool {
 	for i := range len(keys) {
 		if next, err := p.keys.Peek(i + 1); err != nil || next[i] != keys[i] {
 			return false
@@ -58,19 +58,19 @@ func (p *pastes) skip(keys string) bool {
 }
 
 // label returns what the line editor gets for a pasted text.
-func (p *pastes) label(text string) string {
-	if len(text) < maxTyped/2 && (!p.speaks || !strings.ContainsAny(text, "\n\t")) {
+func (p *pasteFilter) label(text string) string {
+	if len(text) < maxTyped/2 && (!p.inConversation || !strings.ContainsAny(text, "\n\t")) {
 		return strings.NewReplacer("\n", "\r", "\t", " ").Replace(text)
 	}
-	label := fmt.Sprintf("[paste %d: %d bytes]", len(p.pairs)/2+1, len(text))
-	p.pairs = append(p.pairs, label, text)
+	label := fmt.Sprintf("[paste %d: %d bytes]", len(p.replacements)/2+1, len(text))
+	p.replacements = append(p.replacements, label, text)
 	return label
 }
 
 // expand returns a line with the pasted texts in place of their labels.
-func (p *pastes) expand(line string) (string, error) {
+func (p *pasteFilter) expand(line string) (string, error) {
 	if utf8.RuneCountInString(line) >= maxTyped {
 		return "", fmt.Errorf("a typed line can have %d characters: give a longer text to 'parley send'", maxTyped-1)
 	}
-	return strings.NewReplacer(p.pairs...).Replace(line), nil
+	return strings.NewReplacer(p.replacements...).Replace(line), nil
 }

@@ -42,13 +42,13 @@ kick and ban users, and change most settings.`,
 
 // roomSettings are the flags with the settings of a room.
 type roomSettings struct {
-	topic, join string
-	hidden      bool
-	moderated   bool
-	keep, days  uint32
+	topic, join                      string
+	hidden                           bool
+	moderated                        bool
+	retentionMessages, retentionDays uint32
 }
 
-func (s *roomSettings) add(cmd *cobra.Command) {
+func (s *roomSettings) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&s.topic, "topic", "", "what the room is about")
 	f.StringVar(&s.join, "join", "open", "`who` can join: open (everybody) or invite (users who were invited)")
@@ -56,12 +56,12 @@ func (s *roomSettings) add(cmd *cobra.Command) {
 	f.BoolVar(&s.moderated, "moderated", false, "only moderators and owners can speak")
 	f.String("mention-all", "members", "`who` can call everybody with @all: members or moderators")
 	f.String("send-urgent", "members", "`who` can send urgent messages: members or moderators")
-	f.Uint32Var(&s.keep, "retention-messages", 0, "maximum `number` of kept messages; then the oldest one goes (0 = the maximum of the cluster)")
-	f.Uint32Var(&s.days, "retention-days", 0, "`number` of days after which a message is deleted (0 = never because of its age)")
+	f.Uint32Var(&s.retentionMessages, "retention-messages", 0, "maximum `number` of kept messages; then the oldest one goes (0 = the maximum of the cluster)")
+	f.Uint32Var(&s.retentionDays, "retention-days", 0, "`number` of days after which a message is deleted (0 = never because of its age)")
 }
 
-// change returns the settings with the flags that were given.
-func (s *roomSettings) change(cmd *cobra.Command, old parley.RoomSettings) (parley.RoomSettings, error) {
+// apply returns the settings with the flags that were given.
+func (s *roomSettings) apply(cmd *cobra.Command, old parley.RoomSettings) (parley.RoomSettings, error) {
 	f := cmd.Flags()
 	if f.Changed("topic") {
 		old.Topic = s.topic
@@ -73,10 +73,10 @@ func (s *roomSettings) change(cmd *cobra.Command, old parley.RoomSettings) (parl
 		old.Moderated = s.moderated
 	}
 	if f.Changed("retention-messages") {
-		old.RetentionMessages = s.keep
+		old.RetentionMessages = s.retentionMessages
 	}
 	if f.Changed("retention-days") {
-		old.RetentionDays = s.days
+		old.RetentionDays = s.retentionDays
 	}
 	if f.Changed("join") {
 		if s.join != "open" && s.join != "invite" {
@@ -103,7 +103,7 @@ func newRoomCreateCmd(a *cli.App) *cobra.Command {
 		Example: "  parley room create '#ops' --topic 'disks and so on' --user ann",
 		Args:    cli.ExactArgs(cli.RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			settings, err := s.change(cmd, parley.RoomSettings{})
+			settings, err := s.apply(cmd, parley.RoomSettings{})
 			if err != nil {
 				return err
 			}
@@ -114,7 +114,7 @@ func newRoomCreateCmd(a *cli.App) *cobra.Command {
 		},
 	}
 	q.AddFlags(cmd)
-	s.add(cmd)
+	s.addFlags(cmd)
 	return cmd
 }
 
@@ -130,7 +130,7 @@ func newRoomSetCmd(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				settings, err := s.change(cmd, room.Settings)
+				settings, err := s.apply(cmd, room.Settings)
 				if err != nil {
 					return err
 				}
@@ -140,7 +140,7 @@ func newRoomSetCmd(a *cli.App) *cobra.Command {
 		},
 	}
 	q.AddFlags(cmd)
-	s.add(cmd)
+	s.addFlags(cmd)
 	return cmd
 }
 

@@ -60,7 +60,7 @@ func (p *pipe) message(m parley.Message) error {
 	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, cli.FormatSender(m), cli.Escape(m.Attributes.NameFile(m.Body))))
 }
 
-func (p *pipe) identity(string)    {}
+func (p *pipe) setUser(string)     {}
 func (p *pipe) open(string) bool   { return false }
 func (p *pipe) event(client.Event) {}
 func (p *pipe) close()             {}
@@ -135,19 +135,19 @@ func readLine(br *bufio.Reader) (string, error) {
 
 // console is a screen on a terminal. term.Terminal does line editing and history.
 type console struct {
-	t      *term.Terminal
-	pastes *pastes
-	in     int // file descriptor
-	out    io.Writer
-	before *term.State
-	hangUp func()
-	unwind func() // stops to react to a new window size
-	color  bool
+	t          *term.Terminal
+	pastes     *pasteFilter
+	in         int // file descriptor
+	out        io.Writer
+	savedState *term.State
+	hangUp     func()
+	stopResize func() // stops to react to a new window size
+	color      bool
 
-	mu      sync.Mutex
-	user    string
-	node    string // "" while not connected
-	problem string // the last one shown
+	mu          sync.Mutex
+	user        string
+	node        string // "" while not connected
+	lastProblem string // the last one shown
 
 	conversation string // the open one
 }
@@ -156,7 +156,7 @@ var _ screen = (*console)(nil)
 
 func openConsole(ctx context.Context, in, out *os.File, hangUp func()) (*console, error) {
 	c := &console{in: int(in.Fd()), out: out, hangUp: hangUp, color: os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"}
-	c.pastes = &pastes{keys: bufio.NewReader(typedKeys(ctx, in, hangUp))}
+	c.pastes = &pasteFilter{keys: bufio.NewReader(newKeyReader(ctx, in, hangUp))}
 	c.t = term.NewTerminal(struct {
 		io.Reader
 		io.Writer
@@ -167,21 +167,21 @@ func openConsole(ctx context.Context, in, out *os.File, hangUp func()) (*console
 		}
 	}
 	resize()
-	c.prompt()
+	c.updatePrompt()
 	var err error
-	if c.before, err = term.MakeRaw(c.in); err != nil {
+	if c.savedState, err = term.MakeRaw(c.in); err != nil {
 		return nil, err
 	}
 	c.t.SetBracketedPasteMode(true)
-	c.unwind = onResize(resize)
+	c.stopResize = onResize(resize)
 	return c, nil
 }
 
 func (c *console) close() {
-	c.unwind()
+	c.stopResize()
 	c.t.SetBracketedPasteMode(false)
 	_, _ = io.WriteString(c.out, "\r\x1b[K") // no prompt is left behind
-	_ = term.Restore(c.in, c.before)
+	_ = term.Restore(c.in, c.savedState)
 }
 
 func (c *console) lines(context.Context) iter.Seq2[string, error] {
@@ -199,24 +199,24 @@ func (c *console) lines(context.Context) iter.Seq2[string, error] {
 	}
 }
 
-// password has the person type a secret, which is not shown.
-func (c *console) password(prompt string) (parley.Secret, error) {
+// readPassword has the person type a secret, which is not shown.
+func (c *console) readPassword(prompt string) (parley.Secret, error) {
 	text, err := c.t.ReadPassword(prompt)
 	return parley.Secret(text), err
 }
 
-// keys are the input of a terminal. They are read at once, so that Ctrl-C also ends a
+// keyReader are the input of a terminal. They are read at once, so that Ctrl-C also ends a
 // command that waits for its answer.
-type keys struct {
+type keyReader struct {
 	ctx   context.Context
 	typed chan []byte
 	rest  []byte
 }
 
-// typedKeys reads keys until ctx ends. It calls hangUp at Ctrl-C, and when the terminal
+// newKeyReader reads keys until ctx ends. It calls hangUp at Ctrl-C, and when the terminal
 // closes.
-func typedKeys(ctx context.Context, in io.Reader, hangUp func()) *keys {
-	k := &keys{ctx: ctx, typed: make(chan []byte, 1024)}
+func newKeyReader(ctx context.Context, in io.Reader, hangUp func()) *keyReader {
+	k := &keyReader{ctx: ctx, typed: make(chan []byte, 1024)}
 	go func() { // ends with the process if nobody types
 		defer hangUp()
 		for {
@@ -235,7 +235,7 @@ func typedKeys(ctx context.Context, in io.Reader, hangUp func()) *keys {
 	return k
 }
 
-func (k *keys) Read(p []byte) (int, error) {
+func (k *keyReader) Read(p []byte) (int, error) {
 	if len(k.rest) == 0 {
 		select {
 		case k.rest = <-k.typed:
@@ -275,18 +275,18 @@ func (c *console) message(m parley.Message) error {
 	return c.print(text)
 }
 
-func (c *console) identity(user string) {
+func (c *console) setUser(user string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.user = user
-	c.prompt()
+	c.updatePrompt()
 }
 
 func (c *console) open(conversation string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conversation, c.pastes.speaks = conversation, conversation != ""
-	c.prompt()
+	c.conversation, c.pastes.inConversation = conversation, conversation != ""
+	c.updatePrompt()
 	return true
 }
 
@@ -299,27 +299,27 @@ func (c *console) event(e client.Event) {
 	}
 	switch e.Kind {
 	case client.Connected:
-		c.node, c.problem = e.Node, ""
+		c.node, c.lastProblem = e.Node, ""
 	case client.Lost:
 		c.node = ""
 	case client.Retrying: // shown once for each kind of problem
 		text = fmt.Sprint(e.Err)
 		problem, _, _ := strings.Cut(text, ":")
 		text += "; still trying"
-		if problem == c.problem {
+		if problem == c.lastProblem {
 			text = ""
 		}
-		c.problem = problem
+		c.lastProblem = problem
 	}
-	c.prompt()
+	c.updatePrompt()
 	c.mu.Unlock()
 	if text != "" {
 		c.note(text)
 	}
 }
 
-// prompt sets the prompt, such as alice@n1 #ops>. mu must be held after openConsole.
-func (c *console) prompt() {
+// updatePrompt sets the prompt, such as alice@n1 #ops>. mu must be held after openConsole.
+func (c *console) updatePrompt() {
 	node := c.node
 	if node == "" {
 		node = "(no node)"

@@ -12,8 +12,8 @@ import (
 	"github.com/parley-chat/parley/client"
 )
 
-// TestConsoleSaysTroubleOnce: a search for a node fails several times a second.
-func TestConsoleSaysTroubleOnce(t *testing.T) {
+// TestConsoleShowsEachProblemOnce: a search for a node fails several times a second.
+func TestConsoleShowsEachProblemOnce(t *testing.T) {
 	var out bytes.Buffer
 	c := &console{t: term.NewTerminal(struct {
 		io.Reader

@@ -40,7 +40,7 @@ A time is ` + transcript.TimeExamples + `.`,
 			}
 			query.By, query.Limit = q.Login.User, int(limit)
 			return q.RunAsUser(cmd, func(_ context.Context, c *client.Client, _ cli.Session) error {
-				return printMatches(cmd.Context(), q, paged{c, &q.Remote}, query, ids)
+				return printMatches(cmd.Context(), q, perPageTimeout{c, &q.Remote}, query, ids)
 			})
 		},
 	}
@@ -86,14 +86,14 @@ func printStored(q *cli.ClientCmd, m parley.Message, withID bool) error {
 	return cli.PrintMessage(q.Stdout, m, m.To, q.JSON)
 }
 
-// paged is a client for commands that read any number of pages. --timeout counts for each page.
-type paged struct {
+// perPageTimeout is a client for commands that read any number of pages. --timeout counts for each page.
+type perPageTimeout struct {
 	*client.Client
 	remote *cli.Remote
 }
 
 // Get implements [parley.Service].
-func (p paged) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
+func (p perPageTimeout) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 	ctx, cancel := p.remote.WithTimeout(ctx, p.Client)
 	defer cancel()
 	return p.Client.Get(ctx, q)

@@ -54,7 +54,7 @@ and 4 without one.`,
 			m := draft{Send: parley.Send{From: cmp.Or(from, q.Login.User), To: args[0], Body: text}}
 			if hasFile {
 				q.Login.User = cmp.Or(q.Login.User, from) // a file belongs to a user
-				if m.file, m.name, err = openFile(a, file); err != nil {
+				if m.file, m.fileName, err = openFile(a, file); err != nil {
 					return q.ReportJSON(q.JSON, err)
 				}
 				defer m.file.Close()

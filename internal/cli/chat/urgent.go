@@ -29,7 +29,7 @@ func sendUrgent(q *cli.ClientCmd, cmd *cobra.Command, m draft, wait time.Duratio
 		fmt.Fprintf(q.Stderr, "sent to %s, waiting up to %v for a confirmation\n", cli.Escape(to), wait)
 		waiting, cancel := context.WithTimeout(cmd.Context(), wait) // --timeout is only for sending
 		defer cancel()
-		end, err := awaitEnd(waiting, c, user, sent.Message)
+		end, err := awaitResolution(waiting, c, user, sent.Message)
 		confirmed, why := end.Attributes.Kind() == parley.KindConfirm, "the message was taken back"
 		switch out["confirmed"] = confirmed; {
 		case confirmed:
@@ -53,8 +53,8 @@ func warnIfNotificationsOff(ctx context.Context, q *cli.ClientCmd, s parley.Serv
 	}
 }
 
-// awaitEnd returns the first message that confirms an urgent one, or takes it back.
-func awaitEnd(ctx context.Context, s parley.Service, user string, id parley.MessageID) (parley.Message, error) {
+// awaitResolution returns the first message that confirms an urgent one, or takes it back.
+func awaitResolution(ctx context.Context, s parley.Service, user string, id parley.MessageID) (parley.Message, error) {
 	for m, err := range s.Watch(ctx, user, id) {
 		kind := m.Attributes.Kind()
 		if err != nil || m.Attributes.Get(parley.AttrRe) == id.String() && (kind == parley.KindConfirm || kind == parley.KindRedaction) {
@@ -104,7 +104,7 @@ confirmation. 'parley history --ids' shows the IDs.`,
 // lastUnconfirmed returns the newest urgent message of the last day that has no confirmation.
 func lastUnconfirmed(ctx context.Context, s parley.Service, conversation, user string) (parley.Message, error) {
 	confirmed, hint := make(map[string]bool), ""
-	for m, err := range backward(ctx, s, conversation, user) {
+	for m, err := range newestFirst(ctx, s, conversation, user) {
 		if err == nil && time.Since(m.Time) > 24*time.Hour {
 			break
 		}

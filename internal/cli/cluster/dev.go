@@ -19,8 +19,8 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// developer is the dev command. It runs a cluster on this machine.
-type developer struct {
+// devCluster is the dev command. It runs a cluster on this machine.
+type devCluster struct {
 	*cli.App
 	cfg          local.Config
 	startTimeout time.Duration
@@ -32,7 +32,7 @@ type developer struct {
 }
 
 func newDevCmd(a *cli.App) *cobra.Command {
-	d := &developer{App: a}
+	d := &devCluster{App: a}
 	cmd := &cobra.Command{
 		Use:   "dev [-- SERVE-FLAG...]",
 		Short: "Run a whole cluster on this machine",
@@ -69,7 +69,7 @@ Every node gets --config and the flags after --, as in 'parley dev -- --max-user
 	return cmd
 }
 
-func (d *developer) run(ctx context.Context) error {
+func (d *devCluster) run(ctx context.Context) error {
 	if d.cfg.Nodes < 1 || d.cfg.Nodes > 99 {
 		return cli.Usagef("--nodes: %d is out of range: it must be from 1 to 99", d.cfg.Nodes)
 	}
@@ -112,7 +112,7 @@ func (d *developer) run(ctx context.Context) error {
 
 // checkDir returns an error if the directory has a cluster with another number of nodes.
 // More nodes would not belong to the cluster, and fewer could lack a majority.
-func (d *developer) checkDir() error {
+func (d *devCluster) checkDir() error {
 	entries, err := os.ReadDir(d.cfg.Dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -135,7 +135,7 @@ func (d *developer) checkDir() error {
 
 // findIRCPorts chooses the addresses for IRC clients. Other IRC servers often run on the usual
 // ports, so the cluster starts without those that are in use.
-func (d *developer) findIRCPorts(c *local.Cluster) error {
+func (d *devCluster) findIRCPorts(c *local.Cluster) error {
 	taken := map[int]bool{}
 	for i, n := range c.Nodes() {
 		host, _, err := net.SplitHostPort(n.Client)
@@ -162,7 +162,7 @@ func (d *developer) findIRCPorts(c *local.Cluster) error {
 }
 
 // start starts a node and prints its addresses.
-func (d *developer) start(n *local.Node) error {
+func (d *devCluster) start(n *local.Node) error {
 	if err := n.Start("--kill-button"); err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (d *developer) start(n *local.Node) error {
 }
 
 // awaitReady waits until all nodes follow a leader.
-func (d *developer) awaitReady(ctx context.Context, c *local.Cluster) error {
+func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 	ctx, cancel := context.WithTimeout(ctx, d.startTimeout)
 	defer cancel()
 	if err := c.WaitReady(ctx); err != nil {
@@ -214,7 +214,7 @@ func networkAddress() (string, error) {
 
 // supervise reports nodes that have ended and starts them again, until ctx ends. If a node
 // ends soon after its start, the next pause is twice as long.
-func (d *developer) supervise(ctx context.Context, c *local.Cluster) {
+func (d *devCluster) supervise(ctx context.Context, c *local.Cluster) {
 	const soon, maxPause = 10 * time.Second, time.Minute
 	pauses := map[*local.Node]time.Duration{}
 	restart := make(chan *local.Node)
@@ -226,7 +226,7 @@ func (d *developer) supervise(ctx context.Context, c *local.Cluster) {
 				pause = max(pause, min(2*pauses[e.Node], maxPause))
 			}
 			pauses[e.Node] = pause
-			d.report(e, pause)
+			d.reportExit(e, pause)
 			if d.restartAfter > 0 {
 				time.AfterFunc(pause, func() {
 					select {
@@ -245,8 +245,8 @@ func (d *developer) supervise(ctx context.Context, c *local.Cluster) {
 	}
 }
 
-// report prints why a node has ended, and when it will start again.
-func (d *developer) report(e local.Exit, pause time.Duration) {
+// reportExit prints why a node has ended, and when it will start again.
+func (d *devCluster) reportExit(e local.Exit, pause time.Duration) {
 	how, next := "ended", "not starting it again"
 	if e.Err != nil {
 		how = "ended: " + e.Err.Error()
@@ -261,7 +261,7 @@ func (d *developer) report(e local.Exit, pause time.Duration) {
 }
 
 // stop stops all nodes in order.
-func (d *developer) stop(c *local.Cluster) error {
+func (d *devCluster) stop(c *local.Cluster) error {
 	fmt.Fprintln(d.Stderr, "stopping")
 	return c.Stop(context.Background())
 }

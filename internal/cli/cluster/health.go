@@ -44,7 +44,7 @@ With --wait, the command waits until the node is ready, for example after a rest
 func awaitReady(ctx context.Context, addr string, timeout, wait time.Duration) (string, error) {
 	for end := time.Now().Add(wait); ; {
 		once, cancel := context.WithTimeout(ctx, timeout)
-		body, err := askReady(once, addr)
+		body, err := getReadyz(once, addr)
 		cancel()
 		if err == nil || cli.ExitCode(err) == cli.ExitUsage || time.Now().After(end) || !pause.For(ctx, 200*time.Millisecond) {
 			return body, err
@@ -52,9 +52,9 @@ func awaitReady(ctx context.Context, addr string, timeout, wait time.Duration) (
 	}
 }
 
-// askReady gets /readyz from an ops address. It also understands an address to listen on,
+// getReadyz gets /readyz from an ops address. It also understands an address to listen on,
 // such as ":8080".
-func askReady(ctx context.Context, addr string) (string, error) {
+func getReadyz(ctx context.Context, addr string) (string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return "", cli.Usagef("--ops-listen: %w", err)

@@ -90,7 +90,7 @@ func (s *settings) checkMembers() error {
 		if err := certs.CheckName(name); err != nil {
 			return cli.Usagef("--members: %w", err)
 		}
-		if err := dialable(addr); err != nil {
+		if err := checkDialable(addr); err != nil {
 			return cli.Usagef("--members: %s: %w", name, err)
 		}
 		if s.Peers[name] != "" {
@@ -115,11 +115,11 @@ func (s *settings) checkAddresses() error {
 	}
 	if s.Node.ClientAddr == "" {
 		var err error
-		if s.Node.ClientAddr, err = reachableAt(s.ClientListen); err != nil {
+		if s.Node.ClientAddr, err = advertisedAddr(s.ClientListen); err != nil {
 			return cli.Usagef("--client-advertise is missing, and the name of this host is unknown: %w", err)
 		}
 	}
-	if err := dialable(s.Node.ClientAddr); err != nil {
+	if err := checkDialable(s.Node.ClientAddr); err != nil {
 		return cli.Usagef("--client-advertise: %w", err)
 	}
 	for _, origin := range s.WebOrigins {
@@ -145,8 +145,8 @@ func (s *settings) checkProxies() error {
 	return nil
 }
 
-// dialable returns an error if nobody can connect to a host:port.
-func dialable(addr string) error {
+// checkDialable returns an error if nobody can connect to a host:port.
+func checkDialable(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return err
@@ -157,9 +157,9 @@ func dialable(addr string) error {
 	return nil
 }
 
-// reachableAt returns the address at which others can connect to a listener. An address
+// advertisedAddr returns the address at which others can connect to a listener. An address
 // to listen on without a host gets the name of this host.
-func reachableAt(listen string) (string, error) {
+func advertisedAddr(listen string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
 		return "", err

@@ -19,7 +19,7 @@ type settings struct {
 	members             []string // as given
 	trustedProxies      []string // as given
 	logLevel, logFormat string
-	keepTalks           uint64
+	dmHistory           uint64
 }
 
 // flagGroups returns the flags in the groups in which the help text shows them.
@@ -79,14 +79,14 @@ func (s *settings) addLimits(f *pflag.FlagSet) {
 	f.Uint64Var(&l.Users, "max-users", l.Users, "maximum `number` of users; the last quarter needs an invitation")
 	cli.SizeVar(f, &l.BodyBytes, "max-body", l.BodyBytes, "maximum `size` of a message")
 	f.Uint64Var(&l.MailboxMessages, "max-mailbox-messages", l.MailboxMessages, "maximum `number` of unread messages in a mailbox; clients without a login can fill three quarters of it")
-	f.Uint64Var(&s.keepTalks, "dm-history", l.DMHistory, "`number` of messages that two people keep of their talk (0 = none, for fleets of programs)")
+	f.Uint64Var(&s.dmHistory, "dm-history", l.DMHistory, "`number` of messages that two people keep of their talk (0 = none, for fleets of programs)")
 	cli.SizeVar(f, &l.MailBytes, "max-mail", l.MailBytes, "maximum `size` of all messages: half for unread ones, and half for what rooms and talks keep")
 	cli.SizeVar(f, &l.MailboxBytes, "max-mailbox-bytes", l.MailboxBytes, "maximum `size` of all unread messages in a mailbox; clients without a login can fill three quarters of it")
 }
 
 // checkRanges finds numbers that make no sense, and sets the limits that are no flags.
 func (s *settings) checkRanges() error {
-	if s.Node.Limits.DMHistory = s.keepTalks; s.keepTalks == 0 {
+	if s.Node.Limits.DMHistory = s.dmHistory; s.dmHistory == 0 {
 		s.Node.Limits.DMHistory = fsm.NoDMHistory
 	}
 	l := s.Node.Limits
@@ -98,7 +98,7 @@ func (s *settings) checkRanges() error {
 		inRange("max-users", l.Users, 1, 1_000_000_000),
 		inRange("max-body", cli.Size(l.BodyBytes), 1, 1<<20),
 		inRange("max-mailbox-messages", l.MailboxMessages, 1, 1_000_000_000),
-		inRange("dm-history", s.keepTalks, 0, 1_000_000),
+		inRange("dm-history", s.dmHistory, 0, 1_000_000),
 		inRange("max-mail", cli.Size(l.MailBytes), 1, 1<<50),
 		inRange("max-mailbox-bytes", cli.Size(l.MailboxBytes), 1, 1<<50),
 	)

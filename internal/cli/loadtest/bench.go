@@ -53,8 +53,8 @@ const benchExample = `  parley bench --senders 1 --window 1
   parley bench --mode e2e --senders 1 --window 1 --users 1
   parley bench --mode idle --senders 10000 --ops 127.0.0.1:8080`
 
-// benchFlags are the flags of the bench command.
-type benchFlags struct {
+// benchCmd are the flags of the bench command.
+type benchCmd struct {
 	*cli.App
 	cli.Remote
 	cfg           bench.Config
@@ -67,7 +67,7 @@ type benchFlags struct {
 }
 
 func newBenchCmd(a *cli.App) *cobra.Command {
-	b := &benchFlags{App: a}
+	b := &benchCmd{App: a}
 	cmd := &cobra.Command{
 		Use:     "bench",
 		Short:   "Measure how fast a cluster is",
@@ -97,7 +97,7 @@ func newBenchCmd(a *cli.App) *cobra.Command {
 }
 
 // check finds mistakes in the flags.
-func (b *benchFlags) check(given func(flag string) bool) error {
+func (b *benchCmd) check(given func(flag string) bool) error {
 	b.cfg.Mode, b.cfg.Size, b.cfg.Timeout = bench.Mode(b.mode), int(b.size), b.Timeout
 	known := false
 	var modes []string
@@ -141,15 +141,15 @@ func (b *benchFlags) check(given func(flag string) bool) error {
 	return nil
 }
 
-func (b *benchFlags) run(cmd *cobra.Command) (err error) {
+func (b *benchCmd) run(cmd *cobra.Command) (err error) {
 	if err := b.check(func(flag string) bool { return cmd.Flag(flag).Changed }); err != nil {
 		return err
 	}
-	if err := b.connect(); err != nil {
+	if err := b.setDialers(); err != nil {
 		return err
 	}
 	if b.cpuProfile != "" {
-		stop, err := profile(b.cpuProfile)
+		stop, err := startCPUProfile(b.cpuProfile)
 		if err != nil {
 			return err
 		}
@@ -172,8 +172,8 @@ func (b *benchFlags) run(cmd *cobra.Command) (err error) {
 	return err
 }
 
-// connect sets the functions that make connections and ask for memory.
-func (b *benchFlags) connect() error {
+// setDialers sets the functions that make connections and ask for memory.
+func (b *benchCmd) setDialers() error {
 	dial, err := b.dialer(&b.Remote, false)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (b *benchFlags) connect() error {
 
 // dialer returns a function that makes clients. If the flags are wrong, it returns an error
 // at once.
-func (b *benchFlags) dialer(r *cli.Remote, anyNode bool) (bench.Dial, error) {
+func (b *benchCmd) dialer(r *cli.Remote, anyNode bool) (bench.Dial, error) {
 	probe, err := r.Dial(nil)
 	if err != nil {
 		return nil, err
@@ -219,8 +219,8 @@ func (b *benchFlags) dialer(r *cli.Remote, anyNode bool) (bench.Dial, error) {
 	}, nil
 }
 
-// profile starts a CPU profile of this process.
-func profile(file string) (stop func() error, err error) {
+// startCPUProfile starts a CPU profile of this process.
+func startCPUProfile(file string) (stop func() error, err error) {
 	f, err := os.Create(file)
 	if err != nil {
 		return nil, err

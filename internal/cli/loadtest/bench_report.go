@@ -66,7 +66,7 @@ type benchPoint struct {
 // millis returns milliseconds with three decimals.
 func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-func rounded(v float64) float64 { return math.Round(v*10) / 10 }
+func roundToTenth(v float64) float64 { return math.Round(v*10) / 10 }
 
 func latencyJSON(l bench.Latency) benchLatency {
 	return benchLatency{millis(l.P50), millis(l.P90), millis(l.P99), millis(l.P999), millis(l.Max)}
@@ -76,17 +76,17 @@ func partJSON(p *bench.Part) *benchPart {
 	if p == nil {
 		return nil
 	}
-	return &benchPart{Rate: rounded(p.Rate), Latency: latencyJSON(p.Latency)}
+	return &benchPart{Rate: roundToTenth(p.Rate), Latency: latencyJSON(p.Latency)}
 }
 
 // print prints the report.
-func (b *benchFlags) print(r bench.Report) error {
+func (b *benchCmd) print(r bench.Report) error {
 	if !b.json {
 		_, err := io.WriteString(b.Stdout, b.table(r))
 		return err
 	}
 	out := benchJSON{
-		Mode: b.cfg.Mode, Rate: rounded(r.Rate), Latency: latencyJSON(r.Latency), Errors: r.Errors, Behind: r.Behind, Lost: r.Lost,
+		Mode: b.cfg.Mode, Rate: roundToTenth(r.Rate), Latency: latencyJSON(r.Latency), Errors: r.Errors, Behind: r.Behind, Lost: r.Lost,
 		Seconds: millis(r.Elapsed) / 1000, Done: r.Done, Sends: partJSON(r.Sends), Reads: partJSON(r.Reads),
 		Memory: memoryOf(r), Series: []benchPoint{}, Problems: r.Problems, Settings: b.settings(),
 	}
@@ -94,13 +94,13 @@ func (b *benchFlags) print(r bench.Report) error {
 		out.Connections = &benchIdle{r.Opened, r.Stayed}
 	}
 	for _, p := range r.Series {
-		out.Series = append(out.Series, benchPoint{millis(p.T) / 1000, rounded(p.Rate), millis(p.P50), millis(p.P99)})
+		out.Series = append(out.Series, benchPoint{millis(p.T) / 1000, roundToTenth(p.Rate), millis(p.P50), millis(p.P99)})
 	}
 	return cli.PrintJSON(b.Stdout, out)
 }
 
 // settings returns the flags that have an effect in this mode.
-func (b *benchFlags) settings() map[string]any {
+func (b *benchCmd) settings() map[string]any {
 	s := map[string]any{
 		"servers": b.Servers, "tls": b.TLS || b.CA != "",
 		"senders": b.cfg.Senders, "duration": b.cfg.Duration.Seconds(), "version": server.BuildVersion().Version,
@@ -133,16 +133,16 @@ func memoryOf(r bench.Report) []benchMemory {
 }
 
 // table returns the report for people.
-func (b *benchFlags) table(r bench.Report) string {
+func (b *benchCmd) table(r bench.Report) string {
 	var t strings.Builder
 	row := func(name, format string, args ...any) {
 		fmt.Fprintf(&t, "%-10s %s\n", name, fmt.Sprintf(format, args...))
 	}
-	row("mode", "%s", b.what())
+	row("mode", "%s", b.describeLoad())
 	if b.cfg.Mode == bench.Idle {
 		row("stayed", "%d of %d connections", r.Stayed, r.Opened)
 	}
-	row("rate", "%s per second (%s in %.1f s)", thousands(int64(math.Round(r.Rate))), thousands(r.Done), r.Elapsed.Seconds())
+	row("rate", "%s per second (%s in %.1f s)", formatThousands(int64(math.Round(r.Rate))), formatThousands(r.Done), r.Elapsed.Seconds())
 	fmt.Fprintf(&t, "%-10s %10s %10s %10s %10s %10s   ms\n", "", "p50", "p90", "p99", "p99.9", "max")
 	latencyRow := func(name string, l bench.Latency) {
 		fmt.Fprintf(&t, "%-10s %10.3f %10.3f %10.3f %10.3f %10.3f\n", name, millis(l.P50), millis(l.P90), millis(l.P99), millis(l.P999), millis(l.Max))
@@ -152,9 +152,9 @@ func (b *benchFlags) table(r bench.Report) string {
 		latencyRow("  sends", r.Sends.Latency)
 		latencyRow("  reads", r.Reads.Latency)
 	}
-	row("errors", "%s", thousands(r.Errors))
+	row("errors", "%s", formatThousands(r.Errors))
 	if b.cfg.Rate > 0 {
-		row("behind", "%s", thousands(r.Behind))
+		row("behind", "%s", formatThousands(r.Behind))
 	}
 	if r.Lost > 0 {
 		row("lost", "%d connections", r.Lost)
@@ -170,8 +170,8 @@ func (b *benchFlags) table(r bench.Report) string {
 	return t.String()
 }
 
-// what describes the load.
-func (b *benchFlags) what() string {
+// describeLoad describes the load.
+func (b *benchCmd) describeLoad() string {
 	c := b.cfg
 	if c.Mode == bench.Idle {
 		return fmt.Sprintf("idle, %d connections for %v", c.Senders, c.Duration)
@@ -186,8 +186,8 @@ func (b *benchFlags) what() string {
 	return s + ", as fast as possible"
 }
 
-// thousands returns 1,234,567 for 1234567.
-func thousands(n int64) string {
+// formatThousands returns 1,234,567 for 1234567.
+func formatThousands(n int64) string {
 	s := fmt.Sprint(n)
 	for i := len(s) - 3; i > 0; i -= 3 {
 		s = s[:i] + "," + s[i:]
@@ -204,5 +204,5 @@ func progressLine(cfg bench.Config, pt bench.Point) string {
 	case pt.T <= 0:
 		where = "warming up"
 	}
-	return fmt.Sprintf("%-12s %11s/s   p50 %s   p99 %s", where, thousands(int64(math.Round(pt.Rate))), short(pt.P50), short(pt.P99))
+	return fmt.Sprintf("%-12s %11s/s   p50 %s   p99 %s", where, formatThousands(int64(math.Round(pt.Rate))), formatDuration(pt.P50), formatDuration(pt.P99))
 }

@@ -27,7 +27,7 @@ var benchReport = bench.Report{
 
 func TestBenchJSON(t *testing.T) {
 	var out bytes.Buffer
-	b := &benchFlags{App: &cli.App{Stdout: &out}, json: true}
+	b := &benchCmd{App: &cli.App{Stdout: &out}, json: true}
 	b.Servers = []string{"127.0.0.1:3000"}
 	b.cfg = bench.Config{Mode: bench.Send, Senders: 2, Window: 3, Size: 100, Users: 5, Rate: 7, Duration: 2 * time.Second, Warmup: time.Second}
 	if err := b.print(benchReport); err != nil {
@@ -49,7 +49,7 @@ func TestBenchJSON(t *testing.T) {
 }
 
 func TestBenchTable(t *testing.T) {
-	b := &benchFlags{App: &cli.App{}}
+	b := &benchCmd{App: &cli.App{}}
 	b.cfg = bench.Config{Mode: bench.Mixed, Senders: 2, Window: 3, Size: 100, Users: 5, Rate: 7}
 	r := benchReport
 	r.Sends, r.Reads = &bench.Part{Latency: r.Latency}, &bench.Part{}
@@ -87,7 +87,7 @@ func TestBenchProgress(t *testing.T) {
 
 func TestThousands(t *testing.T) {
 	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567"} {
-		if got := thousands(n); got != want {
+		if got := formatThousands(n); got != want {
 			t.Errorf("%d became %s, want %s", n, got, want)
 		}
 	}

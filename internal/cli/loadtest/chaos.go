@@ -53,8 +53,8 @@ const chaosExample = `  parley chaos
   parley chaos --fault mixed --kills 50 --duration 10m --json
   parley chaos --steady --duration 30m --rate 0 --burners 24`
 
-// chaosFlags are the flags of the chaos command.
-type chaosFlags struct {
+// chaosCmd are the flags of the chaos command.
+type chaosCmd struct {
 	*cli.App
 	cli.Remote
 	cfg                chaos.Config
@@ -68,7 +68,7 @@ type chaosFlags struct {
 }
 
 func newChaosCmd(a *cli.App) *cobra.Command {
-	c := &chaosFlags{App: a}
+	c := &chaosCmd{App: a}
 	cmd := &cobra.Command{
 		Use:     "chaos",
 		Short:   "Make nodes fail under load, and check that no message is lost, duplicated or reordered",
@@ -105,7 +105,7 @@ func newChaosCmd(a *cli.App) *cobra.Command {
 }
 
 // check finds mistakes in the flags.
-func (c *chaosFlags) check() (err error) {
+func (c *chaosCmd) check() (err error) {
 	if c.cfg.Faults, err = parseFaults(c.faults); err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (c *chaosFlags) check() (err error) {
 	return nil
 }
 
-func (c *chaosFlags) run(ctx context.Context) (err error) {
+func (c *chaosCmd) run(ctx context.Context) (err error) {
 	if err := c.check(); err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func (c *chaosFlags) run(ctx context.Context) (err error) {
 	report, err := chaos.Run(ctx, c.cfg)
 	view.progress.clear()
 	err = errors.Join(err, deaths())
-	if printErr := c.verdict(report, err); printErr != nil {
+	if printErr := c.printVerdict(report, err); printErr != nil {
 		return printErr
 	}
 	for _, problem := range report.Problems {

@@ -28,8 +28,8 @@ var chaosReport = chaos.Report{
 
 func TestChaosVerdictJSON(t *testing.T) {
 	var out bytes.Buffer
-	c := &chaosFlags{App: &cli.App{Stdout: &out}, json: true}
-	if err := c.verdict(chaosReport, nil); err != nil {
+	c := &chaosCmd{App: &cli.App{Stdout: &out}, json: true}
+	if err := c.printVerdict(chaosReport, nil); err != nil {
 		t.Fatal(err)
 	}
 	want := `{"sent":10,"acknowledged":9,"delivered":9,"edits":0,"lost":0,"duplicated":0,"reordered":0,"phantom":0,"kills":4,"gap_ms":{"p50":20,"p99":48.03,"max":48.03},` +
@@ -39,7 +39,7 @@ func TestChaosVerdictJSON(t *testing.T) {
 		t.Errorf("got  %swant %s", out.String(), want)
 	}
 	out.Reset()
-	if err := c.verdict(chaos.Report{}, nil); err != nil {
+	if err := c.printVerdict(chaos.Report{}, nil); err != nil {
 		t.Fatal(err)
 	}
 	var v map[string]any
@@ -61,8 +61,8 @@ func TestChaosVerdictText(t *testing.T) {
 		{chaosReport, errors.New("did not heal"), "NO VERDICT"},
 	} {
 		var out bytes.Buffer
-		c := &chaosFlags{App: &cli.App{Stdout: &out}}
-		if err := c.verdict(tt.report, tt.err); err != nil {
+		c := &chaosCmd{App: &cli.App{Stdout: &out}}
+		if err := c.printVerdict(tt.report, tt.err); err != nil {
 			t.Fatal(err)
 		}
 		if !strings.HasSuffix(out.String(), tt.want+"\n") || !strings.Contains(out.String(), "p50 48.0 ms, p99 48.0 ms, max 48.0 ms") {

@@ -20,12 +20,12 @@ type chaosView struct {
 
 func (v *chaosView) event(e chaos.Event) {
 	if e.Kind == chaos.EventProgress {
-		v.progress.set(fmt.Sprintf("%s of %s   sent %s   acknowledged %s   delivered %s", clock(e.At), clock(v.duration),
-			thousands(int64(e.Verdict.Sent)), thousands(int64(e.Verdict.Acknowledged)), thousands(int64(e.Verdict.Delivered))))
+		v.progress.set(fmt.Sprintf("%s of %s   sent %s   acknowledged %s   delivered %s", formatElapsed(e.At), formatElapsed(v.duration),
+			formatThousands(int64(e.Verdict.Sent)), formatThousands(int64(e.Verdict.Acknowledged)), formatThousands(int64(e.Verdict.Delivered))))
 		return
 	}
 	v.progress.clear()
-	fmt.Fprintf(v.out, "%s  %s\n", clock(e.At), describeEvent(e))
+	fmt.Fprintf(v.out, "%s  %s\n", formatElapsed(e.At), describeEvent(e))
 }
 
 func describeEvent(e chaos.Event) string {
@@ -38,7 +38,7 @@ func describeEvent(e chaos.Event) string {
 		}
 		return fmt.Sprintf("%s %d: %s, %s", f.Fault, f.Number, cli.Escape(f.Node), role)
 	case chaos.EventGap:
-		return fmt.Sprintf("%s %d: next message acknowledged after %s", f.Fault, f.Number, short(f.Gap))
+		return fmt.Sprintf("%s %d: next message acknowledged after %s", f.Fault, f.Number, formatDuration(f.Gap))
 	case chaos.EventRepair:
 		return fmt.Sprintf("%s %d: %s repaired", f.Fault, f.Number, cli.Escape(f.Node))
 	case chaos.EventDrain:
@@ -47,8 +47,8 @@ func describeEvent(e chaos.Event) string {
 	return cli.Escape(e.Detail)
 }
 
-// clock returns a time since the beginning, such as 1:05.
-func clock(d time.Duration) string {
+// formatElapsed returns a time since the beginning, such as 1:05.
+func formatElapsed(d time.Duration) string {
 	s := int(d / time.Second)
 	return fmt.Sprintf("%d:%02d", s/60, s%60)
 }
@@ -101,8 +101,8 @@ func newChaosVerdict(report chaos.Report) chaosVerdict {
 	return out
 }
 
-// verdict prints the result of a run. err is why there may be no verdict.
-func (c *chaosFlags) verdict(report chaos.Report, err error) error {
+// printVerdict prints the result of a run. err is why there may be no verdict.
+func (c *chaosCmd) printVerdict(report chaos.Report, err error) error {
 	out := newChaosVerdict(report)
 	if c.json {
 		return cli.PrintJSON(c.Stdout, out)
@@ -142,8 +142,8 @@ func (c *chaosFlags) verdict(report chaos.Report, err error) error {
 	return err
 }
 
-// short returns a duration for people.
-func short(d time.Duration) string {
+// formatDuration returns a duration for people.
+func formatDuration(d time.Duration) string {
 	switch {
 	case d < 10*time.Millisecond:
 		return d.Round(100 * time.Microsecond).String()

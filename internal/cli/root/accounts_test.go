@@ -21,7 +21,7 @@ func TestAccounts(t *testing.T) {
 		testscript.Run(t, testscript.Params{
 			Dir: "testdata/accounts", RequireExplicitExec: true, Cmds: scriptCmds(),
 			Setup: func(env *testscript.Env) error {
-				env.Vars = append(env.Vars, patience)
+				env.Vars = append(env.Vars, longTimeoutEnv)
 				env.Setenv("PARLEY_SERVERS", d.servers())
 				env.Setenv("PARLEY_ADMIN_SOCKET", filepath.Join(d.dir, "n1", server.AdminSocketName))
 				env.Setenv("LOGS", d.dir)

@@ -2,8 +2,8 @@ package root
 
 import "github.com/spf13/cobra"
 
-// completeInQuotes adds to cobra's script for bash. That script fails at an open quote, and rooms need quotes.
-func completeInQuotes(root *cobra.Command) {
+// patchBashCompletion adds to cobra's script for bash. That script fails at an open quote, and rooms need quotes.
+func patchBashCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	bash, _, _ := root.Find([]string{"completion", "bash"})
 	bash.PostRun = func(cmd *cobra.Command, _ []string) {

@@ -106,7 +106,7 @@ trap '[ ! -f dev.pid ] || kill $(cat dev.pid) && wait' EXIT
 %[1]s "$@" -- %[2]s > dev.log 2>&1 &
 echo $! > dev.pid
 until grep ^ready dev.log; do kill -0 $! && sleep 0.05 || exit; done
-`, program, calm)
+`, program, slowMachineFlags)
 			if err := os.WriteFile(filepath.Join(dir, "parley"), []byte(shim), 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -119,7 +119,7 @@ until grep ^ready dev.log; do kill -0 $! && sleep 0.05 || exit; done
 			}
 			cmd := exec.Command("bash", "-c", script)
 			cmd.Dir, cmd.SysProcAttr = dir, onlyLoopback()
-			cmd.Env = []string{patience, "HOME=" + dir, "PATH=" + dir + ":" + os.Getenv("PATH")}
+			cmd.Env = []string{longTimeoutEnv, "HOME=" + dir, "PATH=" + dir + ":" + os.Getenv("PATH")}
 			out, err := cmd.CombinedOutput()
 			if errors.Is(err, syscall.EPERM) {
 				t.Skip("this machine cannot make network namespaces")
@@ -160,7 +160,7 @@ func TestThreeMachines(t *testing.T) {
 			t.Fatalf("%v\n%s", err, out)
 		}
 	}
-	const environment = "PARLEY_CONFIG=/etc/parley/parley.toml\nPARLEY_HEARTBEAT_TIMEOUT=3s\n" + patience // the first as step 1 says
+	const environment = "PARLEY_CONFIG=/etc/parley/parley.toml\nPARLEY_HEARTBEAT_TIMEOUT=3s\n" + longTimeoutEnv // the first as step 1 says
 	// on is a script on a host, whose /etc and /var/lib are directories here.
 	on := func(host, script string) *exec.Cmd {
 		script = fmt.Sprintf("cd %s/%s && mount --bind etc /etc && mount --bind lib /var/lib\nexport $(cat /etc/environment)\n%s", dir, host, script)

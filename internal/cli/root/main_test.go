@@ -96,15 +96,15 @@ type devCluster struct {
 // patience is the environment of commands on a busy machine, and calm has flags for nodes. With the
 // defaults, a short wait for a processor costs an election, and a longer one an answer.
 const (
-	patience = "PARLEY_TIMEOUT=1m"
-	calm     = "--heartbeat-timeout 3s --command-timeout 1m"
+	longTimeoutEnv   = "PARLEY_TIMEOUT=1m"
+	slowMachineFlags = "--heartbeat-timeout 3s --command-timeout 1m"
 )
 
 // startDev starts a cluster and waits until it is ready. It is stopped with the test.
 func startDev(t *testing.T, dir string, args ...string) *devCluster {
 	t.Helper()
 	args = append([]string{"dev", "--dir", dir, "--client-port", "0", "--peer-port", "0", "--ops-port", "0", "--irc-port", "0"}, args...)
-	args = append(append(args, "--"), strings.Fields(calm)...)
+	args = append(append(args, "--"), strings.Fields(slowMachineFlags)...)
 	d := &devCluster{t: t, dir: dir, cmd: exec.Command("parley", args...)}
 	d.cmd.Stderr = os.Stderr
 	stdout, err := d.cmd.StdoutPipe()
@@ -174,13 +174,13 @@ func (d *devCluster) dumpLogs() {
 
 func (d *devCluster) servers() string { return strings.Join(d.clients, ",") }
 
-// runs runs parley and returns its output and exit status.
-func runs(t *testing.T, stdin string, args ...string) (stdout, stderr string, status int) {
+// runParley runs parley and returns its output and exit status.
+func runParley(t *testing.T, stdin string, args ...string) (stdout, stderr string, status int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "parley", args...)
-	cmd.Env = append(os.Environ(), patience)
+	cmd.Env = append(os.Environ(), longTimeoutEnv)
 	var out, errs strings.Builder
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &errs
 	err := cmd.Run()
@@ -204,7 +204,7 @@ func TestCluster(t *testing.T) {
 				if err := cleanEnv(env); err != nil {
 					return err
 				}
-				env.Vars = append(env.Vars, patience)
+				env.Vars = append(env.Vars, longTimeoutEnv)
 				env.Setenv("PARLEY_SERVERS", d.servers())
 				env.Setenv("DATA", filepath.Join(d.dir, "n1"))
 				for i, addr := range d.clients {
@@ -231,20 +231,20 @@ func freePorts(env *testscript.Env) error {
 	return nil
 }
 
-// TestDevKeepsEverything stops a cluster and starts it again.
-func TestDevKeepsEverything(t *testing.T) {
+// TestDevKeepsDataAcrossRestarts stops a cluster and starts it again.
+func TestDevKeepsDataAcrossRestarts(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}
 	dir := t.TempDir()
 	d := startDev(t, dir)
-	if out, errs, status := runs(t, "create ann\nsend ann hello\n", "chat", "--servers", d.servers()); status != 0 {
+	if out, errs, status := runParley(t, "create ann\nsend ann hello\n", "chat", "--servers", d.servers()); status != 0 {
 		t.Fatalf("status %d: %s%s", status, out, errs)
 	}
 	d.stop()
 	d = startDev(t, dir)
-	out, errs, status := runs(t, "", "listen", "ann", "--drain", "--json", "--servers", d.servers())
+	out, errs, status := runParley(t, "", "listen", "ann", "--drain", "--json", "--servers", d.servers())
 	if status != 0 || !strings.Contains(out, `"body":"hello"`) {
 		t.Errorf("status %d: %s%s", status, out, errs)
 	}
@@ -287,7 +287,7 @@ func TestDevRestartsDeadNodes(t *testing.T) {
 	}
 	d := startDev(t, t.TempDir(), "--restart-after", "100ms")
 	// Then the cluster has also stored what a new one stores. Without a majority, a leader cannot stop before.
-	if _, errs, status := runs(t, "", "create", "ann", "--servers", d.servers()); status != 0 {
+	if _, errs, status := runParley(t, "", "create", "ann", "--servers", d.servers()); status != 0 {
 		t.Fatal(errs)
 	}
 	if err := exec.Command("kill", "-9", d.pids[1]).Run(); err != nil {
@@ -311,7 +311,7 @@ func TestWithoutQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait.Until(t, "n1 notices that it is alone", func() bool {
-		_, _, status := runs(t, "", "status", "--servers", d.servers())
+		_, _, status := runParley(t, "", "status", "--servers", d.servers())
 		return status == cli.ExitNoAnswer
 	})
 	for _, c := range []struct {
@@ -321,7 +321,7 @@ func TestWithoutQuorum(t *testing.T) {
 		{[]string{"status"}, "no quorum: no leader; 1 of 2 nodes"},
 		{[]string{"create", "ann", "--timeout", "1s"}, "not sent: "},
 	} {
-		_, errs, status := runs(t, "", append(c.args, "--servers", d.servers())...)
+		_, errs, status := runParley(t, "", append(c.args, "--servers", d.servers())...)
 		if status != cli.ExitNoAnswer || !strings.Contains(errs, c.want) {
 			t.Errorf("%v: status %d, %s", c.args, status, errs)
 		}

@@ -42,7 +42,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	completeInQuotes(root)
+	patchBashCompletion(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	var quiet *cli.QuietError
 	if err != nil && !errors.As(err, &quiet) {

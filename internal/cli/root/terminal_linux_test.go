@@ -56,7 +56,7 @@ func onTerminal(t testing.TB, program string, args ...string) *terminal {
 	}
 	defer tty.Close()
 	cmd := exec.Command(program, args...)
-	cmd.Env = append(os.Environ(), "NO_COLOR=1", "TERM=xterm", patience)
+	cmd.Env = append(os.Environ(), "NO_COLOR=1", "TERM=xterm", longTimeoutEnv)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = tty, tty, tty
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
@@ -268,7 +268,7 @@ func TestTerminalScript(t *testing.T) {
 		p.send("\x1b[200~" + strings.Repeat(keys(ts, args[1]), times) + "\x1b[201~") // bracketed paste
 	}
 	testscript.Run(t, testscript.Params{Files: []string{"testdata/terminal.txtar"}, RequireExplicitExec: true, Cmds: cmds, Setup: func(env *testscript.Env) error {
-		env.Values["t"], env.Vars = env.T(), append(env.Vars, patience, "PARLEY_SERVERS="+servers)
+		env.Values["t"], env.Vars = env.T(), append(env.Vars, longTimeoutEnv, "PARLEY_SERVERS="+servers)
 		return os.WriteFile(filepath.Join(env.WorkDir, "long.log"), bytes.Repeat([]byte("disk full\n"), 17_000), 0o600)
 	}})
 }

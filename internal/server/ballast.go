@@ -13,37 +13,37 @@ import (
 // deletes it. Then there is space for the newest log entries and for the first checkpoints, and the
 // node can start. The next start with enough space makes a new one.
 const (
-	spareFile  = "spare"
-	spareBytes = 64 << 20
+	ballastFile  = "spare"
+	ballastBytes = 64 << 20
 )
 
-// keepSpare deletes the spare file if the disk is full, and makes one if there is space.
-func (v *server) keepSpare() {
-	dir := v.s.Node.Dir
+// manageBallast deletes the spare file if the disk is full, and makes one if there is space.
+func (v *server) manageBallast() {
+	dir := v.settings.Node.Dir
 	free, size, err := disk.Space(dir)
 	if err != nil { // the directory is new, or this system does not tell
 		return
 	}
-	path := filepath.Join(dir, spareFile)
+	path := filepath.Join(dir, ballastFile)
 	_, missing := os.Stat(path)
 	switch {
-	case missing == nil && free < spareBytes:
+	case missing == nil && free < ballastBytes:
 		v.log.Warn("the disk is full, deleting the spare file to have space for the start: make space now", "free", free, "file", path)
 		err = os.Remove(path)
-	case errors.Is(missing, os.ErrNotExist) && free > node.Reserve(size)+spareBytes:
-		err = makeSpare(path)
+	case errors.Is(missing, os.ErrNotExist) && free > node.Reserve(size)+ballastBytes:
+		err = createBallast(path)
 	}
 	if err != nil {
 		v.log.Warn("cannot change the spare file", "file", path, "error", err)
 	}
 }
 
-func makeSpare(path string) error {
+func createBallast(path string) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(disk.Allocate(f, spareBytes), f.Close()); err != nil {
+	if err := errors.Join(disk.Allocate(f, ballastBytes), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
 	return nil

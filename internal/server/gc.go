@@ -11,9 +11,9 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// limitGarbage collects garbage more often while the node uses much of its memory limit, until ctx ends. Go
+// tuneGC collects garbage more often while the node uses much of its memory limit, until ctx ends. Go
 // lets the heap grow to twice of what is used. The container needs that memory for files and connections.
-func limitGarbage(ctx context.Context) {
+func tuneGC(ctx context.Context) {
 	limit := debug.SetMemoryLimit(-1)
 	if limit == math.MaxInt64 || os.Getenv("GOGC") != "" {
 		return
