@@ -57,7 +57,7 @@ groups:
           summary: The clock of the node at {{ $labels.instance }} is wrong by {{ $value | humanizeDuration }}.
           runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#clock-wrong
       - alert: ParleyCertificateEnds
-        expr: parley_certificate_end_seconds - time() < 21 * 86400
+        expr: parley_certificate_expiry_seconds - time() < 21 * 86400
         labels: {severity: warning}
         annotations:
           summary: The certificate of the {{ $labels.listener }} listener at {{ $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}.

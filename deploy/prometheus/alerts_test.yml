@@ -16,7 +16,7 @@ tests:
       - {series: 'parley_node_flush_seconds_sum{instance="n1"}', values: 0+1x200}
       - {series: 'parley_node_flush_seconds_count{instance="n1"}', values: 0+600x200}
       - {series: 'parley_node_clock_difference_seconds{instance="n1"}', values: -0.01x200}
-      - {series: 'parley_certificate_end_seconds{instance="n1"}', values: 31536000x200}
+      - {series: 'parley_certificate_expiry_seconds{instance="n1"}', values: 31536000x200}
       - {series: 'parley_backup_time_seconds{instance="n1"}', values: 0x200}
       - {series: 'parley_connections_refused_total{instance="n1"}', values: 5x200}
     promql_expr_test:
@@ -42,8 +42,8 @@ tests:
   - name: certificates end
     interval: 1m
     input_series:
-      - {series: 'parley_certificate_end_seconds{instance="n1", listener="client"}', values: 60x5}
-      - {series: 'parley_certificate_end_seconds{instance="n1", listener="peer"}', values: 86520x5}
+      - {series: 'parley_certificate_expiry_seconds{instance="n1", listener="client"}', values: 60x5}
+      - {series: 'parley_certificate_expiry_seconds{instance="n1", listener="peer"}', values: 86520x5}
     alert_rule_test:
       - alertname: ParleyCertificateEnds
         eval_time: 2m

@@ -6,7 +6,8 @@ package cli
 
 import "io"
 
-// App has the command line and the standard streams, for every command.
+// App holds the command-line arguments and the standard streams. Commands use it instead of package
+// os, so that tests can run them in-process.
 type App struct {
 	Args           []string
 	Stdin          io.Reader

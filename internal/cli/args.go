@@ -10,8 +10,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// DidYouMean returns the known words that are similar to a misspelled one, as the end of
-// an error.
+// DidYouMean returns a suffix for an error message, such as "; did you mean send?", that suggests
+// the known words close to a misspelled one. It returns "" if none is close.
 func DidYouMean(word string, known []string) string {
 	c := cobra.Command{SuggestionsMinimumDistance: 2}
 	for _, k := range known {
@@ -28,10 +28,11 @@ func DidYouMean(word string, known []string) string {
 	return "; did you mean " + strings.Join(similar, " or ") + "?"
 }
 
-// ShowHelp is what a command does that only has subcommands.
+// ShowHelp is the RunE function of a command that only groups subcommands.
 func ShowHelp(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
-// OnlySubcommands refuses arguments that are no subcommand.
+// OnlySubcommands is the Args function of a command that only groups subcommands. It reports any
+// argument as an unknown command, with suggestions.
 func OnlySubcommands(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -43,40 +44,49 @@ func OnlySubcommands(cmd *cobra.Command, args []string) error {
 	return Usagef("there is no command %q%s", args[0], DidYouMean(args[0], known))
 }
 
-// FlagError returns the error for a wrong flag. After a misspelled command, all its flags are unknown, so
-// the error names the command.
+// FlagError turns an error from flag parsing into a usage error. If a subcommand is misspelled, all
+// its flags look unknown, so the error then names the subcommand instead of the flag.
 func (a *App) FlagError(cmd *cobra.Command, err error) error {
 	_, rest, _ := cmd.Root().Find(a.Args)
 	words := positionalArgs(cmd, rest)
 	if !cmd.HasSubCommands() || len(words) == 0 || cmd.ValidateArgs(words) == nil {
 		return &usageError{err}
 	}
-	if sub, _, _ := cmd.Find(words[:1]); sub != cmd { // the command is right, and the flag is too early
+	if sub, _, _ := cmd.Find(words[:1]); sub != cmd { // the subcommand exists, but the flag precedes it
 		return &usageError{err}
 	}
 	return OnlySubcommands(cmd, words)
 }
 
-// positionalArgs returns the arguments that are neither flags nor their values. A flag has a value, unless
-// the command or a subcommand knows it without one.
+// positionalArgs returns args without flags and their values. It assumes that a flag takes a value
+// unless cmd or one of its subcommands defines it as a boolean.
 func positionalArgs(cmd *cobra.Command, args []string) []string {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.ParseErrorsAllowlist.UnknownFlags, flags.Usage = true, func() {}
-	for todo := []*cobra.Command{cmd}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
-		todo[0].Flags().VisitAll(func(f *pflag.Flag) {
-			if f.NoOptDefVal != "" && flags.Lookup(f.Name) == nil {
-				flags.Bool(f.Name, false, "")
-			}
-		})
-	}
-	_ = flags.Parse(args) // the arguments before a mistake are enough
+	flags.ParseErrorsAllowlist.UnknownFlags = true
+	flags.Usage = func() {}
+	addBoolFlags(flags, cmd)
+	_ = flags.Parse(args) // on an error, the arguments parsed so far are enough
 	return flags.Args()
 }
 
-// RoomArg names an argument. A shell takes an unquoted # for a comment.
+// addBoolFlags defines in flags each flag of cmd and its subcommands that needs no value.
+func addBoolFlags(flags *pflag.FlagSet, cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.NoOptDefVal != "" && flags.Lookup(f.Name) == nil {
+			flags.Bool(f.Name, false, "")
+		}
+	})
+	for _, sub := range cmd.Commands() {
+		addBoolFlags(flags, sub)
+	}
+}
+
+// RoomArg describes a room argument in usage errors. It reminds users of the quotes, because a
+// shell treats an unquoted # as the start of a comment.
 const RoomArg = "the room ('#ops' in quotes)"
 
-// ExactArgs requires an argument for each name, and allows no more.
+// ExactArgs requires exactly one non-empty argument for each name. The names describe the arguments
+// in usage errors.
 func ExactArgs(names ...string) cobra.PositionalArgs {
 	return cobra.MatchAll(MinArgs(names...), MaxArgs(len(names)))
 }
@@ -91,8 +101,9 @@ func MaxArgs(n int) cobra.PositionalArgs {
 	}
 }
 
-// MinArgs requires an argument for each name, and allows more. Other than cobra.MinimumNArgs, its
-// error names the missing one. An empty one is mostly a variable that is not set.
+// MinArgs requires one argument for each name, and allows more. Unlike cobra.MinimumNArgs, it says
+// which argument is missing. It also rejects empty ones, which usually come from an unset shell
+// variable.
 func MinArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		for i, name := range names {
@@ -107,7 +118,8 @@ func MinArgs(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// NewGrantCmd returns a command that calls grant with a room, a member and the new role.
+// NewGrantCmd returns the command "grant ROOM USER [ROLE]", which both 'parley room' and 'parley
+// admin room' have. It parses the arguments and passes them to grant.
 func NewGrantCmd(grant func(cmd *cobra.Command, room, user string, role parley.RoomRole) error) *cobra.Command {
 	return &cobra.Command{
 		Use:   "grant ROOM USER [member|moderator|owner]",
@@ -122,7 +134,7 @@ func NewGrantCmd(grant func(cmd *cobra.Command, room, user string, role parley.R
 				"member": parley.RoomMember, "moderator": parley.RoomModerator, "owner": parley.RoomOwner,
 			}[name]
 			if !ok {
-				return Usagef("%s: %q is no role: use member, moderator or owner", cmd.CommandPath(), name)
+				return Usagef("%s: %q is not a role: use member, moderator or owner", cmd.CommandPath(), name)
 			}
 			return grant(cmd, args[0], args[1], role)
 		},

@@ -10,19 +10,28 @@ import (
 	"github.com/parley-chat/parley/client"
 )
 
-// ClientCmd has the flags and the output of a one-shot command.
+// ClientFunc is the body of a one-shot command.
+type ClientFunc func(context.Context, *client.Client, Session) error
+
+// UserFunc is a [ClientFunc] that also gets the name of the user who is logged in.
+type UserFunc func(ctx context.Context, user string, c *client.Client, s Session) error
+
+// ClientCmd is the common part of one-shot commands, such as 'parley send', which connect to a
+// cluster, print a result and exit.
 type ClientCmd struct {
 	*App
 	Remote
-	JSON bool
+	JSON bool // --json
 }
 
+// AddFlags defines the connection flags and --json on cmd.
 func (q *ClientCmd) AddFlags(cmd *cobra.Command) {
 	q.Remote.AddFlags(cmd, TimeoutUsage)
 	cmd.Flags().BoolVar(&q.JSON, "json", false, "print one JSON object")
 }
 
-// PrintResult returns err if it is not nil. Otherwise, it prints the answer: obj with --json, or the line.
+// PrintResult prints the result of a command: obj with --json, otherwise a formatted line. If err
+// is not nil, it prints nothing and returns err.
 func (q *ClientCmd) PrintResult(err error, obj any, format string, args ...any) error {
 	if err != nil {
 		return err
@@ -34,12 +43,14 @@ func (q *ClientCmd) PrintResult(err error, obj any, format string, args ...any) 
 	return err
 }
 
-// Run runs f against the cluster. With --json, it also prints a failure as JSON.
-func (q *ClientCmd) Run(cmd *cobra.Command, change func(*client.Config), f func(context.Context, *client.Client, Session) error) error {
+// Run calls f with a client, a session, and a context that is limited by --timeout. If change is
+// not nil, it can adjust the client's configuration first. With --json, an error is also printed as
+// JSON.
+func (q *ClientCmd) Run(cmd *cobra.Command, change func(*client.Config), f ClientFunc) error {
 	return q.ReportJSON(q.JSON, q.withClient(cmd.Context(), change, f))
 }
 
-// RequireUser returns an error if the command line names no user.
+// RequireUser returns a usage error if neither --user nor a token is given.
 func (q *ClientCmd) RequireUser() error {
 	token, err := ReadSecret(q.Login.TokenFile, TokenEnv)
 	if err == nil && token == "" && q.Login.User == "" {
@@ -48,15 +59,16 @@ func (q *ClientCmd) RequireUser() error {
 	return err
 }
 
-// RunAsUser is ask for what only users can do.
-func (q *ClientCmd) RunAsUser(cmd *cobra.Command, f func(context.Context, *client.Client, Session) error) error {
+// RunAsUser is like [ClientCmd.Run], for commands that an anonymous client cannot use.
+func (q *ClientCmd) RunAsUser(cmd *cobra.Command, f ClientFunc) error {
 	if err := q.RequireUser(); err != nil {
 		return err
 	}
 	return q.Run(cmd, nil, f)
 }
 
-// userCredentials returns the login of the user whose tokens the command is about.
+// userCredentials returns the credentials to log in with, and always sets their User: without
+// --user, it takes the name from the token.
 func (q *ClientCmd) userCredentials() (*parley.Credentials, error) {
 	who, err := q.Credentials()
 	if err != nil {
@@ -71,12 +83,15 @@ func (q *ClientCmd) userCredentials() (*parley.Credentials, error) {
 	return who, err
 }
 
-// RunWithUserName runs f with a login of that user.
-func (q *ClientCmd) RunWithUserName(cmd *cobra.Command, f func(ctx context.Context, user string, c *client.Client, s Session) error) error {
+// RunWithUserName is like [ClientCmd.RunAsUser], and also passes the user's name to f, even if only
+// a token was given.
+func (q *ClientCmd) RunWithUserName(cmd *cobra.Command, f UserFunc) error {
 	who, err := q.userCredentials()
 	if err != nil {
 		return err
 	}
-	return q.Run(cmd, func(c *client.Config) { c.Credentials = client.Static(*who) },
-		func(ctx context.Context, c *client.Client, s Session) error { return f(ctx, who.User, c, s) })
+	logIn := func(cfg *client.Config) { cfg.Credentials = client.Static(*who) }
+	return q.Run(cmd, logIn, func(ctx context.Context, c *client.Client, s Session) error {
+		return f(ctx, who.User, c, s)
+	})
 }

@@ -13,11 +13,12 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// completeTimeout is how long a person waits after Tab if the cluster does not answer.
+// completeTimeout limits how long tab completion waits for the cluster.
 const completeTimeout = 3 * time.Second
 
-// CompleteNames returns names that begin with a prefix, in any case. kinds has USER, ROOM or both, as in a
-// help text. A room is found without its #, too. Without an answer, there are no names.
+// CompleteNames returns the names that start with prefix, ignoring case. The string kinds contains
+// "USER", "ROOM" or both, as in a usage line. Rooms are those visible to the user by, and match
+// with or without their '#'. Errors are ignored.
 func CompleteNames(ctx context.Context, s parley.Service, by, kinds, prefix string) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, completeTimeout)
 	defer cancel()
@@ -40,12 +41,14 @@ func (r *Remote) addCompletion(cmd *cobra.Command) {
 		}
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	_ = cmd.RegisterFlagCompletionFunc("user", func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	completeUser := func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		return r.completeName(cmd, "USER", prefix), cobra.ShellCompDirectiveNoFileComp
-	})
+	}
+	_ = cmd.RegisterFlagCompletionFunc("user", completeUser)
 }
 
-// shellSyntax finds what could mean something to a shell. Strangers choose names, so such a name is not offered.
+// shellSyntax matches characters that may be special to a shell. An attacker can choose user and
+// room names, so names with such characters are never offered for completion.
 var shellSyntax = regexp.MustCompile(`[^\pL\pM\pN#._-]`)
 
 func (r *Remote) completeName(cmd *cobra.Command, kinds, prefix string) []string {
@@ -59,7 +62,8 @@ func (r *Remote) completeName(cmd *cobra.Command, kinds, prefix string) []string
 	defer c.Close()
 	prefix = strings.TrimLeft(prefix, `'"`)
 	names := slices.DeleteFunc(CompleteNames(cmd.Context(), c, r.Login.User, kinds, prefix), shellSyntax.MatchString)
-	for i, n := range names { // shells drop what begins in another case
+	// Shells discard candidates that differ in case from what was typed, so keep the typed case.
+	for i, n := range names {
 		if typed := prefix + n[min(len(prefix), len(n)):]; name.Same(typed, n) {
 			names[i] = typed
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// LoadSettings gives the flags that are not on the command line their values from
-// the environment or, failing that, from the config file.
+// LoadSettings sets each flag that was not given on the command line from the environment or,
+// failing that, from the config file.
 func LoadSettings(cmd *cobra.Command) error {
 	warnMisspelledEnv(cmd)
 	if err := loadEnv(cmd); err != nil {
@@ -27,14 +27,14 @@ func LoadSettings(cmd *cobra.Command) error {
 	return loadFile(cmd, file.Value.String())
 }
 
-// EnvName is the variable for a flag: --max-conns is PARLEY_MAX_CONNS.
+// EnvName returns the environment variable for a flag: PARLEY_MAX_CONNS for --max-conns.
 func EnvName(flag string) string {
 	return "PARLEY_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// getenv returns the value of a variable, "" if there is none. Kubernetes sets
-// variables such as PARLEY_CLIENT_PORT=tcp://10.0.0.1:3000 for a service called
-// parley-client. They are not for flags.
+// getenv is like os.Getenv, but ignores the variables that Kubernetes injects for services, such as
+// PARLEY_CLIENT_PORT=tcp://10.0.0.1:3000 for a service called parley-client. Their names can
+// collide with those for our flags.
 func getenv(name string) string {
 	value := os.Getenv(name)
 	if strings.HasPrefix(value, "tcp://") {
@@ -43,11 +43,13 @@ func getenv(name string) string {
 	return value
 }
 
-// CommandLineOnly is the annotation of a flag whose name means something else in other commands.
+// CommandLineOnly is an annotation for a flag whose name means something else in other commands.
+// Such a flag is not set from the environment or from the top level of the config file.
 const CommandLineOnly = "only-typed"
 
-// isShadowedFlag returns whether another flag has this name, such as --members of 'parley serve'. Then
-// the environment and the first part of the config file are for that one.
+// isShadowedFlag reports whether f shares its name with a flag that means something else, as
+// --members of 'parley bench' does with that of 'parley serve'. The environment and the top level
+// of the config file then apply only to the other flag.
 func isShadowedFlag(cmd *cobra.Command, f *pflag.Flag) bool {
 	if _, ok := f.Annotations[CommandLineOnly]; ok {
 		return true
@@ -65,7 +67,8 @@ func loadEnv(cmd *cobra.Command) error {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		name := EnvName(f.Name)
 		value := getenv(name)
-		if f.Changed || f.Name == "help" || value == "" || isShadowedFlag(cmd, f) { // "" comes from ${VARIABLE:-} in a compose file
+		// An empty variable counts as unset, because ${VARIABLE:-} in a compose file yields one.
+		if f.Changed || f.Name == "help" || value == "" || isShadowedFlag(cmd, f) {
 			return
 		}
 		if err := cmd.Flags().Set(f.Name, value); err != nil {
@@ -78,7 +81,7 @@ func loadEnv(cmd *cobra.Command) error {
 	return nil
 }
 
-// warnMisspelledEnv warns of variables that are nearly, but not quite, the name of a flag.
+// warnMisspelledEnv warns about PARLEY_ variables that look like a typo of a known one.
 func warnMisspelledEnv(cmd *cobra.Command) {
 	known := []string{PasswordEnv, NewPasswordEnv, TokenEnv, InviteEnv}
 	for _, flag := range slices.Sorted(maps.Keys(FlagNames(cmd.Root()))) {
@@ -129,7 +132,8 @@ func loadFile(cmd *cobra.Command, path string) error {
 	return nil
 }
 
-// topCommand returns cmd, or the command of which cmd is a subcommand.
+// topCommand returns the ancestor of cmd that is a direct child of the root, which may be cmd
+// itself.
 func topCommand(cmd *cobra.Command) *cobra.Command {
 	for cmd.HasParent() && cmd.Parent().HasParent() {
 		cmd = cmd.Parent()
@@ -137,7 +141,7 @@ func topCommand(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// CheckConfigKeys returns an error for a key that is no flag of any command.
+// CheckConfigKeys returns an error if a parsed config file names an unknown flag or command.
 func CheckConfigKeys(root *cobra.Command, file map[string]any) error {
 	all := map[string]bool{}
 	of := map[string]map[string]bool{}

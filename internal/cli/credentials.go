@@ -11,8 +11,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Environment variables with secrets. Secrets are never arguments, because every user of
-// the machine can list the arguments of processes.
+// Environment variables for secrets. Secrets are never passed as arguments, because every user of
+// the machine can see the arguments of a process.
 const (
 	PasswordEnv    = "PARLEY_PASSWORD"
 	NewPasswordEnv = "PARLEY_NEW_PASSWORD"
@@ -20,16 +20,16 @@ const (
 	InviteEnv      = "PARLEY_INVITE"
 )
 
-// LoginFlags has the flags for logins.
+// LoginFlags holds the flags that say as whom a command logs in.
 type LoginFlags struct {
 	User         string
 	PasswordFile string
 	TokenFile    string
 
-	// Prompt lets a person type a secret. It is nil without a terminal.
+	// Prompt reads a secret from the terminal without echo. It is nil if there is no terminal.
 	Prompt func(prompt string) (parley.Secret, error)
 
-	resolved *parley.Credentials // nil: no login
+	resolved *parley.Credentials // set by Remote.Credentials; nil for an anonymous client
 }
 
 func (l *LoginFlags) addFlags(cmd *cobra.Command) {
@@ -40,8 +40,8 @@ func (l *LoginFlags) addFlags(cmd *cobra.Command) {
 	cmd.PreRun = func(cmd *cobra.Command, _ []string) { l.Prompt = SecretPrompt(cmd.InOrStdin(), cmd.ErrOrStderr()) }
 }
 
-// Credentials returns what to log in with, or nil for no login. It asks for a password
-// on a terminal if the user has one.
+// Credentials returns the credentials from the flags and the environment, or nil for an anonymous
+// client. On a terminal, it prompts for a missing password if the account needs one.
 func (r *Remote) Credentials() (*parley.Credentials, error) {
 	l := &r.Login
 	token, err := ReadSecret(l.TokenFile, TokenEnv)
@@ -59,7 +59,8 @@ func (r *Remote) Credentials() (*parley.Credentials, error) {
 	return l.resolved, err
 }
 
-// AddHint adds how to log in to an error that says that a login is missing.
+// AddHint appends instructions for logging in to an authentication error. It returns other errors
+// unchanged.
 func (l *LoginFlags) AddHint(err error) error {
 	switch {
 	case parley.CodeOf(err) != parley.CodeUnauthenticated:
@@ -72,8 +73,8 @@ func (l *LoginFlags) AddHint(err error) error {
 	return err
 }
 
-// Password returns the password of a user from the file, the environment or the person
-// at the terminal.
+// Password returns a user's password from --password-file, PARLEY_PASSWORD or a prompt. The first
+// two are skipped if --user names somebody else.
 func (l *LoginFlags) Password(user string) (Password parley.Secret, err error) {
 	if l.User == "" || l.User == user {
 		Password, err = ReadSecret(l.PasswordFile, PasswordEnv)
@@ -84,8 +85,8 @@ func (l *LoginFlags) Password(user string) (Password parley.Secret, err error) {
 	return Password, err
 }
 
-// NewPassword returns a new password from the file, the environment, or the person at
-// the terminal, who types it twice. It is "" if there is none.
+// NewPassword returns a new password from a file, from the environment variable env, or from a
+// prompt that asks twice. It returns "" if none is given.
 func (l *LoginFlags) NewPassword(prompt, file, env string) (parley.Secret, error) {
 	password, err := ReadSecret(file, env)
 	if err != nil || password != "" || l.Prompt == nil {
@@ -101,7 +102,7 @@ func (l *LoginFlags) NewPassword(prompt, file, env string) (parley.Secret, error
 	return password, err
 }
 
-// ReadSecret reads a secret from a file, or without a file from the environment.
+// ReadSecret reads a secret from a file or, if file is "", from the environment variable env.
 func ReadSecret(file, env string) (parley.Secret, error) {
 	if file == "" {
 		return parley.Secret(os.Getenv(env)), nil

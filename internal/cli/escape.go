@@ -6,12 +6,13 @@ import (
 	"io"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 	"unicode/utf8"
 )
 
-// Escape makes foreign text safe to print on one line of a terminal. It escapes control
-// characters, characters that hide or change the direction of text, and more than maxMarks marks
-// on one letter.
+// Escape makes untrusted text safe to print on one line of a terminal. It writes Go-style escapes
+// for invalid UTF-8, for the characters that [IsUnsafe] reports, and for combining marks beyond the
+// first maxMarks on a letter.
 func Escape(s string) string {
 	if utf8.ValidString(s) && !strings.ContainsFunc(s, newUnsafeDetector()) {
 		return s
@@ -43,7 +44,7 @@ func Escape(s string) string {
 	return b.String()
 }
 
-// EscapeKeepTabs is visible for a line of a log or a program, in which tabs stay.
+// EscapeKeepTabs is like [Escape] but preserves tabs, which pasted logs and source code contain.
 func EscapeKeepTabs(line string) string {
 	parts := strings.Split(line, "\t")
 	for i := range parts {
@@ -52,8 +53,8 @@ func EscapeKeepTabs(line string) string {
 	return strings.Join(parts, "\t")
 }
 
-// EscapeLines is visible for a text that may have several lines. All but the first are indented, so that
-// none can pass for a message of somebody else.
+// EscapeLines is like [EscapeKeepTabs] but preserves line breaks. It indents continuation lines, so
+// that a sender cannot forge a line that looks like somebody else's message.
 func EscapeLines(text string) string {
 	lines := strings.Split(strings.ReplaceAll(strings.TrimRight(text, "\r\n"), "\r\n", "\n"), "\n")
 	for i := range lines {
@@ -62,33 +63,41 @@ func EscapeLines(text string) string {
 	return strings.Join(lines, "\n  | ")
 }
 
-// maxMarks is how many marks one letter can have. No language needs more, and thousands could stop a
-// terminal.
+// maxMarks limits the combining marks on one letter. No language needs more, and thousands of them
+// ("Zalgo text") can hang a terminal.
 const maxMarks = 10
 
-// newUnsafeDetector returns a function that reports for each character of a text, in their order, whether
-// it must not reach a terminal.
+// newUnsafeDetector returns a function that reports whether a rune must be escaped. The function
+// counts consecutive combining marks, so it must see the runes of one text in order.
 func newUnsafeDetector() func(rune) bool {
 	marks := 0
 	return func(r rune) bool {
-		if marks++; !unicode.In(r, unicode.M, unicode.Other_Grapheme_Extend, unicode.Join_Control) && (r < 0x1f3fb || r > 0x1f3ff) { // skin colours
+		if isCombining(r) {
+			marks++
+		} else {
 			marks = 0
 		}
 		return marks > maxMarks || IsUnsafe(r)
 	}
 }
 
-// IsUnsafe reports whether a character must not reach a terminal. U+200C and U+200D are
-// allowed, because scripts and emoji need them.
+// isCombining reports whether r attaches to the character before it.
+func isCombining(r rune) bool {
+	isSkinTone := r >= 0x1f3fb && r <= 0x1f3ff
+	return isSkinTone || unicode.In(r, unicode.M, unicode.Other_Grapheme_Extend, unicode.Join_Control)
+}
+
+// IsUnsafe reports whether r could control a terminal, hide text or change its direction. The
+// zero-width joiner and non-joiner are allowed, because emoji and some writing systems need them.
 func IsUnsafe(r rune) bool {
 	switch {
 	case unicode.IsControl(r), unicode.Is(unicode.Zl, r), unicode.Is(unicode.Zp, r):
 		return true
 	case unicode.Is(unicode.Bidi_Control, r):
 		return true
-	case r == 0x200b, r == 0xfeff, r >= 0x2060 && r <= 0x206f, r >= 0xfff9 && r <= 0xfffb:
+	case r == 0x200b, r == 0xfeff, r >= 0x2060 && r <= 0x206f, r >= 0xfff9 && r <= 0xfffb: // invisible formatting
 		return true
-	case r == 0xe0001: // a tag; the other tags make flags
+	case r == 0xe0001: // LANGUAGE TAG; the other tag characters are needed for flag emoji
 		return true
 	}
 	return false
@@ -104,8 +113,8 @@ func PrintJSON(w io.Writer, v any) error {
 	return err
 }
 
-// JSONWriter writes JSON with unsafe characters escaped. Each Write must have whole
-// lines.
+// JSONWriter copies JSON to W, and replaces characters that are unsafe for terminals by \u escapes.
+// Each Write must consist of whole lines.
 type JSONWriter struct{ W io.Writer }
 
 func (j JSONWriter) Write(raw []byte) (int, error) {
@@ -113,10 +122,10 @@ func (j JSONWriter) Write(raw []byte) (int, error) {
 	unsafe := newUnsafeDetector()
 	for _, r := range string(raw) {
 		switch {
-		case !unsafe(r) || r == '\n': // only between objects
+		case !unsafe(r) || r == '\n': // a raw newline can only separate objects
 			b.WriteRune(r)
 		case r > 0xffff:
-			hi, lo := surrogates(r)
+			hi, lo := utf16.EncodeRune(r)
 			fmt.Fprintf(&b, `\u%04x\u%04x`, hi, lo)
 		default:
 			fmt.Fprintf(&b, `\u%04x`, r)
@@ -126,9 +135,4 @@ func (j JSONWriter) Write(raw []byte) (int, error) {
 		return 0, err
 	}
 	return len(raw), nil
-}
-
-func surrogates(r rune) (hi, lo rune) {
-	r -= 0x10000
-	return 0xd800 + r>>10, 0xdc00 + r&0x3ff
 }

@@ -12,7 +12,7 @@ import (
 // Exit statuses. docs/operations.md lists them too.
 const (
 	ExitDone        = 0
-	ExitRefused     = 1   // the cluster refused, or this machine failed
+	ExitRefused     = 1   // the cluster refused the command, or a local error occurred
 	ExitUsage       = 2   // the command line, environment or config file is wrong
 	ExitNoAnswer    = 3   // no quorum, or no node reachable
 	ExitUnconfirmed = 4   // an urgent message was sent, but nobody has confirmed it in time
@@ -25,14 +25,18 @@ type usageError struct{ err error }
 func (e *usageError) Error() string { return e.err.Error() }
 func (e *usageError) Unwrap() error { return e.err }
 
+// Usagef formats an error about the command line, the environment or the config file. Such an
+// error causes the exit status [ExitUsage].
 func Usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
 
-// QuietError sets the exit status of a command that has already printed its error.
+// QuietError sets the exit status without printing anything, for a command that has already
+// reported its failure.
 type QuietError struct{ Code int }
 
 func (e *QuietError) Error() string { return fmt.Sprintf("exit status %d", e.Code) }
 
-// ReportJSON returns an error of a command. If the command has --json, it also prints the error as JSON.
+// ReportJSON returns err. If asJSON is set, it first prints err to stdout as a JSON object, unless
+// err is nil or a usage error.
 func (a *App) ReportJSON(asJSON bool, err error) error {
 	if err != nil && asJSON && ExitCode(err) != ExitUsage {
 		_ = PrintJSON(a.Stdout, server.NewErrorReply(err))
@@ -40,7 +44,7 @@ func (a *App) ReportJSON(asJSON bool, err error) error {
 	return err
 }
 
-// ExitCode returns the exit status for an error of run.
+// ExitCode returns the exit status for the error that a command returned.
 func ExitCode(err error) int {
 	var quiet *QuietError
 	var usage *usageError

@@ -12,20 +12,19 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Size is a flag for a number of bytes: "64KiB", "256MiB", "1GiB" or plain "65536".
+// Size is a flag value for a number of bytes: "64KiB", "256MiB", "1GiB" or plain "65536".
 type Size uint64
 
 var _ pflag.Value = (*Size)(nil)
 
-// sizeUnits are the units from the largest to the smallest.
-func sizeUnits() []struct {
+type sizeUnit struct {
 	name  string
 	bytes uint64
-} {
-	return []struct {
-		name  string
-		bytes uint64
-	}{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
+}
+
+// sizeUnits returns the suffixes of a Size, largest first.
+func sizeUnits() []sizeUnit {
+	return []sizeUnit{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 }
 
 func (v Size) String() string {
@@ -61,7 +60,8 @@ func SizeVar(flags *pflag.FlagSet, p *uint64, name string, value uint64, usage s
 	flags.Var((*Size)(p), name, usage)
 }
 
-// FormatExactSize returns a size as an administrator has probably written it, such as 25MB or 20GiB.
+// FormatExactSize formats a size without rounding. It prefers decimal units (25MB), then binary
+// units (20GiB), then plain bytes, so a configured limit usually looks as it was typed.
 func FormatExactSize(bytes int64) string {
 	if n, err := humanize.ParseBytes(parley.FormatSize(bytes)); err == nil && int64(n) == bytes && bytes >= 1000 {
 		return strings.ReplaceAll(parley.FormatSize(bytes), " ", "")

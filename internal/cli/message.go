@@ -11,30 +11,32 @@ import (
 	"github.com/parley-chat/parley/internal/markup"
 )
 
-// MaxText is the maximum size of a message from stdin. The limit of the cluster is
-// usually lower.
+// MaxText is the maximum size in bytes of a message body that the commands accept. The cluster's
+// limit is usually lower.
 const MaxText = 16 << 20
 
 // jsonMessage is a message in the output of --json.
 type jsonMessage struct {
 	ID     parley.MessageID `json:"id"`
-	Number uint64           `json:"number"` // in the mailbox
+	Number uint64           `json:"number"` // sequence number within the mailbox
 	From   string           `json:"from"`
 	To     string           `json:"to"` // the user or the room
 	Body   string           `json:"body"`
 	Time   time.Time        `json:"time"`
 	Kind   string           `json:"kind"` // "" for an ordinary message
 
-	Attributes map[string]string `json:"attributes,omitempty"` // without the kind
+	Attributes map[string]string `json:"attributes,omitempty"` // all attributes except the kind
 }
 
-// PrintMessage prints a message. It has one line, unless w is a terminal. to is its user or room.
+// PrintMessage prints a message as text or JSON; to is the user or room that it was sent to. The
+// output is a single line unless w is a terminal.
 func PrintMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
 	if asJSON {
 		attributes := m.Attributes.Map()
 		delete(attributes, parley.AttrKind)
 		return PrintJSON(w, jsonMessage{
-			ID: m.ID, Number: m.Number, From: m.From, To: to, Body: m.Body, Time: m.Time, Kind: m.Attributes.Kind(), Attributes: attributes,
+			ID: m.ID, Number: m.Number, From: m.From, To: to, Body: m.Body, Time: m.Time,
+			Kind: m.Attributes.Kind(), Attributes: attributes,
 		})
 	}
 	show := Escape
@@ -45,9 +47,11 @@ func PrintMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
 	return err
 }
 
-// FormatMessage returns a message as people read it, with its sender. show makes its body safe to print.
-func FormatMessage(m parley.Message, show func(string) string) string {
-	if m.Body = markup.Plain(&m); m.Attributes.Get(parley.AttrEdited) != "" {
+// FormatMessage renders a message and its sender as text, such as "#ops ann: hi". The body is
+// passed through escape, which must make it safe to print.
+func FormatMessage(m parley.Message, escape func(string) string) string {
+	m.Body = markup.Plain(&m)
+	if m.Attributes.Get(parley.AttrEdited) != "" {
 		m.Body += " (edited)"
 	}
 	if m.Attributes.Urgent() {
@@ -57,31 +61,32 @@ func FormatMessage(m parley.Message, show func(string) string) string {
 	case parley.KindConfirm:
 		return FormatSender(m) + " confirmed an urgent message"
 	case parley.KindEdit:
-		return FormatSender(m) + " corrected: " + show(cmp.Or(m.Body, "(taken back)"))
+		return FormatSender(m) + " corrected: " + escape(cmp.Or(m.Body, "(deleted)"))
 	case parley.KindAction:
-		return "* " + FormatSender(m) + " " + show(m.Body)
+		return "* " + FormatSender(m) + " " + escape(m.Body)
 	case parley.KindReaction:
-		return FormatSender(m) + " reacted: " + show(m.Body)
+		return FormatSender(m) + " reacted: " + escape(m.Body)
 	case parley.KindRedaction:
-		return FormatSender(m) + " took a message back"
+		return FormatSender(m) + " deleted a message"
 	case parley.KindRedacted:
-		return FormatSender(m) + ": (taken back)"
+		return FormatSender(m) + ": (deleted)"
 	case parley.KindMissing:
 		return "older messages of " + Escape(m.To) + " are no longer kept"
 	}
-	return FormatSender(m) + ": " + show(m.Body)
+	return FormatSender(m) + ": " + escape(m.Body)
 }
 
-// FormatSender returns the name to show for the sender of a message, after the name of its room.
+// FormatSender returns the escaped name of a message's sender, preceded by the room if there is
+// one, and followed by the name that a bot gave itself.
 func FormatSender(m parley.Message) string {
 	name := Escape(m.From)
 	if m.From == "" {
 		name = "(anonymous)"
 	}
-	if program := m.Attributes.Get(parley.AttrName); program != "" {
-		name += " (" + Escape(program) + ")"
+	if bot := m.Attributes.Get(parley.AttrName); bot != "" {
+		name += " (" + Escape(bot) + ")"
 	}
-	if strings.HasPrefix(m.To, "#") && m.From != m.To { // a webhook has the name of its room
+	if strings.HasPrefix(m.To, "#") && m.From != m.To { // a webhook posts under the room's own name
 		return Escape(m.To) + " " + name
 	}
 	return name

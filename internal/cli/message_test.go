@@ -12,7 +12,7 @@ func TestFormatMessage(t *testing.T) {
 		"* #ops ann hi":                             "kind=action\n",
 		"#ops ann (alerts): hi":                     "kind=notice\nname=alerts\n",
 		"#ops ann reacted: hi":                      "kind=reaction\nre=0000000000001\n",
-		"#ops ann took a message back":              "kind=redaction\nre=0000000000001\n",
+		"#ops ann deleted a message":                "kind=redaction\nre=0000000000001\n",
 		"older messages of #ops are no longer kept": "kind=missing\n",
 	} {
 		if got := FormatMessage(parley.Message{From: "ann", To: "#ops", Body: "hi", Attributes: attributes}, Escape); got != want {

@@ -9,14 +9,15 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-// AwaitLeader asks for the status until a node leads a majority, for 2 s at most. An
-// election takes less time. A leader that has just lost its majority does not know it
-// yet.
+// AwaitLeader polls the cluster's status until there is a leader and a majority is reachable. It
+// gives up after 2 s, which is longer than an election, and returns the last status. The majority
+// is checked because a leader that has just lost it still reports itself as the leader.
 func AwaitLeader(ctx context.Context, s parley.Service) (server.ClusterStatus, error) {
 	for end := time.Now().Add(2 * time.Second); ; {
 		status, err := server.GetStatus(ctx, s)
 		majority := 2*countReachable(status.Members) > len(status.Members)
-		if err != nil || majority && CheckQuorum(status.Members) == nil || time.Now().After(end) || !pause.For(ctx, 50*time.Millisecond) {
+		healthy := majority && CheckQuorum(status.Members) == nil
+		if err != nil || healthy || time.Now().After(end) || !pause.For(ctx, 50*time.Millisecond) {
 			return status, err
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // clientPort is the default port for clients.
 const clientPort = "3000"
 
-// Remote has the flags of all commands that use the cluster as a client.
+// Remote holds the flags that say how to connect to a cluster as a client.
 type Remote struct {
 	Servers []string
 	Timeout time.Duration
@@ -26,21 +26,24 @@ type Remote struct {
 	Login   LoginFlags
 }
 
-// AddFlags defines the flags. timeout describes --timeout.
+// AddFlags defines the connection and login flags on cmd. timeout is the help text of --timeout.
 func (r *Remote) AddFlags(cmd *cobra.Command, timeout string) {
 	f := cmd.Flags()
 	f.StringSliceVar(&r.Servers, "servers", []string{"127.0.0.1:3000", "127.0.0.1:3001", "127.0.0.1:3002"},
 		"client `addresses` of the nodes; one is enough")
 	f.DurationVar(&r.Timeout, "timeout", 10*time.Second, timeout)
-	f.BoolVar(&r.TLS, "tls", false, "use TLS, and trust the authorities of the system")
+	f.BoolVar(&r.TLS, "tls", false, "use TLS, and trust the certificate authorities of the system")
 	r.Login.addFlags(cmd)
 	r.addCompletion(cmd)
-	f.StringVar(&r.CA, "ca", "", "use TLS, and trust the authorities in this `file`; usually ca.pem of the cluster")
+	f.StringVar(&r.CA, "ca", "",
+		"use TLS, and trust the certificate authorities in this `file`; usually ca.pem of the cluster")
 }
 
+// TimeoutUsage is the usual help text of --timeout.
 const TimeoutUsage = "maximum `time` for the command"
 
-// Dial returns a client. It does not wait for a connection. change may be nil.
+// Dial returns a client, which connects in the background. If change is not nil, it can adjust the
+// configuration first; credentials that it sets replace those from the flags.
 func (r *Remote) Dial(change func(*client.Config)) (*client.Client, error) {
 	cfg, err := r.config()
 	if err != nil {
@@ -77,7 +80,7 @@ func (r *Remote) config() (cfg client.Config, err error) {
 func (r *Remote) hasPassword() bool {
 	cfg, err := r.config()
 	if err != nil {
-		return false // the command itself will report it
+		return false // the command itself will report the bad flag
 	}
 	cfg.Credentials = client.Static(parley.Credentials{User: r.Login.User})
 	c, err := client.New(cfg)
@@ -91,6 +94,7 @@ func (r *Remote) hasPassword() bool {
 	return err == nil && answer.Code == parley.CodeUnauthenticated
 }
 
+// UsesTLS reports whether --tls or --ca is given.
 func (r *Remote) UsesTLS() bool { return r.TLS || r.CA != "" }
 
 func (r *Remote) tlsConfig() (*tls.Config, error) {
@@ -133,8 +137,8 @@ func serverAddresses(list []string) ([]string, error) {
 	return out, nil
 }
 
-// withClient runs f with a client and a context that ends as [remote.limit] says.
-func (r *Remote) withClient(ctx context.Context, change func(*client.Config), f func(context.Context, *client.Client, Session) error) error {
+// withClient dials, calls f with a context from [Remote.WithTimeout], and closes the client.
+func (r *Remote) withClient(ctx context.Context, change func(*client.Config), f ClientFunc) error {
 	c, err := r.Dial(change)
 	if err != nil {
 		return err

@@ -7,13 +7,14 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Session runs commands once, one after the other. If a command gets no answer, the
-// error says whether the command may still take effect.
+// Session wraps a [parley.Session] with errors for people. If a command gets no answer, the error
+// says whether it may still take effect.
 type Session struct {
 	*parley.Session
 	svc parley.Service
 }
 
+// NewSession returns a session that sends its commands to svc.
 func NewSession(svc parley.Service) Session { return Session{parley.NewSession(svc), svc} }
 
 // Do runs a command and waits for its answer. A refusal is an error.
@@ -31,16 +32,18 @@ func (s Session) Do(ctx context.Context, cmd parley.Command) (parley.Result, err
 	return r, fmt.Errorf("the command may still take effect: %w", err)
 }
 
-// explainSize returns the error of a command, in better words if its text is too long. The cluster cannot say
-// them, because it never gets a text that is larger than a frame.
+// explainSize replaces err by an error with the size and the limit if cmd is a message that is too
+// long. The cluster cannot always report that itself, because a message that exceeds the maximum
+// frame size never reaches it.
 func (s Session) explainSize(ctx context.Context, cmd parley.Command, err error) error {
 	send, ok := cmd.(parley.Send)
 	if code := parley.CodeOf(err); !ok || code != parley.CodeBadRequest && code != parley.CodeBodyTooLarge {
 		return err
 	}
-	r, failed := parley.Ask(ctx, s.svc, parley.GetPolicy{})
-	if failed != nil || uint64(len(send.Body)) <= r.MaxBody {
+	r, policyErr := parley.Ask(ctx, s.svc, parley.GetPolicy{})
+	if policyErr != nil || uint64(len(send.Body)) <= r.MaxBody {
 		return err
 	}
-	return parley.Errorf(parley.CodeBodyTooLarge, "the text has %d bytes, and a message can have %d: shorten it, or send it in parts", len(send.Body), r.MaxBody)
+	return parley.Errorf(parley.CodeBodyTooLarge,
+		"the text has %d bytes, and a message can have %d: shorten it, or send it in parts", len(send.Body), r.MaxBody)
 }

@@ -32,16 +32,17 @@ func PrintTokens(out io.Writer, tokens []server.AdminToken) error {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s", t.ID, strings.TrimSpace(t.Scope+" "+Escape(t.Room)), expires, Escape(t.Label))
 		if t.Creator != "" {
-			fmt.Fprintf(w, "\tmade by %s", Escape(t.Creator))
+			fmt.Fprintf(w, "\tcreated by %s", Escape(t.Creator))
 		}
 		fmt.Fprintln(w)
 	}
 	return w.Flush()
 }
 
+// PrintMembers prints a table of the nodes of a cluster.
 func PrintMembers(out io.Writer, members []parley.Node) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "NODE\tROLE\tCLIENT\tPEER\tTERM\tAPPLIED\tPROGRAM\tVERSION\tREACHABLE")
+	fmt.Fprintln(w, "NODE\tROLE\tCLIENT\tPEER\tTERM\tAPPLIED\tBINARY\tVERSION\tREACHABLE")
 	for _, m := range members {
 		reachable, term, applied, version := "no", "-", "-", "-"
 		if m.Reachable {
@@ -53,7 +54,8 @@ func PrintMembers(out io.Writer, members []parley.Node) error {
 			}
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			Escape(m.ID), Escape(string(m.Role)), Escape(m.Client), Escape(m.Peer), term, applied, Escape(m.BinaryVersion), version, reachable)
+			Escape(m.ID), Escape(string(m.Role)), Escape(m.Client), Escape(m.Peer),
+			term, applied, Escape(m.BinaryVersion), version, reachable)
 	}
 	return w.Flush()
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
+// IsTerminal reports whether stream, a reader or writer, is a terminal.
 func IsTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
@@ -21,15 +22,15 @@ func IsTerminal(stream any) bool {
 func Confirm(stdin io.Reader, stderr io.Writer, question string) error {
 	fmt.Fprintf(stderr, "%s [y/N] ", question)
 	var answer string
-	_, _ = fmt.Fscanln(stdin, &answer) // without an answer, it is no
+	_, _ = fmt.Fscanln(stdin, &answer) // no answer means no
 	if !strings.HasPrefix(strings.ToLower(answer), "y") {
 		return errors.New("nothing was changed")
 	}
 	return nil
 }
 
-// SecretPrompt returns a function that lets a person type a secret without showing it. It
-// returns nil if stdin is not a terminal.
+// SecretPrompt returns a function that prints a prompt and reads a secret without echo. It returns
+// nil if stdin is not a terminal.
 func SecretPrompt(stdin io.Reader, stderr io.Writer) func(prompt string) (parley.Secret, error) {
 	if !IsTerminal(stdin) {
 		return nil

@@ -19,22 +19,26 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-// refusedGrace is how long all servers may refuse connections before a command
-// fails. A node that restarts is back sooner.
+// refusedGrace is how long a command keeps retrying while all servers refuse connections or cannot
+// be resolved. It is long enough for a node to restart.
 const refusedGrace = 2 * time.Second
 
-// WithTimeout returns a context that ends after the timeout, or earlier if waiting
-// cannot help. Its cause says what is wrong, and what to do about it.
+// errorPollInterval is how often WithTimeout checks the client's last connection error.
+const errorPollInterval = 20 * time.Millisecond
+
+// WithTimeout returns a context that is canceled after --timeout, or earlier if c fails to connect
+// in a way that retrying cannot fix, such as an untrusted certificate. The context's cause says
+// what is wrong and what to do about it.
 func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		timeout := time.NewTimer(r.Timeout)
 		defer timeout.Stop()
-		tick := time.NewTicker(20 * time.Millisecond)
+		tick := time.NewTicker(errorPollInterval)
 		defer tick.Stop()
 		var seen error
 		var h hint
-		var since time.Time // when there was a hint first
+		var since time.Time // start of the current run of errors with a hint
 		for {
 			select {
 			case <-ctx.Done():
@@ -54,7 +58,8 @@ func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Con
 			case since.IsZero():
 				since = time.Now()
 			}
-			// A shorter timeout comes first, also if this process has stood still until both times are over.
+			// A --timeout below refusedGrace must always be reported as a timeout, even if this
+			// process was stalled until both have passed.
 			if h.text != "" && (h.permanent || r.Timeout > refusedGrace && time.Since(since) >= refusedGrace) {
 				cancel(h.appendTo(err))
 				return
@@ -64,7 +69,7 @@ func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Con
 	return ctx, func() { cancel(nil) }
 }
 
-// lastError says why there is no answer yet.
+// lastError diagnoses why c has not received an answer: no connection, no leader, or a silent node.
 func (r *Remote) lastError(ctx context.Context, c *client.Client) error {
 	if err := c.LastError(); err != nil {
 		return r.Explain(err)
@@ -83,10 +88,10 @@ func (r *Remote) lastError(ctx context.Context, c *client.Client) error {
 // Explain adds advice to a connection error if the cause is likely a wrong flag or certificate.
 func (r *Remote) Explain(err error) error { return r.hintFor(err).appendTo(err) }
 
-// hint is what to do about an error.
+// hint is advice for the user about a connection error.
 type hint struct {
-	text      string // "" if waiting may help
-	permanent bool   // waiting cannot help
+	text      string // "" if there is no advice
+	permanent bool   // retrying cannot help
 }
 
 func (h hint) appendTo(err error) error {
@@ -96,7 +101,8 @@ func (h hint) appendTo(err error) error {
 	return fmt.Errorf("%w; %s", err, h.text)
 }
 
-// hintFor returns a hint if each server failed for a reason that waiting does not remove.
+// hintFor returns a hint if err says that all servers failed, each in a way that suggests a wrong
+// configuration. The hint is permanent only if all these failures are.
 func (r *Remote) hintFor(err error) hint {
 	var search *client.SearchError
 	if !errors.As(err, &search) {
@@ -138,7 +144,8 @@ func (r *Remote) hintForServer(addr string, err error) hint {
 	return hint{}
 }
 
-// hostnameAdvice says how a node gets a certificate for the address that was dialed.
+// hostnameAdvice says how to reissue a node's certificate so that it covers the host that was
+// dialed.
 func hostnameAdvice(err x509.HostnameError) string {
 	node, nodeErr := certs.NodeName(err.Certificate)
 	if nodeErr != nil {
@@ -149,7 +156,8 @@ func hostnameAdvice(err x509.HostnameError) string {
 		hosts = append(hosts, ip.String())
 	}
 	hosts = append(hosts, err.Host)
-	return fmt.Sprintf("run 'parley certs node %s --hosts %s' and copy %s.pem to the node", node, strings.Join(hosts, ","), node)
+	return fmt.Sprintf("run 'parley certs node %s --hosts %s' and copy %s.pem to the node",
+		node, strings.Join(hosts, ","), node)
 }
 
 // speaksTLS reports whether a server answers a TLS handshake, with whatever certificate.

@@ -16,7 +16,7 @@ import (
 // AdminSocketName is the name of the admin socket in the data directory.
 const AdminSocketName = "admin.sock"
 
-// nodeActions returns the actions on this node and its cluster.
+// nodeActions returns the admin actions for this node and the cluster's membership, by name.
 func (v *server) nodeActions() map[string]adminAction {
 	return map[string]adminAction{
 		"status": func(ctx context.Context, _ AdminArgs) (any, error) {
@@ -24,21 +24,22 @@ func (v *server) nodeActions() map[string]adminAction {
 			return AdminStatus{v.settings.Node.Name, BuildVersion().Version, v.ops.drained.Load(), status}, err
 		},
 		"transfer": func(ctx context.Context, a AdminArgs) (any, error) {
-			err := v.node.HandOver(ctx, a.Name)
+			err := v.node.HandOver(ctx, a.Node)
 			leader, _ := v.node.Leadership()
 			return map[string]string{"leader": leader.ID}, err
 		},
 		"member-remove": func(ctx context.Context, a AdminArgs) (any, error) {
-			return map[string]string{"removed": a.Name}, v.node.Remove(ctx, a.Name)
+			return map[string]string{"removed": a.Node}, v.node.Remove(ctx, a.Node)
 		},
 		"upgrade": func(ctx context.Context, _ AdminArgs) (any, error) {
 			version, err := v.node.Upgrade(ctx)
 			return map[string]uint64{"version": version}, err
 		},
-		// The administrator has stored a backup. Only the administrator knows that it is complete.
+		// The client reports that it has stored a backup. The node cannot know that by itself.
 		"backup-done": func(context.Context, AdminArgs) (any, error) {
 			now := time.Now().UTC().Format(time.RFC3339)
-			return map[string]any{"time": now, "files": v.node.NamedFiles()}, os.WriteFile(filepath.Join(v.settings.Node.Dir, lastBackupFile), []byte(now+"\n"), 0o600)
+			result := map[string]any{"time": now, "files": v.node.NamedFiles()}
+			return result, os.WriteFile(filepath.Join(v.settings.Node.Dir, lastBackupFile), []byte(now+"\n"), 0o600)
 		},
 		"drain": func(ctx context.Context, a AdminArgs) (any, error) {
 			if err := v.node.PrepareStop(ctx, a.Force); err != nil {
@@ -57,9 +58,9 @@ type AdminStatus struct {
 	ClusterStatus
 }
 
-// listenAdmin opens the listeners for administrators. The node also runs without the
-// socket in its data directory. Some file systems have no sockets, and the path can be
-// too long for one.
+// listenAdmin starts the admin API on its Unix socket and, if configured, on a TLS port. Failing to
+// open the default socket is only a warning, because some file systems do not support sockets and
+// the data directory's path can be too long for one.
 func (v *server) listenAdmin(files certs.Files) error {
 	actions := v.nodeActions()
 	maps.Copy(actions, v.userActions())
@@ -73,7 +74,8 @@ func (v *server) listenAdmin(files certs.Files) error {
 		if v.settings.AdminSocket != "" {
 			return err
 		}
-		v.log.Warn("cannot open the admin socket, running without it; choose another path with --admin-socket", "path", path, "error", err)
+		v.log.Warn("cannot open the admin socket, running without it; choose another path with --admin-socket",
+			"path", path, "error", err)
 	}
 	if v.settings.AdminListen == "" {
 		return nil
@@ -86,8 +88,8 @@ func (v *server) listenAdmin(files certs.Files) error {
 	return v.admin.listenTLS(v.settings.AdminListen, source)
 }
 
-// lastBackupFile is a file in the data directory. The time of its last change is that of the newest
-// complete backup from this node.
+// lastBackupFile is a file in the data directory whose modification time records the last complete
+// backup from this node.
 const lastBackupFile = "last-backup"
 
 // registerBackupMetric adds the metric for the age of backups.

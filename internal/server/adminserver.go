@@ -25,18 +25,27 @@ import (
 	"github.com/parley-chat/parley/internal/certs"
 )
 
-// AdminArgs are the arguments of an administrator's action. Each action uses some of them.
+// AdminArgs are the arguments of an admin action. Each action uses only some of the fields.
 type AdminArgs struct {
-	Name  string `json:"name,omitempty"`  // of a node, user or room
-	Key   string `json:"key,omitempty"`   // of a setting, or a user in the room
-	Value string `json:"value,omitempty"` // of a setting, or the user's role
-	Force bool   `json:"force,omitempty"` // although a check says no
-	// Tokens also revokes tokens: those for webhooks when a user is disabled, or all with a new password.
-	Tokens bool `json:"tokens,omitempty"`
-	// From is the message at which an action continues.
-	From parley.MessageID `json:"from,omitempty"`
-	// Secret is a password. It is never logged.
-	Secret string `json:"secret,omitempty"`
+	Node string `json:"node,omitempty"`
+	User string `json:"user,omitempty"`
+	Room string `json:"room,omitempty"`
+	Role string `json:"role,omitempty"` // in the room: member, moderator or owner
+	ID   string `json:"id,omitempty"`   // of the token or invitation to revoke
+	Uses uint32 `json:"uses,omitempty"` // how many users a new invitation can create
+
+	Key   string `json:"key,omitempty"`   // the policy setting to change
+	Value string `json:"value,omitempty"` // the new value of that setting
+
+	Pattern string           `json:"pattern,omitempty"` // regular expression that selects users or rooms
+	After   string           `json:"after,omitempty"`   // pagination cursor: resume after this user name
+	From    parley.MessageID `json:"from,omitempty"`    // pagination cursor: resume erasing at this message
+
+	Force          bool `json:"force,omitempty"`           // drain even if the other nodes have no majority
+	RevokeTokens   bool `json:"revoke_tokens,omitempty"`   // when setting a password
+	RevokeWebhooks bool `json:"revoke_webhooks,omitempty"` // when disabling a user
+
+	Password string `json:"password,omitempty"` // never logged
 }
 
 // ErrorReply is the JSON object for an error.
@@ -56,10 +65,13 @@ func NewErrorReply(err error) (e ErrorReply) {
 	return e
 }
 
-// LogValue returns the arguments for the audit log, without the secret.
+// LogValue implements [slog.LogValuer] for the audit log. It omits the password.
 func (a AdminArgs) LogValue() slog.Value {
 	var attrs []slog.Attr
-	for _, f := range []struct{ name, value string }{{"name", a.Name}, {"key", a.Key}, {"value", a.Value}} {
+	for _, f := range []struct{ name, value string }{
+		{"node", a.Node}, {"room", a.Room}, {"user", a.User}, {"role", a.Role}, {"id", a.ID},
+		{"key", a.Key}, {"value", a.Value}, {"pattern", a.Pattern}, {"after", a.After},
+	} {
 		if f.value != "" {
 			attrs = append(attrs, slog.String(f.name, f.value))
 		}
@@ -67,40 +79,46 @@ func (a AdminArgs) LogValue() slog.Value {
 	if a.Force {
 		attrs = append(attrs, slog.Bool("force", true))
 	}
-	if a.Tokens {
-		attrs = append(attrs, slog.Bool("tokens", true))
+	if a.Uses > 0 {
+		attrs = append(attrs, slog.Uint64("uses", uint64(a.Uses)))
+	}
+	if a.RevokeTokens {
+		attrs = append(attrs, slog.Bool("revoke_tokens", true))
+	}
+	if a.RevokeWebhooks {
+		attrs = append(attrs, slog.Bool("revoke_webhooks", true))
 	}
 	return slog.GroupValue(attrs...)
 }
 
-// adminAction is one thing that an administrator can do. Its result becomes JSON.
+// adminAction handles one endpoint of the admin API. Its result is sent as JSON.
 type adminAction func(ctx context.Context, a AdminArgs) (result any, err error)
 
 // backupAction writes a backup.
 type backupAction func(ctx context.Context, w io.Writer, r BackupRequest) error
 
-// adminServer runs the actions of administrators. A request is POST /v1/ACTION with
-// AdminArgs as JSON. Requests come from a Unix socket that only root and the node's user
-// can open. With --admin-listen, they also come over TLS, with an administrator's
-// certificate. The log has one line for each action: who, what, and the result.
+// adminServer serves the admin API over HTTP. A request is POST /v1/ACTION with AdminArgs as its
+// JSON body. It listens on a Unix socket that only root and the node's user can open and, with
+// --admin-listen, on a port with mutual TLS that requires an administrator's certificate. Each
+// action writes an audit line to the log: who, what, and the result.
 //
-// POST /v1/backup returns a backup instead of JSON. Its argument is a BackupRequest, or nothing.
-// A client that has stored the backup posts "backup-done". Under /debug/pprof/ are Go's profiles.
+// POST /v1/backup streams a backup instead of JSON; its body is a BackupRequest or empty. A client
+// that has stored the backup then posts "backup-done". Go's profiles are under /debug/pprof/.
 type adminServer struct {
 	log     *slog.Logger
 	actions map[string]adminAction
 	backup  backupAction
-	closing context.Context // ends backups when the node stops
+	closing context.Context // canceled on shutdown, to abort running backups
 	server  *http.Server
 	socket  string         // path; "" if there is none
-	source  *certs.Source  // of the port for other hosts; nil if there is none
+	source  *certs.Source  // certificates of the TLS port; nil if there is none
 	serving sync.WaitGroup // one goroutine for each listener
 }
 
 const (
 	maxAdminConns    = 64               // maximum connections of administrators on other hosts
 	maxAdminRequest  = 64 << 10         // maximum bytes of a request
-	maxBackupRequest = 256 << 20        // of a request for a backup; enough for a state of 128 GiB
+	maxBackupRequest = 256 << 20        // maximum bytes of a BackupRequest; enough for a state of 128 GiB
 	AdminTimeout     = 30 * time.Second // maximum time of an action
 )
 
@@ -115,7 +133,9 @@ func newAdminServer(log *slog.Logger, actions map[string]adminAction, backup bac
 		IdleTimeout:       time.Minute,
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-		ConnContext:       func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) },
+		ConnContext: func(ctx context.Context, nc net.Conn) context.Context {
+			return context.WithValue(ctx, connKey{}, nc)
+		},
 	}
 	a.server.RegisterOnShutdown(stop)
 	return a
@@ -123,8 +143,8 @@ func newAdminServer(log *slog.Logger, actions map[string]adminAction, backup bac
 
 type connKey struct{}
 
-// listenSocket opens the Unix socket. It replaces the socket that a crashed process has
-// left. No other process uses it, because this one has locked the data directory.
+// listenSocket serves on a Unix socket at path, with mode 0600. It replaces a socket left by a
+// crashed process, which is safe because this process holds the lock on the data directory.
 func (a *adminServer) listenSocket(path string) error {
 	fresh := path + ".new"
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -178,7 +198,7 @@ func (a *adminServer) close(ctx context.Context) {
 func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := filepath.Base(r.URL.Path)
 	who, err := authenticateAdmin(r)
-	if err == nil && r.TLS != nil { // the connection can be older than a change of ca.pem
+	if err == nil && r.TLS != nil { // verify again: ca.pem may have changed since the handshake
 		err = a.source.Trust()(*r.TLS)
 	}
 	if err == nil && strings.HasPrefix(r.URL.Path, "/debug/pprof/") {
@@ -212,7 +232,8 @@ func writeJSON(w http.ResponseWriter, result any, err error) {
 	_ = json.NewEncoder(w).Encode(result)
 }
 
-// sendBackup sends a backup, which can take any time. A backup that fails on the way has no end.
+// sendBackup streams a backup, with no limit on its total duration. If the backup fails after its
+// first byte, the connection is aborted so that the client sees a truncated response.
 func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who string) {
 	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
 	defer cancel()
@@ -235,8 +256,9 @@ func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who str
 	}
 }
 
-// backupWriter writes to an administrator. It fails if the node stops, or if the administrator
-// reads nothing for AdminTimeout. While a backup is read, the state's file cannot reuse its pages.
+// backupWriter writes a backup to an HTTP response. It fails if the node shuts down or if the
+// client reads nothing for AdminTimeout. A stalled backup must not last forever, because its read
+// transaction keeps the state database from reusing free pages.
 type backupWriter struct {
 	out     io.Writer
 	conn    *http.ResponseController
@@ -260,7 +282,8 @@ func (a *adminServer) run(w http.ResponseWriter, r *http.Request, name string, a
 	action := a.actions[name]
 	switch {
 	case action == nil || r.URL.Path != "/v1/"+name:
-		return nil, parley.Errorf(parley.CodeUnsupported, "no action %.80q: use /v1/ and one of %v", r.URL.Path, slices.Sorted(maps.Keys(a.actions)))
+		return nil, parley.Errorf(parley.CodeUnsupported,
+			"no action %.80q: use /v1/ and one of %v", r.URL.Path, slices.Sorted(maps.Keys(a.actions)))
 	case r.Method != http.MethodPost:
 		return nil, parley.Errorf(parley.CodeBadRequest, "method %.20s: an action needs POST", r.Method)
 	}
@@ -276,7 +299,8 @@ func (a *adminServer) run(w http.ResponseWriter, r *http.Request, name string, a
 	return action(ctx, *args)
 }
 
-// authenticateAdmin returns who sent a request, or an error if it was no administrator.
+// authenticateAdmin returns the identity of a request's sender for the audit log, and an error if
+// the sender is not an administrator.
 func authenticateAdmin(r *http.Request) (string, error) {
 	if r.TLS != nil { // the handshake has checked that it is an administrator
 		name, err := certs.AdminName(*r.TLS)
@@ -287,13 +311,15 @@ func authenticateAdmin(r *http.Request) (string, error) {
 		return "unknown", errors.New("neither a Unix socket nor TLS")
 	}
 	uid, known, err := peerUser(nc)
-	switch who := fmt.Sprintf("uid %d", uid); {
+	who := fmt.Sprintf("uid %d", uid)
+	switch {
 	case err != nil:
 		return "unknown", fmt.Errorf("cannot find the user at the socket: %w", err)
-	case !known: // this system does not tell; the mode of the file protects the socket
+	case !known: // no peer credentials on this system; the socket's file mode restricts access
 		return "local user", nil
 	case uid != 0 && uid != os.Geteuid():
-		return who, parley.Errorf(parley.CodeBadRequest, "user %d cannot administer this node; use root or user %d", uid, os.Geteuid())
+		return who, parley.Errorf(parley.CodeBadRequest,
+			"user %d cannot administer this node; use root or user %d", uid, os.Geteuid())
 	default:
 		return who, nil
 	}

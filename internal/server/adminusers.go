@@ -23,68 +23,68 @@ func (v *server) userActions() map[string]adminAction {
 	return map[string]adminAction{
 		"policy": func(ctx context.Context, a AdminArgs) (any, error) { return v.policy(ctx, a) },
 		"user-password": func(ctx context.Context, a AdminArgs) (any, error) {
-			err := run(ctx, parley.SetPassword{User: a.Name, New: parley.Secret(a.Secret)})
-			if err == nil && a.Tokens { // now, because a login with the old password could have made new ones
-				if err = run(ctx, parley.RevokeToken{User: a.Name}); err != nil {
+			err := run(ctx, parley.SetPassword{User: a.User, New: parley.Secret(a.Password)})
+			// Revoke after the change, because until then the old password could create new tokens.
+			if err == nil && a.RevokeTokens {
+				if err = run(ctx, parley.RevokeToken{User: a.User}); err != nil {
 					err = parley.Errorf(parley.CodeOf(err), "the password is set, but the tokens may still be valid: %v", err)
 				}
 			}
-			return map[string]string{"user": a.Name}, err
+			return map[string]string{"user": a.User}, err
 		},
 		"user-list":    func(ctx context.Context, a AdminArgs) (any, error) { return v.listUsers(ctx, a) },
 		"user-disable": func(ctx context.Context, a AdminArgs) (any, error) { return v.disable(ctx, a) },
 		"user-enable": func(ctx context.Context, a AdminArgs) (any, error) {
-			return map[string]string{"user": a.Name}, run(ctx, parley.SetDisabled{User: a.Name})
+			return map[string]string{"user": a.User}, run(ctx, parley.SetDisabled{User: a.User})
 		},
 		"token-list": func(ctx context.Context, a AdminArgs) (any, error) {
-			tokens, err := v.tokens(ctx, a.Name, false)
-			return AdminTokens{User: a.Name, Tokens: tokens}, err
+			tokens, err := v.tokens(ctx, a.User, false)
+			return AdminTokens{User: a.User, Tokens: tokens}, err
 		},
 		"token-revoke": func(ctx context.Context, a AdminArgs) (any, error) {
-			id, err := parley.ParseTokenID(a.Key)
+			id, err := parley.ParseTokenID(a.ID)
 			if err == nil {
-				err = run(ctx, parley.RevokeToken{User: a.Name, ID: id})
+				err = run(ctx, parley.RevokeToken{User: a.User, ID: id})
 			}
-			return map[string]string{"revoked": a.Key}, err
+			return map[string]string{"revoked": a.ID}, err
 		},
 		"user-delete": func(ctx context.Context, a AdminArgs) (any, error) {
-			return map[string]string{"user": a.Name}, run(ctx, parley.DeleteUser{Name: a.Name})
+			return map[string]string{"user": a.User}, run(ctx, parley.DeleteUser{Name: a.User})
 		},
 		"user-erase": func(ctx context.Context, a AdminArgs) (any, error) {
-			e, err := v.node.Erase(ctx, a.Name, a.From)
+			e, err := v.node.Erase(ctx, a.User, a.From)
 			return AdminErased{e.Messages, e.Bytes, e.Next}, err
 		},
 		"users-count":  func(ctx context.Context, a AdminArgs) (any, error) { return v.matchUsers(ctx, a, false) },
 		"users-delete": func(ctx context.Context, a AdminArgs) (any, error) { return v.matchUsers(ctx, a, true) },
 		"invite-add": func(ctx context.Context, a AdminArgs) (any, error) {
-			uses, err := strconv.ParseUint(a.Value, 10, 32)
-			if err != nil || uses == 0 {
-				return nil, parley.Errorf(parley.CodeBadRequest, "uses: %.20q is not a number from 1", a.Value)
+			if a.Uses == 0 {
+				return nil, parley.Errorf(parley.CodeBadRequest, "uses: must be at least 1")
 			}
 			code, hash := parley.NewInvite()
-			err = run(ctx, parley.AddInvite{Invite: parley.Invite{Hash: hash, Uses: uint32(uses)}})
-			return AdminInvite{ID: hash.ID().String(), Uses: uint32(uses), Code: string(code)}, err
+			err := run(ctx, parley.AddInvite{Invite: parley.Invite{Hash: hash, Uses: a.Uses}})
+			return AdminInvite{ID: hash.ID().String(), Uses: a.Uses, Code: string(code)}, err
 		},
 		"invite-list": func(ctx context.Context, _ AdminArgs) (any, error) { return v.invites(ctx) },
 		"invite-revoke": func(ctx context.Context, a AdminArgs) (any, error) {
-			id, err := parley.ParseTokenID(a.Name)
+			id, err := parley.ParseTokenID(a.ID)
 			if err == nil {
 				err = run(ctx, parley.RevokeInvite{ID: id})
 			}
-			return map[string]string{"revoked": a.Name}, err
+			return map[string]string{"revoked": a.ID}, err
 		},
-		"room-list": func(ctx context.Context, a AdminArgs) (any, error) { return v.rooms(ctx, a.Value) },
+		"room-list": func(ctx context.Context, a AdminArgs) (any, error) { return v.rooms(ctx, a.Pattern) },
 		"room-delete": func(ctx context.Context, a AdminArgs) (any, error) {
-			return map[string]string{"room": a.Name}, run(ctx, parley.DeleteRoom{Name: a.Name})
+			return map[string]string{"room": a.Room}, run(ctx, parley.DeleteRoom{Name: a.Room})
 		},
 		"room-grant": func(ctx context.Context, a AdminArgs) (any, error) {
-			role := parley.RoomMember
-			for ; role.String() != a.Value; role++ {
-				if role == parley.RoomOwner {
-					return nil, parley.Errorf(parley.CodeBadRequest, "%.20q is no role: use member, moderator or owner", a.Value)
+			for _, role := range []parley.RoomRole{parley.RoomMember, parley.RoomModerator, parley.RoomOwner} {
+				if role.String() == a.Role {
+					err := run(ctx, parley.SetRole{Room: a.Room, User: a.User, Role: role})
+					return map[string]string{"room": a.Room, "user": a.User, "role": a.Role}, err
 				}
 			}
-			return map[string]string{"room": a.Name, "user": a.Key, "role": a.Value}, run(ctx, parley.SetRole{Room: a.Name, User: a.Key, Role: role})
+			return nil, parley.Errorf(parley.CodeBadRequest, "%.20q is not a role: use member, moderator or owner", a.Role)
 		},
 	}
 }
@@ -95,7 +95,7 @@ type AdminPolicy struct {
 	Registration string `json:"registration"`
 	Tokens       uint32 `json:"tokens"`
 	Invites      uint32 `json:"invites"`
-	// Bytes; 0 turns files off.
+	// The three file limits are in bytes; 0 turns files off.
 	FileSize     int64  `json:"file_size"`
 	FilesPerUser int64  `json:"files_per_user"`
 	Files        int64  `json:"files"`
@@ -115,15 +115,15 @@ type AdminInvite struct {
 // AdminUser is a user in the result of the action "user-list".
 type AdminUser struct {
 	Name     string `json:"name"`
-	Password bool   `json:"password"` // the user has one
+	Password bool   `json:"password"` // whether the user has a password
 	Disabled bool   `json:"disabled"`
-	Tokens   int    `json:"tokens"` // also expired ones
+	Tokens   int    `json:"tokens"` // number of tokens, including expired ones
 }
 
 // AdminUsers is the result of the action "user-list".
 type AdminUsers struct {
 	Users []AdminUser `json:"users"`
-	Next  string      `json:"next,omitempty"` // see AdminMatch
+	Next  string      `json:"next,omitempty"` // AdminArgs.After for the next page; "" on the last one
 }
 
 // AdminTokens is the result of the actions "token-list" and "user-disable". The latter lists only
@@ -140,11 +140,12 @@ type AdminToken struct {
 	Scope   string     `json:"scope"`
 	Room    string     `json:"room,omitempty"`
 	Label   string     `json:"label"`
-	Creator string     `json:"maker,omitempty"` // in the list of a room's webhooks
+	Creator string     `json:"creator,omitempty"` // set only when listing a room's webhooks
 	Expires *time.Time `json:"expires,omitempty"`
 }
 
-// DescribeTokens returns tokens as administrators and users see them.
+// DescribeTokens converts tokens to the form in which they are listed, which has IDs instead of
+// hashes.
 func DescribeTokens(tokens []parley.Token) []AdminToken {
 	list := []AdminToken{}
 	for _, t := range tokens {
@@ -166,30 +167,32 @@ func (v *server) tokens(ctx context.Context, user string, onlyWebhooks bool) ([]
 	return DescribeTokens(r.Tokens), err
 }
 
-// disable disables a user. With a.Tokens, it also revokes the tokens for webhooks.
+// disable disables a user and returns the user's webhooks, which stay valid unless a.RevokeWebhooks
+// is set.
 func (v *server) disable(ctx context.Context, a AdminArgs) (any, error) {
-	if _, err := do(ctx, v.adminSession, parley.SetDisabled{User: a.Name, Disabled: true}); err != nil {
+	if _, err := do(ctx, v.adminSession, parley.SetDisabled{User: a.User, Disabled: true}); err != nil {
 		return nil, err
 	}
-	tokens, err := v.tokens(ctx, a.Name, true)
-	if a.Tokens {
+	tokens, err := v.tokens(ctx, a.User, true)
+	if a.RevokeWebhooks {
 		for _, t := range tokens {
 			id, _ := parley.ParseTokenID(t.ID)
-			if _, e := do(ctx, v.adminSession, parley.RevokeToken{User: a.Name, ID: id}); parley.CodeOf(e) != parley.CodeNoSuchToken {
-				err = cmp.Or(err, e)
+			_, revokeErr := do(ctx, v.adminSession, parley.RevokeToken{User: a.User, ID: id})
+			if parley.CodeOf(revokeErr) != parley.CodeNoSuchToken {
+				err = cmp.Or(err, revokeErr)
 			}
 		}
 	}
 	if err != nil {
-		return nil, parley.Errorf(parley.CodeOf(err), "the user is disabled, but its tokens for webhooks may still be valid: %v", err)
+		return nil, parley.Errorf(parley.CodeOf(err), "the user is disabled, but its webhooks may still be valid: %v", err)
 	}
-	return AdminTokens{User: a.Name, Tokens: tokens, Revoked: a.Tokens}, nil
+	return AdminTokens{User: a.User, Tokens: tokens, Revoked: a.RevokeWebhooks}, nil
 }
 
-// listUsers returns the users that match the pattern a.Value and sort after a.Name.
+// listUsers returns one page of the users that match a.Pattern, starting after a.After.
 func (v *server) listUsers(ctx context.Context, a AdminArgs) (m AdminUsers, err error) {
 	m.Users = []AdminUser{}
-	r, err := v.ask(ctx, parley.Users{Pattern: a.Value, After: a.Name})
+	r, err := v.ask(ctx, parley.Users{Pattern: a.Pattern, After: a.After})
 	if err != nil {
 		return m, err
 	}
@@ -199,7 +202,9 @@ func (v *server) listUsers(ctx context.Context, a AdminArgs) (m AdminUsers, err 
 			return m, err
 		}
 		if u.Key != "" { // it was not deleted meanwhile
-			m.Users = append(m.Users, AdminUser{Name: name, Password: u.Verifier != "", Disabled: u.Disabled, Tokens: len(u.Tokens)})
+			m.Users = append(m.Users, AdminUser{
+				Name: name, Password: u.Verifier != "", Disabled: u.Disabled, Tokens: len(u.Tokens),
+			})
 		}
 		if r.More {
 			m.Next = name
@@ -211,27 +216,28 @@ func (v *server) listUsers(ctx context.Context, a AdminArgs) (m AdminUsers, err 
 // AdminErased is the result of the action "user-erase".
 type AdminErased struct {
 	Messages int              `json:"messages"`
-	Bytes    int              `json:"bytes"`          // of their bodies
+	Bytes    int              `json:"bytes"`          // total size of the erased bodies
 	Next     parley.MessageID `json:"next,omitempty"` // AdminArgs.From of the next request; 0 at the end
 }
 
 // AdminMatch is the result of the actions "users-count" and "users-delete".
 type AdminMatch struct {
-	Users int `json:"users"` // how many matched, after AdminArgs.Name
-	// Next is the name for the next request, because a million users take several. "" at the end.
+	Users int `json:"users"` // how many users this request counted or deleted
+	// Next is AdminArgs.After for the next request, or "" when all users have been visited.
 	Next string `json:"next,omitempty"`
 }
 
-// matchBudget is how long a request of matchUsers begins new pages of names.
+// matchBudget is the time after which matchUsers stops fetching pages and returns a cursor, so that
+// a request finishes well within AdminTimeout even with millions of users.
 const matchBudget = 2 * time.Second
 
-// matchUsers counts the users that match the pattern a.Value and sort after a.Name, and deletes
-// them if remove is set.
+// matchUsers counts the users that match a.Pattern, starting after a.After, and deletes them if
+// remove is set.
 func (v *server) matchUsers(ctx context.Context, a AdminArgs, remove bool) (m AdminMatch, err error) {
-	if a.Value == "" {
+	if a.Pattern == "" {
 		return m, parley.Errorf(parley.CodeBadRequest, "the pattern is empty; use . for all users")
 	}
-	q := parley.Users{Pattern: a.Value, After: a.Name}
+	q := parley.Users{Pattern: a.Pattern, After: a.After}
 	for began := time.Now(); time.Since(began) < matchBudget; {
 		r, err := v.ask(ctx, q)
 		if err == nil && remove {
@@ -250,7 +256,7 @@ func (v *server) matchUsers(ctx context.Context, a AdminArgs, remove bool) (m Ad
 	return m, nil
 }
 
-// deleteUsers deletes users, all at the same time.
+// deleteUsers deletes users with pipelined commands. A user that no longer exists is not an error.
 func (v *server) deleteUsers(ctx context.Context, names []string) error {
 	errs := make(chan error, len(names))
 	for _, name := range names {
@@ -283,16 +289,33 @@ func (v *server) policy(ctx context.Context, a AdminArgs) (any, error) {
 			return nil, err
 		}
 	}
-	return AdminPolicy{p.Auth.String(), p.Registration.String(), p.Tokens, p.Invites,
-		max(p.FileSize, 0), max(p.FilesPerUser, 0), max(p.Files, 0), string(p.PushHosts), p.PushText, v.node.UsersWithoutPassword()}, nil
+	return AdminPolicy{
+		Auth:            p.Auth.String(),
+		Registration:    p.Registration.String(),
+		Tokens:          p.Tokens,
+		Invites:         p.Invites,
+		FileSize:        max(p.FileSize, 0),
+		FilesPerUser:    max(p.FilesPerUser, 0),
+		Files:           max(p.Files, 0),
+		PushHosts:       string(p.PushHosts),
+		PushText:        p.PushText,
+		WithoutPassword: v.node.UsersWithoutPassword(),
+	}, nil
 }
 
+// maxFileLimit is the largest value of the policy's file limits: 1 PiB.
+const maxFileLimit = 1 << 50
+
+// setPolicy parses value and stores it in the setting of p that key names.
 func setPolicy(p *parley.Policy, key, value string) error {
-	if limit := map[string]*int64{"file-size": &p.FileSize, "files-per-user": &p.FilesPerUser, "files": &p.Files}[key]; limit != nil {
+	fileLimits := map[string]*int64{"file-size": &p.FileSize, "files-per-user": &p.FilesPerUser, "files": &p.Files}
+	if limit := fileLimits[key]; limit != nil {
 		bytes, err := humanize.ParseBytes(value)
-		if *limit = cmp.Or(int64(bytes), parley.NoFiles); err != nil || bytes > 1<<50 {
-			return parley.Errorf(parley.CodeBadRequest, "%.20q is no size for %s: use one such as 25MB or 20GiB, or 0 for no files", value, key)
+		if err != nil || bytes > maxFileLimit {
+			return parley.Errorf(parley.CodeBadRequest,
+				"%.20q is no size for %s: use one such as 25MB or 20GiB, or 0 for no files", value, key)
 		}
+		*limit = cmp.Or(int64(bytes), parley.NoFiles)
 		return nil
 	}
 	number, err := strconv.ParseUint(value, 10, 32)
@@ -318,7 +341,8 @@ func setPolicy(p *parley.Policy, key, value string) error {
 		p.PushText = value == "on"
 	default:
 		return parley.Errorf(parley.CodeBadRequest,
-			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off", key, value)
+			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, "+
+				"file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off", key, value)
 	}
 	return nil
 }
@@ -355,8 +379,8 @@ func (v *server) rooms(ctx context.Context, pattern string) (any, error) {
 	}
 }
 
-// ask answers a query of an administrator. A refusal is an error. It retries for as long as an election
-// may take.
+// ask runs a query with an administrator's rights, and returns a refusal as an error. It retries
+// for up to 2 s, to ride out an election.
 func (v *server) ask(ctx context.Context, q parley.Query) (r parley.Result, err error) {
 	election, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -13,11 +13,12 @@ import (
 
 // BackupRequest is the argument of the action "backup".
 type BackupRequest struct {
-	fsm.BackupSummary // of an older backup, or zero
+	fsm.BackupSummary // the base of an incremental backup; zero for a full backup
 
-	// With a random Boundary, the answer has two parts as in MIME: the backup, and its files.
+	// Boundary, if set, requests a MIME multipart response with this boundary and two parts: the
+	// backup, and the files attached to its messages.
 	Boundary string          `json:"boundary,omitempty"`
-	Has      []parley.FileID `json:"has,omitempty"` // files that need not be sent
+	Has      []parley.FileID `json:"has,omitempty"` // files that the client already has
 }
 
 // backup writes a backup. ctx limits the time until its first byte.
@@ -25,8 +26,9 @@ func (v *server) backup(ctx context.Context, w io.Writer, r BackupRequest) error
 	if r.Boundary == "" {
 		return v.node.Backup(ctx, w, r.BackupSummary, nil)
 	}
-	defer v.node.Files().Hold()()
-	out := bufio.NewWriter(w) // an early error can still be told
+	release := v.node.Files().Hold() // no file may be deleted before it has been sent
+	defer release()
+	out := bufio.NewWriter(w) // holds back the MIME header, so that an early error gets a JSON response
 	parts := multipart.NewWriter(out)
 	if err := parts.SetBoundary(r.Boundary); err != nil {
 		return err

@@ -9,32 +9,33 @@ import (
 	"github.com/parley-chat/parley/node"
 )
 
-// The spare file takes space in the data directory. If the disk is full at the start, the node
-// deletes it. Then there is space for the newest log entries and for the first checkpoints, and the
-// node can start. The next start with enough space makes a new one.
+// The ballast file reserves disk space in the data directory. If the disk is full at startup, the
+// node deletes the file, which frees enough space for the newest log entries and the first
+// checkpoints. The next start with enough free space creates it again.
 const (
-	ballastFile  = "spare"
+	ballastFile  = "ballast"
 	ballastBytes = 64 << 20
 )
 
-// manageBallast deletes the spare file if the disk is full, and makes one if there is space.
+// manageBallast deletes the ballast file if the disk is full, and makes one if there is space.
 func (v *server) manageBallast() {
 	dir := v.settings.Node.Dir
 	free, size, err := disk.Space(dir)
-	if err != nil { // the directory is new, or this system does not tell
+	if err != nil { // the directory does not exist yet, or free space is unknown on this system
 		return
 	}
 	path := filepath.Join(dir, ballastFile)
-	_, missing := os.Stat(path)
+	_, statErr := os.Stat(path)
 	switch {
-	case missing == nil && free < ballastBytes:
-		v.log.Warn("the disk is full, deleting the spare file to have space for the start: make space now", "free", free, "file", path)
+	case statErr == nil && free < ballastBytes:
+		v.log.Warn("the disk is full, deleting the ballast file to have space for the start: make space now",
+			"free", free, "file", path)
 		err = os.Remove(path)
-	case errors.Is(missing, os.ErrNotExist) && free > node.Reserve(size)+ballastBytes:
+	case errors.Is(statErr, os.ErrNotExist) && free > node.Reserve(size)+ballastBytes:
 		err = createBallast(path)
 	}
 	if err != nil {
-		v.log.Warn("cannot change the spare file", "file", path, "error", err)
+		v.log.Warn("cannot change the ballast file", "file", path, "error", err)
 	}
 }
 

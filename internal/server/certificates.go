@@ -18,24 +18,27 @@ import (
 	"github.com/parley-chat/parley/internal/certs"
 )
 
-// certificates are those that the listeners of a node show. Safe for concurrent use.
+// certificates tracks the TLS certificates of a node's listeners, to reload them and to warn before
+// they expire. It is safe for concurrent use.
 type certificates struct {
 	reg prometheus.Registerer
 
 	mu      sync.Mutex
-	names   []string // of the listeners
+	names   []string // names[i] is the listener that uses sources[i]
 	sources []*certs.Source
 }
 
-// add adds the certificate of a listener, and a metric that says when it ends.
+// add registers a listener's certificate, and a metric for its expiry time.
 func (c *certificates) add(listener string, s *certs.Source) {
 	c.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "parley_certificate_end_seconds", Help: "Unix time at which a listener's certificate ends.",
+		Name:        "parley_certificate_expiry_seconds",
+		Help:        "Unix time at which a listener's certificate expires.",
 		ConstLabels: prometheus.Labels{"listener": listener},
 	}, func() float64 { return float64(s.Leaf().NotAfter.Unix()) }))
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.names, c.sources = append(c.names, listener), append(c.sources, s)
+	c.names = append(c.names, listener)
+	c.sources = append(c.sources, s)
 }
 
 // warnings returns a line for each certificate that must be renewed within 30 days.
@@ -48,18 +51,21 @@ func (c *certificates) warnings() (lines []string) {
 			continue
 		}
 		days := int(time.Until(leaf.NotAfter).Hours() / 24)
-		line := fmt.Sprintf("the certificate of the %s listener ends on %s, in %d days: renew it with 'parley certs renew'", c.names[i], leaf.NotAfter.Format(time.DateOnly), days)
+		date := leaf.NotAfter.Format(time.DateOnly)
+		when := fmt.Sprintf("expires on %s, in %d days", date, days)
 		if time.Now().After(leaf.NotAfter) {
-			line = fmt.Sprintf("the certificate of the %s listener ended on %s: renew it with 'parley certs renew'", c.names[i], leaf.NotAfter.Format(time.DateOnly))
+			when = "expired on " + date
 		}
+		line := fmt.Sprintf("the certificate of the %s listener %s: renew it with 'parley certs renew'", c.names[i], when)
 		lines = append(lines, line)
 	}
 	return lines
 }
 
-// reload reads changed certificate files at SIGHUP and once a minute, until ctx ends. TLS
-// handshakes do this too. But an operator wants to see in the log that a new file works. It runs
-// before the node has started, because SIGHUP must not end a node that reads much data.
+// reload rereads changed certificate files on SIGHUP and once a minute, until ctx is done. TLS
+// handshakes also pick up changes, but this way the log promptly tells an operator whether a new
+// file works. It must run before the node opens its data, which can take long: an unhandled SIGHUP
+// would kill the process.
 func (c *certificates) reload(ctx context.Context, log *slog.Logger) {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
@@ -90,7 +96,8 @@ func warnPlaintext(log *slog.Logger, listen string) {
 	log.Warn("no TLS for clients: others on the network can read passwords and messages", "clients", listen)
 }
 
-// isPublic reports whether other hosts can reach an address to listen on. "" is no address.
+// isPublic reports whether a listen address accepts connections from other hosts. It is false for
+// "".
 func isPublic(listen string) bool {
 	host, _, err := net.SplitHostPort(listen)
 	ip := net.ParseIP(host)

@@ -23,7 +23,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// TestPlaintextCausesWarning: at every start, wherever others can reach the port.
+// TestPlaintextCausesWarning checks the warning about missing TLS for each kind of listen address.
 func TestPlaintextCausesWarning(t *testing.T) {
 	for listen, want := range map[string]bool{
 		":3000": true, "0.0.0.0:3000": true, "192.0.2.1:3000": true, "[::]:3000": true, "chat.example:3000": true,
@@ -37,8 +37,8 @@ func TestPlaintextCausesWarning(t *testing.T) {
 	}
 }
 
-// TestExpiringCertificateIsReported: certificates that are about to end are warned of and measured, until
-// they have been renewed.
+// TestExpiringCertificateIsReported checks the warning and the metric for a certificate that
+// expires soon, and that renewing it clears the warning.
 func TestExpiringCertificateIsReported(t *testing.T) {
 	dir := t.TempDir()
 	if err := certs.Init(dir); err != nil {
@@ -77,7 +77,8 @@ func TestExpiringCertificateIsReported(t *testing.T) {
 	}
 }
 
-// TestSIGHUPReloadsCertificates: a node does not die of SIGHUP, and looks at its files.
+// TestSIGHUPReloadsCertificates checks that SIGHUP triggers a reload instead of killing the
+// process.
 func TestSIGHUPReloadsCertificates(t *testing.T) {
 	// The tests must not die of a signal that comes before reload listens, or after this test. So this is never stopped.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)

@@ -2,19 +2,20 @@ package server
 
 import "log/slog"
 
-// reservedDescriptors is how many open files a node reserves for itself: for its data, the
-// other nodes and operators.
+// reservedDescriptors is the number of file descriptors that clients cannot use, so that enough
+// remain for data files, peers and operators.
 const reservedDescriptors = 128
 
-// maxConnsWithin returns how many client connections are possible if the process can have
-// limit open files. The node reserves at most half of the files.
+// maxConnsWithin caps wanted at the number of client connections that fit within a limit on open
+// files. Under a small limit, at most half of it is reserved.
 func maxConnsWithin(limit uint64, wanted int) int {
 	free := limit - min(reservedDescriptors, limit/2)
 	return int(min(uint64(wanted), max(free, 1)))
 }
 
-// effectiveMaxConns returns how many client connections this process can have. memory is how many its memory limit
-// allows. effectiveMaxConns warns if that is less than wanted.
+// effectiveMaxConns returns wanted (--max-conns), capped by the limit on open files and by memory,
+// the number of connections that the memory limit allows. It logs a warning for each cap that
+// applies.
 func effectiveMaxConns(wanted, memory int, log *slog.Logger) int {
 	n := wanted
 	if limit, ok := descriptorLimit(); ok {
@@ -24,7 +25,8 @@ func effectiveMaxConns(wanted, memory int, log *slog.Logger) int {
 		log.Warn("the limit on open files allows fewer client connections than --max-conns", "max_conns", wanted, "allowed", n)
 	}
 	if memory < n {
-		log.Warn("the memory limit allows fewer client connections than --max-conns: raise GOMEMLIMIT if there is more memory", "max_conns", wanted, "allowed", memory)
+		log.Warn("the memory limit allows fewer client connections than --max-conns: "+
+			"raise GOMEMLIMIT if there is more memory", "max_conns", wanted, "allowed", memory)
 	}
 	return min(n, memory)
 }

@@ -18,21 +18,23 @@ import (
 	"github.com/parley-chat/parley/wire/mux"
 )
 
-// socketBuffer is how many bytes the kernel buffers on their way to a client. Its own limit is megabytes.
+// socketBuffer is the size of the kernel's send buffer for each client connection. Left alone, the
+// kernel would grow it to megabytes for a slow reader.
 const socketBuffer = 128 << 10
 
-// killFunc returns what the page calls to kill this node, or nil.
+// killFunc returns the function behind the web client's kill button in 'parley dev', or nil if the
+// button is disabled.
 func (v *server) killFunc() func() {
 	if !v.settings.KillButton {
 		return nil
 	}
 	return func() {
-		v.log.Warn("killed from the page")
-		syscall.Kill(os.Getpid(), syscall.SIGKILL) //nolint:errcheck // this process may do that
+		v.log.Warn("killed from the web client")
+		syscall.Kill(os.Getpid(), syscall.SIGKILL) //nolint:errcheck // a process may always signal itself
 	}
 }
 
-// serveClients starts the gateways. chats are the ports for IRC.
+// serveClients starts the gateways on the client port ln and on the IRC ports.
 func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 	b := v.budget
 	service, login := b.Service(v.auth.Anonymous), b.Login(v.auth.Login)
@@ -53,13 +55,14 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 	})
 	frames.Generation = v.node.Generation
 	listener := transport.New(transport.Config{
-		// Here the protocols of the client port are registered.
+		// All protocols that share the client port. The first bytes of a connection select one.
 		Protocols: append(pages.Protocols(),
 			calls.Protocol(),
 			frames.Protocol(),
-			classic.New(classic.Config{ // the last one: it serves all other clients
+			classic.New(classic.Config{ // must be last: it is the fallback for all other connections
 				Service: service, Login: login,
-				CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout, Memory: b.Memory, Logger: v.log, Metrics: v.reg,
+				CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout,
+				Memory: b.Memory, Logger: v.log, Metrics: v.reg,
 			}).Protocol(),
 		),
 		MaxConns: effectiveMaxConns(v.settings.MaxConns, b.MaxConns, v.log), TrustedProxies: v.settings.TrustedProxies,
@@ -69,12 +72,13 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 	ctx, cancel := context.WithCancel(context.Background())
 	v.drainClients = cancel
 	v.clientsClosed = make(chan struct{})
-	relay := v.irc.Protocol()
+	ircProtocol := v.irc.Protocol()
 	var others sync.WaitGroup
-	for _, chat := range ircListeners {
+	for _, ircListener := range ircListeners {
 		others.Go(func() {
-			if err := listener.ServeOnly(ctx, chat, &relay); err != nil {
-				v.log.Error("the IRC listener has failed, other clients are still served", "address", chat.Addr(), "error", err)
+			if err := listener.ServeOnly(ctx, ircListener, &ircProtocol); err != nil {
+				v.log.Error("the IRC listener has failed, other clients are still served",
+					"address", ircListener.Addr(), "error", err)
 			}
 		})
 	}
@@ -88,13 +92,14 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 	}()
 }
 
-// callIRC is the call from one IRC gateway to another.
+// callIRC is the peer RPC method with which the IRC gateways of different nodes talk to each other.
 const callIRC = "irc"
 
 // newIRC makes the gateway for IRC, which is connected with those of the other nodes.
 func (v *server) newIRC() *irc.Gateway {
 	return irc.New(irc.Config{
-		Node: v.settings.Node.Name, Version: BuildVersion().Version, Service: v.budget.Service(v.auth.Anonymous), Login: v.budget.Login(v.auth.Login),
+		Node: v.settings.Node.Name, Version: BuildVersion().Version,
+		Service: v.budget.Service(v.auth.Anonymous), Login: v.budget.Login(v.auth.Login),
 		CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout, Memory: v.budget.Memory, Logger: v.log,
 		Leadership: v.node.Leadership, WebURL: v.webClientURL(),
 		Nodes: func() []string {
@@ -110,7 +115,7 @@ func (v *server) newIRC() *irc.Gateway {
 	})
 }
 
-// webClientURL returns where browsers find the chat page of this node.
+// webClientURL returns the URL of this node's web client.
 func (v *server) webClientURL() string {
 	switch {
 	case len(v.settings.WebOrigins) > 0:

@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Why /readyz says that a node is not ready.
+// Reasons for which /readyz reports that a node is not ready.
 var (
 	errStarting = errors.New("starting")
 	errStopping = errors.New("stopping")
@@ -28,7 +28,7 @@ func newRegistry() *prometheus.Registry {
 	reg := prometheus.NewRegistry()
 	v := BuildVersion()
 	info := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "parley_build_info", Help: "1, with the version of the program.",
+		Name: "parley_build_info", Help: "Always 1; the labels have the version of the binary.",
 		ConstLabels: prometheus.Labels{"version": v.Version, "revision": v.Revision, "go": v.Go},
 	})
 	info.Set(1)
@@ -36,14 +36,14 @@ func newRegistry() *prometheus.Registry {
 	return reg
 }
 
-// opsNode is the part of a node that the ops pages need.
+// opsNode is the part of a node that the ops endpoints need.
 type opsNode interface {
 	Ready() error
 	Digest() (index uint64, sum string, err error)
 }
 
-// ops serves the pages for operators: /metrics, /healthz, /readyz and /digest. It starts
-// before the node and ends after it.
+// ops serves the HTTP endpoints for operators: /metrics, /healthz, /readyz and /digest. It starts
+// before the node and stops after it, so that probes get an answer during startup and shutdown.
 type ops struct {
 	ln       net.Listener
 	server   *http.Server

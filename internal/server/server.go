@@ -1,6 +1,5 @@
-// Package server runs a node with everything that belongs to it: the listeners, the
-// gateways for clients, the pages for operators and administrators, and certificates.
-// Start with [Run].
+// Package server runs a complete node: the listeners, the gateways for clients, the ops endpoints,
+// the admin API, and certificate reloading. Start with [Run].
 package server
 
 import (
@@ -50,13 +49,13 @@ type server struct {
 	node  *node.Node
 	auth  *auth.Authorizer // gives each client the service that it may use
 
-	budget *transport.Budget // of all clients
+	budget *transport.Budget // quotas that all gateways share
 	irc    *irc.Gateway
 
 	admin        *adminServer
 	adminSession *parley.Session // for the commands of administrators
 
-	drainClients  context.CancelFunc // tells all clients to finish
+	drainClients  context.CancelFunc // starts a graceful shutdown of all client connections
 	clientsClosed chan struct{}      // closed when no client connection is left
 	clientsErr    error              // why the client listener ended; valid after clientsClosed
 }
@@ -71,7 +70,7 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 	running, stopped := context.WithCancel(ctx)
 	defer stopped()
 	go srv.certs.reload(running, log)
-	if err := srv.start(ctx); err != nil { // the process ends now, so nothing is cleaned up
+	if err := srv.start(ctx); err != nil { // the process is about to exit, so there is no cleanup
 		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 			return nil // stopped while it started
 		}
@@ -87,12 +86,12 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 		case <-ctx.Done():
 			return srv.stop()
 		case <-srv.node.Done():
-			// Do not stop in order. The data cannot be trusted, and clients find another
-			// node sooner when this process ends at once.
+			// Fail-stop: skip the graceful shutdown. The data cannot be trusted, and clients fail
+			// over sooner if this process exits at once.
 			if err := srv.node.Err(); err != nil {
 				return fmt.Errorf("node %s: %w", s.Node.Name, err)
 			}
-			return errors.New("the node ended without an error")
+			return errors.New("the node stopped without an error")
 		case <-clientsClosed:
 			if !srv.ops.drained.Load() {
 				return fmt.Errorf("client listener: %w", srv.clientsErr)
@@ -102,7 +101,7 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 	}
 }
 
-// start starts everything. Clients come last.
+// start opens the listeners and the node. It serves clients only once the node is open.
 func (v *server) start(ctx context.Context) (err error) {
 	s := v.settings
 	files, err := certs.Load(s.Certs, s.Node.Name)
@@ -130,7 +129,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	if v.node, err = node.Open(ctx, v.nodeConfig()); err != nil {
 		return err
 	}
-	v.manageBallast() // a new node has its directory now
+	v.manageBallast() // again, because a new node's directory exists only now
 	v.auth = auth.New(auth.Config{
 		Cluster: v.node, Logger: v.log, Metrics: v.reg,
 	})
@@ -157,15 +156,17 @@ func (v *server) stop() error {
 	v.ops.stopping.Store(true)
 	ctx, cancel := context.WithTimeout(context.Background(), v.settings.DrainTimeout)
 	defer cancel()
-	transfer, end := context.WithTimeout(ctx, v.settings.DrainTimeout/4) // if all nodes stop at once, nobody takes the leadership
-	_ = v.node.Transfer(transfer)                                        // Shutdown tries again, and logs an error
+	// Each step gets only a part of the time, because each can block without a majority: the
+	// transfer if all nodes stop at once, and then pending logins and admin actions.
+	transfer, end := context.WithTimeout(ctx, v.settings.DrainTimeout/4)
+	_ = v.node.Transfer(transfer) // Shutdown tries again, and logs an error
 	end()
 	v.drainClients()
 	select {
 	case <-v.clientsClosed:
-	case <-time.After(v.settings.DrainTimeout / 2): // a login can wait longer for a majority
+	case <-time.After(v.settings.DrainTimeout / 2):
 	}
-	admin, end := context.WithTimeout(ctx, v.settings.DrainTimeout/10) // an action can wait for a majority, too
+	admin, end := context.WithTimeout(ctx, v.settings.DrainTimeout/10)
 	v.admin.close(admin)
 	end()
 	err := errors.Join(v.node.Shutdown(ctx), v.node.Err())
@@ -197,8 +198,8 @@ func (v *server) listenClients(files certs.Files) (net.Listener, error) {
 	return tls.NewListener(ln, cfg), nil
 }
 
-// clientTLS returns the TLS settings of a port for clients. The listener is its name in the
-// metrics.
+// clientTLS returns the TLS configuration of a client port. listener is the port's name in metrics
+// and warnings.
 func (v *server) clientTLS(files certs.Files, listener string) (*tls.Config, error) {
 	files.CA = "" // clients need no certificate
 	if v.settings.ClientCert != "" {
@@ -214,22 +215,25 @@ func (v *server) clientTLS(files certs.Files, listener string) (*tls.Config, err
 
 // listenIRC opens the ports for IRC, if there are any.
 func (v *server) listenIRC(files certs.Files) (all []net.Listener, err error) {
-	for i, addr := range []string{v.settings.IRCListen, v.settings.IRCTLSListen} {
-		if addr == "" {
+	for _, port := range []struct {
+		addr string
+		tls  bool
+	}{{v.settings.IRCListen, false}, {v.settings.IRCTLSListen, true}} {
+		if port.addr == "" {
 			continue
 		}
-		ln, err := transport.Listen(addr)
+		ln, err := transport.Listen(port.addr)
 		if err != nil {
 			return nil, fmt.Errorf("IRC listener: %w", err)
 		}
-		if i == 1 {
+		if port.tls {
 			cfg, err := v.clientTLS(files, "irc")
 			if err != nil {
 				return nil, err
 			}
 			ln = tls.NewListener(ln, cfg)
 		} else {
-			warnPlaintext(v.log, addr)
+			warnPlaintext(v.log, port.addr)
 		}
 		all = append(all, ln)
 	}
@@ -238,10 +242,13 @@ func (v *server) listenIRC(files certs.Files) (all []net.Listener, err error) {
 
 func (v *server) nodeConfig() node.Config {
 	cfg := v.settings.Node
-	cfg.PeerAddr, cfg.Members = v.settings.Peers[cfg.Name], slices.Sorted(maps.Keys(v.settings.Peers))
-	cfg.Network, cfg.Warnings = network{v.peers}, v.certs.warnings
+	cfg.PeerAddr = v.settings.Peers[cfg.Name]
+	cfg.Members = slices.Sorted(maps.Keys(v.settings.Peers))
+	cfg.Network = network{v.peers}
+	cfg.Warnings = v.certs.warnings
 	cfg.Public = slices.ContainsFunc([]string{v.settings.ClientListen, v.settings.IRCListen, v.settings.IRCTLSListen}, isPublic)
 	cfg.BinaryVersion = BuildVersion().Version
-	cfg.Logger, cfg.Metrics = v.log, v.reg
+	cfg.Logger = v.log
+	cfg.Metrics = v.reg
 	return cfg
 }

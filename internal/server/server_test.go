@@ -13,8 +13,8 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// TestClientsUsePlainTCP: a client that would speak MPTCP is answered in TCP, of
-// which the kernel says what has been received.
+// TestClientsUsePlainTCP checks that the client port refuses Multipath TCP. Only for plain TCP does
+// the kernel report how much a client has received.
 func TestClientsUsePlainTCP(t *testing.T) {
 	v := &server{settings: Settings{ClientListen: "127.0.0.1:0", ClientPlaintext: true}, log: slog.New(slog.DiscardHandler)}
 	ln, err := v.listenClients(certs.Files{})
@@ -39,7 +39,7 @@ func TestClientsUsePlainTCP(t *testing.T) {
 	}
 }
 
-// TestStopWithoutMajority: a login that waits for a majority does not keep the node from stopping in order.
+// TestStopWithoutMajority: a login that waits for a majority does not keep the node from shutting down gracefully.
 func TestStopWithoutMajority(t *testing.T) {
 	err := stopDuringLogin(t, time.Second)
 	// The login takes half of the time, and a busy machine may need more than the rest.

@@ -10,26 +10,27 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
-// Settings say which node to run. Start with [DefaultSettings].
+// Settings configure a node and its listeners. Start with [DefaultSettings].
 type Settings struct {
 	// Node configures the replicated part. [Run] sets PeerAddr, Public, Members, Network,
-	// Warnings, Program, Logger and Metrics.
+	// Warnings, BinaryVersion, Logger and Metrics.
 	Node  node.Config
 	Peers map[string]string // peer address of every node in the cluster, by name
 	Certs string            // directory with ca.pem and the node's certificate and key
 
 	ClientListen    string
 	ClientPlaintext bool     // serve clients without TLS
-	KillButton      bool     // people on this machine can kill the node from the page; for parley dev
-	ClientCert      string   // file; "" means the node's own certificate
-	ClientKey       string   // file, for ClientCert
+	KillButton      bool     // let local users kill the node from the web client; for 'parley dev'
+	ClientCert      string   // file with the certificate shown to clients; "" means the node's own
+	ClientKey       string   // file with the private key for ClientCert
 	IRCListen       string   // "" means no IRC
 	IRCTLSListen    string   // "" means no IRC over TLS
-	WebOrigins      []string // addresses of the chat page beside those of the nodes
+	WebOrigins      []string // origins of the web client in addition to the nodes' own addresses
 	MaxConns        int      // maximum client connections
 	TrustedProxies  []netip.Prefix
-	// IdleTimeout closes the connections of clients that have gone. Nodes probe clients more often.
-	// 0 means the default of each protocol. It is no flag: only tests need another value.
+	// IdleTimeout closes a connection after this long without a sign of life from the client; nodes
+	// send keepalives more often than that. 0 selects each protocol's default. It has no flag,
+	// because only tests change it.
 	IdleTimeout time.Duration
 
 	PeerListen  string
@@ -57,8 +58,8 @@ func DefaultSettings() Settings {
 	}
 }
 
-// maxFrame returns the maximum size of a client's request and of its answer. A
-// message has its names and numbers beside the body.
+// maxFrame returns the maximum size in bytes of a request or response. It fits the largest message
+// body, plus 8 KiB for names, numbers and attributes.
 func (s *Settings) maxFrame() int {
 	return max(wire.DefaultMaxFrame, int(s.Node.Limits.BodyBytes)+8<<10)
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// maxUnready is the maximum time for which 'systemctl restart' waits for a node that runs. Without a
-// majority, the node is not ready until somebody starts the others.
+// maxUnready is how long notifySystemd waits for the node to become ready before it reports
+// readiness anyway. Without this limit, 'systemctl restart' would hang while the cluster has no
+// majority.
 const maxUnready = time.Minute
 
 // notifySystemd tells systemd that the node is ready, if systemd has started it. A node that is in no

@@ -5,7 +5,7 @@ import (
 	"runtime/debug"
 )
 
-// Version identifies a build of the program.
+// Version identifies a build of the binary.
 type Version struct {
 	Version  string `json:"version"`
 	Revision string `json:"revision,omitempty"`
@@ -18,7 +18,7 @@ type Version struct {
 // version is set by the Dockerfile. Other builds have their version from Git.
 var version string
 
-// BuildVersion returns what the go command has written into this program.
+// BuildVersion returns the version and VCS information that is embedded in this binary.
 func BuildVersion() Version {
 	v := Version{Version: "(devel)", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()

@@ -89,7 +89,7 @@ func testSenders(t *testing.T, browser context.Context, n *local.Node) {
 	}
 	p.Do(visible("#hooks small"))
 	p.wantText("#hooks small", "made by maker")
-	if _, out, errs := harness.RunParley(t, "token", "list", "--room", "#ops", "--user", "reader", "--servers", n.Client); !strings.HasSuffix(out, "alerts  made by maker\n") {
+	if _, out, errs := harness.RunParley(t, "token", "list", "--room", "#ops", "--user", "reader", "--servers", n.Client); !strings.HasSuffix(out, "alerts  created by maker\n") {
 		t.Errorf("token list: %s%s", out, errs)
 	}
 	p.checkView("alerts")

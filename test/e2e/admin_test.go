@@ -72,7 +72,7 @@ func TestAdmin(t *testing.T) {
 	harness.WantAdminRefused(t, first, "n9", "admin", "transfer", "n9")
 	for act, want := range map[string]int{rest[0].Name + " result=ok": transfers, "n9 result=": 1} {
 		ok := strings.HasSuffix(act, "ok")
-		lines := logLines(t, first, "what=transfer args.name="+act)
+		lines := logLines(t, first, "what=transfer args.node="+act)
 		if len(lines) != want || !strings.Contains(lines[0], ` who="uid `) || strings.Contains(lines[0], "result=ok") != ok {
 			t.Errorf("audit log of %s:\n%s", first.Name, strings.Join(lines, "\n"))
 		}
@@ -305,7 +305,7 @@ func TestStatusOfExpiredNode(t *testing.T) {
 	}
 	for asked, want := range map[*local.Node]string{
 		c.Nodes()[0]: n.Name + " cannot join the others, because its certificate has expired",
-		n:            n.Name + ": the certificate of the peer listener ended on ",
+		n:            n.Name + ": the certificate of the peer listener expired on ",
 	} {
 		harness.Eventually(t, func() error {
 			if _, _, errs := harness.RunAdmin(t, asked, "admin", "status"); !strings.Contains(errs, want) || strings.Contains(errs, "empty") {

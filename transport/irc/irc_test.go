@@ -344,7 +344,7 @@ func TestDisabledUser(t *testing.T) {
 	admin := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(nodes.Dir, "n1", server.AdminSocketName))
 	}}}
-	r, err := admin.Post("http://node/v1/user-disable", "application/json", strings.NewReader(`{"name":"mole"}`))
+	r, err := admin.Post("http://node/v1/user-disable", "application/json", strings.NewReader(`{"user":"mole"}`))
 	if err != nil || r.StatusCode != http.StatusOK {
 		t.Fatal(r, err)
 	}

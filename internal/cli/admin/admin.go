@@ -21,7 +21,8 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-// adminCmd has the flags of administrative commands.
+// adminCmd holds the flags of 'parley admin' and 'parley member', and is their client for a node's
+// admin API.
 type adminCmd struct {
 	*cli.App
 	socket, server, certs, as string
@@ -31,7 +32,8 @@ type adminCmd struct {
 
 func (r *adminCmd) addFlags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
-	f.StringVar(&r.socket, "admin-socket", "parley-data/n1/"+server.AdminSocketName, "admin `socket` in the data directory of the node")
+	f.StringVar(&r.socket, "admin-socket", "parley-data/n1/"+server.AdminSocketName,
+		"admin `socket` in the data directory of the node")
 	f.StringVar(&r.server, "admin-server", "", "`address` of the node's --admin-listen, instead of the socket")
 	f.StringVar(&r.certs, "certs", "certs", "for --admin-server: `directory` with ca.pem and your certificate and key")
 	f.StringVar(&r.as, "as", "", "for --admin-server: your `name` in the certificate")
@@ -62,7 +64,8 @@ func (r *adminCmd) client() (*http.Client, string, error) {
 	return &http.Client{Transport: t}, "https://" + r.server, nil
 }
 
-// call runs an administrative action on the node and decodes its result.
+// call runs an admin action on the node, within --timeout, and decodes its JSON response into
+// result.
 func (r *adminCmd) call(ctx context.Context, action string, args server.AdminArgs, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
@@ -80,7 +83,8 @@ func (r *adminCmd) call(ctx context.Context, action string, args server.AdminArg
 
 const maxResponseBytes = 16 << 20
 
-// post runs an administrative action on the node and returns its answer.
+// post sends a request for an admin action and returns the response body, which the caller must
+// close. It converts an error response to a *parley.Error.
 func (r *adminCmd) post(ctx context.Context, action string, args any) (io.ReadCloser, error) {
 	client, base, err := r.client()
 	if err != nil {
@@ -113,12 +117,14 @@ func (r *adminCmd) post(ctx context.Context, action string, args any) (io.ReadCl
 	return nil, &parley.Error{Code: e.Error.Code, Detail: strings.TrimPrefix(e.Error.Detail, e.Error.Name+": ")}
 }
 
-// explainNoAnswer returns the error for a node that has not answered, with a hint.
+// explainNoAnswer turns a transport error into one that says what to do, and whether the action may
+// still take effect.
 func (r *adminCmd) explainNoAnswer(err error) error {
 	var dial *net.OpError
 	switch {
 	case errors.As(err, &dial) && dial.Op == "remote error": // a TLS alert
-		return fmt.Errorf("the node refuses the certificate; 'parley certs client NAME --admin' makes one for an administrator: %w", err)
+		return fmt.Errorf("the node refuses the certificate; "+
+			"'parley certs client NAME --admin' makes one for an administrator: %w", err)
 	case dial == nil || dial.Op != "dial":
 		return parley.Errorf(parley.CodeNoQuorum, "the node has not answered, and may still carry out the command: %v", err)
 	case r.server != "":
@@ -126,8 +132,9 @@ func (r *adminCmd) explainNoAnswer(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("only root and the node's user can use %s", r.socket)
 	}
-	return parley.Errorf(parley.CodeNoQuorum, "no node answers at %s: name the file %s in the data directory of a running node with --admin-socket, "+
-		"or the node's config file with --config; sudo keeps PARLEY_CONFIG only with -E",
+	return parley.Errorf(parley.CodeNoQuorum,
+		"no node answers at %s: name the file %s in the data directory of a running node with --admin-socket, "+
+			"or the node's config file with --config; sudo keeps PARLEY_CONFIG only with -E",
 		r.socket, server.AdminSocketName)
 }
 
@@ -144,7 +151,8 @@ func runAction[T any](cmd *cobra.Command, r *adminCmd, action string, args serve
 	return show(result)
 }
 
-// printValue returns a function for runAction that prints the one value of a result.
+// printValue returns a show function for runAction. It expects a result with a single string field,
+// and prints that field with format.
 func (r *adminCmd) printValue(format string) func(map[string]string) error {
 	return func(result map[string]string) (err error) {
 		for _, value := range result {
@@ -181,15 +189,15 @@ The node logs who did what.`,
 			Short: "Transfer leadership to a node, or to the best one",
 			Args:  cli.MaxArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "transfer", server.AdminArgs{Name: strings.Join(args, "")}, r.printValue("leader %s"))
+				return runAction(cmd, r, "transfer", server.AdminArgs{Node: strings.Join(args, "")}, r.printValue("leader %s"))
 			},
 		},
 		&cobra.Command{
 			Use:   "upgrade",
-			Short: "Use what the new program can do, without waiting for an hour",
-			Long: `Upgrade raises the version of the cluster's state to the newest one that the programs of
-all nodes can do. Then no node can go back to a previous program. Without this command, the
-cluster does it when all nodes have run the new program for an hour.`,
+			Short: "Enable the features of a new binary now, instead of after an hour",
+			Long: `Upgrade raises the version of the cluster's state to the newest one that the binaries of
+all nodes support. After that, no node can go back to an older binary. Without this command, the
+cluster upgrades itself when all nodes have run the new binary for an hour.`,
 			Args: cli.ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				return runAction(cmd, r, "upgrade", server.AdminArgs{}, func(res struct {
@@ -211,7 +219,7 @@ func (r *adminCmd) drainCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drain",
 		Short: "Move clients and leadership away from the node until its next start",
-		Long: `Drain prepares a node for its stop. Clients move to other nodes, and another node leads.
+		Long: `Drain prepares a node for shutdown. Clients move to other nodes, and another node leads.
 The command is refused if the other nodes would have no majority without this one.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -265,7 +273,7 @@ cluster refuses all certificates that the name has had until now. The name can c
 with a new certificate and a new key.`,
 			Args: cli.ExactArgs("the member's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "member-remove", server.AdminArgs{Name: args[0]}, r.printValue("removed %s"))
+				return runAction(cmd, r, "member-remove", server.AdminArgs{Node: args[0]}, r.printValue("removed %s"))
 			},
 		},
 	)

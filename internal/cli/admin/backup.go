@@ -23,12 +23,12 @@ serve clients. The copy has everything that the cluster has acknowledged before.
   parley admin backup /backup/$(date +%F).parley
   parley admin backup - | ssh host 'cat > parley.backup'
 
-With --since, it writes only what has changed since an older backup, which may be such a one
-itself. 'parley restore' then needs all of them, back to the full backup.
+With --since, it writes an incremental backup: only the changes since an older backup, which may
+be incremental itself. 'parley restore' then needs all of them, back to the full backup.
 
   parley admin backup --since 1200.parley 1205.parley
 
-Pictures and other files of messages need --files. All backups can share that directory, and
+Images and other files of messages need --files. All backups can share that directory, and
 each one adds only what is new. 'parley backup prune' deletes from it.
 
   parley admin backup /backup/$(date +%F).parley --files /backup/files
@@ -58,7 +58,8 @@ func (r *adminCmd) backupCmd() *cobra.Command {
 				return r.confirmBackup(ctx, dir, receive(r.Stdout))
 			}
 			if older != "" && mayDependOn(since, path) {
-				return cli.Usagef("--since: the new backup may need %s, and would replace it: name another file for the new one", path)
+				return cli.Usagef("--since: the new backup may need %s, and would replace it: "+
+					"name another file for the new one", path)
 			}
 			err = r.confirmBackup(ctx, dir, cli.WriteFileAtomic(path, receive))
 			if err != nil || !r.json {
@@ -67,13 +68,15 @@ func (r *adminCmd) backupCmd() *cobra.Command {
 			return cli.PrintJSON(r.Stdout, map[string]string{"backup": path})
 		},
 	}
-	cmd.Flags().StringVar(&older, "since", "", "write only what has changed since the backup in this `file`")
+	cmd.Flags().StringVar(&older, "since", "",
+		"write an incremental backup, with the changes since the backup in this `file`")
 	cmd.Flags().StringVar(&dir, "files", "", "also copy the files of messages to this `directory`")
 	return cmd
 }
 
-// mayDependOn returns whether a file can be in the chain of a backup. A backup names only the one before it, so
-// every backup counts that is not newer.
+// mayDependOn reports whether an incremental backup based on s could need the backup in path for a
+// restore. A backup records only its direct base, so the answer is conservative: it is true for
+// every backup that is not newer than s, except one that is itself based on s.
 func mayDependOn(s fsm.BackupSummary, path string) bool {
 	other, err := readSummary(path)
 	return err == nil && other.Head.Index <= s.Head.Index && other.Head.Base != s.Sum
@@ -92,8 +95,9 @@ func readSummary(path string) (s fsm.BackupSummary, err error) {
 	return fsm.ReadBackup(f)
 }
 
-// receiveBackup copies a backup from the node and checks that it is complete. since is the backup that
-// it continues, or zero. dir gets the files of messages, unless it is "".
+// receiveBackup streams a backup from the node to out, and checks that it is complete. since is the
+// base of an incremental backup, or zero for a full one. Unless dir is "", the files attached to
+// messages are stored there.
 func (r *adminCmd) receiveBackup(ctx context.Context, out io.Writer, since fsm.BackupSummary, dir string) (err error) {
 	request := server.BackupRequest{BackupSummary: since}
 	if dir != "" {
@@ -122,15 +126,16 @@ func (r *adminCmd) receiveBackup(ctx context.Context, out io.Writer, since fsm.B
 	return nil
 }
 
-// confirmBackup tells the node that a backup is complete, unless err says that it is not. The node
-// keeps the time for the alert about old backups.
+// confirmBackup tells the node that a backup has been stored, so that it updates the metric for the
+// age of backups. If err is not nil, the backup failed, and confirmBackup only returns err.
 func (r *adminCmd) confirmBackup(ctx context.Context, dir string, err error) error {
 	if err != nil {
 		return err
 	}
 	var done struct{ Files files.Amount }
 	if err := r.call(ctx, "backup-done", server.AdminArgs{}, &done); err != nil {
-		fmt.Fprintf(r.Stderr, "warning: the backup is complete, but the node has not recorded its time: %s\n", cli.Escape(err.Error()))
+		fmt.Fprintf(r.Stderr, "warning: the backup is complete, but the node has not recorded its time: %s\n",
+			cli.Escape(err.Error()))
 	}
 	if dir == "" && done.Files.Files > 0 {
 		fmt.Fprintf(r.Stderr, "warning: the backup has all messages, but not their %v: add --files DIR\n", done.Files)
@@ -153,7 +158,7 @@ func newBackupCmd(a *cli.App) *cobra.Command {
 		Short: "Check that a backup is complete and not damaged",
 		Long: `Verify reads a whole backup and checks every byte and every record. It needs no cluster, but
 as much memory as a node. The exit status is 0 if 'parley restore' can use the backup.
-A backup that was made with --since needs all backups that it continues.`,
+For an incremental backup, also name all backups that it is based on, back to the full one.`,
 		Args: cli.MinArgs("the file with the backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			info, err := fsm.BackupSet(args).Verify(func(parley.Message) {})

@@ -15,7 +15,8 @@ import (
 	"github.com/parley-chat/parley/internal/files"
 )
 
-// receiveWithFiles reads the answer to a request for a backup with files.
+// receiveWithFiles reads a multipart backup response. It passes the first part, the state, to
+// readState, and stores the files from the second part in dir.
 func (r *adminCmd) receiveWithFiles(answer io.Reader, boundary, dir string, readState func(io.Reader) error) error {
 	parts := multipart.NewReader(answer, boundary)
 	state, err := parts.NextPart()
@@ -36,19 +37,22 @@ func (r *adminCmd) receiveWithFiles(answer io.Reader, boundary, dir string, read
 	return err
 }
 
-// verifyFiles checks the files that a backup names, and returns a line about them. dir may be "".
+// verifyFiles checks that dir has intact copies of the files that a backup refers to, and returns a
+// summary line. If dir is "", the line says that they were not checked.
 func verifyFiles(dir string, named []parley.File) (line string, err error) {
 	switch {
 	case dir == "" && len(named) == 0:
 		return "", nil
 	case dir == "":
-		return fmt.Sprintf("not checked: %v that its messages name; give their directory with --files\n", files.Sum(named)), nil
+		return fmt.Sprintf("not checked: %v that its messages name; give their directory with --files\n",
+			files.Sum(named)), nil
 	}
 	r, err := files.Verify(dir, named)
 	switch {
 	case err != nil:
 	case len(r.Damaged) > 0:
-		err = fmt.Errorf("missing or damaged in %s: %v; make a new backup after you have deleted %s", dir, r.Lost, strings.Join(r.Damaged, " "))
+		err = fmt.Errorf("missing or damaged in %s: %v; make a new backup after you have deleted %s",
+			dir, r.Lost, strings.Join(r.Damaged, " "))
 	case r.Lost.Files > 0:
 		err = fmt.Errorf("missing in %s: %v; 'parley restore' can use the rest", dir, r.Lost)
 	}

@@ -40,7 +40,8 @@ files. Keep ca-key.pem away from the nodes.
 				return cli.Usagef("parley certs: the names of the nodes are missing")
 			}
 			if len(names) == 1 && cli.DidYouMean(names[0], []string{"show"}) != "" {
-				return cli.Usagef("did you mean 'parley certs show'? For a node with the name %s, use 'parley certs init' and 'parley certs node %[1]s'", names[0])
+				return cli.Usagef("did you mean 'parley certs show'? "+
+					"For a node with the name %s, use 'parley certs init' and 'parley certs node %[1]s'", names[0])
 			}
 			if err := checkNames(names); err != nil {
 				return err
@@ -137,7 +138,7 @@ func newCertsClientCmd(a *cli.App, dir *string) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&admin, "admin", false, "allow to administer the cluster")
+	cmd.Flags().BoolVar(&admin, "admin", false, "allow the holder to administer the cluster")
 	return cmd
 }
 
@@ -183,8 +184,8 @@ type certInfo struct {
 	Hosts   []string   `json:"hosts"`
 	CA      bool       `json:"ca"`
 	Until   time.Time  `json:"until"`
-	Days    int        `json:"days_left"` // negative after the end
-	due     bool
+	Days    int        `json:"days_left"` // negative once expired
+	due     bool       // should be renewed
 }
 
 func newCertsShowCmd(a *cli.App, dir *string) *cobra.Command {
@@ -239,8 +240,14 @@ func readCerts(dir string) ([]certInfo, error) {
 				return nil, fmt.Errorf("%s: %w", file, err)
 			}
 			info := certInfo{
-				File: file, Subject: cert.Subject.CommonName, Role: certs.RoleOf(cert), Hosts: cert.DNSNames, CA: cert.IsCA,
-				Until: cert.NotAfter, Days: int(math.Floor(time.Until(cert.NotAfter).Hours() / 24)), due: certs.Due(cert),
+				File:    file,
+				Subject: cert.Subject.CommonName,
+				Role:    certs.RoleOf(cert),
+				Hosts:   cert.DNSNames,
+				CA:      cert.IsCA,
+				Until:   cert.NotAfter,
+				Days:    int(math.Floor(time.Until(cert.NotAfter).Hours() / 24)),
+				due:     certs.Due(cert),
 			}
 			for _, ip := range cert.IPAddresses {
 				info.Hosts = append(info.Hosts, ip.String())

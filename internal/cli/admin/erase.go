@@ -15,8 +15,8 @@ func (r *adminCmd) eraseCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "erase USER",
 		Short: "Erase the texts of all messages that a user has written",
-		Long: `Erase takes back all messages, edits and reactions that were sent under a name: in rooms,
-in mailboxes, and in what others keep of their talks. Readers still see the name and the
+		Long: `Erase deletes all messages, edits and reactions that were sent under a name: in rooms,
+in mailboxes, and in the direct message histories of others. Readers still see the name and the
 time. The user may have been deleted. On a terminal, the command asks first.
 
 The user stays: see 'parley admin disable' and 'parley admin delete'. Older backups still
@@ -38,13 +38,15 @@ func (r *adminCmd) erase(ctx context.Context, user string) error {
 	progress := time.Tick(2 * time.Second)
 	for more := true; more; more = all.Next != 0 {
 		var step server.AdminErased
-		if err := r.call(ctx, "user-erase", server.AdminArgs{Name: user, From: all.Next}, &step); err != nil {
+		if err := r.call(ctx, "user-erase", server.AdminArgs{User: user, From: all.Next}, &step); err != nil {
 			if all.Next != 0 {
 				err = fmt.Errorf("erased messages: %d; run the command again for the others: %w", all.Messages, err)
 			}
 			return err
 		}
-		all = server.AdminErased{Messages: all.Messages + step.Messages, Bytes: all.Bytes + step.Bytes, Next: step.Next}
+		all.Messages += step.Messages
+		all.Bytes += step.Bytes
+		all.Next = step.Next
 		select {
 		case <-progress:
 			fmt.Fprintf(r.Stderr, "erased messages so far: %d\n", all.Messages)
@@ -54,6 +56,7 @@ func (r *adminCmd) erase(ctx context.Context, user string) error {
 	if r.json {
 		return cli.PrintJSON(r.Stdout, all)
 	}
-	_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n", cli.Escape(user), all.Messages, all.Bytes)
+	_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n",
+		cli.Escape(user), all.Messages, all.Bytes)
 	return err
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
-const exportHelp = `Export prints messages from a backup, with answers, reactions and edits. It needs no cluster,
+const exportHelp = `Export prints messages from a backup, with replies, reactions and edits. It needs no cluster,
 but as much memory as a node.
 
 --room exports a room. --user exports what a user has written anywhere, and the direct
@@ -27,7 +27,7 @@ messages to the user. With both, it exports what the user has written in the roo
 A time is ` + transcript.TimeExamples + `.
 Without Z, it is local time. A day in --until is included. The output has times in UTC.`
 
-// exportCmd is the command 'backup export'.
+// exportCmd implements 'parley backup export'.
 type exportCmd struct {
 	*cli.App
 	room, user, since, until, format string
@@ -49,14 +49,17 @@ func newExportCmd(a *cli.App) *cobra.Command {
 	f.StringVar(&e.user, "user", "", "`name` of the user")
 	f.StringVar(&e.since, "since", "", "only messages from this `time` on")
 	f.StringVar(&e.until, "until", "", "only messages up to this `time`")
-	f.StringVar(&e.format, "format", "markdown", "`form` of the output: markdown, or json with one message in each line")
-	f.Lookup("user").Annotations = map[string][]string{cli.CommandLineOnly: nil} // PARLEY_USER would leave out all others in silence
+	f.StringVar(&e.format, "format", "markdown",
+		"`format` of the output: markdown, or json with one message in each line")
+	// An administrator's own PARLEY_USER must not silently restrict the export to that user.
+	f.Lookup("user").Annotations = map[string][]string{cli.CommandLineOnly: nil}
 	return cmd
 }
 
 func (e *exportCmd) run(files fsm.BackupSet) error {
 	period, err := transcript.ParsePeriod(e.since, e.until, time.Now())
-	write := map[string]func(io.Writer, []parley.Message) error{"markdown": exportMarkdown, "json": exportJSON}[e.format]
+	writers := map[string]func(io.Writer, []parley.Message) error{"markdown": exportMarkdown, "json": exportJSON}
+	write := writers[e.format]
 	switch {
 	case err != nil:
 		return cli.Usagef("%w", err)
@@ -70,12 +73,13 @@ func (e *exportCmd) run(files fsm.BackupSet) error {
 		return cli.Usagef("--user: %q is a room: give it as --room", e.user)
 	}
 	var messages []parley.Message
-	wrote := false // a deleted user has only messages
+	matched := false // a deleted user has no account in the backup, but may have messages
 	info, err := files.Verify(func(m parley.Message) {
 		if !e.matches(m) {
 			return
 		}
-		if wrote = true; period.Has(m.Time) {
+		matched = true
+		if period.Has(m.Time) {
 			messages = append(messages, m)
 		}
 	})
@@ -83,7 +87,7 @@ func (e *exportCmd) run(files fsm.BackupSet) error {
 		return err
 	}
 	for _, wanted := range []string{e.room, e.user} {
-		if wanted != "" && !wrote && !info.Has(wanted) {
+		if wanted != "" && !matched && !info.Has(wanted) {
 			return fmt.Errorf("the backup has no %s: check the name, or take another backup", wanted)
 		}
 	}
@@ -91,12 +95,15 @@ func (e *exportCmd) run(files fsm.BackupSet) error {
 	if err := cmp.Or(write(out, messages), out.Flush()); err != nil {
 		return err
 	}
-	fmt.Fprintf(e.Stderr, "exported messages: %d; the newest entry of the backup is of %s\n", len(messages), info.Time.Format(time.DateTime+" UTC"))
+	fmt.Fprintf(e.Stderr, "exported messages: %d; the newest entry of the backup is of %s\n",
+		len(messages), info.Time.Format(time.DateTime+" UTC"))
 	return nil
 }
 
 func (e *exportCmd) matches(m parley.Message) bool {
-	return (e.room == "" || name.Same(m.To, e.room)) && (e.user == "" || name.Same(m.From, e.user) || name.Same(m.To, e.user))
+	inRoom := e.room == "" || name.Same(m.To, e.room)
+	ofUser := e.user == "" || name.Same(m.From, e.user) || name.Same(m.To, e.user)
+	return inRoom && ofUser
 }
 
 func exportJSON(w io.Writer, messages []parley.Message) error {
@@ -108,12 +115,13 @@ func exportJSON(w io.Writer, messages []parley.Message) error {
 	return nil
 }
 
-// exportMarkdown writes one conversation after the other.
+// exportMarkdown groups messages by conversation and writes a Markdown transcript of each.
 func exportMarkdown(w io.Writer, messages []parley.Message) error {
 	conversations := make(map[string][]parley.Message)
 	for _, m := range messages {
 		title := m.To
-		if from := cmp.Or(m.From, "(anonymous)"); !name.IsRoom(m.To) {
+		if !name.IsRoom(m.To) {
+			from := cmp.Or(m.From, "(anonymous)")
 			title = min(from, m.To) + " and " + max(from, m.To)
 		}
 		conversations[title] = append(conversations[title], m)

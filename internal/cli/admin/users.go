@@ -27,7 +27,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 		Short: "Revoke an invitation code",
 		Args:  cli.ExactArgs("the invitation's id"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "invite-revoke", server.AdminArgs{Name: args[0]}, r.printValue("revoked %s"))
+			return runAction(cmd, r, "invite-revoke", server.AdminArgs{ID: args[0]}, r.printValue("revoked %s"))
 		},
 	})
 	return []*cobra.Command{
@@ -37,7 +37,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			Short: "Let a disabled user log in again",
 			Args:  cli.ExactArgs("the user's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "user-enable", server.AdminArgs{Name: args[0]}, r.printValue("enabled %s"))
+				return runAction(cmd, r, "user-enable", server.AdminArgs{User: args[0]}, r.printValue("enabled %s"))
 			},
 		},
 		&cobra.Command{
@@ -45,7 +45,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			Short: "List a user's tokens",
 			Args:  cli.ExactArgs("the user's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "token-list", server.AdminArgs{Name: args[0]}, func(t server.AdminTokens) error {
+				return runAction(cmd, r, "token-list", server.AdminArgs{User: args[0]}, func(t server.AdminTokens) error {
 					return cli.PrintTokens(r.Stdout, t.Tokens)
 				})
 			},
@@ -55,7 +55,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			Short: "Revoke a token, by the id that 'parley admin tokens' shows",
 			Args:  cli.ExactArgs("the user's name", "the token's id"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "token-revoke", server.AdminArgs{Name: args[0], Key: args[1]}, r.printValue("revoked %s"))
+				return runAction(cmd, r, "token-revoke", server.AdminArgs{User: args[0], ID: args[1]}, r.printValue("revoked %s"))
 			},
 		},
 	}
@@ -68,15 +68,16 @@ func (r *adminCmd) usersCmd() *cobra.Command {
 		Args:  cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			all := []server.AdminUser{}
-			for a := (server.AdminArgs{Value: strings.Join(args, "")}); ; {
+			for a := (server.AdminArgs{Pattern: strings.Join(args, "")}); ; {
 				var page server.AdminUsers
 				if err := r.call(cmd.Context(), "user-list", a, &page); err != nil {
 					return r.ReportJSON(r.json, err)
 				}
 				all = append(all, page.Users...)
-				if a.Name = page.Next; a.Name == "" {
+				if page.Next == "" {
 					break
 				}
+				a.After = page.Next
 			}
 			if r.json {
 				return cli.PrintJSON(r.Stdout, map[string]any{"users": all})
@@ -105,32 +106,33 @@ func describeUser(u server.AdminUser) string {
 }
 
 func (r *adminCmd) disableCmd() *cobra.Command {
-	var hooks bool
+	var webhooks bool
 	cmd := &cobra.Command{
 		Use:   "disable USER",
-		Short: "End a user's logins and tokens, and refuse new logins",
+		Short: "Log a user out everywhere, and refuse its logins and tokens",
 		Long: `Disable ends all logins of a user, and refuses new ones. The user keeps its mail and its
 rooms, and 'parley admin enable' undoes the command.
 
-Programs that post into one room with a token of the user go on. Disable lists these
-tokens. --hooks revokes them, too.`,
+Webhooks that the user has created keep working. Disable lists them, and --webhooks
+revokes them, too.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "user-disable", server.AdminArgs{Name: args[0], Tokens: hooks}, func(t server.AdminTokens) error {
+			request := server.AdminArgs{User: args[0], RevokeWebhooks: webhooks}
+			return runAction(cmd, r, "user-disable", request, func(t server.AdminTokens) error {
 				fmt.Fprintf(r.Stdout, "disabled %s\n", cli.Escape(t.User))
 				switch {
 				case len(t.Tokens) == 0:
 					return nil
 				case t.Revoked:
-					fmt.Fprintln(r.Stdout, "revoked tokens for webhooks:")
+					fmt.Fprintln(r.Stdout, "revoked webhooks:")
 				default:
-					fmt.Fprintln(r.Stdout, "tokens for webhooks that are still valid; revoke them with --hooks:")
+					fmt.Fprintln(r.Stdout, "webhooks that are still valid; revoke them with --webhooks:")
 				}
 				return cli.PrintTokens(r.Stdout, t.Tokens)
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&hooks, "hooks", false, "also revoke the user's tokens for webhooks")
+	cmd.Flags().BoolVar(&webhooks, "webhooks", false, "also revoke the webhooks that the user has created")
 	return cmd
 }
 
@@ -146,7 +148,7 @@ func (r *adminCmd) roomCmd() *cobra.Command {
 		Short: "List all rooms, also hidden ones, or those that match a regular expression",
 		Args:  cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "room-list", server.AdminArgs{Value: strings.Join(args, "")}, func(res struct {
+			return runAction(cmd, r, "room-list", server.AdminArgs{Pattern: strings.Join(args, "")}, func(res struct {
 				Rooms []string `json:"rooms"`
 			}) error {
 				return cli.PrintNames(r.Stdout, res.Rooms)
@@ -157,10 +159,11 @@ func (r *adminCmd) roomCmd() *cobra.Command {
 		Short: "Delete a room and its messages",
 		Args:  cli.ExactArgs(cli.RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "room-delete", server.AdminArgs{Name: args[0]}, r.printValue("deleted %s"))
+			return runAction(cmd, r, "room-delete", server.AdminArgs{Room: args[0]}, r.printValue("deleted %s"))
 		},
 	}, cli.NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
-		return runAction(cmd, r, "room-grant", server.AdminArgs{Name: room, Key: user, Value: role.String()}, func(map[string]string) error {
+		request := server.AdminArgs{Room: room, User: user, Role: role.String()}
+		return runAction(cmd, r, "room-grant", request, func(map[string]string) error {
 			_, err := fmt.Fprintf(r.Stdout, "%s: granted %s\n", cli.Escape(room), cli.Escape(user))
 			return err
 		})
@@ -190,7 +193,7 @@ all names that begin with bot.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return runAction(cmd, r, "user-delete", server.AdminArgs{Name: args[0]}, r.printValue("deleted %s"))
+				return runAction(cmd, r, "user-delete", server.AdminArgs{User: args[0]}, r.printValue("deleted %s"))
 			}
 			return r.ReportJSON(r.json, r.deleteMatching(cmd.Context(), pattern, yes))
 		},
@@ -226,18 +229,19 @@ func (r *adminCmd) deleteMatching(ctx context.Context, pattern string, yes bool)
 	return nil
 }
 
-// forAllMatching repeats an action until it has come to the last user. It calls progress after
-// each request but the last one, with the number of users so far.
+// forAllMatching runs a paginated action over all users that match pattern, and returns their
+// number. Between requests it calls progress with the running total.
 func (r *adminCmd) forAllMatching(ctx context.Context, action, pattern string, progress func(int)) (n int, err error) {
-	for args := (server.AdminArgs{Value: pattern}); ; {
+	for args := (server.AdminArgs{Pattern: pattern}); ; {
 		var m server.AdminMatch
 		if err := r.call(ctx, action, args, &m); err != nil {
 			return n, err
 		}
 		n += m.Users
-		if args.Name = m.Next; args.Name == "" {
+		if m.Next == "" {
 			return n, nil
 		}
+		args.After = m.Next
 		progress(n)
 	}
 }
@@ -253,12 +257,12 @@ func (r *adminCmd) policyCmd() *cobra.Command {
   tokens N                    maximum number of tokens of a user
   invites N                   maximum number of unused invitations
   file-size SIZE              maximum size of a file, such as 25MB
-  files-per-user SIZE         maximum size of all files of a user
-  files SIZE                  maximum size of all files; 0 turns files off
-  push-hosts HOST...|none     the only hosts to which the cluster sends alerts, such as
-                              ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
+  files-per-user SIZE         quota for all files of a user
+  files SIZE                  quota for all files in the cluster; 0 turns files off
+  push-hosts HOST...|none     the only hosts to which the cluster sends notifications, such
+                              as ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
                               the push services of the known browsers
-  push-text on|off            whether alerts have the text, or only who wrote and where
+  push-text on|off            whether notifications have the text, or only who wrote and where
 
 'auth required' locks out users without a password. The command says how many there
 are. On a terminal, it asks first.`,
@@ -273,29 +277,46 @@ are. On a terminal, it asks first.`,
 			if len(args) > 0 {
 				a = server.AdminArgs{Key: args[0], Value: strings.Join(args[1:], " ")}
 			}
-			requires, asks := a.Key == "auth" && a.Value == parley.AuthRequired.String(), cli.IsTerminal(r.Stdin)
-			if requires && asks {
+			requiresAuth := a.Key == "auth" && a.Value == parley.AuthRequired.String()
+			interactive := cli.IsTerminal(r.Stdin)
+			if requiresAuth && interactive {
 				if err := r.confirmLockout(cmd.Context()); err != nil {
 					return err
 				}
 			}
 			return runAction(cmd, r, "policy", a, func(p server.AdminPolicy) error {
-				if requires && !asks && p.WithoutPassword > 0 {
+				if requiresAuth && !interactive && p.WithoutPassword > 0 {
 					fmt.Fprintf(r.Stderr, "warning: %s\n", lockoutWarning(p))
 				}
-				fmt.Fprintf(r.Stdout, "auth %s\nregistration %s\ntokens %d\ninvites %d\n", p.Auth, p.Registration, p.Tokens, p.Invites)
-				_, err := fmt.Fprintf(r.Stdout, "file-size %s\nfiles-per-user %s\nfiles %s\n", cli.FormatExactSize(p.FileSize), cli.FormatExactSize(p.FilesPerUser), cli.FormatExactSize(p.Files))
-				if err == nil {
-					_, err = fmt.Fprintf(r.Stdout, "push-hosts %s\npush-text %s\n", cmp.Or(p.PushHosts, "none"), map[bool]string{true: "on", false: "off"}[p.PushText])
-				}
+				_, err := fmt.Fprint(r.Stdout, formatPolicy(p))
 				return err
 			})
 		},
 	}
 }
 
+// formatPolicy returns one "KEY VALUE" line for each setting, as 'parley admin policy' accepts them.
+func formatPolicy(p server.AdminPolicy) string {
+	pushText := "off"
+	if p.PushText {
+		pushText = "on"
+	}
+	var b strings.Builder
+	fmt.Fprintln(&b, "auth", p.Auth)
+	fmt.Fprintln(&b, "registration", p.Registration)
+	fmt.Fprintln(&b, "tokens", p.Tokens)
+	fmt.Fprintln(&b, "invites", p.Invites)
+	fmt.Fprintln(&b, "file-size", cli.FormatExactSize(p.FileSize))
+	fmt.Fprintln(&b, "files-per-user", cli.FormatExactSize(p.FilesPerUser))
+	fmt.Fprintln(&b, "files", cli.FormatExactSize(p.Files))
+	fmt.Fprintln(&b, "push-hosts", cmp.Or(p.PushHosts, "none"))
+	fmt.Fprintln(&b, "push-text", pushText)
+	return b.String()
+}
+
 func lockoutWarning(p server.AdminPolicy) string {
-	return fmt.Sprintf("users without a password: %d; they cannot log in until 'parley admin passwd USER' gives them one", p.WithoutPassword)
+	return fmt.Sprintf("users without a password: %d; "+
+		"they cannot log in until 'parley admin passwd USER' gives them one", p.WithoutPassword)
 }
 
 // confirmLockout asks for a confirmation if there are users without a password.
@@ -322,10 +343,12 @@ All logins with the old password end. Tokens stay valid, unless you give --token
 			if err != nil {
 				return err
 			}
-			return runAction(cmd, r, "user-password", server.AdminArgs{Name: args[0], Secret: string(password), Tokens: tokens}, r.printValue("password of %s set"))
+			request := server.AdminArgs{User: args[0], Password: string(password), RevokeTokens: tokens}
+			return runAction(cmd, r, "user-password", request, r.printValue("password of %s set"))
 		},
 	}
-	cmd.Flags().StringVar(&file, "new-password-file", "", "`file` with the new password, instead of PARLEY_NEW_PASSWORD")
+	cmd.Flags().StringVar(&file, "new-password-file", "",
+		"`file` with the new password, instead of PARLEY_NEW_PASSWORD")
 	cmd.Flags().BoolVar(&tokens, "tokens", false, "also revoke all tokens of the user")
 	return cmd
 }
@@ -337,7 +360,7 @@ func (r *adminCmd) inviteAddCmd() *cobra.Command {
 		Short: "Create an invitation code and print it, once",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAction(cmd, r, "invite-add", server.AdminArgs{Value: fmt.Sprint(uses)}, func(i server.AdminInvite) error {
+			return runAction(cmd, r, "invite-add", server.AdminArgs{Uses: uses}, func(i server.AdminInvite) error {
 				_, err := fmt.Fprintln(r.Stdout, i.Code)
 				return err
 			})

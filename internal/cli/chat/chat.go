@@ -17,20 +17,21 @@ import (
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
-// screen reads the lines of a chat and shows its output, on a terminal or in a pipe.
+// screen is the user interface of 'parley chat': a console on a terminal, otherwise a pipe.
 type screen interface {
 	// lines yields the lines of the input. It ends with the input or with ctx. A line
 	// that cannot be read comes with an error.
 	lines(ctx context.Context) iter.Seq2[string, error]
 	// print shows one line. It is safe for concurrent use. If the output fails, the chat ends.
 	print(line string) error
-	// note shows a line that only people need. It is safe for concurrent use.
+	// note shows a status line on a terminal; a pipe drops it. It is safe for concurrent use.
 	note(line string)
 	// message shows one message. It is safe for concurrent use.
 	message(m parley.Message) error
-	// setUser shows the connected user, "" for none.
+	// setUser shows which user is logged in, or "" for none.
 	setUser(user string)
-	// open shows the open conversation, "" for none. It returns false if none can be opened.
+	// open shows which conversation is open, or "" for none. It reports whether this screen
+	// supports open conversations.
 	open(conversation string) bool
 	// event shows a change of the connection.
 	event(e client.Event)
@@ -38,40 +39,40 @@ type screen interface {
 	close()
 }
 
-// backend is a connection to the cluster.
+// backend is the chat's connection to the cluster. Its operations are function fields so that tests
+// can replace them.
 type backend struct {
 	parley.Service
 	session     cli.Session
-	withTimeout func(context.Context) (context.Context, context.CancelFunc) // for one command
+	withTimeout func(context.Context) (context.Context, context.CancelFunc) // applies --timeout
 	receive     func(ctx context.Context, user string) iter.Seq2[parley.Message, error]
 	node        func() (id, addr string)
 	close       func()
 }
 
-// chat runs the commands of a person or a script.
+// chat is the read-eval-print loop of 'parley chat'.
 //
-// Commands run one after the other on the goroutine that calls run. While a user is
-// connected, another goroutine shows the user's messages. disconnect ends it and waits
-// for it.
+// Commands run one at a time on the goroutine that calls run. While a user is logged in, a second
+// goroutine prints incoming messages; disconnect stops it and waits for it.
 type chat struct {
 	backend
 	screen screen
-	// connectAs returns another connection to the cluster, on which a user has logged in.
+	// connectAs opens a new connection that logs in with the given credentials.
 	connectAs func(parley.Credentials) (backend, error)
 	login     *cli.LoginFlags
 	token     parley.Secret
 
-	conversation    string // the room or user that commands without a name are about; "" for none
-	sendsPlainLines bool   // it also gets lines without a slash
+	conversation    string // the open room or DM, which is the default target of commands; "" for none
+	sendsPlainLines bool   // lines without a leading slash are sent to the open conversation
 
-	outcome struct{ misunderstood, unanswered bool }
+	outcome struct{ misunderstood, unanswered bool } // decides the exit status
 
 	mu        sync.Mutex
 	user      string           // the connected user; "" for none
-	lastShown parley.MessageID // the last message
-	progress  chan struct{}    // closed and replaced when shown changes or the messages end
+	lastShown parley.MessageID // the last message that was printed
+	progress  chan struct{}    // closed and replaced when lastShown changes or receiving fails
 	stop      context.CancelFunc
-	stopped   chan struct{} // closed when the goroutine has ended
+	stopped   chan struct{} // closed when the receiving goroutine has returned
 }
 
 func newChatCmd(a *cli.App) *cobra.Command {
@@ -102,14 +103,16 @@ understood; 3 if a command got no answer.`,
 func indent(text string) string { return "  " + strings.ReplaceAll(text, "\n", "\n  ") }
 
 func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
-	here, hangUp := context.WithCancelCause(ctx)
+	chatCtx, hangUp := context.WithCancelCause(ctx)
 	defer hangUp(nil)
-	scr, err := openScreen(here, a, hangUp)
+	scr, err := openScreen(chatCtx, a, hangUp)
 	if err != nil {
 		return err
 	}
 	defer scr.close()
-	r.Login.Prompt = nil // a pipe reads commands, maybe from the same terminal
+	// Only a console can prompt for secrets. A pipe may be reading commands from the same terminal,
+	// and would run a typed password as a command.
+	r.Login.Prompt = nil
 	if c, ok := scr.(*console); ok {
 		r.Login.Prompt = c.readPassword
 	}
@@ -146,16 +149,16 @@ func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
 			if key != '\t' {
 				return "", 0, false
 			}
-			typed := ch.complete(here, line[:pos])
+			typed := ch.complete(chatCtx, line[:pos])
 			return typed + line[pos:], len(typed), true
 		}
 	}
-	err = ch.run(here, r.Login.User)
+	err = ch.run(chatCtx, r.Login.User)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if output := context.Cause(here); output != nil && output != context.Canceled {
-		return output
+	if outputErr := context.Cause(chatCtx); outputErr != nil && outputErr != context.Canceled {
+		return outputErr
 	}
 	return err
 }
@@ -200,18 +203,21 @@ func (c *chat) parse(line string) (chatCommand, error) {
 	return parseChat(line)
 }
 
-// isPastedLog reports whether a text that begins with a slash is no command, because it has several lines.
+// isPastedLog reports whether text that begins with a slash is a multi-line paste, such as a log
+// that starts with a path, and not a command.
 func isPastedLog(text string) bool {
 	return strings.Contains(text, "\n") && !strings.HasPrefix(text, "/send ")
 }
 
-// open opens a conversation, or closes it. It returns whether lines without a slash go there, which
-// needs a terminal.
+// open opens a conversation, or closes the current one if conversation is "". It reports whether
+// plain lines are now sent as messages, which only happens on a terminal.
 func (c *chat) open(conversation string) bool {
-	c.conversation, c.sendsPlainLines = conversation, c.screen.open(conversation) && conversation != ""
+	c.conversation = conversation
+	c.sendsPlainLines = c.screen.open(conversation) && conversation != ""
 	return c.sendsPlainLines
 }
 
+// exitError returns the error that sets the exit status, or nil if every command was answered.
 func (c *chat) exitError() error {
 	switch {
 	case c.outcome.unanswered:
@@ -222,7 +228,8 @@ func (c *chat) exitError() error {
 	return nil
 }
 
-// runCommand runs one command and prints its answer.
+// runCommand runs one command and prints its answer or error. If the command is refused for lack of
+// a password or an invitation code, it gets one and tries again.
 func (c *chat) runCommand(ctx context.Context, cmd chatCommand) {
 	answer, err := c.execute(ctx, cmd)
 	for err != nil {
@@ -233,10 +240,10 @@ func (c *chat) runCommand(ctx context.Context, cmd chatCommand) {
 	}
 	var pe *parley.Error
 	switch {
-	case err == nil && answer == "": // has been printed
+	case err == nil && answer == "": // already printed
 	case err == nil:
 		c.screen.print(answer)
-	case errors.Is(err, context.Canceled): // the person left
+	case errors.Is(err, context.Canceled): // the user has quit
 	case errors.As(err, &pe) && (pe.Code.IsAnswer() || pe.Code == parley.CodeBadRequest):
 		c.screen.print("refused: " + cli.Escape(err.Error()))
 	default:
@@ -245,8 +252,8 @@ func (c *chat) runCommand(ctx context.Context, cmd chatCommand) {
 	}
 }
 
-// addMissingSecret adds the password or invitation code that a refused command needs. It returns the
-// refusal if there is none.
+// addMissingSecret fills in the password or invitation code whose absence caused a refusal, from
+// the environment or a prompt. It returns nil if cmd should be retried, and otherwise the refusal.
 func (c *chat) addMissingSecret(cmd *chatCommand, refusal error) error {
 	var err error
 	missing, env := &cmd.password, cli.PasswordEnv
@@ -273,7 +280,10 @@ func (c *chat) addMissingSecret(cmd *chatCommand, refusal error) error {
 	return nil
 }
 
-// execute runs one command. If the answer is empty, it has been printed already.
+// defaultChatHistory is how many messages the chat command "history" shows without a number.
+const defaultChatHistory = 20
+
+// execute runs one command and returns the line to print, or "" if there is nothing more to print.
 func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -289,10 +299,13 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 	}
 	switch cmd.verb {
-	case "say": // a room shows the message to its sender, too
+	case "say": // prints no confirmation: a room echoes the message to its sender
 		sent, err := c.session.Do(ctx, parley.Send{From: c.currentUser(), To: cmd.target, Body: cmd.text})
-		if err == nil { // a person who types an answer has read the conversation
-			c.session.Do(ctx, parley.Mark{User: c.currentUser(), Conversation: cmd.target, UpTo: sent.Message}) //nolint:errcheck // then a device rings
+		if err == nil {
+			// Whoever replies has read the conversation. If the read marker is not stored, the
+			// worst result is a needless notification.
+			mark := parley.Mark{User: c.currentUser(), Conversation: cmd.target, UpTo: sent.Message}
+			_, _ = c.session.Do(ctx, mark)
 		}
 		return "", err
 	case "create":
@@ -356,7 +369,8 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 		return "ok: " + cli.Escape(cmp.Or(r.Settings.Topic, "no topic")), nil
 	case "history":
-		messages, err := fetchHistory(ctx, c, parley.History{Of: cmd.target, By: c.currentUser(), Limit: cmp.Or(cmd.limit, 20)}, transcript.Period{})
+		query := parley.History{Of: cmd.target, By: c.currentUser(), Limit: cmp.Or(cmd.limit, defaultChatHistory)}
+		messages, err := fetchHistory(ctx, c, query, transcript.Period{})
 		for _, m := range messages {
 			c.screen.message(m)
 		}
@@ -369,8 +383,8 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 	return chatHelp, nil
 }
 
-// join joins a room, or creates it if there is none. On a terminal, it also opens the
-// conversation, which may be one with a user.
+// join joins a room, creating it if necessary. On a terminal it also opens the conversation, and
+// the argument may then be a user, for direct messages.
 func (c *chat) join(ctx context.Context, room string) (answer string, err error) {
 	if !strings.HasPrefix(room, "#") && c.open(room) {
 		return "ok: each line goes to the user " + cli.Escape(room), nil
@@ -388,7 +402,7 @@ func (c *chat) join(ctx context.Context, room string) (answer string, err error)
 	return "ok: joined " + cli.Escape(room), err
 }
 
-// formatUsers is "no users", "1 user: a" or "2 users: a, b".
+// formatUsers returns "no users", "1 user: a" or "2 users: a, b".
 func formatUsers(names []string) string {
 	switch len(names) {
 	case 0:
@@ -428,17 +442,16 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 		return err
 	}
 	box, err := peekMailbox(ctx, next, user)
+	var opened parley.Result // the ID of a new session contains the current log index
 	if err == nil {
-		var now parley.Result // its session has the index of the last log entry
-		now, err = next.Get(ctx, parley.OpenSession{})
-		box.Index = now.Session.Index()
+		opened, err = next.Get(ctx, parley.OpenSession{})
 	}
 	if err != nil {
 		next.close()
 		return err
 	}
 	if user != c.currentUser() {
-		c.open("") // the other user may not be in the room
+		c.open("") // the new user may not be a member of the open room
 	}
 	c.disconnect()
 	c.close()
@@ -453,15 +466,16 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 	c.screen.print(fmt.Sprintf("ok: connected as %s, %d unread", cli.Escape(user), box.Unread))
 	go func() {
 		defer close(stopped)
-		c.showMessages(receiving, user, box.Index)
+		c.showMessages(receiving, user, opened.Session.Index())
 	}()
 	return nil
 }
 
-// showMessages prints the messages of a user until ctx ends or the user is deleted. now is the index
-// of the log when the user connected.
-func (c *chat) showMessages(ctx context.Context, user string, now uint64) {
-	var heading string
+// showMessages prints a user's messages until ctx is done or receiving fails, for example because
+// the user was deleted. connectIndex is the log index at login: messages up to it are the backlog,
+// which gets a heading of its own.
+func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint64) {
+	inBacklog := false
 	for m, err := range c.receive(ctx, user) {
 		if ctx.Err() != nil {
 			return
@@ -470,13 +484,14 @@ func (c *chat) showMessages(ctx context.Context, user string, now uint64) {
 			c.handleReceiveError(user, err)
 			return
 		}
-		was := heading
-		if heading = "while you were away:"; m.ID.Index() > now {
-			heading = "now:"
+		missed := m.ID.Index() <= connectIndex
+		switch {
+		case missed && !inBacklog:
+			c.screen.note("while you were away:")
+		case !missed && inBacklog:
+			c.screen.note("now:")
 		}
-		if heading != was && (was != "" || m.ID.Index() <= now) {
-			c.screen.note(heading)
-		}
+		inBacklog = missed
 		if c.screen.message(m) != nil {
 			return // the message stays unread
 		}
@@ -484,7 +499,7 @@ func (c *chat) showMessages(ctx context.Context, user string, now uint64) {
 	}
 }
 
-// markShown records the last message that was shown.
+// markShown records the last message that was printed, and wakes up catchUp.
 func (c *chat) markShown(to parley.MessageID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -493,7 +508,7 @@ func (c *chat) markShown(to parley.MessageID) {
 	c.progress = make(chan struct{})
 }
 
-// handleReceiveError is called when the messages end without disconnect.
+// handleReceiveError logs the user out and says why, after the stream of messages has failed.
 func (c *chat) handleReceiveError(user string, err error) {
 	c.mu.Lock()
 	c.user = ""
@@ -516,8 +531,8 @@ func (c *chat) disconnect() {
 	}
 }
 
-// catchUp waits until all present messages have been shown. So a script that ends with a
-// message to itself sees the message.
+// catchUp waits until the messages that are unread now have been printed, so that a script that
+// ends with a message to its own user sees that message.
 func (c *chat) catchUp(ctx context.Context) {
 	user := c.currentUser()
 	if user == "" || ctx.Err() != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// newTestChat is a chat over a fake cluster that reads script from a pipe.
+// newTestChat returns a chat that is connected to a fake cluster and reads its commands from in.
 func newTestChat(t *testing.T, f *parleytest.Fake, in io.Reader, out io.Writer) *chat {
 	t.Helper()
 	c := &chat{
@@ -87,7 +87,8 @@ ok: deleted user2
 	if err != nil {
 		t.Errorf("ended with %v", err)
 	}
-	// Messages come in between, whenever they come; refusals have details.
+	// Incoming messages can appear at any point and refusals have details, so match prefixes in any
+	// order.
 	got := strings.Split(strings.TrimSpace(out), "\n")
 	for _, line := range strings.Split(strings.TrimSpace(want), "\n") {
 		i := 0
@@ -105,7 +106,8 @@ ok: deleted user2
 	}
 }
 
-// TestChatSayingMarksAsRead: otherwise the phone of a person who chats rings for the messages on the screen.
+// TestChatSayingMarksAsRead checks that sending a plain line moves the read marker. Otherwise a
+// user would get notifications for messages that are on the screen.
 func TestChatSayingMarksAsRead(t *testing.T) {
 	f := parleytest.NewFake()
 	defer f.Close()
@@ -121,7 +123,7 @@ func TestChatSayingMarksAsRead(t *testing.T) {
 	}
 }
 
-// eofReader tells when the end of its input has been read.
+// eofReader closes ended when its input reaches EOF.
 type eofReader struct {
 	io.Reader
 	ended chan struct{}
@@ -157,7 +159,8 @@ func TestChatCatchesUp(t *testing.T) {
 	}
 }
 
-// TestChatConnectsAgain: mail that an earlier connect has shown is not waited for.
+// TestChatConnectsAgain checks that the chat neither repeats nor waits for a message that it
+// printed before a second connect.
 func TestChatConnectsAgain(t *testing.T) {
 	f := parleytest.NewFake()
 	defer f.Close()
@@ -172,7 +175,7 @@ func TestChatConnectsAgain(t *testing.T) {
 				if !yield(m, err) || err != nil {
 					return
 				}
-				// As the client's Receive: acknowledged, at the latest, when the loop ends.
+				// Like client.Receive, acknowledge at the latest when the loop ends.
 				defer parley.Do(context.WithoutCancel(ctx), f, parley.Request{Command: parley.Ack{User: user, UpTo: m.ID}})
 				shown <- struct{}{}
 			}
@@ -201,7 +204,7 @@ func TestChatExitStatus(t *testing.T) {
 	}{
 		{"", cli.ExitDone},
 		{"create a\nquit\nfoo\n", cli.ExitDone},
-		{"create a\n", cli.ExitDone}, // taken: an answer
+		{"create a\n", cli.ExitDone}, // the name is taken, but a refusal is an answer
 		{"foo\ncreate b\n", cli.ExitUsage},
 		{"send a\n", cli.ExitUsage},
 		{strings.Repeat("x", maxLine+10) + "\ncreate c\n", cli.ExitUsage},

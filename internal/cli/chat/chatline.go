@@ -11,16 +11,16 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// chatCommand is a line of a chat after parsing.
+// chatCommand is a parsed input line of 'parley chat'. Each verb uses only some of the fields.
 type chatCommand struct {
-	verb    string // create connect delete list send help whoami quit
-	target  string // create connect delete send; a room for join leave history members
-	pattern string // list
-	text    string // send topic
-	limit   int    // history
+	verb    string // a key of chatVerbs, "say" for a plain line, or "" for none
+	target  string // the user or room that the command acts on
+	pattern string // regular expression, for list and rooms
+	text    string // for send, say and topic
+	limit   int    // number of messages, for history
 
-	password parley.Secret // create connect
-	invite   parley.Secret // create
+	password parley.Secret // for create and connect
+	invite   parley.Secret // for create
 }
 
 const chatHelp = `create USER        create a user
@@ -38,11 +38,12 @@ whoami             show who you are, and which node serves you
 help               show this list
 quit               leave
 
-On a terminal, 'join' also opens the room, and 'join USER' a talk with a user. Then each
-line is said there, and commands begin with a slash: /leave, /help. Tab completes
-commands and names.`
+On a terminal, 'join' also opens the room, and 'join USER' opens direct messages with a
+user. Then each line is sent there, and commands begin with a slash: /leave, /help. Tab
+completes commands and names.`
 
-// chatVerbs has the arguments of each chat command.
+// chatVerbs maps each chat command to the syntax of its arguments. It is "" for commands that take
+// none or that parseChat treats specially.
 func chatVerbs() map[string]string {
 	return map[string]string{
 		"create": "USER", "connect": "USER", "delete": "USER", "list": "", "send": "USER TEXT",
@@ -68,7 +69,8 @@ func parseChat(line string) (chatCommand, error) {
 	needs, known := chatVerbs()[c.verb]
 	switch {
 	case !known:
-		return c, fmt.Errorf("there is no command %q%s (help lists all)", verb, cli.DidYouMean(c.verb, slices.Collect(maps.Keys(chatVerbs()))))
+		suggestion := cli.DidYouMean(c.verb, slices.Collect(maps.Keys(chatVerbs())))
+		return c, fmt.Errorf("there is no command %q%s (help lists all)", verb, suggestion)
 	case c.verb == "list", c.verb == "rooms":
 		c.pattern = rest
 	case c.verb == "send":

@@ -9,17 +9,22 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// maxChoices is how many names a chat shows after Tab.
+// maxChoices is the maximum number of candidates that tab completion lists.
 const maxChoices = 20
 
-// complete returns what was typed with its last word completed. If there are several ways, it shows them.
+// complete implements tab completion: it returns typed with its last word completed. If there are
+// several candidates, it completes their common prefix and lists them.
 func (c *chat) complete(ctx context.Context, typed string) string {
 	word := typed[strings.LastIndexByte(typed, ' ')+1:]
 	var choices []string
 	switch {
 	case word == typed && (!c.sendsPlainLines || strings.HasPrefix(word, "/")):
 		word = strings.TrimPrefix(word, "/")
-		choices = slices.DeleteFunc(slices.Sorted(maps.Keys(chatVerbs())), func(verb string) bool { return !strings.HasPrefix(verb, word) })
+		for _, verb := range slices.Sorted(maps.Keys(chatVerbs())) {
+			if strings.HasPrefix(verb, word) {
+				choices = append(choices, verb)
+			}
+		}
 	case strings.HasPrefix(word, "@"):
 		word = word[1:]
 		choices = cli.CompleteNames(ctx, c, c.currentUser(), "USER", word)

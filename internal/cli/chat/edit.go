@@ -18,7 +18,7 @@ func newEditCmd(a *cli.App) *cobra.Command {
 	q := &cli.ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "edit ROOM|USER [MESSAGE] TEXT",
-		Short: "Correct one of your messages",
+		Short: "Edit one of your messages",
 		Long: `Edit replaces the text of your last message in a room or to a user. For another message, give
 its ID, which 'parley history --ids' shows.
 
@@ -32,7 +32,8 @@ A message can be edited 20 times.`,
 			switch {
 			case len(args) == 3 && err != nil:
 				return cli.Usagef("%s; put a text of several words in quotes", parley.Refusal(err).Detail)
-			case len(args) == 2 && err == nil && text[0] <= '9': // some words have 13 letters, too
+			// Some 13-letter words also parse as IDs, so only a leading digit counts as one.
+			case len(args) == 2 && err == nil && text[0] <= '9':
 				return cli.Usagef("parley edit: the new text is missing after the ID of the message")
 			case strings.TrimSpace(text) == "":
 				return cli.Usagef("parley edit: the new text is empty, so nothing was changed")
@@ -53,7 +54,7 @@ A message can be edited 20 times.`,
 	return cmd
 }
 
-// lastEditable returns the last message of a user in a conversation that can be edited.
+// lastEditable returns the ID of the newest text message that user has sent in a conversation.
 func lastEditable(ctx context.Context, s parley.Service, conversation, user string) (parley.MessageID, error) {
 	for m, err := range newestFirst(ctx, s, conversation, user) {
 		if err != nil || name.Same(m.From, user) && m.Attributes.IsText() {
@@ -63,7 +64,8 @@ func lastEditable(ctx context.Context, s parley.Service, conversation, user stri
 	return 0, parley.Errorf(parley.CodeBadRequest, "%s has no message of %s to edit", conversation, user)
 }
 
-// newestFirst yields the history of a conversation, the newest message first.
+// newestFirst iterates over the history of a conversation from the newest message back, fetching
+// pages as needed.
 func newestFirst(ctx context.Context, s parley.Service, conversation, user string) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
 		for q := (parley.History{Of: conversation, By: user}); ; {

@@ -19,22 +19,30 @@ import (
 	"github.com/parley-chat/parley/internal/photo"
 )
 
-// draft is a message, and perhaps its file.
+// draft is a message to send, with an optional file to attach.
 type draft struct {
 	parley.Send
-	fileName string // "": it has none
+	fileName string // "" if there is no file
 	file     io.ReadCloser
 }
 
-// send sends a message. ctx has --timeout, which does not count while a file is read and uploaded.
-func sendDraft(ctx context.Context, q *cli.ClientCmd, cmd *cobra.Command, c *client.Client, s cli.Session, m draft) (parley.Result, error) {
+// maxUploads limits how often a file is uploaded when the cluster keeps asking for it again.
+const maxUploads = 3
+
+// sendDraft uploads the draft's file, if it has one, and sends the message. ctx carries --timeout,
+// which does not apply to reading and uploading the file.
+func sendDraft(
+	ctx context.Context, q *cli.ClientCmd, cmd *cobra.Command, c *client.Client, s cli.Session, m draft,
+) (parley.Result, error) {
 	if m.fileName == "" {
 		return s.Do(ctx, m.Send)
 	}
-	// An upload without a message would count against the user. This error also says best why no node answers.
+	// Check the permission first: an upload that no message refers to still counts against the
+	// user's quota. If the cluster is unreachable, this query also gives the clearest error.
 	r, err := parley.Ask(ctx, c, parley.MaySend{From: m.From, To: m.To})
 	token, _ := cli.ReadSecret(q.Login.TokenFile, cli.TokenEnv)
-	if err != nil && (token == "" || r.Code != parley.CodePermissionDenied) { // a webhook speaks without being a member
+	maybeWebhook := token != "" && r.Code == parley.CodePermissionDenied // webhooks post without membership
+	if err != nil && !maybeWebhook {
 		return r, parley.NotSent(err)
 	}
 	content, err := m.readFile(ctx, c)
@@ -49,13 +57,15 @@ func sendDraft(ctx context.Context, q *cli.ClientCmd, cmd *cobra.Command, c *cli
 		m.Attributes = m.Attributes.With(map[string]string{parley.AttrFile: f.ID.String()})
 		ctx, cancel := q.WithTimeout(cmd.Context(), c)
 		r, err := s.Do(ctx, m.Send)
-		if cancel(); r.Code != parley.CodeUploadAgain || try == 3 {
+		cancel()
+		if r.Code != parley.CodeUploadAgain || try == maxUploads {
 			return r, err
 		}
 	}
 }
 
-// openFile opens a file, or standard input. It returns the name that readers see.
+// openFile opens a file to attach, or standard input if path is "-". It also returns the file name
+// that recipients will see.
 func openFile(a *cli.App, path string) (file io.ReadCloser, name string, err error) {
 	if path == "-" {
 		return io.NopCloser(a.Stdin), "stdin", nil
@@ -64,8 +74,8 @@ func openFile(a *cli.App, path string) (file io.ReadCloser, name string, err err
 	return file, filepath.Base(path), err
 }
 
-// readFile returns what is sent of the file. It stops at the limit of the cluster, because a device or a pipe
-// may never end.
+// readFile reads the attachment and strips the GPS location from photos. It stops at the cluster's
+// file size limit, because a device or a pipe may never reach EOF.
 func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 	r, err := parley.Ask(ctx, s, parley.GetPolicy{})
 	if err != nil {
@@ -85,7 +95,8 @@ func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 			size = fmt.Sprint(info.Size())
 		}
 	}
-	return nil, parley.Errorf(parley.CodeBodyTooLarge, "%s has %s bytes: limit %d bytes (policy file-size)", m.fileName, size, limit)
+	return nil, parley.Errorf(parley.CodeBodyTooLarge,
+		"%s has %s bytes: limit %d bytes (policy file-size)", m.fileName, size, limit)
 }
 
 func newFileCmd(a *cli.App) *cobra.Command {
@@ -94,8 +105,8 @@ func newFileCmd(a *cli.App) *cobra.Command {
 	get := &cobra.Command{
 		Use:   "get ROOM|USER [MESSAGE]",
 		Short: "Save the file of a message",
-		Long: `Get saves the newest file in a room, or in your talk with a user. For another one, give the ID
-of its message, which 'parley history --ids' shows.
+		Long: `Get saves the newest file in a room, or in your direct messages with a user. For another one,
+give the ID of its message, which 'parley history --ids' shows.
 
 Without --output, the file gets its own name in this directory, and replaces no other file.`,
 		Example: "  parley file get '#ops' -o graph.png --user ann",
@@ -121,7 +132,8 @@ Without --output, the file gets its own name in this directory, and replaces no 
 				}
 				to := cmp.Or(path, filepath.Base(f.Name))
 				err = saveFile(to, path != "", download)
-				return q.PrintResult(err, map[string]any{"id": id, "file": f, "path": to}, "saved %s, %s", cli.Escape(to), parley.FormatSize(f.Size))
+				result := map[string]any{"id": id, "file": f, "path": to}
+				return q.PrintResult(err, result, "saved %s, %s", cli.Escape(to), parley.FormatSize(f.Size))
 			})
 		},
 	}
@@ -138,14 +150,18 @@ Without --output, the file gets its own name in this directory, and replaces no 
 	return cmd
 }
 
-// findFile returns a message's file, or the newest one of a conversation if id is 0.
-func findFile(ctx context.Context, s parley.Service, q parley.History, id parley.MessageID) (parley.MessageID, parley.File, error) {
+// findFile returns the file of the message with the given ID in a conversation, or the
+// conversation's newest file if id is 0. It also returns the ID of that message.
+func findFile(
+	ctx context.Context, s parley.Service, q parley.History, id parley.MessageID,
+) (parley.MessageID, parley.File, error) {
 	if id != 0 {
 		q.After, q.Limit = id-1, 1
 	}
 	for {
 		r, err := parley.Ask(ctx, s, q)
-		if err == nil && id != 0 && (len(r.Messages) == 0 || r.Messages[0].ID != id) { // it may be only among the unread mail
+		// A direct message that is not in the DM history may still be unread in the mailbox.
+		if err == nil && id != 0 && (len(r.Messages) == 0 || r.Messages[0].ID != id) {
 			r, _ = s.Get(ctx, parley.Inbox{User: q.By, After: id - 1, Limit: 1})
 		}
 		for _, m := range slices.Backward(r.Messages) {
@@ -163,7 +179,8 @@ func findFile(ctx context.Context, s parley.Service, q parley.History, id parley
 	}
 }
 
-// saveFile writes a download to a file.
+// saveFile writes a download to path: atomically for regular files, directly for anything else. It
+// fails if path exists and replace is not set.
 func saveFile(path string, replace bool, download func(io.Writer) error) error {
 	switch info, err := os.Lstat(path); {
 	case errors.Is(err, fs.ErrNotExist), err == nil && replace && info.Mode().IsRegular():
@@ -171,7 +188,7 @@ func saveFile(path string, replace bool, download func(io.Writer) error) error {
 	case err == nil && !replace:
 		return fmt.Errorf("%s exists: name a file with -o", cli.Escape(path))
 	}
-	out, err := os.Create(path) // such as /dev/null, which a rename would replace
+	out, err := os.Create(path) // a device or symlink, such as /dev/null, which a rename would replace
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
-// historyCmd is the history command.
+// historyCmd implements 'parley history'.
 type historyCmd struct {
 	cli.ClientCmd
 	before, after, since, until string
@@ -27,13 +27,13 @@ func newHistoryCmd(a *cli.App) *cobra.Command {
 	h := &historyCmd{ClientCmd: cli.ClientCmd{App: a}}
 	cmd := &cobra.Command{
 		Use:   "history ROOM|USER",
-		Short: "Show what was said in a room, or with another user",
+		Short: "Show the history of a room, or of your direct messages with a user",
 		Long: `History prints messages that a room keeps, the oldest first. Only members can read them.
-With the name of another user, it prints what the two have said to each other.
+With the name of another user, it prints your direct messages with that user.
 With --ids or --json, each message has its ID, for --before, --after and 'parley edit'.
 
 --format markdown prints a document, for example for a post-mortem. It has times in UTC,
-answers, reactions and edits.
+replies, reactions and edits.
 
 A time is ` + transcript.TimeExamples + `.`,
 		Example: "  parley history '#ops' --user ann --limit 20\n  parley history bob --user ann\n" +
@@ -55,9 +55,9 @@ A time is ` + transcript.TimeExamples + `.`,
 	h.AddFlags(cmd)
 	f := cmd.Flags()
 	f.IntVar(&h.limit, "limit", 50, "maximum `number` of messages; --since and --format markdown print all without it")
-	f.StringVar(&h.format, "format", "text", "`form` of the output: text or markdown")
+	f.StringVar(&h.format, "format", "text", "`format` of the output: text or markdown")
 	f.BoolVar(&h.ids, "ids", false, "print the ID before each message")
-	f.BoolVar(&h.edits, "edits", false, "print the first text of each message, and each edit")
+	f.BoolVar(&h.edits, "edits", false, "print the original text of each message, and each edit")
 	f.StringVar(&h.before, "before", "", "only messages before the one with this `id`")
 	f.StringVar(&h.after, "after", "", "only messages after the one with this `id`")
 	f.StringVar(&h.since, "since", "", "only messages from this `time` on")
@@ -65,6 +65,7 @@ A time is ` + transcript.TimeExamples + `.`,
 	return cmd
 }
 
+// allMessages is a limit that no history reaches.
 const allMessages = math.MaxInt32
 
 func (h *historyCmd) parse(conversation string) (q parley.History, p transcript.Period, err error) {
@@ -112,7 +113,8 @@ func (h *historyCmd) print(ctx context.Context, s parley.Service, q parley.Histo
 	return nil
 }
 
-// fetchHistory returns up to q.Limit messages of a period, with as many queries as that takes.
+// fetchHistory returns up to q.Limit messages within the period p, oldest first. It pages forwards
+// from q.After if that is set, and otherwise backwards from q.Before or the end.
 func fetchHistory(ctx context.Context, s parley.Service, q parley.History, p transcript.Period) ([]parley.Message, error) {
 	var pages [][]parley.Message
 	for more := true; more && q.Limit > 0; {
@@ -125,17 +127,23 @@ func fetchHistory(ctx context.Context, s parley.Service, q parley.History, p tra
 		}
 		first, last := r.Messages[0], r.Messages[len(r.Messages)-1]
 		page := slices.DeleteFunc(r.Messages, func(m parley.Message) bool { return !p.Has(m.Time) })
-		if q.Limit -= len(page); q.After != 0 { // forwards
-			pages, q.After, more = append(pages, page), last.ID, r.More
-		} else { // backwards from the end
-			pages, q.Before, more = slices.Insert(pages, 0, page), first.ID, !first.Time.Before(p.Since)
+		q.Limit -= len(page)
+		if q.After != 0 {
+			pages = append(pages, page)
+			q.After = last.ID
+			more = r.More
+		} else {
+			pages = slices.Insert(pages, 0, page)
+			q.Before = first.ID
+			more = !first.Time.Before(p.Since)
 		}
 	}
 	return slices.Concat(pages...), nil
 }
 
-// retentionGap returns what a watch shows if a conversation may have dropped messages after q.After and since a
-// time. Otherwise, it returns nothing.
+// retentionGap returns a placeholder message of kind "missing", like the one that a watch delivers,
+// if retention may have deleted messages that are newer than both q.After and since. Otherwise it
+// returns no message.
 func retentionGap(ctx context.Context, s parley.Service, q parley.History, since time.Time) ([]parley.Message, error) {
 	r, err := parley.Ask(ctx, s, parley.History{Of: q.Of, By: q.By, After: 1, Limit: 1, AsSent: true})
 	if err != nil || len(r.Messages) == 0 {

@@ -15,7 +15,7 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// listenCmd is the listen command.
+// listenCmd implements 'parley listen'.
 type listenCmd struct {
 	*cli.App
 	cli.Remote
@@ -23,9 +23,9 @@ type listenCmd struct {
 	count        uint64
 	drain        bool
 	quiet        bool
-	wasConnected bool // there was a connection
+	wasConnected bool // a connection has been established before
 
-	outageUntil time.Time // until then, a failed search belongs to the outage that was reported
+	outageUntil time.Time // retries before this time belong to an outage that was already reported
 }
 
 func newListenCmd(a *cli.App) *cobra.Command {
@@ -33,14 +33,14 @@ func newListenCmd(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "listen USER",
 		Short: "Print and acknowledge the messages of a user and of its rooms",
-		Long: `Listen prints the unread messages of a user, and what was said in the user's rooms. Then
+		Long: `Listen prints the unread messages of a user, and those of the user's rooms. Then
 it prints new messages as they arrive. It acknowledges a message after printing it, so
 the message is not shown again, on any machine. If listen is killed in between, the next
 'parley listen' repeats the message.
 
 With --drain, messages of rooms may be left for the next time. 'parley history' shows them.
 
-Listen continues when nodes fail. It ends with Ctrl-C (exit status 0), when the user
+Listen continues when nodes fail. It exits on Ctrl-C (exit status 0), when the user
 is deleted (1), or as --count and --drain say.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error { return l.run(cmd.Context(), args[0]) },
@@ -48,8 +48,9 @@ is deleted (1), or as --count and --drain say.`,
 	l.Remote.AddFlags(cmd, "maximum `time` to open the mailbox")
 	f := cmd.Flags()
 	f.BoolVar(&l.json, "json", false, "print one JSON object per line: id, number, from, to, body, time, kind")
-	f.Uint64Var(&l.count, "count", 0, "end after this `number` of messages (0 = never)")
-	f.BoolVar(&l.drain, "drain", false, "end after the mail that was unread at the start, without waiting for messages of rooms")
+	f.Uint64Var(&l.count, "count", 0, "exit after this `number` of messages (0 = never)")
+	f.BoolVar(&l.drain, "drain", false,
+		"exit after the mail that was unread at the start, without waiting for messages of rooms")
 	f.BoolVar(&l.quiet, "quiet", false, "do not print lost connections on stderr")
 	return cmd
 }
@@ -71,27 +72,32 @@ func (l *listenCmd) run(ctx context.Context, user string) error {
 		return nil
 	}
 	last, err := l.printUntilDone(ctx, c, user, box.Last)
-	if l.count > 0 || l.drain { // print has not acknowledged the last message
+	// Receive acknowledges a message only when the next one is requested, so stopping early leaves
+	// the last one unacknowledged.
+	if l.count > 0 || l.drain {
 		err = errors.Join(err, acknowledge(ctx, c, user, last, l.Timeout))
 	}
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		return nil // Ctrl-C is the normal end
+		return nil // Ctrl-C is the normal way to stop listening
 	}
 	return err
 }
 
-// errReadElsewhere ends listen --drain when another reader has taken the other messages.
+// errReadElsewhere stops 'listen --drain' when another client has acknowledged the remaining
+// messages.
 var errReadElsewhere = errors.New("read elsewhere")
 
-// printUntilDone calls print. With --drain, it also ends when another reader has taken the
-// other messages.
-func (l *listenCmd) printUntilDone(ctx context.Context, c *client.Client, user string, end parley.MessageID) (parley.MessageID, error) {
+// printUntilDone calls print. With --drain, it also polls the mailbox and stops once no message up
+// to end is unread, because print would wait forever for messages that another client has taken.
+func (l *listenCmd) printUntilDone(
+	ctx context.Context, c *client.Client, user string, end parley.MessageID,
+) (parley.MessageID, error) {
 	if !l.drain {
 		return l.print(ctx, c, user, end)
 	}
 	ctx, stop := context.WithCancelCause(ctx)
-	var looking sync.WaitGroup
-	looking.Go(func() {
+	var poller sync.WaitGroup
+	poller.Go(func() {
 		tick := time.NewTicker(time.Second)
 		defer tick.Stop()
 		for {
@@ -108,7 +114,7 @@ func (l *listenCmd) printUntilDone(ctx context.Context, c *client.Client, user s
 	})
 	last, err := l.print(ctx, c, user, end)
 	stop(nil)
-	looking.Wait()
+	poller.Wait()
 	if errors.Is(err, errReadElsewhere) {
 		err = nil
 	}
@@ -125,7 +131,7 @@ func (l *listenCmd) print(ctx context.Context, c *client.Client, user string, en
 			return last, err
 		}
 		if err := cli.PrintMessage(l.Stdout, m, cmp.Or(m.To, user), l.json); err != nil {
-			return last, err // without m: it stays unread
+			return last, err // m was not printed, so it must stay unread
 		}
 		last = m.ID
 		n++
@@ -144,7 +150,9 @@ func (l *listenCmd) reportEvent(e client.Event) {
 	case l.quiet || !failover:
 	case e.Kind != client.Retrying:
 		fmt.Fprintf(l.Stderr, "parley: %s\n", cli.Escape(e.String()))
-	case e.Wait >= time.Second: // this is more than an election, and the connection may look sound
+	// The backoff has grown beyond the time of an election. The connection may still be up, so no
+	// other event would tell the user.
+	case e.Wait >= time.Second:
 		if e.Time.After(l.outageUntil) {
 			fmt.Fprintf(l.Stderr, "parley: %s; still trying\n", cli.Escape(e.Err.Error()))
 		}
@@ -152,12 +160,13 @@ func (l *listenCmd) reportEvent(e client.Event) {
 	}
 }
 
-// peekMailbox returns the last unread message of a mailbox and the number of unread messages.
+// peekMailbox returns the number of a user's unread messages and the ID of the newest one, without
+// fetching any.
 func peekMailbox(ctx context.Context, s parley.Service, user string) (parley.Result, error) {
 	return parley.Ask(ctx, s, parley.Inbox{User: user, Limit: -1})
 }
 
-// acknowledge acknowledges all messages up to one.
+// acknowledge acknowledges the user's messages up to and including upTo, also those in rooms.
 func acknowledge(ctx context.Context, c *client.Client, user string, upTo parley.MessageID, timeout time.Duration) error {
 	if upTo == 0 {
 		return nil

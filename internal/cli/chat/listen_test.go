@@ -10,7 +10,8 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// TestListenReportsEachOutageOnce: the watch stays without a majority, and listen says so once for each outage.
+// TestListenReportsEachOutageOnce checks that listen reports a lost quorum, during which its
+// connection stays up, once per outage and not once per retry.
 func TestListenReportsEachOutageOnce(t *testing.T) {
 	var said strings.Builder
 	l := &listenCmd{App: &cli.App{Stderr: &said}, wasConnected: true}

@@ -20,12 +20,12 @@ import (
 func newNotifyCmd(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "notify",
-		Short: "Choose where and when you get alerts",
-		Long: `The cluster alerts your devices when a message for you is still unread after 10 seconds:
-a direct message, @name or @all. A conversation rings at most once a minute. An urgent
-message rings at once, and each minute until somebody confirms it.
+		Short: "Choose where and when you get notifications",
+		Long: `The cluster notifies your devices when a direct message or a mention (@name or @all) is still
+unread after 10 seconds. A conversation notifies you at most once a minute. An urgent message
+notifies you at once, and reminds you each minute until somebody confirms it.
 
-A device is a browser, which you add in the chat page, or a URL such as a topic of ntfy.
+A device is a browser, which you add in the web client, or a URL such as a topic of ntfy.
 To try your devices, send a message to yourself.`,
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
@@ -41,23 +41,36 @@ To try your devices, send a message to yourself.`,
 		cmd.AddCommand(sub)
 	}
 	add(&cobra.Command{
-		Use: "add URL", Short: "Send alerts to a topic of ntfy, or to any URL", Args: cli.ExactArgs("the URL"),
+		Use:     "add URL",
+		Short:   "Send notifications to a topic of ntfy, or to any URL",
+		Args:    cli.ExactArgs("the URL"),
 		Example: "  parley notify add https://ntfy.example.org/oncall --user ann",
 	}, (*notifyCmd).addDevice)
-	add(&cobra.Command{Use: "remove ID|URL", Short: "Remove a device", Args: cli.ExactArgs("the ID or the URL of the device")}, (*notifyCmd).removeDevice)
-	add(&cobra.Command{Use: "list", Short: "Show your devices and settings", Args: cli.ExactArgs()}, (*notifyCmd).list)
 	add(&cobra.Command{
-		Use: "quiet FROM-UNTIL ZONE | off", Short: "Set the hours in which only urgent messages ring", Args: cobra.MatchAll(cli.MinArgs("the hours"), cli.MaxArgs(2)),
+		Use:   "remove ID|URL",
+		Short: "Remove a device",
+		Args:  cli.ExactArgs("the ID or the URL of the device"),
+	}, (*notifyCmd).removeDevice)
+	add(&cobra.Command{
+		Use:   "list",
+		Short: "Show your devices and settings",
+		Args:  cli.ExactArgs(),
+	}, (*notifyCmd).list)
+	add(&cobra.Command{
+		Use:     "quiet FROM-UNTIL ZONE | off",
+		Short:   "Set quiet hours, in which only urgent messages notify you",
+		Args:    cobra.MatchAll(cli.MinArgs("the hours"), cli.MaxArgs(2)),
 		Example: "  parley notify quiet 22:00-07:00 Europe/Berlin --user ann",
 	}, (*notifyCmd).setQuiet)
 	add(&cobra.Command{
-		Use: "set ROOM|USER all|normal|muted", Short: "Let all messages of a conversation ring, only those for you, or none",
-		Args: cli.ExactArgs(cli.RoomArg+" or the user's name", "all, normal or muted"),
+		Use:   "set ROOM|USER all|normal|muted",
+		Short: "Be notified of all messages of a conversation, only those for you, or none",
+		Args:  cli.ExactArgs(cli.RoomArg+" or the user's name", "all, normal or muted"),
 	}, (*notifyCmd).setLevel)
 	return cmd
 }
 
-// notifyCmd runs the subcommands of notify for a user.
+// notifyCmd implements the subcommands of 'parley notify' for a user who is logged in.
 type notifyCmd struct {
 	*cli.ClientCmd
 	user    string
@@ -70,15 +83,16 @@ func (n *notifyCmd) set(ctx context.Context, item, value string) error {
 	return err
 }
 
-// deviceID names a URL without showing it. So a URL that is added twice is one device.
+// deviceID derives a device's ID from a hash of its URL. The ID does not reveal the URL, which is a
+// secret, and adding the same URL twice yields one device.
 func deviceID(url string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(url))) }
 
 func (n *notifyCmd) addDevice(ctx context.Context, args []string) error {
 	d, id := parley.Device{Endpoint: args[0]}, deviceID(args[0])
 	if d.Host() == "" {
-		return cli.Usagef("parley notify add: the URL must be like https://ntfy.example.org/oncall, with the host in small letters")
+		return cli.Usagef("parley notify add: the URL must be like https://ntfy.example.org/oncall, with the host in lower case")
 	}
-	value, _ := json.Marshal(d) // it has only texts
+	value, _ := json.Marshal(d) // cannot fail: Device has only strings
 	if err := n.set(ctx, parley.ItemDevice+id, string(value)); err != nil {
 		return fmt.Errorf("%s: %w", d.Host(), err)
 	}
@@ -92,7 +106,8 @@ func (n *notifyCmd) removeDevice(ctx context.Context, args []string) error {
 	}
 	for _, id := range []string{args[0], deviceID(args[0])} {
 		if r.Profile.Items[parley.ItemDevice+id] != "" {
-			return n.PrintResult(n.set(ctx, parley.ItemDevice+id, ""), map[string]string{"id": id}, "removed device %s", cli.Escape(id))
+			err := n.set(ctx, parley.ItemDevice+id, "")
+			return n.PrintResult(err, map[string]string{"id": id}, "removed device %s", cli.Escape(id))
 		}
 	}
 	return parley.Errorf(parley.CodeBadRequest, "%s has no such device: 'parley notify list' shows the IDs", n.user)
@@ -107,24 +122,35 @@ func (n *notifyCmd) setQuiet(ctx context.Context, args []string) error {
 }
 
 func (n *notifyCmd) setLevel(ctx context.Context, args []string) error {
-	values, ok := map[string]struct{ ring, muted string }{"all": {ring: "yes"}, "normal": {}, "muted": {muted: "yes"}}[args[1]]
-	if !ok {
+	var notifyAll, muted string // values of profile items; "" removes the item
+	switch args[1] {
+	case "all":
+		notifyAll = "yes"
+	case "muted":
+		muted = "yes"
+	case "normal":
+	default:
 		return cli.Usagef("parley notify set: %q is not all, normal or muted", args[1])
 	}
 	r, err := parley.Ask(ctx, n.client, parley.History{Of: args[0], By: n.user, Limit: 1})
 	if err != nil {
 		return err
 	}
-	created := r.Names[0]
-	err = cmp.Or(n.set(ctx, parley.ItemNotifyAll+created, values.ring), n.set(ctx, parley.ItemMuted+created, values.muted))
-	return n.PrintResult(err, map[string]string{"conversation": created, "level": args[1]}, "%s %s", args[1], cli.Escape(created))
+	conversation := r.Names[0] // its display name
+	err = cmp.Or(
+		n.set(ctx, parley.ItemNotifyAll+conversation, notifyAll),
+		n.set(ctx, parley.ItemMuted+conversation, muted),
+	)
+	result := map[string]string{"conversation": conversation, "level": args[1]}
+	return n.PrintResult(err, result, "%s %s", args[1], cli.Escape(conversation))
 }
 
-// list shows only the hosts of devices, because their URLs are secrets.
+// list prints the user's devices and notification settings. It shows only the host of each device,
+// because the full URL is a secret.
 func (n *notifyCmd) list(ctx context.Context, _ []string) error {
 	r, err := parley.Ask(ctx, n.client, parley.GetProfile{User: n.user})
-	cluster, noPolicy := parley.Ask(ctx, n.client, parley.GetPolicy{})
-	if err := cmp.Or(err, noPolicy); err != nil {
+	cluster, policyErr := parley.Ask(ctx, n.client, parley.GetPolicy{})
+	if err := cmp.Or(err, policyErr); err != nil {
 		return err
 	}
 	items := r.Profile.Items
@@ -134,9 +160,10 @@ func (n *notifyCmd) list(ctx context.Context, _ []string) error {
 		allowed := cluster.Policy.PushHosts.Service(d.Host()) != ""
 		line := strings.TrimSpace(cli.Escape(fmt.Sprintf("device %s at %s %s", id, d.Host(), d.Label)))
 		if !allowed {
-			line += " (gets no alerts: the policy does not name its host)"
+			line += " (gets no notifications: the policy does not name its host)"
 		}
-		devices, lines = append(devices, map[string]any{"id": id, "host": d.Host(), "label": d.Label, "allowed": allowed}), append(lines, line)
+		devices = append(devices, map[string]any{"id": id, "host": d.Host(), "label": d.Label, "allowed": allowed})
+		lines = append(lines, line)
 	}
 	if len(devices) == 0 {
 		lines = append(lines, "no devices")
@@ -149,7 +176,8 @@ func (n *notifyCmd) list(ctx context.Context, _ []string) error {
 	for _, conversation := range muted {
 		lines = append(lines, "muted "+cli.Escape(conversation))
 	}
-	return n.PrintResult(nil, map[string]any{"devices": devices, "quiet": items[parley.ItemQuiet], "all": all, "muted": muted}, "%s", strings.Join(lines, "\n"))
+	result := map[string]any{"devices": devices, "quiet": items[parley.ItemQuiet], "all": all, "muted": muted}
+	return n.PrintResult(nil, result, "%s", strings.Join(lines, "\n"))
 }
 
 // keysWithPrefix returns the keys that have a prefix, sorted and without it.

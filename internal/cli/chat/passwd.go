@@ -39,13 +39,15 @@ current password empty.`,
 				return err
 			}
 			change := parley.SetPassword{User: who.User, Current: who.Password, New: next}
-			return q.Run(cmd, func(c *client.Config) { c.Credentials = client.Static(*who) }, func(ctx context.Context, _ *client.Client, s cli.Session) error {
+			logIn := func(cfg *client.Config) { cfg.Credentials = client.Static(*who) }
+			return q.Run(cmd, logIn, func(ctx context.Context, _ *client.Client, s cli.Session) error {
 				_, err := s.Do(ctx, change)
 				return q.PrintResult(err, map[string]any{"user": who.User}, "password of %s changed", cli.Escape(who.User))
 			})
 		},
 	}
 	q.AddFlags(cmd)
-	cmd.Flags().StringVar(&newFile, "new-password-file", "", "`file` with the new password, instead of PARLEY_NEW_PASSWORD")
+	cmd.Flags().StringVar(&newFile, "new-password-file", "",
+		"`file` with the new password, instead of PARLEY_NEW_PASSWORD")
 	return cmd
 }

@@ -8,19 +8,21 @@ import (
 	"unicode/utf8"
 )
 
-// A terminal sends these around what is pasted.
+// In bracketed paste mode, a terminal sends these escape sequences before and after pasted text.
 const pasteBegin, pasteEnd = "\x1b[200~", "\x1b[201~"
 
-// maxTyped is the number of characters from which the line editor drops keys.
+// maxTyped is the line length, in characters, at which term.Terminal starts to drop input silently.
 const maxTyped = 4096
 
-// pasteFilter stands between the keys and the line editor, which has one short line. It replaces a pasted text by
-// a label. Otherwise, each line of a log would be a message or a command. One goroutine uses it.
+// pasteFilter filters terminal input on its way to the line editor, which handles only one short
+// line. It replaces a long or multi-line paste by a placeholder such as "[paste 1: 900 bytes]", and
+// expand later restores the text. Without it, each line of a pasted log would become a separate
+// message or command. It is not safe for concurrent use.
 type pasteFilter struct {
 	keys           *bufio.Reader
-	inConversation bool // a conversation is open. Otherwise, pasted lines are commands
+	inConversation bool // if false, a short paste is passed on, and its lines run as commands
 	out            bytes.Buffer
-	replacements   []string // each label, and its text
+	replacements   []string // alternating placeholders and their texts, for strings.NewReplacer
 }
 
 func (p *pasteFilter) Read(b []byte) (int, error) {
@@ -41,12 +43,14 @@ func (p *pasteFilter) Read(b []byte) (int, error) {
 			}
 			text = append(text, part...)
 		}
-		p.out.WriteString(p.label(strings.NewReplacer("\r\n", "\n", "\r", "\n", pasteEnd, "").Replace(string(text))))
+		pasted := strings.NewReplacer("\r\n", "\n", "\r", "\n", pasteEnd, "").Replace(string(text))
+		p.out.WriteString(p.label(pasted))
 	}
 	return p.out.Read(b)
 }
 
-// skip reads these keys if they come next. It waits for no key after one that differs.
+// skip consumes keys if the input continues with them, and reports whether it did. It peeks one
+// byte at a time, so it never blocks once the input has differed.
 func (p *pasteFilter) skip(keys string) bool {
 	for i := range len(keys) {
 		if next, err := p.keys.Peek(i + 1); err != nil || next[i] != keys[i] {
@@ -57,7 +61,8 @@ func (p *pasteFilter) skip(keys string) bool {
 	return err == nil
 }
 
-// label returns what the line editor gets for a pasted text.
+// label returns the input to give the line editor for pasted text: the text itself if the editor
+// can handle it, otherwise a new placeholder.
 func (p *pasteFilter) label(text string) string {
 	if len(text) < maxTyped/2 && (!p.inConversation || !strings.ContainsAny(text, "\n\t")) {
 		return strings.NewReplacer("\n", "\r", "\t", " ").Replace(text)

@@ -2,5 +2,5 @@
 
 package chat
 
-// onResize does nothing where the window's size is not signalled.
+// onResize does nothing on systems without SIGWINCH.
 func onResize(func()) (stop func()) { return func() {} }

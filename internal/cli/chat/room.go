@@ -18,8 +18,8 @@ func newRoomCmd(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "room",
 		Short: "Create, join and manage rooms",
-		Long: `Room manages rooms, in which several users talk. The name of a room begins with #, so put
-it in quotes: '#ops'. Speak with 'parley send', and read with 'parley listen' and
+		Long: `Room manages rooms, in which several users chat. The name of a room begins with #, so put
+it in quotes: '#ops'. Post with 'parley send', and read with 'parley listen' and
 'parley history'.
 
 The user that creates a room is its owner, and may do everything. Moderators may invite,
@@ -40,7 +40,7 @@ kick and ban users, and change most settings.`,
 	return cmd
 }
 
-// roomSettings are the flags with the settings of a room.
+// roomSettings holds the flags that 'room create' and 'room set' share.
 type roomSettings struct {
 	topic, join                      string
 	hidden                           bool
@@ -53,14 +53,16 @@ func (s *roomSettings) addFlags(cmd *cobra.Command) {
 	f.StringVar(&s.topic, "topic", "", "what the room is about")
 	f.StringVar(&s.join, "join", "open", "`who` can join: open (everybody) or invite (users who were invited)")
 	f.BoolVar(&s.hidden, "hidden", false, "only members and invited users see that there is the room")
-	f.BoolVar(&s.moderated, "moderated", false, "only moderators and owners can speak")
-	f.String("mention-all", "members", "`who` can call everybody with @all: members or moderators")
+	f.BoolVar(&s.moderated, "moderated", false, "only moderators and owners can post")
+	f.String("mention-all", "members", "`who` can mention everybody with @all: members or moderators")
 	f.String("send-urgent", "members", "`who` can send urgent messages: members or moderators")
-	f.Uint32Var(&s.retentionMessages, "retention-messages", 0, "maximum `number` of kept messages; then the oldest one goes (0 = the maximum of the cluster)")
-	f.Uint32Var(&s.retentionDays, "retention-days", 0, "`number` of days after which a message is deleted (0 = never because of its age)")
+	f.Uint32Var(&s.retentionMessages, "retention-messages", 0,
+		"maximum `number` of messages to keep; the oldest are deleted first (0 = the maximum of the cluster)")
+	f.Uint32Var(&s.retentionDays, "retention-days", 0,
+		"`number` of days after which a message is deleted (0 = no age limit)")
 }
 
-// apply returns the settings with the flags that were given.
+// apply returns old with the changes from those flags that were set explicitly.
 func (s *roomSettings) apply(cmd *cobra.Command, old parley.RoomSettings) (parley.RoomSettings, error) {
 	f := cmd.Flags()
 	if f.Changed("topic") {
@@ -84,13 +86,18 @@ func (s *roomSettings) apply(cmd *cobra.Command, old parley.RoomSettings) (parle
 		}
 		old.InviteOnly = s.join == "invite"
 	}
-	for flag, only := range map[string]*bool{"mention-all": &old.ModeratorsMentionAll, "send-urgent": &old.ModeratorsUrgent} {
-		if who := f.Lookup(flag).Value.String(); f.Changed(flag) {
-			if who != "members" && who != "moderators" {
-				return old, cli.Usagef("--%s: %q is neither members nor moderators", flag, who)
-			}
-			*only = who == "moderators"
+	for flag, moderatorsOnly := range map[string]*bool{
+		"mention-all": &old.ModeratorsMentionAll,
+		"send-urgent": &old.ModeratorsUrgent,
+	} {
+		if !f.Changed(flag) {
+			continue
 		}
+		who := f.Lookup(flag).Value.String()
+		if who != "members" && who != "moderators" {
+			return old, cli.Usagef("--%s: %q is neither members nor moderators", flag, who)
+		}
+		*moderatorsOnly = who == "moderators"
 	}
 	return old, nil
 }
@@ -161,8 +168,9 @@ func newRoomDeleteCmd(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// newRoleCmd returns a command that gives a user a role. If check is not nil, it is called with the user's present role,
-// and may refuse the command.
+// newRoleCmd returns a subcommand such as join or kick, which sets a user's role in a room. done is
+// the verb of its success message. If check is not nil, it is called with the user's current role
+// and can refuse the change.
 func newRoleCmd(a *cli.App, use, short, done string, role parley.RoomRole, check func(parley.RoomRole) error) *cobra.Command {
 	q := &cli.ClientCmd{App: a}
 	wanted := []string{cli.RoomArg}
@@ -193,7 +201,7 @@ func newRoleCmd(a *cli.App, use, short, done string, role parley.RoomRole, check
 	return cmd
 }
 
-// checkInvite refuses to invite a member.
+// checkInvite refuses to invite a user who is already a member.
 func checkInvite(was parley.RoomRole) error {
 	if was >= parley.RoomMember {
 		return parley.Errorf(parley.CodeBadRequest, "the user is in the room already")
@@ -201,7 +209,8 @@ func checkInvite(was parley.RoomRole) error {
 	return nil
 }
 
-// checkKick refuses to lift a ban.
+// checkKick refuses to kick a user who is not in the room, or who is banned: kick and unban set the
+// same role, so the kick would lift the ban.
 func checkKick(was parley.RoomRole) error {
 	switch was {
 	case parley.RoomNobody:
@@ -212,7 +221,7 @@ func checkKick(was parley.RoomRole) error {
 	return nil
 }
 
-// checkUnban refuses to remove a member.
+// checkUnban refuses to unban a user who is not banned, which would remove that user from the room.
 func checkUnban(was parley.RoomRole) error {
 	if was != parley.RoomBanned {
 		return parley.Errorf(parley.CodeBadRequest, "the user is not banned")
@@ -220,7 +229,11 @@ func checkUnban(was parley.RoomRole) error {
 	return nil
 }
 
-// roleIn returns the role of a user in a room. It is unknown if the room has more users than ShowRoom returns.
+// maxListedMembers is the length at which the cluster truncates the member list of ShowRoom.
+const maxListedMembers = 1000
+
+// roleIn returns a user's role in a room. known is false if the user is not listed but the member
+// list may be truncated.
 func roleIn(ctx context.Context, s parley.Service, room, user, by string) (role parley.RoomRole, known bool, err error) {
 	r, err := showRoom(ctx, s, room, by)
 	if err != nil {
@@ -231,7 +244,7 @@ func roleIn(ctx context.Context, s parley.Service, room, user, by string) (role 
 			return m.Role, true, nil
 		}
 	}
-	return parley.RoomNobody, len(r.Members) < 1000, nil
+	return parley.RoomNobody, len(r.Members) < maxListedMembers, nil
 }
 
 func newRoomGrantCmd(a *cli.App) *cobra.Command {
@@ -248,11 +261,15 @@ func newRoomGrantCmd(a *cli.App) *cobra.Command {
 func setRole(ctx context.Context, q *cli.ClientCmd, s cli.Session, room, user, done string, role parley.RoomRole) error {
 	_, err := s.Do(ctx, parley.SetRole{Room: room, By: q.Login.User, User: user, Role: role})
 	user = cmp.Or(user, q.Login.User)
-	if err == nil && role == parley.RoomInvited { // as IRC clients and the page tell it
+	if err == nil && role == parley.RoomInvited {
+		// Tell the invited user, as the IRC gateway and the web client do. The invitation is valid
+		// even if this message fails.
 		notice := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice})
-		_, _ = s.Do(ctx, parley.Send{From: q.Login.User, To: user, Body: "You are invited to " + room + ".", Attributes: notice}) // the invitation is valid anyway
+		text := "You are invited to " + room + "."
+		_, _ = s.Do(ctx, parley.Send{From: q.Login.User, To: user, Body: text, Attributes: notice})
 	}
-	return q.PrintResult(err, map[string]any{"room": room, "user": user, "role": role.String()}, "%s: %s %s", cli.Escape(room), done, cli.Escape(user))
+	result := map[string]any{"room": room, "user": user, "role": role.String()}
+	return q.PrintResult(err, result, "%s: %s %s", cli.Escape(room), done, cli.Escape(user))
 }
 
 func newRoomListCmd(a *cli.App) *cobra.Command {
@@ -298,48 +315,74 @@ func newRoomShowCmd(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				join := "open"
-				if r.Settings.InviteOnly {
-					join = "invite"
+				if q.JSON {
+					return cli.PrintJSON(q.Stdout, roomJSON(r))
 				}
-				if !q.JSON {
-					if r.Settings.Hidden {
-						join += ", hidden"
-					}
-					if r.Settings.Moderated {
-						join += ", moderated"
-					}
-					if r.Settings.ModeratorsMentionAll {
-						join += ", mention-all moderators"
-					}
-					if r.Settings.ModeratorsUrgent {
-						join += ", send-urgent moderators"
-					}
-					if n := r.Settings.RetentionMessages; n > 0 {
-						join += fmt.Sprintf(", retention-messages %d", n)
-					}
-					if n := r.Settings.RetentionDays; n > 0 {
-						join += fmt.Sprintf(", retention-days %d", n)
-					}
-					var b strings.Builder
-					fmt.Fprintf(&b, "%s  %s\njoin %s, %d messages with %d bytes\n", cli.Escape(r.Name), cli.Escape(r.Settings.Topic), join, r.Messages, r.Bytes)
-					for _, m := range r.Members {
-						fmt.Fprintf(&b, "%-10s %s\n", m.Role, cli.Escape(m.User))
-					}
-					_, err := fmt.Fprint(q.Stdout, b.String())
-					return err
-				}
-				members := []map[string]string{}
-				for _, m := range r.Members {
-					members = append(members, map[string]string{"user": m.User, "role": m.Role.String()})
-				}
-				return cli.PrintJSON(q.Stdout, map[string]any{
-					"room": r.Name, "topic": r.Settings.Topic, "join": join, "hidden": r.Settings.Hidden, "moderated": r.Settings.Moderated, "retention_messages": r.Settings.RetentionMessages, "retention_days": r.Settings.RetentionDays,
-					"messages": r.Messages, "bytes": r.Bytes, "members": members, "moderators_mention_all": r.Settings.ModeratorsMentionAll, "moderators_urgent": r.Settings.ModeratorsUrgent,
-				})
+				_, err = fmt.Fprint(q.Stdout, formatRoom(r))
+				return err
 			})
 		},
 	}
 	q.AddFlags(cmd)
 	return cmd
+}
+
+// joinPolicy returns the value of --join that corresponds to a room's settings.
+func joinPolicy(s parley.RoomSettings) string {
+	if s.InviteOnly {
+		return "invite"
+	}
+	return "open"
+}
+
+// formatRoom returns the output of 'parley room show'.
+func formatRoom(r *parley.Room) string {
+	s := r.Settings
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s  %s\njoin %s", cli.Escape(r.Name), cli.Escape(s.Topic), joinPolicy(s))
+	if s.Hidden {
+		b.WriteString(", hidden")
+	}
+	if s.Moderated {
+		b.WriteString(", moderated")
+	}
+	if s.ModeratorsMentionAll {
+		b.WriteString(", mention-all moderators")
+	}
+	if s.ModeratorsUrgent {
+		b.WriteString(", send-urgent moderators")
+	}
+	if s.RetentionMessages > 0 {
+		fmt.Fprintf(&b, ", retention-messages %d", s.RetentionMessages)
+	}
+	if s.RetentionDays > 0 {
+		fmt.Fprintf(&b, ", retention-days %d", s.RetentionDays)
+	}
+	fmt.Fprintf(&b, ", %d messages with %d bytes\n", r.Messages, r.Bytes)
+	for _, m := range r.Members {
+		fmt.Fprintf(&b, "%-10s %s\n", m.Role, cli.Escape(m.User))
+	}
+	return b.String()
+}
+
+// roomJSON returns the object that 'parley room show --json' prints.
+func roomJSON(r *parley.Room) map[string]any {
+	members := []map[string]string{}
+	for _, m := range r.Members {
+		members = append(members, map[string]string{"user": m.User, "role": m.Role.String()})
+	}
+	return map[string]any{
+		"room":                   r.Name,
+		"topic":                  r.Settings.Topic,
+		"join":                   joinPolicy(r.Settings),
+		"hidden":                 r.Settings.Hidden,
+		"moderated":              r.Settings.Moderated,
+		"moderators_mention_all": r.Settings.ModeratorsMentionAll,
+		"moderators_urgent":      r.Settings.ModeratorsUrgent,
+		"retention_messages":     r.Settings.RetentionMessages,
+		"retention_days":         r.Settings.RetentionDays,
+		"messages":               r.Messages,
+		"bytes":                  r.Bytes,
+		"members":                members,
+	}
 }

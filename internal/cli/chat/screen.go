@@ -20,9 +20,9 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// openScreen returns a terminal screen if input and output are a terminal, and otherwise
-// a pipe. It is used until ctx ends. hangUp is called when the person leaves, and with an
-// error when the output fails.
+// openScreen returns a console if both stdin and stdout are terminals, and otherwise a pipe. The
+// screen stops reading when ctx is done. It calls hangUp with nil when the user quits at the
+// terminal, and with the error when writing to a pipe fails.
 func openScreen(ctx context.Context, a *cli.App, hangUp context.CancelCauseFunc) (screen, error) {
 	if cli.IsTerminal(a.Stdin) && cli.IsTerminal(a.Stdout) {
 		return openConsole(ctx, a.Stdin.(*os.File), a.Stdout.(*os.File), func() { hangUp(nil) })
@@ -57,7 +57,8 @@ func (p *pipe) message(m parley.Message) error {
 	if m.To != "" || m.Attributes.Kind() != "" {
 		return p.print(cli.FormatMessage(m, cli.Escape))
 	}
-	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, cli.FormatSender(m), cli.Escape(m.Attributes.NameFile(m.Body))))
+	body := cli.Escape(m.Attributes.NameFile(m.Body))
+	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, cli.FormatSender(m), body))
 }
 
 func (p *pipe) setUser(string)     {}
@@ -141,21 +142,22 @@ type console struct {
 	out        io.Writer
 	savedState *term.State
 	hangUp     func()
-	stopResize func() // stops to react to a new window size
+	stopResize func() // stops tracking the window size
 	color      bool
 
 	mu          sync.Mutex
 	user        string
 	node        string // "" while not connected
-	lastProblem string // the last one shown
+	lastProblem string // the last kind of connection problem shown, to suppress repeats
 
-	conversation string // the open one
+	conversation string // the open conversation, for the prompt
 }
 
 var _ screen = (*console)(nil)
 
 func openConsole(ctx context.Context, in, out *os.File, hangUp func()) (*console, error) {
-	c := &console{in: int(in.Fd()), out: out, hangUp: hangUp, color: os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"}
+	color := os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
+	c := &console{in: int(in.Fd()), out: out, hangUp: hangUp, color: color}
 	c.pastes = &pasteFilter{keys: bufio.NewReader(newKeyReader(ctx, in, hangUp))}
 	c.t = term.NewTerminal(struct {
 		io.Reader
@@ -180,7 +182,7 @@ func openConsole(ctx context.Context, in, out *os.File, hangUp func()) (*console
 func (c *console) close() {
 	c.stopResize()
 	c.t.SetBracketedPasteMode(false)
-	_, _ = io.WriteString(c.out, "\r\x1b[K") // no prompt is left behind
+	_, _ = io.WriteString(c.out, "\r\x1b[K") // erase the prompt
 	_ = term.Restore(c.in, c.savedState)
 }
 
@@ -199,30 +201,32 @@ func (c *console) lines(context.Context) iter.Seq2[string, error] {
 	}
 }
 
-// readPassword has the person type a secret, which is not shown.
+// readPassword prompts for a secret and reads it without echo.
 func (c *console) readPassword(prompt string) (parley.Secret, error) {
 	text, err := c.t.ReadPassword(prompt)
 	return parley.Secret(text), err
 }
 
-// keyReader are the input of a terminal. They are read at once, so that Ctrl-C also ends a
-// command that waits for its answer.
+const ctrlC = 0x03
+
+// keyReader buffers terminal input, which a goroutine reads as soon as it is typed. In raw mode
+// Ctrl-C is an ordinary byte, so without that goroutine it could not interrupt a running command.
 type keyReader struct {
 	ctx   context.Context
 	typed chan []byte
 	rest  []byte
 }
 
-// newKeyReader reads keys until ctx ends. It calls hangUp at Ctrl-C, and when the terminal
-// closes.
+// newKeyReader starts reading from in until ctx is done. It calls hangUp on Ctrl-C and when the
+// terminal closes.
 func newKeyReader(ctx context.Context, in io.Reader, hangUp func()) *keyReader {
 	k := &keyReader{ctx: ctx, typed: make(chan []byte, 1024)}
-	go func() { // ends with the process if nobody types
+	go func() { // a blocked Read cannot be interrupted, so this may outlive ctx
 		defer hangUp()
 		for {
 			buf := make([]byte, 256)
 			n, err := in.Read(buf)
-			if err != nil || bytes.IndexByte(buf[:n], 3) >= 0 {
+			if err != nil || bytes.IndexByte(buf[:n], ctrlC) >= 0 {
 				return
 			}
 			select {
@@ -266,7 +270,8 @@ func (c *console) message(m parley.Message) error {
 	if time.Since(at) > 12*time.Hour {
 		format = time.DateTime
 	}
-	text, name := cli.FormatMessage(m, cli.EscapeLines), cli.FormatMessage(m, func(string) string { return "" })
+	text := cli.FormatMessage(m, cli.EscapeLines)
+	name := cli.FormatMessage(m, func(string) string { return "" }) // the part before the body
 	if c.color {
 		text = string(c.t.Escape.Cyan) + at.Format(format) + " " + name + string(c.t.Escape.Reset) + text[len(name):]
 	} else {
@@ -285,7 +290,8 @@ func (c *console) setUser(user string) {
 func (c *console) open(conversation string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conversation, c.pastes.inConversation = conversation, conversation != ""
+	c.conversation = conversation
+	c.pastes.inConversation = conversation != ""
 	c.updatePrompt()
 	return true
 }
@@ -294,7 +300,7 @@ func (c *console) open(conversation string) bool {
 func (c *console) event(e client.Event) {
 	c.mu.Lock()
 	text := e.String()
-	if e.Node == c.node && e.Kind != client.Lost { // a new connection after a login
+	if e.Node == c.node && e.Kind != client.Lost { // a reconnect to the same node, after a login, is no news
 		text = ""
 	}
 	switch e.Kind {
@@ -318,7 +324,8 @@ func (c *console) event(e client.Event) {
 	}
 }
 
-// updatePrompt sets the prompt, such as alice@n1 #ops>. mu must be held after openConsole.
+// updatePrompt sets the prompt, such as "alice@n1 #ops> ". The caller must hold c.mu once
+// openConsole has returned.
 func (c *console) updatePrompt() {
 	node := c.node
 	if node == "" {

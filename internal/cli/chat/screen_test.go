@@ -12,7 +12,8 @@ import (
 	"github.com/parley-chat/parley/client"
 )
 
-// TestConsoleShowsEachProblemOnce: a search for a node fails several times a second.
+// TestConsoleShowsEachProblemOnce checks that the console suppresses repeated connection errors,
+// which occur several times a second during an outage.
 func TestConsoleShowsEachProblemOnce(t *testing.T) {
 	var out bytes.Buffer
 	c := &console{t: term.NewTerminal(struct {

@@ -21,18 +21,19 @@ func newSearchCmd(a *cli.App) *cobra.Command {
 	var ids bool
 	cmd := &cobra.Command{
 		Use:   "search WORDS...",
-		Short: "Find messages in all your rooms and talks",
+		Short: "Find messages in all your rooms and direct messages",
 		Long: `Search prints the messages that have all the words, the newest first. It also finds parts of
 words, and ignores case. Double quotes keep words together. These words are filters:
 
-  from:ann       what this user or this webhook has said
-  in:#ops        in this room; in:bob is the talk with bob
+  from:ann       sent by this user or webhook
+  in:#ops        in this room; in:bob means direct messages with bob
   since:monday   from this time on
   until:14:00    before this time
 
 A time is ` + transcript.TimeExamples + `.`,
-		Example: "  parley search 'db-2 timeout' --user ann\n  parley search '\"no route\" from:bob in:#ops since:monday' --user ann",
-		Args:    cli.MinArgs("the text to find"),
+		Example: "  parley search 'db-2 timeout' --user ann\n" +
+			"  parley search '\"no route\" from:bob in:#ops since:monday' --user ann",
+		Args: cli.MinArgs("the text to find"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query, err := transcript.ParseSearch(strings.Join(args, " "), time.Now())
 			if err != nil {
@@ -50,7 +51,8 @@ A time is ` + transcript.TimeExamples + `.`,
 	return cmd
 }
 
-// search prints messages as the cluster finds them.
+// printMatches runs a search and prints the results page by page, up to query.Limit or, if that is
+// 0, all of them.
 func printMatches(ctx context.Context, q *cli.ClientCmd, s parley.Service, query parley.Search, ids bool) error {
 	for found, limit := 0, query.Limit; ; {
 		r, err := parley.Ask(ctx, s, query)
@@ -58,14 +60,15 @@ func printMatches(ctx context.Context, q *cli.ClientCmd, s parley.Service, query
 			return err
 		}
 		for _, m := range r.Messages {
-			if !q.JSON && !name.IsRoom(m.To) { // all talks are in one list
+			if !q.JSON && !name.IsRoom(m.To) { // results mix all DM conversations, so show the recipient
 				m.From += " to " + m.To
 			}
 			if err := printStored(q, m, ids); err != nil {
 				return err
 			}
 		}
-		switch found += len(r.Messages); {
+		found += len(r.Messages)
+		switch {
 		case r.More && (limit == 0 || found < limit):
 			query.Before, query.Limit = r.Last, max(limit-found, 0)
 			continue
@@ -78,7 +81,7 @@ func printMatches(ctx context.Context, q *cli.ClientCmd, s parley.Service, query
 	}
 }
 
-// printKept prints a message of a room or a talk, perhaps after its ID.
+// printStored prints a message from a history or a search, preceded by its ID if withID is set.
 func printStored(q *cli.ClientCmd, m parley.Message, withID bool) error {
 	if withID && !q.JSON {
 		fmt.Fprint(q.Stdout, m.ID, " ")
@@ -86,7 +89,8 @@ func printStored(q *cli.ClientCmd, m parley.Message, withID bool) error {
 	return cli.PrintMessage(q.Stdout, m, m.To, q.JSON)
 }
 
-// perPageTimeout is a client for commands that read any number of pages. --timeout counts for each page.
+// perPageTimeout is a client that applies --timeout to each query separately, for commands that
+// fetch an unbounded number of pages.
 type perPageTimeout struct {
 	*client.Client
 	remote *cli.Remote

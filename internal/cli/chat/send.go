@@ -27,15 +27,15 @@ func newSendCmd(a *cli.App) *cobra.Command {
 text are joined by single spaces. Without a text, or with '-', send reads it from
 standard input and removes a newline at its end. An empty text is an error.
 
-With --file, the message has a picture or another file, and needs no text. A photograph
-loses its place (GPS) before it is sent.
+With --file, the message has an image or another file, and needs no text. The GPS
+location is removed from a photo before it is sent.
 
 If there is no answer, the exit status is 3, and the error says whether the message was
 not sent, or may still be delivered.
 
-An urgent message rings on the devices of its readers each minute, until one of them runs
-'parley confirm' or presses a button, for 30 minutes at most. If it calls members with
-@name, it rings only for them. With --wait, the exit status is 0 after a confirmation,
+An urgent message notifies the devices of its readers each minute, until one of them runs
+'parley confirm' or presses a button, for 30 minutes at most. If it mentions members with
+@name, it notifies only them. With --wait, the exit status is 0 after a confirmation,
 and 4 without one.`,
 		Example: "  parley send '#ops' 'db-1 is down' --urgent --wait 5m || parley send boss 'nobody answers' --urgent",
 		Args:    cli.MinArgs("the user's name, or " + cli.RoomArg + ","),
@@ -53,7 +53,7 @@ and 4 without one.`,
 			}
 			m := draft{Send: parley.Send{From: cmp.Or(from, q.Login.User), To: args[0], Body: text}}
 			if hasFile {
-				q.Login.User = cmp.Or(q.Login.User, from) // a file belongs to a user
+				q.Login.User = cmp.Or(q.Login.User, from) // uploads need a login
 				if m.file, m.fileName, err = openFile(a, file); err != nil {
 					return q.ReportJSON(q.JSON, err)
 				}
@@ -67,7 +67,8 @@ and 4 without one.`,
 			case urgent:
 				return sendUrgent(q, cmd, m, wait)
 			}
-			if hasFile || from == "" && strings.HasPrefix(args[0], "#") { // anybody can send to a user
+			// Anonymous clients can send plain direct messages, but files and rooms need a user.
+			if hasFile || from == "" && strings.HasPrefix(args[0], "#") {
 				if err := q.RequireUser(); err != nil {
 					return err
 				}
@@ -79,13 +80,16 @@ and 4 without one.`,
 		},
 	}
 	q.AddFlags(cmd)
-	cmd.Flags().BoolVar(&urgent, "urgent", false, "ring until somebody confirms the message; needs a login")
+	cmd.Flags().BoolVar(&urgent, "urgent", false,
+		"notify each minute until somebody confirms the message; needs a login")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "with --urgent: maximum `time` to wait for a confirmation")
 	cmd.Flags().StringVar(&from, "from", "", "`name` of the sender (default: --user)")
 	cmd.Flags().StringVar(&file, "file", "", "`file` to send with the message, or - for standard input")
 	return cmd
 }
 
+// textToSend returns the message body: the words joined by spaces or, if there are none or only
+// "-", standard input.
 func textToSend(stdin io.Reader, words []string) (string, error) {
 	if len(words) > 0 && !(len(words) == 1 && words[0] == "-") {
 		return strings.Join(words, " "), nil

@@ -16,12 +16,12 @@ import (
 func newTokenCmd(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Create, list and revoke tokens for programs",
-		Long: `A token lets a program act as a user, within its scope, until the token expires or is
-revoked. Programs pass it in PARLEY_TOKEN or --token-file.
+		Short: "Create, list and revoke tokens for bots and webhooks",
+		Long: `A token lets a bot act as a user, within its scope, until the token expires or is
+revoked. Bots pass it in PARLEY_TOKEN or --token-file.
 
-A send-only token for one room is a webhook. It belongs to the room, and speaks in the name of
-the room. It stays when its maker leaves, and ends with a kick or a ban of its maker.`,
+A send-only token for one room is a webhook. It belongs to the room, and posts under the room's
+name. It stays valid when its creator leaves, and is revoked when its creator is kicked or banned.`,
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
 	}
@@ -59,7 +59,10 @@ func newTokenIssueCmd(a *cli.App) *cobra.Command {
 				if !t.IsWebhook() {
 					return q.PrintResult(err, answer, "%s", string(text))
 				}
-				scheme := map[bool]string{false: "http", true: "https"}[q.UsesTLS()]
+				scheme := "http"
+				if q.UsesTLS() {
+					scheme = "https"
+				}
 				_, node := c.Node()
 				hook := fmt.Sprintf("%s://%s/hooks/%s", scheme, node, string(text))
 				answer["url"] = hook
@@ -70,7 +73,8 @@ func newTokenIssueCmd(a *cli.App) *cobra.Command {
 	q.AddFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&scope, "scope", parley.ScopeFull.String(), "`scope` of the token: full, send-only or read-only")
-	f.StringVar(&room, "room", "", "the only `room` that the token can be used for, such as '#ops'; needs --scope send-only or read-only")
+	f.StringVar(&room, "room", "",
+		"the only `room` that the token can be used for, such as '#ops'; needs --scope send-only or read-only")
 	f.StringVar(&label, "label", "", "`description` for people, at most 64 bytes")
 	f.DurationVar(&expires, "expires", 0, "`time` until the token expires (0 = never)")
 	return cmd
@@ -98,7 +102,7 @@ func newTokenListCmd(a *cli.App) *cobra.Command {
 		},
 	}
 	q.AddFlags(cmd)
-	cmd.Flags().StringVar(&room, "room", "", "list the webhooks of this `room`, and who has made them")
+	cmd.Flags().StringVar(&room, "room", "", "list the webhooks of this `room`, and their creators")
 	return cmd
 }
 

@@ -13,11 +13,13 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// sendUrgent sends an urgent message, and waits so long for its confirmation.
+// sendUrgent sends an urgent message. If wait is positive, it then waits up to that long for a
+// confirmation, and exits with cli.ExitUnconfirmed if none arrives.
 func sendUrgent(q *cli.ClientCmd, cmd *cobra.Command, m draft, wait time.Duration) error {
 	to := m.To
 	return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
-		m.From, m.Attributes = user, parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})
+		m.From = user
+		m.Attributes = parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})
 		sent, err := sendDraft(ctx, q, cmd, c, s, m)
 		out := map[string]any{"to": to, "id": sent.Message}
 		if err == nil {
@@ -30,8 +32,10 @@ func sendUrgent(q *cli.ClientCmd, cmd *cobra.Command, m draft, wait time.Duratio
 		waiting, cancel := context.WithTimeout(cmd.Context(), wait) // --timeout is only for sending
 		defer cancel()
 		end, err := awaitResolution(waiting, c, user, sent.Message)
-		confirmed, why := end.Attributes.Kind() == parley.KindConfirm, "the message was taken back"
-		switch out["confirmed"] = confirmed; {
+		confirmed := end.Attributes.Kind() == parley.KindConfirm
+		out["confirmed"] = confirmed
+		why := "the message was deleted"
+		switch {
 		case confirmed:
 			out["by"] = end.From
 			return q.PrintResult(nil, out, "confirmed by %s", cli.Escape(end.From))
@@ -49,15 +53,18 @@ func sendUrgent(q *cli.ClientCmd, cmd *cobra.Command, m draft, wait time.Duratio
 
 func warnIfNotificationsOff(ctx context.Context, q *cli.ClientCmd, s parley.Service) {
 	if r, err := parley.Ask(ctx, s, parley.GetPolicy{}); err == nil && r.Policy.PushHosts == "" {
-		fmt.Fprintln(q.Stderr, "warning: no device rings, because alerts are off: an administrator turns them on with 'parley admin policy push-hosts'")
+		fmt.Fprintln(q.Stderr, "warning: nobody is notified, because notifications are off: "+
+			"an administrator turns them on with 'parley admin policy push-hosts'")
 	}
 }
 
-// awaitResolution returns the first message that confirms an urgent one, or takes it back.
+// awaitResolution waits for a message that confirms or redacts the urgent message id, and returns
+// it.
 func awaitResolution(ctx context.Context, s parley.Service, user string, id parley.MessageID) (parley.Message, error) {
 	for m, err := range s.Watch(ctx, user, id) {
 		kind := m.Attributes.Kind()
-		if err != nil || m.Attributes.Get(parley.AttrRe) == id.String() && (kind == parley.KindConfirm || kind == parley.KindRedaction) {
+		resolves := kind == parley.KindConfirm || kind == parley.KindRedaction
+		if err != nil || resolves && m.Attributes.Get(parley.AttrRe) == id.String() {
 			return m, err
 		}
 	}
@@ -68,8 +75,8 @@ func newConfirmCmd(a *cli.App) *cobra.Command {
 	q := &cli.ClientCmd{App: a}
 	cmd := &cobra.Command{
 		Use:   "confirm ROOM|USER [MESSAGE]",
-		Short: "Confirm an urgent message, so that it stops ringing",
-		Long: `Confirm says that you take care of an urgent message. The message stops ringing for
+		Short: "Confirm an urgent message, so that its reminders stop",
+		Long: `Confirm says that you take care of an urgent message. Its reminders stop for
 everybody, and all its readers see who has confirmed it.
 
 Without an ID, it confirms the newest urgent message of the last day that has no
@@ -91,7 +98,10 @@ confirmation. 'parley history --ids' shows the IDs.`,
 					}
 					what = cli.FormatMessage(m, cli.Escape)
 				}
-				confirm := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindConfirm, parley.AttrRe: m.ID.String()})
+				confirm := parley.MakeAttributes(map[string]string{
+					parley.AttrKind: parley.KindConfirm,
+					parley.AttrRe:   m.ID.String(),
+				})
 				_, err = s.Do(ctx, parley.Send{From: user, To: args[0], Attributes: confirm})
 				return q.PrintResult(err, map[string]any{"to": args[0], "id": m.ID}, "confirmed %s", what)
 			})
@@ -116,5 +126,6 @@ func lastUnconfirmed(ctx context.Context, s parley.Service, conversation, user s
 			hint = cmp.Or(hint, ": "+m.From+" has confirmed the last one")
 		}
 	}
-	return parley.Message{}, parley.Errorf(parley.CodeBadRequest, "no urgent message in %s waits for a confirmation%s", conversation, hint)
+	return parley.Message{}, parley.Errorf(parley.CodeBadRequest,
+		"no urgent message in %s waits for a confirmation%s", conversation, hint)
 }

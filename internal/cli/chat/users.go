@@ -50,7 +50,8 @@ password of the new user is in PARLEY_NEW_PASSWORD.`,
 				case err == nil && env == cli.NewPasswordEnv && user.Password == "":
 					fmt.Fprintf(q.Stderr, "parley: %s has no password, because %s is not set\n", cli.Escape(user.Name), env)
 				}
-				return q.PrintResult(err, map[string]any{"user": args[0], "incarnation": res.Incarnation}, "created %s", cli.Escape(args[0]))
+				result := map[string]any{"user": args[0], "incarnation": res.Incarnation}
+				return q.PrintResult(err, result, "created %s", cli.Escape(args[0]))
 			})
 		},
 	}
@@ -59,7 +60,7 @@ password of the new user is in PARLEY_NEW_PASSWORD.`,
 	return cmd
 }
 
-// anonymous makes a client that does not log in.
+// anonymous configures a client not to log in, whatever the flags say.
 func anonymous(c *client.Config) { c.Credentials = client.Static(parley.Credentials{}) }
 
 // askPassword asks for the password of a new user on a terminal, if the cluster requires
@@ -122,7 +123,8 @@ func listUsers(ctx context.Context, s parley.Service, pattern string) ([]string,
 	return listNames(ctx, s, func(after string) parley.Query { return parley.Users{Pattern: pattern, After: after} })
 }
 
-// listNames returns the names of all pages. page is the query for the page after a name.
+// listNames fetches all pages of a list of names. page must return the query for the page that
+// follows a given name, or for the first page if the name is "".
 func listNames(ctx context.Context, s parley.Service, page func(after string) parley.Query) ([]string, error) {
 	names := []string{}
 	for after := ""; ; after = names[len(names)-1] {

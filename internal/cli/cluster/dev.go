@@ -19,7 +19,7 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// devCluster is the dev command. It runs a cluster on this machine.
+// devCluster implements 'parley dev', which runs and supervises a cluster on this machine.
 type devCluster struct {
 	*cli.App
 	cfg          local.Config
@@ -38,7 +38,7 @@ func newDevCmd(a *cli.App) *cobra.Command {
 		Short: "Run a whole cluster on this machine",
 		Long: `Dev runs a cluster on this machine. Each node is a 'parley serve' process. Data,
 certificates and logs are in --dir. Dev prints a line for each node, and a line that
-starts with 'ready' when the cluster can be used. It has the link to the chat page.
+starts with 'ready' when the cluster can be used. It has the link to the web client.
 
 Kill a node and see what happens: dev starts it again after --restart-after. Ctrl-C
 stops all nodes. The next start with the same --dir continues with the same data.
@@ -59,13 +59,16 @@ Every node gets --config and the flags after --, as in 'parley dev -- --max-user
 	f := cmd.Flags()
 	f.IntVar(&d.cfg.Nodes, "nodes", 3, "`number` of nodes")
 	f.StringVar(&d.cfg.Dir, "dir", "parley-data", "`directory` for data, certificates and logs")
-	f.IntVar(&d.cfg.ClientPort, "client-port", 3000, "client `port` of the first node; the next nodes have the next ports (0 = any free ports)")
+	f.IntVar(&d.cfg.ClientPort, "client-port", 3000,
+		"client `port` of the first node; the next nodes have the next ports (0 = any free ports)")
 	f.IntVar(&d.cfg.PeerPort, "peer-port", 7000, "peer `port` of the first node (0 = any free ports)")
 	f.IntVar(&d.cfg.OpsPort, "ops-port", 8080, "ops `port` of the first node (0 = any free ports)")
-	f.IntVar(&d.ircPort, "irc-port", 6667, "IRC `port` of the first node (0 = any free ports); a port in use is left out")
+	f.IntVar(&d.ircPort, "irc-port", 6667,
+		"IRC `port` of the first node (0 = any free ports); a port in use is left out")
 	f.BoolVar(&d.share, "share", false, "let everybody on the local network join, for example with a phone")
 	f.DurationVar(&d.startTimeout, "start-timeout", time.Minute, "maximum `time` until the cluster is ready")
-	f.DurationVar(&d.restartAfter, "restart-after", time.Second, "start a dead node again after this `time` (0 = never)")
+	f.DurationVar(&d.restartAfter, "restart-after", time.Second,
+		"start a dead node again after this `time` (0 = never)")
 	return cmd
 }
 
@@ -82,7 +85,8 @@ func (d *devCluster) run(ctx context.Context) error {
 			return err
 		}
 	}
-	d.exits = make(chan local.Exit, 2*d.cfg.Nodes) // a node starts again only after its previous exit was read
+	// Sends never block, because a node is restarted only after its previous exit was received.
+	d.exits = make(chan local.Exit, 2*d.cfg.Nodes)
 	d.cfg.OnExit = func(e local.Exit) { d.exits <- e }
 	c, err := local.New(ctx, d.cfg)
 	if err != nil {
@@ -90,7 +94,8 @@ func (d *devCluster) run(ctx context.Context) error {
 	}
 	defer c.Close()
 	if err := c.CheckPorts(); err != nil {
-		return fmt.Errorf("%w; is another cluster running? Choose other ports with --client-port, --peer-port and --ops-port", err)
+		return fmt.Errorf("%w; is another cluster running? "+
+			"Choose other ports with --client-port, --peer-port and --ops-port", err)
 	}
 	if err := d.findIRCPorts(c); err != nil {
 		return err
@@ -152,7 +157,8 @@ func (d *devCluster) findIRCPorts(c *local.Cluster) error {
 		addr := net.JoinHostPort(host, strconv.Itoa(port))
 		ln, err := net.Listen("tcp", addr)
 		if err != nil {
-			fmt.Fprintf(d.Stderr, "parley: %s serves no IRC clients, choose another --irc-port: %s\n", n.Name, cli.Escape(err.Error()))
+			fmt.Fprintf(d.Stderr, "parley: %s serves no IRC clients, choose another --irc-port: %s\n",
+				n.Name, cli.Escape(err.Error()))
 			continue
 		}
 		ln.Close()
@@ -166,11 +172,12 @@ func (d *devCluster) start(n *local.Node) error {
 	if err := n.Start("--kill-button"); err != nil {
 		return err
 	}
-	chat := ""
+	irc := ""
 	if n.IRC != "" {
-		chat = " irc " + n.IRC
+		irc = " irc " + n.IRC
 	}
-	_, err := fmt.Fprintf(d.Stdout, "node %s pid %d client %s peer %s ops %s%s\n", n.Name, n.PID(), n.Client, n.Peer, n.Ops, chat)
+	_, err := fmt.Fprintf(d.Stdout, "node %s pid %d client %s peer %s ops %s%s\n",
+		n.Name, n.PID(), n.Client, n.Peer, n.Ops, irc)
 	return err
 }
 
@@ -203,7 +210,7 @@ func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 
 // networkAddress returns the address of this machine for others on the local network.
 func networkAddress() (string, error) {
-	c, err := net.Dial("udp", "192.0.2.1:9") // an address for examples; this sends nothing
+	c, err := net.Dial("udp", "192.0.2.1:9") // TEST-NET-1; dialing UDP only picks a route and sends nothing
 	if err != nil {
 		return "", fmt.Errorf("--share needs a network: %w", err)
 	}
@@ -212,8 +219,8 @@ func networkAddress() (string, error) {
 	return host, err
 }
 
-// supervise reports nodes that have ended and starts them again, until ctx ends. If a node
-// ends soon after its start, the next pause is twice as long.
+// supervise reports nodes that exit and restarts them, until ctx is done. A node that keeps exiting
+// soon after its start is restarted with exponential backoff.
 func (d *devCluster) supervise(ctx context.Context, c *local.Cluster) {
 	const soon, maxPause = 10 * time.Second, time.Minute
 	pauses := map[*local.Node]time.Duration{}
@@ -245,11 +252,12 @@ func (d *devCluster) supervise(ctx context.Context, c *local.Cluster) {
 	}
 }
 
-// reportExit prints why a node has ended, and when it will start again.
+// reportExit prints why a node has exited, and when it will be restarted.
 func (d *devCluster) reportExit(e local.Exit, pause time.Duration) {
-	how, next := "ended", "not starting it again"
+	how := "exited"
+	next := "not starting it again"
 	if e.Err != nil {
-		how = "ended: " + e.Err.Error()
+		how = "exited: " + e.Err.Error()
 	}
 	if d.restartAfter > 0 {
 		next = fmt.Sprintf("starting it again in %v", pause)
@@ -260,7 +268,7 @@ func (d *devCluster) reportExit(e local.Exit, pause time.Duration) {
 	}
 }
 
-// stop stops all nodes in order.
+// stop shuts all nodes down gracefully.
 func (d *devCluster) stop(c *local.Cluster) error {
 	fmt.Fprintln(d.Stderr, "stopping")
 	return c.Stop(context.Background())

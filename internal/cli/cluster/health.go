@@ -40,20 +40,22 @@ With --wait, the command waits until the node is ready, for example after a rest
 	return cmd
 }
 
-// awaitReady asks a node until it is ready, or for the time of wait.
+// awaitReady polls a node's /readyz until the node is ready or wait has passed. timeout limits each
+// request.
 func awaitReady(ctx context.Context, addr string, timeout, wait time.Duration) (string, error) {
 	for end := time.Now().Add(wait); ; {
 		once, cancel := context.WithTimeout(ctx, timeout)
 		body, err := getReadyz(once, addr)
 		cancel()
-		if err == nil || cli.ExitCode(err) == cli.ExitUsage || time.Now().After(end) || !pause.For(ctx, 200*time.Millisecond) {
+		final := err == nil || cli.ExitCode(err) == cli.ExitUsage
+		if final || time.Now().After(end) || !pause.For(ctx, 200*time.Millisecond) {
 			return body, err
 		}
 	}
 }
 
-// getReadyz gets /readyz from an ops address. It also understands an address to listen on,
-// such as ":8080".
+// getReadyz fetches /readyz from a node's ops address. A listen address without a host, such as
+// ":8080", means this machine.
 func getReadyz(ctx context.Context, addr string) (string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -45,8 +45,8 @@ First stop all nodes for good. Everything that the cluster has stored after the 
 lost. Then start this node as before, and the others with --join and empty data
 directories.
 
-A backup that was made with --since needs all backups that it continues. Name them in any
-order. Passwords, tokens and invitations are those of the newest one.
+An incremental backup needs all backups that it is based on, back to the full one. Name them in
+any order. Passwords, tokens and invitations are those of the newest one.
 
 On a terminal, the command asks before it changes anything. If the data directory has
 data, it stays there until you delete it.`
@@ -70,11 +70,13 @@ func newRestoreCmd(a *cli.App) *cobra.Command {
 func addRecoverFlags(cmd *cobra.Command, cfg *node.RecoverConfig) {
 	cmd.Flags().StringVar(&cfg.Dir, "data", "", "data `directory` of the node")
 	cmd.Flags().StringVar(&cfg.Name, "name", "", "`name` of the node")
-	cmd.Flags().StringVar(&cfg.Files, "files", "", "`directory` with the files of messages, from 'parley admin backup --files'")
+	cmd.Flags().StringVar(&cfg.Files, "files", "",
+		"`directory` with the files of messages, from 'parley admin backup --files'")
 	cmd.Flags().BoolVar(&cfg.RevokeTokens, "revoke-tokens", false, "revoke the tokens of all users")
 }
 
-// recover begins a new cluster, for the named command.
+// recoverCluster implements 'parley recover' and 'parley restore'; command says which, for errors.
+// It prints what will be lost and, on a terminal, asks before it changes anything.
 func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 	if cfg.Dir == "" || cfg.Name == "" {
 		return cli.Usagef("parley %s: --data and --name are needed: the data directory and the name of the node", command)
@@ -92,7 +94,7 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 		if lost.Files > 0 {
 			fmt.Fprintf(a.Stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", lost)
 		}
-		fmt.Fprintln(a.Stderr, "This begins a new cluster. Nodes of the old one end when they meet it.")
+		fmt.Fprintln(a.Stderr, "This begins a new cluster. Nodes of the old one exit when they connect to it.")
 		if cfg.RevokeTokens {
 			fmt.Fprintln(a.Stderr, "Passwords and invitations will be those of that time. All tokens will be revoked.")
 		} else {
@@ -107,7 +109,8 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(a.Stdout, "%s is ready. Start it, then start the others with --join and empty data directories.\n", cli.Escape(cfg.Name))
+	fmt.Fprintf(a.Stdout, "%s is ready. Start it, then start the others with --join and empty data directories.\n",
+		cli.Escape(cfg.Name))
 	if previous != "" {
 		fmt.Fprintf(a.Stdout, "The previous data is in %s.\n", cli.Escape(previous))
 	}

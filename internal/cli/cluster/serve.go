@@ -28,7 +28,7 @@ each other. Use the same flags at every later start; then a majority is enough.
 To add a node, or to replace one whose disk was lost, start it with an empty --data
 directory and --join.
 
-If the disk fails or its contents are damaged, the node stops with exit status 1
+If the disk fails or its contents are damaged, the node exits with status 1
 and says what to do.`
 
 func newServeCmd(a *cli.App) *cobra.Command {
@@ -57,7 +57,7 @@ func newServeCmd(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// check finds mistakes in the settings and fills in what follows from others.
+// check validates the flags and derives the remaining server settings from them.
 func (s *settings) check() error {
 	switch {
 	case s.Node.Name == "":
@@ -79,7 +79,7 @@ func (s *settings) check() error {
 	return cmp.Or(s.checkMembers(), s.checkRanges(), s.checkAddresses())
 }
 
-// checkMembers reads --members.
+// checkMembers parses --members into s.Peers.
 func (s *settings) checkMembers() error {
 	s.Peers = map[string]string{}
 	for _, m := range s.members {
@@ -104,7 +104,8 @@ func (s *settings) checkMembers() error {
 	return nil
 }
 
-// checkAddresses checks the addresses to listen on, and guesses --client-advertise.
+// checkAddresses validates all flags with addresses, and derives --client-advertise if it is not
+// set.
 func (s *settings) checkAddresses() error {
 	for flag, addr := range map[string]string{
 		"client-listen": s.ClientListen, "peer-listen": s.PeerListen, "ops-listen": s.OpsListen,
@@ -123,18 +124,19 @@ func (s *settings) checkAddresses() error {
 		return cli.Usagef("--client-advertise: %w", err)
 	}
 	for _, origin := range s.WebOrigins {
-		if u, err := url.Parse(origin); err != nil || u.Host == "" || origin != "http://"+u.Host && origin != "https://"+u.Host {
+		u, err := url.Parse(origin)
+		if err != nil || u.Host == "" || origin != "http://"+u.Host && origin != "https://"+u.Host {
 			return cli.Usagef("--web-origin: %q must be like https://chat.example.org", origin)
 		}
 	}
 	return s.checkProxies()
 }
 
-// checkProxies reads --trusted-proxies.
+// checkProxies parses --trusted-proxies into s.TrustedProxies.
 func (s *settings) checkProxies() error {
 	for _, proxy := range s.trustedProxies {
 		network, err := netip.ParsePrefix(strings.TrimSpace(proxy))
-		if ip, notIP := netip.ParseAddr(strings.TrimSpace(proxy)); notIP == nil {
+		if ip, ipErr := netip.ParseAddr(strings.TrimSpace(proxy)); ipErr == nil {
 			network, err = ip.Unmap().Prefix(ip.Unmap().BitLen())
 		}
 		if err != nil || network.Addr().Is4In6() {
@@ -145,7 +147,8 @@ func (s *settings) checkProxies() error {
 	return nil
 }
 
-// checkDialable returns an error if nobody can connect to a host:port.
+// checkDialable returns an error unless addr has a specific host and port, unlike ":3000" or
+// "0.0.0.0:0".
 func checkDialable(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -157,8 +160,8 @@ func checkDialable(addr string) error {
 	return nil
 }
 
-// advertisedAddr returns the address at which others can connect to a listener. An address
-// to listen on without a host gets the name of this host.
+// advertisedAddr returns the address at which other hosts can reach a listen address. It replaces a
+// missing or wildcard host by this machine's host name.
 func advertisedAddr(listen string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
@@ -181,7 +184,7 @@ func (s *settings) logger(a *cli.App) (*slog.Logger, error) {
 	options := &slog.HandlerOptions{Level: level}
 	switch s.logFormat {
 	case "text":
-		return slog.New(slog.NewTextHandler(a.Stderr, options)), nil // it quotes control characters
+		return slog.New(slog.NewTextHandler(a.Stderr, options)), nil // the text handler escapes control characters
 	case "json":
 		return slog.New(slog.NewJSONHandler(cli.JSONWriter{W: a.Stderr}, options)), nil
 	}

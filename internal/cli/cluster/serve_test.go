@@ -11,12 +11,12 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// nasty is what somebody may put into a name, a body or an error to play with
-// the terminal of who reads it.
+// nasty is text that an attacker could put into a name, a message or an error to manipulate the
+// terminal of whoever reads the log.
 const nasty = "\x1b]0;owned\x07\x1b[2J\r\u009b31m\u202etxt.exe\u2066\u200b\U000e0001\n\"level=ERROR\u2028"
 
-// TestLogIsHarmless: whatever others put into the log, no line holds what moves a
-// cursor or turns text around, and nobody else's text begins a line.
+// TestLogIsHarmless checks that untrusted text can neither put control or bidi characters into the
+// log, nor forge a log line.
 func TestLogIsHarmless(t *testing.T) {
 	for _, format := range []string{"text", "json"} {
 		var out bytes.Buffer

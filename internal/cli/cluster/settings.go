@@ -13,11 +13,12 @@ import (
 	"github.com/parley-chat/parley/internal/server"
 )
 
-// settings are the flags of `parley serve`, and what follows from them.
+// settings holds the flags of 'parley serve'. Most are stored directly in server.Settings; check
+// and logger parse the others.
 type settings struct {
 	server.Settings
-	members             []string // as given
-	trustedProxies      []string // as given
+	members             []string
+	trustedProxies      []string
 	logLevel, logFormat string
 	dmHistory           uint64
 }
@@ -42,34 +43,52 @@ func (s *settings) flagGroups() []*pflag.FlagSet {
 func (s *settings) addNode(f *pflag.FlagSet) {
 	f.StringVar(&s.Node.Name, "name", "", "`name` of this node, as in its certificate")
 	f.StringVar(&s.Node.Dir, "data", "", "`directory` for the data of this node; created if missing")
-	f.StringVar(&s.Certs, "certs", "", "`directory` with ca.pem and the certificate and key of this node; see 'parley certs'")
-	f.StringSliceVar(&s.members, "members", nil, "every node of the cluster as `name=host:port`, separated by commas; the port is that of --peer-listen")
+	f.StringVar(&s.Certs, "certs", "",
+		"`directory` with ca.pem and the certificate and key of this node; see 'parley certs'")
+	f.StringSliceVar(&s.members, "members", nil,
+		"every node of the cluster as `name=host:port`, separated by commas; the port is that of --peer-listen")
 	f.BoolVar(&s.Node.Join, "join", false, "add this node to an existing cluster; ignored if the node has data")
 	f.StringVar(&s.PeerListen, "peer-listen", s.PeerListen, "`address` to listen on for the other nodes")
-	f.DurationVar(&s.Node.HeartbeatTimeout, "heartbeat-timeout", s.Node.HeartbeatTimeout, "start an election after this `time` without a heartbeat from the leader; raise it if hosts or disks stall")
+	f.DurationVar(&s.Node.HeartbeatTimeout, "heartbeat-timeout", s.Node.HeartbeatTimeout,
+		"start an election after this `time` without a heartbeat from the leader; raise it if hosts or disks stall")
 }
 
 func (s *settings) addClients(f *pflag.FlagSet) {
 	f.StringVar(&s.ClientListen, "client-listen", s.ClientListen, "`address` to listen on for clients")
-	f.StringVar(&s.Node.ClientAddr, "client-advertise", "", "`address` at which clients reach this node (default: the name of this host, and the port of --client-listen)")
-	f.BoolVar(&s.ClientPlaintext, "client-plaintext", false, "serve clients without TLS: others on the network can read passwords and messages")
-	f.StringVar(&s.IRCListen, "irc-listen", "", "`address` to listen on for IRC clients without TLS, such as :6667 (default: none)")
-	f.StringVar(&s.IRCTLSListen, "irc-tls-listen", "", "`address` to listen on for IRC clients with TLS, such as :6697 (default: none)")
-	f.StringVar(&s.ClientCert, "client-cert", "", "`file` with the certificate to show to clients (default: that of the node in --certs)")
+	f.StringVar(&s.Node.ClientAddr, "client-advertise", "",
+		"`address` at which clients reach this node (default: the name of this host, and the port of --client-listen)")
+	f.BoolVar(&s.ClientPlaintext, "client-plaintext", false,
+		"serve clients without TLS: others on the network can read passwords and messages")
+	f.StringVar(&s.IRCListen, "irc-listen", "",
+		"`address` to listen on for IRC clients without TLS, such as :6667 (default: none)")
+	f.StringVar(&s.IRCTLSListen, "irc-tls-listen", "",
+		"`address` to listen on for IRC clients with TLS, such as :6697 (default: none)")
+	f.StringVar(&s.ClientCert, "client-cert", "",
+		"`file` with the certificate to show to clients (default: that of the node in --certs)")
 	f.StringVar(&s.ClientKey, "client-key", "", "`file` with the private key for --client-cert")
-	f.StringSliceVar(&s.WebOrigins, "web-origin", nil, "further `address` at which browsers open the chat page, such as https://chat.example.org; needed for a proxy, and for a name other than those in --client-advertise")
+	f.StringSliceVar(&s.WebOrigins, "web-origin", nil,
+		"further `address` at which browsers open the web client, such as https://chat.example.org; "+
+			"needed for a proxy, and for a name other than those in --client-advertise")
 	f.IntVar(&s.MaxConns, "max-conns", s.MaxConns, "maximum `number` of client connections to this node")
-	f.StringSliceVar(&s.trustedProxies, "trusted-proxies", nil, "`addresses` and networks of balancers, such as 10.0.0.5,10.1.0.0/16; they may say at which address a client is, with the PROXY protocol or X-Forwarded-For")
-	f.BoolVar(&s.KillButton, "kill-button", false, "let people on this machine kill the node from the page; for 'parley dev'")
+	f.StringSliceVar(&s.trustedProxies, "trusted-proxies", nil,
+		"`addresses` and networks of load balancers, such as 10.0.0.5,10.1.0.0/16; "+
+			"they may report a client's address with the PROXY protocol or X-Forwarded-For")
+	f.BoolVar(&s.KillButton, "kill-button", false,
+		"let people on this machine kill the node from the web client; for 'parley dev'")
 	f.Lookup("kill-button").Hidden = true
-	f.DurationVar(&s.CommandTimeout, "command-timeout", s.CommandTimeout, "maximum `time` that a client waits for an answer; then it gets an error")
+	f.DurationVar(&s.CommandTimeout, "command-timeout", s.CommandTimeout,
+		"maximum `time` that a client waits for an answer; then it gets an error")
 }
 
 func (s *settings) addOperators(f *pflag.FlagSet) {
-	f.StringVar(&s.OpsListen, "ops-listen", s.OpsListen, "`address` to listen on for /metrics, /healthz, /readyz and /digest; they have no TLS and no login")
-	f.StringVar(&s.AdminSocket, "admin-socket", "", "Unix `socket` for 'parley admin' on this host (default: admin.sock in --data)")
-	f.StringVar(&s.AdminListen, "admin-listen", "", "`address` to listen on for 'parley admin' on other hosts; see 'parley certs client --help' (default: none)")
-	f.DurationVar(&s.DrainTimeout, "drain-timeout", s.DrainTimeout, "maximum `time` to stop after SIGTERM: to finish commands and to transfer leadership")
+	f.StringVar(&s.OpsListen, "ops-listen", s.OpsListen,
+		"`address` to listen on for /metrics, /healthz, /readyz and /digest; they have no TLS and no login")
+	f.StringVar(&s.AdminSocket, "admin-socket", "",
+		"Unix `socket` for 'parley admin' on this host (default: admin.sock in --data)")
+	f.StringVar(&s.AdminListen, "admin-listen", "",
+		"`address` to listen on for 'parley admin' on other hosts; see 'parley certs client --help' (default: none)")
+	f.DurationVar(&s.DrainTimeout, "drain-timeout", s.DrainTimeout,
+		"maximum `time` to stop after SIGTERM: to finish commands and to transfer leadership")
 	f.StringVar(&s.logLevel, "log-level", "info", "minimum `level` of log messages: debug, info, warn or error")
 	f.StringVar(&s.logFormat, "log-format", "text", "`format` of the log on stderr: text or json")
 }
@@ -78,15 +97,21 @@ func (s *settings) addLimits(f *pflag.FlagSet) {
 	l := &s.Node.Limits
 	f.Uint64Var(&l.Users, "max-users", l.Users, "maximum `number` of users; the last quarter needs an invitation")
 	cli.SizeVar(f, &l.BodyBytes, "max-body", l.BodyBytes, "maximum `size` of a message")
-	f.Uint64Var(&l.MailboxMessages, "max-mailbox-messages", l.MailboxMessages, "maximum `number` of unread messages in a mailbox; clients without a login can fill three quarters of it")
-	f.Uint64Var(&s.dmHistory, "dm-history", l.DMHistory, "`number` of messages that two people keep of their talk (0 = none, for fleets of programs)")
-	cli.SizeVar(f, &l.MailBytes, "max-mail", l.MailBytes, "maximum `size` of all messages: half for unread ones, and half for what rooms and talks keep")
-	cli.SizeVar(f, &l.MailboxBytes, "max-mailbox-bytes", l.MailboxBytes, "maximum `size` of all unread messages in a mailbox; clients without a login can fill three quarters of it")
+	f.Uint64Var(&l.MailboxMessages, "max-mailbox-messages", l.MailboxMessages,
+		"maximum `number` of unread messages in a mailbox; anonymous clients can fill three quarters of it")
+	f.Uint64Var(&s.dmHistory, "dm-history", l.DMHistory,
+		"`number` of direct messages to keep for each pair of users (0 = none, for fleets of bots)")
+	cli.SizeVar(f, &l.MailBytes, "max-mail", l.MailBytes,
+		"maximum `size` of all messages: half for unread ones, and half for the histories of rooms and direct messages")
+	cli.SizeVar(f, &l.MailboxBytes, "max-mailbox-bytes", l.MailboxBytes,
+		"maximum `size` of all unread messages in a mailbox; anonymous clients can fill three quarters of it")
 }
 
-// checkRanges finds numbers that make no sense, and sets the limits that are no flags.
+// checkRanges checks that the numeric flags are within their ranges. It also converts --dm-history,
+// whose 0 means "none", to the limit of package fsm, whose 0 means "default".
 func (s *settings) checkRanges() error {
-	if s.Node.Limits.DMHistory = s.dmHistory; s.dmHistory == 0 {
+	s.Node.Limits.DMHistory = s.dmHistory
+	if s.dmHistory == 0 {
 		s.Node.Limits.DMHistory = fsm.NoDMHistory
 	}
 	l := s.Node.Limits

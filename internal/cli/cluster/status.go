@@ -21,8 +21,8 @@ func newStatusCmd(a *cli.App) *cobra.Command {
 		Long: `Status shows the nodes of the cluster, as one of them sees it. If no node leads, there
 is no quorum, and the exit status is 3.
 
-PROGRAM is the version of the program that a node runs. VERSION is that of the cluster's
-state. "1 of 2" means that this program can do version 2, see 'parley admin upgrade'.
+BINARY is the version of the binary that a node runs. VERSION is that of the cluster's
+state. "1 of 2" means that the binary also supports version 2, see 'parley admin upgrade'.
 
 Warnings say what needs attention, the worst first, and what to do. They are on stderr. With
 --json, they are under "warnings".`,

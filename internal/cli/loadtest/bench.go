@@ -18,7 +18,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/bench"
 )
 
-const benchHelp = `Bench measures how fast a cluster is for programs that use the client library. Sessions,
+const benchHelp = `Bench measures how fast a cluster is for clients that use the client library. Sessions,
 deduplication and acknowledgements are on. Bench creates users and deletes them at the end,
 also after Ctrl-C.
 
@@ -53,7 +53,7 @@ const benchExample = `  parley bench --senders 1 --window 1
   parley bench --mode e2e --senders 1 --window 1 --users 1
   parley bench --mode idle --senders 10000 --ops 127.0.0.1:8080`
 
-// benchCmd are the flags of the bench command.
+// benchCmd implements 'parley bench'.
 type benchCmd struct {
 	*cli.App
 	cli.Remote
@@ -89,16 +89,19 @@ func newBenchCmd(a *cli.App) *cobra.Command {
 	f.Float64Var(&b.cfg.Rate, "rate", 0, "commands per second of all senders together (0 = as fast as possible)")
 	f.StringVar(&b.cfg.Pattern, "pattern", "", "list: only users that match this regular `expression` (RE2)")
 	f.IntVar(&b.cfg.Page, "page", 0, "list: maximum of `names` in a page (0 = the maximum of the cluster)")
-	f.StringSliceVar(&b.readerServers, "reader-servers", nil, "e2e: connect the readers to the nodes with these client `addresses`")
+	f.StringSliceVar(&b.readerServers, "reader-servers", nil,
+		"e2e: connect the readers to the nodes with these client `addresses`")
 	f.StringSliceVar(&b.ops, "ops", nil, "report the memory of the nodes with these ops `addresses`")
 	f.StringVar(&b.cpuProfile, "cpu-profile", "", "write a CPU profile of bench itself to this `file`")
 	f.BoolVar(&b.json, "json", false, "print the result as one JSON object")
 	return cmd
 }
 
-// check finds mistakes in the flags.
+// check validates the flags and copies them into b.cfg. given reports whether a flag was set.
 func (b *benchCmd) check(given func(flag string) bool) error {
-	b.cfg.Mode, b.cfg.Size, b.cfg.Timeout = bench.Mode(b.mode), int(b.size), b.Timeout
+	b.cfg.Mode = bench.Mode(b.mode)
+	b.cfg.Size = int(b.size)
+	b.cfg.Timeout = b.Timeout
 	known := false
 	var modes []string
 	for _, m := range bench.Modes() {
@@ -119,7 +122,8 @@ func (b *benchCmd) check(given func(flag string) bool) error {
 	case b.cfg.Users < 1 || b.cfg.Users > 10_000_000:
 		return cli.Usagef("--users: %d must be 1 to 10000000", b.cfg.Users)
 	case b.cfg.Mode.HasReaders() && b.cfg.Users > bench.MaxSenders:
-		return cli.Usagef("--users, --members: %d must be at most %d with --mode %s, because each one needs a connection", b.cfg.Users, bench.MaxSenders, b.mode)
+		return cli.Usagef("--users, --members: %d must be at most %d with --mode %s, because each one needs a connection",
+			b.cfg.Users, bench.MaxSenders, b.mode)
 	case b.cfg.Duration <= 0:
 		return cli.Usagef("--duration: %v must be more than 0", b.cfg.Duration)
 	case b.cfg.Warmup < 0:
@@ -130,9 +134,15 @@ func (b *benchCmd) check(given func(flag string) bool) error {
 		return cli.Usagef("--page: %d must not be negative", b.cfg.Page)
 	}
 	for flag, modes := range map[string]string{
-		"pattern": "list", "page": "list", "reader-servers": "e2e room", "members": "room",
-		"rate": "send e2e room mixed list", "window": "send e2e room mixed list", "size": "send e2e room mixed", "users": "send e2e mixed list",
-		"warmup": "send e2e room mixed list",
+		"pattern":        "list",
+		"page":           "list",
+		"reader-servers": "e2e room",
+		"members":        "room",
+		"rate":           "send e2e room mixed list",
+		"window":         "send e2e room mixed list",
+		"size":           "send e2e room mixed",
+		"users":          "send e2e mixed list",
+		"warmup":         "send e2e room mixed list",
 	} {
 		if given(flag) && !strings.Contains(modes, b.mode) {
 			return cli.Usagef("--%s has no effect with --mode %s", flag, b.mode)
@@ -155,7 +165,7 @@ func (b *benchCmd) run(cmd *cobra.Command) (err error) {
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
-	debug.SetGCPercent(400) // bench shares the CPU with the nodes
+	debug.SetGCPercent(400) // collect less often, to leave the CPU to nodes on the same machine
 	progress := newStatusLine(b.Stderr)
 	progress.set("connecting")
 	b.cfg.Progress = func(p bench.Point) { progress.set(progressLine(b.cfg, p)) }
@@ -172,7 +182,7 @@ func (b *benchCmd) run(cmd *cobra.Command) (err error) {
 	return err
 }
 
-// setDialers sets the functions that make connections and ask for memory.
+// setDialers sets the callbacks in b.cfg that open connections and measure the nodes' memory.
 func (b *benchCmd) setDialers() error {
 	dial, err := b.dialer(&b.Remote, false)
 	if err != nil {
@@ -192,8 +202,8 @@ func (b *benchCmd) setDialers() error {
 	return nil
 }
 
-// dialer returns a function that makes clients. If the flags are wrong, it returns an error
-// at once.
+// dialer returns a function that creates clients for r. With anyNode, they stay with whichever node
+// they reach instead of following the leader. It dials once to report invalid flags early.
 func (b *benchCmd) dialer(r *cli.Remote, anyNode bool) (bench.Dial, error) {
 	probe, err := r.Dial(nil)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// residentMetric is the name of a process's memory in /metrics.
+// residentMetric is the Prometheus metric for a process's resident set size.
 const residentMetric = "process_resident_memory_bytes"
 
 // nodesMemory returns the memory of the nodes with these ops addresses.

@@ -86,7 +86,8 @@ func (b *benchCmd) print(r bench.Report) error {
 		return err
 	}
 	out := benchJSON{
-		Mode: b.cfg.Mode, Rate: roundToTenth(r.Rate), Latency: latencyJSON(r.Latency), Errors: r.Errors, Behind: r.Behind, Lost: r.Lost,
+		Mode: b.cfg.Mode, Rate: roundToTenth(r.Rate), Latency: latencyJSON(r.Latency),
+		Errors: r.Errors, Behind: r.Behind, Lost: r.Lost,
 		Seconds: millis(r.Elapsed) / 1000, Done: r.Done, Sends: partJSON(r.Sends), Reads: partJSON(r.Reads),
 		Memory: memoryOf(r), Series: []benchPoint{}, Problems: r.Problems, Settings: b.settings(),
 	}
@@ -108,8 +109,10 @@ func (b *benchCmd) settings() map[string]any {
 	if b.cfg.Mode == bench.Idle {
 		return s
 	}
-	s["window"], s["users"] = b.cfg.Window, b.cfg.Users
-	s["warmup"], s["rate"] = b.cfg.Warmup.Seconds(), b.cfg.Rate
+	s["window"] = b.cfg.Window
+	s["users"] = b.cfg.Users
+	s["warmup"] = b.cfg.Warmup.Seconds()
+	s["rate"] = b.cfg.Rate
 	switch b.cfg.Mode {
 	case bench.List:
 		s["pattern"], s["page"] = b.cfg.Pattern, b.cfg.Page
@@ -132,7 +135,7 @@ func memoryOf(r bench.Report) []benchMemory {
 	return out
 }
 
-// table returns the report for people.
+// table formats the report as a text table.
 func (b *benchCmd) table(r bench.Report) string {
 	var t strings.Builder
 	row := func(name, format string, args ...any) {
@@ -142,10 +145,12 @@ func (b *benchCmd) table(r bench.Report) string {
 	if b.cfg.Mode == bench.Idle {
 		row("stayed", "%d of %d connections", r.Stayed, r.Opened)
 	}
-	row("rate", "%s per second (%s in %.1f s)", formatThousands(int64(math.Round(r.Rate))), formatThousands(r.Done), r.Elapsed.Seconds())
+	row("rate", "%s per second (%s in %.1f s)",
+		formatThousands(int64(math.Round(r.Rate))), formatThousands(r.Done), r.Elapsed.Seconds())
 	fmt.Fprintf(&t, "%-10s %10s %10s %10s %10s %10s   ms\n", "", "p50", "p90", "p99", "p99.9", "max")
 	latencyRow := func(name string, l bench.Latency) {
-		fmt.Fprintf(&t, "%-10s %10.3f %10.3f %10.3f %10.3f %10.3f\n", name, millis(l.P50), millis(l.P90), millis(l.P99), millis(l.P999), millis(l.Max))
+		fmt.Fprintf(&t, "%-10s %10.3f %10.3f %10.3f %10.3f %10.3f\n",
+			name, millis(l.P50), millis(l.P90), millis(l.P99), millis(l.P999), millis(l.Max))
 	}
 	latencyRow("latency", r.Latency)
 	if r.Sends != nil {
@@ -159,7 +164,7 @@ func (b *benchCmd) table(r bench.Report) string {
 	if r.Lost > 0 {
 		row("lost", "%d connections", r.Lost)
 	}
-	var grown int64 // of the nodes that use more memory now
+	var grown int64 // total increase in bytes; nodes that shrank count as 0
 	for _, m := range memoryOf(r) {
 		grown += max(0, m.After-m.Before)
 		row("memory", "%s: %.1f MiB, before %.1f MiB", cli.Escape(m.Node), float64(m.After)/(1<<20), float64(m.Before)/(1<<20))
@@ -195,7 +200,7 @@ func formatThousands(n int64) string {
 	return s
 }
 
-// progressLine is the result of the last second.
+// progressLine formats the latest sample for the status line.
 func progressLine(cfg bench.Config, pt bench.Point) string {
 	where := fmt.Sprintf("%.0f of %.0f s", pt.T.Seconds(), cfg.Duration.Seconds())
 	switch {
@@ -204,5 +209,6 @@ func progressLine(cfg bench.Config, pt bench.Point) string {
 	case pt.T <= 0:
 		where = "warming up"
 	}
-	return fmt.Sprintf("%-12s %11s/s   p50 %s   p99 %s", where, formatThousands(int64(math.Round(pt.Rate))), formatDuration(pt.P50), formatDuration(pt.P99))
+	return fmt.Sprintf("%-12s %11s/s   p50 %s   p99 %s",
+		where, formatThousands(int64(math.Round(pt.Rate))), formatDuration(pt.P50), formatDuration(pt.P99))
 }

@@ -23,8 +23,8 @@ four, otherwise another node. The next node fails when the previous one has caug
 --fault says how nodes fail. Several faults take turns:
 
   kill    SIGKILL. The node starts again after --down
-  freeze  SIGSTOP. The node goes on after --frozen
-  term    SIGTERM. The node transfers leadership and ends. It starts again after --down
+  freeze  SIGSTOP. The node resumes after --frozen
+  term    SIGTERM. The node transfers leadership and exits. It starts again after --down
   cut     the node loses its network, and gets it back after --down. Needs --kill-cmd
   mixed   kill, freeze and term
 
@@ -53,7 +53,7 @@ const chaosExample = `  parley chaos
   parley chaos --fault mixed --kills 50 --duration 10m --json
   parley chaos --steady --duration 30m --rate 0 --burners 24`
 
-// chaosCmd are the flags of the chaos command.
+// chaosCmd implements 'parley chaos'.
 type chaosCmd struct {
 	*cli.App
 	cli.Remote
@@ -80,23 +80,29 @@ func newChaosCmd(a *cli.App) *cobra.Command {
 	f := cmd.Flags()
 	f.IntVar(&c.nodes, "nodes", 3, "`number` of nodes to start")
 	f.DurationVar(&c.cfg.Duration, "duration", time.Minute, "run the load for this `time`")
-	f.StringSliceVar(&c.faults, "fault", []string{string(chaos.Kill)}, "how nodes fail: kill, freeze, term, cut or mixed; several `faults` take turns")
-	_ = cmd.RegisterFlagCompletionFunc("fault", completeFaults) // the flag exists
+	f.StringSliceVar(&c.faults, "fault", []string{string(chaos.Kill)},
+		"how nodes fail: kill, freeze, term, cut or mixed; several `faults` take turns")
+	_ = cmd.RegisterFlagCompletionFunc("fault", completeFaults) // fails only for an unknown flag
 	f.BoolVar(&c.cfg.OnlyLeaders, "only-leaders", false, "make only leaders fail")
 	f.IntVar(&c.cfg.Kills, "kills", 0, "end the load after this `number` of failures (0 = only --duration counts)")
-	f.DurationVar(&c.cfg.KillEvery, "kill-every", 5*time.Second, "`time` from one failure to the next; longer if a node needs longer to catch up")
+	f.DurationVar(&c.cfg.KillEvery, "kill-every", 5*time.Second,
+		"`time` from one failure to the next; longer if a node needs longer to catch up")
 	f.DurationVar(&c.cfg.Down, "down", time.Second, "`time` until a failed node is repaired")
-	f.DurationVar(&c.cfg.Frozen, "frozen", 3*time.Second, "`time` until a frozen node goes on")
+	f.DurationVar(&c.cfg.Frozen, "frozen", 3*time.Second, "`time` until a frozen node resumes")
 	f.BoolVar(&c.cfg.Steady, "steady", false, "make no node fail; then any election is an error")
 	f.IntVar(&c.burners, "burners", 0, "`number` of processes that keep CPUs busy meanwhile")
 	f.IntVar(&c.cfg.Senders, "senders", 8, "`number` of senders, and of mailboxes with a reader each")
-	f.IntVar(&c.cfg.Rooms, "rooms", 4, "`number` of rooms, with all readers as members; a quarter of the messages go there")
+	f.IntVar(&c.cfg.Rooms, "rooms", 4,
+		"`number` of rooms, with all readers as members; a quarter of the messages go there")
 	f.Float64Var(&c.cfg.Rate, "rate", 2000, "messages per second of all senders together (0 = as fast as possible)")
-	f.DurationVar(&c.cfg.Timeout, "patience", time.Minute, "maximum `time` for the cluster to recover, and to deliver all mail at the end")
-	f.StringVar(&c.dir, "dir", "", "keep data and logs of the nodes in this `directory` (default: a temporary one, kept only after a failure)")
+	f.DurationVar(&c.cfg.Timeout, "patience", time.Minute,
+		"maximum `time` for the cluster to recover, and to deliver all mail at the end")
+	f.StringVar(&c.dir, "dir", "",
+		"keep data and logs of the nodes in this `directory` (default: a temporary one, kept only after a failure)")
 	f.StringSliceVar(&c.Servers, "servers", nil, "use the running cluster with these client `addresses`")
 	f.StringVar(&c.killCmd, "kill-cmd", "", "with --servers: shell `command` that makes node $1 fail")
-	f.StringVar(&c.repairCmd, "repair-cmd", "", "with --servers: shell `command` that repairs node $1 (default: it recovers by itself)")
+	f.StringVar(&c.repairCmd, "repair-cmd", "",
+		"with --servers: shell `command` that repairs node $1 (default: it recovers by itself)")
 	f.BoolVar(&c.TLS, "tls", false, "with --servers: use TLS and trust the system's authorities")
 	f.StringVar(&c.CA, "ca", "", "with --servers: use TLS and trust the authorities in this `file`")
 	f.BoolVar(&c.irc, "irc", false, "senders and readers use IRC; then each sends 20 messages per second at most")
@@ -104,13 +110,14 @@ func newChaosCmd(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// check finds mistakes in the flags.
+// check validates the flags and parses --fault.
 func (c *chaosCmd) check() (err error) {
 	if c.cfg.Faults, err = parseFaults(c.faults); err != nil {
 		return err
 	}
 	for name, v := range map[string]time.Duration{
-		"duration": c.cfg.Duration, "kill-every": c.cfg.KillEvery, "down": c.cfg.Down, "frozen": c.cfg.Frozen, "patience": c.cfg.Timeout,
+		"duration": c.cfg.Duration, "kill-every": c.cfg.KillEvery, "down": c.cfg.Down,
+		"frozen": c.cfg.Frozen, "patience": c.cfg.Timeout,
 	} {
 		if v <= 0 {
 			return cli.Usagef("--%s: %v must be more than 0", name, v)
@@ -156,7 +163,8 @@ func (c *chaosCmd) run(ctx context.Context) (err error) {
 	deaths := func() error { return nil }
 	failed := true
 	if len(c.Servers) > 0 {
-		c.cfg.Target, c.cfg.SlowTarget = chaos.CommandTarget{KillCmd: c.killCmd, RepairCmd: c.repairCmd}, true
+		c.cfg.Target = chaos.CommandTarget{KillCmd: c.killCmd, RepairCmd: c.repairCmd}
+		c.cfg.SlowTarget = true
 	} else {
 		fmt.Fprintf(view.out, "starting %d nodes\n", c.nodes)
 		var target *chaos.LocalTarget
@@ -164,7 +172,9 @@ func (c *chaosCmd) run(ctx context.Context) (err error) {
 			return err
 		}
 		defer func() { err = errors.Join(err, target.Close(failed)) }()
-		c.cfg.Target, c.Servers, deaths = target, target.Servers(), target.Deaths
+		c.cfg.Target = target
+		c.Servers = target.Servers()
+		deaths = target.Deaths
 		if c.irc {
 			c.cfg.Dial = func() (load.Client, error) {
 				client, err := c.Dial(nil)

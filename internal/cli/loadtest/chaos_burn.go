@@ -7,8 +7,8 @@ import (
 	"os/exec"
 )
 
-// burners are processes that keep CPUs busy. Each one ends when its standard input does.
-// So none of them outlives this process.
+// burners are busy-looping processes that compete with the nodes for CPU time. Each exits when its
+// standard input closes, so none outlives this process.
 type burners struct {
 	cmds  []*exec.Cmd
 	pipes []io.Closer
@@ -26,12 +26,13 @@ func startBurners(n int) (*burners, error) {
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("--burners: %w", err), b.close())
 		}
-		b.cmds, b.pipes = append(b.cmds, cmd), append(b.pipes, pipe)
+		b.cmds = append(b.cmds, cmd)
+		b.pipes = append(b.pipes, pipe)
 	}
 	return b, nil
 }
 
-// close ends the processes. It returns an error if one of them has ended earlier.
+// close stops the processes. It returns an error if one of them had failed.
 func (b *burners) close() error {
 	var errs []error
 	for i, cmd := range b.cmds {

@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/chaos"
 )
 
-// mixed stands for all faults that need no --kill-cmd.
+// mixed is the value of --fault that selects all faults that work without --kill-cmd.
 const mixed = "mixed"
 
 // faultNames returns the values of --fault.
@@ -42,7 +42,7 @@ func parseFaults(names []string) ([]chaos.Fault, error) {
 	return faults, nil
 }
 
-// completeFaults completes the last name of a list.
+// completeFaults is the shell completion for --fault, which takes a comma-separated list.
 func completeFaults(_ *cobra.Command, _ []string, text string) ([]string, cobra.ShellCompDirective) {
 	before := text[:strings.LastIndex(text, ",")+1]
 	var list []string

@@ -11,7 +11,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/check"
 )
 
-// chaosView shows a run while it goes on: a line for each event, and the progress.
+// chaosView prints the live output of 'parley chaos': a line for each event, and a status line.
 type chaosView struct {
 	out      io.Writer
 	progress *statusLine
@@ -20,8 +20,11 @@ type chaosView struct {
 
 func (v *chaosView) event(e chaos.Event) {
 	if e.Kind == chaos.EventProgress {
-		v.progress.set(fmt.Sprintf("%s of %s   sent %s   acknowledged %s   delivered %s", formatElapsed(e.At), formatElapsed(v.duration),
-			formatThousands(int64(e.Verdict.Sent)), formatThousands(int64(e.Verdict.Acknowledged)), formatThousands(int64(e.Verdict.Delivered))))
+		v.progress.set(fmt.Sprintf("%s of %s   sent %s   acknowledged %s   delivered %s",
+			formatElapsed(e.At), formatElapsed(v.duration),
+			formatThousands(int64(e.Verdict.Sent)),
+			formatThousands(int64(e.Verdict.Acknowledged)),
+			formatThousands(int64(e.Verdict.Delivered))))
 		return
 	}
 	v.progress.clear()
@@ -47,7 +50,7 @@ func describeEvent(e chaos.Event) string {
 	return cli.Escape(e.Detail)
 }
 
-// formatElapsed returns a time since the beginning, such as 1:05.
+// formatElapsed formats a duration as minutes and seconds, such as 1:05.
 func formatElapsed(d time.Duration) string {
 	s := int(d / time.Second)
 	return fmt.Sprintf("%d:%02d", s/60, s%60)
@@ -71,7 +74,8 @@ type chaosFault struct {
 	Gap   *chaosGap `json:"gap_ms"`
 }
 
-// chaosGap says for how many milliseconds no message was acknowledged.
+// chaosGap has percentiles of the write gap: the milliseconds after a leader's failure during which
+// no message was acknowledged.
 type chaosGap struct {
 	P50 float64 `json:"p50"`
 	P99 float64 `json:"p99"`
@@ -101,7 +105,7 @@ func newChaosVerdict(report chaos.Report) chaosVerdict {
 	return out
 }
 
-// printVerdict prints the result of a run. err is why there may be no verdict.
+// printVerdict prints the result of a run. A non-nil err means that the run was inconclusive.
 func (c *chaosCmd) printVerdict(report chaos.Report, err error) error {
 	out := newChaosVerdict(report)
 	if c.json {
@@ -114,7 +118,8 @@ func (c *chaosCmd) printVerdict(report chaos.Report, err error) error {
 		n    int
 	}{
 		{"sent", out.Sent}, {"acknowledged", out.Acknowledged}, {"delivered", out.Delivered}, {"lost", out.Lost},
-		{"duplicated", out.Duplicated}, {"reordered", out.Reordered}, {"phantom", out.Phantom}, {"in rooms", out.RoomDelivered}, {"edits", out.Edits}, {"elections", out.Elections},
+		{"duplicated", out.Duplicated}, {"reordered", out.Reordered}, {"phantom", out.Phantom},
+		{"in rooms", out.RoomDelivered}, {"edits", out.Edits}, {"elections", out.Elections},
 	} {
 		row(r.name, r.n)
 		b.WriteString("\n")
@@ -142,7 +147,7 @@ func (c *chaosCmd) printVerdict(report chaos.Report, err error) error {
 	return err
 }
 
-// formatDuration returns a duration for people.
+// formatDuration formats a duration, rounded to two or three significant digits.
 func formatDuration(d time.Duration) string {
 	switch {
 	case d < 10*time.Millisecond:

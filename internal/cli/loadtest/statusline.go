@@ -7,8 +7,8 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// statusLine is the last line of a terminal, which shows the progress of a command.
-// nil means that there is no terminal: nothing is shown.
+// statusLine shows a command's progress on the last line of a terminal, overwriting it in place. A
+// nil *statusLine, used when there is no terminal, shows nothing.
 type statusLine struct{ out *os.File }
 
 func newStatusLine(stream any) *statusLine {

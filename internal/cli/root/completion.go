@@ -2,7 +2,8 @@ package root
 
 import "github.com/spf13/cobra"
 
-// patchBashCompletion adds to cobra's script for bash. That script fails at an open quote, and rooms need quotes.
+// patchBashCompletion appends a wrapper to cobra's bash completion script. That script fails after
+// an opening quote, but room names such as '#ops' must be quoted.
 func patchBashCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	bash, _, _ := root.Find([]string{"completion", "bash"})

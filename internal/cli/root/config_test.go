@@ -17,8 +17,8 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// TestSharedConfig: a node's config file and environment are also those of the commands that
-// somebody types beside it.
+// TestSharedConfig checks that every command accepts a node's config file and environment, which
+// operators also use for the commands that they type on the node's host.
 func TestSharedConfig(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "parley.toml")
 	if err := os.WriteFile(file, []byte("members = ['n1=h1:7000', 'n2=h2:7000']\n"), 0o600); err != nil {

@@ -79,7 +79,8 @@ func TestShellBlocks(t *testing.T) {
 	}
 	for _, file := range []string{"README.md", "docs/api.md", "docs/operations.md"} {
 		t.Run(filepath.Base(file), func(t *testing.T) {
-			// 'parley dev' belongs into another terminal: here, into the background.
+			// The docs run 'parley dev' in a second terminal; the shim below runs it in the
+			// background.
 			script := `set -eE
 ip link set lo up
 trap 'echo "FAILED in line $line"' ERR
@@ -161,7 +162,7 @@ func TestThreeMachines(t *testing.T) {
 		}
 	}
 	const environment = "PARLEY_CONFIG=/etc/parley/parley.toml\nPARLEY_HEARTBEAT_TIMEOUT=3s\n" + longTimeoutEnv // the first as step 1 says
-	// on is a script on a host, whose /etc and /var/lib are directories here.
+	// on returns a command that runs script on a host, with its own /etc and /var/lib bind-mounted.
 	on := func(host, script string) *exec.Cmd {
 		script = fmt.Sprintf("cd %s/%s && mount --bind etc /etc && mount --bind lib /var/lib\nexport $(cat /etc/environment)\n%s", dir, host, script)
 		argv := network.Command(host, []string{"unshare", "--mount", "bash", "-e", "-c", script})
@@ -251,8 +252,9 @@ ssh() {
 
 	remote(with("both.pem") + `until ssh host1 parley admin status | grep -c ' yes$' | grep 3; do sleep 0.1; done`)
 
-	// The thief of host3 starts its node without data. It does not get in, and the new machine does. The
-	// time in a certificate has whole seconds, and the old one must be from an earlier second.
+	// An attacker who has stolen host3 starts its node without data, and must be refused, while the
+	// replacement machine must get in. Certificate times have a resolution of one second, so the
+	// sleep makes the old certificate strictly older than the removal.
 	remote("sleep 1\n" + with("parley member remove") + `
 ssh host3 bash -c 'kill -9 $(cat /var/lib/pid); rm -rf /var/lib/parley; parley serve --join > /var/lib/log 2>&1 & echo $! > /var/lib/pid'
 until grep 'n3 was removed at .* and its certificate is older' host3/lib/log; do sleep 0.1; done

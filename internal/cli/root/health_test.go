@@ -26,7 +26,8 @@ func TestHealth(t *testing.T) {
 func TestHealthWaits(t *testing.T) {
 	asked := 0
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked++; asked < 3 {
+		asked++
+		if asked < 3 {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))

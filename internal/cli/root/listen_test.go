@@ -40,8 +40,8 @@ func serveFake(t *testing.T, f *parleytest.Fake) string {
 	return ln.Addr().String()
 }
 
-// TestListenDrainReadElsewhere: what another reader takes meanwhile is not
-// waited for.
+// TestListenDrainReadElsewhere checks that 'listen --drain' does not wait for messages that another
+// client acknowledges in the meantime.
 func TestListenDrainReadElsewhere(t *testing.T) {
 	t.Parallel()
 	f := parleytest.NewFake()
@@ -51,7 +51,7 @@ func TestListenDrainReadElsewhere(t *testing.T) {
 			t.Fatal(r, err)
 		}
 	}
-	f.OnWatch(func(string) error { // the other one is faster
+	f.OnWatch(func(string) error { // the other client acknowledges everything first
 		_, err := parley.Do(context.Background(), f, parley.Request{Command: parley.Ack{User: "u", UpTo: 1 << 60}})
 		return err
 	})

@@ -22,22 +22,22 @@ import (
 	"github.com/parley-chat/parley/internal/local"
 )
 
-// TestMain makes the test binary be the parley program where scripts, and the
-// clusters that tests start, ask for it.
+// TestMain installs the test binary as "parley" in PATH, for the scripts and for the clusters that
+// tests start. So the real binary need not be built.
 func TestMain(m *testing.M) {
 	wait.Overlap()
-	os.Setenv("GOMAXPROCS", "1") // for hundreds of short commands, whose threads would cost more than their work
+	os.Setenv("GOMAXPROCS", "1") // hundreds of short-lived processes would spend more on threads than on work
 	testscript.Main(m, map[string]func(){"parley": func() { os.Exit(Main()) }})
 }
 
-// TestScripts runs what needs no cluster.
+// TestScripts runs the scripts that need no cluster.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	testscript.Run(t, testscript.Params{Dir: "testdata/script", RequireExplicitExec: true, Setup: cleanEnv, Cmds: scriptCmds()})
 }
 
-// scriptCmds are our own script commands: `status 2 parley create` runs a
-// program and demands its exit status.
+// scriptCmds returns our additional testscript commands. For example, `status 2 parley create` runs
+// a program and checks its exit status.
 func scriptCmds() map[string]func(ts *testscript.TestScript, neg bool, args []string) {
 	return map[string]func(ts *testscript.TestScript, neg bool, args []string){
 		"status": func(ts *testscript.TestScript, neg bool, args []string) {
@@ -83,8 +83,8 @@ func cleanEnv(env *testscript.Env) error {
 	return nil
 }
 
-// devCluster is a running `parley dev`.
-type devCluster struct {
+// devProcess is a running `parley dev`.
+type devProcess struct {
 	t       *testing.T
 	dir     string
 	cmd     *exec.Cmd
@@ -93,19 +93,19 @@ type devCluster struct {
 	pids    []string
 }
 
-// patience is the environment of commands on a busy machine, and calm has flags for nodes. With the
-// defaults, a short wait for a processor costs an election, and a longer one an answer.
+// Longer timeouts for client commands and for nodes. With the defaults, a short CPU stall on a busy
+// machine would cause an election, and a longer one would fail a command.
 const (
 	longTimeoutEnv   = "PARLEY_TIMEOUT=1m"
 	slowMachineFlags = "--heartbeat-timeout 3s --command-timeout 1m"
 )
 
 // startDev starts a cluster and waits until it is ready. It is stopped with the test.
-func startDev(t *testing.T, dir string, args ...string) *devCluster {
+func startDev(t *testing.T, dir string, args ...string) *devProcess {
 	t.Helper()
 	args = append([]string{"dev", "--dir", dir, "--client-port", "0", "--peer-port", "0", "--ops-port", "0", "--irc-port", "0"}, args...)
 	args = append(append(args, "--"), strings.Fields(slowMachineFlags)...)
-	d := &devCluster{t: t, dir: dir, cmd: exec.Command("parley", args...)}
+	d := &devProcess{t: t, dir: dir, cmd: exec.Command("parley", args...)}
 	d.cmd.Stderr = os.Stderr
 	stdout, err := d.cmd.StdoutPipe()
 	if err != nil {
@@ -137,7 +137,7 @@ func startDev(t *testing.T, dir string, args ...string) *devCluster {
 }
 
 // line reads the next line of the output. If none comes, the cluster is killed.
-func (d *devCluster) line() string {
+func (d *devProcess) line() string {
 	d.t.Helper()
 	late := time.AfterFunc(wait.Timeout, func() { d.cmd.Process.Kill() })
 	defer late.Stop()
@@ -147,8 +147,8 @@ func (d *devCluster) line() string {
 	return d.out.Text()
 }
 
-// stop is Ctrl-C.
-func (d *devCluster) stop() {
+// stop interrupts 'parley dev', as Ctrl-C does, and waits for it to exit.
+func (d *devProcess) stop() {
 	d.t.Helper()
 	if err := d.cmd.Process.Signal(os.Interrupt); err != nil {
 		d.t.Fatal(err)
@@ -164,7 +164,7 @@ func (d *devCluster) stop() {
 	<-ended
 }
 
-func (d *devCluster) dumpLogs() {
+func (d *devProcess) dumpLogs() {
 	logs, _ := filepath.Glob(filepath.Join(d.dir, "*.log"))
 	for _, log := range logs {
 		b, _ := os.ReadFile(log)
@@ -172,7 +172,7 @@ func (d *devCluster) dumpLogs() {
 	}
 }
 
-func (d *devCluster) servers() string { return strings.Join(d.clients, ",") }
+func (d *devProcess) servers() string { return strings.Join(d.clients, ",") }
 
 // runParley runs parley and returns its output and exit status.
 func runParley(t *testing.T, stdin string, args ...string) (stdout, stderr string, status int) {
@@ -251,7 +251,7 @@ func TestDevKeepsDataAcrossRestarts(t *testing.T) {
 	d.stop()
 }
 
-// TestDevShare opens the page from the network.
+// TestDevShare checks that --share serves the web client on the machine's network address.
 func TestDevShare(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -272,7 +272,7 @@ func TestDevShare(t *testing.T) {
 	}
 	r.Body.Close()
 	if r.StatusCode != 200 {
-		t.Errorf("the page: %s", r.Status)
+		t.Errorf("the web client: %s", r.Status)
 	}
 	if line := d.line(); !strings.HasPrefix(line, "everybody") {
 		t.Errorf("printed %q", line)
@@ -286,7 +286,8 @@ func TestDevRestartsDeadNodes(t *testing.T) {
 		t.Skip("starts a cluster")
 	}
 	d := startDev(t, t.TempDir(), "--restart-after", "100ms")
-	// Then the cluster has also stored what a new one stores. Without a majority, a leader cannot stop before.
+	// A successful command shows that the new cluster has committed its initial entries. Before
+	// that, a leader without a majority could not shut down.
 	if _, errs, status := runParley(t, "", "create", "ann", "--servers", d.servers()); status != 0 {
 		t.Fatal(errs)
 	}
@@ -297,7 +298,7 @@ func TestDevRestartsDeadNodes(t *testing.T) {
 	if f := strings.Fields(line); len(f) != 12 || f[1] != "n2" || f[3] == d.pids[1] || f[5] != d.clients[1] {
 		t.Errorf("parley dev printed %q", line)
 	}
-	d.stop() // perhaps amid the start of n2
+	d.stop() // n2 may still be starting
 }
 
 // TestWithoutQuorum kills one of two nodes, so that the other cannot decide anything.

@@ -22,11 +22,12 @@ import (
 	"github.com/parley-chat/parley/internal/cli/loadtest"
 )
 
-// Main runs the program and returns its exit status.
+// Main runs the command line of this process and returns the exit status. SIGINT and SIGTERM cancel
+// the running command.
 func Main() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // the second signal ends the process at once
+	context.AfterFunc(ctx, stop) // a second signal kills the process at once
 	err := run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 	return cli.ExitCode(err)
 }

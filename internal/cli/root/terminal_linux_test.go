@@ -28,8 +28,8 @@ type terminal struct {
 	t   testing.TB
 	f   *os.File
 	cmd *exec.Cmd
-	out string // not yet expected
-	all string // whatever was shown
+	out string // output that expect has not consumed yet
+	all string // all output
 }
 
 // onTerminal starts a program on a terminal of its own.
@@ -81,7 +81,7 @@ func control(t testing.TB, f *os.File, do func(fd int) error) {
 	}
 }
 
-// send types.
+// send types keys at the terminal.
 func (p *terminal) send(keys string) {
 	p.t.Helper()
 	if _, err := p.f.WriteString(keys); err != nil {
@@ -89,8 +89,8 @@ func (p *terminal) send(keys string) {
 	}
 }
 
-// expect waits for a text behind the one expected before, and returns what the
-// pattern's last group matched.
+// expect waits until pattern appears after the previous match, and returns the text of its last
+// group.
 func (p *terminal) expect(pattern string) string {
 	p.t.Helper()
 	re := regexp.MustCompile(pattern)
@@ -104,7 +104,7 @@ func (p *terminal) expect(pattern string) string {
 	}
 }
 
-// expectTimes waits until a text has been shown so often, in whatever place.
+// expectTimes waits until pattern has appeared n times anywhere in the output.
 func (p *terminal) expectTimes(n int, pattern string) {
 	p.t.Helper()
 	for re := regexp.MustCompile(pattern); len(re.FindAllString(p.all, -1)) < n; {
@@ -112,7 +112,7 @@ func (p *terminal) expectTimes(n int, pattern string) {
 	}
 }
 
-// read reads what is shown next. pattern is what for.
+// read reads more output. pattern is only used in the failure message.
 func (p *terminal) read(pattern string) {
 	p.t.Helper()
 	p.f.SetReadDeadline(time.Now().Add(wait.Timeout))
@@ -134,7 +134,7 @@ func TestChatOnATerminal(t *testing.T) {
 	d := startDev(t, t.TempDir(), "--restart-after", "0")
 	p := onTerminal(t, "parley", "chat", "--servers", d.servers())
 	node := p.expect(`\r?\n?(n[123])> `)
-	p.send("crX\x7feate term\r") // a typing error, mended
+	p.send("crX\x7feate term\r") // a typo, fixed with backspace
 	p.expect(`ok: created term`)
 	p.send("con\tterm\r")
 	p.expect(`ok: connected as term, 0 unread`)
@@ -268,7 +268,8 @@ func TestTerminalScript(t *testing.T) {
 		p.send("\x1b[200~" + strings.Repeat(keys(ts, args[1]), times) + "\x1b[201~") // bracketed paste
 	}
 	testscript.Run(t, testscript.Params{Files: []string{"testdata/terminal.txtar"}, RequireExplicitExec: true, Cmds: cmds, Setup: func(env *testscript.Env) error {
-		env.Values["t"], env.Vars = env.T(), append(env.Vars, longTimeoutEnv, "PARLEY_SERVERS="+servers)
+		env.Values["t"] = env.T()
+		env.Vars = append(env.Vars, longTimeoutEnv, "PARLEY_SERVERS="+servers)
 		return os.WriteFile(filepath.Join(env.WorkDir, "long.log"), bytes.Repeat([]byte("disk full\n"), 17_000), 0o600)
 	}})
 }

@@ -18,7 +18,7 @@ import (
 //
 //	node.json               the node's name and server ID; written last, so that a
 //	                        directory without it has never been part of a cluster
-//	spare                   the ballast file, see package server; may be missing
+//	ballast                 the ballast file, see package server; may be missing
 //	last-backup             its modification time is that of this node's newest backup; may be missing
 //	lock                    locked while a process uses the directory
 //	group-0/raft.db         Raft's log, term and vote
