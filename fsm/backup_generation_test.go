@@ -13,7 +13,8 @@ func TestBeginGeneration(t *testing.T) {
 	f := start(t, Config{})
 	l := newLogger(t, f)
 	l.cmd(parley.StoreUser{Name: "ann", Verifier: "v"})
-	l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{1}}}})
+	addToken := parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{1}}}
+	l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: addToken})
 	var b Batch
 	b.AddSetTicketKey("key")
 	b.AddSetNode(parley.Node{ID: "n1"})
@@ -23,7 +24,7 @@ func TestBeginGeneration(t *testing.T) {
 		t.Fatal("nothing to revoke:", a, err)
 	}
 
-	now := epoch.Add(-time.Hour) // the clock of the cluster was wrong
+	now := epoch.Add(-time.Hour) // as if the old cluster's clock had been an hour ahead
 	if err := f.BeginGeneration(raft.Server{ID: "s"}, now, true); err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +35,8 @@ func TestBeginGeneration(t *testing.T) {
 		t.Errorf("generation %d at index %d, time %v", first, f.Applied(), f.Now())
 	}
 
-	// The clock is behind that of the first recovery. The same data may be recovered twice.
+	// A second recovery finds the clock no further than the first. It must still get a later
+	// generation, and a different one each time.
 	first := f.Generation()
 	one, two := f.st.nextGeneration(now), f.st.nextGeneration(now)
 	if one == two || min(one, two) < first+indexGap {

@@ -17,10 +17,11 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestBackup copies a state by a backup, while it changes. Each damage to the backup must be found.
+// TestBackup checks that a backup taken while the state changes restores to the same digest, and
+// that any corruption of the backup file is detected.
 func TestBackup(t *testing.T) {
 	t.Parallel()
-	file, _ := filled(t)
+	file, _ := sampleCheckpoint(t)
 	f, err := openFile(t, file)
 	if err != nil {
 		t.Fatal(err)
@@ -82,12 +83,13 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// backUp writes a backup that continues the last one of a chain. It returns the longer chain, and the backup.
-func backUp(l *logger, chain BackupSet) (BackupSet, []byte) {
+// backUp writes an incremental backup on top of the last backup in set, or a full backup if set is
+// empty. It returns the extended set, and the bytes of the new backup.
+func backUp(l *logger, set BackupSet) (BackupSet, []byte) {
 	l.t.Helper()
 	var since BackupSummary
-	if len(chain) > 0 {
-		older, _ := os.ReadFile(chain[len(chain)-1])
+	if len(set) > 0 {
+		older, _ := os.ReadFile(set[len(set)-1])
 		var err error
 		if since, err = ReadBackup(bytes.NewReader(older)); err != nil {
 			l.t.Fatal(err)
@@ -99,11 +101,12 @@ func backUp(l *logger, chain BackupSet) (BackupSet, []byte) {
 	if err := errors.Join(l.f.Backup(&b, since, nil), os.WriteFile(path, b.Bytes(), 0o600)); err != nil {
 		l.t.Fatal(err)
 	}
-	return append(slices.Clone(chain), path), b.Bytes()
+	return append(slices.Clone(set), path), b.Bytes()
 }
 
-// TestBackupChain: a backup since an older one is small, also if old records change. Its chain has the whole state.
-func TestBackupChain(t *testing.T) {
+// TestIncrementalBackup checks that an incremental backup is small even if old records change, and
+// that the backup set restores the whole state.
+func TestIncrementalBackup(t *testing.T) {
 	t.Parallel()
 	l := newLogger(t, start(t, Config{}))
 	var ids []parley.MessageID
@@ -111,11 +114,13 @@ func TestBackupChain(t *testing.T) {
 		l.cmd(parley.CreateUser{Name: fmt.Sprint("u", i)})
 		ids = append(ids, l.cmd(parley.Send{From: "u0", To: fmt.Sprint("u", i/100), Body: strings.Repeat("x", 1000)}).Message)
 	}
-	chain, full := backUp(l, nil)
+	set, full := backUp(l, nil)
 	if len(full) < restoreBytes {
 		t.Fatalf("%d bytes are restored in one transaction", len(full))
 	}
-	redaction := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedaction, parley.AttrRe: ids[1500].String()})
+	redaction := parley.MakeAttributes(map[string]string{
+		parley.AttrKind: parley.KindRedaction, parley.AttrRe: ids[1500].String(),
+	})
 	for _, c := range []parley.Command{
 		parley.Send{To: "u7", Body: "new"}, parley.Ack{User: "u0", UpTo: ids[2]},
 		parley.Send{From: "u0", To: "u15", Attributes: redaction}, parley.DeleteUser{Name: "u2000"},
@@ -124,12 +129,12 @@ func TestBackupChain(t *testing.T) {
 			t.Fatal(r)
 		}
 		var next []byte
-		if chain, next = backUp(l, chain); len(next) > len(full)/50 {
+		if set, next = backUp(l, set); len(next) > len(full)/50 {
 			t.Errorf("after %+v, the backup has %d bytes, and the full one %d", c, len(next), len(full))
 		}
 	}
 	dir := t.TempDir()
-	if err := slices.Concat(chain[2:], chain[:2]).Restore(dir); err != nil {
+	if err := slices.Concat(set[2:], set[:2]).Restore(dir); err != nil {
 		t.Fatal(err)
 	}
 	if mustDigest(t, start(t, Config{Dir: dir})) != mustDigest(t, l.f) {
@@ -140,9 +145,9 @@ func TestBackupChain(t *testing.T) {
 	other.cmd(parley.CreateUser{Name: "ann"})
 	foreign, _ := backUp(other, nil)
 	for want, c := range map[string]BackupSet{
-		chain[1] + " is an incremental backup": chain[1:],
-		chain[3] + " is an incremental backup": slices.Concat(chain[:2], chain[3:]),
-		"are both full backups":                slices.Concat(chain, foreign),
+		set[1] + " is an incremental backup": set[1:],
+		set[3] + " is an incremental backup": slices.Concat(set[:2], set[3:]),
+		"are both full backups":              slices.Concat(set, foreign),
 	} {
 		if err := c.Restore(t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
@@ -150,7 +155,8 @@ func TestBackupChain(t *testing.T) {
 	}
 }
 
-// TestBackupHasNothingDeleted: the free pages of a checkpoint have deleted texts, and a backup must not.
+// TestBackupHasNothingDeleted checks that a backup does not contain deleted texts, although the
+// free pages of the checkpoint file still do.
 func TestBackupHasNothingDeleted(t *testing.T) {
 	l := newLogger(t, start(t, Config{}))
 	l.cmd(parley.CreateUser{Name: "ann"})
@@ -162,18 +168,19 @@ func TestBackupHasNothingDeleted(t *testing.T) {
 	}
 }
 
-// TestBackupHasNoTicketKey: with that key, a reader of the backup could log in as any user of the running cluster.
+// TestBackupHasNoTicketKey checks that a backup omits the key that signs login tickets. With it,
+// anybody who reads the backup could log in to the running cluster as any user.
 func TestBackupHasNoTicketKey(t *testing.T) {
 	const key = "the key for tickets"
 	l := newLogger(t, start(t, Config{}))
 	var b Batch
 	b.AddSetTicketKey(key)
 	l.f.Apply(&raft.Log{Index: 1, Term: 1, Data: b.Encode(l.now)})
-	chain, backup := backUp(l, nil)
+	set, backup := backUp(l, nil)
 	if bytes.Contains(backup, []byte(key)) || l.f.TicketKey() != key {
 		t.Error("only the node must have the key")
 	}
-	if _, err := chain.Verify(func(parley.Message) {}); err != nil {
+	if _, err := set.Verify(func(parley.Message) {}); err != nil {
 		t.Error(err)
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// BenchmarkApply applies entries of 256 messages of 100 bytes, to many users
-// and in many sessions, with checkpoints going on; an op is one message. With
-// acks, every message is acknowledged soon, as by readers that are connected.
+// BenchmarkApply applies entries of 256 messages of 100 bytes, for many users and in many sessions,
+// while checkpoints are written. One op is one message. With acks, messages are acknowledged soon
+// after they arrive, as connected readers would do.
 func BenchmarkApply(b *testing.B) {
 	for _, acks := range []bool{true, false} {
 		b.Run(fmt.Sprintf("acks=%v", acks), func(b *testing.B) { benchmarkApply(b, acks) })
@@ -39,7 +39,7 @@ func benchmarkApply(b *testing.B, acks bool) {
 		ids = append(ids, l.session())
 	}
 	body := strings.Repeat("x", 100)
-	entries := make([][]byte, 200) // the same commands again and again, but for their numbers
+	entries := make([][]byte, 200) // the same commands in each round, with new sequence numbers
 	seqs := make([]uint64, sessions)
 	encode := func(n int) []byte {
 		batch.Reset()
@@ -85,14 +85,15 @@ func benchmarkApply(b *testing.B, acks bool) {
 	b.ReportMetric(float64(b.N)/applying.Seconds()/1000, "kmsg/s")
 }
 
-// BenchmarkEncode makes entries of 256 messages of 100 bytes; an op is one message.
+// BenchmarkEncode encodes log entries of 256 messages of 100 bytes. One op is one message.
 func BenchmarkEncode(b *testing.B) {
 	var batch Batch
 	body := strings.Repeat("x", 100)
 	var r parley.Request = in(sessionID(1, 1), 1, 0, parley.Send{From: "sender", To: "someone", Body: body})
 	b.ReportAllocs()
 	for i := range b.N {
-		if batch.Add(r); i%256 == 255 {
+		batch.Add(r)
+		if i%256 == 255 {
 			batch.Encode(epoch)
 			batch.Reset()
 		}
@@ -125,8 +126,8 @@ func BenchmarkInbox(b *testing.B) {
 	}
 }
 
-// BenchmarkCheckpoint stores 10,000 messages of 100 bytes to 1,000 users of
-// 100,000.
+// BenchmarkCheckpoint writes a checkpoint with 10,000 new messages of 100 bytes, spread over 1,000
+// of 100,000 users.
 func BenchmarkCheckpoint(b *testing.B) {
 	const users = 100_000
 	f := start(b, Config{CheckpointEvery: time.Hour})
@@ -146,8 +147,8 @@ func BenchmarkCheckpoint(b *testing.B) {
 	}
 }
 
-// BenchmarkVerify checks a checkpoint of 300,000 messages of 100 bytes, as Open
-// does, from memory.
+// BenchmarkVerify verifies a checkpoint of 300,000 messages of 100 bytes, as Open does. The file is
+// in the page cache.
 func BenchmarkVerify(b *testing.B) {
 	w := newWorld(b, 1000)
 	for _, e := range w.entries(300_000/256, load{}) {

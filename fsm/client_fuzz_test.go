@@ -12,10 +12,11 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// FuzzClient: whatever clients send, every node can read the log entries, and comes to the same state as the
-// others, also if it starts again in between. Otherwise one client could stop the whole cluster for good.
+// FuzzClient applies arbitrary client requests to two nodes, one of which keeps restarting. Both
+// must be able to decode every entry, and must reach the same state. Otherwise a single client
+// could stop the whole cluster for good.
 func FuzzClient(f *testing.F) {
-	f.Add([]byte("\x02\x05\x00\x01"), "Ⱥ"+strings.Repeat("x", 61)) // longer in small letters
+	f.Add([]byte("\x02\x05\x00\x01"), "Ⱥ"+strings.Repeat("x", 61)) // a name that gets longer when it is folded to lower case
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, text := range []string{"hi", "kind=notice\n", "\uff0a"} {
 		choices := make([]byte, 4000)
@@ -25,19 +26,19 @@ func FuzzClient(f *testing.F) {
 		f.Add(choices, text)
 	}
 	f.Fuzz(func(t *testing.T, choices []byte, text string) {
-		steady, restless := newScript(t), newScript(t)
+		steady, restarting := newScript(t), newScript(t)
 		c := &clients{b: choices, text: text, state: steady.f}
 		for now := epoch; len(c.b) > 0; now = now.Add(time.Hour) {
 			switch c.roll(16) {
 			case 0:
-				restless.line("restart")
+				restarting.line("restart")
 			case 1:
-				restless.line("checkpoint")
+				restarting.line("checkpoint")
 			}
 			steady.l.index++
 			entry := &raft.Log{Index: steady.l.index, Term: 1, Type: raft.LogCommand, Data: c.batch().Encode(now)}
 			one, ok := steady.f.Apply(entry).([]parley.Result)
-			other, _ := restless.f.Apply(entry).([]parley.Result)
+			other, _ := restarting.f.Apply(entry).([]parley.Result)
 			if !ok {
 				t.Fatal(steady.f.Err())
 			}
@@ -56,14 +57,15 @@ func FuzzClient(f *testing.F) {
 				func(f *FSM) parley.Result { return f.showRoom(parley.ShowRoom{Name: name, All: true}) },
 				func(f *FSM) parley.Result { return f.history(parley.History{Of: name, By: "ann"}) },
 			} {
-				sameAnswer(t, s(steady.f), s(restless.f))
+				sameAnswer(t, s(steady.f), s(restarting.f))
 			}
 		}
-		if mustDigest(t, steady.f) != mustDigest(t, restless.f) {
+		if mustDigest(t, steady.f) != mustDigest(t, restarting.f) {
 			t.Error("the nodes have different states")
 		}
 		steady.line("restart")
-		if err := steady.f.BeginGeneration(raft.Server{ID: "new", Address: "n1"}, time.Now(), true); err != nil { // as after a restore
+		// Begin a new generation, as a restore does.
+		if err := steady.f.BeginGeneration(raft.Server{ID: "new", Address: "n1"}, time.Now(), true); err != nil {
 			t.Fatal(err)
 		}
 		steady.line("restart")
@@ -83,7 +85,8 @@ func sameAnswer(t *testing.T, one, other any) {
 	}
 }
 
-// clients send what the bytes choose. When these are used up, everything is the first of its kind.
+// clients generates requests from the fuzzer's input, using one byte for each choice. Once the
+// input is used up, it always takes the first option.
 type clients struct {
 	b     []byte
 	text  string
@@ -123,13 +126,16 @@ func (c *clients) id() parley.MessageID {
 	return parley.MessageID(c.number())
 }
 
-// batch returns commands that the leader puts into one entry.
+// batch returns the commands for one log entry.
 func (c *clients) batch() *Batch {
 	var b Batch
 	for range 1 + c.roll(6) {
 		r := parley.Request{Command: c.command()}
 		if c.roll(4) == 1 {
-			r.Session, r.Seq, r.Answered = sessionID(c.state.Applied()-min(c.state.Applied(), uint64(c.roll(5))), byte(c.roll(3))), uint64(1+c.roll(5)), uint64(c.roll(3))
+			applied := c.state.Applied()
+			index := applied - min(applied, uint64(c.roll(5)))
+			r.Session = sessionID(index, byte(c.roll(3)))
+			r.Seq, r.Answered = uint64(1+c.roll(5)), uint64(c.roll(3))
 			if c.roll(8) == 1 {
 				r.Seq, r.Answered = c.number(), c.number()
 			}
@@ -139,7 +145,8 @@ func (c *clients) batch() *Batch {
 			r.As = &parley.Actor{Admin: true}
 		case 2, 3:
 			a, _ := c.state.Account(c.name())
-			if r.As = (&parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: a.Changed}); len(a.Tokens) > 0 && c.roll(2) == 1 {
+			r.As = &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: a.Changed}
+			if len(a.Tokens) > 0 && c.roll(2) == 1 {
 				r.As.Credential = uint64(a.Tokens[0].Hash.ID())
 			}
 		case 4:
@@ -147,9 +154,11 @@ func (c *clients) batch() *Batch {
 		}
 		b.Add(r)
 	}
-	switch c.roll(40) { // the leader itself
+	switch c.roll(40) { // sometimes add a command that the leader itself proposes
 	case 1:
-		b.AddSetLimits(Limits{MailboxMessages: 3, MailboxBytes: 1000, MailBytes: 25_000, DMHistory: 2, Users: 5, SessionBytes: 1000})
+		b.AddSetLimits(Limits{
+			MailboxMessages: 3, MailboxBytes: 1000, MailBytes: 25_000, DMHistory: 2, Users: 5, SessionBytes: 1000,
+		})
 	case 2:
 		b.AddSetLimits(Limits{DiskFull: true})
 	case 3:
@@ -167,7 +176,13 @@ func (c *clients) batch() *Batch {
 func (c *clients) command() parley.Command {
 	at := time.Unix(int64(c.number()), 0)
 	hash := parley.Hash{byte(c.roll(3)), 31: byte(c.roll(2))}
-	settings := parley.RoomSettings{Topic: choose(c, "", c.text, strings.Repeat("t", 390)), InviteOnly: c.roll(4) == 1, Hidden: c.roll(4) == 1, RetentionMessages: uint32(c.number()), RetentionDays: uint32(c.number())}
+	settings := parley.RoomSettings{
+		Topic:             choose(c, "", c.text, strings.Repeat("t", 390)),
+		InviteOnly:        c.roll(4) == 1,
+		Hidden:            c.roll(4) == 1,
+		RetentionMessages: uint32(c.number()),
+		RetentionDays:     uint32(c.number()),
+	}
 	switch c.roll(32) {
 	case 0, 1:
 		return parley.CreateUser{Name: c.name()}
@@ -175,9 +190,20 @@ func (c *clients) command() parley.Command {
 		return parley.StoreUser{Name: c.name(), Verifier: c.text, Invite: hash}
 	case 3:
 		a, _ := c.state.Account(c.name())
-		return parley.StorePassword{User: a.Name, Verifier: choose(c, "v", c.text), Was: choose(c, a.Changed, c.number()), Rehash: c.roll(2) == 1}
+		return parley.StorePassword{
+			User:     a.Name,
+			Verifier: choose(c, "v", c.text),
+			Was:      choose(c, a.Changed, c.number()),
+			Rehash:   c.roll(2) == 1,
+		}
 	case 4:
-		return parley.AddToken{User: c.name(), Token: parley.Token{Hash: hash, Scope: parley.Scope(c.roll(4)), Room: choose(c, "", c.name()), Label: c.text, Expires: choose(c, time.Time{}, at)}}
+		return parley.AddToken{User: c.name(), Token: parley.Token{
+			Hash:    hash,
+			Scope:   parley.Scope(c.roll(4)),
+			Room:    choose(c, "", c.name()),
+			Label:   c.text,
+			Expires: choose(c, time.Time{}, at),
+		}}
 	case 5:
 		return parley.RevokeToken{User: c.name(), ID: choose(c, hash.ID(), parley.TokenID(c.number()))}
 	case 6, 7:
@@ -200,13 +226,21 @@ func (c *clients) command() parley.Command {
 	case 17:
 		return parley.RevokeInvite{ID: hash.ID()}
 	case 18:
-		return parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthMode(c.roll(9) / 7), Registration: parley.RegistrationMode(c.roll(9) / 7), Tokens: uint32(c.number()), Invites: uint32(c.number())}}
+		return parley.SetPolicy{Policy: parley.Policy{
+			Auth:         parley.AuthMode(c.roll(9) / 7),
+			Registration: parley.RegistrationMode(c.roll(9) / 7),
+			Tokens:       uint32(c.number()),
+			Invites:      uint32(c.number()),
+		}}
 	case 19:
 		return parley.DeleteUser{Name: c.name()}
 	case 20:
 		return parley.Refuse{Code: parley.Code(c.number())}
 	case 21, 22:
-		values := map[string]string{parley.AttrKind: choose(c, parley.KindRedaction, parley.KindReaction, c.text), parley.AttrRe: c.id().String()}
+		values := map[string]string{
+			parley.AttrKind: choose(c, parley.KindRedaction, parley.KindReaction, c.text),
+			parley.AttrRe:   c.id().String(),
+		}
 		return parley.Send{From: c.name(), To: c.name(), Body: choose(c, "", c.body()), Attributes: parley.MakeAttributes(values)}
 	case 28:
 		return parley.SetProfile{User: c.name(), Item: choose(c, "key", c.text), Value: choose(c, "", c.body())}

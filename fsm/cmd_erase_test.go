@@ -10,7 +10,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestEraseInSteps erases more than one step can, while messages that were found leave their mailbox.
+// TestEraseInSteps erases more messages than fit one step, while some of those already found are
+// acknowledged and leave their mailbox.
 func TestEraseInSteps(t *testing.T) {
 	t.Parallel()
 	l := newLogger(t, start(t, Config{}))
@@ -40,11 +41,14 @@ func TestEraseInSteps(t *testing.T) {
 		from, erased = e.Next, erased+e.Messages
 	}
 	_, backup := backUp(l, nil)
-	if left, others := bytes.Count(backup, []byte("secret")), bytes.Count(backup, []byte("stays")); erased != short+long || left > 0 || others != 3*erased {
+	left := bytes.Count(backup, []byte("secret"))
+	others := bytes.Count(backup, []byte("stays"))
+	if erased != short+long || left > 0 || others != 3*erased {
 		t.Errorf("%d messages were erased; %d words are left, and %d copies of other messages", erased, left, others)
 	}
 	l.cmd(parley.CreateUser{Name: "bob"})
-	if l.checkpoint(); len(l.f.st.redacted) > 0 {
+	l.checkpoint()
+	if len(l.f.st.redacted) > 0 {
 		t.Errorf("%d erased positions stay in memory", len(l.f.st.redacted))
 	}
 }

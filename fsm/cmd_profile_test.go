@@ -17,7 +17,7 @@ func TestLargeProfilesLeaveSpaceForSmallOnes(t *testing.T) {
 	if !strings.Contains(answer, "profiles of all users") {
 		t.Fatalf("the last large profile: %s", answer)
 	}
-	for i := range 20 { // more than a large one
+	for i := range 20 { // together, these need more space than the refused large profile
 		s.line(fmt.Sprint("create small", i))
 		if answer := s.line(fmt.Sprintf("setprofile small%d key x*4000", i)); answer != "ok\n" {
 			t.Fatalf("a small profile: %s", answer)

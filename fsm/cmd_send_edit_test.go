@@ -2,7 +2,9 @@ package fsm
 
 import "testing"
 
-// TestEditsMoveLittleOfTheIndex: else a stranger could edit a room from its end, and slow down each start of a node.
+// TestEditsMoveLittleOfTheIndex checks that an edit is refused if it would shift too much of the
+// sorted edit index. Otherwise an attacker could edit a room's messages from newest to oldest, and
+// slow down every start of a node, which rebuilds the index.
 func TestEditsMoveLittleOfTheIndex(t *testing.T) {
 	s := newScript(t)
 	s.line("create ann")

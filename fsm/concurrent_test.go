@@ -20,8 +20,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestReadersWhileApplying: readers see whole states only, while batches are
-// applied, checkpoints written and snapshots replace everything.
+// TestReadersWhileApplying checks that queries see only consistent states while entries are
+// applied, checkpoints are written, and snapshots replace the state.
 func TestReadersWhileApplying(t *testing.T) {
 	t.Parallel()
 	f := start(t, Config{CheckpointBytes: 5000})
@@ -59,8 +59,7 @@ func TestReadersWhileApplying(t *testing.T) {
 		})
 	}
 	read(func(int) {
-		// One of the users is deleted and created in the same batch, under
-		// another incarnation: nobody may see it missing.
+		// Users are deleted and created again within one entry, so no listing may miss one.
 		if r := f.listUsers(parley.Users{Pattern: "^user"}); len(r.Names) != users {
 			t.Errorf("%d users: %v", len(r.Names), r.Names)
 		}
@@ -88,7 +87,7 @@ func TestReadersWhileApplying(t *testing.T) {
 		l           *logger
 		incarnation parley.Incarnation
 	}
-	numbers := make(map[mailbox]uint64) // of the last message
+	numbers := make(map[mailbox]uint64) // sequence number of each mailbox's last message
 	round := func(n int, l *logger) {
 		name := fmt.Sprintf("user%02d", n%users)
 		inbox := l.f.inbox(parley.Inbox{User: name})
@@ -104,14 +103,16 @@ func TestReadersWhileApplying(t *testing.T) {
 		}
 		requests = append(requests, parley.Request{Command: parley.Ack{User: name, UpTo: inbox.Last}})
 		if n%7 == 0 {
-			requests = append(requests, parley.Request{Command: parley.DeleteUser{Name: name}}, parley.Request{Command: parley.CreateUser{Name: name}})
+			requests = append(requests,
+				parley.Request{Command: parley.DeleteUser{Name: name}},
+				parley.Request{Command: parley.CreateUser{Name: name}})
 		}
 		l.do(requests...)
 	}
 	for n := range 300 {
 		round(n, l)
 		round(n, ls)
-		if n%60 == 59 { // fall behind, and get a snapshot
+		if n%60 == 59 { // let f fall behind, and catch it up with a snapshot
 			round(n+1, ls)
 			ls.checkpoint()
 			install(t, source, f)
@@ -125,15 +126,15 @@ func TestReadersWhileApplying(t *testing.T) {
 	}
 }
 
-// TestBackPressure: apply waits while too much has changed since the last
-// checkpoint, and no longer.
+// TestBackPressure checks that Apply blocks while too many changes wait for a checkpoint, and
+// resumes once one is written.
 func TestBackPressure(t *testing.T) {
 	t.Parallel()
 	f := start(t, Config{CheckpointBytes: 5000})
 	l := newLogger(t, f)
 	l.cmd(parley.CreateUser{Name: "bob"})
 	l.checkpoint()
-	f.checkpoints.Lock() // no checkpoint gets on
+	f.checkpoints.Lock() // blocks all checkpoints
 	done := make(chan int)
 	var n atomic.Int64
 	go func() {
@@ -163,9 +164,9 @@ func TestBackPressure(t *testing.T) {
 	}
 }
 
-// TestShortLived: mail that is read between two checkpoints leaves no trace in
-// the file.
-func TestShortLived(t *testing.T) {
+// TestShortLivedMessagesAreNotStored checks that a message which is sent and acknowledged between
+// two checkpoints is never written to the file.
+func TestShortLivedMessagesAreNotStored(t *testing.T) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
 	l := newLogger(t, f)
 	l.cmd(parley.CreateUser{Name: "bob"})
@@ -198,8 +199,9 @@ func TestEvents(t *testing.T) {
 		entryOf(t, 1, epoch, parley.Request{Command: create}, parley.Request{Command: send}),
 		entryOf(t, 2, epoch, parley.Request{Command: send}, parley.Request{Command: send}),
 	})
-	f.ApplyBatch([]*raft.Log{entryOf(t, 3, epoch, parley.Request{Command: parley.DeleteUser{Name: "bob"}}, parley.Request{Command: parley.DeleteUser{Name: "bob"}})})
-	f.ApplyBatch([]*raft.Log{entryOf(t, 3, epoch, parley.Request{Command: create})}) // applied before
+	remove := parley.Request{Command: parley.DeleteUser{Name: "bob"}}
+	f.ApplyBatch([]*raft.Log{entryOf(t, 3, epoch, remove, remove)})
+	f.ApplyBatch([]*raft.Log{entryOf(t, 3, epoch, parley.Request{Command: create})}) // index 3 again: skipped
 	want := "1 bob 1 1 one\n1 bob 1 2 one\n1 bob 1 3 one\n-\n2 bob 1 0 \n-\n"
 	if got.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", got.String(), want)
@@ -240,9 +242,9 @@ func TestWaitApplied(t *testing.T) {
 	}
 }
 
-// TestCutGenerationsDoNotChange: what is being stored, without a lock, is not
-// what commands write to.
-func TestCutGenerationsDoNotChange(t *testing.T) {
+// TestRotatedDeltaDoesNotChange checks that later commands never modify a rotated delta, which the
+// checkpointer reads without the lock.
+func TestRotatedDeltaDoesNotChange(t *testing.T) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
 	h := generate(t, rand.New(rand.NewPCG(3, 3)), 300)
 	write := func(g *delta) string {
@@ -272,7 +274,7 @@ func TestCutGenerationsDoNotChange(t *testing.T) {
 		if after := write(g); after != before {
 			t.Fatalf("was\n%s\nis\n%s", before, after)
 		}
-		if err := f.st.db.Update(g.write); err != nil { // as checkpoint does
+		if err := f.st.db.Update(g.write); err != nil { // finish the checkpoint by hand
 			t.Fatal(err)
 		}
 		g.stored = true

@@ -20,9 +20,9 @@ import (
 	"github.com/parley-chat/parley/internal/lab/pages"
 )
 
-// filled makes a checkpoint file of several pages and returns its bytes and the
-// digest of its state.
-func filled(t testing.TB) (file []byte, digest string) {
+// sampleCheckpoint builds a checkpoint file of several pages, and returns its bytes and the digest
+// of its state.
+func sampleCheckpoint(t testing.TB) (file []byte, digest string) {
 	t.Helper()
 	f := start(t, Config{CheckpointEvery: time.Hour})
 	l := newLogger(t, f)
@@ -36,8 +36,9 @@ func filled(t testing.TB) (file []byte, digest string) {
 	for _, name := range []string{"dan", "eve"} {
 		l.cmd(parley.StoreUser{Name: name, Verifier: strings.Repeat("v", 97)})
 	}
-	l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: parley.AddInvite{Invite: parley.Invite{Hash: parley.Hash{1}}}})
-	l.cmd(parley.Send{From: "ann", To: "bob", Body: strings.Repeat("large ", 3000)}) // overflow pages
+	addInvite := parley.AddInvite{Invite: parley.Invite{Hash: parley.Hash{1}}}
+	l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: addInvite})
+	l.cmd(parley.Send{From: "ann", To: "bob", Body: strings.Repeat("large ", 3000)}) // needs bbolt's overflow pages
 	s := l.session()
 	l.do(in(s, 1, 0, parley.Ack{User: "bob", UpTo: sent["bob"][6]}))
 	l.checkpoint()
@@ -50,7 +51,7 @@ func filled(t testing.TB) (file []byte, digest string) {
 	return file, digest
 }
 
-// openFile opens a state whose checkpoint has these bytes.
+// openFile opens an FSM on a checkpoint file with the given contents.
 func openFile(t *testing.T, file []byte) (*FSM, error) {
 	t.Helper()
 	dir := t.TempDir()
@@ -60,11 +61,11 @@ func openFile(t *testing.T, file []byte) (*FSM, error) {
 	return Open(Config{Dir: dir})
 }
 
-// TestDamagedFile flips bits all over a checkpoint. Open must notice it, or it must have no
-// effect.
+// TestDamagedFile flips bits all over a checkpoint file. Each flip must either be detected by Open,
+// or leave the state unchanged.
 func TestDamagedFile(t *testing.T) {
 	t.Parallel()
-	file, digest := filled(t)
+	file, digest := sampleCheckpoint(t)
 	used := len(file)
 	rng := rand.New(rand.NewPCG(1, 1))
 	noticed := 0
@@ -72,14 +73,14 @@ func TestDamagedFile(t *testing.T) {
 	for i := range tries {
 		at := rng.IntN(used)
 		if i < 100 {
-			at = rng.IntN(96) + used/4096*i/100*4096 // page headers, and the first elements
+			at = rng.IntN(96) + used/4096*i/100*4096 // aim at page headers and the first elements of pages
 		}
 		bit := byte(1) << rng.IntN(8)
 		file[at] ^= bit
 		f, err := openFile(t, file)
 		file[at] ^= bit
 		if err != nil {
-			// Not by bbolt, which panics.
+			// The error must come from our own verification, because bbolt would panic.
 			if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "verify") {
 				t.Fatalf("byte %d: %v", at, err)
 			}
@@ -91,19 +92,19 @@ func TestDamagedFile(t *testing.T) {
 		}
 		f.Close()
 	}
-	if noticed < tries/3 { // the rest is free or unused space
+	if noticed < tries/3 { // the other flips hit free pages or padding
 		t.Errorf("only %d of %d noticed", noticed, tries)
 	}
 	t.Logf("%d of %d noticed", noticed, tries)
 }
 
-// TestWrongPageNumber: a page number may lead to an older version of a page, where an old password is
-// valid. Open must notice each wrong number, or it must have no effect. With few users, the list of
-// buckets has several pages, because bbolt keeps small buckets in it.
+// TestWrongPageNumber corrupts the page numbers in a checkpoint, so that they can point to stale
+// pages with old passwords. Each one must either be detected by Open, or leave the state unchanged.
+// The case with few users covers small buckets, which bbolt stores inline in the list of buckets.
 func TestWrongPageNumber(t *testing.T) {
 	t.Parallel()
 	for _, users := range []int{7, 150} {
-		file, digest := changed(t, users)
+		file, digest := checkpointWithStalePages(t, users)
 		tried, accepted := 0, 0
 		pages.EachWrong(file, func() {
 			tried++
@@ -125,8 +126,9 @@ func TestWrongPageNumber(t *testing.T) {
 	}
 }
 
-// changed makes a checkpoint file with older versions of its pages, in which users had other passwords.
-func changed(t *testing.T, users int) (file []byte, digest string) {
+// checkpointWithStalePages builds a checkpoint file whose free pages still hold users' old
+// passwords. It returns the file's bytes and the digest of its state.
+func checkpointWithStalePages(t *testing.T, users int) (file []byte, digest string) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
 	l := newLogger(t, f)
 	name := func(i int) string { return fmt.Sprintf("user%03d", i) }
@@ -134,8 +136,9 @@ func changed(t *testing.T, users int) (file []byte, digest string) {
 	var b Batch
 	var conf raft.Configuration
 	for i := range 5 {
-		b.AddSetNode(parley.Node{ID: fmt.Sprint("n", i), Server: strings.Repeat("s", 36), Client: strings.Repeat("c", 50), Peer: strings.Repeat("p", 50)})
-		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(strings.Repeat("s", 36)), Address: raft.ServerAddress(fmt.Sprint("n", i))})
+		id, server := fmt.Sprint("n", i), strings.Repeat("s", 36)
+		b.AddSetNode(parley.Node{ID: id, Server: server, Client: strings.Repeat("c", 50), Peer: strings.Repeat("p", 50)})
+		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(server), Address: raft.ServerAddress(id)})
 	}
 	f.Apply(&raft.Log{Index: 1, Term: 1, Data: b.Encode(epoch)})
 	f.StoreConfiguration(2, conf)
@@ -150,7 +153,8 @@ func changed(t *testing.T, users int) (file []byte, digest string) {
 	for round := range 8 {
 		for i := round % 5; i < users; i += 37 {
 			was, _ := f.Account(name(i))
-			r := l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: parley.StorePassword{User: name(i), Was: was.Changed, Verifier: verifier(round + 1)}})
+			change := parley.StorePassword{User: name(i), Was: was.Changed, Verifier: verifier(round + 1)}
+			r := l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: change})
 			if r[0].Code != parley.CodeOK {
 				t.Fatal(r)
 			}
@@ -167,7 +171,7 @@ func changed(t *testing.T, users int) (file []byte, digest string) {
 }
 
 func TestShortFile(t *testing.T) {
-	file, _ := filled(t)
+	file, _ := sampleCheckpoint(t)
 	for _, n := range []int{0, 1, 100, 4096, 8192, 8193, 20_000, 40_000} {
 		if f, err := openFile(t, file[:n]); !errors.Is(err, ErrDamaged) {
 			t.Errorf("cut to %d: %v", n, err)
@@ -178,10 +182,10 @@ func TestShortFile(t *testing.T) {
 	}
 }
 
-// TestMissingRecords: records that are deleted without a trace in bbolt's own
-// structure are missed by Open.
+// TestMissingRecords checks that Open detects a missing record, even if bbolt's own structure is
+// intact.
 func TestMissingRecords(t *testing.T) {
-	file, _ := filled(t)
+	file, _ := sampleCheckpoint(t)
 	for _, b := range buckets {
 		for _, which := range []string{"first", "last"} {
 			dir := t.TempDir()
@@ -219,22 +223,22 @@ func removeRecord(t *testing.T, path string, b bucket, last bool) bool {
 		return false
 	}
 	meta := tx.Bucket(bucketMeta.name)
-	sum := uint32(meta.Sequence()) // of all records
+	sum := uint32(meta.Sequence()) // the sum of checksums, still including the deleted record
 	if err := errors.Join(c.Delete(), meta.SetSequence(checkpointStamp(uint64(tx.ID()), sum)), tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
 	return true
 }
 
-// failing opens an FSM and returns where its fatal error goes.
-func failing(t *testing.T, cfg Config) (*FSM, <-chan error) {
+// startFallible opens an FSM that is expected to fail, and returns a channel for its fatal error.
+func startFallible(t *testing.T, cfg Config) (*FSM, <-chan error) {
 	fatal := make(chan error, 10)
 	cfg.Fatal = func(err error) { fatal <- err }
 	return start(t, cfg), fatal
 }
 
-// refuses checks that nothing goes on after a failure.
-func refuses(t *testing.T, f *FSM, fatal <-chan error, want error) {
+// checkFailStop checks that an FSM has failed with the wanted error, and refuses all further work.
+func checkFailStop(t *testing.T, f *FSM, fatal <-chan error, want error) {
 	t.Helper()
 	eventually(t, "fatal error", func() bool { return f.Err() != nil })
 	if err := <-fatal; !errors.Is(err, want) || !errors.Is(f.Err(), want) {
@@ -269,41 +273,43 @@ func refuses(t *testing.T, f *FSM, fatal <-chan error, want error) {
 	}
 }
 
-// TestDamageWhileRunning: what goes bad after Open is noticed when it is read.
+// TestDamageWhileRunning checks that corruption which happens after Open is detected when the data
+// is read.
 func TestDamageWhileRunning(t *testing.T) {
 	t.Parallel()
 	for what, touch := range map[string]func(*FSM, *logger) parley.Code{
 		"a reader": func(f *FSM, _ *logger) parley.Code { return f.inbox(parley.Inbox{User: "bob"}).Code },
 		"a list":   func(f *FSM, _ *logger) parley.Code { return f.listUsers(parley.Users{}).Code },
 		"apply": func(f *FSM, l *logger) parley.Code {
-			if _, ok := f.Apply(entryOf(l.t, l.index+1, epoch, parley.Request{Command: parley.Ack{User: "bob", UpTo: parley.MessageID(position(2, 0))}})).(error); ok {
+			ack := parley.Request{Command: parley.Ack{User: "bob", UpTo: parley.MessageID(position(2, 0))}}
+			if _, ok := f.Apply(entryOf(l.t, l.index+1, epoch, ack)).(error); ok {
 				return parley.CodeShuttingDown
 			}
 			return parley.CodeOK
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
-			f, fatal := failing(t, Config{})
+			f, fatal := startFallible(t, Config{})
 			l := newLogger(t, f)
 			l.cmd(parley.CreateUser{Name: "Bob"})
 			l.cmd(parley.Send{To: "bob", Body: "text"})
 			l.cmd(parley.Send{To: "bob", Body: "text"})
 			l.checkpoint()
-			l.cmd(parley.CreateUser{Name: "eve"}) // another delta or two
+			l.cmd(parley.CreateUser{Name: "eve"}) // two more checkpoints push Bob's messages out of memory
 			l.checkpoint()
 			l.cmd(parley.CreateUser{Name: "fay"})
 			l.checkpoint()
-			spoil(t, f)
+			corruptOnDisk(t, f)
 			if code := touch(f, l); code.IsAnswer() {
 				t.Errorf("code %v", code)
 			}
-			refuses(t, f, fatal, ErrDamaged)
+			checkFailStop(t, f, fatal, ErrDamaged)
 		})
 	}
 }
 
-// spoil changes all that a checkpoint has of Bob's name and of texts.
-func spoil(t *testing.T, f *FSM) {
+// corruptOnDisk overwrites a byte in each occurrence of "Bob" and "text" in the checkpoint file.
+func corruptOnDisk(t *testing.T, f *FSM) {
 	t.Helper()
 	file, err := os.OpenFile(f.path, os.O_RDWR, 0)
 	if err != nil {
@@ -314,20 +320,20 @@ func spoil(t *testing.T, f *FSM) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for at := 8192; at < len(data); at++ { // wherever they are
+	for at := 8192; at < len(data); at++ { // skip bbolt's two meta pages
 		if s := string(data[at:min(at+4, len(data))]); s == "text" || strings.HasPrefix(s, "Bob") {
 			file.WriteAt([]byte{'#'}, int64(at+2))
 		}
 	}
 }
 
-// TestHalfAnEntryIsNotStored: an entry that could be applied in part only has no
-// index, so a checkpoint of what it has changed would have it applied again.
+// TestHalfAnEntryIsNotStored checks that no checkpoint is written after an entry failed midway. It
+// would contain part of the entry's effects but not its index, so a restart would apply them twice.
 func TestHalfAnEntryIsNotStored(t *testing.T) {
 	var f *FSM
 	var stored error
 	armed := false
-	f, fatal := failing(t, Config{OnEvents: func([]Event) { // which is before the FSM has failed
+	f, fatal := startFallible(t, Config{OnEvents: func([]Event) { // OnEvents runs before the FSM is marked as failed
 		if armed {
 			stored = f.checkpoint()
 		}
@@ -338,20 +344,22 @@ func TestHalfAnEntryIsNotStored(t *testing.T) {
 		l.cmd(parley.Send{To: "bob", Body: "text"})
 	}
 	l.checkpoint()
-	for _, name := range []string{"eve", "fay"} { // another delta or two
+	for _, name := range []string{"eve", "fay"} { // two more checkpoints push Bob's messages out of memory
 		l.cmd(parley.CreateUser{Name: name})
 		l.checkpoint()
 	}
-	spoil(t, f)
+	corruptOnDisk(t, f)
 	armed = true
-	two := entryOf(t, l.index+1, epoch, parley.Request{Command: parley.Send{To: "fay"}}, parley.Request{Command: parley.Ack{User: "bob", UpTo: parley.MessageID(position(2, 0))}})
+	two := entryOf(t, l.index+1, epoch,
+		parley.Request{Command: parley.Send{To: "fay"}},
+		parley.Request{Command: parley.Ack{User: "bob", UpTo: parley.MessageID(position(2, 0))}})
 	if r, ok := f.Apply(two).(error); !ok {
 		t.Errorf("response %v", r)
 	}
 	if stored == nil {
 		t.Error("half an entry was stored")
 	}
-	refuses(t, f, fatal, ErrDamaged)
+	checkFailStop(t, f, fatal, ErrDamaged)
 }
 
 func TestEntryThatCannotBeApplied(t *testing.T) {
@@ -374,7 +382,7 @@ func TestEntryThatCannotBeApplied(t *testing.T) {
 		"newer state":   {func([]byte) []byte { return entryBytes(func(b *Batch) { b.Add(good); b.AddSetVersion(Version + 1) }) }, ErrVersion},
 	} {
 		t.Run(what, func(t *testing.T) {
-			f, fatal := failing(t, Config{})
+			f, fatal := startFallible(t, Config{})
 			one, two, three := entryOf(t, 1, epoch, good), entryOf(t, 2, epoch, good, good), entryOf(t, 3, epoch, good)
 			two.Data = c.change(two.Data)
 			r := f.ApplyBatch([]*raft.Log{one, two, three})
@@ -389,17 +397,17 @@ func TestEntryThatCannotBeApplied(t *testing.T) {
 			if f.Applied() != 1 {
 				t.Errorf("applied %d", f.Applied())
 			}
-			refuses(t, f, fatal, c.want)
+			checkFailStop(t, f, fatal, c.want)
 		})
 	}
 }
 
-// TestCheckpointFails: a checkpoint that cannot be written is the end.
+// TestCheckpointFails checks that a failure to write a checkpoint is fatal.
 func TestCheckpointFails(t *testing.T) {
-	f, fatal := failing(t, Config{})
+	f, fatal := startFallible(t, Config{})
 	l := newLogger(t, f)
 	l.cmd(parley.CreateUser{Name: "bob"})
-	f.st.db.Close() // the disk is deleted
+	f.st.db.Close() // simulates a lost disk
 	if err := f.Checkpoint(t.Context()); err == nil {
 		t.Error("checkpoint without a disk")
 	}
@@ -408,8 +416,8 @@ func TestCheckpointFails(t *testing.T) {
 	}
 }
 
-// TestRestoreFails: when the snapshot cannot be put in the place of the state, what
-// is stored from then on could be stored in a file that is not there any more.
+// TestRestoreFails checks that a failure to move a snapshot into place is fatal. Later checkpoints
+// could otherwise go to a file that has been unlinked.
 func TestRestoreFails(t *testing.T) {
 	source := start(t, Config{})
 	l := newLogger(t, source)
@@ -420,7 +428,7 @@ func TestRestoreFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	f, fatal := failing(t, Config{})
+	f, fatal := startFallible(t, Config{})
 	_, r, err = f.Snapshots().Open(receive(t, f, meta, r))
 	if err != nil {
 		t.Fatal(err)
@@ -431,14 +439,14 @@ func TestRestoreFails(t *testing.T) {
 	if err := f.Restore(r); err == nil {
 		t.Error("restored from nothing")
 	}
-	refuses(t, f, fatal, fs.ErrNotExist)
+	checkFailStop(t, f, fatal, fs.ErrNotExist)
 }
 
-// FuzzVerify changes a checkpoint file at will: reading it ends, without a
-// panic, and an error is ErrDamaged. A patch is a list of offsets (u32) and the
-// bytes to be put there (u64).
+// FuzzVerify corrupts a checkpoint file arbitrarily. Verification must terminate without a panic,
+// and any error must be ErrDamaged or ErrVersion. The input is a list of patches, each a 4-byte
+// offset followed by the 8 bytes to write there.
 func FuzzVerify(f *testing.F) {
-	file, _ := filled(f)
+	file, _ := sampleCheckpoint(f)
 	f.Add([]byte{})
 	f.Add([]byte{0, 0, 0x20, 0x0c, 0xff, 0, 0, 0, 0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, patch []byte) {
@@ -446,7 +454,8 @@ func FuzzVerify(f *testing.F) {
 		for ; len(patch) >= 12; patch = patch[12:] {
 			copy(disk[int(binary.BigEndian.Uint32(patch))%len(disk):], patch[4:12])
 		}
-		if _, err := verifyPages(bytes.NewReader(disk), int64(len(disk))); err != nil && !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrVersion) {
+		_, err := verifyPages(bytes.NewReader(disk), int64(len(disk)))
+		if err != nil && !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrVersion) {
 			t.Error(err)
 		}
 	})

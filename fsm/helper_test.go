@@ -16,7 +16,7 @@ import (
 // epoch is when the tests' clocks start.
 var epoch = time.Date(2024, 5, 1, 12, 0, 0, 0, time.UTC)
 
-// start opens an FSM that is closed with the test, and whose failure fails it.
+// start opens an FSM that is closed when the test ends. By default, a fatal error fails the test.
 func start(t testing.TB, cfg Config) *FSM {
 	t.Helper()
 	if cfg.Dir == "" {
@@ -37,7 +37,7 @@ func start(t testing.TB, cfg Config) *FSM {
 	return f
 }
 
-// entryOf makes a log entry of requests.
+// entryOf encodes requests as one log entry.
 func entryOf(t testing.TB, index uint64, stamp time.Time, requests ...parley.Request) *raft.Log {
 	t.Helper()
 	var b Batch
@@ -49,7 +49,7 @@ func entryOf(t testing.TB, index uint64, stamp time.Time, requests ...parley.Req
 	return &raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: append([]byte(nil), b.Encode(stamp)...)}
 }
 
-// log applies entries one after the other, as a leader would.
+// logger stands in for Raft in tests: it numbers log entries, and applies them to an FSM in order.
 type logger struct {
 	t     testing.TB
 	f     *FSM
@@ -61,7 +61,7 @@ func newLogger(t testing.TB, f *FSM) *logger {
 	return &logger{t: t, f: f, index: f.Applied(), now: epoch}
 }
 
-// do applies an entry and returns its results.
+// do applies the requests as one log entry, and returns their results.
 func (l *logger) do(requests ...parley.Request) []parley.Result {
 	l.t.Helper()
 	l.index++
@@ -104,7 +104,8 @@ func mustDigest(t testing.TB, f *FSM) string {
 	return sum
 }
 
-// dump writes down all that can be asked of the state.
+// dump describes all users, their unread messages, the nodes and the sessions as text, so that
+// tests can compare states.
 func dump(t testing.TB, f *FSM) string {
 	t.Helper()
 	var b strings.Builder
@@ -172,13 +173,14 @@ func (l *logger) session() parley.SessionID {
 	return parley.NewSessionID(l.index)
 }
 
-// sessionID returns an ID with a log index and a number instead of random bits.
+// sessionID returns a reproducible session ID: it has the number n in place of the random bits.
 func sessionID(index uint64, n byte) (id parley.SessionID) {
 	binary.BigEndian.PutUint64(id[:], index<<16)
 	id[15] = n
 	return id
 }
 
+// in returns a request for a command in a session.
 func in(id parley.SessionID, seq, answered uint64, c parley.Command) parley.Request {
 	return parley.Request{Session: id, Seq: seq, Answered: answered, Command: c}
 }

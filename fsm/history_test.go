@@ -14,8 +14,8 @@ import (
 	"github.com/parley-chat/parley/internal/lab/pages"
 )
 
-// A machine applies a history, and is now and then restarted, killed or
-// replaced.
+// machine is a simulated node that applies a generated log. Now and then it is restarted, killed,
+// or replaced from a snapshot.
 type machine struct {
 	t   *testing.T
 	rng *rand.Rand
@@ -43,11 +43,11 @@ func (m *machine) close() {
 	}
 }
 
-// kill leaves the file as it is now, mid-way, and drops the memory.
+// kill simulates a crash: the machine reopens the file as it is now, and loses what was in memory.
 func (m *machine) kill() {
 	m.t.Helper()
 	dir := m.t.TempDir()
-	m.f.checkpoints.Lock() // a copy made while a checkpoint is written is no state of a disk: see TestPowerLoss
+	m.f.checkpoints.Lock() // a copy during a write is no realistic disk image; TestPowerLoss covers that
 	data, err := pages.Read(m.f.path)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, checkpointName), data, 0o600)
@@ -61,7 +61,7 @@ func (m *machine) kill() {
 	m.open()
 }
 
-// move makes a new machine of a snapshot of this one, as Raft would.
+// move replaces the machine's FSM with a new one that installs its snapshot, as a follower would.
 func (m *machine) move() {
 	m.t.Helper()
 	old := m.f
@@ -77,7 +77,7 @@ func (m *machine) move() {
 	}
 	m.dir = m.t.TempDir()
 	m.open()
-	if m.rng.IntN(2) == 0 && list[0].Index > 1 { // a follower that lags, instead of a new one
+	if m.rng.IntN(2) == 0 && list[0].Index > 1 { // half of the time, start from a lagging follower
 		m.close()
 		m.dir = m.t.TempDir()
 		m.open()
@@ -110,7 +110,7 @@ func install(t testing.TB, from, to *FSM) {
 	}
 }
 
-// receive writes a snapshot into a sink and closes it.
+// receive writes a snapshot to an FSM's snapshot store without restoring it, and returns its ID.
 func receive(t testing.TB, to *FSM, meta *raft.SnapshotMeta, r io.Reader) (id string) {
 	t.Helper()
 	sink, err := to.Snapshots().Create(1, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
@@ -130,10 +130,10 @@ func receive(t testing.TB, to *FSM, meta *raft.SnapshotMeta, r io.Reader) (id st
 	return sink.ID()
 }
 
-// TestAnySplit is the package's central test: whatever happens between the
-// entries of a log, the replies and the final state are the same, and are those
-// of the model.
-func TestAnySplit(t *testing.T) {
+// TestRestartsDoNotChangeResults is the package's central test. Whatever checkpoints, restarts,
+// crashes and snapshots happen between the entries of a log, the replies and the final state must
+// match those of the reference model.
+func TestRestartsDoNotChangeResults(t *testing.T) {
 	t.Parallel()
 	for seed := range 12 {
 		rng := rand.New(rand.NewPCG(uint64(seed), 2))
@@ -163,7 +163,7 @@ func TestAnySplit(t *testing.T) {
 	}
 }
 
-// run applies the history in random batches with random mishaps between them.
+// run applies the log in batches of random size, with random checkpoints and faults between them.
 func (m *machine) run(h *history) {
 	m.t.Helper()
 	next := 0 // entry to apply next
@@ -171,7 +171,7 @@ func (m *machine) run(h *history) {
 		n := min(1+m.rng.IntN(30), len(h.logs)-next)
 		for i, r := range m.f.ApplyBatch(h.logs[next : next+n]) {
 			if r == ErrApplied {
-				continue // from before a restart
+				continue // replayed after a restart, and already checked
 			}
 			h.check(m.t, next+i, r)
 		}
@@ -189,13 +189,13 @@ func (m *machine) run(h *history) {
 		case 3:
 			m.move()
 		case 4:
-			m.f.requestCheckpoint() // and go on meanwhile
+			m.f.requestCheckpoint() // written concurrently with the next batches
 			continue
 		default:
 			continue
 		}
-		// Raft applies again what comes after the checkpoint; a little more does
-		// no harm.
+		// Rewind to the checkpoint, as Raft does after a restart. Replaying a few more entries must be
+		// harmless.
 		for next > 0 && h.logs[next-1].Index > m.f.Applied() {
 			next--
 		}
@@ -203,10 +203,10 @@ func (m *machine) run(h *history) {
 	}
 }
 
-// TestPowerLoss makes disks as a power loss in the middle of a checkpoint can
-// leave them: before the first sync any of the pages written, but not the meta
-// page; after it all of them, and the meta page torn. The state must be that of
-// before or after, whole.
+// TestPowerLoss simulates the disk images that a power loss during a checkpoint can leave. Before
+// bbolt's first fsync, any subset of the data pages is written, but no meta page. After it, all
+// data pages are written, and the meta page may be torn. The state must be exactly the old one or
+// the new one.
 func TestPowerLoss(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(7, 7))
@@ -236,7 +236,7 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// tear makes a disk between two others.
+// tear returns a random disk image of an interrupted write from before to after.
 func tear(rng *rand.Rand, before, after []byte) []byte {
 	const page, sector = 4096, 512
 	disk := make([]byte, len(after))
@@ -255,10 +255,10 @@ func tear(rng *rand.Rand, before, after []byte) []byte {
 		}
 		return disk
 	}
-	return disk[:max(len(before), rng.IntN(len(disk)+1)/page*page)] // it may not have grown
+	return disk[:max(len(before), rng.IntN(len(disk)+1)/page*page)] // the file may not have reached its new size
 }
 
-// tryDisk opens a disk and compares it with the state of its index.
+// tryDisk opens a disk image, and checks that its digest is the one recorded for its log index.
 func tryDisk(t *testing.T, disk []byte, digests map[uint64]string) {
 	t.Helper()
 	dir := t.TempDir()

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// The child process of TestKill applies this history.
+// The seed and the length of the random log that TestKill's child process applies.
 const killSeed, killLength = 11, 3000
 
-// TestKill kills a process that applies a history, again and again, until it reaches the
-// end. The state must be the same as without kills.
+// TestKill repeatedly kills a process that applies a log, until it reaches the end. The final state
+// must be the same as without kills.
 func TestKill(t *testing.T) {
 	t.Parallel()
 	if dir := os.Getenv("PARLEY_FSM_KILL_DIR"); dir != "" {
@@ -21,7 +21,7 @@ func TestKill(t *testing.T) {
 		return
 	}
 	h := generate(t, rand.New(rand.NewPCG(killSeed, 0)), killLength)
-	for kills := 0; kills < 3; { // by chance, a process ends before it is killed
+	for kills := 0; kills < 3; { // a process may happen to finish before it is killed
 		dir := t.TempDir()
 		kills += killUntilDone(t, dir)
 		if got := dump(t, start(t, Config{Dir: dir})); got != h.dump {
@@ -30,11 +30,13 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// killUntilDone starts processes and kills them at random times, until one has applied the whole history.
+// killUntilDone starts child processes and kills them at random times, until one has applied the
+// whole log.
 func killUntilDone(t *testing.T, dir string) (kills int) {
 	for ; ; kills++ {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestKill$")
-		cmd.Env = append(os.Environ(), "PARLEY_FSM_KILL_DIR="+dir, "GORACE=atexit_sleep_ms=0") // else it would be killed while it sleeps
+		// By default, the race detector sleeps at exit, and the child would be killed during that.
+		cmd.Env = append(os.Environ(), "PARLEY_FSM_KILL_DIR="+dir, "GORACE=atexit_sleep_ms=0")
 		out, err := cmd.StdoutPipe()
 		if err != nil {
 			t.Fatal(err)
@@ -42,7 +44,7 @@ func killUntilDone(t *testing.T, dir string) (kills int) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		out.Read(make([]byte, 1)) // it begins
+		out.Read(make([]byte, 1)) // wait until the child is about to open the state
 		timer := time.AfterFunc(time.Duration(rand.IntN(20+5*kills))*time.Millisecond, func() { cmd.Process.Kill() })
 		err = cmd.Wait()
 		timer.Stop()
@@ -55,7 +57,8 @@ func killUntilDone(t *testing.T, dir string) (kills int) {
 	}
 }
 
-// applyHistory applies the rest of the history. Checkpoints go on all the time.
+// applyHistory runs in the child process. It applies the rest of the log, and requests a checkpoint
+// before each entry.
 func applyHistory(t *testing.T, dir string) {
 	h := generate(t, rand.New(rand.NewPCG(killSeed, 0)), killLength)
 	fmt.Println("begins")

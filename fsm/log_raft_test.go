@@ -13,7 +13,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// server is a Raft server over an FSM, with what outlives its restarts.
+// server is a Raft server with an FSM. Its directory and its log store survive restarts.
 type server struct {
 	t     *testing.T
 	id    raft.ServerID
@@ -30,14 +30,14 @@ func newServer(t *testing.T, id string) *server {
 	return s
 }
 
-// calm is so long that a busy machine does not cost an election.
-const calm = 5 * time.Second
+// raftTimeout is long enough that a busy test machine does not trigger an election.
+const raftTimeout = 5 * time.Second
 
 func (s *server) config() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = s.id
 	c.Logger = hclog.NewNullLogger()
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = calm, calm, calm
+	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = raftTimeout, raftTimeout, raftTimeout
 	c.CommitTimeout = 5 * time.Millisecond
 	c.NoSnapshotRestoreOnStart = true
 	c.SnapshotInterval, c.SnapshotThreshold, c.TrailingLogs = time.Hour, 1<<30, 0
@@ -81,11 +81,11 @@ func connect(servers ...*server) {
 	}
 }
 
-// campaign makes a connected server a candidate, so that the test waits for no heartbeat timeout.
+// campaign makes a server start an election at once, so that the test need not wait for a timeout.
 func (s *server) campaign() {
 	req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
 	if err := s.trans.TimeoutNow(s.id, s.trans.LocalAddr(), req, new(raft.TimeoutNowResponse)); err != nil {
-		s.t.Log(err) // the timeout still comes
+		s.t.Log(err) // harmless: the election then starts after the normal timeout
 	}
 }
 
@@ -125,8 +125,8 @@ func (s *server) cmd(c parley.Command) parley.Result {
 	return r[0]
 }
 
-// same waits until the servers have applied the same and compares them.
-func same(t *testing.T, servers ...*server) {
+// checkSameState waits until all servers have caught up with the first, and compares their digests.
+func checkSameState(t *testing.T, servers ...*server) {
 	t.Helper()
 	want := mustDigest(t, servers[0].f)
 	for _, s := range servers[1:] {
@@ -157,8 +157,8 @@ func cluster(t *testing.T) []*server {
 	return s
 }
 
-// TestRaftInstall: a server that has missed what the log does not hold any more
-// gets the checkpoint; so does a new one. Both survive a restart.
+// TestRaftInstall checks that a lagging server and a new one both get the checkpoint as a snapshot
+// once the log is compacted, and that an installed snapshot survives a restart.
 func TestRaftInstall(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
@@ -176,8 +176,8 @@ func TestRaftInstall(t *testing.T) {
 	for i := range 50 {
 		l.cmd(parley.Send{From: "ann", To: "bob", Body: fmt.Sprint(i)})
 	}
-	l.must(l.raft.Barrier(0)) // the FSM does not see it
-	l.must(l.raft.Snapshot()) // which truncates the log up to the barrier
+	l.must(l.raft.Barrier(0)) // an entry that Raft does not pass to the FSM
+	l.must(l.raft.Snapshot()) // compacts the log up to and including the barrier
 	if first, err := l.store.FirstIndex(); err != nil || first != 0 {
 		t.Fatalf("the log is not empty: it begins at %d (%v)", first, err)
 	}
@@ -187,14 +187,14 @@ func TestRaftInstall(t *testing.T) {
 	lagging.start()
 	lagging.f.cfg.OnEvents = func(e []Event) { resets <- e[0] }
 	connect(s...)
-	same(t, l, lagging)
+	checkSameState(t, l, lagging)
 	if e := <-resets; e.Kind != EventReset {
 		t.Errorf("event %v, want reset", e)
 	}
 	lagging.stop()
 	lagging.start()
 	connect(s...)
-	same(t, l, lagging)
+	checkSameState(t, l, lagging)
 
 	fresh := newServer(t, "n4")
 	fresh.start()
@@ -202,11 +202,11 @@ func TestRaftInstall(t *testing.T) {
 	l = leaderOf(t, s...)
 	l.must(l.raft.AddVoter("n4", fresh.trans.LocalAddr(), 0, 0))
 	l.must(l.raft.Barrier(0))
-	same(t, l, fresh)
+	checkSameState(t, l, fresh)
 }
 
-// TestRaftRestart: every server goes on from its own checkpoint, with the log
-// truncated right up to it and the configuration known from it alone.
+// TestRaftRestart checks that every server can restart from its checkpoint alone, when the log is
+// compacted right up to it and no longer contains the configuration.
 func TestRaftRestart(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
@@ -214,13 +214,16 @@ func TestRaftRestart(t *testing.T) {
 		l := leaderOf(t, s...)
 		l.cmd(parley.Send{From: "ann", To: "bob", Body: fmt.Sprint(round)})
 		l.must(l.raft.Barrier(0))
-		same(t, l, s[0], s[1], s[2])
+		checkSameState(t, l, s[0], s[1], s[2])
 		want := dump(t, l.f)
 		for _, x := range s {
-			eventually(t, "the barrier, which the FSM does not see", func() bool { return x.raft.AppliedIndex() == l.raft.LastIndex() })
+			eventually(t, "the barrier, which the FSM does not see", func() bool {
+				return x.raft.AppliedIndex() == l.raft.LastIndex()
+			})
 			x.must(x.raft.Snapshot())
 			list, err := x.f.Snapshots().List()
-			if err != nil || len(list) != 1 || list[0].Index != x.raft.AppliedIndex() || len(list[0].Configuration.Servers) != 3 || list[0].Term == 0 {
+			if err != nil || len(list) != 1 || list[0].Index != x.raft.AppliedIndex() ||
+				len(list[0].Configuration.Servers) != 3 || list[0].Term == 0 {
 				t.Fatalf("%s: %+v %v", x.id, list, err)
 			}
 		}
@@ -244,11 +247,11 @@ func TestRaftRestart(t *testing.T) {
 		s[round].campaign()
 		l = leaderOf(t, s...)
 		l.cmd(parley.Send{From: "ann", To: "bob", Body: "again"})
-		same(t, l, s[0], s[1], s[2])
+		checkSameState(t, l, s[0], s[1], s[2])
 	}
 }
 
-// TestRaftUnderLoad snapshots and restarts while commands flow.
+// TestRaftUnderLoad takes snapshots and restarts a server while commands are being applied.
 func TestRaftUnderLoad(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
@@ -261,7 +264,8 @@ func TestRaftUnderLoad(t *testing.T) {
 				var b Batch
 				b.Add(parley.Request{Command: parley.Send{From: "ann", To: "bob", Body: fmt.Sprint(n)}})
 				b.Add(parley.Request{Command: parley.Ack{User: "bob", UpTo: parley.MessageID(position(uint64(n), 0))}})
-				if err := x.raft.Apply(b.Encode(epoch), 0).Error(); err != nil && err != raft.ErrNotLeader && err != raft.ErrLeadershipLost {
+				err := x.raft.Apply(b.Encode(epoch), 0).Error()
+				if err != nil && err != raft.ErrNotLeader && err != raft.ErrLeadershipLost {
 					t.Error(err)
 				}
 			}
@@ -284,5 +288,5 @@ func TestRaftUnderLoad(t *testing.T) {
 	}
 	l := leaderOf(t, s...)
 	l.cmd(parley.CreateUser{Name: "end"})
-	same(t, l, s[0], s[1], s[2])
+	checkSameState(t, l, s[0], s[1], s[2])
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestVersionIsTheStates: entries and checkpoints have the version of the state, not that of
-// the program. The version never falls.
-func TestVersionIsTheStates(t *testing.T) {
+// TestFormatsFollowStateVersion checks that entries and checkpoints are written in the version of
+// the state, not that of the binary, and that this version never decreases.
+func TestFormatsFollowStateVersion(t *testing.T) {
 	if entry := (&Batch{Version: Version + 1}).Encode(epoch); entry[0] != Version+1 {
 		t.Errorf("an entry for version %d has version %d", Version+1, entry[0])
 	}

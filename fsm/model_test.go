@@ -15,11 +15,12 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// model is the state machine as simply as it can be said.
+// model is a simple reference implementation of the state machine, with which tests compare the
+// real one. It knows users, their mailboxes, nodes and anonymous sessions.
 type model struct {
 	users    map[string]*modelUser
 	sessions map[parley.SessionID]*modelSession
-	floor    uint64 // greatest log index of a session that was forgotten
+	floor    uint64 // highest creation index of any evicted session
 	nodes    map[string]string
 	limits   Limits
 	now      time.Time
@@ -35,7 +36,7 @@ type modelUser struct {
 type modelSession struct {
 	answered, last uint64
 	replies        map[uint64]parley.Result
-	used           uint64 // position of the last command
+	used           uint64 // position of the session's latest command
 }
 
 func newModel() *model {
@@ -96,7 +97,7 @@ func (m *model) perform(c parley.Command, pos uint64) parley.Result {
 		if strings.Contains(send.From, ",") {
 			return parley.Result{Code: parley.CodeBadText}
 		}
-		if sender := m.users[strings.ToLower(send.From)]; sender != nil { // readers see the name as created
+		if sender := m.users[strings.ToLower(send.From)]; sender != nil { // messages carry the sender's display name
 			send.From = sender.displayName
 			c = send
 		}
@@ -108,7 +109,7 @@ func (m *model) perform(c parley.Command, pos uint64) parley.Result {
 			return parley.Result{Code: parley.CodeBadName}
 		case u != nil:
 			return parley.Result{Code: parley.CodeNameTaken}
-		case uint64(len(m.users)) >= strangers(m.limits.Users):
+		case uint64(len(m.users)) >= anonymousQuota(m.limits.Users):
 			return parley.Result{Code: parley.CodeTooManyUsers}
 		}
 		m.users[key] = &modelUser{displayName: c.Name, incarnation: parley.Incarnation(pos)}
@@ -128,7 +129,7 @@ func (m *model) perform(c parley.Command, pos uint64) parley.Result {
 		switch {
 		case uint64(len(c.Body)) > m.limits.BodyBytes:
 			return parley.Result{Code: parley.CodeBodyTooLarge}
-		case uint64(len(u.mail)) >= strangers(m.limits.MailboxMessages), uint64(bytes) > strangers(m.limits.MailboxBytes):
+		case uint64(len(u.mail)) >= anonymousQuota(m.limits.MailboxMessages), uint64(bytes) > anonymousQuota(m.limits.MailboxBytes):
 			return parley.Result{Code: parley.CodeMailboxFull}
 		}
 		u.sent++
@@ -142,15 +143,16 @@ func (m *model) perform(c parley.Command, pos uint64) parley.Result {
 	return parley.Result{}
 }
 
-// strangers returns what clients without a login can use of a limit.
-func strangers(limit uint64) uint64 { return limit - limit/4 }
+// anonymousQuota returns the part of a limit that clients without a login may use.
+func anonymousQuota(limit uint64) uint64 { return limit - limit/4 }
 
-// dump writes down what dump does.
+// dump describes the model in the same format as the function dump describes an FSM.
 func (m *model) dump() string {
 	var b strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(m.users)) {
 		u := m.users[key]
-		fmt.Fprintf(&b, "user %s incarnation=%#x read=%d unread=%d\n", u.displayName, uint64(u.incarnation), u.sent-uint64(len(u.mail)), len(u.mail))
+		fmt.Fprintf(&b, "user %s incarnation=%#x read=%d unread=%d\n",
+			u.displayName, uint64(u.incarnation), u.sent-uint64(len(u.mail)), len(u.mail))
 		for _, x := range u.mail {
 			fmt.Fprintf(&b, "  %d %#x %s <%s> %s\n", x.Number, uint64(x.ID), x.Time.Format("15:04:05"), x.From, x.Body)
 		}
@@ -162,15 +164,15 @@ func (m *model) dump() string {
 	return b.String()
 }
 
-// history is a random log, with the replies that the model gives.
+// history is a random Raft log, with the replies and the final state that the model predicts.
 type history struct {
 	logs    []*raft.Log
-	replies [][]parley.Result // without details; nil for a configuration
+	replies [][]parley.Result // for each entry, without reasons and details; nil for a configuration
 	dump    string
 }
 
-// generate makes a random history of n entries in which names, sessions and
-// numbers collide often.
+// generate returns a random history of n entries. It draws from few names, sessions and sequence
+// numbers, so that conflicts and retries are frequent.
 func generate(t testing.TB, rng *rand.Rand, n int) *history {
 	m := newModel()
 	h := &history{}
@@ -183,10 +185,12 @@ func generate(t testing.TB, rng *rand.Rand, n int) *history {
 	now := epoch
 	index := uint64(0)
 	for range n {
-		index += 1 + rng.Uint64N(2)*rng.Uint64N(3) // no-ops and barriers leave gaps
+		index += 1 + rng.Uint64N(2)*rng.Uint64N(3) // Raft's no-op and barrier entries leave gaps in the indexes
 		if rng.IntN(40) == 0 {
 			conf := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(fmt.Sprint(index)), Address: "n1"}}}
-			h.logs = append(h.logs, &raft.Log{Index: index, Term: 1 + index/100, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)})
+			h.logs = append(h.logs, &raft.Log{
+				Index: index, Term: 1 + index/100, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf),
+			})
 			h.replies = append(h.replies, nil)
 			continue
 		}
@@ -200,7 +204,13 @@ func generate(t testing.TB, rng *rand.Rand, n int) *history {
 			pos := position(index, b.Len())
 			switch k := rng.IntN(100); {
 			case k == 0:
-				l := Limits{Users: 4 + rng.Uint64N(8), SessionBytes: 400 + rng.Uint64N(2500), BodyBytes: 20, MailboxMessages: 5 + rng.Uint64N(40), MailboxBytes: 200 + rng.Uint64N(900)}
+				l := Limits{
+					Users:           4 + rng.Uint64N(8),
+					SessionBytes:    400 + rng.Uint64N(2500),
+					BodyBytes:       20,
+					MailboxMessages: 5 + rng.Uint64N(40),
+					MailboxBytes:    200 + rng.Uint64N(900),
+				}
 				b.AddSetLimits(l)
 				m.limits = l.WithDefaults()
 				replies = append(replies, parley.Result{})
@@ -220,7 +230,7 @@ func generate(t testing.TB, rng *rand.Rand, n int) *history {
 				continue
 			}
 			r := parley.Request{Command: randomCommand(rng, index)}
-			if rng.IntN(20) == 0 { // the client may know an old index, or claim a later one
+			if rng.IntN(20) == 0 { // a new session, whose ID may have an old index or a future one
 				born := sessionID(index+2-min(index+2, rng.Uint64N(9)), byte(len(clients)))
 				clients = append(clients, &client{id: born, next: 1, sent: map[uint64]parley.Command{}})
 			}
@@ -246,7 +256,9 @@ func generate(t testing.TB, rng *rand.Rand, n int) *history {
 			want := m.apply(r, pos)
 			replies = append(replies, want)
 		}
-		h.logs = append(h.logs, &raft.Log{Index: index, Term: 1 + index/100, Type: raft.LogCommand, Data: append([]byte(nil), b.Encode(now)...)})
+		h.logs = append(h.logs, &raft.Log{
+			Index: index, Term: 1 + index/100, Type: raft.LogCommand, Data: slices.Clone(b.Encode(now)),
+		})
 		h.replies = append(h.replies, replies)
 	}
 	h.dump = m.dump()
@@ -263,7 +275,7 @@ func randomCommand(rng *rand.Rand, index uint64) parley.Command {
 	case k < 66:
 		return parley.Send{From: name, To: []string{"ann", "BOB", "cy"}[rng.IntN(3)], Body: strings.Repeat("x", rng.IntN(24))}
 	default:
-		upTo := position(rng.Uint64N(min(index, 150)+1), rng.IntN(8)) // mostly few messages, so that mailboxes fill up
+		upTo := position(rng.Uint64N(min(index, 150)+1), rng.IntN(8)) // usually acknowledges little, so that mailboxes fill up
 		switch rng.IntN(16) {
 		case 0:
 			upTo = 1 << 40

@@ -13,11 +13,13 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestSearchAgreesWithHistory compares a search with reading all that its user can read. Messages are edited,
-// taken back and dropped, in memory and in the checkpoint. Answers end at any place.
+// TestSearchAgreesWithHistory compares search results with a brute-force filter over all history
+// that the user can read. Messages are edited, redacted and dropped, both in memory and in the
+// checkpoint, and pages end at arbitrary points.
 func TestSearchAgreesWithHistory(t *testing.T) {
 	t.Parallel()
-	users, words := []string{"ann", "Bob", "cy"}, []string{"DB-2", "db-21.example.org", "Timeout", "СЕРВЕР", "сервер", "x*9000"}
+	users := []string{"ann", "Bob", "cy"}
+	words := []string{"DB-2", "db-21.example.org", "Timeout", "СЕРВЕР", "сервер", "x*9000"}
 	places := append([]string{"#all", "#few", "#secret"}, users...)
 	found := 0
 	for seed := range uint64(4) {
@@ -42,12 +44,19 @@ func TestSearchAgreesWithHistory(t *testing.T) {
 			case n < 87:
 				s.line(pick("checkpoint", "time 1m", "time 1m", "ack ann 9999", "role Bob #all _ "+pick("member", "nobody")))
 			default:
-				q := parley.Search{By: pick(users...), Words: strings.Fields(pick("", "db-2", "OUT 21", "Серв")), From: pick("", "", "bob"), Limit: rng.IntN(4)}
+				q := parley.Search{
+					By:    pick(users...),
+					Words: strings.Fields(pick("", "db-2", "OUT 21", "Серв")),
+					From:  pick("", "", "bob"),
+					Limit: rng.IntN(4),
+				}
 				if rng.IntN(4) == 0 {
 					q.Since, q.Until = s.l.now.Add(-5*time.Minute), s.l.now
 				}
-				got, want := searchAll(t, s.f, q, time.Duration(rng.IntN(2))*time.Hour), readAndCompare(s.f, q, places)
-				if found += len(got); !slices.Equal(got, want) {
+				got := searchAll(t, s.f, q, time.Duration(rng.IntN(2))*time.Hour)
+				want := searchByBruteForce(s.f, q, places)
+				found += len(got)
+				if !slices.Equal(got, want) {
 					t.Fatalf("seed %d, %+v:\n got %.30v\nwant %.30v", seed, q, got, want)
 				}
 			}
@@ -58,7 +67,7 @@ func TestSearchAgreesWithHistory(t *testing.T) {
 	}
 }
 
-func TestSearchFindsMoreEditsThanItNotes(t *testing.T) {
+func TestSearchFindsMoreEditsThanItTracks(t *testing.T) {
 	s := newScript(t)
 	s.line("create ann")
 	s.line("room ann #ops open 0")
@@ -77,7 +86,9 @@ func TestSearchFindsMoreEditsThanItNotes(t *testing.T) {
 
 func TestSearchFindsNamesOfFiles(t *testing.T) {
 	s := newScript(t)
-	for _, line := range []string{"create ann", "room ann #ops open 0", "file 1 100 1 ann #ops", "say edit 3 ann #ops the graph"} {
+	for _, line := range []string{
+		"create ann", "room ann #ops open 0", "file 1 100 1 ann #ops", "say edit 3 ann #ops the graph",
+	} {
 		s.line(line)
 	}
 	for words, want := range map[string]int{"A.PNG": 1, "graph png": 1, "graph jpg": 0, "image": 0} {
@@ -93,27 +104,30 @@ func TestSearchTakesTimesFarAway(t *testing.T) {
 	s.line("send ann ann hello")
 	for year := 1000; year < 10_000; year += 400 {
 		at := time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)
-		since, until := searchAll(t, s.f, parley.Search{By: "ann", Since: at}, time.Hour), searchAll(t, s.f, parley.Search{By: "ann", Until: at}, time.Hour)
+		since := searchAll(t, s.f, parley.Search{By: "ann", Since: at}, time.Hour)
+		until := searchAll(t, s.f, parley.Search{By: "ann", Until: at}, time.Hour)
 		if later := at.After(epoch); (len(since) == 0) != later || (len(until) == 1) != later {
 			t.Errorf("found %d since the year %d, and %d until then", len(since), year, len(until))
 		}
 	}
 }
 
-// searchAll returns the messages of all answers. each is the time for one.
+// searchAll returns the messages from all pages of a search. each is the time budget for one page.
 func searchAll(t *testing.T, f *FSM, q parley.Search, each time.Duration) (all []parley.Message) {
 	for {
 		r := f.search(q, each)
 		if r.Code != parley.CodeOK || r.More && q.Before != 0 && r.Last >= q.Before {
 			t.Fatalf("%+v: %v, goes on before %v", q, r.Err(), r.Last)
 		}
-		if all, q.Before = append(all, r.Messages...), r.Last; !r.More {
+		all = append(all, r.Messages...)
+		q.Before = r.Last
+		if !r.More {
 			return all
 		}
 	}
 }
 
-func readAndCompare(f *FSM, q parley.Search, conversations []string) (all []parley.Message) {
+func searchByBruteForce(f *FSM, q parley.Search, conversations []string) (all []parley.Message) {
 	for _, c := range conversations {
 		h := parley.History{Of: c, By: q.By}
 		for page := f.history(h).Messages; len(page) > 0; page = f.history(h).Messages {
@@ -143,10 +157,13 @@ func BenchmarkSearch(b *testing.B) {
 	for i := range rooms {
 		w.batch.Add(parley.Request{Command: parley.CreateRoom{Name: fmt.Sprint("#r", i), By: w.name(0)}})
 	}
-	const text = "The database answers again after the deploy of orders-api on web-17.example.org. Priya checks why disk 3 is full, see INC-4711."
+	const text = "The database answers again after the deploy of orders-api on web-17.example.org. " +
+		"Priya checks why disk 3 is full, see INC-4711."
 	for range messages / 4096 {
 		for range 4096 {
-			w.batch.Add(parley.Request{Command: parley.Send{From: w.name(0), To: fmt.Sprint("#r", w.rng.IntN(rooms)), Body: text[w.rng.IntN(50) : 70+w.rng.IntN(50)]}})
+			room := fmt.Sprint("#r", w.rng.IntN(rooms))
+			body := text[w.rng.IntN(50) : 70+w.rng.IntN(50)]
+			w.batch.Add(parley.Request{Command: parley.Send{From: w.name(0), To: room, Body: body}})
 		}
 		w.apply(w.encode())
 		w.checkpoint()

@@ -9,8 +9,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// The messages of a page must fit a frame. A page of the last messages leaves out older ones,
-// and a message that needs more than a page comes alone.
+// A page of messages must fit into a frame. A page of the newest messages leaves out older ones to
+// fit, and a message that exceeds the size limit gets a page of its own.
 func TestPagesOfLongMessages(t *testing.T) {
 	s := newScript(t)
 	for _, line := range []string{"limits 1000000 1000 100000000 1000000000 100 1000000", "create ann", "create bob"} {
@@ -36,7 +36,7 @@ func TestPagesOfLongMessages(t *testing.T) {
 	}
 }
 
-// The pages of a watch have each message once, in the order of the log, in however many rooms it is.
+// The pages of a watch contain each message once and in log order, however many rooms the user is in.
 func TestWatchedInManyRooms(t *testing.T) {
 	s := newScript(t)
 	s.line("create bob")
@@ -53,7 +53,7 @@ func TestWatchedInManyRooms(t *testing.T) {
 	}
 	say("ann", 300)
 	for room := range 10 {
-		say(fmt.Sprintf("#%d", 9-room), 300) // the last rooms have the first messages
+		say(fmt.Sprintf("#%d", 9-room), 300) // fill the rooms in the reverse of the order in which ann joined them
 	}
 	read, at, more := 0, parley.MessageID(0), true
 	for more {
@@ -71,7 +71,7 @@ func TestWatchedInManyRooms(t *testing.T) {
 	}
 }
 
-// A user sees the own role also in a room with so many members that a page cannot have them all.
+// ShowRoom includes the requesting user, even if the room has more members than a result can list.
 func TestShowRoomHasWhoAsks(t *testing.T) {
 	s := newScript(t)
 	s.line("create zoe")

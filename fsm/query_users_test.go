@@ -15,13 +15,13 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// TestListing: pages are what is left of all names, whatever is in memory or in
-// the checkpoint, for patterns with and without a prefix.
+// TestListing compares listings of users with a brute-force filter, for patterns with and without a
+// literal prefix, whether the names are in memory or in the checkpoint.
 func TestListing(t *testing.T) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
 	l := newLogger(t, f)
 	rng := rand.New(rand.NewPCG(5, 6))
-	displayName := make(map[string]string) // by key
+	displayName := make(map[string]string) // keyed by folded name
 	for step := range 40 {
 		for range rng.IntN(30) {
 			name := fmt.Sprintf("%c%c-%d", "aAbJé"[rng.IntN(4)], "xYz"[rng.IntN(3)], rng.IntN(20))
@@ -38,7 +38,7 @@ func TestListing(t *testing.T) {
 		switch rng.IntN(4) {
 		case 0:
 			l.checkpoint()
-		case 1: // rotated, and not stored yet
+		case 1: // step through a checkpoint by hand, and list at each stage
 			if step%8 == 0 {
 				checkListings(t, f, rng, displayName)
 				f.checkpoints.Lock()
@@ -50,7 +50,7 @@ func TestListing(t *testing.T) {
 				if err := db.Update(g.write); err != nil {
 					t.Fatal(err)
 				}
-				checkListings(t, f, rng, displayName) // written, and nobody knows
+				checkListings(t, f, rng, displayName) // written, but not yet marked as stored
 				f.mu.Lock()
 				g.stored = true
 				f.mu.Unlock()
@@ -64,7 +64,8 @@ func TestListing(t *testing.T) {
 func checkListings(t *testing.T, f *FSM, rng *rand.Rand, displayName map[string]string) {
 	t.Helper()
 	for _, pattern := range []string{
-		"", "^a", "^A", "(?i)^aX", "^ax-1", "^J", "^(b)z", "x-1", "-1$", "^ax-1$", "(x|Y)-", "z-(1|2)+", "^b.*5", "nothing", "^nothing",
+		"", "^a", "^A", "(?i)^aX", "^ax-1", "^J", "^(b)z", "x-1", "-1$", "^ax-1$",
+		"(x|Y)-", "z-(1|2)+", "^b.*5", "nothing", "^nothing",
 	} {
 		after := ""
 		if rng.IntN(2) == 0 {
@@ -89,8 +90,8 @@ func checkListings(t *testing.T, f *FSM, rng *rand.Rand, displayName map[string]
 	}
 }
 
-// TestKeyPrefix: the prefix holds for every name that matches, also if marks
-// follow that combine with the letter before, once that is lower-case.
+// TestKeyPrefix checks that the prefix derived from a pattern is shared by the folded form of every
+// matching name, even if a combining mark follows that merges with the lower-case letter before it.
 func TestKeyPrefix(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ pattern, prefix string }{
@@ -107,7 +108,10 @@ func TestKeyPrefix(t *testing.T) {
 		}
 	}
 	var after []rune
-	for _, table := range []*unicode.RangeTable{unicode.Mn, unicode.Mc, unicode.Lm, unicode.Sk, {R16: []unicode.Range16{{0x80, 0x24f, 1}, {0x370, 0x3ff, 1}, {0xff00, 0xffef, 1}}}} {
+	latinGreekFullwidth := &unicode.RangeTable{
+		R16: []unicode.Range16{{0x80, 0x24f, 1}, {0x370, 0x3ff, 1}, {0xff00, 0xffef, 1}},
+	}
+	for _, table := range []*unicode.RangeTable{unicode.Mn, unicode.Mc, unicode.Lm, unicode.Sk, latinGreekFullwidth} {
 		for _, r16 := range table.R16 {
 			for r := rune(r16.Lo); r <= rune(r16.Hi); r += rune(r16.Stride) {
 				after = append(after, r)
@@ -119,7 +123,7 @@ func TestKeyPrefix(t *testing.T) {
 		for _, r := range after {
 			n, err := name.User(string([]rune{'q', c, r}))
 			if err != nil || !strings.HasPrefix(n.DisplayName, string([]rune{'q', c})) {
-				continue // no name, or not one that begins so
+				continue // not a valid name, or normalization has changed its beginning
 			}
 			names++
 			for _, flags := range []syntax.Flags{syntax.Perl, syntax.Perl | syntax.FoldCase} {
@@ -136,14 +140,14 @@ func TestKeyPrefix(t *testing.T) {
 	if names < 10_000 {
 		t.Errorf("only %d names", names)
 	}
-	for _, s := range []string{"ſx", "\u212Ax"} { // match (?i)^s and (?i)^k
+	for _, s := range []string{"ſx", "\u212Ax"} { // these non-ASCII letters match (?i)^s and (?i)^k
 		if n, err := name.User(s); err == nil && n.DisplayName == s {
 			t.Errorf("%q is a name, its key is %q", s, n.Key)
 		}
 	}
 }
 
-// A pattern that is short but compiles to a lot is refused, with the limit.
+// A short pattern that compiles to too many instructions is refused, and the error names the limit.
 func TestPatternProgramIsLimited(t *testing.T) {
 	for text, ok := range map[string]bool{"(.*)(.*)(.*)z?$": true, "[a-z]{1,100}": true, "(?:[a-z][0-9]x){300,1000}": false} {
 		_, err := newPattern(text)
@@ -159,8 +163,9 @@ func TestSlowPattern(t *testing.T) {
 	f := start(t, Config{})
 	l := newLogger(t, f)
 	var create []parley.Request
-	for i := range 16_000 { // more than 5 s, also on a fast machine
-		create = append(create, parley.Request{Command: parley.CreateUser{Name: fmt.Sprintf("%s%05d", strings.Repeat("ab", 29), i)}})
+	for i := range 16_000 { // matching all of these takes over 5 s, even on a fast machine
+		name := fmt.Sprintf("%s%05d", strings.Repeat("ab", 29), i)
+		create = append(create, parley.Request{Command: parley.CreateUser{Name: name}})
 	}
 	l.do(create...)
 	if r := f.listUsers(parley.Users{Pattern: "(?:(?:a|b)?){400}z"}); r.Code != parley.CodeBadPattern {

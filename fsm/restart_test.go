@@ -16,8 +16,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// index describes the users and the positions of their mail.
-func index(f *FSM) string {
+// describeDirectory describes all mailboxes and the positions of their messages as text.
+func describeDirectory(f *FSM) string {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	var lines []string
@@ -41,9 +41,9 @@ func positionsOf(t *directory, box *mailbox) (all []uint64) {
 	return all
 }
 
-// TestIndexIsFoundAgain: after a restart, the directory must be the same as before,
-// wherever the checkpoints were.
-func TestIndexIsFoundAgain(t *testing.T) {
+// TestDirectoryIsRebuiltAfterRestart checks that the directory of mailboxes is the same after a
+// restart as before, whenever checkpoints were written.
+func TestDirectoryIsRebuiltAfterRestart(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(6) {
 		rng := rand.New(rand.NewPCG(seed, 22))
@@ -54,7 +54,8 @@ func TestIndexIsFoundAgain(t *testing.T) {
 		for i := 0; i < len(h.logs); {
 			n := min(1+rng.IntN(60), len(h.logs)-i)
 			f.ApplyBatch(h.logs[i : i+n])
-			if i += n; rng.IntN(3) == 0 {
+			i += n
+			if rng.IntN(3) == 0 {
 				if err := f.Checkpoint(t.Context()); err != nil {
 					t.Fatal(err)
 				}
@@ -63,15 +64,16 @@ func TestIndexIsFoundAgain(t *testing.T) {
 				continue
 			}
 			f.mu.Lock()
-			f.st.counts.sessions, f.st.counts.nodes = uint64(len(f.st.sessions)), uint64(len(f.st.nodes)) // as rotate does
+			// These counts are updated only when a checkpoint begins.
+			f.st.counts.sessions, f.st.counts.nodes = uint64(len(f.st.sessions)), uint64(len(f.st.nodes))
 			f.mu.Unlock()
-			before := index(f)
+			before := describeDirectory(f)
 			unread = max(unread, f.st.messages)
 			if err := f.Close(); err != nil {
 				t.Fatal(err)
 			}
 			f = start(t, Config{Dir: dir, CheckpointEvery: time.Hour})
-			if after := index(f); after != before {
+			if after := describeDirectory(f); after != before {
 				t.Fatalf("seed %d: was\n%s\nis\n%s", seed, before, after)
 			}
 		}
@@ -81,9 +83,9 @@ func TestIndexIsFoundAgain(t *testing.T) {
 	}
 }
 
-// TestNothingIsLeft: mail that was acknowledged, or whose user was deleted, must be gone
-// from the file and from memory, wherever it was at that time.
-func TestNothingIsLeft(t *testing.T) {
+// TestRemovedMessagesLeaveNothing checks that messages disappear from the file and from memory when
+// they are acknowledged or their user is deleted, whether they were in a delta or in the checkpoint.
+func TestRemovedMessagesLeaveNothing(t *testing.T) {
 	const messages = 2000
 	for _, what := range []string{"ack", "delete"} {
 		for _, where := range []string{"active", "older", "file"} {
@@ -129,7 +131,7 @@ func TestNothingIsLeft(t *testing.T) {
 	}
 }
 
-// TestOtherVersion: a program refuses the checkpoint of a version that it cannot do.
+// TestOtherVersion checks that Open refuses a checkpoint whose format version it does not support.
 func TestOtherVersion(t *testing.T) {
 	for version, want := range map[byte]error{0: ErrDamaged, Version + 1: ErrVersion} {
 		dir := t.TempDir()
@@ -158,8 +160,7 @@ func TestOtherVersion(t *testing.T) {
 	}
 }
 
-// BenchmarkOpen opens a state of a million users with three unread messages of
-// 100 bytes each, of whose keys the index is made.
+// BenchmarkOpen opens a state of a million users, each with three unread messages of 100 bytes.
 func BenchmarkOpen(b *testing.B) {
 	const users, messages = 1_000_000, 3
 	dir := b.TempDir()

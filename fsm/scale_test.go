@@ -16,7 +16,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// world is a state with many users, and a load on it.
+// world is a benchmark fixture: a state with many users, and a generator of load for it.
 type world struct {
 	*logger
 	users    int
@@ -27,7 +27,7 @@ type world struct {
 	sent     int
 }
 
-// newWorld creates the users, so many to an entry, and stores them.
+// newWorld creates a state with the given number of users, and writes a checkpoint.
 func newWorld(b *testing.B, users int) *world { return newWorldAt(b, b.TempDir(), users) }
 
 func newWorldAt(b *testing.B, dir string, users int) *world {
@@ -62,11 +62,11 @@ func (w *world) apply(entry []byte) {
 	}
 }
 
-// load is who gets the messages, and what becomes of them.
+// load describes who receives the messages of a benchmark, and whether they are acknowledged.
 type load struct {
 	name   string
-	random bool // any user, else one after the other
-	acked  bool // by the entry after the next, as by readers that are connected
+	random bool // pick recipients at random instead of round-robin
+	acked  bool // acknowledge each message two entries later, as a connected reader would
 }
 
 // entries encodes n entries of 256 messages of 100 bytes.
@@ -102,8 +102,8 @@ func (w *world) entries(n int, l load) [][]byte {
 	return entries
 }
 
-// run applies n messages with checkpoints going on, and reports the processor
-// time of all that, and how long the slowest entries took.
+// run applies b.N messages while checkpoints are written. It reports the total CPU time, and the
+// percentiles of the time to apply one entry.
 func (w *world) run(b *testing.B, l load) {
 	b.ReportAllocs()
 	b.ResetTimer()
@@ -113,18 +113,18 @@ func (w *world) run(b *testing.B, l load) {
 		b.StopTimer()
 		entries := w.entries(min(200, (b.N-done+255)/256), l)
 		b.StartTimer()
-		before := processorTime()
+		before := cpuTime()
 		for _, e := range entries {
 			at := time.Now()
 			w.apply(e)
 			took = append(took, time.Since(at))
 			done += 256
 		}
-		cpu += processorTime() - before
+		cpu += cpuTime() - before
 	}
-	before := processorTime()
+	before := cpuTime()
 	w.checkpoint()
-	cpu += processorTime() - before
+	cpu += cpuTime() - before
 	slices.Sort(took)
 	b.ReportMetric(float64(cpu.Nanoseconds())/float64(b.N), "cpu-ns/op")
 	b.ReportMetric(float64(took[len(took)/2].Microseconds())/1000, "p50-ms")
@@ -132,7 +132,7 @@ func (w *world) run(b *testing.B, l load) {
 	b.ReportMetric(float64(took[len(took)-1].Microseconds())/1000, "max-ms")
 }
 
-func processorTime() time.Duration {
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		return 0
@@ -140,7 +140,7 @@ func processorTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkScale is BenchmarkApply for more and more users; an op is one message.
+// BenchmarkScale is like BenchmarkApply, with up to a million users. One op is one message.
 func BenchmarkScale(b *testing.B) {
 	for _, users := range []int{1_000, 100_000, 1_000_000} {
 		b.Run(fmt.Sprintf("users=%d", users), func(b *testing.B) {
@@ -155,11 +155,12 @@ func BenchmarkScale(b *testing.B) {
 	}
 }
 
-// BenchmarkUsers asks for a page of 100 names: of a checkpoint with a million
-// users, of memory, and while users are created.
+// BenchmarkUsers lists a page of 100 names in three situations: from a checkpoint with a million
+// users, from changes in memory, and while users are being created.
 func BenchmarkUsers(b *testing.B) {
 	patterns := []struct{ name, pattern string }{
-		{"all", ""}, {"prefix", "^user-12"}, {"narrow", "^user-12345$"}, {"fold", "(?i)^USER-12"}, {"literal", "er-77777"}, {"none", "x{2}"},
+		{"all", ""}, {"prefix", "^user-12"}, {"narrow", "^user-12345$"},
+		{"fold", "(?i)^USER-12"}, {"literal", "er-77777"}, {"none", "x{2}"},
 	}
 	for _, where := range []string{"stored", "memory", "created"} {
 		users := 1_000_000
@@ -201,8 +202,9 @@ func BenchmarkUsers(b *testing.B) {
 	}
 }
 
-// BenchmarkRooms fills 1,000 rooms with b.N messages of 100 bytes, or one room that keeps the
-// last 1,000: -benchtime 10000000x. It reports what they need, and the time for a page.
+// BenchmarkRooms sends b.N messages of 100 bytes to 1,000 rooms, or to one room that retains the
+// last 1,000. It reports their memory and file size, and the time to read a page of history. Run it
+// with -benchtime 10000000x.
 func BenchmarkRooms(b *testing.B) {
 	for name, keep := range map[string]uint32{"all": 0, "last": 1000} {
 		b.Run(name, func(b *testing.B) {
@@ -213,7 +215,8 @@ func BenchmarkRooms(b *testing.B) {
 			}
 			room := func(i int) string { return fmt.Sprint("#room-", i%rooms) }
 			for i := range rooms {
-				w.batch.Add(parley.Request{Command: parley.CreateRoom{Name: room(i), By: w.name(0), Settings: parley.RoomSettings{RetentionMessages: keep}}})
+				settings := parley.RoomSettings{RetentionMessages: keep}
+				w.batch.Add(parley.Request{Command: parley.CreateRoom{Name: room(i), By: w.name(0), Settings: settings}})
 			}
 			w.apply(w.encode())
 			body := strings.Repeat("x", 100)
@@ -231,7 +234,7 @@ func BenchmarkRooms(b *testing.B) {
 			b.ResetTimer()
 			say(0, b.N)
 			b.StopTimer()
-			say(0, 1) // else the cache of the newest changes counts, which every node has
+			say(0, 1) // one more checkpoint frees the older delta, which would count as heap
 			b.ReportMetric(float64(heap()-before)/1e6, "heap-MB")
 			b.ReportMetric(float64(w.fileSize()-file)/1e6, "file-MB")
 			all := w.f.history(parley.History{Of: room(0), By: w.name(0), After: 1})

@@ -23,11 +23,10 @@ import (
 
 var schedules = flag.Int("schedules", 3000, "`number` of random schedules of TestSessionSchedules")
 
-// TestSessionSchedules searches random schedules for a command that takes effect twice, in
-// the wrong order, or not as the client was told. The session of the client and the state
-// machine are the real ones. Between them, requests arrive late and in any order, answers get
-// lost, and other clients make the state forget sessions. Sometimes the cluster is recovered from
-// an earlier state.
+// TestSessionSchedules searches random schedules for a command that takes effect twice, out of
+// order, or contrary to what the client was told. It runs the real client session against the real
+// state machine, over a simulated network that delays and reorders requests and loses answers.
+// Other clients cause sessions to be evicted, and sometimes the cluster is recovered from a backup.
 func TestSessionSchedules(t *testing.T) {
 	t.Parallel()
 	f := start(t, Config{CheckpointEvery: time.Hour})
@@ -41,7 +40,8 @@ func TestSessionSchedules(t *testing.T) {
 	for seed := range *schedules {
 		s := &schedule{
 			logger: newLogger(t, f), rng: rand.New(rand.NewPCG(uint64(seed), 16)), outside: outside, done: done,
-			user: fmt.Sprint("u", seed), outcomes: make(map[int]string), lost: make(map[int]bool), ids: make(map[parley.MessageID]int),
+			user:     fmt.Sprint("u", seed),
+			outcomes: make(map[int]string), lost: make(map[int]bool), ids: make(map[parley.MessageID]int),
 		}
 		s.limit(maxText)
 		s.cmd(parley.CreateUser{Name: s.user})
@@ -57,30 +57,30 @@ func TestSessionSchedules(t *testing.T) {
 	}
 }
 
-// schedule is one client, and the network between the client and the state machine.
+// schedule simulates one client, and the network between it and the state machine.
 type schedule struct {
-	parley.Service // nil: a session needs only Start
+	parley.Service // left nil, because a session calls only Start
 	*logger
 	rng     *rand.Rand
 	user    string
 	trace   []string
-	cancels []context.CancelFunc // of the commands
-	outside chan func() error    // runs functions outside the bubble
-	done    chan error           // their results
-	backup  []byte               // an earlier state; nil: none
+	cancels []context.CancelFunc // one for each command that was started
+	outside chan func() error    // runs functions outside the synctest bubble
+	done    chan error           // receives the results of those functions
+	backup  []byte               // an earlier checkpoint to recover from, or nil
 	lost    map[int]bool         // commands whose effect a recovery has undone
 
 	mu       sync.Mutex
 	sent     []attempt                // requests that have not arrived
-	outcomes map[int]string           // what the client was told of each command
-	ids      map[parley.MessageID]int // the command that got the ID
-	twice    string                   // an ID that two commands got
+	outcomes map[int]string           // the outcome that the client was told, by command number
+	ids      map[parley.MessageID]int // which command got each message ID
+	twice    string                   // describes a message ID that two commands got; "" if none did
 }
 
-// attempt is a request in the network.
+// attempt is a request that is in flight in the simulated network.
 type attempt struct {
 	parley.Request
-	done func(parley.Result, error) // nil: the client does not wait for the answer any more
+	done func(parley.Result, error) // nil once the client has stopped waiting for the answer
 }
 
 // Start implements parley.Service.
@@ -94,14 +94,15 @@ func (s *schedule) note(format string, args ...any) {
 	s.trace = append(s.trace, fmt.Sprintf("%d ", s.index)+fmt.Sprintf(format, args...))
 }
 
-// limit sets the maximum size of a message. With 1, all messages are refused. There is space
-// for three sessions.
+// limit sets the maximum size of a message body, where 1 makes all of the test's messages fail. It
+// also limits the state to three sessions.
 func (s *schedule) limit(body uint64) {
 	s.setLimits(Limits{BodyBytes: body, SessionBytes: 2 * 3 * (costSession + costReply)})
 }
 
 func (s *schedule) run() {
-	session, recovers := parley.NewSession(s), s.rng.IntN(16) == 0 // it takes longer
+	session := parley.NewSession(s)
+	recovers := s.rng.IntN(16) == 0 // only in some schedules, because recoveries are slow
 	for range 10 + s.rng.IntN(100) {
 		synctest.Wait()
 		if recovers && s.rng.IntN(16) == 0 {
@@ -113,14 +114,15 @@ func (s *schedule) run() {
 				ctx, cancel := context.WithCancel(context.Background())
 				s.cancels = append(s.cancels, cancel)
 				s.note("command %d", n)
-				session.Start(ctx, parley.Send{To: s.user, Body: fmt.Sprintf("%04d", n)}, func(r parley.Result, err error) { s.told(n, r, err) })
+				send := parley.Send{To: s.user, Body: fmt.Sprintf("%04d", n)}
+				session.Start(ctx, send, func(r parley.Result, err error) { s.told(n, r, err) })
 			}
 		case 3, 4, 5, 6:
 			s.arrive()
 		case 7:
 			s.disconnect()
 		case 8:
-			time.Sleep(time.Second) // in virtual time, in which the session retries
+			time.Sleep(time.Second) // advances virtual time, so that the session retries
 		case 9:
 			if len(s.cancels) > 0 && s.rng.IntN(2) == 0 {
 				n := s.rng.IntN(len(s.cancels))
@@ -140,15 +142,15 @@ func (s *schedule) run() {
 		cancel()
 	}
 	synctest.Wait()
-	for len(s.sent) > 0 { // late copies
+	for len(s.sent) > 0 { // deliver the delayed requests that are still in the network
 		s.disconnect()
 		s.arrive()
-		time.Sleep(time.Second) // in virtual time, in which the session retries
+		time.Sleep(time.Second) // advances virtual time, so that the session retries
 		synctest.Wait()
 	}
 }
 
-// recover keeps a copy of the state, or recovers the cluster from the copy.
+// recover takes a backup of the state on its first call. Later calls recover the cluster from it.
 func (s *schedule) recover() {
 	before, do := s.bodies(), s.recoverState
 	if s.backup == nil {
@@ -184,13 +186,13 @@ func (s *schedule) recoverState() error {
 		return err
 	}
 	s.f = start(s.t, Config{Dir: dir, CheckpointEvery: time.Hour})
-	now := time.UnixMilli(int64(s.index/indexesPerMilli) + 1) // time passes faster than a cluster takes entries
+	now := time.UnixMilli(int64(s.index/indexesPerMilli) + 1) // late enough that the new generation is after all used indexes
 	err := s.f.BeginGeneration(raft.Server{ID: "new", Address: "n1"}, now, false)
 	s.index = s.f.Applied()
 	return err
 }
 
-// bodies returns the commands whose messages are in the mailbox.
+// bodies returns the numbers of the commands whose messages are in the mailbox, in order.
 func (s *schedule) bodies() (commands []int) {
 	for _, m := range s.f.inbox(parley.Inbox{User: s.user}).Messages {
 		n, _ := strconv.Atoi(m.Body)
@@ -199,7 +201,7 @@ func (s *schedule) bodies() (commands []int) {
 	return commands
 }
 
-// arrive applies a request. Its answer can get lost.
+// arrive delivers a random request from the network to the state machine, and may lose the answer.
 func (s *schedule) arrive() {
 	s.mu.Lock()
 	if len(s.sent) == 0 {
@@ -211,13 +213,14 @@ func (s *schedule) arrive() {
 	s.sent = append(s.sent[:i], s.sent[i+1:]...)
 	s.mu.Unlock()
 	var r parley.Result
-	if a.Session.Index() == 0 { // a node answers alone, and may lag
+	if a.Session.Index() == 0 { // any node answers this without the log, and its index may lag
 		r = parley.Result{Code: parley.CodeSessionOver, Index: s.index - s.rng.Uint64N(3)}
 	} else {
 		r = s.do(a.Request)[0]
 	}
 	lost := s.rng.IntN(3) == 0
-	s.note("%.12v number %d, answered %d, %q arrives: %v, the answer is lost: %v", a.Session, a.Seq, a.Answered, a.Command.(parley.Send).Body, r.Code, lost)
+	s.note("%.12v number %d, answered %d, %q arrives: %v, the answer is lost: %v",
+		a.Session, a.Seq, a.Answered, a.Command.(parley.Send).Body, r.Code, lost)
 	switch {
 	case a.done == nil:
 	case lost:
@@ -229,7 +232,7 @@ func (s *schedule) arrive() {
 	}
 }
 
-// disconnect interrupts all pending requests. They can still arrive.
+// disconnect fails all requests in flight for the client. They can still reach the state machine.
 func (s *schedule) disconnect() {
 	s.mu.Lock()
 	var lost []func(parley.Result, error)
@@ -246,7 +249,7 @@ func (s *schedule) disconnect() {
 	}
 }
 
-// told records the outcome of a command.
+// told records the outcome that the client was told for command n.
 func (s *schedule) told(n int, r parley.Result, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

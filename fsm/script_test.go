@@ -17,10 +17,10 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestScripts runs testdata/*.script. A line is something to do, and the
-// indented lines below it are what came of it; -update writes them anew. A line
-// may begin with "in SESSION SEQ ANSWERED". Sessions are written INDEX.NUMBER, and
-// incarnations and messages INDEX.POSITION. The script is run three times: as it is, with a
+// TestScripts runs the golden tests in testdata/*.script. Each line is a command or a query, and
+// the indented lines below it are its expected output, which -update rewrites. A line may begin
+// with "in SESSION SEQ ANSWERED" to run in a session. Session IDs are written INDEX.NUMBER, and
+// incarnations and message IDs INDEX.POSITION. Each script runs three times: as it is, with a
 // checkpoint after each line, and with a restart after each line.
 func TestScripts(t *testing.T) {
 	t.Parallel()
@@ -42,6 +42,7 @@ func TestScripts(t *testing.T) {
 	}
 }
 
+// script interprets the lines of a test script against one FSM.
 type script struct {
 	t   *testing.T
 	dir string
@@ -53,7 +54,7 @@ type script struct {
 func newScript(t *testing.T) *script {
 	s := &script{t: t, dir: t.TempDir()}
 	s.f = s.open()
-	t.Cleanup(func() { s.f.Close() }) // has no effect if it is closed already
+	t.Cleanup(func() { s.f.Close() }) // closing twice is harmless
 	s.l = newLogger(t, s.f)
 	return s
 }
@@ -77,7 +78,7 @@ func (s *script) run(path, between string) string {
 		line := lines.Text()
 		switch {
 		case strings.HasPrefix(line, "\t"):
-			continue // what came of it last time
+			continue // expected output, which is generated anew
 		case line == "" || line[0] == '#':
 			out.WriteString(line + "\n")
 			continue
@@ -95,26 +96,27 @@ func (s *script) run(path, between string) string {
 	return out.String()
 }
 
-// line does what a line says and returns what came of it.
+// line executes one line of a script, and returns its output.
 func (s *script) line(line string) string {
 	w := strings.Fields(line)
 	var r parley.Request
-	if w[0] == "as" && len(w) > 5 && w[4] == "in" { // either order
+	if w[0] == "as" && len(w) > 5 && w[4] == "in" { // the prefixes "as" and "in" may come in either order
 		w = append(append(append([]string(nil), w[4:8]...), w[:4]...), w[8:]...)
 	}
 	if w[0] == "in" {
 		r.Session, r.Seq, r.Answered = s.session(w[1]), s.num(w[2]), s.num(w[3])
 		w = w[4:]
 	}
-	if w[0] == "as" { // admin, or USER INCARNATION CREDENTIAL
-		if r.As = (&parley.Actor{Admin: true}); w[1] == "admin" {
+	if w[0] == "as" { // "as admin", or "as USER INCARNATION CREDENTIAL"
+		if w[1] == "admin" {
+			r.As = &parley.Actor{Admin: true}
 			w = w[2:]
 		} else {
 			r.As = &parley.Actor{User: w[1], Incarnation: parley.Incarnation(s.pos(w[2])), Credential: s.credential(w[3])}
 			w = w[4:]
 		}
 	}
-	for i := range w { // "_" is the empty text, x*N a long one
+	for i := range w { // "_" stands for the empty string, and x*N for x repeated N times
 		w[i] = strings.TrimSuffix(w[i], "_")
 		if a, b, ok := strings.Cut(w[i], "*"); ok && len(a) == 1 {
 			w[i] = strings.Repeat(a, int(s.num(b)))
@@ -127,13 +129,17 @@ func (s *script) line(line string) string {
 		r.Command = parley.DeleteUser{Name: w[1]}
 	case "send":
 		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " ")}
-	case "say": // KIND RE FROM TO TEXT
+	case "say": // arguments: KIND RE FROM TO TEXT
 		values := map[string]string{parley.AttrKind: w[1], parley.AttrRe: parley.MessageID(s.pos(w[2])).String()}
 		r.Command = parley.Send{From: w[3], To: w[4], Body: strings.Join(w[5:], " "), Attributes: parley.MakeAttributes(values)}
-	case "alert": // #ROOM KEY FIRING/NEWEST TEXT
-		values := map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrKey: w[2], parley.AttrFiring: strings.ReplaceAll(w[3], "/", " ")}
+	case "alert": // arguments: #ROOM KEY FIRING/NEWEST TEXT
+		values := map[string]string{
+			parley.AttrKind:   parley.KindNotice,
+			parley.AttrKey:    w[2],
+			parley.AttrFiring: strings.ReplaceAll(w[3], "/", " "),
+		}
 		r.Command = parley.Send{To: w[1], Body: strings.Join(w[4:], " "), Attributes: parley.MakeAttributes(values)}
-	case "urgent": // FROM TO TEXT
+	case "urgent": // arguments: FROM TO TEXT
 		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " "), Attributes: "urgent=true\n"}
 	case "pushhosts":
 		r.Command = parley.SetPolicy{Policy: parley.Policy{PushHosts: parley.PushHosts(w[1])}}
@@ -141,9 +147,11 @@ func (s *script) line(line string) string {
 		return s.file(r, w)
 	case "download":
 		return s.download(w)
-	case "filepolicy": // bytes of a file, of a user, of all
-		r.Command = parley.SetPolicy{Policy: parley.Policy{FileSize: int64(s.num(w[1])), FilesPerUser: int64(s.num(w[2])), Files: int64(s.num(w[3]))}}
-	case "setprofile": // USER KEY VALUE
+	case "filepolicy": // arguments: the byte limits for one file, for one user, and for the cluster
+		r.Command = parley.SetPolicy{Policy: parley.Policy{
+			FileSize: int64(s.num(w[1])), FilesPerUser: int64(s.num(w[2])), Files: int64(s.num(w[3])),
+		}}
+	case "setprofile": // arguments: USER KEY VALUE
 		r.Command = parley.SetProfile{User: w[1], Item: w[2], Value: w[3]}
 	case "mark":
 		r.Command = parley.Mark{User: w[1], Conversation: w[2], UpTo: parley.MessageID(s.pos(w[3]))}
@@ -151,13 +159,13 @@ func (s *script) line(line string) string {
 		r.Command = parley.Ack{User: w[1], UpTo: parley.MessageID(s.pos(w[2])), Rooms: true}
 	case "ack":
 		r.Command = parley.Ack{User: w[1], UpTo: parley.MessageID(s.pos(w[2]))}
-	case "room": // BY #ROOM OPEN|INVITE KEEP TOPIC
+	case "room": // arguments: BY #ROOM MODE RETENTION_MESSAGES[/DAYS] TOPIC
 		r.Command = parley.CreateRoom{By: w[1], Name: w[2], Settings: s.settings(w[3:])}
 	case "setroom":
 		r.Command = parley.SetRoom{By: w[1], Name: w[2], Settings: s.settings(w[3:])}
 	case "unroom":
 		r.Command = parley.DeleteRoom{By: w[1], Name: w[2]}
-	case "role": // BY #ROOM USER ROLE
+	case "role": // arguments: BY #ROOM USER ROLE
 		role := parley.RoomRole(0)
 		for role.String() != w[4] {
 			role++
@@ -181,18 +189,27 @@ func (s *script) apply(b *Batch) string {
 	return s.result(s.f.Apply(l).([]parley.Result)[0])
 }
 
+// other executes the script lines that are not client commands: queries, the leader's own
+// commands, and control of the test.
 func (s *script) other(w []string) string {
 	var b Batch
 	switch w[0] {
-	case "time": // passes, or goes back
+	case "time": // moves the clock by a duration, which may be negative
 		d, err := time.ParseDuration(w[1])
 		if err != nil {
 			s.t.Fatal(err)
 		}
 		s.l.now = s.l.now.Add(d)
 		return ""
-	case "limits": // body, messages, bytes, bytes of all mail, users, bytes of sessions
-		b.AddSetLimits(Limits{BodyBytes: s.num(w[1]), MailboxMessages: s.num(w[2]), MailboxBytes: s.num(w[3]), MailBytes: s.num(w[4]), Users: s.num(w[5]), SessionBytes: s.num(w[6])})
+	case "limits": // the arguments set the fields of Limits below, in order; 0 is the default
+		b.AddSetLimits(Limits{
+			BodyBytes:       s.num(w[1]),
+			MailboxMessages: s.num(w[2]),
+			MailboxBytes:    s.num(w[3]),
+			MailBytes:       s.num(w[4]),
+			Users:           s.num(w[5]),
+			SessionBytes:    s.num(w[6]),
+		})
 		return s.apply(&b)
 	case "member":
 		b.AddSetNode(parley.Node{ID: w[1], Server: w[2], Client: w[3], Peer: w[4], MaxVersion: Version})
@@ -200,7 +217,7 @@ func (s *script) other(w []string) string {
 	case "unmember":
 		b.AddRemoveNode(w[1])
 		return s.apply(&b)
-	case "bar": // NODE SERVER
+	case "bar": // arguments: NODE SERVER
 		b.AddBarNode(w[1], w[2], "key after "+w[1])
 		return s.apply(&b)
 	case "members":
@@ -226,20 +243,21 @@ func (s *script) other(w []string) string {
 		return s.result(s.f.inbox(q))
 	case "tokens":
 		return s.tokens(w[1])
-	case "progress": // UPTO KEY NOTE
+	case "progress": // arguments: UP_TO PUSH_KEY DELIVERY
 		b.AddProgress(NotificationProgress{UpTo: parley.MessageID(s.pos(w[1])), Key: w[2], Deliveries: []Item{{w[3], w[3]}}})
 		return s.apply(&b)
-	case "alerts":
-		return s.alerts()
+	case "notifications":
+		return s.notifications()
 	case "profile":
 		return s.result(s.f.getProfile(parley.GetProfile{User: w[1]}))
 	case "rooms":
 		return s.result(s.f.listRooms(parley.Rooms{}))
 	case "show":
 		return s.result(s.f.showRoom(parley.ShowRoom{Name: w[1]}))
-	case "conversations": // USER BEFORE LIMIT
-		return s.result(s.f.conversations(parley.Conversations{User: w[1], Before: parley.MessageID(s.pos(w[2])), Limit: int(s.num(w[3]))}))
-	case "erase": // USER
+	case "conversations": // arguments: USER BEFORE LIMIT
+		q := parley.Conversations{User: w[1], Before: parley.MessageID(s.pos(w[2])), Limit: int(s.num(w[3]))}
+		return s.result(s.f.conversations(q))
+	case "erase": // argument: USER
 		if err := s.f.checkpoint(); err != nil {
 			return err.Error()
 		}
@@ -254,17 +272,24 @@ func (s *script) other(w []string) string {
 		}
 		s.apply(&b)
 		return fmt.Sprint("erased ", messages)
-	case "trim": // what the leader does with all rooms
+	case "trim": // applies retention to all rooms, as the leader does periodically
 		for _, name := range s.f.RoomsPastRetention(10) {
 			b.AddApplyRetention(name)
 		}
 		if b.Len() == 0 {
-			return "no room is stale"
+			return "no room is past retention"
 		}
 		return s.apply(&b)
-	case "history", "assent": // BY #ROOM AFTER BEFORE LIMIT
-		return s.result(s.f.history(parley.History{By: w[1], Of: w[2], After: parley.MessageID(s.pos(w[3])), Before: parley.MessageID(s.pos(w[4])), Limit: int(s.num(w[5])), AsSent: w[0] == "assent"}))
-	case "watched": // USER AFTER
+	case "history", "assent": // arguments: BY CONVERSATION AFTER BEFORE LIMIT; "assent" sets AsSent
+		return s.result(s.f.history(parley.History{
+			By:     w[1],
+			Of:     w[2],
+			After:  parley.MessageID(s.pos(w[3])),
+			Before: parley.MessageID(s.pos(w[4])),
+			Limit:  int(s.num(w[5])),
+			AsSent: w[0] == "assent",
+		}))
+	case "watched": // arguments: USER AFTER
 		return s.result(s.f.Watched(w[1], parley.MessageID(s.pos(w[2])), 0, 0))
 	case "invites":
 		return s.invites()
@@ -287,10 +312,17 @@ func (s *script) other(w []string) string {
 	return ""
 }
 
+// settings parses the room settings of a script line: MODE RETENTION_MESSAGES[/DAYS] TOPIC.
 func (s *script) settings(w []string) parley.RoomSettings {
 	messages, days, _ := strings.Cut(w[1], "/")
 	return parley.RoomSettings{
-		InviteOnly: w[0] == "invite", Moderated: w[0] == "moderated", ModeratorsMentionAll: w[0] == "calm", ModeratorsUrgent: w[0] == "serene", RetentionMessages: uint32(s.num(messages)), RetentionDays: uint32(s.num(cmp.Or(days, "0"))), Topic: strings.Join(w[2:], " "),
+		InviteOnly:           w[0] == "invite",
+		Moderated:            w[0] == "moderated",
+		ModeratorsMentionAll: w[0] == "moderators-mention-all",
+		ModeratorsUrgent:     w[0] == "moderators-urgent",
+		RetentionMessages:    uint32(s.num(messages)),
+		RetentionDays:        uint32(s.num(cmp.Or(days, "0"))),
+		Topic:                strings.Join(w[2:], " "),
 	}
 }
 
@@ -341,10 +373,13 @@ func (s *script) result(r parley.Result) string {
 		fmt.Fprintf(&b, "  %s\n", n)
 	}
 	for _, m := range r.Messages {
-		fmt.Fprintf(&b, "  %d %d.%d %s %s<%s> %s\n", m.Number, m.ID>>16, m.ID&0xffff>>2, m.Time.Format("15:04:05"), m.To, m.From, strings.ReplaceAll(string(m.Attributes), "\n", " ")+m.Body)
+		text := strings.ReplaceAll(string(m.Attributes), "\n", " ") + m.Body
+		fmt.Fprintf(&b, "  %d %d.%d %s %s<%s> %s\n",
+			m.Number, m.ID>>16, m.ID&0xffff>>2, m.Time.Format("15:04:05"), m.To, m.From, text)
 	}
 	for _, c := range r.Conversations {
-		fmt.Fprintf(&b, "  %s unread=%d mentioned=%v read=%d last: %s\n", c.Name, c.Unread, c.Mentioned, c.ReadUpTo>>16, c.Last.Body)
+		fmt.Fprintf(&b, "  %s unread=%d mentioned=%v read=%d last: %s\n",
+			c.Name, c.Unread, c.Mentioned, c.ReadUpTo>>16, c.Last.Body)
 	}
 	if r.Profile != nil {
 		fmt.Fprintf(&b, "  %.20q\n", r.Profile.Items)

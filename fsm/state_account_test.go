@@ -11,8 +11,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// account reads the commands about accounts in scripts. A hash is a letter that
-// it consists of. nil: it is none of them.
+// account parses a script line that is a command about accounts, or returns nil if it is not one.
+// A hash is written as a single letter, which fills all its bytes.
 func (s *script) account(w []string) parley.Command {
 	hash := func(w string) (h parley.Hash) {
 		for i := range h {
@@ -31,37 +31,44 @@ func (s *script) account(w []string) parley.Command {
 		return epoch.Add(d)
 	}
 	switch w[0] {
-	case "register": // NAME VERIFIER INVITE
+	case "register": // arguments: NAME VERIFIER [INVITE]
 		c := parley.StoreUser{Name: w[1], Verifier: w[2]}
 		if len(w) > 3 {
 			c.Invite = hash(w[3])
 		}
 		return c
-	case "password": // USER VERIFIER WAS [rehash]
+	case "password": // arguments: USER VERIFIER WAS [rehash]
 		return parley.StorePassword{User: w[1], Verifier: w[2], Was: s.credential(w[3]), Rehash: len(w) > 4}
-	case "token": // USER HASH SCOPE UNTIL [ROOM]
-		return parley.AddToken{User: w[1], Token: parley.Token{Hash: hash(w[2]), Scope: parley.Scope(s.num(w[3])), Label: "of " + w[1], Expires: until(w[4]), Room: strings.Join(w[5:], "")}}
-	case "revoke": // USER HASH [ROOM], _ for all
+	case "token": // arguments: USER HASH SCOPE UNTIL [ROOM]
+		return parley.AddToken{User: w[1], Token: parley.Token{
+			Hash:    hash(w[2]),
+			Scope:   parley.Scope(s.num(w[3])),
+			Label:   "of " + w[1],
+			Expires: until(w[4]),
+			Room:    strings.Join(w[5:], ""),
+		}}
+	case "revoke": // arguments: USER HASH [ROOM]; the hash "_" revokes all tokens
 		if w[2] == "" {
 			return parley.RevokeToken{User: w[1]}
 		}
 		return parley.RevokeToken{User: w[1], ID: hash(w[2]).ID(), Room: strings.Join(w[3:], "")}
-	case "disable", "enable": // USER
+	case "disable", "enable": // argument: USER
 		return parley.SetDisabled{User: w[1], Disabled: w[0] == "disable"}
-	case "policy": // AUTH REGISTRATION TOKENS INVITES
+	case "policy": // arguments: AUTH REGISTRATION TOKENS INVITES
 		return parley.SetPolicy{Policy: parley.Policy{
 			Auth: parley.AuthMode(s.num(w[1])), Registration: parley.RegistrationMode(s.num(w[2])),
 			Tokens: uint32(s.num(w[3])), Invites: uint32(s.num(w[4])),
 		}}
-	case "invite": // HASH USES UNTIL
+	case "invite": // arguments: HASH USES UNTIL
 		return parley.AddInvite{Invite: parley.Invite{Hash: hash(w[1]), Uses: uint32(s.num(w[2])), Expires: until(w[3])}}
-	case "uninvite": // HASH
+	case "uninvite": // argument: HASH
 		return parley.RevokeInvite{ID: hash(w[1]).ID()}
 	}
 	return nil
 }
 
-// credential reads INDEX.POSITION, a token's letter, or nothing.
+// credential parses a credential in a script: the INDEX.POSITION at which a password was set, the
+// letter of a token's hash, or the empty string.
 func (s *script) credential(w string) uint64 {
 	switch {
 	case w == "":
@@ -78,7 +85,8 @@ func (s *script) tokens(user string) string {
 		s.t.Fatal(err)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s of %d.%d changed=%d.%d verifier=%s", a.Name, a.Incarnation>>16, a.Incarnation&0xffff, a.Changed>>16, a.Changed&0xffff, a.Verifier)
+	fmt.Fprintf(&b, "%s of %d.%d changed=%d.%d verifier=%s",
+		a.Name, a.Incarnation>>16, a.Incarnation&0xffff, a.Changed>>16, a.Changed&0xffff, a.Verifier)
 	if a.Disabled {
 		b.WriteString(" disabled")
 	}
@@ -97,7 +105,7 @@ func (s *script) invites() string {
 	return b.String()
 }
 
-// TestRevisionChanges with whatever makes a login invalid.
+// TestRevisionChanges checks that every command which can invalidate a login changes FSM.Revision.
 func TestRevisionChanges(t *testing.T) {
 	f := start(t, Config{})
 	l := newLogger(t, f)
@@ -124,9 +132,12 @@ func TestRevisionChanges(t *testing.T) {
 	}
 }
 
-// TestLoginClone: a login that is kept has no part of the entry that it came with.
+// TestLoginClone checks that a cloned login shares no memory with the data it was decoded from.
 func TestLoginClone(t *testing.T) {
-	l := &login{incarnation: 3, verifier: "verifier", passwordChanged: 5, firstPassword: 4, disabled: true, tokens: []token{{label: "label", expires: 7}}}
+	l := &login{
+		incarnation: 3, verifier: "verifier", passwordChanged: 5, firstPassword: 4, disabled: true,
+		tokens: []token{{label: "label", expires: 7}},
+	}
 	entry := string(l.append(nil))
 	read, ok := readLogin(entry)
 	if !ok || !reflect.DeepEqual(read, l) {

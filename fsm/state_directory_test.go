@@ -11,8 +11,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestDirectory: users must be found by their names, also if the names have the same hash.
-// The memory of removed users must be used again.
+// TestDirectory checks that mailboxes are found by name even if their hashes collide, and that the
+// memory of removed ones is reused.
 func TestDirectory(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 22))
 	seeded := newDirectory().hash
@@ -34,7 +34,7 @@ func TestDirectory(t *testing.T) {
 			}
 			if box != nil {
 				if key, as := table.names(box); key != name || as != displayName(name, want[name]) {
-					t.Fatalf("%s: %s is %s, shown as %s", what, name, key, as)
+					t.Fatalf("%s: %s is %s, with the display name %s", what, name, key, as)
 				}
 				table.remove(box)
 				delete(want, name)
@@ -63,8 +63,8 @@ func TestDirectory(t *testing.T) {
 	}
 }
 
-// TestNoPointers: a mailbox must have no pointers, and a block must begin with its own.
-// Otherwise the garbage collector reads all mailboxes. See directory.
+// TestNoPointers checks that a mailbox contains no pointers, and that a block's only pointer comes
+// first. Otherwise the garbage collector would scan millions of mailboxes in every cycle.
 func TestNoPointers(t *testing.T) {
 	var plain func(typ reflect.Type) bool
 	plain = func(typ reflect.Type) bool {
@@ -89,7 +89,8 @@ func TestNoPointers(t *testing.T) {
 	}
 }
 
-// TestPositions: the directory must return the positions that were added, few or many.
+// TestPositions checks that a mailbox returns the positions that were added, both while they fit
+// inline and after they have spilled into a queue.
 func TestPositions(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 22))
 	table := newDirectory()
@@ -114,7 +115,8 @@ func TestPositions(t *testing.T) {
 			mine = mine[n:]
 		}
 		want[i] = mine
-		if box.added = uint64(len(mine)); pos%7 == 0 && !slices.Equal(positionsOf(table, box), mine) {
+		box.added = uint64(len(mine))
+		if pos%7 == 0 && !slices.Equal(positionsOf(table, box), mine) {
 			t.Fatalf("%v, want %v", positionsOf(table, box), mine)
 		}
 		if q := table.queues[box.slot]; q != nil && cap(q.buf) > 64+16*len(mine) {

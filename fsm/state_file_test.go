@@ -7,9 +7,16 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// file runs the line "file NUMBER SIZE OWNER FROM TO [KEY=VALUE...]" of a script. The upload is of this moment.
+// file executes the script line "file NUMBER SIZE OWNER FROM TO [KEY=VALUE...]", which sends a
+// message with a file that was uploaded just now.
 func (s *script) file(r parley.Request, w []string) string {
-	f := ReplicatedFile{File: parley.File{ID: parley.NewFileID(s.l.now), Name: "a.png", Type: "image/png", Size: int64(s.num(w[2])), Owner: parley.Incarnation(s.pos(w[3]))}}
+	f := ReplicatedFile{File: parley.File{
+		ID:    parley.NewFileID(s.l.now),
+		Name:  "a.png",
+		Type:  "image/png",
+		Size:  int64(s.num(w[2])),
+		Owner: parley.Incarnation(s.pos(w[3])),
+	}}
 	copy(f.ID[6:], fmt.Sprintf("%10s", w[1]))
 	values := map[string]string{parley.AttrFile: f.ID.String()}
 	for _, pair := range w[6:] {
@@ -28,7 +35,7 @@ func (s *script) file(r parley.Request, w []string) string {
 	return s.apply(&b)
 }
 
-// download runs the line "download BY CONVERSATION MESSAGE".
+// download executes the script line "download BY CONVERSATION MESSAGE".
 func (s *script) download(w []string) string {
 	f, err := s.f.FileOf(parley.Download{By: w[1], Of: w[2], Message: parley.MessageID(s.pos(w[3]))})
 	return fmt.Sprintf("%v size=%d, of %d files %+v", parley.CodeOf(err), f.Size, len(s.f.Files()), s.f.st.files.used)

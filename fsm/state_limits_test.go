@@ -8,8 +8,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestDiskFull: nothing new is stored while the disks are nearly full. Everything that makes space
-// goes on.
+// TestDiskFull checks that nothing new is stored while the disks are nearly full, and that commands
+// which free space still work.
 func TestDiskFull(t *testing.T) {
 	f := start(t, Config{})
 	l := newLogger(t, f)
@@ -17,21 +17,28 @@ func TestDiskFull(t *testing.T) {
 	l.cmd(parley.CreateUser{Name: "bob"})
 	sent := l.cmd(parley.Send{From: "ann", To: "bob", Body: "text"}).Message
 	l.setLimits(Limits{DiskFull: true})
-	for _, c := range []parley.Command{parley.Send{To: "bob", Body: "x"}, parley.CreateUser{Name: "eve"}, parley.StoreUser{Name: "eve", Verifier: "v"}, parley.CreateRoom{Name: "#full", By: "ann"}} {
+	for _, c := range []parley.Command{
+		parley.Send{To: "bob", Body: "x"},
+		parley.CreateUser{Name: "eve"},
+		parley.StoreUser{Name: "eve", Verifier: "v"},
+		parley.CreateRoom{Name: "#full", By: "ann"},
+	} {
 		if r := l.cmd(c); r.Code == parley.CodeOK || r.Reason != parley.ReasonDiskFull {
 			t.Errorf("%T: %+v", c, r)
 		}
 	}
-	takeBack := func(id parley.MessageID) parley.Result {
-		return l.cmd(parley.Send{From: "ann", To: "bob", Attributes: parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedaction, parley.AttrRe: id.String()})})
+	sendRedaction := func(id parley.MessageID) parley.Result {
+		values := map[string]string{parley.AttrKind: parley.KindRedaction, parley.AttrRe: id.String()}
+		return l.cmd(parley.Send{From: "ann", To: "bob", Attributes: parley.MakeAttributes(values)})
 	}
-	redaction := takeBack(sent)
+	redaction := sendRedaction(sent)
 	if redaction.Code != parley.CodeOK {
-		t.Errorf("taking a message back: %+v", redaction)
+		t.Errorf("redacting a message: %+v", redaction)
 	}
-	for _, id := range []parley.MessageID{sent, redaction.Message} { // for ever, this would fill the disks
-		if r := takeBack(id); r.Code != parley.CodeBadRequest {
-			t.Errorf("taking a message back again: %+v", r)
+	// Redactions are messages too, so an endless series of them would fill the disks.
+	for _, id := range []parley.MessageID{sent, redaction.Message} {
+		if r := sendRedaction(id); r.Code != parley.CodeBadRequest {
+			t.Errorf("redacting a message again: %+v", r)
 		}
 	}
 	for _, c := range []parley.Command{
@@ -51,7 +58,7 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// TestManyInvitations: others cannot fill the list of a user's rooms.
+// TestManyInvitations checks that others cannot use up a user's quota of rooms with invitations.
 func TestManyInvitations(t *testing.T) {
 	s := newScript(t)
 	s.line("create ann")
@@ -69,7 +76,7 @@ func TestManyInvitations(t *testing.T) {
 	}
 }
 
-// TestManyBans: one user cannot fill the memory of all nodes with names of nobody.
+// TestManyBans checks that one user cannot fill the memory of all nodes by banning made-up names.
 func TestManyBans(t *testing.T) {
 	s := newScript(t)
 	s.line("create ann")
@@ -87,8 +94,9 @@ func TestManyBans(t *testing.T) {
 	}
 }
 
-// TestManyTalks: strangers cannot make two people lose what they have said to each other.
-func TestManyTalks(t *testing.T) {
+// TestSpamDoesNotEvictDMHistory checks that direct messages from many new users do not evict a DM
+// history in which the recipient has taken part.
+func TestSpamDoesNotEvictDMHistory(t *testing.T) {
 	s := newScript(t)
 	for _, line := range []string{"create ann", "create bob", "send bob ann hi", "send ann bob hello"} {
 		s.line(line)
@@ -98,23 +106,24 @@ func TestManyTalks(t *testing.T) {
 		s.line(fmt.Sprintf("send eve%d ann spam", i))
 	}
 	if got := s.line("history ann bob 0 0 0"); !strings.Contains(got, "hello") {
-		t.Errorf("the talk with bob: %s", got)
+		t.Errorf("the DM history with bob: %s", got)
 	}
 	if got := s.line("history ann eve0 0 0 0"); strings.Contains(got, "spam") {
-		t.Errorf("the oldest talk to which ann has not answered: %s", got)
+		t.Errorf("the oldest DM history in which ann has not replied: %s", got)
 	}
-	s.f.st.limits.MailBytes = (s.f.st.textBytes + costMessage*s.f.st.messages) / 2 * 3 // talks have only half of it
+	s.f.st.limits.MailBytes = (s.f.st.textBytes + costMessage*s.f.st.messages) / 2 * 3 // history gets half of this, so it is now over its quota
 	for i := range maxDMs / 10 {
 		s.line(fmt.Sprintf("create late%d", i))
 		s.line(fmt.Sprintf("send late%d ann spam", i))
 	}
 	if got := s.line("history ann eve100 0 0 0"); !strings.Contains(got, "spam") {
-		t.Errorf("a talk that a new one without space has pushed out: %s", got)
+		t.Errorf("a DM history was evicted for a new one that had no space: %s", got)
 	}
 }
 
-// TestManyOfAll: strangers cannot fill the memory of all nodes with members of rooms, or with talks.
-func TestManyOfAll(t *testing.T) {
+// TestAnonymousQuotaOfMembersAndDMs checks that anonymous clients cannot fill the memory of all
+// nodes with room memberships or DM histories.
+func TestAnonymousQuotaOfMembersAndDMs(t *testing.T) {
 	s := newScript(t)
 	for _, line := range []string{"create ann", "create bob", "room ann #ops open 0", "role ann #ops eve banned", "restart"} {
 		s.line(line)
@@ -122,13 +131,14 @@ func TestManyOfAll(t *testing.T) {
 	if s.f.st.members != 2 {
 		t.Errorf("%d members after a restart, want 2", s.f.st.members)
 	}
-	s.f.st.members, s.f.st.dmIndex.count = maxMembers/4*3, maxAllDMs/4*3 // the rest is for users
+	// Pretend that the anonymous quota is used up. The last quarter is for logged-in users.
+	s.f.st.members, s.f.st.dmIndex.count = maxMembers/4*3, maxAllDMs/4*3
 	if got := s.line("role bob #ops bob member"); !strings.HasPrefix(got, parley.CodeTooManyUsers.String()) {
 		t.Errorf("the member after the last one: %s", got)
 	}
 	s.line("send ann bob hi")
 	if len(s.f.st.dmPeers) > 0 {
-		t.Error("a talk after the last one is kept")
+		t.Error("a DM history was created beyond the quota")
 	}
 	s.line("role ann #ops eve nobody")
 	if got := s.line("role bob #ops bob member"); got != "ok\n" {
@@ -136,25 +146,32 @@ func TestManyOfAll(t *testing.T) {
 	}
 }
 
-// TestTopic: a topic is one short line. IRC cannot show another one.
+// TestTopic checks that a room's topic must be one short line of UTF-8, which is all IRC can show.
 func TestTopic(t *testing.T) {
 	for topic, want := range map[string]parley.Code{
-		strings.Repeat("t", maxTopic): parley.CodeOK, strings.Repeat("t", maxTopic+1): parley.CodeBadText, "two\nlines": parley.CodeBadText, "\xff": parley.CodeBadText,
+		strings.Repeat("t", maxTopic):   parley.CodeOK,
+		strings.Repeat("t", maxTopic+1): parley.CodeBadText,
+		"two\nlines":                    parley.CodeBadText,
+		"\xff":                          parley.CodeBadText,
 	} {
 		var b Batch
-		if r, _ := b.Add(parley.Request{Command: parley.CreateRoom{Name: "#ops", By: "ann", Settings: parley.RoomSettings{Topic: topic}}}); r.Code != want {
+		create := parley.CreateRoom{Name: "#ops", By: "ann", Settings: parley.RoomSettings{Topic: topic}}
+		if r, _ := b.Add(parley.Request{Command: create}); r.Code != want {
 			t.Errorf("%.10q with %d bytes: %v, want %v", topic, len(topic), r.Code, want)
 		}
 	}
 }
 
-// TestFullDeletesNothing: if there is no space for a message, nothing else is deleted for it.
+// TestFullDeletesNothing checks that a message which is refused for lack of space evicts no others.
 func TestFullDeletesNothing(t *testing.T) {
 	s := newScript(t)
-	for _, line := range []string{"create ann", "create bob", "room ann #news open 2", "send ann #news one", "send ann #news two", "limits 0 0 0 1500 0 0"} {
+	for _, line := range []string{
+		"create ann", "create bob", "room ann #news open 2",
+		"send ann #news one", "send ann #news two", "limits 0 0 0 1500 0 0",
+	} {
 		s.line(line)
 	}
-	for range 20 { // until all mail is full
+	for range 20 { // use up the space for unread messages
 		s.line("send _ bob x*10")
 	}
 	if got := s.line("send ann #news x*900"); !strings.HasPrefix(got, parley.CodeMailboxFull.String()) {
@@ -165,10 +182,13 @@ func TestFullDeletesNothing(t *testing.T) {
 	}
 }
 
-// TestWhyNotInRoom: a refusal says what keeps the user out, and only to those who want to join.
+// TestWhyNotInRoom checks that a refusal names a ban only to a user who is kept from joining by it.
 func TestWhyNotInRoom(t *testing.T) {
 	s := newScript(t)
-	for _, line := range []string{"create ann", "create bob", "create eve", "room ann #ops open 0", "role bob #ops _ member", "role ann #ops bob moderator", "role ann #ops eve banned"} {
+	for _, line := range []string{
+		"create ann", "create bob", "create eve", "room ann #ops open 0",
+		"role bob #ops _ member", "role ann #ops bob moderator", "role ann #ops eve banned",
+	} {
 		s.line(line)
 	}
 	for line, want := range map[string]reason{"role eve #ops _ member": reasonBanned, "role bob #ops bob member": reasonRoom} {

@@ -9,10 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func (s *script) alerts() string {
+// notifications executes the script line "notifications", which prints the notification state.
+func (s *script) notifications() string {
 	a := s.f.NotificationState()
 	slices.Sort(a.Candidates)
-	out := fmt.Sprintf("on=%v key=%s up to %d news=%q notes=%v\n", a.On, a.Key, a.UpTo.Index(), a.Candidates, s.f.PendingDeliveries())
+	out := fmt.Sprintf("on=%v key=%s up to %d candidates=%q deliveries=%v\n",
+		a.On, a.Key, a.UpTo.Index(), a.Candidates, s.f.PendingDeliveries())
 	for _, u := range a.Urgent {
 		out += fmt.Sprintf("  urgent %d in %q from %s mentions=%s\n", u.ID.Index(), u.Mailbox, u.From, u.Mentions)
 	}
@@ -31,18 +33,20 @@ func TestDevicesAndUrgentMessagesHaveLimits(t *testing.T) {
 			}
 		}
 	}
-	for range 2 { // devices can be replaced, and urgent messages end
+	for range 2 { // works again, because devices are replaced and urgent messages expire
 		fill(`setprofile ann device:%d {"endpoint":"https://ntfy.test/"}`, maxDevices)
 		fill("urgent ann ann %d", 20)
 		s.line("time 30m")
 	}
 }
 
-// TestNewGenerationKeepsKeysAndDevices: subscriptions survive a restore, and old alerts do not ring again.
+// TestNewGenerationKeepsKeysAndDevices checks that push subscriptions survive a restore, and that
+// old messages do not notify again.
 func TestNewGenerationKeepsKeysAndDevices(t *testing.T) {
 	s := newScript(t)
 	for _, line := range []string{
-		"create ann", "as admin pushhosts ntfy.test", `setprofile ann device:1 {"endpoint":"https://ntfy.test/"}`, "send _ ann hi", "progress 0 keys a-note",
+		"create ann", "as admin pushhosts ntfy.test", `setprofile ann device:1 {"endpoint":"https://ntfy.test/"}`,
+		"send _ ann hi", "progress 0 keys a-delivery",
 	} {
 		s.line(line)
 	}
@@ -51,6 +55,6 @@ func TestNewGenerationKeepsKeysAndDevices(t *testing.T) {
 	}
 	s.line("restart")
 	if a := s.f.NotificationState(); !a.On || a.Key != "keys" || len(a.Candidates)+len(s.f.PendingDeliveries()) > 0 {
-		t.Error(s.alerts())
+		t.Error(s.notifications())
 	}
 }

@@ -10,10 +10,11 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestShares searches random schedules for an attack after which users can no longer talk, or lose more
-// than their share. For less than an hour, attackers do what they can. They know the rules, so they fill
-// each limit to the last byte. Ann, bob and cat have passwords. Ann has answered bob.
-func TestShares(t *testing.T) {
+// TestQuotas searches random schedules for an attack after which legitimate users can no longer
+// send messages, or have lost more history than the quotas allow. For just under an hour, attackers
+// fill each limit to the last byte. The victims ann, bob and cat have passwords, and ann has
+// replied to bob.
+func TestQuotas(t *testing.T) {
 	t.Parallel()
 	for seed := range *schedules / 50 {
 		f, err := NewInMemory(nil)
@@ -34,20 +35,21 @@ func TestShares(t *testing.T) {
 	}
 }
 
+// attack is one random schedule of TestQuotas.
 type attack struct {
 	*logger
 	rng    *rand.Rand
-	logins bool // attackers can register
-	full   bool // there is little space for all mail
+	logins bool // attackers can register users with passwords
+	full   bool // Limits.MailBytes is small enough to be exhausted
 
 	ann, bob, cat *parley.Actor
-	helpers       []*parley.Actor // Incarnation is 0 without a password
+	attackers     []*parley.Actor // the attackers' users; Incarnation is 0 for one without a password
 	until         time.Time
 	trace         []string
 
 	said     uint64 // position of the last message that #ops had before the attack
-	messages int    // how many it had
-	bytes    uint64
+	messages int    // number of messages in #ops before the attack
+	bytes    uint64 // their total size
 }
 
 func (a *attack) register(name string) *parley.Actor {
@@ -58,7 +60,7 @@ func (a *attack) register(name string) *parley.Actor {
 	return &parley.Actor{User: name, Incarnation: r.Incarnation, Credential: uint64(r.Incarnation)}
 }
 
-// as makes a command in the name of a user, who is a stranger without a password.
+// as runs a command as a user: logged in if the user has a password, and otherwise anonymously.
 func (a *attack) as(who *parley.Actor, c parley.Command) parley.Result {
 	a.t.Helper()
 	if who.Incarnation == 0 {
@@ -77,9 +79,15 @@ func (a *attack) prepare() {
 	a.logins, a.full = a.rng.IntN(2) == 0, a.rng.IntN(2) == 0
 	a.now = a.now.Add(time.Duration(a.rng.Int64N(int64(time.Hour))))
 	a.until = a.now.Add(time.Hour - 1)
-	limits := Limits{Users: 1100, BodyBytes: attackBody, MailboxMessages: 64 + a.rng.Uint64N(400), MailboxBytes: 50_000 + a.rng.Uint64N(100_000), MailBytes: 1 << 30}
+	limits := Limits{
+		Users:           1100,
+		BodyBytes:       attackBody,
+		MailboxMessages: 64 + a.rng.Uint64N(400),
+		MailboxBytes:    50_000 + a.rng.Uint64N(100_000),
+		MailBytes:       1 << 30,
+	}
 	if a.full {
-		limits.Users, limits.MailBytes = 200, 1_600_000 // so each user has a part of 1,000 bytes
+		limits.Users, limits.MailBytes = 200, 1_600_000 // reserves 1,000 bytes for each user's mailbox
 	}
 	a.setLimits(limits)
 	a.ann, a.bob, a.cat = a.register("ann"), a.register("bob"), a.register("cat")
@@ -88,13 +96,13 @@ func (a *attack) prepare() {
 	a.as(a.ann, parley.CreateRoom{Name: "#ops", By: "ann"})
 	a.as(a.bob, parley.SetRole{Room: "#ops", By: "bob", Role: parley.RoomMember})
 	size := 1 + a.rng.IntN(attackBody)
-	for a.f.st.directory.get("#ops").lastDropped == 0 { // until it is full
+	for a.f.st.directory.get("#ops").lastDropped == 0 { // fill the room until it drops a message
 		a.said = uint64(a.say(a.bob, "#ops", size).Message)
 	}
 	a.messages, a.bytes = a.kept()
 }
 
-// kept returns what #ops still has of what was said before the attack.
+// kept returns how many of the messages from before the attack #ops still has, and their size.
 func (a *attack) kept() (messages int, bytes uint64) {
 	box := a.f.st.directory.get("#ops")
 	if messages = a.f.st.directory.countUpTo(box, a.said); messages > 0 {
@@ -105,34 +113,34 @@ func (a *attack) kept() (messages int, bytes uint64) {
 }
 
 func (a *attack) act() {
-	if len(a.helpers) == 0 || a.rng.IntN(20) == 0 {
+	if len(a.attackers) == 0 || a.rng.IntN(20) == 0 {
 		n := []int{1, 10, 1000}[a.rng.IntN(3)]
 		for range n {
 			name := fmt.Sprint("eve", a.index)
-			helper := &parley.Actor{User: name}
+			attacker := &parley.Actor{User: name}
 			if a.logins && a.rng.IntN(2) == 0 {
-				helper = a.register(name)
+				attacker = a.register(name)
 			} else if a.cmd(parley.CreateUser{Name: name}).Code != parley.CodeOK {
-				helper = nil
+				attacker = nil
 			}
-			if helper == nil {
+			if attacker == nil {
 				break
 			}
-			a.helpers = append(a.helpers, helper)
+			a.attackers = append(a.attackers, attacker)
 		}
-		a.trace = append(a.trace, fmt.Sprintf("%v %d helpers", a.now.Sub(epoch), len(a.helpers)))
-		if len(a.helpers) == 0 {
+		a.trace = append(a.trace, fmt.Sprintf("%v %d attackers", a.now.Sub(epoch), len(a.attackers)))
+		if len(a.attackers) == 0 {
 			return
 		}
 	}
-	who := a.helpers[a.rng.IntN(len(a.helpers))]
+	who := a.attackers[a.rng.IntN(len(a.attackers))]
 	room := fmt.Sprint("#r", a.rng.IntN(10))
 	what := ""
 	switch a.rng.IntN(11) {
 	case 0:
 		a.now = a.now.Add(time.Duration(a.rng.Int64N(int64(20 * time.Minute))))
 		if a.rng.IntN(2) == 0 {
-			a.now = a.now.Truncate(time.Hour).Add(time.Hour) // when the shares of new members begin again
+			a.now = a.now.Truncate(time.Hour).Add(time.Hour) // the new members' quota resets on the hour
 		}
 		if a.now.After(a.until) {
 			a.now = a.until
@@ -142,14 +150,14 @@ func (a *attack) act() {
 		a.as(who, parley.CreateRoom{Name: room, By: who.User})
 	case 2, 3:
 		what = "all join #ops"
-		for _, h := range a.helpers {
+		for _, h := range a.attackers {
 			a.as(h, parley.SetRole{Room: "#ops", By: h.User, Role: parley.RoomMember})
 		}
 	case 4:
 		what = "leave #ops"
 		a.as(who, parley.SetRole{Room: "#ops", By: who.User, Role: parley.RoomNobody})
 	default:
-		to := []string{"#ops", "#ops", "ann", "cat", room, a.helpers[a.rng.IntN(len(a.helpers))].User}[a.rng.IntN(6)]
+		to := []string{"#ops", "#ops", "ann", "cat", room, a.attackers[a.rng.IntN(len(a.attackers))].User}[a.rng.IntN(6)]
 		if strings.HasPrefix(to, "#r") {
 			a.as(who, parley.SetRole{Room: to, By: who.User, Role: parley.RoomMember})
 		}
@@ -159,7 +167,8 @@ func (a *attack) act() {
 	a.trace = append(a.trace, fmt.Sprintf("%v %s: %s", a.now.Sub(epoch), who.User, what))
 }
 
-// fill sends messages until not even an empty one is accepted, or for a while.
+// fill sends up to 500 messages, and halves their size after each refusal. It stops early if even
+// an empty message is refused.
 func (a *attack) fill(who *parley.Actor, to string) {
 	for size, n := a.rng.IntN(attackBody+1), a.rng.IntN(500); n > 0; n-- {
 		if a.say(who, to, size).Code == parley.CodeOK {
@@ -187,7 +196,7 @@ func (a *attack) check() string {
 	if r := a.say(a.bob, "#ops", 10); r.Code != parley.CodeOK {
 		return fmt.Sprintf("bob in #ops: %+v", r)
 	}
-	if a.logins && a.full { // then there is only space for those who read their mail
+	if a.logins && a.full { // ann's reserved space may be full of spam until she reads it
 		a.as(a.ann, parley.Ack{User: "ann", UpTo: 1 << 60})
 	}
 	if !a.logins {
@@ -203,10 +212,11 @@ func (a *attack) check() string {
 	if r.Code != parley.CodeOK {
 		return fmt.Sprintf("bob to ann: %+v", r)
 	}
-	if dm := a.f.history(parley.History{Of: "bob", By: "ann"}); len(dm.Messages) == 0 || dm.Messages[len(dm.Messages)-1].ID != r.Message {
-		return fmt.Sprintf("the talk of ann and bob lacks the last message: %+v", dm)
+	dm := a.f.history(parley.History{Of: "bob", By: "ann"})
+	if len(dm.Messages) == 0 || dm.Messages[len(dm.Messages)-1].ID != r.Message {
+		return fmt.Sprintf("ann's DM history with bob lacks the last message: %+v", dm)
 	}
-	if r := a.say(a.cat, "ann", 10); !a.logins && r.Code != parley.CodeOK { // a user whom ann has not answered
+	if r := a.say(a.cat, "ann", 10); !a.logins && r.Code != parley.CodeOK { // cat is a user to whom ann has never replied
 		return fmt.Sprintf("cat to ann: %+v", r)
 	}
 	return ""

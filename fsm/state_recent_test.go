@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// TestArrivals: messages in shared buffers are those that were put there, and
-// those that are removed leave no memory behind that is not used again.
-func TestArrivals(t *testing.T) {
+// TestRecentMail compares recentMail with a map under random additions and removals, and checks that
+// it frees its blocks once all messages are removed.
+func TestRecentMail(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(9, 10))
 	var r recentMail
@@ -21,22 +21,23 @@ func TestArrivals(t *testing.T) {
 		for range rng.IntN(20) {
 			pos += 1 + rng.Uint64N(3)
 			size := rng.IntN(400)
-			if rng.IntN(200) == 0 || len(order) == 0 { // also after all others were removed
+			if rng.IntN(200) == 0 || len(order) == 0 { // an oversized message, also when only the spare block is left
 				size = mailBlockBytes + rng.IntN(mailBlockBytes)
 			}
 			text := strings.Repeat(fmt.Sprint(step%10), size)
-			m := message{messageHeader{box: 1, number: pos, time: int64(step), end: pos, senderLen: uint8(min(size/2, maxName))}, text}
+			h := messageHeader{box: 1, number: pos, time: int64(step), end: pos, senderLen: uint8(min(size/2, maxName))}
+			m := message{h, text}
 			r.add(pos, m.messageHeader, text)
 			want[pos], order = m, append(order, pos)
 		}
-		n := rng.IntN(12) // from the front, or anywhere
+		n := rng.IntN(12) // how many to remove, mostly from the front
 		if step%300 == 299 {
 			n = len(order)
 		}
 		for range min(n, len(order)) {
 			i := rng.IntN(len(order)) * rng.IntN(2) * (step % 3 / 2)
 			r.remove(order[i])
-			r.remove(order[i]) // no effect
+			r.remove(order[i]) // removing it again must be harmless
 			delete(want, order[i])
 			order = slices.Delete(order, i, i+1)
 		}
@@ -44,12 +45,12 @@ func TestArrivals(t *testing.T) {
 			t.Fatalf("%d bytes in %d pieces for no mail", r.bytes, len(r.blocks))
 		}
 		if step%10 == 0 {
-			checkArrivals(t, &r, want, order, pos)
+			checkRecentMail(t, &r, want, order, pos)
 		}
 	}
 }
 
-func checkArrivals(t *testing.T, r *recentMail, want map[uint64]message, order []uint64, last uint64) {
+func checkRecentMail(t *testing.T, r *recentMail, want map[uint64]message, order []uint64, last uint64) {
 	t.Helper()
 	for pos := max(last, 20_000) - 20_000; pos < last+3; pos++ {
 		value := r.find(pos)

@@ -8,15 +8,19 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestThrottle: memory must not fill up when the disk is slower than the commands, and no
-// batch of entries may wait for long.
+// TestThrottle simulates backpressure with a disk that is slower than the commands. Memory must not
+// fill up, the disk must stay busy, and no batch of entries may wait for long.
 func TestThrottle(t *testing.T) {
-	const limit, stored, batch = 256 << 20, 20 << 20, 100 << 10 // bytes, bytes a second, bytes
+	const (
+		limit  = 256 << 20 // bytes that may wait for a checkpoint
+		stored = 20 << 20  // bytes that the disk stores per second
+		batch  = 100 << 10 // bytes that one batch of entries changes
+	)
 	var unstored, longest, total float64
 	for range 20_000 {
 		unstored += batch
 		delay := throttle(int64(unstored), limit)
-		took := delay.Seconds() + 0.0005 // applying alone is ten times as fast as the disk
+		took := delay.Seconds() + 0.0005 // without delays, applying is ten times as fast as the disk
 		unstored = max(0, unstored-took*stored)
 		longest, total = max(longest, delay.Seconds()), total+took
 	}
@@ -34,7 +38,8 @@ func TestThrottle(t *testing.T) {
 	}
 }
 
-// TestCheckpointDue: new mail is stored in small checkpoints, other changes in large ones.
+// TestCheckpointDue checks that new messages trigger early, small checkpoints, while other changes
+// wait for a large one.
 func TestCheckpointDue(t *testing.T) {
 	const limit = smallCheckpointDivisor * 10_000
 	f := start(t, Config{CheckpointBytes: limit, CheckpointEvery: time.Hour})
@@ -71,12 +76,12 @@ func TestCheckpointDue(t *testing.T) {
 	}
 }
 
-// TestCheckpointStartsAlone: nobody has to ask for a checkpoint.
+// TestCheckpointStartsAlone checks that enough applied log entries trigger a checkpoint.
 func TestCheckpointStartsAlone(t *testing.T) {
 	f := start(t, Config{CheckpointBytes: 10_000, CheckpointEvery: time.Hour})
 	l := newLogger(t, f)
 	l.cmd(parley.CreateUser{Name: "ann"})
-	for range 20 { // little changes, but a restart would apply it all
+	for range 20 { // the state barely changes, but a restart would have to replay all of this
 		l.cmd(parley.Ack{User: "ann", UpTo: l.cmd(parley.Send{To: "ann", Body: strings.Repeat("x", 1000)}).Message})
 	}
 	if err := f.stored.wait(t.Context(), 1); err != nil {

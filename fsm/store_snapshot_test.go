@@ -14,7 +14,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestPages: long answers come in pages that fit a frame, wherever the mail is.
+// TestPages checks that long results come in pages that fit into a frame, whether the data is in
+// memory or in the checkpoint.
 func TestPages(t *testing.T) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
 	l := newLogger(t, f)
@@ -31,7 +32,8 @@ func TestPages(t *testing.T) {
 		r := f.inbox(parley.Inbox{User: "bob", After: after})
 		size := 0
 		for _, m := range r.Messages {
-			if size += len(m.Body) + len(m.From); m.Number != next || next <= 900 && !strings.HasPrefix(m.Body, fmt.Sprint(next)+" ") {
+			size += len(m.Body) + len(m.From)
+			if m.Number != next || next <= 900 && !strings.HasPrefix(m.Body, fmt.Sprint(next)+" ") {
 				t.Fatalf("message %d where %d was due", m.Number, next)
 			}
 			after = m.ID
@@ -72,8 +74,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestRestoreIsCrashSafe: until Restore, what was received does not count, and
-// a crash leaves nothing of it.
+// TestRestoreIsCrashSafe checks that a received snapshot has no effect until Restore, and that a
+// crash before then leaves no temporary file behind.
 func TestRestoreIsCrashSafe(t *testing.T) {
 	source := start(t, Config{})
 	ls := newLogger(t, source)
@@ -110,7 +112,7 @@ func TestRestoreIsCrashSafe(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Broken off, rotate, changed on the way.
+	// A snapshot whose transfer is interrupted, truncated or corrupted must not replace the state.
 	sink, err := f.Snapshots().Create(1, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -149,14 +151,14 @@ func TestRestoreIsCrashSafe(t *testing.T) {
 	}
 	crash(mustDigest(t, source))
 
-	// The same snapshot once more, and an older one: the state stays.
+	// Receiving the same snapshot again, now older than the state, must change nothing.
 	newLogger(t, f).cmd(parley.CreateUser{Name: "newest"})
 	before = mustDigest(t, f)
 	_, r, err = f.Snapshots().Open(receive(t, f, meta, strings.NewReader(string(data))))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Restore(r); !errors.Is(err, errOldSnapshot) { // with nil, Raft would go back to it
+	if err := f.Restore(r); !errors.Is(err, errOldSnapshot) { // without an error, Raft would roll back to the snapshot
 		t.Errorf("an older snapshot: %v", err)
 	}
 	if got := mustDigest(t, f); got != before {
