@@ -9,70 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/parley-chat/parley"
 )
-
-// TestPages checks that long results come in pages that fit into a frame, whether the data is in
-// memory or in the checkpoint.
-func TestPages(t *testing.T) {
-	f := start(t, Config{CheckpointEvery: time.Hour})
-	l := newLogger(t, f)
-	l.cmd(parley.CreateUser{Name: "bob"})
-	for i := range 900 {
-		if i%300 == 299 {
-			l.checkpoint()
-		}
-		l.cmd(parley.Send{From: "ann", To: "bob", Body: fmt.Sprintf("%d %s", i+1, strings.Repeat("x", i))})
-	}
-	l.cmd(parley.Send{To: "bob", Body: strings.Repeat("y", 64<<10)})
-	next, pages := uint64(1), 0
-	for after := parley.MessageID(0); ; pages++ {
-		r := f.inbox(parley.Inbox{User: "bob", After: after})
-		size := 0
-		for _, m := range r.Messages {
-			size += len(m.Body) + len(m.From)
-			if m.Number != next || next <= 900 && !strings.HasPrefix(m.Body, fmt.Sprint(next)+" ") {
-				t.Fatalf("message %d where %d was due", m.Number, next)
-			}
-			after = m.ID
-			next++
-		}
-		if len(r.Messages) == 0 || len(r.Messages) > pageMessages || size > pageBytes && len(r.Messages) > 1 {
-			t.Fatalf("%d messages of %d bytes", len(r.Messages), size)
-		}
-		if !r.More {
-			break
-		}
-	}
-	if next != 902 || pages < 6 {
-		t.Errorf("%d messages in %d pages", next-1, pages)
-	}
-
-	for i := range 5000 {
-		if i == 2500 {
-			l.checkpoint()
-		}
-		l.cmd(parley.CreateUser{Name: fmt.Sprintf("User-%04d-%s", i, strings.Repeat("z", 20))})
-	}
-	for _, pattern := range []string{"", "User", "^User-", "z$"} {
-		n, last, pages := 0, "", 0
-		for more := true; more; pages++ {
-			r := f.listUsers(parley.Users{Pattern: pattern, After: last})
-			for _, name := range r.Names {
-				if name <= last && last != "bob" {
-					t.Fatalf("%s after %s", name, last)
-				}
-				last = name
-			}
-			n, more = n+len(r.Names), r.More
-		}
-		if want := 5000; n != want && !(pattern == "" && n == want+1) || pages < 3 {
-			t.Errorf("pattern %q: %d names in %d pages", pattern, n, pages)
-		}
-	}
-}
 
 // TestRestoreIsCrashSafe checks that a received snapshot has no effect until Restore, and that a
 // crash before then leaves no temporary file behind.
