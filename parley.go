@@ -361,9 +361,9 @@ type Node struct {
 	Applied   uint64 `json:"applied"`   // index of the last log entry in the node's state
 	Reachable bool   `json:"reachable"` // whether the node answered
 
-	BinaryVersion string `json:"program"` // version of the node's binary, such as v1.2.0
-	MaxVersion    uint64 `json:"newest"`  // highest version of the replicated state that the binary supports
-	Version       uint64 `json:"version"` // version of the replicated state, as the node knows it
+	BinaryVersion string `json:"binary_version"` // version of the node's binary, such as v1.2.0
+	MaxVersion    uint64 `json:"max_version"`    // highest version of the replicated state that the binary supports
+	Version       uint64 `json:"version"`        // version of the replicated state, as the node knows it
 
 	// Barred is when a node of this name was last removed from the cluster. Certificates that were
 	// issued for the name before then are refused. It is never sent to clients.

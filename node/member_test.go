@@ -88,7 +88,7 @@ func TestJoinIsRefusedToAnImpostor(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	leader := c.leader()
 	request := func(newest int) []byte {
-		return fmt.Appendf(nil, `{"id":%q,"server":"another","newest":%d}`, c.follower().cfg.Name, newest)
+		return fmt.Appendf(nil, `{"id":%q,"server":"another","max_version":%d}`, c.follower().cfg.Name, newest)
 	}
 	if _, err := leader.HandleCall(deadline(t, patience), c.follower().cfg.Name, callJoin, request(fsm.Version-1)); parley.CodeOf(err) != parley.CodeUnsupported {
 		t.Errorf("joining with a program that is too old: %v", err)
