@@ -98,8 +98,9 @@ func warnMisspelledEnv(cmd *cobra.Command) {
 	}
 }
 
-// loadFile reads the config file. A key is the name of a flag, for every command that has
-// the flag. In a table such as [serve], it is for that command only and takes precedence.
+// loadFile sets flags from the TOML config file. A top-level key sets the flag of that name in
+// every command that has it. A key in a table such as [serve] applies to that command only, and
+// takes precedence.
 func loadFile(cmd *cobra.Command, path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {

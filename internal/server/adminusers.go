@@ -127,7 +127,7 @@ type AdminUsers struct {
 }
 
 // AdminTokens is the result of the actions "token-list" and "user-disable". The latter lists only
-// the tokens for webhooks.
+// the user's webhooks.
 type AdminTokens struct {
 	User    string       `json:"user"`
 	Tokens  []AdminToken `json:"tokens"`
@@ -158,7 +158,7 @@ func DescribeTokens(tokens []parley.Token) []AdminToken {
 	return list
 }
 
-// tokens returns the tokens of a user, or only those for webhooks.
+// tokens returns a user's tokens, or only the webhooks among them.
 func (v *server) tokens(ctx context.Context, user string, onlyWebhooks bool) ([]AdminToken, error) {
 	r, err := v.ask(ctx, parley.Tokens{User: user})
 	if onlyWebhooks {

@@ -21,7 +21,8 @@ type BackupRequest struct {
 	Has      []parley.FileID `json:"has,omitempty"` // files that the client already has
 }
 
-// backup writes a backup. ctx limits the time until its first byte.
+// backup writes a backup to w, with the attached files if r asks for them. ctx limits only the time
+// until the first byte.
 func (v *server) backup(ctx context.Context, w io.Writer, r BackupRequest) error {
 	if r.Boundary == "" {
 		return v.node.Backup(ctx, w, r.BackupSummary, nil)

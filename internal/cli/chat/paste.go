@@ -72,7 +72,8 @@ func (p *pasteFilter) label(text string) string {
 	return label
 }
 
-// expand returns a line with the pasted texts in place of their labels.
+// expand replaces the paste placeholders in line by their texts. It fails if the line is so long
+// that the line editor may have dropped input.
 func (p *pasteFilter) expand(line string) (string, error) {
 	if utf8.RuneCountInString(line) >= maxTyped {
 		return "", fmt.Errorf("a typed line can have %d characters: give a longer text to 'parley send'", maxTyped-1)

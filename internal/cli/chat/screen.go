@@ -66,8 +66,8 @@ func (p *pipe) open(string) bool   { return false }
 func (p *pipe) event(client.Event) {}
 func (p *pipe) close()             {}
 
-// lines reads on its own goroutine. Nothing can interrupt that goroutine while it waits
-// for input, so it ends after its next line, or with the process.
+// lines reads the input on a separate goroutine, so that the iterator can stop when ctx is done. A
+// blocked read cannot be interrupted, so that goroutine may live until the next line arrives.
 func (p *pipe) lines(ctx context.Context) iter.Seq2[string, error] {
 	type input struct {
 		line string
@@ -112,8 +112,8 @@ const maxLine = 1 << 20
 
 var errLineTooLong = fmt.Errorf("a line of more than %d bytes", maxLine)
 
-// readLine reads a line without its end. The last line may lack a newline. A line that
-// is too long is skipped.
+// readLine reads a line and strips its line ending, which the last line may lack. It consumes a
+// line that exceeds maxLine and returns errLineTooLong.
 func readLine(br *bufio.Reader) (string, error) {
 	var line []byte
 	for {

@@ -175,7 +175,7 @@ func (b *benchCmd) table(r bench.Report) string {
 	return t.String()
 }
 
-// describeLoad describes the load.
+// describeLoad returns the report's first line: the mode, and the flags that shape the load.
 func (b *benchCmd) describeLoad() string {
 	c := b.cfg
 	if c.Mode == bench.Idle {

@@ -18,12 +18,12 @@ func newStatusLine(stream any) *statusLine {
 	return &statusLine{out: stream.(*os.File)}
 }
 
-// set replaces the text.
+// set replaces the text of the status line.
 func (l *statusLine) set(text string) {
 	if l != nil {
 		fmt.Fprint(l.out, "\r"+text+"\x1b[K")
 	}
 }
 
-// clear removes the text, so that another one can be printed.
+// clear erases the status line, so that ordinary output can be printed in its place.
 func (l *statusLine) clear() { l.set("") }
