@@ -169,7 +169,7 @@ func (c *revokeTokenCmd) revokeInRoom(st *state) reply {
 	r := st.rooms[c.Room]
 	moderates := r != nil && r.members[c.User].role >= parley.RoomModerator
 	found := st.removeWebhooks(c.Room, func(t token) bool {
-		return c.selects(t) && (moderates || st.madeBy(&t, c.User))
+		return c.selects(t) && (moderates || st.isCreatedBy(&t, c.User))
 	})
 	if c.ID != 0 && !found {
 		return reply{code: parley.CodeNoSuchToken, reason: reasonNoHook}

@@ -98,7 +98,7 @@ func authorizeInRoom(st *state, as *actor, issuer string) reply {
 // that has logged in, package auth has set that name.
 func authorizeSend(st *state, send *sendCmd, as *actor) reply {
 	switch {
-	case as.isWebhook() && (send.to != as.name || send.redacts()):
+	case as.isWebhook() && (send.to != as.name || send.isRedaction()):
 		return refusedRoomRole
 	case as.kind == asUser:
 		return reply{}

@@ -21,9 +21,9 @@ type Erasure struct {
 
 // A step ends after the message that reaches one of these limits.
 const (
-	erasePositions = 1000
-	eraseBytes     = 4 << 20
-	eraseTime      = 100 * time.Millisecond
+	maxErasePositions = 1000
+	maxEraseBytes     = 4 << 20
+	maxEraseTime      = 100 * time.Millisecond
 )
 
 // FindErasure finds messages of a sender in the checkpoint, from an ID on. The user may have been deleted.
@@ -46,7 +46,7 @@ func (e *Erasure) find(mail *bbolt.Cursor, user string, from uint64) error {
 			return err
 		}
 		pos := beUint64(key)
-		if id := pos &^ copyMask; id != previous && (len(e.Positions) >= erasePositions || e.Stored >= eraseBytes || time.Since(began) > eraseTime) {
+		if id := pos &^ copyMask; id != previous && (len(e.Positions) >= maxErasePositions || e.Stored >= maxEraseBytes || time.Since(began) > maxEraseTime) {
 			e.Next = parley.MessageID(id)
 			return nil
 		}
@@ -87,6 +87,6 @@ func (c *eraseCmd) apply(st *state, from origin) reply {
 			st.redactAt(pos)
 		}
 	}
-	st.active.bytes += int64(min(c.Stored, eraseBytes)) // writing the checkpoint loads them all into memory
+	st.active.bytes += int64(min(c.Stored, maxEraseBytes)) // writing the checkpoint loads them all into memory
 	return reply{}
 }

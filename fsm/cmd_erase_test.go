@@ -30,7 +30,7 @@ func TestEraseInSteps(t *testing.T) {
 	for from, more := parley.MessageID(0), true; more; more = from != 0 {
 		l.checkpoint()
 		e, err := l.f.FindErasure("CARL", from)
-		if err != nil || len(e.Positions) > erasePositions+copyMask || e.Stored > eraseBytes+copyMask*(64<<10) {
+		if err != nil || len(e.Positions) > maxErasePositions+copyMask || e.Stored > maxEraseBytes+copyMask*(64<<10) {
 			t.Fatalf("a step has %d copies with %d bytes: %v", len(e.Positions), e.Stored, err)
 		}
 		l.cmd(parley.Ack{User: "ann", UpTo: from})

@@ -28,10 +28,10 @@ type sendCmd struct {
 // apply stores the message, if the recipient exists, the sender may speak, and the quotas allow it.
 func (send *sendCmd) apply(st *state, from origin) reply {
 	send.origin = from
-	if st.limits.DiskFull && (!send.redacts() || len(send.text) > send.senderLen+send.attrLen) && st.confirms(send) == 0 {
+	if st.limits.DiskFull && (!send.isRedaction() || len(send.text) > send.senderLen+send.attrLen) && st.urgentConfirmedBy(send) == 0 {
 		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
 	}
-	st.nameSender(send)
+	st.normalizeSenderName(send)
 	redacted, rep := findRedacted(st, send)
 	if rep.refused() {
 		return rep
@@ -41,19 +41,19 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	r := st.rooms[send.to]
-	if rep, done := st.prepare(send, box, r); done {
+	if rep, done := st.prepareSend(send, box, r); done {
 		return rep
 	}
 	if send.file != nil {
-		if rep := st.refuseFile(send); rep.refused() {
+		if rep := st.admitFile(send); rep.refused() {
 			return rep
 		}
 	}
 	size, lim, drop := uint64(len(send.text)), &st.limits, 0
 	switch body := len(send.text) - send.senderLen - send.attrLen; {
 	case uint64(body) > lim.BodyBytes:
-		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: lim.BodyBytes, size: clip(body)}
-	case r != nil && send.editOf != 0: // refuseEdit has found space for it
+		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: lim.BodyBytes, size: clampUint32(body)}
+	case r != nil && send.editOf != 0: // checkEditQuotas has found space for it
 	case r != nil && size <= lim.MailboxBytes: // a room drops its oldest messages instead
 		drop = st.countOverRetention(box, r, 1, size)
 	default:
@@ -62,7 +62,7 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 			return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: quota}
 		}
 		if quota := st.senderQuota(send, lim.MailboxBytes, bytes); bytes > quota {
-			return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clip(len(send.text))}
+			return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clampUint32(len(send.text))}
 		}
 	}
 	if excess, limit := st.spaceToFree(send, r != nil, box.mailboxMeta, size); excess > 0 {
@@ -77,7 +77,7 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 		drop = max(drop, older)
 	}
 	if drop > 0 {
-		if rep := st.pushOut(send, r, box, drop); rep.refused() {
+		if rep := st.chargeEviction(send, r, box, drop); rep.refused() {
 			return rep
 		}
 	}
@@ -100,34 +100,34 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 	return reply{reason: reasonMessage, value: send.pos}
 }
 
-// prepare completes a message with what only the state knows. r is nil if the mailbox is that of a user. It
+// prepareSend completes a message with what only the state knows. r is nil if the mailbox is that of a user. It
 // returns done if the reply is the answer, and nothing is to be stored.
-func (st *state) prepare(send *sendCmd, box *mailbox, r *room) (rep reply, done bool) {
+func (st *state) prepareSend(send *sendCmd, box *mailbox, r *room) (rep reply, done bool) {
 	if r != nil {
-		if rep := r.speak(st.senderIn(r, send), send.redacts() || st.confirms(send) != 0); rep.refused() {
+		if rep := r.checkCanSend(st.senderMembership(r, send), send.isRedaction() || st.urgentConfirmedBy(send) != 0); rep.refused() {
 			return rep, true
 		}
 		st.resolveMentions(send, r)
 	}
 	hook := send.as.isWebhook()
 	if hook {
-		st.signWebhook(send)
+		st.addWebhookAttributes(send)
 	}
 	switch kind := send.attributes().Kind(); {
 	case send.attributes().Urgent():
-		rep = st.refuseUrgent(send, r)
+		rep = st.admitUrgent(send, r)
 	case kind == parley.KindConfirm:
-		rep = st.refuseConfirmation(send)
+		rep = st.admitConfirmation(send)
 	case kind == parley.KindEdit:
 		return st.prepareEdit(send)
 	case hook && kind == parley.KindNotice && send.attributes().Get(parley.AttrKey) != "":
-		return st.prepareKeyed(send, box)
+		return st.prepareAlert(send, box)
 	}
 	return rep, rep.refused()
 }
 
-// speaker returns the case-folded name of the sender, or "" for a message without one.
-func (send *sendCmd) speaker() string {
+// sender returns the case-folded name of the sender, or "" for a message without one.
+func (send *sendCmd) sender() string {
 	if send.as.kind == asUser {
 		return send.as.name
 	}
@@ -140,13 +140,13 @@ func (send *sendCmd) claimedSender() string { return cmp.Or(send.senderKey, send
 // senderName returns the name of the sender as readers see it.
 func (send *sendCmd) senderName() string { return send.text[:send.senderLen] }
 
-// nameSender replaces the sender's name by the name as created. So readers only compare texts. The name
+// normalizeSenderName replaces the sender's name by the name as created. So readers only compare texts. The name
 // of a login is the one as created.
-func (st *state) nameSender(send *sendCmd) {
+func (st *state) normalizeSenderName(send *sendCmd) {
 	if send.senderLen == 0 || send.as.kind == asUser {
 		return
 	}
-	by := send.speaker()
+	by := send.sender()
 	if box := st.directory.get(by); box != nil {
 		if _, displayName := st.directory.names(box); displayName != send.senderName() {
 			send.text, send.senderLen, send.senderKey = displayName+send.text[send.senderLen:], len(displayName), by
@@ -168,9 +168,9 @@ func (send *sendCmd) setAttributes(changes map[string]string) {
 	send.text, send.attrLen = send.senderName()+a+send.body(), len(a)
 }
 
-// speak returns a refusal if a user cannot speak in the room. silent says that the user only
+// checkCanSend returns a refusal if a user cannot speak in the room. silent says that the user only
 // deletes or confirms a message.
-func (r *room) speak(user member, silent bool) reply {
+func (r *room) checkCanSend(user member, silent bool) reply {
 	switch role := user.role; {
 	case role < parley.RoomMember:
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
@@ -180,17 +180,17 @@ func (r *room) speak(user member, silent bool) reply {
 	return reply{}
 }
 
-// pushOut refuses a message if it would push out too much that was said before its sender has joined the room.
+// chargeEviction refuses a message if it would push out too much that was said before its sender has joined the room.
 // Otherwise, whoever joins could delete what all others have said. drop is how many messages the room must drop.
 //
 // Members are new until they have heard an hour of what is said. Together they have one counter, because
 // somebody can be many members. It counts parts of the room, by messages or by bytes, whatever is more: many
 // short messages can be as much as a few long ones.
-func (st *state) pushOut(send *sendCmd, r *room, box *mailbox, drop int) reply {
-	m := st.senderIn(r, send)
+func (st *state) chargeEviction(send *sendCmd, r *room, box *mailbox, drop int) reply {
+	m := st.senderMembership(r, send)
 	before := st.directory.countUpTo(box, m.since)
 	n := min(drop, before)
-	if n == 0 || m.role >= parley.RoomModerator || !st.isNew(box, before) {
+	if n == 0 || m.role >= parley.RoomModerator || !st.isNewMember(box, before) {
 		return reply{}
 	}
 	kept, bytes := st.sizeWithoutEdits(box, int(box.count()))
@@ -209,8 +209,8 @@ func (st *state) pushOut(send *sendCmd, r *room, box *mailbox, drop int) reply {
 	return reply{}
 }
 
-// isNew returns whether a member has heard less than an hour of what is said in a room. before is the number
+// isNewMember returns whether a member has heard less than an hour of what is said in a room. before is the number
 // of messages from before the member has joined.
-func (st *state) isNew(box *mailbox, before int) bool {
+func (st *state) isNewMember(box *mailbox, before int) bool {
 	return before == int(box.count()) || st.loadMessage(st.directory.position(box, before), nil).time > st.now-int64(time.Hour)
 }

@@ -44,7 +44,7 @@ func checkSend(c parley.Send, as *parley.Actor, file *ReplicatedFile) (checked c
 func checkTexts(c parley.Send) reply {
 	switch {
 	case len(c.Body) > maxText:
-		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: maxText, size: clip(len(c.Body))}
+		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: maxText, size: clampUint32(len(c.Body))}
 	case !utf8.ValidString(c.Body):
 		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
 	case c.Attributes.Urgent() && !c.Attributes.IsText():
@@ -91,7 +91,7 @@ func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
 		parley.AttrAgain:    "",
 		parley.AttrHook:     "",
 	}
-	return c.Attributes.With(describeFile(changes, file))
+	return c.Attributes.With(addFileAttributes(changes, file))
 }
 
 // append encodes the message. The sender's name, the attributes and the body are adjacent, so that

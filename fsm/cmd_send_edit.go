@@ -6,13 +6,13 @@ import "github.com/parley-chat/parley"
 
 // prepareEdit checks an edit. It returns done if the reply is the answer, and nothing is to be stored.
 func (st *state) prepareEdit(send *sendCmd) (rep reply, done bool) {
-	box, pos, m := st.findSubject(send)
+	box, pos, m := st.findTarget(send)
 	switch kind := m.Attributes.Kind(); {
 	case pos == 0:
 		return reply{code: parley.CodeBadRequest, reason: reasonNoMessage}, true
 	case kind == parley.KindReaction || send.body() == "":
 		return reply{code: parley.CodeBadRequest, reason: reasonNoEdit}, true
-	case !st.isAuthor(send, m), kind != parley.KindNotice && st.sendsOnly(send) && !isRoom(m.From): // a script does not rewrite what its user has said
+	case !st.isAuthor(send, m), kind != parley.KindNotice && st.hasSendOnlyToken(send) && !isRoom(m.From): // a script does not rewrite what its user has said
 		return reply{code: parley.CodePermissionDenied, reason: reasonNotAuthor}, true
 	}
 	if newest := st.publicMessage(st.editIndexes[box.incarnation].newest(pos)); newest.Body == send.body() {
@@ -20,18 +20,18 @@ func (st *state) prepareEdit(send *sendCmd) (rep reply, done bool) {
 	}
 	send.editOf = uint64(m.ID)
 	send.setAttributes(map[string]string{parley.AttrName: m.Attributes.Get(parley.AttrName)})
-	rep = st.refuseEdit(send, box)
+	rep = st.checkEditQuotas(send, box)
 	return rep, rep.refused()
 }
 
-// sendsOnly returns whether the actor has logged in with a token that can only send.
-func (st *state) sendsOnly(send *sendCmd) bool {
+// hasSendOnlyToken returns whether the actor has logged in with a token that can only send.
+func (st *state) hasSendOnlyToken(send *sendCmd) bool {
 	t := st.tokenOf(&send.as)
 	return t != nil && t.scope == parley.ScopeSend
 }
 
-// refuseEdit returns why a room or a talk has no space for an edit. Edits push nothing out.
-func (st *state) refuseEdit(send *sendCmd, box *mailbox) reply {
+// checkEditQuotas returns why a room or a talk has no space for an edit. Edits push nothing out.
+func (st *state) checkEditQuotas(send *sendCmd, box *mailbox) reply {
 	l, size := st.editIndexes[box.incarnation], uint64(len(send.text))
 	if len(l.editsOf(send.editOf)) >= maxEdits {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEdits, value: maxEdits}
@@ -48,8 +48,8 @@ func (st *state) refuseEdit(send *sendCmd, box *mailbox) reply {
 	return reply{}
 }
 
-// edited returns a message with the text of an edit.
-func edited(m, edit parley.Message) parley.Message {
+// withEdit returns a message with the text of an edit.
+func withEdit(m, edit parley.Message) parley.Message {
 	changes := edit.Attributes.Map()
 	for _, key := range [...]string{parley.AttrKind, parley.AttrRe, parley.AttrAgain} {
 		delete(changes, key)

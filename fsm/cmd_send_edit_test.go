@@ -15,7 +15,7 @@ func TestEditsMoveLittleOfTheIndex(t *testing.T) {
 		st.editIndexes.add(position(maxLaterEdits+2+i, 0), &messageHeader{box: box.incarnation, editOf: position(2+i, 0)}, 1)
 	}
 	for index, want := range map[uint64]reason{1: reasonLaterEdits, 2: 0} {
-		if rep := st.refuseEdit(&sendCmd{to: "#ops", editOf: position(index, 0)}, box); rep.reason != want {
+		if rep := st.checkEditQuotas(&sendCmd{to: "#ops", editOf: position(index, 0)}, box); rep.reason != want {
 			t.Errorf("edit of message %d: %+v", index, rep)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 // are folded before the log, and only the state knows the members.
 
 const (
-	maxCandidates = 8 << 10 // bytes in the log
-	maxMentions   = 1 << 10 // bytes in a stored message
+	maxCandidateBytes = 8 << 10 // bytes in the log
+	maxMentionBytes   = 1 << 10 // bytes in a stored message
 )
 
 // mentionCandidates returns the value of parley.AttrMentions for the log. It has a word for each place in the
@@ -21,7 +21,7 @@ const (
 func mentionCandidates(text string) string {
 	var b strings.Builder
 	for keys := range name.Mentions(text) {
-		if b.WriteString(strings.Join(keys, ",") + " "); b.Len() > maxCandidates {
+		if b.WriteString(strings.Join(keys, ",") + " "); b.Len() > maxCandidateBytes {
 			break
 		}
 	}
@@ -34,7 +34,7 @@ func (st *state) resolveMentions(send *sendCmd, r *room) {
 	if places == "" {
 		return
 	}
-	mayCallAll := !r.settings.ModeratorsMentionAll || st.senderIn(r, send).role >= parley.RoomModerator
+	mayCallAll := !r.settings.ModeratorsMentionAll || st.senderMembership(r, send).role >= parley.RoomModerator
 	var called []string
 	size := 0
 	for place := range strings.SplitSeq(places, " ") {
@@ -44,7 +44,7 @@ func (st *state) resolveMentions(send *sendCmd, r *room) {
 			} else if key != parley.Everybody || !mayCallAll {
 				continue
 			}
-			if size < maxMentions && !slices.Contains(called, key) {
+			if size < maxMentionBytes && !slices.Contains(called, key) {
 				called, size = append(called, key), size+len(key)+1
 			}
 			break

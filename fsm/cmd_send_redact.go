@@ -2,15 +2,15 @@ package fsm
 
 import "github.com/parley-chat/parley"
 
-// redacts returns whether a message takes another one back.
-func (send *sendCmd) redacts() bool { return send.attributes().Kind() == parley.KindRedaction }
+// isRedaction returns whether a message takes another one back.
+func (send *sendCmd) isRedaction() bool { return send.attributes().Kind() == parley.KindRedaction }
 
-// findSubject returns the message that send edits or takes back, as the sender of send keeps it. pos is 0 if
+// findTarget returns the message that send edits or takes back, as the sender of send keeps it. pos is 0 if
 // there is none. Redactions cannot be taken back, because they would fill a full disk. Nor can confirmations, because
 // others rely on them.
-func (st *state) findSubject(send *sendCmd) (box *mailbox, pos uint64, m parley.Message) {
+func (st *state) findTarget(send *sendCmd) (box *mailbox, pos uint64, m parley.Message) {
 	id, _ := parley.ParseMessageID(send.attributes().Get(parley.AttrRe))
-	if box = st.mailboxOf(send.speaker(), send.to); send.as.isWebhook() {
+	if box = st.mailboxOf(send.sender(), send.to); send.as.isWebhook() {
 		box = st.directory.get(send.to)
 	}
 	if box == nil {
@@ -25,7 +25,7 @@ func (st *state) findSubject(send *sendCmd) (box *mailbox, pos uint64, m parley.
 	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm:
 		return nil, 0, m
 	case parley.KindEdit: // it is taken back with its message, or alone if it has outlived that
-		if !send.redacts() || m.Body == "" || st.directory.countUpTo(box, st.loadMessage(pos, nil).editOf) > 0 {
+		if !send.isRedaction() || m.Body == "" || st.directory.countUpTo(box, st.loadMessage(pos, nil).editOf) > 0 {
 			return nil, 0, m
 		}
 	}
@@ -35,21 +35,21 @@ func (st *state) findSubject(send *sendCmd) (box *mailbox, pos uint64, m parley.
 // isAuthor returns whether the sender of send has sent m. An earlier user of that name is somebody else, and
 // so is another webhook of the room.
 func (st *state) isAuthor(send *sendCmd, m parley.Message) bool {
-	return m.From == send.senderName() && uint64(m.ID) > uint64(st.directory.get(send.speaker()).incarnation) &&
+	return m.From == send.senderName() && uint64(m.ID) > uint64(st.directory.get(send.sender()).incarnation) &&
 		m.Attributes.Get(parley.AttrHook) == send.attributes().Get(parley.AttrHook)
 }
 
 // findRedacted returns the ID of the message that send takes back, or 0 if send is no redaction.
 // The sender of a message may take it back, and a moderator of the room.
 func findRedacted(st *state, send *sendCmd) (id uint64, refusal reply) {
-	if !send.redacts() {
+	if !send.isRedaction() {
 		return 0, reply{}
 	}
-	_, pos, m := st.findSubject(send)
+	_, pos, m := st.findTarget(send)
 	if pos == 0 {
 		return 0, reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
 	}
-	if r := st.rooms[send.to]; !st.isAuthor(send, m) && (r == nil || r.members[send.speaker()].role < parley.RoomModerator) {
+	if r := st.rooms[send.to]; !st.isAuthor(send, m) && (r == nil || r.members[send.sender()].role < parley.RoomModerator) {
 		return 0, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
 	}
 	return uint64(m.ID), reply{}
@@ -58,7 +58,7 @@ func findRedacted(st *state, send *sendCmd) (id uint64, refusal reply) {
 // redact takes a message back that findRedacted has found. Everybody who keeps it loses its text, and
 // those of its edits.
 func (st *state) redact(send *sendCmd, id uint64) {
-	by := send.speaker()
+	by := send.sender()
 	versions := append([]editRef{{pos: id}}, st.editIndexes[st.mailboxOf(by, send.to).incarnation].editsOf(id)...)
 	for copy, name := range [...]string{0: send.to, copyReceived: dmName(send.to, by), copySent: dmName(by, send.to)} {
 		for _, v := range versions {

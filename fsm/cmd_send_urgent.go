@@ -38,12 +38,12 @@ func (a *notifications) findUrgent(id parley.MessageID) (int, bool) {
 	return slices.BinarySearchFunc(a.urgent, id, func(u Urgent, id parley.MessageID) int { return cmp.Compare(u.ID, id) })
 }
 
-// refuseUrgent returns why the sender of a message must not make it urgent. r is nil for a message to a user.
-func (st *state) refuseUrgent(send *sendCmd, r *room) reply {
+// admitUrgent returns why the sender of a message must not make it urgent. r is nil for a message to a user.
+func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 	if send.as.kind != asUser {
 		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentLogin}
 	}
-	if r != nil && st.senderIn(r, send).role < parley.RoomModerator {
+	if r != nil && st.senderMembership(r, send).role < parley.RoomModerator {
 		if r.settings.ModeratorsUrgent {
 			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
 		}
@@ -105,8 +105,8 @@ func (st *state) expireUrgent() {
 	}
 }
 
-// confirms returns the open urgent message that send confirms, or 0.
-func (st *state) confirms(send *sendCmd) parley.MessageID {
+// urgentConfirmedBy returns the open urgent message that send confirms, or 0.
+func (st *state) urgentConfirmedBy(send *sendCmd) parley.MessageID {
 	if send.attributes().Kind() != parley.KindConfirm {
 		return 0
 	}
@@ -115,7 +115,7 @@ func (st *state) confirms(send *sendCmd) parley.MessageID {
 	if !open {
 		return 0
 	}
-	u, by := &st.urgent[i], send.speaker()
+	u, by := &st.urgent[i], send.sender()
 	switch {
 	case isRoom(send.to) && u.Mailbox == send.to, u.Mailbox == dmName(by, send.to), u.Mailbox == dmName(send.to, by):
 		return id
@@ -125,12 +125,12 @@ func (st *state) confirms(send *sendCmd) parley.MessageID {
 	return 0
 }
 
-// refuseConfirmation returns why send cannot confirm a message. More people can confirm one, also when it rings no longer.
-func (st *state) refuseConfirmation(send *sendCmd) reply {
-	if send.as.kind != asUser || st.sendsOnly(send) {
+// admitConfirmation returns why send cannot confirm a message. More people can confirm one, also when it rings no longer.
+func (st *state) admitConfirmation(send *sendCmd) reply {
+	if send.as.kind != asUser || st.hasSendOnlyToken(send) {
 		return reply{code: parley.CodePermissionDenied, reason: reasonConfirmLogin}
 	}
-	if _, pos, m := st.findSubject(send); st.confirms(send) == 0 && (pos == 0 || !m.Attributes.Urgent()) {
+	if _, pos, m := st.findTarget(send); st.urgentConfirmedBy(send) == 0 && (pos == 0 || !m.Attributes.Urgent()) {
 		return reply{code: parley.CodeBadRequest, reason: reasonNotUrgent}
 	}
 	return reply{}

@@ -93,7 +93,7 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 	}
 	st.events = append(st.events, Event{Kind: EventDeleted, Key: c.Name, Incarnation: box.incarnation})
 	if from.as.kind != asAdmin { // otherwise one person could leave any number of webhooks behind
-		st.revokeWebhooks(st.tokens(c.Name))
+		st.revokeWebhooks(st.copyTokens(c.Name))
 	}
 	st.closeUrgentFrom(st.displayName(c.Name, c.Name))
 	st.removeMailbox(box)

@@ -25,16 +25,16 @@ func (st *state) tokenOf(a *actor) *token {
 	return st.login(a.name).token(parley.TokenID(a.credential))
 }
 
-// senderIn returns what the sender of a message is in a room. A webhook counts as the member who has made it.
-func (st *state) senderIn(r *room, send *sendCmd) member {
+// senderMembership returns what the sender of a message is in a room. A webhook counts as the member who has made it.
+func (st *state) senderMembership(r *room, send *sendCmd) member {
 	if send.as.name == send.to {
 		return st.tokenOf(&send.as).member
 	}
-	return r.members[send.speaker()]
+	return r.members[send.sender()]
 }
 
-// tokens returns a copy of the tokens of a user or a room.
-func (st *state) tokens(name string) []token {
+// copyTokens returns a copy of the tokens of a user or a room.
+func (st *state) copyTokens(name string) []token {
 	if l := st.login(name); l != nil {
 		return slices.Clone(l.tokens)
 	}
@@ -48,10 +48,10 @@ func (st *state) addWebhook(maker string, t token) reply {
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
 	}
 	t.creator, t.member = maker, r.members[maker]
-	if rep := r.speak(t.member, false); rep.refused() {
+	if rep := r.checkCanSend(t.member, false); rep.refused() {
 		return rep
 	}
-	hooks := slices.DeleteFunc(st.tokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
+	hooks := slices.DeleteFunc(st.copyTokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
 	if quota := webhookQuota(t.member.role); uint64(len(hooks)) >= quota {
 		return reply{code: parley.CodeTooManyTokens, reason: reasonHooks, value: quota}
 	}
@@ -86,25 +86,25 @@ func (st *state) revokeWebhooks(tokens []token) {
 
 // removeTokens removes tokens from one login, and returns them.
 func (st *state) removeTokens(name string, ends func(token) bool) []token {
-	ended := slices.DeleteFunc(st.tokens(name), func(t token) bool { return !ends(t) })
+	ended := slices.DeleteFunc(st.copyTokens(name), func(t token) bool { return !ends(t) })
 	if len(ended) > 0 {
 		now := *st.login(name)
-		now.tokens = slices.DeleteFunc(st.tokens(name), ends)
+		now.tokens = slices.DeleteFunc(st.copyTokens(name), ends)
 		st.putLogin(name, &now)
 	}
 	return ended
 }
 
-// madeBy returns whether a user has made a webhook. An earlier user of that name does not count.
-func (st *state) madeBy(t *token, user string) bool {
+// isCreatedBy returns whether a user has made a webhook. An earlier user of that name does not count.
+func (st *state) isCreatedBy(t *token, user string) bool {
 	box := st.directory.get(user)
 	return t.creator == user && (box == nil || t.member.since > uint64(box.incarnation))
 }
 
 // syncWebhooksWithRole changes the webhooks of a user to whom somebody gives a role. A kick or a ban ends them.
 func (st *state) syncWebhooksWithRole(room, user string, role parley.RoomRole) {
-	made := func(t token) bool { return st.madeBy(&t, user) }
-	switch hooks := st.tokens(room); {
+	made := func(t token) bool { return st.isCreatedBy(&t, user) }
+	switch hooks := st.copyTokens(room); {
 	case role <= parley.RoomBanned:
 		st.removeWebhooks(room, made)
 	case role >= parley.RoomMember && slices.ContainsFunc(hooks, made):
@@ -117,8 +117,8 @@ func (st *state) syncWebhooksWithRole(room, user string, role parley.RoomRole) {
 	}
 }
 
-// signWebhook adds to a message which webhook sends it.
-func (st *state) signWebhook(send *sendCmd) {
+// addWebhookAttributes adds to a message which webhook sends it.
+func (st *state) addWebhookAttributes(send *sendCmd) {
 	t := st.tokenOf(&send.as)
 	program := cmp.Or(send.attributes().Get(parley.AttrName), t.label)
 	send.setAttributes(map[string]string{parley.AttrHook: t.hash.ID().String(), parley.AttrName: program})
@@ -128,9 +128,9 @@ func (st *state) signWebhook(send *sendCmd) {
 // again after a second, or after the timeout of 10 s that the docs propose.
 const retryWindow = 15 * time.Second
 
-// prepareKeyed makes a webhook's message an edit if the alert with its key still fires. It returns
+// prepareAlert makes a webhook's message an edit if the alert with its key still fires. It returns
 // done if the room has the text already.
-func (st *state) prepareKeyed(send *sendCmd, box *mailbox) (rep reply, done bool) {
+func (st *state) prepareAlert(send *sendCmd, box *mailbox) (rep reply, done bool) {
 	values := send.attributes().Map()
 	sum := fnv.New64a()
 	sum.Write([]byte(values[parley.AttrHook] + values[parley.AttrKey]))
@@ -145,7 +145,7 @@ func (st *state) prepareKeyed(send *sendCmd, box *mailbox) (rep reply, done bool
 	if last.Body == send.body() && before == values[parley.AttrFiring] && (before != "" || timeOf(st.now).Sub(last.Time) < retryWindow) {
 		return reply{reason: reasonMessage, value: uint64(last.ID)}, true
 	}
-	was, now := readFiring(before), readFiring(values[parley.AttrFiring])
+	was, now := parseFiring(before), parseFiring(values[parley.AttrFiring])
 	if was.alerts == 0 {
 		return reply{}, false
 	}
@@ -158,7 +158,7 @@ func (st *state) prepareKeyed(send *sendCmd, box *mailbox) (rep reply, done bool
 	}
 	edit := *send
 	edit.editOf, edit.alertKey, edit.file = pos, 0, nil
-	if edit.setAttributes(describeFile(changes, nil)); st.refuseEdit(&edit, box).code == parley.CodeOK { // otherwise it is a new message
+	if edit.setAttributes(addFileAttributes(changes, nil)); st.checkEditQuotas(&edit, box).code == parley.CodeOK { // otherwise it is a new message
 		*send = edit
 	}
 	return reply{}, false
@@ -167,7 +167,7 @@ func (st *state) prepareKeyed(send *sendCmd, box *mailbox) (rep reply, done bool
 // firing is the value of parley.AttrFiring.
 type firing struct{ alerts, newest int64 }
 
-func readFiring(value string) (f firing) {
+func parseFiring(value string) (f firing) {
 	fmt.Sscanf(value, "%d %d", &f.alerts, &f.newest) //nolint:errcheck // what is missing is 0
 	return f
 }

@@ -130,14 +130,14 @@ func (b *Batch) Encode(stamp time.Time) []byte {
 	b.buf[0] = byte(max(b.Version, firstVersion))
 	binary.BigEndian.PutUint64(b.buf[5:], uint64(stamp.UnixNano()))
 	binary.BigEndian.PutUint16(b.buf[13:], uint16(b.n))
-	binary.BigEndian.PutUint32(b.buf[1:], entrySum(b.buf))
+	binary.BigEndian.PutUint32(b.buf[1:], entryChecksum(b.buf))
 	return b.buf
 }
 
 // Reset empties the batch.
 func (b *Batch) Reset() { b.buf, b.n = b.buf[:0], 0 }
 
-func entrySum(entry []byte) uint32 {
+func entryChecksum(entry []byte) uint32 {
 	return crc32.Update(crc32.Checksum(entry[:1], castagnoli), castagnoli, entry[5:])
 }
 
@@ -146,7 +146,7 @@ func checkEntry(entry []byte) error {
 	switch {
 	case len(entry) < entryHeader:
 		return fmt.Errorf("%w: %d bytes", ErrEntry, len(entry))
-	case binary.BigEndian.Uint32(entry[1:]) != entrySum(entry):
+	case binary.BigEndian.Uint32(entry[1:]) != entryChecksum(entry):
 		return fmt.Errorf("%w: checksum does not match", ErrEntry)
 	case entry[0] > Version:
 		return TooOld(uint64(entry[0]))
@@ -175,5 +175,5 @@ func decodeEntry(entry []byte, index uint64, ops []op) (stamp int64, _ []op, err
 	return stamp, ops, nil
 }
 
-// clip returns n as the size of a reply.
-func clip(n int) uint32 { return uint32(min(n, 1<<32-1)) }
+// clampUint32 returns n as the size of a reply.
+func clampUint32(n int) uint32 { return uint32(min(n, 1<<32-1)) }

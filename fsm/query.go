@@ -398,7 +398,7 @@ func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 		r.Messages = append(r.Messages, msg.public(it.pos))
 		r.Messages[i].To = it.to
 		if it.edit != nil && !msg.redacted {
-			r.Messages[i] = edited(r.Messages[i], edit.public(it.edit.pos))
+			r.Messages[i] = withEdit(r.Messages[i], edit.public(it.edit.pos))
 		}
 		if it.missing {
 			r.Messages[i].Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindMissing})

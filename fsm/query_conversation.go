@@ -209,7 +209,7 @@ func (f *FSM) MaySend(q parley.MaySend) parley.Result {
 		return parley.Result{Code: parley.CodeNoSuchUser}
 	}
 	if r := f.st.rooms[to]; r != nil {
-		return r.speak(r.members[from], false).result()
+		return r.checkCanSend(r.members[from], false).result()
 	}
 	return parley.Result{}
 }

@@ -48,7 +48,7 @@ type dmIndex struct {
 // storeDMCopies adds a direct message to the DM histories of its recipient and its sender. It does
 // nothing if the sender is not a user, or if DM histories are turned off.
 func (st *state) storeDMCopies(send *sendCmd, to *mailbox) {
-	from := send.speaker()
+	from := send.sender()
 	sender := st.directory.get(from)
 	if st.limits.DMHistory == NoDMHistory || from == "" || sender == nil {
 		return

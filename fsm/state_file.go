@@ -92,9 +92,9 @@ func (st *state) detachFile(pos uint64) {
 	st.setRecord(fileKey(pos), "")
 }
 
-// refuseFileSpace checks a file against the policy's size limit, its owner's quota and the
+// checkFileQuotas checks a file against the policy's size limit, its owner's quota and the
 // cluster's quota. It returns the refusal, or the zero reply if the file fits.
-func (st *state) refuseFileSpace(as *actor, f parley.File) reply {
+func (st *state) checkFileQuotas(as *actor, f parley.File) reply {
 	p := st.policy.WithDefaults()
 	switch {
 	case min(p.FileSize, p.FilesPerUser, p.Files) < 0:
@@ -103,15 +103,15 @@ func (st *state) refuseFileSpace(as *actor, f parley.File) reply {
 		return reply{code: parley.CodeBodyTooLarge, reason: reasonFileSize, value: uint64(p.FileSize)}
 	}
 	own := st.files.usedBy[f.Owner]
-	if rep := own.refuse(f, p.FilesPerUser, reasonFilesOfUser); rep.code != parley.CodeOK {
+	if rep := own.checkQuota(f, p.FilesPerUser, reasonFilesOfUser); rep.code != parley.CodeOK {
 		return rep
 	}
-	return st.files.used.refuse(f, as.fileQuota(p, own), reasonFiles)
+	return st.files.used.checkQuota(f, as.fileQuota(p, own), reasonFiles)
 }
 
-func (u fileUse) refuse(f parley.File, limit int64, why reason) reply {
+func (u fileUse) checkQuota(f parley.File, limit int64, why reason) reply {
 	if u.bytes+f.Bytes() > limit || u.messages >= fileMessageQuota(limit) {
-		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clip(int(fileMessageQuota(limit)))}
+		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clampUint32(int(fileMessageQuota(limit)))}
 	}
 	return reply{}
 }
@@ -205,7 +205,7 @@ func (f *FSM) MayUpload(user string, size int64) (parley.Incarnation, error) {
 		return 0, NoSuchUser(user)
 	}
 	uploader := &actor{kind: asUser, name: key}
-	rep := f.st.refuseFileSpace(uploader, parley.File{Owner: box.incarnation, Size: size})
+	rep := f.st.checkFileQuotas(uploader, parley.File{Owner: box.incarnation, Size: size})
 	return box.incarnation, rep.result().Err()
 }
 

@@ -86,8 +86,8 @@ func (st *state) putDelivery(key, value string) {
 // notifiedMailbox returns the mailbox through which a new message notifies: the recipient's DM
 // history if that has a copy, and otherwise the room or the recipient's own mailbox.
 func (st *state) notifiedMailbox(send *sendCmd) string {
-	if !isRoom(send.to) && st.dmHasCopy(send.to, send.speaker(), send.pos) {
-		return dmName(send.to, send.speaker())
+	if !isRoom(send.to) && st.dmHasCopy(send.to, send.sender(), send.pos) {
+		return dmName(send.to, send.sender())
 	}
 	return send.to
 }
@@ -102,7 +102,7 @@ func (st *state) dmHasCopy(user, from string, pos uint64) bool {
 // opens or confirms an urgent message, and marks the mailbox for the leader to examine.
 func (st *state) trackForNotification(send *sendCmd) {
 	if send.attrLen > 0 {
-		st.closeUrgent(st.confirms(send))
+		st.closeUrgent(st.urgentConfirmedBy(send))
 		if send.attributes().Urgent() {
 			st.openUrgent(send)
 		}

@@ -97,8 +97,8 @@ func (a *actor) newMemberQuota(messages uint64, atRetentionLimit bool) uint64 {
 func (st *state) editQuota(send *sendCmd, box *mailbox) uint64 {
 	limit := st.limits.MailboxBytes
 	if r := st.rooms[send.to]; r != nil {
-		m := st.senderIn(r, send)
-		if m.role < parley.RoomModerator && st.isNew(box, st.directory.countUpTo(box, m.since)) {
+		m := st.senderMembership(r, send)
+		if m.role < parley.RoomModerator && st.isNewMember(box, st.directory.countUpTo(box, m.since)) {
 			limit /= 4
 		}
 	}
