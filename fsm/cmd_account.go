@@ -23,7 +23,7 @@ func (st *state) copyLogin(user string) (l login, ok bool) {
 	return login{incarnation: box.incarnation}, true
 }
 
-// saveLogin stores the result of copyLogin, and counts the account if it is new.
+// saveLogin stores a user's modified login. If the user had none, it increments the count of accounts.
 func (st *state) saveLogin(user string, l login) {
 	if st.login(user) == nil {
 		st.accounts++
@@ -46,11 +46,11 @@ func (c *storePasswordCmd) apply(st *state, from origin) reply {
 	switch {
 	case !ok:
 		return reply{code: parley.CodeNoSuchUser}
-	case l.passwordChanged != c.Was: // the password has changed since the current one was checked
+	case l.passwordChanged != c.Was: // another change of the password has won the race
 		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
 	case l.verifier == "":
 		l.firstPassword, l.passwordChanged = from.pos, from.pos
-		st.dropDevices(c.User) // until now, anybody could add one
+		st.dropDevices(c.User) // without a password, anybody could have added a device for notifications
 	case !c.Rehash:
 		l.passwordChanged = from.pos
 	}
@@ -59,7 +59,7 @@ func (c *storePasswordCmd) apply(st *state, from origin) reply {
 	return reply{}
 }
 
-// setDisabledCmd locks a user out, or lets the user in again.
+// setDisabledCmd disables a user's account, which blocks all its logins, or enables it again.
 type setDisabledCmd struct{ parley.SetDisabled }
 
 func (c *setDisabledCmd) check(actor) reply { return foldUserName(&c.User) }
@@ -94,7 +94,7 @@ func (c *addTokenCmd) check(actor) reply {
 		}
 	}
 	t.Expires = codec.ClampTime(t.Expires)
-	t.Creator = "" // only results have one
+	t.Creator = "" // the state sets the creator, so ignore what the client claims
 	return foldUserName(&c.User)
 }
 
@@ -106,8 +106,15 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 	case l.verifier == "":
 		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
 	}
-	t := token{hash: c.Token.Hash, scope: c.Token.Scope, room: c.Token.Room, label: c.Token.Label, expires: stampOf(c.Token.Expires)}
-	if old := l.token(t.hash.ID()); old != nil && old.isWebhook() { // replacing it would hide the webhook from its creator
+	t := token{
+		hash:    c.Token.Hash,
+		scope:   c.Token.Scope,
+		room:    c.Token.Room,
+		label:   c.Token.Label,
+		expires: stampOf(c.Token.Expires),
+	}
+	// Replacing a webhook's token would hide the webhook from its creator.
+	if old := l.token(t.hash.ID()); old != nil && old.isWebhook() {
 		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
 	}
 	// Expired tokens are deleted now, so that they do not count against the quota.
@@ -139,7 +146,7 @@ func (c *revokeTokenCmd) check(actor) reply {
 	return foldUserName(&c.User)
 }
 
-// selects reports whether the command is about this token. An ID of 0 selects all.
+// selects reports whether the command revokes this token. A command with the ID 0 revokes all.
 func (c *revokeTokenCmd) selects(t token) bool { return c.ID == 0 || t.hash.ID() == c.ID }
 
 func (c *revokeTokenCmd) apply(st *state, from origin) reply {
@@ -153,7 +160,7 @@ func (c *revokeTokenCmd) apply(st *state, from origin) reply {
 	if c.ID != 0 && len(revoked) == 0 {
 		return reply{code: parley.CodeNoSuchToken}
 	}
-	if c.ID == 0 && from.as.kind == asAdmin { // the account may have been stolen
+	if c.ID == 0 && from.as.kind == asAdmin { // the account may be stolen, so stop notifying its devices
 		st.dropDevices(c.User)
 	}
 	for _, t := range revoked {

@@ -22,7 +22,7 @@ func authorize(st *state, o *op) reply {
 	switch {
 	case !fromClient:
 		return reply{}
-	case o.as.isWebhook(): // it can only send
+	case o.as.isWebhook(): // webhooks can only send messages
 		return refusedRoomRole
 	}
 	switch rights := rowOf(c).rights; rights.Access {
@@ -40,7 +40,7 @@ func authorize(st *state, o *op) reply {
 		}
 		return reply{code: parley.CodePermissionDenied, reason: reasonAdmin}
 	}
-	return reply{code: parley.CodePermissionDenied} // the table gives nobody this right
+	return reply{code: parley.CodePermissionDenied} // deny by default: no rule grants this command to anybody
 }
 
 // loginIsValid reports whether the password or the token with which a user or a webhook has logged

@@ -9,48 +9,58 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// Erasure is one step of erasing what a user has written. One node searches, and the log has only what it
-// has found. So no command waits for the search. See ADR 91.
+// Erasure is one batch of the messages to redact when an administrator erases everything that a user
+// has written. One node searches for them, and only the positions that it finds go into the log, so
+// the search does not hold up other commands. See ADR 91.
 type Erasure struct {
-	Positions []uint64 // of all copies of the messages
-	Stored    uint64   // bytes of these copies
+	Positions []uint64 // positions of all stored copies of the messages
+	Stored    uint64   // total size of those copies, in bytes
 
-	Messages, Bytes int              // for people: each message counts once, with its body
-	Next            parley.MessageID // where the next step begins; 0: this is the last one
+	// Messages and Bytes are the totals to show to the administrator. They count each message once,
+	// however many copies it has, and only the bytes of its body.
+	Messages, Bytes int
+
+	Next parley.MessageID // where the search for the next batch begins; 0 if this is the last batch
 }
 
-// A step ends after the message that reaches one of these limits.
+// Limits for one batch of an erasure. The batch ends after the message that reaches any of them.
 const (
 	maxErasePositions = 1000
 	maxEraseBytes     = 4 << 20
 	maxEraseTime      = 100 * time.Millisecond
 )
 
-// FindErasure finds messages of a sender in the checkpoint, from an ID on. The user may have been deleted.
+// FindErasure returns the next batch of a user's messages to erase, beginning at the message ID
+// from. It scans only the checkpoint, and so misses messages that were sent since. It matches
+// senders by name, so it also works for a deleted user.
 func (f *FSM) FindErasure(user string, from parley.MessageID) (e Erasure, err error) {
 	key, _, rep := foldName(user, parley.CodeBadName)
-	if rep.code != parley.CodeOK {
+	if rep.refused() {
 		return e, rep.result().Err()
 	}
 	err = f.query(func(*state) {}, func(tx *bbolt.Tx) (parley.Result, error) {
-		return parley.Result{}, e.find(tx.Bucket(bucketMail.name).Cursor(), key, uint64(from))
+		return parley.Result{}, e.scan(tx.Bucket(bucketMail.name).Cursor(), key, uint64(from))
 	}).Err()
 	return e, err
 }
 
-func (e *Erasure) find(mail *bbolt.Cursor, user string, from uint64) error {
-	began, previous := time.Now(), from
+// scan reads stored messages in log order and adds those of the user, until the batch is full or
+// its time is up. The copies of one direct message always go into the same batch.
+func (e *Erasure) scan(mail *bbolt.Cursor, user string, from uint64) error {
+	began := time.Now()
+	previousID := from
 	for key, value := mail.Seek(mailKey(nil, from)); key != nil; key, value = mail.Next() {
 		h, text, err := openMessage(key, value)
 		if err != nil {
 			return err
 		}
 		pos := beUint64(key)
-		if id := pos &^ copyMask; id != previous && (len(e.Positions) >= maxErasePositions || e.Stored >= maxEraseBytes || time.Since(began) > maxEraseTime) {
+		id := pos &^ copyMask
+		if id != previousID && (e.isFull() || time.Since(began) > maxEraseTime) {
 			e.Next = parley.MessageID(id)
 			return nil
 		}
-		previous = pos &^ copyMask
+		previousID = id
 		if !h.redacted && name.Key(string(text[:h.senderLen])) == user {
 			e.add(pos, message{h, string(text)})
 		}
@@ -58,12 +68,20 @@ func (e *Erasure) find(mail *bbolt.Cursor, user string, from uint64) error {
 	return nil
 }
 
+func (e *Erasure) isFull() bool {
+	return len(e.Positions) >= maxErasePositions || e.Stored >= maxEraseBytes
+}
+
+// add includes one stored copy of a message in the batch. It skips a redaction without a body: that
+// has no text to erase, and readers need it to learn that another message was deleted.
 func (e *Erasure) add(pos uint64, stored message) {
 	m := stored.public(pos)
-	if m.Attributes.Kind() == parley.KindRedaction && m.Body == "" { // it has no text, and readers need it
+	if m.Attributes.Kind() == parley.KindRedaction && m.Body == "" {
 		return
 	}
-	if n := len(e.Positions); n == 0 || e.Positions[n-1]&^copyMask != uint64(m.ID) {
+	n := len(e.Positions)
+	firstCopy := n == 0 || e.Positions[n-1]&^copyMask != uint64(m.ID)
+	if firstCopy {
 		e.Messages++
 		e.Bytes += len(m.Body)
 	}
@@ -71,14 +89,15 @@ func (e *Erasure) add(pos uint64, stored message) {
 	e.Stored += uint64(len(stored.text))
 }
 
-// AddErase appends a command that erases what [FSM.FindErasure] has found. It is harmless to repeat.
+// AddErase appends a command that redacts the messages that [FSM.FindErasure] has found. The command
+// is idempotent.
 func (b *Batch) AddErase(e Erasure) { b.addLeaderCommand(&eraseCmd{e.Positions, e.Stored}) }
 
-// eraseCmd redacts the messages at some log positions. Those that were deleted since the search are
-// skipped when the next checkpoint is written.
+// eraseCmd redacts the messages at the given positions. It is harmless if some of them have been
+// removed since they were found, because writing the next checkpoint skips those.
 type eraseCmd struct {
 	Positions []uint64
-	Stored    uint64 // bytes of these messages
+	Stored    uint64 // total size of the messages, in bytes
 }
 
 func (c *eraseCmd) apply(st *state, from origin) reply {
@@ -87,6 +106,8 @@ func (c *eraseCmd) apply(st *state, from origin) reply {
 			st.redactAt(pos)
 		}
 	}
-	st.active.bytes += int64(min(c.Stored, maxEraseBytes)) // writing the checkpoint loads them all into memory
+	// Writing the next checkpoint loads all these messages into memory, so count them towards the
+	// size that triggers it.
+	st.active.bytes += int64(min(c.Stored, maxEraseBytes))
 	return reply{}
 }

@@ -9,11 +9,12 @@ import (
 // The commands with which the leader administers the cluster itself.
 
 // maxNodeText is the maximum length in bytes of a node's name, of its addresses, and of the key
-// for tickets.
+// that signs login tickets.
 const maxNodeText = 255
 
-// addNodeCommand appends a command of the leader, if the checkpoint can store its texts. If required
-// is empty or any text is too long, it appends a refusal with CodeBadRequest instead.
+// addNodeCommand appends a command of the leader after checking that its strings fit the
+// checkpoint's format. If required is empty or any string is too long, it appends a refusal with
+// CodeBadRequest instead.
 func (b *Batch) addNodeCommand(c command, required string, optional ...string) {
 	tooLong := func(text string) bool { return len(text) > maxNodeText }
 	if required == "" || tooLong(required) || slices.ContainsFunc(optional, tooLong) {
@@ -37,7 +38,7 @@ type setNodeCmd struct {
 
 func (c *setNodeCmd) apply(st *state, _ origin) reply {
 	old := st.nodes[c.ID]
-	if isRemoved(old) && old.Server == c.Server { // a removed server stays removed
+	if isRemoved(old) && old.Server == c.Server { // a server that was removed for good cannot register again
 		return reply{}
 	}
 	st.mutableNodes()[c.ID] = parley.Node{
@@ -47,7 +48,8 @@ func (c *setNodeCmd) apply(st *state, _ origin) reply {
 	return reply{}
 }
 
-// isRemoved reports whether an entry in the table of nodes remains only to bar old certificates.
+// isRemoved reports whether a node was removed for good. Its entry stays in the table of nodes
+// only so that its old certificates are still rejected.
 func isRemoved(n parley.Node) bool { return !n.Barred.IsZero() && n.MaxVersion == 0 }
 
 // AddRemoveNode appends a command that deletes a node from the table of nodes. Its certificates

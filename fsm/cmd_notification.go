@@ -16,13 +16,13 @@ type NotificationProgress struct {
 	Gone []GoneDevice
 }
 
-// Item is a key with its value.
+// Item is a key-value pair, such as an item of a profile or a pending delivery.
 type Item struct{ Key, Value string }
 
 // GoneDevice is a device that its push service no longer knows. It is removed from the profile,
 // unless the user has changed that item in the meantime.
 type GoneDevice struct {
-	User   string // case-folded
+	User   string // case-folded name of the device's user
 	Device Item
 }
 

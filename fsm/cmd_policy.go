@@ -64,7 +64,7 @@ func (c *revokeInviteCmd) check(actor) reply { return reply{} }
 
 func (c *revokeInviteCmd) apply(st *state, _ origin) reply {
 	rep := reply{code: parley.CodeNoSuchToken}
-	for key := range st.recordKeysWithPrefix(invitePrefix(c.ID)) { // the order does not affect the outcome
+	for key := range st.recordKeysWithPrefix(invitePrefix(c.ID)) { // map order is safe here: the outcome is the same
 		if st.record(key) != "" {
 			st.invites--
 			st.setAccountRecord(key, "")
@@ -74,8 +74,8 @@ func (c *revokeInviteCmd) apply(st *state, _ origin) reply {
 	return rep
 }
 
-// recordKeysWithPrefix returns the matching keys in the checkpoint and in the changes since. Some
-// of their records may have been deleted.
+// recordKeysWithPrefix returns the keys with this prefix of all records, whether they are in the
+// checkpoint or still in memory. It may include the keys of records that have been deleted.
 func (st *state) recordKeysWithPrefix(prefix string) map[string]bool {
 	keys := make(map[string]bool)
 	for _, changes := range [...]*delta{st.older, st.active} {

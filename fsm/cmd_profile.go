@@ -24,7 +24,7 @@ func (c *setProfileCmd) check(actor) reply {
 		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
 	case !utf8.ValidString(c.Value):
 		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
-	case c.Value == "": // deletes the item
+	case c.Value == "": // an empty value deletes the item, and needs no validation
 	case c.item().isDevice():
 		device, ok := parley.ParseDevice(c.Value)
 		if !ok {
@@ -49,7 +49,7 @@ func (c *setProfileCmd) apply(st *state, from origin) reply {
 	switch quota := from.as.profileQuota(p.space + growth); {
 	case st.directory.get(c.User) == nil:
 		return reply{code: parley.CodeNoSuchUser}
-	case growth == 0: // shrinking is allowed even over a quota
+	case growth == 0: // a profile may shrink even while a quota is exceeded
 	case st.limits.DiskFull:
 		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
 	case p.space+growth > maxProfile:

@@ -9,7 +9,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// roomCommand is a command whose rights are [parley.AccessRoomRole].
+// roomCommand is a command that requires its issuer to have a certain role in a room; see
+// [parley.AccessRoomRole].
 type roomCommand interface {
 	// issuer returns the key of the user in whose name the command is made. It may be "" for an
 	// administrator.
@@ -107,7 +108,8 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	r.settings = c.Settings
 	st.putRoom(c.Name, r)
 	if retentionChanges {
-		// Left to the next message, the deletions could count against the quota of new members.
+		// Apply the new retention at once. If the next message caused the evictions, they could be
+		// charged to the quota of new members.
 		box := st.directory.get(c.Name)
 		if n := st.countOverRetention(box, r, 0, 0); n > 0 {
 			st.dropOldest(box, n)
@@ -154,7 +156,7 @@ func (c *setRoleCmd) check(as actor) reply {
 		return reply{code: parley.CodeBadRequest}
 	}
 	rep := cmp.Or(foldRoomName(&c.Room), foldIssuer(&c.By, as))
-	if rep.refused() || c.User == "" && c.By != "" { // without a user, the issuer is meant
+	if rep.refused() || c.User == "" && c.By != "" { // an empty User means the issuer's own role
 		return rep
 	}
 	return foldUserName(&c.User)
@@ -173,8 +175,11 @@ func (c *setRoleCmd) apply(st *state, from origin) reply {
 	return rep
 }
 
+// changeRole gives the user the requested role, if the issuer's rights and the quotas allow it.
 func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) reply {
-	was, role, self := r.members[user], c.Role, user == c.By
+	was := r.members[user]
+	role := c.Role
+	self := user == c.By
 	if c.User == "" && role == parley.RoomMember && was.role >= parley.RoomMember {
 		return reply{} // joining again does not demote a moderator
 	}
@@ -196,8 +201,10 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 	}
 	switch {
 	case role == parley.RoomMember && r.size() == 0:
-		role = parley.RoomOwner // otherwise nobody could ever moderate the room again
+		// The first user to join an empty room owns it. Otherwise nobody could ever moderate it.
+		role = parley.RoomOwner
 	case role == parley.RoomNobody && self && r.lockedWithout(was.role):
+		// The user who leaves keeps an invitation, so that the room does not become inaccessible.
 		role = parley.RoomInvited
 	}
 	now := member{role, was.since, was.read}
@@ -251,7 +258,8 @@ func mayChangeRole(r *room, by, was, role parley.RoomRole, self bool) bool {
 // their room allows. room is a name from [FSM.RoomsPastRetention].
 func (b *Batch) AddApplyRetention(room string) { b.addLeaderCommand(&applyRetentionCmd{room}) }
 
-// applyRetentionCmd carries no cut-off time, so that the room's settings at its place in the log decide.
+// applyRetentionCmd deletes a room's expired messages. It carries no cut-off time, so that the
+// retention setting in force when it is applied decides.
 type applyRetentionCmd struct{ Room string }
 
 func (c *applyRetentionCmd) apply(st *state, _ origin) reply {

@@ -7,32 +7,33 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// sendCmd is a decoded [parley.Send]. Applying it completes the message with what only the state
-// knows, such as its mentions, and so modifies the command.
+// sendCmd is a decoded [parley.Send]. Applying it modifies the command, because it completes the
+// message with what only the state knows, such as the members that it mentions.
 type sendCmd struct {
-	origin // set by apply
+	origin // the command's position in the log and its actor; set by apply
 
-	to        string // case-folded name of the user or the room
-	senderKey string // case-folded name of the sender; "" if it equals the name in text
+	to        string // case-folded name of the recipient, which is a user or a room
+	senderKey string // case-folded name of the sender; "" if it equals the sender's name in text
 	// text is the sender's name, the attributes and the body in one string, as a mailbox stores
 	// them. senderLen and attrLen are the lengths of the first two.
 	text      string
 	senderLen int
 	attrLen   int
-	file      *ReplicatedFile // nil for a message without a file
+	file      *ReplicatedFile // the attached file, or nil
 
-	editOf   uint64 // ID of the message that this one edits, or 0; found while applying
-	alertKey uint64 // hash of the webhook's alert key, or 0; found while applying
+	editOf   uint64 // ID of the message that this one edits, or 0; set by apply
+	alertKey uint64 // hash of the sending webhook and its parley.AttrKey, or 0; set by apply
 }
 
-// apply stores the message, if the recipient exists, the sender may speak, and the quotas allow it.
+// apply stores the message if the recipient exists, the sender may send to it, and the quotas allow
+// it. All checks come first, so that a refused message neither evicts nor redacts anything.
 func (send *sendCmd) apply(st *state, from origin) reply {
 	send.origin = from
-	if st.limits.DiskFull && (!send.isRedaction() || len(send.text) > send.senderLen+send.attrLen) && st.urgentConfirmedBy(send) == 0 {
+	if st.limits.DiskFull && !st.isAllowedOnFullDisk(send) {
 		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
 	}
 	st.normalizeSenderName(send)
-	redacted, rep := findRedacted(st, send)
+	redactedID, rep := st.admitRedaction(send)
 	if rep.refused() {
 		return rep
 	}
@@ -40,77 +41,53 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 	if box == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	r := st.rooms[send.to]
+	r := st.rooms[send.to] // nil for a direct message
 	if rep, done := st.prepareSend(send, box, r); done {
 		return rep
 	}
-	if send.file != nil {
-		if rep := st.admitFile(send); rep.refused() {
-			return rep
-		}
+	if rep := st.admitFile(send); rep.refused() {
+		return rep
 	}
-	size, lim, drop := uint64(len(send.text)), &st.limits, 0
-	switch body := len(send.text) - send.senderLen - send.attrLen; {
-	case uint64(body) > lim.BodyBytes:
-		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: lim.BodyBytes, size: clampUint32(body)}
-	case r != nil && send.editOf != 0: // checkEditQuotas has found space for it
-	case r != nil && size <= lim.MailboxBytes: // a room drops its oldest messages instead
-		drop = st.countOverRetention(box, r, 1, size)
-	default:
-		messages, bytes := box.count()+1, box.addedBytes-box.removedBytes+size
-		if quota := st.senderQuota(send, lim.MailboxMessages, messages); messages > quota {
-			return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: quota}
-		}
-		if quota := st.senderQuota(send, lim.MailboxBytes, bytes); bytes > quota {
-			return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clampUint32(len(send.text))}
-		}
+	evict, rep := st.planSpace(send, box, r)
+	if rep.refused() {
+		return rep
 	}
-	if excess, limit := st.spaceToFree(send, r != nil, box.mailboxMeta, size); excess > 0 {
-		older := 0
-		why := reply{code: parley.CodeMailboxFull, reason: reasonMailBytes, value: limit}
-		if r != nil {
-			older, why.reason = st.countToFree(box, excess), reasonHistory
-		}
-		if older == 0 {
-			return why
-		}
-		drop = max(drop, older)
+	if rep := st.chargeEviction(send, box, r, evict); rep.refused() {
+		return rep
 	}
-	if drop > 0 {
-		if rep := st.chargeEviction(send, r, box, drop); rep.refused() {
-			return rep
-		}
+
+	// Redact before evicting. If the redacted message were evicted first, its edits could no longer
+	// be found, and would keep their text.
+	if redactedID != 0 {
+		st.redact(send, redactedID)
 	}
-	if redacted != 0 { // first, because a redaction can push out its message, whose edits stay
-		st.redact(send, redacted)
+	if evict > 0 {
+		st.dropOldest(box, evict)
 	}
-	if drop > 0 {
-		st.dropOldest(box, drop) // only now, because nothing refuses the message any more
-	}
-	m := st.appendMessage(box, send.pos, send)
-	msg := m.public(send.pos)
-	if r != nil {
-		_, msg.To = st.directory.names(box)
-	}
-	st.events = append(st.events, Event{Kind: EventMail, Key: send.to, Incarnation: box.incarnation, Message: msg})
-	if r == nil {
-		st.storeDMCopies(send, box)
-	}
-	st.trackForNotification(send)
+	st.storeSend(send, box, r)
 	return reply{reason: reasonMessage, value: send.pos}
 }
 
-// prepareSend completes a message with what only the state knows. r is nil if the mailbox is that of a user. It
-// returns done if the reply is the answer, and nothing is to be stored.
+// isAllowedOnFullDisk reports whether a message is accepted although the disk is nearly full. Users
+// must still be able to delete messages, if they add no text, and to stop the reminders of an
+// urgent message by confirming it.
+func (st *state) isAllowedOnFullDisk(send *sendCmd) bool {
+	return send.isRedaction() && send.body() == "" || st.urgentConfirmedBy(send) != 0
+}
+
+// prepareSend checks the sender's right to send this kind of message, and adds the attributes that
+// depend on the state, such as mentions. r is nil for a direct message. done is true if nothing is
+// to be stored: rep is then a refusal, or the ID of an earlier message that this one only repeats.
 func (st *state) prepareSend(send *sendCmd, box *mailbox, r *room) (rep reply, done bool) {
 	if r != nil {
-		if rep := r.checkCanSend(st.senderMembership(r, send), send.isRedaction() || st.urgentConfirmedBy(send) != 0); rep.refused() {
+		bypassModeration := send.isRedaction() || st.urgentConfirmedBy(send) != 0
+		if rep := r.checkCanSend(st.senderMembership(r, send), bypassModeration); rep.refused() {
 			return rep, true
 		}
 		st.resolveMentions(send, r)
 	}
-	hook := send.as.isWebhook()
-	if hook {
+	fromWebhook := send.as.isWebhook()
+	if fromWebhook {
 		st.addWebhookAttributes(send)
 	}
 	switch kind := send.attributes().Kind(); {
@@ -120,13 +97,80 @@ func (st *state) prepareSend(send *sendCmd, box *mailbox, r *room) (rep reply, d
 		rep = st.admitConfirmation(send)
 	case kind == parley.KindEdit:
 		return st.prepareEdit(send)
-	case hook && kind == parley.KindNotice && send.attributes().Get(parley.AttrKey) != "":
+	case fromWebhook && kind == parley.KindNotice && send.attributes().Get(parley.AttrKey) != "":
 		return st.prepareAlert(send, box)
 	}
 	return rep, rep.refused()
 }
 
-// sender returns the case-folded name of the sender, or "" for a message without one.
+// planSpace checks a message against the size limit, the limits of its mailbox and the cluster-wide
+// space quota. A full room makes space by evicting its oldest messages, and evict is their number.
+// A user's mailbox holds unread messages and never evicts, so the new message is refused instead.
+// r is nil for a direct message. planSpace changes nothing.
+func (st *state) planSpace(send *sendCmd, box *mailbox, r *room) (evict int, refusal reply) {
+	if n, limit := len(send.body()), st.limits.BodyBytes; uint64(n) > limit {
+		return 0, reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: limit, size: clampUint32(n)}
+	}
+	size := uint64(len(send.text))
+	toRoom := r != nil
+	switch {
+	case toRoom && send.editOf != 0:
+		// Edits do not count against a room's limits. Their own quota has been checked already.
+	case toRoom && size <= st.limits.MailboxBytes:
+		evict = st.countOverRetention(box, r, 1, size)
+	default: // a direct message, or a message that is too large even for an empty room
+		if rep := st.checkMailboxQuotas(send, box); rep.refused() {
+			return 0, rep
+		}
+	}
+
+	excess, limit := st.spaceToFree(send, toRoom, box.mailboxMeta, size)
+	if excess == 0 {
+		return evict, reply{}
+	}
+	if !toRoom {
+		return 0, reply{code: parley.CodeMailboxFull, reason: reasonMailBytes, value: limit}
+	}
+	n := st.countToFree(box, excess)
+	if n == 0 {
+		return 0, reply{code: parley.CodeMailboxFull, reason: reasonHistory, value: limit}
+	}
+	return max(evict, n), reply{}
+}
+
+// checkMailboxQuotas refuses a message that would fill the recipient's mailbox beyond what this
+// sender may use, counted in messages or in bytes.
+func (st *state) checkMailboxQuotas(send *sendCmd, box *mailbox) reply {
+	messages := box.count() + 1
+	if quota := st.senderQuota(send, st.limits.MailboxMessages, messages); messages > quota {
+		return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: quota}
+	}
+	size := len(send.text)
+	bytes := box.addedBytes - box.removedBytes + uint64(size)
+	if quota := st.senderQuota(send, st.limits.MailboxBytes, bytes); bytes > quota {
+		return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clampUint32(size)}
+	}
+	return reply{}
+}
+
+// storeSend appends an accepted message to its mailbox, and a direct message also to the DM
+// histories of both users. It then makes the message known to watches and push notifications.
+// r is nil for a direct message.
+func (st *state) storeSend(send *sendCmd, box *mailbox, r *room) {
+	stored := st.appendMessage(box, send.pos, send)
+	msg := stored.public(send.pos)
+	if r != nil {
+		_, msg.To = st.directory.names(box)
+	}
+	st.events = append(st.events, Event{Kind: EventMail, Key: send.to, Incarnation: box.incarnation, Message: msg})
+	if r == nil {
+		st.storeDMCopies(send, box)
+	}
+	st.trackForNotification(send)
+}
+
+// sender returns the case-folded name of the message's sender: the user or webhook that has logged
+// in, or else the name that an anonymous client claims. It is "" if the client claims none.
 func (send *sendCmd) sender() string {
 	if send.as.kind == asUser {
 		return send.as.name
@@ -140,77 +184,93 @@ func (send *sendCmd) claimedSender() string { return cmp.Or(send.senderKey, send
 // senderName returns the name of the sender as readers see it.
 func (send *sendCmd) senderName() string { return send.text[:send.senderLen] }
 
-// normalizeSenderName replaces the sender's name by the name as created. So readers only compare texts. The name
-// of a login is the one as created.
+// normalizeSenderName replaces the sender's name that an anonymous client gave by the display name
+// of that user, such as "ANN" by "Ann". Readers can then compare names without case folding. A
+// client that has logged in always sends under its display name.
 func (st *state) normalizeSenderName(send *sendCmd) {
 	if send.senderLen == 0 || send.as.kind == asUser {
 		return
 	}
-	by := send.sender()
-	if box := st.directory.get(by); box != nil {
-		if _, displayName := st.directory.names(box); displayName != send.senderName() {
-			send.text, send.senderLen, send.senderKey = displayName+send.text[send.senderLen:], len(displayName), by
-		}
+	key := send.sender()
+	box := st.directory.get(key)
+	if box == nil {
+		return
+	}
+	if _, displayName := st.directory.names(box); displayName != send.senderName() {
+		send.text = displayName + send.text[send.senderLen:]
+		send.senderLen = len(displayName)
+		send.senderKey = key
 	}
 }
 
-// attributes returns the attributes of a message that is sent.
+// attributes returns the message's attributes, such as its kind and its mentions.
 func (send *sendCmd) attributes() parley.Attributes {
 	return parley.Attributes(send.text[send.senderLen : send.senderLen+send.attrLen])
 }
 
-// said returns the body of a message that is applied.
+// body returns what the sender wrote, without the sender's name and the attributes.
 func (send *sendCmd) body() string { return send.text[send.senderLen+send.attrLen:] }
 
-// setAttributes changes attributes of a message that is applied.
+// setAttributes adds or replaces attributes of the message. An empty value removes one.
 func (send *sendCmd) setAttributes(changes map[string]string) {
-	a := string(send.attributes().With(changes))
-	send.text, send.attrLen = send.senderName()+a+send.body(), len(a)
+	attrs := string(send.attributes().With(changes))
+	send.text = send.senderName() + attrs + send.body()
+	send.attrLen = len(attrs)
 }
 
-// checkCanSend returns a refusal if a user cannot speak in the room. silent says that the user only
-// deletes or confirms a message.
-func (r *room) checkCanSend(user member, silent bool) reply {
-	switch role := user.role; {
-	case role < parley.RoomMember:
+// checkCanSend refuses a sender who is not a member of the room, or who is not a moderator while
+// the room is moderated. bypassModeration skips the second check, because ordinary members may
+// delete and confirm messages even in a moderated room.
+func (r *room) checkCanSend(sender member, bypassModeration bool) reply {
+	switch {
+	case sender.role < parley.RoomMember:
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
-	case r.settings.Moderated && role < parley.RoomModerator && !silent:
+	case r.settings.Moderated && sender.role < parley.RoomModerator && !bypassModeration:
 		return reply{code: parley.CodePermissionDenied, reason: reasonModerated}
 	}
 	return reply{}
 }
 
-// chargeEviction refuses a message if it would push out too much that was said before its sender has joined the room.
-// Otherwise, whoever joins could delete what all others have said. drop is how many messages the room must drop.
+// chargeEviction rate-limits how fast new members can evict a room's history. Without it, anybody
+// could join a room and flood it until all earlier messages are gone. evict is the number of
+// messages that the room must drop for this one. Those from before the sender joined are charged to
+// an hourly quota, and the message is refused if they exceed it. Moderators are exempt.
 //
-// Members are new until they have heard an hour of what is said. Together they have one counter, because
-// somebody can be many members. It counts parts of the room, by messages or by bytes, whatever is more: many
-// short messages can be as much as a few long ones.
-func (st *state) chargeEviction(send *sendCmd, r *room, box *mailbox, drop int) reply {
-	m := st.senderMembership(r, send)
-	before := st.directory.countUpTo(box, m.since)
-	n := min(drop, before)
-	if n == 0 || m.role >= parley.RoomModerator || !st.isNewMember(box, before) {
+// All new members of a room share one quota, because one person can register many users. An
+// eviction counts as a fraction of the history, by messages or by bytes, whichever is greater.
+func (st *state) chargeEviction(send *sendCmd, box *mailbox, r *room, evict int) reply {
+	if evict == 0 {
 		return reply{}
 	}
-	kept, bytes := st.sizeWithoutEdits(box, int(box.count()))
-	lost, lostBytes := st.sizeWithoutEdits(box, n)
-	part := max(roomFraction(lost, kept), roomFraction(lostBytes, bytes))
+	sender := st.senderMembership(r, send)
+	beforeJoin := st.directory.countUpTo(box, sender.since)
+	charged := min(evict, beforeJoin)
+	if charged == 0 || sender.role >= parley.RoomModerator || !st.isNewMember(box, beforeJoin) {
+		return reply{}
+	}
+	messages, bytes := st.sizeWithoutEdits(box, int(box.count()))
+	lostMessages, lostBytes := st.sizeWithoutEdits(box, charged)
+	fraction := max(roomFraction(lostMessages, messages), roomFraction(lostBytes, bytes))
 	hour := uint64(st.now / int64(time.Hour))
 	if hour == r.evicted.hour {
-		part += r.evicted.fraction
+		fraction += r.evicted.fraction
 	}
-	quota := send.as.newMemberQuota(kept, kept == uint64(r.settings.RetentionMessages))
-	if part > roomFraction(quota, kept) {
+	quota := send.as.newMemberQuota(messages, messages == uint64(r.settings.RetentionMessages))
+	if fraction > roomFraction(quota, messages) {
 		return reply{code: parley.CodeMailboxFull, reason: reasonNewMember, value: quota}
 	}
-	r.evicted = hourlyEviction{hour, part}
+	r.evicted = hourlyEviction{hour, fraction}
 	st.putRoom(send.to, r)
 	return reply{}
 }
 
-// isNewMember returns whether a member has heard less than an hour of what is said in a room. before is the number
-// of messages from before the member has joined.
-func (st *state) isNewMember(box *mailbox, before int) bool {
-	return before == int(box.count()) || st.loadMessage(st.directory.position(box, before), nil).time > st.now-int64(time.Hour)
+// isNewMember reports whether a member of a room is still subject to the quotas for new members.
+// That lasts until the first message sent after the member joined is an hour old. beforeJoin is the
+// number of the room's messages from before the member joined.
+func (st *state) isNewMember(box *mailbox, beforeJoin int) bool {
+	if beforeJoin == int(box.count()) {
+		return true
+	}
+	first := st.loadMessage(st.directory.position(box, beforeJoin), nil)
+	return first.time > st.now-int64(time.Hour)
 }

@@ -8,15 +8,16 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// checkedSend is a message that the leader has validated and is about to encode. To is case-folded.
-// Decoding yields a sendCmd.
+// checkedSend is a message that the leader has validated and is about to encode in a log entry. Its
+// recipient's name is case-folded. Each node decodes it as a sendCmd.
 type checkedSend struct {
 	parley.Send
-	senderKey string // case-folded From; "" if folding does not change it
+	senderKey string // the sender's case-folded name; "" if folding does not change it
 }
 
-// checkSend refuses a message that is invalid in any state, and otherwise prepares it for the log.
-// as is the actor of the request, and file is the upload that the message names; both may be nil.
+// checkSend runs on the leader before a message is logged. It refuses a message that is invalid in
+// any state, and otherwise normalizes its names and attributes. as is nil for an anonymous client,
+// and file is nil unless the message has an uploaded file attached.
 func checkSend(c parley.Send, as *parley.Actor, file *ReplicatedFile) (checked checkedSend, rep reply) {
 	if rep := checkTexts(c); rep.refused() {
 		return checked, rep
@@ -25,12 +26,12 @@ func checkSend(c parley.Send, as *parley.Actor, file *ReplicatedFile) (checked c
 		return checked, rep
 	}
 	if c.Attributes.Kind() == parley.KindConfirm {
-		// A confirmation cannot be deleted, so it must not carry any text of its sender.
+		// A confirmation cannot be deleted later, so discard any text that its sender has added.
 		c.Attributes = parley.MakeAttributes(map[string]string{
 			parley.AttrKind: parley.KindConfirm,
 			parley.AttrRe:   c.Attributes.Get(parley.AttrRe),
 		})
-		c.Body = "confirmed" // for clients that show only bodies
+		c.Body = "confirmed" // for clients that ignore attributes and show only the body
 	}
 	c.Attributes = loggedAttributes(c, file)
 	checked.Send = c
@@ -41,6 +42,8 @@ func checkSend(c parley.Send, as *parley.Actor, file *ReplicatedFile) (checked c
 	return checked, rep
 }
 
+// checkTexts refuses a message whose body is too long or is not UTF-8, or whose attributes are
+// invalid.
 func checkTexts(c parley.Send) reply {
 	switch {
 	case len(c.Body) > maxText:
@@ -55,7 +58,8 @@ func checkTexts(c parley.Send) reply {
 	return reply{}
 }
 
-// checkSender normalizes the sender's name. A webhook always sends under the name of its room.
+// checkSender validates and normalizes the sender's name. A webhook always sends under the name of
+// its room.
 func (c *checkedSend) checkSender(as *parley.Actor) reply {
 	parse := name.User
 	if as != nil && !as.Admin && isRoom(as.User) {
@@ -69,14 +73,15 @@ func (c *checkedSend) checkSender(as *parley.Actor) reply {
 		return reply{code: parley.CodeBadText, reason: reasonFrom}
 	}
 	c.From = from.DisplayName
-	if from.Key != from.DisplayName && !isRoom(from.Key) { // the actor has the key of a webhook
+	// A webhook's case-folded name is not stored here, because the command's actor already has it.
+	if from.Key != from.DisplayName && !isRoom(from.Key) {
 		c.senderKey = from.Key
 	}
 	return reply{}
 }
 
-// loggedAttributes returns the attributes of a message with those that only the cluster may set
-// replaced or removed, so that no client can forge them.
+// loggedAttributes returns a message's attributes as the log stores them. Those that only the
+// cluster may set, such as the mentions, are replaced or removed, so that no client can forge them.
 func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
 	mentions := ""
 	if kind := c.Attributes.Kind(); isRoom(c.To) && kind != parley.KindReaction && kind != parley.KindRedaction {
@@ -107,7 +112,7 @@ func (c *checkedSend) append(dst []byte) []byte {
 	return append(dst, c.Body...)
 }
 
-// read decodes what [checkedSend.append] has written.
+// read decodes a message from a log entry. It is the inverse of [checkedSend.append].
 func (send *sendCmd) read(r *reader) {
 	send.to = readName(r)
 	send.senderKey = r.string(maxName)

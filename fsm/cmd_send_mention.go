@@ -8,47 +8,60 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// The cluster decides whom a message calls, so all clients agree. It takes two steps, because names
-// are folded before the log, and only the state knows the members.
+// The cluster decides whom a message mentions, so that all clients agree. This takes two steps.
+// Before the message is logged, the leader extracts and case-folds the candidate names. When it is
+// applied, each node keeps those that are members of the room, which only the state knows.
 
+// Size limits for a message's mentions. The mention that crosses a limit is the last one kept.
 const (
-	maxCandidateBytes = 8 << 10 // bytes in the log
-	maxMentionBytes   = 1 << 10 // bytes in a stored message
+	maxCandidateBytes = 8 << 10 // for the candidate names in a log entry
+	maxMentionBytes   = 1 << 10 // for the resolved names in a stored message
 )
 
-// mentionCandidates returns the value of parley.AttrMentions for the log. It has a word for each place in the
-// text that may call somebody, with commas between the possible names.
+// mentionCandidates returns the names that a text may mention, as the log stores them in
+// parley.AttrMentions. Spaces separate the mentions, and commas the possible readings of one
+// mention, longest first. For example, "@ann." gives "ann.,ann".
 func mentionCandidates(text string) string {
 	var b strings.Builder
 	for keys := range name.Mentions(text) {
-		if b.WriteString(strings.Join(keys, ",") + " "); b.Len() > maxCandidateBytes {
+		b.WriteString(strings.Join(keys, ",") + " ")
+		if b.Len() > maxCandidateBytes {
 			break
 		}
 	}
 	return b.String()
 }
 
-// resolveMentions replaces the candidates in a message by the members that it calls.
+// resolveMentions replaces the candidate names in a message's parley.AttrMentions by the display
+// names of the room's members that it mentions. "@all" counts only if the sender may use it.
 func (st *state) resolveMentions(send *sendCmd, r *room) {
-	places := send.attributes().Get(parley.AttrMentions)
-	if places == "" {
+	candidates := send.attributes().Get(parley.AttrMentions)
+	if candidates == "" {
 		return
 	}
-	mayCallAll := !r.settings.ModeratorsMentionAll || st.senderMembership(r, send).role >= parley.RoomModerator
-	var called []string
+	mayMentionAll := !r.settings.ModeratorsMentionAll || st.senderMembership(r, send).role >= parley.RoomModerator
+	var mentioned []string
 	size := 0
-	for place := range strings.SplitSeq(places, " ") {
-		for key := range strings.SplitSeq(place, ",") {
-			if r.members[key].role >= parley.RoomMember {
-				key = st.displayName(key, key)
-			} else if key != parley.Everybody || !mayCallAll {
-				continue
-			}
-			if size < maxMentionBytes && !slices.Contains(called, key) {
-				called, size = append(called, key), size+len(key)+1
-			}
-			break
+	for readings := range strings.SplitSeq(candidates, " ") {
+		who, ok := st.resolveMention(r, readings, mayMentionAll)
+		if ok && size < maxMentionBytes && !slices.Contains(mentioned, who) {
+			mentioned = append(mentioned, who)
+			size += len(who) + 1
 		}
 	}
-	send.setAttributes(map[string]string{parley.AttrMentions: strings.Join(called, " ")})
+	send.setAttributes(map[string]string{parley.AttrMentions: strings.Join(mentioned, " ")})
+}
+
+// resolveMention chooses the first of a mention's comma-separated readings that names a member of
+// the room, or everybody. It returns that member's display name, or parley.Everybody.
+func (st *state) resolveMention(r *room, readings string, mayMentionAll bool) (who string, ok bool) {
+	for key := range strings.SplitSeq(readings, ",") {
+		switch {
+		case r.members[key].role >= parley.RoomMember:
+			return st.displayName(key, key), true
+		case key == parley.Everybody && mayMentionAll:
+			return key, true
+		}
+	}
+	return "", false
 }

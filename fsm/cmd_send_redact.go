@@ -2,16 +2,19 @@ package fsm
 
 import "github.com/parley-chat/parley"
 
-// isRedaction returns whether a message takes another one back.
+// isRedaction reports whether a message deletes the text of an earlier one for all readers.
 func (send *sendCmd) isRedaction() bool { return send.attributes().Kind() == parley.KindRedaction }
 
-// findTarget returns the message that send edits or takes back, as the sender of send keeps it. pos is 0 if
-// there is none. Redactions cannot be taken back, because they would fill a full disk. Nor can confirmations, because
-// others rely on them.
+// findTarget returns the earlier message that an edit, a redaction or a confirmation refers to. It
+// searches the room, or the sender's own DM history. pos is 0 if the message is not there, or cannot
+// be a target: redacting redactions would let clients write without end to a full disk, and
+// confirmations must stay because other people rely on them.
 func (st *state) findTarget(send *sendCmd) (box *mailbox, pos uint64, m parley.Message) {
 	id, _ := parley.ParseMessageID(send.attributes().Get(parley.AttrRe))
-	if box = st.mailboxOf(send.sender(), send.to); send.as.isWebhook() {
+	if send.as.isWebhook() {
 		box = st.directory.get(send.to)
+	} else {
+		box = st.mailboxOf(send.sender(), send.to)
 	}
 	if box == nil {
 		return nil, 0, m
@@ -21,48 +24,61 @@ func (st *state) findTarget(send *sendCmd) (box *mailbox, pos uint64, m parley.M
 		return nil, 0, m
 	}
 	pos = st.directory.position(box, i)
-	switch m = st.publicMessage(pos); m.Attributes.Kind() {
+	m = st.publicMessage(pos)
+	switch m.Attributes.Kind() {
 	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm:
 		return nil, 0, m
-	case parley.KindEdit: // it is taken back with its message, or alone if it has outlived that
-		if !send.isRedaction() || m.Body == "" || st.directory.countUpTo(box, st.loadMessage(pos, nil).editOf) > 0 {
+	case parley.KindEdit:
+		// An edit is normally redacted along with its original message. It can be redacted by
+		// itself only after the original has been evicted.
+		alreadyRedacted := m.Body == ""
+		if !send.isRedaction() || alreadyRedacted || st.directory.countUpTo(box, st.loadMessage(pos, nil).editOf) > 0 {
 			return nil, 0, m
 		}
 	}
 	return box, pos, m
 }
 
-// isAuthor returns whether the sender of send has sent m. An earlier user of that name is somebody else, and
-// so is another webhook of the room.
+// isAuthor reports whether a new message has the same sender as the stored message m. An equal name
+// is not enough: m may be from a deleted user of that name, or from another webhook of the room.
 func (st *state) isAuthor(send *sendCmd, m parley.Message) bool {
-	return m.From == send.senderName() && uint64(m.ID) > uint64(st.directory.get(send.sender()).incarnation) &&
+	return m.From == send.senderName() &&
+		uint64(m.ID) > uint64(st.directory.get(send.sender()).incarnation) &&
 		m.Attributes.Get(parley.AttrHook) == send.attributes().Get(parley.AttrHook)
 }
 
-// findRedacted returns the ID of the message that send takes back, or 0 if send is no redaction.
-// The sender of a message may take it back, and a moderator of the room.
-func findRedacted(st *state, send *sendCmd) (id uint64, refusal reply) {
+// admitRedaction returns the ID of the message that a redaction deletes. It refuses the redaction
+// unless its sender wrote that message or moderates the room. Other messages pass, with an ID of 0.
+func (st *state) admitRedaction(send *sendCmd) (id uint64, refusal reply) {
 	if !send.isRedaction() {
 		return 0, reply{}
 	}
-	_, pos, m := st.findTarget(send)
+	_, pos, target := st.findTarget(send)
 	if pos == 0 {
 		return 0, reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
 	}
-	if r := st.rooms[send.to]; !st.isAuthor(send, m) && (r == nil || r.members[send.sender()].role < parley.RoomModerator) {
+	r := st.rooms[send.to]
+	moderates := r != nil && r.members[send.sender()].role >= parley.RoomModerator
+	if !st.isAuthor(send, target) && !moderates {
 		return 0, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
 	}
-	return uint64(m.ID), reply{}
+	return uint64(target.ID), reply{}
 }
 
-// redact takes a message back that findRedacted has found. Everybody who keeps it loses its text, and
-// those of its edits.
+// redact removes the text of the message with this ID, and of all its edits, wherever a copy is
+// stored: in the room, or in the recipient's mailbox and the DM histories of both users.
 func (st *state) redact(send *sendCmd, id uint64) {
-	by := send.sender()
-	versions := append([]editRef{{pos: id}}, st.editIndexes[st.mailboxOf(by, send.to).incarnation].editsOf(id)...)
-	for copy, name := range [...]string{0: send.to, copyReceived: dmName(send.to, by), copySent: dmName(by, send.to)} {
+	sender := send.sender()
+	edits := st.editIndexes[st.mailboxOf(sender, send.to).incarnation].editsOf(id)
+	versions := append([]editRef{{pos: id}}, edits...)
+	mailboxes := [...]string{
+		0:            send.to,
+		copyReceived: dmName(send.to, sender),
+		copySent:     dmName(sender, send.to),
+	}
+	for offset, name := range mailboxes {
 		for _, v := range versions {
-			pos := v.pos&^copyMask | uint64(copy)
+			pos := v.pos&^copyMask | uint64(offset)
 			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
 				st.redactAt(pos)
 			}
@@ -70,7 +86,8 @@ func (st *state) redact(send *sendCmd, id uint64) {
 	}
 }
 
-// redactAt takes one copy of a message back. The next checkpoint overwrites its text.
+// redactAt marks one stored copy of a message as redacted, detaches its file, and stops its
+// reminders if it is urgent. The next checkpoint overwrites its text on disk.
 func (st *state) redactAt(pos uint64) {
 	st.closeUrgent(parley.MessageID(pos &^ copyMask))
 	st.detachFile(pos)

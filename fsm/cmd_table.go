@@ -29,11 +29,12 @@ type clientCommand interface {
 // opKind identifies the type of a command in a log entry. Logs store the numbers, so they never change.
 type opKind uint8
 
-// The kinds that are not in commandTable, because they have a compact encoding or are no command.
+// These kinds have no row in commandTable. Messages have a compact encoding of their own, and the
+// others are prefixes that add data to the command that follows.
 const (
-	kindActor opKind = 1  // prefix of a command whose client has logged in
-	kindSend  opKind = 2  // a sendCmd
-	kindFile  opKind = 34 // prefix of a sendCmd that has a file
+	kindActor opKind = 1  // prefix that says who issued the next command, unless it is anonymous
+	kindSend  opKind = 2  // a message, decoded as a sendCmd
+	kindFile  opKind = 34 // prefix that describes the file attached to the next message
 )
 
 // commandTable has one row for each type of command. Any other command is refused.
@@ -56,7 +57,7 @@ var commandTable = indexCommands(map[opKind]command{
 	24: new(setDisabledCmd),
 	27: new(setProfileCmd),
 
-	// Made by the leader.
+	// Issued only by the leader.
 	7:  new(refusalCmd),
 	8:  new(setNodeCmd),
 	9:  new(removeNodeCmd),
@@ -73,16 +74,16 @@ var commandTable = indexCommands(map[opKind]command{
 type commandRow struct {
 	kind       opKind
 	structType reflect.Type
-	rights     parley.CommandSpec // zero, which allows no client, unless it is a clientCommand
+	rights     parley.CommandSpec // who may issue the command; the zero value allows no client
 }
 
 func (row *commandRow) newCommand() command { return reflect.New(row.structType).Interface().(command) }
 
-// commandIndex finds the rows of commandTable.
+// commandIndex looks up the description of a command by its kind or by its Go type.
 type commandIndex struct {
 	byKind    map[opKind]*commandRow
-	byType    map[reflect.Type]*commandRow // by the pointer type that implements command
-	byRequest map[reflect.Type]*commandRow // by the type from package parley
+	byType    map[reflect.Type]*commandRow // keyed by the pointer type that implements command, such as *ackCmd
+	byRequest map[reflect.Type]*commandRow // keyed by the public type that clients send, such as parley.Ack
 }
 
 func indexCommands(zeros map[opKind]command) commandIndex {

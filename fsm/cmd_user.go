@@ -34,7 +34,12 @@ func (c *storeUserCmd) apply(st *state, from origin) reply {
 	incarnation := parley.Incarnation(from.pos)
 	if c.Verifier != "" {
 		st.accounts++
-		st.putLogin(c.Name, &login{incarnation: incarnation, verifier: c.Verifier, passwordChanged: from.pos, firstPassword: from.pos})
+		st.putLogin(c.Name, &login{
+			incarnation:     incarnation,
+			verifier:        c.Verifier,
+			passwordChanged: from.pos,
+			firstPassword:   from.pos,
+		})
 	}
 	st.addMailbox(c.Name, c.DisplayName, incarnation)
 	return reply{reason: reasonIncarnation, value: from.pos}
@@ -43,7 +48,10 @@ func (c *storeUserCmd) apply(st *state, from origin) reply {
 // needsInvite reports whether the actor needs an invitation to create a user: the policy says so,
 // or the quota of users without an invitation is used up.
 func (st *state) needsInvite(as actor) bool {
-	return as.kind != asAdmin && (st.policy.Registration == parley.RegistrationInvite || st.users() >= st.limits.uninvitedQuota())
+	if as.kind == asAdmin {
+		return false
+	}
+	return st.policy.Registration == parley.RegistrationInvite || st.users() >= st.limits.uninvitedQuota()
 }
 
 // admitUser returns a refusal if the user cannot be created. invitation is the stored record of

@@ -10,14 +10,16 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// A webhook is a token in the login of a room, and speaks in the name of the room. The login of its maker
-// has a copy, with which nobody can log in. So the maker's limit counts it, and the maker's list shows it.
+// A webhook is a token that belongs to a room and sends under the room's name. It is stored in a
+// login record of the room. Its creator's login record has a copy that grants no access, so that
+// the webhook counts against the creator's token quota and appears in the creator's list of tokens.
 // See ADR 88.
 
-// isWebhook is [parley.Token.IsWebhook].
+// isWebhook reports whether the token is a webhook: a send-only token for one room. It must agree
+// with [parley.Token.IsWebhook].
 func (t *token) isWebhook() bool { return t.scope == parley.ScopeSend && t.room != "" }
 
-// tokenOf returns the token with which the actor has logged in, or nil.
+// tokenOf returns the token with which a user or a webhook has logged in, or nil if it used none.
 func (st *state) tokenOf(a *actor) *token {
 	if a.kind != asUser {
 		return nil
@@ -25,7 +27,8 @@ func (st *state) tokenOf(a *actor) *token {
 	return st.login(a.name).token(parley.TokenID(a.credential))
 }
 
-// senderMembership returns what the sender of a message is in a room. A webhook counts as the member who has made it.
+// senderMembership returns the role and the join position that a message's sender has in a room. A
+// webhook has those of its creator, as recorded in its token.
 func (st *state) senderMembership(r *room, send *sendCmd) member {
 	if send.as.name == send.to {
 		return st.tokenOf(&send.as).member
@@ -33,7 +36,8 @@ func (st *state) senderMembership(r *room, send *sendCmd) member {
 	return r.members[send.sender()]
 }
 
-// copyTokens returns a copy of the tokens of a user or a room.
+// copyTokens returns the tokens of a user, or the webhooks of a room, in a slice that the caller
+// may modify.
 func (st *state) copyTokens(name string) []token {
 	if l := st.login(name); l != nil {
 		return slices.Clone(l.tokens)
@@ -41,133 +45,185 @@ func (st *state) copyTokens(name string) []token {
 	return nil
 }
 
-// addWebhook adds a webhook to its room. The maker must be able to speak there.
-func (st *state) addWebhook(maker string, t token) reply {
+// addWebhook stores a new webhook with its room. It refuses if the creator may not send to that
+// room, if the room's quota of webhooks is used up, or if the token's ID is taken.
+func (st *state) addWebhook(creator string, t token) reply {
 	r := st.rooms[t.room]
 	if r == nil {
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
 	}
-	t.creator, t.member = maker, r.members[maker]
+	t.creator = creator
+	t.member = r.members[creator]
 	if rep := r.checkCanSend(t.member, false); rep.refused() {
 		return rep
 	}
-	hooks := slices.DeleteFunc(st.copyTokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
-	if quota := webhookQuota(t.member.role); uint64(len(hooks)) >= quota {
+	webhooks := slices.DeleteFunc(st.copyTokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
+	if quota := webhookQuota(t.member.role); uint64(len(webhooks)) >= quota {
 		return reply{code: parley.CodeTooManyTokens, reason: reasonHooks, value: quota}
 	}
 	if st.login(t.room).token(t.hash.ID()) != nil {
 		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
 	}
-	st.putWebhooks(t.room, append(hooks, t))
+	st.putWebhooks(t.room, append(webhooks, t))
 	return reply{}
 }
 
-func (st *state) putWebhooks(room string, hooks []token) {
-	st.putLogin(room, &login{incarnation: st.directory.get(room).incarnation, tokens: hooks})
+// putWebhooks replaces all webhooks of a room.
+func (st *state) putWebhooks(room string, webhooks []token) {
+	st.putLogin(room, &login{incarnation: st.directory.get(room).incarnation, tokens: webhooks})
 }
 
-// removeWebhooks ends the webhooks of a room for which ends is true, and returns whether there were any.
-func (st *state) removeWebhooks(room string, ends func(token) bool) bool {
-	ended := st.removeTokens(room, ends)
-	for _, t := range ended {
-		st.removeTokens(t.creator, func(copy token) bool { return copy.hash == t.hash && copy.room == room })
+// removeWebhooks revokes the matching webhooks of a room, and removes them from their creators'
+// lists of tokens, too. It reports whether any matched.
+func (st *state) removeWebhooks(room string, match func(token) bool) bool {
+	removed := st.removeTokens(room, match)
+	for _, webhook := range removed {
+		st.removeTokens(webhook.creator, func(t token) bool { return t.hash == webhook.hash && t.room == room })
 	}
-	return len(ended) > 0
+	return len(removed) > 0
 }
 
-// revokeWebhooks ends the webhooks among the tokens of a user. The user's copies stay.
+// revokeWebhooks removes the webhooks among a user's tokens from their rooms, so that they stop
+// working. Removing them from the user's own list of tokens is left to the caller.
 func (st *state) revokeWebhooks(tokens []token) {
-	for _, copy := range tokens {
-		if copy.isWebhook() {
-			st.removeTokens(copy.room, func(t token) bool { return t.hash == copy.hash })
+	for _, own := range tokens {
+		if own.isWebhook() {
+			st.removeTokens(own.room, func(t token) bool { return t.hash == own.hash })
 		}
 	}
 }
 
-// removeTokens removes tokens from one login, and returns them.
-func (st *state) removeTokens(name string, ends func(token) bool) []token {
-	ended := slices.DeleteFunc(st.copyTokens(name), func(t token) bool { return !ends(t) })
-	if len(ended) > 0 {
-		now := *st.login(name)
-		now.tokens = slices.DeleteFunc(st.copyTokens(name), ends)
-		st.putLogin(name, &now)
+// removeTokens removes the matching tokens of a user or a room, and returns them.
+func (st *state) removeTokens(name string, match func(token) bool) []token {
+	removed := slices.DeleteFunc(st.copyTokens(name), func(t token) bool { return !match(t) })
+	if len(removed) > 0 {
+		updated := *st.login(name)
+		updated.tokens = slices.DeleteFunc(st.copyTokens(name), match)
+		st.putLogin(name, &updated)
 	}
-	return ended
+	return removed
 }
 
-// isCreatedBy returns whether a user has made a webhook. An earlier user of that name does not count.
+// isCreatedBy reports whether a webhook was created by the user with this name. Someone who
+// registers the name of a deleted user does not inherit that user's webhooks.
 func (st *state) isCreatedBy(t *token, user string) bool {
 	box := st.directory.get(user)
 	return t.creator == user && (box == nil || t.member.since > uint64(box.incarnation))
 }
 
-// syncWebhooksWithRole changes the webhooks of a user to whom somebody gives a role. A kick or a ban ends them.
+// syncWebhooksWithRole updates a user's webhooks in a room after somebody else has changed the
+// user's role there. A kick or a ban revokes them, and a promotion or demotion applies to them, too.
 func (st *state) syncWebhooksWithRole(room, user string, role parley.RoomRole) {
-	made := func(t token) bool { return st.isCreatedBy(&t, user) }
-	switch hooks := st.copyTokens(room); {
+	createdByUser := func(t token) bool { return st.isCreatedBy(&t, user) }
+	webhooks := st.copyTokens(room)
+	switch {
 	case role <= parley.RoomBanned:
-		st.removeWebhooks(room, made)
-	case role >= parley.RoomMember && slices.ContainsFunc(hooks, made):
-		for i := range hooks {
-			if made(hooks[i]) {
-				hooks[i].member.role = role
+		st.removeWebhooks(room, createdByUser)
+	case role >= parley.RoomMember && slices.ContainsFunc(webhooks, createdByUser):
+		for i := range webhooks {
+			if createdByUser(webhooks[i]) {
+				webhooks[i].member.role = role
 			}
 		}
-		st.putWebhooks(room, hooks)
+		st.putWebhooks(room, webhooks)
 	}
 }
 
-// addWebhookAttributes adds to a message which webhook sends it.
+// addWebhookAttributes records in a message which webhook sent it: the ID of its token, and a name
+// to show to readers. That name defaults to the token's label.
 func (st *state) addWebhookAttributes(send *sendCmd) {
 	t := st.tokenOf(&send.as)
-	program := cmp.Or(send.attributes().Get(parley.AttrName), t.label)
-	send.setAttributes(map[string]string{parley.AttrHook: t.hash.ID().String(), parley.AttrName: program})
+	botName := cmp.Or(send.attributes().Get(parley.AttrName), t.label)
+	send.setAttributes(map[string]string{parley.AttrHook: t.hash.ID().String(), parley.AttrName: botName})
 }
 
-// retryWindow is the time in which a message with the same key and text is a retry. Alertmanager tries
-// again after a second, or after the timeout of 10 s that the docs propose.
+// retryWindow is how long a webhook's message with the same key and text as an earlier one counts as
+// a retry, and is dropped. Alertmanager retries after a second, or after the timeout of 10 s that
+// Parley's docs recommend.
 const retryWindow = 15 * time.Second
 
-// prepareAlert makes a webhook's message an edit if the alert with its key still fires. It returns
-// done if the room has the text already.
+// prepareAlert deduplicates a webhook's message by its parley.AttrKey. If it only repeats the last
+// message with that key, done is true and rep has that message's ID. If that message's alert is
+// still firing, the new message becomes an edit of it. Otherwise it stays a new message.
 func (st *state) prepareAlert(send *sendCmd, box *mailbox) (rep reply, done bool) {
-	values := send.attributes().Map()
-	sum := fnv.New64a()
-	sum.Write([]byte(values[parley.AttrHook] + values[parley.AttrKey]))
-	send.alertKey = sum.Sum64() | 1
-	l := st.editIndexes[box.incarnation]
-	pos := l.withKey(send.alertKey)
-	if pos == 0 || !st.isAuthor(send, st.publicMessage(pos)) { // also if it was taken back
+	attrs := send.attributes().Map()
+	send.alertKey = hashAlertKey(attrs[parley.AttrHook], attrs[parley.AttrKey])
+	index := st.editIndexes[box.incarnation]
+	pos := index.withKey(send.alertKey)
+	// A redacted message has lost its webhook's ID, so the author check keeps it from being edited.
+	if pos == 0 || !st.isAuthor(send, st.publicMessage(pos)) {
 		return reply{}, false
 	}
-	last := st.publicMessage(l.newest(pos))
-	before := last.Attributes.Get(parley.AttrFiring)
-	if last.Body == send.body() && before == values[parley.AttrFiring] && (before != "" || timeOf(st.now).Sub(last.Time) < retryWindow) {
+	last := st.publicMessage(index.newest(pos))
+	if st.isRepeatedAlert(send, last) {
 		return reply{reason: reasonMessage, value: uint64(last.ID)}, true
 	}
-	was, now := parseFiring(before), parseFiring(values[parley.AttrFiring])
-	if was.alerts == 0 {
-		return reply{}, false
-	}
-	changes := map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: parley.MessageID(pos).String()}
-	if now.alerts > was.alerts || now.alerts > 0 && now.newest > was.newest {
-		if send.file != nil { // the new alerts may be only in the file, and edits have none
-			return reply{}, false
-		}
-		changes[parley.AttrAgain] = "true"
-	}
-	edit := *send
-	edit.editOf, edit.alertKey, edit.file = pos, 0, nil
-	if edit.setAttributes(addFileAttributes(changes, nil)); st.checkEditQuotas(&edit, box).code == parley.CodeOK { // otherwise it is a new message
-		*send = edit
+	before := parseFiring(last.Attributes.Get(parley.AttrFiring))
+	if before.alerts != 0 {
+		now := parseFiring(attrs[parley.AttrFiring])
+		st.convertAlertToEdit(send, box, pos, now.hasNewAlerts(before))
 	}
 	return reply{}, false
 }
 
-// firing is the value of parley.AttrFiring.
-type firing struct{ alerts, newest int64 }
+// hashAlertKey returns the FNV-1a hash of a webhook's ID and an alert's key. The lowest bit is
+// always set, because 0 stands for a message without a key.
+func hashAlertKey(webhookID, key string) uint64 {
+	h := fnv.New64a()
+	h.Write([]byte(webhookID + key))
+	return h.Sum64() | 1
+}
 
+// isRepeatedAlert reports whether a webhook's message adds nothing to last, the newest message with
+// its key. If they do not say which alerts are firing, an equal text counts as a repetition only
+// within retryWindow, because later it may be a new occurrence of the alert.
+func (st *state) isRepeatedAlert(send *sendCmd, last parley.Message) bool {
+	lastFiring := last.Attributes.Get(parley.AttrFiring)
+	if last.Body != send.body() || lastFiring != send.attributes().Get(parley.AttrFiring) {
+		return false
+	}
+	return lastFiring != "" || timeOf(st.now).Sub(last.Time) < retryWindow
+}
+
+// convertAlertToEdit turns a webhook's message into an edit of the message at pos. An edit that
+// reports new alerts is marked, so that it notifies like a new message. The message stays a new one
+// if the quotas for edits are used up, or if it reports new alerts and has a file.
+func (st *state) convertAlertToEdit(send *sendCmd, box *mailbox, pos uint64, hasNewAlerts bool) {
+	changes := map[string]string{
+		parley.AttrKind: parley.KindEdit,
+		parley.AttrRe:   parley.MessageID(pos).String(),
+	}
+	if hasNewAlerts {
+		if send.file != nil {
+			// An edit cannot have a file, and the new alerts may be listed only there.
+			return
+		}
+		changes[parley.AttrAgain] = "true"
+	}
+	edit := *send
+	edit.editOf = pos
+	edit.alertKey = 0
+	edit.file = nil
+	edit.setAttributes(addFileAttributes(changes, nil))
+	if !st.checkEditQuotas(&edit, box).refused() {
+		*send = edit
+	}
+}
+
+// firing summarizes the alerts that a webhook's message reports. It is the parsed form of
+// parley.AttrFiring.
+type firing struct {
+	alerts int64 // number of alerts that are firing
+	newest int64 // when the newest of them began to fire, in Unix milliseconds
+}
+
+// parseFiring parses the value of parley.AttrFiring. A number that is missing or malformed is 0.
 func parseFiring(value string) (f firing) {
-	fmt.Sscanf(value, "%d %d", &f.alerts, &f.newest) //nolint:errcheck // what is missing is 0
+	fmt.Sscanf(value, "%d %d", &f.alerts, &f.newest) //nolint:errcheck // unparsed numbers stay 0
 	return f
+}
+
+// hasNewAlerts reports whether an alert has begun to fire since an earlier summary.
+func (f firing) hasNewAlerts(earlier firing) bool {
+	return f.alerts > earlier.alerts || f.alerts > 0 && f.newest > earlier.newest
 }

@@ -7,12 +7,13 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// actor is who makes a command; see parley.Actor.
+// actor identifies who issued a command: an anonymous client, a user or webhook that has logged in,
+// or an administrator. It is the form of [parley.Actor] that the log stores.
 type actor struct {
 	kind        actorKind
-	name        string // folded; of a webhook, its room
-	incarnation parley.Incarnation
-	credential  uint64
+	name        string             // the user's case-folded name; for a webhook, that of its room
+	incarnation parley.Incarnation // tells the user from earlier users with the same name
+	credential  uint64             // ID of the login's token, or the position at which its password was set
 }
 
 type actorKind uint8
@@ -23,11 +24,11 @@ const (
 	asAdmin
 )
 
-// ownerAdmin is the owner of the administrators' sessions. Users have their incarnation,
-// which is greater.
+// ownerAdmin is the owner ID of all sessions that administrators open. A user's sessions have the
+// user's incarnation as their owner ID, which is always greater.
 const ownerAdmin = 1
 
-// owner returns the owner of the sessions that the actor opens; 0 means anonymous.
+// owner returns the owner ID for the sessions that the actor opens. It is 0 for anonymous clients.
 func (a *actor) owner() uint64 {
 	switch a.kind {
 	case asUser:
@@ -38,8 +39,8 @@ func (a *actor) owner() uint64 {
 	return 0
 }
 
-// append appends the name and the numbers of a user, or an empty name for an
-// administrator.
+// append encodes the actor for a log entry: a user as name, incarnation and credential, and an
+// administrator as an empty name. Anonymous actors are never encoded.
 func (a *actor) append(dst []byte) []byte {
 	dst = appendString(dst, a.name)
 	if a.kind == asUser {
@@ -49,21 +50,24 @@ func (a *actor) append(dst []byte) []byte {
 	return dst
 }
 
+// readActor decodes the user or administrator who issued a command. It is the inverse of
+// [actor.append].
 func readActor(r *reader) actor {
 	if len(r.s) > 0 && r.s[0] == 0 {
 		r.byte()
 		return actor{kind: asAdmin}
 	}
 	a := actor{kind: asUser, name: readName(r)}
-	a.incarnation, a.credential = parley.Incarnation(r.uvarint()), r.uvarint()
+	a.incarnation = parley.Incarnation(r.uvarint())
+	a.credential = r.uvarint()
 	if a.incarnation == 0 {
 		r.fail()
 	}
 	return a
 }
 
-// checkActor converts the actor of a request to the form for the log. With a refusal, it returns
-// the anonymous actor.
+// checkActor validates the actor of a request, and converts it to the form that the log stores. A
+// nil actor is an anonymous client. If it refuses, the returned actor is anonymous, too.
 func checkActor(as *parley.Actor) (actor, reply) {
 	switch {
 	case as == nil:
@@ -81,5 +85,5 @@ func checkActor(as *parley.Actor) (actor, reply) {
 	return actor{kind: asUser, name: key, incarnation: as.Incarnation, credential: as.Credential}, reply{}
 }
 
-// isWebhook reports whether the actor is a webhook. Those log in under the name of their room.
+// isWebhook reports whether the actor is a webhook, which logs in under the name of its room.
 func (a *actor) isWebhook() bool { return isRoom(a.name) }

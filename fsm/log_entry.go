@@ -5,71 +5,82 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math"
 	"time"
 
 	"github.com/parley-chat/parley"
 )
 
-// An entry is
+// A log entry is a header followed by the encoded commands:
 //
-//	version u8 | crc32c u32 | time stamp i64, ns since 1970 | number of commands u16 | commands
+//	version u8 | CRC-32C u32 | timestamp i64, in Unix nanoseconds | number of commands u16 | commands
 //
-// All numbers are big-endian. The checksum covers everything else. Only this package reads
-// and writes entries. The version is that of the state when the leader made the entry. The
-// version and the checksum stay where they are in all versions.
-const entryHeader = 15
+// The numbers in the header are big-endian, and the CRC covers all other bytes of the entry. The
+// version is that of the state when the leader built the entry. Future formats must keep the version
+// and the CRC in place, so that an older binary can tell a newer entry from a corrupt one.
+const (
+	entryChecksumOffset = 1
+	entryTimeOffset     = 5
+	entryCountOffset    = 13
+	entryHeader         = 15 // size of the header, in bytes
+)
 
-// maxText is the maximum length of a message in an entry, in bytes. Limits.BodyBytes is
-// not greater.
+// maxText is the maximum size of a message's body in a log entry, in bytes. It is the upper bound
+// for the configurable Limits.BodyBytes.
 const maxText = 1 << 20
 
-const maxAttr = 1<<16 - 1 // bytes of a message's attributes; clients can send fewer
+// maxAttr is the maximum size of a message's attributes in a log entry, in bytes. The limit for
+// clients is lower, which leaves space for the attributes that the cluster adds.
+const maxAttr = 1<<16 - 1
 
-// MaxOps is the maximum number of commands in an entry.
+// MaxOps is the maximum number of commands in a log entry.
 const MaxOps = 1<<14 - 1
 
-// ErrEntry is in the chain of every error about an entry that is not what a
-// leader wrote.
+// ErrEntry is wrapped by every error about a corrupt log entry.
 var ErrEntry = errors.New("log entry is damaged")
 
-// Batch collects the commands of one log entry. Reset keeps the memory for the next entry.
-// Methods must not be called concurrently.
+// Batch encodes commands into one log entry. The zero value is an empty batch. It is not safe for
+// concurrent use.
 type Batch struct {
-	// Version is the version of the state, see [FSM.Version]. Default: that of a new state.
+	// Version is the version of the state for which the entry is encoded; see [FSM.Version]. Zero
+	// means the version of a newly created cluster.
 	Version uint64
 
-	buf []byte // header and commands
-	n   int
+	buf []byte // the entry so far: space for the header, then the encoded commands
+	n   int    // number of commands in the entry
 }
 
-// Add appends a client's command, unless the answer is known without the state.
+// Add validates a client's request and appends its command to the batch.
 //
-// That is the case for some refusals, such as that of an invalid name. Add then returns the answer
-// and appends nothing. In a session, it appends the refusal in place of the command instead,
-// because the refusal must use up the sequence number, and a retry must get it again.
+// Some requests can be refused without the state, such as one with an invalid name. Add then returns
+// the refusal with answered set, and appends nothing. If the request is part of a session, Add
+// appends the refusal in place of the command instead, because it must use up the sequence number,
+// and a retry must get the same answer.
 func (b *Batch) Add(r parley.Request) (answer parley.Result, answered bool) {
 	return b.AddWithFile(r, nil)
 }
 
-// AddWithFile is like Add, for a message that may name an upload. file is that upload, or nil if
-// the leader has not found it on a majority of the voters.
+// AddWithFile is like Add, for a message that may have a file attached. file describes the upload,
+// or is nil if the leader has not found it on a majority of the voters.
 func (b *Batch) AddWithFile(r parley.Request, file *ReplicatedFile) (answer parley.Result, answered bool) {
 	if b.n == MaxOps {
 		return parley.Result{Code: parley.CodeOverloaded, Detail: "the entry is full"}, true
 	}
-	if (r.Session == parley.SessionID{}) != (r.Seq == 0) || (r.Seq > 0 && r.Answered >= r.Seq) {
+	inSession := r.Session != parley.SessionID{}
+	if inSession != (r.Seq > 0) || inSession && r.Answered >= r.Seq {
 		return reply{code: parley.CodeBadRequest, reason: reasonNumbers}.result(), true
 	}
 	o := op{sessionNumbers: sessionNumbers{r.Session, r.Seq, r.Answered}}
 	rep := b.addRequest(&o, r, file)
-	if rep.refused() && rep.code.IsAnswer() && r.Seq > 0 {
+	if rep.refused() && rep.code.IsAnswer() && inSession {
 		o.command = &refusalCmd{rep.code, rep.reason}
 		rep = b.add(&o)
 	}
 	return rep.result(), rep.refused()
 }
 
-// addRequest checks the actor and the command of a request, and appends them unless it returns a refusal.
+// addRequest validates the actor and the command of a request, and appends them to the entry. If it
+// returns a refusal, it has appended nothing.
 func (b *Batch) addRequest(o *op, r parley.Request, file *ReplicatedFile) (rep reply) {
 	o.as, rep = checkActor(r.As)
 	if rep.refused() {
@@ -90,7 +101,8 @@ func (b *Batch) addRequest(o *op, r parley.Request, file *ReplicatedFile) (rep r
 	return b.add(o)
 }
 
-// add appends an op that is no Send. It refuses one that would not be decoded as it is.
+// add appends any command other than a message. It refuses a command that would not decode to the
+// same value, because an entry that cannot be decoded would stop every node.
 func (b *Batch) add(o *op) reply {
 	buf, err := o.appendCommand(b.entry())
 	if err != nil {
@@ -101,15 +113,15 @@ func (b *Batch) add(o *op) reply {
 	return reply{}
 }
 
-// addLeaderCommand appends a command of the leader itself. If that fails, it appends the refusal,
-// so that the caller gets it as the command's result.
+// addLeaderCommand appends a command that comes from the leader and not from a client. If it cannot
+// be encoded, a refusal is appended in its place, which the caller gets as the command's result.
 func (b *Batch) addLeaderCommand(c command) {
 	if rep := b.add(&op{command: c}); rep.refused() {
 		b.add(&op{command: &refusalCmd{rep.code, rep.reason}})
 	}
 }
 
-// entry returns the bytes of the entry so far. They begin with space for the header.
+// entry returns the bytes of the log entry so far, beginning with the space reserved for its header.
 func (b *Batch) entry() []byte {
 	if len(b.buf) == 0 {
 		b.buf = append(b.buf, make([]byte, entryHeader)...)
@@ -117,36 +129,39 @@ func (b *Batch) entry() []byte {
 	return b.buf
 }
 
-// Len returns the number of commands. At MaxOps, Add returns CodeOverloaded.
+// Len returns the number of commands in the batch. Once it reaches MaxOps, Add refuses further
+// requests with CodeOverloaded.
 func (b *Batch) Len() int { return b.n }
 
-// Size returns the length of the entry in bytes.
+// Size returns the size of the encoded log entry, in bytes.
 func (b *Batch) Size() int { return max(len(b.buf), entryHeader) }
 
-// Encode returns the entry with a time stamp. The bytes are valid until the next call of a
-// method. A batch without commands gives a valid entry.
+// Encode fills in the header with the given timestamp, and returns the finished log entry. The bytes
+// are valid only until the batch is modified. An empty batch gives a valid entry, too.
 func (b *Batch) Encode(stamp time.Time) []byte {
 	b.buf = b.entry()
 	b.buf[0] = byte(max(b.Version, firstVersion))
-	binary.BigEndian.PutUint64(b.buf[5:], uint64(stamp.UnixNano()))
-	binary.BigEndian.PutUint16(b.buf[13:], uint16(b.n))
-	binary.BigEndian.PutUint32(b.buf[1:], entryChecksum(b.buf))
+	binary.BigEndian.PutUint64(b.buf[entryTimeOffset:], uint64(stamp.UnixNano()))
+	binary.BigEndian.PutUint16(b.buf[entryCountOffset:], uint16(b.n))
+	binary.BigEndian.PutUint32(b.buf[entryChecksumOffset:], entryChecksum(b.buf))
 	return b.buf
 }
 
-// Reset empties the batch.
+// Reset empties the batch, but keeps its buffer for the next entry.
 func (b *Batch) Reset() { b.buf, b.n = b.buf[:0], 0 }
 
+// entryChecksum returns the CRC-32C of a log entry, leaving out the bytes that store the CRC.
 func entryChecksum(entry []byte) uint32 {
-	return crc32.Update(crc32.Checksum(entry[:1], castagnoli), castagnoli, entry[5:])
+	sum := crc32.Checksum(entry[:entryChecksumOffset], castagnoli)
+	return crc32.Update(sum, castagnoli, entry[entryTimeOffset:])
 }
 
-// checkEntry checks the checksum and the version of an entry.
+// checkEntry returns an error if a log entry is truncated, fails its CRC, or needs a newer binary.
 func checkEntry(entry []byte) error {
 	switch {
 	case len(entry) < entryHeader:
 		return fmt.Errorf("%w: %d bytes", ErrEntry, len(entry))
-	case binary.BigEndian.Uint32(entry[1:]) != entryChecksum(entry):
+	case binary.BigEndian.Uint32(entry[entryChecksumOffset:]) != entryChecksum(entry):
 		return fmt.Errorf("%w: checksum does not match", ErrEntry)
 	case entry[0] > Version:
 		return TooOld(uint64(entry[0]))
@@ -154,14 +169,15 @@ func checkEntry(entry []byte) error {
 	return nil
 }
 
-// decodeEntry appends the commands of an entry to ops, up to the first that it cannot decode. The
-// texts of all messages share one copy of the entry.
+// decodeEntry decodes the log entry with this Raft index. It returns the entry's timestamp, and ops
+// with the entry's commands appended. After an error, ops has the commands decoded until then. To
+// save allocations, the strings of all messages share one copy of the entry.
 func decodeEntry(entry []byte, index uint64, ops []op) (stamp int64, _ []op, err error) {
 	if err := checkEntry(entry); err != nil {
 		return 0, ops, err
 	}
-	stamp = int64(binary.BigEndian.Uint64(entry[5:]))
-	n := int(binary.BigEndian.Uint16(entry[13:]))
+	stamp = int64(binary.BigEndian.Uint64(entry[entryTimeOffset:]))
+	n := int(binary.BigEndian.Uint16(entry[entryCountOffset:]))
 	r := reader{s: string(entry[entryHeader:])}
 	for i := range n {
 		ops = append(ops, op{origin: origin{pos: position(index, i)}})
@@ -175,5 +191,5 @@ func decodeEntry(entry []byte, index uint64, ops []op) (stamp int64, _ []op, err
 	return stamp, ops, nil
 }
 
-// clampUint32 returns n as the size of a reply.
-func clampUint32(n int) uint32 { return uint32(min(n, 1<<32-1)) }
+// clampUint32 converts a non-negative size to a uint32, saturating instead of overflowing.
+func clampUint32(n int) uint32 { return uint32(min(n, math.MaxUint32)) }

@@ -7,26 +7,27 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// Version is the newest version of the state that this program can do. The state has its
-// own version, which is the same on all nodes; see [FSM.Version]. docs/architecture.md says
-// how to add a version.
+// Version is the newest version of the state that this binary supports. The version that a cluster
+// actually uses is replicated, and may be lower during a rolling upgrade; see [FSM.Version].
+// docs/architecture.md explains how to add a version.
 const Version = 1
 
-// firstVersion is the version of a new state. It never changes, because nodes with
-// different programs can form a cluster.
+// firstVersion is the version of a newly created cluster's state. It never changes, so that nodes
+// with different binaries can form a cluster.
 const firstVersion = 1
 
-// Needs returns the version of the state that a command needs.
+// Needs returns the lowest version of the state in which a command may be used.
 func Needs(parley.Command) uint64 { return firstVersion }
 
-// ErrVersion is in the chain of every error about a state that needs a newer program.
-var ErrVersion = errors.New("this program is too old")
+// ErrVersion is wrapped by every error about data that only a newer binary can read.
+var ErrVersion = errors.New("this binary is too old")
 
-// TooOld returns the error for a state of a version that this program cannot do.
+// TooOld returns the error for a state whose version is newer than this binary supports.
 func TooOld(version uint64) error {
-	return fmt.Errorf("%w: the state has version %d, and this program can do version %d", ErrVersion, version, Version)
+	return fmt.Errorf("%w: the state has version %d, and this binary supports up to version %d",
+		ErrVersion, version, Version)
 }
 
-// Version returns the version of the state. Everything that other nodes may read is written
-// as this version says.
+// Version returns the version of the state that the cluster currently uses. It decides the format of
+// everything that other nodes may read, such as log entries and snapshots.
 func (f *FSM) Version() uint64 { return f.version.Load() }

@@ -141,7 +141,7 @@ func upgrade(e *env) {
 		binaries[old.Name] = harness.Binary
 		e.startNode(old, "--join")
 		said := e.awaitExit(old, wait.Timeout)
-		for _, want := range []string{"this program is too old", "the state has version 2", "install the binary that the other nodes run"} {
+		for _, want := range []string{"this binary is too old", "the state has version 2", "install the binary that the other nodes run"} {
 			if !strings.Contains(said, want) {
 				e.Errorf("the old binary with %s said: %s; want %s", data, said, want)
 			}
