@@ -8,6 +8,8 @@ import "errors"
 // A code that has only one cause needs no constant here: its own name, [Code.Reason], is the
 // reason. The field Reason of a [Result] or an [Error] may be empty then, so read it with
 // [ReasonOf]. New reasons can appear; a client that does not know one goes by the code.
+//
+// The constants are grouped by their usual code. A few also come with another one.
 type Reason string
 
 // ReasonOf returns the reason of the *Error that err is or wraps. If there is none, it returns the
@@ -90,6 +92,8 @@ const (
 	ReasonUrgentNotAllowed Reason = "URGENT_NOT_ALLOWED"
 	// This kind of message cannot have a file.
 	ReasonFileNotAllowed Reason = "FILE_NOT_ALLOWED"
+	// The post to a webhook or to the API for bots has nothing to show.
+	ReasonEmptyPost Reason = "EMPTY_POST"
 )
 
 // Invalid passwords. The code is [CodeBadPassword].
@@ -108,6 +112,8 @@ const (
 	ReasonFileTooLarge Reason = "FILE_TOO_LARGE"
 	// The preview of an image is too large.
 	ReasonPreviewTooLarge Reason = "PREVIEW_TOO_LARGE"
+	// The post to a webhook or to the API for bots is too large.
+	ReasonRequestTooLarge Reason = "REQUEST_TOO_LARGE"
 )
 
 // Quotas for stored data. The code is [CodeMailboxFull]. A full disk also refuses new users and
@@ -185,6 +191,12 @@ const (
 	ReasonNoSuchInvitation Reason = "NO_SUCH_INVITATION"
 )
 
+// Downloads. The code is [CodeNoSuchFile].
+const (
+	// The file exists, but has no preview.
+	ReasonNoPreview Reason = "NO_PREVIEW"
+)
+
 // Failed authentication. The code is [CodeUnauthenticated].
 const (
 	// An anonymous client asked for something that needs a login.
@@ -255,6 +267,8 @@ const (
 	ReasonTooManyWatches Reason = "TOO_MANY_WATCHES"
 	// The node has no memory left for the requests of this client.
 	ReasonMemoryQuota Reason = "MEMORY_QUOTA"
+	// The post to a webhook or to the API for bots did not arrive in time.
+	ReasonRequestTooSlow Reason = "REQUEST_TOO_SLOW"
 )
 
 // Invalid requests. The code is [CodeBadRequest].

@@ -138,12 +138,13 @@ func (c *Client) request(r *http.Request, read func(*http.Response) error) error
 	if answer.StatusCode < 300 {
 		return read(answer)
 	}
-	var refusal struct{ Reason, Message string }
+	var refusal struct {
+		Class, Message string
+		Reason         parley.Reason
+	}
 	json.NewDecoder(io.LimitReader(answer.Body, 1<<16)).Decode(&refusal) //nolint:errcheck // a proxy sends no JSON
-	for code := parley.CodeOK + 1; code <= parley.CodeOutcomeUnknown; code++ {
-		if refusal.Reason == code.Name() {
-			return parley.Errorf(code, "%s", refusal.Message)
-		}
+	if code, ok := parley.CodeNamed(refusal.Class); ok && code != parley.CodeOK {
+		return &parley.Error{Code: code, Reason: refusal.Reason, Detail: refusal.Message}
 	}
 	return parley.Errorf(parley.CodeInterrupted, "%s: %s %s", r.URL.Host, answer.Status, refusal.Message)
 }

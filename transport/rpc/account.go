@@ -21,7 +21,8 @@ func (c *chat) SetPassword(ctx context.Context, in *parleyv1.SetPasswordRequest)
 	return &parleyv1.SetPasswordResponse{}, nil
 }
 
-// IssueToken creates a token on this node and stores its hash. A retry stores the same hash.
+// IssueToken generates the token on this node and replicates only its hash. The gateway's retries
+// store the same hash.
 func (c *chat) IssueToken(ctx context.Context, in *parleyv1.IssueTokenRequest) (*parleyv1.IssueTokenResponse, error) {
 	t := parley.Token{Label: in.GetLabel(), Room: in.GetRoom()}
 	switch in.GetScope() {
@@ -35,7 +36,9 @@ func (c *chat) IssueToken(ctx context.Context, in *parleyv1.IssueTokenRequest) (
 		return nil, newStatus(parley.CodeBadRequest, "unknown scope")
 	}
 	if in.GetExpires() != nil {
-		if t.Expires = in.GetExpires().AsTime(); in.GetExpires().CheckValid() != nil || t.Expires.Unix() <= 0 || t.Expires.Unix() >= math.MaxInt64/int64(time.Second) {
+		t.Expires = in.GetExpires().AsTime()
+		seconds := t.Expires.Unix()
+		if in.GetExpires().CheckValid() != nil || seconds <= 0 || seconds >= math.MaxInt64/int64(time.Second) {
 			return nil, newStatus(parley.CodeBadRequest, "expires must be after 1970 and before 2262")
 		}
 	}
@@ -53,11 +56,13 @@ func (c *chat) ListTokens(ctx context.Context, in *parleyv1.ListTokensRequest) (
 	}
 	out := &parleyv1.ListTokensResponse{}
 	for _, t := range r.Tokens {
-		shown := &parleyv1.Token{TokenId: t.Hash.ID().String(), Label: t.Label, Room: t.Room, Scope: toScope(t.Scope), Creator: t.Creator}
-		if !t.Expires.IsZero() {
-			shown.Expires = timestamppb.New(t.Expires)
+		listed := &parleyv1.Token{
+			TokenId: t.Hash.ID().String(), Label: t.Label, Room: t.Room, Scope: toScope(t.Scope), Creator: t.Creator,
 		}
-		out.Tokens = append(out.Tokens, shown)
+		if !t.Expires.IsZero() {
+			listed.Expires = timestamppb.New(t.Expires)
+		}
+		out.Tokens = append(out.Tokens, listed)
 	}
 	return out, nil
 }
@@ -88,20 +93,22 @@ func (c *chat) RevokeToken(ctx context.Context, in *parleyv1.RevokeTokenRequest)
 	return &parleyv1.RevokeTokenResponse{}, nil
 }
 
-// GetTicket logs in once more, because only that returns a ticket.
+// GetTicket repeats the login that the interceptor has made, because only a login returns a ticket.
 func (c *chat) GetTicket(ctx context.Context, _ *parleyv1.GetTicketRequest) (*parleyv1.GetTicketResponse, error) {
-	who, there, err := CredentialsOf(ctx)
+	who, found, err := CredentialsOf(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var id parley.Identity
-	if who.Address = SourceOf(ctx).QuotaKey(); there {
+	if found {
+		who.Address = SourceOf(ctx).QuotaKey()
 		if _, id, err = c.g.cfg.Login(ctx, who); err != nil {
 			return nil, failure(ctx, err)
 		}
 	}
 	if id.Ticket == "" {
-		return nil, newStatus(parley.CodeUnauthenticated, "a ticket needs a login with the password")
+		return nil, StatusOf(parley.Errorf(parley.CodeUnauthenticated, "a ticket needs a login with the password").
+			WithReason(parley.ReasonPasswordLoginRequired))
 	}
 	return &parleyv1.GetTicketResponse{Ticket: string(id.Ticket)}, nil
 }

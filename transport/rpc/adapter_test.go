@@ -20,14 +20,14 @@ import (
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 )
 
-// adapter is a [parley.Service] over the stubs that Go clients use, so that the
-// conformance suite can look at the gateway from outside.
+// adapter implements [parley.Service] with the generated gRPC client, so that the conformance suite
+// can test the gateway from outside.
 type adapter struct {
 	conn *grpc.ClientConn
 	stub parleyv1.ChatServiceClient
 
 	mu   sync.Mutex
-	turn <-chan struct{} // closed when the last call has been begun
+	turn <-chan struct{} // closed once the previous call has started
 }
 
 func newAdapter(conn *grpc.ClientConn) *adapter {
@@ -38,7 +38,7 @@ func newAdapter(conn *grpc.ClientConn) *adapter {
 
 var _ parley.Service = (*adapter)(nil)
 
-// Start makes one call after the other, because the gateway keeps no order.
+// Start runs calls one after the other, because the gateway does not order concurrent calls.
 func (a *adapter) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	mine := make(chan struct{})
 	if _, in, _ := callFor(r); in == nil { // over gRPC, nobody can do what only administrators may do
@@ -60,7 +60,7 @@ func (a *adapter) Start(ctx context.Context, r parley.Request, done func(parley.
 		if err == nil {
 			err = stream.CloseSend()
 		}
-		if err == nil || errors.Is(err, io.EOF) { // which says that receiving tells why
+		if err == nil || errors.Is(err, io.EOF) { // after EOF, receiving returns the real error
 			err = stream.RecvMsg(out)
 		}
 		if err != nil {
@@ -78,7 +78,7 @@ func (a *adapter) Start(ctx context.Context, r parley.Request, done func(parley.
 	}()
 }
 
-// callFor is the call that a request makes. in is nil if gRPC has none.
+// callFor returns the gRPC call for a request. in is nil if parley.v1 has no such method.
 func callFor(r parley.Request) (method string, in, out proto.Message) {
 	var once *parleyv1.Once
 	if (r.Session != parley.SessionID{}) || r.Seq != 0 || r.Answered != 0 {
@@ -107,7 +107,7 @@ func callFor(r parley.Request) (method string, in, out proto.Message) {
 	return "", nil, nil
 }
 
-// result is what a response says.
+// result converts a gRPC response to a Result.
 func result(out proto.Message) (r parley.Result) {
 	switch out := out.(type) {
 	case *parleyv1.CreateUserResponse:
@@ -216,15 +216,16 @@ func (a *adapter) Watch(ctx context.Context, user string, after parley.MessageID
 	}
 }
 
-// outcome makes of a status what it was made of.
+// outcome converts a gRPC status back to a refusal or an error.
 func (a *adapter) outcome(err error) (parley.Result, error) {
 	s := status.Convert(err)
-	code, ok := codeOfReason(reasonOf(err))
+	code, ok := parley.CodeNamed(classOf(err))
+	reason := parley.Reason(errorInfo(err).GetReason())
 	switch {
 	case ok && code.IsAnswer():
-		return parley.Result{Code: code, Detail: s.Message()}, nil
+		return parley.Result{Code: code, Reason: reason, Detail: s.Message()}, nil
 	case ok:
-		return parley.Result{}, &parley.Error{Code: code, Detail: s.Message()}
+		return parley.Result{}, &parley.Error{Code: code, Reason: reason, Detail: s.Message()}
 	case s.Code() == codes.Canceled:
 		return parley.Result{}, context.Canceled
 	case s.Code() == codes.DeadlineExceeded:
@@ -233,22 +234,15 @@ func (a *adapter) outcome(err error) (parley.Result, error) {
 	return parley.Result{}, parley.Errorf(parley.CodeInterrupted, "%v", err)
 }
 
-// codeOfReason is the code of that reason.
-func codeOfReason(name string) (parley.Code, bool) {
-	for c := parley.Code(0); c < 1000; c++ {
-		if c.Name() == name {
-			return c, true
-		}
-	}
-	return 0, false
-}
+// classOf returns the name of the parley.Code in a status, or "" if there is none.
+func classOf(err error) string { return errorInfo(err).GetMetadata()[classKey] }
 
 func fromMessage(m *parleyv1.Message) parley.Message {
 	id, _ := parseMessageID(m.GetId())
 	return parley.Message{ID: id, Number: m.GetNumber(), To: m.GetTo(), From: m.GetSender(), Body: m.GetBody(), Time: m.GetTime().AsTime(), Attributes: attributes(m.GetKind(), m.GetAttributes())}
 }
 
-// fromMessageID is the text for an ID in a request.
+// fromMessageID formats an optional message ID for a request.
 func fromMessageID(id parley.MessageID) string {
 	if id == 0 {
 		return ""

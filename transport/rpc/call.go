@@ -13,30 +13,29 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/parley-chat/parley"
 )
 
-// call is the state of a call. After the handler has begun, only its goroutine uses it.
+// call is the state of one RPC. Once the handler has started, only the handler's goroutine uses it,
+// except for the fields that the reservation's mutex guards.
 type call struct {
-	space
-	method string
-	caller *caller
-	cancel context.CancelCauseFunc
-	rest   time.Duration // time for the call after its request has arrived
-	// after is called when gRPC has taken the outcome of the call. responded is false if the
-	// outcome is an error. nil: no such function.
+	reservation
+	method  string
+	caller  *caller
+	cancel  context.CancelCauseFunc
+	timeout time.Duration // how long the call may take once its request has arrived
+	// after, if not nil, runs once gRPC has accepted the outcome of the call for sending. responded
+	// is false if the outcome is an error.
 	after func(ctx context.Context, responded bool)
-	// command: a command was started.
+	// command is true once the call has started a command, which may take effect even if the call fails.
 	command bool
 }
 
-// maxCallTime limits the deadline of a client for a call that is not a watch.
+// maxCallTime caps the deadline that a client can set for a call other than a watch.
 const maxCallTime = time.Minute
 
 type callKey struct{}
 
-// callOf returns the call of a context.
+// callOf returns the call that [Gateway.begin] has stored in the context.
 func callOf(ctx context.Context) *call {
 	c, ok := ctx.Value(callKey{}).(*call)
 	if !ok { // impossible, because begin adds it
@@ -45,16 +44,20 @@ func callOf(ctx context.Context) *call {
 	return c
 }
 
-// begin is called by gRPC before it reads a call's request. The request must arrive within
-// CommandTimeout, whatever the deadline of the client, because it needs memory meanwhile. begin
-// must not block.
+// begin is gRPC's tap handler: it runs before a call's request is read, and must not block. The
+// request must arrive within CommandTimeout, whatever the client's deadline, because a partial
+// request occupies memory.
 func (g *Gateway) begin(ctx context.Context, info *tap.Info) (context.Context, error) {
-	c := &call{method: info.FullMethodName, rest: g.cfg.CommandTimeout, space: space{memory: g.cfg.Memory, who: SourceOf(ctx).QuotaKey()}}
+	c := &call{
+		method:      info.FullMethodName,
+		timeout:     g.cfg.CommandTimeout,
+		reservation: reservation{memory: g.cfg.Memory, quotaKey: SourceOf(ctx).QuotaKey()},
+	}
 	if deadline, ok := ctx.Deadline(); ok {
-		c.rest = min(time.Until(deadline), maxCallTime) + time.Second // the deadline ends first
+		c.timeout = min(time.Until(deadline), maxCallTime) + time.Second // the extra second lets the client's deadline fire first
 	}
 	ctx, c.cancel = context.WithCancelCause(ctx) // gRPC cancels the parent
-	c.beginArrival(ctx, int64(g.cfg.MaxFrame), g.cfg.CommandTimeout)
+	c.awaitRequest(ctx, int64(g.cfg.MaxFrame), g.cfg.CommandTimeout)
 	return context.WithValue(ctx, callKey{}, c), nil
 }
 
@@ -62,16 +65,17 @@ func (g *Gateway) begin(ctx context.Context, info *tap.Info) (context.Context, e
 func (g *Gateway) unary(ctx context.Context, in any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (out any, err error) {
 	c := callOf(ctx)
 	c.arrived()
-	limit := time.AfterFunc(c.rest, func() { c.cancel(errTimeout) })
+	limit := time.AfterFunc(c.timeout, func() { c.cancel(errTimeout) })
 	defer limit.Stop()
 	defer func() {
 		if p := recover(); p != nil {
 			out, err = nil, g.panicked(c, p)
 		}
-		if m, ok := out.(proto.Message); ok && err == nil && c.answer > 0 {
-			out, c.answer = c.withMemory(ctx, m, c.answer), 0
+		if m, ok := out.(proto.Message); ok && err == nil && c.response > 0 {
+			out = c.withMemory(ctx, m, c.response)
+			c.response = 0 // the response owns the memory now
 		}
-		c.release(&c.answer)
+		c.release(&c.response)
 		grpc.SetTrailer(ctx, g.trailer(err)) // fails only if the call has ended
 	}()
 	if err := g.identify(ctx, c); err != nil {
@@ -98,27 +102,28 @@ func (g *Gateway) stream(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo
 	if err := g.identify(ss.Context(), c); err != nil {
 		return err
 	}
-	return handle(srv, requested{ss, c})
+	return handle(srv, budgetedStream{ss, c})
 }
 
-// requested is a stream whose time limit ends with the first message. The streams of
-// reflection keep their limit, because strangers may open them.
-type requested struct {
+// budgetedStream wraps a stream, lifts its time limit when the request arrives, and charges what it sends
+// to the memory budget. Reflection streams keep the time limit, because anonymous clients may open
+// them.
+type budgetedStream struct {
 	grpc.ServerStream
 	call *call
 }
 
-// SendMsg waits until there is memory for the message.
-func (r requested) SendMsg(message any) error {
+// SendMsg waits until the memory budget has room for the message, and then sends it.
+func (r budgetedStream) SendMsg(message any) error {
 	m, ctx := message.(proto.Message), r.Context()
 	n := int64(max(proto.Size(m), trackedSize))
-	if err := r.call.memory.Acquire(ctx, r.call.who, n); err != nil {
-		return newStatus(parley.CodeOverloaded, err.Error())
+	if err := r.call.memory.Acquire(ctx, r.call.quotaKey, n); err != nil {
+		return StatusOf(outOfMemory(err))
 	}
 	return r.ServerStream.SendMsg(r.call.withMemory(ctx, m, n))
 }
 
-func (r requested) RecvMsg(m any) error {
+func (r budgetedStream) RecvMsg(m any) error {
 	err := r.ServerStream.RecvMsg(m)
 	if err == nil && strings.HasPrefix(r.call.method, "/parley.") {
 		r.call.arrived()
@@ -126,18 +131,19 @@ func (r requested) RecvMsg(m any) error {
 	return err
 }
 
-// panicked returns the status for a call that panicked. Only that call ends.
+// panicked logs a recovered panic and returns the status for its call. Other calls are not affected.
 func (g *Gateway) panicked(c *call, p any) error {
 	g.metrics.panics.Inc()
 	g.log.Error("panic while serving a gRPC call", "method", c.method, "panic", p, "stack", string(debug.Stack()))
 	return status.Error(codes.Internal, "a bug in the node; see its log")
 }
 
-// trailer returns the trailer of a call: the node, the leader, and the reason of an error.
+// trailer returns the trailer of a call: the node, the leader, and the reason and class of an error.
 func (g *Gateway) trailer(err error) metadata.MD {
 	md := metadata.Pairs("parley-node", g.cfg.NodeID)
-	if reason := reasonOf(err); reason != "" {
-		md.Append("parley-reason", reason)
+	if info := errorInfo(err); info != nil {
+		md.Append("parley-reason", info.GetReason())
+		md.Append("parley-class", info.GetMetadata()[classKey])
 	}
 	if g.cfg.Leadership == nil {
 		return md
@@ -153,12 +159,13 @@ func (g *Gateway) trailer(err error) metadata.MD {
 	return md
 }
 
-// observer is called by gRPC when connections and calls begin and end.
+// observer is the [stats.Handler], which gRPC tells when connections and calls begin and end.
 type observer struct{ g *Gateway }
 
 func (o observer) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
 
-// HandleRPC counts calls. The end of a call is the last thing that happens on its goroutine.
+// HandleRPC updates the metrics and runs a call's after function. gRPC reports the end of a call
+// last, on the handler's goroutine.
 func (o observer) HandleRPC(ctx context.Context, s stats.RPCStats) {
 	switch s := s.(type) {
 	case *stats.Begin:

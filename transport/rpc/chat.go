@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"math"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -10,7 +11,7 @@ import (
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 )
 
-// chat is parley.v1.
+// chat implements the gRPC service parley.v1.ChatService.
 type chat struct {
 	parleyv1.UnimplementedChatServiceServer
 	g *Gateway
@@ -53,7 +54,9 @@ func (c *chat) ListUsers(ctx context.Context, in *parleyv1.ListUsersRequest) (*p
 }
 
 func (c *chat) Send(ctx context.Context, in *parleyv1.SendRequest) (*parleyv1.SendResponse, error) {
-	cmd := parley.Send{From: in.GetSender(), To: in.GetTo(), Body: in.GetBody(), Attributes: attributes(in.GetKind(), in.GetAttributes())}
+	cmd := parley.Send{
+		From: in.GetSender(), To: in.GetTo(), Body: in.GetBody(), Attributes: attributes(in.GetKind(), in.GetAttributes()),
+	}
 	r, err := c.g.do(ctx, cmd, in.GetOnce())
 	if err != nil {
 		return nil, err
@@ -113,7 +116,8 @@ func (c *chat) ClusterStatus(ctx context.Context, in *parleyv1.ClusterStatusRequ
 		out.MessagesPerMinute, out.Messages = a.Minutes, a.Messages
 		for _, e := range a.Elections {
 			out.Elections = append(out.Elections, &parleyv1.Election{
-				Time: timestamppb.New(e.Time), Leader: e.Leader, Previous: e.Previous, Term: e.Term, PauseMs: float64(e.Pause) / 1e6,
+				Time: timestamppb.New(e.Time), Leader: e.Leader, Previous: e.Previous, Term: e.Term,
+				PauseMs: float64(e.Pause) / float64(time.Millisecond),
 			})
 		}
 	}

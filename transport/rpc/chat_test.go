@@ -28,7 +28,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
-// lose has every message fail n times, the first time after it took effect.
+// lose makes every Send fail n times, the first time after it has taken effect.
 func lose(n int) func(parley.Request) parleytest.Fault {
 	var mu sync.Mutex
 	type key struct {
@@ -83,15 +83,32 @@ func TestSendOnce(t *testing.T) {
 	w.wantUnread("ann", "0", "1", "2", "3")
 }
 
-// TestStatuses: every code has its status and its reason, and the .proto tells.
+// TestStatusHasReasonAndClass: two refusals with one code differ in their reason, also in the trailer.
+func TestStatusHasReasonAndClass(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, Config{})
+	for to, want := range map[string]parley.Reason{"nobody": parley.ReasonNoSuchUser, "#nowhere": parley.ReasonNoSuchRoom} {
+		var trailer metadata.MD
+		_, err := w.chat().Send(w.ctx, &parleyv1.SendRequest{To: to}, grpc.Trailer(&trailer))
+		w.want(err, codes.NotFound, "NO_SUCH_USER")
+		if got := errorInfo(err).GetReason(); got != string(want) {
+			t.Errorf("send to %s: reason %q, want %s", to, got, want)
+		}
+		if !slices.Contains(trailer["parley-reason"], string(want)) || !slices.Contains(trailer["parley-class"], "NO_SUCH_USER") {
+			t.Errorf("send to %s: trailer %v", to, trailer)
+		}
+	}
+}
+
+// TestStatuses: every code has a gRPC status, and chat.proto and docs/grpc.md document it.
 func TestStatuses(t *testing.T) {
 	for c := parley.CodeNoSuchUser; c <= parley.CodeOutcomeUnknown; c++ {
 		if strings.HasPrefix(c.String(), "code ") {
 			continue
 		}
 		err := newStatus(c, "detail")
-		if got, ok := codeOfReason(reasonOf(err)); !ok || got != c {
-			t.Errorf("%v: reason %q", c, reasonOf(err))
+		if got, ok := parley.CodeNamed(classOf(err)); !ok || got != c || errorInfo(err).GetReason() != c.Name() {
+			t.Errorf("%v: %v", c, errorInfo(err))
 		}
 		var retry *errdetails.RetryInfo
 		for _, d := range status.Convert(err).Details() {
@@ -113,7 +130,7 @@ func TestStatuses(t *testing.T) {
 	}
 }
 
-// TestNoAnswer: when the cluster cannot answer, it is said so once the time is up.
+// TestNoAnswer: when the cluster cannot answer, the call fails at its deadline and says why.
 func TestNoAnswer(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})
@@ -148,7 +165,7 @@ func TestNoAnswer(t *testing.T) {
 	w.want(err, codes.DeadlineExceeded, "")
 }
 
-// TestBadInput: whatever a client sends, it gets words.
+// TestBadInput: malformed requests get a status that explains what is wrong.
 func TestBadInput(t *testing.T) {
 	w := newWorld(t, Config{})
 	w.run(parley.CreateUser{Name: "ann"})
@@ -223,8 +240,8 @@ func TestTrailers(t *testing.T) {
 	}
 }
 
-// TestWatchGoesOn: a watch outlives a change of leader, without loss or repetition.
-func TestWatchGoesOn(t *testing.T) {
+// TestWatchSurvivesLeaderChange: a watch outlives a change of leader, without loss or repetition.
+func TestWatchSurvivesLeaderChange(t *testing.T) {
 	w := newWorld(t, Config{})
 	w.run(parley.CreateUser{Name: "ann"})
 	watch, err := w.chat().Watch(w.ctx, &parleyv1.WatchRequest{User: "ann"})
@@ -273,8 +290,8 @@ func TestWatchWithoutLeader(t *testing.T) {
 	w.want(err, codes.Unavailable, "NO_QUORUM")
 }
 
-// TestSlowWatch: a client that does not read holds up nobody else, and costs no
-// more than the windows of HTTP/2.
+// TestSlowWatch: a client that does not read delays nobody else, and uses no more memory than
+// HTTP/2's flow-control windows.
 func TestSlowWatch(t *testing.T) {
 	w := newWorld(t, Config{})
 	w.run(parley.CreateUser{Name: "ann"})
@@ -296,7 +313,7 @@ func TestSlowWatch(t *testing.T) {
 	w.eventually("the watch has ended", func() bool { return w.fake.Watches() == 0 })
 }
 
-// mentions reports whether a file has a line with both a reason and its status.
+// mentions reports whether a file has a line with both the name of a code and its gRPC status.
 func mentions(t *testing.T, file, reason string, code codes.Code) bool {
 	t.Helper()
 	b, err := os.ReadFile(file)

@@ -11,16 +11,16 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// codec is the codec of gRPC, but it accepts texts that are not valid UTF-8. The service
-// refuses such a text with a reason. gRPC alone would return an internal error.
+// codec wraps gRPC's protobuf codec and accepts strings that are not valid UTF-8, so that the
+// service can refuse them with a reason. gRPC alone would return an internal error.
 type codec struct{ encoding.CodecV2 }
 
 func newCodec() encoding.CodecV2 { return codec{encoding.GetCodecV2("proto")} }
 
-// Marshal returns a buffer of the right size. gRPC's own codec takes 1 MiB for more than 32 KiB, and
-// keeps it until the client has read the answer.
+// Marshal encodes into a buffer of exactly the needed size. gRPC's own codec takes a pooled buffer of
+// 1 MiB for anything above 32 KiB, and holds it until the client has read the response.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
-	if a, ok := v.(*answer); ok {
+	if a, ok := v.(*trackedResponse); ok {
 		return a.marshal()
 	}
 	m, ok := v.(proto.Message)
@@ -39,17 +39,17 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 		return err
 	}
 	proto.Reset(m)
-	if lax(data.Materialize(), m.ProtoReflect(), maxDepth) != nil {
+	if decodeLax(data.Materialize(), m.ProtoReflect(), maxDepth) != nil {
 		return err
 	}
 	return nil
 }
 
-// maxDepth is the maximum depth of messages within messages.
+// maxDepth limits the nesting of protobuf messages in a request.
 const maxDepth = 8
 
-// lax decodes a message without checking its texts for valid UTF-8.
-func lax(b []byte, m protoreflect.Message, depth int) error {
+// decodeLax decodes a protobuf message without checking that its strings are valid UTF-8.
+func decodeLax(b []byte, m protoreflect.Message, depth int) error {
 	if depth == 0 {
 		return fmt.Errorf("message is nested deeper than %d levels", maxDepth)
 	}
@@ -62,7 +62,7 @@ func lax(b []byte, m protoreflect.Message, depth int) error {
 		if n < 0 {
 			return protowire.ParseError(n)
 		}
-		if err := laxField(b[:tag+n], b[tag:tag+n], m, num, typ, depth); err != nil {
+		if err := decodeLaxField(b[:tag+n], b[tag:tag+n], m, num, typ, depth); err != nil {
 			return err
 		}
 		b = b[tag+n:]
@@ -70,8 +70,8 @@ func lax(b []byte, m protoreflect.Message, depth int) error {
 	return nil
 }
 
-// laxField decodes one field. value is the field without its tag.
-func laxField(field, value []byte, m protoreflect.Message, num protowire.Number, typ protowire.Type, depth int) error {
+// decodeLaxField decodes one field. value is the field without its tag.
+func decodeLaxField(field, value []byte, m protoreflect.Message, num protowire.Number, typ protowire.Type, depth int) error {
 	fd := m.Descriptor().Fields().ByNumber(num)
 	if fd != nil && typ == protowire.BytesType && fd.Cardinality() != protoreflect.Repeated {
 		inner, _ := protowire.ConsumeBytes(value)
@@ -80,7 +80,7 @@ func laxField(field, value []byte, m protoreflect.Message, num protowire.Number,
 			m.Set(fd, protoreflect.ValueOfString(string(inner)))
 			return nil
 		case protoreflect.MessageKind:
-			return lax(inner, m.Mutable(fd).Message(), depth-1)
+			return decodeLax(inner, m.Mutable(fd).Message(), depth-1)
 		}
 	}
 	return proto.UnmarshalOptions{Merge: true}.Unmarshal(field, m.Interface())

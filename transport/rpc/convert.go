@@ -11,14 +11,14 @@ import (
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 )
 
-// parseMessageID returns 0 for "".
+// parseMessageID parses an optional message ID: "" gives 0. The error is a status.
 func parseMessageID(id string) (parley.MessageID, error) {
 	if id == "" {
 		return 0, nil
 	}
 	v, err := parley.ParseMessageID(id)
 	if err != nil {
-		return 0, newStatus(parley.CodeBadRequest, parley.Refusal(err).Detail)
+		return 0, StatusOf(err)
 	}
 	return v, nil
 }
@@ -35,7 +35,7 @@ func toMessage(m parley.Message) *parleyv1.Message {
 	return out
 }
 
-// attributes returns the attributes of a new message.
+// attributes merges the kind and the other attributes of a SendRequest.
 func attributes(kind string, others map[string]string) parley.Attributes {
 	if kind == "" && len(others) == 0 {
 		return ""
@@ -70,8 +70,8 @@ func toRole(r parley.Role) parleyv1.Role {
 	return parleyv1.Role_ROLE_UNSPECIFIED
 }
 
-// tokenVersion begins each page token. The last name of the previous page follows it. A token
-// is encoded, so that clients do not depend on its content.
+// tokenVersion is the first byte of a page token, and the last name of the previous page follows it.
+// The token is base64-encoded, so that clients treat it as opaque.
 const tokenVersion = "1"
 
 // maxToken is the maximum length of a page token. Names have at most 64 bytes.
@@ -81,7 +81,7 @@ func pageToken(after string) string {
 	return base64.RawURLEncoding.EncodeToString([]byte(tokenVersion + after))
 }
 
-var errToken = errors.New("page_token is invalid; use the next_page_token of an answer")
+var errToken = errors.New("page_token is invalid; use the next_page_token of a response")
 
 func parseToken(token string) (after string, err error) {
 	if token == "" {

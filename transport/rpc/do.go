@@ -9,15 +9,15 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// sessions run the commands that the client has not numbered. A command waits for earlier ones
-// of its session, so there are several.
+// sessions is a pool of sessions for commands that come without a Once. The commands of one session
+// run in order, so several sessions keep unrelated commands from waiting for each other.
 type sessions struct {
 	svc  parley.Service
 	seed maphash.Seed
 	all  []*parley.Session
 }
 
-// anonymousSessions is the number of sessions of all clients without a login at one address.
+// anonymousSessions is the size of the pool that all anonymous clients at one address share.
 const anonymousSessions = 16
 
 func newSessions(svc parley.Service, n int) sessions {
@@ -28,9 +28,9 @@ func newSessions(svc parley.Service, n int) sessions {
 	return s
 }
 
-// of returns the session for a command. Hashing a password takes long, and nobody must wait for
-// it. So a command with a password has a session of its own.
-func (s *sessions) of(c parley.Command) *parley.Session {
+// forCommand picks the session for a command by the hash of its key. A command with a password gets a new
+// session, because hashing a password is slow and would delay the commands behind it.
+func (s *sessions) forCommand(c parley.Command) *parley.Session {
 	switch c := c.(type) {
 	case parley.CreateUser:
 		if c.Password != "" {
@@ -42,39 +42,40 @@ func (s *sessions) of(c parley.Command) *parley.Session {
 	return s.all[maphash.String(s.seed, c.Key())%uint64(len(s.all))]
 }
 
-// do runs a command. If the client has numbered it, the client also retries it. The error is
-// a status, for refusals too.
+// do runs a command. With once, it makes one attempt and leaves retries to the client; without, it
+// retries in a session of the gateway. The error is a gRPC status, also for a refusal.
 func (g *Gateway) do(ctx context.Context, c parley.Command, once *parleyv1.Once) (r parley.Result, err error) {
 	call := callOf(ctx)
 	call.command = true
 	if once == nil {
-		r, err = call.caller.sessions.of(c).Do(ctx, c)
+		r, err = call.caller.sessions.forCommand(c).Do(ctx, c)
 		return outcome(ctx, r, err)
 	}
 	id, err := parley.ParseSessionID(once.GetSessionId())
 	if err != nil {
 		return r, newStatus(parley.CodeBadRequest, err.Error())
 	}
-	r, err = parley.Do(ctx, call.caller.sessions.svc, parley.Request{Session: id, Seq: once.GetSequence(), Answered: once.GetAnswered(), Command: c})
+	request := parley.Request{Session: id, Seq: once.GetSequence(), Answered: once.GetAnswered(), Command: c}
+	r, err = parley.Do(ctx, call.caller.sessions.svc, request)
 	return outcome(ctx, r, err)
 }
 
-// outcome turns refusals and missing answers into statuses.
+// outcome turns a refusal or an error into a gRPC status.
 func outcome(ctx context.Context, r parley.Result, err error) (parley.Result, error) {
 	switch {
 	case err != nil:
 		return r, failure(ctx, err)
 	case r.Code != parley.CodeOK:
-		return r, refusal(r)
+		return r, StatusOf(r.Err())
 	}
 	return r, nil
 }
 
-// get repeats a query until there is an answer or ctx ends. The error is a status, for
-// refusals too.
+// get retries a query until it is answered or ctx ends. The error is a gRPC status, also for a
+// refusal.
 func (g *Gateway) get(ctx context.Context, q parley.Query) (r parley.Result, err error) {
 	c := callOf(ctx)
-	if err = c.expectAnswer(ctx); err == nil {
+	if err = c.reserveResponse(ctx); err == nil {
 		err = transport.Retry(ctx, func() error {
 			r, err = c.caller.svc.Get(ctx, q)
 			return err

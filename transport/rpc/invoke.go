@@ -12,12 +12,12 @@ import (
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 )
 
-// Read reads the request of a call, until ctx ends.
+// Read decodes the request of a call into in. It gives up when ctx ends.
 type Read func(ctx context.Context, in proto.Message) error
 
-// Invoke makes a call of parley.v1 that has come by another protocol than gRPC. The context has
-// the client's address and authorization, as that of a gRPC call. write is called with the response, and returns
-// when the client has it. The error is a status.
+// Invoke runs a unary method of parley.v1 for another gateway, such as JSON over HTTP. ctx must carry
+// the client's address and authorization, as the context of a gRPC call does. write gets the
+// response, and must not return before it has been sent. The error is a gRPC status.
 func (g *Gateway) Invoke(ctx context.Context, method string, read Read, write func(proto.Message)) error {
 	for _, m := range parleyv1.ChatService_ServiceDesc.Methods {
 		if m.MethodName != method {
@@ -45,18 +45,20 @@ func (r Read) receive(ctx context.Context, in any) error {
 	return nil
 }
 
-// deliver calls write with a response, and then returns its memory.
+// deliver calls write with a response, and then releases the memory reserved for it.
 func deliver(response any, write func(proto.Message)) {
-	if a, ok := response.(*answer); ok {
+	if a, ok := response.(*trackedResponse); ok {
 		defer a.release()
 		response = a.Message
 	}
 	write(response.(proto.Message))
 }
 
-// observe does at the beginning of a call what gRPC does for its own ones. The caller must call end with the outcome.
+// observe sets up a call that did not come through gRPC: its state, its time limit and its metrics.
+// The caller must call end with the outcome.
 func (g *Gateway) observe(ctx context.Context, method string) (_ context.Context, end func(error)) {
-	ctx, _ = g.begin(ctx, &tap.Info{FullMethodName: "/" + parleyv1.ChatService_ServiceDesc.ServiceName + "/" + method}) // it never fails
+	fullName := "/" + parleyv1.ChatService_ServiceDesc.ServiceName + "/" + method
+	ctx, _ = g.begin(ctx, &tap.Info{FullMethodName: fullName}) // it never fails
 	observer{g}.HandleRPC(ctx, &stats.Begin{})
 	return ctx, func(err error) {
 		observer{g}.HandleRPC(ctx, &stats.End{Error: err})

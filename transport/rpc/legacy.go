@@ -11,23 +11,24 @@ import (
 	"github.com/parley-chat/parley/api/helloworld"
 )
 
-// legacy is helloworld.Chat, the service of the exercise. Its clients show each response to a
-// person. So refusals are texts. Only a call without an answer ends with an error.
+// legacy implements helloworld.Chat, the gRPC service of the original exercise. Its clients print
+// each response, so a refusal is an ordinary response with a text. A call fails only if the cluster
+// does not answer.
 type legacy struct {
 	helloworld.UnimplementedChatServer
 	g *Gateway
 
-	mu    sync.Mutex
-	boxes map[parley.Incarnation]*box
+	mu      sync.Mutex
+	cursors map[parley.Incarnation]*listenCursor
 }
 
 var _ helloworld.ChatServer = (*legacy)(nil)
 
-// legacyPrefix is the prefix of its method names.
+// legacyPrefix begins the full method names of helloworld.Chat.
 const legacyPrefix = "/helloworld."
 
-// noLogins is the answer to whoever has a password. A login would have to belong to a connection,
-// and proxies share connections among people.
+// noLogins is the response to users who have a password. helloworld.Chat has no credentials in its
+// calls, and a login cannot belong to a connection, because proxies share connections among people.
 const noLogins = "helloworld.Chat serves only users without a password; use parley.v1, which sends the password with each call"
 
 const usage = "known commands: create NAME, connect NAME, list [PATTERN], send NAME TEXT, delete NAME"
@@ -42,9 +43,9 @@ func (l *legacy) TryCommand(ctx context.Context, in *helloworld.Command) (*hello
 	case !utf8.ValidString(line):
 		message = "The command is not valid UTF-8."
 	case word == "create":
-		message, err = l.one(ctx, word, args, func(u string) parley.Command { return parley.CreateUser{Name: u} }, "User %s created")
+		message, err = l.runWithName(ctx, word, args, func(u string) parley.Command { return parley.CreateUser{Name: u} }, "User %s created")
 	case word == "delete":
-		message, err = l.one(ctx, word, args, func(u string) parley.Command { return parley.DeleteUser{Name: u} }, "User %s deleted")
+		message, err = l.runWithName(ctx, word, args, func(u string) parley.Command { return parley.DeleteUser{Name: u} }, "User %s deleted")
 	case word == "connect":
 		message, name, err = l.connect(ctx, args)
 	case word == "list":
@@ -62,8 +63,8 @@ func (l *legacy) TryCommand(ctx context.Context, in *helloworld.Command) (*hello
 	return &helloworld.Response{Message: clip(message, l.maxText()), Name: name}, nil
 }
 
-// one runs a command whose only argument is a name.
-func (l *legacy) one(ctx context.Context, word, args string, command func(string) parley.Command, done string) (string, error) {
+// runWithName runs a command whose only argument is a name.
+func (l *legacy) runWithName(ctx context.Context, word, args string, command func(string) parley.Command, done string) (string, error) {
 	name, rest := cutWord(args)
 	if name == "" || strings.TrimSpace(rest) != "" {
 		return fmt.Sprintf("Cannot %s: say %s NAME; a name has no spaces", word, word), nil
@@ -87,8 +88,8 @@ func (l *legacy) send(ctx context.Context, args string) (string, error) {
 	return "Message sent to " + to, nil
 }
 
-// connect checks that a user exists. The client asks for mail by name, so there is nothing to
-// connect.
+// connect only checks that the user exists. It keeps no state, because each Listen call names the
+// user again.
 func (l *legacy) connect(ctx context.Context, args string) (message, name string, err error) {
 	name, rest := cutWord(args)
 	switch {
@@ -98,20 +99,20 @@ func (l *legacy) connect(ctx context.Context, args string) (message, name string
 		return fmt.Sprintf("Cannot connect as %s: %s", name, noLogins), "", nil
 	}
 	r, err := l.g.get(ctx, parley.Inbox{User: name, Limit: -1})
-	if refusal, err := l.inWords(r, err); refusal != "" || err != nil {
+	if refusal, err := l.refusalText(r, err); refusal != "" || err != nil {
 		return fmt.Sprintf("Cannot connect as %s: %s", name, refusal), "", err
 	}
 	return "Connection successful for user " + name, name, nil
 }
 
-// list returns the names that match, one in a line, as many as fit into a response.
+// list returns the matching user names, one per line, as many as fit into a response.
 func (l *legacy) list(ctx context.Context, args string) (string, error) {
 	const more = "\n(and more: say list PATTERN for some of them)"
 	q := parley.Users{Pattern: strings.TrimSpace(args)}
 	var names strings.Builder
 	for {
 		r, err := l.g.get(ctx, q)
-		if refusal, err := l.inWords(r, err); refusal != "" || err != nil {
+		if refusal, err := l.refusalText(r, err); refusal != "" || err != nil {
 			return "Cannot list: " + refusal, err
 		}
 		for _, name := range r.Names {
@@ -130,13 +131,13 @@ func (l *legacy) list(ctx context.Context, args string) (string, error) {
 	}
 }
 
-// run runs a command once. It returns a refusal as a text, and a status if there is no answer.
+// run runs a command exactly once. It returns a refusal as text, or a status if there is no answer.
 func (l *legacy) run(ctx context.Context, c parley.Command) (refusal string, err error) {
-	return l.inWords(l.g.do(ctx, c, nil))
+	return l.refusalText(l.g.do(ctx, c, nil))
 }
 
-// inWords returns the text for a refusal, or err if there is no answer.
-func (l *legacy) inWords(r parley.Result, err error) (string, error) {
+// refusalText returns the text for a refusal, or err if there is no answer.
+func (l *legacy) refusalText(r parley.Result, err error) (string, error) {
 	switch {
 	case err == nil:
 		return "", nil
@@ -150,7 +151,7 @@ func (l *legacy) inWords(r parley.Result, err error) (string, error) {
 	return r.Code.String(), nil
 }
 
-// cutWord cuts the first word of a line, and one space after it, from the rest.
+// cutWord splits a line into its first word and the rest, dropping one space or tab between them.
 func cutWord(line string) (word, rest string) {
 	line = strings.TrimLeft(line, " \t")
 	if i := strings.IndexAny(line, " \t"); i >= 0 {
@@ -159,6 +160,6 @@ func cutWord(line string) (word, rest string) {
 	return line, ""
 }
 
-// maxText returns the maximum size of a response's text in bytes. HTTP/2 can send that much
-// before the client has to confirm anything.
+// maxText returns the maximum size of a response's text in bytes. That much fits into HTTP/2's
+// initial flow-control window, so sending it never waits for the client.
 func (l *legacy) maxText() int { return min(60<<10, l.g.cfg.MaxFrame-512) }

@@ -17,7 +17,7 @@ import (
 	"github.com/parley-chat/parley/client/parleytest"
 )
 
-// typed has a client type a line and returns the answer.
+// typed sends a line as if a person had typed it, and returns the response.
 func (w *world) typed(c helloworld.ChatClient, line string) *helloworld.Response {
 	w.Helper()
 	out, err := c.TryCommand(w.ctx, &helloworld.Command{Command: line})
@@ -178,7 +178,7 @@ func TestListenUnsent(t *testing.T) {
 	}
 }
 
-// late is a service that has mail to give only once the client has gone.
+// late is a service that returns messages only after the client has disconnected.
 type late struct {
 	parley.Service
 	asked chan struct{}
@@ -192,7 +192,7 @@ func (l late) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 	return l.Service.Get(context.WithoutCancel(ctx), q)
 }
 
-// TestListenTooLate: the response is there, but nobody to send it to.
+// TestListenTooLate: messages stay unread if the client disconnects before the response is sent.
 func TestListenTooLate(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	fake := parleytest.NewFake()
@@ -290,7 +290,7 @@ func TestListenTogether(t *testing.T) {
 	}
 }
 
-// TestLegacyUnavailable: only that the cluster cannot answer is an error.
+// TestLegacyUnavailable: a call of helloworld.Chat fails only if the cluster cannot answer.
 func TestLegacyUnavailable(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})

@@ -8,18 +8,18 @@ import (
 	"github.com/parley-chat/parley/api/helloworld"
 )
 
-// box remembers which messages of a user Listen has returned. The next call does not return
-// them again, even if their acknowledgement is pending.
-type box struct {
-	token chan struct{}    // has a value while a call uses the box
-	sent  parley.MessageID // the last message returned
+// listenCursor records how far Listen has delivered a user's mailbox, so that the next call does not repeat
+// messages whose acknowledgement is still pending.
+type listenCursor struct {
+	lock chan struct{}    // a mutex that a waiting call can give up on; full while it is held
+	sent parley.MessageID // the last message returned
 }
 
-// maxBoxes limits legacy.boxes.
-const maxBoxes = 4096
+// maxCursors limits for how many users the gateway remembers the position of Listen.
+const maxCursors = 4096
 
-// Listen returns unread messages, and acknowledges them when gRPC has taken the response. The
-// protocol has no acknowledgements. A client that crashes at that moment loses the messages.
+// Listen returns unread messages, and acknowledges them once gRPC has accepted the response for
+// sending. helloworld.Chat has no acknowledgements, so a client that crashes at that moment loses them.
 func (l *legacy) Listen(ctx context.Context, in *helloworld.User) (*helloworld.Response, error) {
 	user := in.GetName()
 	if user == "" {
@@ -32,19 +32,19 @@ func (l *legacy) Listen(ctx context.Context, in *helloworld.User) (*helloworld.R
 	if err != nil || r.Unread == 0 { // an unknown user has no mail
 		return &helloworld.Response{}, nil
 	}
-	b := l.box(r.Incarnation)
+	b := l.cursor(r.Incarnation)
 	select {
-	case b.token <- struct{}{}:
+	case b.lock <- struct{}{}:
 	case <-ctx.Done():
 		return nil, failure(ctx, ctx.Err())
 	}
 	text, last, err := l.unread(ctx, user, max(parley.MessageID(r.Incarnation), b.sent))
 	if err != nil {
-		<-b.token
+		<-b.lock
 		return nil, err
 	}
 	callOf(ctx).after = func(ctx context.Context, responded bool) {
-		defer func() { <-b.token }()
+		defer func() { <-b.lock }()
 		if responded {
 			b.sent = last
 			l.acknowledge(ctx, user, last)
@@ -53,8 +53,8 @@ func (l *legacy) Listen(ctx context.Context, in *helloworld.User) (*helloworld.R
 	return &helloworld.Response{Message: text}, nil
 }
 
-// unread returns the text of the messages after another one, and the ID of the last one.
-// It returns as many messages as fit into a response, but at least one.
+// unread formats the user's messages with IDs above after, and returns the ID of the last one. It
+// takes as many messages as fit into a response, but at least one if there is any.
 func (l *legacy) unread(ctx context.Context, user string, after parley.MessageID) (string, parley.MessageID, error) {
 	const before, behind = "Message: ", "\n\n"
 	var text strings.Builder
@@ -78,34 +78,35 @@ func (l *legacy) unread(ctx context.Context, user string, after parley.MessageID
 	}
 }
 
-// acknowledge acknowledges messages. If that fails, a later call does it.
+// acknowledge removes delivered messages from the mailbox. If that fails, the acknowledgement of the
+// next messages covers them.
 func (l *legacy) acknowledge(ctx context.Context, user string, upTo parley.MessageID) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.g.cfg.CommandTimeout)
 	defer cancel()
 	// If the user was deleted, there is nothing to acknowledge.
 	cmd := parley.Ack{User: user, UpTo: upTo}
-	if _, err := callOf(ctx).caller.sessions.of(cmd).Do(ctx, cmd); err != nil {
+	if _, err := callOf(ctx).caller.sessions.forCommand(cmd).Do(ctx, cmd); err != nil {
 		l.g.log.Debug("cannot acknowledge mail", "user", user, "up_to", upTo, "error", err)
 	}
 }
 
-// box returns the box of a user. If there are too many boxes, it deletes one. Then mail whose
-// acknowledgement failed can come again.
-func (l *legacy) box(id parley.Incarnation) *box {
+// cursor returns a user's Listen position, creating it if necessary. At the limit it evicts an idle one;
+// messages of that user whose acknowledgement failed can then be delivered again.
+func (l *legacy) cursor(id parley.Incarnation) *listenCursor {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if b := l.boxes[id]; b != nil {
+	if b := l.cursors[id]; b != nil {
 		return b
 	}
-	if len(l.boxes) >= maxBoxes {
-		for id, b := range l.boxes {
-			if len(b.token) == 0 { // no call uses it
-				delete(l.boxes, id)
+	if len(l.cursors) >= maxCursors {
+		for id, b := range l.cursors {
+			if len(b.lock) == 0 { // no call uses it
+				delete(l.cursors, id)
 				break
 			}
 		}
 	}
-	b := &box{token: make(chan struct{}, 1)}
-	l.boxes[id] = b
+	b := &listenCursor{lock: make(chan struct{}, 1)}
+	l.cursors[id] = b
 	return b
 }

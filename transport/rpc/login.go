@@ -13,13 +13,14 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// caller is a user who has logged in, or all clients without a login at one address.
+// caller is the identity behind calls: one login, or all anonymous clients at one address.
 type caller struct {
 	svc      parley.Service
-	sessions sessions // for commands that the client has not numbered
+	sessions sessions // for commands without a Once
 }
 
-// SourceOf returns who makes a call.
+// SourceOf returns the address that a call comes from. Behind a trusted proxy, that is the one in
+// X-Forwarded-For.
 func SourceOf(ctx context.Context) transport.Source {
 	client, ok := peer.FromContext(ctx)
 	if !ok {
@@ -28,19 +29,19 @@ func SourceOf(ctx context.Context) transport.Source {
 	return transport.SourceOf(client.Addr).OfRequest(metadata.ValueFromIncomingContext(ctx, "x-forwarded-for"))
 }
 
-// callers remembers the sessions of clients.
+// callers is a cache of callers, so that successive calls reuse their sessions.
 type callers struct {
 	g *Gateway
 
 	mu  sync.Mutex
-	all map[any]*caller // by the service of the login, or by the address
+	all map[any]*caller // keyed by the Service of a login, or by the address of anonymous clients
 }
 
-// maxCallers limits callers.all.
+// maxCallers is the capacity of the cache of callers.
 const maxCallers = 1024
 
-// login returns the caller for credentials. A client sends them with each call, so Login
-// returns the same service as long as they are valid.
+// login checks credentials and returns their caller. Clients send credentials with each call; Login
+// returns the same Service as long as they are valid, so the Service can be the cache key.
 func (c *callers) login(ctx context.Context, who parley.Credentials) (*caller, error) {
 	if c.g.cfg.Login == nil {
 		return nil, newStatus(parley.CodeUnsupported, "this node has no logins")
@@ -48,31 +49,32 @@ func (c *callers) login(ctx context.Context, who parley.Credentials) (*caller, e
 	who.Address = SourceOf(ctx).QuotaKey()
 	svc, _, err := c.g.cfg.Login(ctx, who)
 	switch {
-	case parley.CodeOf(err) == parley.CodeNoSuchUser: // it would look like the answer to a retried command
-		return nil, newStatus(parley.CodeUnauthenticated, detail(err))
+	case parley.CodeOf(err) == parley.CodeNoSuchUser: // as a class, it would look like the result of a retried command
+		unknown := parley.Errorf(parley.CodeUnauthenticated, "%s", detail(err))
+		return nil, StatusOf(unknown.WithReason(parley.ReasonWrongCredentials))
 	case err != nil:
 		return nil, failure(ctx, err)
-	case who.Password == "" && who.Token == "": // a user without a password, who is anybody
+	case who.Password == "" && who.Token == "": // a name alone proves nothing
 		return c.anonymous(ctx), nil
 	}
 	return c.get(svc, func() parley.Service { return svc }, 1), nil
 }
 
-// anonymous returns the caller for a client without a login. Those at other addresses have other
-// sessions, because commands of a session wait for each other.
+// anonymous returns the caller for a client without a login. Each address has its own sessions, so
+// that one client's commands cannot delay those of the others.
 func (c *callers) anonymous(ctx context.Context) *caller {
 	address := SourceOf(ctx).QuotaKey()
 	return c.get(address, func() parley.Service { return c.g.cfg.Service(address) }, anonymousSessions)
 }
 
-// get returns the caller with a key. A new one gets n sessions.
+// get returns the cached caller for key, or creates one with n sessions.
 func (c *callers) get(key any, service func() parley.Service, n int) *caller {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if known := c.all[key]; known != nil {
 		return known
 	}
-	for k := range c.all { // in no order
+	for k := range c.all { // evict at random
 		if len(c.all) < maxCallers {
 			break
 		}
@@ -83,10 +85,10 @@ func (c *callers) get(key any, service func() parley.Service, n int) *caller {
 	return c.all[key]
 }
 
-// identify sets the caller of a call. The service of the exercise has no logins.
+// identify authenticates a call and sets its caller. Calls of helloworld.Chat are always anonymous.
 func (g *Gateway) identify(ctx context.Context, c *call) error {
-	who, there, err := CredentialsOf(ctx)
-	if !there || strings.HasPrefix(c.method, legacyPrefix) {
+	who, found, err := CredentialsOf(ctx)
+	if !found || strings.HasPrefix(c.method, legacyPrefix) {
 		c.caller = g.callers.anonymous(ctx)
 		return nil
 	}
@@ -96,14 +98,19 @@ func (g *Gateway) identify(ctx context.Context, c *call) error {
 	return err
 }
 
-// CredentialsOf returns the credentials in a call's metadata, if there are any.
-func CredentialsOf(ctx context.Context) (who parley.Credentials, there bool, err error) {
+// CredentialsOf parses the authorization in a call's metadata, and reports whether there is one. The
+// error is a gRPC status.
+func CredentialsOf(ctx context.Context) (who parley.Credentials, found bool, err error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	values := md.Get("authorization")
 	if len(values) == 0 {
 		return who, false, nil
 	}
-	bad := newStatus(parley.CodeUnauthenticated, "authorization must be 'Bearer <token>' or 'Basic <base64 of user:password>'")
+	bad := StatusOf(&parley.Error{
+		Code:   parley.CodeUnauthenticated,
+		Reason: parley.ReasonMalformedCredentials,
+		Detail: "authorization must be 'Bearer <token>' or 'Basic <base64 of user:password>'",
+	})
 	kind, value, ok := strings.Cut(values[0], " ")
 	switch {
 	case !ok || len(values) > 1:

@@ -23,7 +23,7 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// guarded is a world whose gateway has what a node gives it: a guard.
+// guarded is a world whose gateway checks logins and rights, as in a real node.
 type guarded struct {
 	*world
 	guard *auth.Authorizer
@@ -107,7 +107,7 @@ func TestAuthorization(t *testing.T) {
 		}
 	}
 
-	// What is over is over, and comes to life again with what is valid.
+	// An expired login stays refused, and valid credentials work again.
 	watch, err := chat.Watch(g.basic("ann", annsPassword), &parleyv1.WatchRequest{User: "ann"})
 	if err != nil {
 		t.Fatal(err)
@@ -252,9 +252,9 @@ func (b busy) Start(_ context.Context, _ parley.Request, done func(parley.Result
 	done(parley.Result{}, parley.Errorf(parley.CodeOverloaded, "too much from this address"))
 }
 
-// TestStrangersDoNotWaitForOthers: the commands of a client that are retried, because the client
-// uses too much, hold up nobody else.
-func TestStrangersDoNotWaitForOthers(t *testing.T) {
+// TestAnonymousClientsDoNotWaitForOthers: while the commands of an overloading client are retried,
+// those from other addresses are not delayed.
+func TestAnonymousClientsDoNotWaitForOthers(t *testing.T) {
 	fake := parleytest.NewFake()
 	t.Cleanup(fake.Close)
 	started := make(chan struct{}, 1)

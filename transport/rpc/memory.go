@@ -16,34 +16,35 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// What a call takes from the memory for clients.
+// What a call reserves in the node's memory budget for clients.
 const (
-	callSpace   = 8 << 10  // a call that is open
-	answerSpace = 64 << 10 // the answer to a query, before its size is known
-	// lateAfter is the time after which a request that has not arrived takes space for the largest one.
-	// Before that, the client's network limits how much of it a node can have.
+	callMemory     = 8 << 10  // bytes for each open call
+	responseMemory = 64 << 10 // bytes for the response to a query, before its size is known
+	// lateAfter is how long a request may take to arrive before it must reserve memory for the largest
+	// possible request. Until then, the client's bandwidth limits how much of it can be buffered.
 	lateAfter = 100 * time.Millisecond
 )
 
-// space is what a call holds of the memory for clients.
-type space struct {
-	memory *fair.Semaphore
-	who    string // whose share it is
-	answer int64  // for the answer; only the handler's goroutine uses it
+// reservation records how many bytes a call holds in the memory budget for clients.
+type reservation struct {
+	memory   *fair.Semaphore
+	quotaKey string // the quota key that the bytes are charged to
+	response int64  // held for the response; only the handler's goroutine uses it
 
 	mu      sync.Mutex
-	open    int64       // for the call
-	request int64       // for a request that is late
-	arrival *time.Timer // nil: the request has arrived
-	refused error       // why the call gets no memory
+	open    int64       // held for the open call
+	request int64       // held for a request that is slow to arrive
+	arrival *time.Timer // limits the wait for the request; nil once it has arrived
+	refused error       // the status of a call that was denied memory
 	stream  grpc.ServerTransportStream
 }
 
-// beginArrival takes memory for a new call, and limits the time until its request arrives.
-func (c *call) beginArrival(ctx context.Context, largest int64, limit time.Duration) {
+// awaitRequest reserves memory for a new call, and cancels the call unless its request arrives within
+// limit. largest is the maximum size of a request.
+func (c *call) awaitRequest(ctx context.Context, largest int64, limit time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.take(&c.open, callSpace) {
+	if !c.tryReserve(&c.open, callMemory) {
 		return
 	}
 	context.AfterFunc(ctx, c.end)
@@ -52,7 +53,7 @@ func (c *call) beginArrival(ctx context.Context, largest int64, limit time.Durat
 		defer c.mu.Unlock()
 		switch {
 		case c.arrival == nil:
-		case c.request == 0 && limit > lateAfter && c.take(&c.request, largest):
+		case c.request == 0 && limit > lateAfter && c.tryReserve(&c.request, largest):
 			c.arrival.Reset(limit - lateAfter)
 		case c.refused == nil:
 			c.cancel(errTimeout)
@@ -62,17 +63,22 @@ func (c *call) beginArrival(ctx context.Context, largest int64, limit time.Durat
 	})
 }
 
-// take takes memory, or refuses the call. mu is held.
-func (c *call) take(held *int64, n int64) bool {
-	if !c.memory.TryAcquire(c.who, n) {
-		c.refused = newStatus(parley.CodeOverloaded, c.memory.Refusal(c.who, n).Error())
+// tryReserve reserves n bytes and records them in held, or marks the call as refused. c.mu must be held.
+func (c *call) tryReserve(held *int64, n int64) bool {
+	if !c.memory.TryAcquire(c.quotaKey, n) {
+		c.refused = StatusOf(outOfMemory(c.memory.Refusal(c.quotaKey, n)))
 		return false
 	}
 	*held = n
 	return true
 }
 
-// abort ends a refused call while its request is read. mu is held.
+// outOfMemory wraps the error with which the memory budget has denied a reservation.
+func outOfMemory(err error) error {
+	return parley.Errorf(parley.CodeOverloaded, "%v", err).WithReason(parley.ReasonMemoryQuota)
+}
+
+// abort ends a refused call whose request is still being read. c.mu must be held.
 func (c *call) abort() {
 	// Without this, gRPC would tell the client that the call was canceled, which nobody retries.
 	if s, ok := c.stream.(interface{ WriteStatus(*status.Status) error }); ok {
@@ -81,7 +87,7 @@ func (c *call) abort() {
 	c.cancel(c.refused)
 }
 
-// start returns the refusal of a call that has got no memory. It is called before a request is read.
+// start runs before a request is read. It returns a status if the call was denied memory.
 func (c *call) start(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,7 +95,7 @@ func (c *call) start(ctx context.Context) error {
 	return c.refused
 }
 
-// arrived is called when the request has arrived.
+// arrived stops the timer for the request, and releases the memory reserved for it.
 func (c *call) arrived() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,7 +106,7 @@ func (c *call) arrived() {
 	c.release(&c.request)
 }
 
-// end is called when the context of the call has ended.
+// end releases the memory of the call itself and of its request. It runs when the call's context ends.
 func (c *call) end() {
 	c.arrived()
 	c.mu.Lock()
@@ -108,82 +114,87 @@ func (c *call) end() {
 	c.release(&c.open)
 }
 
-func (s *space) release(held *int64) {
+func (s *reservation) release(held *int64) {
 	if *held > 0 {
-		s.memory.Release(s.who, *held)
+		s.memory.Release(s.quotaKey, *held)
 		*held = 0
 	}
 }
 
-// expectAnswer waits until there is memory for the answer to a query.
-func (c *call) expectAnswer(ctx context.Context) error {
-	if c.answer > 0 { // of several pages
+// reserveResponse reserves memory for the response to a query, and waits for it if necessary.
+func (c *call) reserveResponse(ctx context.Context) error {
+	if c.response > 0 { // reserved already: one call can read several pages
 		return nil
 	}
-	if err := c.memory.Acquire(ctx, c.who, answerSpace); err != nil {
-		return parley.Errorf(parley.CodeOverloaded, "%v", err)
+	if err := c.memory.Acquire(ctx, c.quotaKey, responseMemory); err != nil {
+		return outOfMemory(err)
 	}
-	c.answer = answerSpace
+	c.response = responseMemory
 	return nil
 }
 
-// answer is a message with the memory that it takes until the client has read it.
-type answer struct {
+// trackedResponse is a response together with its share of the memory budget, which is released once the
+// response has been sent.
+type trackedResponse struct {
 	proto.Message
-	memory *fair.Semaphore
-	who    string
-	held   int64
-	conn   context.Context // ends with the connection; nil: the sender calls release
-	once   sync.Once
-	stop   func() bool
+	memory   *fair.Semaphore
+	quotaKey string
+	held     int64
+	conn     context.Context // ends with the gRPC connection; if nil, the sender must call release
+	once     sync.Once
+	stop     func() bool
 }
 
-// withMemory returns a message that takes n bytes.
-func (c *call) withMemory(ctx context.Context, m proto.Message, n int64) *answer {
+// withMemory wraps a response, and hands it n bytes that the caller has reserved.
+func (c *call) withMemory(ctx context.Context, m proto.Message, n int64) *trackedResponse {
 	conn, _ := ctx.Value(connKey{}).(*conn)
-	a := &answer{Message: m, memory: c.memory, who: c.who, held: n}
+	a := &trackedResponse{Message: m, memory: c.memory, quotaKey: c.quotaKey, held: n}
 	if conn != nil {
 		a.conn = conn.ctx
 	}
 	return a
 }
 
-func (a *answer) release() {
-	a.once.Do(func() { a.memory.Release(a.who, a.held) })
+func (a *trackedResponse) release() {
+	a.once.Do(func() { a.memory.Release(a.quotaKey, a.held) })
 }
 
-// marshal returns a buffer that gRPC frees when the client has read it.
-func (a *answer) marshal() (mem.BufferSlice, error) {
-	// A smaller buffer would not tell when it is free.
-	b, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 0, max(proto.Size(a.Message), trackedSize)), a.Message)
-	a.Message = nil // its texts would stay in memory with the buffer
+// marshal encodes the response into a buffer that releases the reservation when gRPC frees it.
+func (a *trackedResponse) marshal() (mem.BufferSlice, error) {
+	buffer := make([]byte, 0, max(proto.Size(a.Message), trackedSize))
+	b, err := proto.MarshalOptions{}.MarshalAppend(buffer, a.Message)
+	a.Message = nil // otherwise the message would stay in memory as long as the buffer
 	if err != nil || a.conn == nil {
 		a.release()
 		return mem.BufferSlice{mem.SliceBuffer(b)}, err
 	}
 	if surplus := a.held - int64(cap(b)); surplus > 0 {
-		a.memory.Release(a.who, surplus)
+		a.memory.Release(a.quotaKey, surplus)
 		a.held -= surplus
 	}
-	a.stop = context.AfterFunc(a.conn, a.release) // gRPC does not free what it has not sent then
+	a.stop = context.AfterFunc(a.conn, a.release) // gRPC does not free the unsent buffers of a closed connection
 	return mem.BufferSlice{mem.NewBuffer(&b, a)}, nil
 }
 
-// trackedSize is the smallest buffer that gRPC gives back.
+// trackedSize is the smallest capacity of a buffer that gRPC returns to its pool. It never reports
+// that a smaller one is free.
 const trackedSize = 1<<10 + 1
 
-// Get implements [mem.BufferPool]. Nobody calls it.
-func (a *answer) Get(n int) *[]byte { b := make([]byte, n); return &b }
+// Get implements [mem.BufferPool]. It is never called.
+func (a *trackedResponse) Get(n int) *[]byte {
+	b := make([]byte, n)
+	return &b
+}
 
 // Put implements [mem.BufferPool].
-func (a *answer) Put(*[]byte) {
+func (a *trackedResponse) Put(*[]byte) {
 	a.stop()
 	a.release()
 }
 
 type connKey struct{}
 
-// conn is a connection of gRPC.
+// conn holds a context that ends when a gRPC connection is closed.
 type conn struct {
 	ctx context.Context
 	end context.CancelFunc
@@ -203,7 +214,8 @@ func (o observer) HandleConn(ctx context.Context, s stats.ConnStats) {
 	}
 }
 
-// registrar registers services whose unary calls start as [call.start] says.
+// registrar wraps each unary handler of a service, so that a call that was denied memory fails before
+// its request is read.
 type registrar struct{ *grpc.Server }
 
 // RegisterService implements [grpc.ServiceRegistrar].

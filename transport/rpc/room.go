@@ -11,11 +11,29 @@ import (
 )
 
 func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
-	return parley.RoomSettings{Topic: s.GetTopic(), InviteOnly: s.GetInviteOnly(), Hidden: s.GetHidden(), Moderated: s.GetModerated(), RetentionMessages: s.GetRetentionMessages(), RetentionDays: s.GetRetentionDays(), ModeratorsMentionAll: s.GetModeratorsMentionAll(), ModeratorsUrgent: s.GetModeratorsUrgent()}
+	return parley.RoomSettings{
+		Topic:                s.GetTopic(),
+		InviteOnly:           s.GetInviteOnly(),
+		Hidden:               s.GetHidden(),
+		Moderated:            s.GetModerated(),
+		RetentionMessages:    s.GetRetentionMessages(),
+		RetentionDays:        s.GetRetentionDays(),
+		ModeratorsMentionAll: s.GetModeratorsMentionAll(),
+		ModeratorsUrgent:     s.GetModeratorsUrgent(),
+	}
 }
 
 func toSettings(s parley.RoomSettings) *parleyv1.RoomSettings {
-	return &parleyv1.RoomSettings{Topic: s.Topic, InviteOnly: s.InviteOnly, Hidden: s.Hidden, Moderated: s.Moderated, RetentionMessages: s.RetentionMessages, RetentionDays: s.RetentionDays, ModeratorsMentionAll: s.ModeratorsMentionAll, ModeratorsUrgent: s.ModeratorsUrgent}
+	return &parleyv1.RoomSettings{
+		Topic:                s.Topic,
+		InviteOnly:           s.InviteOnly,
+		Hidden:               s.Hidden,
+		Moderated:            s.Moderated,
+		RetentionMessages:    s.RetentionMessages,
+		RetentionDays:        s.RetentionDays,
+		ModeratorsMentionAll: s.ModeratorsMentionAll,
+		ModeratorsUrgent:     s.ModeratorsUrgent,
+	}
 }
 
 func (c *chat) CreateRoom(ctx context.Context, in *parleyv1.CreateRoomRequest) (*parleyv1.CreateRoomResponse, error) {
@@ -50,13 +68,16 @@ func (c *chat) ListRooms(ctx context.Context, in *parleyv1.ListRoomsRequest) (*p
 	if err != nil {
 		return nil, newStatus(parley.CodeBadRequest, err.Error())
 	}
-	r, err := c.g.get(ctx, parley.Rooms{Pattern: in.GetPattern(), After: after, Limit: limit(in.GetPageSize()), By: in.GetBy(), Summaries: in.GetSummaries()})
+	r, err := c.g.get(ctx, parley.Rooms{
+		Pattern: in.GetPattern(), After: after, Limit: limit(in.GetPageSize()), By: in.GetBy(), Summaries: in.GetSummaries(),
+	})
 	if err != nil {
 		return nil, err
 	}
 	out := &parleyv1.ListRoomsResponse{Names: r.Names}
 	for _, room := range r.Rooms {
-		out.Rooms = append(out.Rooms, &parleyv1.RoomSummary{Name: room.Name, Settings: toSettings(room.Settings), Members: room.Members})
+		summary := &parleyv1.RoomSummary{Name: room.Name, Settings: toSettings(room.Settings), Members: room.Members}
+		out.Rooms = append(out.Rooms, summary)
 	}
 	if r.More && len(r.Names) > 0 {
 		out.NextPageToken = pageToken(r.Names[len(r.Names)-1])
@@ -70,7 +91,8 @@ func (c *chat) GetRoom(ctx context.Context, in *parleyv1.GetRoomRequest) (*parle
 		return nil, err
 	}
 	out := &parleyv1.GetRoomResponse{
-		Name: r.Room.Name, Messages: r.Room.Messages, Bytes: r.Room.Bytes, Settings: toSettings(r.Room.Settings), Removed: r.Room.Removed,
+		Name: r.Room.Name, Messages: r.Room.Messages, Bytes: r.Room.Bytes,
+		Settings: toSettings(r.Room.Settings), Removed: r.Room.Removed,
 	}
 	for _, m := range r.Room.Members {
 		out.Members = append(out.Members, &parleyv1.RoomMember{User: m.User, Role: parleyv1.RoomRole(m.Role)})
@@ -87,7 +109,10 @@ func (c *chat) History(ctx context.Context, in *parleyv1.HistoryRequest) (*parle
 	if err != nil {
 		return nil, err
 	}
-	r, err := c.g.get(ctx, parley.History{Of: in.GetConversation(), By: in.GetBy(), Before: before, After: after, Limit: limit(in.GetPageSize()), AsSent: in.GetAsSent()})
+	r, err := c.g.get(ctx, parley.History{
+		Of: in.GetConversation(), By: in.GetBy(), Before: before, After: after,
+		Limit: limit(in.GetPageSize()), AsSent: in.GetAsSent(),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +158,9 @@ func (c *chat) ListConversations(ctx context.Context, in *parleyv1.ListConversat
 	}
 	out := &parleyv1.ListConversationsResponse{}
 	for _, found := range r.Conversations {
-		one := &parleyv1.Conversation{Name: found.Name, Unread: uint32(found.Unread), Mentioned: found.Mentioned, ReadUpTo: found.ReadUpTo.String()}
+		one := &parleyv1.Conversation{
+			Name: found.Name, Unread: uint32(found.Unread), Mentioned: found.Mentioned, ReadUpTo: found.ReadUpTo.String(),
+		}
 		if found.Last.ID != 0 {
 			one.Last = toMessage(found.Last)
 		}

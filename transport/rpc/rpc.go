@@ -1,8 +1,8 @@
-// Package rpc is the gateway for gRPC. It serves parley.v1, and helloworld.Chat, which is the
-// service of the exercise.
+// Package rpc is the gRPC gateway. It serves parley.v1, and helloworld.Chat, which is the service of
+// the original exercise.
 //
-// If something fails, the gateway retries until the call's deadline. Then the call ends with
-// a status that has a stable reason.
+// After a transient failure, the gateway retries until the call's deadline. A call that fails ends
+// with a status whose ErrorInfo has a [parley.Reason] and the name of its [parley.Code].
 package rpc
 
 import (
@@ -31,7 +31,7 @@ import (
 
 // Config configures a [Gateway].
 type Config struct {
-	// Service returns what serves a client at an address that has not logged in. Required.
+	// Service returns the service for anonymous clients at an address. Required.
 	Service func(address string) parley.Service
 	// Login returns the service for a client's credentials; nil: no logins.
 	Login parley.Login
@@ -46,24 +46,24 @@ type Config struct {
 	// only the arrival of the request. It should be longer than an election; default 5 s.
 	// A deadline of the client replaces it, but a call never takes more than a minute.
 	CommandTimeout time.Duration
-	// IdleTimeout closes a connection that has had no calls for this time. After a third of
-	// it without any data, the node probes the client. Default 90 s.
+	// IdleTimeout closes a connection that has had no calls for this long. After a third of it
+	// without any data, the node sends a keepalive ping. Default 90 s.
 	IdleTimeout time.Duration
-	// WriteTimeout closes a connection if the client does not answer a probe for this time;
-	// default 10 s.
+	// WriteTimeout closes a connection if the client does not answer a keepalive ping within this
+	// time; default 10 s.
 	WriteTimeout time.Duration
-	// MaxFrame is the maximum size of a message in bytes. Each answer of the service must
+	// MaxFrame is the maximum size of a gRPC message in bytes. Each result of the service must
 	// fit; default 128 KiB.
 	MaxFrame int
 	// MaxStreams is the maximum number of pending calls on one connection, including watches.
 	// Further calls wait in the client. Default 128.
 	MaxStreams int
-	// Memory is for requests that have not arrived completely, and for answers that clients have not
-	// read; nil: unlimited.
+	// Memory is the budget for partly received requests, and for responses that clients have not
+	// read yet; nil: unlimited.
 	Memory *fair.Semaphore
-	// Logger; nil: none.
+	// Logger receives the gateway's log; nil discards it.
 	Logger *slog.Logger
-	// Metrics; nil: none.
+	// Metrics is where the gateway registers its metrics; nil: nowhere.
 	Metrics prometheus.Registerer
 }
 
@@ -79,7 +79,7 @@ func (c *Config) setDefaults() {
 
 // Gateway serves gRPC connections. [Gateway.Close] ends all its goroutines.
 //
-// A client that does not read delays only its own calls. Its mail waits in the mailbox.
+// A client that does not read delays only its own calls. Its messages wait in the mailbox.
 type Gateway struct {
 	cfg      Config
 	log      *slog.Logger
@@ -90,13 +90,13 @@ type Gateway struct {
 	health   *health.Server
 	conns    *transport.Listener
 	draining context.Context
-	drain    context.CancelFunc // ends draining: watches end, and no call begins
+	drain    context.CancelFunc // cancels draining: watches end, and no new call starts
 	running  sync.WaitGroup
-	// led ends when the leader has been missing for some time. Then there is a new one.
-	led atomic.Pointer[ending]
+	// hasLeader is canceled, and replaced by a new context, when the node has had no leader for a while.
+	hasLeader atomic.Pointer[cancelable]
 }
 
-// minPing is the minimum time between two pings of a client.
+// minPing is the shortest interval at which a client may send keepalive pings.
 const minPing = 5 * time.Second
 
 // New returns a gateway. The caller must close it.
@@ -108,12 +108,12 @@ func New(cfg Config) *Gateway {
 	}
 	g.callers = &callers{g: g, all: make(map[any]*caller)}
 	g.draining, g.drain = context.WithCancel(context.Background())
-	g.led.Store(newEnding())
+	g.hasLeader.Store(newCancelable())
 	g.server = grpc.NewServer(
 		grpc.MaxRecvMsgSize(cfg.MaxFrame), grpc.MaxSendMsgSize(cfg.MaxFrame),
 		grpc.MaxHeaderListSize(16<<10), grpc.MaxConcurrentStreams(uint32(cfg.MaxStreams)),
 		grpc.ReadBufferSize(16<<10),
-		// Otherwise a client can make the window of each call grow to 16 MiB.
+		// Fixed flow-control windows. With dynamic ones, a client could grow that of each call to 16 MiB.
 		grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(1<<20),
 		grpc.ConnectionTimeout(cfg.HandshakeTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
@@ -127,18 +127,18 @@ func New(cfg Config) *Gateway {
 	)
 	services := registrar{g.server}
 	parleyv1.RegisterChatServiceServer(services, &chat{g: g})
-	helloworld.RegisterChatServer(services, &legacy{g: g, boxes: make(map[parley.Incarnation]*box)})
-	healthpb.RegisterHealthServer(services, checks{g.health})
+	helloworld.RegisterChatServer(services, &legacy{g: g, cursors: make(map[parley.Incarnation]*listenCursor)})
+	healthpb.RegisterHealthServer(services, healthChecks{g.health})
 	reflection.Register(g.server)
 	g.run()
 	return g
 }
 
-// checks is the health service without Watch. Strangers could open any number of watches. Clients
-// that miss it take the node for healthy.
-type checks struct{ *health.Server }
+// healthChecks is gRPC's health service without its Watch method, of which anonymous clients could open any
+// number. A gRPC client that finds Watch unimplemented treats the node as healthy.
+type healthChecks struct{ *health.Server }
 
-func (checks) Watch(*healthpb.HealthCheckRequest, grpc.ServerStreamingServer[healthpb.HealthCheckResponse]) error {
+func (healthChecks) Watch(*healthpb.HealthCheckRequest, grpc.ServerStreamingServer[healthpb.HealthCheckResponse]) error {
 	return newStatus(parley.CodeUnsupported, "this node answers only Check")
 }
 
@@ -157,7 +157,7 @@ func (g *Gateway) run() {
 	g.running.Go(g.updateHealth)
 }
 
-// Protocol is what a [transport.Server] needs to serve gRPC clients.
+// Protocol describes gRPC to a [transport.Server], which recognizes it by the HTTP/2 preface.
 func (g *Gateway) Protocol() transport.Protocol {
 	return transport.Protocol{Name: "grpc", First: "PRI * HTTP/2.0", Handle: g.handle}
 }
@@ -168,7 +168,7 @@ func (g *Gateway) handle(ctx context.Context, nc net.Conn) {
 	stop := context.AfterFunc(ctx, g.drain)
 	defer stop()
 	g.metrics.connections.Inc()
-	g.conns.Serve(newUnbroken(nc))
+	g.conns.Serve(newSmallFrameLimiter(nc))
 }
 
 // Drain ends all watches, and refuses new connections.
@@ -181,19 +181,19 @@ func (g *Gateway) Close() {
 	g.running.Wait()
 }
 
-// ending is a context with its end.
-type ending struct {
+// cancelable is a context together with its cancel function.
+type cancelable struct {
 	context.Context
 	end context.CancelFunc
 }
 
-func newEnding() *ending {
+func newCancelable() *cancelable {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &ending{ctx, cancel}
+	return &cancelable{ctx, cancel}
 }
 
-// updateHealth updates the health service. A node is healthy while it knows the leader. If the leader
-// is missing for long, updateHealth ends the watches: another node may have a leader.
+// updateHealth keeps the health service current: a node is healthy while it knows the leader. If the
+// leader is missing for long, it also ends all watches, so that their clients try another node.
 func (g *Gateway) updateHealth() {
 	services := []string{"", parleyv1.ChatService_ServiceDesc.ServiceName, helloworld.Chat_ServiceDesc.ServiceName}
 	for {
@@ -201,11 +201,12 @@ func (g *Gateway) updateHealth() {
 		var changed <-chan struct{}
 		if g.cfg.Leadership != nil {
 			var leader parley.Leader
-			if leader, changed = g.cfg.Leadership(); leader.ID == "" {
+			leader, changed = g.cfg.Leadership()
+			if leader.ID == "" {
 				state = healthpb.HealthCheckResponse_NOT_SERVING
 			}
 			if leader.Missing > 0 {
-				g.led.Swap(newEnding()).end()
+				g.hasLeader.Swap(newCancelable()).end()
 			}
 		}
 		for _, name := range services {

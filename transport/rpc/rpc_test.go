@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// patience is how long a test waits for what must come.
+// patience is how long a test waits for an expected event.
 const patience = wait.Timeout
 
 // world is a gateway on a loopback port in front of a fake cluster.
@@ -45,7 +45,7 @@ type world struct {
 
 func newWorld(t *testing.T, cfg Config) *world { return newDraining(t, cfg, patience) }
 
-// newDraining is newWorld with a time for the drain.
+// newDraining is newWorld with a timeout for draining.
 func newDraining(t *testing.T, cfg Config, drain time.Duration) *world {
 	t.Helper()
 	fake := parleytest.NewFake()
@@ -97,7 +97,7 @@ func (w *world) dial(options ...grpc.DialOption) *grpc.ClientConn {
 func (w *world) chat() parleyv1.ChatServiceClient { return parleyv1.NewChatServiceClient(w.dial()) }
 func (w *world) legacy() helloworld.ChatClient    { return helloworld.NewChatClient(w.dial()) }
 
-// run runs a command at the service itself.
+// run runs a command directly on the service, bypassing the gateway.
 func (w *world) run(c parley.Command) parley.Result {
 	w.Helper()
 	r, err := parley.Do(w.Context(), w.fake, parley.Request{Command: c})
@@ -134,11 +134,11 @@ func (w *world) eventually(what string, ok func() bool) {
 	wait.Until(w, what, ok)
 }
 
-// want checks an error's status and, unless it is "", its reason.
-func (w *world) want(err error, code codes.Code, reason string) {
+// want checks an error's gRPC status and, unless class is "", the name of its parley.Code.
+func (w *world) want(err error, code codes.Code, class string) {
 	w.Helper()
-	if status.Code(err) != code || reason != "" && reasonOf(err) != reason {
-		w.Errorf("got %v with reason %q, want %v with %q", err, reasonOf(err), code, reason)
+	if status.Code(err) != code || class != "" && classOf(err) != class {
+		w.Errorf("got %v with class %q, want %v with %q", err, classOf(err), code, class)
 	}
 }
 

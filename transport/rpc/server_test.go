@@ -31,7 +31,7 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// bomb is a service with a bug.
+// bomb is a service that panics.
 type bomb struct{ parley.Service }
 
 func (bomb) Get(context.Context, parley.Query) (parley.Result, error) { panic("planted") }
@@ -40,7 +40,7 @@ func (bomb) Watch(context.Context, string, parley.MessageID) iter.Seq2[parley.Me
 	panic("planted")
 }
 
-// TestPanic: a panic costs its call, not the node and not the connection.
+// TestPanic: a panic fails its call, but neither the node nor the connection.
 func TestPanic(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	fake := parleytest.NewFake()
@@ -88,7 +88,7 @@ func metric(t *testing.T, reg *prometheus.Registry, name string) (sum float64) {
 	return sum
 }
 
-// TestDrain: what is under way is finished, watches are told, nothing new begins.
+// TestDrain: pending calls finish, watches end with a status, and no new call starts.
 func TestDrain(t *testing.T) {
 	w := newWorld(t, Config{})
 	w.run(parley.CreateUser{Name: "ann"})
@@ -155,7 +155,7 @@ func TestDrain(t *testing.T) {
 	<-stopped
 }
 
-// TestDrainByForce: a client that does not come to an end does not hold up the node.
+// TestDrainByForce: a client that never finishes does not block the shutdown.
 func TestDrainByForce(t *testing.T) {
 	w := newDraining(t, Config{CommandTimeout: time.Minute}, 50*time.Millisecond)
 	stream, err := w.dial().NewStream(w.ctx, &grpc.StreamDesc{}, parleyv1.ChatService_Send_FullMethodName)
@@ -174,8 +174,7 @@ func TestDrainByForce(t *testing.T) {
 	}
 }
 
-// TestUnfinishedRequests: a client that does not finish its request does not keep it, whatever
-// its deadline.
+// TestUnfinishedRequests: a request that does not arrive in time is canceled, whatever its deadline.
 func TestUnfinishedRequests(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 50 * time.Millisecond, HandshakeTimeout: 2 * time.Second})
@@ -209,7 +208,7 @@ func TestUnfinishedRequests(t *testing.T) {
 func TestManyUnfinishedRequests(t *testing.T) {
 	t.Parallel()
 	const most = 8 // late requests of one address
-	w := newWorld(t, Config{CommandTimeout: time.Hour, Memory: fair.NewBudget(2*most*(128<<10+callSpace), "bytes")})
+	w := newWorld(t, Config{CommandTimeout: time.Hour, Memory: fair.NewBudget(2*most*(128<<10+callMemory), "bytes")})
 	w.run(parley.CreateUser{Name: "ann"})
 	ctx, cancel := context.WithCancel(w.ctx)
 	send := func(from byte) grpc.ClientStream {
@@ -260,7 +259,7 @@ func (w *world) wantAllMemory() {
 // TestUnreadAnswers: a node makes only as many answers for clients that do not read as there is memory for.
 func TestUnreadAnswers(t *testing.T) {
 	const most, calls = 4, 20
-	w := newWorld(t, Config{Memory: fair.NewBudget(2*(most*answerSpace+calls*callSpace), "bytes")})
+	w := newWorld(t, Config{Memory: fair.NewBudget(2*(most*responseMemory+calls*callMemory), "bytes")})
 	w.run(parley.CreateUser{Name: "ann"})
 	w.run(parley.Send{To: "ann", Body: strings.Repeat("x", 64<<10)}) // more than the window of a call
 	ctx, cancel := context.WithCancel(w.ctx)
@@ -275,8 +274,9 @@ func TestUnreadAnswers(t *testing.T) {
 	} // and never reads
 	w.eventually("answers are made", func() bool { return answered.Load() >= most-1 })
 	time.Sleep(100 * time.Millisecond) // for more, if there is a bug
-	// The share is half of the memory, and what began below that. Early answers can have the space of later calls.
-	if n, limit := int64(answered.Load()), w.gateway.cfg.Memory.Size()/2/answerSpace+1; n > limit {
+	// The quota is half of the memory, plus calls that started below it. Early responses can also use the
+	// memory of later calls.
+	if n, limit := int64(answered.Load()), w.gateway.cfg.Memory.Size()/2/responseMemory+1; n > limit {
 		t.Errorf("%d answers were made, the limit is %d", n, limit)
 	}
 	cancel()
@@ -382,7 +382,7 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// TestTLS: the way to the gateway as in a node, with TLS.
+// TestTLS: the gateway works behind TLS, set up as in a real node.
 func TestTLS(t *testing.T) {
 	dir := t.TempDir()
 	if err := certs.Init(dir); err != nil {
@@ -435,9 +435,8 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// FuzzLax: the second decoder reads what the first one reads, and what it makes
-// of the rest is no worse than an error.
-func FuzzLax(f *testing.F) {
+// FuzzDecodeLax: the lenient decoder agrees with protobuf's on valid input, and never panics.
+func FuzzDecodeLax(f *testing.F) {
 	for _, m := range []proto.Message{
 		&parleyv1.SendRequest{Sender: "a", To: "b", Body: "c", Once: &parleyv1.Once{SessionId: "1", Sequence: 2, Answered: 1}},
 		&parleyv1.InboxResponse{Messages: []*parleyv1.Message{{Body: "x"}}, Last: "0000000000003"},
@@ -454,7 +453,7 @@ func FuzzLax(f *testing.F) {
 		for _, m := range []proto.Message{&parleyv1.SendRequest{}, &parleyv1.InboxResponse{}, &parleyv1.ListUsersResponse{}} {
 			want := proto.Clone(m)
 			strict := proto.Unmarshal(b, want)
-			if err := lax(b, m.ProtoReflect(), maxDepth); strict == nil && (err != nil || !proto.Equal(m, want)) {
+			if err := decodeLax(b, m.ProtoReflect(), maxDepth); strict == nil && (err != nil || !proto.Equal(m, want)) {
 				t.Errorf("%T: got %v, %v, want %v", m, m, err, want)
 			}
 		}

@@ -7,52 +7,64 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// unbroken is a connection of HTTP/2 that ends if the client breaks its requests into crumbs. gRPC needs a
-// hundred bytes for a frame of one byte, so a client could use up far more memory than it sends.
-type unbroken struct {
+// smallFrameLimiter wraps an HTTP/2 connection, and fails it if the client splits its requests into
+// too many tiny DATA frames. gRPC needs about a hundred bytes to buffer a frame of one byte, so an
+// attacker could otherwise use far more memory than it sends.
+//
+// It is a leaky bucket: each DATA frame adds one, and payload and finished requests drain it.
+type smallFrameLimiter struct {
 	net.Conn
-	head   [9]byte // of a frame
-	n      int     // bytes of head that are there
-	skip   int     // bytes until the next frame
-	crumbs int     // how many frames there were too many, for the size of the requests
+	header    [9]byte // the header of the next frame
+	headerLen int     // how many bytes of header have arrived
+	skip      int     // bytes left of the current frame's payload, or of the connection preface
+	excess    int     // the level of the bucket: frames beyond what their payload justifies
 }
 
 const (
-	crumbSize  = 128  // bytes that a frame should have
-	callCrumbs = 8    // frames that a whole request can have beside
-	maxCrumbs  = 1000 // nobody has that many too many by chance
+	bytesPerFrame    = 128  // this much payload justifies one frame
+	framesPerRequest = 8    // a finished request justifies this many more frames
+	maxExcessFrames  = 1000 // no well-behaved client reaches this
 )
 
-var errCrumbs = errors.New("too many small frames: a client must send its requests in larger parts")
+var errSmallFrames = errors.New("too many small frames: a client must send its requests in larger parts")
 
-func newUnbroken(nc net.Conn) *unbroken { return &unbroken{Conn: nc, skip: len(http2.ClientPreface)} }
+func newSmallFrameLimiter(nc net.Conn) *smallFrameLimiter {
+	return &smallFrameLimiter{Conn: nc, skip: len(http2.ClientPreface)}
+}
 
-func (c *unbroken) Read(p []byte) (int, error) {
+func (c *smallFrameLimiter) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	for b := p[:n]; len(b) > 0; {
 		if c.skip > 0 {
 			k := min(c.skip, len(b))
-			c.skip, b = c.skip-k, b[k:]
+			c.skip -= k
+			b = b[k:]
 			continue
 		}
-		k := copy(c.head[c.n:], b)
-		if c.n, b = c.n+k, b[k:]; c.n < len(c.head) {
+		k := copy(c.header[c.headerLen:], b)
+		c.headerLen += k
+		b = b[k:]
+		if c.headerLen < len(c.header) {
 			break
 		}
-		c.n, c.skip = 0, int(c.head[0])<<16|int(c.head[1])<<8|int(c.head[2])
-		if http2.FrameType(c.head[3]) != http2.FrameData {
+		c.headerLen = 0
+		// RFC 9113, section 4.1: a length of 24 bits, the type, the flags.
+		length := int(c.header[0])<<16 | int(c.header[1])<<8 | int(c.header[2])
+		c.skip = length
+		if http2.FrameType(c.header[3]) != http2.FrameData {
 			continue
 		}
-		c.crumbs += 1 - c.skip/crumbSize
-		if http2.Flags(c.head[4]).Has(http2.FlagDataEndStream) {
-			c.crumbs -= callCrumbs
+		c.excess += 1 - length/bytesPerFrame
+		if http2.Flags(c.header[4]).Has(http2.FlagDataEndStream) {
+			c.excess -= framesPerRequest
 		}
-		if c.crumbs = max(c.crumbs, 0); c.crumbs > maxCrumbs {
-			return 0, errCrumbs
+		c.excess = max(c.excess, 0)
+		if c.excess > maxExcessFrames {
+			return 0, errSmallFrames
 		}
 	}
 	return n, err
 }
 
 // NetConn returns the connection that this one wraps.
-func (c *unbroken) NetConn() net.Conn { return c.Conn }
+func (c *smallFrameLimiter) NetConn() net.Conn { return c.Conn }

@@ -11,18 +11,18 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// TestCrumbs: only a client that sends its requests in tiny parts loses its connection.
-func TestCrumbs(t *testing.T) {
+// TestSmallFramesEndConnection: only a client that sends its requests in tiny frames is disconnected.
+func TestSmallFramesEndConnection(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		frames []int // sizes; the last one ends the request
 		err    error
 	}{
-		"small requests":               {[]int{5, 20, 0}, nil},
-		"large requests":               {[]int{16384, 16384, 1}, nil},
-		"a window that is nearly full": {[]int{16384, 1, 1, 1, 1, 16384}, nil},
-		"crumbs":                       {append(make([]int, 100), 1), errCrumbs},
-		"crumbs and a larger frame":    {append(make([]int, 100), 300), errCrumbs},
+		"small requests":                 {[]int{5, 20, 0}, nil},
+		"large requests":                 {[]int{16384, 16384, 1}, nil},
+		"a window that is nearly full":   {[]int{16384, 1, 1, 1, 1, 16384}, nil},
+		"tiny frames":                    {append(make([]int, 100), 1), errSmallFrames},
+		"tiny frames and a larger frame": {append(make([]int, 100), 300), errSmallFrames},
 	} {
 		var b bytes.Buffer
 		b.WriteString(http2.ClientPreface)
@@ -34,7 +34,7 @@ func TestCrumbs(t *testing.T) {
 			}
 		}
 		for way, r := range map[string]io.Reader{"at once": &b, "by bytes": iotest.OneByteReader(bytes.NewReader(b.Bytes()))} {
-			if _, err := io.Copy(io.Discard, struct{ io.Reader }{newUnbroken(stream{Reader: r})}); !errors.Is(err, c.err) {
+			if _, err := io.Copy(io.Discard, struct{ io.Reader }{newSmallFrameLimiter(stream{Reader: r})}); !errors.Is(err, c.err) {
 				t.Errorf("%s, %s: %v, want %v", name, way, err, c.err)
 			}
 		}

@@ -20,23 +20,26 @@ import (
 // domain is the domain of ErrorInfo in the details of a status.
 const domain = "parley"
 
-// retryAfter is the delay before a retry that a status asks for.
+// retryAfter is the delay before a retry that a status suggests in its RetryInfo.
 const retryAfter = 50 * time.Millisecond
 
 // maxDetail is the maximum size of a status message in bytes. HTTP/2 sends it as a header.
 const maxDetail = 1 << 10
 
-// reasonOf returns the reason in a status, or "" if there is none.
-func reasonOf(err error) string {
+// classKey is the key in the metadata of an ErrorInfo whose value is the name of the [parley.Code].
+const classKey = "class"
+
+// errorInfo returns Parley's ErrorInfo in the details of a status, or nil if there is none.
+func errorInfo(err error) *errdetails.ErrorInfo {
 	if err == nil {
-		return ""
+		return nil
 	}
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == domain {
-			return info.GetReason()
+			return info
 		}
 	}
-	return ""
+	return nil
 }
 
 // grpcCode returns the gRPC status code for a code.
@@ -52,7 +55,8 @@ func grpcCode(c parley.Code) codes.Code {
 		return codes.FailedPrecondition
 	case parley.CodeNameTaken:
 		return codes.AlreadyExists
-	case parley.CodeBadName, parley.CodeBadPattern, parley.CodeBadText, parley.CodeBodyTooLarge, parley.CodeBadRequest, parley.CodeBadPassword:
+	case parley.CodeBadName, parley.CodeBadPattern, parley.CodeBadText, parley.CodeBodyTooLarge,
+		parley.CodeBadRequest, parley.CodeBadPassword:
 		return codes.InvalidArgument
 	case parley.CodeMailboxFull, parley.CodeTooManyUsers, parley.CodeTooManyTokens, parley.CodeTooManyInvites:
 		return codes.ResourceExhausted
@@ -69,27 +73,24 @@ func grpcCode(c parley.Code) codes.Code {
 	return codes.Unknown
 }
 
-// refusal returns the status for a result that is not CodeOK.
-func refusal(r parley.Result) error { return newStatus(r.Code, r.Detail) }
-
-// failure returns the status for a call that has no answer. For a command, the status says
-// whether the command may still take effect.
+// failure returns the status for a call that got no answer. For a command, the status says
+// whether it may still take effect.
 func failure(ctx context.Context, err error) error {
-	code, text := parley.CodeOf(err), detail(err)
-	if !code.Retryable() {
-		return newStatus(code, text)
+	e := asError(err)
+	if !e.Code.Retryable() {
+		return StatusOf(e)
 	}
 	switch cause := context.Cause(ctx); {
 	case cause == nil:
 	case errors.Is(cause, errTimeout):
-		code, text = parley.CodeNoQuorum, "no answer in time"
+		e = parley.Errorf(parley.CodeNoQuorum, "no answer in time")
 		if !errors.Is(err, context.Canceled) {
-			text += "; last: " + err.Error()
+			e.Detail += "; last: " + err.Error()
 		}
 	case errors.Is(cause, errDraining):
-		code, text = parley.CodeShuttingDown, cause.Error()
+		e = parley.Errorf(parley.CodeShuttingDown, "%v", cause)
 	case errors.Is(cause, errNoLeader):
-		code, text = parley.CodeNoQuorum, cause.Error()
+		e = parley.Errorf(parley.CodeNoQuorum, "%v", cause)
 	default:
 		return status.FromContextError(ctx.Err()).Err()
 	}
@@ -97,11 +98,16 @@ func failure(ctx context.Context, err error) error {
 	uncertain := c.command && !parley.NotApplied(err)
 	switch {
 	case uncertain:
-		text += "; the command may still take effect"
+		e.Detail += "; the command may still take effect"
 	case c.command:
-		text += "; the command had no effect"
+		e.Detail += "; the command had no effect"
 	}
-	return retryable(code, text, uncertain)
+	return buildStatus(e, uncertain)
+}
+
+// asError returns a new Error with the code, the reason and the text of err.
+func asError(err error) *parley.Error {
+	return &parley.Error{Code: parley.CodeOf(err), Reason: parley.ReasonOf(err), Detail: detail(err)}
 }
 
 // detail returns the text of an error without its code.
@@ -113,37 +119,41 @@ func detail(err error) string {
 	return err.Error()
 }
 
-// StatusOf returns the status for an error of a [parley.Service].
-func StatusOf(err error) error { return newStatus(parley.CodeOf(err), detail(err)) }
+// StatusOf returns the gRPC status for an error or a refusal of a [parley.Service].
+func StatusOf(err error) error {
+	e := asError(err)
+	return buildStatus(e, !e.Code.NotApplied())
+}
 
-// newStatus returns a status with a reason.
+// newStatus returns the status for an error whose reason is the name of its code.
 func newStatus(c parley.Code, text string) error {
-	if c.Retryable() {
-		return retryable(c, text, !c.NotApplied())
-	}
-	return withDetails(c, text, &errdetails.ErrorInfo{Reason: c.Name(), Domain: domain})
+	return StatusOf(&parley.Error{Code: c, Detail: text})
 }
 
-// retryable returns a status that allows a retry. If uncertain is true, the call may still take effect.
-func retryable(c parley.Code, text string, uncertain bool) error {
-	applied := "no"
-	if uncertain {
-		applied = "unknown"
+// buildStatus returns a status with an ErrorInfo. If a retry can help, the status also has a
+// RetryInfo, and uncertain tells the client whether the call may still take effect.
+func buildStatus(e *parley.Error, uncertain bool) error {
+	info := &errdetails.ErrorInfo{
+		Reason:   string(parley.ReasonOf(e)),
+		Domain:   domain,
+		Metadata: map[string]string{classKey: e.Code.Name()},
 	}
-	return withDetails(c, text,
-		&errdetails.ErrorInfo{Reason: c.Name(), Domain: domain, Metadata: map[string]string{"applied": applied}},
-		&errdetails.RetryInfo{RetryDelay: durationpb.New(retryAfter)})
-}
-
-func withDetails(c parley.Code, text string, details ...protoadapt.MessageV1) error {
-	s := status.New(grpcCode(c), clip(cmp.Or(text, c.String()), maxDetail))
+	details := []protoadapt.MessageV1{info}
+	if e.Code.Retryable() {
+		info.Metadata["applied"] = "no"
+		if uncertain {
+			info.Metadata["applied"] = "unknown"
+		}
+		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(retryAfter)})
+	}
+	s := status.New(grpcCode(e.Code), clip(cmp.Or(e.Detail, e.Code.String()), maxDetail))
 	if full, err := s.WithDetails(details...); err == nil {
 		s = full
 	}
 	return s.Err()
 }
 
-// clip returns text as valid UTF-8, cut to n bytes.
+// clip returns text as valid UTF-8, truncated to at most n bytes.
 func clip(text string, n int) string {
 	text = strings.ToValidUTF8(text, "\uFFFD")
 	if len(text) <= n {

@@ -14,14 +14,14 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// leaveWithin is the time in which the watches of a node without a leader end. The clients do not come to
-// the next node all at once.
-const leaveWithin = time.Second / 2
+// leaveJitter is the maximum jitter with which a node without a leader ends its watches, so that their
+// clients do not all reconnect to the next node at once.
+const leaveJitter = time.Second / 2
 
-// leaveWithoutLeader ends a call when the node has no leader.
+// leaveWithoutLeader arranges for the call to be canceled when the node has had no leader for a while.
 func (g *Gateway) leaveWithoutLeader(ctx context.Context) (stop func() bool) {
-	return context.AfterFunc(g.led.Load(), func() {
-		pause.For(ctx, rand.N(leaveWithin))
+	return context.AfterFunc(g.hasLeader.Load(), func() {
+		pause.For(ctx, rand.N(leaveJitter))
 		callOf(ctx).cancel(errNoLeader)
 	})
 }
@@ -40,7 +40,7 @@ func (c *chat) Watch(in *parleyv1.WatchRequest, out grpc.ServerStreamingServer[p
 	}
 	for m, err := range transport.Watch(ctx, callOf(ctx).caller.svc, in.GetUser(), after) {
 		if err == nil && (in.GetOwn() || !isOwn(&m)) {
-			err = unsent(m.ID, out.Send(WatchResponse(m)))
+			err = wrapSendError(m.ID, out.Send(WatchResponse(m)))
 		}
 		if err = cmp.Or(ctx.Err(), err); err != nil { // after the end of ctx, an error is only a consequence
 			return failure(ctx, err)
@@ -49,40 +49,42 @@ func (c *chat) Watch(in *parleyv1.WatchRequest, out grpc.ServerStreamingServer[p
 	return nil // not reached: the last value is an error
 }
 
-// isOwn returns whether the user of a watch has sent a message to another user.
+// isOwn reports whether a message in a watch is a direct message that the watching user has sent.
 func isOwn(m *parley.Message) bool { return m.To != "" && m.To[0] != '#' }
 
-// WatchResponse returns a message as the client of a watch gets it.
+// WatchResponse converts a message for the client of a watch.
 func WatchResponse(m parley.Message) *parleyv1.WatchResponse {
 	return &parleyv1.WatchResponse{Message: toMessage(m)}
 }
 
-// unsent returns the error of a watch whose client has not taken a message, or nil.
-func unsent(id parley.MessageID, err error) error {
+// wrapSendError wraps the error from sending a message to the client of a watch, with a code that is not
+// retried. It returns nil for nil.
+func wrapSendError(id parley.MessageID, err error) error {
 	if err == nil {
 		return nil
 	}
 	return parley.Errorf(parley.CodeBadRequest, "message %v cannot be sent: %v", id, err)
 }
 
-// Watcher is the client of [Gateway.Watch]. The calls of its functions never overlap.
+// Watcher holds the callbacks of [Gateway.Watch]. They are never called concurrently.
 type Watcher struct {
 	Read  Read
-	Begin func() error               // is called if the watch is not refused; nil saves a query
-	Send  func(parley.Message) error // returns when the client has the message
-	End   func(error)                // is called last, with a status
+	Begin func() error               // called once the watch is accepted; if nil, the user is not checked beforehand
+	Send  func(parley.Message) error // returns once the message has been sent
+	End   func(error)                // called last, with a gRPC status
 }
 
-// Watch makes the call Watch of parley.v1, as [Gateway.Invoke] makes the others. It returns when the watch has
-// begun, so an idle watch needs no goroutine.
+// Watch runs the Watch method of parley.v1 for another gateway, as [Gateway.Invoke] runs the unary
+// ones. It returns once the watch has started, so an idle watch needs no goroutine.
 func (g *Gateway) Watch(ctx context.Context, client Watcher) {
 	ctx, observed := g.observe(ctx, "Watch")
 	w := &watch{g: g, ctx: ctx, send: client.Send}
-	stay, keep := g.leaveWithoutLeader(ctx), context.AfterFunc(g.draining, func() { callOf(ctx).cancel(errDraining) })
+	stopLeaderCheck := g.leaveWithoutLeader(ctx)
+	stopDrainCheck := context.AfterFunc(g.draining, func() { callOf(ctx).cancel(errDraining) })
 	ended := client.End
 	w.end = func(err error) {
-		stay()
-		keep()
+		stopLeaderCheck()
+		stopDrainCheck()
 		observed(err)
 		ended(err)
 	}
@@ -103,7 +105,7 @@ type watch struct {
 	end  func(error)
 }
 
-// begin reads the request, and returns the status of a refusal.
+// begin reads the request and authenticates the client. The error is a gRPC status.
 func (w *watch) begin(client Watcher) (err error) {
 	c := callOf(w.ctx)
 	defer func() {
@@ -117,12 +119,13 @@ func (w *watch) begin(client Watcher) (err error) {
 	if err := w.g.identify(w.ctx, c); err != nil {
 		return err
 	}
-	c.arrived() // only now, so the login has a time limit, too
+	c.arrived() // after the login, so that the time limit covers it
 	if w.After, err = parseMessageID(w.in.GetAfter()); err != nil || client.Begin == nil {
 		return err
 	}
 	_, err = w.g.get(w.ctx, parley.Inbox{User: w.in.GetUser(), Limit: -1})
-	if c.release(&c.answer); err != nil {
+	c.release(&c.response)
+	if err != nil {
 		return err
 	}
 	return client.Begin()
@@ -131,7 +134,7 @@ func (w *watch) begin(client Watcher) (err error) {
 func (w *watch) subscribe() {
 	w.g.watches.Subscribe(w.ctx, callOf(w.ctx).caller.svc, w.in.GetUser(), w.After, func(m parley.Message, err error) bool {
 		if err == nil && (w.in.GetOwn() || !isOwn(&m)) {
-			err = unsent(m.ID, w.show(&m))
+			err = wrapSendError(m.ID, w.sendWithMemory(&m))
 		}
 		if err != nil {
 			go w.interrupted(err) // the subscription ends when this function has returned
@@ -142,14 +145,15 @@ func (w *watch) subscribe() {
 	}, nil)
 }
 
-// show waits until there is memory for a message, and sends it. A short one fits callSpace.
-func (w *watch) show(m *parley.Message) error {
+// sendWithMemory sends a message. A long one first waits for room in the memory budget; a short one is covered
+// by what the open call has reserved.
+func (w *watch) sendWithMemory(m *parley.Message) error {
 	if n := int64(len(m.Body) + len(m.Attributes)); n > trackedSize {
 		c := callOf(w.ctx)
-		if err := c.memory.Acquire(w.ctx, c.who, n); err != nil {
+		if err := c.memory.Acquire(w.ctx, c.quotaKey, n); err != nil {
 			return err
 		}
-		defer c.memory.Release(c.who, n)
+		defer c.memory.Release(c.quotaKey, n)
 	}
 	return w.send(*m)
 }

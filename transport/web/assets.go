@@ -15,11 +15,11 @@ import (
 //go:embed page
 var embedded embed.FS
 
-// page serves the chat page from memory.
-type page struct {
+// assets serves the embedded files of the web client.
+type assets struct {
 	g     *Gateway
 	files map[string]file // by the path in the URL
-	etag  string          // of all files together, so the service worker asks only for one
+	etag  string          // one ETag for all files, so that the service worker needs to revalidate only one
 }
 
 type file struct {
@@ -27,8 +27,9 @@ type file struct {
 	content []byte
 }
 
-func newPage(g *Gateway) page {
-	p, sum := page{g: g, files: make(map[string]file)}, sha256.New()
+func newAssets(g *Gateway) assets {
+	p := assets{g: g, files: make(map[string]file)}
+	sum := sha256.New()
 	err := fs.WalkDir(embedded, "page", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
@@ -42,19 +43,19 @@ func newPage(g *Gateway) page {
 	if err != nil { // impossible, because the files are in memory
 		panic(err)
 	}
-	p.files["/status"] = p.files["/"] // the page has a view for it
+	p.files["/status"] = p.files["/"] // the web client has a view for this path
 	p.etag = fmt.Sprintf(`"%x"`, sum.Sum(nil))
 	return p
 }
 
-func (p page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p assets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f, ok := p.files[r.URL.Path]
 	if !ok {
 		http.NotFound(w, r)
 		return
 	}
-	w.Header().Set("Content-Security-Policy", policy(p.g.sites(r)))
+	w.Header().Set("Content-Security-Policy", contentSecurityPolicy(p.g.sites(r)))
 	w.Header().Set("Etag", p.etag)
-	w.Header().Set("Cache-Control", "no-cache") // a browser asks whether its copy is current
+	w.Header().Set("Cache-Control", "no-cache") // browsers revalidate their copy on each use
 	http.ServeContent(w, r, f.name, time.Time{}, bytes.NewReader(f.content))
 }

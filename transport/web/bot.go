@@ -10,20 +10,20 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// serveBot serves two methods of Slack: https://docs.slack.dev/reference/methods/chat.postMessage and
-// chat.update. The ts of a message is its ID.
+// serveBot implements Slack's chat.postMessage (https://docs.slack.dev/reference/methods/chat.postMessage)
+// and chat.update. Slack's "ts" of a message is its message ID.
 func (g *Gateway) serveBot(w http.ResponseWriter, r *http.Request) {
-	p := &program{g: g, w: w, r: r}
+	p := &postRequest{g: g, w: w, r: r}
 	defer p.release()
 	method := r.PathValue("method")
 	channel, ts, err := p.bot(method)
 	if err != nil {
-		e := forProgram(err)
+		e := toSlackError(err)
 		if method == "chat.update" && channel != "" { // the cluster has refused the edit
-			e.Error = cmp.Or(editErrors[e.Reason], e.Error)
+			e.Error = cmp.Or(editErrors[e.Class], e.Error)
 		}
 		if !e.retryable() {
-			e.status = http.StatusOK // libraries for Slack read the body only then
+			e.status = http.StatusOK // Slack's client libraries read the body only with this status
 		}
 		e.Message, e.Detail = "", e.Message
 		g.refuse(w, e)
@@ -34,18 +34,19 @@ func (g *Gateway) serveBot(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(map[string]any{"ok": true, "channel": channel, "ts": ts}) //nolint:errcheck // the client has gone
 }
 
+// editErrors overrides slackErrors for a refused edit.
 var editErrors = map[string]string{"BAD_REQUEST": "message_not_found", "PERMISSION_DENIED": "cant_update_message"}
 
-func (p *program) bot(method string) (channel, ts string, err error) {
+func (p *postRequest) bot(method string) (channel, ts string, err error) {
 	if method != "chat.postMessage" && method != "chat.update" {
-		return "", "", refusal(parley.CodeUnsupported, "there is no method %.80q: use chat.postMessage or chat.update", method)
+		return "", "", refusal(parley.CodeUnsupported, "", "there is no method %.80q: use chat.postMessage or chat.update", method)
 	}
 	if _, token, _ := strings.Cut(p.r.Header.Get("Authorization"), " "); token != "" {
 		if err = p.login(token); err == nil {
 			err = p.read(maxPost)
 		}
 	} else {
-		err = p.read(maxPostOfUnknown)
+		err = p.read(maxAnonymousPost)
 	}
 	if err != nil {
 		return "", "", err
@@ -57,14 +58,17 @@ func (p *program) bot(method string) (channel, ts string, err error) {
 	}
 	switch {
 	case p.id.Room == "" && p.post.Channel == "":
-		return "", "", refusal(parley.CodeNoSuchUser, "the channel is missing: name a room, such as #ops, or a user, such as @ann")
+		return "", "", refusal(parley.CodeNoSuchUser, parley.ReasonNoSuchRoom,
+			"the channel is missing: name a room, such as #ops, or a user, such as @ann")
 	case p.id.Room != "" && !name.Same(to, p.id.Room):
-		return "", "", refusal(parley.CodeNoSuchUser, "the channel is %.80q, but the token is only for %s", channel, p.id.Room)
+		return "", "", refusal(parley.CodeNoSuchUser, parley.ReasonTokenScope,
+			"the channel is %.80q, but the token is only for %s", channel, p.id.Room)
 	case method == "chat.update":
-		if _, err = p.send(to, parley.KindEdit, p.post.TS); toError(err).Reason != "MAILBOX_FULL" {
+		_, err = p.send(to, parley.KindEdit, p.post.TS)
+		if toError(err).Class != parley.CodeMailboxFull.Name() {
 			return channel, p.post.TS, err
 		}
-		p.post.Thread = p.post.TS // the message takes no more edits, and the text must not be lost
+		p.post.Thread = p.post.TS // a quota refuses the edit, so send the text as a reply
 	}
 	ts, err = p.send(to, parley.KindNotice, p.post.Thread)
 	return channel, ts, err

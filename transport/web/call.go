@@ -20,17 +20,19 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/transport/rpc"
 )
 
-// serveCall makes a call of parley.v1.
+// serveCall runs a method of parley.v1 with a JSON request and a JSON response.
 func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request) {
 	method := r.PathValue("method")
 	if method == "Watch" {
 		g.serveLines(w, r)
 		return
 	}
-	err := g.cfg.Calls.Invoke(withAuthorization(r.Context(), r.Header["Authorization"]), method, g.reader(w, r), func(out proto.Message) {
+	ctx := withAuthorization(r.Context(), r.Header["Authorization"])
+	err := g.cfg.Calls.Invoke(ctx, method, g.reader(w, r), func(out proto.Message) {
 		b, err := encode(out)
 		if err != nil {
 			g.refuse(w, toError(err))
@@ -45,7 +47,7 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// refuse answers with an error.
+// refuse writes an error response as JSON.
 func (g *Gateway) refuse(w http.ResponseWriter, e callError) {
 	g.limitWrite(w)
 	w.Header().Set("Content-Type", "application/json")
@@ -56,12 +58,12 @@ func (g *Gateway) refuse(w http.ResponseWriter, e callError) {
 	json.NewEncoder(w).Encode(e) //nolint:errcheck // the client has gone
 }
 
-// limitWrite closes the connection if the client does not read what is written now.
+// limitWrite sets the write deadline, so that a client that does not read loses its connection.
 func (g *Gateway) limitWrite(w http.ResponseWriter) {
 	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(g.cfg.WriteTimeout)) //nolint:errcheck // every connection has deadlines
 }
 
-// withAuthorization returns the context of a call with these credentials.
+// withAuthorization adds the values of an Authorization header to ctx, as gRPC metadata.
 func withAuthorization(ctx context.Context, values []string) context.Context {
 	if len(values) == 0 {
 		return ctx
@@ -69,7 +71,7 @@ func withAuthorization(ctx context.Context, values []string) context.Context {
 	return metadata.NewIncomingContext(ctx, metadata.MD{"authorization": values})
 }
 
-// reader returns what reads a request as JSON.
+// reader returns a function that decodes the JSON body of r.
 func (g *Gateway) reader(w http.ResponseWriter, r *http.Request) rpc.Read {
 	return func(ctx context.Context, in proto.Message) error {
 		if kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); kind != "application/json" {
@@ -98,11 +100,11 @@ func (g *Gateway) readBody(ctx context.Context, w http.ResponseWriter, r *http.R
 	return b, nil
 }
 
-// decode refuses unknown fields. Otherwise, a client that misspells "once" would lose the
-// promise that a command takes effect once.
+// decode parses a JSON request and rejects unknown fields. Otherwise, a client that misspells "once"
+// would silently lose the guarantee that its command takes effect only once.
 func decode(b []byte, in proto.Message) error {
 	if err := protojson.Unmarshal(b, in); err != nil {
-		text := strings.ReplaceAll(err.Error(), "\u00a0", " ") // protojson varies its texts
+		text := strings.ReplaceAll(err.Error(), "\u00a0", " ") // protojson deliberately randomizes its spaces
 		return errors.New("the request is not valid: " + strings.TrimPrefix(text, "proto: "))
 	}
 	return nil
@@ -115,23 +117,24 @@ func encode(m proto.Message) ([]byte, error) {
 		return nil, err
 	}
 	var b bytes.Buffer
-	err = json.Compact(&b, text) // protojson varies its spaces
+	err = json.Compact(&b, text) // protojson deliberately randomizes its spaces
 	b.WriteByte('\n')
 	return b.Bytes(), err
 }
 
-// callError is the JSON form of a status.
+// callError is the JSON form of a gRPC status.
 type callError struct {
-	status  int
-	Code    string `json:"code"`
-	Reason  string `json:"reason,omitempty"`
-	Message string `json:"message,omitempty"`
-	Applied string `json:"applied,omitempty"` // whether a failed command has taken effect: "no" or "unknown"
+	status  int           // the HTTP status
+	Code    string        `json:"code"`             // the gRPC code, as the Connect protocol spells it
+	Class   string        `json:"class,omitempty"`  // the name of the parley.Code
+	Reason  parley.Reason `json:"reason,omitempty"` // the exact cause
+	Message string        `json:"message,omitempty"`
+	Applied string        `json:"applied,omitempty"` // whether a failed command has taken effect: "no" or "unknown"
 
-	// For programs that are made for Slack.
+	// Fields for webhook senders and bots that were written for Slack.
 	OK     *bool  `json:"ok,omitempty"`
 	Error  string `json:"error,omitempty"`
-	Detail string `json:"detail,omitempty"` // for bots, in the place of Message: their libraries expect an object there
+	Detail string `json:"detail,omitempty"` // replaces Message for bots, whose libraries expect "message" to be an object
 }
 
 func (e callError) retryable() bool {
@@ -146,14 +149,15 @@ func toError(err error) callError {
 	}
 	for _, d := range s.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			e.Reason, e.Applied = info.GetReason(), info.GetMetadata()["applied"]
+			e.Reason = parley.Reason(info.GetReason())
+			e.Class = info.GetMetadata()["class"]
+			e.Applied = info.GetMetadata()["applied"]
 		}
 	}
 	return e
 }
 
-// outcomes has the HTTP status and the name for each code of gRPC. They are those of the Connect
-// protocol.
+// outcomes maps each gRPC code to an HTTP status and a name, as the Connect protocol does.
 var outcomes = map[codes.Code]struct {
 	status int
 	code   string

@@ -8,10 +8,13 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/parley-chat/parley"
 )
 
-// guard keeps other sites away from the cluster. A browser sends requests for any site that its
-// user visits, also to a node that only the user can reach.
+// guard is the middleware against cross-site requests and DNS rebinding. A browser sends requests for
+// any site that its user visits, even to a node that only that user can reach. guard also sets the
+// deadlines and the security headers, and answers CORS preflight requests.
 func (g *Gateway) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = withSource(r)
@@ -20,27 +23,34 @@ func (g *Gateway) guard(next http.Handler) http.Handler {
 			http.NewResponseController(w).SetReadDeadline(time.Now().Add(g.cfg.RequestTimeout)) //nolint:errcheck // every connection has deadlines
 		}
 		h := w.Header()
-		h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'") // the page has its own
+		h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'") // the web client's files override it
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")
 		sites := g.sites(r)
 		if !needsToken(r) && !knownHost(r.Host, sites[1:]) {
-			// The name may belong to another site, which has changed its address to that of this node.
-			g.refuse(w, callError{status: http.StatusMisdirectedRequest, Code: "permission_denied", Reason: "UNKNOWN_HOST",
-				Message: "this node is not known as " + r.Host + ": use its IP address or the name in --client-advertise, or set --web-origin"})
+			// DNS rebinding: another site may have pointed its own name at this node's address.
+			g.refuse(w, callError{
+				status: http.StatusMisdirectedRequest, Code: "permission_denied",
+				Class: parley.CodePermissionDenied.Name(), Reason: parley.ReasonUnknownHost,
+				Message: "this node is not known as " + r.Host +
+					": use its IP address or the name in --client-advertise, or set --web-origin",
+			})
 			return
 		}
 		h.Add("Vary", "Origin")
 		if origin := r.Header.Get("Origin"); origin != "" {
-			if !slices.ContainsFunc(sites, func(s string) bool { return canonical(s) == canonical(origin) }) {
-				g.refuse(w, callError{status: http.StatusForbidden, Code: "permission_denied", Reason: "UNKNOWN_ORIGIN",
-					Message: "pages of " + origin + " may not use this cluster; the flag --web-origin allows it"})
+			if !slices.ContainsFunc(sites, func(s string) bool { return canonicalOrigin(s) == canonicalOrigin(origin) }) {
+				g.refuse(w, callError{
+					status: http.StatusForbidden, Code: "permission_denied",
+					Class: parley.CodePermissionDenied.Name(), Reason: parley.ReasonUnknownOrigin,
+					Message: "pages of " + origin + " may not use this cluster; the flag --web-origin allows it",
+				})
 				return
 			}
 			h.Set("Access-Control-Allow-Origin", origin)
 		}
-		if r.Method == http.MethodOptions { // a browser asks before a request to another node
+		if r.Method == http.MethodOptions { // a CORS preflight, before a request to another node
 			h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type")
 			h.Set("Access-Control-Max-Age", "7200")
 			w.WriteHeader(http.StatusNoContent)
@@ -50,15 +60,15 @@ func (g *Gateway) guard(next http.Handler) http.Handler {
 	})
 }
 
-// needsToken reports whether a request does nothing without a token. No other site has one, so any name
-// of the node will do.
+// needsToken reports whether a request has no effect without a token. Such a request needs no check of
+// its Host header, because a foreign site has no token.
 func needsToken(r *http.Request) bool {
 	path := r.URL.EscapedPath()
 	return r.Method == http.MethodPost && (strings.HasPrefix(path, "/hooks/") || strings.HasPrefix(path, "/api/"))
 }
 
-// sites returns where browsers find the page, for example https://n1.example.org:3000. The first
-// one is the address in the request.
+// sites returns the origins that serve the web client, such as https://n1.example.org:3000. The first
+// one comes from the request's Host header, and is not verified.
 func (g *Gateway) sites(r *http.Request) []string {
 	scheme, _ := r.Context().Value(schemeKey{}).(string)
 	sites := []string{scheme + "://" + r.Host}
@@ -68,8 +78,8 @@ func (g *Gateway) sites(r *http.Request) []string {
 	return append(sites, g.cfg.Origins...)
 }
 
-// knownHost reports whether the host in a request belongs to the cluster, which has these sites.
-// An IP address does, because no other site can change what it means.
+// knownHost reports whether a request's Host header names one of the sites. IP addresses and localhost
+// are always accepted, because DNS rebinding cannot forge them.
 func knownHost(host string, sites []string) bool {
 	u, err := url.Parse("http://" + host)
 	if err != nil || u.Host != host {
@@ -85,9 +95,9 @@ func knownHost(host string, sites []string) bool {
 	})
 }
 
-// canonical returns the one form of a site's address. Browsers leave out the default port. All
-// names of this machine count as one, because people type localhost.
-func canonical(site string) string {
+// canonicalOrigin normalizes an origin for comparison. It adds the default port, which browsers omit, and
+// turns loopback addresses into localhost.
+func canonicalOrigin(site string) string {
 	u, err := url.Parse(strings.ToLower(site))
 	if err != nil {
 		return site
@@ -102,12 +112,13 @@ func canonical(site string) string {
 	return u.Scheme + "://" + net.JoinHostPort(host, port)
 }
 
-// policy returns the Content-Security-Policy. The page may use its own files and all nodes.
-func policy(sites []string) string {
+// contentSecurityPolicy returns the web client's Content-Security-Policy: it may load its own files, and connect to
+// all nodes.
+func contentSecurityPolicy(sites []string) string {
 	connect := "'self'"
 	for _, s := range sites {
 		connect += " " + s + " ws" + strings.TrimPrefix(s, "http")
 	}
-	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; media-src blob:; manifest-src 'self'; base-uri 'none'; form-action 'none'; " +
-		"frame-ancestors 'none'; connect-src " + connect
+	return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; media-src blob:; " +
+		"manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; connect-src " + connect
 }

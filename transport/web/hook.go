@@ -11,7 +11,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -25,14 +24,14 @@ import (
 
 const (
 	maxPost          = 8 << 20   // bytes after decompression: about 15,000 alerts of Alertmanager
-	maxPostOfUnknown = 512 << 10 // if the token is in the body, so that anybody can have sent it
-	smallPost        = 64 << 10  // such a post never waits for a larger one
-	postCopies       = 4         // how many times its size a post needs of memory
+	maxAnonymousPost = 512 << 10 // the limit before a login, when the token is in the body
+	smallPost        = 64 << 10  // posts up to this size never wait for a larger one to be parsed
+	postCopies       = 4         // parsing a post needs this many times its size in memory
 )
 
-// program is a request of a program that posts a message: to a webhook, or to a method for bots.
-// Its methods return statuses of gRPC.
-type program struct {
+// postRequest is one HTTP request that posts a message, to a webhook or to Slack's API for bots. Its
+// methods return gRPC statuses as errors.
+type postRequest struct {
 	g *Gateway
 	w http.ResponseWriter
 	r *http.Request
@@ -41,29 +40,31 @@ type program struct {
 	svc   parley.Service
 	id    parley.Identity
 	post  post.Post
-	sum   [sha256.Size]byte // of the body
-	held  int64             // of Config.Memory
+	sum   [sha256.Size]byte // the hash of the body
+	held  int64             // bytes reserved in Config.Memory
 }
 
-// serveHook posts into a room what monitoring and build systems send to Slack's incoming webhooks, or what
-// Alertmanager sends to its own ones.
+// serveHook posts a message to the webhook's room. It accepts the format of Slack's incoming webhooks,
+// and Alertmanager's own.
 func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
-	p := &program{g: g, w: w, r: r}
+	p := &postRequest{g: g, w: w, r: r}
 	defer p.release()
 	if err := p.hook(); err != nil {
-		g.refuse(w, forProgram(err))
+		g.refuse(w, toSlackError(err))
 		return
 	}
 	g.limitWrite(w)
-	io.WriteString(w, "ok") //nolint:errcheck // the client has gone. Alertmanager takes no other text for success
+	// Alertmanager accepts no other text as success.
+	io.WriteString(w, "ok") //nolint:errcheck // the client has gone
 }
 
-func (p *program) hook() error {
+func (p *postRequest) hook() error {
 	if err := p.login(p.r.PathValue("token")); err != nil {
 		return err
 	}
-	if p.id.Room == "" { // in a URL, another token would give away too much
-		return refusal(parley.CodePermissionDenied, "a webhook needs a token for one room: parley token issue --room '#ROOM' --scope send-only")
+	if p.id.Room == "" { // URLs leak into logs, so they must not carry more powerful tokens
+		return refusal(parley.CodePermissionDenied, parley.ReasonTokenScope,
+			"a webhook needs a token for one room: parley token issue --room '#ROOM' --scope send-only")
 	}
 	if err := p.read(maxPost); err != nil {
 		return err
@@ -72,18 +73,21 @@ func (p *program) hook() error {
 	return err
 }
 
-func refusal(code parley.Code, format string, args ...any) error {
-	return rpc.StatusOf(parley.Errorf(code, format, args...))
+// refusal returns a gRPC status with a formatted message. An empty reason means the name of the code.
+func refusal(code parley.Code, reason parley.Reason, format string, args ...any) error {
+	return rpc.StatusOf(parley.Errorf(code, format, args...).WithReason(reason))
 }
 
-func (p *program) address() string { return rpc.SourceOf(p.r.Context()).QuotaKey() }
+func (p *postRequest) address() string { return rpc.SourceOf(p.r.Context()).QuotaKey() }
 
-func (p *program) release() { p.g.cfg.Memory.Release(p.address(), p.held) }
+func (p *postRequest) release() { p.g.cfg.Memory.Release(p.address(), p.held) }
 
 // login checks a token.
-func (p *program) login(token string) (err error) {
-	if p.token = token; token == "" {
-		return refusal(parley.CodeUnauthenticated, "the token is missing: send the header Authorization: Bearer TOKEN")
+func (p *postRequest) login(token string) (err error) {
+	p.token = token
+	if token == "" {
+		return refusal(parley.CodeUnauthenticated, parley.ReasonLoginRequired,
+			"the token is missing: send the header Authorization: Bearer TOKEN")
 	}
 	if p.svc, p.id, err = p.g.login(p.r, parley.Credentials{Token: parley.Secret(token)}); err != nil {
 		return rpc.StatusOf(err)
@@ -91,23 +95,28 @@ func (p *program) login(token string) (err error) {
 	return nil
 }
 
-// read reads the post, which has at most limit bytes. If there is no login yet, the post must have the token.
-func (p *program) read(limit int64) error {
+// read reads and parses a post of at most limit bytes. If the request has not logged in yet, the post
+// must contain the token.
+func (p *postRequest) read(limit int64) error {
 	control := http.NewResponseController(p.w)
 	control.SetReadDeadline(time.Now().Add(p.g.cfg.RequestTimeout)) //nolint:errcheck // every connection has deadlines
 	body, err := p.body(limit)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return refusal(parley.CodeOverloaded, "the request did not arrive within %v", p.g.cfg.RequestTimeout)
+		return refusal(parley.CodeOverloaded, parley.ReasonRequestTooSlow,
+			"the request did not arrive within %v", p.g.cfg.RequestTimeout)
 	case errors.As(err, new(*http.MaxBytesError)):
-		return refusal(parley.CodeBodyTooLarge, "the request is too large: limit %d bytes; for Alertmanager, set max_alerts", limit)
+		return refusal(parley.CodeBodyTooLarge, parley.ReasonRequestTooLarge,
+			"the request is too large: limit %d bytes; for Alertmanager, set max_alerts", limit)
 	case errors.As(err, new(*parley.Error)):
 		return rpc.StatusOf(err)
 	case err != nil:
-		return refusal(parley.CodeBadRequest, "cannot read the request: %v", err)
+		return refusal(parley.CodeBadRequest, "", "cannot read the request: %v", err)
 	}
 	control.SetReadDeadline(time.Time{}) //nolint:errcheck // as above; the call may take longer
-	if p.token == "" {                   // first, so strangers cannot keep the parser busy
+
+	// Log in before parsing, so that anonymous clients cannot keep the parser busy.
+	if p.token == "" {
 		if err := p.login(post.Token(body, p.r.Header.Get("Content-Type"))); err != nil {
 			return err
 		}
@@ -117,18 +126,18 @@ func (p *program) read(limit int64) error {
 		parser = p.g.largePosts
 	}
 	if err := parser.Acquire(p.r.Context(), p.address(), 1); err != nil {
-		return refusal(parley.CodeOverloaded, "%v", err)
+		return refusal(parley.CodeOverloaded, "", "%v", err)
 	}
 	defer parser.Release(p.address(), 1)
 	p.sum = sha256.Sum256(body)
 	if p.post, err = post.Parse(body, p.r.Header.Get("Content-Type"), p.g.cfg.MaxBody); err != nil {
-		return refusal(parley.CodeBadRequest, "%v", err)
+		return refusal(parley.CodeBadRequest, "", "%v", err)
 	}
 	return nil
 }
 
 // body returns the body of the request, decompressed.
-func (p *program) body(limit int64) (b []byte, err error) {
+func (p *postRequest) body(limit int64) (b []byte, err error) {
 	raw := bufio.NewReader(http.MaxBytesReader(p.w, p.r.Body, limit))
 	body := io.NopCloser(raw)
 	if magic, _ := raw.Peek(2); string(magic) == "\x1f\x8b" {
@@ -139,47 +148,55 @@ func (p *program) body(limit int64) (b []byte, err error) {
 	return io.ReadAll(io.TeeReader(http.MaxBytesReader(p.w, body, limit), p))
 }
 
-// Write takes memory for a part of the body.
-func (p *program) Write(part []byte) (int, error) {
+// Write reserves memory for a part of the body. It implements io.Writer for an io.TeeReader.
+func (p *postRequest) Write(part []byte) (int, error) {
 	n := postCopies * int64(len(part))
 	if !p.g.cfg.Memory.TryAcquire(p.address(), n) {
-		return 0, parley.Errorf(parley.CodeOverloaded, "%v", p.g.cfg.Memory.Refusal(p.address(), n))
+		return 0, parley.Errorf(parley.CodeOverloaded, "%v", p.g.cfg.Memory.Refusal(p.address(), n)).
+			WithReason(parley.ReasonMemoryQuota)
 	}
 	p.held += n
 	return len(part), nil
 }
 
-// send sends the post, and returns the ID of the message. re is the ID of the message that it answers or edits.
-func (p *program) send(to, kind, re string) (id string, err error) {
+// send sends the post as a message, and returns its ID. re is the ID of the message that it replies to
+// or edits.
+func (p *postRequest) send(to, kind, re string) (id string, err error) {
 	if p.post.Text == "" {
-		return "", refusal(parley.CodeBadText, "the message has no text, title, field or picture")
+		return "", refusal(parley.CodeBadText, parley.ReasonEmptyPost, "the message has no text, title, field or image")
 	}
 	attributes := map[string]string{parley.AttrName: cmp.Or(p.post.Name, p.id.Label, "bot"), parley.AttrFiring: p.post.Firing}
-	if _, err := parley.ParseMessageID(re); err == nil { // an answer to something else is still a message
+	if _, err := parley.ParseMessageID(re); err == nil { // with an invalid ID, it is sent as an ordinary message
 		attributes[parley.AttrRe] = re
 	}
-	switch group := sha256.Sum256([]byte(p.post.Group)); {
+	switch {
 	case p.post.Group != "":
+		group := sha256.Sum256([]byte(p.post.Group))
 		attributes[parley.AttrKey] = hex.EncodeToString(group[:8])
-	case strings.HasPrefix(p.r.UserAgent(), "Alertmanager/"): // it repeats a post whose answer was lost; others mean what they repeat
+	case strings.HasPrefix(p.r.UserAgent(), "Alertmanager/"):
+		// Alertmanager repeats a post if the response was lost, so its posts are deduplicated. Other
+		// senders repeat a text on purpose.
 		attributes[parley.AttrKey] = hex.EncodeToString(p.sum[:8])
 	}
-	ctx := withAuthorization(context.WithoutCancel(p.r.Context()), []string{"Bearer " + p.token}) // some senders wait for no answer
+	// Some senders disconnect without waiting for the response. That must not cancel the message.
+	ctx := withAuthorization(context.WithoutCancel(p.r.Context()), []string{"Bearer " + p.token})
 	request := &parleyv1.SendRequest{To: to, Body: p.post.Text, Kind: kind, Attributes: attributes}
 	if p.post.Whole != "" && kind != parley.KindEdit {
 		attributes[parley.AttrFile] = p.upload(ctx)
 	}
 	id, err = p.invoke(ctx, request)
-	if attributes[parley.AttrFile] != "" && slices.Contains([]string{"UPLOAD_AGAIN", "MAILBOX_FULL"}, toError(err).Reason) {
+	class := toError(err).Class
+	fileRefused := class == parley.CodeUploadAgain.Name() || class == parley.CodeMailboxFull.Name()
+	if attributes[parley.AttrFile] != "" && fileRefused {
 		delete(attributes, parley.AttrFile)
 		return p.invoke(ctx, request)
 	}
 	return id, err
 }
 
-// upload stores a text that is too long for a message. It returns "" if that fails, because the alert must
-// arrive anyway.
-func (p *program) upload(ctx context.Context) string {
+// upload stores the full text of a truncated post as a file, and returns its ID. It returns "" if that
+// fails, because the alert must be delivered anyway.
+func (p *postRequest) upload(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, p.g.cfg.RequestTimeout/2)
 	defer cancel()
 	f, err := parley.FilesOf(p.svc).Upload(ctx, parley.Upload{Name: "message.txt", Body: strings.NewReader(p.post.Whole)})
@@ -189,7 +206,7 @@ func (p *program) upload(ctx context.Context) string {
 	return f.ID.String()
 }
 
-func (p *program) invoke(ctx context.Context, request *parleyv1.SendRequest) (id string, err error) {
+func (p *postRequest) invoke(ctx context.Context, request *parleyv1.SendRequest) (id string, err error) {
 	err = p.g.cfg.Calls.Invoke(ctx, "Send", func(_ context.Context, in proto.Message) error {
 		proto.Merge(in, request)
 		return nil
@@ -197,18 +214,20 @@ func (p *program) invoke(ctx context.Context, request *parleyv1.SendRequest) (id
 	return id, err
 }
 
-// slackErrors are Slack's names for the reasons of refusals.
+// slackErrors maps the name of a parley.Code to Slack's name for such an error.
 var slackErrors = map[string]string{
 	"UNAUTHENTICATED": "invalid_auth", "PERMISSION_DENIED": "restricted_action", "NO_SUCH_USER": "channel_not_found",
 	"BAD_REQUEST": "invalid_payload", "BAD_TEXT": "no_text", "BODY_TOO_LARGE": "msg_too_long", "MAILBOX_FULL": "ratelimited",
 	"UNSUPPORTED": "unknown_method",
 }
 
-// forProgram returns a refusal in Slack's words. All that a retry can mend has status 503, which most
-// senders repeat.
-func forProgram(err error) callError {
+// toSlackError converts a status to an error response in Slack's format. What Slack has no name for gets
+// status 503, which most senders retry.
+func toSlackError(err error) callError {
 	e := toError(err)
-	if e.OK, e.Error = new(false), slackErrors[e.Reason]; e.Error == "" {
+	e.OK = new(false)
+	e.Error = slackErrors[e.Class]
+	if e.Error == "" {
 		e.status, e.Error = http.StatusServiceUnavailable, "service_unavailable"
 	}
 	return e

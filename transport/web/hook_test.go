@@ -51,7 +51,7 @@ func zipped(text string) string {
 	return b.String()
 }
 
-// TestHookTakesAllForms has the ways to wrap a message. test/testdata/hooks has the messages of real senders.
+// TestHookTakesAllForms covers the encodings of a post. Posts of real senders are tested end to end.
 func TestHookTakesAllForms(t *testing.T) {
 	t.Parallel()
 	w, hook, _ := newRoom(t)
@@ -62,7 +62,7 @@ func TestHookTakesAllForms(t *testing.T) {
 		{post: "{\"text\":\"a\n\x1b[31mC:\\Windows\xff\",}", text: "a\nC:\\Windows\ufffd"},
 		{post: `{"text":"x","blocks":{"text":[]},"attachments":[null,{"fields":{}},[]]}`, text: "x"},
 		{post: `{"attachments":[{"fallback":"build failed"}]}`, text: "build failed"},
-		{post: `{"attachments":{"image_url":"https://a.example/p.png"}}`, text: "[picture](https://a.example/p.png)"},
+		{post: `{"attachments":{"image_url":"https://a.example/p.png"}}`, text: "[image](https://a.example/p.png)"},
 		{post: `{"text":"12:100:3 fe80::a:b :x::green_book: :nothing:"}`, text: "12:100:3 fe80::a:b ❌📗 :nothing:"},
 		{post: `{"text":"C:\users` + strings.Repeat("\n1", 2000) + `"}`, text: `C:\users` + strings.Repeat("\n1", 2000)},
 		{post: `{"text":"down<!here><@ann><@bob> @channel <https://a.example | a>"}`, text: "down @here @ann @bob @channel [a](https://a.example)"},
@@ -82,14 +82,16 @@ func TestHookTakesAllForms(t *testing.T) {
 	}
 }
 
-func TestProgramsHearWhyTheyAreRefused(t *testing.T) {
+func TestBotsLearnWhyTheyAreRefused(t *testing.T) {
 	t.Parallel()
 	w, hook, own := newRoom(t)
 	refused := func(path, post string, status int, want string) {
 		t.Helper()
 		r, answer := w.do("POST", path, post)
 		var e callError
-		if json.Unmarshal([]byte(answer), &e); r.StatusCode != status || e.Error != want || e.Message+e.Detail == "" || (e.Message == "") != strings.HasPrefix(path, "/api/") ||
+		json.Unmarshal([]byte(answer), &e)
+		explained := e.Message+e.Detail != "" && (e.Message == "") == strings.HasPrefix(path, "/api/")
+		if r.StatusCode != status || e.Error != want || !explained || e.Reason == "" || e.Class == "" ||
 			(r.Header.Get("Retry-After") != "") != (status == 503) {
 			t.Errorf("%.20s %.200q: %s %s, want %d %s", path, post, r.Status, answer, status, want)
 		}
@@ -98,7 +100,7 @@ func TestProgramsHearWhyTheyAreRefused(t *testing.T) {
 	refused("/hooks/"+own, `{"text":"x"}`, 403, "restricted_action")
 	refused("/hooks/"+hook, `{"text":" "}`, 400, "no_text")
 	refused("/hooks/"+hook, `x`, 400, "invalid_payload")
-	refused("/api/chat.postMessage", zipped(strings.Repeat(" ", maxPostOfUnknown+1)), 200, "msg_too_long")
+	refused("/api/chat.postMessage", zipped(strings.Repeat(" ", maxAnonymousPost+1)), 200, "msg_too_long")
 	refused("/api/chat.postMessage", "text=x&channel=ops", 200, "invalid_auth")
 	refused("/api/chat.postMessage", "text=x&channel=other&token="+hook, 200, "channel_not_found")
 	refused("/api/chat.postMessage", "text=x&channel=other&token="+own, 200, "channel_not_found")
@@ -118,8 +120,8 @@ func TestProgramsHearWhyTheyAreRefused(t *testing.T) {
 	refused("/hooks/"+hook, `{"text":"x"}`, 503, "service_unavailable")
 }
 
-// TestTextsGoOnAfterTheLastEdit: an alert and a bot begin a new message after 20 edits.
-func TestTextsGoOnAfterTheLastEdit(t *testing.T) {
+// TestNewMessageAfterEditLimit: an alert and a bot begin a new message after 20 edits.
+func TestNewMessageAfterEditLimit(t *testing.T) {
 	w, hook, _ := newRoom(t)
 	alert := func(status string, n int) string {
 		return fmt.Sprintf(`{"version":"4","groupKey":"g","alerts":[{"status":%q,"labels":{"n":%d}}]}`, status, n)

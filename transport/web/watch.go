@@ -21,26 +21,27 @@ import (
 // maxWatch is the maximum size of the frame that begins a watch.
 const maxWatch = 4 << 10
 
-// serveWatch sends new messages over a WebSocket. The client's only frame has the fields of a
-// WatchRequest, and the authorization. Browsers cannot send that as a header.
+// serveWatch streams new messages over a WebSocket. The client sends one frame, with the fields of a
+// WatchRequest and the authorization, which browsers cannot send as a header of a WebSocket.
 //
-// It returns when the watch has begun, which frees the stack and the buffers of the request.
+// It returns once the watch has started, which frees the request's goroutine and buffers.
 func (g *Gateway) serveWatch(w http.ResponseWriter, r *http.Request) {
-	ws, err := websocket.Accept(upgrade{w, g.cfg.WriteTimeout}, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // guard has checked the origin
+	options := &websocket.AcceptOptions{InsecureSkipVerify: true} // guard has checked the origin
+	ws, err := websocket.Accept(upgrade{w, g.cfg.WriteTimeout}, r, options)
 	if err != nil {
 		return
 	}
 	ws.SetReadLimit(maxWatch)
 	authorization, request, err := g.readFrame(r.Context(), ws)
 	ctx := ws.CloseRead(context.WithoutCancel(r.Context())) // the client sends nothing more
-	stopPings := g.repeat(func() {
+	stopPings := g.keepAlive(func() {
 		limited, cancel := context.WithTimeout(ctx, g.cfg.WriteTimeout)
 		defer cancel()
 		if ws.Ping(limited) != nil {
 			ws.CloseNow() //nolint:errcheck // it may be closed already
 		}
 	})
-	write := func(b []byte) error { return ws.Write(context.Background(), websocket.MessageText, b) } // see upgrade
+	write := func(b []byte) error { return ws.Write(context.Background(), websocket.MessageText, b) } // upgrade sets the deadline
 	g.cfg.Calls.Watch(withAuthorization(ctx, authorization), rpc.Watcher{
 		Read: func(_ context.Context, in proto.Message) error {
 			if err != nil {
@@ -50,7 +51,7 @@ func (g *Gateway) serveWatch(w http.ResponseWriter, r *http.Request) {
 		},
 		Send: g.sender(write),
 		End: func(err error) {
-			write(end(err))                             //nolint:errcheck // the client may have gone
+			write(endOfWatch(err))                      //nolint:errcheck // the client may have gone
 			ws.Close(websocket.StatusNormalClosure, "") //nolint:errcheck // the client may have gone
 			stopPings()
 		},
@@ -76,7 +77,8 @@ func (u upgrade) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return nc, bufio.NewReadWriter(in, bufio.NewWriterSize(&transport.TimedWriter{Conn: nc, Timeout: u.timeout}, 1<<10)), nil
 }
 
-// readFrame reads the client's frame. request is a WatchRequest.
+// readFrame reads the first frame of a WebSocket, and splits it into the authorization and the JSON of
+// a WatchRequest.
 func (g *Gateway) readFrame(ctx context.Context, ws *websocket.Conn) (authorization []string, request []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.RequestTimeout)
 	defer cancel()
@@ -97,8 +99,9 @@ func (g *Gateway) readFrame(ctx context.Context, ws *websocket.Conn) (authorizat
 	return authorization, request, err
 }
 
-// repeat calls f three times in each IdleTimeout. It needs no goroutine meanwhile. stop waits for a running call.
-func (g *Gateway) repeat(f func()) (stop func()) {
+// keepAlive calls f every third of IdleTimeout, to keep a connection alive. It uses a timer, not a
+// goroutine. stop waits for a running call of f.
+func (g *Gateway) keepAlive(f func()) (stop func()) {
 	var mu sync.Mutex
 	var timer *time.Timer // nil: stopped
 	mu.Lock()
@@ -119,11 +122,12 @@ func (g *Gateway) repeat(f func()) (stop func()) {
 	}
 }
 
-// serveLines sends new messages as lines of JSON, for clients such as curl. Proxies end a response that
-// does not begin soon, or is silent for long. So the header comes at once, and empty lines follow.
+// serveLines streams new messages as newline-delimited JSON, for clients such as curl. Proxies close a
+// response that starts late or stays silent, so it sends the header at once, and empty lines as
+// keepalives.
 func (g *Gateway) serveLines(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
-	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx keeps messages until it has many
+	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx buffers the messages
 	ctx, cancel := context.WithCancel(withAuthorization(r.Context(), r.Header["Authorization"]))
 	defer cancel()
 	var mu sync.Mutex
@@ -139,7 +143,7 @@ func (g *Gateway) serveLines(w http.ResponseWriter, r *http.Request) {
 	g.cfg.Calls.Watch(ctx, rpc.Watcher{
 		Read: g.reader(w, r),
 		Begin: func() error {
-			stopEmpty = g.repeat(func() {
+			stopEmpty = g.keepAlive(func() {
 				if write([]byte("\n")) != nil {
 					cancel()
 				}
@@ -155,10 +159,10 @@ func (g *Gateway) serveLines(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	stopEmpty()
-	write(end(err)) //nolint:errcheck // the client may have gone
+	write(endOfWatch(err)) //nolint:errcheck // the client may have gone
 }
 
-// sender returns a function that writes a message as JSON.
+// sender returns a function that writes a message as JSON. All watches share a cache of encodings.
 func (g *Gateway) sender(write func([]byte) error) func(parley.Message) error {
 	return func(m parley.Message) error {
 		b := g.encodings.Get(&m, 0, func() []byte {
@@ -166,14 +170,14 @@ func (g *Gateway) sender(write func([]byte) error) func(parley.Message) error {
 			return b
 		})
 		if b == nil {
-			return errors.New("it has no form in JSON")
+			return errors.New("it cannot be encoded as JSON")
 		}
 		return write(b)
 	}
 }
 
-// end returns what tells a client why its watch has ended.
-func end(err error) []byte {
-	b, _ := json.Marshal(map[string]callError{"error": toError(err)}) // texts and numbers cannot fail
+// endOfWatch returns the last frame or line of a watch, which tells the client why it has ended.
+func endOfWatch(err error) []byte {
+	b, _ := json.Marshal(map[string]callError{"error": toError(err)}) // strings and numbers always encode
 	return append(b, '\n')
 }

@@ -1,7 +1,7 @@
-// Package web is the gateway for HTTP/1.1. It serves the chat page, parley.v1 as JSON, a
-// WebSocket with new messages, files, webhooks, and Slack's methods for bots.
+// Package web is the HTTP/1.1 gateway. It serves the web client, parley.v1 as JSON, a WebSocket with
+// new messages, files, webhooks, and Slack's API for bots.
 //
-// [rpc.Gateway] makes the calls, so JSON and gRPC have the same methods, limits and errors.
+// [rpc.Gateway] runs the calls, so JSON and gRPC have the same methods, limits and errors.
 package web
 
 import (
@@ -24,31 +24,32 @@ import (
 
 // Config configures a [Gateway].
 type Config struct {
-	// Calls makes the calls of parley.v1. Required.
+	// Calls runs the methods of parley.v1. Required.
 	Calls *rpc.Gateway
-	// Login is for webhooks and files. Required.
+	// Login authenticates webhooks, bots and file transfers. Required.
 	Login parley.Login
 	// Nodes returns the client addresses of all nodes. Required.
 	Nodes func() []string
-	// Origins are further addresses of the page, such as https://chat.example.org. They are
-	// for proxies.
+	// Origins are further origins of the web client, such as https://chat.example.org behind a proxy.
 	Origins []string
-	// Kill ends this process as a crash does. Clients on this machine can call it. nil: nobody can.
+	// Kill ends this process like a crash, for demonstrations. If it is not nil, clients on this
+	// machine can trigger it at /kill.
 	Kill func()
 	// RequestTimeout is how long the header of a request may take, and then its body; default 5 s.
 	RequestTimeout time.Duration
-	// IdleTimeout closes a connection that has had no requests for this time. After a third of
-	// it, the node probes the client of a WebSocket. Default 90 s.
+	// IdleTimeout closes a connection that has had no requests for this long. Watches send a keepalive
+	// every third of it. Default 90 s.
 	IdleTimeout time.Duration
 	// WriteTimeout closes a connection if the client does not read for this time; default 10 s.
 	WriteTimeout time.Duration
 	// MaxFrame is the maximum size of a request in bytes; default 128 KiB.
 	MaxFrame int
-	// MaxBody is the maximum size of a message's text in bytes. Longer posts of programs are cut. Default 64 KiB.
+	// MaxBody is the maximum size of a message's text in bytes. Longer posts of webhooks and bots are
+	// truncated. Default 64 KiB.
 	MaxBody int
-	// Memory is for files and the posts of programs; see [transport.Budget]. nil: no limit.
+	// Memory is the budget for file transfers and posts; see [transport.Budget]. nil: no limit.
 	Memory *fair.Semaphore
-	// Logger; nil: none.
+	// Logger receives the gateway's log; nil discards it.
 	Logger *slog.Logger
 }
 
@@ -62,7 +63,8 @@ type Gateway struct {
 
 	encodings transport.Encodings
 
-	smallPosts, largePosts *fair.Semaphore // one of each is parsed at a time, so that Raft has a processor
+	// Only one small and one large post are parsed at a time, which leaves processor time for Raft.
+	smallPosts, largePosts *fair.Semaphore
 }
 
 // maxHeader is the maximum size of a request's header. net/http adds 4 KiB.
@@ -90,7 +92,7 @@ func New(cfg Config) *Gateway {
 		mux.HandleFunc("GET /kill", g.serveKill)
 		mux.HandleFunc("POST /kill", g.serveKill)
 	}
-	mux.Handle("GET /", newPage(g))
+	mux.Handle("GET /", newAssets(g))
 	g.server = &http.Server{
 		Handler: g.guard(mux), MaxHeaderBytes: maxHeader,
 		ReadHeaderTimeout: cfg.RequestTimeout, IdleTimeout: cfg.IdleTimeout,
@@ -104,8 +106,9 @@ func New(cfg Config) *Gateway {
 	return g
 }
 
-// serveKill lets people who try Parley see what happens when a node dies. A GET tells that they
-// can. A client on this machine has the address at which it reaches the node.
+// serveKill crashes the node on POST, so that people who try Parley can watch a failover. A GET only
+// tells that this is possible. Only clients on this machine are served: those whose address is the
+// one at which they reach the node.
 func (g *Gateway) serveKill(w http.ResponseWriter, r *http.Request) {
 	client, _, _ := net.SplitHostPort(r.RemoteAddr)
 	node, _, _ := net.SplitHostPort(r.Context().Value(http.LocalAddrContextKey).(net.Addr).String())
@@ -119,7 +122,7 @@ func (g *Gateway) serveKill(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Protocols are what a [transport.Server] needs to serve HTTP/1.1 clients.
+// Protocols describes HTTP/1.1 to a [transport.Server], which recognizes it by the request method.
 func (g *Gateway) Protocols() (all []transport.Protocol) {
 	for _, method := range []string{"GET", "HEAD", "POST", "OPTIONS", "PUT", "PATCH", "DELETE"} {
 		all = append(all, transport.Protocol{Name: "http", First: method + " ", Handle: g.handle})
@@ -141,8 +144,8 @@ func (g *Gateway) Close() {
 	g.running.Wait()
 }
 
-// withSource returns a request whose context says who has made it. Browsers of several people can share
-// a connection of a proxy.
+// withSource stores the client's address in the request's context. That is done for each request,
+// because a proxy can send those of several people over one connection.
 func withSource(r *http.Request) *http.Request {
 	client := rpc.SourceOf(r.Context()).OfRequest(r.Header.Values("X-Forwarded-For"))
 	return r.WithContext(peer.NewContext(r.Context(), &peer.Peer{Addr: client}))

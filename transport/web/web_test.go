@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// patience is how long a test waits for what must come.
+// patience is how long a test waits for an expected event.
 const patience = wait.Timeout
 
 // world is a gateway on a loopback port in front of a fake cluster.
@@ -109,7 +109,8 @@ func (w *world) do(method, path, body string, headers ...string) (*http.Response
 		w.Fatal(err)
 	}
 	for i := 0; i < len(headers); i += 2 {
-		if r.Header.Set(headers[i], headers[i+1]); headers[i] == "Host" {
+		r.Header.Set(headers[i], headers[i+1])
+		if headers[i] == "Host" {
 			r.Host = headers[i+1]
 		}
 	}
@@ -143,7 +144,7 @@ func TestCall(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{MaxFrame: 1000})
 	w.call("CreateUser", `{"name":"ann"}`, 200, `{"incarnation":"`)
-	w.call("CreateUser", `{"name":"ann"}`, 409, `{"code":"already_exists","reason":"NAME_TAKEN","message":"`)
+	w.call("CreateUser", `{"name":"ann"}`, 409, `{"code":"already_exists","class":"NAME_TAKEN","reason":"NAME_TAKEN","message":"`)
 	w.call("Send", `{"from":"bob","to":"ann","body":"<i>"}`, 200, `{"messageId":"`)
 	w.call("Inbox", `{"user":"ann"}`, 200, `"from":"bob","body":"<i>"`)
 	w.call("Send", `{"to":"ann","onec":{}}`, 400, `unknown field \"onec\"`)
@@ -171,7 +172,7 @@ func (w *world) watch(first string) *websocket.Conn {
 // frame is what a node sends over a WebSocket.
 type frame struct {
 	Message struct{ ID, From, Body string }
-	Error   struct{ Reason string }
+	Error   struct{ Class string }
 }
 
 func (w *world) read(ws *websocket.Conn) (f frame) {
@@ -208,7 +209,7 @@ func TestWatch(t *testing.T) {
 		`[]`:            "BAD_REQUEST",
 	} {
 		ws := w.watch(first)
-		if f := w.read(ws); f.Error.Reason != reason {
+		if f := w.read(ws); f.Error.Class != reason {
 			t.Errorf("%s: %+v, want %s", first, f, reason)
 		}
 		if _, _, err := ws.Read(w.ctx); websocket.CloseStatus(err) != websocket.StatusNormalClosure {
@@ -220,7 +221,7 @@ func TestWatch(t *testing.T) {
 		defer close(stopped)
 		w.stop()
 	}()
-	if f := w.read(ws); f.Error.Reason != "SHUTTING_DOWN" {
+	if f := w.read(ws); f.Error.Class != "SHUTTING_DOWN" {
 		t.Errorf("at the end: %+v", f)
 	}
 	ws.CloseNow()
@@ -228,8 +229,8 @@ func TestWatch(t *testing.T) {
 	<-stopped
 }
 
-// TestIdlePage: a page needs one goroutine that owns its connection, and one that reads.
-func TestIdlePage(t *testing.T) {
+// TestIdleWebSocket: an idle WebSocket needs one goroutine that owns its connection, and one that reads.
+func TestIdleWebSocket(t *testing.T) {
 	w := newWorld(t, Config{})
 	w.call("CreateUser", `{"name":"ann"}`, 200, "")
 	w.call("Send", `{"to":"ann","body":"hello"}`, 200, "")
@@ -269,7 +270,7 @@ func TestWatchLines(t *testing.T) {
 	}
 }
 
-func TestPage(t *testing.T) {
+func TestAssetsAreServed(t *testing.T) {
 	w := newWorld(t, Config{Origins: []string{"https://chat.example.org"}})
 	r, text := w.do("GET", "/", "")
 	if r.StatusCode != 200 || !strings.Contains(text, "<title>Parley</title>") || !strings.HasPrefix(r.Header.Get("Content-Type"), "text/html") {
@@ -330,7 +331,7 @@ func TestOtherSites(t *testing.T) {
 	}
 }
 
-// TestTLS: a page that came by https may use only https.
+// TestTLS: a web client that was loaded over https may use only https.
 func TestTLS(t *testing.T) {
 	dir := t.TempDir()
 	if err := errors.Join(certs.Init(dir), certs.Issue(dir, "n1", "127.0.0.1")); err != nil {
@@ -392,8 +393,8 @@ func TestSlowClients(t *testing.T) {
 	}
 }
 
-// TestPageWithoutReader: a connection ends if its client does not read.
-func TestPageWithoutReader(t *testing.T) {
+// TestAssetsWithoutReader: a connection is closed if its client does not read.
+func TestAssetsWithoutReader(t *testing.T) {
 	w := newWorld(t, Config{WriteTimeout: 50 * time.Millisecond})
 	nc, err := net.Dial("tcp", w.addr)
 	if err != nil {
@@ -432,8 +433,8 @@ func TestWatchWithoutReader(t *testing.T) {
 	})
 }
 
-// TestOneBudget: the gateways take from the same memory. If an address has used up its share, its requests
-// must arrive at once.
+// TestOneBudget: the gateways share one memory budget. If an address has used up its quota, its requests
+// are served only if they arrive at once.
 func TestOneBudget(t *testing.T) {
 	w := newWorld(t, Config{RequestTimeout: time.Hour})
 	if !w.memory.TryAcquire("127.0.0.1", w.memory.Size()/2-4<<10) { // by another gateway
@@ -488,7 +489,7 @@ func (n neverEnding) Read([]byte) (int, error) {
 	return 0, n.Err()
 }
 
-// TestKill: only a cluster for trying has a way to kill its nodes, and only for its own page.
+// TestKill: only a demonstration cluster lets clients kill its nodes, and only from its own origin.
 func TestKill(t *testing.T) {
 	killed := 0
 	for _, c := range []struct {
@@ -498,7 +499,7 @@ func TestKill(t *testing.T) {
 	}{
 		{func() { killed++ }, "", http.StatusOK},
 		{func() { killed++ }, "https://example.com", http.StatusForbidden},
-		{nil, "", http.StatusMethodNotAllowed}, // as for every address of the page
+		{nil, "", http.StatusMethodNotAllowed}, // as for every path of the web client
 	} {
 		w := newWorld(t, Config{Kill: c.kill})
 		r, err := http.NewRequestWithContext(w.ctx, http.MethodPost, "http://"+w.addr+"/kill", nil)

@@ -3,15 +3,17 @@
 
 import { clean, load, save } from './text.js';
 
-// A Refusal is an answer of the cluster. The same call would be refused again.
+// A Refusal is a final answer of the cluster: a retry would be refused again. reason names the exact
+// cause, and class the group of causes; docs/api.md lists both.
 export class Refusal extends Error {
-  constructor({ reason, message }) {
+  constructor({ class: refusalClass, reason, message }) {
     super(message);
+    this.class = refusalClass;
     this.reason = reason;
   }
 }
 
-// These reasons are no answers. Another node, or the same one later, can answer.
+// Errors of these classes are transient: a retry, on this node or another one, can succeed.
 const retryable = new Set(['NOT_LEADER', 'NO_QUORUM', 'SHUTTING_DOWN', 'INTERRUPTED', 'OVERLOADED', 'OUT_OF_ORDER']);
 
 // What the page knows of the nodes: the name of the one that serves it, all that there are, those
@@ -54,7 +56,7 @@ async function post(address, method, request, header, timeout) {
 }
 
 function refuse(answer) {
-  if (answer.reason && !retryable.has(answer.reason)) throw new Refusal(answer);
+  if (answer.class && !retryable.has(answer.class)) throw new Refusal(answer);
   throw Object.assign(new Error(answer.message), { certain: answer.applied === 'no' });
 }
 
@@ -78,7 +80,7 @@ export function transfer(path, { body, signal, progress }) {
     if (request.status === 413) throw new Refusal({ message: 'a proxy refuses files of this size' });
     if (request.status >= 200 && request.status < 300) return request.response;
     const answer = parse(await request.response.text());
-    refuse(/disk/.test(answer.message) && ++full < addresses.length ? {} : answer); // another node may have space
+    refuse(answer.reason === 'DISK_FULL' && ++full < addresses.length ? {} : answer); // another node may have space
   } });
 }
 
@@ -213,7 +215,7 @@ export function watch(after, show, refused) {
       if (message) {
         after = message.id;
         show(message);
-      } else if (error && !retryable.has(error.reason)) {
+      } else if (error && !retryable.has(error.class)) {
         close();
         refused(new Refusal(error));
       }

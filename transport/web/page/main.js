@@ -91,7 +91,7 @@ async function logIn(user, secret) {
       await call('RevokeToken', { user, tokenId: oldest.tokenId }, { header });
       return logIn(user, secret);
     }
-    if (refusal.reason !== 'UNAUTHENTICATED') throw refusal;
+    if (refusal.class !== 'UNAUTHENTICATED') throw refusal;
     return `This is not the password of ${user}. ${noPassword} An administrator can set a new one, too.${closed ? ' New users need an invitation link.' : ''}`;
   }
 }
@@ -128,7 +128,7 @@ async function setPassword({ currentPassword = login.password ?? '', newPassword
     await call('SetPassword', { user, currentPassword, newPassword }, { header: basic(user, currentPassword) });
     if (!login.tokenId) await logIn(user, newPassword);
   } catch (refusal) {
-    if (refusal.reason !== 'UNAUTHENTICATED') throw refusal;
+    if (refusal.class !== 'UNAUTHENTICATED') throw refusal;
     if (!login.password) throw new Refusal({ message: 'the old password is wrong' });
     news = 'Your name has already got a password, elsewhere or in another tab. It stays.';
   }
@@ -188,7 +188,7 @@ async function loadMail() {
 
 // forget goes back to the entrance if the login has ended, or if the cluster is a new one.
 async function forget(refusal, authorization) {
-  if (!['UNAUTHENTICATED', 'NO_SUCH_USER', 'BAD_REQUEST'].includes(refusal.reason)) return hint(`${capital(refusal.message)}.`);
+  if (!['UNAUTHENTICATED', 'NO_SUCH_USER', 'BAD_REQUEST'].includes(refusal.class)) return hint(`${capital(refusal.message)}.`);
   await saving?.catch(() => {});
   // Another tab may have logged in again. Only this browser knows a password that the page has made.
   const current = load('login')?.authorization === authorization;

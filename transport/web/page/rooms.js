@@ -200,8 +200,8 @@ export const isHere = name => isMe(name) || Date.now() - seen.get(name) < 40e3;
 // writes.
 export async function look(conversation, writing = false) {
   const own = known(conversation);
-  const answer = cluster.alone ? null : await callOnce('GetPresence', { conversation, by: login.user, typing: writing }).catch(({ reason }) => {
-    if (isRoom(conversation) && /PERMISSION_DENIED|NO_SUCH_USER/.test(reason) && own && own === known(conversation)) remove(conversation);
+  const answer = cluster.alone ? null : await callOnce('GetPresence', { conversation, by: login.user, typing: writing }).catch(refusal => {
+    if (isRoom(conversation) && ['PERMISSION_DENIED', 'NO_SUCH_USER'].includes(refusal.class) && own && own === known(conversation)) remove(conversation);
   });
   if (!answer) return [];
   const { online: here = [], typing: writers = [] } = answer;

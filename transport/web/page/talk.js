@@ -124,8 +124,8 @@ async function latest(talk) {
     talk.older = messages.length > 0;
     add(talk, messages);
   } catch (refusal) {
-    talk.removed = await call('GetRoom', { name: talk.name, by: login.user }).then(room => room.removed?.some(isMe), ({ message }) => /you were removed/.test(message));
-    if (!talk.messages.length) talk.refused = refusal.reason;
+    talk.removed = await call('GetRoom', { name: talk.name, by: login.user }).then(room => room.removed?.some(isMe), ({ reason }) => reason === 'REMOVED_FROM_ROOM');
+    if (!talk.messages.length) talk.refused = refusal.class;
   }
   talk.preview = null;
   draw();

@@ -93,9 +93,9 @@ async function deliver(entry) {
   changed();
 }
 
-async function refused(entry, { reason, message }) {
+async function refused(entry, { class: refusalClass, reason, message }) {
   if (reason === 'REPLY_FORGOTTEN') return drop(entry); // another tab has got the answer
-  if (reason === 'UNAUTHENTICATED') return new Promise(() => {}); // the next login goes on
+  if (refusalClass === 'UNAUTHENTICATED') return new Promise(() => {}); // the next login goes on
   if (reason === 'SESSION_OVER' && !entry.unsure) return renumber();
   if (reason === 'UPLOAD_AGAIN') {
     delete entry.attributes.file;
@@ -107,7 +107,7 @@ async function refused(entry, { reason, message }) {
     return keep(Object.assign(entry, { session: sessionId, sequence: 1, unsure: false }));
   }
   // The node refuses who has left a room without asking for the answer to an earlier attempt.
-  const unknown = entry.unsure && ['SESSION_OVER', 'PERMISSION_DENIED'].includes(reason);
+  const unknown = entry.unsure && ['SESSION_OVER', 'PERMISSION_DENIED'].includes(refusalClass);
   entry.failed = unknown ? 'This may have been delivered.' : `Not sent: ${message}.`;
   keep(entry);
 }
@@ -182,7 +182,7 @@ complete(field, $('#commands'), (word, before) => {
 
 // enter is /join, as on the terminal: it starts a room that does not exist, and opens the talk with a person.
 async function enter(name) {
-  if (isRoom(name)) await join(name).catch(refusal => refusal.reason === 'NO_SUCH_USER' ? create(name) : Promise.reject(refusal));
+  if (isRoom(name)) await join(name).catch(refusal => refusal.class === 'NO_SUCH_USER' ? create(name) : Promise.reject(refusal));
   location.hash = address(await named(name.replace(/^@/, '')));
 }
 

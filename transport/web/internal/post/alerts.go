@@ -9,29 +9,31 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// alerts adds a group of alerts, and returns the value of parley.AttrFiring. The format is that of
-// https://prometheus.io/docs/alerting/latest/configuration/#webhook_config, which Grafana uses, too.
+// alerts writes a group of alerts, and returns the value for parley.AttrFiring. The input has the format
+// of https://prometheus.io/docs/alerting/latest/configuration/#webhook_config, which Grafana uses, too.
 //
-// What all alerts have in common stands first. Then each alert has a line, the firing ones first.
+// What all alerts have in common comes first. Then each alert gets a line, the firing ones first.
 func (w *writer) alerts(m gjson.Result) (firing string) {
 	labels, notes := m.Get("commonLabels"), m.Get("commonAnnotations")
 	commonLabels, commonNotes := keys(labels), keys(notes)
 	var fire, resolved writer
 	var count, newest int64
 	for a := range values(m.Get("alerts")) {
-		own := row(pairs(a.Get("labels"), commonLabels), annotations(a.Get("annotations"), commonNotes, " · "))
+		own := row(formatLabels(a.Get("labels"), commonLabels), annotations(a.Get("annotations"), commonNotes, " · "))
 		if a.Get("status").String() == "resolved" {
-			resolved.line("• " + row(own, "resolved"+when(" ", a.Get("endsAt"))))
+			resolved.line("• " + row(own, "resolved"+formatTime(" ", a.Get("endsAt"))))
 			continue
 		}
 		source := ""
 		if url := text(a.Get("generatorURL")); url != "" && count < maxSources {
 			source = link("source", url)
 		}
-		fire.line("• " + row(own, "firing"+when(" since ", a.Get("startsAt")), source))
-		count, newest = count+1, max(newest, a.Get("startsAt").Time().UnixMilli())
+		fire.line("• " + row(own, "firing"+formatTime(" since ", a.Get("startsAt")), source))
+		count++
+		newest = max(newest, a.Get("startsAt").Time().UnixMilli())
 	}
-	state, more := "[RESOLVED]", max(m.Get("truncatedAlerts").Int(), 0)
+	state := "[RESOLVED]"
+	more := max(m.Get("truncatedAlerts").Int(), 0)
 	if count > 0 || m.Get("status").String() == "firing" {
 		count = max(count+more, 1)
 		state = fmt.Sprintf("[FIRING:%d]", count)
@@ -39,7 +41,7 @@ func (w *writer) alerts(m gjson.Result) (firing string) {
 	title := cmp.Or(text(labels.Get("alertname")), text(m.Get("groupLabels.alertname")), text(m.Get("receiver")))
 	w.line(bold(link(state+" "+escape(title), text(m.Get("externalURL")))))
 	w.line(annotations(notes, nil, "\n"))
-	w.line(pairs(labels, map[string]bool{"alertname": true}))
+	w.line(formatLabels(labels, map[string]bool{"alertname": true}))
 	w.line(fire.String() + resolved.String())
 	if more > 0 {
 		w.line(fmt.Sprintf("• and %d more", more))
@@ -47,11 +49,11 @@ func (w *writer) alerts(m gjson.Result) (firing string) {
 	return fmt.Sprint(count, newest)
 }
 
-// maxSources is how many alerts have a link to their query. These links are long, and would push the
-// names of machines out of a large group.
+// maxSources is how many alerts get a link to their query. These links are long, and in a large group
+// they would use up the space for the host names.
 const maxSources = 3
 
-// keys returns the first keys of an object.
+// keys returns the set of a JSON object's keys, at most maxFields of them.
 func keys(object gjson.Result) map[string]bool {
 	all := make(map[string]bool)
 	object.ForEach(func(key, _ gjson.Result) bool {
@@ -61,8 +63,8 @@ func keys(object gjson.Result) map[string]bool {
 	return all
 }
 
-// pairs returns labels as key=value, without those that are shown elsewhere.
-func pairs(labels gjson.Result, shown map[string]bool) string {
+// formatLabels formats labels as key=value, except for the keys in shown.
+func formatLabels(labels gjson.Result, shown map[string]bool) string {
 	var b strings.Builder
 	for key, value := range labels.ForEach {
 		if key.Str != "" && !shown[key.Str] {
@@ -72,7 +74,7 @@ func pairs(labels gjson.Result, shown map[string]bool) string {
 	return strings.TrimSpace(b.String())
 }
 
-// annotations returns the summary, and then all other annotations, without those that are shown elsewhere.
+// annotations formats the summary and then all other annotations, except for the keys in shown.
 func annotations(notes gjson.Result, shown map[string]bool, between string) string {
 	var summary string
 	var b strings.Builder
@@ -97,8 +99,8 @@ func row(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " · ")
 }
 
-// when returns a time after some words, or "" if there is none.
-func when(words string, v gjson.Result) string {
+// formatTime returns words followed by the time in v, or "" if v is not a time after 1970.
+func formatTime(words string, v gjson.Result) string {
 	if v.Time().Unix() <= 0 {
 		return ""
 	}

@@ -1,8 +1,8 @@
-// Package post reads what programs send to Slack, and Alertmanager's own format. It makes the text of
-// a message of it, with the marks of package markup.
+// Package post parses what webhook senders and bots post, in Slack's formats or in Alertmanager's, and
+// converts it to the text of a message in the syntax of package markup.
 //
-// Most senders never repeat what was refused. So a value of an unexpected type is no error: it counts as
-// text if it can, and else as nothing.
+// Most senders never retry a refused post, so parsing is lenient: a value of an unexpected type is used
+// as text if possible, and else ignored.
 package post
 
 import (
@@ -21,24 +21,25 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// Post is a message of a program.
+// Post is a parsed request of a webhook sender or a bot.
 type Post struct {
 	Text  string // valid UTF-8; "" if there is nothing to show
-	Whole string // if Text is cut: all of it
-	Name  string // of the program: one line of at most maxName bytes, or ""
+	Whole string // the full text if Text is truncated, else ""
+	Name  string // the sender's display name: one line of at most maxName bytes, or ""
 
 	// Fields of Slack's methods for bots.
 	Channel, Thread, TS string
 
-	// Of Alertmanager's own format.
+	// Fields that only Alertmanager's format has.
 	Group  string // the same for all posts about one group of alerts
-	Firing string // see parley.AttrFiring
+	Firing string // the number of firing alerts and the start of the newest; see parley.AttrFiring
 }
 
 const maxName = 80
 
 // Parse reads JSON, a form with JSON in its field "payload", or a form with the fields of a message. It
-// looks at the body, because many scripts send the wrong type. A text over maxText bytes is cut.
+// detects the format from the body, because many scripts send the wrong Content-Type. A text of more
+// than maxText bytes is truncated.
 func Parse(body []byte, contentType string, maxText int) (Post, error) {
 	m, err := message(body, contentType)
 	if err != nil {
@@ -55,11 +56,13 @@ func Parse(body []byte, contentType string, maxText int) (Post, error) {
 		w.message(m)
 	}
 	p.Text, p.Whole = finish(w.String(), maxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
-	p.Name = strings.Join(strings.FieldsFunc(prefix(p.Name, maxName), func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
+	isBlank := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
+	p.Name = strings.Join(strings.FieldsFunc(prefix(p.Name, maxName), isBlank), " ")
 	return p, nil
 }
 
-// Token returns the field "token" of a post, or "". It takes much less time than Parse can.
+// Token returns the field "token" of a post, or "". It is much cheaper than Parse, so it can run before
+// the sender is authenticated.
 func Token(body []byte, contentType string) string {
 	if body = trim(body); bytes.HasPrefix(body, []byte("{")) {
 		return gjson.GetBytes(body, "token").Str
@@ -86,7 +89,8 @@ func message(body []byte, contentType string) (gjson.Result, error) {
 	return gjson.ParseBytes(body), nil
 }
 
-// object returns fields as JSON that needs repair. json.Marshal can make a text six times as large.
+// object encodes form fields as sloppy JSON that repair must fix. It avoids json.Marshal, whose
+// escaping can make a text six times as large.
 func object(fields map[string]string) []byte {
 	b := []byte("{")
 	for key, value := range fields {
@@ -99,30 +103,33 @@ var quote = strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace
 
 func trim(b []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\ufeff"))) }
 
-// repair mends JSON that a shell script has put together: texts with line breaks and lone backslashes, and
-// commas before the end of a list.
+// repair fixes the mistakes in JSON that shell scripts assemble: raw line breaks and lone backslashes in
+// strings, and trailing commas.
 func repair(b []byte) []byte {
-	out, inText := make([]byte, 0, len(b)), false
+	out := make([]byte, 0, len(b))
+	inText := false
 	for i := 0; i < len(b); i++ {
 		switch c := b[i]; {
 		case c == '"':
-			out, inText = append(out, c), !inText
+			out = append(out, c)
+			inText = !inText
 		case !inText && (c == '}' || c == ']'):
 			out = append(bytes.TrimRight(out, ", \t\r\n"), c)
 		case !inText || c >= ' ' && c != '\\':
 			out = append(out, c)
 		case c == '\\' && i+1 < len(b) && (strings.IndexByte(`"\/bfnrt`, b[i+1]) >= 0 || b[i+1] == 'u' && hasHex(b[i+2:], 4)):
-			out, i = append(out, c, b[i+1]), i+1
+			out = append(out, c, b[i+1])
+			i++
 		case c == '\n':
 			out = append(out, `\n`...)
-		case len(out) < 2*len(b)+4096: // the caller has memory for that much
+		case len(out) < 2*len(b)+4096: // bounds the growth to what the caller has reserved
 			out = fmt.Appendf(out, `\u%04x`, c)
 		}
 	}
 	return out
 }
 
-// hasHex returns whether b begins with n hexadecimal digits.
+// hasHex reports whether b begins with n hexadecimal digits.
 func hasHex(b []byte, n int) bool {
 	return len(b) >= n && len(bytes.Trim(b[:n], "0123456789abcdefABCDEF")) == 0
 }
@@ -136,12 +143,12 @@ func form(body []byte, contentType string) map[string]string {
 	if _, params, _ := mime.ParseMediaType(contentType); params["boundary"] != "" {
 		parts := multipart.NewReader(bytes.NewReader(body), params["boundary"])
 		for part, err := parts.NextPart(); err == nil && len(fields) < maxFields; part, err = parts.NextPart() {
-			value, _ := io.ReadAll(part) // what has arrived
+			value, _ := io.ReadAll(part) // after an error, use what was read
 			fields[part.FormName()] = string(value)
 		}
 		return fields
 	}
-	// curl -d 'payload={"text": "R&D"}' encodes nothing.
+	// The payload may not be URL-encoded at all, as with curl -d 'payload={"text": "R&D"}'.
 	if _, payload, _ := bytes.Cut(body, []byte("payload=")); json.Valid(repair(payload)) {
 		fields["payload"] = string(payload)
 		if !bytes.ContainsRune(payload, ' ') {
@@ -157,7 +164,7 @@ func form(body []byte, contentType string) map[string]string {
 	return fields
 }
 
-// unescape is url.QueryUnescape, but keeps a % that begins no code, as in "95% full".
+// unescape is url.QueryUnescape, but keeps a % that starts no escape sequence, as in "95% full".
 func unescape(b []byte) string {
 	var out strings.Builder
 	for i := 0; i < len(b); i++ {
@@ -175,19 +182,21 @@ func unescape(b []byte) string {
 	return out.String()
 }
 
-// prefix returns at most n bytes of a text, without half a letter.
+// prefix returns at most the first n bytes of a text, without invalid or partial UTF-8 sequences.
 func prefix(text string, n int) string { return strings.ToValidUTF8(text[:min(len(text), n)], "") }
 
-// finish turns Slack's markup into a text of at most limit bytes. It cuts at the end of a line, and says
-// how much is missing. Only then it returns the whole text, too. linkNames is that of fromSlack.
+// finish converts Slack's markup to a text of at most limit bytes. A longer text is truncated, at the end
+// of a line if possible, with a note on how much is missing; only then is whole not empty. linkNames is
+// passed to fromSlack.
 func finish(slack string, limit int, linkNames bool) (text, whole string) {
-	shown := min(len(slack), 6*limit) // to convert megabytes would take long
-	text, rest := fromSlack(strings.ToValidUTF8(slack[:shown], "\ufffd"), linkNames), slack[shown:]
+	shown := min(len(slack), 6*limit) // converting megabytes would be slow
+	text = fromSlack(strings.ToValidUTF8(slack[:shown], "\ufffd"), linkNames)
+	rest := slack[shown:]
 	if text := strings.TrimSpace(text); len(text) <= limit && rest == "" {
 		return text, ""
 	}
 	whole = text + unescapeText(rest)
-	const note = 80 // bytes
+	const note = 80 // bytes reserved for the note about the truncation
 	kept := prefix(text, cmp.Or(max(limit-note, 0), limit))
 	if i := strings.LastIndexByte(kept, '\n'); i > len(kept)/2 {
 		kept = kept[:i]

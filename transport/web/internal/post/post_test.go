@@ -9,7 +9,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// FuzzParse: the cluster takes whatever Parse makes of a post.
+// FuzzParse: whatever Parse returns is valid as a message.
 func FuzzParse(f *testing.F) {
 	files, _ := filepath.Glob("../../../../test/testdata/hooks/*.post")
 	for _, file := range files {

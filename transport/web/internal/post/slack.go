@@ -10,8 +10,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// writer collects the lines of a message, in Slack's markup. The shapes are those of
-// https://docs.slack.dev/reference/block-kit and of its legacy attachments.
+// writer collects the lines of a message in Slack's markup. Its methods render the JSON of Block Kit
+// (https://docs.slack.dev/reference/block-kit) and of Slack's legacy attachments.
 type writer struct{ strings.Builder }
 
 // line adds a line, unless it is empty.
@@ -34,16 +34,18 @@ func (w *writer) message(m gjson.Result) {
 	}
 }
 
-// withBlocks adds the blocks of v. summary says the same for clients without blocks. So it is left out,
-// unless the blocks have only additions, such as buttons, or only the summary calls people.
+// withBlocks writes the blocks of v. summary is Slack's fallback for clients without blocks. It is
+// written only if the blocks hold mere additions, such as buttons, or if only the summary has a mention.
 func (w *writer) withBlocks(summary string, v gjson.Result) {
 	var blocks writer
 	complete := false
 	for b := range each(v.Get("blocks")) {
 		before := blocks.Len()
-		complete = blocks.block(b) && blocks.Len() > before || complete
+		if blocks.block(b) && blocks.Len() > before {
+			complete = true
+		}
 	}
-	if !complete || call.MatchString(summary) && !call.MatchString(blocks.String()) {
+	if !complete || mention.MatchString(summary) && !mention.MatchString(blocks.String()) {
 		w.line(summary)
 	}
 	w.line(blocks.String())
@@ -63,7 +65,7 @@ func (w *writer) attachment(a gjson.Result) {
 	}
 	w.withBlocks(summary, a)
 	if url := get("image_url"); url != "" || w.Len() == before {
-		w.line(picture("", cmp.Or(url, get("thumb_url"))))
+		w.line(image("", cmp.Or(url, get("thumb_url"))))
 	}
 	w.line(join(a.Get("actions"), " · ", element))
 	w.line(get("footer"))
@@ -79,7 +81,7 @@ func (w *writer) fields(a gjson.Result) {
 	}
 }
 
-// block adds a block, and returns whether it is of a kind that has the message itself.
+// block writes a block, and reports whether its type carries the main text of a message.
 func (w *writer) block(b gjson.Result) (main bool) {
 	switch kind := b.Get("type").String(); kind {
 	case "header":
@@ -97,7 +99,7 @@ func (w *writer) block(b gjson.Result) (main bool) {
 	case "image":
 		w.line(element(b))
 	case "context":
-		w.line(cmp.Or(join(b.Get("elements"), " ", text), join(b.Get("elements"), " ", element))) // pictures beside texts are icons
+		w.line(cmp.Or(join(b.Get("elements"), " ", text), join(b.Get("elements"), " ", element))) // images beside text are only icons
 	default: // section, actions, video, and those that Slack will add
 		w.line(link(text(b.Get("title")), cmp.Or(text(b.Get("title_url")), text(b.Get("video_url")))))
 		w.line(text(b.Get("text")))
@@ -109,36 +111,38 @@ func (w *writer) block(b gjson.Result) (main bool) {
 	return false
 }
 
-// element returns a text, a picture or a button.
+// element renders a text, an image or a button.
 func element(e gjson.Result) string {
 	if url := cmp.Or(text(e.Get("image_url")), text(e.Get("slack_file.url"))); url != "" {
-		return picture(cmp.Or(text(e.Get("title")), text(e.Get("alt_text"))), url)
+		return image(cmp.Or(text(e.Get("title")), text(e.Get("alt_text"))), url)
 	}
 	return link(cmp.Or(text(e.Get("text")), text(e.Get("alt_text"))), text(e.Get("url")))
 }
 
-// picture returns a link to a picture. No node and no browser fetches it unasked.
-func picture(title, url string) string {
+// image renders an image as a link, so that neither a node nor a browser fetches it automatically.
+func image(title, url string) string {
 	if url == "" {
 		return ""
 	}
-	return link(cmp.Or(title, "picture"), url)
+	return link(cmp.Or(title, "image"), url)
 }
 
-// rich returns a part of a block of the type rich_text.
+// rich renders an element of a rich_text block, with the elements nested in it.
 func rich(e gjson.Result, depth int) string {
-	if depth > 4 { // Slack has no more
+	if depth > 4 { // Slack nests no deeper
 		return ""
 	}
 	get := func(key string) string { return escape(text(e.Get(key))) }
 	inner := func(e gjson.Result) string { return rich(e, depth+1) }
-	switch parts := e.Get("elements"); get("type") {
+	parts := e.Get("elements")
+	switch get("type") {
 	case "rich_text":
 		return join(parts, "\n", func(e gjson.Result) string { return strings.TrimSuffix(inner(e), "\n") })
 	case "rich_text_list":
 		n, ordered := 0, get("style") == "ordered"
 		return join(parts, "\n", func(item gjson.Result) string {
-			if n++; ordered {
+			n++
+			if ordered {
 				return strconv.Itoa(n) + ". " + inner(item)
 			}
 			return "• " + inner(item)
@@ -161,14 +165,15 @@ func rich(e gjson.Result, depth int) string {
 		s := link(get("text"), get("url")) + join(parts, "", inner)
 		for _, style := range [...][2]string{{"code", "`"}, {"strike", "~"}, {"italic", "_"}, {"bold", "*"}} {
 			if e.Get("style." + style[0]).Bool() {
-				s = marked(s, style[1])
+				s = enclose(s, style[1])
 			}
 		}
 		return s
 	}
 }
 
-// each yields the values of a list. Any other value is a list of one. A form has its lists as texts.
+// each yields the elements of a JSON array, or a single value once. It also parses JSON inside a string,
+// which is how forms carry arrays.
 func each(v gjson.Result) iter.Seq[gjson.Result] {
 	if s := strings.TrimSpace(v.Str); strings.IndexAny(s, "[{") == 0 && json.Valid([]byte(s)) {
 		v = gjson.Parse(s)
@@ -186,7 +191,7 @@ func values(v gjson.Result) iter.Seq[gjson.Result] {
 	}
 }
 
-// join returns the texts that show makes of the values of a list. It leaves out empty ones.
+// join renders each element of a JSON array with show, and joins the results that are not empty.
 func join(list gjson.Result, between string, show func(gjson.Result) string) string {
 	var b strings.Builder
 	for e := range values(list) {
@@ -199,7 +204,7 @@ func join(list gjson.Result, between string, show func(gjson.Result) string) str
 	return b.String()
 }
 
-// text returns a text, a number or a truth value, also from the field "text" of an object.
+// text returns a JSON string, number or boolean as text. For an object, it uses the field "text".
 func text(v gjson.Result) string {
 	if v.IsObject() {
 		v = v.Get("text")

@@ -14,13 +14,13 @@ import (
 
 // Slack's markup is in https://docs.slack.dev/messaging/formatting-message-text.
 var (
-	special  = regexp.MustCompile(`<((?:[a-z]+://|mailto:|[@#!])[^<>|\n]+)(?:\|([^<>]*))?>`)
-	call     = regexp.MustCompile(`<@|<!(?:here|channel|everyone)`)
-	joined   = regexp.MustCompile(`([\pL\pN>])(` + call.String() + `|<!subteam)`)
-	everyone = regexp.MustCompile(`(^|[\s(*_])@(?:channel|everyone)($|[^\w/-])`)
-	emojis   = regexp.MustCompile(`(?:^|[^\w:/=])(?::[\w+-]+:)+`) // not in 12:100:3 or fe80::a:b
-	oneEmoji = regexp.MustCompile(`:[^:]+:`)
-	colours  = regexp.MustCompile(`\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)|\([A-Z])`) // ECMA-48
+	special       = regexp.MustCompile(`<((?:[a-z]+://|mailto:|[@#!])[^<>|\n]+)(?:\|([^<>]*))?>`)
+	mention       = regexp.MustCompile(`<@|<!(?:here|channel|everyone)`)
+	joinedMention = regexp.MustCompile(`([\pL\pN>])(` + mention.String() + `|<!subteam)`)
+	everyone      = regexp.MustCompile(`(^|[\s(*_])@(?:channel|everyone)($|[^\w/-])`)
+	emojis        = regexp.MustCompile(`(?:^|[^\w:/=])(?::[\w+-]+:)+`) // not in 12:100:3 or fe80::a:b
+	oneEmoji      = regexp.MustCompile(`:[^:]+:`)
+	colours       = regexp.MustCompile(`\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)|\([A-Z])`) // ECMA-48
 
 	escape       = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace
 	escapeLabel  = strings.NewReplacer("<", "&lt;", ">", "&gt;").Replace
@@ -28,30 +28,30 @@ var (
 	unescapeText = strings.NewReplacer("&amp;", "&", "&lt;", "<", "&gt;", ">", "\r\n", "\n", "\r", "\n").Replace
 )
 
-// fromSlack turns Slack's markup into that of a message. With linkNames, a bare @channel calls people, too.
+// fromSlack converts Slack's markup to Parley's. With linkNames, a bare @channel is a mention, too.
 func fromSlack(text string, linkNames bool) string {
 	text = markup.OutsideCode(colours.ReplaceAllString(text, ""), func(text string) string {
 		text = strong.ReplaceAllString(text, "$1*$2*$3") // Grafana and others send Markdown as Slack's markup
 		if strings.Contains(text, "<") {
-			text = joined.ReplaceAllString(text, "$1 $2") // Grafana sends <@ann><@bob>, and ann@bob would be a mail address
+			text = joinedMention.ReplaceAllString(text, "$1 $2") // Grafana sends <@ann><@bob>, and ann@bob would be a mail address
 		}
 		if linkNames {
 			text = everyone.ReplaceAllString(text, "$1@all$2")
 		}
-		return emojis.ReplaceAllStringFunc(text, func(row string) string { return oneEmoji.ReplaceAllStringFunc(row, showEmoji) })
+		return emojis.ReplaceAllStringFunc(text, func(row string) string { return oneEmoji.ReplaceAllStringFunc(row, convertEmoji) })
 	})
-	return unescapeText(special.ReplaceAllStringFunc(text, showSpecial))
+	return unescapeText(special.ReplaceAllStringFunc(text, convertSpecial))
 }
 
-func showEmoji(code string) string {
+func convertEmoji(code string) string {
 	if strings.HasPrefix(code, ":skin-tone-") {
 		return ""
 	}
 	return cmp.Or(emoji.CodeMap()[code], code)
 }
 
-// showSpecial returns what stands between < and >: a link, a name or a date.
-func showSpecial(whole string) string {
+// convertSpecial converts one of Slack's sequences in angle brackets: a link, a mention, a channel or a date.
+func convertSpecial(whole string) string {
 	target, label, _ := strings.Cut(whole[1:len(whole)-1], "|")
 	switch word, rest, _ := strings.Cut(target, "^"); {
 	case word == "!here":
@@ -81,16 +81,16 @@ func link(label, url string) string {
 	if url == "" {
 		return label
 	}
-	if s := "<" + escapeURL(url) + "|" + escapeLabel(label) + ">"; strings.HasPrefix(url, "http") && strings.Contains(url, "://") && !special.MatchString(label) {
-		return s
+	if strings.HasPrefix(url, "http") && strings.Contains(url, "://") && !special.MatchString(label) {
+		return "<" + escapeURL(url) + "|" + escapeLabel(label) + ">"
 	}
 	return strings.TrimSpace(label + " " + url)
 }
 
-func bold(text string) string { return marked(text, "*") }
+func bold(text string) string { return enclose(text, "*") }
 
-// marked puts a text between two marks, if readers can recognise them there.
-func marked(text, mark string) string {
+// enclose encloses a text in a markup character such as *, unless clients would not parse it as markup.
+func enclose(text, mark string) string {
 	words := strings.TrimSpace(text)
 	if words == "" || strings.ContainsAny(words, mark+"\n") || mark != "`" && strings.ContainsAny(words[:1], "./") {
 		return text
