@@ -234,7 +234,7 @@ func testAway(t *testing.T, browser context.Context, c *local.Cluster) {
 	olga := open(t, browser, c.Nodes()[0].Client)
 	olga.Do(script(`location.hash = '#@'`), typeInto("#name", "Olga\r"))
 	olga.wantMessages("disk full")
-	olga.wantText(".talk h2 .name", "Messages without a sender")
+	olga.wantText(".conversation h2 .name", "Messages without a sender")
 	// The page names the day, and does not say that older messages are missing. Midnight may have passed.
 	olga.until(fmt.Sprintf(`['Today', new Date().getDate() !== %d && 'Yesterday'].includes(document.querySelector('#log .mid')?.textContent)`, sent.Day()))
 	olga.Do(hidden("#text"))

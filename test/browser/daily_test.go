@@ -109,7 +109,7 @@ func (d dailyUse) markdown() {
 // opens a message's menu with a long press.
 func (d dailyUse) times() {
 	d.newRoom("slow")
-	d.Do(chromedp.EmulateViewport(390, 844), script(`import('/talk.js').then(({ arrived }) => [0, 3, 6, 9].forEach(minute =>
+	d.Do(chromedp.EmulateViewport(390, 844), script(`import('/conversation.js').then(({ arrived }) => [0, 3, 6, 9].forEach(minute =>
 		arrived({ id: 'v00000000000' + minute, from: 'Jonas', to: '#slow', body: 'minute ' + minute, time: '2026-01-05T12:0' + minute + ':00Z' })))`))
 	d.until(`[...log.querySelectorAll('.msg:not(.more) .text')].map(text => text.textContent).join() === 'minute 0,minute 6'`)
 	const timeIsVisible = `log.querySelector('.more time').checkVisibility({ opacityProperty: true })`
@@ -125,7 +125,7 @@ func (d dailyUse) times() {
 		}
 	}
 	touch("touchStart", map[string]float64{"x": at[0], "y": at[1]})
-	d.sees("#menu", "Answer")
+	d.sees("#menu", "Reply")
 	touch("touchEnd")
 	d.Do(script(nextFrame), visible("#menu"), chromedp.KeyEvent(kb.Escape))
 	d.Do(chromedp.EmulateViewport(1440, 940))
@@ -270,7 +270,7 @@ func (d dailyUse) phone() {
 	d.until(`(dots => (dots.firstChild.className = 'off', dots.checkVisibility()))(document.querySelector('.node.small .dots'))`)
 	d.Do(click(".fold"))
 	d.sees("#about", "Mute")
-	d.Do(click(".talk .back"))
+	d.Do(click(".conversation .back"))
 	d.until(`!about.checkVisibility() && log.checkVisibility()`)
 	d.Do(chromedp.EmulateViewport(320, 640), typeInto("#text", "/"))
 	d.until(`commands.children.length === 6 && [...commands.children].every(one => one.offsetHeight === 44)`) // a line each
@@ -310,7 +310,7 @@ func (d dailyUse) passwords() {
 	desk.sees("#refused", "The old password is wrong")
 	desk.screenshot("password.png")
 	desk.Do(typeInto("[name=currentPassword]", kb.End+kb.Backspace+"\r"), click("#account details:not([open]) + button"))
-	phone.sees("#wrong", "Your login has ended")
+	phone.sees("#wrong", "Your login has expired")
 	phone.Do(typeInto("#name", "\r"), typeInto("#password", "second password\r"))
 	phone.writesTo("#lobby")
 
@@ -343,7 +343,7 @@ func (d dailyUse) loading() {
 }
 
 // toList shows the list of conversations, which a phone hides behind the open one.
-var toList = script(`document.querySelector('.talk .back').click()`)
+var toList = script(`document.querySelector('.conversation .back').click()`)
 
 func typeInto(selector, keys string) chromedp.Action[chromedp.Void] {
 	return chromedp.SendKeys(chromedp.CSS(selector), keys, webclient.PollInterval)

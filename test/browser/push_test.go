@@ -38,19 +38,19 @@ func TestPushToChromium(t *testing.T) {
 		t.Fatal(err)
 	}
 	ann.Enter("Ann")
-	ann.until(`import('/away.js').then(away => away.alerting())`)
+	ann.until(`import('/away.js').then(away => away.pushEnabled())`)
 	if *harness.Long { // without the internet, subscribe waits for ever
-		ann.Do(script(`void (PushManager.prototype.subscribe = () => new Promise(() => {}))`), click(".me"), click("#account .alerts"))
+		ann.Do(script(`void (PushManager.prototype.subscribe = () => new Promise(() => {}))`), click(".me"), click("#account .notifications"))
 		ann.sees("#refused", "this network does not reach the push service")
 		ann.Do(chromedp.Reload())
-		ann.until(`import('/away.js').then(away => away.alerting())`)
+		ann.until(`import('/away.js').then(away => away.pushEnabled())`)
 	}
-	ann.Do(click(".me"), click("#account .alerts"))
-	ann.sees("#account", "This device rings")
+	ann.Do(click(".me"), click("#account .notifications"))
+	ann.sees("#account", "This device notifies you")
 	ann.Do(click("#account summary"))
 	ann.screenshot("alerts.png")
 	ann.Do(script(`['22:00', '07:00'].forEach((time, i) => account.querySelectorAll('[type=time]')[i].value = time)`), click("#account details .go"))
-	ann.sees("#account", "Only urgent messages ring 22:00-07:00")
+	ann.sees("#account", "Only urgent messages notify you during 22:00-07:00")
 	chromedp.Cancel(ann.Ctx)
 
 	// With the tab closed, the notification arrives, and its button works although the node that
@@ -70,7 +70,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.Do(typeInto("#text", "db-2, too"), click("#urgent"))
 	ann.screenshot("urgent-field.png")
 	ann.Do(click(".send"))
-	ann.sees(".urgent button", "Stop ringing")
+	ann.sees(".urgent button", "Stop reminders")
 	ann.checkView("urgent")
 	ann.Do(click(".urgent button"))
 	ann.sees(".mine .urgent", "confirmed by Ann")
@@ -78,9 +78,9 @@ func TestPushToChromium(t *testing.T) {
 	// When the push service answers 403, the web client subscribes again.
 	v.subscriptions.Clear()
 	harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "still there?", Attributes: "urgent=true\n"})
-	ann.until(`import('/away.js').then(away => !away.alertsHere())`)
+	ann.until(`import('/away.js').then(away => !away.deviceSubscribed())`)
 	ann.Do(chromedp.Reload()) // without a reload, it would take a minute
-	ann.until(`import('/away.js').then(away => away.alertsHere())`)
+	ann.until(`import('/away.js').then(away => away.deviceSubscribed())`)
 	id = harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "and now?", Attributes: "urgent=true\n"}).Message
 	worker.until(fmt.Sprintf(`shown.has("%v")`, id))
 

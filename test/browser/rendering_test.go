@@ -88,7 +88,7 @@ func testSenders(t *testing.T, browser context.Context, n *local.Node) {
 		t.Errorf("%s differs; run the test with -update, and look at git diff:\n%s", golden, &got)
 	}
 	p.Do(visible("#hooks small"))
-	p.wantText("#hooks small", "made by maker")
+	p.wantText("#hooks small", "created by maker")
 	if _, out, errs := harness.RunParley(t, "token", "list", "--room", "#ops", "--user", "reader", "--servers", n.Client); !strings.HasSuffix(out, "alerts  created by maker\n") {
 		t.Errorf("token list: %s%s", out, errs)
 	}

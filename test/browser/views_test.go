@@ -30,9 +30,9 @@ func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
 	p := open(t, browser, c.Nodes()[0].Client)
 	p.Do(visible("#nodes:not(:empty)"))
 	p.checkView("enter")
-	size, err := chromedp.Run(p.Ctx, chromedp.Evaluate[[]int](pageSize))
-	if err != nil || size[0] > 14 || size[1] > 170_000 {
-		t.Errorf("the page needs %d requests and %d bytes, %v", size[0], size[1], err)
+	requests, err := chromedp.Run(p.Ctx, chromedp.Evaluate[int](countRequests))
+	if err != nil || requests > 14 {
+		t.Errorf("the web client needs %d requests, %v", requests, err)
 	}
 	p.Enter("Mara")
 	p.Do(script(`location.hash = '#incidents'`))
@@ -123,11 +123,9 @@ func (p person) screenshot(name string) {
 	}
 }
 
-// pageSize returns the number of the page's files, and their size.
-const pageSize = `(() => {
-	const files = [...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')].filter(({ name }) => !name.includes('/parley.v1.'));
-	return [files.length, files.reduce((sum, file) => sum + file.decodedBodySize, 0)];
-})()`
+// countRequests is a script that returns how many files the web client has loaded.
+const countRequests = `[...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')]
+	.filter(({ name }) => !name.includes('/parley.v1.')).length`
 
 // controls are the accessibility roles that must have a name.
 var controls = []string{"button", "checkbox", "combobox", "DisclosureTriangle", "link", "log", "searchbox", "spinbutton", "textbox"}

@@ -1,8 +1,8 @@
 // What there is to know: about a conversation, and about the nodes.
 
 import { call, callAll, callOnce, check, cluster, login } from './cluster.js';
-import { address, change, choose, has, isHere, isMe, isRoom, known, leave, namesAfter, setRole, sigil, title } from './rooms.js';
-import { draw, showMoves } from './talk.js';
+import { address, change, choose, has, isOnline, isMe, isRoom, known, leave, namesAfter, setRole, sigil, title } from './rooms.js';
+import { draw, showMoves } from './conversation.js';
 import { $, button, capital, complete, field, fill, icon, load, make, markdown, number, save, submits, time } from './text.js';
 import { checkOutside, hint, invite } from './write.js';
 
@@ -26,8 +26,8 @@ export function openAbout(conversation) {
   present = [];
   invited.textContent = invitees.value = '';
   $('#topic').textContent = '';
-  $('.talk h2 .sigil').replaceWith(sigil(name));
-  $('.talk h2 .name').textContent = title(name);
+  $('.conversation h2 .sigil').replaceWith(sigil(name));
+  $('.conversation h2 .name').textContent = title(name);
   drawAbout();
 }
 
@@ -46,7 +46,7 @@ fold.onclick = () => {
   drawAbout();
 };
 
-$('.talk h2').onclick = () => fold.click();
+$('.conversation h2').onclick = () => fold.click();
 $('.list').oncontextmenu = event => { // for Mute
   const row = event.target.closest('a.row:not(.hit)');
   if (!row) return;
@@ -54,7 +54,7 @@ $('.list').oncontextmenu = event => { // for Mute
   row.click();
   if (!chat.dataset.about) fold.click();
 };
-$('.talk .back').onclick = event => {
+$('.conversation .back').onclick = event => {
   if (!chat.dataset.about || wide.matches) return;
   event.preventDefault();
   event.stopPropagation(); // one step back is the conversation
@@ -62,20 +62,20 @@ $('.talk .back').onclick = event => {
 };
 
 let room = null, members = [], drawMembers = () => {};
-let present = []; // who was there in the room when the page last asked
+let present = []; // who was online in the room when the client last asked
 
 // In a larger room, nobody wants to know who joins and leaves.
 const quietRoom = 500;
 
 addEventListener('roomchange', drawAbout);
-addEventListener('presence', ({ detail: { conversation, here } }) => {
-  $('.talk h2 .sigil').replaceWith(sigil(name));
-  if (conversation !== name) return $('#here') && drawMembers();
-  const joined = here.some(name => !members.some(({ user, role }) => user === name && atLeast(role, 'MEMBER')));
-  const gone = present.some(name => !here.includes(name)); // they may have left the room
-  present = here;
+addEventListener('presence', ({ detail: { conversation, online } }) => {
+  $('.conversation h2 .sigil').replaceWith(sigil(name));
+  if (conversation !== name) return $('#online') && drawMembers();
+  const joined = online.some(name => !members.some(({ user, role }) => user === name && atLeast(role, 'MEMBER')));
+  const gone = present.some(name => !online.includes(name)); // they may have left the room
+  present = online;
   if (isRoom(name) && (joined || gone) && members.length <= quietRoom && !panel.contains(document.activeElement)) drawAbout();
-  else if ($('#here')) drawMembers();
+  else if ($('#online')) drawMembers();
 });
 
 // compare shows who has joined and left since the members of the same room were loaded before.
@@ -86,11 +86,11 @@ function compare(before, { members: now = [], removed = [] }) {
 }
 
 async function drawAbout() {
-  const here = name, open = chat.dataset.about === 'open';
+  const current = name, open = chat.dataset.about === 'open';
   fold.ariaExpanded = open;
   const kept = room?.name === name ? room : null; // without a majority, there is no answer
   const answer = cluster.alone || !isRoom(name) ? kept : await call('GetRoom', { name, by: login.user }).catch(() => null);
-  if (here !== name) return;
+  if (current !== name) return;
   if (room && room.name === answer?.name) compare(members, answer);
   room = answer;
   members = room?.members ?? [];
@@ -111,14 +111,14 @@ function about({ name, settings = {} }, role) {
   const leads = atLeast(role, 'MODERATOR');
   members.sort(byRole);
   drawMembers = () => {
-    const groups = Map.groupBy(members, ({ user, role }) => !atLeast(role, 'MEMBER') ? 'outside' : isHere(user) ? 'here' : 'away');
+    const groups = Map.groupBy(members, ({ user, role }) => !atLeast(role, 'MEMBER') ? 'outside' : isOnline(user) ? 'online' : 'away');
     const show = (id, words, more = '') => {
       const group = groups.get(id) ?? [];
       $('#' + id).textContent = `${words}, ${group.length}${more}`;
       $('#' + id).hidden = !group.length;
       fill($(`#${id} + ul`), group.map(member => memberRow(member, role)));
     };
-    show('here', 'Here');
+    show('online', 'Online');
     show('away', 'Away', members.length < 1000 ? '' : ' or more'); // GetRoom returns no more
     show('outside', 'Not in the room');
   };
@@ -126,11 +126,11 @@ function about({ name, settings = {} }, role) {
     settings.inviteOnly && make('p', {}, 'Only who is invited can join.'),
     leads && inviteForm,
     make('h3', {}, 'Messages'),
-    make('p', {}, keeps(settings)),
+    make('p', {}, describeRetention(settings)),
     leads && settingsForm(name, settings),
     atLeast(role, 'MEMBER') && saveForm(name),
     atLeast(role, 'MEMBER') && make('p', {}, button(`Leave ${name}`, () => leave(name), 'quiet')),
-    make('h3', { id: 'here' }), make('ul', { ariaLabel: 'Here' }),
+    make('h3', { id: 'online' }), make('ul', { ariaLabel: 'Online' }),
     make('h3', { id: 'away' }), make('ul', { ariaLabel: 'Away' }),
     make('h3', { id: 'outside' }), make('ul', { ariaLabel: 'Not in the room' }),
     atLeast(role, 'MEMBER') && webhooks(name, leads),
@@ -139,7 +139,7 @@ function about({ name, settings = {} }, role) {
 
 const tick = (words, name, checked, onchange) => make('label', { className: 'tick' }, make('input', { type: 'checkbox', name, checked: Boolean(checked), onchange }), words);
 
-const ticks = name => make('p', { className: 'ticks' }, [['favourite', 'Favourite'], ['muted', 'Mute'], ...isRoom(name) ? [['ring', 'Every message rings']] : []].map(([quality, words]) =>
+const ticks = name => make('p', { className: 'ticks' }, [['favourite', 'Favourite'], ['muted', 'Mute'], ...isRoom(name) ? [['notify-all', 'Notify for every message']] : []].map(([quality, words]) =>
   tick(words, quality, has(quality, name), ({ target }) => choose(quality, name, target.checked))));
 
 // Each invitation draws the panel again, and this form stays.
@@ -152,17 +152,17 @@ inviteForm.onsubmit = submits(async ({ names }) => {
 });
 complete(invitees, suggested, word => word && namesAfter(word.replace(/^@/, '')));
 
-// webhooks lists the programs that post into a room, and who has made each webhook.
+// webhooks lists the webhooks of a room, and who has created each.
 function webhooks(room, leads) {
   const section = $('#hooks')?.room === room ? $('#hooks') : Object.assign(make('div', { id: 'hooks' }), { room }), { user } = login;
-  const end = (tokenId, label) => confirm(`End the webhook ${label}? Its program cannot post here any more.`) && call('RevokeToken', { user, room, tokenId }).then(drawAbout);
+  const revoke = (tokenId, label) => confirm(`Revoke the webhook ${label}? Nothing can post with it any more.`) && call('RevokeToken', { user, room, tokenId }).then(drawAbout);
   callOnce('ListTokens', { user, room }).then(({ tokens }) => !tokens ? section.replaceChildren() : section.replaceChildren(make('h3', {}, 'Webhooks'),
-    make('ul', {}, tokens.map(({ tokenId, label = tokenId, creator }) => make('li', {}, make('span', { className: 'name' }, label), make('small', {}, `made by ${creator}`),
-      (leads || isMe(creator)) && make('button', { className: 'icon', ariaLabel: `End the webhook ${label}`, onclick: () => end(tokenId, label) }, icon('close')))))), () => {});
+    make('ul', {}, tokens.map(({ tokenId, label = tokenId, creator }) => make('li', {}, make('span', { className: 'name' }, label), make('small', {}, `created by ${creator}`),
+      (leads || isMe(creator)) && make('button', { className: 'icon', ariaLabel: `Revoke the webhook ${label}`, onclick: () => revoke(tokenId, label) }, icon('close')))))), () => {});
   return section;
 }
 
-const keeps = ({ retentionDays, retentionMessages }) =>
+const describeRetention = ({ retentionDays, retentionMessages }) =>
   [retentionMessages && `The newest ${retentionMessages} are kept.`, retentionDays && `Kept for ${retentionDays} days.`].filter(Boolean).join(' ') || 'The cluster keeps as many as it can.';
 
 const byRole = (a, b) => roles.indexOf(b.role) - roles.indexOf(a.role) || a.user.localeCompare(b.user);
@@ -170,9 +170,9 @@ const byRole = (a, b) => roles.indexOf(b.role) - roles.indexOf(a.role) || a.user
 function memberRow({ user, role }, mine) {
   const word = isMe(user) ? 'you' : role === 'ROOM_ROLE_MEMBER' ? '' : roleName(role);
   return {
-    key: user, look: role,
+    key: user, version: role,
     draw: () => make('li', {}, sigil(user),
-      make('a', { className: isHere(user) ? 'name' : 'name away', href: address(user) }, user), word && make('small', {}, word),
+      make('a', { className: isOnline(user) ? 'name' : 'name away', href: address(user) }, user), word && make('small', {}, word),
       !isMe(user) && atLeast(mine, atLeast(role, 'MODERATOR') ? 'OWNER' : 'MODERATOR') &&
         make('button', { className: 'icon', ariaLabel: `What ${user} may do`, popovertarget: 'menu', onclick: () => openRoles(user, role, mine) }, icon('dots'))),
   };
@@ -182,7 +182,7 @@ function memberRow({ user, role }, mine) {
 function openRoles(user, role, mine) {
   const changes = {
     ...atLeast(role, 'MEMBER') && atLeast(mine, 'OWNER') && { OWNER: 'Make owner', MODERATOR: 'Make moderator', MEMBER: 'Make member' },
-    UNSPECIFIED: role.endsWith('BANNED') ? 'End the ban' : role.endsWith('INVITED') ? 'Take the invitation back' : 'Remove',
+    UNSPECIFIED: role.endsWith('BANNED') ? 'Unban' : role.endsWith('INVITED') ? 'Revoke the invitation' : 'Remove',
     BANNED: 'Ban',
   };
   const set = async (room, to) => {
@@ -205,12 +205,12 @@ function settingsForm(name, { topic = '', retentionMessages = '', retentionDays 
   return make('details', {}, make('summary', {}, 'Settings'),
     make('form', { className: 'ask', onsubmit: submits(save) },
       field('Topic', { name: 'topic', value: topic, maxLength: 390 }),
-      field('Keep so many messages', { name: 'retentionMessages', type: 'number', min: 0, value: retentionMessages, placeholder: 'As many as possible' }),
-      field('Keep them for so many days', { name: 'retentionDays', type: 'number', min: 0, value: retentionDays, placeholder: 'For ever' }),
+      field('Retention in messages', { name: 'retentionMessages', type: 'number', min: 0, value: retentionMessages, placeholder: 'As many as possible' }),
+      field('Retention in days', { name: 'retentionDays', type: 'number', min: 0, value: retentionDays, placeholder: 'For ever' }),
       tick('Only who is invited can join', 'inviteOnly', inviteOnly),
       tick('Others do not see this room', 'hidden', hidden),
       tick('Only owners and moderators can write', 'moderated', moderated),
-      tick('Only owners and moderators can call @all', 'moderatorsMentionAll', moderatorsMentionAll),
+      tick('Only owners and moderators can mention @all', 'moderatorsMentionAll', moderatorsMentionAll),
       tick('Only owners and moderators can send urgent messages', 'moderatorsUrgent', moderatorsUrgent),
       make('button', { className: 'go' }, 'Save')));
 }
@@ -283,7 +283,7 @@ function drawStatus(node, members, all, up, majority) {
       : 'The chat goes on; one more must not fail.';
   const roles = { ROLE_LEADER: 'leads', ROLE_FOLLOWER: 'follows', ROLE_CANDIDATE: 'asks for votes', ROLE_LEARNER: 'receives the log' };
   fill($('#status tbody'), members.map(({ name, role, reachable, clientAddress = '' }) => ({
-    key: name, look: [role, reachable, name === node, killable].join(),
+    key: name, version: [role, reachable, name === node, killable].join(),
     draw: () => make('tr', {},
       make('th', { scope: 'row' }, name),
       make('td', {}, make(role === 'ROLE_LEADER' ? 'b' : 'span', {}, reachable ? roles[role] ?? 'starts' : 'does not answer'), name === node && ', serves you'),

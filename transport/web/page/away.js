@@ -1,4 +1,4 @@
-// What works while the user or the network is away: alerts on this device, and what the page last showed.
+// What works while the user or the network is away: push notifications, and an offline cache of messages.
 
 import { call, cluster, login, Refusal } from './cluster.js';
 import { $, button, field, load, make, save, submits } from './text.js';
@@ -33,7 +33,7 @@ export function keep(name, items) {
 document.addEventListener('visibilitychange', () => load('login')?.authorization && save('had', JSON.parse(
   JSON.stringify([...kept], (key, value) => key === 'body' && value.length > 2000 ? value.slice(0, 2000) + '…' : value))));
 
-/* Alerts */
+/* Push notifications */
 
 let profile = {}, checked = 0;
 const device = () => 'device:' + login.tokenId; // the cluster removes it with the token
@@ -42,47 +42,47 @@ const set = async (key, value) => {
   profile.items[key] = value;
 };
 
-export const alerting = () => Boolean(profile.pushKey);
-export const alertsHere = () => alerting() && Boolean(profile.items[device()]);
+export const pushEnabled = () => Boolean(profile.pushKey);
+export const deviceSubscribed = () => pushEnabled() && Boolean(profile.items[device()]);
 
-// checkAlerts subscribes anew if the cluster has removed this device, or the browser has changed it.
-export function checkAlerts({ items = {}, pushKey }) {
+// checkSubscription subscribes anew if the cluster has removed this device, or the browser has changed it.
+export function checkSubscription({ items = {}, pushKey }) {
   profile = { items, pushKey };
-  $('#chat').classList.toggle('alerting', alerting());
-  if (pushKey && load('alerts') === login.user && Date.now() - checked > (alertsHere() ? 3600e3 : 60e3)) subscribe();
+  $('#chat').classList.toggle('push-enabled', pushEnabled());
+  if (pushKey && load('notifications') === login.user && Date.now() - checked > (deviceSubscribed() ? 3600e3 : 60e3)) subscribe();
 }
 
 async function subscribe() {
   checked = Date.now();
-  const refuse = why => Promise.reject(new Refusal({ message: `this device gets no alerts: ${why}` }));
+  const refuse = why => Promise.reject(new Refusal({ message: `this device gets no notifications: ${why}` }));
   if (!login.tokenId) return refuse('choose a password first');
   if (!self.PushManager || !serviceWorker) return refuse('it needs https, and on an iPhone the page on the home screen');
   if (await Notification.requestPermission() !== 'granted') return refuse('allow notifications for this site in the browser');
   if (!await install()) return refuse('it must trust the certificate of this page');
   const { pushManager } = await serviceWorker.ready;
   const ask = async () => {
-    if (!alertsHere()) await (await pushManager.getSubscription())?.unsubscribe(); // it may be gone, or have another key
+    if (!deviceSubscribed()) await (await pushManager.getSubscription())?.unsubscribe(); // it may be gone, or have another key
     return pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: profile.pushKey });
   };
   const subscription = await Promise.race([ask().catch(() => {}), new Promise(resolve => setTimeout(resolve, 15e3))]);
-  if (!subscription) return refuse('this network does not reach the push service of the browser. “parley notify add” sends alerts to ntfy');
+  if (!subscription) return refuse('this network does not reach the push service of the browser. “parley notify add” sends notifications to ntfy');
   await (await caches.open('parley')).put('/login', Response.json({ authorization: login.authorization, nodes: load('nodes') }));
   const value = JSON.stringify(subscription);
   if (value !== profile.items[device()]) await set(device(), value);
-  save('alerts', login.user);
+  save('notifications', login.user);
 }
 
-// alertSettings returns the part of the account card. say is called with what has happened.
-export function alertSettings(say) {
+// notificationSettings returns the part of the account card. say is called with what has happened.
+export function notificationSettings(say) {
   const [from = '', until = ''] = profile.items?.quiet?.split(/[- ]/) ?? [], { timeZone } = Intl.DateTimeFormat().resolvedOptions();
-  const setQuiet = hours => set('quiet', hours).then(() => say(hours ? `Only urgent messages ring ${hours}.` : 'You have no quiet hours.'));
+  const setQuiet = hours => set('quiet', hours).then(() => say(hours ? `Only urgent messages notify you during ${hours}.` : 'You have no quiet hours.'));
   const toggle = async ({ target }) => {
     Object.assign(target, { disabled: true, textContent: 'One moment…' });
-    save('alerts', null);
-    await (alertsHere() ? set(device(), '') : subscribe()).finally(() => say(alertsHere() && 'This device rings if a message for you stays unread.'));
+    save('notifications', null);
+    await (deviceSubscribed() ? set(device(), '') : subscribe()).finally(() => say(deviceSubscribed() && 'This device notifies you if a message for you stays unread.'));
   };
-  return !alerting() ? [] : [
-    button(alertsHere() ? 'Stop alerts on this device' : 'Alert this device', toggle, 'alerts'),
+  return !pushEnabled() ? [] : [
+    button(deviceSubscribed() ? 'Stop notifications on this device' : 'Notify this device', toggle, 'notifications'),
     make('details', {}, make('summary', {}, 'Quiet hours'),
       make('form', { className: 'ask', onsubmit: submits(({ from, until }) => setQuiet(`${from}-${until} ${timeZone}`)) },
         field('From', { name: 'from', type: 'time', value: from, required: true }), field('Until', { name: 'until', type: 'time', value: until, required: true }),

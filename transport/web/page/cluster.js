@@ -1,5 +1,5 @@
-// The cluster, as the page sees it. Every node can answer every call. When the node that serves
-// the page does not answer, the others are asked, and the first one that answers serves the page.
+// Calls to the cluster, with failover. Every node can answer every call. When the serving node does
+// not answer, the others are asked, and the first one that answers becomes the serving node.
 
 import { clean, load, save } from './text.js';
 
@@ -16,14 +16,14 @@ export class Refusal extends Error {
 // Errors of these classes are transient: a retry, on this node or another one, can succeed.
 const retryable = new Set(['NOT_LEADER', 'NO_QUORUM', 'SHUTTING_DOWN', 'INTERRUPTED', 'OVERLOADED', 'OUT_OF_ORDER']);
 
-// What the page knows of the nodes: the name of the one that serves it, all that there are, those
+// What the client knows of the nodes: the name of the one that serves it, all that there are, those
 // that vote, and those voters that are up. answers tells whether a node has just said so, and
 // connected whether new messages arrive. Without a majority, alone is true.
 export const cluster = { node: '', members: [], voters: [], up: [], majority: 1, alone: false, answers: false, connected: false, changed() {} };
 
 let addresses = [...new Set([location.origin, ...(load('nodes') ?? [])])];
 let serving = addresses[0];
-let left = new AbortController(); // ends what still waits for a node that serves no longer
+let left = new AbortController(); // aborts pending requests when the serving node changes
 
 const next = address => addresses[(addresses.indexOf(address) + 1) % addresses.length];
 
@@ -34,9 +34,9 @@ function serve(address) {
   left = new AbortController();
 }
 
-// pause grows with the number of failed attempts. It is random, so that all who lost the same
-// node do not come to the next one at once.
-const pause = attempts => new Promise(resolve => setTimeout(resolve, Math.min(20 * 2 ** attempts, 1000) * (0.5 + Math.random())));
+// backoff waits before a retry: exponential backoff with jitter, so that the clients of a failed
+// node do not all reach the next one at once.
+const backoff = attempts => new Promise(resolve => setTimeout(resolve, Math.min(20 * 2 ** attempts, 1000) * (0.5 + Math.random())));
 
 // login is who the user is, and the header that proves it.
 export const login = { user: '', authorization: '' };
@@ -92,7 +92,7 @@ export function transfer(path, { body, signal, progress }) {
 export async function call(method, request = {}, { header = login.authorization, failed = () => {}, attempt = post } = {}) {
   for (let attempts = 0, address = serving; ; attempts++) {
     while (cluster.alone) {
-      await pause(6);
+      await backoff(6);
       await check();
     }
     const slow = setTimeout(check, 1000);
@@ -107,7 +107,7 @@ export async function call(method, request = {}, { header = login.authorization,
     } finally {
       clearTimeout(slow);
     }
-    await pause(attempts);
+    await backoff(attempts);
   }
 }
 
@@ -129,7 +129,7 @@ export async function callOnce(method, request) {
 
 // check asks how the cluster is. If the node is silent for 1.5 seconds or sees no majority, the
 // next one is asked, too. The first answer counts, so a slow node is not left for one that is as
-// slow. Without a majority, the page asks again every few seconds.
+// slow. Without a majority, the client asks again every few seconds.
 export const check = () => checking ??= ask().finally(() => {
   checking = null;
   clearTimeout(again);
@@ -195,7 +195,7 @@ export function watch(after, show, refused) {
     const reconnect = async () => {
       close();
       attempts = Date.now() - opened > 1000 ? 0 : attempts + 1;
-      await pause(attempts);
+      await backoff(attempts);
       connect(signal.aborted ? serving : next(address));
     };
     signal.addEventListener('abort', reconnect);

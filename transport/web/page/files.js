@@ -1,14 +1,14 @@
-// Pictures and files: what is done before they are sent, and how they are shown.
+// Images and files: what is done before they are sent, and how they are shown.
 
 import { transfer } from './cluster.js';
 import { $, button, capital, clean, icon, make, size } from './text.js';
 
-const isPicture = type => /^image\/(png|jpeg|gif|webp)$/.test(type);
+const isImage = type => /^image\/(png|jpeg|gif|webp)$/.test(type);
 
 /* Sending */
 
-// withoutPlace returns the parts of a file without GPS. It has the rules of internal/photo.
-function withoutPlace(bytes) {
+// stripLocation returns the parts of a file without its GPS location. It has the rules of internal/photo.
+function stripLocation(bytes) {
   const start = letters(bytes.subarray(0, 12));
   if (/^(ÿØÿ|II\*\0|MM\0\*|RIFF....WEBP|....ftyp(hei|mif|avi))/s.test(start)) wipe(bytes);
   if (!start.startsWith('‰PNG')) return [bytes];
@@ -46,15 +46,15 @@ function wipe(bytes) {
   return found;
 }
 
-// previewOf returns a small copy of a large picture.
+// previewOf returns a small copy of a large image.
 async function previewOf(file) {
-  const picture = file.size > 200e3 && await createImageBitmap(file);
-  for (let side = 960; picture; side *= 0.75) {
-    const scale = Math.min(1, side / picture.width, side / picture.height);
-    const canvas = new OffscreenCanvas(picture.width * scale, picture.height * scale), pen = canvas.getContext('2d');
+  const image = file.size > 200e3 && await createImageBitmap(file);
+  for (let side = 960; image; side *= 0.75) {
+    const scale = Math.min(1, side / image.width, side / image.height);
+    const canvas = new OffscreenCanvas(image.width * scale, image.height * scale), pen = canvas.getContext('2d');
     pen.fillStyle = '#fff';
     pen.fillRect(0, 0, side, side);
-    pen.drawImage(picture, 0, 0, canvas.width, canvas.height);
+    pen.drawImage(image, 0, 0, canvas.width, canvas.height);
     const preview = await canvas.convertToBlob({ type: 'image/jpeg', quality: 0.8 });
     if (preview.size <= 65536) return preview;
   }
@@ -93,7 +93,7 @@ export async function upload(entry, signal) {
   const file = await heldBy(entry), bytes = await file?.arrayBuffer().catch(() => {});
   if (!bytes) return 'gone';
   const preview = await previewOf(file).catch(() => {}) ?? new Blob(), view = showFile(entry), bar = make('progress', { ariaLabel: 'Sent so far' });
-  const body = new Blob([preview, ...withoutPlace(new Uint8Array(bytes))]), progress = ({ loaded, total }) => { bar.value = loaded / total || 0; };
+  const body = new Blob([preview, ...stripLocation(new Uint8Array(bytes))]), progress = ({ loaded, total }) => { bar.value = loaded / total || 0; };
   view.append(bar);
   const answer = await transfer(`?${new URLSearchParams({ name: file.name, preview: preview.size })}`, { body, signal, progress }).finally(() => bar.remove());
   const { id } = JSON.parse(await answer.text());
@@ -103,15 +103,15 @@ export async function upload(entry, signal) {
 
 /* Showing */
 
-// picture returns an img, unless a few bytes would need gigabytes of memory.
-export const picture = (blob, alt) => new Promise(resolve => {
-  if (!isPicture(blob?.type)) return resolve('');
+// image returns an img, unless a few bytes would need gigabytes of memory.
+export const image = (blob, alt) => new Promise(resolve => {
+  if (!isImage(blob?.type)) return resolve('');
   const img = make('img', { alt, src: link(blob), onerror: () => resolve(''), onload: () => resolve(img.width * img.height < 65e6 ? img : '') });
   unused.register(img, img.src);
 });
 const link = URL.createObjectURL, unused = new FinalizationRegistry(URL.revokeObjectURL);
 
-// Pictures load when they come near, one at a time: calls need the other connections.
+// Images load when they come near, one at a time: calls need the other connections.
 let loading = Promise.resolve();
 const near = new IntersectionObserver(changes => changes.reverse().forEach(({ isIntersecting, target }) => {
   if (!isIntersecting) return;
@@ -138,11 +138,11 @@ export function showFile(message, conversation) {
     }
   };
   const view = button(make('span', {}, make('bdi', {}, name), ' ', note), async () => held || open(await get(), name), 'file');
-  const add = async blob => view.prepend(await picture(await blob, '')), own = views.get(about.file)?.querySelector('img');
+  const add = async blob => view.prepend(await image(await blob, '')), own = views.get(about.file)?.querySelector('img');
   view.load = () => add(get(about['file-preview'] && '?preview'));
   if (held) add(heldBy(message));
   else if (own) view.prepend(own);
-  else if (about['file-preview'] || isPicture(type) && bytes < 10e6) near.observe(view);
+  else if (about['file-preview'] || isImage(type) && bytes < 10e6) near.observe(view);
   while (views.size > 200) views.delete(views.keys().next().value);
   views.set(key, view);
   return view;
@@ -153,7 +153,7 @@ async function open(blob, name) {
   if (!blob) return;
   const src = link(blob), save = make('a', { href: src, download: name }, 'Save');
   const content = blob.type === 'video/mp4' ? make('video', { src, controls: true })
-    : blob.type.startsWith('text/plain') && blob.size < 1e6 ? make('pre', { tabIndex: 0 }, clean(await blob.text())) : await picture(blob, name);
+    : blob.type.startsWith('text/plain') && blob.size < 1e6 ? make('pre', { tabIndex: 0 }, clean(await blob.text())) : await image(blob, name);
   unused.register(save, src);
   if (!content) return save.click();
   const close = () => full.close(), full = make('dialog', { className: 'full', ariaLabel: name, onclose: () => full.remove(), onclick: ({ target }) => target === full && close() },

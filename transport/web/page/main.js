@@ -1,10 +1,10 @@
-// The page begins here: who the user is, what the address shows, and where new messages go.
+// The entry point of the web client: who the user is, what the address shows, and where new messages go.
 
 import { drawNodes, openAbout } from './about.js';
-import { alertSettings, alertsHere, forgetAll, install } from './away.js';
+import { notificationSettings, deviceSubscribed, forgetAll, install } from './away.js';
 import { basic, call, callOnce, check, cluster, command, login, Refusal, watch } from './cluster.js';
 import { address, asName, author, count, create, isForYou, isRoom, join, known, loadProfile, loadRooms, named, partner, place, select, setLoaded } from './rooms.js';
-import { arrived, draw, openTalk } from './talk.js';
+import { arrived, draw, openConversation } from './conversation.js';
 import { $, bare, button, capital, field, load, make, save, submits } from './text.js';
 import { hint, logged, openOutbox, writeTo } from './write.js';
 
@@ -19,7 +19,7 @@ let closed = false;  // a new name is not enough
 async function showEntrance() {
   $('h1 span', form).textContent = `at ${location.host}`;
   name.value ||= login.user;
-  if (login.user) $('#wrong').textContent = 'Your login has ended. Log in again.';
+  if (login.user) $('#wrong').textContent = 'Your login has expired. Log in again.';
   name.focus();
   closed = !invitation && Boolean((await call('GetPolicy')).invitationRequired);
   askPassword(closed);
@@ -114,7 +114,7 @@ function drawAccount(news) {
     chosen && secret('Old password', 'currentPassword', 'current-password'),
     secret(chosen ? 'New password' : 'To use this name on another device, choose a password.', 'newPassword', 'new-password'),
     make('button', { className: 'go' }, 'Save password'));
-  account.replaceChildren(news ? make('p', { className: 'ask', role: 'status' }, news) : '', ...alertSettings(drawAccount),
+  account.replaceChildren(news ? make('p', { className: 'ask', role: 'status' }, news) : '', ...notificationSettings(drawAccount),
     ...chosen ? [make('details', {}, make('summary', {}, 'Change password'), ask), button('Log out other devices', logOutOthers)] : [ask],
     button(login.password ? 'Log out and give up this name' : 'Log out', logOut));
 }
@@ -186,11 +186,11 @@ async function loadMail() {
   return mail;
 }
 
-// forget goes back to the entrance if the login has ended, or if the cluster is a new one.
+// forget goes back to the entrance if the login has expired, or if the cluster is a new one.
 async function forget(refusal, authorization) {
   if (!['UNAUTHENTICATED', 'NO_SUCH_USER', 'BAD_REQUEST'].includes(refusal.class)) return hint(`${capital(refusal.message)}.`);
   await saving?.catch(() => {});
-  // Another tab may have logged in again. Only this browser knows a password that the page has made.
+  // Another tab may have logged in again. Only this browser knows a password that the client has made.
   const current = load('login')?.authorization === authorization;
   if (current && !(login.password && !await logIn(login.user, login.password).catch(refusal => refusal))) {
     save('login', { user: login.user });
@@ -203,7 +203,7 @@ function receive(message) {
   logged(message);
   const seen = arrived(message);
   count(message, seen);
-  if (!seen && isForYou(message) && !alertsHere()) notify(message); // one device rings once
+  if (!seen && isForYou(message) && !deviceSubscribed()) notify(message); // a device with push notifications must not notify twice
 }
 
 /* Where the user is: /#room, /#@person, /#room/message or /status. On a phone, / is the list. */
@@ -220,12 +220,12 @@ function route() {
   if (!enter.hidden) showEntrance();
   if (chat.hidden) return;
   const { name = load('open') ?? '#lobby', id } = place(location.hash);
-  chat.dataset.pane = location.hash ? 'talk' : 'list';
+  chat.dataset.pane = location.hash ? 'conversation' : 'list';
   save('open', name);
   select(name);
   writeTo(name);
   openAbout(name);
-  openTalk(name, id);
+  openConversation(name, id);
   focusField();
 }
 addEventListener('popstate', route);
@@ -233,7 +233,7 @@ addEventListener('popstate', route);
 const focusField = () => matchMedia('(pointer: coarse)').matches || $('#text').focus();
 addEventListener('hashchange', () => $(':target') && focusField()); // a room such as #status has the name of an element, which takes the focus
 
-// A link within the page needs no node: the one that served the page may be dead.
+// Internal links are handled without a request, because the node that served the client may be down.
 addEventListener('click', event => {
   const link = event.target.closest('a[href^="/"]');
   if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return;

@@ -1,11 +1,11 @@
 // The list of rooms and people: what is new, what there is to find, and what can be started.
 
-import { checkAlerts, had, keep } from './away.js';
+import { checkSubscription, had, keep } from './away.js';
 import { call, callOnce, cluster, command, login } from './cluster.js';
 import { $, bare, button, capital, clean, complete, day, fill, icon, make, save, soon, submits, time, withFile } from './text.js';
 
 // The user's conversations. Each has the fields of ListConversations. The cluster gives each room and
-// each user one name, so the page only compares texts.
+// each user one name, so the client only compares texts.
 const conversations = new Map();
 let open = '';
 
@@ -13,14 +13,14 @@ export const isRoom = name => name.startsWith('#');
 export const isMe = name => name === login.user;
 export const known = name => conversations.get(name);
 
-// isStranger reports whether a sender is no user. After the user has read such messages, only the
+// isAnonymous reports whether a sender is no user. After the user has read such messages, only the
 // page has them.
-export const isStranger = name => !name || Boolean(known(name)?.stranger);
+export const isAnonymous = name => !name || Boolean(known(name)?.anonymous);
 
-// title returns what the page calls a conversation. Messages without a sender are in one without a name.
+// title returns the displayed name of a conversation. Messages without a sender are in one without a name.
 export const title = name => name.replace(/^#/, '') || 'Messages without a sender';
 
-// address returns the part of the page's URL for a conversation, or for a message in it. A room
+// address returns the part of the client's URL for a conversation, or for a message in it. A room
 // is #ops, a person is #@ann.
 export const address = (name, id) =>
   '#' + (isRoom(name) ? encodeURIComponent(name.slice(1)) : '@' + encodeURIComponent(name)) + (id ? '/' + id : '');
@@ -37,7 +37,7 @@ export function place(hash) {
 // partner returns the conversation of a message: a room, or the other one of two people.
 export const partner = message => message.to && (isRoom(message.to) || isMe(message.from)) ? message.to : message.from ?? '';
 
-// like returns a search for a pattern, in small or capital letters. plain returns a text as a pattern.
+// like returns a search for a pattern, ignoring case. plain returns a text as a pattern.
 const like = pattern => new RegExp(pattern, 'iu');
 const plain = text => text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&');
 
@@ -45,17 +45,17 @@ const plain = text => text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&');
 export const named = async (name, by = login.user, options = {}) =>
   (await call('History', { conversation: name, by, pageSize: 1 }, options)).conversation;
 
-// mentionsMe reports whether a message in a room calls the user. The cluster has decided that.
+// mentionsMe reports whether a message in a room mentions the user. The cluster has decided that.
 export const mentionsMe = ({ from, attributes }) => !isMe(from) && (attributes?.mentions ?? (attributes?.urgent ? 'all' : '')).split(' ').some(name => name === 'all' || isMe(name));
 
-// isNews reports whether a message counts as unread. An edit does if it adds alerts.
-const isNews = ({ kind, attributes }) => !['reaction', 'redaction', 'redacted', 'edit', 'confirm'].includes(kind) || Boolean(attributes?.again);
+// countsAsUnread reports whether a message counts as unread. An edit does if it adds alerts.
+const countsAsUnread = ({ kind, attributes }) => !['reaction', 'redaction', 'redacted', 'edit', 'confirm'].includes(kind) || Boolean(attributes?.again);
 
 // isPersonal reports whether all in a conversation is for the user.
 const isPersonal = name => !isRoom(name) && !has('muted', name);
 
 // isForYou reports whether a message is more for the user than for others.
-export const isForYou = message => !isMe(message.from) && isNews(message) && (mentionsMe(message) || isPersonal(partner(message)));
+export const isForYou = message => !isMe(message.from) && countsAsUnread(message) && (mentionsMe(message) || isPersonal(partner(message)));
 
 // author returns the name to show for a message. A webhook has the name of its room, and one of its own.
 export const author = ({ from = '', attributes }) => attributes?.name ? `${from} (${attributes.name})` : from;
@@ -107,7 +107,7 @@ export async function loadProfile(ask = call) {
   if (asked !== choices) return;
   const moved = profile.rooms && profile.rooms !== rooms, outside = isRoom(open) && !known(open);
   profile = { items, rooms };
-  checkAlerts({ items, pushKey });
+  checkSubscription({ items, pushKey });
   update();
   if (!moved) return;
   const missing = new Set([...conversations.keys()].filter(isRoom));
@@ -115,7 +115,7 @@ export async function loadProfile(ask = call) {
     ({ page, nextBefore: before } = await loadPage(before));
     for (const { name } of page) missing.delete(name);
   }
-  for (const name of missing) look(name); // a new message may only have moved it to an earlier page
+  for (const name of missing) pollPresence(name); // a new message may only have moved it to an earlier page
   if (outside && known(open)) dispatchEvent(new Event('popstate'));
 }
 loaded.then(() => setInterval(() => document.hidden || cluster.alone || loadProfile(callOnce).catch(() => {}), 4000));
@@ -130,9 +130,9 @@ export function select(name) {
 export function count(message, seen) {
   listed = message.id;
   if (message.kind === 'edit' || message.kind === 'redaction') return recount();
-  if (!isNews(message)) return;
+  if (!countsAsUnread(message)) return;
   const name = partner(message);
-  if (!known(name)) conversations.set(name, { name, unread: 0, stranger: !isRoom(name) });
+  if (!known(name)) conversations.set(name, { name, unread: 0, anonymous: !isRoom(name) });
   const conversation = known(name);
   if (conversation.last?.id >= message.id) return; // ListConversations has counted it
   conversation.last = message;
@@ -181,41 +181,41 @@ function sendMarks() {
 function report() {
   sendMarks();
   // Only the mailbox keeps the messages of senders who are no users, so these must be read first.
-  const waits = [...conversations.values()].some(({ stranger, unread }) => stranger && unread);
+  const waits = [...conversations.values()].some(({ anonymous, unread }) => anonymous && unread);
   if (document.hidden || waits || listed === acknowledged) return;
   acknowledged = listed;
   call('Ack', { user: login.user, upTo: listed, rooms: true });
 }
-loaded.then(() => { // an earlier report would delete mail that the page has not loaded
+loaded.then(() => { // an earlier report would delete mail that the client has not loaded
   setInterval(report, 5000);
   document.addEventListener('visibilitychange', report);
 });
 
-/* Who is here */
+/* Presence */
 
-const seen = new Map(); // when somebody was last here
-export const isHere = name => isMe(name) || Date.now() - seen.get(name) < 40e3;
+const seen = new Map(); // when somebody was last online
+export const isOnline = name => isMe(name) || Date.now() - seen.get(name) < 40e3;
 
-// look asks who is there in a conversation, and says whether the user writes. It returns who else
-// writes.
-export async function look(conversation, writing = false) {
+// pollPresence asks who is online in a conversation, and reports whether the user is typing. It
+// returns who else is typing.
+export async function pollPresence(conversation, typing = false) {
   const own = known(conversation);
-  const answer = cluster.alone ? null : await callOnce('GetPresence', { conversation, by: login.user, typing: writing }).catch(refusal => {
+  const answer = cluster.alone ? null : await callOnce('GetPresence', { conversation, by: login.user, typing }).catch(refusal => {
     if (isRoom(conversation) && ['PERMISSION_DENIED', 'NO_SUCH_USER'].includes(refusal.class) && own && own === known(conversation)) remove(conversation);
   });
   if (!answer) return [];
-  const { online: here = [], typing: writers = [] } = answer;
-  for (const name of here) seen.set(name, Date.now());
+  const { online = [], typing: typists = [] } = answer;
+  for (const name of online) seen.set(name, Date.now());
   update();
-  dispatchEvent(new CustomEvent('presence', { detail: { conversation, here } }));
-  return writers;
+  dispatchEvent(new CustomEvent('presence', { detail: { conversation, online } }));
+  return typists;
 }
 
-// The list shows who of the last ten people is here.
+// The list shows who of the last ten people is online.
 setInterval(() => {
   if (document.hidden) return;
   const people = [...conversations.values()].filter(({ name }) => !isRoom(name)).sort(byTime);
-  for (const { name } of people.slice(0, 10)) look(name);
+  for (const { name } of people.slice(0, 10)) pollPresence(name);
 }, 30e3);
 
 // remove takes a room off the list when the user is no longer in it. If the room is open, the
@@ -230,7 +230,7 @@ function remove(room) {
 
 /* What the user does with rooms */
 
-// change makes a call that changes a room, and tells the page.
+// change makes a call that changes a room, and tells the client.
 export async function change(method, request) {
   await call(method, { ...request, by: login.user });
   dispatchEvent(new Event('roomchange'));
@@ -303,7 +303,7 @@ function row(conversation) {
   const count = unread > 99 ? '99+' : unread;
   return {
     key: name,
-    look: [words, count, you, current, isHere(name)].join(),
+    version: [words, count, you, current, isOnline(name)].join(),
     draw: () => make('li', {}, make('a', { className: unread ? 'row new' : 'row', href: address(name), ariaCurrent: current ? 'page' : null },
       ...label(name),
       make('span', { className: 'last' }, words),
@@ -316,15 +316,15 @@ const label = name => [
   make('span', { className: 'name' }, make('bdi', {}, title(name))),
 ];
 
-// sigil returns the sign before a name: # for a room, a dot for a person, filled while they are here.
+// sigil returns the sign before a name: # for a room, a dot for a person, filled while they are online.
 export const sigil = name => isRoom(name) ? make('i', { className: 'sigil' }, '#')
-  : make('i', { className: isHere(name) ? 'sigil here' : 'sigil', role: 'img', ariaLabel: isHere(name) ? 'here' : 'away' });
+  : make('i', { className: isOnline(name) ? 'sigil online' : 'sigil', role: 'img', ariaLabel: isOnline(name) ? 'online' : 'away' });
 
 // line returns a message as one line, for lists.
 function line(message) {
   const { kind, from, to } = message, body = bare(message);
   const who = isMe(from) ? 'You' : isRoom(to ?? '') ? author(message) : '';
-  if (kind === 'redacted' || kind === 'redaction') return `${who || from} took a message back`;
+  if (kind === 'redacted' || kind === 'redaction') return `${who || from} deleted a message`;
   if (kind === 'action') return `${from} ${body}`.slice(0, 200);
   return ((who && `\u2068${who}\u2069: `) + body).slice(0, 200); // in Arabic or Hebrew, the name stays in its place
 }
@@ -338,7 +338,7 @@ const quoted = text => text.replace(/[!-/:-@[-`{-~]/g, '\\$&'); // for a pattern
 export async function namesAfter(text, sign = '') {
   const request = { pattern: '(?i)^' + quoted(text), pageSize: 20 }, begins = like('^' + plain(text));
   const { names = [] } = await (isRoom(text) ? callOnce('ListRooms', { ...request, by: login.user }) : callOnce('ListUsers', request)).catch(() => ({}));
-  const near = [...seen.keys(), ...conversations.keys()].filter(name => !isStranger(name) && !isMe(name) && isRoom(name) === isRoom(text) && begins.test(name));
+  const near = [...seen.keys(), ...conversations.keys()].filter(name => !isAnonymous(name) && !isMe(name) && isRoom(name) === isRoom(text) && begins.test(name));
   return [...new Set([...names.filter(name => name.length === text.length), ...near, ...names])].map(name => [sign + name]);
 }
 
@@ -411,7 +411,7 @@ async function findMessages(mine, before = '') {
     pageSize -= messages.length;
     before = nextBefore;
   }
-  tell(before ? button('Older messages', () => findMessages(mine, before)) : $('#hits li') ? '' : 'No message in your rooms and talks has all these words. Join a room to search it.',
+  tell(before ? button('Older messages', () => findMessages(mine, before)) : $('#hits li') ? '' : 'No message in your rooms and direct messages has all these words. Join a room to search it.',
     make('span', {}, 'For a sender, a room or a day, add from:ann in:#ops since:yesterday'));
 }
 

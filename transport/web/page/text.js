@@ -8,7 +8,7 @@ if (!(Promise.withResolvers && Map.groupBy && AbortSignal.any && document.body.s
   throw new Error('this browser is too old');
 }
 
-// clean returns a text of others without what would spoil the page: characters that reverse the
+// clean returns a text of others without what would spoil the display: characters that reverse the
 // letters after them, so that a text could look like another one, and more than ten marks on one
 // letter. A browser needs minutes to show thousands of them.
 export const clean = text => text.replace(/[\u202a-\u202e]/g, '').replace(marks, '$1');
@@ -47,8 +47,8 @@ export function icon(name) {
   return svg;
 }
 
-// fill makes the rows the children of list. A row is { key, look, draw }. A child stays as long
-// as its row has the same key and look, so only what has changed is drawn.
+// fill makes the rows the children of list. A row is { key, version, draw }. A child stays as long
+// as its row has the same key and version, so only what has changed is drawn.
 export function fill(list, rows) {
   const focused = document.activeElement;
   const keys = new Set(rows.map(row => row.key));
@@ -58,11 +58,11 @@ export function fill(list, rows) {
     else child.remove();
   }
   let place = list.firstElementChild;
-  for (const { key, look, draw } of rows) {
+  for (const { key, version, draw } of rows) {
     let child = old.get(key);
-    if (child?.look !== look) {
+    if (child?.version !== version) {
       const previous = child;
-      child = Object.assign(draw(), { key, look });
+      child = Object.assign(draw(), { key, version });
       if (previous) {
         const focus = controls(previous).indexOf(focused);
         if (previous === place) place = child;
@@ -129,7 +129,7 @@ const part = new RegExp([
 ].map(({ source }) => source).join('|'), 'gu');
 
 // The rest of a message with more parts is plain text. Otherwise, one message with thousands of
-// parts could stop the page of everybody who sees it.
+// parts could freeze the browser of everybody who sees it.
 const maxParts = 200;
 
 // typed returns an element that knows the marks that were typed around it.

@@ -1,13 +1,13 @@
 // What the user writes: the text field, and the messages that no majority has yet.
 //
-// A message has a session and a number in it. The page sends both again until a node answers, so
+// A message has a session and a number in it. The client sends both again until a node answers, so
 // the cluster recognises a retry. Waiting messages survive a reload. They go out in order, each
 // once, also if several tabs send them.
 
-import { alerting } from './away.js';
+import { pushEnabled } from './away.js';
 import { call, login, Refusal } from './cluster.js';
-import { hold, picture, release, upload } from './files.js';
-import { address, author, choose, create, has, isMe, isRoom, join, leave, loaded, look, named, namesAfter, setRole, setTopic } from './rooms.js';
+import { hold, image, release, upload } from './files.js';
+import { address, author, choose, create, has, isMe, isRoom, join, leave, loaded, named, namesAfter, pollPresence, setRole, setTopic } from './rooms.js';
 import { $, bare, button, capital, complete, list, load, make, save, size } from './text.js';
 
 // The messages that the log does not show yet, the oldest first. Each one has the fields of a
@@ -23,7 +23,7 @@ const key = ({ session, sequence }) => `out.${session}.${String(sequence).padSta
 const keep = entry => save(key(entry), { ...entry, unsure: true, uploads: 9 }); // whoever reads it cannot know
 const forget = entry => save(key(entry), null);
 
-// openOutbox goes on with what an earlier page could not send. It calls onchange whenever the
+// openOutbox goes on with what an earlier tab could not send. It calls onchange whenever the
 // outbox has changed.
 export async function openOutbox(onchange) {
   changed = onchange;
@@ -54,7 +54,7 @@ export function logged({ id, from, to, body = '' }) {
   const next = outbox.find(waits);
   if (next && !uploads(next) && isMe(from) && next.to === to && next.body === body) next.logged = id;
   outbox = outbox.filter(entry => !entry.id || entry.id > id);
-  showWriters(writers.filter(name => name !== from));
+  showTypists(typists.filter(name => name !== from));
 }
 
 const waits = entry => !entry.id && !entry.failed;
@@ -126,36 +126,36 @@ async function renumber() {
 /* The text field */
 
 const form = $('#write'), field = $('#text');
-let to = '', answered = null, edited = null;
+let to = '', repliedTo = null, edited = null;
 
 // writeTo makes a conversation the one in which the user writes.
 export function writeTo(name) {
   to = name;
   setUrgent(false);
   attach([]);
-  showWriters([]);
-  loaded.then(askWriters); // a new user must have joined the room
+  showTypists([]);
+  loaded.then(pollTypists); // a new user must have joined the room
   field.value = load('draft.' + to) ?? '';
   field.placeholder = field.ariaLabel = `Write to ${to}`;
   $('label', form).textContent = login.user;
-  answer(null);
+  reply(null);
 }
 
-// answer makes the next message an answer to this one.
-export function answer(message) {
+// reply makes the next message a reply to this one.
+export function reply(message) {
   if (edited) field.value = load('draft.' + to) ?? '';
-  [answered, edited] = [message, null];
+  [repliedTo, edited] = [message, null];
   typed();
-  $('#answer').hidden = !message;
+  $('#reply').hidden = !message;
   if (!message) return;
-  $('#answer .re').replaceChildren(make('b', {}, author(message)), ' ', bare(message));
+  $('#reply .re').replaceChildren(make('b', {}, author(message)), ' ', bare(message));
   field.focus();
 }
 
 // edit puts the text of a message into the field. The draft comes back afterwards.
 export function edit(message) {
-  answer(message);
-  $('#answer b').textContent = 'Editing';
+  reply(message);
+  $('#reply b').textContent = 'Editing';
   edited = message;
   field.value = message.body ?? '';
   typed();
@@ -180,7 +180,7 @@ complete(field, $('#commands'), (word, before) => {
   return namesAfter(word).then(names => names.filter(([name]) => !isMe(name) && !before.includes(` ${name} `)));
 });
 
-// enter is /join, as on the terminal: it starts a room that does not exist, and opens the talk with a person.
+// enter is /join, as on the terminal: it starts a room that does not exist, and opens the direct messages with a person.
 async function enter(name) {
   if (isRoom(name)) await join(name).catch(refusal => refusal.class === 'NO_SUCH_USER' ? create(name) : Promise.reject(refusal));
   location.hash = address(await named(name.replace(/^@/, '')));
@@ -217,7 +217,7 @@ export async function invite(room, text) {
 const isUrgent = () => $('#urgent').ariaPressed === 'true';
 function setUrgent(on) {
   $('#urgent').ariaPressed = on;
-  hint(!on ? '' : alerting() ? 'Urgent: it rings each minute until somebody confirms it.' : 'Urgent, but no phone rings: alerts are off in this cluster.');
+  hint(!on ? '' : pushEnabled() ? 'Urgent: it notifies each minute until somebody confirms it.' : 'Urgent, but no phone is notified: notifications are off in this cluster.');
 }
 $('#urgent').onclick = () => {
   setUrgent(!isUrgent());
@@ -225,9 +225,9 @@ $('#urgent').onclick = () => {
 };
 
 function say(message) {
-  send({ to, ...message, attributes: { ...message.attributes, re: answered?.id, urgent: isUrgent() ? 'true' : undefined } });
+  send({ to, ...message, attributes: { ...message.attributes, re: repliedTo?.id, urgent: isUrgent() ? 'true' : undefined } });
   setUrgent(false);
-  answer(null);
+  reply(null);
   $('#newest').click(); // the user must see the message
   if (login.password) offerPassword();
 }
@@ -262,13 +262,13 @@ async function submit() {
   if (!text && (edited || !attached().length) || tooLong()) return;
   if (edited) {
     if (text !== edited.body) send({ to, kind: 'edit', body: text, attributes: { re: edited.id } });
-    return answer(null);
+    return reply(null);
   }
   if (name && !commands[name]) return hint(`There is no command /${name}. To send the text, begin with //.`);
   hint('');
   field.value = '';
   typed();
-  askWriters(); // tells that the user writes no longer
+  pollTypists(); // tells that the user has stopped typing
   try {
     if (name) await commands[name][2](words ?? '');
     else sayAll(text.replace(/^\/\//, '/'));
@@ -300,7 +300,7 @@ function attach(files, others = attached()) {
   drafts.set(to, [...others, ...files.filter(file => file.size <= maxFile)]);
   $('#attached').replaceChildren(...attached().map(file => {
     const view = button(`${file.name} ×`, () => attach([], attached().filter(other => other !== file)), 'file');
-    picture(file, '').then(img => view.prepend(img));
+    image(file, '').then(img => view.prepend(img));
     return Object.assign(view, { title: 'Remove' });
   }));
   if (files.length) field.focus();
@@ -320,7 +320,7 @@ function sayAll(body) {
 
 for (const name of ['paste', 'drop', 'dragover']) addEventListener(name, event => {
   const data = event.clipboardData ?? event.dataTransfer;
-  if (!data.types.includes('Files') || data.types.includes('text/rtf')) return; // office programs add a picture of their text
+  if (!data.types.includes('Files') || data.types.includes('text/rtf')) return; // office programs add an image of their text
   event.preventDefault();
   if (to && data.files.length) attach([...data.files]);
 });
@@ -330,37 +330,37 @@ $('#files').onchange = ({ target }) => {
   target.value = '';
 };
 
-/* Who else writes */
+/* Who else is typing */
 
-let writers = [], wrote = 0, asked = 0;
+let typists = [], lastTyped = 0, asked = 0;
 
-async function askWriters() {
+async function pollTypists() {
   asked = Date.now();
-  const name = to, others = await look(name, field.value !== '' && asked - wrote < 5000);
-  if (name === to) showWriters(others);
+  const name = to, others = await pollPresence(name, field.value !== '' && asked - lastTyped < 5000);
+  if (name === to) showTypists(others);
 }
 
-function showWriters(names) {
-  writers = names;
+function showTypists(names) {
+  typists = names;
   const who = names.length > 3 ? 'Several people' : list(names);
-  $('#writers').textContent = who && `${who} ${names.length === 1 ? 'is' : 'are'} writing`;
+  $('#typists').textContent = who && `${who} ${names.length === 1 ? 'is' : 'are'} typing`;
 }
 
-setInterval(() => to && !document.hidden && askWriters(), 4000);
+setInterval(() => to && !document.hidden && pollTypists(), 4000);
 
 field.oninput = () => {
   typed();
-  wrote = Date.now();
-  if (wrote - asked > 3000) askWriters();
+  lastTyped = Date.now();
+  if (lastTyped - asked > 3000) pollTypists();
 };
 form.onsubmit = event => {
   event.preventDefault();
   submit();
 };
 field.addEventListener('keydown', event => {
-  if (event.key === 'Escape') answer(null);
+  if (event.key === 'Escape') reply(null);
   if (event.key !== 'Enter' || event.shiftKey || event.isComposing || matchMedia('(pointer: coarse)').matches) return;
   event.preventDefault();
   form.requestSubmit();
 });
-$('#answer button').onclick = () => answer(null);
+$('#reply button').onclick = () => reply(null);

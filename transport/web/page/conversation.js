@@ -3,53 +3,53 @@
 import { had, keep } from './away.js';
 import { call, callOnce, login } from './cluster.js';
 import { showFile } from './files.js';
-import { address, author, mentionsMe, create, isMe, isRoom, isStranger, join, known, loaded, partner, read } from './rooms.js';
+import { address, author, mentionsMe, create, isMe, isRoom, isAnonymous, join, known, loaded, partner, read } from './rooms.js';
 import { $, bare, button, day, fill, icon, isLog, list, make, rich, soon, time } from './text.js';
-import { answer, cancelUpload, drop, edit, outbox, prefill, send } from './write.js';
+import { cancelUpload, drop, edit, outbox, prefill, reply, send } from './write.js';
 
 const log = $('.log'), newest = $('#newest');
 
 const page = 100; // messages to load at a time
-const most = ({ name }) => isStranger(name) ? 10 * page : 4 * page; // messages to hold and to draw
+const most = ({ name }) => isAnonymous(name) ? 10 * page : 4 * page; // messages to hold and to draw
 const beforeAll = '0000000000002'; // an id
 const together = 5 * 60e3;
 const reactions = { __proto__: null, '👍': 'Thumbs up', '🙏': 'Thank you', '🎉': 'Party', '👀': 'I am looking' };
 
-// A talk has messages of a conversation without gaps. There may be older and newer ones. since is
+// A conversation holds a range of messages without gaps. There may be older and newer ones. since is
 // the last message that the user had seen before, aim the one to which a link leads, end the last
-// one that has arrived. moves says who joined and left while the page was watching.
-const talks = new Map();
-const newTalk = name => ({ name, messages: [], moves: [], older: name !== '', newer: false });
-let talk = newTalk(''); // the open one
+// one that has arrived. moves says who joined and left while the client was watching.
+const conversations = new Map();
+const newConversation = name => ({ name, messages: [], moves: [], older: name !== '', newer: false });
+let conversation = newConversation(''); // the open one
 
-// openTalk shows a conversation from its end, or from the message with this id.
-export async function openTalk(name, id) {
-  const kept = isRoom(name) && !known(name) ? null : talks.get(name); // the user may have left
-  talk = kept ?? newTalk(name);
-  talks.delete(name);
-  talks.set(name, talk);
-  const others = [...talks.keys()].filter(key => !isStranger(key));
-  if (others.length > 20) talks.delete(others[0]);
+// openConversation shows a conversation from its end, or from the message with this id.
+export async function openConversation(name, id) {
+  const kept = isRoom(name) && !known(name) ? null : conversations.get(name); // the user may have left
+  conversation = kept ?? newConversation(name);
+  conversations.delete(name);
+  conversations.set(name, conversation);
+  const others = [...conversations.keys()].filter(key => !isAnonymous(key));
+  if (others.length > 20) conversations.delete(others[0]);
 
   const since = () => known(name)?.unread ? known(name).readUpTo ?? '' : null;
-  talk.since = since(); // drawing marks all as read
-  talk.aim = id;
-  if (!id) preview(talk);
+  conversation.since = since(); // drawing marks all as read
+  conversation.aim = id;
+  if (!id) preview(conversation);
   log.ariaLabel = `Messages in ${name}`;
   log.scrollTop = 0;
   drawNow(); // shows what waits, also without a majority, and the text field
   await loaded;
-  talk.since ??= since();
-  if (id) await jump(talk, id).catch(() => isStranger(name) || latest(talk));
-  else if (!isStranger(name) && (!kept?.messages.length || talk.newer || talk.refused)) await latest(talk);
+  conversation.since ??= since();
+  if (id) await jump(conversation, id).catch(() => isAnonymous(name) || latest(conversation));
+  else if (!isAnonymous(name) && (!kept?.messages.length || conversation.newer || conversation.refused)) await latest(conversation);
 }
 
 // arrived adds a new message. It reports whether the user is looking at it.
 export function arrived(message) {
   const name = partner(message);
   if (message.kind === 'redaction') keep(name, []);
-  if (!talks.has(name) && !isRoom(name)) talks.set(name, newTalk(name)); // programs have no history
-  const own = talks.get(name);
+  if (!conversations.has(name) && !isRoom(name)) conversations.set(name, newConversation(name)); // anonymous senders have no history
+  const own = conversations.get(name);
   if (!own) return false;
   own.refused = null; // a sender without a history can still write
   amend(own, message);
@@ -57,15 +57,15 @@ export function arrived(message) {
   if (!own.newer) {
     if (message.id > own.messages.at(-1)?.id) own.messages.push(message); // add sorts them all
     else add(own, [message]);
-    if (own !== talk || atEnd()) dropOld(own);
+    if (own !== conversation || atEnd()) dropOld(own);
   }
   draw();
-  return own === talk && looking();
+  return own === conversation && looking();
 }
 
 // amend changes the message that an edit or a redaction is about.
-function amend(talk, { id, kind, body, attributes }) {
-  const old = (kind === 'edit' || kind === 'redaction') && talk.messages.find(({ id }) => id === attributes?.re);
+function amend(conversation, { id, kind, body, attributes }) {
+  const old = (kind === 'edit' || kind === 'redaction') && conversation.messages.find(({ id }) => id === attributes?.re);
   if (!old || old.kind === 'redacted' || old.attributes?.edited > id) return;
   if (kind === 'redaction') Object.assign(old, { kind: 'redacted', body: '', attributes: {} });
   else Object.assign(old, { body, attributes: { ...old.attributes, mentions: attributes.mentions, edited: id } });
@@ -73,8 +73,8 @@ function amend(talk, { id, kind, body, attributes }) {
 
 // showMoves says who has joined the open room, who has left it, and who was removed.
 export function showMoves(joined, left, removed) {
-  const after = known(talk.name)?.last?.id ?? '', time = new Date().toISOString();
-  const add = (users, has) => talk.moves.push(...users.filter(user => !isMe(user)).map(user => ({ after, user, has, time })));
+  const after = known(conversation.name)?.last?.id ?? '', time = new Date().toISOString();
+  const add = (users, has) => conversation.moves.push(...users.filter(user => !isMe(user)).map(user => ({ after, user, has, time })));
   add(joined, 'joined');
   add(left.filter(user => !removed.includes(user)), 'left');
   add(left.filter(user => removed.includes(user)), 'was removed');
@@ -86,56 +86,56 @@ export function showMoves(joined, left, removed) {
 async function history(own, range) {
   const answer = await call('History', { conversation: own.name, pageSize: page, by: login.user, ...range });
   // People and links can write a name in another way, such as #OPS for #ops.
-  if (own === talk && answer.conversation !== own.name) location.replace(address(answer.conversation, own.aim));
+  if (own === conversation && answer.conversation !== own.name) location.replace(address(answer.conversation, own.aim));
   return answer;
 }
 
 // loadAfter returns what follows a message, and whether there may be more. An answer can lack what
-// has arrived since the page asked.
-async function loadAfter(talk, id) {
-  const { end } = talk;
-  const { messages = [], more } = await history(talk, { after: id });
-  return { messages, newer: Boolean(more) || talk.end !== end };
+// has arrived since the client asked.
+async function loadAfter(conversation, id) {
+  const { end } = conversation;
+  const { messages = [], more } = await history(conversation, { after: id });
+  return { messages, newer: Boolean(more) || conversation.end !== end };
 }
 
-function add(talk, messages) {
-  const all = new Map([...talk.messages, ...messages].map(message => [message.id, message]));
-  talk.messages = [...all.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
-  for (const message of talk.messages) amend(talk, message); // the watch can be faster than the history
+function add(conversation, messages) {
+  const all = new Map([...conversation.messages, ...messages].map(message => [message.id, message]));
+  conversation.messages = [...all.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
+  for (const message of conversation.messages) amend(conversation, message); // the watch can be faster than the history
 }
 
-function dropOld(talk) {
-  if (talk.messages.length > most(talk)) Object.assign(talk, { messages: talk.messages.slice(-most(talk)), older: true });
+function dropOld(conversation) {
+  if (conversation.messages.length > most(conversation)) Object.assign(conversation, { messages: conversation.messages.slice(-most(conversation)), older: true });
 }
 
-function dropNew(talk) {
-  if (talk.messages.length > most(talk)) Object.assign(talk, { messages: talk.messages.slice(0, most(talk)), newer: true });
+function dropNew(conversation) {
+  if (conversation.messages.length > most(conversation)) Object.assign(conversation, { messages: conversation.messages.slice(0, most(conversation)), newer: true });
 }
 
-// preview shows the end of the first talk before the list has come. The watch could leave a gap after it.
+// preview shows the end of the first conversation before the list has come. The watch could leave a gap after it.
 let previewed;
-const preview = talk => previewed ??= callOnce('History', { conversation: talk.name, pageSize: 20, by: login.user })
-  .then(({ messages }) => { if (talk.preview === undefined) talk.preview = messages; drawNow(); }, () => {});
+const preview = conversation => previewed ??= callOnce('History', { conversation: conversation.name, pageSize: 20, by: login.user })
+  .then(({ messages }) => { if (conversation.preview === undefined) conversation.preview = messages; drawNow(); }, () => {});
 
-async function latest(talk) {
-  Object.assign(talk, { messages: [], older: true, newer: false, refused: null });
+async function latest(conversation) {
+  Object.assign(conversation, { messages: [], older: true, newer: false, refused: null });
   try {
-    const { messages = [] } = await history(talk, {});
-    talk.older = messages.length > 0;
-    add(talk, messages);
+    const { messages = [] } = await history(conversation, {});
+    conversation.older = messages.length > 0;
+    add(conversation, messages);
   } catch (refusal) {
-    talk.removed = await call('GetRoom', { name: talk.name, by: login.user }).then(room => room.removed?.some(isMe), ({ reason }) => reason === 'REMOVED_FROM_ROOM');
-    if (!talk.messages.length) talk.refused = refusal.class;
+    conversation.removed = await call('GetRoom', { name: conversation.name, by: login.user }).then(room => room.removed?.some(isMe), ({ reason }) => reason === 'REMOVED_FROM_ROOM');
+    if (!conversation.messages.length) conversation.refused = refusal.class;
   }
-  talk.preview = null;
+  conversation.preview = null;
   draw();
 }
 
-async function jump(talk, id) {
-  if (!talk.messages.some(message => message.id === id)) {
-    const { messages: before = [] } = await history(talk, { before: id });
-    const { messages: after, newer } = await loadAfter(talk, before.at(-1)?.id ?? beforeAll);
-    Object.assign(talk, { messages: [...before, ...after], older: true, newer });
+async function jump(conversation, id) {
+  if (!conversation.messages.some(message => message.id === id)) {
+    const { messages: before = [] } = await history(conversation, { before: id });
+    const { messages: after, newer } = await loadAfter(conversation, before.at(-1)?.id ?? beforeAll);
+    Object.assign(conversation, { messages: [...before, ...after], older: true, newer });
   }
   drawNow();
   [...$('#log').children].find(row => row.key === id)?.scrollIntoView({ block: 'center' });
@@ -143,59 +143,59 @@ async function jump(talk, id) {
 
 // extend loads more when the user comes near an end of what is drawn.
 async function extend() {
-  const here = talk, above = log.scrollHeight - log.clientHeight + log.scrollTop, below = -log.scrollTop;
-  if (here.loading || !here.messages.length) return;
-  const first = here.messages[0], last = here.messages.at(-1);
-  here.loading = true;
-  // While the page waits, other messages can replace these. Then the answer would leave a gap.
-  if (here.older && above < 1000) {
-    const { messages = [] } = await history(here, { before: first.id }).catch(() => ({}));
-    if (here.messages[0] === first) {
-      here.older = messages.length > 0;
-      add(here, messages);
-      dropNew(here);
+  const current = conversation, above = log.scrollHeight - log.clientHeight + log.scrollTop, below = -log.scrollTop;
+  if (current.loading || !current.messages.length) return;
+  const first = current.messages[0], last = current.messages.at(-1);
+  current.loading = true;
+  // While the client waits, other messages can replace these. Then the answer would leave a gap.
+  if (current.older && above < 1000) {
+    const { messages = [] } = await history(current, { before: first.id }).catch(() => ({}));
+    if (current.messages[0] === first) {
+      current.older = messages.length > 0;
+      add(current, messages);
+      dropNew(current);
     }
     draw();
-  } else if (here.newer && below < 1000) {
-    const { messages, newer } = await loadAfter(here, last.id).catch(() => ({ messages: [], newer: true }));
-    if (here.messages.at(-1) === last) {
-      here.newer = newer;
-      add(here, messages);
-      dropOld(here);
+  } else if (current.newer && below < 1000) {
+    const { messages, newer } = await loadAfter(current, last.id).catch(() => ({ messages: [], newer: true }));
+    if (current.messages.at(-1) === last) {
+      current.newer = newer;
+      add(current, messages);
+      dropOld(current);
     }
     draw();
   }
-  here.loading = false;
+  current.loading = false;
 }
 
 /* Scrolling. The log is a reversed column: its end is 0, and what is above is negative. */
 
-const atEnd = () => log.scrollTop > -40 && !talk.newer;
+const atEnd = () => log.scrollTop > -40 && !conversation.newer;
 const looking = () => atEnd() && document.hasFocus();
 
 log.onscroll = () => {
-  newest.hidden = log.scrollTop > -400 && !talk.newer;
+  newest.hidden = log.scrollTop > -400 && !conversation.newer;
   extend();
   see();
 };
 
 newest.onclick = async () => {
-  if (talk.newer) await latest(talk);
+  if (conversation.newer) await latest(conversation);
   log.scrollTop = 0;
 };
 
 // see marks the conversation as read if the user looks at its end.
 function see() {
-  const last = talk.messages.at(-1);
-  if (last && looking()) read(talk.name, [last.id, known(talk.name)?.last?.id ?? ''].sort()[1]); // the history has no edits
+  const last = conversation.messages.at(-1);
+  if (last && looking()) read(conversation.name, [last.id, known(conversation.name)?.last?.id ?? ''].sort()[1]); // the history has no edits
 }
 
 addEventListener('focus', () => {
-  if (talk.since === talk.messages.at(-1)?.id) talk.since = null;
+  if (conversation.since === conversation.messages.at(-1)?.id) conversation.since = null;
   see();
 });
 addEventListener('blur', () => {
-  if (atEnd()) talk.since = talk.messages.at(-1)?.id;
+  if (atEnd()) conversation.since = conversation.messages.at(-1)?.id;
 });
 
 /* Drawing */
@@ -207,10 +207,10 @@ function drawNow() {
   const list = $('#log'), edge = log.getBoundingClientRect().top;
   const stay = !atEnd() && [...list.querySelectorAll('.msg')].find(row => row.getBoundingClientRect().bottom > edge);
   const from = stay && stay.getBoundingClientRect().top;
-  const empty = talk.older && !talk.messages.length && !talk.refused;
-  if (!empty && !talk.newer) keep(talk.name, talk.messages.slice(-30));
-  fill(list, rows(empty ? { ...talk, messages: talk.preview ?? had(talk.name) } : talk));
-  $('#write').hidden = !talk.name || Boolean(talk.refused);
+  const empty = conversation.older && !conversation.messages.length && !conversation.refused;
+  if (!empty && !conversation.newer) keep(conversation.name, conversation.messages.slice(-30));
+  fill(list, rows(empty ? { ...conversation, messages: conversation.preview ?? had(conversation.name) } : conversation));
+  $('#write').hidden = !conversation.name || Boolean(conversation.refused);
   if (stay) {
     const now = [...list.children].find(row => row.key === stay.key);
     if (now) log.scrollTop += now.getBoundingClientRect().top - from;
@@ -219,24 +219,24 @@ function drawNow() {
   see();
 }
 
-function rows(talk) {
-  if (talk.refused) return [outside(talk)];
-  const gone = new Set(talk.messages.filter(({ attributes }) => attributes?.of === 'reaction').map(({ attributes }) => attributes.re));
-  const shown = talk.messages.filter(({ id, kind }) => !silent(kind) && !gone.has(id));
+function rows(conversation) {
+  if (conversation.refused) return [outside(conversation)];
+  const redactedReactions = new Set(conversation.messages.filter(({ attributes }) => attributes?.of === 'reaction').map(({ attributes }) => attributes.re));
+  const shown = conversation.messages.filter(({ id, kind }) => !silent(kind) && !redactedReactions.has(id));
   const ids = new Set(shown.map(({ id }) => id));
-  const waiting = outbox.filter(({ to, kind, id, logged, failed }) => to === talk.name && (!silent(kind) || /edit|confirm/.test(kind) && failed) && !ids.has(id ?? logged));
+  const waiting = outbox.filter(({ to, kind, id, logged, failed }) => to === conversation.name && (!silent(kind) || /edit|confirm/.test(kind) && failed) && !ids.has(id ?? logged));
   const all = [...shown, ...waiting], newestOwn = all.findLast(({ id, from }) => id && isMe(from));
-  const marks = reactionsTo(talk.messages);
-  const confirmations = Map.groupBy([...talk.messages, ...outbox].filter(({ kind }) => kind === 'confirm'), ({ attributes }) => attributes.re);
-  const moves = Map.groupBy(talk.moves, ({ after }) => after);
+  const marks = reactionsTo(conversation.messages);
+  const confirmations = Map.groupBy([...conversation.messages, ...outbox].filter(({ kind }) => kind === 'confirm'), ({ attributes }) => attributes.re);
+  const moves = Map.groupBy(conversation.moves, ({ after }) => after);
   const rows = [];
-  let today, speaker, since = talk.since; // speaker is the first message of the row that may be continued
+  let today, speaker, since = conversation.since; // speaker is the first message of the row that may be continued
   const begin = date => {
     if (date === today) return;
     rows.push(divider('day', today = date));
     speaker = null;
   };
-  if (!talk.older && !isStranger(talk.name) && talk.messages[0]?.number > 1) rows.push(divider('', 'Older messages are no longer kept.'));
+  if (!conversation.older && !isAnonymous(conversation.name) && conversation.messages[0]?.number > 1) rows.push(divider('', 'Older messages are no longer kept.'));
   if (moves.has('')) {
     begin(day(moves.get('')[0].time));
     rows.push(moved(moves.get('')));
@@ -258,16 +258,16 @@ function rows(talk) {
       speaker = null;
     }
   }
-  if (!all.length && !talk.older) rows.push(divider('', 'Nothing has been said here yet.'));
-  else if (!all.length && !isStranger(talk.name)) rows.push(divider('loading', 'Loading…'));
-  if (!all.length && !talk.older && known(talk.name)?.leads) rows.push({ ...divider('', button('Invite people', () => prefill('/invite '))), key: 'invite' });
+  if (!all.length && !conversation.older) rows.push(divider('', 'Nothing has been said here yet.'));
+  else if (!all.length && !isAnonymous(conversation.name)) rows.push(divider('loading', 'Loading…'));
+  if (!all.length && !conversation.older && known(conversation.name)?.leads) rows.push({ ...divider('', button('Invite people', () => prefill('/invite '))), key: 'invite' });
   return rows;
 }
 
 // silent reports whether a message changes another one, instead of being shown itself.
 const silent = kind => ['reaction', 'redaction', 'edit', 'confirm'].includes(kind);
 
-const divider = (kind, words) => ({ key: words, look: '', draw: () => make('li', { className: `mid ${kind}` }, make('span', {}, words)) });
+const divider = (kind, words) => ({ key: words, version: '', draw: () => make('li', { className: `mid ${kind}` }, make('span', {}, words)) });
 
 // moved returns one line for all who joined and left between two messages.
 function moved(moves) {
@@ -277,7 +277,7 @@ function moved(moves) {
     return names.length > 0 && `${list(names.length > 3 ? [...names.slice(0, 2), `${names.length - 2} others`] : names)} ${names.length > 1 ? has.replace('was', 'were') : has}`;
   };
   return {
-    key: 'moves' + moves[0].after, look: moves.length,
+    key: 'moves' + moves[0].after, version: moves.length,
     draw: () => make('li', { className: 'mid' }, make('details', {}, make('summary', {}, ['joined', 'left', 'was removed'].map(who).filter(Boolean).join(', ')),
       make('p', {}, moves.map(({ user, has, time: when }, i) => [i ? ', ' : '', `${user} ${has} `, time(when)]).flat()))),
   };
@@ -342,21 +342,21 @@ log.addEventListener('touchend', event => {
 
 function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
   const { id, kind, from = '', attributes, failed } = message, mine = isMe(from);
-  const answered = attributes?.re && talk.messages.find(({ id }) => id === attributes.re);
+  const repliedTo = attributes?.re && conversation.messages.find(({ id }) => id === attributes.re);
   const waiting = id && outbox.findLast(entry => entry.kind === 'edit' && entry.attributes.re === id && !entry.id && !entry.failed), kept = id && !waiting;
-  const names = ['msg', more && 'more', mine && 'mine', mentionsMe(message) && 'tome', !kept && 'sending', id && id === talk.aim && 'aim',
-    kind === 'action' && 'act', kind === 'redacted' && 'gone'].filter(Boolean).join(' ');
+  const names = ['msg', more && 'more', mine && 'mine', mentionsMe(message) && 'tome', !kept && 'sending', id && id === conversation.aim && 'aim',
+    kind === 'action' && 'act', kind === 'redacted' && 'deleted'].filter(Boolean).join(' ');
   const counts = kind === 'redacted' ? [] : [...marks].slice(0, 20).map(([emoji, by]) => [emoji, by.size, by.has(login.user)]);
   return {
     key: id ?? message.session + message.sequence,
-    look: [names, newestOwn, confirmations.map(({ id, failed }) => id ?? !failed), counts, message.time, kind, attributes?.edited, waiting?.sequence, answered && `answers ${answered.kind} ${answered.attributes?.edited}`, failed, !kept && waitingWord()].join(),
+    version: [names, newestOwn, confirmations.map(({ id, failed }) => id ?? !failed), counts, message.time, kind, attributes?.edited, waiting?.sequence, repliedTo && `replies ${repliedTo.kind} ${repliedTo.attributes?.edited}`, failed, !kept && waitingWord()].join(),
     draw: () => make('li', { className: names },
       kind !== 'action' && make('b', { className: 'who' }, make('bdi', {}, from), attributes?.name && make('bdi', {}, ` (${attributes.name})`)),
       make('div', { className: 'text' },
-        attributes?.re && make('a', { className: 're', href: address(talk.name, attributes.re) },
-          icon('re'), make('span', { className: 'sr' }, 'Answer to '), answered ? [make('b', {}, author(answered)), ' ', bare(answered) || 'a message that was taken back'] : 'an earlier message'),
+        attributes?.re && make('a', { className: 're', href: address(conversation.name, attributes.re) },
+          icon('re'), make('span', { className: 'sr' }, 'Reply to '), repliedTo ? [make('b', {}, author(repliedTo)), ' ', bare(repliedTo) || 'a deleted message'] : 'an earlier message'),
         folded(message, words({ ...message, body: (waiting || message).body })),
-        showFile(message, talk.name), message.held && button('Cancel', cancelUpload, 'cancel'),
+        showFile(message, conversation.name), message.held && button('Cancel', cancelUpload, 'cancel'),
         attributes?.edited && firstText(message),
         attributes?.urgent && urgent(message, confirmations),
         failed && make('p', { className: 'wrong' }, failed, ' ',
@@ -368,17 +368,17 @@ function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
             emoji, ' ', make('span', {}, n)))))),
       make('div', { className: 'when' },
         !failed && kind !== 'redacted' && (newestOwn || !kept) && sign(kept),
-        message.time && make('a', { href: address(talk.name, id) }, time(message.time)),
-        id && talk.name && make('button', { className: 'icon do', ariaLabel: 'Answer, react and more', popovertarget: 'menu', onclick: () => openMenu(message) }, icon('dots')))),
+        message.time && make('a', { href: address(conversation.name, id) }, time(message.time)),
+        id && conversation.name && make('button', { className: 'icon do', ariaLabel: 'Reply, react and more', popovertarget: 'menu', onclick: () => openMenu(message) }, icon('dots')))),
   };
 }
 
 // urgent says who has confirmed a message. A confirmation counts only when a majority has it.
 function urgent({ id, from }, confirmations) {
   const names = new Set(confirmations.filter(one => one.id).map(one => one.from));
-  const confirm = () => send({ to: talk.name, kind: 'confirm', body: 'confirmed', attributes: { re: id } });
+  const confirm = () => send({ to: conversation.name, kind: 'confirm', body: 'confirmed', attributes: { re: id } });
   return make('p', { className: 'urgent' }, names.size ? `Urgent, confirmed by ${list([...names])}`
-    : [make('b', {}, 'Urgent, not confirmed yet'), id && (confirmations.some(one => !one.failed) ? 'Confirming…' : isMe(from) ? button('Stop ringing', confirm) : button('Confirm', confirm, 'go'))]);
+    : [make('b', {}, 'Urgent, not confirmed yet'), id && (confirmations.some(one => !one.failed) ? 'Confirming…' : isMe(from) ? button('Stop reminders', confirm) : button('Confirm', confirm, 'go'))]);
 }
 
 const waitingWord = () => $('#chat').dataset.link === 'alone' ? 'Waiting' : 'Sending';
@@ -390,10 +390,10 @@ const sign = kept => make('button', { className: 'kept', popovertarget: 'promise
 
 // firstText says that a message was edited, and shows on request what it said at first.
 function firstText({ id }) {
-  const here = talk, text = make('p');
+  const current = conversation, text = make('p');
   const ontoggle = async () => {
-    const range = { asSent: true, pageSize: 1 }, { messages: [before] = [] } = await history(here, { ...range, before: id });
-    const { messages: [first] = [] } = await history(here, { ...range, after: before?.id ?? beforeAll });
+    const range = { asSent: true, pageSize: 1 }, { messages: [before] = [] } = await history(current, { ...range, before: id });
+    const { messages: [first] = [] } = await history(current, { ...range, after: before?.id ?? beforeAll });
     text.textContent = first?.id === id ? `At first: ${first.body ?? ''}` : 'The first text is no longer kept.';
   };
   return make('details', { className: 'edited', ontoggle }, make('summary', {}, 'edited'), text);
@@ -401,7 +401,7 @@ function firstText({ id }) {
 
 function words(message) {
   const { kind, from, body = '' } = message;
-  if (kind === 'redacted') return make('p', {}, 'took this message back');
+  if (kind === 'redacted') return make('p', {}, 'deleted this message');
   if (kind === 'action') return make('p', { dir: 'auto' }, make('b', {}, make('bdi', {}, from)), ' ', body);
   if (isLog(body)) return make('pre', {}, make('code', {}, body));
   return rich(body, name => {
@@ -416,33 +416,33 @@ function outside({ name, refused, removed }) {
     : refused === 'NO_SUCH_USER' ? [`Nobody here is called ${name}.`]
       : [removed ? `You were removed from ${name}.` : `You are not in ${name}.`, `Join ${name}`, join];
   return {
-    key: refused, look: why,
+    key: refused, version: why,
     draw: () => make('li', { className: 'mid outside' }, make('p', {}, why),
       what && button(what, () => go(name).then(() => reopen(name)), 'go')),
   };
 }
 
 function reopen(name) {
-  talks.delete(name);
+  conversations.delete(name);
   dispatchEvent(new Event('popstate'));
 }
 
 /* What can be done with a message */
 
 function react(message, emoji) {
-  const own = reactionsTo(talk.messages).get(message.id)?.get(emoji)?.get(login.user);
-  if (own) takeBack(own, 'reaction');
-  else send({ to: talk.name, kind: 'reaction', body: emoji, attributes: { re: message.id } });
+  const own = reactionsTo(conversation.messages).get(message.id)?.get(emoji)?.get(login.user);
+  if (own) redact(own, 'reaction');
+  else send({ to: conversation.name, kind: 'reaction', body: emoji, attributes: { re: message.id } });
 }
 
-// takeBack deletes the text of a message. A reaction leaves no trace, so its readers must know
+// redact deletes the text of a message. A reaction leaves no trace, so its readers must know
 // what it was.
-const takeBack = (id, of = 'message') => send({ to: talk.name, kind: 'redaction', body: '', attributes: { re: id, of } });
+const redact = (id, of = 'message') => send({ to: conversation.name, kind: 'redaction', body: '', attributes: { re: id, of } });
 
 const canEdit = ({ from, kind }) => isMe(from) && !silent(kind) && kind !== 'redacted';
 
 $('#text').addEventListener('keydown', event => {
-  const last = event.key === 'ArrowUp' && !event.target.value && talk.messages.findLast(canEdit);
+  const last = event.key === 'ArrowUp' && !event.target.value && conversation.messages.findLast(canEdit);
   if (!last) return;
   event.preventDefault();
   edit(last);
@@ -454,12 +454,12 @@ function openMenu(message) {
   menu.replaceChildren(
     make('p', { className: 'marks' }, Object.entries(reactions).map(([emoji, ariaLabel]) =>
       Object.assign(item(emoji, () => react(message, emoji)), { ariaLabel }))),
-    item('Answer', () => answer(message)),
+    item('Reply', () => reply(message)),
     canEdit(message) ? item('Edit', () => edit(message)) : '',
     item('Copy link', () => {
-      const link = new URL(address(talk.name, message.id), location);
+      const link = new URL(address(conversation.name, message.id), location);
       if (navigator.clipboard) navigator.clipboard.writeText(link);
       else location = link; // without TLS, browsers have no clipboard: the address bar has the link
     }),
-    (isMe(message.from) || known(talk.name)?.leads) && message.kind !== 'redacted' ? item('Take back', () => takeBack(message.id)) : '');
+    (isMe(message.from) || known(conversation.name)?.leads) && message.kind !== 'redacted' ? item('Delete', () => redact(message.id)) : '');
 }
