@@ -1,10 +1,10 @@
 // This program uses a Parley cluster through gRPC. It creates a user, sends a message exactly
 // once, watches the mailbox, and acknowledges the message. Then it does the same with the
-// service of the exercise.
+// legacy service helloworld.Chat.
 //
 //	go run ./examples/go -server 127.0.0.1:3000
 //
-// In Go, package client is better. It finds the leader, keeps several commands pending, and
+// In Go, prefer package client. It finds the leader, keeps several commands pending, and
 // resumes watches. This program shows what other languages need.
 package main
 
@@ -48,7 +48,7 @@ func run(ctx context.Context, server, user string) error {
 	if err := runTyped(ctx, parleyv1.NewChatServiceClient(conn), user); err != nil {
 		return fmt.Errorf("parley.v1: %s: %w", reason(err), err)
 	}
-	if err := runClassic(ctx, helloworld.NewChatClient(conn), user+"-2"); err != nil {
+	if err := runLegacy(ctx, helloworld.NewChatClient(conn), user+"-2"); err != nil {
 		return fmt.Errorf("helloworld: %w", err)
 	}
 	return nil
@@ -61,27 +61,38 @@ func runTyped(ctx context.Context, chat parleyv1.ChatServiceClient, user string)
 		return err
 	}
 	create := &parleyv1.CreateUserRequest{Name: user, Once: once(session, 1)}
-	if err := retry(ctx, func(ctx context.Context) error { _, err := chat.CreateUser(ctx, create); return err }); err != nil {
+	err = retry(ctx, func(ctx context.Context) error {
+		_, err := chat.CreateUser(ctx, create)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	send := &parleyv1.SendRequest{Sender: "example", To: user, Body: "hello", Once: once(session, 2)}
-	if err := retry(ctx, func(ctx context.Context) error { _, err := chat.Send(ctx, send); return err }); err != nil {
+	err = retry(ctx, func(ctx context.Context) error {
+		_, err := chat.Send(ctx, send)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	if err := readOne(ctx, chat, user); err != nil {
 		return err
 	}
 	remove := &parleyv1.DeleteUserRequest{Name: user, Once: once(session, 3)}
-	return retry(ctx, func(ctx context.Context) error { _, err := chat.DeleteUser(ctx, remove); return err })
+	return retry(ctx, func(ctx context.Context) error {
+		_, err := chat.DeleteUser(ctx, remove)
+		return err
+	})
 }
 
-// once numbers a command. All commands with lower numbers have been answered.
+// once gives a command its sequence number in a session, and declares all earlier ones answered.
 func once(session *parleyv1.OpenSessionResponse, sequence uint64) *parleyv1.Once {
 	return &parleyv1.Once{SessionId: session.GetSessionId(), Sequence: sequence, Answered: sequence - 1}
 }
 
-// retry repeats a call until there is an answer. The command takes effect once, because it
-// has a number.
+// retry repeats a call until there is an answer. That is safe because the command has a Once,
+// which the cluster uses to deduplicate it.
 func retry(ctx context.Context, call func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -118,7 +129,7 @@ func readOne(ctx context.Context, chat parleyv1.ChatServiceClient, user string) 
 	return err
 }
 
-// reason returns the stable name of an error, such as NO_SUCH_USER.
+// reason returns the name of an error's exact cause, such as NO_SUCH_ROOM.
 func reason(err error) string {
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
@@ -128,8 +139,8 @@ func reason(err error) string {
 	return status.Code(err).String()
 }
 
-// runClassic uses the service of the exercise.
-func runClassic(ctx context.Context, chat helloworld.ChatClient, user string) error {
+// runLegacy uses helloworld.Chat, the service of the original exercise.
+func runLegacy(ctx context.Context, chat helloworld.ChatClient, user string) error {
 	for _, line := range []string{"create " + user, "connect " + user, "send " + user + " hello there", "list ^" + user} {
 		out, err := chat.TryCommand(ctx, &helloworld.Command{Command: line})
 		if err != nil {

@@ -5,7 +5,7 @@
     chat.py 127.0.0.1:3000,127.0.0.1:3001 send ann < lines
     chat.py 127.0.0.1:3000,127.0.0.1:3001 watch ann [COUNT]
 
-Any node can serve any call. If a node fails, the program uses the next one in the
+Any node can serve any call. If a node fails, the client uses the next one in the
 list. Even then, each line is sent once and each message is shown once. docs/grpc.md
 says how to generate the stubs.
 """
@@ -25,7 +25,7 @@ RETRYABLE = (
 
 
 def reason(err):
-    """Returns the stable name of an error, such as NO_SUCH_USER."""
+    """Returns the name of an error's exact cause, such as NO_SUCH_ROOM."""
     trailers = dict(err.trailing_metadata() or ())
     return trailers.get("parley-reason", err.code().name)
 
@@ -67,7 +67,7 @@ def create(cluster, name):
 def send(cluster, name, lines):
     session = cluster.call("OpenSession", pb.OpenSessionRequest()).session_id
     for n, line in enumerate(lines, start=1):
-        # With a number, the message is sent once, even if the call is repeated.
+        # With a sequence number, the message is sent once, even if the call is repeated.
         once = pb.Once(session_id=session, sequence=n, answered=n - 1)
         body = line.rstrip("\n")
         answer = cluster.call("Send", pb.SendRequest(sender="chat.py", to=name, body=body, once=once))

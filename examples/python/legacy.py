@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A chat client for the service of the exercise. It sends the lines that a person types.
+"""A client for helloworld.Chat, the service of the original exercise. It sends typed lines.
 
     legacy.py 127.0.0.1:3000
 

@@ -5,8 +5,8 @@
 // source: parley/v1/chat.proto
 
 // Parley's API for every language that has gRPC. Every node of the cluster serves
-// it on the client port. An answer reflects every call that was answered before.
-// Only ClusterStatus can be out of date.
+// it on the client port. Calls are linearizable: a response reflects every call that
+// finished before it began. Only ClusterStatus and GetPresence can be out of date.
 //
 // # Names and texts
 //
@@ -19,24 +19,28 @@
 // # Errors
 //
 // A call that fails has details in its status: an ErrorInfo of domain "parley" and,
-// if a retry is allowed, a RetryInfo. Programs should look at the reason in the
-// ErrorInfo, which never changes. The trailer "parley-reason" has the reason too.
-// The message of the status is for people.
+// if a retry is allowed, a RetryInfo. The reason in the ErrorInfo names the exact cause,
+// such as DISK_FULL; docs/api.md lists all reasons. "class" in its metadata names the
+// group of causes. The trailers "parley-reason" and "parley-class" repeat both. Clients
+// should compare these names, and never the message of the status, which is for people.
+//
+// The tables below, and the comments of the methods, list classes. A class with only one
+// cause is also the reason.
 //
 // Refusals. The cluster has decided, and a retry does not help:
 //
-//   NO_SUCH_USER          NOT_FOUND
+//   NO_SUCH_USER          NOT_FOUND            no such user or room
 //   NAME_TAKEN            ALREADY_EXISTS
 //   BAD_NAME              INVALID_ARGUMENT
 //   BAD_PATTERN           INVALID_ARGUMENT     not RE2, or longer than 1 KiB
-//   BAD_TEXT              INVALID_ARGUMENT     not UTF-8, or a sender's name over 64 bytes
+//   BAD_TEXT              INVALID_ARGUMENT     not UTF-8, or otherwise malformed
 //   BODY_TOO_LARGE        INVALID_ARGUMENT
-//   MAILBOX_FULL          RESOURCE_EXHAUSTED   too many unread messages or bytes
-//   TOO_MANY_USERS        RESOURCE_EXHAUSTED
+//   MAILBOX_FULL          RESOURCE_EXHAUSTED   a quota for stored data, or a full disk
+//   TOO_MANY_USERS        RESOURCE_EXHAUSTED   a quota for users, rooms or members
 //   SESSION_OVER          FAILED_PRECONDITION  the session is unknown. A retried command
 //                                              may have taken effect, a first attempt did not
 //   REPLY_FORGOTTEN       FAILED_PRECONDITION  the sequence is not above answered
-//   UNAUTHENTICATED       UNAUTHENTICATED      no login, a login that has ended, or wrong
+//   UNAUTHENTICATED       UNAUTHENTICATED      no login, an expired login, or wrong
 //                                              credentials
 //   PERMISSION_DENIED     PERMISSION_DENIED    not for this user, or not with this token
 //   PASSWORD_NEEDED       FAILED_PRECONDITION  the cluster requires a password for each user
@@ -60,7 +64,7 @@
 //   NO_QUORUM             UNAVAILABLE          no leader, or no majority in time
 //   SHUTTING_DOWN         UNAVAILABLE          retry at another node
 //   INTERRUPTED           UNAVAILABLE          the leader was lost
-//   OVERLOADED            UNAVAILABLE          a queue is full
+//   OVERLOADED            UNAVAILABLE          a full queue, or a rate limit
 //   OUT_OF_ORDER          ABORTED              the previous command of the session is missing
 //
 // # Accounts
@@ -114,7 +118,7 @@ type Scope int32
 const (
 	// The same as SCOPE_FULL.
 	Scope_SCOPE_UNSPECIFIED Scope = 0
-	// Everything that the user may do, except to change the password and to make tokens.
+	// Everything that the user may do, except to change the password and to issue tokens.
 	Scope_SCOPE_FULL Scope = 1
 	// Send messages.
 	Scope_SCOPE_SEND_ONLY Scope = 2
@@ -165,7 +169,7 @@ func (Scope) EnumDescriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{0}
 }
 
-// Role is what a node does at the moment.
+// Role is the current role of a node in Raft.
 type Role int32
 
 const (
@@ -226,7 +230,7 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{1}
 }
 
-// RoomRole is what a user is in a room.
+// RoomRole is the role of a user in a room.
 type RoomRole int32
 
 const (
@@ -369,7 +373,7 @@ type Message struct {
 	// greater ids, compared as texts.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The sender's name, or empty. Nobody can use the name of a user with a password but
-	// that user. The field is "from" in JSON and "sender" in programs, because "from" is a
+	// that user. The field is "from" in JSON and "sender" in generated code, because "from" is a
 	// keyword of Python.
 	Sender string `protobuf:"bytes,2,opt,name=sender,json=from,proto3" json:"sender,omitempty"`
 	// The text.
@@ -379,19 +383,28 @@ type Message struct {
 	// Counts the messages of the mailbox: 1, 2, 3 and so on. It is for people. No request
 	// takes it.
 	Number uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
-	// The name of the room in which it was said, or the recipient of a message that the reader
+	// The room that it was sent to, or the recipient of a message that the reader
 	// has sent. Empty in the mailbox of a user.
 	To string `protobuf:"bytes,6,opt,name=to,proto3" json:"to,omitempty"`
-	// Empty: an ordinary message. "notice": from a program, and no program answers it.
-	// "action": what the sender does. "reaction": the body is a sign for the message in
-	// attribute "re". "redaction": the message in "re" was taken back. "redacted": this message
-	// was taken back, and has no body. "missing": older messages of the room are no longer kept.
-	// "edit": the body is the new text of the message in "re", or empty if that was taken back.
+	// The kind of message. Empty: an ordinary one. Several kinds refer to the message whose id is in
+	// the attribute "re".
+	//
+	//	notice     from a bot; other bots must not reply to it
+	//	action     describes what the sender does, as /me in IRC
+	//	reaction   the body is an emoji for the message in "re"
+	//	edit       the body is the new text of the message in "re", or empty if that was deleted
+	//	confirm    the sender confirms the urgent message in "re"
+	//	redaction  the message in "re" was deleted
+	//	redacted   this message was deleted, and has no body
+	//	missing    a placeholder for older messages that the room no longer retains
 	Kind string `protobuf:"bytes,7,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Small additions. "re": the id of the message that this one is about. "name": how a
-	// program wants to be shown, beside its room or user. "calls": the members that the message
-	// calls, or "all", with spaces between them. "edited": the id of the edit whose text the message
-	// has. "again": this edit adds alerts, and counts as a new message. Others are passed on.
+	// Metadata. Unknown keys are passed on unchanged.
+	//
+	//	re        the id of the message that this one replies to, edits, and so on
+	//	name      the name that a bot wants displayed, next to its room or user
+	//	mentions  the mentioned members, separated by spaces, or "all"
+	//	edited    the id of the edit whose text the message has
+	//	again     this edit adds firing alerts, so it counts as a new message
 	Attributes    map[string]string `protobuf:"bytes,8,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -486,7 +499,7 @@ func (x *Message) GetAttributes() map[string]string {
 // CreateUserRequest names a new user.
 type CreateUserRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name, as it will be shown.
+	// The display name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Makes a retry safe.
 	Once *Once `protobuf:"bytes,2,opt,name=once,proto3" json:"once,omitempty"`
@@ -813,7 +826,7 @@ func (x *ListUsersResponse) GetNextPageToken() string {
 	return ""
 }
 
-// SendRequest is a message to a user.
+// SendRequest is a message to a user or a room.
 type SendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sender's name, at most 64 bytes. It may be empty. After a login, it is always the
@@ -825,8 +838,8 @@ type SendRequest struct {
 	Body string `protobuf:"bytes,3,opt,name=body,proto3" json:"body,omitempty"`
 	// Makes a retry safe.
 	Once *Once `protobuf:"bytes,4,opt,name=once,proto3" json:"once,omitempty"`
-	// As in Message. "redaction" takes back the message in attribute "re": the sender of that
-	// message can do it, and a moderator of the room. "edit" replaces its text: the sender can do it, 20 times.
+	// As in Message. "redaction" deletes the message in the attribute "re"; its sender or a
+	// moderator of the room may do that. "edit" replaces its text; its sender may do that 20 times.
 	Kind string `protobuf:"bytes,5,opt,name=kind,proto3" json:"kind,omitempty"`
 	// As in Message. At most 512 bytes with the kind.
 	Attributes    map[string]string `protobuf:"bytes,6,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -1118,8 +1131,8 @@ type AckRequest struct {
 	UpTo string `protobuf:"bytes,2,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
 	// Rarely needed, because a repeated Ack changes nothing.
 	Once *Once `protobuf:"bytes,3,opt,name=once,proto3" json:"once,omitempty"`
-	// The reader has also shown what was said in the user's rooms up to there. A later Watch
-	// without a position does not show it again.
+	// Also acknowledges the messages in the user's rooms up to that id. A later Watch without
+	// "after" does not repeat them.
 	Rooms         bool `protobuf:"varint,4,opt,name=rooms,proto3" json:"rooms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1419,7 +1432,7 @@ type SetPasswordRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// The present password. Empty if the user has none, in an open cluster.
+	// The current password. Empty if the user has none, in an open cluster.
 	CurrentPassword string `protobuf:"bytes,2,opt,name=current_password,json=currentPassword,proto3" json:"current_password,omitempty"`
 	// The new password.
 	NewPassword   string `protobuf:"bytes,3,opt,name=new_password,json=newPassword,proto3" json:"new_password,omitempty"`
@@ -1666,7 +1679,7 @@ type Token struct {
 	Expires *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires,proto3" json:"expires,omitempty"`
 	// The only room that the token can be used for.
 	Room string `protobuf:"bytes,5,opt,name=room,proto3" json:"room,omitempty"`
-	// In the list of a room's webhooks: the user who has made it.
+	// In the list of a room's webhooks: the user who created it.
 	Creator       string `protobuf:"bytes,6,opt,name=creator,proto3" json:"creator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1909,7 +1922,7 @@ func (x *RevokeTokenRequest) GetRoom() string {
 	return ""
 }
 
-// RevokeTokenResponse confirms that the token has ended.
+// RevokeTokenResponse confirms that the token is revoked.
 type RevokeTokenResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2142,7 +2155,7 @@ func (x *GetPolicyResponse) GetMaxFileBytes() uint32 {
 // ClusterStatusRequest asks for the nodes.
 type ClusterStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The answer also has elections and messages.
+	// Also return the recent elections and message rates.
 	Activity      bool `protobuf:"varint,1,opt,name=activity,proto3" json:"activity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2357,7 +2370,7 @@ type Member struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The id of the node's data. It changes when the data is lost.
 	ServerId string `protobuf:"bytes,2,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
-	// What the node does at the moment.
+	// The current role of the node in Raft.
 	Role Role `protobuf:"varint,3,opt,name=role,proto3,enum=parley.v1.Role" json:"role,omitempty"`
 	// host:port for clients.
 	ClientAddress string `protobuf:"bytes,4,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
@@ -2466,15 +2479,15 @@ type RoomSettings struct {
 	Topic string `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	// Only users who were invited can join.
 	InviteOnly bool `protobuf:"varint,2,opt,name=invite_only,json=inviteOnly,proto3" json:"invite_only,omitempty"`
-	// Maximum number of kept messages. 0: the maximum of the cluster.
+	// Retention: the maximum number of messages. 0: the maximum of the cluster.
 	RetentionMessages uint32 `protobuf:"varint,3,opt,name=retention_messages,json=retentionMessages,proto3" json:"retention_messages,omitempty"`
-	// Only members and invited users see that there is the room.
+	// Only members and invited users see that the room exists.
 	Hidden bool `protobuf:"varint,4,opt,name=hidden,proto3" json:"hidden,omitempty"`
-	// Messages are deleted after so many days. 0: never because of their age.
+	// Retention: messages are deleted after this many days. 0: never because of their age.
 	RetentionDays uint32 `protobuf:"varint,5,opt,name=retention_days,json=retentionDays,proto3" json:"retention_days,omitempty"`
 	// Only moderators and owners can speak.
 	Moderated bool `protobuf:"varint,6,opt,name=moderated,proto3" json:"moderated,omitempty"`
-	// "@all" calls the members only if a moderator or an owner says it.
+	// Only moderators and owners can mention everybody with "@all".
 	ModeratorsMentionAll bool `protobuf:"varint,7,opt,name=moderators_mention_all,json=moderatorsMentionAll,proto3" json:"moderators_mention_all,omitempty"`
 	// Only moderators and owners can send urgent messages.
 	ModeratorsUrgent bool `protobuf:"varint,8,opt,name=moderators_urgent,json=moderatorsUrgent,proto3" json:"moderators_urgent,omitempty"`
@@ -2573,7 +2586,7 @@ type RoomMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// What the user is there.
+	// The role of the user in the room.
 	Role          RoomRole `protobuf:"varint,2,opt,name=role,proto3,enum=parley.v1.RoomRole" json:"role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2738,7 +2751,7 @@ type SetRoomRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the room.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The settings. They replace all present ones.
+	// The settings. They replace all current ones.
 	Settings *RoomSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	// The user that changes them. Only for clients without a login.
 	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
@@ -2944,7 +2957,7 @@ func (*DeleteRoomResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
 }
 
-// SetRoleRequest says what a user becomes in a room.
+// SetRoleRequest sets the role of a user in a room.
 type SetRoleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the room.
@@ -3074,7 +3087,7 @@ type ListRoomsRequest struct {
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// The user that asks, who also sees hidden rooms of their own. Ignored after a login.
 	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
-	// The answer also has rooms, and at most 100 names.
+	// Also return a summary of each room. A page then has at most 100 rooms.
 	Summaries     bool `protobuf:"varint,5,opt,name=summaries,proto3" json:"summaries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3337,12 +3350,12 @@ type GetRoomResponse struct {
 	Settings *RoomSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	// Up to 1,000 members. Members also see users who are invited or banned.
 	Members []*RoomMember `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
-	// Number of kept messages.
+	// Number of retained messages.
 	Messages uint64 `protobuf:"varint,4,opt,name=messages,proto3" json:"messages,omitempty"`
 	// Bytes of their texts.
 	Bytes uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// Users who have not left by themselves, as far as the node remembers since its start. Only
-	// members and these users see that.
+	// Users whom somebody else has removed, as far as the node remembers since its start. Only
+	// members and the removed users see this.
 	Removed       []string `protobuf:"bytes,6,rep,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3433,8 +3446,8 @@ type HistoryRequest struct {
 	PageSize uint32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The reader. Only for clients without a login.
 	By string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
-	// Messages have their first texts, and edits are messages of their own. Otherwise, each message has
-	// its newest text, and edits are left out.
+	// Return messages with their original texts, and edits as separate messages. Otherwise, each
+	// message has its newest text, and edits are omitted.
 	AsSent        bool `protobuf:"varint,6,opt,name=as_sent,json=asSent,proto3" json:"as_sent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3519,7 +3532,7 @@ type HistoryResponse struct {
 	Messages []*Message `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
 	// There are more after the last one.
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
-	// The name of the room or the user as it was created. The request can have it in capital letters, for example.
+	// The name of the room or the user as it was created. The request may differ in case.
 	Conversation  string `protobuf:"bytes,3,opt,name=conversation,proto3" json:"conversation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3649,7 +3662,7 @@ type Conversation struct {
 	Last *Message `protobuf:"bytes,2,opt,name=last,proto3" json:"last,omitempty"`
 	// The number of messages of others after read_up_to. It counts up to 100.
 	Unread uint32 `protobuf:"varint,3,opt,name=unread,proto3" json:"unread,omitempty"`
-	// One of these has the user's name.
+	// One of the unread messages mentions the user.
 	Mentioned bool `protobuf:"varint,4,opt,name=mentioned,proto3" json:"mentioned,omitempty"`
 	// The read marker, see Mark.
 	ReadUpTo      string `protobuf:"bytes,5,opt,name=read_up_to,json=readUpTo,proto3" json:"read_up_to,omitempty"`
@@ -3894,7 +3907,7 @@ type GetPresenceRequest struct {
 	Conversation string `protobuf:"bytes,1,opt,name=conversation,proto3" json:"conversation,omitempty"`
 	// The user that asks. Only for clients without a login.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// The user writes a message now. It is forgotten after 6 seconds.
+	// The user is typing. This expires after 6 seconds.
 	Typing        bool `protobuf:"varint,3,opt,name=typing,proto3" json:"typing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3951,12 +3964,12 @@ func (x *GetPresenceRequest) GetTyping() bool {
 	return false
 }
 
-// GetPresenceResponse says who is there.
+// GetPresenceResponse says who is online and who is typing.
 type GetPresenceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 users who have a Watch open.
 	Online []string `protobuf:"bytes,1,rep,name=online,proto3" json:"online,omitempty"`
-	// Those who write a message now, without the user that asks.
+	// The users who are typing, except the user that asks.
 	Typing        []string `protobuf:"bytes,2,rep,name=typing,proto3" json:"typing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4011,9 +4024,9 @@ type SetProfileRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// 1 to 128 bytes. The chat page has "favourite:" or "muted:" before the name of a conversation.
+	// 1 to 128 bytes. The web client puts "favourite:" or "muted:" before the name of a conversation.
 	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Empty: the item is deleted. The chat page has "yes".
+	// Empty: the item is deleted. The web client uses "yes".
 	Value string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
 	// Makes a retry safe.
 	Once          *Once `protobuf:"bytes,4,opt,name=once,proto3" json:"once,omitempty"`
@@ -4169,7 +4182,8 @@ type GetProfileResponse struct {
 	Items map[string]string `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Changes when the user joins or leaves a room. Then call ListConversations again.
 	Rooms uint64 `protobuf:"varint,2,opt,name=rooms,proto3" json:"rooms,omitempty"`
-	// The applicationServerKey with which a browser subscribes to alerts. Empty if the cluster sends none.
+	// The applicationServerKey with which a browser subscribes to push notifications. Empty if
+	// the cluster sends none.
 	PushKey       string `protobuf:"bytes,3,opt,name=push_key,json=pushKey,proto3" json:"push_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4229,10 +4243,10 @@ func (x *GetProfileResponse) GetPushKey() string {
 // SearchRequest says what to find.
 type SearchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Words, also parts of words, in any case. A message has all of them. Quotes keep words together.
+	// Words or parts of words, in any case; a message must contain all of them. Quotes form a phrase.
 	// The filters are from:ann, in:#ops, since:monday and until:14:00. At most 16 words and 1 KiB.
 	Query string `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
-	// next_before of the previous answer. Empty: begin with the newest message.
+	// next_before of the previous response. Empty: begin with the newest message.
 	Before string `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
 	// Maximum number of messages. 0 means 256, which is also the limit.
 	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
@@ -4314,7 +4328,7 @@ type SearchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The messages as in History, but the newest first.
 	Messages []*Message `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
-	// Where to go on, also if there are no messages. Empty: everything was searched.
+	// Where to continue, even if this page has no messages. Empty: everything was searched.
 	NextBefore    string `protobuf:"bytes,2,opt,name=next_before,json=nextBefore,proto3" json:"next_before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

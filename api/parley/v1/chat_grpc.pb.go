@@ -5,8 +5,8 @@
 // source: parley/v1/chat.proto
 
 // Parley's API for every language that has gRPC. Every node of the cluster serves
-// it on the client port. An answer reflects every call that was answered before.
-// Only ClusterStatus can be out of date.
+// it on the client port. Calls are linearizable: a response reflects every call that
+// finished before it began. Only ClusterStatus and GetPresence can be out of date.
 //
 // # Names and texts
 //
@@ -19,24 +19,28 @@
 // # Errors
 //
 // A call that fails has details in its status: an ErrorInfo of domain "parley" and,
-// if a retry is allowed, a RetryInfo. Programs should look at the reason in the
-// ErrorInfo, which never changes. The trailer "parley-reason" has the reason too.
-// The message of the status is for people.
+// if a retry is allowed, a RetryInfo. The reason in the ErrorInfo names the exact cause,
+// such as DISK_FULL; docs/api.md lists all reasons. "class" in its metadata names the
+// group of causes. The trailers "parley-reason" and "parley-class" repeat both. Clients
+// should compare these names, and never the message of the status, which is for people.
+//
+// The tables below, and the comments of the methods, list classes. A class with only one
+// cause is also the reason.
 //
 // Refusals. The cluster has decided, and a retry does not help:
 //
-//   NO_SUCH_USER          NOT_FOUND
+//   NO_SUCH_USER          NOT_FOUND            no such user or room
 //   NAME_TAKEN            ALREADY_EXISTS
 //   BAD_NAME              INVALID_ARGUMENT
 //   BAD_PATTERN           INVALID_ARGUMENT     not RE2, or longer than 1 KiB
-//   BAD_TEXT              INVALID_ARGUMENT     not UTF-8, or a sender's name over 64 bytes
+//   BAD_TEXT              INVALID_ARGUMENT     not UTF-8, or otherwise malformed
 //   BODY_TOO_LARGE        INVALID_ARGUMENT
-//   MAILBOX_FULL          RESOURCE_EXHAUSTED   too many unread messages or bytes
-//   TOO_MANY_USERS        RESOURCE_EXHAUSTED
+//   MAILBOX_FULL          RESOURCE_EXHAUSTED   a quota for stored data, or a full disk
+//   TOO_MANY_USERS        RESOURCE_EXHAUSTED   a quota for users, rooms or members
 //   SESSION_OVER          FAILED_PRECONDITION  the session is unknown. A retried command
 //                                              may have taken effect, a first attempt did not
 //   REPLY_FORGOTTEN       FAILED_PRECONDITION  the sequence is not above answered
-//   UNAUTHENTICATED       UNAUTHENTICATED      no login, a login that has ended, or wrong
+//   UNAUTHENTICATED       UNAUTHENTICATED      no login, an expired login, or wrong
 //                                              credentials
 //   PERMISSION_DENIED     PERMISSION_DENIED    not for this user, or not with this token
 //   PASSWORD_NEEDED       FAILED_PRECONDITION  the cluster requires a password for each user
@@ -60,7 +64,7 @@
 //   NO_QUORUM             UNAVAILABLE          no leader, or no majority in time
 //   SHUTTING_DOWN         UNAVAILABLE          retry at another node
 //   INTERRUPTED           UNAVAILABLE          the leader was lost
-//   OVERLOADED            UNAVAILABLE          a queue is full
+//   OVERLOADED            UNAVAILABLE          a full queue, or a rate limit
 //   OUT_OF_ORDER          ABORTED              the previous command of the session is missing
 //
 // # Accounts
@@ -139,7 +143,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ChatService is a cluster of users with mailboxes.
+// ChatService offers users, direct messages, rooms and their histories.
 type ChatServiceClient interface {
 	// CreateUser adds a user. Errors: NAME_TAKEN, BAD_NAME, TOO_MANY_USERS,
 	// PASSWORD_NEEDED, BAD_PASSWORD, INVITATION_NEEDED.
@@ -160,8 +164,8 @@ type ChatServiceClient interface {
 	// Ack removes messages from the unread mail. A repeated Ack changes nothing. Error:
 	// NO_SUCH_USER.
 	Ack(ctx context.Context, in *AckRequest, opts ...grpc.CallOption) (*AckResponse, error)
-	// Watch streams the messages of a mailbox after another one: first those that are
-	// there, and then new ones as they arrive. It acknowledges nothing, see Ack.
+	// Watch streams a user's messages after a given ID: first the stored ones, and then
+	// new ones as they arrive. It acknowledges nothing, see Ack.
 	//
 	// A change of leader does not end the stream. If the connection to the node is
 	// lost, call Watch again on any node, with the id of the last message. Then no
@@ -174,31 +178,32 @@ type ChatServiceClient interface {
 	// when the node has found no leader for 5 s: other nodes may have one.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 	// OpenSession returns the ID of a new session, so that retried commands take effect once
-	// (see Once). It stores nothing. The cluster forgets the sessions that were not used for
-	// the longest time.
+	// (see Once). It stores nothing. At its limit, the cluster evicts the least recently used
+	// sessions.
 	OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*OpenSessionResponse, error)
-	// SetPassword changes a user's password. Logins by the old password end, and tokens
+	// SetPassword changes a user's password. Logins with the old password expire, and tokens
 	// remain valid. Errors: UNAUTHENTICATED if the current password is wrong,
 	// BAD_PASSWORD, PERMISSION_DENIED, NO_SUCH_USER.
 	SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordResponse, error)
-	// IssueToken makes a token for a user. It needs a login by password. If the answer is
+	// IssueToken creates a token for a user. It needs a login by password. If the answer is
 	// lost, the token exists but nobody knows its text: revoke it. Errors:
 	// TOO_MANY_TOKENS, PERMISSION_DENIED, UNAUTHENTICATED, PASSWORD_NEEDED, NO_SUCH_USER.
 	IssueToken(ctx context.Context, in *IssueTokenRequest, opts ...grpc.CallOption) (*IssueTokenResponse, error)
 	// ListTokens returns a user's tokens, without their texts. Errors: PERMISSION_DENIED,
 	// UNAUTHENTICATED, NO_SUCH_USER.
 	ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensResponse, error)
-	// RevokeToken ends a token. Errors: NO_SUCH_TOKEN, PERMISSION_DENIED,
+	// RevokeToken invalidates a token. Errors: NO_SUCH_TOKEN, PERMISSION_DENIED,
 	// UNAUTHENTICATED, NO_SUCH_USER.
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error)
-	// GetTicket returns a token that is valid for an hour, or until the password changes. Nodes
-	// check a ticket at once, while a password takes time. It needs a login with the password.
+	// GetTicket returns a token that is valid for an hour, or until the password changes. A ticket
+	// is cheap to check, while a password must be hashed. It needs a login with the password.
 	// Errors: UNAUTHENTICATED.
 	GetTicket(ctx context.Context, in *GetTicketRequest, opts ...grpc.CallOption) (*GetTicketResponse, error)
 	// GetPolicy says whether users need a password and an invitation. It needs no login.
 	GetPolicy(ctx context.Context, in *GetPolicyRequest, opts ...grpc.CallOption) (*GetPolicyResponse, error)
-	// CreateRoom creates a room. Its owner is the user that has logged in, or owner. Send to
-	// its name to speak in it. Errors: NAME_TAKEN, BAD_NAME, BAD_TEXT, NO_SUCH_USER.
+	// CreateRoom creates a room. Its owner is the user that has logged in, or else the one in
+	// "by". To write in the room, Send to its name.
+	// Errors: NAME_TAKEN, BAD_NAME, BAD_TEXT, NO_SUCH_USER.
 	CreateRoom(ctx context.Context, in *CreateRoomRequest, opts ...grpc.CallOption) (*CreateRoomResponse, error)
 	// SetRoom changes the settings of a room. Errors: NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
 	SetRoom(ctx context.Context, in *SetRoomRequest, opts ...grpc.CallOption) (*SetRoomResponse, error)
@@ -211,23 +216,23 @@ type ChatServiceClient interface {
 	ListRooms(ctx context.Context, in *ListRoomsRequest, opts ...grpc.CallOption) (*ListRoomsResponse, error)
 	// GetRoom describes a room. Error: NO_SUCH_USER.
 	GetRoom(ctx context.Context, in *GetRoomRequest, opts ...grpc.CallOption) (*GetRoomResponse, error)
-	// History returns messages that a room keeps, or that the reader keeps of the talk with
-	// another user. The oldest one comes first. Errors: NO_SUCH_USER, PERMISSION_DENIED if the
-	// reader is no member.
+	// History returns retained messages of a room, or the reader's direct messages with another
+	// user. The oldest one comes first. Errors: NO_SUCH_USER, PERMISSION_DENIED if the reader is
+	// not a member.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
-	// Search finds messages in all rooms and talks that a user can read. The newest one comes first.
-	// A call searches for a tenth of a second, and says where to go on. Errors: BAD_PATTERN, and
+	// Search finds messages in all conversations that a user can read. The newest one comes first.
+	// A call searches for a tenth of a second, and returns where to continue. Errors: BAD_PATTERN, and
 	// those of History.
 	Search(ctx context.Context, in *SearchRequest, opts ...grpc.CallOption) (*SearchResponse, error)
 	// ListConversations returns the rooms of a user, and the people with whom the user has
-	// talked. The one with the latest message comes first. Error: NO_SUCH_USER.
+	// direct messages. The one with the latest message comes first. Error: NO_SUCH_USER.
 	ListConversations(ctx context.Context, in *ListConversationsRequest, opts ...grpc.CallOption) (*ListConversationsResponse, error)
-	// GetPresence returns who is there in a conversation: who has a Watch open on some node. It
-	// also tells the others whether the user writes a message there. Ask again every few
+	// GetPresence returns who is online in a conversation: who has a Watch open on some node. It
+	// also tells the others whether the user is typing there. Poll it every few
 	// seconds. Nothing of it is stored. Errors: NO_SUCH_USER, PERMISSION_DENIED.
 	GetPresence(ctx context.Context, in *GetPresenceRequest, opts ...grpc.CallOption) (*GetPresenceResponse, error)
-	// Mark says up to which message a user has read a conversation. It never moves back. Errors:
-	// NO_SUCH_USER, PERMISSION_DENIED if the user is no member.
+	// Mark moves a user's read marker in a conversation. It never moves back. Errors:
+	// NO_SUCH_USER, PERMISSION_DENIED if the user is not a member.
 	Mark(ctx context.Context, in *MarkRequest, opts ...grpc.CallOption) (*MarkResponse, error)
 	// SetProfile stores an item for all devices of a user, such as that a room is muted. A profile
 	// has up to 64 KiB. Errors: NO_SUCH_USER, BAD_TEXT, MAILBOX_FULL.
@@ -540,7 +545,7 @@ func (c *chatServiceClient) ClusterStatus(ctx context.Context, in *ClusterStatus
 // All implementations must embed UnimplementedChatServiceServer
 // for forward compatibility.
 //
-// ChatService is a cluster of users with mailboxes.
+// ChatService offers users, direct messages, rooms and their histories.
 type ChatServiceServer interface {
 	// CreateUser adds a user. Errors: NAME_TAKEN, BAD_NAME, TOO_MANY_USERS,
 	// PASSWORD_NEEDED, BAD_PASSWORD, INVITATION_NEEDED.
@@ -561,8 +566,8 @@ type ChatServiceServer interface {
 	// Ack removes messages from the unread mail. A repeated Ack changes nothing. Error:
 	// NO_SUCH_USER.
 	Ack(context.Context, *AckRequest) (*AckResponse, error)
-	// Watch streams the messages of a mailbox after another one: first those that are
-	// there, and then new ones as they arrive. It acknowledges nothing, see Ack.
+	// Watch streams a user's messages after a given ID: first the stored ones, and then
+	// new ones as they arrive. It acknowledges nothing, see Ack.
 	//
 	// A change of leader does not end the stream. If the connection to the node is
 	// lost, call Watch again on any node, with the id of the last message. Then no
@@ -575,31 +580,32 @@ type ChatServiceServer interface {
 	// when the node has found no leader for 5 s: other nodes may have one.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	// OpenSession returns the ID of a new session, so that retried commands take effect once
-	// (see Once). It stores nothing. The cluster forgets the sessions that were not used for
-	// the longest time.
+	// (see Once). It stores nothing. At its limit, the cluster evicts the least recently used
+	// sessions.
 	OpenSession(context.Context, *OpenSessionRequest) (*OpenSessionResponse, error)
-	// SetPassword changes a user's password. Logins by the old password end, and tokens
+	// SetPassword changes a user's password. Logins with the old password expire, and tokens
 	// remain valid. Errors: UNAUTHENTICATED if the current password is wrong,
 	// BAD_PASSWORD, PERMISSION_DENIED, NO_SUCH_USER.
 	SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordResponse, error)
-	// IssueToken makes a token for a user. It needs a login by password. If the answer is
+	// IssueToken creates a token for a user. It needs a login by password. If the answer is
 	// lost, the token exists but nobody knows its text: revoke it. Errors:
 	// TOO_MANY_TOKENS, PERMISSION_DENIED, UNAUTHENTICATED, PASSWORD_NEEDED, NO_SUCH_USER.
 	IssueToken(context.Context, *IssueTokenRequest) (*IssueTokenResponse, error)
 	// ListTokens returns a user's tokens, without their texts. Errors: PERMISSION_DENIED,
 	// UNAUTHENTICATED, NO_SUCH_USER.
 	ListTokens(context.Context, *ListTokensRequest) (*ListTokensResponse, error)
-	// RevokeToken ends a token. Errors: NO_SUCH_TOKEN, PERMISSION_DENIED,
+	// RevokeToken invalidates a token. Errors: NO_SUCH_TOKEN, PERMISSION_DENIED,
 	// UNAUTHENTICATED, NO_SUCH_USER.
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error)
-	// GetTicket returns a token that is valid for an hour, or until the password changes. Nodes
-	// check a ticket at once, while a password takes time. It needs a login with the password.
+	// GetTicket returns a token that is valid for an hour, or until the password changes. A ticket
+	// is cheap to check, while a password must be hashed. It needs a login with the password.
 	// Errors: UNAUTHENTICATED.
 	GetTicket(context.Context, *GetTicketRequest) (*GetTicketResponse, error)
 	// GetPolicy says whether users need a password and an invitation. It needs no login.
 	GetPolicy(context.Context, *GetPolicyRequest) (*GetPolicyResponse, error)
-	// CreateRoom creates a room. Its owner is the user that has logged in, or owner. Send to
-	// its name to speak in it. Errors: NAME_TAKEN, BAD_NAME, BAD_TEXT, NO_SUCH_USER.
+	// CreateRoom creates a room. Its owner is the user that has logged in, or else the one in
+	// "by". To write in the room, Send to its name.
+	// Errors: NAME_TAKEN, BAD_NAME, BAD_TEXT, NO_SUCH_USER.
 	CreateRoom(context.Context, *CreateRoomRequest) (*CreateRoomResponse, error)
 	// SetRoom changes the settings of a room. Errors: NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
 	SetRoom(context.Context, *SetRoomRequest) (*SetRoomResponse, error)
@@ -612,23 +618,23 @@ type ChatServiceServer interface {
 	ListRooms(context.Context, *ListRoomsRequest) (*ListRoomsResponse, error)
 	// GetRoom describes a room. Error: NO_SUCH_USER.
 	GetRoom(context.Context, *GetRoomRequest) (*GetRoomResponse, error)
-	// History returns messages that a room keeps, or that the reader keeps of the talk with
-	// another user. The oldest one comes first. Errors: NO_SUCH_USER, PERMISSION_DENIED if the
-	// reader is no member.
+	// History returns retained messages of a room, or the reader's direct messages with another
+	// user. The oldest one comes first. Errors: NO_SUCH_USER, PERMISSION_DENIED if the reader is
+	// not a member.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
-	// Search finds messages in all rooms and talks that a user can read. The newest one comes first.
-	// A call searches for a tenth of a second, and says where to go on. Errors: BAD_PATTERN, and
+	// Search finds messages in all conversations that a user can read. The newest one comes first.
+	// A call searches for a tenth of a second, and returns where to continue. Errors: BAD_PATTERN, and
 	// those of History.
 	Search(context.Context, *SearchRequest) (*SearchResponse, error)
 	// ListConversations returns the rooms of a user, and the people with whom the user has
-	// talked. The one with the latest message comes first. Error: NO_SUCH_USER.
+	// direct messages. The one with the latest message comes first. Error: NO_SUCH_USER.
 	ListConversations(context.Context, *ListConversationsRequest) (*ListConversationsResponse, error)
-	// GetPresence returns who is there in a conversation: who has a Watch open on some node. It
-	// also tells the others whether the user writes a message there. Ask again every few
+	// GetPresence returns who is online in a conversation: who has a Watch open on some node. It
+	// also tells the others whether the user is typing there. Poll it every few
 	// seconds. Nothing of it is stored. Errors: NO_SUCH_USER, PERMISSION_DENIED.
 	GetPresence(context.Context, *GetPresenceRequest) (*GetPresenceResponse, error)
-	// Mark says up to which message a user has read a conversation. It never moves back. Errors:
-	// NO_SUCH_USER, PERMISSION_DENIED if the user is no member.
+	// Mark moves a user's read marker in a conversation. It never moves back. Errors:
+	// NO_SUCH_USER, PERMISSION_DENIED if the user is not a member.
 	Mark(context.Context, *MarkRequest) (*MarkResponse, error)
 	// SetProfile stores an item for all devices of a user, such as that a room is muted. A profile
 	// has up to 64 KiB. Errors: NO_SUCH_USER, BAD_TEXT, MAILBOX_FULL.
