@@ -114,13 +114,10 @@ type Rooms struct {
 	Summaries bool // also fill in Result.Rooms; limits the page to 100 rooms
 }
 
-// DetailRemoved stands in for [Room.Removed] where the user cannot see the room any more.
-// The chat page looks for its first three words.
-const DetailRemoved = "you were removed from this room"
-
 // ShowRoom asks for the description of a room.
 //
-// Result: [CodeOK] with Room, [CodeNoSuchUser]. If the user was removed from a hidden room, Detail is [DetailRemoved].
+// Result: [CodeOK] with Room, [CodeNoSuchUser]. If the user was removed from a hidden room, the reason is
+// [ReasonRemovedFromRoom].
 type ShowRoom struct {
 	Name string
 	By   string // as in Rooms

@@ -44,7 +44,8 @@ func NewToken(user string) (Secret, Hash) {
 func ParseToken(text Secret) (user string, h Hash, err error) {
 	b, ok := decodeToken(tokenPrefix, text)
 	if !ok || len(b) <= tokenSecret || len(b) > tokenSecret+maxTokenName {
-		return "", Hash{}, Errorf(CodeUnauthenticated, "this is no token, or it has a typing error or is incomplete")
+		return "", Hash{}, Errorf(CodeUnauthenticated, "this is no token, or it has a typing error or is incomplete").
+			WithReason(ReasonMalformedCredentials)
 	}
 	return string(b[tokenSecret:]), sha256.Sum256(b[:tokenSecret]), nil
 }

@@ -52,6 +52,7 @@ func (c *Client) login(ctx context.Context, l *link) error {
 	if first != "" && !name.Same(user, first) {
 		l.denied = parley.Result{
 			Code:   parley.CodeUnauthenticated,
+			Reason: parley.ReasonOtherUser,
 			Detail: fmt.Sprintf("the client logged in as %s before, and cannot log in as %q; use a new client", first, user),
 		}
 		return nil

@@ -89,7 +89,7 @@ func authorizeInRoom(st *state, as *actor, issuer string) reply {
 	case as.kind == anonymous && !st.isUnprotected(issuer):
 		return refusedLogin
 	case st.directory.get(issuer) == nil:
-		return reply{code: parley.CodeNoSuchUser}
+		return reply{code: parley.CodeNoSuchUser, reason: reasonNoUser}
 	}
 	return reply{}
 }

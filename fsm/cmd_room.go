@@ -61,7 +61,7 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	case st.rooms[c.Name] != nil:
 		return reply{code: parley.CodeNameTaken}
 	case c.By != "" && st.directory.get(c.By) == nil:
-		return reply{code: parley.CodeNoSuchUser}
+		return reply{code: parley.CodeNoSuchUser, reason: reasonNoUser}
 	case st.limits.DiskFull:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
 	case uint64(len(st.rooms)) >= quota:
@@ -194,7 +194,7 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 	case was.role == role, was.role > role && role == parley.RoomInvited: // members need no invitation
 		return reply{}
 	case role > parley.RoomBanned && st.directory.get(user) == nil:
-		return reply{code: parley.CodeNoSuchUser}
+		return reply{code: parley.CodeNoSuchUser, reason: reasonNoUser}
 	}
 	if rep := st.checkMemberQuotas(from.as, r, user, role); rep.refused() {
 		return rep

@@ -80,7 +80,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	if r == nil || r.hiddenFrom(by, q.All) {
 		refusal := parley.Result{Code: parley.CodeNoSuchUser}
 		if r != nil && slices.Contains(f.st.removedFrom(key), by) {
-			refusal.Reason, refusal.Detail = parley.ReasonRemovedFromRoom, parley.DetailRemoved
+			refusal.Reason, refusal.Detail = parley.ReasonRemovedFromRoom, "you were removed from this room"
 		}
 		return refusal
 	}

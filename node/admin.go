@@ -87,7 +87,8 @@ func (n *Node) handleAdmin(ctx context.Context, from, method string, body []byte
 func (n *Node) handOver(ctx context.Context, name string) error {
 	if name == "" {
 		if len(n.servers()) == 1 {
-			return parley.Errorf(parley.CodeBadRequest, "%s is the only node: no other node can lead", n.cfg.Name)
+			return parley.Errorf(parley.CodeBadRequest, "%s is the only node: no other node can lead", n.cfg.Name).
+				WithReason(parley.ReasonMajorityAtRisk)
 		}
 		return n.Transfer(ctx)
 	}
@@ -98,18 +99,22 @@ func (n *Node) handOver(ctx context.Context, name string) error {
 	case successor.ID == n.server:
 		return nil
 	case successor.Suffrage != raft.Voter:
-		return parley.Errorf(parley.CodeBadRequest, "%s has no vote yet, because it has not caught up", name)
+		return parley.Errorf(parley.CodeBadRequest, "%s has no vote yet, because it has not caught up", name).
+			WithReason(parley.ReasonNodeNotReady)
 	}
 	var err error
 	for range handOverTries {
 		id, unreachable := n.identify(ctx, name)
 		switch {
 		case unreachable != nil || id.Server != string(successor.ID):
-			return parley.Errorf(parley.CodeBadRequest, "%s does not answer: start it first", name)
+			return parley.Errorf(parley.CodeBadRequest, "%s does not answer: start it first", name).
+				WithReason(parley.ReasonNodeNotReady)
 		case id.Draining:
-			return parley.Errorf(parley.CodeBadRequest, "%s is drained: restart it first", name)
+			return parley.Errorf(parley.CodeBadRequest, "%s is drained: restart it first", name).
+				WithReason(parley.ReasonNodeNotReady)
 		case id.Last < n.failedTransfers.minIndex(n.raft.CurrentTerm(), successor.ID):
-			return parley.Errorf(parley.CodeBadRequest, "%s has not caught up: try again later", name)
+			return parley.Errorf(parley.CodeBadRequest, "%s has not caught up: try again later", name).
+				WithReason(parley.ReasonNodeNotReady)
 		}
 		if err = n.transferTo(ctx, successor); err == nil {
 			return n.waitForSuccessor(ctx)
@@ -139,7 +144,8 @@ func (n *Node) remove(ctx context.Context, name string) error {
 	}
 	// Check now that no file would be lost, because revoking the certificates cannot be undone.
 	if _, err := n.files.CheckVoters(ctx, removed.ID, false); err != nil {
-		return parley.Errorf(parley.CodeBadRequest, "cannot remove %s: %s", name, parley.Refusal(err).Detail)
+		return parley.Errorf(parley.CodeBadRequest, "cannot remove %s: %s", name, parley.Refusal(err).Detail).
+			WithReason(parley.ReasonFilesNotReplicated)
 	}
 	if removed.ID == n.server {
 		if err := n.Transfer(ctx); err != nil {
@@ -267,7 +273,8 @@ func (n *Node) checkQuorumWithout(ctx context.Context, removed raft.Server) erro
 		}
 	}
 	if len(stay) == 0 {
-		return parley.Errorf(parley.CodeBadRequest, "cannot remove %s: it is the last voter", removed.Address)
+		return parley.Errorf(parley.CodeBadRequest, "cannot remove %s: it is the last voter", removed.Address).
+			WithReason(parley.ReasonMajorityAtRisk)
 	}
 	identities := n.identifyAll(ctx, stay)
 	for _, name := range stay {
@@ -279,7 +286,7 @@ func (n *Node) checkQuorumWithout(ctx context.Context, removed raft.Server) erro
 	if need := len(stay)/2 + 1; len(stay)-len(missing) < need {
 		return parley.Errorf(parley.CodeBadRequest,
 			"cannot remove %s: %d of the %d other voters must be reachable (unreachable: %v); start or remove those first",
-			removed.Address, need, len(stay), missing)
+			removed.Address, need, len(stay), missing).WithReason(parley.ReasonMajorityAtRisk)
 	}
 	return nil
 }
@@ -330,7 +337,7 @@ func (n *Node) checkCanStop(ctx context.Context) error {
 		}
 		return parley.Errorf(parley.CodeBadRequest, "without %s, the cluster would have no majority: "+
 			"%d of %d voters are needed, %d would remain%s; use --force to drain it anyway",
-			n.cfg.Name, need, voters, remain, why)
+			n.cfg.Name, need, voters, remain, why).WithReason(parley.ReasonMajorityAtRisk)
 	}
 	return nil
 }
@@ -348,7 +355,7 @@ func (n *Node) findServer(name string) (raft.Server, bool) {
 // noSuchNode returns the error for a node name that is not in the cluster.
 func (n *Node) noSuchNode(name string) error {
 	return parley.Errorf(parley.CodeBadRequest, "no node is named %.80q; the nodes are %v",
-		name, sorted(serverNames(n.servers())))
+		name, sorted(serverNames(n.servers()))).WithReason(parley.ReasonNoSuchNode)
 }
 
 // serverNames returns the node names of servers. Parley uses a node's name as its Raft address.

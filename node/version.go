@@ -64,18 +64,21 @@ func checkSupport(version uint64, servers []raft.Server, identities map[string]i
 		id, ok := identities[string(s.Address)]
 		switch {
 		case !ok || id.Server != string(s.ID):
-			return parley.Errorf(parley.CodeUnsupported, "%s does not answer: start it, or remove it from the cluster", s.Address)
+			return parley.Errorf(parley.CodeUnsupported, "%s does not answer: start it, or remove it from the cluster", s.Address).
+				WithReason(parley.ReasonUpgradePending)
 		case id.MaxVersion < version:
 			return errOlderBinary(id.Node)
 		case id.Uptime < running:
-			return parley.Errorf(parley.CodeUnsupported, "%s has run its binary for less than %v", s.Address, running)
+			return parley.Errorf(parley.CodeUnsupported, "%s has run its binary for less than %v", s.Address, running).
+				WithReason(parley.ReasonUpgradePending)
 		}
 	}
 	return nil
 }
 
 func errOlderBinary(m parley.Node) *parley.Error {
-	return parley.Errorf(parley.CodeUnsupported, "%s runs an older version, %s: upgrade all nodes", m.ID, m.BinaryVersion)
+	return parley.Errorf(parley.CodeUnsupported, "%s runs an older version, %s: upgrade all nodes", m.ID, m.BinaryVersion).
+		WithReason(parley.ReasonUpgradePending)
 }
 
 // requireVersion returns an error if the state has not been upgraded to the given version yet.
@@ -89,5 +92,6 @@ func (n *Node) requireVersion(version uint64) *parley.Error {
 		}
 	}
 	return parley.Errorf(parley.CodeUnsupported,
-		"the cluster can do this %v after the upgrade of its last node, or after 'parley admin upgrade'", upgradeAfter)
+		"the cluster can do this %v after the upgrade of its last node, or after 'parley admin upgrade'", upgradeAfter).
+		WithReason(parley.ReasonUpgradePending)
 }

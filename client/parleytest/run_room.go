@@ -131,7 +131,7 @@ func checkRemoved(s *suite) {
 		s.ok(parley.SetRole{Room: room, By: by, User: bob, Role: parley.RoomNobody})
 		for _, reader := range []string{bob, ""} {
 			r := s.get(parley.ShowRoom{Name: room, By: reader})
-			if r.Code != parley.CodeNoSuchUser || (r.Detail == parley.DetailRemoved) != (by == ann && reader == bob) {
+			if r.Code != parley.CodeNoSuchUser || (r.Reason == parley.ReasonRemovedFromRoom) != (by == ann && reader == bob) {
 				s.Errorf("%s has ended the membership of %s in a hidden room, and %q is shown %+v", by, bob, reader, r)
 			}
 		}

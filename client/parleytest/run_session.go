@@ -15,7 +15,8 @@ func text(user, body string) parley.Send { return parley.Send{From: "suite", To:
 // checkSame checks that a repeated command got its first answer.
 func (s *suite) checkSame(first, again parley.Result) {
 	s.Helper()
-	if again.Code != first.Code || again.Message != first.Message || again.Incarnation != first.Incarnation || again.Detail != first.Detail {
+	if again.Code != first.Code || again.Message != first.Message || again.Incarnation != first.Incarnation ||
+		again.Reason != first.Reason || again.Detail != first.Detail {
 		s.Errorf("repeated: %+v, want the first answer %+v", again, first)
 	}
 }

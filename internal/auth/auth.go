@@ -161,9 +161,11 @@ func (auth *Authorizer) Login(ctx context.Context, c parley.Credentials) (svc pa
 }
 
 // errWrong does not say which part of the credentials is wrong.
-var errWrong = parley.Errorf(parley.CodeUnauthenticated, "the user, the password or the token is wrong, or a password is needed")
+var errWrong = parley.Errorf(parley.CodeUnauthenticated, "the user, the password or the token is wrong, or a password is needed").
+	WithReason(parley.ReasonWrongCredentials)
 
-var errDisabled = parley.Errorf(parley.CodeUnauthenticated, "an administrator has disabled this user")
+var errDisabled = parley.Errorf(parley.CodeUnauthenticated, "an administrator has disabled this user").
+	WithReason(parley.ReasonUserDisabled)
 
 // checkEnabled returns errDisabled for a disabled account. Call it only once the credentials are
 // verified, so that it reveals nothing to an attacker.

@@ -113,15 +113,17 @@ func canonical(password parley.Secret) []byte {
 	return []byte(password)
 }
 
-// checkPassword returns what is wrong with a new password, or "".
-func (auth *Authorizer) checkPassword(password parley.Secret) string {
+// checkPassword returns the refusal of an invalid new password, or a result with CodeOK.
+func (auth *Authorizer) checkPassword(password parley.Secret) parley.Result {
 	if n := len(password); n < minPassword || n > maxPassword {
-		return fmt.Sprintf("the password has %d bytes: %d to %d are allowed", n, minPassword, maxPassword)
+		return parley.Result{Code: parley.CodeBadPassword, Reason: parley.ReasonBadPasswordLength,
+			Detail: fmt.Sprintf("the password has %d bytes: %d to %d are allowed", n, minPassword, maxPassword)}
 	}
 	if _, err := precis.OpaqueString.Bytes([]byte(password)); err != nil || !utf8.ValidString(string(password)) {
-		return "the password has control characters, or is not valid UTF-8"
+		return parley.Result{Code: parley.CodeBadPassword, Reason: parley.ReasonBadPasswordCharacter,
+			Detail: "the password has control characters, or is not valid UTF-8"}
 	}
-	return ""
+	return parley.Result{}
 }
 
 // A verifier is a PHC string: $argon2id$v=19$m=19456,t=2,p=1$<salt>$<key>. Salt and key are

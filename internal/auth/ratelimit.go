@@ -108,7 +108,7 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 		l.mu.Unlock()
 		return nil, suspect, parley.Errorf(parley.CodeOverloaded,
 			"too many logins and new passwords at the same time: limit %d for %s, and %d for this node",
-			max(1, limit), describeAddress(c.Address), l.max)
+			max(1, limit), describeAddress(c.Address), l.max).WithReason(parley.ReasonLoginRateLimit)
 	}
 	l.take(keys, suspect, 1)
 	l.mu.Unlock()
@@ -124,7 +124,8 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 	}
 	if delay := max(ofUser, ofAddress); delay > 0 && !pause.For(ctx, delay) {
 		leave(false)
-		return nil, suspect, parley.Errorf(parley.CodeOverloaded, "canceled while the login was delayed because of failed ones: %v", context.Cause(ctx))
+		return nil, suspect, parley.Errorf(parley.CodeOverloaded, "canceled while the login was delayed because of failed ones: %v", context.Cause(ctx)).
+			WithReason(parley.ReasonLoginRateLimit)
 	}
 	return leave, suspect, nil
 }

@@ -284,7 +284,8 @@ func (auth *Authorizer) add(w *watch) error {
 	auth.mu.Lock()
 	defer auth.mu.Unlock()
 	if most := fair.Quota(w.s.address, auth.maxWatches, len(auth.watches)); auth.watching[w.s.address] >= most || len(auth.watches) >= auth.maxWatches {
-		return parley.Errorf(parley.CodeOverloaded, "too many watches from %s: limit %d at the moment", describeAddress(w.s.address), most)
+		return parley.Errorf(parley.CodeOverloaded, "too many watches from %s: limit %d at the moment", describeAddress(w.s.address), most).
+			WithReason(parley.ReasonTooManyWatches)
 	}
 	auth.watching[w.s.address]++
 	if auth.watches[w] = struct{}{}; len(auth.watches) == 1 {

@@ -46,14 +46,16 @@ func (s *service) self(user string) bool {
 	return !s.anonymous() && !s.admin() && name.Same(user, s.actor.User)
 }
 
-var refuseToken = parley.Result{Code: parley.CodePermissionDenied, Detail: "a new token needs a login with the password, not with a token"}
+var refuseToken = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
+	Detail: "a new token needs a login with the password, not with a token"}
 
 func (s *service) refuseScope() parley.Result {
 	only := ""
 	if s.room != "" {
 		only = " for " + s.room
 	}
-	return parley.Result{Code: parley.CodePermissionDenied, Detail: fmt.Sprintf("the token is %v%s and does not allow this", s.scope, only)}
+	return parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonTokenScope,
+		Detail: fmt.Sprintf("the token is %v%s and does not allow this", s.scope, only)}
 }
 
 // check returns an error if the login is no longer valid. It is quick if no account has
@@ -157,10 +159,12 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 	}
 	if refusal.Code != parley.CodeOK {
 		// Perhaps an earlier attempt has had an effect. Only the state machine knows that.
-		r.Command = parley.Refuse{Code: refusal.Code}
+		r.Command = parley.Refuse{Code: refusal.Code, Reason: refusal.Reason}
 		s.auth.cluster.Start(ctx, r, func(answer parley.Result, err error) {
-			if err == nil && answer.Code == refusal.Code {
-				answer = refusal // with the detail
+			// A stored answer with another reason is that of an earlier attempt, and must stay.
+			sameCause := answer.Code == refusal.Code && (answer.Reason == "" || answer.Reason == refusal.Reason)
+			if err == nil && sameCause {
+				answer = refusal // its detail has the numbers that the session does not store
 			}
 			done(answer, err)
 		})
@@ -179,7 +183,8 @@ func (s *service) countSession(id parley.SessionID) error {
 		user = s.actor.User
 	}
 	if !s.auth.cluster.HasSession(id) && !s.auth.limiter.newSession(user, s.address) {
-		return parley.Errorf(parley.CodeOverloaded, "too many new sessions from %s: limit %d, and then one each %v", describeAddress(s.address), newSessionBurst, newSessionEvery)
+		return parley.Errorf(parley.CodeOverloaded, "too many new sessions from %s: limit %d, and then one each %v", describeAddress(s.address), newSessionBurst, newSessionEvery).
+			WithReason(parley.ReasonSessionRateLimit)
 	}
 	s.session.Store(&id)
 	return nil
@@ -209,7 +214,8 @@ func inRoomBy(c parley.Command, user string) parley.Command {
 func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Result {
 	switch {
 	case rights.Internal:
-		return parley.Result{Code: parley.CodePermissionDenied, Detail: "only nodes may use this command"}
+		return parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonNodesOnly,
+			Detail: "only nodes may use this command"}
 	case rights.Access == parley.AccessAdmin && !s.admin():
 		return parley.NeedsAdmin
 	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
@@ -255,8 +261,9 @@ func (s *service) countNew() parley.Result {
 	if wait <= 0 {
 		return parley.Result{}
 	}
-	return parley.Result{Code: parley.CodeTooManyUsers, Detail: fmt.Sprintf("%s has created %d users and rooms, and can create one more each %v: try again in %v",
-		describeAddress(s.address), newUserBurst, newUserEvery, max(wait.Round(time.Second), time.Second))}
+	return parley.Result{Code: parley.CodeTooManyUsers, Reason: parley.ReasonCreationRateLimit,
+		Detail: fmt.Sprintf("%s has created %d users and rooms, and can create one more each %v: try again in %v",
+			describeAddress(s.address), newUserBurst, newUserEvery, max(wait.Round(time.Second), time.Second))}
 }
 
 // createUser hashes the secrets of the command. It hashes the password last, because that is
@@ -278,8 +285,8 @@ func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.C
 	if c.Password == "" {
 		return hashed, parley.Result{}, nil
 	}
-	if why := s.auth.checkPassword(c.Password); why != "" {
-		return nil, parley.Result{Code: parley.CodeBadPassword, Detail: why}, nil
+	if refusal := s.auth.checkPassword(c.Password); refusal.Code != parley.CodeOK {
+		return nil, refusal, nil
 	}
 	if _, err := s.auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil { // now this node is up to date
 		return nil, parley.Result{}, err
@@ -315,8 +322,8 @@ func (s *service) hash(ctx context.Context, password parley.Secret) (string, err
 
 // setPassword checks the current password and hashes the new one.
 func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley.Command, parley.Result, error) {
-	if why := s.auth.checkPassword(c.New); why != "" {
-		return nil, parley.Result{Code: parley.CodeBadPassword, Detail: why}, nil
+	if refusal := s.auth.checkPassword(c.New); refusal.Code != parley.CodeOK {
+		return nil, refusal, nil
 	}
 	a, err := s.auth.account(ctx, c.User)
 	if err != nil {
@@ -335,7 +342,8 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 	default:
 		_, err := s.auth.verify(ctx, parley.Credentials{User: c.User, Password: c.Current, Address: s.address})
 		if parley.CodeOf(err) == parley.CodeUnauthenticated {
-			return nil, parley.Result{Code: parley.CodeUnauthenticated, Detail: "the current password is wrong"}, nil
+			return nil, parley.Result{Code: parley.CodeUnauthenticated, Reason: parley.ReasonWrongCurrentPassword,
+				Detail: "the current password is wrong"}, nil
 		}
 		if err != nil {
 			return nil, parley.Result{}, err

@@ -45,5 +45,6 @@ func (s Session) explainSize(ctx context.Context, cmd parley.Command, err error)
 		return err
 	}
 	return parley.Errorf(parley.CodeBodyTooLarge,
-		"the text has %d bytes, and a message can have %d: shorten it, or send it in parts", len(send.Body), r.MaxBody)
+		"the text has %d bytes, and a message can have %d: shorten it, or send it in parts", len(send.Body), r.MaxBody).
+		WithReason(parley.ReasonTextTooLarge)
 }

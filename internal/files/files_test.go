@@ -41,6 +41,15 @@ func (w *world) refused(err error, code parley.Code, text string) {
 	}
 }
 
+// overQuota checks that err is the refusal for a quota, also in its reason.
+func (w *world) overQuota(err error, reason parley.Reason, text string) {
+	w.t.Helper()
+	w.refused(err, parley.CodeMailboxFull, text)
+	if got := parley.ReasonOf(err); got != reason {
+		w.fail("%v: reason %s, want %s", err, got, reason)
+	}
+}
+
 // flip changes one byte of a file. A negative offset counts from the end.
 func (w *world) flip(dir string, f parley.File, at int) {
 	path := newStore(dir).pathOf(f)
@@ -118,7 +127,7 @@ func TestFailedUploadLeavesNothing(t *testing.T) {
 		w.refused(err, parley.CodeNoQuorum, "n2 does not answer")
 		b.space = 0
 		_, err = w.try(a, ofAnn(10), c)
-		w.refused(err, parley.CodeMailboxFull, "n1: the disk is too full")
+		w.overQuota(err, parley.ReasonDiskFull, "n1: the disk is too full")
 		for _, s := range w.servers {
 			if left := w.list(s); len(left) > 0 || s.replicator.pending.all != 0 {
 				w.fail("%s has %v, and counts %d bytes", s.ID, left, s.replicator.pending.all)
@@ -150,7 +159,7 @@ func TestUnattachedUploadsHaveQuotas(t *testing.T) {
 		}
 		fill("bob", "here")
 		fill("eve", "here")
-		w.refused(upload("eve", "here"), parley.CodeMailboxFull, "the address has too many")
+		w.overQuota(upload("eve", "here"), parley.ReasonAddressUploadQuota, "the address has too many")
 		w.must(upload("eve", "there"))
 
 		w.now = w.now.Add(3 * time.Hour)

@@ -101,11 +101,13 @@ func (p *pending) checkQuota(u *pendingUpload, more int64) error {
 	totalQuota := max(policy.Files/8, 4*userQuota)
 	const advice = "a file counts until it is attached to a message, and again once that message is deleted or expires; try again later, after 2 hours at most"
 	if p.byOwner[u.owner]+more > userQuota {
-		return parley.Errorf(parley.CodeMailboxFull, "the user has too many uploads without a message: limit %s; %s", parley.FormatSize(userQuota), advice)
+		return parley.Errorf(parley.CodeMailboxFull, "the user has too many uploads without a message: limit %s; %s", parley.FormatSize(userQuota), advice).
+			WithReason(parley.ReasonUserUploadQuota)
 	}
 	addressQuota := int64(fair.Quota(u.address, int(totalQuota>>10), int(p.all>>10))) << 10 // in KiB, to fit an int
 	if p.byAddress[u.address]+more > addressQuota || p.all+more > totalQuota {
-		return parley.Errorf(parley.CodeMailboxFull, "the address has too many uploads without a message: limit %s at the moment; %s", parley.FormatSize(addressQuota), advice)
+		return parley.Errorf(parley.CodeMailboxFull, "the address has too many uploads without a message: limit %s at the moment; %s", parley.FormatSize(addressQuota), advice).
+			WithReason(parley.ReasonAddressUploadQuota)
 	}
 	return nil
 }

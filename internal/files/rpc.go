@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 )
 
 // call is the JSON header of an RPC between nodes, which a body of raw bytes may follow. The response
-// is a two-byte parley.Code, followed by the result or the text of the error.
+// is a two-byte parley.Code, followed by the result, or by the error's reason, a space and its text.
 type call struct {
 	Method string        `json:"method"`
 	Server raft.ServerID `json:"server"` // the intended server; a node that has lost its data keeps its name, but not its ID
@@ -46,9 +47,9 @@ func (r *Replicator) Handle(head []byte, body io.Reader) []byte {
 		answer, err = r.handle(c, body)
 	}
 	if e, ok := errors.AsType[*parley.Error](err); ok {
-		answer = []byte(e.Detail)
+		answer = fmt.Appendf(nil, "%s %s", parley.ReasonOf(err), e.Detail)
 	} else if err != nil {
-		answer = []byte(err.Error())
+		answer = fmt.Appendf(nil, "%s %v", parley.ReasonOf(err), err)
 	}
 	return append(binary.BigEndian.AppendUint16(nil, uint16(parley.CodeOf(err))), answer...)
 }
@@ -97,7 +98,8 @@ func (r *Replicator) ask(ctx context.Context, to raft.Server, c call, body *io.S
 		return nil, parley.Errorf(parley.CodeNoQuorum, "%s does not answer", to.Address)
 	}
 	if code := parley.Code(binary.BigEndian.Uint16(answer)); code != parley.CodeOK {
-		return nil, parley.Errorf(code, "%s: %s", to.Address, answer[2:])
+		reason, text, _ := bytes.Cut(answer[2:], []byte(" "))
+		return nil, parley.Errorf(code, "%s: %s", to.Address, text).WithReason(parley.Reason(reason))
 	}
 	return answer[2:], nil
 }

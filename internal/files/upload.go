@@ -46,7 +46,8 @@ type upload struct {
 // answer. A voter that misses a file fetches it later.
 const maxLingering = 64
 
-var errDiskFull = parley.Errorf(parley.CodeMailboxFull, "the disk is too full for files; messages without a file can still be sent")
+var errDiskFull = parley.Errorf(parley.CodeMailboxFull, "the disk is too full for files; messages without a file can still be sent").
+	WithReason(parley.ReasonDiskFull)
 
 // Upload implements [parley.Files].
 func (r *Replicator) Upload(ctx context.Context, from parley.Upload) (f parley.File, err error) {
@@ -55,7 +56,8 @@ func (r *Replicator) Upload(ctx context.Context, from parley.Upload) (f parley.F
 		return f, err
 	}
 	if len(from.Preview) > parley.MaxPreview {
-		return f, parley.Errorf(parley.CodeBodyTooLarge, "the preview has %d bytes: limit %d", len(from.Preview), parley.MaxPreview)
+		return f, parley.Errorf(parley.CodeBodyTooLarge, "the preview has %d bytes: limit %d", len(from.Preview), parley.MaxPreview).
+			WithReason(parley.ReasonPreviewTooLarge)
 	}
 	leave, err := r.awaitStart(ctx, from.Address)
 	if err != nil {
@@ -141,13 +143,18 @@ func (r *Replicator) finish(id parley.FileID, ok bool, sent []answer[int64], oth
 
 // noMajority returns the error for an upload that too few voters have stored.
 func noMajority(sent []answer[int64]) error {
-	code, text := parley.CodeNoQuorum, "no majority of the nodes has stored the file"
+	failure := parley.Errorf(parley.CodeNoQuorum, "no majority of the nodes has stored the file")
 	for _, a := range sent {
-		if e, ok := errors.AsType[*parley.Error](a.err); ok {
-			code, text = min(code, e.Code), text+"; "+e.Detail // prefer a refusal's code, which is lower and more specific
+		e, ok := errors.AsType[*parley.Error](a.err)
+		if !ok {
+			continue
+		}
+		failure.Detail += "; " + e.Detail
+		if e.Code < failure.Code { // prefer a refusal, whose code is lower and more specific
+			failure.Code, failure.Reason = e.Code, e.Reason
 		}
 	}
-	return parley.Errorf(code, "%s", text)
+	return failure
 }
 
 // receive stores what the client sends.

@@ -88,7 +88,7 @@ func (r *Replicator) CheckVoters(ctx context.Context, server raft.ServerID, vote
 	}
 	if !enough(r.takeInventory(ctx, servers, referenced, enough)) {
 		return 0, parley.Errorf(parley.CodeBadRequest, "%d of the %d later voters must have all files, but %s: wait until they have copied them, which 'parley status' shows",
-			(len(after)+1)/2, len(after), strings.Join(lacking, ", and "))
+			(len(after)+1)/2, len(after), strings.Join(lacking, ", and ")).WithReason(parley.ReasonFilesNotReplicated)
 	}
 	return index, nil
 }

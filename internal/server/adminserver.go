@@ -51,9 +51,10 @@ type AdminArgs struct {
 // ErrorReply is the JSON object for an error.
 type ErrorReply struct {
 	Error struct {
-		Code   parley.Code `json:"code"`
-		Name   string      `json:"name"`
-		Detail string      `json:"detail"`
+		Code   parley.Code   `json:"code"`
+		Name   string        `json:"name"`   // of the code
+		Reason parley.Reason `json:"reason"` // the exact cause
+		Detail string        `json:"detail"`
 	} `json:"error"`
 }
 
@@ -61,6 +62,7 @@ type ErrorReply struct {
 func NewErrorReply(err error) (e ErrorReply) {
 	e.Error.Code = parley.CodeOf(err)
 	e.Error.Name = e.Error.Code.String()
+	e.Error.Reason = parley.ReasonOf(err)
 	e.Error.Detail = err.Error()
 	return e
 }

@@ -27,7 +27,8 @@ func (v *server) userActions() map[string]adminAction {
 			// Revoke after the change, because until then the old password could create new tokens.
 			if err == nil && a.RevokeTokens {
 				if err = run(ctx, parley.RevokeToken{User: a.User}); err != nil {
-					err = parley.Errorf(parley.CodeOf(err), "the password is set, but the tokens may still be valid: %v", err)
+					err = parley.Errorf(parley.CodeOf(err), "the password is set, but the tokens may still be valid: %v", err).
+						WithReason(parley.ReasonOf(err))
 				}
 			}
 			return map[string]string{"user": a.User}, err
@@ -184,7 +185,8 @@ func (v *server) disable(ctx context.Context, a AdminArgs) (any, error) {
 		}
 	}
 	if err != nil {
-		return nil, parley.Errorf(parley.CodeOf(err), "the user is disabled, but its webhooks may still be valid: %v", err)
+		return nil, parley.Errorf(parley.CodeOf(err), "the user is disabled, but its webhooks may still be valid: %v", err).
+			WithReason(parley.ReasonOf(err))
 	}
 	return AdminTokens{User: a.User, Tokens: tokens, Revoked: a.RevokeWebhooks}, nil
 }

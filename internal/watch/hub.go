@@ -130,7 +130,8 @@ func (h *Hub) subscribe(key string, ready func()) (*watcher, error) {
 	b := h.box(key)
 	if len(b.watchers) >= h.maxWatchers {
 		h.refused.Add(1)
-		return nil, parley.Errorf(parley.CodeOverloaded, "the mailbox already has %d watches on this node, which is the maximum", h.maxWatchers)
+		return nil, parley.Errorf(parley.CodeOverloaded, "the mailbox already has %d watches on this node, which is the maximum", h.maxWatchers).
+			WithReason(parley.ReasonTooManyWatches)
 	}
 	b.watchers[w] = struct{}{}
 	h.watching.Add(1)

@@ -107,27 +107,17 @@ func (c *conn) refuseJoin(name string, result parley.Result, err error) {
 	switch {
 	case err != nil:
 		c.replyFailure("JOIN", result, err, name)
-		return
 	case result.Code == parley.CodeBadName:
 		c.reply(c.numeric(errNoSuchChannel, name, "No such channel: "+result.Err().Error()))
-		return
 	case result.Code == parley.CodeTooManyUsers:
 		c.reply(c.numeric(errTooManyChannels, name, result.Err().Error()))
-		return
-	case result.Code != parley.CodePermissionDenied:
+	case result.Reason == parley.ReasonBanned:
+		c.reply(c.numeric(errBannedFromChan, name, "Cannot join channel (+b)"))
+	case result.Code == parley.CodePermissionDenied:
+		c.reply(c.numeric(errInviteOnlyChan, name, "Cannot join channel (+i)"))
+	default:
 		c.replyFailure("JOIN", result, nil, name)
-		return
 	}
-	r, err := c.get(parley.ShowRoom{Name: name, By: c.nick})
-	if err == nil && r.Room != nil {
-		for _, m := range r.Room.Members {
-			if m.Role == parley.RoomBanned && fold(m.User) == fold(c.nick) {
-				c.reply(c.numeric(errBannedFromChan, name, "Cannot join channel (+b)"))
-				return
-			}
-		}
-	}
-	c.reply(c.numeric(errInviteOnlyChan, name, "Cannot join channel (+i)"))
 }
 
 func (c *conn) part(m *ircmsg.Message) error {

@@ -446,7 +446,8 @@ func (c *conn) get(q parley.Query) (r parley.Result, err error) {
 	return r, err
 }
 
-// replyFailure replies to a command that the cluster refused, or did not answer in time.
+// replyFailure replies to a command that the cluster refused, or did not answer in time. The code
+// in the FAIL line of a refusal is its reason, such as DISK_FULL.
 func (c *conn) replyFailure(command string, r parley.Result, err error, context ...string) {
 	switch {
 	case parley.NotApplied(err):
@@ -454,6 +455,6 @@ func (c *conn) replyFailure(command string, r parley.Result, err error, context 
 	case err != nil:
 		c.fail(command, "UNKNOWN_OUTCOME", append(context, "there is no answer in time, it may still be done: "+err.Error())...)
 	default:
-		c.fail(command, "REFUSED", append(context, r.Err().Error())...)
+		c.fail(command, string(parley.ReasonOf(r.Err())), append(context, r.Err().Error())...)
 	}
 }

@@ -197,6 +197,21 @@ func TestScripts(t *testing.T) {
 	}
 }
 
+// A refusal for which IRC has no numeric is a FAIL line whose code is the reason.
+func TestFailLineNamesReason(t *testing.T) {
+	const maxBans = 1000
+	text := "connect ann standard-replies\nann > JOIN #ops\nann << * 366 *\n"
+	for i := range maxBans {
+		text += fmt.Sprintf("ann > MODE #ops +b troll%d\nann < * MODE #ops +b *\n", i)
+	}
+	text += "ann > MODE #ops +b another\nann < :n1.parley FAIL MODE TOO_MANY_BANS #ops :*\n"
+	file := filepath.Join(t.TempDir(), "script.txt")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) { virtualScript(t).run(file) })
+}
+
 func (s *script) run(file string) {
 	text, err := os.ReadFile(file)
 	if err != nil {

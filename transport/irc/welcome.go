@@ -162,7 +162,8 @@ func (c *conn) loadConversations() (rooms []parley.Conversation, err error) {
 	m.lastQueued = m.backlogEnd
 	// A user can have 2,000 conversations and thousands of clients, so the markers count for the quota.
 	if n := len(m.readTo) * readMarkerSize; err == nil && !c.memory.Cover(n) {
-		err = parley.Errorf(parley.CodeOverloaded, "no memory for %d conversations: %v", len(m.readTo), c.memory.Err(n))
+		err = parley.Errorf(parley.CodeOverloaded, "no memory for %d conversations: %v", len(m.readTo), c.memory.Err(n)).
+			WithReason(parley.ReasonMemoryQuota)
 	}
 	return rooms, err
 }

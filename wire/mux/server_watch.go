@@ -40,7 +40,8 @@ func (s *serverConn) watch(ctx context.Context, f *wire.Frame) error {
 	}
 	if s.watching >= s.cfg.MaxWatches {
 		s.send(wire.AppendError(s.out.tail(), id,
-			parley.Errorf(parley.CodeOverloaded, "%d watches on this connection, limit %d", s.watching, s.cfg.MaxWatches)))
+			parley.Errorf(parley.CodeOverloaded, "%d watches on this connection, limit %d", s.watching, s.cfg.MaxWatches).
+				WithReason(parley.ReasonTooManyWatches)))
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)

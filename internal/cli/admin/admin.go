@@ -114,7 +114,8 @@ func (r *adminCmd) post(ctx context.Context, action string, args any) (io.ReadCl
 	if err := json.Unmarshal(answer, &e); err != nil {
 		return nil, fmt.Errorf("%s: %.200s", res.Status, answer)
 	}
-	return nil, &parley.Error{Code: e.Error.Code, Detail: strings.TrimPrefix(e.Error.Detail, e.Error.Name+": ")}
+	detail := strings.TrimPrefix(e.Error.Detail, e.Error.Name+": ") // Error adds the name again
+	return nil, &parley.Error{Code: e.Error.Code, Reason: e.Error.Reason, Detail: detail}
 }
 
 // explainNoAnswer turns a transport error into one that says what to do, and whether the action may

@@ -61,7 +61,8 @@ func lastEditable(ctx context.Context, s parley.Service, conversation, user stri
 			return m.ID, err
 		}
 	}
-	return 0, parley.Errorf(parley.CodeBadRequest, "%s has no message of %s to edit", conversation, user)
+	return 0, parley.Errorf(parley.CodeBadRequest, "%s has no message of %s to edit", conversation, user).
+		WithReason(parley.ReasonNoSuchMessage)
 }
 
 // newestFirst iterates over the history of a conversation from the newest message back, fetching

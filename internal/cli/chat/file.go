@@ -83,7 +83,8 @@ func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 	}
 	limit := r.Policy.WithDefaults().FileSize
 	if limit < 0 {
-		return nil, parley.Errorf(parley.CodePermissionDenied, "an administrator has turned files off")
+		return nil, parley.Errorf(parley.CodePermissionDenied, "an administrator has turned files off").
+			WithReason(parley.ReasonFilesDisabled)
 	}
 	content, err := io.ReadAll(io.LimitReader(m.file, limit+1))
 	if int64(len(content)) <= limit {
@@ -96,7 +97,8 @@ func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 		}
 	}
 	return nil, parley.Errorf(parley.CodeBodyTooLarge,
-		"%s has %s bytes: limit %d bytes (policy file-size)", m.fileName, size, limit)
+		"%s has %s bytes: limit %d bytes (policy file-size)", m.fileName, size, limit).
+		WithReason(parley.ReasonFileTooLarge)
 }
 
 func newFileCmd(a *cli.App) *cobra.Command {

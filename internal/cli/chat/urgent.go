@@ -127,5 +127,6 @@ func lastUnconfirmed(ctx context.Context, s parley.Service, conversation, user s
 		}
 	}
 	return parley.Message{}, parley.Errorf(parley.CodeBadRequest,
-		"no urgent message in %s waits for a confirmation%s", conversation, hint)
+		"no urgent message in %s waits for a confirmation%s", conversation, hint).
+		WithReason(parley.ReasonNoSuchUrgentMessage)
 }
