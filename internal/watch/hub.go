@@ -209,17 +209,17 @@ func (h *Hub) box(key string) *box {
 }
 
 // Present returns the keys of the users who are online in these mailboxes, meaning that they have a
-// watch that gets their events. It stops scanning a mailbox when it has found limit users.
+// watch that gets their events. It returns at most limit users.
 func (h *Hub) Present(mailboxes []string, limit int) (users []string) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	found := make(map[string]bool)
 	for _, key := range mailboxes {
 		for w := range h.boxes[key].all() {
-			found[w.key] = true
-			if len(found) == limit {
+			if len(found) >= limit {
 				break
 			}
+			found[w.key] = true
 		}
 	}
 	return slices.Collect(maps.Keys(found))

@@ -158,3 +158,20 @@ func TestHubRooms(t *testing.T) {
 		t.Errorf("%d mailboxes are left without watches", len(h.boxes))
 	}
 }
+
+// TestPresentLimitSpansMailboxes checks that the limit applies to all mailboxes together.
+func TestPresentLimitSpansMailboxes(t *testing.T) {
+	users := []string{"ann", "bob", "carl"}
+	h := NewHub(1)
+	for _, user := range users {
+		if _, err := h.subscribe(user, func() {}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for limit := 1; limit <= len(users)+1; limit++ {
+		got := h.Present(users, limit)
+		if want := min(limit, len(users)); len(got) != want {
+			t.Errorf("with a limit of %d: got %q, want %d users", limit, got, want)
+		}
+	}
+}
