@@ -8,7 +8,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// endless repeats its bytes.
+// endless is a reader that repeats the same bytes forever.
 type endless struct {
 	b   []byte
 	off int
@@ -23,7 +23,7 @@ func (e *endless) Read(p []byte) (int, error) {
 var hot = parley.Request{Session: parley.NewSessionID(12345), Seq: 678910, Answered: 678900,
 	Command: parley.Send{From: "ann", To: "bob", Body: "a message of the usual length, more or less"}}
 
-// hotPath has the operations for every message.
+// hotPath returns, by name, the encoding and decoding steps that run for every chat message.
 func hotPath(t testing.TB) map[string]func() {
 	var buf []byte
 	result := parley.Result{Message: 12345}
@@ -42,7 +42,7 @@ func hotPath(t testing.TB) map[string]func() {
 	}
 }
 
-// reading reads the same frame repeatedly.
+// reading returns a function that decodes the same frame each time it is called.
 func reading(t testing.TB, frame []byte) func() {
 	r := NewFrameReader(bufio.NewReaderSize(&endless{b: bytes.Repeat(frame, 100)}, 32<<10), 0)
 	var f Frame

@@ -8,34 +8,35 @@ import (
 	"unicode/utf8"
 )
 
-// The sizes of the classic protocol.
+// Sizes in the classic protocol, in bytes.
 const (
-	ClassicHeader = 15                           // bytes of command, NUL-padded
-	ClassicFrame  = 1024                         // bytes of a whole frame
-	ClassicText   = ClassicFrame - ClassicHeader // bytes of arguments in one frame
+	ClassicHeader = 15                           // the command, padded with NULs
+	ClassicFrame  = 1024                         // a whole frame
+	ClassicText   = ClassicFrame - ClassicHeader // the arguments that fit into one frame
 )
 
 // Classic is one frame of the classic protocol.
 type Classic struct {
-	Command string // without padding; it may be unknown
+	Command string // the header without its padding; not checked against the known commands
 	Args    string // the text after the header, without padding
 }
 
-// Errors of [ParseClassic]. Each matches ErrClassic.
+// Errors of [ParseClassic]. All of them wrap ErrClassic.
 var (
 	ErrClassic       = errors.New("bad classic frame")
 	ErrClassicHeader = fmt.Errorf("%w: no command in its first %d bytes", ErrClassic, ClassicHeader)
 	ErrClassicText   = fmt.Errorf("%w: not valid UTF-8", ErrClassic)
 )
 
-// AppendClassic appends one frame of 1,024 bytes. It cuts arguments that are too long
-// between two characters.
+// AppendClassic appends one frame of 1,024 bytes. Arguments that are too long are truncated at a
+// UTF-8 character boundary.
 func AppendClassic(dst []byte, command, args string) []byte {
 	dst, _ = appendClassic(dst, command, replaceNUL(args))
 	return dst
 }
 
-// AppendClassicText appends a text in one or more frames, cut between two characters.
+// AppendClassicText appends a text in as many frames as it needs, splitting it at UTF-8 character
+// boundaries.
 func AppendClassicText(dst []byte, command, text string) []byte {
 	dst, rest := appendClassic(dst, command, replaceNUL(text))
 	for rest != "" {
@@ -44,33 +45,44 @@ func AppendClassicText(dst []byte, command, text string) []byte {
 	return dst
 }
 
-// AppendClassicList appends names, separated by commas, in one or more frames. Each frame
-// has whole names.
+// AppendClassicList appends a comma-separated list of names in one or more frames. No name is split
+// across two frames.
 func AppendClassicList(dst []byte, command string, names []string) []byte {
 	for {
-		n, size := 0, 0
-		for n < len(names) && (n == 0 || size+1+len(names[n]) <= ClassicText) {
-			if n > 0 {
-				size++ // the comma
-			}
-			size += len(names[n])
-			n++
-		}
+		n := countFittingNames(names)
 		dst = AppendClassic(dst, command, strings.Join(names[:n], ","))
-		if names = names[n:]; len(names) == 0 {
+		names = names[n:]
+		if len(names) == 0 {
 			return dst
 		}
 	}
 }
 
-// appendClassic appends one frame, and returns the rest of the arguments.
+// countFittingNames returns how many of the first names fit into one frame, with commas between
+// them. The first name always counts, even if it is too long.
+func countFittingNames(names []string) int {
+	size := 0
+	for i, name := range names {
+		size += len(name)
+		if i > 0 && size > ClassicText {
+			return i
+		}
+		size += len(",")
+	}
+	return len(names)
+}
+
+// appendClassic appends one frame, and returns the part of the arguments that did not fit.
 func appendClassic(dst []byte, command, args string) (frame []byte, rest string) {
 	if len(command) > ClassicHeader {
 		panic("wire: classic command longer than its header: " + command)
 	}
 	n := len(args)
 	if n > ClassicText {
-		for n = ClassicText; n > ClassicText-utf8.UTFMax && !utf8.RuneStart(args[n]); n-- {
+		// Back up to the start of a character, but no further than one character can be long.
+		n = ClassicText
+		for n > ClassicText-utf8.UTFMax && !utf8.RuneStart(args[n]) {
+			n--
 		}
 	}
 	start := len(dst)
@@ -82,7 +94,7 @@ func appendClassic(dst []byte, command, args string) (frame []byte, rest string)
 
 var zeros [ClassicFrame]byte
 
-// replaceNUL replaces NULs in a text, because a NUL ends the text of a frame.
+// replaceNUL replaces each NUL by U+FFFD, because a NUL would end the text of a frame.
 func replaceNUL(text string) string { return strings.ReplaceAll(text, "\x00", "\uFFFD") }
 
 // ParseClassic parses a frame, with or without the padding after its text.

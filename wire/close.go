@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// HangUp closes a connection so that the other end gets everything that was sent to it.
+// HangUp closes a connection gracefully, so that the peer receives everything that was sent to it.
 //
-// If input is unread when TCP closes a connection, the other end gets a reset, which can
-// discard what it has not read. So HangUp first closes its own direction, and then waits
-// up to a second for the other end to close too.
+// Closing a TCP connection with unread input sends a reset, which can make the peer discard data
+// that it has not read yet. So HangUp first half-closes the connection, and then drains its input
+// for up to a second, until the peer closes too (a lingering close).
 func HangUp(nc net.Conn) {
 	defer nc.Close() //nolint:errcheck // there is no way to handle it
 	half, ok := nc.(interface{ CloseWrite() error })
 	if !ok || half.CloseWrite() != nil || nc.SetReadDeadline(time.Now().Add(time.Second)) != nil {
 		return
 	}
-	io.Copy(io.Discard, nc) //nolint:errcheck // only to wait
+	io.Copy(io.Discard, nc) //nolint:errcheck // this only waits for the peer to close
 }

@@ -1,10 +1,10 @@
-// Package wire encodes and decodes the two protocols of Parley.
+// Package wire encodes and decodes Parley's own two protocols. docs/protocol.md specifies both.
 //
-// The classic protocol is the one of the exercise ([AppendClassic], [ParseClassic]). Its
-// frames have 1,024 bytes and no length field. Many clients do not pad them, so
-// transport/classic finds their ends. The framed protocol is for the client library, and between nodes. It begins with a hello
-// ([AppendHello], [ParseHello], [ReadWelcome]), and continues with frames that begin with
-// their length ([Frame], [FrameReader], [AppendFrame]).
+// The classic protocol is a text protocol for simple clients ([AppendClassic], [ParseClassic]). Its
+// frames have a fixed size of 1,024 bytes and no length field. Many clients do not pad their frames
+// to that size, so package transport/classic has the job of finding where each one ends.
 //
-// docs/protocol.md describes both.
+// The framed protocol is a binary protocol for the client library, and for calls between nodes. It
+// begins with a handshake in classic frames ([AppendHello], [ParseHello], [ReadWelcome]), and
+// continues with length-prefixed frames ([Frame], [FrameReader], [AppendFrame]).
 package wire

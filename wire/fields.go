@@ -11,9 +11,9 @@ import (
 	"github.com/parley-chat/parley/internal/codec"
 )
 
-// There are two kinds of strings. Text from a server is always valid UTF-8 (appendText,
-// fields.text). Text in a request can have any bytes (appendRaw, fields.raw), and the service
-// checks it.
+// Frames have two kinds of length-prefixed strings. Text from a server is always valid UTF-8, which
+// appendText ensures and fields.text checks. Strings in a request may have any bytes (appendRaw,
+// fields.raw), so that the service can refuse invalid ones without the connection being closed.
 
 func appendRaw(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
@@ -30,8 +30,8 @@ func appendBytes(b, s []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// appendTime appends nanoseconds since 1970. 0 stands for the zero time. Any other time outside
-// 1970 to 2262 becomes the nearest one inside.
+// appendTime appends a time as Unix nanoseconds in a varint, with 0 for the zero time. Any other
+// time is clamped to the range that this can represent, the years 1970 to 2262.
 func appendTime(b []byte, t time.Time) []byte {
 	var n uint64
 	switch s := t.Unix(); {
@@ -82,8 +82,9 @@ func (d *fields) bool() bool {
 	return v == 1
 }
 
+// uvarint reads a varint. It rejects any encoding but the shortest, so each number has only one.
 func (d *fields) uvarint() uint64 {
-	if len(d.b) > 0 && d.b[0] < 0x80 {
+	if len(d.b) > 0 && d.b[0] < 0x80 { // fast path for a single byte
 		v := d.b[0]
 		d.b = d.b[1:]
 		return uint64(v)
@@ -104,7 +105,8 @@ func (d *fields) uvarint() uint64 {
 	return v
 }
 
-// slice reads a length and as many bytes. The result is part of the frame, so copy it.
+// slice reads a length-prefixed byte string. The result aliases the frame's buffer, so the caller
+// must copy it.
 func (d *fields) slice() []byte {
 	n := d.uvarint()
 	if n > uint64(len(d.b)) {
@@ -144,8 +146,8 @@ func (d *fields) time() time.Time {
 	}
 }
 
-// count reads the number of items that follow. Each has at least size bytes, so a wrong
-// number cannot allocate more than a frame needs.
+// count reads the length of a list whose items have at least size bytes each. It rejects a length
+// that the rest of the frame cannot hold, so that a peer cannot cause a huge allocation.
 func (d *fields) count(size int) int {
 	n := d.uvarint()
 	if n > uint64(len(d.b)/size) {
@@ -173,7 +175,7 @@ func (d *fields) session() (id parley.SessionID) {
 	return id
 }
 
-// rest consumes and returns all remaining bytes. They belong to the frame's buffer.
+// rest consumes and returns all remaining bytes. The result aliases the frame's buffer.
 func (d *fields) rest() []byte {
 	rest := d.b
 	d.b = nil

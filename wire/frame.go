@@ -10,12 +10,14 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// DefaultMaxFrame is the default maximum number of bytes after the length of a frame.
+// DefaultMaxFrame is the default limit on the size of a frame in bytes, without its length prefix.
 const DefaultMaxFrame = 128 << 10
 
 const (
-	prefix   = 4 // bytes of the length
-	minFrame = 2 // kind and id
+	prefixLen = 4 // size of a frame's big-endian length prefix, in bytes
+	minFrame  = 2 // size of the smallest frame after that prefix: its kind and a one-byte ID
+	// minLargeBuffer is the initial size of the buffer into which a FrameReader copies a large frame.
+	minLargeBuffer = 4 << 10
 	// maxRetained is the largest buffer that a FrameReader holds on to between frames.
 	maxRetained = 32 << 10
 )
@@ -23,54 +25,55 @@ const (
 // Kind is the type of a frame. The numbers are part of the protocol.
 type Kind uint8
 
-// From client to server.
+// Kinds of frames that a client sends.
 const (
-	KindDo     Kind = 1 // Request; answered by KindResult or KindError
-	KindGet    Kind = 2 // Query; answered by KindResult or KindError
-	KindWatch  Kind = 3 // User, After, Credit; answered by KindPush, and KindError at the end
-	KindCredit Kind = 4 // Credit more messages for watch ID
-	KindCancel Kind = 5 // ends watch ID; not answered
-	KindCall   Kind = 6 // Method, Body (between nodes only); answered by KindReply or KindError
-	KindLogin  Kind = 7 // Login; answered by KindResult or KindError
+	KindDo     Kind = 1 // runs the command in Request; answered by KindResult or KindError
+	KindGet    Kind = 2 // runs Query; answered by KindResult or KindError
+	KindWatch  Kind = 3 // starts a watch; answered by any number of KindPush, and finally KindError
+	KindCredit Kind = 4 // lets the watch with this ID push Credit more messages (flow control)
+	KindCancel Kind = 5 // stops the watch with this ID; not answered
+	KindCall   Kind = 6 // calls Method on another node; answered by KindReply or KindError
+	KindLogin  Kind = 7 // logs the connection in; answered by KindResult or KindError
 )
 
-// From server to client.
+// Kinds of frames that a server sends.
 const (
-	KindResult   Kind = 16 // Result
-	KindError    Kind = 17 // Err; with ID 0 it is about the connection
-	KindPush     Kind = 18 // Messages
-	KindReply    Kind = 19 // Body
-	KindRedirect Kind = 20 // Node, Addr; ID 0
+	KindResult   Kind = 16 // answers the request with this ID
+	KindError    Kind = 17 // fails the request with this ID; ID 0 concerns the whole connection
+	KindPush     Kind = 18 // delivers Messages to the watch with this ID
+	KindReply    Kind = 19 // answers the KindCall with this ID
+	KindRedirect Kind = 20 // tells the client which node leads; always has ID 0
 )
 
-// Either way.
+// Kinds of frames that both sides send, as a keepalive.
 const (
 	KindPing Kind = 32 // answered by KindPong with the same ID
 	KindPong Kind = 33
 )
 
-// Frame is one frame of the framed protocol. Only the fields of its Kind are used.
+// Frame is one frame of the framed protocol. Besides Kind and ID, each kind uses only the fields
+// that name it.
 type Frame struct {
 	Kind     Kind
-	ID       uint64
-	Request  parley.Request
-	Query    parley.Query
-	User     string
-	After    parley.MessageID
-	Credit   uint64
-	Result   parley.Result
-	Err      *parley.Error
-	Messages []parley.Message
-	Node     string
-	Addr     string
-	Method   string
-	Body     []byte
-	Login    parley.Credentials // without Address
+	ID       uint64             // matches an answer to its request
+	Request  parley.Request     // KindDo: the command
+	Query    parley.Query       // KindGet: the query
+	User     string             // KindWatch: whose messages to watch
+	After    parley.MessageID   // KindWatch: the watch begins after this message
+	Credit   uint64             // KindWatch, KindCredit: how many more messages the server may push
+	Result   parley.Result      // KindResult: the answer
+	Err      *parley.Error      // KindError: what failed
+	Messages []parley.Message   // KindPush: the new messages
+	Node     string             // KindRedirect: the leader's node ID
+	Addr     string             // KindRedirect: the leader's address for clients
+	Method   string             // KindCall: the name of the procedure
+	Body     []byte             // KindCall, KindReply: the procedure's argument or result
+	Login    parley.Credentials // KindLogin: the credentials; their Address is not sent
 }
 
 // Errors of [FrameReader.Read] and [AppendFrame].
 var (
-	// ErrTooLarge means that the length exceeds the limit. The reader cannot continue.
+	// ErrTooLarge means that a frame exceeds the size limit. A reader cannot continue after it.
 	ErrTooLarge = errors.New("frame too large")
 	// ErrMalformed means that the frame does not have the fields of its kind. The connection
 	// must be closed.
@@ -80,20 +83,21 @@ var (
 	ErrUnsupported = errors.New("unsupported frame")
 )
 
-// FrameReader reads frames. It decodes a frame in the buffer of br if the frame fits.
+// FrameReader reads frames from a buffered stream. It decodes a frame in place if it fits into the
+// stream's buffer, and otherwise copies it first.
 type FrameReader struct {
-	// Large is called before a frame of n bytes is read that does not fit into br. If it returns an
-	// error, so does Read. nil: it is not called.
+	// Large, if not nil, is called with the size of a frame that does not fit into the stream's
+	// buffer, before memory is allocated for it. If it returns an error, Read returns that error.
 	Large func(n int) error
 
 	br  Buffer
-	max int
-	len int    // of the previous frame
-	buf []byte // for frames that do not fit into br
+	max int    // limit on the size of a frame, in bytes
+	len int    // size of the frame that was read last
+	buf []byte // reused for frames that do not fit into the stream's buffer
 }
 
-// NewFrameReader reads from br. max is the maximum number of bytes after the length of a
-// frame; 0 means [DefaultMaxFrame].
+// NewFrameReader returns a FrameReader that reads from br. max limits the size of a frame in bytes,
+// without its length prefix; 0 means [DefaultMaxFrame].
 func NewFrameReader(br Buffer, max int) *FrameReader {
 	if max <= 0 {
 		max = DefaultMaxFrame
@@ -101,33 +105,33 @@ func NewFrameReader(br Buffer, max int) *FrameReader {
 	return &FrameReader{br: br, max: max}
 }
 
-// Len returns the length of the previous frame.
+// Len returns the size of the frame that was read last, without its length prefix.
 func (r *FrameReader) Len() int { return r.len }
 
-// Ready reports whether Read would return without waiting.
+// Ready reports whether Read would return without blocking.
 func (r *FrameReader) Ready() bool {
 	have := r.br.Buffered()
-	if have < prefix {
+	if have < prefixLen {
 		return false
 	}
-	head, _ := r.br.Peek(prefix) // no error: it is there
+	head, _ := r.br.Peek(prefixLen) // cannot fail, because the bytes are buffered
 	size := binary.BigEndian.Uint32(head)
-	return uint64(size) <= uint64(have-prefix) || uint64(size) > uint64(r.max)
+	return uint64(size) <= uint64(have-prefixLen) || uint64(size) > uint64(r.max)
 }
 
-// Wait waits for the first byte of a frame. Read does so too, but its caller needs memory
-// for the Frame in the meantime.
+// Wait blocks until the first byte of the next frame has arrived. Calling it before Read lets an
+// idle connection wait without holding memory for a Frame.
 func (r *FrameReader) Wait() error {
 	_, err := r.br.Peek(1)
 	return err
 }
 
-// Read replaces f with the next frame. Later reads do not change the contents of f. io.EOF
-// means that the stream ended between two frames.
+// Read decodes the next frame into f. The result shares no memory with the reader's buffers. Read
+// returns io.EOF if the stream ends between two frames, and io.ErrUnexpectedEOF if within one.
 func (r *FrameReader) Read(f *Frame) error {
-	head, err := r.br.Peek(prefix)
+	head, err := r.br.Peek(prefixLen)
 	if err != nil {
-		return cutShort(err, len(head) > 0)
+		return unexpectedEOF(err, len(head) > 0)
 	}
 	size := binary.BigEndian.Uint32(head)
 	switch {
@@ -138,38 +142,38 @@ func (r *FrameReader) Read(f *Frame) error {
 	}
 	n := int(size)
 	r.len = n
-	if prefix+n > r.br.Size() {
+	if prefixLen+n > r.br.Size() {
 		return r.readLarge(f, n)
 	}
-	b, err := r.br.Peek(prefix + n)
+	b, err := r.br.Peek(prefixLen + n)
 	if err != nil {
-		return cutShort(err, true)
+		return unexpectedEOF(err, true)
 	}
-	err = parseFrame(f, b[prefix:])
-	r.br.Discard(prefix + n) //nolint:errcheck // it has just been peeked
+	err = parseFrame(f, b[prefixLen:])
+	r.br.Discard(prefixLen + n) //nolint:errcheck // it has just been peeked
 	return err
 }
 
-// readLarge reads a frame that does not fit into br. It allocates memory for the bytes that
-// have arrived, not for those that the length promises.
+// readLarge reads a frame that does not fit into the stream's buffer. It grows its own buffer only
+// as bytes arrive, so that a peer cannot make it allocate much by announcing a large length.
 func (r *FrameReader) readLarge(f *Frame, n int) error {
 	if r.Large != nil {
 		if err := r.Large(n); err != nil {
 			return err
 		}
 	}
-	r.br.Discard(prefix) //nolint:errcheck // it has just been peeked
+	r.br.Discard(prefixLen) //nolint:errcheck // it has just been peeked
 	b := r.buf[:0]
 	for len(b) < n {
 		if len(b) == cap(b) {
-			grown := make([]byte, len(b), min(n, max(4096, 2*cap(b))))
+			grown := make([]byte, len(b), min(n, max(minLargeBuffer, 2*cap(b))))
 			copy(grown, b)
 			b = grown
 		}
 		m, err := r.br.Read(b[len(b):min(cap(b), n)])
 		b = b[:len(b)+m]
 		if err != nil {
-			return cutShort(err, true)
+			return unexpectedEOF(err, true)
 		}
 	}
 	r.buf = b
@@ -179,20 +183,20 @@ func (r *FrameReader) readLarge(f *Frame, n int) error {
 	return parseFrame(f, b)
 }
 
-// cutShort turns io.EOF within a frame into io.ErrUnexpectedEOF.
-func cutShort(err error, within bool) error {
+// unexpectedEOF turns io.EOF into io.ErrUnexpectedEOF if the stream has ended within a frame.
+func unexpectedEOF(err error, within bool) error {
 	if err == io.EOF && within {
 		return io.ErrUnexpectedEOF
 	}
 	return err
 }
 
-// AppendFrame appends a frame with its length. It returns dst unchanged and [ErrUnsupported] if
+// AppendFrame appends an encoded frame. It returns dst unchanged and [ErrUnsupported] if
 // the kind, command or query is unknown, or [ErrTooLarge] if a request has a list of more than 256
 // elements. The caller checks the size against the limit of its connection.
 func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 	start := len(dst)
-	b := begin(dst, f.Kind, f.ID)
+	b := beginFrame(dst, f.Kind, f.ID)
 	var err error
 	switch f.Kind {
 	case KindDo:
@@ -200,15 +204,19 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 	case KindGet:
 		b, err = appendQuery(b, f.Query)
 	case KindWatch:
-		b = binary.AppendUvarint(appendRaw(b, f.User), uint64(f.After))
+		b = appendRaw(b, f.User)
+		b = binary.AppendUvarint(b, uint64(f.After))
 		b = binary.AppendUvarint(b, f.Credit)
 	case KindCredit:
 		b = binary.AppendUvarint(b, f.Credit)
 	case KindCancel, KindPing, KindPong:
 	case KindCall:
-		b = appendBytes(appendText(b, f.Method), f.Body)
+		b = appendText(b, f.Method)
+		b = appendBytes(b, f.Body)
 	case KindLogin:
-		b = appendRaw(appendRaw(appendRaw(b, f.Login.User), string(f.Login.Password)), string(f.Login.Token))
+		b = appendRaw(b, f.Login.User)
+		b = appendRaw(b, string(f.Login.Password))
+		b = appendRaw(b, string(f.Login.Token))
 	case KindResult:
 		b = appendResult(b, &f.Result)
 	case KindError:
@@ -221,59 +229,61 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 	case KindReply:
 		b = appendBytes(b, f.Body)
 	case KindRedirect:
-		b = appendText(appendText(b, f.Node), f.Addr)
+		b = appendText(b, f.Node)
+		b = appendText(b, f.Addr)
 	default:
 		err = fmt.Errorf("%w: kind %d", ErrUnsupported, f.Kind)
 	}
 	if err != nil {
 		return dst, err
 	}
-	if uint64(len(b)-start-prefix) > math.MaxUint32 {
-		return dst, fmt.Errorf("%w: %d bytes", ErrTooLarge, len(b)-start-prefix)
+	if uint64(len(b)-start-prefixLen) > math.MaxUint32 {
+		return dst, fmt.Errorf("%w: %d bytes", ErrTooLarge, len(b)-start-prefixLen)
 	}
-	return end(b, start), nil
+	return endFrame(b, start), nil
 }
 
-// AppendDo is [AppendFrame] for a KindDo.
+// AppendDo appends a KindDo frame, like [AppendFrame] but without the need for a Frame.
 func AppendDo(dst []byte, id uint64, r *parley.Request) ([]byte, error) {
-	b, err := appendRequest(begin(dst, KindDo, id), r)
+	b, err := appendRequest(beginFrame(dst, KindDo, id), r)
 	if err != nil {
 		return dst, err
 	}
-	return end(b, len(dst)), nil
+	return endFrame(b, len(dst)), nil
 }
 
-// AppendPush is [AppendFrame] for a KindPush.
+// AppendPush appends a KindPush frame, like [AppendFrame] but without the need for a Frame.
 func AppendPush(dst []byte, id uint64, ms []parley.Message) []byte {
-	return end(appendMessages(begin(dst, KindPush, id), ms), len(dst))
+	return endFrame(appendMessages(beginFrame(dst, KindPush, id), ms), len(dst))
 }
 
-// AppendResult is [AppendFrame] for a KindResult.
+// AppendResult appends a KindResult frame, like [AppendFrame] but without the need for a Frame.
 func AppendResult(dst []byte, id uint64, r *parley.Result) []byte {
-	return end(appendResult(begin(dst, KindResult, id), r), len(dst))
+	return endFrame(appendResult(beginFrame(dst, KindResult, id), r), len(dst))
 }
 
-// AppendError is [AppendFrame] for a KindError. If err has no code, the frame has
+// AppendError appends a KindError frame for any error. One that has no [parley.Code] is sent with
 // CodeInterrupted.
 func AppendError(dst []byte, id uint64, err error) []byte {
 	var e *parley.Error
 	if !errors.As(err, &e) {
 		e = &parley.Error{Code: parley.CodeOf(err), Detail: err.Error()}
 	}
-	return end(appendErr(begin(dst, KindError, id), e), len(dst))
+	return endFrame(appendErr(beginFrame(dst, KindError, id), e), len(dst))
 }
 
-func begin(dst []byte, k Kind, id uint64) []byte {
+// beginFrame appends the start of a frame: a placeholder for its length prefix, its kind and its ID.
+func beginFrame(dst []byte, k Kind, id uint64) []byte {
 	return binary.AppendUvarint(append(dst, 0, 0, 0, 0, byte(k)), id)
 }
 
-// end writes the length of the frame that starts at start.
-func end(b []byte, start int) []byte {
-	binary.BigEndian.PutUint32(b[start:], uint32(len(b)-start-prefix))
+// endFrame fills in the length prefix of the frame that begins at offset start and extends to the end of b.
+func endFrame(b []byte, start int) []byte {
+	binary.BigEndian.PutUint32(b[start:], uint32(len(b)-start-prefixLen))
 	return b
 }
 
-// parseFrame decodes the bytes after the length.
+// parseFrame decodes a frame, without its length prefix, into f.
 func parseFrame(f *Frame, b []byte) error {
 	*f = Frame{Kind: Kind(b[0])}
 	d := fields{b: b[1:]}
@@ -286,14 +296,19 @@ func parseFrame(f *Frame, b []byte) error {
 		f.Query = d.query()
 		known = f.Query != nil
 	case KindWatch:
-		f.User, f.After, f.Credit = d.raw(), d.messageID(), d.uvarint()
+		f.User = d.raw()
+		f.After = d.messageID()
+		f.Credit = d.uvarint()
 	case KindCredit:
 		f.Credit = d.uvarint()
 	case KindCancel, KindPing, KindPong:
 	case KindCall:
-		f.Method, f.Body = d.text(), d.bytes()
+		f.Method = d.text()
+		f.Body = d.bytes()
 	case KindLogin:
-		f.Login = parley.Credentials{User: d.raw(), Password: parley.Secret(d.raw()), Token: parley.Secret(d.raw())}
+		f.Login.User = d.raw()
+		f.Login.Password = parley.Secret(d.raw())
+		f.Login.Token = parley.Secret(d.raw())
 	case KindResult:
 		d.result(&f.Result)
 	case KindError:
@@ -303,7 +318,8 @@ func parseFrame(f *Frame, b []byte) error {
 	case KindReply:
 		f.Body = d.bytes()
 	case KindRedirect:
-		f.Node, f.Addr = d.text(), d.text()
+		f.Node = d.text()
+		f.Addr = d.text()
 	default:
 		known = false
 	}

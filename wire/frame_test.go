@@ -296,7 +296,7 @@ func TestBadFrames(t *testing.T) {
 }
 
 // After an unsupported frame, the next one can be read.
-func TestReadingGoesOnBehindUnsupported(t *testing.T) {
+func TestReadingContinuesAfterUnsupportedFrame(t *testing.T) {
 	b := append(frame("63 07 0102"), frame("20 05")...)
 	fr := NewFrameReader(bufio.NewReader(bytes.NewReader(b)), 0)
 	var f Frame
@@ -308,8 +308,8 @@ func TestReadingGoesOnBehindUnsupported(t *testing.T) {
 	}
 }
 
-// A length without its frame must not allocate memory.
-func TestLengthIsNoPromise(t *testing.T) {
+// A length prefix alone must not make the reader allocate memory for the whole frame.
+func TestLengthPrefixAloneAllocatesLittle(t *testing.T) {
 	head := binary.BigEndian.AppendUint32(nil, 64<<20)
 	src := append(head, make([]byte, 100)...)
 	var before, after runtime.MemStats
@@ -353,7 +353,7 @@ func TestWhatCannotBeSent(t *testing.T) {
 	}
 }
 
-// No time may become "none".
+// No time other than the zero time may be encoded as 0, which means that there is none.
 func TestTimeOutOfRangeBecomesNearest(t *testing.T) {
 	year := func(y int) time.Time { return time.Date(y, 1, 1, 0, 0, 0, 0, time.UTC) }
 	first, last := time.Unix(0, 1), time.Unix(0, 1<<63-1)

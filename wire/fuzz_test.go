@@ -26,7 +26,7 @@ func FuzzFrame(f *testing.F) {
 			err := r.Read(&frame)
 			switch {
 			case errors.Is(err, ErrUnsupported):
-				rest = rest[prefix+r.Len():]
+				rest = rest[prefixLen+r.Len():]
 				continue
 			case err != nil:
 				if err == io.EOF && len(rest) > 0 {
@@ -46,7 +46,7 @@ func FuzzFrame(f *testing.F) {
 			if frame.Kind != KindResult && !reflect.DeepEqual(again, frame) { // results can change their time zones
 				t.Fatalf("%+v became %+v", frame, again)
 			}
-			rest = rest[prefix+r.Len():]
+			rest = rest[prefixLen+r.Len():]
 		}
 	})
 }

@@ -3,6 +3,7 @@ package wire
 import (
 	"fmt"
 	"io"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -13,7 +14,8 @@ import (
 // Version is the version of the framed protocol.
 const Version = 1
 
-// The commands of the frames that open the framed protocol.
+// The commands of the handshake that opens the framed protocol. It uses classic frames: the client
+// sends a hello, and the server answers with one of the others.
 const (
 	CommandHello    = "hello"
 	CommandOK       = "ok"
@@ -22,48 +24,51 @@ const (
 	CommandError    = "error"
 )
 
-// Mode says what a client wants if the node does not lead.
+// Mode says what a client wants a node to do if it is not the leader.
 type Mode string
 
-// The modes.
+// The modes that a client can choose in its hello.
 const (
-	ModeLeader Mode = "leader" // redirect me, now and when the leader changes
-	ModeAny    Mode = "any"    // keep the connection, and forward my requests
+	ModeLeader Mode = "leader" // redirect the client, now and whenever the leader changes
+	ModeAny    Mode = "any"    // keep the connection, and forward requests to the leader
 )
 
-// Welcome accepts a hello.
+// Welcome is a server's answer to a hello that it accepts.
 type Welcome struct {
-	Node     string        // node id
-	MaxFrame int           // maximum number of bytes after the length of a frame, in both directions
-	Idle     time.Duration // a server closes a connection that is silent for this time; whole seconds
+	Node     string        // the server's node ID
+	MaxFrame int           // size limit for frames in both directions, without the length prefix
+	Idle     time.Duration // the server's idle timeout for the connection, in whole seconds
 	// Generation increases when the cluster is recovered from old data. A client must not use a
 	// node with a lower generation than it has seen.
 	Generation uint64
 }
 
+// generationBits is the maximum width of Welcome.Generation.
+const generationBits = 48
+
 // Redirect names the leader. [ReadWelcome] returns it as an error if the node answers a
 // hello with a redirect.
 type Redirect struct {
-	Node string // the leader's node id
-	Addr string // its advertised client address, "" if unknown
+	Node string // the leader's node ID
+	Addr string // the leader's advertised address for clients; "" if unknown
 }
 
 func (r *Redirect) Error() string {
 	return fmt.Sprintf("redirected to the leader %s at %s", r.Node, r.Addr)
 }
 
-// AppendHello appends the first frame of a client.
+// AppendHello appends the hello, with which a client opens the framed protocol.
 func AppendHello(dst []byte, mode Mode) []byte {
 	return AppendClassic(dst, CommandHello, fmt.Sprintf("%d,%s", Version, mode))
 }
 
-// ParseHello parses the first frame of a client. If it returns an error, send that with
+// ParseHello parses a client's hello. If it returns an error, the server should answer with
 // [AppendHelloRefusal].
 func ParseHello(c Classic) (Mode, *parley.Error) {
-	version, mode, ok := strings.Cut(c.Args, ",")
-	v, good := number(version)
+	version, mode, hasMode := strings.Cut(c.Args, ",")
+	v, isNumber := parseNumber(version)
 	switch {
-	case c.Command != CommandHello || !ok || !good:
+	case c.Command != CommandHello || !hasMode || !isNumber:
 		return "", parley.Errorf(parley.CodeBadRequest, "a hello is 'hello' and '<version>,<mode>'")
 	case v != Version:
 		return "", parley.Errorf(parley.CodeUnsupported, "version %d of the framed protocol; this node speaks %d", v, Version)
@@ -107,8 +112,9 @@ func ReadWelcome(r io.Reader) (Welcome, error) {
 		return Welcome{}, err
 	}
 	version, args, _ := strings.Cut(c.Args, ",")
-	if v, ok := number(version); !ok || v != Version {
-		return Welcome{}, parley.Errorf(parley.CodeUnsupported, "%s %q in answer to a hello of version %d", c.Command, c.Args, Version)
+	if v, ok := parseNumber(version); !ok || v != Version {
+		return Welcome{}, parley.Errorf(parley.CodeUnsupported,
+			"%s %q in answer to a hello of version %d", c.Command, c.Args, Version)
 	}
 	switch c.Command {
 	case CommandOK:
@@ -121,18 +127,25 @@ func ReadWelcome(r io.Reader) (Welcome, error) {
 	return Welcome{}, badAnswer(c.Command, args)
 }
 
+// parseWelcome parses the arguments of a welcome that follow the protocol's version:
+// "<node>,<max frame>,<idle seconds>,<generation>".
 func parseWelcome(args string) (Welcome, error) {
-	f := strings.Split(args, ",")
-	if len(f) != 4 || f[0] == "" {
+	parts := strings.Split(args, ",")
+	if len(parts) != 4 || parts[0] == "" {
 		return Welcome{}, badAnswer(CommandOK, args)
 	}
-	limit, ok1 := number(f[1])
-	idle, ok2 := number(f[2])
-	generation, err := strconv.ParseUint(f[3], 10, 48)
-	if !ok1 || !ok2 || err != nil || limit < minFrame || idle == 0 {
+	maxFrame, maxFrameOK := parseNumber(parts[1])
+	idle, idleOK := parseNumber(parts[2])
+	generation, err := strconv.ParseUint(parts[3], 10, generationBits)
+	if !maxFrameOK || !idleOK || err != nil || maxFrame < minFrame || idle == 0 {
 		return Welcome{}, badAnswer(CommandOK, args)
 	}
-	return Welcome{Node: f[0], MaxFrame: int(limit), Idle: time.Duration(idle) * time.Second, Generation: generation}, nil
+	return Welcome{
+		Node:       parts[0],
+		MaxFrame:   int(maxFrame),
+		Idle:       time.Duration(idle) * time.Second,
+		Generation: generation,
+	}, nil
 }
 
 func parseRedirect(args string) error {
@@ -145,8 +158,8 @@ func parseRedirect(args string) error {
 
 func parseRefusal(args string) error {
 	code, detail, _ := strings.Cut(args, ",")
-	n, ok := number(code)
-	if !ok || n > 0xFFFF {
+	n, ok := parseNumber(code)
+	if !ok || n > math.MaxUint16 {
 		return badAnswer(CommandError, args)
 	}
 	return &parley.Error{Code: parley.Code(n), Detail: detail}
@@ -156,8 +169,8 @@ func badAnswer(command, args string) error {
 	return fmt.Errorf("%w: %s %q in answer to a hello", ErrMalformed, command, args)
 }
 
-// number parses a decimal number of up to 31 bits without a sign.
-func number(s string) (uint32, bool) {
+// parseNumber parses an unsigned decimal number of up to 31 bits, and reports whether it is valid.
+func parseNumber(s string) (uint32, bool) {
 	if s == "" || s[0] < '0' || s[0] > '9' {
 		return 0, false
 	}

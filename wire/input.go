@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// Buffer is a stream with bytes that can be read before they are taken, such as a
+// Buffer is a buffered stream whose bytes can be inspected before they are consumed, such as a
 // [bufio.Reader] or an [Input].
 type Buffer interface {
 	Size() int
@@ -22,14 +22,14 @@ var (
 	_ Buffer = (*Input)(nil)
 )
 
-// bufferSize is the size of a buffer. It has space for some hundred commands.
+// bufferSize is the size of a pooled buffer in bytes: enough for a few hundred short commands.
 const bufferSize = 16 << 10
 
-// Buffers is a pool of buffers for connections that are mostly idle. The zero value is
-// ready, and safe for concurrent use.
+// Buffers is a pool of I/O buffers, which connections borrow only while they have data to process.
+// The zero value is ready to use. It is safe for concurrent use.
 type Buffers struct{ pool sync.Pool }
 
-// Get returns an empty slice with some capacity.
+// Get returns an empty slice with a capacity of 16 KiB.
 func (p *Buffers) Get() []byte {
 	if b, ok := p.pool.Get().(*[bufferSize]byte); ok {
 		return b[:0]
@@ -37,45 +37,45 @@ func (p *Buffers) Get() []byte {
 	return make([]byte, 0, bufferSize)
 }
 
-// Put returns a slice from Get to the pool. A slice that has grown is not kept.
+// Put returns a slice from Get to the pool. One that has grown is left to the garbage collector.
 func (p *Buffers) Put(b []byte) {
 	if cap(b) == bufferSize {
 		p.pool.Put((*[bufferSize]byte)(b[:bufferSize]))
 	}
 }
 
-// Input is a [Buffer] for a connection. It has memory only while bytes are buffered, so an
-// idle connection needs none.
+// Input is a buffered reader for a connection, like a [bufio.Reader]. It borrows its buffer from a
+// pool only while there are unread bytes, so an idle connection holds none.
 type Input struct {
 	nc       net.Conn
-	raw      syscall.RawConn       // of a TCP connection, else nil
-	takeFunc func(fd uintptr) bool // takeRaw, bound once
+	raw      syscall.RawConn       // direct access to the socket; nil if there is none, as with TLS
+	readFunc func(fd uintptr) bool // the method value of readSocket, cached to avoid an allocation per read
 	buffers  *Buffers
-	buf      []byte  // of full length; nil while nothing is buffered
-	r, w     int     // buf[r:w] is buffered
-	err      error   // why takeRaw has read nothing
-	first    [1]byte // for the first byte, if raw is nil
+	buf      []byte  // the borrowed buffer at its full length; nil while nothing is buffered
+	r, w     int     // buf[r:w] holds the unread bytes
+	err      error   // the error of the last call of readSocket
+	first    [1]byte // lets a connection without raw access wait for a byte without a buffer
 }
 
-// NewInput returns an Input for nc that uses buffers.
+// NewInput returns an Input that reads from nc, and borrows its buffer from the given pool.
 func NewInput(nc net.Conn, buffers *Buffers) *Input {
 	in := &Input{nc: nc, buffers: buffers}
-	if tcp, ok := nc.(syscall.Conn); ok && canTakeRaw {
+	if tcp, ok := nc.(syscall.Conn); ok && canReadSocket {
 		if raw, err := tcp.SyscallConn(); err == nil {
-			in.raw, in.takeFunc = raw, in.takeRaw
+			in.raw, in.readFunc = raw, in.readSocket
 		}
 	}
 	return in
 }
 
-// Size returns the maximum for Peek.
+// Size returns the size of the buffer, which is the most that Peek can return.
 func (in *Input) Size() int { return bufferSize }
 
-// Buffered returns how many bytes can be read without waiting.
+// Buffered returns how many bytes can be read without blocking.
 func (in *Input) Buffered() int { return in.w - in.r }
 
-// Peek returns the next n bytes. They are valid until the next call of another method than
-// Buffered. If there are fewer than n, the error says why.
+// Peek returns the next n bytes without consuming them. They are valid until the next call of Peek,
+// Discard or Read. If it returns fewer than n bytes, the error says why.
 func (in *Input) Peek(n int) ([]byte, error) {
 	if n > bufferSize {
 		b, _ := in.Peek(bufferSize)
@@ -94,7 +94,8 @@ func (in *Input) Peek(n int) ([]byte, error) {
 	return in.buf[in.r : in.r+n], nil
 }
 
-// Discard skips n buffered bytes.
+// Discard skips n buffered bytes, and returns the buffer to the pool once it is empty. It never
+// reads from the connection: if fewer bytes are buffered, it returns bufio.ErrBufferFull.
 func (in *Input) Discard(n int) (int, error) {
 	var err error
 	if have := in.w - in.r; n > have {
@@ -108,7 +109,7 @@ func (in *Input) Discard(n int) (int, error) {
 	return n, err
 }
 
-// Read reads buffered bytes, or else from the connection.
+// Read returns buffered bytes if there are any, and otherwise reads directly from the connection.
 func (in *Input) Read(p []byte) (int, error) {
 	if in.buf == nil {
 		return in.nc.Read(p)
@@ -117,11 +118,11 @@ func (in *Input) Read(p []byte) (int, error) {
 	return in.Discard(n)
 }
 
-// fill waits for bytes, and appends them to the buffered ones.
+// fill blocks until more bytes arrive, and adds them to the buffer. It borrows one if necessary.
 func (in *Input) fill() error {
 	switch {
 	case in.buf == nil && in.raw != nil:
-		if err := in.raw.Read(in.takeFunc); err != nil {
+		if err := in.raw.Read(in.readFunc); err != nil {
 			return err
 		}
 		return in.err

@@ -2,6 +2,6 @@
 
 package wire
 
-const canTakeRaw = false
+const canReadSocket = false
 
-func (in *Input) takeRaw(uintptr) bool { return true }
+func (in *Input) readSocket(uintptr) bool { return true }

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// pairs has two kinds of connections for an Input: one with a raw socket, and one without.
+// pairs returns constructors for two kinds of connections: one with a raw socket, and one without.
 func pairs(t *testing.T) map[string]func() (net.Conn, net.Conn) {
 	return map[string]func() (net.Conn, net.Conn){
 		"tcp": func() (net.Conn, net.Conn) {
@@ -88,7 +88,7 @@ func TestInput(t *testing.T) {
 }
 
 // An Input has no buffer while no bytes are buffered.
-func TestInputBorrows(t *testing.T) {
+func TestIdleInputHoldsNoBuffer(t *testing.T) {
 	eachPair(t, func(t *testing.T, near, far net.Conn, in *Input) {
 		far.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 		if _, err := in.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) || in.buf != nil {
@@ -96,7 +96,7 @@ func TestInputBorrows(t *testing.T) {
 		}
 		far.SetReadDeadline(time.Time{})
 		go near.Write([]byte("hello"))
-		for range 2 { // looking at it takes nothing away
+		for range 2 { // Peek consumes nothing
 			if b, err := in.Peek(5); string(b) != "hello" || err != nil {
 				t.Fatalf("%q, %v", b, err)
 			}
@@ -114,8 +114,8 @@ func TestInputBorrows(t *testing.T) {
 	})
 }
 
-// Peek returns no more bytes than fit.
-func TestInputTooMuch(t *testing.T) {
+// Peek returns no more bytes than fit into the buffer.
+func TestPeekIsLimitedToBufferSize(t *testing.T) {
 	eachPair(t, func(t *testing.T, near, _ net.Conn, in *Input) {
 		go near.Write(make([]byte, bufferSize+1))
 		if b, err := in.Peek(bufferSize + 1); len(b) != bufferSize || err != bufio.ErrBufferFull {

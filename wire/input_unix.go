@@ -8,11 +8,12 @@ import (
 	"syscall"
 )
 
-const canTakeRaw = true
+const canReadSocket = true
 
-// takeRaw reads the bytes that a socket has. It keeps a buffer only if there are some.
-// Otherwise it returns false, and is called again when bytes arrive.
-func (in *Input) takeRaw(fd uintptr) bool {
+// readSocket is the callback for [syscall.RawConn.Read]. It tries a non-blocking read into a borrowed
+// buffer, which it keeps only if it got data. If the read would block, it returns false, and the
+// runtime calls it again when the socket is readable.
+func (in *Input) readSocket(fd uintptr) bool {
 	b := in.buffers.Get()[:bufferSize]
 	n, err := syscall.Read(int(fd), b)
 	for err == syscall.EINTR {

@@ -12,8 +12,8 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// page returns docs/protocol.md, which others use to write clients.
-func page(t *testing.T) string {
+// protocolDoc returns docs/protocol.md, which others use to write clients.
+func protocolDoc(t *testing.T) string {
 	text, err := os.ReadFile("../docs/protocol.md")
 	if err != nil {
 		t.Fatal(err)
@@ -21,8 +21,8 @@ func page(t *testing.T) string {
 	return string(text)
 }
 
-func TestPageHasEveryCode(t *testing.T) {
-	text, named := page(t), 0
+func TestProtocolDocHasEveryCode(t *testing.T) {
+	text, named := protocolDoc(t), 0
 	for c := parley.Code(0); c < 1000; c++ {
 		name := c.String()
 		if strings.HasPrefix(name, "code ") {
@@ -38,9 +38,9 @@ func TestPageHasEveryCode(t *testing.T) {
 	}
 }
 
-// The page must have every kind of frame.
-func TestPageHasEveryKind(t *testing.T) {
-	text := page(t)
+// The specification must list every kind of frame.
+func TestProtocolDocHasEveryKind(t *testing.T) {
+	text := protocolDoc(t)
 	for row, n := range map[string]int{
 		"Do": int(KindDo), "Get": int(KindGet), "Watch": int(KindWatch), "Credit": int(KindCredit), "Cancel": int(KindCancel),
 		"Call": int(KindCall), "Ping": int(KindPing), "Pong": int(KindPong), "Result": int(KindResult), "Error": int(KindError),
@@ -52,8 +52,8 @@ func TestPageHasEveryKind(t *testing.T) {
 	}
 }
 
-// The example must have the bytes of the codec.
-func TestPageExample(t *testing.T) {
+// The specification's example must have exactly the bytes that this package produces.
+func TestProtocolDocExampleMatchesCodec(t *testing.T) {
 	do := func(id uint64, r parley.Request) []byte {
 		b, err := AppendDo(nil, id, &r)
 		if err != nil {
@@ -66,7 +66,7 @@ func TestPageExample(t *testing.T) {
 		do(2, parley.Request{Session: id, Seq: 1, Command: parley.Send{From: "ann", To: "bob", Body: "hi, bob"}}),
 		AppendResult(nil, 2, &parley.Result{Message: 42}),
 	}
-	lines := regexp.MustCompile(`(?m)^[→←] ([0-9a-f ]+)(…?)`).FindAllStringSubmatch(page(t), -1)
+	lines := regexp.MustCompile(`(?m)^[→←] ([0-9a-f ]+)(…?)`).FindAllStringSubmatch(protocolDoc(t), -1)
 	if len(lines) != len(want) {
 		t.Fatalf("%d lines of example, want %d", len(lines), len(want))
 	}
