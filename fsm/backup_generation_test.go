@@ -11,7 +11,7 @@ import (
 
 func TestBeginGeneration(t *testing.T) {
 	f := start(t, Config{})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	l.cmd(parley.StoreUser{Name: "ann", Verifier: "v"})
 	addToken := parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{1}}}
 	l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: addToken})

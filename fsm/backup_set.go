@@ -207,7 +207,7 @@ const restoreBytes = 8 << 20
 // checksums: [Open] validates the records.
 func (c BackupSet) Restore(dir string) (err error) {
 	path := filepath.Join(dir, checkpointName)
-	if err := prepare(dir, path); err != nil {
+	if err := prepareDir(dir, path); err != nil {
 		return err
 	}
 	db, err := openDB(path)

@@ -28,7 +28,7 @@ func TestBackup(t *testing.T) {
 	}
 	defer f.Close()
 	want := mustDigest(t, f)
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	var backup bytes.Buffer
 	if err := f.Backup(writerFunc(func(p []byte) (int, error) {
 		if backup.Len() == 0 {
@@ -85,7 +85,7 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 // backUp writes an incremental backup on top of the last backup in set, or a full backup if set is
 // empty. It returns the extended set, and the bytes of the new backup.
-func backUp(l *logger, set BackupSet) (BackupSet, []byte) {
+func backUp(l *testLog, set BackupSet) (BackupSet, []byte) {
 	l.t.Helper()
 	var since BackupSummary
 	if len(set) > 0 {
@@ -108,7 +108,7 @@ func backUp(l *logger, set BackupSet) (BackupSet, []byte) {
 // that the backup set restores the whole state.
 func TestIncrementalBackup(t *testing.T) {
 	t.Parallel()
-	l := newLogger(t, start(t, Config{}))
+	l := newTestLog(t, start(t, Config{}))
 	var ids []parley.MessageID
 	for i := range 3000 {
 		l.cmd(parley.CreateUser{Name: fmt.Sprint("u", i)})
@@ -141,7 +141,7 @@ func TestIncrementalBackup(t *testing.T) {
 		t.Error("the restored state has another digest")
 	}
 
-	other := newLogger(t, start(t, Config{}))
+	other := newTestLog(t, start(t, Config{}))
 	other.cmd(parley.CreateUser{Name: "ann"})
 	foreign, _ := backUp(other, nil)
 	for want, c := range map[string]BackupSet{
@@ -158,7 +158,7 @@ func TestIncrementalBackup(t *testing.T) {
 // TestBackupHasNothingDeleted checks that a backup does not contain deleted texts, although the
 // free pages of the checkpoint file still do.
 func TestBackupHasNothingDeleted(t *testing.T) {
-	l := newLogger(t, start(t, Config{}))
+	l := newTestLog(t, start(t, Config{}))
 	l.cmd(parley.CreateUser{Name: "ann"})
 	l.cmd(parley.Send{To: "ann", Body: "a secret"})
 	_, before := backUp(l, nil)
@@ -172,7 +172,7 @@ func TestBackupHasNothingDeleted(t *testing.T) {
 // anybody who reads the backup could log in to the running cluster as any user.
 func TestBackupHasNoTicketKey(t *testing.T) {
 	const key = "the key for tickets"
-	l := newLogger(t, start(t, Config{}))
+	l := newTestLog(t, start(t, Config{}))
 	var b Batch
 	b.AddSetTicketKey(key)
 	l.f.Apply(&raft.Log{Index: 1, Term: 1, Data: b.Encode(l.now)})

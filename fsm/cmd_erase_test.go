@@ -14,7 +14,7 @@ import (
 // acknowledged and leave their mailbox.
 func TestEraseInSteps(t *testing.T) {
 	t.Parallel()
-	l := newLogger(t, start(t, Config{}))
+	l := newTestLog(t, start(t, Config{}))
 	l.cmd(parley.CreateUser{Name: "ann"})
 	l.cmd(parley.CreateUser{Name: "Carl"})
 	const short, long = 400, 50

@@ -47,7 +47,7 @@ type script struct {
 	t   *testing.T
 	dir string
 	f   *FSM
-	l   *logger
+	l   *testLog
 }
 
 // newScript returns a script with an empty state.
@@ -55,7 +55,7 @@ func newScript(t *testing.T) *script {
 	s := &script{t: t, dir: t.TempDir()}
 	s.f = s.open()
 	t.Cleanup(func() { s.f.Close() }) // closing twice is harmless
-	s.l = newLogger(t, s.f)
+	s.l = newTestLog(t, s.f)
 	return s
 }
 

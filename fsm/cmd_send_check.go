@@ -116,8 +116,8 @@ func (c *checkedSend) append(dst []byte) []byte {
 func (send *sendCmd) read(r *reader) {
 	send.to = readName(r)
 	send.senderKey = r.string(maxName)
-	send.senderLen = int(r.small(maxName))
-	send.attrLen = int(r.small(maxAttr))
+	send.senderLen = int(r.uvarintAtMost(maxName))
+	send.attrLen = int(r.uvarintAtMost(maxAttr))
 	send.text = r.string(maxName + maxAttr + maxText)
 	if send.senderLen+send.attrLen > len(send.text) {
 		r.fail()

@@ -27,12 +27,12 @@
 //
 // # Files
 //
-// fsm.go has the type [FSM], and apply.go dispatches commands. The other files are grouped by
-// prefix:
+// fsm.go has the type [FSM], and apply.go authorizes and executes one command. The other files are
+// grouped by prefix:
 //
 //   - log_: the encoding of commands as log entries, and the interface through which Raft
 //     applies them.
-//   - cmd_: what each command does to the state, and who may run it.
+//   - cmd_: what each command does to the state, and who may run it. cmd_table.go lists them all.
 //   - query_: read-only requests, such as history, search and lists of users.
 //   - state_: the data structures in memory, with their limits, quotas and retention.
 //   - store_: the checkpoint file: its records, how it is written and verified, and its use as

@@ -128,7 +128,7 @@ func newFSM(cfg Config) *FSM {
 }
 
 func (f *FSM) open() error {
-	if err := prepare(f.cfg.Dir, f.path); err != nil {
+	if err := prepareDir(f.cfg.Dir, f.path); err != nil {
 		return err
 	}
 	c, err := verify(f.path, f.cfg.Logger)
@@ -145,9 +145,9 @@ func (f *FSM) open() error {
 	return nil
 }
 
-// prepare removes temporary files that a crash has left. It creates an empty checkpoint if
+// prepareDir removes temporary files that a crash has left. It creates an empty checkpoint if
 // there is none.
-func prepare(dir, path string) error {
+func prepareDir(dir, path string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}

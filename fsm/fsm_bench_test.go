@@ -25,7 +25,7 @@ func BenchmarkApply(b *testing.B) {
 func benchmarkApply(b *testing.B, acks bool) {
 	const users, sessions, perEntry = 10_000, 64, 256
 	f := start(b, Config{Dir: b.TempDir()})
-	l := newLogger(b, f)
+	l := newTestLog(b, f)
 	var batch Batch
 	batch.AddSetLimits(Limits{MailboxMessages: 1 << 40, MailboxBytes: 1 << 50})
 	l.index++
@@ -105,7 +105,7 @@ func BenchmarkInbox(b *testing.B) {
 	for _, where := range []string{"memory", "checkpoint"} {
 		b.Run(where, func(b *testing.B) {
 			f := start(b, Config{})
-			l := newLogger(b, f)
+			l := newTestLog(b, f)
 			l.cmd(parley.CreateUser{Name: "bob"})
 			for range 100 {
 				l.cmd(parley.Send{From: "ann", To: "bob", Body: strings.Repeat("x", 100)})
@@ -131,7 +131,7 @@ func BenchmarkInbox(b *testing.B) {
 func BenchmarkCheckpoint(b *testing.B) {
 	const users = 100_000
 	f := start(b, Config{CheckpointEvery: time.Hour})
-	l := newLogger(b, f)
+	l := newTestLog(b, f)
 	for i := range users {
 		l.cmd(parley.CreateUser{Name: fmt.Sprintf("user%05d", i)})
 	}

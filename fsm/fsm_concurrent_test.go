@@ -26,7 +26,7 @@ func TestReadersWhileApplying(t *testing.T) {
 	t.Parallel()
 	f := start(t, Config{CheckpointBytes: 5000})
 	source := start(t, Config{})
-	l, ls := newLogger(t, f), newLogger(t, source)
+	l, ls := newTestLog(t, f), newTestLog(t, source)
 	const users = 20
 	for i := range users {
 		c := parley.CreateUser{Name: fmt.Sprintf("user%02d", i)}
@@ -84,11 +84,11 @@ func TestReadersWhileApplying(t *testing.T) {
 	})
 
 	type mailbox struct {
-		l           *logger
+		l           *testLog
 		incarnation parley.Incarnation
 	}
 	numbers := make(map[mailbox]uint64) // sequence number of each mailbox's last message
-	round := func(n int, l *logger) {
+	round := func(n int, l *testLog) {
 		name := fmt.Sprintf("user%02d", n%users)
 		inbox := l.f.inbox(parley.Inbox{User: name})
 		inc := inbox.Incarnation
@@ -131,7 +131,7 @@ func TestReadersWhileApplying(t *testing.T) {
 func TestBackPressure(t *testing.T) {
 	t.Parallel()
 	f := start(t, Config{CheckpointBytes: 5000})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	l.cmd(parley.CreateUser{Name: "bob"})
 	l.checkpoint()
 	f.checkpoints.Lock() // blocks all checkpoints
@@ -168,7 +168,7 @@ func TestBackPressure(t *testing.T) {
 // two checkpoints is never written to the file.
 func TestShortLivedMessagesAreNotStored(t *testing.T) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	l.cmd(parley.CreateUser{Name: "bob"})
 	for range 50 {
 		l.cmd(parley.Ack{User: "bob", UpTo: l.cmd(parley.Send{To: "bob", Body: "very secret"}).Message})
@@ -222,7 +222,7 @@ func TestWaitApplied(t *testing.T) {
 			t.Errorf("cancelled: %v", err)
 		}
 	})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	for range 3 {
 		l.do()
 	}

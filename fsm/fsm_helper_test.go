@@ -49,20 +49,20 @@ func entryOf(t testing.TB, index uint64, stamp time.Time, requests ...parley.Req
 	return &raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: append([]byte(nil), b.Encode(stamp)...)}
 }
 
-// logger stands in for Raft in tests: it numbers log entries, and applies them to an FSM in order.
-type logger struct {
+// testLog stands in for Raft in tests: it numbers log entries, and applies them to an FSM in order.
+type testLog struct {
 	t     testing.TB
 	f     *FSM
 	index uint64
 	now   time.Time
 }
 
-func newLogger(t testing.TB, f *FSM) *logger {
-	return &logger{t: t, f: f, index: f.Applied(), now: epoch}
+func newTestLog(t testing.TB, f *FSM) *testLog {
+	return &testLog{t: t, f: f, index: f.Applied(), now: epoch}
 }
 
 // do applies the requests as one log entry, and returns their results.
-func (l *logger) do(requests ...parley.Request) []parley.Result {
+func (l *testLog) do(requests ...parley.Request) []parley.Result {
 	l.t.Helper()
 	l.index++
 	r, ok := l.f.Apply(entryOf(l.t, l.index, l.now, requests...)).([]parley.Result)
@@ -73,19 +73,19 @@ func (l *logger) do(requests ...parley.Request) []parley.Result {
 }
 
 // cmd applies one command without a session.
-func (l *logger) cmd(c parley.Command) parley.Result {
+func (l *testLog) cmd(c parley.Command) parley.Result {
 	l.t.Helper()
 	return l.do(parley.Request{Command: c})[0]
 }
 
-func (l *logger) setLimits(limits Limits) {
+func (l *testLog) setLimits(limits Limits) {
 	var b Batch
 	b.AddSetLimits(limits)
 	l.index++
 	l.f.Apply(&raft.Log{Index: l.index, Term: 1, Type: raft.LogCommand, Data: b.Encode(l.now)})
 }
 
-func (l *logger) checkpoint() {
+func (l *testLog) checkpoint() {
 	l.t.Helper()
 	if err := l.f.Checkpoint(context.Background()); err != nil {
 		l.t.Fatal(err)
@@ -168,7 +168,7 @@ func dumpUser(t testing.TB, f *FSM, b *strings.Builder, name string) {
 }
 
 // session returns the ID of a new session.
-func (l *logger) session() parley.SessionID {
+func (l *testLog) session() parley.SessionID {
 	l.index = max(l.index, 1)
 	return parley.NewSessionID(l.index)
 }

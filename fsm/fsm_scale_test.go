@@ -18,7 +18,7 @@ import (
 
 // world is a benchmark fixture: a state with many users, and a generator of load for it.
 type world struct {
-	*logger
+	*testLog
 	users    int
 	sessions []parley.SessionID
 	seqs     []uint64
@@ -31,7 +31,7 @@ type world struct {
 func newWorld(b *testing.B, users int) *world { return newWorldAt(b, b.TempDir(), users) }
 
 func newWorldAt(b *testing.B, dir string, users int) *world {
-	w := &world{logger: newLogger(b, start(b, Config{Dir: dir})), users: users, rng: rand.New(rand.NewPCG(1, 2))}
+	w := &world{testLog: newTestLog(b, start(b, Config{Dir: dir})), users: users, rng: rand.New(rand.NewPCG(1, 2))}
 	w.batch.AddSetLimits(Limits{MailboxMessages: 1 << 40, MailboxBytes: 1 << 50, MailBytes: 1 << 50, Users: 1 << 40})
 	for i := range users {
 		w.batch.Add(parley.Request{Command: parley.CreateUser{Name: w.name(i)}})

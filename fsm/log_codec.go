@@ -23,7 +23,7 @@ func uvarint(b []byte) (v uint64, n int) {
 	return v, n
 }
 
-// reader decodes the binary format of log entries and checkpoint records. It accepts only the
+// reader decodes the hand-written binary formats of the log and the checkpoint. It accepts only the
 // canonical encoding of each value. Errors are sticky: after the first one, bad is true and all
 // reads return zero values. Returned strings share memory with the input.
 type reader struct {
@@ -49,8 +49,8 @@ func (r *reader) uvarint() uint64 {
 	return 0
 }
 
-// small reads a varint, and fails if it is greater than limit.
-func (r *reader) small(limit uint64) uint64 {
+// uvarintAtMost reads a varint, and fails if it is greater than limit.
+func (r *reader) uvarintAtMost(limit uint64) uint64 {
 	v := r.uvarint()
 	if v > limit {
 		r.fail()
@@ -66,7 +66,7 @@ func appendBool(dst []byte, v bool) []byte {
 	return append(dst, 0)
 }
 
-func (r *reader) bool() bool { return r.small(1) == 1 }
+func (r *reader) bool() bool { return r.uvarintAtMost(1) == 1 }
 
 func (r *reader) byte() byte {
 	if len(r.s) == 0 {
@@ -89,7 +89,7 @@ func (r *reader) bytes(n uint64) string {
 }
 
 // string reads a length-prefixed string, and fails if it is longer than limit bytes.
-func (r *reader) string(limit int) string { return r.bytes(r.small(uint64(limit))) }
+func (r *reader) string(limit int) string { return r.bytes(r.uvarintAtMost(uint64(limit))) }
 
 // int64 reads a number of eight bytes in big-endian order.
 func (r *reader) int64() int64 {

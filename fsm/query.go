@@ -421,7 +421,8 @@ func (p *page) message(mail *bbolt.Cursor, it *pageItem) (msg message, err error
 	case it.recent != nil:
 		msg.messageHeader, text, err = openRecent(it.recent)
 	case it.pos >= p.older.from:
-		msg.messageHeader, text, err = openRecent(p.older.mail.find(it.pos)) // the older delta is immutable, so this needs no lock
+		// The older delta is immutable, so reading it needs no lock.
+		msg.messageHeader, text, err = openRecent(p.older.mail.find(it.pos))
 	default:
 		msg.messageHeader, text, err = txMessage(mail, it.pos)
 	}

@@ -142,7 +142,9 @@ func (f *FSM) possibleSubscribers(mailbox string) []string {
 // Received returns the messages of a mailbox after an ID that can cause a notification, with their
 // latest edits applied. It examines at most limit messages. next is the ID after which to
 // continue, or 0 at the end of the mailbox.
-func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (messages []parley.Message, next parley.MessageID, err error) {
+func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (
+	messages []parley.Message, next parley.MessageID, err error,
+) {
 	p := page{limit: min(limit, pageMessages)}
 	r := f.query(func(st *state) {
 		if box := st.directory.get(mailbox); box != nil {

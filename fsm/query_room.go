@@ -128,8 +128,8 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	return parley.Result{Room: out}
 }
 
-// RoomsOf returns the folded names of the rooms that a user is in, and the index of the last entry that was
-// applied then.
+// RoomsOf returns the folded names of the rooms that a user is a member of, and the log index as of
+// which that list is valid.
 func (f *FSM) RoomsOf(user string) (rooms []string, index uint64) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()

@@ -97,7 +97,7 @@ func TestShowRoomHasWhoAsks(t *testing.T) {
 // memory or in the checkpoint.
 func TestPages(t *testing.T) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	l.cmd(parley.CreateUser{Name: "bob"})
 	for i := range 900 {
 		if i%300 == 299 {

@@ -19,7 +19,7 @@ import (
 // literal prefix, whether the names are in memory or in the checkpoint.
 func TestListing(t *testing.T) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	rng := rand.New(rand.NewPCG(5, 6))
 	displayName := make(map[string]string) // keyed by folded name
 	for step := range 40 {
@@ -157,11 +157,11 @@ func TestPatternProgramIsLimited(t *testing.T) {
 	}
 }
 
-// TestSlowPattern: one client cannot keep the processors busy with a slow pattern.
+// TestSlowPattern checks that a client cannot keep the CPUs busy with a slow pattern.
 func TestSlowPattern(t *testing.T) {
 	t.Parallel()
 	f := start(t, Config{})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	var create []parley.Request
 	for i := range 16_000 { // matching all of these takes over 5 s, even on a fast machine
 		name := fmt.Sprintf("%s%05d", strings.Repeat("ab", 29), i)

@@ -62,8 +62,8 @@ func readPolicy(r *reader) parley.Policy {
 	p.FileSize = int64(r.uvarint())
 	p.FilesPerUser = int64(r.uvarint())
 	p.Files = int64(r.uvarint())
-	p.Tokens = uint32(r.small(maxTokens))
-	p.Invites = uint32(r.small(math.MaxUint32))
+	p.Tokens = uint32(r.uvarintAtMost(maxTokens))
+	p.Invites = uint32(r.uvarintAtMost(math.MaxUint32))
 	if p.Auth > parley.AuthRequired || p.Registration > parley.RegistrationInvite {
 		r.fail() // an unknown mode, which only a newer binary can have written
 	}
@@ -132,7 +132,7 @@ func readLogin(payload string) (*login, bool) {
 		verifier:        r.string(maxVerifier),
 		disabled:        r.bool(),
 	}
-	for range r.small(maxTokens) {
+	for range r.uvarintAtMost(maxTokens) {
 		l.tokens = append(l.tokens, readToken(&r))
 	}
 	if l.verifier == "" {
@@ -172,7 +172,7 @@ func readToken(r *reader) (t token) {
 	t.expires = r.int64()
 	if t.isWebhook() {
 		t.creator = r.string(maxName)
-		t.member.role = parley.RoomRole(r.small(uint64(parley.RoomOwner)))
+		t.member.role = parley.RoomRole(r.uvarintAtMost(uint64(parley.RoomOwner)))
 		t.member.since = r.uvarint()
 	}
 	if t.scope > parley.ScopeRead || t.expires < 0 || !utf8.ValidString(t.label) {
@@ -197,7 +197,7 @@ func (v invite) append(dst []byte) []byte {
 
 func readInvite(payload string) (v invite, ok bool) {
 	r := reader{s: payload}
-	v.uses = uint32(r.small(math.MaxUint32))
+	v.uses = uint32(r.uvarintAtMost(math.MaxUint32))
 	v.expires = r.int64()
 	return v, r.done() && v.uses > 0 && v.expires >= 0
 }

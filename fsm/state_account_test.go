@@ -108,7 +108,7 @@ func (s *script) invites() string {
 // TestRevisionChanges checks that every command which can invalidate a login changes FSM.Revision.
 func TestRevisionChanges(t *testing.T) {
 	f := start(t, Config{})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	admin := &parley.Actor{Admin: true}
 	for _, r := range []parley.Request{
 		{Command: parley.StoreUser{Name: "ann", Verifier: "v"}},

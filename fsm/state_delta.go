@@ -55,17 +55,18 @@ type nameChange struct {
 	deleted           bool
 }
 
-// Estimated memory overheads in bytes, on top of any text. They decide when a checkpoint is due,
-// and some also count against quotas.
+// Overheads in bytes that are charged on top of any text, towards the size of a delta or a quota.
+// Most estimate memory use. A message is charged more than its 100 bytes on disk, because it also
+// needs 16 bytes of memory, which is scarcer.
 const (
-	costChange  = 128             // a changed mailbox in a delta
-	costRemoval = 8               // a removed message in a delta
-	costName    = 48              // a changed name or record in a delta
-	costItem    = 64              // an item of a profile
+	costChange  = 128             // charged for each changed mailbox in a delta
+	costRemoval = 8               // charged for each removed message in a delta
+	costName    = 48              // charged for each changed name or record in a delta
+	costItem    = 64              // charged for each item of a profile
 	costDevice  = 1024            // extra for a profile item that is a device, for its pending deliveries
-	costSession = 160             // a session, without its replies
-	costReply   = 16              // a reply that a session keeps for retries
-	costMessage = 500             // a message: 100 on disk, but its 16 bytes of memory are scarcer
+	costSession = 160             // charged for each session, not counting its replies
+	costReply   = 16              // charged for each reply that a session keeps for retries
+	costMessage = 500             // charged for each stored message
 	costEdit    = 2 * costMessage // extra for an edit, for its 32 bytes in the editIndex
 )
 

@@ -110,7 +110,8 @@ func (st *state) checkFileQuotas(as *actor, f parley.File) reply {
 }
 
 func (u fileUse) checkQuota(f parley.File, limit int64, why reason) reply {
-	if u.bytes+f.Bytes() > limit || u.messages >= fileMessageQuota(limit) {
+	maxMessages := fileMessageQuota(limit)
+	if u.bytes+f.Bytes() > limit || u.messages >= maxMessages {
 		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clampUint32(int(fileMessageQuota(limit)))}
 	}
 	return reply{}
@@ -131,8 +132,8 @@ func readFile(r *reader) (f parley.File) {
 	copy(f.ID[:], r.bytes(uint64(len(f.ID))))
 	copy(f.Hash[:], r.bytes(uint64(len(f.Hash))))
 	f.Owner = parley.Incarnation(r.uvarint())
-	f.Size = int64(r.small(parley.MaxFileSize))
-	f.Preview = int64(r.small(parley.MaxPreview))
+	f.Size = int64(r.uvarintAtMost(parley.MaxFileSize))
+	f.Preview = int64(r.uvarintAtMost(parley.MaxPreview))
 	return f
 }
 

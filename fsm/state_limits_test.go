@@ -12,7 +12,7 @@ import (
 // which free space still work.
 func TestDiskFull(t *testing.T) {
 	f := start(t, Config{})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	l.cmd(parley.CreateUser{Name: "ann"})
 	l.cmd(parley.CreateUser{Name: "bob"})
 	sent := l.cmd(parley.Send{From: "ann", To: "bob", Body: "text"}).Message
@@ -111,7 +111,8 @@ func TestSpamDoesNotEvictDMHistory(t *testing.T) {
 	if got := s.line("history ann eve0 0 0 0"); strings.Contains(got, "spam") {
 		t.Errorf("the oldest DM history in which ann has not replied: %s", got)
 	}
-	s.f.st.limits.MailBytes = (s.f.st.textBytes + costMessage*s.f.st.messages) / 2 * 3 // history gets half of this, so it is now over its quota
+	// Lower the space limit until the history is over its quota, which is at most half of it.
+	s.f.st.limits.MailBytes = (s.f.st.textBytes + costMessage*s.f.st.messages) / 2 * 3
 	for i := range maxDMs / 10 {
 		s.line(fmt.Sprintf("create late%d", i))
 		s.line(fmt.Sprintf("send late%d ann spam", i))

@@ -21,7 +21,7 @@ func TestQuotas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := &attack{logger: newLogger(t, f), rng: rand.New(rand.NewPCG(uint64(seed), 80))}
+		a := &attack{testLog: newTestLog(t, f), rng: rand.New(rand.NewPCG(uint64(seed), 80))}
 		a.prepare()
 		for range 20 + a.rng.IntN(200) {
 			a.act()
@@ -37,7 +37,7 @@ func TestQuotas(t *testing.T) {
 
 // attack is one random schedule of TestQuotas.
 type attack struct {
-	*logger
+	*testLog
 	rng    *rand.Rand
 	logins bool // attackers can register users with passwords
 	full   bool // Limits.MailBytes is small enough to be exhausted

@@ -31,7 +31,7 @@ type hourlyEviction struct {
 // wholeRoom is 1 in the fixed-point fractions that measure parts of a room's history.
 const wholeRoom = 1 << 32
 
-// roomFraction returns n/all as a fixed-point fraction of wholeRoom. n must not be far above all.
+// roomFraction returns n/all as a fixed-point fraction of wholeRoom.
 func roomFraction(n, all uint64) uint64 {
 	high, low := bits.Mul64(n, wholeRoom)
 	part, _ := bits.Div64(high, low, max(all, 1))
@@ -139,7 +139,7 @@ func (c *contents) roomRecord(key, payload string) bool {
 		c.roomsCreated[known.creator]++
 		return strings.HasPrefix(key, prefixRoom) && r.done()
 	}
-	m := member{role: parley.RoomRole(r.small(uint64(parley.RoomOwner))), since: r.uvarint(), read: r.uvarint()}
+	m := member{role: parley.RoomRole(r.uvarintAtMost(uint64(parley.RoomOwner))), since: r.uvarint(), read: r.uvarint()}
 	known.set(user, m)
 	c.members++
 	if m.role > parley.RoomBanned {
@@ -220,7 +220,7 @@ func appendSettings(dst []byte, s parley.RoomSettings) []byte {
 }
 
 func readSettings(r *reader) parley.RoomSettings {
-	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.small(allRoomFlags)
+	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.uvarintAtMost(allRoomFlags)
 	return parley.RoomSettings{
 		Topic:                topic,
 		InviteOnly:           inviteOnly,
@@ -228,7 +228,7 @@ func readSettings(r *reader) parley.RoomSettings {
 		Moderated:            flags&flagModerated != 0,
 		ModeratorsMentionAll: flags&flagModeratorsMentionAll != 0,
 		ModeratorsUrgent:     flags&flagModeratorsUrgent != 0,
-		RetentionMessages:    uint32(r.small(math.MaxUint32)),
-		RetentionDays:        uint32(r.small(math.MaxUint32)),
+		RetentionMessages:    uint32(r.uvarintAtMost(math.MaxUint32)),
+		RetentionDays:        uint32(r.uvarintAtMost(math.MaxUint32)),
 	}
 }

@@ -230,10 +230,10 @@ func readSession(key, payload []byte) (s *session, ok bool) {
 	copy(s.id[:], key)
 	r := reader{s: string(payload)}
 	s.answered, s.lastUsed = r.uvarint(), r.uvarint()
-	for range r.small(sessionWindow) {
+	for range r.uvarintAtMost(sessionWindow) {
 		s.replies.push(reply{
-			code: parley.Code(r.small(1<<16 - 1)), reason: reason(r.byte()),
-			value: r.uvarint(), size: uint32(r.small(1<<32 - 1)),
+			code: parley.Code(r.uvarintAtMost(1<<16 - 1)), reason: reason(r.byte()),
+			value: r.uvarint(), size: uint32(r.uvarintAtMost(1<<32 - 1)),
 		})
 	}
 	s.owner = r.uvarint()

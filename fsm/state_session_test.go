@@ -39,7 +39,7 @@ func TestSessionSchedules(t *testing.T) {
 	}()
 	for seed := range *schedules {
 		s := &schedule{
-			logger: newLogger(t, f), rng: rand.New(rand.NewPCG(uint64(seed), 16)), outside: outside, done: done,
+			testLog: newTestLog(t, f), rng: rand.New(rand.NewPCG(uint64(seed), 16)), outside: outside, done: done,
 			user:     fmt.Sprint("u", seed),
 			outcomes: make(map[int]string), lost: make(map[int]bool), ids: make(map[parley.MessageID]int),
 		}
@@ -60,7 +60,7 @@ func TestSessionSchedules(t *testing.T) {
 // schedule simulates one client, and the network between it and the state machine.
 type schedule struct {
 	parley.Service // left nil, because a session calls only Start
-	*logger
+	*testLog
 	rng     *rand.Rand
 	user    string
 	trace   []string

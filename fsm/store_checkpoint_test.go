@@ -79,7 +79,7 @@ func TestCheckpointDue(t *testing.T) {
 // TestCheckpointStartsAlone checks that enough applied log entries trigger a checkpoint.
 func TestCheckpointStartsAlone(t *testing.T) {
 	f := start(t, Config{CheckpointBytes: 10_000, CheckpointEvery: time.Hour})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	l.cmd(parley.CreateUser{Name: "ann"})
 	for range 20 { // the state barely changes, but a restart would have to replay all of this
 		l.cmd(parley.Ack{User: "ann", UpTo: l.cmd(parley.Send{To: "ann", Body: strings.Repeat("x", 1000)}).Message})

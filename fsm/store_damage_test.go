@@ -25,7 +25,7 @@ import (
 func sampleCheckpoint(t testing.TB) (file []byte, digest string) {
 	t.Helper()
 	f := start(t, Config{CheckpointEvery: time.Hour})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	sent := make(map[string][]parley.MessageID)
 	for _, name := range []string{"ann", "bob", "cy"} {
 		l.cmd(parley.CreateUser{Name: name})
@@ -130,7 +130,7 @@ func TestWrongPageNumber(t *testing.T) {
 // passwords. It returns the file's bytes and the digest of its state.
 func checkpointWithStalePages(t *testing.T, users int) (file []byte, digest string) {
 	f := start(t, Config{CheckpointEvery: time.Hour})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	name := func(i int) string { return fmt.Sprintf("user%03d", i) }
 	verifier := func(round int) string { return strings.Repeat(string(rune('a'+round)), 97) }
 	var b Batch
@@ -277,10 +277,10 @@ func checkFailStop(t *testing.T, f *FSM, fatal <-chan error, want error) {
 // is read.
 func TestDamageWhileRunning(t *testing.T) {
 	t.Parallel()
-	for what, touch := range map[string]func(*FSM, *logger) parley.Code{
-		"a reader": func(f *FSM, _ *logger) parley.Code { return f.inbox(parley.Inbox{User: "bob"}).Code },
-		"a list":   func(f *FSM, _ *logger) parley.Code { return f.listUsers(parley.Users{}).Code },
-		"apply": func(f *FSM, l *logger) parley.Code {
+	for what, touch := range map[string]func(*FSM, *testLog) parley.Code{
+		"a reader": func(f *FSM, _ *testLog) parley.Code { return f.inbox(parley.Inbox{User: "bob"}).Code },
+		"a list":   func(f *FSM, _ *testLog) parley.Code { return f.listUsers(parley.Users{}).Code },
+		"apply": func(f *FSM, l *testLog) parley.Code {
 			ack := parley.Request{Command: parley.Ack{User: "bob", UpTo: parley.MessageID(position(2, 0))}}
 			if _, ok := f.Apply(entryOf(l.t, l.index+1, epoch, ack)).(error); ok {
 				return parley.CodeShuttingDown
@@ -290,7 +290,7 @@ func TestDamageWhileRunning(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			f, fatal := startFallible(t, Config{})
-			l := newLogger(t, f)
+			l := newTestLog(t, f)
 			l.cmd(parley.CreateUser{Name: "Bob"})
 			l.cmd(parley.Send{To: "bob", Body: "text"})
 			l.cmd(parley.Send{To: "bob", Body: "text"})
@@ -338,7 +338,7 @@ func TestHalfAnEntryIsNotStored(t *testing.T) {
 			stored = f.checkpoint()
 		}
 	}})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	l.cmd(parley.CreateUser{Name: "Bob"})
 	for range 2 {
 		l.cmd(parley.Send{To: "bob", Body: "text"})
@@ -405,7 +405,7 @@ func TestEntryThatCannotBeApplied(t *testing.T) {
 // TestCheckpointFails checks that a failure to write a checkpoint is fatal.
 func TestCheckpointFails(t *testing.T) {
 	f, fatal := startFallible(t, Config{})
-	l := newLogger(t, f)
+	l := newTestLog(t, f)
 	l.cmd(parley.CreateUser{Name: "bob"})
 	f.st.db.Close() // simulates a lost disk
 	if err := f.Checkpoint(t.Context()); err == nil {
@@ -420,7 +420,7 @@ func TestCheckpointFails(t *testing.T) {
 // could otherwise go to a file that has been unlinked.
 func TestRestoreFails(t *testing.T) {
 	source := start(t, Config{})
-	l := newLogger(t, source)
+	l := newTestLog(t, source)
 	l.cmd(parley.CreateUser{Name: "bob"})
 	l.checkpoint()
 	meta, r, err := source.Snapshots().Open(checkpointID)

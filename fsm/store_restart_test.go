@@ -91,7 +91,7 @@ func TestRemovedMessagesLeaveNothing(t *testing.T) {
 		for _, where := range []string{"active", "older", "file"} {
 			t.Run(what+"/"+where, func(t *testing.T) {
 				f := start(t, Config{CheckpointEvery: time.Hour})
-				l := newLogger(t, f)
+				l := newTestLog(t, f)
 				l.cmd(parley.CreateUser{Name: "ann"})
 				l.cmd(parley.CreateUser{Name: "bob"})
 				var sent []parley.MessageID

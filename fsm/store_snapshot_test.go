@@ -17,13 +17,13 @@ import (
 // crash before then leaves no temporary file behind.
 func TestRestoreIsCrashSafe(t *testing.T) {
 	source := start(t, Config{})
-	ls := newLogger(t, source)
+	ls := newTestLog(t, source)
 	for i := range 5 {
 		ls.cmd(parley.CreateUser{Name: fmt.Sprintf("new%d", i)})
 	}
 	ls.checkpoint()
 	f := start(t, Config{})
-	newLogger(t, f).cmd(parley.CreateUser{Name: "old"})
+	newTestLog(t, f).cmd(parley.CreateUser{Name: "old"})
 	before := mustDigest(t, f)
 
 	meta, r, err := source.Snapshots().Open(checkpointID)
@@ -91,7 +91,7 @@ func TestRestoreIsCrashSafe(t *testing.T) {
 	crash(mustDigest(t, source))
 
 	// Receiving the same snapshot again, now older than the state, must change nothing.
-	newLogger(t, f).cmd(parley.CreateUser{Name: "newest"})
+	newTestLog(t, f).cmd(parley.CreateUser{Name: "newest"})
 	before = mustDigest(t, f)
 	_, r, err = f.Snapshots().Open(receive(t, f, meta, strings.NewReader(string(data))))
 	if err != nil {
@@ -113,7 +113,7 @@ func TestNewNodeHasNoSnapshot(t *testing.T) {
 	if list, err := f.Snapshots().List(); err != nil || len(list) != 0 {
 		t.Errorf("%v %v", list, err)
 	}
-	newLogger(t, f).cmd(parley.CreateUser{Name: "bob"})
+	newTestLog(t, f).cmd(parley.CreateUser{Name: "bob"})
 	if list, err := f.Snapshots().List(); err != nil || len(list) != 0 {
 		t.Errorf("before a checkpoint: %v %v", list, err)
 	}
