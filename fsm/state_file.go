@@ -112,7 +112,7 @@ func (st *state) checkFileQuotas(as *actor, f parley.File) reply {
 func (u fileUse) checkQuota(f parley.File, limit int64, why reason) reply {
 	maxMessages := fileMessageQuota(limit)
 	if u.bytes+f.Bytes() > limit || u.messages >= maxMessages {
-		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clampUint32(int(fileMessageQuota(limit)))}
+		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clampUint32(int(maxMessages))}
 	}
 	return reply{}
 }
