@@ -204,14 +204,12 @@ func ParseTokenID(s string) (TokenID, error) {
 
 // Token describes an access token. Only its holder knows the secret text; see [NewToken].
 type Token struct {
-	_ struct{} `cbor:",toarray"` // without field names, a list of 1,024 tokens fits into a frame
-
 	Hash    Hash // in a Result, truncated to the bytes that form the ID
 	Scope   Scope
-	Room    string    // restricts the token to this room; "": no restriction
-	Label   string    // tells people what the token is for; UTF-8, at most 64 bytes
-	Expires time.Time // in the cluster's time; zero: never
-	Creator string    // the user who created it; set only in the list of a room's webhooks
+	Room    string    `cbor:",omitzero"` // restricts the token to this room; "": no restriction
+	Label   string    `cbor:",omitzero"` // tells people what the token is for; UTF-8, at most 64 bytes
+	Expires time.Time `cbor:",omitzero"` // in the cluster's time; zero: never
+	Creator string    `cbor:",omitzero"` // the user who created it; set only in the list of a room's webhooks
 }
 
 // IsWebhook reports whether the token is a webhook: one that can only send, and only to one room.

@@ -203,7 +203,8 @@ type Request struct {
 type Command interface {
 	command()
 	// Key returns the name of the user or room that the command is about. A few commands
-	// return something else, as their Key methods document.
+	// return something else, as their Key methods document. Under [AccessUser] and
+	// [AccessUserOrAdmin], it names the user whose rights the command needs.
 	Key() string
 }
 

@@ -21,7 +21,8 @@ type clientCommand interface {
 	command
 	parley.Command
 	// check runs once, on the leader, before the command is logged. It refuses what is invalid in
-	// any state, and replaces names by their case-folded keys. Whatever depends on the version of
+	// any state, and replaces names by their case-folded keys, by which authorize finds the user.
+	// Whatever depends on the version of
 	// Go, such as Unicode tables, belongs here and not in apply.
 	check(as actor) reply
 }
@@ -39,6 +40,8 @@ const (
 
 // commandTable has one row for each type of command. Any other command is refused.
 var commandTable = indexCommands(map[opKind]command{
+	kindActor: nil, kindSend: nil, kindFile: nil, // reserved: a row with the same number does not compile
+
 	// Requested by clients.
 	3:  new(ackCmd),
 	4:  new(deleteUserCmd),
@@ -93,6 +96,9 @@ func indexCommands(zeros map[opKind]command) commandIndex {
 		byRequest: make(map[reflect.Type]*commandRow),
 	}
 	for kind, zero := range zeros {
+		if zero == nil {
+			continue
+		}
 		row := &commandRow{kind: kind, structType: reflect.TypeOf(zero).Elem()}
 		index.byKind[kind] = row
 		index.byType[reflect.TypeOf(zero)] = row

@@ -35,6 +35,37 @@ func TestEveryRequestHasARow(t *testing.T) {
 	}
 }
 
+// Rights are looked up by the case-folded name. If a check left "Ann" as it is, nobody of that name
+// would have a password, and every client could use the command.
+func TestChecksFoldTheNamesThatDecideRights(t *testing.T) {
+	g := generator{rand.New(rand.NewPCG(1, 1)), "BOB", 3}
+	for request, row := range commandTable.byRequest {
+		if access := row.rights.Access; access == parley.AccessPublic || access == parley.AccessAdmin {
+			continue
+		}
+		accepted := 0
+		for range 1000 {
+			value := reflect.New(request).Elem()
+			g.fill(value)
+			c, rep := checkRequest(value.Interface().(parley.Command), actor{})
+			if rep.refused() {
+				continue
+			}
+			accepted++
+			user := c.(clientCommand).Key()
+			if inRoom, ok := c.(roomCommand); ok {
+				user = inRoom.issuer()
+			}
+			if user != "ann" && user != "bob" {
+				t.Fatalf("%v passes its check with the name %q", request, user)
+			}
+		}
+		if accepted == 0 {
+			t.Errorf("the generator makes no valid %v", request)
+		}
+	}
+}
+
 // unlistedRequest is a command that nobody has added to the table of rights.
 type unlistedRequest struct{ parley.DeleteUser }
 
@@ -115,7 +146,15 @@ func FuzzProposals(f *testing.F) {
 				t.Errorf("proposed %s\ndecoded  %s", want[i].describe(), got[i].describe())
 			}
 		}
-		newScript(t).apply(b)
+		s, setup := newScript(t), new(Batch)
+		setup.Add(parley.Request{Command: parley.CreateUser{Name: "Ann"}})
+		setup.Add(parley.Request{Command: parley.CreateRoom{Name: "#Ops", By: "Ann"}})
+		s.apply(setup)
+		s.apply(b)
+		if err := s.f.Close(); err != nil {
+			t.Fatal(err)
+		}
+		s.f = s.open() // verifies the checkpoint
 	})
 }
 

@@ -69,11 +69,12 @@ func describeFields(v reflect.Value) string {
 		if !field.IsExported() || value.IsZero() && !isEnum(value) {
 			continue
 		}
-		if value.Kind() == reflect.Struct && field.Type != reflect.TypeFor[time.Time]() {
-			b.WriteString(describeFields(value))
-		} else if field.Tag.Get("log") == "secret" {
+		switch {
+		case field.Tag.Get("log") == "secret":
 			fmt.Fprintf(&b, " %s=[secret]", field.Name)
-		} else {
+		case value.Kind() == reflect.Struct && field.Type != reflect.TypeFor[time.Time]():
+			b.WriteString(describeFields(value))
+		default:
 			fmt.Fprintf(&b, " %s=%s", field.Name, describeValue(value))
 		}
 	}

@@ -70,6 +70,7 @@ func TestOddRequestsAreReadable(t *testing.T) {
 }
 
 // Field names take space. The longest lists that the state machine returns must still fit.
+// Tokens come without pages, so a policy that allows more than 800 for a user can exceed a frame.
 func TestLongestResultsFitIntoAFrame(t *testing.T) {
 	name, now := strings.Repeat("n", 64), time.Unix(1_800_000_000, 123_456_789)
 	settings := parley.RoomSettings{Topic: strings.Repeat("t", 390)}
@@ -79,13 +80,28 @@ func TestLongestResultsFitIntoAFrame(t *testing.T) {
 		"members":   {Room: &parley.Room{Members: slices.Repeat([]parley.RoomMembership{{User: name}}, 1000), Removed: names[:256]}},
 		"rooms":     {Names: names[:100], Rooms: slices.Repeat([]parley.RoomSummary{{Name: name, Settings: settings}}, 100)},
 		"invites":   {Invites: slices.Repeat([]parley.Invite{{Uses: 1 << 20, Expires: now}}, 512)},
-		"tokens":    {Tokens: slices.Repeat([]parley.Token{{Label: name[:48], Expires: now}}, 1024)},
+		"tokens":    {Tokens: slices.Repeat([]parley.Token{{Label: name, Expires: now}}, 800)},
 		"webhooks":  {Tokens: slices.Repeat([]parley.Token{{Room: name, Label: name, Creator: name, Expires: now}}, 256)},
 		"elections": {Activity: &parley.Activity{Elections: make([]parley.Election, 100), Minutes: make([]uint32, 1440)}},
 	} {
 		if _, err := readOne(AppendResult(nil, 1, &r), DefaultMaxFrame); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
+	}
+}
+
+func TestShortAnswersStayShort(t *testing.T) {
+	if b := AppendResult(nil, 1, &parley.Result{Incarnation: 7, Names: []string{}}); len(b) > 30 {
+		t.Errorf("the answer to CreateUser has %d bytes", len(b))
+	}
+}
+
+// The text of the error is sent back and logged, also for a client without a login.
+func TestErrorDoesNotQuoteAWholeFrame(t *testing.T) {
+	const searchSince = "02 07 12 a1 6553696e6365 792710" // a text of 10,000 bytes follows, which is no time
+	_, err := readOne(frame(searchSince+strings.Repeat("61", 10_000)), 0)
+	if !errors.Is(err, ErrMalformed) || len(err.Error()) > 500 {
+		t.Errorf("%.1000v", err)
 	}
 }
 

@@ -24,8 +24,21 @@ func appendResult(b []byte, r *parley.Result) []byte {
 	if reflect.ValueOf(&others).Elem().IsZero() {
 		return b
 	}
-	others.Detail = strings.ToValidUTF8(others.Detail, "\uFFFD") // it can quote a request
-	data, err := codec.Marshal(others)
+	return appendSetFields(b, others)
+}
+
+// appendSetFields appends the fields of a result that are not zero or empty, as a CBOR map. With
+// the names of all its fields, each refusal would take over 200 bytes.
+func appendSetFields(b []byte, r parley.Result) []byte {
+	r.Detail = strings.ToValidUTF8(r.Detail, "\uFFFD") // it can quote a request
+	set := make(map[string]any)
+	v := reflect.ValueOf(r)
+	for i := range v.NumField() {
+		if field := v.Field(i); !field.IsZero() && (field.Kind() != reflect.Slice || field.Len() > 0) {
+			set[v.Type().Field(i).Name] = field.Interface()
+		}
+	}
+	data, err := codec.Marshal(set)
 	if err != nil { // only types such as functions cause this, whatever their value
 		panic(fmt.Sprintf("parley.Result has a field that CBOR cannot encode: %v", err))
 	}

@@ -72,7 +72,10 @@ func (d Decoder) Unmarshal(data []byte, v any) error {
 	if _, unknown := errors.AsType[*cbor.UnknownFieldError](err); unknown {
 		return fmt.Errorf("%w in %T", ErrUnknownField, v)
 	}
-	return err
+	if err != nil { // the library's text can quote the whole input several times
+		return fmt.Errorf("decoding %T: %.200s", v, err.Error())
+	}
+	return nil
 }
 
 // MarshalExact encodes the value that v points to, and fails unless d decodes the bytes to an equal
