@@ -102,6 +102,8 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 		if n := len(page.Messages); n > 0 {
 			out.Last = page.Messages[n-1]
 			out.Last.Body = excerpt(out.Last.Body)
+			// With up to 4 KiB of IRC tags each, senders could make the list too large for a frame.
+			out.Last.Attributes = out.Last.Attributes.With(map[string]string{parley.AttrTags: ""})
 		}
 		r.Conversations = append(r.Conversations, out)
 	}
