@@ -159,9 +159,9 @@ func (b *benchCmd) run(cmd *cobra.Command) (err error) {
 		return err
 	}
 	if b.cpuProfile != "" {
-		stop, err := startCPUProfile(b.cpuProfile)
-		if err != nil {
-			return err
+		stop, startErr := startCPUProfile(b.cpuProfile)
+		if startErr != nil {
+			return startErr
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
