@@ -145,7 +145,7 @@ func (auth *Authorizer) Login(ctx context.Context, c parley.Credentials) (svc pa
 		id = s.identity()
 		id.Ticket = auth.newTicket(s)
 	}
-	if err == nil && c.User != "" && s.actor != nil && !s.self(c.User) && !name.IsRoom(s.key) {
+	if err == nil && c.User != "" && s.actor != nil && !s.isSelf(c.User) && !name.IsRoom(s.key) {
 		err = errWrong // a token of somebody else
 	}
 	auth.metrics.login(err)
@@ -207,7 +207,7 @@ func (auth *Authorizer) bySecret(ctx context.Context, c parley.Credentials) (s *
 	if c.Token != "" {
 		cache = auth.tokens
 	}
-	if s = cache.find(c); s != nil && s.check() == nil && (c.Token != "" || !auth.limiter.hasFailures(s.key, c.Address)) {
+	if s = cache.find(c); s != nil && s.checkLogin() == nil && (c.Token != "" || !auth.limiter.hasFailures(s.key, c.Address)) {
 		return s, nil
 	}
 	switch {

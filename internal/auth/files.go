@@ -12,11 +12,11 @@ var _ parley.Files = (*service)(nil)
 // Upload implements [parley.Files]. Uploading as a user needs the same right as sending as that user.
 func (s *service) Upload(ctx context.Context, u parley.Upload) (parley.File, error) {
 	q := s.setReader(parley.MaySend{From: u.By, To: s.room}).(parley.MaySend)
-	refusal, concerns := s.permitQuery(q)
+	refusal, owner := s.permitQuery(q)
 	if err := refusal.Err(); err != nil {
 		return parley.File{}, err
 	}
-	if err := s.mayRead(concerns, 0); err != nil {
+	if err := s.mayRead(owner, 0); err != nil {
 		return parley.File{}, err
 	}
 	u.By, u.Address = q.From, s.address
@@ -29,13 +29,13 @@ func (s *service) Upload(ctx context.Context, u parley.Upload) (parley.File, err
 // As in Get, the login is checked after the read.
 func (s *service) Download(ctx context.Context, d parley.Download) (parley.File, io.ReaderAt, error) {
 	q := s.setReader(parley.History{Of: d.Of, By: d.By}).(parley.History)
-	refusal, concerns := s.permitQuery(q)
+	refusal, owner := s.permitQuery(q)
 	if refusal.Code != parley.CodeOK {
 		return parley.File{}, nil, parley.ErrNoSuchFile
 	}
 	d.By = q.By
 	f, content, err := parley.FilesOf(s.auth.cluster).Download(ctx, d)
-	if err := s.mayRead(concerns, 0); err != nil {
+	if err := s.mayRead(owner, 0); err != nil {
 		return parley.File{}, nil, err
 	}
 	f.Owner = 0

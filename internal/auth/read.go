@@ -15,52 +15,57 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 )
 
-// Get implements [parley.Service]. It checks the login after the answer was made, because
-// then this node knows everything that the answer reflects.
+// Get implements [parley.Service]. It checks the caller's login after the query has run, because only
+// then is this node known to have applied every revocation that precedes the answer.
 //
-// Gateways call Get on many goroutines. If it panics, only the query fails, and not the node.
+// Gateways call Get from many goroutines. It recovers from a panic, so that a bug fails only the
+// query and not the whole node.
 func (s *service) Get(ctx context.Context, q parley.Query) (r parley.Result, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.auth.cfg.Logger.Error("panic while answering a query", "query", fmt.Sprintf("%T", q), "panic", p, "stack", string(debug.Stack()))
+			s.auth.cfg.Logger.Error("panic while answering a query",
+				"query", fmt.Sprintf("%T", q), "panic", p, "stack", string(debug.Stack()))
 			r, err = parley.Result{}, parley.Errorf(parley.CodeUnsupported, "a bug in the node: it cannot answer this query")
 		}
 	}()
 	q = s.setReader(q)
-	refusal, concerns := s.permitQuery(q)
+	refusal, owner := s.permitQuery(q)
 	if refusal.Code != parley.CodeOK {
 		return refusal, nil
 	}
-	// For these, the answer is too late for the check. Others hear of a presence, and the time that a
-	// search takes tells what it has found.
+	// These queries must also be checked before they run. Other users can observe a presence query,
+	// and the duration of a search reveals something about what it has found.
 	switch q.(type) {
 	case parley.Presence, parley.Search:
-		if err := s.mayRead(concerns, 0); err != nil {
-			return refused(err)
+		if err := s.mayRead(owner, 0); err != nil {
+			return splitError(err)
 		}
 	}
-	if r, err = s.auth.cluster.Get(ctx, q); err != nil {
+	r, err = s.auth.cluster.Get(ctx, q)
+	if err != nil {
 		return r, err
 	}
 	switch q.(type) {
 	case parley.GetPolicy, parley.OpenSession:
 		return r, nil
 	}
-	if err := s.mayRead(concerns, r.Incarnation); err != nil {
-		return refused(err)
+	if err := s.mayRead(owner, r.Incarnation); err != nil {
+		return splitError(err)
 	}
 	return r, nil
 }
 
-// refused returns an error as Get returns it.
-func refused(err error) (parley.Result, error) {
+// splitError converts an error to the results of Get: a definite refusal becomes a Result, and any
+// other failure stays an error.
+func splitError(err error) (parley.Result, error) {
 	if parley.CodeOf(err).IsAnswer() {
 		return parley.Refusal(err), nil
 	}
 	return parley.Result{}, err
 }
 
-// setReader sets who asks in a query about rooms.
+// setReader overwrites the fields of a query that say who is asking, so that a client that has logged
+// in cannot claim another name, and only administrators see hidden rooms.
 func (s *service) setReader(q parley.Query) parley.Query {
 	by := func(name string) string {
 		if s.anonymous() || s.admin() {
@@ -70,16 +75,19 @@ func (s *service) setReader(q parley.Query) parley.Query {
 	}
 	switch q := q.(type) {
 	case parley.Rooms:
-		q.By, q.All = by(q.By), s.admin()
+		q.By = by(q.By)
+		q.All = s.admin()
 		return q
 	case parley.ShowRoom:
-		q.By, q.All = by(q.By), s.admin()
+		q.By = by(q.By)
+		q.All = s.admin()
 		return q
 	case parley.History:
 		q.By = by(q.By)
 		return q
 	case parley.Search:
-		q.By, q.In = by(q.By), cmp.Or(q.In, s.room)
+		q.By = by(q.By)
+		q.In = cmp.Or(q.In, s.room)
 		return q
 	case parley.Presence:
 		q.By = by(q.By)
@@ -92,8 +100,10 @@ func (s *service) setReader(q parley.Query) parley.Query {
 	return q
 }
 
-// permitQuery returns a refusal, or the name of another user whose data the query asks for.
-func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns string) {
+// permitQuery checks the rights for a query that can be decided before it runs, such as the token's
+// scope. If the query reads as a user whom the caller has not logged in as, owner is that user's
+// name, and mayRead must still check that the user is unprotected.
+func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner string) {
 	switch q.(type) {
 	case parley.GetPolicy, parley.OpenSession:
 		return parley.Result{}, ""
@@ -112,15 +122,15 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns s
 	case parley.Users:
 		return s.permitScope(parley.ScopeRead), ""
 	case parley.Rooms:
-		return s.permitScope(parley.ScopeRead), s.claimed(q.By)
+		return s.permitScope(parley.ScopeRead), s.claimedName(q.By)
 	case parley.ShowRoom:
-		return s.permitRoom(q.Name, parley.ScopeRead), s.claimed(q.By)
+		return s.permitRoom(q.Name, parley.ScopeRead), s.claimedName(q.By)
 	case parley.History:
 		if s.room != "" {
 			return s.permitRoom(q.Of, parley.ScopeRead), ""
 		}
 		return s.permitReading(q.By)
-	case parley.GetProfile: // it can have secrets of devices
+	case parley.GetProfile: // a profile can hold the secrets of devices, so it needs the full scope
 		if refusal := s.permitScope(parley.ScopeFull); refusal.Code != parley.CodeOK {
 			return refusal, ""
 		}
@@ -135,7 +145,7 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns s
 		if s.admin() {
 			return parley.NeedsOwner, ""
 		}
-		return s.permitRoom(q.To, parley.ScopeSend), s.claimed(q.From)
+		return s.permitRoom(q.To, parley.ScopeSend), s.claimedName(q.From)
 	case parley.Inbox:
 		return s.permitReading(q.User)
 	case parley.Tokens:
@@ -146,7 +156,7 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns s
 			return parley.Result{}, ""
 		case s.anonymous():
 			return parley.NeedsLogin, ""
-		case !s.self(q.User):
+		case !s.isSelf(q.User):
 			return parley.NeedsOwner, ""
 		}
 		return s.permitScope(parley.ScopeFull), ""
@@ -154,23 +164,24 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, concerns s
 	return parley.Result{Code: parley.CodePermissionDenied, Detail: fmt.Sprintf("no rule allows the query %T", q)}, ""
 }
 
-// claimed returns the name that a client without a login says it has.
-func (s *service) claimed(by string) string {
+// claimedName returns the name that an anonymous client claims, or "" for any other caller.
+func (s *service) claimedName(by string) string {
 	if s.anonymous() {
 		return by
 	}
 	return ""
 }
 
-// permitReading returns a refusal to read a mailbox, or the name of its user if that is not
-// the one that has logged in. Then mayRead checks whether that user has a password.
-func (s *service) permitReading(user string) (refusal parley.Result, concerns string) {
+// permitReading checks a request to read a user's private data, such as the mailbox. If the caller has
+// not logged in as that user, owner is the user's name, and mayRead must still check that the user is
+// unprotected.
+func (s *service) permitReading(user string) (refusal parley.Result, owner string) {
 	switch {
-	case user == "": // "" would mean the user that has logged in
+	case user == "": // an empty owner would be mistaken for the caller's own data
 		return parley.Result{Code: parley.CodeNoSuchUser, Detail: `no user is named ""`}, ""
 	case s.anonymous():
 		return parley.Result{}, user
-	case s.self(user):
+	case s.isSelf(user):
 		user = ""
 	case s.admin() || s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsOwner, user
@@ -178,10 +189,12 @@ func (s *service) permitReading(user string) (refusal parley.Result, concerns st
 	return s.permitScope(parley.ScopeRead), user
 }
 
-// mayRead returns an error if the caller must not see an answer. concerns is the name from
-// permitQuery, and inc is its incarnation if it is known.
-func (s *service) mayRead(concerns string, inc parley.Incarnation) error {
-	if err := s.check(); err != nil {
+// mayRead returns an error if the caller's login is no longer valid, or if the caller may not read
+// another user's data. That is allowed only if logins are optional and the user is unprotected:
+// enabled, and without a password. owner is that user's name, or "" if there is none. inc is the
+// incarnation of the user whose data was read, or 0 if it is unknown.
+func (s *service) mayRead(owner string, inc parley.Incarnation) error {
+	if err := s.checkLogin(); err != nil {
 		return err
 	}
 	refusal := parley.NeedsOwner
@@ -189,16 +202,16 @@ func (s *service) mayRead(concerns string, inc parley.Incarnation) error {
 		refusal = parley.NeedsLogin
 	}
 	switch {
-	case s.admin(), concerns == "" && !s.anonymous():
+	case s.admin(), owner == "" && !s.anonymous():
 		return nil
 	case s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return refusal.Err()
-	case concerns == "":
+	case owner == "":
 		return nil
 	}
-	// A user never loses its password. If the same user has none now, it had none when the
-	// answer was made. If it was disabled then, and is not any more, everybody may see the answer.
-	a, err := s.auth.cluster.Account(concerns)
+	// Checking after the read is safe, because a password is never removed: a user who has none now had
+	// none then. If the user was disabled then and is enabled now, anybody may read the data anyway.
+	a, err := s.auth.cluster.Account(owner)
 	switch {
 	case err != nil:
 		return err
@@ -210,22 +223,25 @@ func (s *service) mayRead(concerns string, inc parley.Incarnation) error {
 	return nil
 }
 
-// watch is an open watch.
+// watch is an open subscription to a user's messages, which lasts only as long as the caller is
+// allowed to read them.
 type watch struct {
-	s       *service
-	user    string        // the owner of the mailbox; "" for the user that has logged in
-	checked atomic.Uint64 // revision of the last successful check, plus 1
+	s    *service
+	user string // the owner of the mailbox; "" if that is the caller
+	// checked is 1 + the cluster's revision at the last successful check, or 0 if there has been none.
+	checked atomic.Uint64
 
 	ctx  context.Context
-	end  context.CancelCauseFunc // of ctx
-	next parley.Next             // of the cluster's subscription
+	end  context.CancelCauseFunc // cancels ctx, which ends the watch
+	next parley.Next             // returns the next message of the underlying subscription
 }
 
-// permitted returns the next message if that is still allowed.
-func (w *watch) permitted() (m parley.Message, ok bool, err error) {
-	if m, ok, err = w.next(); ok {
+// nextPermitted returns the watch's next message, or an error if the caller may no longer read it.
+func (w *watch) nextPermitted() (m parley.Message, ok bool, err error) {
+	m, ok, err = w.next()
+	if ok {
 		err = w.check()
-	} else if err != nil && ended(w.ctx) {
+	} else if err != nil && canceledByRefusal(w.ctx) {
 		err = context.Cause(w.ctx)
 	}
 	if err != nil {
@@ -234,8 +250,8 @@ func (w *watch) permitted() (m parley.Message, ok bool, err error) {
 	return m, ok, nil
 }
 
-// check returns an error if the watch is no longer allowed. It is quick if no account has
-// changed.
+// check returns an error if the watch is no longer allowed. It skips the work if no account or policy
+// has changed since the last check, and the caller's login cannot expire.
 func (w *watch) check() error {
 	revision := w.s.auth.cluster.Revision() + 1
 	if w.checked.Load() == revision && w.s.expires.IsZero() {
@@ -253,11 +269,11 @@ func (s *service) Watch(ctx context.Context, user string, after parley.MessageID
 	return parley.Messages(ctx, s, user, after)
 }
 
-// Subscribe implements [parley.Subscriber]. It checks the login before each message. While no
-// message arrives, sweep checks it.
+// Subscribe implements [parley.Subscriber]. It checks the caller's rights again before each message.
+// An idle watch is checked periodically by [Authorizer.sweep].
 func (s *service) Subscribe(ctx context.Context, user string, after parley.MessageID, ready func()) parley.Next {
-	refusal, concerns := s.permitReading(user)
-	w := &watch{s: s, user: concerns}
+	refusal, owner := s.permitReading(user)
+	w := &watch{s: s, user: owner}
 	err := refusal.Err()
 	if err == nil {
 		err = w.check()
@@ -266,55 +282,62 @@ func (s *service) Subscribe(ctx context.Context, user string, after parley.Messa
 		return parley.Ended(err)
 	}
 	w.ctx, w.end = context.WithCancelCause(ctx)
-	if err := s.auth.add(w); err != nil {
+	if err := s.auth.addWatch(w); err != nil {
 		w.end(err)
 		return parley.Ended(err)
 	}
-	context.AfterFunc(w.ctx, w.leave)
+	context.AfterFunc(w.ctx, w.unregister)
 	w.next = parley.Subscribe(w.ctx, s.auth.cluster, user, after, ready)
-	return w.permitted
+	return w.nextPermitted
 }
 
-// maxWatches is the maximum number of watches on a node. One connection can have hundreds, and each needs
-// 2 KiB of memory. As with connections, each address has a limit when few are free.
+// maxWatches limits the number of watches on a node, because each needs 2 KiB of memory, and one
+// connection can open hundreds. Once half of them are in use, each client address gets a quota.
 const maxWatches = 1 << 15
 
-// add adds a watch for sweep. It returns an error if there are too many from the same address.
-func (auth *Authorizer) add(w *watch) error {
+// addWatch registers a watch for the periodic check of its rights. It returns an error if the node or
+// the client's address has too many watches.
+func (auth *Authorizer) addWatch(w *watch) error {
 	auth.mu.Lock()
 	defer auth.mu.Unlock()
-	if most := fair.Quota(w.s.address, auth.maxWatches, len(auth.watches)); auth.watching[w.s.address] >= most || len(auth.watches) >= auth.maxWatches {
-		return parley.Errorf(parley.CodeOverloaded, "too many watches from %s: limit %d at the moment", describeAddress(w.s.address), most).
-			WithReason(parley.ReasonTooManyWatches)
+	address := w.s.address
+	quota := fair.Quota(address, auth.maxWatches, len(auth.watches))
+	if auth.watching[address] >= quota || len(auth.watches) >= auth.maxWatches {
+		return parley.Errorf(parley.CodeOverloaded, "too many watches from %s: limit %d at the moment",
+			describeAddress(address), quota).WithReason(parley.ReasonTooManyWatches)
 	}
-	auth.watching[w.s.address]++
-	if auth.watches[w] = struct{}{}; len(auth.watches) == 1 {
+	auth.watching[address]++
+	auth.watches[w] = struct{}{}
+	if len(auth.watches) == 1 {
 		auth.sweeper = time.AfterFunc(auth.cfg.Sweep, auth.sweep)
 	}
 	return nil
 }
 
-// leave is called when the watch has ended.
-func (w *watch) leave() {
+// unregister forgets a watch that has ended, and releases its part of the address's quota.
+func (w *watch) unregister() {
 	auth := w.s.auth
 	auth.mu.Lock()
 	defer auth.mu.Unlock()
-	if delete(auth.watches, w); len(auth.watches) == 0 {
+	delete(auth.watches, w)
+	if len(auth.watches) == 0 {
 		auth.sweeper.Stop()
 	}
-	if auth.watching[w.s.address]--; auth.watching[w.s.address] == 0 {
+	auth.watching[w.s.address]--
+	if auth.watching[w.s.address] == 0 {
 		delete(auth.watching, w.s.address)
 	}
 }
 
-// ended returns whether sweep has ended a watch.
-func ended(ctx context.Context) bool {
+// canceledByRefusal reports whether a watch's context was canceled because the caller has lost the
+// right to it.
+func canceledByRefusal(ctx context.Context) bool {
 	err := context.Cause(ctx)
 	return err != nil && parley.CodeOf(err).IsAnswer()
 }
 
-// sweep ends the watches that are no longer allowed. It runs again as long as there are
-// watches.
+// sweep ends the watches that are no longer allowed, such as those of a revoked token. It reschedules
+// itself as long as there are watches.
 func (auth *Authorizer) sweep() {
 	auth.mu.Lock()
 	watches := slices.Collect(maps.Keys(auth.watches))

@@ -10,25 +10,29 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// service is the service for one caller.
+// service is the [parley.Service] of one caller. It checks that caller's rights, and passes what is
+// allowed on to the cluster.
 type service struct {
 	auth    *Authorizer
-	address string        // of the client; "" for an administrator
-	actor   *parley.Actor // nil: anonymous
+	address string        // the client's address, for quotas and rate limits; "" if unknown
+	actor   *parley.Actor // who has logged in; nil for an anonymous client
 
-	// For a user only.
-	key     string // the folded name
-	token   bool   // the user has logged in with a token
-	ticket  bool   // the user has logged in with a ticket
+	// These fields are set only for a user or a webhook that has logged in.
+	key     string // the case-folded name
+	token   bool   // whether the login used a token
+	ticket  bool   // whether the login used a ticket
 	scope   parley.Scope
-	room    string // the only room that the token can be used for; "": no such limit
-	label   string
-	expires time.Time // of the token; zero: never
+	room    string    // the room to which the token is restricted, or ""
+	label   string    // the token's label
+	expires time.Time // when the token expires; zero if it never does
 
-	protected parley.MessageID // see parley.Identity
+	protected parley.MessageID // the log position at which the user first got a password, or 0
 
-	valid   atomic.Uint64                    // revision of the last successful check, plus 1
-	session atomic.Pointer[parley.SessionID] // of the last command
+	// valid caches the result of checkLogin. It is 1 + the cluster's revision at the last successful
+	// check, or 0 if there has been none.
+	valid atomic.Uint64
+	// session is the session of the caller's last command, which has passed the rate limit.
+	session atomic.Pointer[parley.SessionID]
 }
 
 var _ parley.Subscriber = (*service)(nil)
@@ -38,18 +42,27 @@ func (s *service) anonymous() bool { return s.actor == nil }
 func (s *service) admin() bool { return s.actor != nil && s.actor.Admin }
 
 func (s *service) identity() parley.Identity {
-	return parley.Identity{User: s.actor.User, Incarnation: s.actor.Incarnation, Scope: s.scope, Room: s.room, Label: s.label, Expires: s.expires, Protected: s.protected}
+	return parley.Identity{
+		User:        s.actor.User,
+		Incarnation: s.actor.Incarnation,
+		Scope:       s.scope,
+		Room:        s.room,
+		Label:       s.label,
+		Expires:     s.expires,
+		Protected:   s.protected,
+	}
 }
 
-// self returns whether a name is that of the user that has logged in.
-func (s *service) self(user string) bool {
+// isSelf reports whether the caller has logged in as the user with this name.
+func (s *service) isSelf(user string) bool {
 	return !s.anonymous() && !s.admin() && name.Same(user, s.actor.User)
 }
 
-var refuseToken = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
+var needsPasswordLogin = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
 	Detail: "a new token needs a login with the password, not with a token"}
 
-func (s *service) refuseScope() parley.Result {
+// scopeRefusal returns the refusal for a request that the scope of the caller's token does not allow.
+func (s *service) scopeRefusal() parley.Result {
 	only := ""
 	if s.room != "" {
 		only = " for " + s.room
@@ -58,9 +71,10 @@ func (s *service) refuseScope() parley.Result {
 		Detail: fmt.Sprintf("the token is %v%s and does not allow this", s.scope, only)}
 }
 
-// check returns an error if the login is no longer valid. It is quick if no account has
-// changed.
-func (s *service) check() error {
+// checkLogin returns an error if the caller's login is no longer valid, for example because its token
+// has expired or the password has changed. It looks up the account only if the cluster's revision
+// has changed since the last successful check.
+func (s *service) checkLogin() error {
 	if s.anonymous() || s.admin() {
 		return nil
 	}
@@ -75,52 +89,56 @@ func (s *service) check() error {
 	if err != nil {
 		return err
 	}
-	if a.Incarnation != s.actor.Incarnation || !s.vouched(&a) {
+	if a.Incarnation != s.actor.Incarnation || !s.credentialIsValid(&a) {
 		return parley.LoginEnded.Err()
 	}
 	s.valid.Store(revision + 1)
 	return nil
 }
 
-// vouched returns whether the account still has the password or the token of the login, and is not
-// disabled.
-func (s *service) vouched(a *parley.Account) bool {
+// credentialIsValid reports whether the account is enabled, and still has the password or the
+// unexpired token with which the caller logged in.
+func (s *service) credentialIsValid(a *parley.Account) bool {
 	if !s.token {
 		return a.Changed == s.actor.Credential && !a.Disabled
 	}
 	for i := range a.Tokens {
 		if t := &a.Tokens[i]; uint64(t.Hash.ID()) == s.actor.Credential {
-			return s.auth.alive(t) && !a.Disabled
+			return s.auth.isUnexpired(t) && !a.Disabled
 		}
 	}
 	return false
 }
 
-// findToken returns the valid token with a hash, or nil. The token of a webhook is valid only for its room,
-// and not for its maker.
+// findToken returns the account's unexpired token with this hash, or nil. A webhook's token logs in
+// only as its room: the copy in its creator's account is ignored.
 func (auth *Authorizer) findToken(a *parley.Account, h parley.Hash) *parley.Token {
 	for i := range a.Tokens {
-		if t := &a.Tokens[i]; t.Hash == h && auth.alive(t) && t.IsWebhook() == name.IsRoom(a.Key) { // the hash is random, so the time of this comparison tells nothing
+		t := &a.Tokens[i]
+		// Comparing hashes need not take constant time, because it reveals nothing about the secret.
+		if t.Hash == h && auth.isUnexpired(t) && t.IsWebhook() == name.IsRoom(a.Key) {
 			return t
 		}
 	}
 	return nil
 }
 
-// alive returns whether a token has not expired.
-func (auth *Authorizer) alive(t *parley.Token) bool {
+// isUnexpired reports whether a token has not expired yet by the cluster's clock.
+func (auth *Authorizer) isUnexpired(t *parley.Token) bool {
 	return t.Expires.IsZero() || t.Expires.After(auth.cluster.Now())
 }
 
-// Start implements [parley.Service]. It blocks while it hashes a password, so that commands
-// keep their order.
+// Start implements [parley.Service]. It checks the caller's rights, replaces secrets by their hashes,
+// and passes the command on. It blocks while it hashes a password, so that commands keep their order.
 func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	r.As = s.actor
-	if r.Session != (parley.SessionID{}) && r.Session.Index() == 0 { // the cluster answers only which index is good
+	// The cluster never runs a command whose session ID has the log index 0. It only answers with a
+	// current index, from which the client can make a valid ID. So there is nothing to check.
+	if r.Session != (parley.SessionID{}) && r.Session.Index() == 0 {
 		s.auth.cluster.Start(ctx, r, done)
 		return
 	}
-	if err := s.countSession(r.Session); err != nil {
+	if err := s.limitNewSessions(r.Session); err != nil {
 		done(parley.Result{}, err)
 		return
 	}
@@ -143,39 +161,50 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		}
 	case parley.CreateRoom, parley.SetRoom, parley.DeleteRoom, parley.SetRole:
 		if !s.anonymous() && !s.admin() {
-			r.Command = inRoomBy(c, s.actor.User)
+			r.Command = withIssuer(c, s.actor.User)
 		}
 		if _, creates := c.(parley.CreateRoom); creates {
-			refusal = s.countNew()
+			refusal = s.limitCreation()
 		}
 	case parley.CreateUser:
 		r.Command, refusal, err = s.createUser(ctx, c)
 	case parley.SetPassword:
 		r.Command, refusal, err = s.setPassword(ctx, c)
 	}
-	if err != nil || refusal.Code != parley.CodeOK && r.Seq == 0 {
+	switch {
+	case err != nil:
 		done(refusal, err)
-		return
+	case refusal.Code == parley.CodeOK:
+		s.auth.cluster.Start(ctx, r, done)
+	case r.Seq == 0:
+		done(refusal, nil)
+	default:
+		s.refuseInSession(ctx, r, refusal, done)
 	}
-	if refusal.Code != parley.CodeOK {
-		// Perhaps an earlier attempt has had an effect. Only the state machine knows that.
-		r.Command = parley.Refuse{Code: refusal.Code, Reason: refusal.Reason}
-		s.auth.cluster.Start(ctx, r, func(answer parley.Result, err error) {
-			// A stored answer with another reason is that of an earlier attempt, and must stay.
-			sameCause := answer.Code == refusal.Code && (answer.Reason == "" || answer.Reason == refusal.Reason)
-			if err == nil && sameCause {
-				answer = refusal // its detail has the numbers that the session does not store
-			}
-			done(answer, err)
-		})
-		return
-	}
-	s.auth.cluster.Start(ctx, r, done)
 }
 
-// countSession returns an error if a session is new, and the client opens too many of them.
-func (s *service) countSession(id parley.SessionID) error {
-	if last := s.session.Load(); id == (parley.SessionID{}) || last != nil && *last == id || s.admin() {
+// refuseInSession refuses a command that is part of a session, by sending the refusal through the log
+// in its place. The command may be a retry of one that has already taken effect. Only the state
+// machine knows that, and it then returns the stored answer instead.
+func (s *service) refuseInSession(ctx context.Context, r parley.Request, refusal parley.Result, done func(parley.Result, error)) {
+	r.Command = parley.Refuse{Code: refusal.Code, Reason: refusal.Reason}
+	s.auth.cluster.Start(ctx, r, func(answer parley.Result, err error) {
+		// A stored answer with another reason is that of an earlier attempt, and must stay.
+		sameCause := answer.Code == refusal.Code && (answer.Reason == "" || answer.Reason == refusal.Reason)
+		if err == nil && sameCause {
+			answer = refusal // its detail has the numbers that the session does not store
+		}
+		done(answer, err)
+	})
+}
+
+// limitNewSessions charges a session that the cluster does not know yet to the caller's rate limit
+// for new sessions. It returns an error if that is exceeded. Administrators are exempt.
+func (s *service) limitNewSessions(id parley.SessionID) error {
+	if id == (parley.SessionID{}) || s.admin() {
+		return nil
+	}
+	if last := s.session.Load(); last != nil && *last == id {
 		return nil
 	}
 	user := ""
@@ -183,15 +212,16 @@ func (s *service) countSession(id parley.SessionID) error {
 		user = s.actor.User
 	}
 	if !s.auth.cluster.HasSession(id) && !s.auth.limiter.newSession(user, s.address) {
-		return parley.Errorf(parley.CodeOverloaded, "too many new sessions from %s: limit %d, and then one each %v", describeAddress(s.address), newSessionBurst, newSessionEvery).
-			WithReason(parley.ReasonSessionRateLimit)
+		return parley.Errorf(parley.CodeOverloaded, "too many new sessions from %s: limit %d, and then one each %v",
+			describeAddress(s.address), newSessionBurst, newSessionEvery).WithReason(parley.ReasonSessionRateLimit)
 	}
 	s.session.Store(&id)
 	return nil
 }
 
-// inRoomBy returns a command about a room as one of this user.
-func inRoomBy(c parley.Command, user string) parley.Command {
+// withIssuer returns a copy of a command about a room in which this user is the issuer, whatever name
+// the client has claimed.
+func withIssuer(c parley.Command, user string) parley.Command {
 	switch c := c.(type) {
 	case parley.CreateRoom:
 		c.By = user
@@ -221,7 +251,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin
 	case rights.NeedsPassword && (s.token || s.ticket):
-		return refuseToken
+		return needsPasswordLogin
 	}
 	send, ok := c.(parley.Send)
 	if !ok {
@@ -229,31 +259,32 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	}
 	// With a moderator's send-only token, a bot could otherwise delete the messages of others.
 	if s.scope == parley.ScopeSend && send.Attributes.Kind() == parley.KindRedaction {
-		return s.refuseScope()
+		return s.scopeRefusal()
 	}
 	return s.permitRoom(send.To, rights.Scope)
 }
 
-// permitScope returns a refusal if the scope of the token is not enough. A token for one room
-// is enough only where [service.permitRoom] checks the room.
+// permitScope refuses a request unless the caller's token has the needed scope, or the full one. It
+// always refuses a token that is restricted to one room; see [service.permitRoom].
 func (s *service) permitScope(needed parley.Scope) parley.Result {
 	if s.room == "" && (s.scope == parley.ScopeFull || s.scope == needed) {
 		return parley.Result{}
 	}
-	return s.refuseScope()
+	return s.scopeRefusal()
 }
 
-// permitRoom is permitScope for something that concerns only one room, or one user.
-func (s *service) permitRoom(concerns string, needed parley.Scope) parley.Result {
-	if s.room != "" && s.scope == needed && name.Same(concerns, s.room) {
+// permitRoom is like permitScope, for a request about a single conversation. It also accepts a token
+// that is restricted to exactly that room.
+func (s *service) permitRoom(conversation string, needed parley.Scope) parley.Result {
+	if s.room != "" && s.scope == needed && name.Same(conversation, s.room) {
 		return parley.Result{}
 	}
 	return s.permitScope(needed)
 }
 
-// countNew returns a refusal if the address of the client creates too many users and rooms. Their
-// numbers in the cluster are limited, so one client could keep others from creating any.
-func (s *service) countNew() parley.Result {
+// limitCreation applies the rate limit on new users and rooms to the client's address. The cluster
+// can hold only so many, so without it one client could keep all others from creating any.
+func (s *service) limitCreation() parley.Result {
 	if s.admin() {
 		return parley.Result{}
 	}
@@ -266,10 +297,11 @@ func (s *service) countNew() parley.Result {
 			describeAddress(s.address), newUserBurst, newUserEvery, max(wait.Round(time.Second), time.Second))}
 }
 
-// createUser hashes the secrets of the command. It hashes the password last, because that is
-// expensive, and a stranger can send any number of commands that must fail.
+// createUser replaces the password and the invitation code of a new user by their hashes. It hashes
+// the password only after all other checks, because that is expensive, and an attacker could send
+// any number of commands that are bound to fail.
 func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.Command, parley.Result, error) {
-	if refusal := s.countNew(); refusal.Code != parley.CodeOK {
+	if refusal := s.limitCreation(); refusal.Code != parley.CodeOK {
 		return nil, refusal, nil
 	}
 	if c.Password == "" && c.Invite == "" {
@@ -278,7 +310,8 @@ func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.C
 	hashed := parley.StoreUser{Name: c.Name}
 	var err error
 	if c.Invite != "" {
-		if hashed.Invite, err = parley.ParseInvite(c.Invite); err != nil {
+		hashed.Invite, err = parley.ParseInvite(c.Invite)
+		if err != nil {
 			return nil, parley.Refusal(err), nil
 		}
 	}
@@ -288,7 +321,9 @@ func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.C
 	if refusal := s.auth.checkPassword(c.Password); refusal.Code != parley.CodeOK {
 		return nil, refusal, nil
 	}
-	if _, err := s.auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil { // now this node is up to date
+	// A linearizable query makes this node catch up with the leader, so that the dry run below sees
+	// the current state. For that, the verifier only has to be non-empty.
+	if _, err := s.auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil {
 		return nil, parley.Result{}, err
 	}
 	hashed.Verifier = "not hashed yet"
@@ -298,12 +333,13 @@ func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.C
 	case refusal.Code != parley.CodeOK:
 		return nil, refusal, nil
 	}
-	hashed.Verifier, err = s.hash(ctx, c.Password)
+	hashed.Verifier, err = s.hashPassword(ctx, c.Password)
 	return hashed, parley.Result{}, err
 }
 
-// hash hashes a new password. It needs a place as a login does, except for administrators.
-func (s *service) hash(ctx context.Context, password parley.Secret) (string, error) {
+// hashPassword returns the verifier for a new password. Hashing is expensive, so it takes a slot of
+// the login rate limiter, unless the caller is an administrator.
+func (s *service) hashPassword(ctx context.Context, password parley.Secret) (string, error) {
 	suspect := false
 	if !s.admin() {
 		c := parley.Credentials{Address: s.address}
@@ -320,7 +356,8 @@ func (s *service) hash(ctx context.Context, password parley.Secret) (string, err
 	return s.auth.hasher.hash(ctx, suspect, password)
 }
 
-// setPassword checks the current password and hashes the new one.
+// setPassword converts a change of password to the command that stores the new hash. A user who
+// already has a password must be logged in and give the current one. Administrators need not.
 func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley.Command, parley.Result, error) {
 	if refusal := s.auth.checkPassword(c.New); refusal.Code != parley.CodeOK {
 		return nil, refusal, nil
@@ -334,7 +371,7 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 	case a.Key == "":
 		return nil, parley.Result{Code: parley.CodeNoSuchUser, Detail: fmt.Sprintf("no user is named %.80q", c.User)}, nil
 	case s.admin():
-	case a.Verifier == "": // the state machine checks the policy
+	case a.Verifier == "": // a first password: the state machine checks who may set it
 	case s.anonymous():
 		return nil, parley.NeedsLogin, nil
 	case a.Key != s.key:
@@ -349,6 +386,6 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 			return nil, parley.Result{}, err
 		}
 	}
-	out.Verifier, err = s.hash(ctx, c.New)
+	out.Verifier, err = s.hashPassword(ctx, c.New)
 	return out, parley.Result{}, err
 }
