@@ -144,7 +144,7 @@ func (d dailyUse) names() {
 	d.Do(click(".send"))
 	d.sees("#hint", `You have invited Priya, Jonas and Tomasz. No user is named "nemo".`)
 	d.sees("#outside + ul", "Tomasz")
-	d.until(`invitees.offsetTop < here.offsetTop`)
+	d.until(`invitees.offsetTop < online.offsetTop`)
 	d.Do(typeInto("#invitees", "an"))
 	d.sees("#invitees + ul", "Anouk")
 	d.screenshot("invite.png")
