@@ -59,7 +59,7 @@ func TestPresence(t *testing.T) {
 		t.Errorf("%q write, but cannot speak", r.Typing)
 	}
 	if r := ask(bob, parley.Presence{Conversation: "#ops", By: "cy"}); r.Code != parley.CodePermissionDenied {
-		t.Errorf("a stranger: %+v", r)
+		t.Errorf("a non-member: %+v", r)
 	}
 	if r, err := parley.Do(t.Context(), ann, parley.Request{Command: parley.Send{To: "ann"}}); err != nil || r.Code != parley.CodeOK {
 		t.Fatalf("%+v, %v", r, err)

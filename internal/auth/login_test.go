@@ -586,7 +586,7 @@ func TestManySessions(t *testing.T) {
 // TestPanicInQueryIsContained: a panic while answering a query does not crash the node.
 func TestPanicInQueryIsContained(t *testing.T) {
 	s := newStage(t, parley.Policy{}, "ann")
-	s.fake.OnGet(func(parley.Query) error { panic("planted") })
+	s.fake.OnGet(func(parley.Query) error { panic("injected") })
 	if r, err := s.as["ann"].Get(s.ctx, parley.Users{}); parley.CodeOf(err) != parley.CodeUnsupported {
 		t.Errorf("%+v, %v", r, err)
 	}

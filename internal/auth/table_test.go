@@ -527,7 +527,7 @@ func TestTokenForOneRoom(t *testing.T) {
 		}
 		takeBack := parley.Send{To: "#room", Attributes: parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedaction})}
 		if r, err := parley.Do(s.ctx, bot, parley.Request{Command: takeBack}); err != nil || r.Code != parley.CodePermissionDenied {
-			t.Errorf("%v token takes a message back: %v, %v", scope, r.Code, err)
+			t.Errorf("%v token deletes a message: %v, %v", scope, r.Code, err)
 		}
 		for _, q := range []parley.Query{parley.Inbox{User: "ann"}, parley.Users{}, parley.Rooms{}, parley.Conversations{User: "ann"}} {
 			if r, err := bot.Get(s.ctx, q); err != nil || r.Code != parley.CodePermissionDenied {

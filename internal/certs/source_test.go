@@ -187,7 +187,7 @@ func TestSourceKeepsWhatWorks(t *testing.T) {
 				return // Issue does not overwrite what it does not understand
 			}
 			if s.Leaf().Equal(before) {
-				t.Error("not read again after it was mended")
+				t.Error("not read again after it was fixed")
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.Do(click(".me"), click("#account .notifications"))
 	ann.sees("#account", "This device notifies you")
 	ann.Do(click("#account summary"))
-	ann.screenshot("alerts.png")
+	ann.screenshot("notifications.png")
 	ann.Do(script(`['22:00', '07:00'].forEach((time, i) => account.querySelectorAll('[type=time]')[i].value = time)`), click("#account details .go"))
 	ann.sees("#account", "Only urgent messages notify you during 22:00-07:00")
 	chromedp.Cancel(ann.Ctx)

@@ -45,7 +45,7 @@ func lose(n int) func(parley.Request) parleytest.Fault {
 		if tries[k]++; !ok || tries[k] > n {
 			return parleytest.Fault{}
 		}
-		return parleytest.Fault{Err: parley.Errorf(parley.CodeInterrupted, "planted"), Applied: tries[k] == 1}
+		return parleytest.Fault{Err: parley.Errorf(parley.CodeInterrupted, "injected"), Applied: tries[k] == 1}
 	}
 }
 
@@ -135,7 +135,7 @@ func TestNoAnswer(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})
 	w.run(parley.CreateUser{Name: "ann"})
-	w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNotLeader, "planted") })
+	w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNotLeader, "injected") })
 	chat := w.chat()
 	var err error
 	for code, want := range map[parley.Code]string{
@@ -143,7 +143,7 @@ func TestNoAnswer(t *testing.T) {
 	} {
 		w.fake.OnStart(func(r parley.Request) (f parleytest.Fault) {
 			if _, ok := r.Command.(parley.Send); ok {
-				f.Err = parley.Errorf(code, "planted")
+				f.Err = parley.Errorf(code, "injected")
 			}
 			return f
 		})
@@ -254,7 +254,7 @@ func TestWatchSurvivesLeaderChange(t *testing.T) {
 	for i := range 20 {
 		w.run(parley.Send{To: "ann", Body: fmt.Sprint(i)})
 		if i%3 == 0 {
-			w.fake.EndWatches(parley.Errorf(parley.CodeInterrupted, "planted"))
+			w.fake.EndWatches(parley.Errorf(parley.CodeInterrupted, "injected"))
 		}
 		out, err := watch.Recv()
 		if err != nil || out.GetMessage().GetBody() != fmt.Sprint(i) {

@@ -163,7 +163,7 @@ func TestListenUnsent(t *testing.T) {
 		if q, ok := q.(parley.Inbox); ok && q.Limit == 0 {
 			asked <- struct{}{}
 			cancel() // the client goes while its mail is being fetched
-			return parley.Errorf(parley.CodeInterrupted, "planted")
+			return parley.Errorf(parley.CodeInterrupted, "injected")
 		}
 		return nil
 	})
@@ -222,7 +222,7 @@ func TestListenUnacknowledged(t *testing.T) {
 	w.run(parley.Send{To: "ann", Body: "one"})
 	w.fake.OnStart(func(r parley.Request) (f parleytest.Fault) {
 		if _, ok := r.Command.(parley.Ack); ok {
-			f.Err = parley.Errorf(parley.CodeNoQuorum, "planted")
+			f.Err = parley.Errorf(parley.CodeNoQuorum, "injected")
 		}
 		return f
 	})
@@ -295,9 +295,9 @@ func TestLegacyUnavailable(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})
 	w.fake.OnStart(func(parley.Request) parleytest.Fault {
-		return parleytest.Fault{Err: parley.Errorf(parley.CodeNoQuorum, "planted")}
+		return parleytest.Fault{Err: parley.Errorf(parley.CodeNoQuorum, "injected")}
 	})
-	w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNoQuorum, "planted") })
+	w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNoQuorum, "injected") })
 	c := w.legacy()
 	for _, line := range []string{"create ann", "connect ann", "list", "send ann x", "delete ann"} {
 		_, err := c.TryCommand(t.Context(), &helloworld.Command{Command: line})

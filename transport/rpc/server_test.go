@@ -34,10 +34,10 @@ import (
 // bomb is a service that panics.
 type bomb struct{ parley.Service }
 
-func (bomb) Get(context.Context, parley.Query) (parley.Result, error) { panic("planted") }
+func (bomb) Get(context.Context, parley.Query) (parley.Result, error) { panic("injected") }
 
 func (bomb) Watch(context.Context, string, parley.MessageID) iter.Seq2[parley.Message, error] {
-	panic("planted")
+	panic("injected")
 }
 
 // TestPanic: a panic fails its call, but neither the node nor the connection.

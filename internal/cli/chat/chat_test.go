@@ -235,7 +235,7 @@ func TestChatSaysWhetherCommandMayTakeEffect(t *testing.T) {
 	} {
 		f.OnStart(func(r parley.Request) (fault parleytest.Fault) {
 			if _, ok := r.Command.(parley.Send); ok {
-				fault.Err = parley.Errorf(c.code, "planted")
+				fault.Err = parley.Errorf(c.code, "injected")
 			}
 			return fault
 		})
