@@ -194,23 +194,29 @@ func parseTags(text string) map[string]string {
 	return tags
 }
 
-// sendRefusal returns the error reply for a message that was refused or got no answer.
+// sendRefusal returns the error reply for a message that was refused or got no answer. Where no
+// numeric tells the cause, a client that understands FAIL gets one with the name of the cause.
 func (c *conn) sendRefusal(command, to string, r parley.Result, err error) line {
-	name := to
 	isRoom := strings.HasPrefix(to, "#")
+	var cause, text string
 	switch {
 	case parley.NotApplied(err):
-		return c.numeric(rplTryAgain, command, "the message to "+name+" was not sent, try again: "+err.Error())
+		cause, text = "TRY_AGAIN", "the message to "+to+" was not sent, try again: "+err.Error()
 	case err != nil:
-		return c.numeric(rplTryAgain, command, "it is not known whether the message to "+name+" was sent: "+err.Error())
+		cause, text = "UNKNOWN_OUTCOME", "it is not known whether the message to "+to+" was sent: "+err.Error()
 	case r.Code == parley.CodeNoSuchUser && isRoom:
-		return c.numeric(errNoSuchChannel, name, "No such channel")
+		return c.numeric(errNoSuchChannel, to, "No such channel")
 	case r.Code == parley.CodeNoSuchUser:
-		return c.numeric(errNoSuchNick, name, "No such nick")
-	case isRoom:
-		return c.numeric(errCannotSendToChan, name, "Cannot send to channel: "+r.Err().Error())
+		return c.numeric(errNoSuchNick, to, "No such nick")
+	case isRoom && (r.Code == parley.CodePermissionDenied || !c.has(capsWithFail)):
+		return c.numeric(errCannotSendToChan, to, "Cannot send to channel: "+r.Err().Error())
+	default:
+		cause, text = string(parley.ReasonOf(r.Err())), "the message to "+to+" was refused: "+r.Err().Error()
 	}
-	return c.numeric(rplTryAgain, command, "the message to "+name+" was refused: "+r.Err().Error())
+	if c.has(capsWithFail) {
+		return line{source: c.g.server, command: "FAIL", params: []string{command, cause, safeParam(to), text}}
+	}
+	return c.numeric(rplTryAgain, command, text)
 }
 
 // maySend asks the cluster whether the client may send to a user or room. It returns the error reply,
