@@ -36,7 +36,7 @@ func (e *Error) WithReason(r Reason) *Error {
 const (
 	// No user has this name.
 	ReasonNoSuchUser Reason = "NO_SUCH_USER"
-	// No room has this name, or it is hidden from this user.
+	// No room has this name, or the user asks for the description of a hidden room.
 	ReasonNoSuchRoom Reason = "NO_SUCH_ROOM"
 	// The room is hidden from this user, who was removed from it.
 	ReasonRemovedFromRoom Reason = "REMOVED_FROM_ROOM"
@@ -112,7 +112,7 @@ const (
 	ReasonFileTooLarge Reason = "FILE_TOO_LARGE"
 	// The preview of an image is too large.
 	ReasonPreviewTooLarge Reason = "PREVIEW_TOO_LARGE"
-	// The post to a webhook or to the API for bots is too large.
+	// The body of an HTTP request is too large.
 	ReasonRequestTooLarge Reason = "REQUEST_TOO_LARGE"
 )
 
@@ -229,6 +229,8 @@ const (
 	ReasonPasswordLoginRequired Reason = "PASSWORD_LOGIN_REQUIRED"
 	// The user's role in the room does not allow this.
 	ReasonRoleTooLow Reason = "ROLE_TOO_LOW"
+	// The user who is to get the role has not joined the room.
+	ReasonTargetNotAMember Reason = "TARGET_NOT_A_MEMBER"
 	// The user is not a member of the room.
 	ReasonNotAMember Reason = "NOT_A_MEMBER"
 	// Only moderators and owners may send to the room.
@@ -267,7 +269,7 @@ const (
 	ReasonTooManyWatches Reason = "TOO_MANY_WATCHES"
 	// The node has no memory left for the requests of this client.
 	ReasonMemoryQuota Reason = "MEMORY_QUOTA"
-	// The post to a webhook or to the API for bots did not arrive in time.
+	// The body of an HTTP request did not arrive in time.
 	ReasonRequestTooSlow Reason = "REQUEST_TOO_SLOW"
 )
 

@@ -109,19 +109,20 @@ const (
 	reasonInvited     reason = 65
 	reasonBanned      reason = 66
 
-	reasonLogin        reason = 50
-	reasonStale        reason = 51
-	reasonNotOwner     reason = 52
-	reasonAdmin        reason = 53
-	reasonSender       reason = 54
-	reasonPassword     reason = 55
-	reasonInvite       reason = 56
-	reasonTokenLabel   reason = 57
-	reasonScope        reason = 58
-	reasonPolicy       reason = 59
-	reasonVerifier     reason = 60
-	reasonNotEncodable reason = 160
-	reasonTokenRoom    reason = 61
+	reasonLogin          reason = 50
+	reasonStale          reason = 51
+	reasonNotOwner       reason = 52
+	reasonAdmin          reason = 53
+	reasonSender         reason = 54
+	reasonPassword       reason = 55
+	reasonInvite         reason = 56
+	reasonTokenLabel     reason = 57
+	reasonScope          reason = 58
+	reasonPolicy         reason = 59
+	reasonVerifier       reason = 60
+	reasonTargetNoMember reason = 161
+	reasonNotEncodable   reason = 160
+	reasonTokenRoom      reason = 61
 
 	reasonNoUser reason = 69 // a command about a room names a user who does not exist
 
@@ -214,11 +215,12 @@ var reasons = map[reason]reasonInfo{
 	reasonMembers:     {parley.ReasonTooManyMemberships, "limit of {value} members of all rooms together reached"},
 	reasonBans: {parley.ReasonTooManyBans,
 		"limit of {value} banned users of a room reached: let users join by invitation only"},
-	reasonRoom:      {parley.ReasonRoleTooLow, "the user's role in the room does not allow this"},
-	reasonNoMember:  {parley.ReasonNotAMember, "only members can speak and read in a room: join it first"},
-	reasonModerated: {parley.ReasonRoomModerated, "only moderators and owners can speak in this room"},
-	reasonInvited:   {parley.ReasonRoomInviteOnly, "the room is by invitation only: ask one of its moderators"},
-	reasonBanned:    {parley.ReasonBanned, "the user is banned from the room"},
+	reasonRoom:           {parley.ReasonRoleTooLow, "the user's role in the room does not allow this"},
+	reasonTargetNoMember: {parley.ReasonTargetNotAMember, "the user must join the room before getting this role: invite them"},
+	reasonNoMember:       {parley.ReasonNotAMember, "only members can speak and read in a room: join it first"},
+	reasonModerated:      {parley.ReasonRoomModerated, "only moderators and owners can speak in this room"},
+	reasonInvited:        {parley.ReasonRoomInviteOnly, "the room is by invitation only: ask one of its moderators"},
+	reasonBanned:         {parley.ReasonBanned, "the user is banned from the room"},
 	reasonTopic: {parley.ReasonBadTopic,
 		fmt.Sprintf("the topic must be one line of valid UTF-8 with at most %d bytes", maxTopic)},
 
@@ -348,22 +350,34 @@ func Explain(r parley.Result, q parley.Request) parley.Result {
 	switch r.Code {
 	case parley.CodeNoSuchUser:
 		missing := NoSuchUser(q.Command.Key())
-		r.Reason, r.Detail = cmp.Or(r.Reason, missing.Reason), missing.Detail
-		if c, ok := q.Command.(parley.SetRole); ok && c.User != "" {
-			r.Detail += fmt.Sprintf(", or no user is named %.80q", c.User)
+		r.Detail = missing.Detail
+		if r.Reason == parley.ReasonNoSuchUser && isRoom(q.Command.Key()) {
+			r.Detail = missingUserOf(q.Command)
 		}
+		r.Reason = cmp.Or(r.Reason, missing.Reason)
 	case parley.CodeNoSuchToken:
 		if _, ok := q.Command.(parley.RevokeInvite); ok {
 			r.Reason = parley.ReasonNoSuchInvitation
 		}
 	case parley.CodeNameTaken:
-		r.Detail = fmt.Sprintf("there is a %s %.80q, perhaps in other case", kindOf(q.Command.Key()), q.Command.Key())
+		r.Detail = fmt.Sprintf("there is a %s %.80q, perhaps with different capitalization", kindOf(q.Command.Key()), q.Command.Key())
 	case parley.CodeSessionOver:
 		r.Detail = "the cluster does not know this session, or has forgotten it: start a new one"
 	case parley.CodeForgotten:
 		r.Detail = fmt.Sprintf("command %d of the session was declared answered", q.Seq)
 	}
 	return r
+}
+
+// missingUserOf returns the text for a command about a room that names a user who does not exist.
+func missingUserOf(c parley.Command) string {
+	if c, ok := c.(parley.SetRole); ok && c.User != "" {
+		if c.By == "" {
+			return NoSuchUser(c.User).Detail
+		}
+		return fmt.Sprintf("no user is named %.80q, or none %.80q", c.User, c.By)
+	}
+	return "the user who makes the request does not exist"
 }
 
 // NoSuchUser returns the error for a user or a room that does not exist.

@@ -184,11 +184,14 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 		return reply{} // joining again does not demote a moderator
 	}
 	joins := self && role == parley.RoomMember && was.role < parley.RoomMember
-	switch allowed := mayChangeRole(r, r.issuerRole(from.as, c.By), was.role, role, self); {
+	by := r.issuerRole(from.as, c.By)
+	switch allowed := mayChangeRole(r, by, was.role, role, self); {
 	case !allowed && joins && was.role == parley.RoomBanned:
 		return reply{code: parley.CodePermissionDenied, reason: reasonBanned}
 	case !allowed && joins:
 		return reply{code: parley.CodePermissionDenied, reason: reasonInvited}
+	case !allowed && by == parley.RoomOwner && was.role < parley.RoomMember && role >= parley.RoomMember:
+		return reply{code: parley.CodePermissionDenied, reason: reasonTargetNoMember}
 	case !allowed:
 		return refusedRoomRole
 	case was.role == role, was.role > role && role == parley.RoomInvited: // members need no invitation

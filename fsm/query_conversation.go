@@ -187,8 +187,10 @@ func (f *FSM) Audience(conversation, by string) (key, user string, refusal parle
 	defer f.mu.RUnlock()
 	st := f.st
 	switch {
-	case st.directory.get(name) == nil || st.directory.get(user) == nil:
-		return "", "", parley.Result{Code: parley.CodeNoSuchUser}
+	case st.directory.get(user) == nil:
+		return "", "", parley.Refusal(NoSuchUser(by))
+	case st.directory.get(name) == nil:
+		return "", "", parley.Refusal(NoSuchUser(conversation))
 	case !isRoom(name):
 		return dmName(min(name, user), max(name, user)), user, parley.Result{}
 	case st.rooms[name].members[user].role < parley.RoomMember:

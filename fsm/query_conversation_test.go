@@ -19,3 +19,22 @@ func TestListOfConversationsHasNoIRCTags(t *testing.T) {
 		t.Errorf("%.200v, %v", list, err)
 	}
 }
+
+func TestAudienceNamesWhatIsMissing(t *testing.T) {
+	s, b := newScript(t), new(Batch)
+	b.Add(parley.Request{Command: parley.CreateUser{Name: "ann"}})
+	b.Add(parley.Request{Command: parley.CreateRoom{Name: "#ops", By: "ann"}})
+	s.apply(b)
+	for _, c := range []struct {
+		conversation, by string
+		want             parley.Reason
+	}{
+		{"#nowhere", "ann", parley.ReasonNoSuchRoom},
+		{"#ops", "nobody", parley.ReasonNoSuchUser},
+		{"#nowhere", "nobody", parley.ReasonNoSuchUser},
+	} {
+		if _, _, r := s.f.Audience(c.conversation, c.by); parley.ReasonOf(r.Err()) != c.want {
+			t.Errorf("%s by %s: %s, want %s", c.conversation, c.by, parley.ReasonOf(r.Err()), c.want)
+		}
+	}
+}

@@ -37,6 +37,7 @@ func checkRefusalsHaveReasons(s *suite) {
 		{text(nowhere, "hello"), parley.CodeNoSuchUser, parley.ReasonNoSuchRoom},
 		{parley.SetRole{Room: nowhere, By: ann, User: bob, Role: parley.RoomInvited}, parley.CodeNoSuchUser, parley.ReasonNoSuchRoom},
 		{parley.SetRole{Room: room, By: ann, User: nobody, Role: parley.RoomInvited}, parley.CodeNoSuchUser, parley.ReasonNoSuchUser},
+		{parley.SetRole{Room: room, By: ann, User: bob, Role: parley.RoomOwner}, parley.CodePermissionDenied, parley.ReasonTargetNotAMember},
 		{parley.Send{From: bob, To: room, Body: "hello"}, parley.CodePermissionDenied, parley.ReasonNotAMember},
 		{parley.SetRole{Room: room, By: bob, Role: parley.RoomMember}, parley.CodePermissionDenied, parley.ReasonRoomInviteOnly},
 		{parley.SetRole{Room: room, By: eve, Role: parley.RoomMember}, parley.CodePermissionDenied, parley.ReasonBanned},

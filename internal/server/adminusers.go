@@ -315,7 +315,7 @@ func setPolicy(p *parley.Policy, key, value string) error {
 		bytes, err := humanize.ParseBytes(value)
 		if err != nil || bytes > maxFileLimit {
 			return parley.Errorf(parley.CodeBadRequest,
-				"%.20q is no size for %s: use one such as 25MB or 20GiB, or 0 for no files", value, key)
+				"%.20q is no size for %s: use one such as 25MB or 20GiB, or 0 for no files", value, key).WithReason(parley.ReasonBadPolicy)
 		}
 		*limit = cmp.Or(int64(bytes), parley.NoFiles)
 		return nil
@@ -344,7 +344,7 @@ func setPolicy(p *parley.Policy, key, value string) error {
 	default:
 		return parley.Errorf(parley.CodeBadRequest,
 			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, "+
-				"file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off", key, value)
+				"file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off", key, value).WithReason(parley.ReasonBadPolicy)
 	}
 	return nil
 }

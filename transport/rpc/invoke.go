@@ -3,6 +3,7 @@ package rpc
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/tap"
@@ -40,7 +41,10 @@ func (r Read) receive(ctx context.Context, in any) error {
 		return err
 	}
 	if err := r(ctx, in.(proto.Message)); err != nil {
-		return cmp.Or(c.start(ctx), newStatus(parley.CodeBadRequest, err.Error()))
+		if _, named := errors.AsType[*parley.Error](err); !named {
+			err = parley.Errorf(parley.CodeBadRequest, "%v", err)
+		}
+		return cmp.Or(c.start(ctx), StatusOf(err))
 	}
 	return nil
 }

@@ -91,7 +91,11 @@ func (g *Gateway) readBody(ctx context.Context, w http.ResponseWriter, r *http.R
 	stop := context.AfterFunc(ctx, func() { control.SetReadDeadline(time.Unix(1, 0)) }) //nolint:errcheck // every connection has deadlines
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxFrame)))
 	if !stop() || errors.Is(err, os.ErrDeadlineExceeded) {
-		return nil, errors.New("the request did not arrive in time")
+		return nil, parley.Errorf(parley.CodeOverloaded, "the request did not arrive in time").WithReason(parley.ReasonRequestTooSlow)
+	}
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return nil, parley.Errorf(parley.CodeBodyTooLarge, "the request is too large: limit %d bytes", g.cfg.MaxFrame).
+			WithReason(parley.ReasonRequestTooLarge)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the request: %w", err)

@@ -148,7 +148,7 @@ func TestCall(t *testing.T) {
 	w.call("Send", `{"from":"bob","to":"ann","body":"<i>"}`, 200, `{"messageId":"`)
 	w.call("Inbox", `{"user":"ann"}`, 200, `"from":"bob","body":"<i>"`)
 	w.call("Send", `{"to":"ann","onec":{}}`, 400, `unknown field \"onec\"`)
-	w.call("Send", `{"body":"`+strings.Repeat("x", 1000)+`"}`, 400, `"BAD_REQUEST"`)
+	w.call("Send", `{"body":"`+strings.Repeat("x", 1000)+`"}`, 400, `"REQUEST_TOO_LARGE"`)
 	w.call("Send", `{"to":"ann"}`, 400, "Content-Type", "Content-Type", "text/plain")
 	w.call("Nothing", `{}`, 501, `"UNSUPPORTED"`)
 	w.call("Inbox", `{"user":"ann"}`, 200, `"unread":"1"`, "Authorization", basic(""))
