@@ -42,7 +42,7 @@ const (
 var commandTable = indexCommands(map[opKind]command{
 	kindActor: nil, kindSend: nil, kindFile: nil, // reserved: a row with the same number does not compile
 
-	// Requested by clients.
+	// Commands that clients send.
 	3:  new(ackCmd),
 	4:  new(deleteUserCmd),
 	5:  new(createRoomCmd),

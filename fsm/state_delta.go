@@ -13,7 +13,7 @@ import (
 // state.rotate freezes it, and the checkpointer then writes it to disk.
 type delta struct {
 	number      uint64                        // sequence number of the delta since the state was loaded
-	begun       time.Time                     // when the delta became active
+	begun       time.Time                     // when the collection of these changes began, which is at the last checkpoint
 	dueFraction float64                       // a checkpoint is due at this fraction of Config.CheckpointBytes
 	from        uint64                        // messages from this position on belong to this delta or a later one
 	mail        recentMail                    // messages added in this delta, and not yet removed

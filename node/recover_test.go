@@ -98,7 +98,7 @@ func TestRecoverChangesNothing(t *testing.T) {
 	no, began := errors.New("no"), time.Now()
 	_, err := Recover(RecoverConfig{Dir: dir, Name: "n1", Confirm: func(newest time.Time, _ files.Amount) error {
 		if newest.After(began) || newest.Before(began.Add(-patience)) {
-			t.Errorf("the newest entry is of %v", newest)
+			t.Errorf("the newest entry is from %v", newest)
 		}
 		return no
 	}})

@@ -304,7 +304,7 @@ func (u *source) ReadAt(b []byte, at int64) (int, error) {
 func (r *Replicator) put(c call, body io.Reader) (err error) {
 	id := c.File.ID
 	if now := r.cfg.Now(); id.Expired(now) || id.Time().After(now.Add(time.Minute)) { // with such an ID, it might never be deleted
-		return parley.Errorf(parley.CodeNoQuorum, "the upload is of %v, but the cluster's time is %v", id.Time().UTC(), now.UTC())
+		return parley.Errorf(parley.CodeNoQuorum, "the upload is from %v, but the cluster's time is %v", id.Time().UTC(), now.UTC())
 	}
 	u, err := r.pending.begin(c.File, c.Address, c.At)
 	if err != nil {

@@ -129,7 +129,7 @@ func (t *term) step(ctx context.Context) error {
 	t.now = t.Now()
 	gone := t.collectResults()
 	if !a.On {
-		t.pending = loadPending(nil) // the state drops its records when notifications are turned off
+		t.pending = loadPending(nil) // the state drops the pending deliveries when notifications are turned off
 		return nil
 	}
 	t.queueReminders(a.Urgent)

@@ -227,7 +227,7 @@ func (d dailyUse) private() {
 	d.pointAt("#start .go")
 	d.until(`document.querySelector('#start .go:hover') && !` + findFaults + `.length`)
 	d.Do(click("#start .go"))
-	d.sees("#about > .rows > p", "Only who is invited can join.")
+	d.sees("#about > .rows > p", "Only invited people can join.")
 	d.sees("#topic", "Invited people only")
 	d.Do(click("#log button"))
 	d.sees("#commands", "Jonas")

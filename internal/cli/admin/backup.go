@@ -172,7 +172,7 @@ For an incremental backup, also name all backups that it is based on, back to th
 			case asJSON:
 				return cli.PrintJSON(a.Stdout, info)
 			}
-			_, err = fmt.Fprintf(a.Stdout, "complete: %d users, the newest entry is of %s\n%s",
+			_, err = fmt.Fprintf(a.Stdout, "complete: %d users, the newest entry is from %s\n%s",
 				info.Users, info.Time.Format(time.DateTime+" UTC"), aboutFiles)
 			return err
 		},

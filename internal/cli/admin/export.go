@@ -95,7 +95,7 @@ func (e *exportCmd) run(files fsm.BackupSet) error {
 	if err := cmp.Or(write(out, messages), out.Flush()); err != nil {
 		return err
 	}
-	fmt.Fprintf(e.Stderr, "exported messages: %d; the newest entry of the backup is of %s\n",
+	fmt.Fprintf(e.Stderr, "exported messages: %d; the newest entry of the backup is from %s\n",
 		len(messages), info.Time.Format(time.DateTime+" UTC"))
 	return nil
 }

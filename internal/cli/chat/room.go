@@ -59,7 +59,7 @@ func (s *roomSettings) addFlags(cmd *cobra.Command) {
 	f.Uint32Var(&s.retentionMessages, "retention-messages", 0,
 		"maximum `number` of messages to keep; the oldest are deleted first (0 = the maximum of the cluster)")
 	f.Uint32Var(&s.retentionDays, "retention-days", 0,
-		"`number` of days after which a message is deleted (0 = no age limit)")
+		"`number` of days after which a message is deleted, in effect at most 36500 (0 = no age limit)")
 }
 
 // apply returns old with the changes from those flags that were set explicitly.

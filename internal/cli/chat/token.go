@@ -18,7 +18,8 @@ func newTokenCmd(a *cli.App) *cobra.Command {
 		Use:   "token",
 		Short: "Create, list and revoke tokens for bots and webhooks",
 		Long: `A token lets a bot act as a user, within its scope, until the token expires or is
-revoked. Bots pass it in PARLEY_TOKEN or --token-file.
+revoked. Bots pass it in PARLEY_TOKEN or --token-file. Only a user with a password can have
+tokens: set one with 'parley passwd'.
 
 A send-only token for one room is a webhook. It belongs to the room, and posts under the room's
 name. It stays valid when its creator leaves, and is revoked when its creator is kicked or banned.`,

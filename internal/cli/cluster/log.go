@@ -12,14 +12,15 @@ import (
 	"github.com/parley-chat/parley/node"
 )
 
-const logHelp = `Log prints entries of the replicated log, and what each command in them does. It reads the
+const logHelp = `Log prints entries of the replicated log, with the commands in them. It reads the
 data directory of a stopped node, and changes nothing there:
 
   parley log --data /var/lib/parley
   parley log --data /var/lib/parley --from 4711 --to 4711
 
-The output has the texts of messages, but no passwords, tokens or keys. The newest entries may
-not be committed.`
+The output has the texts of messages, but no passwords, tokens or keys. It shows what was
+requested: a command in the log may have been refused when it was applied, and the newest
+entries may not be committed.`
 
 func newLogCmd(a *cli.App) *cobra.Command {
 	var dir string
@@ -33,9 +34,9 @@ func newLogCmd(a *cli.App) *cobra.Command {
 		RunE: func(*cobra.Command, []string) error {
 			switch {
 			case dir == "":
-				return cli.Usagef("parley log: --data is needed: the data directory of the node")
+				return cli.Usagef("--data is needed: the data directory of the node")
 			case to != 0 && from > to:
-				return cli.Usagef("parley log: --from %d is after --to %d", from, to)
+				return cli.Usagef("--from %d is after --to %d", from, to)
 			}
 			return a.ReportJSON(asJSON, printLog(a, dir, from, to, asJSON))
 		},

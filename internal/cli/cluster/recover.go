@@ -89,7 +89,7 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 		source = "the backup"
 	}
 	cfg.Confirm = func(newest time.Time, lost files.Amount) error {
-		fmt.Fprintf(a.Stderr, "The newest entry in %s is of %s. Later messages and changes are lost, also acknowledged ones.\n",
+		fmt.Fprintf(a.Stderr, "The newest entry in %s is from %s. Later messages and changes are lost, also acknowledged ones.\n",
 			cli.Escape(source), newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
 		if lost.Files > 0 {
 			fmt.Fprintf(a.Stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", lost)

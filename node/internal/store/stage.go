@@ -139,7 +139,8 @@ func (t *stage) append(entries []*raft.Log) error {
 	return nil
 }
 
-// segmentOffset returns the file offset of the segment that a cycle uses.
+// segmentOffset returns the offset of the half of the staging file that a write cycle uses. The
+// two halves alternate.
 func (t *stage) segmentOffset(cycle uint32) int64 { return int64(cycle%2) * t.size }
 
 // openStage recovers the log at startup. It moves the entries of the staging file to raft-boltdb,

@@ -123,7 +123,7 @@ function about({ name, settings = {} }, role) {
     show('outside', 'Not in the room');
   };
   return [
-    settings.inviteOnly && make('p', {}, 'Only who is invited can join.'),
+    settings.inviteOnly && make('p', {}, 'Only invited people can join.'),
     leads && inviteForm,
     make('h3', {}, 'Messages'),
     make('p', {}, describeRetention(settings)),
@@ -206,8 +206,8 @@ function settingsForm(name, { topic = '', retentionMessages = '', retentionDays 
     make('form', { className: 'ask', onsubmit: submits(save) },
       field('Topic', { name: 'topic', value: topic, maxLength: 390 }),
       field('Retention in messages', { name: 'retentionMessages', type: 'number', min: 0, value: retentionMessages, placeholder: 'As many as possible' }),
-      field('Retention in days', { name: 'retentionDays', type: 'number', min: 0, value: retentionDays, placeholder: 'For ever' }),
-      tick('Only who is invited can join', 'inviteOnly', inviteOnly),
+      field('Retention in days', { name: 'retentionDays', type: 'number', min: 0, value: retentionDays, placeholder: 'Forever' }),
+      tick('Only invited people can join', 'inviteOnly', inviteOnly),
       tick('Others do not see this room', 'hidden', hidden),
       tick('Only owners and moderators can write', 'moderated', moderated),
       tick('Only owners and moderators can mention @all', 'moderatorsMentionAll', moderatorsMentionAll),

@@ -354,7 +354,7 @@ function row(message, more, newestOwn, marks = new Map(), confirmations = []) {
       kind !== 'action' && make('b', { className: 'who' }, make('bdi', {}, from), attributes?.name && make('bdi', {}, ` (${attributes.name})`)),
       make('div', { className: 'text' },
         attributes?.re && make('a', { className: 're', href: address(conversation.name, attributes.re) },
-          icon('re'), make('span', { className: 'sr' }, 'Reply to '), repliedTo ? [make('b', {}, author(repliedTo)), ' ', bare(repliedTo) || 'a deleted message'] : 'an earlier message'),
+          icon('re'), make('span', { className: 'sr' }, 'Reply to '), repliedTo ? [make('b', {}, author(repliedTo)), ' ', bare(repliedTo) || '(deleted)'] : 'an earlier message'),
         folded(message, words({ ...message, body: (waiting || message).body })),
         showFile(message, conversation.name), message.held && button('Cancel', cancelUpload, 'cancel'),
         attributes?.edited && firstText(message),
