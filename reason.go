@@ -315,3 +315,7 @@ const (
 	// This needs a newer version of the state than the cluster has yet.
 	ReasonUpgradePending Reason = "UPGRADE_PENDING"
 )
+
+// ReasonLocalError is what "parley --json" reports if the command line itself fails, for example on
+// a missing file. The cluster has not answered it, so its code is [CodeInterrupted].
+const ReasonLocalError Reason = "LOCAL_ERROR"

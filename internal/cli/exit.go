@@ -39,7 +39,11 @@ func (e *QuietError) Error() string { return fmt.Sprintf("exit status %d", e.Cod
 // err is nil or a usage error.
 func (a *App) ReportJSON(asJSON bool, err error) error {
 	if err != nil && asJSON && ExitCode(err) != ExitUsage {
-		_ = PrintJSON(a.Stdout, server.NewErrorReply(err))
+		reply := server.NewErrorReply(err)
+		if _, fromCluster := errors.AsType[*parley.Error](err); !fromCluster && ExitCode(err) == ExitRefused {
+			reply.Error.Reason = parley.ReasonLocalError
+		}
+		_ = PrintJSON(a.Stdout, reply)
 	}
 	return err
 }
