@@ -141,7 +141,8 @@ func memoryLimit(e *env) {
 	c := harness.NewClientWith(e.T, client.Config{Servers: e.Servers(), Dial: e.Dial})
 	s := c.Session()
 	harness.MustDo(e.T, s, parley.CreateUser{Name: "heap"})
-	const messages, size = 12288, 16 << 10
+	// With the name of the sender, that is exactly the quota of anonymous clients in a mailbox: 192 MiB.
+	const messages, size = 12288, 16<<10 - len("bulk")
 	e.fault("memory is short", "%d messages of %d bytes", messages, size)
 	if taken, refused := e.sendBulk("heap", messages, size); taken != messages {
 		e.Errorf("%d of %d messages were taken: %v", taken, messages, refused)
