@@ -178,9 +178,6 @@ func (d dailyUse) list() {
 	}
 	d.Do(click(".fold"), script(`document.querySelector('.list [href$="#lobby"]').dispatchEvent(new MouseEvent('contextmenu', { bubbles: true }))`))
 	d.sees("#about", "Leave #lobby")
-	d.Do(click(".ticks label:last-child input")) // "Notify for every message" must store the item that the cluster reads
-	d.until(fmt.Sprintf(`import('/cluster.js').then(({ call }) => call('GetProfile', { user: 'Mara' })).then(({ items }) => %q in items)`,
-		parley.ItemNotifyAll+"#lobby"))
 	d.sees("#favourites", "incidents")
 	d.sees("#muted", "operations")
 	harness.MustDo(d.T, d.others, parley.Send{From: "Jonas", To: "#operations", Body: "noise"})

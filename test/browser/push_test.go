@@ -75,6 +75,13 @@ func TestPushToChromium(t *testing.T) {
 	ann.Do(click(".urgent button"))
 	ann.sees(".mine .urgent", "confirmed by Ann")
 
+	// "Notify for every message" stores the item that the cluster reads.
+	ann.Do(script(`document.querySelector('.list [href$="#lobby"]').dispatchEvent(new MouseEvent('contextmenu', { bubbles: true }))`))
+	ann.sees("#about", "Notify for every message")
+	ann.Do(click("#about .ticks label:last-child input"))
+	ann.until(fmt.Sprintf(`import('/cluster.js').then(({ call }) => call('GetProfile', { user: 'Ann' })).then(({ items }) => %q in items)`,
+		parley.ItemNotifyAll+"#lobby"))
+
 	// When the push service answers 403, the web client subscribes again.
 	v.subscriptions.Clear()
 	harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "still there?", Attributes: "urgent=true\n"})
