@@ -63,6 +63,22 @@ func TestWatchResumes(t *testing.T) {
 	}
 }
 
+// cutOffUntil makes the first node report that it knows no leader, while the node with the index
+// leader leads (-1: none), and waits until done reports true. Like a real node, it repeats the
+// report: each one starts only one search, which gives up on servers that accept too slowly.
+func (c *cluster) cutOffUntil(leader int, what string, done func() bool) {
+	c.t.Helper()
+	var reported time.Time
+	eventually(c.t, what, func() bool {
+		if time.Since(reported) > 4*leaveWithin {
+			reported = time.Now()
+			c.nodes[0].missing.Add(int64(5 * time.Second))
+			c.lead(leader)
+		}
+		return done()
+	})
+}
+
 // TestWatchAtNodeWithoutLeader: the node of a reader is cut off. The reader stays as long as nobody leads, and
 // then continues at another node.
 func TestWatchAtNodeWithoutLeader(t *testing.T) {
@@ -93,16 +109,12 @@ func TestWatchAtNodeWithoutLeader(t *testing.T) {
 				defer cl.nodes[1].mu.Unlock()
 				return cl.nodes[1].hellos
 			}
-			cl.nodes[0].missing.Store(int64(5 * time.Second))
-			cl.lead(-1)
-			eventually(t, "a search", func() bool { return asked() > 0 })
+			cl.cutOffUntil(-1, "a search", func() bool { return asked() > 0 })
 			must(t, parley.NewSession(cl.fake), parley.Send{To: "bob", Body: "nobody leads"})
 			if got := <-read; got != "nobody leads" || ev.count(Lost) > 0 {
 				t.Errorf("read %q, lost %d connections", got, ev.count(Lost))
 			}
-			cl.nodes[0].missing.Store(int64(10 * time.Second))
-			cl.lead(2)
-			eventually(t, "another node", func() bool { id, _ := c.Node(); return id == "n3" || anyNode && id == "n2" })
+			cl.cutOffUntil(2, "another node", func() bool { id, _ := c.Node(); return id == "n3" || anyNode && id == "n2" })
 			must(t, parley.NewSession(cl.fake), parley.Send{To: "bob", Body: "n3 leads"})
 			if got := <-read; got != "n3 leads" {
 				t.Errorf("read %q", got)
@@ -123,9 +135,7 @@ func TestLeavesNodeBehindBalancer(t *testing.T) {
 	}})
 	must(t, c.Session(), parley.CreateUser{Name: "bob"})
 	behind.Store(2)
-	cl.nodes[0].missing.Store(int64(5 * time.Second))
-	cl.lead(2)
-	eventually(t, "another node", func() bool { id, _ := c.Node(); return id == "n3" })
+	cl.cutOffUntil(2, "another node", func() bool { id, _ := c.Node(); return id == "n3" })
 }
 
 // The watch ends when its user is deleted. This is true even if another user gets the name
