@@ -1,0 +1,398 @@
+// Parses the markup of messages, and recognizes the output of programs. Go's internal/markup has the same rules for
+// code, emphasis and labeled links. Anybody can send a text, so nothing here may need quadratic time.
+
+import { trimEnd } from './format.js';
+
+/**
+ * In both types, open, close, mark and marker are as they were typed, so that copying can restore them.
+ * @typedef {{type: 'code', text: string, open: string, close: string}
+ *   | {type: 'paragraph', inlines: Inline[]}
+ *   | {type: 'quote' | 'bullets' | 'numbers', items: {marker: string, inlines: Inline[]}[]}} Block
+ * @typedef {{type: 'text', text: string}
+ *   | {type: 'code', text: string}
+ *   | {type: 'strong' | 'emphasis' | 'strike', mark: string, inlines: Inline[]}
+ *   | {type: 'link', url: string, text: string, open: string, close: string}
+ *   | {type: 'name', text: string}} Inline
+ */
+
+/** @typedef {{parts: number}} Budget how many more list items and inlines a message may have */
+
+// Beyond these limits, a message is plain text. Thousands of elements would freeze the browser of every reader.
+const maxParts = 200;
+const maxCodeBlocks = 99;
+
+const fenceMark = '```';
+const codeBlock = /(```(?:\w*\n)?)([^]*?)(\n?```)/g;
+const lineMarker = /^(?:(?<quote>> ?)(?![>=])|(?<bullet> {0,8}[-*•] )| {0,8}\d{1,3}\. )/;
+
+// Marks count only at the borders of words, so "rm *.tmp *.log" and __init__ stay as they are.
+const markOpens = /(?<=^|[\s(["'])(?<mark>\*\*|[*_~])(?![\s./]|\k<mark>)/;
+const markedText = /(?<inner>(?:`[^`\n]+`|(?![\s(["']\k<mark>)[^`\n]){1,2000}?)/;
+const markCloses = /(?<![\s/]|\k<mark>)\k<mark>(?=$|[\s.,;:!?)\]"'])/;
+
+const inlinePart = new RegExp([
+  /`(?<code>[^`\n]+)`/.source,
+  /\[(?<label>(?:[^[\]\n]|\[[^[\]\n]*\])+)\]\((?<target>(?:https?:\/\/|mailto:)[^\s()]+)\)/.source,
+  /<(?<slackTarget>https?:\/\/[^\s<>|]+)\|(?<slackLabel>[^<>\n]+)>/.source,
+  /\b(?<url>(?<scheme>https?:\/\/)[^\s<>"\u2066-\u2069]+)/.source,
+  /(?<![\p{L}\p{N}/&#@])(?<name>[#@][\p{L}\p{N}][^\s#@,*?!:;/()<>"'\u2066-\u2069]*)/u.source,
+  markOpens.source + markedText.source + markCloses.source,
+].join('|'), 'gu');
+
+/** @type {Record<string, 'strong' | 'emphasis' | 'strike'>} */
+const markTypes = { '*': 'strong', '**': 'strong', '_': 'emphasis', '~': 'strike' };
+
+/**
+ * parse returns the blocks of a text. A link's URL is valid, and has the scheme http, https or mailto.
+ * @param {string} text
+ * @returns {Block[]}
+ */
+export function parse(text) {
+  const budget = { parts: maxParts };
+  const matches = [...text.matchAll(codeBlock)];
+  if (matches.length > maxCodeBlocks) return parseProse(text, budget);
+  /** @type {Block[]} */
+  const blocks = [];
+  let end = 0;
+  for (const match of matches) {
+    const [whole, open, code, close] = match;
+    const start = match.index ?? 0;
+    blocks.push(...parseProse(text.slice(end, start), budget), { type: 'code', text: code, open, close });
+    end = start + whole.length;
+  }
+  return [...blocks, ...parseProse(text.slice(end), budget)];
+}
+
+/**
+ * parseProse returns the paragraphs, quotes and lists of a text between code blocks.
+ * @param {string} text
+ * @param {Budget} budget
+ * @returns {Block[]}
+ */
+function parseProse(text, budget) {
+  const trimmed = text.replace(/^\n|\n$/g, '');
+  if (!trimmed) return [];
+  return groupLines(trimmed.split('\n'), budget).map(({ type, lines }) => {
+    if (type === 'paragraph') return { type, inlines: parseInlines(lines.map(line => line.text).join('\n'), budget) };
+    return { type, items: lines.map(line => ({ marker: line.marker, inlines: parseInlines(line.text, budget) })) };
+  });
+}
+
+/**
+ * groupLines joins consecutive lines of the same type. Their markers may use half of the budget.
+ * @param {string[]} lines
+ * @param {Budget} budget
+ */
+function groupLines(lines, budget) {
+  /** @type {{type: ReturnType<typeof lineType>, lines: {marker: string, text: string}[]}[]} */
+  const groups = [];
+  for (const line of lines) {
+    const match = budget.parts > maxParts / 2 ? lineMarker.exec(line) : null;
+    if (match) budget.parts--;
+    const type = lineType(match);
+    if (groups.at(-1)?.type !== type) groups.push({ type, lines: [] });
+    const marker = match?.[0] ?? '';
+    groups[groups.length - 1].lines.push({ marker, text: line.slice(marker.length) });
+  }
+  return groups;
+}
+
+/** @param {RegExpExecArray | null} marker */
+function lineType(marker) {
+  if (!marker) return 'paragraph';
+  if (marker.groups?.quote) return 'quote';
+  return marker.groups?.bullet ? 'bullets' : 'numbers';
+}
+
+/**
+ * @param {string} text
+ * @param {Budget} budget
+ * @returns {Inline[]}
+ */
+function parseInlines(text, budget) {
+  /** @type {Inline[]} */
+  const inlines = [];
+  let end = 0;
+  for (const match of text.matchAll(inlinePart)) {
+    if (budget.parts <= 0) break;
+    budget.parts--;
+    const inline = toInline(match.groups ?? {}, budget);
+    if (!inline) continue;
+    const start = match.index ?? 0;
+    if (start > end) inlines.push({ type: 'text', text: text.slice(end, start) });
+    inlines.push(inline);
+    end = start + typedLength(inline, match[0]);
+  }
+  if (end < text.length) inlines.push({ type: 'text', text: text.slice(end) });
+  return inlines;
+}
+
+/**
+ * typedLength returns how much of a match an inline covers: names and bare URLs leave out final punctuation.
+ * @param {Inline} inline
+ * @param {string} match
+ */
+function typedLength(inline, match) {
+  if (inline.type === 'name') return inline.text.length;
+  if (inline.type === 'link') return inline.open.length + inline.text.length + inline.close.length;
+  return match.length;
+}
+
+/**
+ * @param {Record<string, string>} groups of a match of inlinePart
+ * @param {Budget} budget
+ * @returns {Inline | undefined} undefined for a link with an invalid URL
+ */
+function toInline({ code, mark, inner, name, url, scheme, label, target, slackLabel, slackTarget }, budget) {
+  if (code) return { type: 'code', text: code };
+  if (mark) return { type: markTypes[mark], mark, inlines: parseInlines(inner, budget) };
+  if (name) return { type: 'name', text: trimEnd(name, '.-') };
+  if (url) return bareLink(url, scheme);
+  if (target) return labeledLink(target, '[', label, `](${target})`);
+  return labeledLink(slackTarget, `<${slackTarget}|`, slackLabel, '>');
+}
+
+/**
+ * bareLink returns the link for a URL in a text. It is shown without its scheme.
+ * @param {string} word the URL, and any punctuation after it
+ * @param {string} scheme
+ * @returns {Inline | undefined}
+ */
+function bareLink(word, scheme) {
+  const punctuation = '.,;:!?\'"*';
+  const url = trimEnd(word, word.includes('(') ? punctuation : `${punctuation})]`);
+  if (hostOf(url) === undefined) return undefined;
+  return { type: 'link', url, text: url.slice(scheme.length), open: scheme, close: '' };
+}
+
+const addressLike = /^(?:https?:|www\.|[\w.-]+\.[a-z]{2,}(?:\/|$))/i;
+
+/**
+ * labeledLink returns a link that shows its label. If the label poses as another address, all that was typed is shown.
+ * @param {string} url
+ * @param {string} open
+ * @param {string} label
+ * @param {string} close
+ * @returns {Inline | undefined}
+ */
+function labeledLink(url, open, label, close) {
+  const host = hostOf(url);
+  if (host === undefined) return undefined;
+  const poses = addressLike.test(label.trim()) && label !== host;
+  if (poses) return { type: 'link', url, text: open + label + close, open: '', close: '' };
+  return { type: 'link', url, text: label, open, close };
+}
+
+/**
+ * hostOf returns the host of a URL, '' if it has none, and undefined if the URL is invalid.
+ * @param {string} url
+ */
+function hostOf(url) {
+  try {
+    return new URL(url).host;
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * linesOf returns the inlines of each paragraph, list item and code block of a text.
+ * @param {string} text
+ * @returns {Inline[][]}
+ */
+function linesOf(text) {
+  return parse(text).flatMap(block => {
+    if (block.type === 'code') return [[block]];
+    return block.type === 'paragraph' ? [block.inlines] : block.items.map(item => item.inlines);
+  });
+}
+
+/**
+ * withoutMarks replaces emphasis by what it encloses.
+ * @param {Inline[]} inlines
+ * @returns {Extract<Inline, {text: string}>[]}
+ */
+const withoutMarks = inlines => inlines.flatMap(inline => 'inlines' in inline ? withoutMarks(inline.inlines) : inline);
+
+const maxPlainText = 500;
+
+/**
+ * plainText returns the first 500 characters of a text on one line and without marks, for lists and notifications.
+ * @param {string} text
+ */
+export function plainText(text) {
+  const beginning = text.slice(0, maxPlainText).replace(/\p{Surrogate}$/u, '');
+  const lines = linesOf(beginning).map(line => withoutMarks(line).map(inline => inline.text).join(''));
+  return lines.join(' ').replace(/\s+/g, ' ').trim();
+}
+
+/**
+ * namesIn returns the words such as "@ann" and "#ops" outside code and links, in order and with repetitions.
+ * @param {string} text
+ */
+export function namesIn(text) {
+  return linesOf(text).flatMap(withoutMarks).filter(inline => inline.type === 'name').map(inline => inline.text);
+}
+
+/**
+ * isLog reports whether a message is the output of a program: it has more than ten lines, and hardly any markup.
+ * @param {string} text
+ */
+export function isLog(text) {
+  const lines = text.trim().split('\n');
+  const written = lines.filter(line => !line || lineMarker.test(line));
+  return lines.length > 10 && written.length < lines.length / 4 && !/```|^\*\*?\w|\]\(http/m.test(text);
+}
+
+/**
+ * fence returns a code block that holds exactly the text. Blocks cannot nest, so a text with ``` is returned as it is.
+ * @param {string} text
+ */
+export function fence(text) {
+  return text.includes(fenceMark) ? text : `${fenceMark}\n${text}\n${fenceMark}`;
+}
+
+// looksLikeCode judges by a sample of this size, which bounds the time that its patterns need.
+const sampleLines = 200;
+const sampleColumns = 300;
+
+/**
+ * looksLikeCode reports whether pasted text should become a code block, because its spaces or marks would be lost.
+ * In doubt it says no.
+ * @param {string} text
+ */
+export function looksLikeCode(text) {
+  const lines = text.split(/\r\n?|\n/, sampleLines).map(line => line.slice(0, sampleColumns).trimEnd()).filter(Boolean);
+  if (lines.length < 2 || text.includes(fenceMark) || isEmail(lines)) return false;
+  return [hasSignature, isHunk, isOutput, hasColumns, isYAML, isSource].some(test => test(lines));
+}
+
+/**
+ * share returns the fraction of the lines that match any of the patterns.
+ * @param {string[]} lines
+ * @param {...RegExp} patterns
+ */
+function share(lines, ...patterns) {
+  return lines.filter(line => patterns.some(pattern => pattern.test(line))).length / lines.length;
+}
+
+/** @param {string[]} lines */
+function isEmail(lines) {
+  return [/^From:\s/, /^Subject:\s/].every(header => share(lines, header) > 0);
+}
+
+// One such line is enough.
+const signatures = [
+  /^(?:diff --git |@@ -\d[\d,]* \+\d[\d,]* @@)/,
+  /^(?:Traceback \(most recent call last\):|goroutine \d+ \[.*\]:|stack backtrace:|#!\/.*)$/,
+  /^\s+(?:at .*(?::\d+\)?|:line \d+|\(\w+ \w+\))$|File ".*", line \d|from \S+:\d+:in |\S+\.go:\d+)/, // stack frames
+  /^#\d+ +(?:0x[\da-f]+ |\/\S+\(\d+\): )/,
+  /^[-+|: ]*--[: ]?[+|][: ]?--[-+|: ]*$|^\+-{3,}\+$/, // the rule of a table
+  /^(?:\$|[\w.-]+@[\w.-]+:\S*[$#]) [a-z./]/, // a shell prompt
+];
+
+/** @param {string[]} lines */
+const hasSignature = lines => share(lines, ...signatures) > 0;
+
+/**
+ * isHunk recognizes a diff without its header. Unlike in a list of pros and cons, a sign is not followed by one
+ * space, or an added line begins like a removed one.
+ * @param {string[]} lines
+ */
+function isHunk(lines) {
+  const removed = lines.filter(line => line.startsWith('-'));
+  const added = lines.filter(line => line.startsWith('+'));
+  if (!removed.length || !added.length || share(lines, /^[-+\s]/) < 0.8) return false;
+  if (share([...removed, ...added], /^. \S/, /^.\d/) < 1) return true;
+  const beginnings = new Set(removed.map(firstWord));
+  return added.some(line => beginnings.has(firstWord(line)));
+}
+
+/** @param {string} line of a diff */
+const firstWord = line => line.slice(1).trim().split(/[\s(=]/, 1)[0];
+
+const outputLines = [
+  /^(?:[\w.-]+ +\| )?\[?(?:[A-Z]{4,7}\]? +\[?)?(?:\d{4}[-/]\d\d[-/]\d\d[T ])?\d\d:\d\d:\d\d/,
+  /^(?:\[?(?:[A-Z][a-z]{2} +){1,2}\d\d?|[IWEF]\d{4}) \d\d:\d\d:\d\d/, // syslog, Apache, klog
+  /^(?:time|ts|t|level)=\S|^\[ *\d+\.\d{6}\] |\[\d\d\/\w{3}\/\d{4}:\d\d/, // logfmt, dmesg, access logs
+  /^[-dl][-rwxsStT]{9}|^[\w./-]+\.\w+:\d+:|^\{".*\}$/, // ls -l, compilers and grep, JSON lines
+  /[\u2500-\u257f]/, // box drawing
+];
+
+/** @param {string[]} lines */
+function isOutput(lines) {
+  const count = Math.round(share(lines, ...outputLines) * lines.length);
+  return count >= 2 && share(lines, ...outputLines, /^\s/) >= 0.6;
+}
+
+const listMarker = /^\s*(?:[-*+•◦>]|\d{1,3}[.)]|[a-z][.)])\s+/;
+// Two spaces after the end of a sentence are no gap between columns.
+const columnGap = /(?<=\S)(?:(?<![.!?]["')]?) {2,}| {3,}| ?\t)/g;
+
+/**
+ * hasColumns reports whether most lines have a gap that begins or ends at the same place. All tabs are one place.
+ * @param {string[]} lines
+ */
+function hasColumns(lines) {
+  /** @type {Map<string, number>} */
+  const counts = new Map();
+  for (const line of lines) {
+    for (const edge of new Set(gapEdges(line))) counts.set(edge, (counts.get(edge) ?? 0) + 1);
+  }
+  return Math.max(...counts.values()) >= Math.max(2, lines.length / 2);
+}
+
+/** @param {string} line */
+function gapEdges(line) {
+  const unmarked = line.replace(listMarker, marker => ' '.repeat(marker.length));
+  return [...unmarked.matchAll(columnGap)].flatMap(({ 0: gap, index = 0 }) => {
+    return gap.includes('\t') ? ['tab'] : [`from ${index}`, `to ${index + gap.length}`];
+  });
+}
+
+const yamlKey = /^ *(?:- )?[\w./-]+:(?: |$)/;
+const yamlParent = /^ *(?:[\w./-]+:$|- [a-z][\w-]*:(?: |$))/;
+const yamlChild = /^ +[\w./-]+:(?: |$)/;
+
+/**
+ * isYAML looks for a nested mapping. A heading above a list is not enough.
+ * @param {string[]} lines
+ */
+function isYAML(lines) {
+  const nests = lines.some((line, i) => yamlParent.test(line) && yamlChild.test(lines[i + 1] ?? ''));
+  return nests && share(lines, yamlKey) >= 0.4;
+}
+
+const sourceLines = [
+  /[{}[(;\\]$|^\s*[})\]]/,
+  /^\s*(?:"[^"]*": |<[/!?]?[a-z][^@]*>$|\/\/|\/\*|--?[a-z]|\[[\w. "-]+\]$)/, // JSON, XML, comments, flags, sections
+  /^\s*[\w.$[\]]+(?: [-+:]?= |=\S)|\w\((?!s\)).*\)[:,]?$/, // assignments and calls
+  /^\s*(?:(?:def|class|if|elif|else|for|while|try|except|with)\b.*:$|(?:end|fi|done|do|then|pass)$|.*; (?:do|then)$)/,
+  /^\s*(?:(?:return|import|package|echo|export|const|let|var) \S+(?: [^a-z].*)?$|from \S+ import )/,
+  /^\s*(?:SELECT|FROM|WHERE|(?:LEFT |INNER )?JOIN|(?:GROUP|ORDER) BY|LIMIT|AND|RUN|COPY|WORKDIR|CMD|ENV)\b/,
+];
+
+/**
+ * isSource recognizes source code and configuration. Without indentation, it asks for more evidence.
+ * @param {string[]} lines
+ */
+function isSource(lines) {
+  const unlisted = lines.map(line => listMarker.test(line) ? '' : line);
+  const isIndented = share(unlisted, /^(?: {2}|\t)/) > 0;
+  return share(unlisted, ...sourceLines) >= (isIndented ? 0.5 : 0.8);
+}
+
+// The grammar of Unicode's UTS #51. It also accepts emoji that are newer than the browser.
+const pictograph = /\p{Extended_Pictographic}\ufe0f?\p{Emoji_Modifier}?/u.source;
+const emoji = new RegExp(`^(?:${[
+  /\p{Regional_Indicator}{2}/u.source,
+  /\u{1f3f4}[\u{e0020}-\u{e007e}]{3,7}\u{e007f}/u.source, // flags such as that of Wales
+  /[\d#*]\ufe0f?\u20e3/u.source, // keycaps
+  `${pictograph}(?:\u200d${pictograph}){0,3}`,
+].join('|')})$`, 'u');
+
+/**
+ * isEmoji reports whether a text is exactly one emoji.
+ * @param {string} text
+ */
+export const isEmoji = text => emoji.test(text);
