@@ -26,9 +26,9 @@ const codeBlock = /(```(?:\w*\n)?)([^]*?)(\n?```)/g;
 const lineMarker = /^(?:(?<quote>> ?)(?![>=])|(?<bullet> {0,8}[-*•] )| {0,8}\d{1,3}\. )/;
 
 // Marks count only at the borders of words, so "rm *.tmp *.log" and __init__ stay as they are.
-const markOpens = /(?<=^|[\s(["'])(?<mark>\*\*|[*_~])(?![\s./]|\k<mark>)/;
-const markedText = /(?<inner>(?:`[^`\n]+`|(?![\s(["']\k<mark>)[^`\n]){1,2000}?)/;
-const markCloses = /(?<![\s/]|\k<mark>)\k<mark>(?=$|[\s.,;:!?)\]"'])/;
+const markOpens = String.raw`(?<=^|[\s(["'])(?<mark>\*\*|[*_~])(?![\s./]|\k<mark>)`;
+const markedText = String.raw`(?<inner>(?:\x60[^\x60\n]+\x60|(?![\s(["']\k<mark>)[^\x60\n]){1,2000}?)`; // \x60 is `
+const markCloses = String.raw`(?<![\s/]|\k<mark>)\k<mark>(?=$|[\s.,;:!?)\]"'])`;
 
 const inlinePart = new RegExp([
   /`(?<code>[^`\n]+)`/.source,
@@ -36,7 +36,7 @@ const inlinePart = new RegExp([
   /<(?<slackTarget>https?:\/\/[^\s<>|]+)\|(?<slackLabel>[^<>\n]+)>/.source,
   /\b(?<url>(?<scheme>https?:\/\/)[^\s<>"\u2066-\u2069]+)/.source,
   /(?<![\p{L}\p{N}/&#@])(?<name>[#@][\p{L}\p{N}][^\s#@,*?!:;/()<>"'\u2066-\u2069]*)/u.source,
-  markOpens.source + markedText.source + markCloses.source,
+  markOpens + markedText + markCloses,
 ].join('|'), 'gu');
 
 /** @type {Record<string, 'strong' | 'emphasis' | 'strike'>} */
