@@ -173,6 +173,8 @@ const (
 	ReasonTooManyMemberships Reason = "TOO_MANY_MEMBERSHIPS"
 	// The room has too many banned users.
 	ReasonTooManyBans Reason = "TOO_MANY_BANS"
+	// The room has so many invited users that only moderators can invite more.
+	ReasonTooManyInvitedUsers Reason = "TOO_MANY_INVITED_USERS"
 	// The client's address creates users and rooms too fast.
 	ReasonCreationRateLimit Reason = "CREATION_RATE_LIMIT"
 )
@@ -229,6 +231,8 @@ const (
 	ReasonPasswordLoginRequired Reason = "PASSWORD_LOGIN_REQUIRED"
 	// The user's role in the room does not allow this.
 	ReasonRoleTooLow Reason = "ROLE_TOO_LOW"
+	// The user who is to be invited is banned, and only a moderator can lift the ban.
+	ReasonTargetBanned Reason = "TARGET_BANNED"
 	// The user who is to get the role has not joined the room.
 	ReasonTargetNotAMember Reason = "TARGET_NOT_A_MEMBER"
 	// The user is not a member of the room.

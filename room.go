@@ -14,7 +14,7 @@ const (
 	RoomNobody    RoomRole = 0
 	RoomBanned    RoomRole = 1 // cannot join, post or read
 	RoomInvited   RoomRole = 2 // may join
-	RoomMember    RoomRole = 3 // may post and read
+	RoomMember    RoomRole = 3 // may post and read; see also [RoomSettings.MayManage]
 	RoomModerator RoomRole = 4 // may also invite, remove and ban users, and change most settings
 	RoomOwner     RoomRole = 5 // may do everything
 )
@@ -35,6 +35,18 @@ type RoomSettings struct {
 
 	ModeratorsMentionAll bool // only moderators and owners can mention everybody with "@all"
 	ModeratorsUrgent     bool // only moderators and owners can send urgent messages
+	MembersManage        bool // members can invite and set the topic even if InviteOnly or Hidden is set
+}
+
+// MayManage reports whether a user with this role may invite users and set the topic. Moderators
+// and owners always may. Members may if they can post, and the room is either open (neither
+// InviteOnly nor Hidden) or has MembersManage.
+func (s RoomSettings) MayManage(role RoomRole) bool {
+	if role != RoomMember {
+		return role > RoomMember
+	}
+	open := !s.InviteOnly && !s.Hidden
+	return !s.Moderated && (open || s.MembersManage)
 }
 
 // Room describes a room.
@@ -72,7 +84,8 @@ type CreateRoom struct {
 	Settings RoomSettings
 }
 
-// SetRoom changes the settings of a room.
+// SetRoom replaces the settings of a room. That needs a moderator, and a change of the retention an
+// owner. If only the topic differs, [RoomSettings.MayManage] decides.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadText].
 type SetRoom struct {
@@ -93,7 +106,10 @@ type DeleteRoom struct {
 // [RoomNobody]. The first user to join an empty room owns it. When the last owner leaves an
 // invite-only room, that user stays invited, so that somebody can get back in.
 //
-// Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied].
+// [RoomSettings.MayManage] decides who may invite. A member who is no moderator cannot lift a ban
+// or revoke an invitation, and can invite only while the room has fewer than 100 invited users.
+//
+// Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeTooManyUsers].
 type SetRole struct {
 	Room string
 	By   string // as in CreateRoom

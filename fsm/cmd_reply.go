@@ -109,6 +109,11 @@ const (
 	reasonInvited     reason = 65
 	reasonBanned      reason = 66
 
+	reasonManage       reason = 170
+	reasonOnlyTopic    reason = 171
+	reasonTargetBanned reason = 172
+	reasonInvitedUsers reason = 173
+
 	reasonLogin          reason = 50
 	reasonStale          reason = 51
 	reasonNotOwner       reason = 52
@@ -221,6 +226,13 @@ var reasons = map[reason]reasonInfo{
 	reasonModerated:      {parley.ReasonRoomModerated, "only moderators and owners can speak in this room"},
 	reasonInvited:        {parley.ReasonRoomInviteOnly, "the room is by invitation only: ask one of its moderators"},
 	reasonBanned:         {parley.ReasonBanned, "the user is banned from the room"},
+	reasonManage: {parley.ReasonRoleTooLow,
+		"only moderators and owners can invite users and set the topic in this room: ask one of them"},
+	reasonOnlyTopic: {parley.ReasonRoleTooLow,
+		"only moderators and owners can change other settings than the topic: ask one of them"},
+	reasonTargetBanned: {parley.ReasonTargetBanned, "the user is banned from the room: ask a moderator to lift the ban"},
+	reasonInvitedUsers: {parley.ReasonTooManyInvitedUsers,
+		"limit of {value} invited users who have not joined the room reached: ask a moderator, who can invite more"},
 	reasonTopic: {parley.ReasonBadTopic,
 		fmt.Sprintf("the topic must be one line of valid UTF-8 with at most %d bytes", maxTopic)},
 

@@ -52,6 +52,7 @@ func TestEveryReasonHasName(t *testing.T) {
 func TestReasonNamesAreDistinct(t *testing.T) {
 	shared := map[parley.Reason][]reason{
 		parley.ReasonNotAuthor:             {reasonNotSender, reasonNotAuthor},
+		parley.ReasonRoleTooLow:            {reasonRoom, reasonManage, reasonOnlyTopic},
 		parley.ReasonUrgentNeedsLogin:      {reasonUrgentLogin, reasonConfirmLogin},
 		parley.ReasonBadPolicy:             {reasonPolicy, reasonPushHosts, reasonFilePolicy},
 		parley.ReasonTooManyUsers:          {reasonUsers, reasonUsersEarly},

@@ -86,8 +86,9 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	return reply{}
 }
 
-// setRoomCmd replaces the settings of a room. It needs a moderator. A change of the retention needs
-// an owner, because it can delete everybody's messages.
+// setRoomCmd replaces the settings of a room. It needs a moderator, unless a member may set the
+// topic and changes nothing else. A change of the retention needs an owner, because it can delete
+// everybody's messages.
 type setRoomCmd struct{ parley.SetRoom }
 
 func (c *setRoomCmd) check(as actor) reply {
@@ -102,7 +103,12 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	role := r.issuerRole(from.as, c.By)
 	retentionChanges := c.Settings.RetentionMessages != r.settings.RetentionMessages ||
 		c.Settings.RetentionDays != r.settings.RetentionDays
-	if role < parley.RoomModerator || retentionChanges && role < parley.RoomOwner {
+	switch {
+	case role == parley.RoomMember && !sameButForTopic(c.Settings, r.settings):
+		return reply{code: parley.CodePermissionDenied, reason: reasonOnlyTopic}
+	case !r.settings.MayManage(role):
+		return refuseManaging(role)
+	case retentionChanges && role < parley.RoomOwner:
 		return refusedRoomRole
 	}
 	r.settings = c.Settings
@@ -116,6 +122,20 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 		}
 	}
 	return reply{}
+}
+
+// sameButForTopic reports whether two settings differ at most in their topic.
+func sameButForTopic(a, b parley.RoomSettings) bool {
+	a.Topic = b.Topic
+	return a == b
+}
+
+// refuseManaging returns the refusal for a user with this role who may not invite or set the topic.
+func refuseManaging(role parley.RoomRole) reply {
+	if role < parley.RoomMember {
+		return refusedRoomRole
+	}
+	return reply{code: parley.CodePermissionDenied, reason: reasonManage}
 }
 
 // deleteRoomCmd deletes a room with its messages, members and webhooks. It needs an owner.
@@ -192,12 +212,19 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 		return reply{code: parley.CodePermissionDenied, reason: reasonInvited}
 	case !allowed && by == parley.RoomOwner && was.role < parley.RoomMember && role >= parley.RoomMember:
 		return reply{code: parley.CodePermissionDenied, reason: reasonTargetNoMember}
+	case !allowed && role == parley.RoomInvited && !r.settings.MayManage(by):
+		return refuseManaging(by)
+	case !allowed && role == parley.RoomInvited && was.role == parley.RoomBanned:
+		return reply{code: parley.CodePermissionDenied, reason: reasonTargetBanned}
 	case !allowed:
 		return refusedRoomRole
 	case was.role == role, was.role > role && role == parley.RoomInvited: // members need no invitation
 		return reply{}
 	case role > parley.RoomBanned && st.directory.get(user) == nil:
 		return reply{code: parley.CodeNoSuchUser, reason: reasonNoUser}
+	case role == parley.RoomInvited && by == parley.RoomMember && r.count[parley.RoomInvited] >= maxInvited:
+		// Otherwise one member could fill the room with invitations, so that nobody can join or be banned.
+		return reply{code: parley.CodeTooManyUsers, reason: reasonInvitedUsers, value: maxInvited}
 	}
 	if rep := st.checkMemberQuotas(from.as, r, user, role); rep.refused() {
 		return rep
@@ -253,6 +280,8 @@ func mayChangeRole(r *room, by, was, role parley.RoomRole, self bool) bool {
 		return false // users join by themselves, and an owner cannot lock the room by banning themselves
 	case by == parley.RoomOwner:
 		return true
+	case by == parley.RoomMember:
+		return role == parley.RoomInvited && was != parley.RoomBanned && r.settings.MayManage(by)
 	}
 	return by == parley.RoomModerator && was < parley.RoomModerator && role < parley.RoomMember
 }

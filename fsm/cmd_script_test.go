@@ -316,7 +316,8 @@ func (s *script) other(w []string) string {
 func (s *script) settings(w []string) parley.RoomSettings {
 	messages, days, _ := strings.Cut(w[1], "/")
 	return parley.RoomSettings{
-		InviteOnly:           w[0] == "invite",
+		InviteOnly:           w[0] == "invite" || w[0] == "invite,members-manage",
+		MembersManage:        w[0] == "invite,members-manage",
 		Moderated:            w[0] == "moderated",
 		ModeratorsMentionAll: w[0] == "moderators-mention-all",
 		ModeratorsUrgent:     w[0] == "moderators-urgent",

@@ -32,6 +32,7 @@ const (
 	maxDMs           = 1000      // DM histories of one user; beyond that, inactive ones are evicted
 	maxAllDMs        = 500_000   // DM histories in the cluster; 400 bytes of memory each
 	maxBans          = 1000      // bans in one room; any name can be banned, so the user limit is no bound
+	maxInvited       = 100       // invited users of one room, beyond which only moderators can invite
 	maxRetentionDays = 36500     // longest retention period that a room can have
 	maxItemKey       = 128       // bytes of a key in a profile
 	maxProfile       = 64 << 10  // bytes of a user's profile

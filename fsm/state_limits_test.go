@@ -94,6 +94,26 @@ func TestManyBans(t *testing.T) {
 	}
 }
 
+// TestMembersInviteOnlySoMany checks that a member cannot fill a room with invitations.
+func TestMembersInviteOnlySoMany(t *testing.T) {
+	s := newScript(t)
+	for _, line := range []string{"create ann", "create eve", "create bob", "room ann #ops open 0", "role eve #ops _ member"} {
+		s.line(line)
+	}
+	for i := range maxInvited {
+		s.line(fmt.Sprintf("create guest%d", i))
+		if got := s.line(fmt.Sprintf("role eve #ops guest%d invited", i)); got != "ok\n" {
+			t.Fatalf("invitation %d: %s", i, got)
+		}
+	}
+	if got := s.line("role eve #ops bob invited"); !strings.Contains(got, "limit of 100 invited users") {
+		t.Errorf("the invitation after the last one: %s", got)
+	}
+	if got := s.line("role ann #ops bob invited"); got != "ok\n" {
+		t.Errorf("an invitation by the owner: %s", got)
+	}
+}
+
 // TestSpamDoesNotEvictDMHistory checks that direct messages from many new users do not evict a DM
 // history in which the recipient has taken part.
 func TestSpamDoesNotEvictDMHistory(t *testing.T) {

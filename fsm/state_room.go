@@ -195,6 +195,7 @@ const (
 	flagModerated
 	flagModeratorsMentionAll
 	flagModeratorsUrgent
+	flagMembersManage
 	allRoomFlags = 1<<iota - 1
 )
 
@@ -213,6 +214,9 @@ func appendSettings(dst []byte, s parley.RoomSettings) []byte {
 	if s.ModeratorsUrgent {
 		flags |= flagModeratorsUrgent
 	}
+	if s.MembersManage {
+		flags |= flagMembersManage
+	}
 	dst = appendString(dst, s.Topic)
 	dst = append(appendBool(dst, s.InviteOnly), flags)
 	dst = binary.AppendUvarint(dst, uint64(s.RetentionMessages))
@@ -228,6 +232,7 @@ func readSettings(r *reader) parley.RoomSettings {
 		Moderated:            flags&flagModerated != 0,
 		ModeratorsMentionAll: flags&flagModeratorsMentionAll != 0,
 		ModeratorsUrgent:     flags&flagModeratorsUrgent != 0,
+		MembersManage:        flags&flagMembersManage != 0,
 		RetentionMessages:    uint32(r.uvarintAtMost(math.MaxUint32)),
 		RetentionDays:        uint32(r.uvarintAtMost(math.MaxUint32)),
 	}

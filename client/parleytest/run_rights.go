@@ -24,7 +24,18 @@ join                           -     -         -      yes     yes    no     -
 join by invitation             -     -         -      yes     no     no     -
 see                            yes   yes       yes    yes     yes    yes    yes
 see if hidden                  yes   yes       yes    yes     unseen unseen yes
-invite a user                  yes   yes       no     no      no     no     yes
+invite a user                  yes   yes       yes    no      no     no     yes
+invite if moderated            yes   yes       no     no      no     no     yes
+invite if invite-only          yes   yes       no     no      no     no     yes
+invite if hidden               yes   yes       no     no      no     no     yes
+invite if members manage       yes   yes       yes    no      no     no     yes
+invite a banned user           yes   yes       no     no      no     no     yes
+revoke an invitation           yes   yes       no     no      no     no     yes
+set the topic                  yes   yes       yes    no      no     no     yes
+topic if moderated             yes   yes       no     no      no     no     yes
+topic if invite-only           yes   yes       no     no      no     no     yes
+topic if hidden                yes   yes       no     no      no     no     yes
+topic if members manage        yes   yes       yes    no      no     no     yes
 kick a member                  yes   yes       no     no      no     no     yes
 kick a moderator               yes   no        no     no      no     no     yes
 ban a member                   yes   yes       no     no      no     no     yes
@@ -49,6 +60,7 @@ var rightsCodes = map[string][]parley.Code{
 // rightsCell is a room in which the user by does something about another user.
 type rightsCell struct {
 	room, by, other string
+	settings        parley.RoomSettings
 	said            parley.MessageID // by the other user, if that is a member
 }
 
@@ -57,6 +69,14 @@ func setRole(role parley.RoomRole) func(rightsCell) any {
 	return func(c rightsCell) any { return parley.SetRole{Room: c.room, By: c.by, User: c.other, Role: role} }
 }
 
+// setTopic changes the topic and no other setting.
+func setTopic(c rightsCell) any {
+	c.settings.Topic = "new"
+	return parley.SetRoom{Name: c.room, By: c.by, Settings: c.settings}
+}
+
+var managedByMembers = parley.RoomSettings{InviteOnly: true, Hidden: true, MembersManage: true}
+
 // rightsRows has what the rows of roomRights need: the settings of the room, the role of the other
 // user, and a command or query.
 var rightsRows = map[string]struct {
@@ -64,25 +84,38 @@ var rightsRows = map[string]struct {
 	other    parley.RoomRole
 	do       func(rightsCell) any
 }{
-	"speak":              {do: func(c rightsCell) any { return parley.Send{From: c.by, To: c.room, Body: "x"} }},
-	"speak if moderated": {settings: parley.RoomSettings{Moderated: true}, do: func(c rightsCell) any { return parley.Send{From: c.by, To: c.room, Body: "x"} }},
-	"ask to speak":       {do: func(c rightsCell) any { return parley.MaySend{From: c.by, To: c.room} }},
-	"ask if moderated":   {settings: parley.RoomSettings{Moderated: true}, do: func(c rightsCell) any { return parley.MaySend{From: c.by, To: c.room} }},
-	"read the history":   {do: func(c rightsCell) any { return parley.History{Of: c.room, By: c.by} }},
-	"join":               {do: joinRoom},
-	"join by invitation": {settings: parley.RoomSettings{InviteOnly: true}, do: joinRoom},
-	"see":                {do: seeRoom},
-	"see if hidden":      {settings: parley.RoomSettings{Hidden: true}, do: seeRoom},
-	"invite a user":      {do: setRole(parley.RoomInvited)},
-	"kick a member":      {other: parley.RoomMember, do: setRole(parley.RoomNobody)},
-	"kick a moderator":   {other: parley.RoomModerator, do: setRole(parley.RoomNobody)},
-	"ban a member":       {other: parley.RoomMember, do: setRole(parley.RoomBanned)},
-	"ban a moderator":    {other: parley.RoomModerator, do: setRole(parley.RoomBanned)},
+	"speak":                    {do: func(c rightsCell) any { return parley.Send{From: c.by, To: c.room, Body: "x"} }},
+	"speak if moderated":       {settings: parley.RoomSettings{Moderated: true}, do: func(c rightsCell) any { return parley.Send{From: c.by, To: c.room, Body: "x"} }},
+	"ask to speak":             {do: func(c rightsCell) any { return parley.MaySend{From: c.by, To: c.room} }},
+	"ask if moderated":         {settings: parley.RoomSettings{Moderated: true}, do: func(c rightsCell) any { return parley.MaySend{From: c.by, To: c.room} }},
+	"read the history":         {do: func(c rightsCell) any { return parley.History{Of: c.room, By: c.by} }},
+	"join":                     {do: joinRoom},
+	"join by invitation":       {settings: parley.RoomSettings{InviteOnly: true}, do: joinRoom},
+	"see":                      {do: seeRoom},
+	"see if hidden":            {settings: parley.RoomSettings{Hidden: true}, do: seeRoom},
+	"invite a user":            {do: setRole(parley.RoomInvited)},
+	"invite if moderated":      {settings: parley.RoomSettings{Moderated: true, MembersManage: true}, do: setRole(parley.RoomInvited)},
+	"invite if invite-only":    {settings: parley.RoomSettings{InviteOnly: true}, do: setRole(parley.RoomInvited)},
+	"invite if hidden":         {settings: parley.RoomSettings{Hidden: true}, do: setRole(parley.RoomInvited)},
+	"invite if members manage": {settings: managedByMembers, do: setRole(parley.RoomInvited)},
+	"invite a banned user":     {other: parley.RoomBanned, do: setRole(parley.RoomInvited)},
+	"revoke an invitation":     {other: parley.RoomInvited, do: setRole(parley.RoomNobody)},
+	"set the topic":            {do: setTopic},
+	"topic if moderated":       {settings: parley.RoomSettings{Moderated: true}, do: setTopic},
+	"topic if invite-only":     {settings: parley.RoomSettings{InviteOnly: true}, do: setTopic},
+	"topic if hidden":          {settings: parley.RoomSettings{Hidden: true}, do: setTopic},
+	"topic if members manage":  {settings: managedByMembers, do: setTopic},
+	"kick a member":            {other: parley.RoomMember, do: setRole(parley.RoomNobody)},
+	"kick a moderator":         {other: parley.RoomModerator, do: setRole(parley.RoomNobody)},
+	"ban a member":             {other: parley.RoomMember, do: setRole(parley.RoomBanned)},
+	"ban a moderator":          {other: parley.RoomModerator, do: setRole(parley.RoomBanned)},
 	"ban themselves": {do: func(c rightsCell) any {
 		return parley.SetRole{Room: c.room, By: c.by, User: c.by, Role: parley.RoomBanned}
 	}},
-	"unban a user":        {other: parley.RoomBanned, do: setRole(parley.RoomNobody)},
-	"change the settings": {do: func(c rightsCell) any { return parley.SetRoom{Name: c.room, By: c.by} }},
+	"unban a user": {other: parley.RoomBanned, do: setRole(parley.RoomNobody)},
+	"change the settings": {do: func(c rightsCell) any {
+		return parley.SetRoom{Name: c.room, By: c.by, Settings: parley.RoomSettings{Topic: "new", MembersManage: true}}
+	}},
 	"change how much is kept": {do: func(c rightsCell) any {
 		return parley.SetRoom{Name: c.room, By: c.by, Settings: parley.RoomSettings{RetentionMessages: 5}}
 	}},
@@ -123,7 +156,7 @@ func RunRoomRights(t *testing.T, anonymous, admin parley.Service) {
 				if want == "-" {
 					continue
 				}
-				c := rightsCell{room: fmt.Sprint("#", s.name(columns[i])), by: by, other: other}
+				c := rightsCell{room: fmt.Sprint("#", s.name(columns[i])), by: by, other: other, settings: row.settings}
 				s.ok(parley.CreateRoom{Name: c.room, By: founder})
 				s.giveRole(c.room, founder, by, roles[columns[i]])
 				s.giveRole(c.room, founder, other, row.other)

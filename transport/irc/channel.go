@@ -169,18 +169,24 @@ func (c *conn) requireMember(name string) *room {
 // owner) in it. Otherwise it replies with an error and returns nil. It polls the room first, so
 // that the roles of the given users are current. The caller must release the room.
 func (c *conn) requireOperator(name string, users ...string) *room {
+	isOperator := func(_ parley.RoomSettings, role parley.RoomRole) bool { return role >= parley.RoomModerator }
+	return c.requireRight("MODE", name, isOperator, users...)
+}
+
+// requireRight is like requireOperator, but lets may decide whether the client's role is enough.
+func (c *conn) requireRight(command, name string, may func(parley.RoomSettings, parley.RoomRole) bool, users ...string) *room {
 	r := c.requireMember(name)
 	if r == nil {
 		return nil
 	}
 	result, err := r.poll(c, pollOptions{users: users})
 	c.g.mu.RLock()
-	role := r.role(c.nick)
+	allowed := may(r.settings, r.role(c.nick))
 	c.g.mu.RUnlock()
 	switch {
 	case err != nil:
-		c.replyFailure("MODE", result, err, name)
-	case role < parley.RoomModerator:
+		c.replyFailure(command, result, err, name)
+	case !allowed:
 		c.reply(c.numeric(errChanOPrivsNeeded, name, "You're not channel operator"))
 	default:
 		return r
@@ -220,7 +226,7 @@ func (c *conn) topic(m *ircmsg.Message) error {
 		}
 		return nil
 	}
-	r := c.requireOperator(name)
+	r := c.requireRight("TOPIC", name, parley.RoomSettings.MayManage)
 	if r == nil {
 		return nil
 	}
@@ -253,7 +259,7 @@ func (c *conn) checkChange(command string, r *room, result parley.Result, err er
 	switch {
 	case err == nil && result.Code == parley.CodeOK:
 		return true
-	case err == nil && result.Code == parley.CodePermissionDenied:
+	case err == nil && result.Reason == parley.ReasonRoleTooLow:
 		c.g.mu.RLock()
 		text := "You're not channel operator"
 		if r.role(c.nick) >= parley.RoomModerator {
@@ -381,22 +387,16 @@ func compileMatcher(pattern string) func(string) bool {
 	return regexp.MustCompile(pattern).MatchString
 }
 
-// invite runs INVITE. Anybody can join an open room, so any of its members may invite: that only
-// sends a message. An invitation by an operator also gives the user the role "invited".
+// invite runs INVITE. It gives the user the role "invited", and tells the user.
 func (c *conn) invite(m *ircmsg.Message) error {
 	nick, name := m.Params[0], m.Params[1]
-	r := c.requireMember(name)
+	r := c.requireRight("INVITE", name, parley.RoomSettings.MayManage, nick)
 	if r == nil {
 		return nil
 	}
 	defer r.release()
-	if result, err := r.poll(c, pollOptions{users: []string{nick}}); err != nil {
-		c.replyFailure("INVITE", result, err, name)
-		return nil
-	}
 	c.g.mu.RLock()
 	role := r.role(nick)
-	messageOnly := !r.settings.InviteOnly && r.role(c.nick) < parley.RoomModerator
 	c.g.mu.RUnlock()
 	switch {
 	case role >= parley.RoomMember:
@@ -405,11 +405,6 @@ func (c *conn) invite(m *ircmsg.Message) error {
 	case strings.HasPrefix(nick, "#"):
 		c.reply(c.numeric(errNoSuchNick, nick, "No such nick/channel"))
 		return nil
-	case messageOnly:
-		if refusal := c.maySend("INVITE", nick); refusal.command != "" {
-			c.reply(refusal)
-			return nil
-		}
 	case !c.setRole("INVITE", r, roleChanged{User: nick, Role: parley.RoomInvited}):
 		return nil
 	}

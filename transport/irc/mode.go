@@ -34,10 +34,13 @@ func (c *conn) mode(m *ircmsg.Message) error {
 	return nil
 }
 
-// modesOf returns a room's settings as channel modes. +n and +t are always set, because only members
-// can send to a room, and only moderators can set its topic.
+// modesOf returns a room's settings as channel modes. +n is always set, because only members can
+// send to a room.
 func modesOf(s *parley.RoomSettings) string {
-	modes := "+nt"
+	modes := "+n"
+	if !s.MayManage(parley.RoomMember) {
+		modes += "t"
+	}
 	for _, flag := range roomFlags {
 		if *flag.value(s) {
 			modes += flag.sign
@@ -62,9 +65,9 @@ func (c *conn) roomMode(name, modes string, params []string) {
 		switch sign {
 		case "+", "-":
 			on = sign == "+"
-		case "i", "m", "s":
+		case "i", "m", "s", "t":
 			flags[sign] = on
-		case "n", "t":
+		case "n":
 			if !on {
 				c.reply(c.numeric(errUnknownMode, sign, "is always on in this chat"))
 			}
@@ -105,6 +108,12 @@ func (c *conn) roomMode(name, modes string, params []string) {
 				if value, change := flags[flag.sign]; change {
 					*flag.value(s) = value
 				}
+			}
+			// No setting stands for t alone. MembersManage comes closest, but it also lets members
+			// invite, which an operator who types -t does not expect.
+			if locked, change := flags["t"]; change && locked == s.MayManage(parley.RoomMember) {
+				const text = "cannot be set: it comes with +m, and with +i or +s unless the room has --members-manage"
+				c.reply(c.numeric(errUnknownMode, "t", text))
 			}
 		})
 	}

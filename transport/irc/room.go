@@ -270,12 +270,12 @@ func (r *room) setSettings(now parley.RoomSettings, by string) {
 	r.settings = now
 	r.pollSoon.Store(true)
 	added, removed := "", ""
-	for _, flag := range roomFlags {
-		switch was, is := *flag.value(&was), *flag.value(&now); {
+	for sign := range strings.SplitSeq("imst", "") {
+		switch was, is := strings.Contains(modesOf(&was), sign), strings.Contains(modesOf(&now), sign); {
 		case !was && is:
-			added += flag.sign
+			added += sign
 		case was && !is:
-			removed += flag.sign
+			removed += sign
 		}
 	}
 	if signs := formatModes(added, removed); signs != "" {

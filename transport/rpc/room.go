@@ -20,6 +20,7 @@ func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
 		RetentionDays:        s.GetRetentionDays(),
 		ModeratorsMentionAll: s.GetModeratorsMentionAll(),
 		ModeratorsUrgent:     s.GetModeratorsUrgent(),
+		MembersManage:        s.GetMembersManage(),
 	}
 }
 
@@ -33,6 +34,7 @@ func toSettings(s parley.RoomSettings) *parleyv1.RoomSettings {
 		RetentionDays:        s.RetentionDays,
 		ModeratorsMentionAll: s.ModeratorsMentionAll,
 		ModeratorsUrgent:     s.ModeratorsUrgent,
+		MembersManage:        s.MembersManage,
 	}
 }
 

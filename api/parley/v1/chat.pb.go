@@ -2491,8 +2491,11 @@ type RoomSettings struct {
 	ModeratorsMentionAll bool `protobuf:"varint,7,opt,name=moderators_mention_all,json=moderatorsMentionAll,proto3" json:"moderators_mention_all,omitempty"`
 	// Only moderators and owners can send urgent messages.
 	ModeratorsUrgent bool `protobuf:"varint,8,opt,name=moderators_urgent,json=moderatorsUrgent,proto3" json:"moderators_urgent,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Members can invite users and set the topic even if the room is invite_only or hidden. In other
+	// rooms they always can, and in a moderated room never.
+	MembersManage bool `protobuf:"varint,9,opt,name=members_manage,json=membersManage,proto3" json:"members_manage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RoomSettings) Reset() {
@@ -2577,6 +2580,13 @@ func (x *RoomSettings) GetModeratorsMentionAll() bool {
 func (x *RoomSettings) GetModeratorsUrgent() bool {
 	if x != nil {
 		return x.ModeratorsUrgent
+	}
+	return false
+}
+
+func (x *RoomSettings) GetMembersManage() bool {
+	if x != nil {
+		return x.MembersManage
 	}
 	return false
 }
@@ -4528,7 +4538,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fpeer_address\x18\x05 \x01(\tR\vpeerAddress\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x1c\n" +
-	"\treachable\x18\b \x01(\bR\treachable\"\xb4\x02\n" +
+	"\treachable\x18\b \x01(\bR\treachable\"\xdb\x02\n" +
 	"\fRoomSettings\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1f\n" +
 	"\vinvite_only\x18\x02 \x01(\bR\n" +
@@ -4538,7 +4548,8 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x0eretention_days\x18\x05 \x01(\rR\rretentionDays\x12\x1c\n" +
 	"\tmoderated\x18\x06 \x01(\bR\tmoderated\x124\n" +
 	"\x16moderators_mention_all\x18\a \x01(\bR\x14moderatorsMentionAll\x12+\n" +
-	"\x11moderators_urgent\x18\b \x01(\bR\x10moderatorsUrgent\"I\n" +
+	"\x11moderators_urgent\x18\b \x01(\bR\x10moderatorsUrgent\x12%\n" +
+	"\x0emembers_manage\x18\t \x01(\bR\rmembersManage\"I\n" +
 	"\n" +
 	"RoomMember\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12'\n" +

@@ -205,12 +205,14 @@ type ChatServiceClient interface {
 	// "by". To write in the room, Send to its name.
 	// Errors: NAME_TAKEN, BAD_NAME, BAD_TEXT, NO_SUCH_USER.
 	CreateRoom(ctx context.Context, in *CreateRoomRequest, opts ...grpc.CallOption) (*CreateRoomResponse, error)
-	// SetRoom changes the settings of a room. Errors: NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
+	// SetRoom replaces the settings of a room. That needs a moderator, unless only the topic differs:
+	// see RoomSettings.members_manage. Errors: NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
 	SetRoom(ctx context.Context, in *SetRoomRequest, opts ...grpc.CallOption) (*SetRoomResponse, error)
 	// DeleteRoom deletes a room and its messages. Errors: NO_SUCH_USER, PERMISSION_DENIED.
 	DeleteRoom(ctx context.Context, in *DeleteRoomRequest, opts ...grpc.CallOption) (*DeleteRoomResponse, error)
 	// SetRole changes the role of a user in a room. Users join with ROOM_ROLE_MEMBER and leave
-	// with ROOM_ROLE_UNSPECIFIED. Errors: NO_SUCH_USER, PERMISSION_DENIED.
+	// with ROOM_ROLE_UNSPECIFIED. For who may invite, see RoomSettings.members_manage. Errors:
+	// NO_SUCH_USER, PERMISSION_DENIED, TOO_MANY_USERS.
 	SetRole(ctx context.Context, in *SetRoleRequest, opts ...grpc.CallOption) (*SetRoleResponse, error)
 	// ListRooms returns the names of rooms, sorted without regard to case. Error: BAD_PATTERN.
 	ListRooms(ctx context.Context, in *ListRoomsRequest, opts ...grpc.CallOption) (*ListRoomsResponse, error)
@@ -607,12 +609,14 @@ type ChatServiceServer interface {
 	// "by". To write in the room, Send to its name.
 	// Errors: NAME_TAKEN, BAD_NAME, BAD_TEXT, NO_SUCH_USER.
 	CreateRoom(context.Context, *CreateRoomRequest) (*CreateRoomResponse, error)
-	// SetRoom changes the settings of a room. Errors: NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
+	// SetRoom replaces the settings of a room. That needs a moderator, unless only the topic differs:
+	// see RoomSettings.members_manage. Errors: NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
 	SetRoom(context.Context, *SetRoomRequest) (*SetRoomResponse, error)
 	// DeleteRoom deletes a room and its messages. Errors: NO_SUCH_USER, PERMISSION_DENIED.
 	DeleteRoom(context.Context, *DeleteRoomRequest) (*DeleteRoomResponse, error)
 	// SetRole changes the role of a user in a room. Users join with ROOM_ROLE_MEMBER and leave
-	// with ROOM_ROLE_UNSPECIFIED. Errors: NO_SUCH_USER, PERMISSION_DENIED.
+	// with ROOM_ROLE_UNSPECIFIED. For who may invite, see RoomSettings.members_manage. Errors:
+	// NO_SUCH_USER, PERMISSION_DENIED, TOO_MANY_USERS.
 	SetRole(context.Context, *SetRoleRequest) (*SetRoleResponse, error)
 	// ListRooms returns the names of rooms, sorted without regard to case. Error: BAD_PATTERN.
 	ListRooms(context.Context, *ListRoomsRequest) (*ListRoomsResponse, error)

@@ -23,7 +23,8 @@ it in quotes: '#ops'. Post with 'parley send', and read with 'parley listen' and
 'parley history'.
 
 The user that creates a room is its owner, and may do everything. Moderators may invite,
-kick and ban users, and change most settings.`,
+kick and ban users, and change most settings. Members who can post may invite users and set
+the topic, too. In a room that is hidden or by invitation, that needs --members-manage.`,
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
 	}
@@ -45,6 +46,7 @@ type roomSettings struct {
 	topic, join                      string
 	hidden                           bool
 	moderated                        bool
+	membersManage                    bool
 	retentionMessages, retentionDays uint32
 }
 
@@ -54,6 +56,8 @@ func (s *roomSettings) addFlags(cmd *cobra.Command) {
 	f.StringVar(&s.join, "join", "open", "`who` can join: open (everybody) or invite (users who were invited)")
 	f.BoolVar(&s.hidden, "hidden", false, "only members and invited users see that there is the room")
 	f.BoolVar(&s.moderated, "moderated", false, "only moderators and owners can post")
+	f.BoolVar(&s.membersManage, "members-manage", false,
+		"members can invite users and set the topic even if the room is hidden or by invitation")
 	f.String("mention-all", "members", "`who` can mention everybody with @all: members or moderators")
 	f.String("send-urgent", "members", "`who` can send urgent messages: members or moderators")
 	f.Uint32Var(&s.retentionMessages, "retention-messages", 0,
@@ -73,6 +77,9 @@ func (s *roomSettings) apply(cmd *cobra.Command, old parley.RoomSettings) (parle
 	}
 	if f.Changed("moderated") {
 		old.Moderated = s.moderated
+	}
+	if f.Changed("members-manage") {
+		old.MembersManage = s.membersManage
 	}
 	if f.Changed("retention-messages") {
 		old.RetentionMessages = s.retentionMessages
@@ -346,6 +353,9 @@ func formatRoom(r *parley.Room) string {
 	if s.Moderated {
 		b.WriteString(", moderated")
 	}
+	if s.MembersManage {
+		b.WriteString(", members-manage")
+	}
 	if s.ModeratorsMentionAll {
 		b.WriteString(", mention-all moderators")
 	}
@@ -377,6 +387,7 @@ func roomJSON(r *parley.Room) map[string]any {
 		"join":                   joinPolicy(r.Settings),
 		"hidden":                 r.Settings.Hidden,
 		"moderated":              r.Settings.Moderated,
+		"members_manage":         r.Settings.MembersManage,
 		"moderators_mention_all": r.Settings.ModeratorsMentionAll,
 		"moderators_urgent":      r.Settings.ModeratorsUrgent,
 		"retention_messages":     r.Settings.RetentionMessages,
