@@ -47,7 +47,8 @@
 //
 // auth.go has logins, passwords, tokens and invitations; room.go has rooms, history and
 // search; attributes.go has replies, mentions, edits and urgent messages; file.go has
-// uploads; and device.go has the settings for push notifications.
+// uploads; event.go has the changes that a watch reports; and device.go has the
+// settings for push notifications.
 package parley
 
 import (
@@ -79,7 +80,8 @@ type Service interface {
 
 	// Watch yields the unread messages of a user's mailbox that follow the ID after, oldest
 	// first, and then new messages as they arrive. If after is 0, it starts with the oldest
-	// unread message. Watch acknowledges nothing.
+	// unread message. Watch acknowledges nothing. If ctx comes from [WithEvents], it also yields
+	// changes of the user's rooms and profile; see [Event].
 	//
 	// The sequence ends with one of these errors:
 	//   - The error of ctx.
@@ -176,6 +178,8 @@ type Message struct {
 	Time   time.Time // when the leader accepted it; never decreases within a mailbox
 	// Attributes hold metadata, such as the message's kind or its mentions. Most messages have none.
 	Attributes Attributes
+	// Event is set if this is no message, but an event in a watch that was started with [WithEvents].
+	Event *Event `json:",omitempty"`
 }
 
 // Request is a command together with the session and sequence number that deduplicate retries.

@@ -172,8 +172,8 @@ type MaySend struct {
 }
 
 // Presence asks who is online in a conversation, meaning who has a watch open on some node.
-// It also tells the others whether the user is typing, provided that the user may send there.
-// Presence is never stored, so clients poll it every few seconds.
+// With Typing, it also sends the others an [EventTyping], provided that the user may send there.
+// Presence is never stored, so clients ask again while somebody looks at it.
 //
 // Result: [CodeOK] with Names and Typing, [CodeNoSuchUser], [CodePermissionDenied] if the user is
 // not a member.

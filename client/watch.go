@@ -20,6 +20,7 @@ import (
 // other requests on the connection are not held up.
 func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
+		fromStart := after == 0 // until something with an ID has come
 		after, err := c.resolveStart(ctx, user, after)
 		for try := 0; err == nil; try++ {
 			var l *link
@@ -29,18 +30,25 @@ func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID)
 			if err = l.denied.Err(); err != nil {
 				break
 			}
+			if try > 0 && fromStart && parley.WantsEvents(ctx) {
+				// The new watch begins with no old events, so those since the interruption are lost.
+				if !yield(parley.Resync(), nil) {
+					return
+				}
+			}
 			for m, werr := range l.conn.Watch(ctx, user, after) {
 				if werr != nil {
 					err = werr
 					break
 				}
-				if m.ID <= after {
+				if m.ID <= after && m.Event == nil {
 					continue
 				}
 				if !yield(m, nil) {
 					return
 				}
-				after, try = m.ID, 0
+				after, try = max(after, m.ID), 0
+				fromStart = fromStart && m.ID == 0
 			}
 			if ctx.Err() == nil && (err == nil || parley.CodeOf(err).Retryable()) {
 				c.mu.Lock()
@@ -88,6 +96,7 @@ const (
 // Receive is like Watch, but also acknowledges the messages, so that they leave the mailbox.
 // A message counts as read when the loop asks for the next one. If the loop ends with break,
 // its last message stays unread. Direct messages that the user has sent to others are left out.
+// Events, if ctx asks for them, are not acknowledged.
 //
 // Acknowledgments are sent after 50 ms or 100 messages, and when the loop ends. Messages of
 // rooms wait for 2 s, because they take no space in the user's mailbox. Delivery is at least
@@ -110,7 +119,7 @@ func (c *Client) Receive(ctx context.Context, user string, from parley.MessageID
 			if !own && !yield(m, err) {
 				return
 			}
-			if err == nil {
+			if err == nil && m.Event == nil {
 				a.add(m)
 			}
 		}

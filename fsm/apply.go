@@ -20,5 +20,6 @@ func perform(st *state, o *op) reply {
 	if o.command == nil {
 		return o.send.apply(st, o.origin)
 	}
+	st.recent.command = o.pos
 	return o.command.apply(st, o.origin)
 }

@@ -81,7 +81,7 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	st.rooms[c.Name] = r
 	st.putRoom(c.Name, r)
 	if c.By != "" {
-		st.putMember(c.Name, r, c.By, member{role: parley.RoomOwner, since: from.pos})
+		st.changeMember(c.Name, from.as, c.By, c.By, member{role: parley.RoomOwner, since: from.pos})
 	}
 	return reply{}
 }
@@ -110,6 +110,11 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 		return refuseManaging(role)
 	case retentionChanges && role < parley.RoomOwner:
 		return refusedRoomRole
+	}
+	if c.Settings != r.settings {
+		e := st.roomEvent(parley.EventSettings, c.Name, from.as, c.By)
+		e.Settings = c.Settings
+		st.tellMembers(c.Name, "", e)
 	}
 	r.settings = c.Settings
 	st.putRoom(c.Name, r)
@@ -153,7 +158,11 @@ func (c *deleteRoomCmd) apply(st *state, from origin) reply {
 	case r.issuerRole(from.as, c.By) != parley.RoomOwner:
 		return refusedRoomRole
 	}
-	for user := range r.members {
+	deleted := st.roomEvent(parley.EventRoomDeleted, c.Name, from.as, c.By)
+	for user, m := range r.members {
+		if m.role >= parley.RoomInvited {
+			st.tellUser(user, deleted)
+		}
 		st.putMember(c.Name, r, user, member{})
 	}
 	st.removeWebhooks(c.Name, func(token) bool { return true })
@@ -241,10 +250,7 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 	if was.role < parley.RoomMember {
 		now.since, now.read = from.pos, from.pos
 	}
-	st.putMember(c.Room, r, user, now)
-	if was.role >= parley.RoomMember && role < parley.RoomMember {
-		st.recordDeparture(c.Room, user, !self)
-	}
+	st.changeMember(c.Room, from.as, c.By, user, now)
 	return reply{}
 }
 

@@ -290,7 +290,7 @@ func (s *script) other(w []string) string {
 			AsSent: w[0] == "assent",
 		}))
 	case "watched": // arguments: USER AFTER
-		return s.result(s.f.Watched(w[1], parley.MessageID(s.pos(w[2])), 0, 0))
+		return s.result(s.f.Watched(w[1], parley.MessageID(s.pos(w[2])), 0, 0, nil))
 	case "invites":
 		return s.invites()
 	case "checkpoint":

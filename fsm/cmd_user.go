@@ -104,8 +104,8 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 		st.revokeWebhooks(st.copyTokens(c.Name))
 	}
 	st.closeUrgentFrom(st.displayName(c.Name, c.Name))
+	st.leaveRooms(from.as, c.Name)
 	st.removeMailbox(box)
-	st.leaveRooms(c.Name)
 	st.dropProfile(c.Name)
 	for _, other := range slices.Clone(st.dmPeers[c.Name]) {
 		st.removeDM(c.Name, other)

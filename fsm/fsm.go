@@ -309,6 +309,9 @@ const (
 	EventDeleted EventKind = 2 // the user was deleted
 	EventRooms   EventKind = 4 // the user has joined or left a room
 	EventReset   EventKind = 3 // a snapshot has replaced the state, so watches must reread their mailboxes
+
+	EventForUser    EventKind = 5 // a [parley.Event] for the user
+	EventForMembers EventKind = 6 // a [parley.Event] for the room's members, except the one with Incarnation
 )
 
 // Event tells watches about a change to a mailbox. Its strings share memory with the whole log
@@ -317,7 +320,7 @@ type Event struct {
 	Kind        EventKind
 	Key         string // folded name of the user or the room
 	Incarnation parley.Incarnation
-	Message     parley.Message // set only for EventMail
+	Message     parley.Message // set for EventMail, EventForUser and EventForMembers
 }
 
 // NewInMemory returns an empty FSM for tests. It never writes a checkpoint, so it is cheap, runs

@@ -120,20 +120,27 @@ func (f *FSM) inbox(q parley.Inbox) parley.Result {
 //
 // began is the position at which the watch was opened, if it was opened without a message ID.
 // Direct messages up to there are left out if the user sent them or acknowledged them elsewhere.
-// limit is the maximum number of messages, and 0 selects the default.
-func (f *FSM) Watched(user string, after, began parley.MessageID, limit int) parley.Result {
+// limit is the maximum number of messages, and 0 selects the default. If events is not nil, the page
+// also has the user's events, which do not count against limit.
+func (f *FSM) Watched(user string, after, began parley.MessageID, limit int, events *EventCursor) parley.Result {
 	name, _, rep := foldName(user, parley.CodeNoSuchUser)
 	if rep.code != parley.CodeOK {
 		return rep.result()
 	}
 	m := page{after: after, began: began, limit: min(cmp.Or(limit, pageMessages), pageMessages)}
-	return f.query(func(st *state) {
+	r := f.query(func(st *state) {
 		m.collectInbox(st, name)
-		if m.result.Code == parley.CodeOK {
-			m.collectConversations(st, name)
-			m.result.Last = parley.MessageID(st.nextPosition() - 1)
+		if m.result.Code != parley.CodeOK {
+			return
+		}
+		m.collectConversations(st, name)
+		m.result.Last = parley.MessageID(st.nextPosition() - 1)
+		if events != nil {
+			m.collectEvents(st, name, events)
 		}
 	}, m.read)
+	m.mergeEvents(&r)
+	return r
 }
 
 // history returns one page of the history of a room, or of the reader's direct messages with a peer.
@@ -164,6 +171,8 @@ type page struct {
 	newestFirst bool          // items is reversed, so that the size limit cuts off the oldest messages
 	older       *delta        // the state's older delta, which can be read without the lock
 	now         int64         // the state's clock, used as the time of a "messages are missing" notice
+
+	events []parley.Message // the selected events of a watch, unsorted
 }
 
 // pageItem is a message that was selected for a page, but not loaded yet.

@@ -79,7 +79,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	r := f.st.rooms[key]
 	if r == nil || r.hiddenFrom(by, q.All) {
 		refusal := parley.Result{Code: parley.CodeNoSuchUser}
-		if r != nil && slices.Contains(f.st.removedFrom(key), by) {
+		if r != nil && slices.Contains(f.st.removedFrom(key), f.st.displayName(by, by)) {
 			refusal.Reason, refusal.Detail = parley.ReasonRemovedFromRoom, "you were removed from this room"
 		}
 		return refusal
@@ -96,8 +96,8 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 		}
 	}
 	for _, user := range f.st.removedFrom(key) {
-		if inside || user == by {
-			out.Removed = append(out.Removed, f.st.displayName(user, user))
+		if inside || name.Key(user) == by {
+			out.Removed = append(out.Removed, user)
 		}
 	}
 	f.mu.RUnlock() // do not block commands while up to 100,000 names are sorted

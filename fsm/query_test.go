@@ -58,7 +58,7 @@ func TestWatchedInManyRooms(t *testing.T) {
 	}
 	read, at, more := 0, parley.MessageID(0), true
 	for more {
-		r := s.f.Watched("ann", at, 0, 0)
+		r := s.f.Watched("ann", at, 0, 0, nil)
 		for _, m := range r.Messages {
 			if m.Body != strconv.Itoa(read) {
 				t.Fatalf("message %s comes after %d", m.Body, read-1)

@@ -48,7 +48,7 @@ type state struct {
 	revision    *atomic.Uint64    // incremented whenever an account or the policy changes
 	version     *atomic.Uint64    // format version of the state, which FSM.Version reads without the lock
 
-	departures []departure // the latest departures from rooms; lost in a restart
+	recent recentEvents // for watches; lost in a restart
 
 	files        fileIndex
 	filesChanged uint64 // log index since which the set of attached files is unchanged
@@ -91,6 +91,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 	st.older.raftMeta = c.raftMeta
 	st.older.stored = true
 	st.older.from, st.active.from = st.nextPosition(), st.nextPosition()
+	st.recent = newRecentEvents(st.nextPosition() - 1)
 	st.loadSessions(c.sessions)
 	st.loadCandidates()
 	return st
@@ -168,6 +169,7 @@ func (st *state) removeMailbox(box *mailbox) {
 	st.recordNameChange(c)
 	st.dropLogin(c.name)
 	st.closeUrgentIn(c.name)
+	st.recent.forget(c.name)
 	st.directory.remove(box)
 	st.mailboxes--
 }

@@ -83,6 +83,9 @@ func (all *profiles) set(user string, it profileItem) {
 
 // putItem stores or deletes a profile item, in memory and for the next checkpoint.
 func (st *state) putItem(user string, it profileItem) {
+	if st.profiles.of[user].get(it.key) != it.value {
+		st.tellProfileChanged(user)
+	}
 	was := st.notificationsOn()
 	st.profiles.set(strings.Clone(user), it)
 	if st.notificationsOn() != was {

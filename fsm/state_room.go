@@ -80,10 +80,22 @@ func (st *state) putRoom(name string, r *room) {
 	st.setRecord(roomKey(name), string(payload))
 }
 
-// putMember changes a user's membership in a room, updates the user's list of rooms, and emits an
-// event for the user's watches.
+// changeMember changes a user's membership like putMember, and reports that to the user and to the
+// room's members. issuer is the key of the user who does it.
+func (st *state) changeMember(name string, as actor, issuer, user string, m member) {
+	e := st.roleEvent(name, as, issuer, user, m.role)
+	st.tellUser(user, e)
+	st.tellMembers(name, user, e)
+	st.putMember(name, st.rooms[name], user, m)
+}
+
+// putMember changes a user's membership in a room, and updates the user's list of rooms. If the user
+// joins or leaves, it makes the user's watches follow.
 func (st *state) putMember(name string, r *room, user string, m member) {
 	user, name = strings.Clone(user), strings.Clone(name)
+	if wasMember := r.members[user].role >= parley.RoomMember; wasMember != (m.role >= parley.RoomMember) {
+		st.events = append(st.events, Event{Kind: EventRooms, Key: user})
+	}
 	st.storeMember(name, r, user, m)
 	rooms := slices.DeleteFunc(st.joined[user], func(s string) bool { return s == name })
 	if m.role > parley.RoomBanned {
@@ -93,7 +105,6 @@ func (st *state) putMember(name string, r *room, user string, m member) {
 	if len(rooms) == 0 {
 		delete(st.joined, user)
 	}
-	st.events = append(st.events, Event{Kind: EventRooms, Key: user})
 }
 
 // storeMember writes a membership to the room and to the next checkpoint. Unlike putMember, it
@@ -111,10 +122,10 @@ func (st *state) storeMember(name string, r *room, user string, m member) {
 	st.setRecord(memberKey(name, user), string(payload))
 }
 
-// leaveRooms removes a deleted user from all rooms. Bans of the name remain.
-func (st *state) leaveRooms(user string) {
+// leaveRooms removes a user who is being deleted from all rooms. Bans of the name remain.
+func (st *state) leaveRooms(as actor, user string) {
 	for _, name := range slices.Clone(st.joined[user]) {
-		st.putMember(name, st.rooms[name], user, member{})
+		st.changeMember(name, as, user, user, member{})
 	}
 }
 
@@ -146,47 +157,6 @@ func (c *contents) roomRecord(key, payload string) bool {
 		c.joined[user] = append(c.joined[user], name)
 	}
 	return strings.HasPrefix(key, prefixMember) && r.done()
-}
-
-// departure records that a user left a room or was removed from it, so that clients can say which.
-// They ask within seconds, so departures are kept only in memory, and no command depends on them.
-type departure struct {
-	room, user parley.Incarnation
-	name       string // the user's folded name
-	removed    bool   // somebody else removed the user
-}
-
-const (
-	maxDepartures = 4096 // latest departures that are remembered, across all rooms
-	maxRemoved    = 100  // departed users of one room that a query considers
-)
-
-func (st *state) recordDeparture(room, user string, removed bool) {
-	d := departure{
-		room:    st.directory.get(room).incarnation,
-		user:    st.directory.get(user).incarnation,
-		name:    strings.Clone(user),
-		removed: removed,
-	}
-	st.departures = append(st.departures[max(0, len(st.departures)+1-maxDepartures):], d)
-}
-
-// removedFrom returns the folded names of users who were recently removed from a room by somebody
-// else, and have not rejoined.
-func (st *state) removedFrom(room string) (users []string) {
-	incarnation := st.directory.get(room).incarnation
-	seen := make(map[parley.Incarnation]bool)
-	for _, d := range slices.Backward(st.departures) {
-		if d.room != incarnation || len(seen) == maxRemoved || seen[d.user] {
-			continue
-		}
-		seen[d.user] = true
-		box := st.directory.get(d.name)
-		if d.removed && box != nil && box.incarnation == d.user && st.mailboxOf(d.name, room) == nil {
-			users = append(users, d.name)
-		}
-	}
-	return users
 }
 
 // The bits of the flags byte in a stored room's settings.

@@ -28,13 +28,18 @@ const (
 
 // presenceCall is both the request for a conversation's presence on another node, and the response.
 type presenceCall struct {
-	Conversation string   `json:"conversation"` // the key that fsm.FSM.Audience returns
+	Conversation string   `json:"conversation"`     // the key that fsm.FSM.Audience returns
+	Typist       string   `json:"typist,omitempty"` // in a request: the key of a user who is typing there
 	Online       []string `json:"online,omitempty"`
 	Typing       []string `json:"typing,omitempty"`
 }
 
 // handlePresence returns which of this node's own clients are online or typing in a conversation.
+// It also tells their watches about a typist.
 func (n *Node) handlePresence(c presenceCall) presenceCall {
+	if c.Typist != "" {
+		n.hub.Typing(n.fsm, c.Conversation, c.Typist)
+	}
 	return presenceCall{
 		Online: n.hub.Present(fsm.MailboxesOf(c.Conversation), maxPresenceNames),
 		Typing: n.presence.typingUsers(c.Conversation, time.Now()),
@@ -81,6 +86,9 @@ func (n *Node) getPresence(ctx context.Context, q parley.Presence) (parley.Resul
 	isTyping := q.Typing && n.fsm.MaySend(parley.MaySend{From: q.By, To: q.Conversation}).Code == parley.CodeOK
 	n.presence.set(conversation, user, isTyping, time.Now())
 	ask := presenceCall{Conversation: conversation}
+	if isTyping {
+		ask.Typist = user
+	}
 	body, err := json.Marshal(ask)
 	if err != nil {
 		return parley.Result{}, err

@@ -66,3 +66,30 @@ func TestPresence(t *testing.T) {
 	}
 	<-watching
 }
+
+// A watch learns that a user on another node is typing.
+func TestTypingReachesOtherNodes(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, nil)
+	ann, bob := c.leader(), c.follower()
+	ctx := deadline(t, patience)
+	for _, cmd := range []parley.Command{parley.CreateUser{Name: "Ann"}, parley.CreateUser{Name: "bob"}, parley.Send{To: "bob"}} {
+		if r, err := parley.Do(ctx, ann, parley.Request{Command: cmd}); err != nil || r.Code != parley.CodeOK {
+			t.Fatalf("%T: %+v, %v", cmd, r, err)
+		}
+	}
+	for m, err := range bob.Watch(parley.WithEvents(ctx), "bob", 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if m.Event != nil {
+			if want := (parley.Event{Kind: parley.EventTyping, Conversation: "Ann", By: "Ann"}); *m.Event != want {
+				t.Errorf("%+v, want %+v", m.Event, want)
+			}
+			return
+		}
+		if _, err := ann.Get(ctx, parley.Presence{Conversation: "bob", By: "ann", Typing: true}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -7,8 +7,8 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// Encodings is a direct-mapped cache of encoded room messages, so that a message is encoded once
-// rather than once per member. The zero value is ready for use.
+// Encodings is a direct-mapped cache of encoded room messages and events, so that each is encoded
+// once rather than once per member. The zero value is ready for use.
 type Encodings struct {
 	slots [64]atomic.Pointer[encoding]
 }
@@ -26,14 +26,18 @@ const maxEncoding = 16 << 10
 // that the encoding depends on, such as a client's capabilities. The result is shared, and must not be
 // modified.
 func (e *Encodings) Get(m *parley.Message, variant uint64, encode func() []byte) []byte {
-	if !name.IsRoom(m.To) {
+	number := m.Number
+	switch {
+	case m.Event != nil:
+		number = uint64(m.ID>>2) + uint64(m.Time.UnixMicro())
+	case !name.IsRoom(m.To):
 		return encode()
 	}
 	// Fibonacci hashing of the variant picks an offset. Consecutive messages of a room then use
 	// consecutive slots, and do not evict each other.
 	const goldenRatio = 0x9e3779b97f4a7c15
 	offset := variant * goldenRatio >> 58
-	slot := &e.slots[(m.Number+offset)%uint64(len(e.slots))]
+	slot := &e.slots[(number+offset)%uint64(len(e.slots))]
 	if known := slot.Load(); known != nil && known.variant == variant && known.message == *m {
 		return known.bytes
 	}

@@ -40,10 +40,13 @@ func Watch(ctx context.Context, svc parley.Service, user string, after parley.Me
 				if !yield(m, nil) {
 					return
 				}
-				r.After = m.ID
+				r.After = max(r.After, m.ID)
 			}
 			if !r.Resume(ctx, end) {
 				yield(parley.Message{}, end)
+				return
+			}
+			if r.After == 0 && parley.WantsEvents(ctx) && !yield(parley.Resync(), nil) {
 				return
 			}
 		}

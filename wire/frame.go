@@ -60,6 +60,7 @@ type Frame struct {
 	Query    parley.Query       // KindGet: the query
 	User     string             // KindWatch: whose messages to watch
 	After    parley.MessageID   // KindWatch: the watch begins after this message
+	Events   bool               // KindWatch: the watch also pushes events
 	Credit   uint64             // KindWatch, KindCredit: how many more messages the server may push
 	Result   parley.Result      // KindResult: the answer
 	Err      *parley.Error      // KindError: what failed
@@ -207,6 +208,9 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 		b = appendRaw(b, f.User)
 		b = binary.AppendUvarint(b, uint64(f.After))
 		b = binary.AppendUvarint(b, f.Credit)
+		if f.Events {
+			b = appendBool(b, true)
+		}
 	case KindCredit:
 		b = binary.AppendUvarint(b, f.Credit)
 	case KindCancel, KindPing, KindPong:
@@ -225,7 +229,7 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 		}
 		b = appendErr(b, f.Err)
 	case KindPush:
-		b = appendMessages(b, f.Messages)
+		b = appendEvents(appendMessages(b, f.Messages), f.Messages)
 	case KindReply:
 		b = appendBytes(b, f.Body)
 	case KindRedirect:
@@ -254,7 +258,8 @@ func AppendDo(dst []byte, id uint64, r *parley.Request) ([]byte, error) {
 
 // AppendPush appends a KindPush frame, like [AppendFrame] but without the need for a Frame.
 func AppendPush(dst []byte, id uint64, ms []parley.Message) []byte {
-	return endFrame(appendMessages(beginFrame(dst, KindPush, id), ms), len(dst))
+	b := appendMessages(beginFrame(dst, KindPush, id), ms)
+	return endFrame(appendEvents(b, ms), len(dst))
 }
 
 // AppendResult appends a KindResult frame, like [AppendFrame] but without the need for a Frame.
@@ -299,6 +304,10 @@ func parseFrame(f *Frame, b []byte) error {
 		f.User = d.raw()
 		f.After = d.messageID()
 		f.Credit = d.uvarint()
+		f.Events = len(d.b) > 0
+		if f.Events && !d.bool() {
+			d.fail("a flag for events that is not 1")
+		}
 	case KindCredit:
 		f.Credit = d.uvarint()
 	case KindCancel, KindPing, KindPong:
@@ -315,6 +324,7 @@ func parseFrame(f *Frame, b []byte) error {
 		f.Err = d.err()
 	case KindPush:
 		f.Messages = d.messages()
+		d.events(f.Messages)
 	case KindReply:
 		f.Body = d.bytes()
 	case KindRedirect:

@@ -95,6 +95,33 @@ func (d *fields) messages() []parley.Message {
 	return messages
 }
 
+// appendEvents appends the events among the messages of a push: for each, its index and a CBOR map.
+// They follow the list, so that a push without events pays nothing for them.
+func appendEvents(b []byte, messages []parley.Message) []byte {
+	for i := range messages {
+		if e := messages[i].Event; e != nil {
+			data, _ := codec.Marshal(e) // strings, numbers and booleans always encode
+			b = appendBytes(binary.AppendUvarint(b, uint64(i)), data)
+		}
+	}
+	return b
+}
+
+// events reads the rest of a push, and sets the events of its messages.
+func (d *fields) events(messages []parley.Message) {
+	for next := uint64(0); len(d.b) > 0; {
+		i, data := d.uvarint(), d.slice()
+		if i < next || i >= uint64(len(messages)) {
+			d.fail("an event whose index is out of order, or beyond the messages")
+			return
+		}
+		messages[i].Event, next = new(parley.Event), i+1
+		if err := codec.Results.Unmarshal(data, messages[i].Event); err != nil {
+			d.fail(err.Error())
+		}
+	}
+}
+
 func appendErr(b []byte, e *parley.Error) []byte {
 	b = binary.AppendUvarint(b, uint64(e.Code))
 	b = appendText(b, string(e.Reason))

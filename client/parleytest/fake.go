@@ -234,14 +234,22 @@ func (f *Fake) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 	switch q := q.(type) {
 	case parley.Status:
 		return parley.Result{Nodes: slices.Clone(nodes)}, nil
-	case parley.Presence: // the fake does not track who is typing
-		key, _, refusal := f.state.Audience(q.Conversation, q.By)
-		if refusal.Code == parley.CodeOK {
-			refusal.Names = f.state.DisplayNames(f.hub.Present(fsm.MailboxesOf(key), math.MaxInt))
-		}
-		return refusal, nil
+	case parley.Presence:
+		return f.presence(q), nil
 	}
 	return f.state.Get(q)
+}
+
+// presence answers q. The result does not say who is typing: only the watches learn that.
+func (f *Fake) presence(q parley.Presence) parley.Result {
+	key, user, refusal := f.state.Audience(q.Conversation, q.By)
+	if refusal.Code != parley.CodeOK {
+		return refusal
+	}
+	if q.Typing && f.state.MaySend(parley.MaySend{From: q.By, To: q.Conversation}).Code == parley.CodeOK {
+		f.hub.Typing(f.state, key, user)
+	}
+	return parley.Result{Names: f.state.DisplayNames(f.hub.Present(fsm.MailboxesOf(key), math.MaxInt))}
 }
 
 // Subscribe implements [parley.Subscriber].

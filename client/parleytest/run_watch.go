@@ -21,7 +21,11 @@ type watcher struct {
 }
 
 func (s *suite) watch(user string, after parley.MessageID) *watcher {
-	ctx, cancel := context.WithCancel(s.ctx)
+	return s.watchWith(s.ctx, user, after)
+}
+
+func (s *suite) watchWith(ctx context.Context, user string, after parley.MessageID) *watcher {
+	ctx, cancel := context.WithCancel(ctx)
 	w := &watcher{s: s, user: user, mail: make(chan parley.Message), ended: make(chan error, 2), stop: cancel}
 	finished := make(chan struct{})
 	go func() {
@@ -55,7 +59,7 @@ func (w *watcher) read(ctx context.Context, seq iter.Seq2[parley.Message, error]
 		}
 		select {
 		case w.mail <- m:
-			*after = m.ID
+			*after = max(*after, m.ID)
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 	"unsafe"
 
 	"github.com/parley-chat/parley"
@@ -27,6 +28,8 @@ type Hub struct {
 	queued      atomic.Int64 // bytes in the queues and the pages of all watchers
 
 	overflows, refused atomic.Uint64 // counters for metrics
+
+	typing typingLimiter
 
 	mu     sync.RWMutex
 	boxes  map[string]*box // by the key of the user or room
@@ -88,14 +91,16 @@ func (b *box) all() iter.Seq[*watcher] {
 
 // watcher is one watch's queue.
 type watcher struct {
-	hub   *Hub
-	key   string
-	ready func()
+	hub         *Hub
+	key         string
+	ready       func()
+	wantsEvents bool // it also gets each [parley.Event]
 
 	mu      sync.Mutex
 	events  []*fsm.Event  // shared with other watchers
 	one     [1]*fsm.Event // backing array of events while the watcher keeps up, which saves an allocation
 	bytes   int64
+	typing  int   // how many of events are typing events, which count against no limit
 	page    int64 // size of the messages that were read from the mailbox but not yet delivered
 	gone    bool  // it has been unsubscribed
 	missed  bool  // the watcher must read the mailbox
@@ -105,7 +110,11 @@ type watcher struct {
 
 // NewHub returns a hub that allows this number of watches of one mailbox.
 func NewHub(maxWatchers int) *Hub {
-	return &Hub{maxWatchers: maxWatchers, boxes: make(map[string]*box)}
+	return &Hub{
+		maxWatchers: maxWatchers,
+		boxes:       make(map[string]*box),
+		typing:      typingLimiter{last: make(map[typist]time.Time)},
+	}
 }
 
 // Watching returns the number of watches.
@@ -120,8 +129,8 @@ func (h *Hub) Refused() uint64 { return h.refused.Load() }
 // subscribe registers a watcher, which gets all events from now on. It must first read the mailbox
 // for everything that was published before. The watchers per mailbox are limited, because each one
 // costs CPU time for every message.
-func (h *Hub) subscribe(key string, ready func()) (*watcher, error) {
-	w := &watcher{hub: h, key: key, ready: ready, missed: true}
+func (h *Hub) subscribe(key string, wantsEvents bool, ready func()) (*watcher, error) {
+	w := &watcher{hub: h, key: key, ready: ready, wantsEvents: wantsEvents, missed: true}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed != nil {
@@ -307,6 +316,9 @@ func (h *Hub) deliver(e *fsm.Event) {
 	m.From, m.Body = texts[:len(m.From)], texts[len(m.From):]
 	m.Attributes = parley.Attributes(strings.Clone(string(m.Attributes)))
 	for w := range box.all() {
+		if m.Event != nil && !w.wantsEvents {
+			continue
+		}
 		if !w.offer(&shared) {
 			h.overflows.Add(1)
 		}
@@ -319,7 +331,11 @@ func eventSize(e *fsm.Event) int64 {
 }
 
 func messageSize(m *parley.Message) int64 {
-	return int64(unsafe.Sizeof(*m)) + int64(len(m.Body)+len(m.From)+len(m.Attributes))
+	size := int64(unsafe.Sizeof(*m)) + int64(len(m.Body)+len(m.From)+len(m.Attributes))
+	if e := m.Event; e != nil {
+		size += int64(unsafe.Sizeof(*e)) + int64(len(e.Conversation)+len(e.By)+len(e.User)+len(e.Settings.Topic))
+	}
+	return size
 }
 
 // chargePage charges the hub's memory limit for a page that the watcher has read from the mailbox.
@@ -335,7 +351,7 @@ func (w *watcher) chargePage(page int64) {
 // drop empties the queue. mu is held.
 func (w *watcher) drop() {
 	w.hub.queued.Add(-w.bytes)
-	w.events, w.one[0], w.bytes = nil, nil, 0
+	w.events, w.one[0], w.bytes, w.typing = nil, nil, 0, 0
 }
 
 // offer queues an event. It reports false if this event has made the queue overflow.
@@ -343,7 +359,7 @@ func (w *watcher) offer(e *fsm.Event) bool {
 	size := eventSize(e)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	full := len(w.events) >= watchEvents || w.bytes+size > min(watchBytes, (hubBytes-w.hub.queued.Load())/4)
+	full := len(w.events)-w.typing >= watchEvents || w.bytes+size > min(watchBytes, (hubBytes-w.hub.queued.Load())/4)
 	switch {
 	case w.missed:
 		full = false // the overflow has already been counted
@@ -401,8 +417,13 @@ func (w *watcher) take() (e *fsm.Event, missed bool, over error) {
 	if len(w.events) > 0 {
 		e, w.events[0] = w.events[0], nil
 		w.events = w.events[1:]
-		w.bytes -= eventSize(e)
-		w.hub.queued.Add(-eventSize(e))
+		if isTyping(e) {
+			w.typing--
+		} else {
+			size := eventSize(e)
+			w.bytes -= size
+			w.hub.queued.Add(-size)
+		}
 	}
 	if len(w.events) == 0 {
 		w.events, w.one[0] = nil, nil // frees the memory of an idle watch

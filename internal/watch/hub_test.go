@@ -19,7 +19,7 @@ func TestHubKeepsNoEntry(t *testing.T) {
 		return at >= first && at < first+uintptr(len(entry))
 	}
 	h := NewHub(1)
-	w, err := h.subscribe("box", func() {})
+	w, err := h.subscribe("box", false, func() {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestHubMemory(t *testing.T) {
 	const boxes, watches = 100, 100
 	h := NewHub(watches)
 	watch := func(key string) *watcher {
-		w, err := h.subscribe(key, func() {})
+		w, err := h.subscribe(key, false, func() {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,7 +95,7 @@ func TestHubMemory(t *testing.T) {
 func TestHubFallsBehind(t *testing.T) {
 	h := NewHub(1)
 	called := make(chan struct{}, 1)
-	w, err := h.subscribe("box", func() { called <- struct{}{} })
+	w, err := h.subscribe("box", false, func() { called <- struct{}{} })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func TestHubRooms(t *testing.T) {
 	}
 	var watches []*watcher
 	for range 100 {
-		w, err := h.subscribe("ann", func() {})
+		w, err := h.subscribe("ann", false, func() {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -164,7 +164,7 @@ func TestPresentLimitSpansMailboxes(t *testing.T) {
 	users := []string{"ann", "bob", "carl"}
 	h := NewHub(1)
 	for _, user := range users {
-		if _, err := h.subscribe(user, func() {}); err != nil {
+		if _, err := h.subscribe(user, false, func() {}); err != nil {
 			t.Fatal(err)
 		}
 	}

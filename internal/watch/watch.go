@@ -20,12 +20,13 @@ type watch struct {
 	from        parley.MessageID   // for a watch from the start: the end of the log when it began
 	page        []parley.Message   // read from the mailbox, not yet returned
 	more        bool               // the mailbox has more than the page
+	cursor      fsm.EventCursor    // which events the watch has had, if it wants any
 }
 
 // Subscribe starts a watch as [parley.Subscriber] describes. The mailbox is not read until the first
 // call of Next, so the caller can wait for the state to catch up in between.
 func (h *Hub) Subscribe(ctx context.Context, state *fsm.FSM, user string, after parley.MessageID, ready func()) parley.Next {
-	w, err := h.subscribe(name.Key(user), ready)
+	w, err := h.subscribe(name.Key(user), parley.WantsEvents(ctx), ready)
 	if err != nil {
 		return parley.Ended(err)
 	}
@@ -33,7 +34,8 @@ func (h *Hub) Subscribe(ctx context.Context, state *fsm.FSM, user string, after 
 		h.unsubscribe(w)
 		w.end(ctx.Err())
 	})
-	return (&watch{watcher: w, state: state, ctx: ctx, user: user, at: after}).next
+	cursor := fsm.EventCursor{Seen: 1} // after may be the ID of an event
+	return (&watch{watcher: w, state: state, ctx: ctx, user: user, at: after, cursor: cursor}).next
 }
 
 // next is the [parley.Next] of the watch.
@@ -70,7 +72,11 @@ func (v *watch) next() (m parley.Message, ok bool, err error) {
 
 // read reads the next page after v.at, of unread messages and of messages in the user's rooms.
 func (v *watch) read() error {
-	r := v.state.Watched(v.user, v.at, v.from, v.hub.pageLimit())
+	var events *fsm.EventCursor
+	if v.wantsEvents {
+		events = &v.cursor
+	}
+	r := v.state.Watched(v.user, v.at, v.from, v.hub.pageLimit(), events)
 	if !r.Code.IsAnswer() {
 		return r.Err()
 	}
@@ -87,7 +93,7 @@ func (v *watch) read() error {
 	}
 	v.chargePage(size)
 	if len(v.page) > 0 {
-		v.at = v.page[len(v.page)-1].ID
+		v.at = max(v.at, v.page[len(v.page)-1].ID) // a resync has no ID
 	}
 	if !v.more {
 		v.at = max(v.at, r.Last) // messages up to here are read or acknowledged, but their events may still come
@@ -100,12 +106,36 @@ func (v *watch) event(e *fsm.Event) (m parley.Message, ok bool, err error) {
 	switch {
 	case e.Kind == fsm.EventRooms:
 		v.miss() // the user has joined or left a room
+	case isTyping(e):
+		return e.Message, true, nil
+	case e.Kind == fsm.EventForMembers:
+		if e.Incarnation != v.incarnation && v.advanceToEvent(e.Message.ID) {
+			return e.Message, true, nil
+		}
 	case e.Incarnation != v.incarnation && e.Message.To == "": // of a previous user of this name
 	case e.Kind == fsm.EventDeleted:
 		return m, false, fsm.NoSuchUser(v.user)
+	case e.Kind == fsm.EventForUser:
+		if v.advanceToEvent(e.Message.ID) {
+			return e.Message, true, nil
+		}
 	case e.Message.ID > v.at: // else it was read from the mailbox
-		v.at = e.Message.ID
+		v.at, v.cursor.Seen = e.Message.ID, 0
 		return e.Message, true, nil
 	}
 	return m, false, nil
+}
+
+// advanceToEvent moves the cursor to a queued event, and reports whether the event is new. Several
+// events can have one ID. They are either all in a page, or all come through the queue.
+func (v *watch) advanceToEvent(id parley.MessageID) bool {
+	switch {
+	case id > v.at:
+		v.at, v.cursor.Seen = id, 1
+	case id == v.at && v.cursor.Seen > 0:
+		v.cursor.Seen++
+	default:
+		return false
+	}
+	return true
 }

@@ -159,6 +159,10 @@ func (a *adapter) Get(ctx context.Context, q parley.Query) (result parley.Result
 		for _, r := range out.GetRooms() {
 			result.Rooms = append(result.Rooms, parley.RoomSummary{Name: r.GetName(), Settings: fromSettings(r.GetSettings()), Members: r.GetMembers()})
 		}
+	case parley.Presence:
+		var out *parleyv1.GetPresenceResponse
+		out, err = a.stub.GetPresence(ctx, &parleyv1.GetPresenceRequest{Conversation: q.Conversation, By: q.By, Typing: q.Typing})
+		result.Names = out.GetOnline()
 	case parley.GetProfile:
 		var out *parleyv1.GetProfileResponse
 		out, err = a.stub.GetProfile(ctx, &parleyv1.GetProfileRequest{User: q.User})
@@ -198,7 +202,7 @@ func (a *adapter) Watch(ctx context.Context, user string, after parley.MessageID
 	return func(yield func(parley.Message, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		in, err := a.stub.Watch(ctx, &parleyv1.WatchRequest{User: user, After: fromMessageID(after)})
+		in, err := a.stub.Watch(ctx, &parleyv1.WatchRequest{User: user, After: fromMessageID(after), Events: parley.WantsEvents(ctx)})
 		for {
 			var out *parleyv1.WatchResponse
 			if err == nil {
@@ -209,7 +213,7 @@ func (a *adapter) Watch(ctx context.Context, user string, after parley.MessageID
 				yield(parley.Message{}, errors.Join(err, r.Err()))
 				return
 			}
-			if !yield(fromMessage(out.GetMessage()), nil) {
+			if !yield(fromWatchResponse(out), nil) {
 				return
 			}
 		}
@@ -282,4 +286,17 @@ func appendCarelessly(b []byte, m protoreflect.Message) []byte {
 		return true
 	})
 	return b
+}
+
+func fromWatchResponse(out *parleyv1.WatchResponse) parley.Message {
+	e := out.GetEvent()
+	if e == nil {
+		return fromMessage(out.GetMessage())
+	}
+	id, _ := parseMessageID(e.GetId())
+	return parley.Message{ID: id, Time: e.GetTime().AsTime(), Event: &parley.Event{
+		Kind: parley.EventKind(e.GetKind()), Conversation: e.GetConversation(), By: e.GetBy(), User: e.GetUser(),
+		Role: parley.RoomRole(e.GetRole()), PreviousRole: parley.RoomRole(e.GetPreviousRole()),
+		Settings: fromSettings(e.GetSettings()),
+	}}
 }

@@ -35,6 +35,22 @@ func toMessage(m parley.Message) *parleyv1.Message {
 	return out
 }
 
+// toEvent converts a message that is an event.
+func toEvent(m parley.Message) *parleyv1.Event {
+	e := m.Event
+	out := &parleyv1.Event{
+		Time: timestamppb.New(m.Time), Kind: string(e.Kind), Conversation: e.Conversation, By: e.By,
+		User: e.User, Role: parleyv1.RoomRole(e.Role), PreviousRole: parleyv1.RoomRole(e.PreviousRole),
+	}
+	if m.ID != 0 {
+		out.Id = m.ID.String()
+	}
+	if e.Kind == parley.EventSettings {
+		out.Settings = toSettings(e.Settings)
+	}
+	return out
+}
+
 // attributes merges the kind and the other attributes of a SendRequest.
 func attributes(kind string, others map[string]string) parley.Attributes {
 	if kind == "" && len(others) == 0 {

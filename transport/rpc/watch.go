@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -38,7 +39,7 @@ func (c *chat) Watch(in *parleyv1.WatchRequest, out grpc.ServerStreamingServer[p
 	if err := out.SendHeader(nil); err != nil {
 		return err
 	}
-	for m, err := range transport.Watch(ctx, callOf(ctx).caller.svc, in.GetUser(), after) {
+	for m, err := range transport.Watch(watchContext(ctx, in), callOf(ctx).caller.svc, in.GetUser(), after) {
 		if err == nil && (in.GetOwn() || !isOwn(&m)) {
 			err = wrapSendError(m.ID, out.Send(WatchResponse(m)))
 		}
@@ -49,11 +50,22 @@ func (c *chat) Watch(in *parleyv1.WatchRequest, out grpc.ServerStreamingServer[p
 	return nil // not reached: the last value is an error
 }
 
+// watchContext returns the context for the watch that a request asks for.
+func watchContext(ctx context.Context, in *parleyv1.WatchRequest) context.Context {
+	if in.GetEvents() {
+		return parley.WithEvents(ctx)
+	}
+	return ctx
+}
+
 // isOwn reports whether a message in a watch is a direct message that the watching user has sent.
 func isOwn(m *parley.Message) bool { return m.To != "" && m.To[0] != '#' }
 
-// WatchResponse converts a message for the client of a watch.
+// WatchResponse converts a message or an event for the client of a watch.
 func WatchResponse(m parley.Message) *parleyv1.WatchResponse {
+	if m.Event != nil {
+		return &parleyv1.WatchResponse{Event: toEvent(m)}
+	}
 	return &parleyv1.WatchResponse{Message: toMessage(m)}
 }
 
@@ -72,13 +84,16 @@ type Watcher struct {
 	Begin func() error               // called once the watch is accepted; if nil, the user is not checked beforehand
 	Send  func(parley.Message) error // returns once the message has been sent
 	End   func(error)                // called last, with a gRPC status
+	// EventsBegun, if not nil, is called once in a watch with events, as soon as no later change can be
+	// missed. That is before the first call of Send.
+	EventsBegun func()
 }
 
 // Watch runs the Watch method of parley.v1 for another gateway, as [Gateway.Invoke] runs the unary
 // ones. It returns once the watch has started, so an idle watch needs no goroutine.
 func (g *Gateway) Watch(ctx context.Context, client Watcher) {
 	ctx, observed := g.observe(ctx, "Watch")
-	w := &watch{g: g, ctx: ctx, send: client.Send}
+	w := &watch{g: g, ctx: ctx, send: client.Send, eventsBegun: client.EventsBegun}
 	stopLeaderCheck := g.leaveWithoutLeader(ctx)
 	stopDrainCheck := context.AfterFunc(g.draining, func() { callOf(ctx).cancel(errDraining) })
 	ended := client.End
@@ -103,6 +118,9 @@ type watch struct {
 	in   parleyv1.WatchRequest
 	send func(parley.Message) error
 	end  func(error)
+
+	eventsBegun func() // may be nil
+	begun       bool   // a subscription has begun
 }
 
 // begin reads the request and authenticates the client. The error is a gRPC status.
@@ -132,17 +150,37 @@ func (w *watch) begin(client Watcher) (err error) {
 }
 
 func (w *watch) subscribe() {
-	w.g.watches.Subscribe(w.ctx, callOf(w.ctx).caller.svc, w.in.GetUser(), w.After, func(m parley.Message, err error) bool {
+	ctx, svc := watchContext(w.ctx, &w.in), callOf(w.ctx).caller.svc
+	var first sync.Once // the first message, pause or error tells whether the subscription has begun
+	begun := func() { first.Do(w.reportBegun) }
+	w.g.watches.Subscribe(ctx, svc, w.in.GetUser(), w.After, func(m parley.Message, err error) bool {
+		if err == nil {
+			begun()
+		}
 		if err == nil && (w.in.GetOwn() || !isOwn(&m)) {
 			err = wrapSendError(m.ID, w.sendWithMemory(&m))
 		}
 		if err != nil {
+			first.Do(func() {})
 			go w.interrupted(err) // the subscription ends when this function has returned
 			return false
 		}
-		w.After = m.ID
+		w.After = max(w.After, m.ID)
 		return true
-	}, nil)
+	}, begun)
+}
+
+// reportBegun tells the client that a subscription with events has begun. If an earlier one was
+// interrupted before it brought any ID, the events in between are lost.
+func (w *watch) reportBegun() {
+	switch {
+	case !w.in.GetEvents():
+	case !w.begun && w.eventsBegun != nil:
+		w.eventsBegun()
+	case w.begun && w.After == 0:
+		w.send(parley.Resync()) //nolint:errcheck // a failed write also ends the watch's context
+	}
+	w.begun = true
 }
 
 // sendWithMemory sends a message. A long one first waits for room in the memory budget; a short one is covered

@@ -22,7 +22,8 @@ import (
 const maxWatch = 4 << 10
 
 // serveWatch streams new messages over a WebSocket. The client sends one frame, with the fields of a
-// WatchRequest and the authorization, which browsers cannot send as a header of a WebSocket.
+// WatchRequest and the authorization, which browsers cannot send as a header of a WebSocket. A watch
+// with events also gets keep-alive frames; see keepAlives.
 //
 // It returns once the watch has started, which frees the request's goroutine and buffers.
 func (g *Gateway) serveWatch(w http.ResponseWriter, r *http.Request) {
@@ -42,6 +43,7 @@ func (g *Gateway) serveWatch(w http.ResponseWriter, r *http.Request) {
 		}
 	})
 	write := func(b []byte) error { return ws.Write(context.Background(), websocket.MessageText, b) } // upgrade sets the deadline
+	stopKeepAlives := func() {}
 	g.cfg.Calls.Watch(withAuthorization(ctx, authorization), rpc.Watcher{
 		Read: func(_ context.Context, in proto.Message) error {
 			if err != nil {
@@ -49,8 +51,10 @@ func (g *Gateway) serveWatch(w http.ResponseWriter, r *http.Request) {
 			}
 			return decode(request, in)
 		},
-		Send: g.sender(write),
+		EventsBegun: func() { stopKeepAlives = g.keepAlives.add(write) },
+		Send:        g.sender(write),
 		End: func(err error) {
+			stopKeepAlives()
 			write(endOfWatch(err))                      //nolint:errcheck // the client may have gone
 			ws.Close(websocket.StatusNormalClosure, "") //nolint:errcheck // the client may have gone
 			stopPings()

@@ -61,7 +61,8 @@ type Gateway struct {
 	running sync.WaitGroup
 	drain   func()
 
-	encodings transport.Encodings
+	encodings  transport.Encodings
+	keepAlives keepAlives
 
 	// Only one small and one large post are parsed at a time, which leaves processor time for Raft.
 	smallPosts, largePosts *fair.Semaphore
@@ -79,6 +80,7 @@ func New(cfg Config) *Gateway {
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, 64<<10)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	g := &Gateway{cfg: cfg, conns: transport.NewListener()}
+	g.keepAlives.digest = cfg.Calls.NodesDigest
 	g.smallPosts, g.largePosts = fair.NewSemaphore(1, "posts"), fair.NewSemaphore(1, "large posts")
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /parley.v1.ChatService/{method}", g.serveCall)
@@ -142,6 +144,7 @@ func (g *Gateway) handle(ctx context.Context, nc net.Conn) {
 func (g *Gateway) Close() {
 	g.drain()
 	g.running.Wait()
+	g.keepAlives.running.Wait()
 }
 
 // withSource stores the client's address in the request's context. That is done for each request,

@@ -229,6 +229,38 @@ func TestWatch(t *testing.T) {
 	<-stopped
 }
 
+// TestWatchWithEvents: a WebSocket with events gets a keep-alive as soon as it has begun, and then
+// events as JSON.
+func TestWatchWithEvents(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, Config{})
+	w.prepare(parley.CreateUser{Name: "Ann"})
+	ws := w.watch(`{"user":"ann","events":true}`)
+	defer ws.CloseNow()
+	next := func() (f struct {
+		KeepAlive struct{ Nodes string }
+		Event     map[string]string
+	}) {
+		_, b, err := ws.Read(w.ctx)
+		if err := errors.Join(err, json.Unmarshal(b, &f)); err != nil {
+			t.Fatal(err)
+		}
+		return f
+	}
+	first := next()
+	w.prepare(parley.CreateRoom{Name: "#Ops", By: "ann"})
+	f := next()
+	for f.Event == nil {
+		f = next()
+	}
+	if e := f.Event; first.Event != nil || e["kind"] != "role" || e["conversation"] != "#Ops" || e["role"] != "ROOM_ROLE_OWNER" || e["id"] == "" {
+		t.Errorf("got %+v, and then %+v", first, f)
+	}
+	w.fake.SetNodes([]parley.Node{{ID: "fake", Role: parley.RoleUnknown}})
+	for next().KeepAlive.Nodes == first.KeepAlive.Nodes {
+	}
+}
+
 // TestIdleWebSocket: an idle WebSocket needs one goroutine that owns its connection, and one that reads.
 func TestIdleWebSocket(t *testing.T) {
 	w := newWorld(t, Config{})

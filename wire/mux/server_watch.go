@@ -44,6 +44,9 @@ func (s *serverConn) watch(ctx context.Context, f *wire.Frame) error {
 				WithReason(parley.ReasonTooManyWatches)))
 		return nil
 	}
+	if f.Events {
+		ctx = parley.WithEvents(ctx)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	w := &serverWatch{conn: s, id: id, credit: f.Credit, cancel: cancel}
 	if s.watches == nil {
@@ -113,6 +116,9 @@ func (w *serverWatch) take(ms []parley.Message, limit uint64) (_ []parley.Messag
 		}
 		ms = append(ms, m)
 		size += len(m.Body)
+		if m.Event != nil {
+			size += len(m.Event.Settings.Topic)
+		}
 	}
 	return ms, true, nil
 }

@@ -31,7 +31,7 @@ func (w *clientWatch) end(err error) {
 // has CodeInterrupted, and comes after the messages that had arrived.
 func (c *Conn) Watch(ctx context.Context, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
-		id, w, err := c.subscribe(user, after)
+		id, w, err := c.subscribe(user, after, parley.WantsEvents(ctx))
 		if err != nil {
 			yield(parley.Message{}, err)
 			return
@@ -68,7 +68,7 @@ func (c *Conn) Watch(ctx context.Context, user string, after parley.MessageID) i
 	}
 }
 
-func (c *Conn) subscribe(user string, after parley.MessageID) (uint64, *clientWatch, error) {
+func (c *Conn) subscribe(user string, after parley.MessageID, events bool) (uint64, *clientWatch, error) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	if err := c.checkSend(); err != nil {
@@ -76,7 +76,8 @@ func (c *Conn) subscribe(user string, after parley.MessageID) (uint64, *clientWa
 	}
 	c.lastID++
 	id := c.lastID
-	if err := c.post(&wire.Frame{Kind: wire.KindWatch, ID: id, User: user, After: after, Credit: watchWindow}); err != nil {
+	f := &wire.Frame{Kind: wire.KindWatch, ID: id, User: user, After: after, Events: events, Credit: watchWindow}
+	if err := c.post(f); err != nil {
 		return 0, nil, err
 	}
 	w := &clientWatch{credit: watchWindow, wake: make(chan struct{}, 1)}

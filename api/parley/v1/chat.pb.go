@@ -1242,7 +1242,9 @@ type WatchRequest struct {
 	// messages.
 	After string `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
 	// Also stream the messages that the user sends to others, from any client.
-	Own           bool `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`
+	Own bool `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`
+	// Also stream events: changes of the user's rooms and profile, and who is typing.
+	Events        bool `protobuf:"varint,4,opt,name=events,proto3" json:"events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1298,11 +1300,20 @@ func (x *WatchRequest) GetOwn() bool {
 	return false
 }
 
-// WatchResponse is one message of the stream.
+func (x *WatchRequest) GetEvents() bool {
+	if x != nil {
+		return x.Events
+	}
+	return false
+}
+
+// WatchResponse is one item of the stream. Exactly one of its fields is set.
 type WatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The next message.
-	Message       *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	// The next event, if the request has asked for events.
+	Event         *Event `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1344,6 +1355,139 @@ func (x *WatchResponse) GetMessage() *Message {
 	return nil
 }
 
+func (x *WatchResponse) GetEvent() *Event {
+	if x != nil {
+		return x.Event
+	}
+	return nil
+}
+
+// Event is a change that a Watch reports, in log order with the messages. Events are never unread,
+// and need no Ack. A Watch without "after" begins with no old events. All names are display names.
+type Event struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The position in the log, in the format of a message's id. It is valid as "after". Several events
+	// can have the same id. Empty for "typing" and "resync".
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// When it happened.
+	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	// One of these. Ignore other kinds.
+	//   - "role": user had previous_role, and now has role. It goes to the members, and to that user.
+	//   - "settings": the room has new settings. It goes to the members.
+	//   - "room-deleted": it goes to everybody who was a member or invited.
+	//   - "profile": the profile of the watching user has changed. Call GetProfile.
+	//   - "typing": by is typing. It comes at most every 2 seconds, and expires after 6.
+	//   - "resync": events may have been lost. Read the rooms, their members and the profile again.
+	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The room. For "typing" in direct messages, the same as by.
+	Conversation string `protobuf:"bytes,4,opt,name=conversation,proto3" json:"conversation,omitempty"`
+	// Who did it. Empty for an administrator.
+	By string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	// For "role": whose role has changed.
+	User string `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
+	// For "role": the new role.
+	Role RoomRole `protobuf:"varint,7,opt,name=role,proto3,enum=parley.v1.RoomRole" json:"role,omitempty"`
+	// For "role": the role until now.
+	PreviousRole RoomRole `protobuf:"varint,8,opt,name=previous_role,json=previousRole,proto3,enum=parley.v1.RoomRole" json:"previous_role,omitempty"`
+	// For "settings": all settings of the room.
+	Settings      *RoomSettings `protobuf:"bytes,9,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Event) Reset() {
+	*x = Event{}
+	mi := &file_parley_v1_chat_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Event) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Event) ProtoMessage() {}
+
+func (x *Event) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Event.ProtoReflect.Descriptor instead.
+func (*Event) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Event) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Event) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *Event) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Event) GetConversation() string {
+	if x != nil {
+		return x.Conversation
+	}
+	return ""
+}
+
+func (x *Event) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *Event) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Event) GetRole() RoomRole {
+	if x != nil {
+		return x.Role
+	}
+	return RoomRole_ROOM_ROLE_UNSPECIFIED
+}
+
+func (x *Event) GetPreviousRole() RoomRole {
+	if x != nil {
+		return x.PreviousRole
+	}
+	return RoomRole_ROOM_ROLE_UNSPECIFIED
+}
+
+func (x *Event) GetSettings() *RoomSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // OpenSessionRequest asks for a session.
 type OpenSessionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1353,7 +1497,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[16]
+	mi := &file_parley_v1_chat_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1509,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[16]
+	mi := &file_parley_v1_chat_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1522,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{16}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{17}
 }
 
 // OpenSessionResponse names the new session.
@@ -1392,7 +1536,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[17]
+	mi := &file_parley_v1_chat_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1548,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[17]
+	mi := &file_parley_v1_chat_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1561,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{17}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *OpenSessionResponse) GetSessionId() string {
@@ -1442,7 +1586,7 @@ type SetPasswordRequest struct {
 
 func (x *SetPasswordRequest) Reset() {
 	*x = SetPasswordRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[18]
+	mi := &file_parley_v1_chat_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1598,7 @@ func (x *SetPasswordRequest) String() string {
 func (*SetPasswordRequest) ProtoMessage() {}
 
 func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[18]
+	mi := &file_parley_v1_chat_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1611,7 @@ func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*SetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{18}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SetPasswordRequest) GetUser() string {
@@ -1500,7 +1644,7 @@ type SetPasswordResponse struct {
 
 func (x *SetPasswordResponse) Reset() {
 	*x = SetPasswordResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[19]
+	mi := &file_parley_v1_chat_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1512,7 +1656,7 @@ func (x *SetPasswordResponse) String() string {
 func (*SetPasswordResponse) ProtoMessage() {}
 
 func (x *SetPasswordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[19]
+	mi := &file_parley_v1_chat_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1525,7 +1669,7 @@ func (x *SetPasswordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordResponse.ProtoReflect.Descriptor instead.
 func (*SetPasswordResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{19}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{20}
 }
 
 // IssueTokenRequest describes a new token.
@@ -1548,7 +1692,7 @@ type IssueTokenRequest struct {
 
 func (x *IssueTokenRequest) Reset() {
 	*x = IssueTokenRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[20]
+	mi := &file_parley_v1_chat_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1704,7 @@ func (x *IssueTokenRequest) String() string {
 func (*IssueTokenRequest) ProtoMessage() {}
 
 func (x *IssueTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[20]
+	mi := &file_parley_v1_chat_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1717,7 @@ func (x *IssueTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueTokenRequest.ProtoReflect.Descriptor instead.
 func (*IssueTokenRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{20}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *IssueTokenRequest) GetUser() string {
@@ -1624,7 +1768,7 @@ type IssueTokenResponse struct {
 
 func (x *IssueTokenResponse) Reset() {
 	*x = IssueTokenResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[21]
+	mi := &file_parley_v1_chat_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1636,7 +1780,7 @@ func (x *IssueTokenResponse) String() string {
 func (*IssueTokenResponse) ProtoMessage() {}
 
 func (x *IssueTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[21]
+	mi := &file_parley_v1_chat_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1649,7 +1793,7 @@ func (x *IssueTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueTokenResponse.ProtoReflect.Descriptor instead.
 func (*IssueTokenResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{21}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *IssueTokenResponse) GetToken() string {
@@ -1687,7 +1831,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_parley_v1_chat_proto_msgTypes[22]
+	mi := &file_parley_v1_chat_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1699,7 +1843,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[22]
+	mi := &file_parley_v1_chat_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1712,7 +1856,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{22}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Token) GetTokenId() string {
@@ -1770,7 +1914,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[23]
+	mi := &file_parley_v1_chat_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +1926,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[23]
+	mi := &file_parley_v1_chat_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,7 +1939,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{23}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListTokensRequest) GetUser() string {
@@ -1823,7 +1967,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[24]
+	mi := &file_parley_v1_chat_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +1979,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[24]
+	mi := &file_parley_v1_chat_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +1992,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{24}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -1873,7 +2017,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[25]
+	mi := &file_parley_v1_chat_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1885,7 +2029,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[25]
+	mi := &file_parley_v1_chat_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1898,7 +2042,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{25}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RevokeTokenRequest) GetUser() string {
@@ -1931,7 +2075,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[26]
+	mi := &file_parley_v1_chat_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2087,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[26]
+	mi := &file_parley_v1_chat_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2100,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{26}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{27}
 }
 
 // GetTicketRequest asks for a ticket. The credentials are in the metadata of the call.
@@ -1968,7 +2112,7 @@ type GetTicketRequest struct {
 
 func (x *GetTicketRequest) Reset() {
 	*x = GetTicketRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[27]
+	mi := &file_parley_v1_chat_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1980,7 +2124,7 @@ func (x *GetTicketRequest) String() string {
 func (*GetTicketRequest) ProtoMessage() {}
 
 func (x *GetTicketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[27]
+	mi := &file_parley_v1_chat_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1993,7 +2137,7 @@ func (x *GetTicketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTicketRequest.ProtoReflect.Descriptor instead.
 func (*GetTicketRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{27}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{28}
 }
 
 // GetTicketResponse has the ticket.
@@ -2007,7 +2151,7 @@ type GetTicketResponse struct {
 
 func (x *GetTicketResponse) Reset() {
 	*x = GetTicketResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[28]
+	mi := &file_parley_v1_chat_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2163,7 @@ func (x *GetTicketResponse) String() string {
 func (*GetTicketResponse) ProtoMessage() {}
 
 func (x *GetTicketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[28]
+	mi := &file_parley_v1_chat_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2176,7 @@ func (x *GetTicketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTicketResponse.ProtoReflect.Descriptor instead.
 func (*GetTicketResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{28}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetTicketResponse) GetTicket() string {
@@ -2051,7 +2195,7 @@ type GetPolicyRequest struct {
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[29]
+	mi := &file_parley_v1_chat_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2063,7 +2207,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[29]
+	mi := &file_parley_v1_chat_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2076,7 +2220,7 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{29}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{30}
 }
 
 // GetPolicyResponse is the policy of the cluster.
@@ -2096,7 +2240,7 @@ type GetPolicyResponse struct {
 
 func (x *GetPolicyResponse) Reset() {
 	*x = GetPolicyResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[30]
+	mi := &file_parley_v1_chat_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2108,7 +2252,7 @@ func (x *GetPolicyResponse) String() string {
 func (*GetPolicyResponse) ProtoMessage() {}
 
 func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[30]
+	mi := &file_parley_v1_chat_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2121,7 +2265,7 @@ func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyResponse.ProtoReflect.Descriptor instead.
 func (*GetPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{30}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetPolicyResponse) GetPasswordRequired() bool {
@@ -2163,7 +2307,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[31]
+	mi := &file_parley_v1_chat_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2175,7 +2319,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[31]
+	mi := &file_parley_v1_chat_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2188,7 +2332,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{31}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ClusterStatusRequest) GetActivity() bool {
@@ -2218,7 +2362,7 @@ type ClusterStatusResponse struct {
 
 func (x *ClusterStatusResponse) Reset() {
 	*x = ClusterStatusResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[32]
+	mi := &file_parley_v1_chat_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2230,7 +2374,7 @@ func (x *ClusterStatusResponse) String() string {
 func (*ClusterStatusResponse) ProtoMessage() {}
 
 func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[32]
+	mi := &file_parley_v1_chat_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2243,7 +2387,7 @@ func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{32}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ClusterStatusResponse) GetNode() string {
@@ -2300,7 +2444,7 @@ type Election struct {
 
 func (x *Election) Reset() {
 	*x = Election{}
-	mi := &file_parley_v1_chat_proto_msgTypes[33]
+	mi := &file_parley_v1_chat_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2312,7 +2456,7 @@ func (x *Election) String() string {
 func (*Election) ProtoMessage() {}
 
 func (x *Election) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[33]
+	mi := &file_parley_v1_chat_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2325,7 +2469,7 @@ func (x *Election) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Election.ProtoReflect.Descriptor instead.
 func (*Election) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{33}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Election) GetTime() *timestamppb.Timestamp {
@@ -2388,7 +2532,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_parley_v1_chat_proto_msgTypes[34]
+	mi := &file_parley_v1_chat_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2544,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[34]
+	mi := &file_parley_v1_chat_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2557,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{34}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Member) GetName() string {
@@ -2500,7 +2644,7 @@ type RoomSettings struct {
 
 func (x *RoomSettings) Reset() {
 	*x = RoomSettings{}
-	mi := &file_parley_v1_chat_proto_msgTypes[35]
+	mi := &file_parley_v1_chat_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2512,7 +2656,7 @@ func (x *RoomSettings) String() string {
 func (*RoomSettings) ProtoMessage() {}
 
 func (x *RoomSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[35]
+	mi := &file_parley_v1_chat_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2525,7 +2669,7 @@ func (x *RoomSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomSettings.ProtoReflect.Descriptor instead.
 func (*RoomSettings) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{35}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RoomSettings) GetTopic() string {
@@ -2604,7 +2748,7 @@ type RoomMember struct {
 
 func (x *RoomMember) Reset() {
 	*x = RoomMember{}
-	mi := &file_parley_v1_chat_proto_msgTypes[36]
+	mi := &file_parley_v1_chat_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2616,7 +2760,7 @@ func (x *RoomMember) String() string {
 func (*RoomMember) ProtoMessage() {}
 
 func (x *RoomMember) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[36]
+	mi := &file_parley_v1_chat_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2629,7 +2773,7 @@ func (x *RoomMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomMember.ProtoReflect.Descriptor instead.
 func (*RoomMember) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{36}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RoomMember) GetUser() string {
@@ -2663,7 +2807,7 @@ type CreateRoomRequest struct {
 
 func (x *CreateRoomRequest) Reset() {
 	*x = CreateRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[37]
+	mi := &file_parley_v1_chat_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2675,7 +2819,7 @@ func (x *CreateRoomRequest) String() string {
 func (*CreateRoomRequest) ProtoMessage() {}
 
 func (x *CreateRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[37]
+	mi := &file_parley_v1_chat_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2688,7 +2832,7 @@ func (x *CreateRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRoomRequest.ProtoReflect.Descriptor instead.
 func (*CreateRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{37}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CreateRoomRequest) GetName() string {
@@ -2728,7 +2872,7 @@ type CreateRoomResponse struct {
 
 func (x *CreateRoomResponse) Reset() {
 	*x = CreateRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[38]
+	mi := &file_parley_v1_chat_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2740,7 +2884,7 @@ func (x *CreateRoomResponse) String() string {
 func (*CreateRoomResponse) ProtoMessage() {}
 
 func (x *CreateRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[38]
+	mi := &file_parley_v1_chat_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2753,7 +2897,7 @@ func (x *CreateRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRoomResponse.ProtoReflect.Descriptor instead.
 func (*CreateRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{38}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{39}
 }
 
 // SetRoomRequest has the new settings of a room.
@@ -2773,7 +2917,7 @@ type SetRoomRequest struct {
 
 func (x *SetRoomRequest) Reset() {
 	*x = SetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[39]
+	mi := &file_parley_v1_chat_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +2929,7 @@ func (x *SetRoomRequest) String() string {
 func (*SetRoomRequest) ProtoMessage() {}
 
 func (x *SetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[39]
+	mi := &file_parley_v1_chat_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +2942,7 @@ func (x *SetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoomRequest.ProtoReflect.Descriptor instead.
 func (*SetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{39}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetRoomRequest) GetName() string {
@@ -2838,7 +2982,7 @@ type SetRoomResponse struct {
 
 func (x *SetRoomResponse) Reset() {
 	*x = SetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[40]
+	mi := &file_parley_v1_chat_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +2994,7 @@ func (x *SetRoomResponse) String() string {
 func (*SetRoomResponse) ProtoMessage() {}
 
 func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[40]
+	mi := &file_parley_v1_chat_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2863,7 +3007,7 @@ func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoomResponse.ProtoReflect.Descriptor instead.
 func (*SetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{40}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{41}
 }
 
 // DeleteRoomRequest names a room.
@@ -2881,7 +3025,7 @@ type DeleteRoomRequest struct {
 
 func (x *DeleteRoomRequest) Reset() {
 	*x = DeleteRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	mi := &file_parley_v1_chat_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2893,7 +3037,7 @@ func (x *DeleteRoomRequest) String() string {
 func (*DeleteRoomRequest) ProtoMessage() {}
 
 func (x *DeleteRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	mi := &file_parley_v1_chat_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2906,7 +3050,7 @@ func (x *DeleteRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoomRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{41}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteRoomRequest) GetName() string {
@@ -2939,7 +3083,7 @@ type DeleteRoomResponse struct {
 
 func (x *DeleteRoomResponse) Reset() {
 	*x = DeleteRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[42]
+	mi := &file_parley_v1_chat_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3095,7 @@ func (x *DeleteRoomResponse) String() string {
 func (*DeleteRoomResponse) ProtoMessage() {}
 
 func (x *DeleteRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[42]
+	mi := &file_parley_v1_chat_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3108,7 @@ func (x *DeleteRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoomResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
 }
 
 // SetRoleRequest sets the role of a user in a room.
@@ -2986,7 +3130,7 @@ type SetRoleRequest struct {
 
 func (x *SetRoleRequest) Reset() {
 	*x = SetRoleRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[43]
+	mi := &file_parley_v1_chat_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2998,7 +3142,7 @@ func (x *SetRoleRequest) String() string {
 func (*SetRoleRequest) ProtoMessage() {}
 
 func (x *SetRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[43]
+	mi := &file_parley_v1_chat_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3011,7 +3155,7 @@ func (x *SetRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoleRequest.ProtoReflect.Descriptor instead.
 func (*SetRoleRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetRoleRequest) GetRoom() string {
@@ -3058,7 +3202,7 @@ type SetRoleResponse struct {
 
 func (x *SetRoleResponse) Reset() {
 	*x = SetRoleResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[44]
+	mi := &file_parley_v1_chat_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3070,7 +3214,7 @@ func (x *SetRoleResponse) String() string {
 func (*SetRoleResponse) ProtoMessage() {}
 
 func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[44]
+	mi := &file_parley_v1_chat_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3083,7 +3227,7 @@ func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoleResponse.ProtoReflect.Descriptor instead.
 func (*SetRoleResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{44}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{45}
 }
 
 // ListRoomsRequest asks for a page of names, like ListUsersRequest.
@@ -3105,7 +3249,7 @@ type ListRoomsRequest struct {
 
 func (x *ListRoomsRequest) Reset() {
 	*x = ListRoomsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[45]
+	mi := &file_parley_v1_chat_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3117,7 +3261,7 @@ func (x *ListRoomsRequest) String() string {
 func (*ListRoomsRequest) ProtoMessage() {}
 
 func (x *ListRoomsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[45]
+	mi := &file_parley_v1_chat_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3130,7 +3274,7 @@ func (x *ListRoomsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRoomsRequest.ProtoReflect.Descriptor instead.
 func (*ListRoomsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{45}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListRoomsRequest) GetPattern() string {
@@ -3183,7 +3327,7 @@ type ListRoomsResponse struct {
 
 func (x *ListRoomsResponse) Reset() {
 	*x = ListRoomsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[46]
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3195,7 +3339,7 @@ func (x *ListRoomsResponse) String() string {
 func (*ListRoomsResponse) ProtoMessage() {}
 
 func (x *ListRoomsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[46]
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3208,7 +3352,7 @@ func (x *ListRoomsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRoomsResponse.ProtoReflect.Descriptor instead.
 func (*ListRoomsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{46}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListRoomsResponse) GetNames() []string {
@@ -3247,7 +3391,7 @@ type RoomSummary struct {
 
 func (x *RoomSummary) Reset() {
 	*x = RoomSummary{}
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3259,7 +3403,7 @@ func (x *RoomSummary) String() string {
 func (*RoomSummary) ProtoMessage() {}
 
 func (x *RoomSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3272,7 +3416,7 @@ func (x *RoomSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomSummary.ProtoReflect.Descriptor instead.
 func (*RoomSummary) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RoomSummary) GetName() string {
@@ -3309,7 +3453,7 @@ type GetRoomRequest struct {
 
 func (x *GetRoomRequest) Reset() {
 	*x = GetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3465,7 @@ func (x *GetRoomRequest) String() string {
 func (*GetRoomRequest) ProtoMessage() {}
 
 func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3478,7 @@ func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomRequest.ProtoReflect.Descriptor instead.
 func (*GetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetRoomRequest) GetName() string {
@@ -3373,7 +3517,7 @@ type GetRoomResponse struct {
 
 func (x *GetRoomResponse) Reset() {
 	*x = GetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3385,7 +3529,7 @@ func (x *GetRoomResponse) String() string {
 func (*GetRoomResponse) ProtoMessage() {}
 
 func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3398,7 +3542,7 @@ func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomResponse.ProtoReflect.Descriptor instead.
 func (*GetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetRoomResponse) GetName() string {
@@ -3465,7 +3609,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3621,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3634,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *HistoryRequest) GetConversation() string {
@@ -3550,7 +3694,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3562,7 +3706,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3575,7 +3719,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *HistoryResponse) GetMessages() []*Message {
@@ -3614,7 +3758,7 @@ type ListConversationsRequest struct {
 
 func (x *ListConversationsRequest) Reset() {
 	*x = ListConversationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3626,7 +3770,7 @@ func (x *ListConversationsRequest) String() string {
 func (*ListConversationsRequest) ProtoMessage() {}
 
 func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3639,7 +3783,7 @@ func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsRequest.ProtoReflect.Descriptor instead.
 func (*ListConversationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListConversationsRequest) GetUser() string {
@@ -3682,7 +3826,7 @@ type Conversation struct {
 
 func (x *Conversation) Reset() {
 	*x = Conversation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3694,7 +3838,7 @@ func (x *Conversation) String() string {
 func (*Conversation) ProtoMessage() {}
 
 func (x *Conversation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3707,7 +3851,7 @@ func (x *Conversation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversation.ProtoReflect.Descriptor instead.
 func (*Conversation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Conversation) GetName() string {
@@ -3758,7 +3902,7 @@ type ListConversationsResponse struct {
 
 func (x *ListConversationsResponse) Reset() {
 	*x = ListConversationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3770,7 +3914,7 @@ func (x *ListConversationsResponse) String() string {
 func (*ListConversationsResponse) ProtoMessage() {}
 
 func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3783,7 +3927,7 @@ func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsResponse.ProtoReflect.Descriptor instead.
 func (*ListConversationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListConversationsResponse) GetConversations() []*Conversation {
@@ -3817,7 +3961,7 @@ type MarkRequest struct {
 
 func (x *MarkRequest) Reset() {
 	*x = MarkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3829,7 +3973,7 @@ func (x *MarkRequest) String() string {
 func (*MarkRequest) ProtoMessage() {}
 
 func (x *MarkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3842,7 +3986,7 @@ func (x *MarkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRequest.ProtoReflect.Descriptor instead.
 func (*MarkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *MarkRequest) GetUser() string {
@@ -3882,7 +4026,7 @@ type MarkResponse struct {
 
 func (x *MarkResponse) Reset() {
 	*x = MarkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3894,7 +4038,7 @@ func (x *MarkResponse) String() string {
 func (*MarkResponse) ProtoMessage() {}
 
 func (x *MarkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3907,7 +4051,7 @@ func (x *MarkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkResponse.ProtoReflect.Descriptor instead.
 func (*MarkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
 }
 
 // GetPresenceRequest names a conversation.
@@ -3917,7 +4061,7 @@ type GetPresenceRequest struct {
 	Conversation string `protobuf:"bytes,1,opt,name=conversation,proto3" json:"conversation,omitempty"`
 	// The user that asks. Only for clients without a login.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// The user is typing. This expires after 6 seconds.
+	// The user is typing. The others get the event "typing", if the user may send there.
 	Typing        bool `protobuf:"varint,3,opt,name=typing,proto3" json:"typing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3925,7 +4069,7 @@ type GetPresenceRequest struct {
 
 func (x *GetPresenceRequest) Reset() {
 	*x = GetPresenceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4081,7 @@ func (x *GetPresenceRequest) String() string {
 func (*GetPresenceRequest) ProtoMessage() {}
 
 func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4094,7 @@ func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceRequest.ProtoReflect.Descriptor instead.
 func (*GetPresenceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GetPresenceRequest) GetConversation() string {
@@ -3987,7 +4131,7 @@ type GetPresenceResponse struct {
 
 func (x *GetPresenceResponse) Reset() {
 	*x = GetPresenceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4143,7 @@ func (x *GetPresenceResponse) String() string {
 func (*GetPresenceResponse) ProtoMessage() {}
 
 func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4156,7 @@ func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceResponse.ProtoReflect.Descriptor instead.
 func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *GetPresenceResponse) GetOnline() []string {
@@ -4046,7 +4190,7 @@ type SetProfileRequest struct {
 
 func (x *SetProfileRequest) Reset() {
 	*x = SetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4058,7 +4202,7 @@ func (x *SetProfileRequest) String() string {
 func (*SetProfileRequest) ProtoMessage() {}
 
 func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4071,7 +4215,7 @@ func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileRequest.ProtoReflect.Descriptor instead.
 func (*SetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetProfileRequest) GetUser() string {
@@ -4111,7 +4255,7 @@ type SetProfileResponse struct {
 
 func (x *SetProfileResponse) Reset() {
 	*x = SetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4123,7 +4267,7 @@ func (x *SetProfileResponse) String() string {
 func (*SetProfileResponse) ProtoMessage() {}
 
 func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4136,7 +4280,7 @@ func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
 func (*SetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
 }
 
 // GetProfileRequest names a user.
@@ -4150,7 +4294,7 @@ type GetProfileRequest struct {
 
 func (x *GetProfileRequest) Reset() {
 	*x = GetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4162,7 +4306,7 @@ func (x *GetProfileRequest) String() string {
 func (*GetProfileRequest) ProtoMessage() {}
 
 func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4175,7 +4319,7 @@ func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
 func (*GetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetProfileRequest) GetUser() string {
@@ -4201,7 +4345,7 @@ type GetProfileResponse struct {
 
 func (x *GetProfileResponse) Reset() {
 	*x = GetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4213,7 +4357,7 @@ func (x *GetProfileResponse) String() string {
 func (*GetProfileResponse) ProtoMessage() {}
 
 func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4226,7 +4370,7 @@ func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
 func (*GetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *GetProfileResponse) GetItems() map[string]string {
@@ -4270,7 +4414,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4282,7 +4426,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4295,7 +4439,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -4346,7 +4490,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4358,7 +4502,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4371,7 +4515,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -4464,13 +4608,25 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x05up_to\x18\x02 \x01(\tR\x04upTo\x12#\n" +
 	"\x04once\x18\x03 \x01(\v2\x0f.parley.v1.OnceR\x04once\x12\x14\n" +
 	"\x05rooms\x18\x04 \x01(\bR\x05rooms\"\r\n" +
-	"\vAckResponse\"J\n" +
+	"\vAckResponse\"b\n" +
 	"\fWatchRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x10\n" +
-	"\x03own\x18\x03 \x01(\bR\x03own\"=\n" +
+	"\x03own\x18\x03 \x01(\bR\x03own\x12\x16\n" +
+	"\x06events\x18\x04 \x01(\bR\x06events\"e\n" +
 	"\rWatchResponse\x12,\n" +
-	"\amessage\x18\x01 \x01(\v2\x12.parley.v1.MessageR\amessage\"\x14\n" +
+	"\amessage\x18\x01 \x01(\v2\x12.parley.v1.MessageR\amessage\x12&\n" +
+	"\x05event\x18\x02 \x01(\v2\x10.parley.v1.EventR\x05event\"\xbb\x02\n" +
+	"\x05Event\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\"\n" +
+	"\fconversation\x18\x04 \x01(\tR\fconversation\x12\x0e\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\x12\x12\n" +
+	"\x04user\x18\x06 \x01(\tR\x04user\x12'\n" +
+	"\x04role\x18\a \x01(\x0e2\x13.parley.v1.RoomRoleR\x04role\x128\n" +
+	"\rprevious_role\x18\b \x01(\x0e2\x13.parley.v1.RoomRoleR\fpreviousRole\x123\n" +
+	"\bsettings\x18\t \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\"\x14\n" +
 	"\x12OpenSessionRequest\"4\n" +
 	"\x13OpenSessionResponse\x12\x1d\n" +
 	"\n" +
@@ -4738,7 +4894,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -4759,159 +4915,165 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*AckResponse)(nil),               // 16: parley.v1.AckResponse
 	(*WatchRequest)(nil),              // 17: parley.v1.WatchRequest
 	(*WatchResponse)(nil),             // 18: parley.v1.WatchResponse
-	(*OpenSessionRequest)(nil),        // 19: parley.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),       // 20: parley.v1.OpenSessionResponse
-	(*SetPasswordRequest)(nil),        // 21: parley.v1.SetPasswordRequest
-	(*SetPasswordResponse)(nil),       // 22: parley.v1.SetPasswordResponse
-	(*IssueTokenRequest)(nil),         // 23: parley.v1.IssueTokenRequest
-	(*IssueTokenResponse)(nil),        // 24: parley.v1.IssueTokenResponse
-	(*Token)(nil),                     // 25: parley.v1.Token
-	(*ListTokensRequest)(nil),         // 26: parley.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 27: parley.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),        // 28: parley.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 29: parley.v1.RevokeTokenResponse
-	(*GetTicketRequest)(nil),          // 30: parley.v1.GetTicketRequest
-	(*GetTicketResponse)(nil),         // 31: parley.v1.GetTicketResponse
-	(*GetPolicyRequest)(nil),          // 32: parley.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),         // 33: parley.v1.GetPolicyResponse
-	(*ClusterStatusRequest)(nil),      // 34: parley.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),     // 35: parley.v1.ClusterStatusResponse
-	(*Election)(nil),                  // 36: parley.v1.Election
-	(*Member)(nil),                    // 37: parley.v1.Member
-	(*RoomSettings)(nil),              // 38: parley.v1.RoomSettings
-	(*RoomMember)(nil),                // 39: parley.v1.RoomMember
-	(*CreateRoomRequest)(nil),         // 40: parley.v1.CreateRoomRequest
-	(*CreateRoomResponse)(nil),        // 41: parley.v1.CreateRoomResponse
-	(*SetRoomRequest)(nil),            // 42: parley.v1.SetRoomRequest
-	(*SetRoomResponse)(nil),           // 43: parley.v1.SetRoomResponse
-	(*DeleteRoomRequest)(nil),         // 44: parley.v1.DeleteRoomRequest
-	(*DeleteRoomResponse)(nil),        // 45: parley.v1.DeleteRoomResponse
-	(*SetRoleRequest)(nil),            // 46: parley.v1.SetRoleRequest
-	(*SetRoleResponse)(nil),           // 47: parley.v1.SetRoleResponse
-	(*ListRoomsRequest)(nil),          // 48: parley.v1.ListRoomsRequest
-	(*ListRoomsResponse)(nil),         // 49: parley.v1.ListRoomsResponse
-	(*RoomSummary)(nil),               // 50: parley.v1.RoomSummary
-	(*GetRoomRequest)(nil),            // 51: parley.v1.GetRoomRequest
-	(*GetRoomResponse)(nil),           // 52: parley.v1.GetRoomResponse
-	(*HistoryRequest)(nil),            // 53: parley.v1.HistoryRequest
-	(*HistoryResponse)(nil),           // 54: parley.v1.HistoryResponse
-	(*ListConversationsRequest)(nil),  // 55: parley.v1.ListConversationsRequest
-	(*Conversation)(nil),              // 56: parley.v1.Conversation
-	(*ListConversationsResponse)(nil), // 57: parley.v1.ListConversationsResponse
-	(*MarkRequest)(nil),               // 58: parley.v1.MarkRequest
-	(*MarkResponse)(nil),              // 59: parley.v1.MarkResponse
-	(*GetPresenceRequest)(nil),        // 60: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),       // 61: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),         // 62: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),        // 63: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),         // 64: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),        // 65: parley.v1.GetProfileResponse
-	(*SearchRequest)(nil),             // 66: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 67: parley.v1.SearchResponse
-	nil,                               // 68: parley.v1.Message.AttributesEntry
-	nil,                               // 69: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 70: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 71: google.protobuf.Timestamp
+	(*Event)(nil),                     // 19: parley.v1.Event
+	(*OpenSessionRequest)(nil),        // 20: parley.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),       // 21: parley.v1.OpenSessionResponse
+	(*SetPasswordRequest)(nil),        // 22: parley.v1.SetPasswordRequest
+	(*SetPasswordResponse)(nil),       // 23: parley.v1.SetPasswordResponse
+	(*IssueTokenRequest)(nil),         // 24: parley.v1.IssueTokenRequest
+	(*IssueTokenResponse)(nil),        // 25: parley.v1.IssueTokenResponse
+	(*Token)(nil),                     // 26: parley.v1.Token
+	(*ListTokensRequest)(nil),         // 27: parley.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 28: parley.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),        // 29: parley.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 30: parley.v1.RevokeTokenResponse
+	(*GetTicketRequest)(nil),          // 31: parley.v1.GetTicketRequest
+	(*GetTicketResponse)(nil),         // 32: parley.v1.GetTicketResponse
+	(*GetPolicyRequest)(nil),          // 33: parley.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),         // 34: parley.v1.GetPolicyResponse
+	(*ClusterStatusRequest)(nil),      // 35: parley.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),     // 36: parley.v1.ClusterStatusResponse
+	(*Election)(nil),                  // 37: parley.v1.Election
+	(*Member)(nil),                    // 38: parley.v1.Member
+	(*RoomSettings)(nil),              // 39: parley.v1.RoomSettings
+	(*RoomMember)(nil),                // 40: parley.v1.RoomMember
+	(*CreateRoomRequest)(nil),         // 41: parley.v1.CreateRoomRequest
+	(*CreateRoomResponse)(nil),        // 42: parley.v1.CreateRoomResponse
+	(*SetRoomRequest)(nil),            // 43: parley.v1.SetRoomRequest
+	(*SetRoomResponse)(nil),           // 44: parley.v1.SetRoomResponse
+	(*DeleteRoomRequest)(nil),         // 45: parley.v1.DeleteRoomRequest
+	(*DeleteRoomResponse)(nil),        // 46: parley.v1.DeleteRoomResponse
+	(*SetRoleRequest)(nil),            // 47: parley.v1.SetRoleRequest
+	(*SetRoleResponse)(nil),           // 48: parley.v1.SetRoleResponse
+	(*ListRoomsRequest)(nil),          // 49: parley.v1.ListRoomsRequest
+	(*ListRoomsResponse)(nil),         // 50: parley.v1.ListRoomsResponse
+	(*RoomSummary)(nil),               // 51: parley.v1.RoomSummary
+	(*GetRoomRequest)(nil),            // 52: parley.v1.GetRoomRequest
+	(*GetRoomResponse)(nil),           // 53: parley.v1.GetRoomResponse
+	(*HistoryRequest)(nil),            // 54: parley.v1.HistoryRequest
+	(*HistoryResponse)(nil),           // 55: parley.v1.HistoryResponse
+	(*ListConversationsRequest)(nil),  // 56: parley.v1.ListConversationsRequest
+	(*Conversation)(nil),              // 57: parley.v1.Conversation
+	(*ListConversationsResponse)(nil), // 58: parley.v1.ListConversationsResponse
+	(*MarkRequest)(nil),               // 59: parley.v1.MarkRequest
+	(*MarkResponse)(nil),              // 60: parley.v1.MarkResponse
+	(*GetPresenceRequest)(nil),        // 61: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),       // 62: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),         // 63: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),        // 64: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),         // 65: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),        // 66: parley.v1.GetProfileResponse
+	(*SearchRequest)(nil),             // 67: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 68: parley.v1.SearchResponse
+	nil,                               // 69: parley.v1.Message.AttributesEntry
+	nil,                               // 70: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 71: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 72: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	71, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	68, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	72, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	69, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,  // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,  // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,  // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	69, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	70, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,  // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,  // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,  // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
-	0,  // 9: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	71, // 10: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
-	0,  // 11: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	71, // 12: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	25, // 13: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
-	37, // 14: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
-	36, // 15: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	71, // 16: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
-	1,  // 17: parley.v1.Member.role:type_name -> parley.v1.Role
-	2,  // 18: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
-	38, // 19: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
-	3,  // 20: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
-	38, // 21: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomSettings
-	3,  // 22: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
-	3,  // 23: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
-	2,  // 24: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
-	3,  // 25: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
-	50, // 26: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
-	38, // 27: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
-	38, // 28: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
-	39, // 29: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
-	4,  // 30: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
-	4,  // 31: parley.v1.Conversation.last:type_name -> parley.v1.Message
-	56, // 32: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
-	3,  // 33: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
-	3,  // 34: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	70, // 35: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	4,  // 36: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	5,  // 37: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,  // 38: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,  // 39: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11, // 40: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13, // 41: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15, // 42: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17, // 43: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	19, // 44: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	21, // 45: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	23, // 46: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	26, // 47: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	28, // 48: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	30, // 49: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	32, // 50: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	40, // 51: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	42, // 52: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	44, // 53: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	46, // 54: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	48, // 55: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	51, // 56: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	53, // 57: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	66, // 58: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	55, // 59: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	60, // 60: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	58, // 61: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	62, // 62: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	64, // 63: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	34, // 64: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,  // 65: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,  // 66: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10, // 67: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12, // 68: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14, // 69: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16, // 70: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18, // 71: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	20, // 72: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	22, // 73: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	24, // 74: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	27, // 75: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	29, // 76: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	31, // 77: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	33, // 78: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	41, // 79: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	43, // 80: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	45, // 81: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	47, // 82: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	49, // 83: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	52, // 84: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	54, // 85: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	67, // 86: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	57, // 87: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	61, // 88: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	59, // 89: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	63, // 90: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	65, // 91: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	35, // 92: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	65, // [65:93] is the sub-list for method output_type
-	37, // [37:65] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	19, // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
+	72, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	2,  // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
+	2,  // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
+	39, // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
+	0,  // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
+	72, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	0,  // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
+	72, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	26, // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
+	38, // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
+	37, // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
+	72, // 21: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	1,  // 22: parley.v1.Member.role:type_name -> parley.v1.Role
+	2,  // 23: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
+	39, // 24: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	3,  // 25: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
+	39, // 26: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	3,  // 27: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
+	3,  // 28: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
+	2,  // 29: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
+	3,  // 30: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
+	51, // 31: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
+	39, // 32: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
+	39, // 33: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
+	40, // 34: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
+	4,  // 35: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
+	4,  // 36: parley.v1.Conversation.last:type_name -> parley.v1.Message
+	57, // 37: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
+	3,  // 38: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
+	3,  // 39: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
+	71, // 40: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	4,  // 41: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	5,  // 42: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,  // 43: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,  // 44: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11, // 45: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13, // 46: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15, // 47: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17, // 48: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	20, // 49: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	22, // 50: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	24, // 51: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	27, // 52: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	29, // 53: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	31, // 54: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	33, // 55: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	41, // 56: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	43, // 57: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	45, // 58: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	47, // 59: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	49, // 60: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	52, // 61: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	54, // 62: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	67, // 63: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	56, // 64: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	61, // 65: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	59, // 66: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	63, // 67: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	65, // 68: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	35, // 69: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,  // 70: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,  // 71: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10, // 72: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12, // 73: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14, // 74: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16, // 75: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18, // 76: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21, // 77: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23, // 78: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25, // 79: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28, // 80: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30, // 81: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32, // 82: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	34, // 83: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	42, // 84: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	44, // 85: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	46, // 86: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	48, // 87: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	50, // 88: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	53, // 89: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	55, // 90: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	68, // 91: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	58, // 92: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	62, // 93: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	60, // 94: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	64, // 95: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	66, // 96: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	36, // 97: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	70, // [70:98] is the sub-list for method output_type
+	42, // [42:70] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -4925,7 +5087,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   68,
+			NumMessages:   69,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -62,8 +62,10 @@ type chat struct {
 	login     *cli.LoginFlags
 	token     parley.Secret
 
-	conversation    string // the open room or DM, which is the default target of commands; "" for none
-	sendsPlainLines bool   // lines without a leading slash are sent to the open conversation
+	// conversation is the open room or DM, which is the default target of commands, or "" for none. The
+	// goroutine of run changes it under mu, and reads it without.
+	conversation    string
+	sendsPlainLines bool // lines without a leading slash are sent to the open conversation
 
 	outcome struct{ misunderstood, unanswered bool } // decides the exit status
 
@@ -212,7 +214,9 @@ func isPastedLog(text string) bool {
 // open opens a conversation, or closes the current one if conversation is "". It reports whether
 // plain lines are now sent as messages, which only happens on a terminal.
 func (c *chat) open(conversation string) bool {
+	c.mu.Lock()
 	c.conversation = conversation
+	c.mu.Unlock()
 	c.sendsPlainLines = c.screen.open(conversation) && conversation != ""
 	return c.sendsPlainLines
 }
@@ -476,13 +480,17 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 // which gets a heading of its own.
 func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint64) {
 	inBacklog := false
-	for m, err := range c.receive(ctx, user) {
+	for m, err := range c.receive(parley.WithEvents(ctx), user) {
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
 			c.handleReceiveError(user, err)
 			return
+		}
+		if m.Event != nil {
+			c.showEvent(m.Event)
+			continue
 		}
 		missed := m.ID.Index() <= connectIndex
 		switch {

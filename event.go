@@ -1,0 +1,66 @@
+package parley
+
+import (
+	"context"
+	"time"
+)
+
+// Event is a change that a watch reports beside the messages, if it was started with [WithEvents].
+// It arrives as a [Message] in which only ID, Time and Event are set.
+//
+// Events come in log order with the messages, and the ID of an event resumes a watch like that of a
+// message. Several events can have the same ID. [EventTyping] and [EventResync] are not in the log,
+// and have the ID 0, which must not replace a reader's cursor.
+//
+// Events are not stored in mailboxes, so they are never unread and need no acknowledgement. Each node
+// remembers only the latest ones; see [EventResync]. A watch from the start begins with no old events.
+//
+// All names are display names. Watches share an Event, so it must not be modified.
+type Event struct {
+	Kind         EventKind
+	Conversation string       `cbor:",omitzero"` // the room; for typing in direct messages, the same as By
+	By           string       `cbor:",omitzero"` // who did it; "" for an administrator
+	User         string       `cbor:",omitzero"` // EventRole: whose role has changed
+	Role         RoomRole     `cbor:",omitzero"` // EventRole: the new role
+	PreviousRole RoomRole     `cbor:",omitzero"` // EventRole: the role until now
+	Settings     RoomSettings `cbor:",omitzero"` // EventSettings: all settings of the room
+}
+
+// EventKind says what an [Event] reports. Clients must ignore kinds that they do not know.
+type EventKind string
+
+// The kinds of events. The strings are part of the protocols.
+const (
+	// EventRole reports that a user has joined, left, or got another role. It goes to the room's
+	// members, and to that user. Creating a room and deleting a user cause it, too.
+	EventRole EventKind = "role"
+	// EventSettings reports new settings of a room to its members.
+	EventSettings EventKind = "settings"
+	// EventRoomDeleted goes to everybody who was a member of the room, or invited to it.
+	EventRoomDeleted EventKind = "room-deleted"
+	// EventProfile reports that the watching user's [Profile] has changed. Read it with [GetProfile].
+	EventProfile EventKind = "profile"
+	// EventTyping reports that another user is typing; see [Presence]. It comes at most every 2 seconds
+	// for a user and a conversation, and may be dropped. No event says that the user has stopped, so
+	// clients expire it after 6 seconds.
+	EventTyping EventKind = "typing"
+	// EventResync reports that events may have been lost, because the watch was resumed from, or has
+	// fallen behind to, a point whose events the node does not have. Read the rooms, their members and
+	// the profile again.
+	EventResync EventKind = "resync"
+)
+
+// Resync returns an [EventResync]. Whoever resumes a watch from the start must yield it, because the new
+// watch does not report the events since the interruption.
+func Resync() Message { return Message{Time: time.Now().UTC(), Event: &Event{Kind: EventResync}} }
+
+type eventsKey struct{}
+
+// WithEvents returns a context with which [Service.Watch] also yields events; see [Event]. Without it,
+// a watch yields only messages.
+func WithEvents(ctx context.Context) context.Context {
+	return context.WithValue(ctx, eventsKey{}, true)
+}
+
+// WantsEvents reports whether ctx comes from [WithEvents]. It is for implementations of [Service].
+func WantsEvents(ctx context.Context) bool { return ctx.Value(eventsKey{}) != nil }

@@ -1,0 +1,83 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/parley-chat/parley"
+)
+
+// EventCursor says which events a watch has had, beyond what the ID of its last message says.
+// [FSM.Watched] updates it.
+type EventCursor struct {
+	// Seen is how many events the watch has had with the ID at which it stands, if there may be more:
+	// deleting a user causes one in each of the user's rooms. It is 0 if there are no more.
+	Seen int
+
+	skipUpTo uint64 // the events up to this position are older than the watch, or than its last resync
+}
+
+// minPageEvents is how many events a watch can catch up with, even if its pages are shorter.
+const minPageEvents = 16
+
+// collectEvents selects the events that a user's watch has missed. If some are no longer known, or if
+// they are more than a page, it selects an [parley.EventResync] in place of all of them.
+//
+// As with messages, a user gets the events of a room only from the latest joining on, and only while
+// still a member. Changes of the user's own role always arrive.
+func (p *page) collectEvents(st *state, user string, cursor *EventCursor) {
+	self, now := st.directory.get(user).incarnation, st.nextPosition()-1
+	if cursor.skipUpTo == 0 && p.after <= parley.MessageID(self) { // a watch from the start
+		cursor.skipUpTo = now
+	}
+	after := max(uint64(p.after), cursor.skipUpTo)
+	lost := after < st.recent.began
+	atCursor := 0 // the user's events at the position after
+	collect := func(key string, since uint64, except parley.Incarnation) {
+		first := max(after, since+1)
+		switch evicted := st.recent.evicted[key]; {
+		case evicted < first:
+		case evicted == after:
+			atCursor++
+		default:
+			lost = true
+		}
+		log := st.recent.logs[key]
+		for i := sort.Search(len(log), func(i int) bool { return log[i].pos >= first }); i < len(log) && !lost; i++ {
+			switch e := log[i]; {
+			case except != 0 && e.subject == except:
+			case e.pos == after:
+				atCursor++
+			default:
+				p.events = append(p.events, e.message())
+				lost = len(p.events) > max(p.limit, minPageEvents)
+			}
+		}
+	}
+	collect(user, 0, 0)
+	for _, room := range st.joined[user] {
+		if m := st.rooms[room].members[user]; m.role >= parley.RoomMember {
+			collect(room, m.since, self)
+		}
+	}
+	if lost || cursor.Seen > 0 && atCursor > cursor.Seen {
+		p.events = []parley.Message{{Time: time.Unix(0, st.now).UTC(), Event: &parley.Event{Kind: parley.EventResync}}}
+		cursor.skipUpTo = now
+	}
+	cursor.Seen = 0 // a page has all events of a position, or none
+}
+
+// mergeEvents adds the selected events to a page of messages, in log order. Those after the last
+// message are left for the next page, if there is one.
+func (p *page) mergeEvents(r *parley.Result) {
+	if r.More {
+		last := r.Messages[len(r.Messages)-1].ID
+		p.events = slices.DeleteFunc(p.events, func(e parley.Message) bool { return e.ID > last })
+	}
+	if len(p.events) > 0 {
+		r.Messages = append(r.Messages, p.events...)
+		slices.SortStableFunc(r.Messages, func(a, b parley.Message) int { return cmp.Compare(a.ID, b.ID) })
+	}
+}
