@@ -260,10 +260,11 @@ type SetPassword struct {
 }
 
 // AddToken registers a token from [Token.Issue]. It needs a login with a password, or an
-// administrator. The creator of a webhook must be allowed to post in its room.
+// administrator. For a webhook, a login with a token of [ScopeFull] is enough, too. The creator of
+// a webhook must be allowed to post in its room.
 //
 // Result: [CodeOK], [CodeTooManyTokens], [CodePermissionDenied],
-// [CodeUnauthenticated], [CodeNoSuchUser].
+// [CodeUnauthenticated], [CodeNoSuchUser], [CodePasswordNeeded] if the user has no password.
 type AddToken struct {
 	User  string
 	Token Token

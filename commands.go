@@ -39,7 +39,7 @@ type CommandSpec struct {
 	// [ScopeFull], means that no limited token does.
 	Scope Scope
 	// NeedsPassword requires a login with the password. A token, a ticket or the name of a user
-	// without a password is not enough.
+	// without a password is not enough. [AddToken] describes the one exception.
 	NeedsPassword bool
 	// Internal marks a command that a node derives from a client's command. No client may send it.
 	Internal bool

@@ -104,7 +104,7 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 	case !ok:
 		return reply{code: parley.CodeNoSuchUser}
 	case l.verifier == "":
-		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
+		return refusedNoPassword
 	}
 	t := token{
 		hash:    c.Token.Hash,

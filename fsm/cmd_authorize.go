@@ -3,9 +3,10 @@ package fsm
 import "github.com/parley-chat/parley"
 
 var (
-	refusedLogin    = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
-	refusedNotOwner = reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}
-	refusedRoomRole = reply{code: parley.CodePermissionDenied, reason: reasonRoom}
+	refusedLogin      = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
+	refusedNotOwner   = reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}
+	refusedRoomRole   = reply{code: parley.CodePermissionDenied, reason: reasonRoom}
+	refusedNoPassword = reply{code: parley.CodePasswordNeeded, reason: reasonTokenPassword}
 )
 
 // authorize enforces the rights from the table of commands; see [parley.Access]. It runs at the
@@ -74,6 +75,8 @@ func authorizeAsUser(st *state, as *actor, user string, rights parley.CommandSpe
 		return reply{}
 	case as.kind == asUser:
 		return refusedNotOwner
+	case st.isUnprotected(user): // asking for a login would mislead, because this user has none
+		return refusedNoPassword
 	}
 	return refusedLogin
 }

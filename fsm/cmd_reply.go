@@ -128,6 +128,7 @@ const (
 	reasonTargetNoMember reason = 161
 	reasonNotEncodable   reason = 160
 	reasonTokenRoom      reason = 61
+	reasonTokenPassword  reason = 174
 
 	reasonNoUser reason = 69 // a command about a room names a user who does not exist
 
@@ -279,6 +280,8 @@ var reasons = map[reason]reasonInfo{
 	reasonSender: {parley.ReasonSenderNeedsLogin,
 		"this sender needs a login, because the user of that name has a password or is disabled"},
 	reasonPassword: {parley.CodePasswordNeeded.Reason(), "the user needs a password"},
+	reasonTokenPassword: {parley.CodePasswordNeeded.Reason(),
+		"only a user with a password can have tokens and webhooks: set one first, in the web client or with 'parley passwd'"},
 	reasonInvite: {parley.CodeInviteNeeded.Reason(),
 		"the invitation code is missing, unknown, used up or expired"},
 	reasonTokenLabel: {parley.ReasonBadTokenLabel,

@@ -53,6 +53,7 @@ func TestReasonNamesAreDistinct(t *testing.T) {
 	shared := map[parley.Reason][]reason{
 		parley.ReasonNotAuthor:             {reasonNotSender, reasonNotAuthor},
 		parley.ReasonRoleTooLow:            {reasonRoom, reasonManage, reasonOnlyTopic},
+		parley.CodePasswordNeeded.Reason(): {reasonPassword, reasonTokenPassword},
 		parley.ReasonUrgentNeedsLogin:      {reasonUrgentLogin, reasonConfirmLogin},
 		parley.ReasonBadPolicy:             {reasonPolicy, reasonPushHosts, reasonFilePolicy},
 		parley.ReasonTooManyUsers:          {reasonUsers, reasonUsersEarly},

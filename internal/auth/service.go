@@ -59,7 +59,7 @@ func (s *service) isSelf(user string) bool {
 }
 
 var needsPasswordLogin = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
-	Detail: "a new token needs a login with the password, not with a token"}
+	Detail: "a new token needs a login with the password; a token with the scope full can create only webhooks"}
 
 // scopeRefusal returns the refusal for a request that the scope of the caller's token does not allow.
 func (s *service) scopeRefusal() parley.Result {
@@ -104,7 +104,8 @@ func (s *service) credentialIsValid(a *parley.Account) bool {
 	}
 	for i := range a.Tokens {
 		if t := &a.Tokens[i]; uint64(t.Hash.ID()) == s.actor.Credential {
-			return s.auth.isUnexpired(t) && !a.Disabled
+			// Clients choose the ID of a webhook, so it must not stand in for a revoked token with that ID.
+			return s.auth.isUnexpired(t) && !a.Disabled && t.IsWebhook() == name.IsRoom(a.Key)
 		}
 	}
 	return false
@@ -250,7 +251,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 		return parley.NeedsAdmin
 	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin
-	case rights.NeedsPassword && (s.token || s.ticket):
+	case rights.NeedsPassword && (s.token || s.ticket) && !s.addsWebhookWithToken(c):
 		return needsPasswordLogin
 	}
 	send, ok := c.(parley.Send)
@@ -262,6 +263,14 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 		return s.scopeRefusal()
 	}
 	return s.permitRoom(send.To, rights.Scope)
+}
+
+// addsWebhookWithToken reports whether the command creates a webhook, and the caller has logged in
+// with a token of the scope full. That is the one exception to NeedsPassword: the web client holds
+// such a token and no password, and a webhook can do nothing that this token cannot.
+func (s *service) addsWebhookWithToken(c parley.Command) bool {
+	add, ok := c.(parley.AddToken)
+	return ok && add.Token.IsWebhook() && s.token && s.scope == parley.ScopeFull
 }
 
 // permitScope refuses a request unless the caller's token has the needed scope, or the full one. It

@@ -73,7 +73,7 @@ SetProfile       +   +   P
 GetProfile       +   +   P
 OpenSession      +   +   +
 SetPassword      +   +   +
-AddToken         L   P   14
+AddToken         14  P   14
 RevokeToken      +   +   +
 SetDisabled      P   P   +
 SetPolicy        P   P   +
@@ -544,6 +544,54 @@ func TestTokenForOneRoom(t *testing.T) {
 	izmir := &service{room: "#izmir", scope: parley.ScopeSend}
 	if r := izmir.permitRoom("#İzmir", parley.ScopeSend); r.Code != parley.CodePermissionDenied { // another room
 		t.Errorf("a token for #izmir sends to #İzmir: %+v", r)
+	}
+}
+
+// TestFullTokenCreatesOnlyWebhooks: all other tokens need the password, and the rights in the room apply.
+func TestFullTokenCreatesOnlyWebhooks(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	s.must(s.as["bob"], parley.CreateRoom{Name: "#bobs"})
+	webhook := parley.Token{Scope: parley.ScopeSend, Room: "#room"}
+	for _, c := range []struct {
+		as, user string
+		token    parley.Token
+		want     parley.Reason
+	}{
+		{"ful", "ann", webhook, ""},
+		{"ful", "ann", parley.Token{Scope: parley.ScopeSend, Room: "#bobs"}, parley.ReasonNotAMember},
+		{"ful", "bob", webhook, parley.ReasonOtherUser},
+		{"ful", "ann", parley.Token{Scope: parley.ScopeSend}, parley.ReasonPasswordLoginRequired},
+		{"ful", "ann", parley.Token{Scope: parley.ScopeRead, Room: "#room"}, parley.ReasonPasswordLoginRequired},
+		{"ful", "ann", parley.Token{Room: "#room"}, parley.ReasonPasswordLoginRequired},
+		{"snd", "ann", webhook, parley.ReasonPasswordLoginRequired},
+		{"rd", "ann", webhook, parley.ReasonPasswordLoginRequired},
+		{"hk", "ann", webhook, parley.ReasonPasswordLoginRequired},
+		{"any", "ann", webhook, parley.ReasonLoginRequired},
+		{"any", "guest", webhook, parley.CodePasswordNeeded.Reason()},
+	} {
+		text := c.token.Issue(c.user)
+		r, err := parley.Do(s.ctx, s.as[c.as], parley.Request{Command: parley.AddToken{User: c.user, Token: c.token}})
+		if err != nil || r.Reason != c.want {
+			t.Errorf("%s adds a %v token for %q to %s: %+v, %v; want %q", c.as, c.token.Scope, c.token.Room, c.user, r, err, c.want)
+		}
+		if c.want == "" {
+			s.must(s.login(parley.Credentials{Token: text}), parley.Send{To: "#room", Body: "disk full"})
+		}
+	}
+}
+
+// TestWebhookKeepsNoLoginAlive: a thief could otherwise hide a stolen token behind a webhook with
+// its ID, and go on reading.
+func TestWebhookKeepsNoLoginAlive(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	var stolen parley.Token
+	text := stolen.Issue("ann")
+	s.must(s.as["ann"], parley.AddToken{User: "ann", Token: stolen})
+	thief := s.login(parley.Credentials{Token: text})
+	s.must(thief, parley.AddToken{User: "ann", Token: parley.Token{Hash: stolen.Hash, Scope: parley.ScopeSend, Room: "#room"}})
+	r, err := thief.Get(s.ctx, parley.Inbox{User: "ann"})
+	if r.Code != parley.CodeUnauthenticated && parley.CodeOf(err) != parley.CodeUnauthenticated {
+		t.Errorf("the replaced token reads the mailbox: %v, %v", r.Code, err)
 	}
 }
 

@@ -185,7 +185,8 @@ type ChatServiceClient interface {
 	// remain valid. Errors: UNAUTHENTICATED if the current password is wrong,
 	// BAD_PASSWORD, PERMISSION_DENIED, NO_SUCH_USER.
 	SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordResponse, error)
-	// IssueToken creates a token for a user. It needs a login by password. If the answer is
+	// IssueToken creates a token for a user. It needs a login by password. For a webhook, which has a
+	// room and SCOPE_SEND_ONLY, a login by a token with SCOPE_FULL is enough, too. If the answer is
 	// lost, the token exists but nobody knows its text: revoke it. Errors:
 	// TOO_MANY_TOKENS, PERMISSION_DENIED, UNAUTHENTICATED, PASSWORD_NEEDED, NO_SUCH_USER.
 	IssueToken(ctx context.Context, in *IssueTokenRequest, opts ...grpc.CallOption) (*IssueTokenResponse, error)
@@ -589,7 +590,8 @@ type ChatServiceServer interface {
 	// remain valid. Errors: UNAUTHENTICATED if the current password is wrong,
 	// BAD_PASSWORD, PERMISSION_DENIED, NO_SUCH_USER.
 	SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordResponse, error)
-	// IssueToken creates a token for a user. It needs a login by password. If the answer is
+	// IssueToken creates a token for a user. It needs a login by password. For a webhook, which has a
+	// room and SCOPE_SEND_ONLY, a login by a token with SCOPE_FULL is enough, too. If the answer is
 	// lost, the token exists but nobody knows its text: revoke it. Errors:
 	// TOO_MANY_TOKENS, PERMISSION_DENIED, UNAUTHENTICATED, PASSWORD_NEEDED, NO_SUCH_USER.
 	IssueToken(context.Context, *IssueTokenRequest) (*IssueTokenResponse, error)
