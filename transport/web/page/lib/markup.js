@@ -285,8 +285,9 @@ function isEmail(lines) {
 const signatures = [
   /^(?:diff --git |@@ -\d[\d,]* \+\d[\d,]* @@)/,
   /^(?:Traceback \(most recent call last\):|goroutine \d+ \[.*\]:|stack backtrace:|#!\/.*)$/,
-  /^\s+(?:at .*(?::\d+\)?|:line \d+|\(\w+ \w+\))$|File ".*", line \d|from \S+:\d+:in |\S+\.go:\d+)/, // stack frames
-  /^#\d+ +(?:0x[\da-f]+ |\/\S+\(\d+\): )/,
+  /^\s+at .*(?:[a-z](?::\d+){1,2}\)?|:line \d+|\((?:Native Method|Unknown Source)\))$/, // stack frames
+  /^\s+(?:File ".*", line \d|from \S+:\d+:in |\S+\.go:\d+)|^#\d+ +(?:0x[\da-f]+ |\/\S+\(\d+\): )/,
+  /^\(\d+ rows?\)$|^ +Loaded: loaded /, // psql, systemctl
   /^[-+|: ]*--[: ]?[+|][: ]?--[-+|: ]*$|^\+-{3,}\+$/, // the rule of a table
   /^(?:\$|[\w.-]+@[\w.-]+:\S*[$#]) [a-z./]/, // a shell prompt
 ];
@@ -295,17 +296,19 @@ const signatures = [
 const hasSignature = lines => share(lines, ...signatures) > 0;
 
 /**
- * isHunk recognizes a diff without its header. Unlike in a list of pros and cons, a sign is not followed by one
- * space, or an added line begins like a removed one.
+ * isHunk recognizes a diff without its header. Unlike in a list of pros and cons, or of votes, a sign is followed
+ * by neither one space nor a number, or an added line begins like a line that was removed before it.
  * @param {string[]} lines
  */
 function isHunk(lines) {
-  const removed = lines.filter(line => line.startsWith('-'));
-  const added = lines.filter(line => line.startsWith('+'));
-  if (!removed.length || !added.length || share(lines, /^[-+\s]/) < 0.8) return false;
-  if (share([...removed, ...added], /^. \S/, /^.\d/) < 1) return true;
-  const beginnings = new Set(removed.map(firstWord));
-  return added.some(line => beginnings.has(firstWord(line)));
+  if (!share(lines, /^-/) || !share(lines, /^\+/) || share(lines, /^[-+\s]/) < 0.8) return false;
+  if (share(lines, /^[-+](?!-? \S|\d)/) > 0) return true;
+  const removed = new Set();
+  for (const line of lines) {
+    if (line.startsWith('-')) removed.add(firstWord(line));
+    if (line.startsWith('+') && removed.has(firstWord(line))) return true;
+  }
+  return false;
 }
 
 /** @param {string} line of a diff */
@@ -327,7 +330,7 @@ function isOutput(lines) {
 
 const listMarker = /^\s*(?:[-*+•◦>]|\d{1,3}[.)]|[a-z][.)])\s+/;
 // Two spaces after the end of a sentence are no gap between columns.
-const columnGap = /(?<=\S)(?:(?<![.!?]["')]?) {2,}| {3,}| ?\t)/g;
+const columnGap = /(?<=\S)(?:(?<![.!?]["')]?) {2,}| {3,}| ?\t| (?=\| ))/g;
 
 /**
  * hasColumns reports whether most lines have a gap that begins or ends at the same place. All tabs are one place.
@@ -351,7 +354,7 @@ function gapEdges(line) {
 }
 
 const yamlKey = /^ *(?:- )?[\w./-]+:(?: |$)/;
-const yamlParent = /^ *(?:[\w./-]+:$|- [a-z][\w-]*:(?: |$))/;
+const yamlParent = /^ *(?:[\w./-]+:$|(?:- | {2})[a-z][\w-]*:(?: |$))/;
 const yamlChild = /^ +[\w./-]+:(?: |$)/;
 
 /**
@@ -364,7 +367,7 @@ function isYAML(lines) {
 }
 
 const sourceLines = [
-  /[{}[(;\\]$|^\s*[})\]]/,
+  /[{}[;\\]$|[\w ]\($|^\s*[})\]]|^\s+"\S*",?$/,
   /^\s*(?:"[^"]*": |<[/!?]?[a-z][^@]*>$|\/\/|\/\*|--?[a-z]|\[[\w. "-]+\]$)/, // JSON, XML, comments, flags, sections
   /^\s*[\w.$[\]]+(?: [-+:]?= |=\S)|\w\((?!s\)).*\)[:,]?$/, // assignments and calls
   /^\s*(?:(?:def|class|if|elif|else|for|while|try|except|with)\b.*:$|(?:end|fi|done|do|then|pass)$|.*; (?:do|then)$)/,
