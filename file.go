@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"math"
 	"strconv"
 	"time"
 )
@@ -99,16 +100,16 @@ func (f File) Bytes() int64 { return f.Size + f.Preview }
 // String returns a text such as "graph.png, 48 KB".
 func (f File) String() string { return f.Name + ", " + FormatSize(f.Size) }
 
-// FormatSize formats a number of bytes in decimal units, such as "1.2 GB".
+// FormatSize formats a number of bytes in decimal units, such as "1.2 GB". Halves are rounded up.
 func FormatSize(bytes int64) string {
 	n, units := float64(bytes), []string{"B", "KB", "MB", "GB", "TB"}
 	for n >= 999.5 && len(units) > 1 {
 		n, units = n/1000, units[1:]
 	}
 	if n < 10 {
-		return fmt.Sprintf("%.2g %s", n, units[0])
+		return fmt.Sprintf("%g %s", math.Round(n*10)/10, units[0])
 	}
-	return fmt.Sprintf("%.0f %s", n, units[0])
+	return fmt.Sprintf("%.0f %s", math.Round(n), units[0])
 }
 
 // File returns the file that is attached to a message, if any. In a [Send], only its ID is used.
