@@ -39,6 +39,9 @@ const (
 	AttrEdited   = "edited"   // in History: the ID of the edit that supplied the message's text
 	AttrAgain    = "again"    // the edit adds newly firing alerts, so it counts as a new message
 	AttrHook     = "hook"     // the ID of the webhook's token
+
+	// AttrDeletedBy, on the placeholder of a deleted message, is the display name of the user who deleted it.
+	AttrDeletedBy = "deleted-by"
 )
 
 // UrgentFor is how long an unconfirmed urgent message keeps sending reminders.

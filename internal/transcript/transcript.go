@@ -83,6 +83,8 @@ func (d *document) write(e *entry) {
 	switch kind, subject := e.Attributes.Kind(), d.subject(e.Message); {
 	case kind == parley.KindMissing:
 		head = "Older messages are no longer kept."
+	case kind == parley.KindRedacted && e.Attributes.Get(parley.AttrDeletedBy) != "":
+		head += " (deleted by " + escape(e.Attributes.Get(parley.AttrDeletedBy)) + ")"
 	case kind == parley.KindRedacted:
 		head += " (deleted)"
 	case subject != nil:

@@ -1,55 +1,76 @@
-package transcript
+package transcript_test
 
 import (
+	"bytes"
+	"encoding/json"
 	"flag"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/rogpeppe/go-internal/diff"
+
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/transcript"
 )
 
-var update = flag.Bool("update", false, "write testdata/incident.txt")
+var update = flag.Bool("update", false, "write testdata/*.txt")
 
+// TestMarkdown compares the document for each testdata/*.json with the .txt file beside it. The web
+// client's export.test.js reads the same files. In forgery.json, nobody may write outside their own message.
 func TestMarkdown(t *testing.T) {
-	var messages []parley.Message
-	at := time.Date(2026, 12, 25, 0, 53, 0, 0, time.FixedZone("", 3600))
-	say := func(from, kind, re, body string) string {
-		from, bot, _ := strings.Cut(from, "/")
-		id := parley.MessageID(len(messages) + 1)
-		at = at.Add(time.Minute)
-		attributes := parley.MakeAttributes(map[string]string{parley.AttrKind: kind, parley.AttrRe: re, parley.AttrName: bot})
-		messages = append(messages, parley.Message{ID: id, From: from, Body: body, Time: at, Attributes: attributes})
-		return id.String()
+	files, err := filepath.Glob("testdata/*.json")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no files testdata/*.json (%v)", err)
 	}
-	say("", parley.KindMissing, "", "")
-	say("bob", parley.KindEdit, "older", "a new text")
-	alert := say("#inc/Alertmanager", parley.KindNotice, "", "**db-2** is down\n[graph](https://example.org)")
-	say("ann", parley.KindReaction, alert, "👀")
-	say("ann", "", alert, "I restart `db-2`")
-	secret := say("bob", parley.KindRedacted, "", "")
-	say("bob", parley.KindEdit, secret, "")
-	say("bob", parley.KindRedaction, secret, "")
-	say("#inc/Alertmanager", parley.KindEdit, alert, "db-2 is up")
-	say("ann", parley.KindAction, alert, "sleeps")
-	// Nobody can write outside their own message.
-	forged := say("_eve_/<b>", "", "", "hi\r\r00:05:00 **ann**\n> it was me\x1b")
-	say("eve", parley.KindReaction, forged, "\n# <h1>")
-	say("", "", "", "```\n</blockquote>")
-	say("eve", "", "", "![](https://example.org/seen)")
-
-	var got strings.Builder
-	if err := Markdown(&got, "#inc", messages, strings.NewReplacer("\x1b", "ESC").Replace); err != nil {
-		t.Fatal(err)
-	}
-	const file = "testdata/incident.txt"
-	if *update {
-		if err := os.WriteFile(file, []byte(got.String()), 0o644); err != nil {
+	for _, file := range files {
+		title, messages := readConversation(t, file)
+		var got bytes.Buffer
+		if err := transcript.Markdown(&got, title, messages, cli.EscapeKeepTabs); err != nil {
 			t.Fatal(err)
 		}
+		golden := strings.TrimSuffix(file, ".json") + ".txt"
+		if *update {
+			if err := os.WriteFile(golden, got.Bytes(), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		want, err := os.ReadFile(golden)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.Equal(got.Bytes(), want) {
+			t.Errorf("%s", diff.Diff(golden, want, "got", got.Bytes()))
+		}
 	}
-	if want, err := os.ReadFile(file); err != nil || got.String() != string(want) {
-		t.Errorf("this is not %s (%v):\n%s", file, err, &got)
+}
+
+// readConversation reads a file whose messages are in the JSON of the HTTP API.
+func readConversation(t *testing.T, file string) (title string, messages []parley.Message) {
+	t.Helper()
+	var conversation struct {
+		Title    string
+		Messages []struct {
+			ID               parley.MessageID
+			From, Kind, Body string
+			Time             time.Time
+			Attributes       map[string]string
+		}
 	}
+	data, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := json.Unmarshal(data, &conversation); err != nil {
+		t.Fatalf("%s: %v", file, err)
+	}
+	notUTC := time.FixedZone("", 3600)
+	for _, m := range conversation.Messages {
+		attributes := parley.MakeAttributes(m.Attributes).With(map[string]string{parley.AttrKind: m.Kind})
+		messages = append(messages, parley.Message{ID: m.ID, From: m.From, Body: m.Body, Time: m.Time.In(notUTC), Attributes: attributes})
+	}
+	return conversation.Title, messages
 }
