@@ -94,7 +94,7 @@ export const readBytes = async path => new Uint8Array(await (await fetchFile(pat
  */
 export async function listFiles(directory, pattern) {
   const index = new DOMParser().parseFromString(await readText(`${directory}/`), 'text/html');
-  const names = [...index.links].map(link => link.text).filter(name => pattern.test(name));
+  const names = [...index.querySelectorAll('a')].map(link => link.text).filter(name => pattern.test(name));
   ok(names.length, `no file in ${directory} matches ${pattern}`);
   return names.map(name => `${directory}/${name}`);
 }
