@@ -56,7 +56,7 @@ type Room struct {
 	Settings RoomSettings
 	Members  []RoomMembership // sorted by name; members also see users who are invited or banned
 	Messages uint64           // number of retained messages
-	Bytes    uint64           // total size of their bodies
+	Bytes    uint64           // their total size as the limits count it: senders, attributes, bodies, and 500 for each mention
 	// Removed lists users who did not leave voluntarily. The node keeps it in memory, so it only
 	// goes back to the node's start. Only members and the removed users themselves see it.
 	Removed []string
@@ -184,13 +184,23 @@ type Presence struct {
 }
 
 // Conversation is a room, or the direct messages with another user, as one user sees it.
+//
+// A message is unread if it is a text (see [Attributes.IsText]) of somebody else that follows
+// ReadUpTo, and is neither deleted nor dropped by retention. An edit with [AttrAgain] moves its message
+// to the place of the edit. Only [Mark] makes a message read; sending one does not.
 type Conversation struct {
-	Name      string
-	Active    MessageID // the latest message, or the room's creation if it has none
-	Last      Message   // the latest message with a truncated body, or a zero Message
-	Unread    int       // others' messages after both ReadUpTo and the user's own last message; at most 100
-	Mentioned bool      // an unread message mentions the user
-	ReadUpTo  MessageID // the user's read marker
+	Name       string
+	Active     MessageID // the newest entry of any kind, even a reaction; without one, the conversation's creation
+	ActiveTime time.Time // when that entry was sent; zero if there is none
+	// Last is the newest text as [History] shows it, which may be the placeholder of a deleted one.
+	// Its body is cut after 200 bytes. It is a zero Message if there is no text.
+	Last      Message
+	Unread    int  // the number of unread messages, capped at 100
+	Mentioned bool // FirstMention is not 0
+	// FirstMention is the message that has been unread longest among those whose latest text mentions
+	// the user (see [Attributes.Mentions]), however many others are unread. It is 0 if there is none.
+	FirstMention MessageID
+	ReadUpTo     MessageID // the user's read marker
 }
 
 // History asks for the retained messages of a room, or for the direct messages between two users,

@@ -13,8 +13,8 @@ import (
 // has written. One node searches for them, and only the positions that it finds go into the log, so
 // the search does not hold up other commands. See ADR 91.
 type Erasure struct {
-	Positions []uint64 // positions of all stored copies of the messages
-	Stored    uint64   // total size of those copies, in bytes
+	Copies []StoredCopy // all stored copies of the messages
+	Stored uint64       // total size of those copies, in bytes
 
 	// Messages and Bytes are the totals to show to the administrator. They count each message once,
 	// however many copies it has, and only the bytes of its body.
@@ -23,11 +23,17 @@ type Erasure struct {
 	Next parley.MessageID // where the search for the next batch begins; 0 if this is the last batch
 }
 
+// StoredCopy locates one copy of a message. A direct message has up to three.
+type StoredCopy struct {
+	Mailbox  parley.Incarnation
+	Position uint64
+}
+
 // Limits for one batch of an erasure. The batch ends after the message that reaches any of them.
 const (
-	maxErasePositions = 1000
-	maxEraseBytes     = 4 << 20
-	maxEraseTime      = 100 * time.Millisecond
+	maxEraseCopies = 1000
+	maxEraseBytes  = 4 << 20
+	maxEraseTime   = 100 * time.Millisecond
 )
 
 // FindErasure returns the next batch of a user's messages to erase, beginning at the message ID
@@ -69,7 +75,7 @@ func (e *Erasure) scan(mail *bbolt.Cursor, user string, from uint64) error {
 }
 
 func (e *Erasure) isFull() bool {
-	return len(e.Positions) >= maxErasePositions || e.Stored >= maxEraseBytes
+	return len(e.Copies) >= maxEraseCopies || e.Stored >= maxEraseBytes
 }
 
 // add includes one stored copy of a message in the batch. It skips a redaction without a body: that
@@ -79,31 +85,31 @@ func (e *Erasure) add(pos uint64, stored message) {
 	if m.Attributes.Kind() == parley.KindRedaction && m.Body == "" {
 		return
 	}
-	n := len(e.Positions)
-	firstCopy := n == 0 || e.Positions[n-1]&^copyMask != uint64(m.ID)
+	n := len(e.Copies)
+	firstCopy := n == 0 || e.Copies[n-1].Position&^copyMask != uint64(m.ID)
 	if firstCopy {
 		e.Messages++
 		e.Bytes += len(m.Body)
 	}
-	e.Positions = append(e.Positions, pos)
+	e.Copies = append(e.Copies, StoredCopy{stored.box, pos})
 	e.Stored += uint64(len(stored.text))
 }
 
 // AddErase appends a command that redacts the messages that [FSM.FindErasure] has found. The command
 // is idempotent.
-func (b *Batch) AddErase(e Erasure) { b.addLeaderCommand(&eraseCmd{e.Positions, e.Stored}) }
+func (b *Batch) AddErase(e Erasure) { b.addLeaderCommand(&eraseCmd{e.Copies, e.Stored}) }
 
-// eraseCmd redacts the messages at the given positions. It is harmless if some of them have been
+// eraseCmd redacts the given copies of messages. It is harmless if some of them have been
 // removed since they were found, because writing the next checkpoint skips those.
 type eraseCmd struct {
-	Positions []uint64
-	Stored    uint64 // total size of the messages, in bytes
+	Copies []StoredCopy
+	Stored uint64 // total size of the messages, in bytes
 }
 
 func (c *eraseCmd) apply(st *state, from origin) reply {
-	for _, pos := range c.Positions {
-		if pos < from.pos {
-			st.redactAt(pos)
+	for _, stored := range c.Copies {
+		if stored.Position < from.pos {
+			st.redactAt(stored.Mailbox, stored.Position)
 		}
 	}
 	// Writing the next checkpoint loads all these messages into memory, so count them towards the

@@ -30,8 +30,8 @@ func TestEraseInSteps(t *testing.T) {
 	for from, more := parley.MessageID(0), true; more; more = from != 0 {
 		l.checkpoint()
 		e, err := l.f.FindErasure("CARL", from)
-		if err != nil || len(e.Positions) > maxErasePositions+copyMask || e.Stored > maxEraseBytes+copyMask*(64<<10) {
-			t.Fatalf("a step has %d copies with %d bytes: %v", len(e.Positions), e.Stored, err)
+		if err != nil || len(e.Copies) > maxEraseCopies+copyMask || e.Stored > maxEraseBytes+copyMask*(64<<10) {
+			t.Fatalf("a step has %d copies with %d bytes: %v", len(e.Copies), e.Stored, err)
 		}
 		l.cmd(parley.Ack{User: "ann", UpTo: from})
 		var b Batch

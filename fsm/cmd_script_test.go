@@ -379,8 +379,13 @@ func (s *script) result(r parley.Result) string {
 			m.Number, m.ID>>16, m.ID&0xffff>>2, m.Time.Format("15:04:05"), m.To, m.From, text)
 	}
 	for _, c := range r.Conversations {
-		fmt.Fprintf(&b, "  %s unread=%d mentioned=%v read=%d last: %s\n",
-			c.Name, c.Unread, c.Mentioned, c.ReadUpTo>>16, c.Last.Body)
+		fmt.Fprintf(&b, "  %s unread=%d mentioned=%v", c.Name, c.Unread, c.Mentioned)
+		at("first", uint64(c.FirstMention))
+		last := c.Last.Body
+		if c.Last.Attributes.Kind() == parley.KindRedacted {
+			last = "(deleted)"
+		}
+		fmt.Fprintf(&b, " read=%d last: %s\n", c.ReadUpTo>>16, last)
 	}
 	if r.Profile != nil {
 		fmt.Fprintf(&b, "  %.20q\n", r.Profile.Items)

@@ -23,6 +23,8 @@ type sendCmd struct {
 
 	editOf   uint64 // ID of the message that this one edits, or 0; set by apply
 	alertKey uint64 // hash of the sending webhook and its parley.AttrKey, or 0; set by apply
+
+	participants // set by apply
 }
 
 // apply stores the message if the recipient exists, the sender may send to it, and the quotas allow
@@ -84,6 +86,7 @@ func (st *state) prepareSend(send *sendCmd, box *mailbox, r *room) (rep reply, d
 		if rep := r.checkCanSend(st.senderMembership(r, send), bypassModeration); rep.refused() {
 			return rep, true
 		}
+		send.author = st.directory.userID(send.sender())
 		st.resolveMentions(send, r)
 	}
 	fromWebhook := send.as.isWebhook()
@@ -111,7 +114,7 @@ func (st *state) planSpace(send *sendCmd, box *mailbox, r *room) (evict int, ref
 	if n, limit := len(send.body()), st.limits.BodyBytes; uint64(n) > limit {
 		return 0, reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: limit, size: clampUint32(n)}
 	}
-	size := uint64(len(send.text))
+	size := send.size()
 	toRoom := r != nil
 	switch {
 	case toRoom && send.editOf != 0:
@@ -145,10 +148,10 @@ func (st *state) checkMailboxQuotas(send *sendCmd, box *mailbox) reply {
 	if quota := st.senderQuota(send, st.limits.MailboxMessages, messages); messages > quota {
 		return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: quota}
 	}
-	size := len(send.text)
-	bytes := box.addedBytes - box.removedBytes + uint64(size)
+	size := send.size()
+	bytes := box.addedBytes - box.removedBytes + size
 	if quota := st.senderQuota(send, st.limits.MailboxBytes, bytes); bytes > quota {
-		return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clampUint32(size)}
+		return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clampUint32(int(size))}
 	}
 	return reply{}
 }
@@ -210,6 +213,9 @@ func (send *sendCmd) attributes() parley.Attributes {
 
 // body returns what the sender wrote, without the sender's name and the attributes.
 func (send *sendCmd) body() string { return send.text[send.senderLen+send.attrLen:] }
+
+// size returns what the message counts against the limits on bytes.
+func (send *sendCmd) size() uint64 { return chargedSize(len(send.text), len(send.mentioned)) }
 
 // setAttributes adds or replaces attributes of the message. An empty value removes one.
 func (send *sendCmd) setAttributes(changes map[string]string) {

@@ -49,7 +49,7 @@ func (st *state) hasSendOnlyToken(send *sendCmd) bool {
 // or a DM history. Unlike other messages, an edit never makes space by evicting older ones.
 func (st *state) checkEditQuotas(send *sendCmd, box *mailbox) reply {
 	index := st.editIndexes[box.incarnation]
-	size := uint64(len(send.text))
+	size := send.size()
 	if len(index.editsOf(send.editOf)) >= maxEdits {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEdits, value: maxEdits}
 	}

@@ -33,7 +33,8 @@ func mentionCandidates(text string) string {
 }
 
 // resolveMentions replaces the candidate names in a message's parley.AttrMentions by the display
-// names of the room's members that it mentions. "@all" counts only if the sender may use it.
+// names of the room's members that it mentions, and sets send.mentioned. "@all" counts only if the
+// sender may use it.
 func (st *state) resolveMentions(send *sendCmd, r *room) {
 	candidates := send.attributes().Get(parley.AttrMentions)
 	if candidates == "" {
@@ -43,9 +44,10 @@ func (st *state) resolveMentions(send *sendCmd, r *room) {
 	var mentioned []string
 	size := 0
 	for readings := range strings.SplitSeq(candidates, " ") {
-		who, ok := st.resolveMention(r, readings, mayMentionAll)
-		if ok && size < maxMentionBytes && !slices.Contains(mentioned, who) {
+		who, id := st.resolveMention(r, readings, mayMentionAll)
+		if id != noUser && size < maxMentionBytes && !slices.Contains(send.mentioned, id) {
 			mentioned = append(mentioned, who)
+			send.mentioned = append(send.mentioned, id)
 			size += len(who) + 1
 		}
 	}
@@ -53,15 +55,16 @@ func (st *state) resolveMentions(send *sendCmd, r *room) {
 }
 
 // resolveMention chooses the first of a mention's comma-separated readings that names a member of
-// the room, or everybody. It returns that member's display name, or parley.Everybody.
-func (st *state) resolveMention(r *room, readings string, mayMentionAll bool) (who string, ok bool) {
+// the room, or everybody. It returns that member's display name and ID, or parley.Everybody and
+// allUsers. The ID is noUser if no reading fits.
+func (st *state) resolveMention(r *room, readings string, mayMentionAll bool) (who string, id userID) {
 	for key := range strings.SplitSeq(readings, ",") {
 		switch {
 		case r.members[key].role >= parley.RoomMember:
-			return st.displayName(key, key), true
+			return st.displayName(key, key), st.directory.userID(key)
 		case key == parley.Everybody && mayMentionAll:
-			return key, true
+			return key, allUsers
 		}
 	}
-	return "", false
+	return "", noUser
 }

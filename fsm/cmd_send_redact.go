@@ -80,15 +80,19 @@ func (st *state) redact(send *sendCmd, id uint64) {
 		for _, v := range versions {
 			pos := v.pos&^copyMask | uint64(offset)
 			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
-				st.redactAt(pos)
+				st.redactAt(box.incarnation, pos)
 			}
 		}
 	}
 }
 
 // redactAt marks one stored copy of a message as redacted, detaches its file, and stops its
-// reminders if it is urgent. The next checkpoint overwrites its text on disk.
-func (st *state) redactAt(pos uint64) {
+// reminders if it is urgent. The next checkpoint overwrites its text on disk. in is the incarnation
+// of the copy's mailbox.
+func (st *state) redactAt(in parley.Incarnation, pos uint64) {
+	if box := st.directory.history(in); box != nil {
+		st.histories().redactUnread(box, pos)
+	}
 	st.closeUrgent(parley.MessageID(pos &^ copyMask))
 	st.detachFile(pos)
 	if !st.redacted[pos] {

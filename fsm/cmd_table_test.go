@@ -128,7 +128,7 @@ func FuzzProposals(f *testing.F) {
 		progress, erasure := randomValue[NotificationProgress](g), randomValue[Erasure](g)
 		b.AddProgress(progress)
 		b.AddErase(erasure)
-		want = append(want, op{command: &notificationProgressCmd{progress}}, op{command: &eraseCmd{erasure.Positions, erasure.Stored}})
+		want = append(want, op{command: &notificationProgressCmd{progress}}, op{command: &eraseCmd{erasure.Copies, erasure.Stored}})
 		b.AddSetNode(randomValue[parley.Node](g))
 		b.AddRemoveNode(g.string())
 		b.AddBarNode(g.string(), g.string(), g.string())

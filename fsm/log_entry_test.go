@@ -92,7 +92,7 @@ func everyOp() *Batch {
 	b.AddProgress(NotificationProgress{Key: "a key"})
 	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Gone: []GoneDevice{{"ann", Item{"device:1", "a key"}}}})
 	b.AddApplyRetention("#ops")
-	b.AddErase(Erasure{Positions: []uint64{1 << 16, 2 << 16}, Stored: 10})
+	b.AddErase(Erasure{Copies: []StoredCopy{{4, 1 << 16}, {4, 2 << 16}}, Stored: 10})
 	return b
 }
 

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"go.etcd.io/bbolt"
+
 	"github.com/parley-chat/parley"
 )
 
@@ -39,10 +41,27 @@ const (
 	maxExcerpt        = 200 // bytes of the preview of a conversation's last message
 )
 
+// readMarker returns the position up to which a user has read a conversation, whose mailbox is box.
+// Unread counts and notifications both go by it, and by nothing else. What a room had before the
+// user joined counts as read.
+func (st *state) readMarker(user, conversation string, box *mailbox) uint64 {
+	if r := st.rooms[conversation]; r != nil {
+		m := r.members[user]
+		return max(m.read, m.since)
+	}
+	return box.readMarker
+}
+
+// activity is a conversation of a user, with the position of its newest entry.
+type activity struct {
+	conversation string // folded name of the room or the peer
+	active       uint64
+}
+
 // conversations returns one page of a user's rooms and DM histories, most recently active first,
 // each with its unread count and last message.
 func (f *FSM) conversations(q parley.Conversations) parley.Result {
-	user, self, rep := foldName(q.User, parley.CodeNoSuchUser)
+	user, _, rep := foldName(q.User, parley.CodeNoSuchUser)
 	if rep.code != parley.CodeOK {
 		return rep.result()
 	}
@@ -50,114 +69,119 @@ func (f *FSM) conversations(q parley.Conversations) parley.Result {
 	if q.Limit > 0 {
 		limit = min(q.Limit, limit)
 	}
-	type found struct {
-		conversation string // folded name of the room or the peer
-		last, read   uint64
-		unread       int
-		displayName  string
+	all, refusal := f.activities(user)
+	if refusal.Code != parley.CodeOK {
+		return refusal
 	}
-	var all []found
-	f.mu.RLock()
-	st, err := f.st, f.usable()
-	known := err == nil && st.directory.get(user) != nil
-	if known {
-		self = st.displayName(user, user)
-		for _, name := range st.joined[user] {
-			if m := st.rooms[name].members[user]; m.role >= parley.RoomMember {
-				last := st.lastPosition(st.directory.get(name))
-				all = append(all, found{conversation: name, last: last, read: max(m.read, m.since)})
-			}
-		}
-		for _, name := range st.dmPeers[user] {
-			box := st.directory.get(dmName(user, name))
-			all = append(all, found{conversation: name, last: st.lastPosition(box), read: box.readMarker})
-		}
-		all = slices.DeleteFunc(all, func(c found) bool { return q.Before != 0 && c.last&^copyMask >= uint64(q.Before) })
-		slices.SortFunc(all, func(a, b found) int { return cmp.Compare(b.last, a.last) })
-		for i := range all[:min(len(all), limit)] {
-			box := st.mailboxOf(user, all[i].conversation)
-			all[i].displayName = st.displayName(user, all[i].conversation)
-			all[i].unread = int(box.count()) - st.directory.countUpTo(box, all[i].read)
-		}
-	}
-	f.mu.RUnlock()
-	switch {
-	case err != nil:
-		return parley.Result{Code: parley.CodeShuttingDown, Detail: err.Error()}
-	case !known:
-		return parley.Result{Code: parley.CodeNoSuchUser}
-	}
+	all = slices.DeleteFunc(all, func(a activity) bool { return q.Before != 0 && a.active >= uint64(q.Before) })
+	slices.SortFunc(all, func(a, b activity) int { return cmp.Compare(b.active, a.active) })
 	r := parley.Result{More: len(all) > limit}
-	for _, c := range all[:min(len(all), limit)] {
-		out := parley.Conversation{
-			Name:     c.displayName,
-			ReadUpTo: parley.MessageID(c.read &^ copyMask),
-			Active:   parley.MessageID(c.last &^ copyMask),
+	for _, a := range all[:min(len(all), limit)] {
+		// Each conversation takes the lock anew, so that commands never wait for the whole page.
+		o := overview{activity: a, user: user}
+		one := f.query(o.collect, o.read)
+		if one.Code != parley.CodeOK {
+			return one
 		}
-		page := f.lastMessages(c.conversation, user, c.unread)
-		if !page.Code.IsAnswer() {
-			return page
-		}
-		out.Unread, out.Mentioned = countUnread(page.Messages, self, out.ReadUpTo)
-		if n := len(page.Messages); n > 0 {
-			out.Last = page.Messages[n-1]
-			out.Last.Body = excerpt(out.Last.Body)
-			// With up to 4 KiB of IRC tags each, senders could make the list too large for a frame.
-			out.Last.Attributes = out.Last.Attributes.With(map[string]string{parley.AttrTags: ""})
-		}
-		r.Conversations = append(r.Conversations, out)
+		r.Conversations = append(r.Conversations, one.Conversations...)
 	}
 	return r
 }
 
-// lastMessages returns the newest messages of a conversation, enough to count the unread ones.
-// unread includes edits. Edits can fill the whole page, for example when a webhook resolves many
-// alerts. Then it also fetches the unread messages before them.
-func (f *FSM) lastMessages(conversation, user string, unread int) parley.Result {
-	page := f.history(parley.History{Of: conversation, By: user, Limit: max(1, min(unread, maxUnreadCount)), AsSent: true})
-	rest := unread - len(page.Messages)
-	isEdit := func(m parley.Message) bool { return m.Attributes.Kind() == parley.KindEdit }
-	if rest <= 0 || !slices.ContainsFunc(page.Messages, isEdit) {
-		return page
+// activities returns all conversations of a user.
+func (f *FSM) activities(user string) (all []activity, refusal parley.Result) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	st := f.st
+	if err := f.usable(); err != nil {
+		return nil, parley.Result{Code: parley.CodeShuttingDown, Detail: err.Error()}
 	}
-	older := f.history(parley.History{
-		Of: conversation, By: user, Limit: min(rest, maxUnreadCount), Before: page.Messages[0].ID,
-	})
-	older.Messages = append(older.Messages, page.Messages...)
-	return older
+	if st.directory.get(user) == nil {
+		return nil, parley.Result{Code: parley.CodeNoSuchUser}
+	}
+	for _, name := range slices.Concat(st.joined[user], st.dmPeers[user]) {
+		if box := st.mailboxOf(user, name); box != nil {
+			all = append(all, activity{name, st.lastPosition(box) &^ copyMask})
+		}
+	}
+	return all, parley.Result{}
 }
 
-// countUnread returns how many of the messages a user has not read, and whether any of those
-// mentions the user. read is the user's read marker.
-func countUnread(messages []parley.Message, user string, read parley.MessageID) (n int, mentioned bool) {
-	unread := make(map[parley.MessageID]bool) // for each unread message, whether it mentions the user
-	for _, m := range messages {
-		if m.ID <= read {
-			continue
-		}
-		switch kind := m.Attributes.Kind(); {
-		case kind == parley.KindReaction, kind == parley.KindConfirm:
-		case kind == parley.KindRedaction, kind == parley.KindRedacted:
-		case kind == parley.KindEdit:
-			id, _ := parley.ParseMessageID(m.Attributes.Get(parley.AttrRe))
-			_, counted := unread[id]
-			isUnread := counted || id > read || m.Attributes.Get(parley.AttrAgain) != ""
-			if m.From != user && m.Body != "" && isUnread {
-				unread[id] = m.Attributes.Mentions(user)
-			}
-		case m.From != user:
-			unread[m.ID] = m.Attributes.Mentions(user)
-		case kind != parley.KindNotice:
-			// A user who writes has read what came before. A notice does not count, because it
-			// comes from the user's bot.
-			read = m.ID
-			clear(unread)
-		}
+// overview builds one parley.Conversation, in the two phases of a query. It leaves out messages
+// after its activity, so that a watch which begins there does not count them a second time.
+type overview struct {
+	activity
+	user string
+
+	found  *parley.Conversation // nil if the user has lost the conversation meanwhile
+	last   page                 // the newest text, with its newest edit
+	newest page                 // the newest entry of any kind
+}
+
+func (o *overview) collect(st *state) {
+	box := st.mailboxOf(o.user, o.conversation)
+	if box == nil {
+		return
 	}
-	for _, mentions := range unread {
-		mentioned = mentioned || mentions
+	read := st.readMarker(o.user, o.conversation, box)
+	view := unreadView{
+		directory: st.directory,
+		box:       box,
+		index:     st.unreadIndexes[box.incarnation],
+		reader:    st.directory.userID(o.user),
+		isDM:      !isRoom(o.conversation),
+		start:     st.directory.countUpTo(box, read),
+		end:       st.directory.countUpTo(box, o.active),
 	}
-	return min(len(unread), maxUnreadCount), mentioned
+	o.found = &parley.Conversation{
+		Name:     st.displayName(o.user, o.conversation),
+		Active:   parley.MessageID(o.active),
+		ReadUpTo: parley.MessageID(read &^ copyMask),
+	}
+	if o.conversation != o.user { // all messages to oneself are one's own
+		o.found.Unread = view.count()
+		o.found.FirstMention = view.firstMention()
+		o.found.Mentioned = o.found.FirstMention != 0
+	}
+	last := view.lastText() &^ copyMask
+	if last != 0 {
+		o.last.limit = 1
+		o.last.collectHistory(st, o.conversation, o.user, last+1, false)
+	}
+	if last != o.active {
+		o.newest.limit = 1
+		o.newest.collectHistory(st, o.conversation, o.user, o.active+1, true)
+	}
+}
+
+func (o *overview) read(tx *bbolt.Tx) (parley.Result, error) {
+	if o.found == nil {
+		return parley.Result{}, nil
+	}
+	last, err := o.last.read(tx)
+	if err != nil {
+		return parley.Result{}, err
+	}
+	newest, err := o.newest.read(tx)
+	if err != nil {
+		return parley.Result{}, err
+	}
+	if len(last.Messages) > 0 {
+		o.found.Last = preview(last.Messages[0])
+		o.found.ActiveTime = o.found.Last.Time
+	}
+	if len(newest.Messages) > 0 {
+		o.found.ActiveTime = newest.Messages[0].Time
+	}
+	return parley.Result{Conversations: []parley.Conversation{*o.found}}, nil
+}
+
+// preview shortens a message for a list of conversations.
+func preview(m parley.Message) parley.Message {
+	m.Body = excerpt(m.Body)
+	// With up to 4 KiB of IRC tags each, senders could make the list too large for a frame.
+	m.Attributes = m.Attributes.With(map[string]string{parley.AttrTags: ""})
+	return m
 }
 
 // excerpt truncates a text to maxExcerpt bytes at a character boundary, and adds an ellipsis if

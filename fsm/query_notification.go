@@ -99,15 +99,14 @@ func (f *FSM) Subscriber(mailbox, user string) (Subscriber, bool) {
 	_, l.Name = st.directory.names(own)
 	_, conversation := st.directory.names(box)
 	if r := st.rooms[mailbox]; r != nil {
-		m := r.members[user]
-		if m.role < parley.RoomMember {
+		if r.members[user].role < parley.RoomMember {
 			return Subscriber{}, false
 		}
 		l.Room = conversation
-		l.Read = parley.MessageID(max(m.read, m.since))
 		l.Everything = p.get(parley.ItemNotifyAll+conversation) != ""
-	} else if box != own {
-		l.Read = parley.MessageID(box.readMarker)
+	}
+	if box != own {
+		l.Read = parley.MessageID(st.readMarker(user, mailbox, box))
 	}
 	return l, !st.mutes(user, conversation)
 }

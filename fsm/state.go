@@ -41,12 +41,13 @@ type state struct {
 	profiles     profiles
 	dmIndex
 	notifications
-	editIndexes editIndexes
-	editCount   uint64            // number of edits in all rooms and DM histories
-	redacted    map[uint64]bool   // positions of messages that either delta has redacted
-	logins      map[string]*login // cache of decoded logins, by folded name; nil for a user without one
-	revision    *atomic.Uint64    // incremented whenever an account or the policy changes
-	version     *atomic.Uint64    // format version of the state, which FSM.Version reads without the lock
+	unreadIndexes unreadIndexes
+	editIndexes   editIndexes
+	editCount     uint64            // number of edits in all rooms and DM histories
+	redacted      map[uint64]bool   // positions of messages that either delta has redacted
+	logins        map[string]*login // cache of decoded logins, by folded name; nil for a user without one
+	revision      *atomic.Uint64    // incremented whenever an account or the policy changes
+	version       *atomic.Uint64    // format version of the state, which FSM.Version reads without the lock
 
 	recent recentEvents // for watches; lost in a restart
 
@@ -78,6 +79,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		profiles:      c.profiles,
 		dmIndex:       c.dmIndex,
 		notifications: c.notifications,
+		unreadIndexes: c.unreadIndexes,
 		editIndexes:   c.editIndexes,
 		editCount:     c.editCount,
 		redacted:      make(map[uint64]bool),
@@ -188,8 +190,9 @@ func (st *state) recordNameChange(c *change) {
 // position under which it is stored. The text is copied. The mailbox's own record need not be
 // rewritten, because verify recomputes its totals from the messages.
 func (st *state) appendMessage(box *mailbox, pos uint64, send *sendCmd) message {
+	size, attrs := send.size(), send.attributes()
 	box.added++
-	box.addedBytes += uint64(len(send.text))
+	box.addedBytes += size
 	m := message{text: send.text, messageHeader: messageHeader{
 		box:       box.incarnation,
 		number:    box.added,
@@ -199,6 +202,8 @@ func (st *state) appendMessage(box *mailbox, pos uint64, send *sendCmd) message 
 		attrLen:   uint16(send.attrLen),
 		editOf:    send.editOf,
 		keyHash:   send.alertKey,
+		notText:   send.editOf == 0 && !attrs.IsText(),
+		mentions:  uint16(len(send.mentioned)),
 	}}
 	st.active.mail.add(pos, m.messageHeader, m.text)
 	st.directory.push(box, pos)
@@ -206,10 +211,11 @@ func (st *state) appendMessage(box *mailbox, pos uint64, send *sendCmd) message 
 		st.attachFile(pos, send.file.File)
 	}
 	st.messages++
-	st.textBytes += uint64(len(m.text))
+	st.textBytes += size
 	if st.directory.isHistory(box) {
-		st.historySpace += space(1, uint64(len(m.text)))
-		st.editCount += st.editIndexes.add(pos, &m.messageHeader, uint64(len(m.text)))
+		st.historySpace += space(1, size)
+		st.histories().addUnread(box, &m.messageHeader, attrs, send.participants)
+		st.editCount += st.editIndexes.add(pos, &m.messageHeader, size)
 	}
 	return m
 }
@@ -238,6 +244,7 @@ func (st *state) removeMessages(box *mailbox, n int, end uint64) {
 			st.active.bytes += costRemoval
 		}
 	}
+	st.histories().trimUnread(box, n)
 	st.trimEditIndex(box, n)
 	st.directory.drop(box, n)
 	st.messages -= uint64(n)

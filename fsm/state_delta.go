@@ -68,6 +68,7 @@ const (
 	costReply   = 16              // charged for each reply that a session keeps for retries
 	costMessage = 500             // charged for each stored message
 	costEdit    = 2 * costMessage // extra for an edit, for its 32 bytes in the editIndex
+	costMention = costMessage     // added to a message's size for each mention, for its 16 bytes in the unreadIndex
 )
 
 // newDelta returns an empty delta. Its checkpoint threshold has random jitter: all nodes apply the

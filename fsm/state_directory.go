@@ -3,6 +3,8 @@ package fsm
 import (
 	"hash/maphash"
 	"sort"
+
+	"github.com/parley-chat/parley"
 )
 
 // directory is a hash table of all mailboxes, keyed by folded name. There can be millions, and the
@@ -15,6 +17,8 @@ type directory struct {
 	index     map[uint32]uint32         // from the hash of a folded name to the first slot of its chain, plus 1
 	queues    map[uint32]*queue[uint64] // by slot: the message positions of mailboxes that have spilled
 	hash      func(name string) uint32  // replaced by tests to force collisions
+
+	historySlots map[parley.Incarnation]uint32 // the slots of rooms and DM histories, by incarnation
 }
 
 // mailbox is the message queue of a user, a room or a DM history. It holds only the positions of
@@ -50,6 +54,8 @@ func newDirectory() *directory {
 		index:  make(map[uint32]uint32),
 		queues: make(map[uint32]*queue[uint64]),
 		hash:   func(name string) uint32 { return uint32(maphash.String(seed, name)) },
+
+		historySlots: make(map[parley.Incarnation]uint32),
 	}
 }
 
@@ -91,6 +97,22 @@ func (t *directory) isHistory(box *mailbox) bool {
 	return first == '#' || first == dmPrefix[0]
 }
 
+// isRoom reports whether a mailbox is that of a room.
+func (t *directory) isRoom(box *mailbox) bool {
+	b, _ := t.at(box.slot)
+	return b.names[box.namesOffset] == '#'
+}
+
+// history returns the room or DM history with this incarnation, or nil.
+func (t *directory) history(incarnation parley.Incarnation) *mailbox {
+	slot, ok := t.historySlots[incarnation]
+	if !ok {
+		return nil
+	}
+	_, box := t.at(slot)
+	return box
+}
+
 // add creates a mailbox. The name must not be in use. The strings are copied.
 func (t *directory) add(name, displayName string, meta mailboxMeta) *mailbox {
 	var slot uint32
@@ -118,6 +140,9 @@ func (t *directory) add(name, displayName string, meta mailboxMeta) *mailbox {
 		box.displayNameLen = uint8(len(displayName))
 		b.names = append(b.names, displayName...)
 	}
+	if t.isHistory(box) {
+		t.historySlots[box.incarnation] = slot
+	}
 	return box
 }
 
@@ -136,6 +161,7 @@ func (t *directory) remove(box *mailbox) {
 	} else {
 		delete(t.index, sum)
 	}
+	delete(t.historySlots, box.incarnation)
 	t.free = append(t.free, box.slot)
 	b, _ := t.at(box.slot)
 	b.clear(box)
@@ -203,14 +229,10 @@ func (t *directory) drop(box *mailbox, n int) {
 	}
 	q := t.queues[box.slot]
 	q.drop(n)
-	switch left := q.len(); {
-	case left <= len(box.inline):
-		box.inlineCount, box.spilled = uint8(left), false
-		for i := range left {
-			box.inline[i] = *q.at(i)
-		}
-		delete(t.queues, box.slot)
-	case left < cap(q.buf)/8:
-		*q = q.clone() // release the unused capacity
+	if q.len() > len(box.inline) {
+		q.shrink()
+		return
 	}
+	box.inlineCount, box.spilled = uint8(copy(box.inline[:], q.all())), false
+	delete(t.queues, box.slot)
 }

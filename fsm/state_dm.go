@@ -76,7 +76,7 @@ func (st *state) storeDMCopy(send *sendCmd, user, other, displayName string, pos
 	if box != nil {
 		meta = box.mailboxMeta
 	}
-	excess, _ := st.spaceToFree(send, true, meta, uint64(len(send.text)))
+	excess, _ := st.spaceToFree(send, true, meta, send.size())
 	if send.editOf != 0 { // the space for an edit was checked before it was accepted
 		if box == nil {
 			return nil

@@ -20,22 +20,32 @@ type messageHeader struct {
 	editOf  uint64 // the ID of the message that this one edits
 	keyHash uint64 // hash of the sending webhook and its parley.AttrKey
 
+	// These also survive a redaction, which erases the attributes that they are taken from.
+	notText  bool   // neither a text nor an edit: a reaction, for example
+	mentions uint16 // number of names in parley.AttrMentions
+
 	redacted bool // the message was deleted for all readers
 }
+
+// chargedSize returns what a message counts against the limits on bytes: its text, and costMention
+// for each of its mentions. All running totals of a mailbox's bytes add up this size.
+func chargedSize(textLen, mentions int) uint64 { return uint64(textLen + costMention*mentions) }
 
 // flagRedacted marks a redacted message in the encoded header. It is the top bit of the sender's
 // length, which is free because a name has at most maxName bytes.
 const flagRedacted = 0x80
 
-// Flags in the encoded header, in the bits above the attributes' length. Each announces one more
-// varint: editOf or keyHash.
+// The encoded header has flags in the bits above the attributes' length, and the number of mentions
+// above those.
 const (
-	flagEdits = 1 << 16
-	flagKey   = 1 << 17
+	flagEdits     = 1 << 16 // one more varint follows: editOf
+	flagKey       = 1 << 17 // one more varint follows: keyHash
+	flagNotText   = 1 << 18
+	mentionsShift = 19
 )
 
 // maxHeaderLen is the maximum size of an encoded messageHeader, in bytes.
-const maxHeaderLen = 4*binary.MaxVarintLen64 + 8 + 1 + 3
+const maxHeaderLen = 4*binary.MaxVarintLen64 + 8 + 1 + 5
 
 func (h *messageHeader) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(h.box))
@@ -47,7 +57,10 @@ func (h *messageHeader) append(dst []byte) []byte {
 		senderLen |= flagRedacted
 	}
 	dst = append(dst, senderLen)
-	attrLen := uint64(h.attrLen)
+	attrLen := uint64(h.attrLen) | uint64(h.mentions)<<mentionsShift
+	if h.notText {
+		attrLen |= flagNotText
+	}
 	switch {
 	case h.editOf != 0:
 		dst = binary.AppendUvarint(dst, attrLen|flagEdits)
@@ -100,7 +113,9 @@ func readHeader(payload []byte) (h messageHeader, text []byte, ok bool) {
 	attr, n := uvarint(payload)
 	h.attrLen = uint16(attr)
 	payload = payload[n:]
-	flags := attr - uint64(h.attrLen)
+	h.notText = attr&flagNotText != 0
+	h.mentions = uint16(attr >> mentionsShift)
+	flags := attr&^flagNotText - uint64(h.attrLen) - uint64(h.mentions)<<mentionsShift
 	extra := 0
 	switch flags {
 	case flagEdits:

@@ -179,6 +179,16 @@ func (q *queue[T]) drop(n int) {
 	}
 }
 
+// all returns the elements, front first. The slice is valid until the queue changes.
+func (q *queue[T]) all() []T { return q.buf[q.head:] }
+
+// shrink releases the unused capacity of a queue that is mostly empty.
+func (q *queue[T]) shrink() {
+	if q.len() < cap(q.buf)/8 {
+		*q = q.clone()
+	}
+}
+
 // clone returns a copy of the queue with its own, tightly sized buffer.
 func (q *queue[T]) clone() queue[T] {
 	return queue[T]{buf: append([]T(nil), q.buf[q.head:]...)}

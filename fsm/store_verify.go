@@ -5,10 +5,12 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/disk"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // contents is the part of a checkpoint that is loaded into memory. Its fields become the fields of
@@ -17,20 +19,21 @@ type contents struct {
 	raftMeta
 	counts
 	policyMeta
-	version      uint64
-	limits       Limits
-	nodes        map[string]parley.Node
-	sessions     map[parley.SessionID]*session
-	directory    *directory
-	rooms        map[string]*room
-	members      int
-	historySpace uint64
-	joined       map[string][]string
-	roomsCreated map[parley.Incarnation]int
-	editIndexes  editIndexes
-	files        fileIndex
-	editCount    uint64
-	profiles     profiles
+	version       uint64
+	limits        Limits
+	nodes         map[string]parley.Node
+	sessions      map[parley.SessionID]*session
+	directory     *directory
+	rooms         map[string]*room
+	members       int
+	historySpace  uint64
+	joined        map[string][]string
+	roomsCreated  map[parley.Incarnation]int
+	unreadIndexes unreadIndexes
+	editIndexes   editIndexes
+	files         fileIndex
+	editCount     uint64
+	profiles      profiles
 	dmIndex
 	notifications
 }
@@ -44,6 +47,7 @@ func newContents() contents {
 		directory:     newDirectory(),
 		rooms:         make(map[string]*room),
 		joined:        make(map[string][]string),
+		unreadIndexes: make(unreadIndexes),
 		editIndexes:   make(editIndexes),
 		roomsCreated:  make(map[parley.Incarnation]int),
 		dmIndex:       dmIndex{dmPeers: make(map[string][]string)},
@@ -113,6 +117,7 @@ type verifier struct {
 	found counts                          // records counted so far; must match the stored counts at the end
 	meta  map[string]bool                 // keys seen so far in bucketMeta
 	boxes map[parley.Incarnation]*mailbox // mailboxes by incarnation, which is how messages refer to them
+	users map[string]userID               // cache for userID, by display name
 
 	foundAccounts, foundInvites uint64 // counted so far; must match policyMeta at the end
 }
@@ -122,6 +127,7 @@ func newVerifier() *verifier {
 		contents: newContents(),
 		meta:     make(map[string]bool),
 		boxes:    make(map[parley.Incarnation]*mailbox),
+		users:    map[string]userID{parley.Everybody: allUsers},
 	}
 }
 
@@ -207,7 +213,7 @@ func (v *verifier) record(b bucket, key, payload []byte) (ok bool, err error) {
 	case "mail":
 		v.found.messages++
 		h, text, ok := readHeader(payload)
-		return ok && v.mail(key, h, uint64(len(text))), nil
+		return ok && v.mail(key, h, text), nil
 	case "sessions":
 		v.found.sessions++
 		s, ok := readSession(key, payload)
@@ -268,7 +274,8 @@ func (v *verifier) mailbox(name string, payload []byte) bool {
 
 // mail adds a message to its mailbox. It reports whether the message directly follows the previous
 // one in that mailbox, and is not newer than the checkpoint.
-func (v *verifier) mail(key []byte, h messageHeader, size uint64) bool {
+func (v *verifier) mail(key []byte, h messageHeader, text []byte) bool {
+	size := chargedSize(len(text), int(h.mentions))
 	box := v.boxes[h.box]
 	if len(key) != 8 || box == nil || h.number != box.added+1 || h.end != box.addedBytes+size {
 		return false
@@ -279,9 +286,37 @@ func (v *verifier) mail(key []byte, h messageHeader, size uint64) bool {
 	v.directory.push(box, pos)
 	if v.directory.isHistory(box) {
 		v.historySpace += space(1, size)
+		v.addUnread(box, &h, text)
 		v.editCount += v.editIndexes.add(pos, &h, size)
 	}
 	return pos < position(v.index+1, 0)
+}
+
+// addUnread adds a message of a room or a DM history to its unreadIndex.
+func (v *verifier) addUnread(box *mailbox, h *messageHeader, text []byte) {
+	var attrs parley.Attributes
+	if !h.redacted {
+		attrs = parley.Attributes(text[h.senderLen:][:h.attrLen])
+	}
+	var who participants
+	if v.directory.isRoom(box) {
+		who.author = v.userID(text[:h.senderLen])
+		for displayName := range strings.FieldsSeq(attrs.Get(parley.AttrMentions)) {
+			who.mentioned = append(who.mentioned, v.userID([]byte(displayName)))
+		}
+	}
+	histories{v.directory, v.editIndexes, v.unreadIndexes}.addUnread(box, h, attrs, who)
+}
+
+// userID returns the ID of the user with a display name. It folds each name only once, because
+// that is slow.
+func (v *verifier) userID(displayName []byte) userID {
+	id, ok := v.users[string(displayName)]
+	if !ok {
+		id = v.directory.userID(name.Key(string(displayName)))
+		v.users[string(displayName)] = id
+	}
+	return id
 }
 
 // beUint64 decodes a big-endian number from the first eight bytes of b, or returns 0 if b is

@@ -109,7 +109,7 @@ func samples() []sample {
 			{ID: "n2", Role: parley.RoleUnknown},
 		}}}},
 		{"result conversations", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Conversations: []parley.Conversation{
-			{Name: "#ops", Active: id, Last: msgs[0], Unread: 2, Mentioned: true, ReadUpTo: 1},
+			{Name: "#ops", Active: id, ActiveTime: msgs[0].Time, Last: msgs[0], Unread: 2, Mentioned: true, FirstMention: id, ReadUpTo: 1},
 		}}}},
 		{"result room", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Room: &room}}},
 		{"result policy", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Policy: &policy}}},

@@ -37,8 +37,12 @@ func TestWhichMessagesNotify(t *testing.T) {
 				w.send("Ann", "#ops", map[int]string{500: "@bob"}[i])
 			}
 		}, []string{"Bob < Ann in #Ops: @bob"}},
-		"long text":        {func(w *world) { w.send("Ann", "bob", strings.Repeat("<", 60_000)) }, []string{"Bob < Ann: " + strings.Repeat("<", 199) + "…"}},
-		"without text":     {func(w *world) { w.policy("push.test", false); w.send("Ann", "bob", "secret") }, []string{"Bob < Ann: A new message"}},
+		"long text":    {func(w *world) { w.send("Ann", "bob", strings.Repeat("<", 60_000)) }, []string{"Bob < Ann: " + strings.Repeat("<", 199) + "…"}},
+		"without text": {func(w *world) { w.policy("push.test", false); w.send("Ann", "bob", "secret") }, []string{"Bob < Ann: A new message"}},
+		"sending is not reading": {func(w *world) {
+			w.send("Ann", "#ops", "@bob")
+			w.send("Bob", "#ops", "from a script")
+		}, []string{"Bob < Ann in #Ops: @bob"}},
 		"fetched, unread":  {func(w *world) { w.do("Bob", parley.Ack{User: "bob", UpTo: w.send("Ann", "bob", "hi")}) }, []string{"Bob < Ann: hi"}},
 		"day in that zone": {func(w *world) { w.set("Bob", "quiet", "22:00-07:00 Asia/Tokyo"); w.send("Ann", "bob", "hi") }, []string{"Bob < Ann: hi"}},
 		"shared device": {func(w *world) {

@@ -371,11 +371,11 @@ func (c *conn) historyTargets(from, to time.Time, limit int) error {
 	}
 	var found []parley.Conversation
 	err := c.eachConversation(func(v parley.Conversation) bool {
-		t := v.Last.Time.Truncate(time.Millisecond)
+		t := v.ActiveTime.Truncate(time.Millisecond)
 		if t.After(first) && t.Before(last) {
 			found = append(found, v)
 		}
-		return t.After(first) || v.Last.ID == 0
+		return t.After(first) || t.IsZero()
 	})
 	if err != nil {
 		c.fail("CHATHISTORY", "MESSAGE_ERROR", "TARGETS", "*", "Messages could not be retrieved: "+err.Error())
@@ -385,7 +385,7 @@ func (c *conn) historyTargets(from, to time.Time, limit int) error {
 		slices.Reverse(found)
 	}
 	// As for history.byTime, a page does not end in the middle of a millisecond.
-	for limit < len(found) && found[limit].Last.Time.UnixMilli() == found[limit-1].Last.Time.UnixMilli() {
+	for limit < len(found) && found[limit].ActiveTime.UnixMilli() == found[limit-1].ActiveTime.UnixMilli() {
 		limit++
 	}
 	found = found[:min(len(found), limit)]
@@ -394,7 +394,7 @@ func (c *conn) historyTargets(from, to time.Time, limit int) error {
 	}
 	end := c.beginBatch("draft/chathistory-targets")
 	for _, v := range found {
-		params := []string{"TARGETS", v.Name, formatTime(v.Last.Time)}
+		params := []string{"TARGETS", v.Name, formatTime(v.ActiveTime)}
 		c.reply(line{source: c.g.server, command: "CHATHISTORY", params: params})
 	}
 	end()
@@ -478,7 +478,7 @@ func (c *conn) play(words []string) {
 		c.eachConversation(func(v parley.Conversation) bool { //nolint:errcheck // then there is less to play
 			switch {
 			case !match(v.Name):
-			case v.Last.Time.After(times[0]):
+			case v.ActiveTime.After(times[0]):
 				names = append(names, v.Name)
 			default: // the client is up to date
 				c.mail.historyRequested(v.Name)

@@ -161,7 +161,14 @@ func (c *chat) ListConversations(ctx context.Context, in *parleyv1.ListConversat
 	out := &parleyv1.ListConversationsResponse{}
 	for _, found := range r.Conversations {
 		one := &parleyv1.Conversation{
-			Name: found.Name, Unread: uint32(found.Unread), Mentioned: found.Mentioned, ReadUpTo: found.ReadUpTo.String(),
+			Name:      found.Name,
+			Active:    found.Active.String(),
+			Unread:    uint32(found.Unread),
+			Mentioned: found.Mentioned,
+			ReadUpTo:  found.ReadUpTo.String(),
+		}
+		if found.Mentioned {
+			one.FirstMention = found.FirstMention.String()
 		}
 		if found.Last.ID != 0 {
 			one.Last = toMessage(found.Last)

@@ -3506,7 +3506,7 @@ type GetRoomResponse struct {
 	Members []*RoomMember `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	// Number of retained messages.
 	Messages uint64 `protobuf:"varint,4,opt,name=messages,proto3" json:"messages,omitempty"`
-	// Bytes of their texts.
+	// Their size as the limits count it: the bytes of their texts, and 500 for each mention.
 	Bytes uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// Users whom somebody else has removed, as far as the node remembers since its start. Only
 	// members and the removed users see this.
@@ -3812,14 +3812,23 @@ type Conversation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the room, or of the person at the other end.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The latest message, with up to 200 bytes of its body. Absent: there is none.
+	// The newest text, as History shows it: with its latest edit, or as the placeholder of a
+	// deleted one. It has up to 200 bytes of its body. Absent: there is none.
 	Last *Message `protobuf:"bytes,2,opt,name=last,proto3" json:"last,omitempty"`
-	// The number of messages of others after read_up_to. It counts up to 100.
+	// The number of unread messages, capped at 100. These are the texts (ordinary, notice, action)
+	// of others after read_up_to that are not deleted. An edit with the attribute "again" moves its
+	// message to the place of the edit. Only Mark makes a message read; sending one does not.
 	Unread uint32 `protobuf:"varint,3,opt,name=unread,proto3" json:"unread,omitempty"`
-	// One of the unread messages mentions the user.
+	// An unread message mentions the user, however many others are unread.
 	Mentioned bool `protobuf:"varint,4,opt,name=mentioned,proto3" json:"mentioned,omitempty"`
 	// The read marker, see Mark.
-	ReadUpTo      string `protobuf:"bytes,5,opt,name=read_up_to,json=readUpTo,proto3" json:"read_up_to,omitempty"`
+	ReadUpTo string `protobuf:"bytes,5,opt,name=read_up_to,json=readUpTo,proto3" json:"read_up_to,omitempty"`
+	// The id of the message that has been unread longest among those that mention the user. Empty:
+	// there is none. It can be before read_up_to, if an edit with "again" has made it unread.
+	FirstMention string `protobuf:"bytes,6,opt,name=first_mention,json=firstMention,proto3" json:"first_mention,omitempty"`
+	// The id of the newest entry of any kind, even an edit or a reaction. If there is none, an id
+	// before all later messages. Mark up to it to read the whole conversation.
+	Active        string `protobuf:"bytes,7,opt,name=active,proto3" json:"active,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3889,10 +3898,24 @@ func (x *Conversation) GetReadUpTo() string {
 	return ""
 }
 
+func (x *Conversation) GetFirstMention() string {
+	if x != nil {
+		return x.FirstMention
+	}
+	return ""
+}
+
+func (x *Conversation) GetActive() string {
+	if x != nil {
+		return x.Active
+	}
+	return ""
+}
+
 // ListConversationsResponse is a page of conversations.
 type ListConversationsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The conversations, the one with the latest message first.
+	// The conversations, the one with the greatest active first.
 	Conversations []*Conversation `protobuf:"bytes,1,rep,name=conversations,proto3" json:"conversations,omitempty"`
 	// For the next page. Empty: this is the last one.
 	NextBefore    string `protobuf:"bytes,2,opt,name=next_before,json=nextBefore,proto3" json:"next_before,omitempty"`
@@ -4773,14 +4796,16 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x18ListConversationsRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x16\n" +
-	"\x06before\x18\x03 \x01(\tR\x06before\"\x9e\x01\n" +
+	"\x06before\x18\x03 \x01(\tR\x06before\"\xdb\x01\n" +
 	"\fConversation\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x04last\x18\x02 \x01(\v2\x12.parley.v1.MessageR\x04last\x12\x16\n" +
 	"\x06unread\x18\x03 \x01(\rR\x06unread\x12\x1c\n" +
 	"\tmentioned\x18\x04 \x01(\bR\tmentioned\x12\x1c\n" +
 	"\n" +
-	"read_up_to\x18\x05 \x01(\tR\breadUpTo\"{\n" +
+	"read_up_to\x18\x05 \x01(\tR\breadUpTo\x12#\n" +
+	"\rfirst_mention\x18\x06 \x01(\tR\ffirstMention\x12\x16\n" +
+	"\x06active\x18\a \x01(\tR\x06active\"{\n" +
 	"\x19ListConversationsResponse\x12=\n" +
 	"\rconversations\x18\x01 \x03(\v2\x17.parley.v1.ConversationR\rconversations\x12\x1f\n" +
 	"\vnext_before\x18\x02 \x01(\tR\n" +
