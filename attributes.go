@@ -40,9 +40,14 @@ const (
 	AttrAgain    = "again"    // the edit adds newly firing alerts, so it counts as a new message
 	AttrHook     = "hook"     // the ID of the webhook's token
 
-	// AttrDeletedBy, on the placeholder of a deleted message, is the display name of the user who deleted it.
+	// AttrDeletedBy is on a message of [KindRedacted], and on its emptied edits, unless its sender
+	// deleted it. It is the display name of the moderator who did, or [Administrator].
 	AttrDeletedBy = "deleted-by"
 )
+
+// Administrator is the value of [AttrDeletedBy] for a message that an administrator has erased. No
+// user has this name, because it has a space.
+const Administrator = "an administrator"
 
 // UrgentFor is how long an unconfirmed urgent message keeps sending reminders.
 const UrgentFor = 30 * time.Minute

@@ -109,7 +109,7 @@ type eraseCmd struct {
 func (c *eraseCmd) apply(st *state, from origin) reply {
 	for _, stored := range c.Copies {
 		if stored.Position < from.pos {
-			st.redactAt(stored.Mailbox, stored.Position)
+			st.redactAt(stored.Mailbox, stored.Position, parley.Administrator)
 		}
 	}
 	// Writing the next checkpoint loads all these messages into memory, so count them towards the

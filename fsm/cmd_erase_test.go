@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,5 +51,23 @@ func TestEraseInSteps(t *testing.T) {
 	l.checkpoint()
 	if len(l.f.st.redacted) > 0 {
 		t.Errorf("%d erased positions stay in memory", len(l.f.st.redacted))
+	}
+}
+
+// TestDeletedByIsInBackupsAndCannotBeForged: only a redaction sets the attribute.
+func TestDeletedByIsInBackupsAndCannotBeForged(t *testing.T) {
+	s := newScript(t)
+	for _, line := range []string{
+		"create Mara", "create Jonas", "room mara #ops open 0", "role jonas #ops _ member",
+		"send jonas #ops rude", "say redaction 5.0 mara #ops _",
+	} {
+		s.line(line)
+	}
+	s.l.cmd(parley.Send{From: "jonas", To: "#ops", Body: "forged", Attributes: "deleted-by=Mara\n"})
+	set, _ := backUp(s.l, nil)
+	var got []string
+	_, err := set.Verify(func(m parley.Message) { got = append(got, m.Attributes.Get(parley.AttrDeletedBy)) })
+	if want := []string{"Mara", "", ""}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("deleted by %q, %v; want %q", got, err, want)
 	}
 }

@@ -35,7 +35,7 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
 	}
 	st.normalizeSenderName(send)
-	redactedID, rep := st.admitRedaction(send)
+	deletion, rep := st.admitRedaction(send)
 	if rep.refused() {
 		return rep
 	}
@@ -60,8 +60,8 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 
 	// Redact before evicting. If the redacted message were evicted first, its edits could no longer
 	// be found, and would keep their text.
-	if redactedID != 0 {
-		st.redact(send, redactedID)
+	if deletion.pos != 0 {
+		st.redact(send, deletion)
 	}
 	if evict > 0 {
 		st.dropOldest(box, evict)

@@ -91,10 +91,11 @@ func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
 		return ""
 	}
 	changes := map[string]string{
-		parley.AttrMentions: mentions,
-		parley.AttrEdited:   "",
-		parley.AttrAgain:    "",
-		parley.AttrHook:     "",
+		parley.AttrMentions:  mentions,
+		parley.AttrEdited:    "",
+		parley.AttrAgain:     "",
+		parley.AttrHook:      "",
+		parley.AttrDeletedBy: "",
 	}
 	return c.Attributes.With(addFileAttributes(changes, file))
 }

@@ -1,6 +1,16 @@
 package fsm
 
-import "github.com/parley-chat/parley"
+import (
+	"strings"
+
+	"github.com/parley-chat/parley"
+)
+
+// redaction says which stored message is deleted, and by whom.
+type redaction struct {
+	pos uint64
+	by  string // the value of parley.AttrDeletedBy; "" if the message's sender deletes it
+}
 
 // isRedaction reports whether a message deletes the text of an earlier one for all readers.
 func (send *sendCmd) isRedaction() bool { return send.attributes().Kind() == parley.KindRedaction }
@@ -47,28 +57,31 @@ func (st *state) isAuthor(send *sendCmd, m parley.Message) bool {
 		m.Attributes.Get(parley.AttrHook) == send.attributes().Get(parley.AttrHook)
 }
 
-// admitRedaction returns the ID of the message that a redaction deletes. It refuses the redaction
-// unless its sender wrote that message or moderates the room. Other messages pass, with an ID of 0.
-func (st *state) admitRedaction(send *sendCmd) (id uint64, refusal reply) {
+// admitRedaction returns what a redaction deletes; pos is the message's ID. It refuses the redaction
+// unless its sender wrote that message or moderates the room. Other messages pass, with a pos of 0.
+func (st *state) admitRedaction(send *sendCmd) (deletion redaction, refusal reply) {
 	if !send.isRedaction() {
-		return 0, reply{}
+		return redaction{}, reply{}
 	}
 	_, pos, target := st.findTarget(send)
 	if pos == 0 {
-		return 0, reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
+		return redaction{}, reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
+	}
+	if st.isAuthor(send, target) {
+		return redaction{pos: uint64(target.ID)}, reply{}
 	}
 	r := st.rooms[send.to]
 	moderates := r != nil && r.members[send.sender()].role >= parley.RoomModerator
-	if !st.isAuthor(send, target) && !moderates {
-		return 0, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
+	if !moderates {
+		return redaction{}, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
 	}
-	return uint64(target.ID), reply{}
+	return redaction{pos: uint64(target.ID), by: strings.Clone(send.senderName())}, reply{}
 }
 
-// redact removes the text of the message with this ID, and of all its edits, wherever a copy is
+// redact removes the text of a message, and of all its edits, wherever a copy is
 // stored: in the room, or in the recipient's mailbox and the DM histories of both users.
-func (st *state) redact(send *sendCmd, id uint64) {
-	sender := send.sender()
+func (st *state) redact(send *sendCmd, deletion redaction) {
+	sender, id := send.sender(), deletion.pos
 	edits := st.editIndexes[st.mailboxOf(sender, send.to).incarnation].editsOf(id)
 	versions := append([]editRef{{pos: id}}, edits...)
 	mailboxes := [...]string{
@@ -80,7 +93,7 @@ func (st *state) redact(send *sendCmd, id uint64) {
 		for _, v := range versions {
 			pos := v.pos&^copyMask | uint64(offset)
 			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
-				st.redactAt(box.incarnation, pos)
+				st.redactAt(box.incarnation, pos, deletion.by)
 			}
 		}
 	}
@@ -88,15 +101,17 @@ func (st *state) redact(send *sendCmd, id uint64) {
 
 // redactAt marks one stored copy of a message as redacted, detaches its file, and stops its
 // reminders if it is urgent. The next checkpoint overwrites its text on disk. in is the incarnation
-// of the copy's mailbox.
-func (st *state) redactAt(in parley.Incarnation, pos uint64) {
+// of the copy's mailbox, and by is as in [redaction]. If a message is redacted twice, the first time
+// counts.
+func (st *state) redactAt(in parley.Incarnation, pos uint64, by string) {
 	if box := st.directory.history(in); box != nil {
 		st.histories().redactUnread(box, pos)
 	}
 	st.closeUrgent(parley.MessageID(pos &^ copyMask))
 	st.detachFile(pos)
-	if !st.redacted[pos] {
-		st.redacted[pos] = true
-		st.active.redacted = append(st.active.redacted, pos)
+	if st.redacted[pos] == nil {
+		r := &redaction{pos, by}
+		st.redacted[pos] = r
+		st.active.redacted = append(st.active.redacted, r)
 	}
 }

@@ -257,7 +257,7 @@ func FuzzRecords(f *testing.F) {
 		u, displayName, ok := readMailbox("ann", p)
 		same("user", ok, u.append(nil, string(displayName)))
 		h, text, ok := readHeader(p)
-		same("message", ok && !h.redacted, append(h.append(nil), text...))
+		same("message", ok, append(h.append(nil), text...))
 		s, ok := readSession(make([]byte, 16), p)
 		same("session", ok, s.append(nil))
 		r, ok := readRaftMeta(p)

@@ -178,11 +178,11 @@ type page struct {
 // pageItem is a message that was selected for a page, but not loaded yet.
 type pageItem struct {
 	pos      uint64
-	to       string    // the value for Message.To: a room, the recipient of a direct message, or ""
-	redacted bool      // the message was redacted, but its stored copy may not show that yet
-	missing  bool      // placeholder for messages that the room dropped before the reader saw them
-	recent   []byte    // a copy of the encoded message, if it is in the active delta and fits the page
-	edit     *pageItem // the message's newest edit, if the page shows edited texts
+	to       string     // the value for Message.To: a room, the recipient of a direct message, or ""
+	redacted *redaction // a redaction that the stored copy may not show yet, or nil
+	missing  bool       // placeholder for messages that the room dropped before the reader saw them
+	recent   []byte     // a copy of the encoded message, if it is in the active delta and fits the page
+	edit     *pageItem  // the message's newest edit, if the page shows edited texts
 }
 
 // collectInbox selects the messages after p.after in a user's own mailbox.
@@ -435,7 +435,7 @@ func (p *page) message(mail *bbolt.Cursor, it *pageItem) (msg message, err error
 	default:
 		msg.messageHeader, text, err = txMessage(mail, it.pos)
 	}
-	msg.redacted = msg.redacted || it.redacted
+	msg.applyRedaction(it.redacted)
 	msg.text = string(text)
 	return msg, err
 }

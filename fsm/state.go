@@ -43,11 +43,11 @@ type state struct {
 	notifications
 	unreadIndexes unreadIndexes
 	editIndexes   editIndexes
-	editCount     uint64            // number of edits in all rooms and DM histories
-	redacted      map[uint64]bool   // positions of messages that either delta has redacted
-	logins        map[string]*login // cache of decoded logins, by folded name; nil for a user without one
-	revision      *atomic.Uint64    // incremented whenever an account or the policy changes
-	version       *atomic.Uint64    // format version of the state, which FSM.Version reads without the lock
+	editCount     uint64                // number of edits in all rooms and DM histories
+	redacted      map[uint64]*redaction // the redactions of both deltas, by position
+	logins        map[string]*login     // cache of decoded logins, by folded name; nil for a user without one
+	revision      *atomic.Uint64        // incremented whenever an account or the policy changes
+	version       *atomic.Uint64        // format version of the state, which FSM.Version reads without the lock
 
 	recent recentEvents // for watches; lost in a restart
 
@@ -82,7 +82,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		unreadIndexes: c.unreadIndexes,
 		editIndexes:   c.editIndexes,
 		editCount:     c.editCount,
-		redacted:      make(map[uint64]bool),
+		redacted:      make(map[uint64]*redaction),
 		logins:        make(map[string]*login),
 		revision:      revision,
 		version:       version,
@@ -113,8 +113,8 @@ func (st *state) rotate() *delta {
 	d.limits = st.limits
 	d.policyMeta = st.policyMeta
 	d.version = st.version.Load()
-	for _, pos := range st.older.redacted { // the checkpoint has these redactions by now
-		delete(st.redacted, pos)
+	for _, r := range st.older.redacted { // the checkpoint has these redactions by now
+		delete(st.redacted, r.pos)
 	}
 	st.older, st.active = d, newDelta(d.number+1)
 	st.active.from = st.nextPosition()
@@ -325,7 +325,7 @@ func (st *state) loadMessage(pos uint64, text *string) (h messageHeader) {
 func (st *state) publicMessage(pos uint64) parley.Message {
 	var m message
 	m.messageHeader = st.loadMessage(pos, &m.text)
-	m.redacted = m.redacted || st.redacted[pos]
+	m.applyRedaction(st.redacted[pos])
 	return m.public(pos)
 }
 

@@ -18,7 +18,7 @@ type delta struct {
 	from        uint64                        // messages from this position on belong to this delta or a later one
 	mail        recentMail                    // messages added in this delta, and not yet removed
 	removed     []uint64                      // positions of removed messages that an earlier delta added
-	redacted    []uint64                      // positions of messages that were redacted in this delta
+	redacted    []*redaction                  // messages that were redacted in this delta
 	changes     [][]change                    // changed mailboxes, each at most once, in blocks of blockChanges
 	changed     int                           // number of changed mailboxes
 	names       []nameChange                  // users and rooms created or deleted, in log order

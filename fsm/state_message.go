@@ -24,7 +24,15 @@ type messageHeader struct {
 	notText  bool   // neither a text nor an edit: a reaction, for example
 	mentions uint16 // number of names in parley.AttrMentions
 
-	redacted bool // the message was deleted for all readers
+	redacted  bool   // the message was deleted for all readers
+	deletedBy string // the value of parley.AttrDeletedBy, if it is redacted
+}
+
+// applyRedaction marks the message as redacted, unless r is nil or it is redacted already.
+func (h *messageHeader) applyRedaction(r *redaction) {
+	if r != nil && !h.redacted {
+		h.redacted, h.deletedBy = true, r.by
+	}
 }
 
 // chargedSize returns what a message counts against the limits on bytes: its text, and costMention
@@ -32,7 +40,8 @@ type messageHeader struct {
 func chargedSize(textLen, mentions int) uint64 { return uint64(textLen + costMention*mentions) }
 
 // flagRedacted marks a redacted message in the encoded header. It is the top bit of the sender's
-// length, which is free because a name has at most maxName bytes.
+// length, which is free because a name has at most maxName bytes. The header of a
+// redacted message has deletedBy, with a length byte, after the sender's length.
 const flagRedacted = 0x80
 
 // The encoded header has flags in the bits above the attributes' length, and the number of mentions
@@ -44,7 +53,7 @@ const (
 	mentionsShift = 19
 )
 
-// maxHeaderLen is the maximum size of an encoded messageHeader, in bytes.
+// maxHeaderLen is the maximum size of an encoded messageHeader that is not redacted, in bytes.
 const maxHeaderLen = 4*binary.MaxVarintLen64 + 8 + 1 + 5
 
 func (h *messageHeader) append(dst []byte) []byte {
@@ -52,11 +61,12 @@ func (h *messageHeader) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, h.number)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.time))
 	dst = binary.AppendUvarint(dst, h.end)
-	senderLen := h.senderLen
 	if h.redacted {
-		senderLen |= flagRedacted
+		dst = append(dst, h.senderLen|flagRedacted, uint8(len(h.deletedBy)))
+		dst = append(dst, h.deletedBy...)
+	} else {
+		dst = append(dst, h.senderLen)
 	}
-	dst = append(dst, senderLen)
 	attrLen := uint64(h.attrLen) | uint64(h.mentions)<<mentionsShift
 	if h.notText {
 		attrLen |= flagNotText
@@ -73,16 +83,16 @@ func (h *messageHeader) append(dst []byte) []byte {
 	}
 }
 
-// redact marks an encoded message as redacted, and zeroes its attributes and body in place. The
-// sender's name and the size stay.
-func redact(payload []byte) {
+// appendRedacted appends an encoded message as it is after a redaction: its attributes and body are
+// zeroed. The sender's name and the size of the text stay.
+func appendRedacted(dst, payload []byte, r *redaction) []byte {
 	h, text, ok := readHeader(payload)
-	if !ok || h.redacted {
-		return
+	if !ok {
+		return append(dst, payload...)
 	}
-	h.redacted = true
-	h.append(payload[:0])
-	clear(text[h.senderLen:])
+	h.applyRedaction(r)
+	dst = append(h.append(dst), text[:h.senderLen]...)
+	return append(dst, make([]byte, len(text)-int(h.senderLen))...)
 }
 
 // message is a stored message: its header and its text.
@@ -110,6 +120,13 @@ func readHeader(payload []byte) (h messageHeader, text []byte, ok bool) {
 	h.senderLen = payload[n] &^ flagRedacted
 	h.redacted = payload[n]&flagRedacted != 0
 	payload = payload[n+1:]
+	if h.redacted {
+		if len(payload) == 0 || int(payload[0]) >= len(payload) {
+			return messageHeader{}, nil, false
+		}
+		end := 1 + int(payload[0])
+		h.deletedBy, payload = string(payload[1:end]), payload[end:]
+	}
 	attr, n := uvarint(payload)
 	h.attrLen = uint16(attr)
 	payload = payload[n:]
@@ -139,12 +156,16 @@ func (m *message) public(pos uint64) parley.Message {
 	switch {
 	case m.redacted && m.editOf != 0: // stays an edit, so clients do not show it as another deleted message
 		msg.Attributes = parley.MakeAttributes(map[string]string{
-			parley.AttrKind: parley.KindEdit,
-			parley.AttrRe:   parley.MessageID(m.editOf).String(),
+			parley.AttrKind:      parley.KindEdit,
+			parley.AttrRe:        parley.MessageID(m.editOf).String(),
+			parley.AttrDeletedBy: m.deletedBy,
 		})
 		return msg
 	case m.redacted:
-		msg.Attributes = parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedacted})
+		msg.Attributes = parley.MakeAttributes(map[string]string{
+			parley.AttrKind:      parley.KindRedacted,
+			parley.AttrDeletedBy: m.deletedBy,
+		})
 		return msg
 	}
 	rest := m.text[m.senderLen:]

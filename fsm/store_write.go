@@ -116,12 +116,10 @@ func (w *writer) mail(b *bbolt.Bucket, d *delta) {
 			w.err = b.Put(w.key, value)
 		}
 	})
-	for _, pos := range d.redacted {
-		w.key = mailKey(w.key[:0], pos)
+	for _, r := range d.redacted {
+		w.key = mailKey(w.key[:0], r.pos)
 		if old := b.Get(w.key); old != nil {
-			value := append(w.value(), old[checksumLen:]...)
-			redact(value[checksumLen:])
-			w.put(b, bucketMail, w.key, value)
+			w.put(b, bucketMail, w.key, appendRedacted(w.value(), old[checksumLen:], r))
 		}
 	}
 }

@@ -61,7 +61,7 @@ func FormatMessage(m parley.Message, escape func(string) string) string {
 	case parley.KindConfirm:
 		return FormatSender(m) + " confirmed an urgent message"
 	case parley.KindEdit:
-		return FormatSender(m) + " corrected: " + escape(cmp.Or(m.Body, "(deleted)"))
+		return FormatSender(m) + " corrected: " + escape(cmp.Or(m.Body, formatDeleted(m)))
 	case parley.KindAction:
 		return "* " + FormatSender(m) + " " + escape(m.Body)
 	case parley.KindReaction:
@@ -69,11 +69,19 @@ func FormatMessage(m parley.Message, escape func(string) string) string {
 	case parley.KindRedaction:
 		return FormatSender(m) + " deleted a message"
 	case parley.KindRedacted:
-		return FormatSender(m) + ": (deleted)"
+		return FormatSender(m) + ": " + escape(formatDeleted(m))
 	case parley.KindMissing:
 		return "older messages of " + Escape(m.To) + " are no longer kept"
 	}
 	return FormatSender(m) + ": " + escape(m.Body)
+}
+
+// formatDeleted returns what stands in for the text of a deleted message, not yet escaped.
+func formatDeleted(m parley.Message) string {
+	if by := m.Attributes.Get(parley.AttrDeletedBy); by != "" {
+		return "(deleted by " + by + ")"
+	}
+	return "(deleted)"
 }
 
 // FormatSender returns the escaped name of a message's sender, preceded by the room if there is

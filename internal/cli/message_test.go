@@ -13,6 +13,8 @@ func TestFormatMessage(t *testing.T) {
 		"#ops ann (alerts): hi":                     "kind=notice\nname=alerts\n",
 		"#ops ann reacted: hi":                      "kind=reaction\nre=0000000000001\n",
 		"#ops ann deleted a message":                "kind=redaction\nre=0000000000001\n",
+		"#ops ann: (deleted)":                       "kind=redacted\n",
+		"#ops ann: (deleted by Mara)":               "deleted-by=Mara\nkind=redacted\n",
 		"older messages of #ops are no longer kept": "kind=missing\n",
 	} {
 		if got := FormatMessage(parley.Message{From: "ann", To: "#ops", Body: "hi", Attributes: attributes}, Escape); got != want {

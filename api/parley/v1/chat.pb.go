@@ -405,6 +405,9 @@ type Message struct {
 	//	mentions  the mentioned members, separated by spaces, or "all"
 	//	edited    the id of the edit whose text the message has
 	//	again     this edit adds firing alerts, so it counts as a new message
+	//
+	// A redacted message has "deleted-by", unless its sender deleted it: the display name of the
+	// moderator who did, or "an administrator".
 	Attributes    map[string]string `protobuf:"bytes,8,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
