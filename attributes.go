@@ -28,6 +28,9 @@ const (
 	// AttrFiring has two numbers, such as "2 1798156800000": how many alerts of the message fire, and when
 	// the newest one began, in milliseconds since 1970.
 	AttrFiring = "firing"
+	// AttrAlert is [AlertFiring] or [AlertResolved] if a webhook's or a bot's message reports an alert.
+	// An edit replaces the value, or removes it.
+	AttrAlert = "alert"
 
 	// AttrUrgent, with any value, makes the message urgent: until somebody confirms it, it notifies
 	// the mentioned members every minute, or all members if it mentions nobody. The sender needs
@@ -48,6 +51,12 @@ const (
 // Administrator is the value of [AttrDeletedBy] for a message that an administrator has erased. No
 // user has this name, because it has a space.
 const Administrator = "an administrator"
+
+// The values of [AttrAlert].
+const (
+	AlertFiring   = "firing"
+	AlertResolved = "resolved"
+)
 
 // UrgentFor is how long an unconfirmed urgent message keeps sending reminders.
 const UrgentFor = 30 * time.Minute

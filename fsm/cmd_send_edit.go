@@ -7,7 +7,7 @@ import "github.com/parley-chat/parley"
 
 // prepareEdit checks that the sender may edit the message that an edit refers to, and links the
 // edit to it. done is true if nothing is to be stored: rep is then a refusal, or the ID of the
-// message's newest version if that already has this text.
+// message's newest version if that already has this text and state of its alert.
 func (st *state) prepareEdit(send *sendCmd) (rep reply, done bool) {
 	box, pos, original := st.findTarget(send)
 	switch {
@@ -19,7 +19,7 @@ func (st *state) prepareEdit(send *sendCmd) (rep reply, done bool) {
 		return reply{code: parley.CodePermissionDenied, reason: reasonNotAuthor}, true
 	}
 	newest := st.publicMessage(st.editIndexes[box.incarnation].newest(pos))
-	if newest.Body == send.body() {
+	if newest.Body == send.body() && newest.Attributes.Get(parley.AttrAlert) == send.attributes().Get(parley.AttrAlert) {
 		return reply{reason: reasonMessage, value: uint64(newest.ID)}, true
 	}
 	send.editOf = uint64(original.ID)
@@ -75,6 +75,7 @@ func withEdit(m, edit parley.Message) parley.Message {
 	}
 	changes[parley.AttrEdited] = edit.ID.String()
 	changes[parley.AttrMentions] = edit.Attributes.Get(parley.AttrMentions)
+	changes[parley.AttrAlert] = edit.Attributes.Get(parley.AttrAlert)
 	m.Body = edit.Body
 	m.Attributes = m.Attributes.With(changes)
 	return m

@@ -85,17 +85,20 @@ func formatDeleted(m parley.Message) string {
 }
 
 // FormatSender returns the escaped name of a message's sender, preceded by the room if there is
-// one, and followed by the name that a bot gave itself.
+// one. The name that a bot gave itself comes first, as in "[alerts] #ops". It is in brackets, which it
+// cannot close, so that a bot cannot pose as a person.
 func FormatSender(m parley.Message) string {
 	name := Escape(m.From)
 	if m.From == "" {
 		name = "(anonymous)"
 	}
-	if bot := m.Attributes.Get(parley.AttrName); bot != "" {
-		name += " (" + Escape(bot) + ")"
-	}
 	if strings.HasPrefix(m.To, "#") && m.From != m.To { // a webhook posts under the room's own name
-		return Escape(m.To) + " " + name
+		name = Escape(m.To) + " " + name
+	}
+	if bot := m.Attributes.Get(parley.AttrName); bot != "" {
+		name = "[" + Escape(withoutBrackets(bot)) + "] " + name
 	}
 	return name
 }
+
+var withoutBrackets = strings.NewReplacer("[", "(", "]", ")").Replace

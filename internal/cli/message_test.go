@@ -10,7 +10,8 @@ func TestFormatMessage(t *testing.T) {
 	for want, attributes := range map[string]parley.Attributes{
 		"#ops ann: hi":                              "",
 		"* #ops ann hi":                             "kind=action\n",
-		"#ops ann (alerts): hi":                     "kind=notice\nname=alerts\n",
+		"[x) #ops bob: (y] #ops ann: hi":            "name=x] #ops bob: [y\n",
+		"[alerts] #ops ann: hi":                     "kind=notice\nname=alerts\n",
 		"#ops ann reacted: hi":                      "kind=reaction\nre=0000000000001\n",
 		"#ops ann deleted a message":                "kind=redaction\nre=0000000000001\n",
 		"#ops ann: (deleted)":                       "kind=redacted\n",

@@ -165,7 +165,11 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 	if p.post.Text == "" {
 		return "", refusal(parley.CodeBadText, parley.ReasonEmptyPost, "the message has no text, title, field or image")
 	}
-	attributes := map[string]string{parley.AttrName: cmp.Or(p.post.Name, p.id.Label, "bot"), parley.AttrFiring: p.post.Firing}
+	attributes := map[string]string{
+		parley.AttrName:   cmp.Or(p.post.Name, p.id.Label, "bot"),
+		parley.AttrAlert:  p.post.Alert,
+		parley.AttrFiring: p.post.Firing,
+	}
 	if _, err := parley.ParseMessageID(re); err == nil { // with an invalid ID, it is sent as an ordinary message
 		attributes[parley.AttrRe] = re
 	}

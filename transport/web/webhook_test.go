@@ -143,6 +143,28 @@ func TestNewMessageAfterEditLimit(t *testing.T) {
 	}
 }
 
+// TestHistoryHasTheNewestStateOfAnAlert: each edit replaces or removes the state, even if the text stays.
+func TestHistoryHasTheNewestStateOfAnAlert(t *testing.T) {
+	w, hook, _ := newRoom(t)
+	check := func(m parley.Message, want string) {
+		t.Helper()
+		if m.Attributes.Get(parley.AttrAlert) != want || m.Attributes.Get(parley.AttrName) != "alerts" {
+			t.Errorf("want the alert %q with the name of the webhook: %q", want, m.Attributes)
+		}
+	}
+	const group = `{"groupKey":"g","alerts":[{"status":"resolved"},{"status":%q}]}`
+	check(w.post(hook, fmt.Sprintf(group, "firing"))[0], parley.AlertFiring)
+	check(w.post(hook, fmt.Sprintf(group, "resolved"))[0], parley.AlertResolved)
+
+	posted := w.post(hook, `{"attachments":[{"text":"disk","color":"danger"}]}`)[1]
+	check(posted, parley.AlertFiring)
+	for _, edit := range []struct{ color, want string }{{"good", parley.AlertResolved}, {"", ""}} {
+		body := fmt.Sprintf(`{"ts":"%v","attachments":[{"text":"disk","color":%q}]}`, posted.ID, edit.color)
+		w.do("POST", "/api/chat.update", body, "Authorization", "Bearer "+hook)
+		check(w.post(hook, `{"text":"another message"}`)[1], edit.want)
+	}
+}
+
 func TestOnlyAlertmanagerRepeatsByMistake(t *testing.T) {
 	t.Parallel()
 	for agent, want := range map[string]int{"Alertmanager/0.35.0": 1, "curl/8": 2} {

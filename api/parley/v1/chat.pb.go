@@ -402,6 +402,7 @@ type Message struct {
 	//
 	//	re        the id of the message that this one replies to, edits, and so on
 	//	name      the name that a bot wants displayed, next to its room or user
+	//	alert     "firing" or "resolved", if the message reports an alert; an edit replaces or removes it
 	//	mentions  the mentioned members, separated by spaces, or "all"
 	//	edited    the id of the edit whose text the message has
 	//	again     this edit adds firing alerts, so it counts as a new message

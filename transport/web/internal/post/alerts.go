@@ -7,13 +7,16 @@ import (
 	"strings"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/parley-chat/parley"
 )
 
-// alerts writes a group of alerts, and returns the value for parley.AttrFiring. The input has the format
-// of https://prometheus.io/docs/alerting/latest/configuration/#webhook_config, which Grafana uses, too.
+// alerts writes a group of alerts, and returns the values for parley.AttrAlert and parley.AttrFiring. The
+// input has the format of
+// https://prometheus.io/docs/alerting/latest/configuration/#webhook_config, which Grafana uses, too.
 //
 // What all alerts have in common comes first. Then each alert gets a line, the firing ones first.
-func (w *writer) alerts(m gjson.Result) (firing string) {
+func (w *writer) alerts(m gjson.Result) (alert, firing string) {
 	labels, notes := m.Get("commonLabels"), m.Get("commonAnnotations")
 	commonLabels, commonNotes := keys(labels), keys(notes)
 	var fire, resolved writer
@@ -32,11 +35,11 @@ func (w *writer) alerts(m gjson.Result) (firing string) {
 		count++
 		newest = max(newest, a.Get("startsAt").Time().UnixMilli())
 	}
-	state := "[RESOLVED]"
+	alert, state := parley.AlertResolved, "[RESOLVED]"
 	more := max(m.Get("truncatedAlerts").Int(), 0)
 	if count > 0 || m.Get("status").String() == "firing" {
 		count = max(count+more, 1)
-		state = fmt.Sprintf("[FIRING:%d]", count)
+		alert, state = parley.AlertFiring, fmt.Sprintf("[FIRING:%d]", count)
 	}
 	title := cmp.Or(text(labels.Get("alertname")), text(m.Get("groupLabels.alertname")), text(m.Get("receiver")))
 	w.line(bold(link(state+" "+escape(title), text(m.Get("externalURL")))))
@@ -46,7 +49,7 @@ func (w *writer) alerts(m gjson.Result) (firing string) {
 	if more > 0 {
 		w.line(fmt.Sprintf("• and %d more", more))
 	}
-	return fmt.Sprint(count, newest)
+	return alert, fmt.Sprint(count, newest)
 }
 
 // maxSources is how many alerts get a link to their query. These links are long, and in a large group

@@ -26,6 +26,7 @@ type Post struct {
 	Text  string // valid UTF-8; "" if there is nothing to show
 	Whole string // the full text if Text is truncated, else ""
 	Name  string // the sender's display name: one line of at most maxName bytes, or ""
+	Alert string // the value for parley.AttrAlert, or ""
 
 	// Fields of Slack's methods for bots.
 	Channel, Thread, TS string
@@ -51,9 +52,11 @@ func Parse(body []byte, contentType string, maxText int) (Post, error) {
 	}
 	var w writer
 	if group := m.Get("groupKey"); group.Exists() && m.Get("alerts").IsArray() {
-		p.Group, p.Firing = m.Get("receiver").String()+"\x00"+group.String(), w.alerts(m)
+		p.Group = m.Get("receiver").String() + "\x00" + group.String()
+		p.Alert, p.Firing = w.alerts(m)
 	} else {
 		w.message(m)
+		p.Alert = alertOfAttachments(m)
 	}
 	p.Text, p.Whole = finish(w.String(), maxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
 	isBlank := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }

@@ -1,0 +1,67 @@
+package post
+
+import (
+	"encoding/hex"
+	"math"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/parley-chat/parley"
+)
+
+// alertOfAttachments returns the value for parley.AttrAlert that the colours of a Slack message's
+// attachments stand for: firing if any is red, and resolved if all are green.
+func alertOfAttachments(m gjson.Result) string {
+	seen := make(map[string]bool)
+	note := func(attachment gjson.Result) {
+		if color := attachment.Get("color").Str; color != "" {
+			seen[alertOfColor(color)] = true
+		}
+	}
+	note(m) // old senders put the fields of an attachment into the message itself
+	for a := range each(m.Get("attachments")) {
+		note(a)
+	}
+	switch {
+	case seen[parley.AlertFiring]:
+		return parley.AlertFiring
+	case seen[parley.AlertResolved] && len(seen) == 1:
+		return parley.AlertResolved
+	}
+	return ""
+}
+
+// alertOfColor returns firing for a red colour, resolved for a green one, and else "". The colour is one
+// of Slack's names, or three or six hexadecimal digits with an optional #.
+func alertOfColor(color string) string {
+	switch color {
+	case "danger":
+		return parley.AlertFiring
+	case "good":
+		return parley.AlertResolved
+	}
+	digits := []byte(strings.TrimPrefix(color, "#"))
+	if len(digits) == 3 {
+		digits = []byte{digits[0], digits[0], digits[1], digits[1], digits[2], digits[2]}
+	}
+	rgb, err := hex.AppendDecode(nil, digits)
+	if err != nil || len(rgb) != 3 {
+		return ""
+	}
+	switch hue, vivid := hueOf(float64(rgb[0]), float64(rgb[1]), float64(rgb[2])); {
+	case vivid && -25 <= hue && hue <= 15: // from crimson to vermilion; orange is a warning
+		return parley.AlertFiring
+	case vivid && 80 <= hue && hue <= 165:
+		return parley.AlertResolved
+	}
+	return ""
+}
+
+// hueOf returns the hue of a colour with components from 0 to 255, in degrees from -180 to 180: red
+// is 0, and green 120. vivid is false for a colour that is too grey or too dark to stand for anything.
+func hueOf(r, g, b float64) (hue float64, vivid bool) {
+	brightest, chroma := max(r, g, b), max(r, g, b)-min(r, g, b)
+	hue = math.Atan2(math.Sqrt(3)*(g-b), 2*r-g-b) * 180 / math.Pi
+	return hue, brightest >= 80 && chroma >= 0.4*brightest
+}
