@@ -255,6 +255,22 @@ func TestBackupDirectory(t *testing.T) {
 	})
 }
 
+func TestTypeComesFromContent(t *testing.T) {
+	for start, want := range map[string]string{
+		"\x00\x00\x00\x1cftypavif\x00\x00\x00\x00avifmif1miaf":     "image/avif",
+		"\x00\x00\x00\x18ftypmsf1\x00\x00\x00\x00mp41avis":         "image/avif",
+		"\x00\x00\x00\x14ftypisom\x00\x00\x00\x00mp41avif":         "video/mp4", // avif is behind the box
+		"\x00\x00\x00\x00ftypavif":                                 "application/octet-stream",
+		"\xff\xff\xff\xffftypheic\x00":                             "application/octet-stream",
+		"\x1a\x45\xdf\xa3\x9f\x42\x86\x81\x01\x42\x82\x84webm":     "video/webm",
+		"\x1a\x45\xdf\xa3\xa3\x42\x86\x81\x01\x42\x82\x88matroska": "video/x-matroska",
+	} {
+		if got := typeOf([]byte(start)); got != want {
+			t.Errorf("%q is %s, want %s", start, got, want)
+		}
+	}
+}
+
 func TestCleanName(t *testing.T) {
 	for name, want := range map[string]string{
 		"": "file", "..": "file", "../../.bashrc": "bashrc", `C:\a\größe 1.png`: "größe 1.png", "-rf": "rf",

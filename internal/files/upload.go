@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"io"
 	"io/fs"
@@ -356,8 +357,31 @@ func typeOf(start []byte) string {
 	if bytes.HasPrefix(bytes.TrimSpace(start), []byte("<")) && bytes.Contains(start, []byte("<svg")) {
 		return "image/svg+xml"
 	}
+	if isAVIF(start) {
+		return "image/avif"
+	}
 	kind, _, _ := strings.Cut(http.DetectContentType(start), ";")
+	// net/http takes every Matroska file for WebM. The document type in the EBML header tells them apart.
+	const headerLen = 64
+	if kind == "video/webm" && !bytes.Contains(start[:min(len(start), headerLen)], []byte("webm")) {
+		return "video/x-matroska"
+	}
 	return kind
+}
+
+// isAVIF reports whether a file begins with an "ftyp" box (ISO/IEC 14496-12) that has the brand of an
+// AVIF image or image sequence. net/http does not know this format.
+func isAVIF(start []byte) bool {
+	if len(start) < 8 || string(start[4:8]) != "ftyp" {
+		return false
+	}
+	end := min(binary.BigEndian.Uint32(start), uint32(len(start)))
+	for brand := range slices.Chunk(start[8:max(8, end)], 4) {
+		if string(brand) == "avif" || string(brand) == "avis" {
+			return true
+		}
+	}
+	return false
 }
 
 // maxName is the maximum size of a file's name in bytes.

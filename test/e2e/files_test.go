@@ -31,6 +31,17 @@ func TestFiles(t *testing.T) {
 	ann := harness.NewFileClient(t, client.Config{}, n, "ann:"+harness.Password)
 	harness.CheckFileSecurity(ann, ann.As("attacker:"), "#ops")
 
+	// Browsers may show AVIF and WebM.
+	for content, want := range map[string]string{
+		"\x00\x00\x00\x10ftypavif\x00\x00\x00\x00": "image/avif",
+		"\x1a\x45\xdf\xa3\x87\x42\x82\x84webm":     "video/webm",
+	} {
+		h, _ := ann.Want(200, content, ann.Send(200, "", "#ops", ann.Upload("", content)), "")
+		if h.Get("Content-Type") != want || !strings.HasPrefix(h.Get("Content-Disposition"), "inline") {
+			t.Errorf("%s is served with %v", want, h)
+		}
+	}
+
 	// Tokens have their scopes.
 	token := func(scope parley.Scope, room string) harness.FileClient {
 		token := parley.Token{Scope: scope, Room: room}

@@ -136,7 +136,9 @@ func (s *progressReader) Read(b []byte) (int, error) {
 }
 
 // inlineTypes lists the media types that a browser may display inline, because they cannot run scripts.
-var inlineTypes = []string{"image/png", "image/jpeg", "image/gif", "image/webp", "video/mp4", "text/plain"}
+var inlineTypes = []string{
+	"image/png", "image/jpeg", "image/gif", "image/webp", "image/avif", "video/mp4", "video/webm", "text/plain",
+}
 
 // download sends the file of a message, or its preview.
 func (g *Gateway) download(w http.ResponseWriter, r *http.Request, files parley.Files, user string) error {
@@ -184,7 +186,6 @@ func setDownloadHeaders(h http.Header, f parley.File) {
 	h.Set("Content-Type", f.Type)
 	h.Set("Content-Disposition", mime.FormatMediaType(disposition, map[string]string{"filename": f.Name}))
 	h.Set("Content-Security-Policy", "sandbox; default-src 'none'")
-	h.Set("Cache-Control", "private, no-cache") // revalidate, because the message may be deleted
 	h.Set("Etag", `"`+f.Hash.String()+`"`)
 }
 

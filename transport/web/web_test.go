@@ -140,6 +140,17 @@ func basic(password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte("ann:"+password))
 }
 
+// TestAnswersAreNotCached: nothing may stay in a browser after a logout.
+func TestAnswersAreNotCached(t *testing.T) {
+	w := newWorld(t, Config{})
+	for _, method := range []string{"ListRooms", "GetRoom"} { // an answer and a refusal
+		r, _ := w.do("POST", "/parley.v1.ChatService/"+method, "{}", "Content-Type", "application/json")
+		if got := r.Header.Get("Cache-Control"); got != "no-store" {
+			t.Errorf("%s: Cache-Control is %q", method, got)
+		}
+	}
+}
+
 func TestCall(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{MaxFrame: 1000})

@@ -127,8 +127,8 @@ func CheckFileSecurity(member, attacker FileClient, room string) {
 		for _, path := range []string{path, path + "?preview"} {
 			h, _ := member.Want(200, content, path, "")
 			got := fmt.Sprint(h.Get("Content-Type"), " ", h.Get("Content-Disposition"), " ",
-				h.Get("X-Content-Type-Options"), " ", h.Get("Content-Security-Policy"))
-			if got != want+"; filename=graph.png nosniff sandbox; default-src 'none'" {
+				h.Get("X-Content-Type-Options"), " ", h.Get("Cache-Control"), " ", h.Get("Content-Security-Policy"))
+			if got != want+"; filename=graph.png nosniff no-store sandbox; default-src 'none'" {
 				member.T.Errorf("%q at %s has %s", content, path, got)
 			}
 		}
