@@ -52,6 +52,7 @@ type conn struct {
 	sasl        []byte // the AUTHENTICATE chunks received so far
 	saslStarted bool
 	protected   parley.MessageID // when the user got a password (parley.Identity.Protected); 0 if there is none
+	hasToken    bool             // the client logged in with a token
 	readOnly    bool             // the client logged in with a read-only token
 	account     string           // the user who logged in with SASL
 	refusedNick string           // a nick that was refused because it needs a password

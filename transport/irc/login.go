@@ -222,6 +222,7 @@ func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
 	}
 	c.login.Store(newLogin(svc))
 	c.protected, c.readOnly = id.Protected, id.Scope == parley.ScopeRead
+	c.hasToken = who.Token != ""
 	return id, nil
 }
 

@@ -42,6 +42,8 @@ type mailWatcher struct {
 	timer        *time.Timer                 // sends the next PING; nil if none is scheduled
 	pingLimit    tokenBucket                 // rate limit for PINGs
 	acking       bool                        // the PONG has arrived, and the acknowledgement is in flight
+	marks        map[string]parley.Mark      // by conversation key: the read markers that markLater has yet to store
+	markLimit    tokenBucket                 // rate limit for storing them
 	ended        bool
 	acks         sync.WaitGroup
 }
@@ -68,7 +70,7 @@ func (m *mailWatcher) start() {
 	go m.watch(m.c.ctx)
 }
 
-// stop cancels the connection's context, and waits for an acknowledgement that is in flight.
+// stop cancels the connection's context, and waits for pending acknowledgements and read markers.
 func (m *mailWatcher) stop() {
 	m.mu.Lock()
 	m.ended = true
@@ -265,11 +267,15 @@ func (m *mailWatcher) pong(text string) {
 }
 
 func (m *mailWatcher) acknowledge(upTo parley.MessageID, rooms bool) error {
-	// The client has the messages, so acknowledge them even if it disconnects now.
+	return m.report(parley.Ack{User: m.c.nick, UpTo: upTo, Rooms: rooms})
+}
+
+// report tells the cluster what the client has received or read, even if the client disconnects now.
+// cmd must be idempotent, because it has no session.
+func (m *mailWatcher) report(cmd parley.Command) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.c.ctx), m.c.g.cfg.CommandTimeout)
 	defer cancel()
-	// An acknowledgement is idempotent, so it needs no session.
-	r := parley.Request{Command: parley.Ack{User: m.c.nick, UpTo: upTo, Rooms: rooms}}
+	r := parley.Request{Command: cmd}
 	return transport.Retry(ctx, func() error {
 		_, err := parley.Do(ctx, m.c.login.Load().svc, r)
 		return err

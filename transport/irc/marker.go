@@ -64,6 +64,47 @@ func (c *conn) markread(m *ircmsg.Message) error {
 	return nil
 }
 
+// isFromPerson reports whether a message proves that the user is reading its conversation. That is
+// not so if a bot sends it under the user's name.
+func (c *conn) isFromPerson(send parley.Send) bool {
+	return !c.hasToken && !strings.Contains(c.userModes, "B") && send.Attributes.Kind() != parley.KindNotice
+}
+
+// markBurst and markRate (per second) configure a token bucket for the read markers that follow a
+// client's messages, so that a fast writer does not double the number of Raft commands. The longest
+// delay, 5 s, is half the time after which an unread message notifies.
+const markBurst, markRate = 1, 0.2
+
+// markLater moves the user's read marker to a message that the user has just written, because most
+// IRC clients do not know MARKREAD. It does not wait for the cluster.
+func (m *mailWatcher) markLater(conversation string, id parley.MessageID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.marks == nil {
+		m.marks = make(map[string]parley.Mark)
+		delay := m.markLimit.reserve(markBurst, markRate)
+		m.acks.Go(func() { m.storeMarks(delay) })
+	}
+	m.marks[fold(conversation)] = parley.Mark{User: m.c.nick, Conversation: conversation, UpTo: id}
+}
+
+// storeMarks stores the pending read markers after a delay, or as soon as the connection ends.
+func (m *mailWatcher) storeMarks(delay time.Duration) {
+	select {
+	case <-time.After(delay):
+	case <-m.c.ctx.Done():
+	}
+	m.mu.Lock()
+	marks := m.marks
+	m.marks = nil
+	m.mu.Unlock()
+	for _, mark := range marks {
+		if m.report(mark) != nil {
+			return // the cluster does not answer; at worst, the user gets a needless notification
+		}
+	}
+}
+
 // markerMoved tells a user's other clients, on any node, about a new read marker.
 type markerMoved struct{ User, Conversation, Marker string }
 

@@ -153,6 +153,9 @@ func (c *conn) submit(send parley.Send, mine sentMessage) (parley.Result, error)
 	if len(m.sent) > maxSent {
 		m.sent = m.sent[1:]
 	}
+	if c.isFromPerson(send) {
+		m.markLater(send.To, r.Message)
+	}
 	c.g.apply(c, messageSent{send.To, r.Message})
 	return r, nil
 }

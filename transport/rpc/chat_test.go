@@ -344,3 +344,22 @@ func TestSenderIsFromInJSON(t *testing.T) {
 		}
 	}
 }
+
+func TestListConversationsHasFirstMentionAndActive(t *testing.T) {
+	w := newWorld(t, Config{})
+	w.run(parley.CreateUser{Name: "ann"})
+	w.run(parley.CreateUser{Name: "bob"})
+	w.run(parley.CreateRoom{Name: "#ops", By: "ann"})
+	w.run(parley.SetRole{Room: "#ops", By: "bob", Role: parley.RoomMember})
+	mention := w.run(parley.Send{From: "ann", To: "#ops", Body: "@bob"}).Message.String()
+	reaction := w.run(parley.Send{From: "ann", To: "#ops", Body: "👍", Attributes: "kind=reaction\n"}).Message.String()
+	for user, want := range map[string]string{"bob": mention, "ann": ""} {
+		out, err := w.chat().ListConversations(w.ctx, &parleyv1.ListConversationsRequest{User: user})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c := out.GetConversations()[0]; c.GetFirstMention() != want || c.GetActive() != reaction || c.GetLast().GetId() != mention {
+			t.Errorf("%s: %v", user, c)
+		}
+	}
+}

@@ -65,6 +65,7 @@ type chat struct {
 	// conversation is the open room or DM, which is the default target of commands, or "" for none. The
 	// goroutine of run changes it under mu, and reads it without.
 	conversation    string
+	interactive     bool // a person types the commands on a terminal
 	sendsPlainLines bool // lines without a leading slash are sent to the open conversation
 
 	outcome struct{ misunderstood, unanswered bool } // decides the exit status
@@ -87,7 +88,10 @@ func newChatCmd(a *cli.App) *cobra.Command {
 ` + indent(chatHelp) + `
 
 On a terminal, the prompt shows your user and the node that serves you. Chat asks for
-a password if one is needed. In a pipe, each answer is one line. A password then comes
+a password if one is needed, and marks a conversation as read when you write there or
+show its history.
+
+In a pipe, each answer is one line, and nothing is marked as read. A password then comes
 from PARLEY_PASSWORD (for connect) or PARLEY_NEW_PASSWORD (for create). Chat shows all
 unread mail before it ends. Messages of rooms do not count as unread, and may be left for
 the next time: use history to see them.
@@ -147,6 +151,7 @@ func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
 	}
 	ch := &chat{backend: first, screen: scr, connectAs: connectAs, login: &r.Login, token: token}
 	if c, ok := scr.(*console); ok {
+		ch.interactive = true
 		c.t.AutoCompleteCallback = func(line string, pos int, key rune) (string, int, bool) {
 			if key != '\t' {
 				return "", 0, false
@@ -304,14 +309,7 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 	}
 	switch cmd.verb {
 	case "say": // prints no confirmation: a room echoes the message to its sender
-		sent, err := c.session.Do(ctx, parley.Send{From: c.currentUser(), To: cmd.target, Body: cmd.text})
-		if err == nil {
-			// Whoever replies has read the conversation. If the read marker is not stored, the
-			// worst result is a needless notification.
-			mark := parley.Mark{User: c.currentUser(), Conversation: cmd.target, UpTo: sent.Message}
-			_, _ = c.session.Do(ctx, mark)
-		}
-		return "", err
+		return "", c.send(ctx, cmd.target, cmd.text)
 	case "create":
 		_, err := c.session.Do(ctx, parley.CreateUser{Name: cmd.target, Password: cmd.password, Invite: cmd.invite})
 		return "ok: created " + cli.Escape(cmd.target), err
@@ -325,7 +323,7 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 		return "ok: " + formatUsers(names), err
 	case "send":
-		_, err := c.session.Do(ctx, parley.Send{From: c.currentUser(), To: cmd.target, Body: cmd.text})
+		err := c.send(ctx, cmd.target, cmd.text)
 		sender := ""
 		if c.currentUser() == "" && c.token == "" {
 			sender = ", from nobody ('connect USER' first to send as USER)"
@@ -375,9 +373,13 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 	case "history":
 		query := parley.History{Of: cmd.target, By: c.currentUser(), Limit: cmp.Or(cmd.limit, defaultChatHistory)}
 		messages, err := fetchHistory(ctx, c, query, transcript.Period{})
+		var newest parley.MessageID
 		for _, m := range messages {
 			c.screen.message(m)
+			edit, _ := parley.ParseMessageID(m.Attributes.Get(parley.AttrEdited))
+			newest = max(newest, m.ID, edit)
 		}
+		c.markRead(ctx, cmd.target, newest)
 		return fmt.Sprintf("ok: the last %d messages of %s", len(messages), cli.Escape(cmd.target)), err
 	case "connect":
 		return "", c.connect(ctx, cmd.target, cmd.password)
@@ -385,6 +387,26 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		return c.whoami(), nil
 	}
 	return chatHelp, nil
+}
+
+// send sends a text as the connected user. A person who writes in a conversation has read it.
+func (c *chat) send(ctx context.Context, to, text string) error {
+	sent, err := c.session.Do(ctx, parley.Send{From: c.currentUser(), To: to, Body: text})
+	if err == nil {
+		c.markRead(ctx, to, sent.Message)
+	}
+	return err
+}
+
+// markRead moves the user's read marker, unless the commands come from a script: its user has not
+// seen the messages.
+func (c *chat) markRead(ctx context.Context, conversation string, upTo parley.MessageID) {
+	user := c.currentUser()
+	if !c.interactive || user == "" || upTo == 0 {
+		return
+	}
+	// If the marker is not stored, the worst result is a needless notification.
+	_, _ = c.session.Do(ctx, parley.Mark{User: user, Conversation: conversation, UpTo: upTo})
 }
 
 // join joins a room, creating it if necessary. On a terminal it also opens the conversation, and

@@ -106,20 +106,24 @@ ok: deleted user2
 	}
 }
 
-// TestChatSayingMarksAsRead checks that sending a plain line moves the read marker. Otherwise a
-// user would get notifications for messages that are on the screen.
-func TestChatSayingMarksAsRead(t *testing.T) {
-	f := parleytest.NewFake()
-	defer f.Close()
-	if _, err := converse(t, f, "create a\ncreate b\nconnect b\nsend a hi\n"); err != nil {
-		t.Fatal(err)
-	}
-	c := newTestChat(t, f, nil, io.Discard)
-	c.user = "a"
-	c.runCommand(t.Context(), chatCommand{verb: "say", target: "b", text: "hello"})
-	r, err := parley.Ask(t.Context(), f, parley.Conversations{User: "a"})
-	if err != nil || r.Conversations[0].ReadUpTo != r.Conversations[0].Last.ID {
-		t.Errorf("%+v, %v", r.Conversations, err)
+// A person who writes or reads the history has seen the messages, and needs no notification for
+// them. A script that runs under the person's name has not.
+func TestChatMarksAsReadOnlyOnTerminal(t *testing.T) {
+	for _, verb := range []string{"say", "send", "history"} {
+		for interactive, wantUnread := range map[bool]int{true: 0, false: 1} {
+			f := parleytest.NewFake()
+			defer f.Close()
+			if _, err := converse(t, f, "create a\ncreate b\nconnect b\nsend a hi\n"); err != nil {
+				t.Fatal(err)
+			}
+			c := newTestChat(t, f, nil, io.Discard)
+			c.user, c.interactive = "a", interactive
+			c.runCommand(t.Context(), chatCommand{verb: verb, target: "b", text: "hello"})
+			r, err := parley.Ask(t.Context(), f, parley.Conversations{User: "a"})
+			if err != nil || r.Conversations[0].Unread != wantUnread {
+				t.Errorf("%s, interactive=%v: %+v, %v", verb, interactive, r.Conversations, err)
+			}
+		}
 	}
 }
 

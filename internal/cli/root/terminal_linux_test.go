@@ -17,6 +17,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"golang.org/x/sys/unix"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/lab/wait"
@@ -240,6 +241,28 @@ func TestChatInAPipeAsksForNoPassword(t *testing.T) {
 	p.send("connect ann\r")
 	if got := p.expect(`(Password|refused: .*; set PARLEY_PASSWORD)`); got == "Password" {
 		t.Error("chat asks for a password")
+	}
+}
+
+func TestChatOnATerminalMarksAsRead(t *testing.T) {
+	t.Parallel()
+	f := parleytest.NewFake()
+	defer f.Close()
+	session := parley.NewSession(f)
+	for _, cmd := range []parley.Command{
+		parley.CreateUser{Name: "ann"}, parley.CreateUser{Name: "bob"}, parley.Send{From: "bob", To: "ann", Body: "hi"},
+	} {
+		if _, err := session.Do(t.Context(), cmd); err != nil {
+			t.Fatal(err)
+		}
+	}
+	chat := onTerminal(t, "parley", "chat", "--servers", serveFake(t, f), "--user", "ann")
+	chat.expect(`ok: connected as ann`)
+	chat.send("send bob hello\r")
+	chat.expect(`ok: sent to bob`)
+	r, err := parley.Ask(t.Context(), f, parley.Conversations{User: "ann"})
+	if err != nil || r.Conversations[0].Unread != 0 {
+		t.Errorf("%+v, %v", r.Conversations, err)
 	}
 }
 
