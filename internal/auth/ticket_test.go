@@ -40,6 +40,10 @@ func TestTicket(t *testing.T) {
 	if r, err := parley.Do(s.ctx, byTicket, parley.Request{Command: parley.AddToken{User: "ann"}}); err != nil || r.Code != parley.CodePermissionDenied {
 		t.Errorf("a ticket makes a token, which has no end: %+v, %v", r, err)
 	}
+	webhook := parley.AddToken{User: "ann", Token: parley.Token{Scope: parley.ScopeSend, Room: "#room"}}
+	if r, err := parley.Do(s.ctx, byTicket, parley.Request{Command: webhook}); err != nil || r.Reason != parley.ReasonPasswordLoginRequired {
+		t.Errorf("a ticket makes a webhook: %+v, %v", r, err)
+	}
 	if ticketOf(s.creds["ful"]) != "" {
 		t.Error("a token gives a ticket")
 	}
