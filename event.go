@@ -24,6 +24,12 @@ type Event struct {
 	Role         RoomRole     `cbor:",omitzero"` // EventRole: the new role
 	PreviousRole RoomRole     `cbor:",omitzero"` // EventRole: the role until now
 	Settings     RoomSettings `cbor:",omitzero"` // EventSettings: all settings of the room
+	Comment      string       `cbor:",omitzero"` // EventRole: why the user has left or was removed; see [SetRole]
+
+	// Previous is the ID of the room's previous event, as in Result.LastEvent. With it, readers that
+	// share one view of a room can tell whether they have missed an event. Only a node's own gateways
+	// get it: no protocol carries it.
+	Previous MessageID `cbor:"-"`
 }
 
 // EventKind says what an [Event] reports. Clients must ignore kinds that they do not know.

@@ -321,6 +321,9 @@ type Result struct {
 	Index       uint64      // CodeSessionOver: a log index for the next session ID
 	Incarnation Incarnation // CreateUser, Inbox
 	Message     MessageID   // Send
+	// LastEvent is the ID of the [Event] that CreateRoom, SetRoom or SetRole has caused, or 0 if nothing
+	// has changed. For ShowRoom, it is an ID after which the room has had no event.
+	LastEvent MessageID
 
 	Names    []string  // Users, Rooms, Presence; History: the conversation's display name
 	Typing   []string  // Presence: the users who are typing

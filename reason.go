@@ -82,6 +82,8 @@ const (
 	ReasonBadAttributes Reason = "BAD_ATTRIBUTES"
 	// The topic is too long, or is not one line of UTF-8.
 	ReasonBadTopic Reason = "BAD_TOPIC"
+	// The comment on leaving a room or removing a member is too long, or is not one line of UTF-8.
+	ReasonBadComment Reason = "BAD_COMMENT"
 	// The key of a profile item is empty, too long or not UTF-8.
 	ReasonBadProfileKey Reason = "BAD_PROFILE_KEY"
 	// The description of a device for notifications is invalid.

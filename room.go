@@ -115,6 +115,9 @@ type SetRole struct {
 	By   string // as in CreateRoom
 	User string // "" means By
 	Role RoomRole
+	// Comment says why a member leaves or is removed: one line of at most 390 bytes. It is passed on in
+	// the [Event], provided that By may send to the room.
+	Comment string `cbor:",omitzero" log:"secret"`
 }
 
 // Rooms asks for the names of the rooms that match a pattern, like [Users].
@@ -141,6 +144,9 @@ type ShowRoom struct {
 	// Also names users who must be listed even if the member list is truncated, which happens
 	// above 1,000 members. Only a node's own gateways can set it: no protocol carries it.
 	Also []string `cbor:"-"`
+	// Known is the Result.LastEvent of an earlier answer, or 0. If it is still the same, the member list
+	// is left out. As with Also, no protocol carries it.
+	Known MessageID `cbor:"-"`
 }
 
 // Mark advances a user's read marker in a conversation to UpTo. The marker never moves back.

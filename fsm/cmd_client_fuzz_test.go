@@ -52,9 +52,13 @@ func FuzzClient(f *testing.F) {
 		for _, name := range c.names() {
 			for _, s := range []func(*FSM) parley.Result{
 				func(f *FSM) parley.Result { return f.Watched(name, 0, 0, 0, nil) },
-				func(f *FSM) parley.Result { return f.Watched(name, c.id(), 0, 1, &EventCursor{Seen: 1}) },
+				func(f *FSM) parley.Result { return f.Watched(name, c.id(), 0, 1, nil) },
 				func(f *FSM) parley.Result { return f.conversations(parley.Conversations{User: name}) },
-				func(f *FSM) parley.Result { return f.showRoom(parley.ShowRoom{Name: name, All: true}) },
+				func(f *FSM) parley.Result {
+					r := f.showRoom(parley.ShowRoom{Name: name, All: true})
+					r.LastEvent = 0 // a restart forgets the events
+					return r
+				},
 				func(f *FSM) parley.Result { return f.history(parley.History{Of: name, By: "ann"}) },
 			} {
 				sameAnswer(t, s(steady.f), s(restarting.f))

@@ -26,10 +26,11 @@ func (p reply) refused() bool { return p.code != parley.CodeOK }
 type reason uint8
 
 const (
-	// The value of the reply is a log index, an incarnation or a message ID.
+	// The value of the reply is a log index, an incarnation, or the ID of a message or an event.
 	reasonIndex       reason = 1
 	reasonIncarnation reason = 2
 	reasonMessage     reason = 3
+	reasonEvent       reason = 4
 
 	// The value of the reply is the limit that was reached.
 	reasonUnread       reason = 10
@@ -103,6 +104,7 @@ const (
 	reasonRoom        reason = 43
 	reasonNoMember    reason = 44
 	reasonTopic       reason = 45
+	reasonComment     reason = 190
 	reasonBans        reason = 62
 	reasonMembers     reason = 63
 	reasonModerated   reason = 64
@@ -234,6 +236,8 @@ var reasons = map[reason]reasonInfo{
 	reasonTargetBanned: {parley.ReasonTargetBanned, "the user is banned from the room: ask a moderator to lift the ban"},
 	reasonInvitedUsers: {parley.ReasonTooManyInvitedUsers,
 		"limit of {value} invited users who have not joined the room reached: ask a moderator, who can invite more"},
+	reasonComment: {parley.ReasonBadComment,
+		fmt.Sprintf("the comment must be one line of valid UTF-8 with at most %d bytes", maxTopic)},
 	reasonTopic: {parley.ReasonBadTopic,
 		fmt.Sprintf("the topic must be one line of valid UTF-8 with at most %d bytes", maxTopic)},
 
@@ -348,6 +352,8 @@ func (p reply) result() parley.Result {
 		r.Incarnation = parley.Incarnation(p.value)
 	case reasonMessage:
 		r.Message = parley.MessageID(p.value)
+	case reasonEvent:
+		r.LastEvent = parley.MessageID(p.value)
 	default:
 		info := reasons[p.reason]
 		numbers := strings.NewReplacer("{value}", fmt.Sprint(p.value), "{size}", fmt.Sprint(p.size))

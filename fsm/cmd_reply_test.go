@@ -32,7 +32,7 @@ func TestEveryReasonHasName(t *testing.T) {
 			t.Fatal(err)
 		}
 		r := reason(n)
-		if r == reasonIndex || r == reasonIncarnation || r == reasonMessage {
+		if r == reasonIndex || r == reasonIncarnation || r == reasonMessage || r == reasonEvent {
 			continue
 		}
 		refusals++

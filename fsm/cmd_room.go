@@ -30,8 +30,13 @@ func foldIssuer(by *string, as actor) reply {
 	return foldUserName(by)
 }
 
+// isShortLine reports whether a text is valid as a topic or a comment, which IRC sends in one line.
+func isShortLine(text string) bool {
+	return len(text) <= maxTopic && utf8.ValidString(text) && !strings.ContainsAny(text, "\r\n\x00")
+}
+
 func checkSettings(s parley.RoomSettings) reply {
-	if len(s.Topic) > maxTopic || !utf8.ValidString(s.Topic) || strings.ContainsAny(s.Topic, "\r\n\x00") {
+	if !isShortLine(s.Topic) {
 		return reply{code: parley.CodeBadText, reason: reasonTopic}
 	}
 	return reply{}
@@ -80,10 +85,12 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	st.addMailbox(c.Name, c.DisplayName, parley.Incarnation(from.pos))
 	st.rooms[c.Name] = r
 	st.putRoom(c.Name, r)
-	if c.By != "" {
-		st.changeMember(c.Name, from.as, c.By, c.By, member{role: parley.RoomOwner, since: from.pos})
+	if c.By == "" {
+		return reply{}
 	}
-	return reply{}
+	e := st.roleEvent(c.Name, from.as, c.By, c.By)
+	st.changeMember(c.Name, c.By, member{role: parley.RoomOwner, since: from.pos}, e)
+	return reply{reason: reasonEvent, value: from.pos}
 }
 
 // setRoomCmd replaces the settings of a room. It needs a moderator, unless a member may set the
@@ -111,11 +118,12 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	case retentionChanges && role < parley.RoomOwner:
 		return refusedRoomRole
 	}
-	if c.Settings != r.settings {
-		e := st.roomEvent(parley.EventSettings, c.Name, from.as, c.By)
-		e.Settings = c.Settings
-		st.tellMembers(c.Name, "", e)
+	if c.Settings == r.settings {
+		return reply{}
 	}
+	e := st.roomEvent(parley.EventSettings, c.Name, from.as, c.By)
+	e.Settings = c.Settings
+	st.tellMembers(c.Name, "", e)
 	r.settings = c.Settings
 	st.putRoom(c.Name, r)
 	if retentionChanges {
@@ -126,7 +134,7 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 			st.dropOldest(box, n)
 		}
 	}
-	return reply{}
+	return reply{reason: reasonEvent, value: from.pos}
 }
 
 // sameButForTopic reports whether two settings differ at most in their topic.
@@ -183,6 +191,9 @@ type setRoleCmd struct{ parley.SetRole }
 func (c *setRoleCmd) check(as actor) reply {
 	if c.Role > parley.RoomOwner {
 		return reply{code: parley.CodeBadRequest}
+	}
+	if !isShortLine(c.Comment) {
+		return reply{code: parley.CodeBadText, reason: reasonComment}
 	}
 	rep := cmp.Or(foldRoomName(&c.Room), foldIssuer(&c.By, as))
 	if rep.refused() || c.User == "" && c.By != "" { // an empty User means the issuer's own role
@@ -250,8 +261,13 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 	if was.role < parley.RoomMember {
 		now.since, now.read = from.pos, from.pos
 	}
-	st.changeMember(c.Room, from.as, c.By, user, now)
-	return reply{}
+	e := st.roleEvent(c.Room, from.as, c.By, user)
+	leaves := was.role >= parley.RoomMember && role < parley.RoomMember
+	if leaves && !r.checkCanSend(member{role: by}, false).refused() { // or a comment would bypass moderation
+		e.Comment = c.Comment
+	}
+	st.changeMember(c.Room, user, now, e)
+	return reply{reason: reasonEvent, value: from.pos}
 }
 
 // checkMemberQuotas refuses a new role that would exceed the quota of members, of bans, or of the

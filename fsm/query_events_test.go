@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/parley-chat/parley"
@@ -79,5 +80,15 @@ func TestFloodEvictsOnlyLongLogs(t *testing.T) {
 	}
 	if len(r.logs["#calm"]) != 1 || stored != r.count || stored > maxEvents {
 		t.Errorf("the calm room has %d events; %d are stored, and %d counted", len(r.logs["#calm"]), stored, r.count)
+	}
+}
+
+// A comment must fit into a line of IRC.
+func TestBadCommentIsRefused(t *testing.T) {
+	for _, comment := range []string{"two\nlines", "\xff", strings.Repeat("x", maxTopic+1)} {
+		c := setRoleCmd{parley.SetRole{Room: "#a", By: "ann", Comment: comment}}
+		if r := c.check(actor{}).result(); r.Reason != parley.ReasonBadComment {
+			t.Errorf("%.20q: %+v", comment, r)
+		}
 	}
 }

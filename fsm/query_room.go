@@ -88,6 +88,10 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	_, displayName := f.st.directory.names(box)
 	out := &parley.Room{Name: displayName, Created: time.Unix(r.created, 0).UTC(), Settings: r.settings}
 	out.Messages, out.Bytes = f.st.sizeWithoutEdits(box, int(box.count()))
+	result := parley.Result{Room: out, LastEvent: f.st.lastEvent(key)}
+	if result.LastEvent == q.Known {
+		return result
+	}
 	out.Members = make([]parley.RoomMembership, 0, len(r.members))
 	inside := q.All || r.members[by].role >= parley.RoomMember // outsiders do not see who is invited or banned
 	for user, m := range r.members {
@@ -125,7 +129,7 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 			_, out.Members[i].User = f.st.directory.names(u)
 		}
 	}
-	return parley.Result{Room: out}
+	return result
 }
 
 // RoomsOf returns the folded names of the rooms that a user is a member of, and the log index as of

@@ -38,7 +38,7 @@ func (e loggedEvent) message() parley.Message {
 
 const (
 	maxEventsPerLog = 256     // events that are remembered for one room or user
-	maxEvents       = 1 << 14 // events that are remembered in all; each takes at most 1 KiB
+	maxEvents       = 1 << 14 // events that are remembered in all; each takes about 1 KiB at most
 )
 
 func newRecentEvents(began uint64) recentEvents {
@@ -112,20 +112,28 @@ func (st *state) tellMembers(room, subject string, e *parley.Event) {
 	st.logEvent(EventForMembers, st.directory.get(room), except, e)
 }
 
+// lastEvent returns the ID of a room's latest event. If that is unknown, it returns an ID after which
+// the room has had none.
+func (st *state) lastEvent(room string) parley.MessageID {
+	if log := st.recent.logs[room]; len(log) > 0 {
+		return parley.MessageID(log[len(log)-1].pos)
+	}
+	return parley.MessageID(max(st.recent.evicted[room], st.recent.began, uint64(st.directory.get(room).incarnation)))
+}
+
 // roomEvent returns an event in a room that the user with the key issuer has caused.
 func (st *state) roomEvent(kind parley.EventKind, room string, as actor, issuer string) *parley.Event {
-	e := &parley.Event{Kind: kind, Conversation: st.displayName(room, room)}
+	e := &parley.Event{Kind: kind, Conversation: st.displayName(room, room), Previous: st.lastEvent(room)}
 	if as.kind != asAdmin {
 		e.By = st.displayName(issuer, issuer)
 	}
 	return e
 }
 
-// roleEvent returns the event that a user gets a new role. It must be called before the change.
-func (st *state) roleEvent(room string, as actor, issuer, user string, role parley.RoomRole) *parley.Event {
+// roleEvent returns the event that a user gets a new role. changeMember fills in the roles.
+func (st *state) roleEvent(room string, as actor, issuer, user string) *parley.Event {
 	e := st.roomEvent(parley.EventRole, room, as, issuer)
 	e.User = cmp.Or(st.displayName(user, user), user) // a name can be banned without being a user
-	e.Role, e.PreviousRole = role, st.rooms[room].members[user].role
 	return e
 }
 

@@ -81,9 +81,9 @@ func (st *state) putRoom(name string, r *room) {
 }
 
 // changeMember changes a user's membership like putMember, and reports that to the user and to the
-// room's members. issuer is the key of the user who does it.
-func (st *state) changeMember(name string, as actor, issuer, user string, m member) {
-	e := st.roleEvent(name, as, issuer, user, m.role)
+// room's members. e comes from roleEvent.
+func (st *state) changeMember(name, user string, m member, e *parley.Event) {
+	e.Role, e.PreviousRole = m.role, st.rooms[name].members[user].role
 	st.tellUser(user, e)
 	st.tellMembers(name, user, e)
 	st.putMember(name, st.rooms[name], user, m)
@@ -125,7 +125,7 @@ func (st *state) storeMember(name string, r *room, user string, m member) {
 // leaveRooms removes a user who is being deleted from all rooms. Bans of the name remain.
 func (st *state) leaveRooms(as actor, user string) {
 	for _, name := range slices.Clone(st.joined[user]) {
-		st.changeMember(name, as, user, user, member{})
+		st.changeMember(name, user, member{}, st.roleEvent(name, as, user, user))
 	}
 }
 

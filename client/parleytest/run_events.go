@@ -25,6 +25,9 @@ func (w *watcher) wantsEvent(want parley.Event) parley.MessageID {
 	w.s.Helper()
 	m := w.next()
 	inLog := want.Kind != parley.EventTyping && want.Kind != parley.EventResync
+	if m.Event != nil {
+		want.Previous = m.Event.Previous // not every Service has it
+	}
 	if m.Event == nil || *m.Event != want || m.Time.IsZero() || inLog != (m.ID != 0) {
 		w.s.Fatalf("%s is shown %+v with the event %+v, want %+v", w.user, m, m.Event, want)
 	}

@@ -333,7 +333,7 @@ func eventSize(e *fsm.Event) int64 {
 func messageSize(m *parley.Message) int64 {
 	size := int64(unsafe.Sizeof(*m)) + int64(len(m.Body)+len(m.From)+len(m.Attributes))
 	if e := m.Event; e != nil {
-		size += int64(unsafe.Sizeof(*e)) + int64(len(e.Conversation)+len(e.By)+len(e.User)+len(e.Settings.Topic))
+		size += int64(unsafe.Sizeof(*e)) + int64(len(e.Conversation)+len(e.By)+len(e.User)+len(e.Settings.Topic)+len(e.Comment))
 	}
 	return size
 }

@@ -59,47 +59,23 @@ func (c *conn) joinRoom(name string) {
 		return
 	}
 	c.rateLimit.charge(1) // one JOIN can name many rooms
-	r := c.g.acquireRoom(name)
-	defer r.release()
 	// Only members can read the history, so this query tests membership. A user who is a member
 	// already needs no entry in the Raft log.
 	result, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1, AsSent: true})
 	if err == nil && result.Code == parley.CodeNoSuchUser {
-		result, err = c.do(parley.CreateRoom{Name: name, By: c.nick})
+		result, err = c.changeRoom(parley.CreateRoom{Name: name, By: c.nick})
 	}
 	// The user is not a member yet, or somebody else has just created the room.
 	if err == nil && (result.Code == parley.CodePermissionDenied || result.Code == parley.CodeNameTaken) {
-		result, err = c.setOwnRole(r, parley.RoomMember, "")
+		result, err = c.changeRoom(parley.SetRole{Room: name, By: c.nick, Role: parley.RoomMember})
 	}
-	if err == nil && result.Code == parley.CodeOK {
-		result, err = r.poll(c, pollOptions{})
+	// Usually the client's watch has admitted it by now.
+	if err == nil && result.Code == parley.CodeOK && c.joinedRoom(name) == nil {
+		result, err = c.enter(c, name, 0)
 	}
 	if err != nil || result.Code != parley.CodeOK {
 		c.refuseJoin(name, result, err)
-		return
 	}
-	r.admit(c, c, 0)
-	for _, k := range c.otherClients() {
-		r.admit(c, k, 0)
-	}
-}
-
-// setOwnRole joins or leaves a room by setting the user's own role in it.
-func (c *conn) setOwnRole(r *room, role parley.RoomRole, reason string) (parley.Result, error) {
-	e := roleChanged{Room: r.key, User: c.nick, Role: role, By: c.nick, Reason: reason}
-	return r.do(c, parley.SetRole{Room: r.key, By: c.nick, Role: role}, e)
-}
-
-// otherClients returns the other clients of the same user on this node.
-func (c *conn) otherClients() (others []*conn) {
-	c.g.mu.RLock()
-	defer c.g.mu.RUnlock()
-	for k := range c.user.conns {
-		if k != c {
-			others = append(others, k)
-		}
-	}
-	return others
 }
 
 // refuseJoin replies to a failed JOIN with the numeric that best explains the failure.
@@ -123,7 +99,7 @@ func (c *conn) refuseJoin(name string, result parley.Result, err error) {
 func (c *conn) part(m *ircmsg.Message) error {
 	reason := ""
 	if len(m.Params) > 1 {
-		reason = m.Params[1]
+		reason = ircmsg.TruncateUTF8Safe(m.Params[1], maxTopic)
 	}
 	for _, name := range strings.Split(m.Params[0], ",") {
 		if name != "" && c.checkRoomName(name) {
@@ -139,12 +115,9 @@ func (c *conn) leaveRoom(name, reason string) {
 		return
 	}
 	defer r.release()
-	if reason != "" && c.maySend("PART", name).command != "" {
-		reason = ""
-	}
-	result, err := c.setOwnRole(r, parley.RoomNobody, reason)
-	if err == nil && result.Code != parley.CodeOK {
-		r.poll(c, pollOptions{}) //nolint:errcheck // the room may be deleted, or the user banned
+	result, err := c.changeRoom(parley.SetRole{Room: r.key, By: c.nick, Role: parley.RoomNobody, Comment: reason})
+	if err == nil && result.LastEvent == 0 { // the room may be deleted, or the user removed or banned
+		c.refresh(r) //nolint:errcheck // then the client stays in the room
 	}
 	if (err != nil || result.Code != parley.CodeOK) && c.joinedRoom(name) != nil {
 		c.replyFailure("PART", result, err, name)
@@ -239,7 +212,7 @@ func (c *conn) topic(m *ircmsg.Message) error {
 	return nil
 }
 
-const maxTopic = 390 // bytes in a topic, or in the reason of a KICK
+const maxTopic = 390 // bytes in a topic, or in the reason of a PART or a KICK
 
 // changeSettings applies change to the settings of a room, and reports whether the cluster accepted
 // them. All settings are written back, so the caller must have polled the room just before.
@@ -248,8 +221,7 @@ func (c *conn) changeSettings(command string, r *room, change func(*parley.RoomS
 	settings := r.settings
 	c.g.mu.RUnlock()
 	change(&settings)
-	cmd := parley.SetRoom{Name: r.key, By: c.nick, Settings: settings}
-	result, err := r.do(c, cmd, settingsChanged{r.key, settings, c.nick})
+	result, err := c.changeRoom(parley.SetRoom{Name: r.key, By: c.nick, Settings: settings})
 	return c.checkChange(command, r, result, err)
 }
 
@@ -405,7 +377,7 @@ func (c *conn) invite(m *ircmsg.Message) error {
 	case strings.HasPrefix(nick, "#"):
 		c.reply(c.numeric(errNoSuchNick, nick, "No such nick/channel"))
 		return nil
-	case !c.setRole("INVITE", r, roleChanged{User: nick, Role: parley.RoomInvited}):
+	case !c.setRole("INVITE", r, parley.SetRole{User: nick, Role: parley.RoomInvited}):
 		return nil
 	}
 	c.reply(c.numeric(rplInviting, nick, r.name))
@@ -417,19 +389,21 @@ func (c *conn) invite(m *ircmsg.Message) error {
 		send := parley.Send{From: c.nick, To: nick, Body: "You are invited to " + r.name + ".", Attributes: notice}
 		c.submit(send, sentMessage{echoed: true}) //nolint:errcheck // the invitation is valid anyway
 	}
-	p := &relayedLine{From: c.nick, Command: "INVITE", Params: []string{nick, r.name}}
-	c.g.deliverLine(p, c)
-	c.g.broadcast(peerEvent{Line: p})
+	if role == parley.RoomInvited { // a repeated invitation changes nothing, so no event tells the user
+		p := &relayedLine{From: c.nick, Command: "INVITE", Params: []string{nick, r.name}}
+		c.g.deliverLine(p, c)
+		c.g.broadcast(peerEvent{Line: p})
+	}
 	return nil
 }
 
 // setRole changes the role of another user and reports whether that succeeded. If not, it replies
 // with the reason.
-func (c *conn) setRole(command string, r *room, e roleChanged) bool {
-	e.Room, e.By = r.key, c.nick
-	result, err := r.do(c, parley.SetRole{Room: e.Room, By: e.By, User: e.User, Role: e.Role}, e)
+func (c *conn) setRole(command string, r *room, cmd parley.SetRole) bool {
+	cmd.Room, cmd.By = r.key, c.nick
+	result, err := c.changeRoom(cmd)
 	if err == nil && result.Code == parley.CodeNoSuchUser {
-		c.reply(c.numeric(errNoSuchNick, e.User, "No such nick/channel"))
+		c.reply(c.numeric(errNoSuchNick, cmd.User, "No such nick/channel"))
 		return false
 	}
 	return c.checkChange(command, r, result, err)
@@ -454,7 +428,7 @@ func (c *conn) kick(m *ircmsg.Message) error {
 			c.reply(c.numeric(errUserNotInChannel, nick, r.name, "They aren't on that channel"))
 			continue
 		}
-		c.setRole("KICK", r, roleChanged{User: nick, Kick: true, Reason: reason})
+		c.setRole("KICK", r, parley.SetRole{User: nick, Comment: reason})
 	}
 	return nil
 }

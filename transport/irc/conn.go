@@ -234,6 +234,7 @@ func (c *conn) handle(text string) error {
 	if err := c.out.wait(c.ctx); err != nil {
 		return context.Cause(c.ctx)
 	}
+	c.mail.awaitHeld() // a reply must not contradict lines that come after it
 	c.rateLimit.charge(len(text) / bytesPerToken)
 	m, err := parse(text)
 	if c.has(capLabels) {

@@ -53,15 +53,15 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Gateway serves IRC connections. It has no long-running goroutines: timers poll the rooms that
-// have clients on this node, and send heartbeats to the gateways of the other nodes.
+// Gateway serves IRC connections. It has no long-running goroutines: timers ask who is online in the
+// rooms that have clients on this node, and send heartbeats to the gateways of the other
+// nodes.
 type Gateway struct {
 	cfg           Config
 	log           *slog.Logger
 	started       time.Time
-	open          atomic.Int64    // number of connections, registered or not
-	leaderMissing atomic.Bool     // the clients have been told that the node has lost the leader
-	pollSlots     *fair.Semaphore // limits concurrent background polls, with a quota for each client address
+	open          atomic.Int64 // number of connections, registered or not
+	leaderMissing atomic.Bool  // the clients have been told that the node has lost the leader
 
 	watches   transport.Watches
 	encodings transport.Encodings // caches encoded messages for each set of capabilities
@@ -72,20 +72,16 @@ type Gateway struct {
 	peers   map[string]*peer // the gateways of the other nodes, by node
 }
 
-// maxConcurrentPolls is how many background polls may run at once.
-const maxConcurrentPolls = 4
-
 // New returns a gateway.
 func New(cfg Config) *Gateway {
 	cfg.CommandTimeout = cmp.Or(cfg.CommandTimeout, transport.DefaultCommandTimeout)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 45*time.Second)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	g := &Gateway{
-		cfg:       cfg,
-		log:       cfg.Logger,
-		started:   time.Now(),
-		pollSlots: fair.NewSemaphore(maxConcurrentPolls, "polls of rooms"),
-		peers:     make(map[string]*peer),
+		cfg:     cfg,
+		log:     cfg.Logger,
+		started: time.Now(),
+		peers:   make(map[string]*peer),
 	}
 	g.watches.Log = g.log
 	g.roster = roster{

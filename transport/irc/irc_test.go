@@ -312,7 +312,7 @@ func TestBanElsewhere(t *testing.T) {
 	}
 	call(t, "", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy"})
 	for _, l := range []string{
-		"guy < :n1.parley KICK #calm guy removed", "gil < :n1.parley KICK #calm guy removed",
+		"guy < :gil!~gil@user/gil KICK #calm guy removed", "gil < :gil!~gil@user/gil KICK #calm guy removed",
 		"guy > JOIN #calm", "guy < *JOIN #calm", "guy < * 353 *", "guy < * 366 *", "gil < *JOIN #calm",
 	} {
 		s.at = l
@@ -320,8 +320,8 @@ func TestBanElsewhere(t *testing.T) {
 	}
 	call(t, "", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy", "role": "ROOM_ROLE_BANNED"})
 	for _, l := range []string{
-		"guy < :n1.parley KICK #calm guy banned", "gil < :n1.parley KICK #calm guy banned",
-		"gil < :n1.parley MODE #calm +b guy!*@*",
+		"guy < :gil!~gil@user/gil KICK #calm guy banned", "gil < :gil!~gil@user/gil KICK #calm guy banned",
+		"gil < :gil!~gil@user/gil MODE #calm +b guy!*@*",
 	} {
 		s.at = l
 		s.step(l)

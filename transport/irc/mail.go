@@ -12,8 +12,9 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// mailWatcher delivers a user's direct messages and room messages to one client. It resumes its watch
-// after an interruption, so that the client does not notice a change of leader.
+// mailWatcher delivers a user's direct messages and room messages to one client, and the changes of
+// its rooms (changes.go). It resumes its watch after an interruption, so that the client does not
+// notice a change of leader.
 //
 // IRC has no acknowledgements, so the gateway follows messages with a PING that carries the ID of the
 // last one. The PONG proves that the client has them. The gateway then acknowledges them to the
@@ -32,11 +33,15 @@ type mailWatcher struct {
 	sending sync.Mutex
 	sent    []sentMessage // this client's messages that have not come back through the watch yet
 
-	mu           sync.Mutex
+	mu           sync.Mutex                  // when both are needed, lock roster.mu first
 	readTo       map[string]parley.MessageID // by conversation key: the user's read marker
 	firstSkipped map[string]parley.MessageID // by conversation key: the first skipped message, until the client fetches it
 	lastQueued   parley.MessageID            // the last message that the watch has handled
-	advanced     chan struct{}               // closed when lastQueued changes; nil if nobody waits
+	passed       parley.MessageID            // the last message or event that the watch has handled
+	advanced     chan struct{}               // closed when passed changes; nil if nobody waits
+	held         []heldLine                  // lines of the roster that wait for the watch, oldest first
+	collecting   bool                        // the lines about the user's own changes go to collected
+	collected    []line                      // for the response to the current command
 	pinged       progress                    // what the unanswered PING covers; zero if there is none
 	acked        progress                    // what has been acknowledged to the cluster
 	timer        *time.Timer                 // sends the next PING; nil if none is scheduled
@@ -65,9 +70,10 @@ const (
 	pingBurst, pingRate = 4, 0.2
 )
 
-// start starts the watch.
-func (m *mailWatcher) start() {
-	go m.watch(m.c.ctx)
+// start starts the watch, and waits until it has begun or failed. begun is called as soon as no later
+// change can be missed, and before anything is delivered.
+func (m *mailWatcher) start(begun func()) {
+	<-m.watch(parley.WithEvents(m.c.ctx), begun)
 }
 
 // stop cancels the connection's context, and waits for pending acknowledgements and read markers.
@@ -82,23 +88,47 @@ func (m *mailWatcher) stop() {
 	m.acks.Wait()
 }
 
-func (m *mailWatcher) watch(ctx context.Context) {
+// watch subscribes. The channel is closed when begun has returned, or the subscription has failed.
+func (m *mailWatcher) watch(ctx context.Context, begun func()) <-chan struct{} {
 	login := m.c.login.Load()
+	started := make(chan struct{})
+	var first sync.Once // the first message, pause or error tells whether the subscription has begun
+	settle := func(err error) {
+		first.Do(func() {
+			defer close(started)
+			if err == nil {
+				begun()
+			}
+		})
+	}
 	m.c.g.watches.Subscribe(ctx, login.svc, m.c.nick, m.watched.After, func(msg parley.Message, err error) bool {
-		if err == nil {
+		settle(err)
+		switch {
+		case err != nil:
+		case msg.Event != nil:
+			err = m.deliverEvent(ctx, msg)
+		default:
 			err = m.deliver(ctx, &msg)
 		}
 		if err != nil {
 			go m.resume(ctx, login, err) // the watch ends when this function has returned
 		}
 		return err == nil
-	}, m.c.out.flush)
+	}, func() {
+		settle(nil)
+		m.c.out.flush()
+	})
+	return started
 }
 
 // resume restarts the watch after err if possible, and otherwise closes the connection.
 func (m *mailWatcher) resume(ctx context.Context, login *login, err error) {
 	if m.watched.Resume(ctx, err) || m.hasNewLogin(login) {
-		m.watch(ctx)
+		m.watch(ctx, func() {
+			if m.watched.After == 0 { // a watch from the start has no old events
+				m.c.resync()
+			}
+		})
 	} else if ctx.Err() == nil {
 		m.c.cancel(quitError(err.Error()))
 	}
@@ -140,12 +170,20 @@ func (m *mailWatcher) deliver(ctx context.Context, msg *parley.Message) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.lastQueued = msg.ID
+	m.pass(msg.ID)
+	m.schedulePing()
+	return nil
+}
+
+// pass records that the watch has handled the message or event id, and queues the lines that were held
+// for it. The caller holds mu.
+func (m *mailWatcher) pass(id parley.MessageID) {
+	m.passed = id
+	m.release(id)
 	if m.advanced != nil {
 		close(m.advanced)
 		m.advanced = nil
 	}
-	m.schedulePing()
-	return nil
 }
 
 // skipsBacklog reports whether a backlog message is withheld from the client, because the user has
@@ -215,9 +253,7 @@ func (m *mailWatcher) schedulePing() {
 	if m.pinged.mail != 0 || m.timer != nil || m.ended || m.progress() == m.acked {
 		return
 	}
-	m.c.g.mu.RLock()
-	spread := time.Duration(m.c.g.conns) * time.Second / ackRate
-	m.c.g.mu.RUnlock()
+	spread := time.Duration(m.c.g.open.Load()) * time.Second / ackRate
 	spread += rand.N(spread/2 + 1) // jitter, because the members of a room get a message at the same time
 	delay := max(ackDelay, spread, m.pingLimit.reserve(pingBurst, pingRate))
 	m.timer = time.AfterFunc(delay, m.ping)
@@ -284,13 +320,15 @@ func (m *mailWatcher) report(cmd parley.Command) error {
 
 // waitQueued waits until the watch has handled the message id. It gives up after half a second,
 // because the watch may never yield that message.
-func (m *mailWatcher) waitQueued(id parley.MessageID) {
-	const longest = 500 * time.Millisecond
+func (m *mailWatcher) waitQueued(id parley.MessageID) { m.waitPassed(id, 500*time.Millisecond) }
+
+// waitPassed waits until the watch has handled the message or event id, or for the longest time.
+func (m *mailWatcher) waitPassed(id parley.MessageID, longest time.Duration) {
 	timeout := time.NewTimer(longest)
 	defer timeout.Stop()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for m.lastQueued < id && !m.ended {
+	for m.passed < id && !m.ended {
 		if m.advanced == nil {
 			m.advanced = make(chan struct{})
 		}

@@ -158,7 +158,7 @@ func (c *conn) roleMode(r *room, m roleModeArg) {
 			return
 		}
 	}
-	c.setRole("MODE", r, roleChanged{User: nick, Role: role})
+	c.setRole("MODE", r, parley.SetRole{User: nick, Role: role})
 }
 
 // maskedNick returns the user that a ban or invite mask names, by nick or by host. ok is false if the

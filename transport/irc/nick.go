@@ -34,34 +34,40 @@ func (c *conn) rename(nick string) error {
 	if !ok || err != nil {
 		return err
 	}
-	roles := make(map[string]parley.RoomRole)
-	for _, name := range c.roomNames() {
-		r, err := next.get(parley.History{Of: name, By: next.nick, Limit: 1, AsSent: true}) // tests membership
-		if err == nil && r.Code == parley.CodePermissionDenied {
-			r, err = next.do(parley.SetRole{Room: name, By: next.nick, Role: parley.RoomMember})
+	joined := make(map[string]parley.MessageID)
+	c.mail.collect(func() { // and discard the lines, because the client sees a NICK instead
+		for _, name := range c.roomNames() {
+			joined[fold(name)] = c.handOver(name, next)
 		}
-		if err != nil || r.Code != parley.CodeOK {
-			continue
-		}
-		roles[fold(name)] = parley.RoomMember
-		if !c.owns(name) { // only owners can pass their rights on
-			continue
-		}
-		r, err = c.do(parley.SetRole{Room: name, By: c.nick, User: next.nick, Role: parley.RoomOwner})
-		if err == nil && r.Code == parley.CodeOK {
-			roles[fold(name)] = parley.RoomOwner
-		}
-	}
+	})
 	if _, err := next.loadConversations(); err != nil {
 		return quitError(err.Error())
 	}
 	next.registered, next.key = true, fold(next.nick)
 	c.mail.stop()
-	c.g.apply(next, clientReplaced{c, roles})
+	c.g.apply(next, clientReplaced{c, joined})
 	c.response.lines = append(c.response.lines, next.response.lines...)
 	next.response = response{}
-	next.mail.start()
+	c.finishResponse()           // the NICK comes before anything for the new user
+	next.mail.start(next.resync) // neither watch has the changes between the two
 	return connReplaced{next}
+}
+
+// handOver makes the user of next a member of a room, if the room allows that. It returns when the roster
+// has that user's role, with the ID of the room's last event.
+func (c *conn) handOver(name string, next *conn) parley.MessageID {
+	r := c.g.acquireRoom(name)
+	defer r.release()
+	result, err := next.get(parley.History{Of: name, By: next.nick, Limit: 1, AsSent: true}) // tests membership
+	if err == nil && result.Code == parley.CodePermissionDenied {
+		result, err = next.do(parley.SetRole{Room: name, By: next.nick, Role: parley.RoomMember})
+	}
+	if err == nil && result.Code == parley.CodeOK && c.owns(name) { // only owners can pass their rights on
+		result, _ = c.do(parley.SetRole{Room: name, By: c.nick, User: next.nick, Role: parley.RoomOwner})
+		c.mail.waitPassed(result.LastEvent, ownChangeDelay)
+	}
+	result, _ = r.poll(c, pollOptions{users: []string{next.nick}})
+	return result.LastEvent
 }
 
 func (c *conn) owns(name string) bool {
@@ -73,19 +79,19 @@ func (c *conn) owns(name string) bool {
 
 // clientReplaced is the event that the acting conn takes over from old after a nick change.
 type clientReplaced struct {
-	old   *conn
-	roles map[string]parley.RoomRole // the new user's roles, by room key
+	old    *conn
+	joined map[string]parley.MessageID // as in nickChanged
 }
 
 func (e clientReplaced) applyTo(ro *roster) {
 	old, next := e.old, ro.actor
-	ro.emit(next, ro.lineOf(old.nick, "NICK", next.nick))
+	next.reply(ro.lineOf(old.nick, "NICK", next.nick))
 	rooms, monitored := maps.Clone(old.rooms), old.monitored
 	for _, r := range rooms {
 		r.refs++ // keep the room in the roster even if this was its only client
 	}
 	clientClosed{old}.applyTo(ro)
-	nick := nickChanged{Was: old.nick, Now: next.profile(), Roles: e.roles}
+	nick := nickChanged{Was: old.nick, Now: next.profile(), Joined: e.joined}
 	ro.broadcast(peerEvent{Nick: &nick})
 	nick.applyTo(ro)
 	clientRegistered{next}.applyTo(ro)
@@ -95,11 +101,11 @@ func (e clientReplaced) applyTo(ro *roster) {
 	monitorListChanged{next, monitored, changed}.applyTo(ro)
 	for _, r := range rooms {
 		if role := r.role(next.nick); role < parley.RoomMember {
-			ro.emit(next, r.partLine(next.nick, roleChanged{}))
+			next.reply(r.partLine(roleChange{user: next.nick}))
 		} else {
 			r.add(next)
 			if role == parley.RoomMember && r.role(old.nick) > role {
-				ro.emit(next, r.lineBy("", "MODE", r.name, "-o", next.nick))
+				next.reply(r.roster.lineBy("", "MODE", r.name, "-o", next.nick))
 			}
 		}
 		r.refs--
@@ -109,9 +115,9 @@ func (e clientReplaced) applyTo(ro *roster) {
 
 // nickChanged is the event that a client has left the user Was, and is about to register as Now.
 type nickChanged struct {
-	Was   string
-	Now   profile
-	Roles map[string]parley.RoomRole // the new user's roles in the rooms that it has joined, by room key
+	Was    string
+	Now    profile
+	Joined map[string]parley.MessageID // by room key: the event after which the new user has its role there
 }
 
 func (e nickChanged) applyTo(ro *roster) {
@@ -119,7 +125,7 @@ func (e nickChanged) applyTo(ro *roster) {
 	roles := make(map[*room]parley.RoomRole)
 	for _, r := range ro.rooms {
 		if r.role(e.Was) >= parley.RoomMember {
-			roles[r] = max(e.Roles[r.key], r.members[key].Role)
+			roles[r] = r.members[key].Role
 		}
 	}
 	// Announce a NICK only if one user goes and the other appears. Otherwise the new one just joins.
@@ -133,7 +139,20 @@ func (e nickChanged) applyTo(ro *roster) {
 		}
 	}
 	for r, role := range roles {
-		r.roleEventAt[key] = time.Now()
-		r.setRole(key, roleChanged{User: e.Now.Name, Role: role})
+		r.setRole(key, roleChange{user: e.Now.Name, role: role})
+	}
+}
+
+// awaitRooms waits until the roster has the given events of rooms, by room key. The call of another
+// gateway can overtake the log.
+func (g *Gateway) awaitRooms(events map[string]parley.MessageID) {
+	deadline := time.Now().Add(eventDelay)
+	for key, id := range events {
+		g.mu.RLock()
+		r := g.rooms[key]
+		g.mu.RUnlock()
+		if r != nil {
+			r.await(id, nil, deadline)
+		}
 	}
 }

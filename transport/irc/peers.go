@@ -15,11 +15,9 @@ import (
 // peerEvent is a roster event for the other gateways, or something that they pass on to their clients.
 // Exactly one field is set.
 type peerEvent struct {
-	Online  *userOnline      `json:",omitempty"`
-	Offline *userOffline     `json:",omitempty"`
-	Nick    *nickChanged     `json:",omitempty"`
-	Role    *roleChanged     `json:",omitempty"`
-	Room    *settingsChanged `json:",omitempty"`
+	Online  *userOnline  `json:",omitempty"`
+	Offline *userOffline `json:",omitempty"`
+	Nick    *nickChanged `json:",omitempty"`
 
 	Shared *sharedNick  `json:",omitempty"`
 	Read   *markerMoved `json:",omitempty"`
@@ -199,11 +197,8 @@ func (g *Gateway) applyPeerEvent(node string, e *peerEvent) {
 		e.Offline.node = node
 		g.apply(nil, e.Offline)
 	case e.Nick != nil:
+		g.awaitRooms(e.Nick.Joined)
 		g.apply(nil, e.Nick)
-	case e.Role != nil:
-		g.apply(nil, e.Role)
-	case e.Room != nil:
-		g.apply(nil, e.Room)
 	case e.Shared != nil:
 		isQuery := !e.Shared.Reply
 		hasClient := g.warnShared(e.Shared.Name, isQuery)
@@ -290,16 +285,6 @@ func (g *Gateway) deliverLine(p *relayedLine, except *conn) line {
 	for c := range conns {
 		if c != except && (p.Command != "TAGMSG" || c.has(capMessageTags)) && !c.out.full() {
 			c.send(l)
-		}
-	}
-	if p.Command != "INVITE" || len(p.Params) < 2 {
-		return l
-	}
-	if r := g.rooms[fold(p.Params[1])]; r != nil {
-		for c := range r.conns {
-			if c != except && c.has(capInviteNotify) && r.role(c.nick) >= parley.RoomModerator {
-				c.send(l)
-			}
 		}
 	}
 	return l

@@ -59,14 +59,14 @@ func TestAttackersDelayNoCommand(t *testing.T) {
 	})
 }
 
-func TestAttackersDelayNoPoll(t *testing.T) {
+func TestAttackersDelayNoChange(t *testing.T) {
 	withAttackers(t, func(s *script) {
 		for i := range 80 {
 			s.steps(fmt.Sprint("s0 > JOIN #s", i), "s0 << * 366 *")
 		}
 		s.virtual.stallAttackers()
 		s.steps("wait 20s", "api ann removes #a bob")
-		s.within(25*time.Second, "bob < :n1.parley KICK #a bob removed")
+		s.within(time.Second, "bob < :ann* KICK #a bob removed")
 	})
 }
 

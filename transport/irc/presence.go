@@ -90,6 +90,7 @@ type clientClosed struct{ conn *conn }
 func (e clientClosed) applyTo(ro *roster) {
 	c := e.conn
 	c.closed = true
+	c.mail.releaseAll()
 	for _, r := range c.rooms {
 		r.remove(c)
 	}
@@ -269,9 +270,16 @@ const (
 	externalTTL   = 5 * time.Minute // how long an external user stays listed if no poll confirms it
 )
 
-// updateExternalUsers adds and removes external users according to the presence in a poll result.
-func (ro *roster) updateExternalUsers(p *pollResult) {
-	for key, m := range p.members {
+// presencePolled is the event that these members of a room were found online. It adds and removes
+// external users.
+type presencePolled struct {
+	room   *room
+	began  time.Time       // just before the query
+	online map[string]bool // by user key
+}
+
+func (p *presencePolled) applyTo(ro *roster) {
+	for key, m := range p.room.members {
 		switch g := ro.external[key]; {
 		case ro.users[key] != nil || !isMember(m):
 		case g == nil:
@@ -370,14 +378,14 @@ func (e monitorListChanged) applyTo(ro *roster) {
 		ro.monitors[key][c] = struct{}{}
 	}
 	for _, name := range e.report {
-		ro.emit(c, ro.monitorLine(c, name))
+		ro.emit(c, new(ro.monitorLine(c, name)))
 	}
 }
 
 // notifyMonitors sends a user's online status to the clients that MONITOR the user.
 func (ro *roster) notifyMonitors(name string) {
 	for c := range ro.monitors[fold(name)] {
-		c.send(ro.monitorLine(c, name))
+		c.mail.sendInOrder(new(ro.monitorLine(c, name)), nil)
 	}
 }
 
@@ -426,7 +434,7 @@ func (ro *roster) notifyNeighboursAndSelf(u *user, l line, needed capability) {
 func (ro *roster) emitEach(lines map[*conn]line, needed capability) {
 	for c, l := range lines {
 		if needed == 0 || c.has(needed) {
-			ro.emit(c, l)
+			ro.emit(c, &l)
 		}
 	}
 }

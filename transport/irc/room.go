@@ -26,12 +26,11 @@ type room struct {
 	roster *roster
 	key    string // the case-folded name
 
-	// Polling state, which roster.mu does not guard.
-	orderLock     chan struct{} // held from the start of a command until its event is applied; see lockOrder
-	pollSoon      atomic.Bool   // there was activity, so reset the poll interval
-	polling       sync.Once     // starts the background polls
-	senderMu      sync.Mutex    // held during checkSender
-	senderChecked time.Time     // when checkSender last polled
+	// State of the presence polls, which roster.mu does not guard.
+	pollSoon      atomic.Bool // there was activity, so reset the poll interval
+	polling       sync.Once   // starts the background polls
+	senderMu      sync.Mutex  // held during checkSender
+	senderChecked time.Time   // when checkSender last polled
 
 	// The remaining fields are guarded by roster.mu.
 	name     string // the display name; constant after the first poll
@@ -43,10 +42,8 @@ type room struct {
 	refs     int              // number of acquireRoom calls not yet released; they keep the room in the roster
 	last     parley.MessageID // the last message that a client of this node has sent to the room
 
-	// A poll result must not override an event that is newer than its query.
-	polledAt        time.Time            // when the last applied poll sent its query; zero before the first
-	roleEventAt     map[string]time.Time // by user key: when an event last set the user's role
-	settingsEventAt time.Time            // when an event last set the settings
+	lastEvent parley.MessageID // settings and members are those after this event; 0 before the first poll
+	advanced  chan struct{}    // closed when lastEvent changes; nil if nobody waits
 }
 
 // acquireRoom returns the named room, adding it to the roster if needed. The caller must release it.
@@ -69,13 +66,11 @@ func (e *roomRefsChanged) applyTo(ro *roster) {
 	key := fold(e.name)
 	if ro.rooms[key] == nil {
 		ro.rooms[key] = &room{
-			roster:      ro,
-			key:         key,
-			name:        e.name,
-			orderLock:   make(chan struct{}, 1),
-			members:     make(map[string]parley.RoomMembership),
-			roleEventAt: make(map[string]time.Time),
-			conns:       make(map[*conn]struct{}),
+			roster:  ro,
+			key:     key,
+			name:    e.name,
+			members: make(map[string]parley.RoomMembership),
+			conns:   make(map[*conn]struct{}),
 		}
 	}
 	e.room = ro.rooms[key]
@@ -116,6 +111,7 @@ func (e clientAdmitted) applyTo(ro *roster) {
 		return
 	}
 	r.add(c)
+	c.mail.releaseAll() // the JOIN cannot wait behind other lines, because messages of the room follow
 	lines := []line{r.joinLine(c.nick)}
 	if r.settings.Topic != "" {
 		lines = append(lines, r.topic(c)...)
@@ -135,76 +131,68 @@ func (e clientAdmitted) applyTo(ro *roster) {
 	}
 }
 
-// roleChanged is the event that a user's role in a room has changed.
-type roleChanged struct {
-	Room, User string
-	Role       parley.RoomRole
-	By         string // the author of the change, or "" if unknown
-	Kick       bool   `json:",omitempty"`
-	Reason     string `json:",omitempty"`
-}
-
-func (e roleChanged) applyTo(ro *roster) {
-	if ro.actor != nil {
-		ro.broadcast(peerEvent{Role: &e})
-	}
-	if r := ro.rooms[fold(e.Room)]; r != nil {
-		r.roleEventAt[fold(e.User)] = time.Now()
-		r.setRole(fold(e.User), e)
-	}
+// roleChange is a change of a user's role in a room.
+type roleChange struct {
+	user    string
+	role    parley.RoomRole
+	by      string // the author; "" for an administrator, or if it is unknown
+	kick    bool   // the user has not left voluntarily
+	comment string
 }
 
 func isMember(m parley.RoomMembership) bool { return m.Role >= parley.RoomMember }
 
 // setRole sets the role of the user with this key, and announces it as JOIN, PART, KICK or MODE.
-func (r *room) setRole(key string, e roleChanged) {
-	was, now := r.members[key], parley.RoomMembership{User: e.User, Role: e.Role}
-	if isMember(was) {
-		now.User = was.User // keep the display name, not the operator's spelling
-	}
-	r.members[key] = now
-	if now.Role == parley.RoomNobody {
-		delete(r.members, key)
-	}
+func (r *room) setRole(key string, e roleChange) {
+	was, now := r.members[key], parley.RoomMembership{User: e.user, Role: e.role}
+	r.store(key, now)
 	if was.Role == now.Role || len(r.conns) == 0 {
 		return
 	}
-	if r.roster.actor == nil { // a remote change: more may follow, or arrive out of order
-		r.pollSoon.Store(true)
-	}
-	mode := func(signs, param string) {
-		r.announceRole(e, !r.isLarge(), r.lineBy(e.By, "MODE", r.name, signs, param))
+	listed := !r.isLarge() && r.roster.isOnline(key)
+	mode := func(all bool, signs, param string) {
+		r.announceRole(e, all, r.roster.lineBy(e.by, "MODE", r.name, signs, param))
 	}
 	if was.Role == parley.RoomBanned {
-		mode("-b", was.User+anyHost)
+		mode(!r.isLarge(), "-b", now.User+anyHost)
 	}
 	switch {
+	case !isMember(was) && !isMember(now):
+	case !isMember(was) && r.roster.isOnline(key):
+		r.announceJoin(now)
 	case !isMember(was):
-		if isMember(now) && r.roster.isOnline(key) {
-			r.announceJoin(now)
-		}
+		r.pollSoon.Store(true) // the user may be online through another protocol
 	case !isMember(now):
-		r.announceRole(e, !r.isLarge() && r.roster.isOnline(key), r.partLine(now.User, e))
+		r.announceRole(e, listed, r.partLine(e))
 		for c := range r.roster.clientsOf(key) {
 			r.remove(c)
 		}
 	case was.Role == parley.RoomMember:
-		mode("+o", r.roster.nickLocked(now.User))
+		mode(listed, "+o", r.roster.nickLocked(now.User))
 	case now.Role == parley.RoomMember:
-		mode("-o", r.roster.nickLocked(now.User))
+		mode(listed, "-o", r.roster.nickLocked(now.User))
 	}
 	if now.Role == parley.RoomBanned {
-		mode("+b", now.User+anyHost)
+		mode(!r.isLarge(), "+b", now.User+anyHost)
+	}
+}
+
+// store sets the role of the user with this key, without announcing it.
+func (r *room) store(key string, m parley.RoomMembership) {
+	if m.Role == parley.RoomNobody {
+		delete(r.members, key)
+	} else {
+		r.members[key] = m
 	}
 }
 
 // announceRole sends a line about a role change to the clients of the affected user and of the author,
 // or to the whole room if all is true.
-func (r *room) announceRole(e roleChanged, all bool, l line) {
-	user, by := fold(e.User), fold(e.By)
+func (r *room) announceRole(e roleChange, all bool, l line) {
+	user, by := fold(e.user), fold(e.by)
 	for c := range r.conns {
 		if all || c.key == user || c.key == by {
-			r.roster.emit(c, l)
+			r.roster.emit(c, &l)
 		}
 	}
 }
@@ -212,7 +200,7 @@ func (r *room) announceRole(e roleChanged, all bool, l line) {
 // announce sends a line to all of the room's clients on this node.
 func (r *room) announce(l line) {
 	for c := range r.conns {
-		r.roster.emit(c, l)
+		r.roster.emit(c, &l)
 	}
 }
 
@@ -223,31 +211,15 @@ func (r *room) announceJoin(m parley.RoomMembership) {
 	}
 	r.announce(r.visibleLine(r.joinLine(m.User), m.User))
 	if u := r.roster.users[fold(m.User)]; u != nil && u.Away != "" {
+		away := r.visibleLine(r.roster.awayLine(u), m.User)
 		for c := range r.conns {
 			if c.has(capAwayNotify) {
-				r.roster.emit(c, r.visibleLine(r.roster.awayLine(u), m.User))
+				r.roster.emit(c, &away)
 			}
 		}
 	}
 	if m.Role >= parley.RoomModerator {
-		r.announce(r.lineBy("", "MODE", r.name, "+o", r.roster.nickLocked(m.User)))
-	}
-}
-
-// settingsChanged is the event that a room has new settings.
-type settingsChanged struct {
-	Room     string
-	Settings parley.RoomSettings
-	By       string
-}
-
-func (e settingsChanged) applyTo(ro *roster) {
-	if ro.actor != nil {
-		ro.broadcast(peerEvent{Room: &e})
-	}
-	if r := ro.rooms[fold(e.Room)]; r != nil {
-		r.settingsEventAt = time.Now()
-		r.setSettings(e.Settings, e.By)
+		r.announce(r.roster.lineBy("", "MODE", r.name, "+o", r.roster.nickLocked(m.User)))
 	}
 }
 
@@ -268,7 +240,6 @@ func (r *room) setSettings(now parley.RoomSettings, by string) {
 		return
 	}
 	r.settings = now
-	r.pollSoon.Store(true)
 	added, removed := "", ""
 	for sign := range strings.SplitSeq("imst", "") {
 		switch was, is := strings.Contains(modesOf(&was), sign), strings.Contains(modesOf(&now), sign); {
@@ -279,98 +250,21 @@ func (r *room) setSettings(now parley.RoomSettings, by string) {
 		}
 	}
 	if signs := formatModes(added, removed); signs != "" {
-		r.announce(r.lineBy(by, "MODE", r.name, signs))
+		r.announce(r.roster.lineBy(by, "MODE", r.name, signs))
 	}
 	if was.Topic != now.Topic {
 		r.topicBy, r.topicAt = by, time.Now()
-		r.announce(r.lineBy(by, "TOPIC", r.name, now.Topic))
+		r.announce(r.roster.lineBy(by, "TOPIC", r.name, now.Topic))
 	}
 }
 
-// pollResult is the event that carries the cluster's answer to a poll. Its maps are indexed by user key.
-type pollResult struct {
-	room      *room
-	began     time.Time                        // just before the presence query
-	queriedAt time.Time                        // just before the ShowRoom query
-	requester string                           // key of the user whose rights the poll used
-	included  map[string]bool                  // users whom the answer includes even if it is truncated
-	needed    map[string]bool                  // users whose roles the requester's command depends on
-	found     *parley.Room                     // nil if the room does not exist, or is hidden from the requester
-	members   map[string]parley.RoomMembership // found.Members as a map
-	removed   map[string]bool                  // users who were removed, as opposed to leaving
-	online    map[string]bool                  // members who are online; nil if unknown
-}
-
-func (p *pollResult) applyTo(ro *roster) {
-	if !p.queriedAt.Before(p.room.polledAt) {
-		p.update(p.room)
-	} else if len(p.members) >= maxListedMembers {
-		p.addNeeded(p.room)
+// advance records that the room's settings and members are those after the event id.
+func (r *room) advance(id parley.MessageID) {
+	r.lastEvent = id
+	if r.advanced != nil {
+		close(r.advanced)
+		r.advanced = nil
 	}
-	if p.online != nil {
-		ro.updateExternalUsers(p)
-	}
-}
-
-// addNeeded adds only the needed users from an outdated result. In a large room, the newer poll that
-// overtook it may have been truncated before them.
-func (p *pollResult) addNeeded(r *room) {
-	for key := range p.needed {
-		if m, found := p.members[key]; found && r.members[key].Role == parley.RoomNobody && p.isNewer(key) {
-			r.setRole(key, roleChanged{User: m.User, Role: m.Role})
-		}
-	}
-}
-
-func (p *pollResult) update(r *room) {
-	if p.found != nil {
-		if r.polledAt.IsZero() {
-			r.name = p.found.Name
-		}
-		r.polledAt = p.queriedAt
-		maps.DeleteFunc(r.roleEventAt, func(_ string, at time.Time) bool { return at.Before(p.queriedAt) })
-	}
-	// Apply departures first, so that a removed member sees nothing that happened after the removal.
-	for key, m := range r.members {
-		switch now, found := p.members[key]; {
-		case isMember(now) || !p.isNewer(key):
-		case found:
-			r.setRole(key, roleChanged{User: now.User, Role: now.Role})
-		case p.shouldDrop(key, m):
-			gone := roleChanged{User: m.User}
-			if p.removed[key] {
-				gone.Kick, gone.Reason = true, "removed"
-			}
-			r.setRole(key, gone)
-		}
-	}
-	if p.found != nil && r.settingsEventAt.Before(p.queriedAt) {
-		r.setSettings(p.found.Settings, "")
-	}
-	for key, m := range p.members {
-		if m != r.members[key] && p.isNewer(key) {
-			r.setRole(key, roleChanged{User: m.User, Role: m.Role})
-		}
-	}
-}
-
-// isNewer reports whether the poll is newer than the last event about the role of the user with this key.
-func (p *pollResult) isNewer(key string) bool { return p.room.roleEventAt[key].Before(p.queriedAt) }
-
-// shouldDrop reports whether a user who is missing from the result must be dropped from the room.
-func (p *pollResult) shouldDrop(key string, m parley.RoomMembership) bool {
-	switch {
-	case key == p.requester:
-		return true
-	case p.found == nil, !isMember(m) && !isMember(p.members[p.requester]): // only members see who is invited or banned
-		return false
-	case len(p.members) < maxListedMembers || p.included[key]:
-		return true
-	}
-	// The result is truncated. Keep users who are online, and those whom a running command may need,
-	// unless too many have piled up.
-	r := p.room
-	return !r.roster.isOnline(key) && (r.refs == 0 || len(r.members) > 2*len(p.members))
 }
 
 // The rest of this file only reads the roster. Callers hold roster.mu.
@@ -379,14 +273,6 @@ func (p *pollResult) shouldDrop(key string, m parley.RoomMembership) bool {
 func (r *room) role(name string) parley.RoomRole { return r.members[fold(name)].Role }
 
 func (r *room) isLarge() bool { return len(r.members) > largeRoom }
-
-// lineBy returns a line of a user, or of the server if the author is "".
-func (r *room) lineBy(author, command string, params ...string) line {
-	if author == "" {
-		return line{source: r.roster.server, command: command, params: params}
-	}
-	return r.roster.lineOf(author, command, params...)
-}
 
 // joinLine returns the JOIN line for a user.
 func (r *room) joinLine(name string) line {
@@ -401,14 +287,16 @@ func (r *room) joinLine(name string) line {
 }
 
 // partLine returns the PART or KICK line for a user who is no longer a member.
-func (r *room) partLine(name string, e roleChanged) line {
-	switch {
-	case e.Kick || e.Role == parley.RoomBanned:
-		return r.lineBy(e.By, "KICK", r.name, r.roster.nickLocked(name), cmp.Or(e.Reason, "banned"))
-	case e.Reason != "":
-		return r.lineBy(name, "PART", r.name, e.Reason)
+func (r *room) partLine(e roleChange) line {
+	switch nick := r.roster.nickLocked(e.user); {
+	case e.role == parley.RoomBanned:
+		return r.roster.lineBy(e.by, "KICK", r.name, nick, cmp.Or(e.comment, "banned"))
+	case e.kick:
+		return r.roster.lineBy(e.by, "KICK", r.name, nick, cmp.Or(e.comment, "removed"))
+	case e.comment != "":
+		return r.roster.lineBy(e.user, "PART", r.name, e.comment)
 	}
-	return r.lineBy(name, "PART", r.name)
+	return r.roster.lineBy(e.user, "PART", r.name)
 }
 
 // listedMembers returns the online members that c may see, sorted by key. Invisible users are listed

@@ -3,18 +3,20 @@ package irc
 import (
 	"sync"
 	"time"
+
+	"github.com/parley-chat/parley"
 )
 
 // roster is this node's view of users and rooms, as its IRC clients have been told it.
 //
 // Any goroutine may read it under mu.RLock. Only apply changes it, one event at a time. An event
 // updates the roster and queues the resulting lines in one step, so the clients always agree with the
-// roster. Events have three sources:
-//   - A command of a local client. The event names the author and the reason, and is also sent to
-//     the other gateways.
+// roster. Events have these sources:
+//   - The watches of the clients, for changes of rooms (changes.go).
+//   - A poll of the cluster (poll.go). It reads a room at first, and again if changes were lost. It
+//     also finds out who is online through other protocols.
+//   - A command of a local client about its own user. The event is also sent to the other gateways.
 //   - Another gateway (peers.go). Such an event can be late or lost.
-//   - A poll of the cluster (poll.go). It finds changes made through other protocols, and repairs
-//     lost events. It names no author, and never overrides an event that is newer than its query.
 //
 // The events for users are in presence.go and nick.go, and those for rooms are in room.go.
 type roster struct {
@@ -22,9 +24,10 @@ type roster struct {
 	broadcast func(peerEvent) // queues an event for the other gateways
 	onTick    func()          // called once per heartbeat while any IRC user is online
 
-	mu     sync.RWMutex // never held while blocking
-	actor  *conn        // during apply: the client whose command caused the event, or nil
-	ticker *time.Timer  // calls onTick; nil while no IRC user is online
+	mu     sync.RWMutex    // never held while blocking
+	actor  *conn           // during apply: the client whose command caused the event, or nil
+	change *parley.Message // during apply: the change of a room that is being applied, or nil
+	ticker *time.Timer     // calls onTick; nil while no IRC user is online
 
 	// These maps are indexed by case-folded name.
 	users    map[string]*user              // users with an IRC client on some node
@@ -52,12 +55,13 @@ func (ro *roster) apply(actor *conn, e event) {
 	ro.actor = nil
 }
 
-// emit sends a client a line that results from the event being applied.
-func (ro *roster) emit(c *conn, l line) {
+// emit sends a client a line that results from the event being applied. The line must not be modified
+// afterwards.
+func (ro *roster) emit(c *conn, l *line) {
 	if c == ro.actor {
-		c.reply(l)
+		c.reply(*l)
 	} else {
-		c.send(l)
+		c.mail.sendInOrder(l, ro.change)
 	}
 }
 
@@ -87,6 +91,14 @@ func (ro *roster) lineOf(name, command string, params ...string) line {
 		l.tags = map[string]string{"bot": ""}
 	}
 	return l
+}
+
+// lineBy returns a line of a user, or of the server if the author is "". The caller holds mu.
+func (ro *roster) lineBy(author, command string, params ...string) line {
+	if author == "" {
+		return line{source: ro.server, command: command, params: params}
+	}
+	return ro.lineOf(author, command, params...)
 }
 
 // hostPrefix followed by a user's name is that user's IRC host. Real addresses stay private, and each

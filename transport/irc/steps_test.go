@@ -93,6 +93,7 @@ func (s *script) steps(lines ...string) {
 //	says ROOM TEXT…
 //	counts ROOM N       the messages 1 to N, all at once
 //	removes ROOM USER
+//	invites ROOM USER
 //	hides ROOM TOPIC…   the room is hidden, and has this topic
 //	deletes ROOM
 //	opens, closes       a watch, as the web client does
@@ -137,6 +138,8 @@ func (s *script) apiStep(words []string) {
 		}
 	case "removes":
 		start(parley.SetRole{Room: args[0], By: user, User: args[1]})
+	case "invites":
+		start(parley.SetRole{Room: args[0], By: user, User: args[1], Role: parley.RoomInvited})
 	case "hides":
 		start(parley.SetRoom{Name: args[0], By: user, Settings: parley.RoomSettings{Hidden: true, Topic: strings.Join(args[1:], " ")}})
 	case "deletes":

@@ -172,7 +172,7 @@ func (c *conn) whois(m *ircmsg.Message) error {
 	c.reply(c.numeric(rplWhoisUser, nick, username, hostPrefix+name, "*", realname))
 	var channels []string
 	for key, r := range c.g.rooms {
-		// A room without clients is not polled, so its settings may be stale: assume that it is hidden.
+		// A room without clients gets no events, so its settings may be stale: assume that it is hidden.
 		hidden := r.settings.Hidden || len(r.conns) == 0 || u != nil && u.Hidden
 		if role := r.role(nick); role >= parley.RoomMember && (!hidden || c.rooms[key] != nil) {
 			channels = append(channels, prefixOf(role)+r.name)

@@ -82,13 +82,15 @@ func (c *conn) welcome() error {
 	if c.protected == 0 && !c.createdUser {
 		c.checkShared()
 	}
-	for _, room := range rooms {
-		if err := c.out.wait(c.ctx); err != nil {
-			return err
+	// The rooms are read after the watch has begun, so that no change falls between the two.
+	c.mail.start(func() {
+		for _, room := range rooms {
+			if c.out.wait(c.ctx) != nil {
+				return
+			}
+			c.enter(nil, room.Name, room.ReadUpTo) //nolint:errcheck // the next message in the room triggers another attempt
 		}
-		c.rejoin(room)
-	}
-	c.mail.start()
+	})
 	return nil
 }
 
@@ -159,7 +161,7 @@ func (c *conn) loadConversations() (rooms []parley.Conversation, err error) {
 		}
 		return true
 	})
-	m.lastQueued = m.backlogEnd
+	m.lastQueued, m.passed = m.backlogEnd, m.backlogEnd
 	// A user can have 2,000 conversations and thousands of clients, so the markers count for the quota.
 	if n := len(m.readTo) * readMarkerSize; err == nil && !c.memory.Cover(n) {
 		err = parley.Errorf(parley.CodeOverloaded, "no memory for %d conversations: %v", len(m.readTo), c.memory.Err(n)).
@@ -170,18 +172,3 @@ func (c *conn) loadConversations() (rooms []parley.Conversation, err error) {
 
 // readMarkerSize estimates the bytes of one entry in mailWatcher.readTo.
 const readMarkerSize = 128
-
-// rejoin admits a newly registered client to a room that its user is a member of.
-func (c *conn) rejoin(v parley.Conversation) {
-	r := c.g.acquireRoom(v.Name)
-	defer r.release()
-	c.g.mu.RLock()
-	known := len(r.conns) > 0 && r.role(c.nick) >= parley.RoomMember
-	c.g.mu.RUnlock()
-	if !known {
-		if _, err := r.poll(c, pollOptions{}); err != nil {
-			return // the next message in the room triggers another attempt
-		}
-	}
-	r.admit(nil, c, v.ReadUpTo)
-}

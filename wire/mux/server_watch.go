@@ -117,7 +117,7 @@ func (w *serverWatch) take(ms []parley.Message, limit uint64) (_ []parley.Messag
 		ms = append(ms, m)
 		size += len(m.Body)
 		if m.Event != nil {
-			size += len(m.Event.Settings.Topic)
+			size += len(m.Event.Settings.Topic) + len(m.Event.Comment)
 		}
 	}
 	return ms, true, nil
