@@ -288,7 +288,8 @@ func (r *room) joinLine(name string) line {
 
 // partLine returns the PART or KICK line for a user who is no longer a member.
 func (r *room) partLine(e roleChange) line {
-	switch nick := r.roster.nickLocked(e.user); {
+	nick := r.roster.nickLocked(e.user)
+	switch {
 	case e.role == parley.RoomBanned:
 		return r.roster.lineBy(e.by, "KICK", r.name, nick, cmp.Or(e.comment, "banned"))
 	case e.kick:

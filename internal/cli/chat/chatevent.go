@@ -34,7 +34,8 @@ func describeEvent(e *parley.Event) string {
 
 func describeRoleChange(e *parley.Event, by string) string {
 	wasMember, isMember := e.PreviousRole >= parley.RoomMember, e.Role >= parley.RoomMember
-	switch room := e.Conversation; {
+	room := e.Conversation
+	switch {
 	case isMember && !wasMember:
 		return fmt.Sprintf("%s joined %s", e.User, room)
 	case isMember:
