@@ -24,6 +24,7 @@ type Event struct {
 	Role         RoomRole     `cbor:",omitzero"` // EventRole: the new role
 	PreviousRole RoomRole     `cbor:",omitzero"` // EventRole: the role until now
 	Settings     RoomSettings `cbor:",omitzero"` // EventSettings: all settings of the room
+	TopicChanged bool         `cbor:",omitzero"` // EventSettings: the topic is among the changes
 	Comment      string       `cbor:",omitzero"` // EventRole: why the user has left or was removed; see [SetRole]
 
 	// Previous is the ID of the room's previous event, as in Result.LastEvent. With it, readers that

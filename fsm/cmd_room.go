@@ -123,6 +123,7 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	}
 	e := st.roomEvent(parley.EventSettings, c.Name, from.as, c.By)
 	e.Settings = c.Settings
+	e.TopicChanged = c.Settings.Topic != r.settings.Topic
 	st.tellMembers(c.Name, "", e)
 	r.settings = c.Settings
 	st.putRoom(c.Name, r)

@@ -46,7 +46,8 @@ func roleEvent(room, by, user string, previous, role parley.RoomRole) parley.Eve
 }
 
 func topicEvent(room, by, topic string) parley.Event {
-	return parley.Event{Kind: parley.EventSettings, Conversation: room, By: by, Settings: parley.RoomSettings{Topic: topic}}
+	settings := parley.RoomSettings{Topic: topic}
+	return parley.Event{Kind: parley.EventSettings, Conversation: room, By: by, Settings: settings, TopicChanged: true}
 }
 
 // roomOf creates a room with an owner and further members.

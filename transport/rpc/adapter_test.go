@@ -296,7 +296,7 @@ func fromWatchResponse(out *parleyv1.WatchResponse) parley.Message {
 	id, _ := parseMessageID(e.GetId())
 	return parley.Message{ID: id, Time: e.GetTime().AsTime(), Event: &parley.Event{
 		Kind: parley.EventKind(e.GetKind()), Conversation: e.GetConversation(), By: e.GetBy(), User: e.GetUser(),
-		Role: parley.RoomRole(e.GetRole()), PreviousRole: parley.RoomRole(e.GetPreviousRole()),
+		Role: parley.RoomRole(e.GetRole()), PreviousRole: parley.RoomRole(e.GetPreviousRole()), TopicChanged: e.GetTopicChanged(),
 		Settings: fromSettings(e.GetSettings()),
 	}}
 }

@@ -47,6 +47,7 @@ func toEvent(m parley.Message) *parleyv1.Event {
 	}
 	if e.Kind == parley.EventSettings {
 		out.Settings = toSettings(e.Settings)
+		out.TopicChanged = e.TopicChanged
 	}
 	return out
 }

@@ -1394,7 +1394,9 @@ type Event struct {
 	// For "role": the role until now.
 	PreviousRole RoomRole `protobuf:"varint,8,opt,name=previous_role,json=previousRole,proto3,enum=parley.v1.RoomRole" json:"previous_role,omitempty"`
 	// For "settings": all settings of the room.
-	Settings      *RoomSettings `protobuf:"bytes,9,opt,name=settings,proto3" json:"settings,omitempty"`
+	Settings *RoomSettings `protobuf:"bytes,9,opt,name=settings,proto3" json:"settings,omitempty"`
+	// For "settings": the topic is among the changes.
+	TopicChanged  bool `protobuf:"varint,10,opt,name=topic_changed,json=topicChanged,proto3" json:"topic_changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1490,6 +1492,13 @@ func (x *Event) GetSettings() *RoomSettings {
 		return x.Settings
 	}
 	return nil
+}
+
+func (x *Event) GetTopicChanged() bool {
+	if x != nil {
+		return x.TopicChanged
+	}
+	return false
 }
 
 // OpenSessionRequest asks for a session.
@@ -4643,7 +4652,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x06events\x18\x04 \x01(\bR\x06events\"e\n" +
 	"\rWatchResponse\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.parley.v1.MessageR\amessage\x12&\n" +
-	"\x05event\x18\x02 \x01(\v2\x10.parley.v1.EventR\x05event\"\xbb\x02\n" +
+	"\x05event\x18\x02 \x01(\v2\x10.parley.v1.EventR\x05event\"\xe0\x02\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
@@ -4653,7 +4662,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04user\x18\x06 \x01(\tR\x04user\x12'\n" +
 	"\x04role\x18\a \x01(\x0e2\x13.parley.v1.RoomRoleR\x04role\x128\n" +
 	"\rprevious_role\x18\b \x01(\x0e2\x13.parley.v1.RoomRoleR\fpreviousRole\x123\n" +
-	"\bsettings\x18\t \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\"\x14\n" +
+	"\bsettings\x18\t \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\x12#\n" +
+	"\rtopic_changed\x18\n" +
+	" \x01(\bR\ftopicChanged\"\x14\n" +
 	"\x12OpenSessionRequest\"4\n" +
 	"\x13OpenSessionResponse\x12\x1d\n" +
 	"\n" +

@@ -25,7 +25,10 @@ func describeEvent(e *parley.Event) string {
 	case parley.EventRole:
 		return describeRoleChange(e, by)
 	case parley.EventSettings:
-		return fmt.Sprintf("%s changed the settings of %s; topic: %s", by, room, cmp.Or(e.Settings.Topic, "none"))
+		if e.TopicChanged {
+			return fmt.Sprintf("%s set the topic of %s: %s", by, room, cmp.Or(e.Settings.Topic, "(none)"))
+		}
+		return fmt.Sprintf("%s changed the settings of %s", by, room)
 	case parley.EventRoomDeleted:
 		return fmt.Sprintf("%s deleted %s", by, room)
 	}

@@ -49,7 +49,7 @@ func TestChatShowsChangesOfTheOpenRoom(t *testing.T) {
 		parley.SetRole{Room: "#ops", By: "bob", Role: parley.RoomMember},
 		parley.SetRoom{Name: "#ops", By: "ann", Settings: parley.RoomSettings{Topic: "disks"}},
 		parley.SetRole{Room: "#ops", By: "ann", User: "bob"})
-	for _, want := range []string{"Bob joined #Ops", "ann changed the settings of #Ops; topic: disks", "ann removed Bob from #Ops"} {
+	for _, want := range []string{"Bob joined #Ops", "ann set the topic of #Ops: disks", "ann removed Bob from #Ops"} {
 		if got := <-shown; got != want {
 			t.Errorf("shown %q, want %q", got, want)
 		}
