@@ -109,8 +109,9 @@ func (d dailyUse) markdown() {
 // opens a message's menu with a long press.
 func (d dailyUse) times() {
 	d.newRoom("slow")
-	d.Do(chromedp.EmulateViewport(390, 844), script(`import('/conversation.js').then(({ arrived }) => [0, 3, 6, 9].forEach(minute =>
-		arrived({ id: 'v00000000000' + minute, from: 'Jonas', to: '#slow', body: 'minute ' + minute, time: '2026-01-05T12:0' + minute + ':00Z' })))`))
+	d.sees("#log", "Nothing has been said")
+	d.Do(chromedp.EmulateViewport(390, 844), script(module("ui/log.js")+`.then(({ showArrival }) => [0, 3, 6, 9].forEach(minute =>
+		showArrival({ id: 'v00000000000' + minute, from: 'Jonas', to: '#slow', body: 'minute ' + minute, time: '2026-01-05T12:0' + minute + ':00Z' })))`))
 	d.until(`[...log.querySelectorAll('.msg:not(.more) .text')].map(text => text.textContent).join() === 'minute 0,minute 6'`)
 	const timeIsVisible = `log.querySelector('.more time').checkVisibility({ opacityProperty: true })`
 	d.until("!" + timeIsVisible)
@@ -148,7 +149,7 @@ func (d dailyUse) names() {
 	d.Do(typeInto("#invitees", "an"))
 	d.sees("#invitees + ul", "Anouk")
 	d.screenshot("invite.png")
-	d.Do(click("#invitees + ul button"), click("#invitees ~ .go"))
+	d.Do(click("#invitees + ul [role=option]"), click("#invitees ~ .go"))
 	d.sees("#invited", "You have invited Anouk.")
 }
 
@@ -188,7 +189,7 @@ func (d dailyUse) list() {
 	d.screenshot("favourites.png")
 	d.Do(click("#read"))
 	d.until(`!document.querySelector('.list .new')`)
-	d.until(`import('/cluster.js').then(({ call }) => call('ListConversations', { user: 'Mara' })).then(all => all.conversations.every(one => !one.unread))`)
+	d.until(module("api/cluster.js") + `.then(({ call }) => call('ListConversations', { user: 'Mara' })).then(all => all.conversations.every(one => !one.unread))`)
 }
 
 func (d dailyUse) limit() {
@@ -329,10 +330,10 @@ func (d dailyUse) loading() {
 	if _, err := chromedp.Call(early.Ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: noList}); err != nil {
 		d.T.Fatal(err)
 	}
-	early.Do(script(`localStorage.removeItem('parley.had'); Storage.prototype.setItem = () => {}; null`), chromedp.Reload())
+	early.Do(script(`localStorage.removeItem('parley.offline'); Storage.prototype.setItem = () => {}; null`), chromedp.Reload())
 	early.sees(".msg", "before the list")
 
-	for lacks, want := range map[string]string{"Promise.withResolvers": "needs a browser of 2024", "window.Intl": "Loading Parley"} { // without Intl, the page never starts
+	for lacks, want := range map[string]string{"Promise.withResolvers": "needs a browser of 2024", "window.AbortController": "Loading Parley"} { // without that, the page never starts
 		p := open(d.T, d.browser, d.address)
 		if _, err := chromedp.Call(p.Ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: "delete " + lacks}); err != nil {
 			d.T.Fatal(err)
@@ -344,6 +345,11 @@ func (d dailyUse) loading() {
 
 // toList shows the list of conversations, which a phone hides behind the open one.
 var toList = script(`document.querySelector('.conversation .back').click()`)
+
+// module returns an expression that imports a module of the web client, such as "api/cluster.js".
+func module(path string) string {
+	return fmt.Sprintf(`import(new URL(%q, document.querySelector('script[type=module]').src))`, path)
+}
 
 func typeInto(selector, keys string) chromedp.Action[chromedp.Void] {
 	return chromedp.SendKeys(chromedp.CSS(selector), keys, webclient.PollInterval)

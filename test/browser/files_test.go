@@ -93,7 +93,7 @@ func TestWebClientFiles(t *testing.T) {
 	ben.sees("#log .msg:nth-last-child(2)", "look at p99pasted.png")
 	ben.Do(click("#log .msg:nth-last-child(2) .file"), visible(".full img"))
 	ben.checkView("picture")
-	ben.Do(click(".full button"))
+	ben.Do(click(".full .icon"))
 
 	// HTML is not shown as an image, and a text that is too long is sent as a file.
 	ann.attachAndSend("drop", "cat.png", "'"+harness.HTMLFile+"'", "")

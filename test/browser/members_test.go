@@ -32,7 +32,7 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	wilma.Enter("Wilma")
 	wilma.Do(script(`location.hash = '#team'`), chromedp.EmulateViewport(1440, 940), script(nextFrame), visible("#about summary"))
 	harness.MustDo(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Xaver"})
-	wilma.wantText("#log summary", "Xaver was removed")
+	wilma.wantText("#log summary", "Xaver was removed by Wilma")
 	xaver.sees(".outside", "You were removed from #team.")
 	xaver.Do(join...)
 	wilma.wantText("#log summary", "Xaver joined")
@@ -52,13 +52,12 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	wilma.wantText("#away + ul .name", "Yara")
 }
 
-// wantText waits until an element has exactly this text. Each poll makes the web client reload the
-// room's members.
+// wantText waits until an element has exactly this text.
 func (p person) wantText(selector, want string) {
 	p.T.Helper()
 	harness.Eventually(p.T, func() error {
 		got, err := chromedp.Run(p.Ctx, chromedp.Evaluate[string](fmt.Sprintf(
-			`dispatchEvent(new Event('roomchange')), document.querySelector(%q)?.textContent ?? ''`, selector)))
+			`document.querySelector(%q)?.textContent ?? ''`, selector)))
 		if err != nil || got != want {
 			return fmt.Errorf("%s has the text %q, %v", selector, got, err)
 		}

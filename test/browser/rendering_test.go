@@ -108,7 +108,7 @@ func testEdits(t *testing.T, browser context.Context, n *local.Node) {
 	ann.Do(script(`document.querySelector('#text').value = ''`), chromedp.KeyEvent(kb.ArrowUp)) // chromedp has typed Enter into it
 	ann.TypeLine(", @will.")
 	for range 2 { // first as received live, then as loaded from the history
-		if got := will.markup(0, ".edited"); got != "ann, calls the reader, edited\n<p>it will do, <mark>@will</mark>.</p>" {
+		if got := will.markup(0, ".edited"); got != "ann, mentions the reader, edited\n<p>it will do, <mark>@will</mark>.</p>" {
 			t.Errorf("after the edit: %s", got)
 		}
 		will.Do(click(".edited summary"))
@@ -149,7 +149,7 @@ func (p person) markup(row int, ready string) (html string) {
 	harness.Eventually(p.T, func() (err error) {
 		html, err = chromedp.Run(p.Ctx, chromedp.Evaluate[string](fmt.Sprintf(`{
 			const row = document.querySelectorAll('#log .msg')[%d].querySelector(%q).closest('.msg');
-			[row.querySelector('.who').textContent + (row.matches('.tome') ? ', calls the reader' : '') + (row.querySelector('.edited') ? ', edited' : ''),
+			[row.querySelector('.who').textContent + (row.matches('.tome') ? ', mentions the reader' : '') + (row.querySelector('.edited') ? ', edited' : ''),
 				...[...row.querySelectorAll(':is(.text, .long) > :not(.edited, .long, button)')].map(part => part.outerHTML.replace(/ (?!href)[\w-]+="[^"]*"/g, ''))].join('\n')
 		}`, row, ready)))
 		return err

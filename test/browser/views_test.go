@@ -30,16 +30,12 @@ func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
 	p := open(t, browser, c.Nodes()[0].Client)
 	p.Do(visible("#nodes:not(:empty)"))
 	p.checkView("enter")
-	requests, err := chromedp.Run(p.Ctx, chromedp.Evaluate[int](countRequests))
-	if err != nil || requests > 14 {
-		t.Errorf("the web client needs %d requests, %v", requests, err)
-	}
 	p.Enter("Mara")
 	p.Do(script(`location.hash = '#incidents'`))
 	p.checkView("conversation", visible("#log .marks"))
 	p.checkView("menu", chromedp.KeyEvent(kb.Escape), click(".msg:last-child .do"), visible("#menu button"))
 	p.Do(chromedp.Click(chromedp.CSS("#menu > button")))
-	p.checkView("write", script(`text.value = ''; text.focus()`), chromedp.KeyEvent("/"), visible("#commands button"))
+	p.checkView("write", script(`text.value = ''; text.focus()`), chromedp.KeyEvent("/"), visible("#commands [role=option]"))
 	p.Do(chromedp.KeyEvent(kb.Backspace))
 	p.checkView("settings", script(`chat.dataset.about || document.querySelector('.fold').click()`),
 		visible("#about summary"), script(`document.querySelector('#about details').open = true`))
@@ -83,11 +79,7 @@ func (p person) checkView(name string, steps ...chromedp.Action[chromedp.Void]) 
 	for _, size := range [][2]int64{{320, 640}, {390, 844}, {820, 1180}, {1440, 940}} {
 		p.Do(chromedp.EmulateViewport(size[0], size[1]), script(nextFrame))
 		p.Do(steps...)
-		tree, err := chromedp.Call(p.Ctx, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
-		if err != nil {
-			p.T.Fatal(err)
-		}
-		for _, node := range tree.Nodes {
+		for _, node := range p.accessibilityTree() {
 			if !node.Ignored && slices.Contains(controls, axString(node.Role)) && axString(node.Name) == "" {
 				p.T.Errorf("%s, %d px: a %s has no name", name, size[0], axString(node.Role))
 			}
@@ -123,9 +115,25 @@ func (p person) screenshot(name string) {
 	}
 }
 
-// countRequests is a script that returns how many files the web client has loaded.
-const countRequests = `[...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')]
-	.filter(({ name }) => !name.includes('/parley.v1.')).length`
+// countNodes returns how many nodes with this role and name a screen reader finds.
+func (p person) countNodes(role, name string) (n int) {
+	p.T.Helper()
+	for _, node := range p.accessibilityTree() {
+		if !node.Ignored && axString(node.Role) == role && axString(node.Name) == name {
+			n++
+		}
+	}
+	return n
+}
+
+func (p person) accessibilityTree() []*accessibility.Node {
+	p.T.Helper()
+	tree, err := chromedp.Call(p.Ctx, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
+	if err != nil {
+		p.T.Fatal(err)
+	}
+	return tree.Nodes
+}
 
 // controls are the accessibility roles that must have a name.
 var controls = []string{"button", "checkbox", "combobox", "DisclosureTriangle", "link", "log", "searchbox", "spinbutton", "textbox"}

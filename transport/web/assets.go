@@ -2,60 +2,167 @@ package web
 
 import (
 	"bytes"
+	"compress/gzip"
 	"crypto/sha256"
 	"embed"
 	"fmt"
 	"io/fs"
+	"maps"
+	"mime"
 	"net/http"
 	"path"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
-//go:embed page
+// The type declarations and the settings of tsc are not part of the binary.
+//
+//go:embed page/index.html page/style.css page/manifest.json page/mark.* page/*.js page/*/*.js
 var embedded embed.FS
 
-// assets serves the embedded files of the web client.
-type assets struct {
-	g     *Gateway
-	files map[string]file // by the path in the URL
-	etag  string          // one ETag for all files, so that the service worker needs to revalidate only one
+// assetsPrefix begins the URL of each script and style sheet. A version follows it, so browsers can cache these files
+// for ever: a returning user's browser asks only for index.html.
+const assetsPrefix = "/assets/"
+
+// webClient is the web client as it is served.
+type webClient struct {
+	files   map[string]asset // by their path below the directory page, such as "ui/log.js"
+	version string           // a hash of all files
 }
 
-type file struct {
-	name    string
+// asset is one file of the web client.
+type asset struct {
 	content []byte
+	gzipped []byte // nil if that would not be smaller
 }
 
-func newAssets(g *Gateway) assets {
-	p := assets{g: g, files: make(map[string]file)}
-	sum := sha256.New()
+// loadWebClient compresses the embedded files, on the first request for one.
+var loadWebClient = sync.OnceValue(func() webClient {
+	sources := make(map[string][]byte)
+	hash := sha256.New()
 	err := fs.WalkDir(embedded, "page", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
 		content, err := embedded.ReadFile(name)
-		url := strings.TrimSuffix(strings.TrimPrefix(name, "page"), "index.html")
-		p.files[url] = file{path.Base(name), content}
-		sum.Write(content)
+		sources[strings.TrimPrefix(name, "page/")] = content
+		fmt.Fprintf(hash, "%s %d %s", name, len(content), content)
 		return err
 	})
 	if err != nil { // impossible, because the files are in memory
 		panic(err)
 	}
-	p.files["/status"] = p.files["/"] // the web client has a view for this path
-	p.etag = fmt.Sprintf(`"%x"`, sum.Sum(nil))
-	return p
+	c := webClient{files: make(map[string]asset), version: fmt.Sprintf("%.6x", hash.Sum(nil))}
+	sources["index.html"] = expandIndex(sources["index.html"], slices.Sorted(maps.Keys(sources)), c.version)
+	for name, content := range sources {
+		if ext := path.Ext(name); ext == ".js" || ext == ".css" {
+			content = minify(content)
+		}
+		c.files[name] = asset{content, compress(content)}
+	}
+	return c
+})
+
+// expandIndex puts the version into the URLs of index.html, and adds a preload link for each module. Without those
+// links, a browser would need a round trip for each level of imports.
+func expandIndex(index []byte, names []string, version string) []byte {
+	var links strings.Builder
+	for _, name := range names {
+		if path.Ext(name) == ".js" && path.Dir(name) != "." {
+			fmt.Fprintf(&links, "<link rel=\"modulepreload\" href=\"%s%s\">\n", assetsPrefix, name)
+		}
+	}
+	html := strings.Replace(string(index), "</head>", links.String()+"</head>", 1)
+	return []byte(strings.ReplaceAll(html, `"`+assetsPrefix, `"`+assetsPrefix+version+"/"))
 }
 
-func (p assets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	f, ok := p.files[r.URL.Path]
+// ownLineComment matches a comment of JavaScript or CSS that has no code on its lines. Like indentation, it could also
+// match inside a string of several lines, but the web client has none.
+var (
+	ownLineComment = regexp.MustCompile(`(?m)^ *(//.*|/\*([^*]|\*+[^*/])*\*+/)$`)
+	indentation    = regexp.MustCompile(`(?m)^ +`)
+)
+
+// minify removes most comments, and the indentation. Together, they are a quarter of the compressed size. The lines
+// keep their numbers, so a stack trace fits the source.
+func minify(source []byte) []byte {
+	source = ownLineComment.ReplaceAllFunc(source, func(comment []byte) []byte {
+		return bytes.Repeat([]byte("\n"), bytes.Count(comment, []byte("\n")))
+	})
+	return indentation.ReplaceAll(source, nil)
+}
+
+// compress returns content in the gzip format, or nil if that is not smaller.
+func compress(content []byte) []byte {
+	var b bytes.Buffer
+	w, _ := gzip.NewWriterLevel(&b, gzip.BestCompression) // the level is valid
+	w.Write(content)                                      //nolint:errcheck // a bytes.Buffer never fails
+	w.Close()                                             //nolint:errcheck // as above
+	if b.Len() >= len(content) {
+		return nil
+	}
+	return b.Bytes()
+}
+
+// serveAsset serves a script or a style sheet.
+func (g *Gateway) serveAsset(w http.ResponseWriter, r *http.Request) {
+	c := loadWebClient()
+	// During an upgrade, a load balancer can send the request to a node with another version. Its file will
+	// usually work, but must not be cached under this URL.
+	cacheControl := "no-store"
+	if r.PathValue("version") == c.version {
+		cacheControl = "max-age=31536000, immutable"
+	}
+	c.serveFile(w, r, r.PathValue("name"), cacheControl)
+}
+
+// servePage serves index.html, and the files that need a fixed URL: the service worker, the manifest and the icons.
+func (g *Gateway) servePage(w http.ResponseWriter, r *http.Request) {
+	c := loadWebClient()
+	name := strings.TrimPrefix(r.URL.Path, "/")
+	if name == "" || name == "status" { // the web client has a view for /status
+		name = "index.html"
+	}
+	w.Header().Set("Content-Security-Policy", contentSecurityPolicy(g.sites(r)))
+	w.Header().Set("Etag", `W/"`+c.version+`"`) // weak, because it is the same with and without gzip
+	c.serveFile(w, r, name, "no-cache")
+}
+
+func (c webClient) serveFile(w http.ResponseWriter, r *http.Request, name, cacheControl string) {
+	f, ok := c.files[name]
 	if !ok {
 		http.NotFound(w, r)
 		return
 	}
-	w.Header().Set("Content-Security-Policy", contentSecurityPolicy(p.g.sites(r)))
-	w.Header().Set("Etag", p.etag)
-	w.Header().Set("Cache-Control", "no-cache") // browsers revalidate their copy on each use
-	http.ServeContent(w, r, f.name, time.Time{}, bytes.NewReader(f.content))
+	h := w.Header()
+	h.Set("Cache-Control", cacheControl)
+	h.Set("Content-Type", mime.TypeByExtension(path.Ext(name)))
+	// No other origin needs these files. With "Vary: Origin", the service worker would download them again: a
+	// browser sends that header for a module, but not for the worker's request.
+	h.Del("Access-Control-Allow-Origin")
+	h.Set("Vary", "Accept-Encoding")
+	content := f.content
+	if f.gzipped != nil && acceptsGzip(r) {
+		content = f.gzipped
+		h.Set("Content-Encoding", "gzip")
+		h.Set("Content-Length", strconv.Itoa(len(content))) // ServeContent leaves it out for an encoded body
+		r.Header.Del("Range")
+	}
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
+}
+
+// acceptsGzip reports whether the header Accept-Encoding lists gzip with a weight other than 0 (RFC 9110, 12.5.3).
+func acceptsGzip(r *http.Request) bool {
+	for item := range strings.SplitSeq(r.Header.Get("Accept-Encoding"), ",") {
+		coding, parameters, err := mime.ParseMediaType(item)
+		if err == nil && coding == "gzip" {
+			weight, err := strconv.ParseFloat(parameters["q"], 64)
+			return err != nil || weight > 0
+		}
+	}
+	return false
 }

@@ -11,7 +11,10 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path"
+	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -334,6 +337,78 @@ func TestAssetsAreServed(t *testing.T) {
 	if r, _ := w.do("GET", "/../web.go", ""); r.StatusCode != 404 {
 		t.Errorf("not a part of the page: %s", r.Status)
 	}
+}
+
+// TestAssetsAreCached: index.html names each module by a URL that can be cached for ever, unless it is of
+// another version.
+func TestAssetsAreCached(t *testing.T) {
+	w := newWorld(t, Config{})
+	_, index := w.do("GET", "/", "")
+	url := regexp.MustCompile(`/assets/\w+/ui/log\.js`).FindString(index)
+	if url == "" {
+		t.Fatalf("index.html does not preload ui/log.js: %s", index)
+	}
+	for path, want := range map[string]string{
+		"/":                       "no-cache",
+		"/worker.js":              "no-cache",
+		url:                       "max-age=31536000, immutable",
+		"/assets/other/ui/log.js": "no-store",
+	} {
+		if r, _ := w.do("GET", path, ""); r.StatusCode != 200 || r.Header.Get("Cache-Control") != want {
+			t.Errorf("%s: %s, %v", path, r.Status, r.Header)
+		}
+	}
+}
+
+func TestAssetsAreCompressed(t *testing.T) {
+	w := newWorld(t, Config{})
+	for accepted, want := range map[string]string{"br, gzip": "gzip", "gzip;q=0.5": "gzip", "gzip; q=0": "", "identity": ""} {
+		r, body := w.do("GET", "/", "", "Accept-Encoding", accepted)
+		isGzip := strings.HasPrefix(body, "\x1f\x8b")
+		if r.Header.Get("Content-Encoding") != want || isGzip != (want == "gzip") {
+			t.Errorf("Accept-Encoding: %s: %v, %.20q", accepted, r.Header, body)
+		}
+	}
+}
+
+func TestMinifyKeepsCodeAndLines(t *testing.T) {
+	const code = "/** @type {T} */ (a).b = '//'; // why\nc(); /* d */\n"
+	got := minify([]byte("// top\n/**\n * a * b\n **/\n  " + code + "  /* end */\n"))
+	if want := "\n\n\n\n" + code + "\n"; string(got) != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+// TestOnlyViewsTouchTheDOM checks the layers of the web client: a module imports only from its own directory and
+// from lower ones, there is no cycle, and only ui/ uses the DOM.
+func TestOnlyViewsTouchTheDOM(t *testing.T) {
+	layers := []string{"lib", "api", "model", "ui", "."}
+	importPath := regexp.MustCompile(`from '(.+)';`)
+	usesDOM := regexp.MustCompile(`\b(document|window)\.\w`)
+	imports := make(map[string][]string)
+	for name, f := range loadWebClient().files {
+		layer := slices.Index(layers, path.Dir(name))
+		if layer < slices.Index(layers, "ui") && usesDOM.Match(f.content) {
+			t.Errorf("%s uses the DOM", name)
+		}
+		for _, match := range importPath.FindAllStringSubmatch(string(f.content), -1) {
+			imported := path.Join(path.Dir(name), match[1])
+			imports[name] = append(imports[name], imported)
+			if slices.Index(layers, path.Dir(imported)) > layer {
+				t.Errorf("%s imports %s", name, imported)
+			}
+		}
+	}
+	var visit func(chain []string)
+	visit = func(chain []string) {
+		for _, imported := range imports[chain[len(chain)-1]] {
+			if slices.Contains(chain, imported) {
+				t.Fatalf("a cycle of imports: %s → %s", strings.Join(chain, " → "), imported)
+			}
+			visit(append(chain, imported))
+		}
+	}
+	visit([]string{"main.js"})
 }
 
 // TestOtherSites: a browser sends requests for all sites that its user visits.

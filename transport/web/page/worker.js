@@ -1,56 +1,120 @@
-// The service worker caches the files of the web client, and shows notifications while no tab is open.
+// The service worker caches the web client, so that it opens while no node answers, and shows push
+// notifications while no tab is open.
 
-addEventListener('install', event => event.waitUntil(cacheFiles()));
+const worker = /** @type {ServiceWorkerGlobalScope} */ (/** @type {unknown} */ (self));
 
-async function cacheFiles() {
-  const html = await (await fetch('/')).text();
-  await (await caches.open('parley')).addAll([...new Set(html.match(/\/[\w.]*(?=")/g))]);
-  skipWaiting();
+const CACHE = 'parley';
+/** The cache also has the credentials for confirmations; see model/profile.js. */
+const LOGIN_PATH = '/login';
+/** After this time without an answer, the cached index.html is used. */
+const PAGE_TIMEOUT_MS = 2000;
+const CONFIRM_TIMEOUT_MS = 4000;
+
+/* The cache */
+
+worker.addEventListener('install', event => event.waitUntil(install()));
+
+async function install() {
+  await cacheClient(await fetch('/'));
+  await worker.skipWaiting();
 }
 
-addEventListener('fetch', event => {
-  const { origin, pathname } = new URL(event.request.url);
-  if (origin === location.origin && /^\/(status|\w+\.\w+)?$/.test(pathname)) event.respondWith(getFile(pathname));
-});
-
-// getFile asks the node for index.html, so an upgrade shows at once. All files of one version have the same Etag.
-// If the node is silent, the next files do not wait for it.
-let silent = 0, version;
-async function getFile(path) {
-  const kept = await caches.match(path);
-  if (!kept) return fetch(path);
-  if (Date.now() - silent < 3000 || path.includes('.') && kept.headers.get('Etag') === version) return kept;
-  const fresh = await Promise.race([fetch(path).catch(() => {}), new Promise(resolve => setTimeout(resolve, 2000))]);
-  version = fresh?.headers.get('Etag');
-  if (!fresh?.ok) silent = Date.now();
-  else if (['Etag', 'Content-Security-Policy'].some(name => fresh.headers.get(name) !== kept.headers.get(name))) cacheFiles(); // the policy names the nodes
-  return fresh?.ok ? fresh : kept;
-}
-
-addEventListener('push', event => event.waitUntil(show(event.data.json())));
-
-const show = data => registration.showNotification(data.title, {
-  ...data, data, icon: '/mark.png', requireInteraction: data.urgent, actions: data.urgent ? [{ action: 'confirm', title: 'Confirm' }] : [],
-});
-
-addEventListener('notificationclick', event => {
-  event.notification.close();
-  event.waitUntil((event.action ? confirm : openClient)(event.notification.data));
-});
-
-async function openClient({ conversation, tag }) {
-  const hash = `#${conversation[0] === '#' ? '' : '@'}${encodeURIComponent(conversation.replace('#', ''))}/${tag}`;
-  const [tab] = await clients.matchAll({ includeUncontrolled: true });
-  tab?.postMessage(hash);
-  return tab ? tab.focus() : clients.openWindow('/' + hash);
-}
-
-async function confirm(notification) {
-  const { authorization, nodes = [] } = await (await caches.match('/login'))?.json() ?? {};
-  const body = JSON.stringify({ to: notification.conversation, kind: 'confirm', attributes: { re: notification.tag } });
-  for (const node of nodes) {
-    const request = { method: 'POST', headers: { authorization, 'Content-Type': 'application/json' }, body, signal: AbortSignal.timeout(4000) };
-    if (await fetch(`${node}/parley.v1.ChatService/Send`, request).then(({ ok }) => ok, () => false)) return;
+/**
+ * Replaces the cached version. index.html goes in last, so the cache always has the files that it names.
+ * @param {Response} page
+ */
+async function cacheClient(page) {
+  const html = await page.clone().text();
+  const paths = new Set(html.match(/(?<=(?:href|src)=")\/[^"]+\.\w+(?=")/g));
+  const cache = await caches.open(CACHE);
+  await cache.addAll([...paths]);
+  await cache.put('/', page);
+  for (const request of await cache.keys()) {
+    const { pathname } = new URL(request.url);
+    if (pathname.startsWith('/assets/') && !paths.has(pathname)) await cache.delete(request);
   }
-  await show({ ...notification, body: 'Your confirmation did not get through. Try again, or open Parley.', renotify: true });
+}
+
+worker.addEventListener('fetch', event => {
+  const { origin, pathname } = new URL(event.request.url);
+  if (origin !== location.origin) return;
+  if (pathname === '/' || pathname === '/status') event.respondWith(getPage(event));
+  else if (/^\/(assets\/|\w+\.\w+$)/.test(pathname)) event.respondWith(getFile(pathname));
+});
+
+/** @param {string} path */
+const getFile = async path => await caches.match(path) ?? fetch(path);
+
+/**
+ * Asks the node first, so that an upgrade shows at once.
+ * @param {FetchEvent} event
+ */
+async function getPage(event) {
+  const cached = await caches.match('/');
+  if (!cached) return fetch('/');
+  /** @type {Response | undefined} */
+  const fresh = await Promise.race([
+    fetch('/').catch(() => undefined),
+    new Promise(resolve => setTimeout(resolve, PAGE_TIMEOUT_MS)),
+  ]);
+  if (!fresh?.ok) return cached;
+  // The policy names the nodes, which can change without an upgrade.
+  const changed = ['Etag', 'Content-Security-Policy']
+    .some(name => fresh.headers.get(name) !== cached.headers.get(name));
+  if (changed) event.waitUntil(cacheClient(fresh.clone()));
+  return fresh;
+}
+
+/* Notifications */
+
+/**
+ * @typedef {object} Push what internal/push sends
+ * @property {string} title
+ * @property {string} body
+ * @property {string} tag the ID of the message
+ * @property {string} conversation
+ * @property {boolean} [urgent]
+ * @property {boolean} [renotify]
+ */
+
+worker.addEventListener('push', event => event.waitUntil(show(event.data?.json())));
+
+/** @param {Push} push */
+const show = push => worker.registration.showNotification(push.title, {
+  ...push,
+  data: push,
+  icon: '/mark.png',
+  requireInteraction: push.urgent,
+  actions: push.urgent ? [{ action: 'confirm', title: 'Confirm' }] : [],
+});
+
+worker.addEventListener('notificationclick', event => {
+  event.notification.close();
+  event.waitUntil(event.action ? confirmMessage(event.notification.data) : openMessage(event.notification.data));
+});
+
+/** @param {Push} push */
+async function openMessage({ conversation, tag }) {
+  // This is toHash of lib/names.js. Firefox has no modules in a service worker.
+  const prefix = conversation.startsWith('#') ? '#' : '#@';
+  const hash = `${prefix}${encodeURIComponent(conversation.replace(/^#/, ''))}/${tag}`;
+  const [tab] = await worker.clients.matchAll({ type: 'window', includeUncontrolled: true });
+  if (!tab) return worker.clients.openWindow('/' + hash);
+  tab.postMessage(hash);
+  return tab.focus();
+}
+
+/** @param {Push} push */
+async function confirmMessage(push) {
+  const stored = await caches.match(LOGIN_PATH);
+  const { authorization, nodes } = await stored?.json() ?? { authorization: '', nodes: [] };
+  const body = JSON.stringify({ to: push.conversation, kind: 'confirm', attributes: { re: push.tag } });
+  for (const node of nodes ?? []) {
+    const signal = /** @type {any} */ (AbortSignal).timeout(CONFIRM_TIMEOUT_MS); // tsc 4.8 lacks it
+    const response = await fetch(`${node}/parley.v1.ChatService/Send`, {
+      method: 'POST', headers: { authorization, 'Content-Type': 'application/json' }, body, signal,
+    }).catch(() => undefined);
+    if (response?.ok) return;
+  }
+  await show({ ...push, body: 'Your confirmation did not get through. Try again, or open Parley.', renotify: true });
 }

@@ -1,0 +1,96 @@
+import {
+  conversationNamed, isForMe, loadConversations, markRead, membershipChanged, needsAttention, nextUnread, noteMessage,
+  refreshConversations, reloadConversations, setMembership, setReady, setVisible, shownUnread,
+} from '../page/model/conversations.js';
+import { setPreference } from '../page/model/profile.js';
+import { annotation, answerWith, id, message, messages, requestsOf, until } from './node.js';
+import { equal, ok, test } from './testing.js';
+
+setReady();
+const mention = { attributes: { mentions: 'Mara' } };
+const countsOf = name => [conversationNamed(name).unread ?? 0, conversationNamed(name).firstMention];
+
+test('the watch begins after the newest entry, or where the user has joined', async () => {
+  const conversations = [{ name: '#ops', active: id(1), readUpTo: id(2) }];
+  answerWith({ ListConversations: () => ({ conversations }) });
+  equal(await loadConversations(), id(2));
+});
+
+test('only the texts of others count, and the user\'s own script clears nothing', () => {
+  noteMessage(message(3, mention));
+  for (let n = 4; n < 150; n++) noteMessage(annotation(n, 'reaction', 3));
+  noteMessage(message(150, { from: 'Mara' }));
+  noteMessage(message(151, mention));
+  equal(countsOf('#ops'), [2, id(3)]);
+});
+
+test('reading to the end clears the counts, and reaches the cluster', async () => {
+  markRead('#ops');
+  equal(countsOf('#ops'), [0, undefined]);
+  setVisible(true);
+  await until(() => requestsOf('Ack').length);
+  equal(requestsOf('Mark'), [{ user: 'Mara', conversation: '#ops', upTo: id(151) }]);
+});
+
+test('an answer is combined with what has arrived meanwhile', async () => {
+  answerWith({
+    ListConversations() {
+      messages(152, 155).forEach(noteMessage);
+      return { conversations: [{ name: '#ops', active: id(153), readUpTo: id(151), unread: 2 }] };
+    },
+  });
+  await refreshConversations();
+  equal(countsOf('#ops'), [4, undefined]);
+});
+
+test('a message that the cluster has counted does not count again', async () => {
+  answerWith({
+    ListConversations: () => ({ conversations: [{ name: '#ops', active: id(156), readUpTo: id(151), unread: 5 }] }),
+  });
+  await refreshConversations();
+  noteMessage(message(156));
+  equal(countsOf('#ops'), [5, undefined]);
+});
+
+test('after a part was read, the cluster finds the next mention', async () => {
+  const rest = { name: '#ops', active: id(156), readUpTo: id(153), unread: 3, mentioned: true, firstMention: id(155) };
+  answerWith({ ListConversations: () => ({ conversations: requestsOf('Mark').length ? [rest] : [] }) });
+  markRead('#ops', id(153));
+  equal((await nextUnread('#ops')).firstMention, id(155));
+});
+
+test('a muted room shows a count only for a mention, and a muted person none', async () => {
+  answerWith({});
+  await setPreference('muted', '#noise', true);
+  await setPreference('muted', 'Pest', true);
+  equal(shownUnread({ name: '#noise', unread: 7 }), 0);
+  equal(shownUnread({ name: '#noise', unread: 7, mentioned: true }), 7);
+  ok(needsAttention({ name: 'Jonas', unread: 1 }) && !needsAttention({ name: 'Pest', unread: 1 }));
+  ok(isForMe(message(1, { to: '' })) && !isForMe(message(1, { from: 'Pest', to: '' })));
+});
+
+test('mail of an anonymous sender is acknowledged only after it was read', async () => {
+  answerWith({});
+  noteMessage(message(160, { from: 'cron', to: '' }));
+  setVisible(true);
+  await refreshConversations(); // a later call than the acknowledgement would be
+  equal(requestsOf('Ack'), []);
+  markRead('cron');
+  setVisible(true);
+  await until(() => requestsOf('Ack').length);
+});
+
+test('after lost events, a room goes only if the cluster refuses it', async () => {
+  setMembership('#left', true);
+  const changed = [];
+  membershipChanged.listen(name => changed.push(name));
+  answerWith({
+    ListConversations: () => ({ conversations: [{ name: '#new' }] }),
+    History({ conversation }) {
+      if (conversation === '#left') throw { class: 'PERMISSION_DENIED' };
+    },
+  });
+  await reloadConversations();
+  equal(changed, ['#new', '#left']);
+  ok(conversationNamed('#ops') && !conversationNamed('#left'));
+});

@@ -1,0 +1,293 @@
+// The user's conversations, and what is unread in them.
+//
+// The cluster counts unread messages and finds mentions. This module adds what arrives in the watch.
+// Where that is not enough, as after an edit or when a part was read, it asks the cluster again.
+
+import { asRefusal, call, cluster, login, tryCall } from '../api/cluster.js';
+import { coalesce, Signal } from '../lib/async.js';
+import { isRoom } from '../lib/names.js';
+import { conversationOf, isMe, isText, mentionsMe } from './message.js';
+import { prefers } from './profile.js';
+
+/** Read markers and acknowledgements are collected for this long. */
+const REPORT_DELAY_MS = 3000;
+/** Differs between tabs, because an edit makes all tabs of a room ask. */
+const RECOUNT_DELAY_MS = 300 + 700 * Math.random();
+
+/** @type {Map<string, Conversation>} */
+const conversations = new Map();
+/** @type {Signal} */
+export const conversationsChanged = new Signal();
+/** @type {Signal<string>} The user has joined or left this room. */
+export const membershipChanged = new Signal();
+
+/** @type {(value?: unknown) => void} */
+export let setReady;
+/** Fulfilled when the list and the mail have been loaded. */
+export const ready = new Promise(resolve => {
+  setReady = resolve;
+});
+
+/** @param {string} name */
+export const conversationNamed = name => conversations.get(name);
+
+/** Returns all conversations, the one with the newest message first. */
+export const allConversations = () =>
+  [...conversations.values()].sort((a, b) => (a.last?.id ?? '') < (b.last?.id ?? '') ? 1 : -1);
+
+/**
+ * Reports whether a sender is no user. Once such messages are acknowledged, only this tab has them.
+ * @param {string} name
+ */
+export const isAnonymous = name => !name || Boolean(conversations.get(name)?.anonymous);
+
+/** @param {string} name */
+const isPersonal = name => !isRoom(name) && !prefers('muted', name);
+
+/**
+ * Reports whether a conversation has unread messages that are addressed to the user.
+ * @param {Conversation} conversation
+ */
+export const needsAttention = ({ name, unread, mentioned }) => Boolean(mentioned || unread && isPersonal(name));
+
+/**
+ * Returns the count to show. A muted conversation has none, unless it mentions the user.
+ * @param {Conversation} conversation
+ */
+export const shownUnread = conversation =>
+  prefers('muted', conversation.name) && !needsAttention(conversation) ? 0 : conversation.unread ?? 0;
+
+/**
+ * Reports whether a new message deserves a notification. An edit does if it adds firing alerts.
+ * @param {Message} message
+ */
+export function isForMe(message) {
+  const isNews = isText(message) || Boolean(message.attributes?.again);
+  return isNews && !isMe(message.from) && (mentionsMe(message) || isPersonal(conversationOf(message)));
+}
+
+/**
+ * Returns where to read on: at a mention, else at a direct message, else in another room with news.
+ * @param {string} current the open conversation
+ */
+export async function nextUnread(current) {
+  if (!cluster.alone) await recount();
+  const all = allConversations();
+  const others = all.filter(({ name }) => name !== current);
+  const mention = conversations.get(current)?.firstMention ? conversations.get(current) : undefined;
+  return mention ?? others.find(other => other.mentioned) ?? others.find(needsAttention) ?? others.find(shownUnread);
+}
+
+/* Loading */
+
+/** @type {Set<Message[]>} for each running request, the messages that have arrived since it began */
+const arrivalsDuringLoad = new Set();
+
+/**
+ * Loads the first page, and the others in the background.
+ * @returns {Promise<string>} the ID after which the watch must begin
+ */
+export async function loadConversations() {
+  const { page, nextBefore } = await loadPage('');
+  if (nextBefore) loadPages(nextBefore);
+  // A quiet room's last message can be older than the user, and no watch can begin there. But the
+  // first read marker is where the user has joined.
+  listedUpTo = page.flatMap(({ active = '', readUpTo = '' }) => [active, readUpTo]).sort().at(-1) ?? '';
+  scheduleReport();
+  return listedUpTo;
+}
+
+/** Loads the list again, after events were lost. */
+export async function reloadConversations() {
+  const before = [...conversations.keys()].filter(isRoom);
+  const listed = await loadPages('');
+  for (const name of listed) {
+    if (isRoom(name) && !before.includes(name)) membershipChanged.emit(name);
+  }
+  for (const name of before.filter(name => !listed.has(name))) {
+    // A new message may only have moved the room to a page that was loaded already.
+    await call('History', { conversation: name, by: login.user, pageSize: 1 }).catch(() => setMembership(name, false));
+  }
+}
+
+/** Loads the most recent conversations again, which the user may have read on another device. */
+export const refreshConversations = () => loadPage('', tryCall);
+
+/**
+ * @param {string} before
+ * @param {(listed: Set<string>) => boolean} isEnough
+ * @returns {Promise<Set<string>>} the names in the loaded pages
+ */
+async function loadPages(before, isEnough = () => false) {
+  const listed = new Set();
+  do {
+    const { page, nextBefore } = await loadPage(before);
+    for (const { name } of page) listed.add(name);
+    before = nextBefore;
+  } while (before && !isEnough(listed));
+  return listed;
+}
+
+/**
+ * @param {string} before
+ * @param {typeof tryCall} ask
+ */
+async function loadPage(before, ask = call) {
+  /** @type {Message[]} */
+  const arrivals = [];
+  arrivalsDuringLoad.add(arrivals);
+  /** @type {{conversations?: Conversation[], nextBefore?: string} | undefined} */
+  const answer = await ask('ListConversations', { user: login.user, before })
+    .finally(() => arrivalsDuringLoad.delete(arrivals));
+  const page = answer?.conversations ?? [];
+  for (const conversation of page) {
+    const markerIsUnreported = (conversations.get(conversation.name)?.readUpTo ?? '') > (conversation.readUpTo ?? '');
+    if (!markerIsUnreported) conversations.set(conversation.name, conversation);
+  }
+  arrivals.forEach(count);
+  conversationsChanged.emit();
+  return { page, nextBefore: answer?.nextBefore ?? '' };
+}
+
+/* Changes */
+
+/**
+ * @param {string} room
+ * @param {boolean} isMember
+ */
+export function setMembership(room, isMember) {
+  if (isMember === conversations.has(room)) return;
+  if (isMember) conversations.set(room, { name: room });
+  else conversations.delete(room);
+  membershipChanged.emit(room);
+  conversationsChanged.emit();
+}
+
+/**
+ * Takes note of a message from the watch.
+ * @param {Message} message
+ */
+export function noteMessage(message) {
+  if (message.id > listedUpTo) listedUpTo = message.id;
+  for (const arrivals of arrivalsDuringLoad) arrivals.push(message);
+  count(message);
+  if (message.kind === 'edit' || message.kind === 'redaction') recountSoon(conversationOf(message));
+  conversationsChanged.emit();
+  scheduleReport();
+}
+
+/** @param {Message} message */
+function count(message) {
+  const name = conversationOf(message);
+  if (!conversations.has(name) && isText(message) && !isRoom(name)) conversations.set(name, { name, anonymous: true });
+  const conversation = conversations.get(name);
+  if (!conversation || (conversation.active ?? '') >= message.id) return; // the cluster has counted it
+  conversation.active = message.id;
+  if (!isText(message)) return;
+  conversation.last = message;
+  if (isMe(message.from) || (conversation.readUpTo ?? '') >= message.id) return;
+  conversation.unread = (conversation.unread ?? 0) + 1;
+  if (mentionsMe(message)) {
+    conversation.mentioned = true;
+    conversation.firstMention ??= message.id;
+  }
+}
+
+/** @type {Set<string>} the conversations whose counts only the cluster can correct */
+const stale = new Set();
+const scheduleRecount = coalesce(RECOUNT_DELAY_MS, recount);
+let lastRecount = Promise.resolve();
+
+/** @param {string} name */
+function recountSoon(name) {
+  stale.add(name);
+  scheduleRecount();
+}
+
+/** Returns a promise that is fulfilled when no count is stale. Recounts run one after the other. */
+function recount() {
+  lastRecount = lastRecount.then(async () => {
+    if (!stale.size) return;
+    const names = [...stale];
+    stale.clear();
+    await reportMarkers();
+    await loadPages('', listed => names.every(name => listed.has(name))).catch(asRefusal); // the login has ended
+  });
+  return lastRecount;
+}
+
+/* Reading */
+
+/**
+ * Moves the read marker of a conversation forward.
+ * @param {string} name
+ * @param {string} [upTo] the last message that the user has seen; by default, all
+ */
+export function markRead(name, upTo) {
+  const conversation = conversations.get(name);
+  const marker = upTo ?? conversation?.active;
+  if (!conversation || !marker || marker <= (conversation.readUpTo ?? '')) return;
+  conversation.readUpTo = marker;
+  unreportedMarkers.set(name, marker);
+  if (marker >= (conversation.active ?? '')) {
+    Object.assign(conversation, { unread: 0, mentioned: false, firstMention: undefined });
+  } else {
+    recountSoon(name);
+  }
+  conversationsChanged.emit();
+  scheduleReport();
+}
+
+export function markAllRead() {
+  for (const { name, unread } of conversations.values()) {
+    if (unread) markRead(name);
+  }
+  report();
+}
+
+/** @type {Map<string, string>} */
+const unreportedMarkers = new Map();
+/** The list reflects all messages up to this ID. */
+let listedUpTo = '';
+let acknowledgedUpTo = '';
+let visible = true;
+const scheduleReport = coalesce(REPORT_DELAY_MS, report);
+
+/**
+ * Tells whether the user can see the list. A hidden tab acknowledges nothing.
+ * @param {boolean} isVisible
+ */
+export function setVisible(isVisible) {
+  visible = isVisible;
+  report();
+}
+
+function reportMarkers() {
+  const calls = [...unreportedMarkers]
+    .map(([conversation, upTo]) => call('Mark', { user: login.user, conversation, upTo }));
+  unreportedMarkers.clear();
+  return Promise.allSettled(calls); // the user may have left a room
+}
+
+/** Tells the cluster what the user has read, and which mail the list has shown. */
+async function report() {
+  reportMarkers();
+  await ready; // an earlier acknowledgement would delete mail that has not been loaded
+  // Only the mailbox has the messages of anonymous senders, so those must be read first.
+  const mailIsUnread = [...conversations.values()].some(({ anonymous, unread }) => anonymous && unread);
+  if (!visible || mailIsUnread || listedUpTo === acknowledgedUpTo) return;
+  acknowledgedUpTo = listedUpTo;
+  call('Ack', { user: login.user, upTo: listedUpTo, rooms: true });
+}
+
+/** Returns the unacknowledged messages that are in no conversation of the list: those of anonymous senders. */
+export async function loadUnlistedMail() {
+  /** @type {Message[]} */
+  const mail = [];
+  for (let more = true; more;) {
+    const page = await call('Inbox', { user: login.user, after: mail.at(-1)?.id });
+    mail.push(...page.messages ?? []);
+    more = page.more;
+  }
+  return mail.filter(message => !conversations.has(conversationOf(message)));
+}

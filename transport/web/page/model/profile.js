@@ -1,0 +1,133 @@
+// The profile, which is the same on all devices of the user, and this device's push subscription,
+// which is one of its items.
+
+import { call, login, Refusal } from '../api/cluster.js';
+import { Signal, sleep } from '../lib/async.js';
+import { load, save } from '../lib/storage.js';
+
+/** The cache that worker.js reads. */
+const CACHE = 'parley';
+const SUBSCRIBE_TIMEOUT_MS = 15_000;
+/** How often the subscription is compared with the browser's, and how often a lost one is renewed. */
+const VERIFY_INTERVAL_MS = 3600e3;
+const RENEW_INTERVAL_MS = 60e3;
+
+/** @typedef {'favourite' | 'muted' | 'notify-all'} Preference */
+
+/** @type {Record<string, string>} */
+let items = {};
+/** The cluster's key for Web Push, or '' if it sends no notifications to browsers. */
+let pushKey = '';
+let loads = 0;
+let lastSubscribed = 0;
+/** @type {Signal} */
+export const profileChanged = new Signal();
+
+export async function loadProfile() {
+  const thisLoad = ++loads;
+  const answer = await call('GetProfile', { user: login.user });
+  if (thisLoad !== loads) return;
+  items = answer.items ?? {};
+  pushKey = answer.pushKey ?? '';
+  profileChanged.emit();
+  renewSubscription();
+}
+
+/**
+ * @param {string} key
+ * @param {string} value '' deletes the item
+ */
+async function setItem(key, value) {
+  await call('SetProfile', { user: login.user, key, value });
+  items = { ...items, [key]: value };
+  profileChanged.emit();
+}
+
+/**
+ * @param {Preference} preference
+ * @param {string} conversation
+ */
+export const prefers = (preference, conversation) => Boolean(items[`${preference}:${conversation}`]);
+
+/**
+ * @param {Preference} preference
+ * @param {string} conversation
+ * @param {boolean} on
+ */
+export const setPreference = (preference, conversation, on) =>
+  setItem(`${preference}:${conversation}`, on ? 'yes' : '');
+
+/** Returns times such as '22:00', or empty strings. */
+export function quietHours() {
+  const [from = '', until = ''] = items.quiet?.split(/[- ]/) ?? [];
+  return { from, until };
+}
+
+/** @param {string} hours such as '22:00-07:00 Europe/Berlin', or '' for none */
+export const setQuietHours = hours => setItem('quiet', hours);
+
+/* The service worker, which browsers offer only with a certificate that they trust */
+
+export const installWorker = () => navigator.serviceWorker?.register('/worker.js').catch(() => undefined);
+
+/** Removes the worker, and with it the push subscription, its notifications and its cache. */
+export async function removeWorker() {
+  const registration = await navigator.serviceWorker?.getRegistration();
+  for (const notification of await registration?.getNotifications?.() ?? []) notification.close();
+  await Promise.allSettled([registration?.unregister(), self.caches?.delete(CACHE)]);
+}
+
+/* Push notifications */
+
+/** The cluster removes this item together with the token. */
+const deviceItem = () => 'device:' + login.tokenId;
+
+export const pushEnabled = () => Boolean(pushKey);
+export const deviceSubscribed = () => pushEnabled() && Boolean(items[deviceItem()]);
+
+/** Subscribes again if the cluster has removed this device, or the browser has changed its subscription. */
+function renewSubscription() {
+  const wanted = pushEnabled() && load('notifications') === login.user;
+  const interval = deviceSubscribed() ? VERIFY_INTERVAL_MS : RENEW_INTERVAL_MS;
+  if (wanted && Date.now() - lastSubscribed > interval) subscribeDevice();
+}
+
+/** @param {string} why */
+const cannotSubscribe = why => new Refusal({ message: `this device gets no notifications: ${why}` });
+
+export async function subscribeDevice() {
+  lastSubscribed = Date.now();
+  if (!login.tokenId) throw cannotSubscribe('choose a password first');
+  if (!self.PushManager || !navigator.serviceWorker) {
+    throw cannotSubscribe('it needs https, and on an iPhone the page on the home screen');
+  }
+  if (await Notification.requestPermission() !== 'granted') {
+    throw cannotSubscribe('allow notifications for this site in the browser');
+  }
+  if (!await installWorker()) throw cannotSubscribe('it must trust the certificate of this page');
+  const subscription = await Promise.race([subscribeBrowser().catch(() => undefined), sleep(SUBSCRIBE_TIMEOUT_MS)]);
+  if (!subscription) {
+    throw cannotSubscribe('this network does not reach the push service of the browser. ' +
+      '“parley notify add” sends notifications to ntfy');
+  }
+  // The worker confirms urgent messages while no tab is open, and cannot read localStorage.
+  const credentials = JSON.stringify({ authorization: login.authorization, nodes: load('nodes') });
+  await (await caches.open(CACHE)).put('/login', new Response(credentials));
+  const value = JSON.stringify(subscription);
+  if (value !== items[deviceItem()]) await setItem(deviceItem(), value);
+  save('notifications', login.user);
+}
+
+async function subscribeBrowser() {
+  const { pushManager } = await navigator.serviceWorker.ready;
+  if (!deviceSubscribed()) {
+    const old = await pushManager.getSubscription(); // it may have expired, or be for another key
+    await old?.unsubscribe();
+  }
+  return pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: pushKey });
+}
+
+export function unsubscribeDevice() {
+  save('notifications', null);
+  return setItem(deviceItem(), '');
+}

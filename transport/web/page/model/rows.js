@@ -1,0 +1,275 @@
+// Turns a timeline into the rows of the log. A row has all that its view shows, so the view is drawn
+// again exactly when the row's data differs.
+
+import { formatDay, listOf } from '../lib/format.js';
+import { isRoom } from '../lib/names.js';
+import { authorText, isAnnotation, isMe, isText, mentionsMe, summaryOf } from './message.js';
+import { isMember, Role } from './rooms.js';
+
+/** @typedef {import('../api/outbox.js').OutboxEntry} OutboxEntry */
+
+/** Messages of one author within this time share a name and a time. */
+const GROUP_MS = 5 * 60e3;
+const MAX_REACTIONS = 20;
+/** Long enough for any emoji. IRC clients can react with any text. */
+const MAX_REACTION_LENGTH = 16;
+const NO_LONGER_KEPT = 'Older messages are no longer kept.';
+
+/**
+ * @typedef {{emoji: string, count: number, ownId?: string}} Reaction ownId is the user's own reaction
+ *
+ * @typedef {object} MessageRow
+ * @property {'message'} type
+ * @property {string} key
+ * @property {string} conversation
+ * @property {Draft & {id?: string, time?: string}} message with the text of an edit that is being sent
+ * @property {OutboxEntry} [entry] while the message is in the outbox
+ * @property {boolean} continues the author has also written the row above
+ * @property {boolean} mentionsMe
+ * @property {boolean} isTarget a link has led here
+ * @property {'kept' | 'sending' | 'waiting'} state whether a majority has it, and if not, whether there is one
+ * @property {boolean} showsState
+ * @property {{author: string, summary: string}} [repliedTo] if the timeline has that message
+ * @property {Reaction[]} reactions
+ * @property {{by: string[], sending: boolean}} [confirmation] of an urgent message
+ *
+ * @typedef {{type: 'divider', key: string, style: '' | 'day' | 'since' | 'loading', text: string}} DividerRow
+ * @typedef {{type: 'events', key: string, summary: string, details: {text: string, time: string}[]}} EventsRow
+ * @typedef {{type: 'invite', key: string}} InviteRow
+ * @typedef {{type: 'refusal', key: string, conversation: string, refusal: string}} RefusalRow
+ * @typedef {MessageRow | DividerRow | EventsRow | InviteRow | RefusalRow} Row
+ */
+
+/**
+ * @typedef {object} RowSource
+ * @property {string} conversation
+ * @property {Message[]} messages
+ * @property {WatchEvent[]} [events]
+ * @property {OutboxEntry[]} [outbox]
+ * @property {boolean} [hasOlder]
+ * @property {boolean} [hasNewer]
+ * @property {string} [refusal]
+ * @property {string} [readUpTo] the divider stands before the first unread message after it
+ * @property {string} [target] the message to which a link has led
+ * @property {boolean} [anonymous] the conversation has no history
+ * @property {boolean} [mayInvite]
+ * @property {boolean} [withoutMajority]
+ */
+
+/**
+ * @param {RowSource} source
+ * @returns {Row[]}
+ */
+export function buildRows(source) {
+  const { conversation, messages, hasOlder, refusal, anonymous } = source;
+  if (refusal) return [{ type: 'refusal', key: 'refusal', conversation, refusal }];
+  const items = withEvents(messageRows(source), source);
+  const rows = withDividers(items, source.readUpTo);
+  if (!hasOlder && !anonymous && Number(messages[0]?.number) > 1) rows.unshift(divider('', NO_LONGER_KEPT));
+  if (items.some(item => !Array.isArray(item))) return rows;
+  if (!hasOlder) rows.push(divider('', 'Nothing has been said here yet.'));
+  else if (!anonymous) rows.push(divider('loading', 'Loading…'));
+  if (!hasOlder && source.mayInvite) rows.push({ type: 'invite', key: 'invite' });
+  return rows;
+}
+
+/**
+ * @param {DividerRow['style']} style
+ * @param {string} text
+ * @returns {DividerRow}
+ */
+const divider = (style, text, key = text) => ({ type: 'divider', key, style, text });
+
+/**
+ * Returns a row for each message that is shown, and then for each one that is being sent.
+ * @param {RowSource} source
+ * @returns {MessageRow[]}
+ */
+function messageRows({ conversation, messages, outbox = [], target, withoutMajority }) {
+  const byId = new Map(messages.map(message => [message.id, message]));
+  const reactions = groupBySubject(messages, 'reaction');
+  const confirmations = groupBySubject([...messages, ...outbox.filter(entry => !entry.failure)], 'confirm');
+  const pendingEdits = groupBySubject(outbox.filter(entry => !entry.id && !entry.failure), 'edit');
+  // A reaction that was taken back leaves a placeholder, like a deleted text. Its redaction says what it was.
+  const removedReactions = new Set(
+    messages.filter(message => message.attributes?.of === 'reaction').map(message => message.attributes?.re));
+
+  const stored = messages.filter(message => !isAnnotation(message) && !removedReactions.has(message.id));
+  const sending = outbox.filter(entry => (!isAnnotation(entry) || entry.failure && entry.kind !== 'reaction') &&
+    !byId.has(entry.id ?? entry.echoId ?? ''));
+  const newestOwn = [...stored, ...sending].findLast(message => message.id && isMe(message.from));
+
+  /**
+   * @param {Message | OutboxEntry} message
+   * @returns {MessageRow}
+   */
+  const toRow = message => {
+    const { id = '', attributes } = message;
+    const entry = 'key' in message ? { ...message } : undefined; // a copy, because the outbox changes its entries
+    const pendingEdit = pendingEdits.get(id)?.at(-1);
+    const repliedTo = byId.get(attributes?.re ?? '');
+    const kept = Boolean(id) && !pendingEdit;
+    const confirmed = confirmations.get(id) ?? [];
+    return {
+      type: 'message',
+      key: id || (entry?.key ?? ''),
+      conversation,
+      message: pendingEdit ? { ...message, body: pendingEdit.body } : entry ?? message,
+      entry,
+      continues: false,
+      mentionsMe: mentionsMe(message),
+      isTarget: id === target,
+      state: kept ? 'kept' : withoutMajority ? 'waiting' : 'sending',
+      showsState: !entry?.failure && message.kind !== 'redacted' && (message === newestOwn || !kept),
+      repliedTo: repliedTo && { author: authorText(repliedTo), summary: summaryOf(repliedTo) },
+      reactions: message.kind === 'redacted' ? [] : countReactions(reactions.get(id) ?? []),
+      confirmation: attributes?.urgent ? {
+        by: [...new Set(confirmed.filter(one => one.id).map(one => one.from ?? ''))],
+        sending: confirmed.some(one => !one.id),
+      } : undefined,
+    };
+  };
+  return [...stored, ...sending].map(toRow);
+}
+
+/**
+ * Groups the annotations of one kind by the ID of the message that they are about.
+ * @template {Draft} T
+ * @param {T[]} messages
+ * @param {string} kind
+ */
+const groupBySubject = (messages, kind) =>
+  Map.groupBy(messages.filter(message => message.kind === kind), message => message.attributes?.re);
+
+/**
+ * @param {Message[]} reactions to one message
+ * @returns {Reaction[]}
+ */
+function countReactions(reactions) {
+  const byEmoji = Map.groupBy(reactions, reaction => reaction.body ?? '');
+  return [...byEmoji]
+    .filter(([emoji]) => emoji.length <= MAX_REACTION_LENGTH)
+    .slice(0, MAX_REACTIONS)
+    .map(([emoji, all]) => ({
+      emoji,
+      count: new Set(all.map(reaction => reaction.from)).size,
+      ownId: all.findLast(reaction => isMe(reaction.from))?.id,
+    }));
+}
+
+/**
+ * Puts the room's events between the messages. Events without a message between them form one group.
+ * @param {MessageRow[]} rows
+ * @param {RowSource} source
+ */
+function withEvents(rows, { messages, events = [], hasOlder, hasNewer }) {
+  const waiting = events.filter(event => describe(event) &&
+    (!hasOlder || event.id > (messages[0]?.id ?? event.id)) &&
+    (!hasNewer || event.id < (messages.at(-1)?.id ?? event.id)));
+  /** @type {(MessageRow | WatchEvent[])[]} */
+  const items = [];
+  for (const row of rows) {
+    const { id } = row.message;
+    const earlier = waiting.splice(0, waiting.filter(event => !id || event.id < id).length);
+    if (earlier.length) items.push(earlier);
+    items.push(row);
+  }
+  return waiting.length ? [...items, waiting] : items;
+}
+
+/**
+ * Adds the days and the unread divider, and finds the messages that continue the one above.
+ * @param {(MessageRow | WatchEvent[])[]} items
+ * @param {string} [readUpTo]
+ */
+function withDividers(items, readUpTo) {
+  /** @type {Row[]} */
+  const rows = [];
+  let currentDay = '';
+  /** @type {MessageRow | undefined} the first message of the group that may be continued */
+  let groupStart;
+  /** @param {Row} row */
+  const interrupt = row => {
+    rows.push(row);
+    groupStart = undefined;
+  };
+  for (const item of items) {
+    if (!Array.isArray(item) && item.message.kind === 'missing') {
+      interrupt(divider('', NO_LONGER_KEPT, item.key));
+      continue;
+    }
+    const day = formatDay(Array.isArray(item) ? item[0].time : timeOf(item));
+    if (day !== currentDay) interrupt(divider('day', day));
+    currentDay = day;
+    if (Array.isArray(item)) {
+      interrupt(eventsRow(item));
+      continue;
+    }
+    const { message } = item;
+    if (readUpTo !== undefined && (message.id ?? '') > readUpTo && isText(message) && !isMe(message.from)) {
+      interrupt(divider('since', 'New since you left'));
+      readUpTo = undefined;
+    }
+    item.continues = Boolean(groupStart && continues(item, groupStart));
+    if (!item.continues) groupStart = item;
+    rows.push(item);
+  }
+  return rows;
+}
+
+/**
+ * The cluster decides the time of a message, so one that is being sent has none yet.
+ * @param {MessageRow} row
+ */
+const timeOf = ({ message }) => message.time ? Date.parse(message.time) : Date.now();
+
+/**
+ * @param {MessageRow} row
+ * @param {MessageRow} first
+ */
+function continues(row, first) {
+  const standsAlone = row.message.kind === 'action' || first.message.kind === 'action' || isRoom(row.message.from);
+  return !standsAlone && authorText(row.message) === authorText(first.message) &&
+    timeOf(row) - timeOf(first) < GROUP_MS;
+}
+
+/**
+ * Returns who an event is about and what has happened, or undefined if it is not worth a line.
+ * @param {WatchEvent} event
+ * @returns {{subject: string, verb: string} | undefined}
+ */
+function describe({ kind, user, by, role, previousRole, settings, topicChanged }) {
+  const actor = by ?? 'an administrator';
+  if (kind === 'settings') {
+    const verb = settings?.topic ? `set the topic: ${settings.topic}` : 'removed the topic';
+    return topicChanged ? { subject: by ?? 'An administrator', verb } : undefined;
+  }
+  if (kind !== 'role' || isMe(user) || isMember(role) === isMember(previousRole)) return undefined;
+  if (isMember(role)) return { subject: user, verb: 'joined' };
+  if (user === by) return { subject: user, verb: 'left' };
+  return { subject: user, verb: `was ${role === Role.banned ? 'banned' : 'removed'} by ${actor}` };
+}
+
+/**
+ * @param {WatchEvent[]} events
+ * @returns {EventsRow}
+ */
+function eventsRow(events) {
+  const lines = events.flatMap(event => {
+    const line = describe(event);
+    return line ? [{ ...line, kind: event.kind, time: event.time }] : [];
+  });
+  // Somebody who has left can be back, and only the last topic counts.
+  const latest = new Map(lines.map(line => [line.kind === 'role' ? line.subject : '', line]));
+  const summaries = [...Map.groupBy(latest.values(), line => line.verb)].map(([verb, group]) => {
+    const names = group.map(line => line.subject);
+    const shown = names.length > 3 ? [...names.slice(0, 2), `${names.length - 2} others`] : names;
+    return `${listOf(shown)} ${names.length > 1 ? verb.replace(/^was/, 'were') : verb}`;
+  });
+  return {
+    type: 'events',
+    key: 'events ' + events[0].id,
+    summary: summaries.join(', '),
+    details: lines.map(({ subject, verb, time }) => ({ text: `${subject} ${verb}`, time })),
+  };
+}

@@ -1,0 +1,115 @@
+// The messages of parley.v1 as JSON, as far as the web client uses them. api/parley/v1/chat.proto
+// documents each field. JSON omits fields that are empty, zero or false, so most are optional.
+//
+// Only tsc reads this file.
+
+type Attributes = Record<string, string>;
+
+/** What the user has written, with or without an ID. */
+interface Draft {
+  from?: string;
+  to?: string;
+  body?: string;
+  kind?: string;
+  attributes?: Attributes;
+}
+
+interface Message extends Draft {
+  /** Later messages and events have greater IDs, compared as strings. */
+  id: string;
+  time: string;
+  number?: string;
+}
+
+interface Conversation {
+  name: string;
+  last?: Message;
+  /** The ID of the newest entry of any kind. */
+  active?: string;
+  unread?: number;
+  mentioned?: boolean;
+  firstMention?: string;
+  readUpTo?: string;
+  /** Set by the web client: the sender is no user, so the cluster has no history of the conversation. */
+  anonymous?: boolean;
+}
+
+type RoomRole =
+  | 'ROOM_ROLE_UNSPECIFIED'
+  | 'ROOM_ROLE_BANNED'
+  | 'ROOM_ROLE_INVITED'
+  | 'ROOM_ROLE_MEMBER'
+  | 'ROOM_ROLE_MODERATOR'
+  | 'ROOM_ROLE_OWNER';
+
+interface RoomSettings {
+  topic?: string;
+  inviteOnly?: boolean;
+  hidden?: boolean;
+  moderated?: boolean;
+  membersManage?: boolean;
+  moderatorsMentionAll?: boolean;
+  moderatorsUrgent?: boolean;
+  retentionMessages?: number;
+  retentionDays?: number;
+}
+
+interface RoomMember {
+  user: string;
+  role: RoomRole;
+}
+
+interface Room {
+  name: string;
+  settings: RoomSettings;
+  members: RoomMember[];
+}
+
+interface RoomSummary {
+  name: string;
+  settings?: RoomSettings;
+  members?: number;
+}
+
+/** parley.v1.Event. The events "typing" and "resync" have no ID. */
+interface WatchEvent {
+  kind: 'role' | 'settings' | 'room-deleted' | 'profile' | 'typing' | 'resync';
+  id: string;
+  time: string;
+  conversation: string;
+  by?: string;
+  user: string;
+  role?: RoomRole;
+  previousRole?: RoomRole;
+  settings?: RoomSettings;
+  topicChanged?: boolean;
+}
+
+interface Token {
+  tokenId: string;
+  label?: string;
+  creator?: string;
+}
+
+/** parley.v1.Member. */
+interface ClusterNode {
+  name: string;
+  role?: 'ROLE_LEADER' | 'ROLE_FOLLOWER' | 'ROLE_CANDIDATE' | 'ROLE_LEARNER';
+  clientAddress?: string;
+  reachable?: boolean;
+}
+
+interface Election {
+  time: string;
+  leader: string;
+  term: string;
+  pauseMs?: number;
+}
+
+/** The body of an error response; see docs/api.md. */
+interface CallError {
+  class?: string;
+  reason?: string;
+  message: string;
+  applied?: 'no' | 'unknown';
+}

@@ -1,0 +1,375 @@
+// The heading of the open conversation, and the panel beside it: members, settings and webhooks.
+//
+// Each section of the panel is drawn from data that includes the name of its room, and its buttons act
+// on that name. So they can never hit another room than the one that they stand under.
+
+import { coalesce } from '../lib/async.js';
+import { toMarkdown } from '../lib/export.js';
+import { isRoom, titleOf, toHash } from '../lib/names.js';
+import { load, save } from '../lib/storage.js';
+import { conversationNamed, membershipChanged, ready } from '../model/conversations.js';
+import { isMe } from '../model/message.js';
+import { isOnline, presenceChanged, refreshPresence } from '../model/presence.js';
+import { prefers, profileChanged, pushEnabled, setPreference } from '../model/profile.js';
+import {
+  addWebhook, changeSettings, invite, isMember, listWebhooks, loadRoom, MAX_LISTED_MEMBERS,
+  namesStartingWith, rankOf, requireOutsider, revokeWebhook, rightsIn, Role, roomChanged, roomNamed, setRole,
+} from '../model/rooms.js';
+import { fetchTranscript } from '../model/timeline.js';
+import { makeCombobox, suggestNames } from './combobox.js';
+import {
+  $, beforePaint, button, checkbox, classes, confirmAction, disclosure, drawRows, field, form, iconButton, make,
+  setChildren, showDialog, submitButton, targetOf,
+} from './dom.js';
+import { confirmAndLeave, sigil } from './list.js';
+import { menuItem } from './menu.js';
+import { navigate } from './router.js';
+
+/** In a window of this many pixels, the panel is open at first. */
+const OPEN_FROM_WIDTH = 1360;
+const PRESENCE_DELAY_MS = 2000;
+const MAX_TOPIC_LENGTH = 390;
+const MAX_LABEL_LENGTH = 64;
+
+/** @type {[keyof RoomSettings, string][]} */
+const SWITCHES = [
+  ['inviteOnly', 'Only invited people can join'],
+  ['hidden', 'Others do not see this room'],
+  ['membersManage', 'Members can invite and set the topic, as in an open room'],
+  ['moderated', 'Only owners and moderators can write'],
+  ['moderatorsMentionAll', 'Only owners and moderators can mention @all'],
+  ['moderatorsUrgent', 'Only owners and moderators can send urgent messages'],
+];
+
+const chat = $('#chat');
+/** In a narrower window, the panel lies on top of the conversation. */
+const wideWindow = matchMedia('(width >= 75rem)');
+/** The name of the open conversation. */
+let current = '';
+
+export function initAbout() {
+  const refreshSoon = coalesce(PRESENCE_DELAY_MS, () => refreshPresence(current));
+  let memberCount = 0;
+  roomChanged.listen(name => {
+    if (name !== current) return;
+    draw();
+    const before = memberCount;
+    memberCount = roomNamed(name)?.members.filter(member => isMember(member.role)).length ?? 0;
+    if (before && memberCount > before && isOpen() && !document.hidden) refreshSoon(); // is the new member online?
+  });
+  membershipChanged.listen(name => name === current && reload(name));
+  profileChanged.listen(draw);
+  presenceChanged.listen(draw);
+
+  restorePanel();
+  wideWindow.onchange = restorePanel;
+  $('.fold').onclick = $('.conversation h2').onclick = togglePanel;
+  $('.conversation .back').onclick = event => {
+    if (!isOpen() || wideWindow.matches) return;
+    event.preventDefault(); // one step back from the panel is the conversation
+    togglePanel();
+  };
+  $('.list').oncontextmenu = event => { // people look for Mute there
+    const link = targetOf(event).closest('a.row:not(.hit)')?.getAttribute('href');
+    if (!link) return;
+    event.preventDefault();
+    navigate(link);
+    if (!isOpen()) togglePanel();
+  };
+}
+
+/** @param {string} name */
+export function showAbout(name) {
+  if (!wideWindow.matches) setPanelOpen(false); // it would hide what the user has opened
+  const isNew = name !== current;
+  current = name;
+  drawNow();
+  if (isNew) reload(name);
+}
+
+/** @param {string} name */
+async function reload(name) {
+  await ready; // what changes later is in the watch
+  await Promise.all([loadRoom(name), refreshPresence(name)]);
+}
+
+const isOpen = () => chat.dataset.about === 'open';
+
+/** @param {boolean} open */
+function setPanelOpen(open) {
+  chat.dataset.about = open ? 'open' : '';
+  $('.fold').ariaExpanded = String(open);
+  drawNow();
+}
+
+const restorePanel = () => setPanelOpen(wideWindow.matches && (load('panel') ?? innerWidth >= OPEN_FROM_WIDTH));
+
+function togglePanel() {
+  setPanelOpen(!isOpen());
+  if (wideWindow.matches) save('panel', isOpen());
+  if (isOpen()) refreshPresence(current);
+}
+
+/* Drawing */
+
+const draw = beforePaint(drawNow);
+
+function drawNow() {
+  const room = roomNamed(current);
+  $('.conversation h2 .sigil').replaceWith(sigil(current, isOnline(current)));
+  $('.conversation h2 .name').textContent = titleOf(current);
+  $('#topic').textContent = room?.settings.topic ?? (room?.settings.inviteOnly ? 'Invited people only' : '');
+  const sections = isOpen() && current ? sectionsOf(current, room) : [];
+  drawRows($('#about .rows'), sections, section => section.draw(section.data));
+  if (isOpen() && room) drawMembers(room);
+}
+
+/**
+ * @template Data
+ * @param {(data: Data) => HTMLElement} draw
+ * @param {Data} data
+ * @returns {{key: string, draw: (data: any) => HTMLElement, data: Data}}
+ */
+const section = (draw, data) => ({ key: draw.name, draw, data });
+
+/**
+ * @param {string} name
+ * @param {Room} [room]
+ */
+function sectionsOf(name, room) {
+  const takesPart = !isRoom(name) || Boolean(conversationNamed(name));
+  const { owns, moderates, speaks, manages } = rightsIn(room);
+  const settings = room?.settings ?? {};
+  const sections = [
+    settings.topic && section(drawTopic, settings.topic),
+    takesPart && section(drawPreferences, { name, preferences: preferencesOf(name) }),
+    settings.inviteOnly && section(drawInviteOnly, undefined),
+    manages && section(drawInviteForm, name),
+    room && section(drawRetention, settings),
+    moderates && section(drawSettingsForm, { name, settings, owns }),
+    manages && !moderates && section(drawTopicForm, { name, topic: settings.topic }),
+    takesPart && section(drawExportForm, name),
+    room && takesPart && section(drawLeaveButton, name),
+    room && section(drawMemberLists, name),
+    room && takesPart && section(drawWebhooks, { name, moderates, speaks }),
+  ];
+  return sections.flatMap(one => one || []);
+}
+
+/** @param {string} topic */
+const drawTopic = topic => make('p', { dir: 'auto' }, topic);
+
+const drawInviteOnly = () => make('p', {}, 'Only invited people can join.');
+
+/** @param {string} name */
+const drawLeaveButton = name =>
+  make('p', {}, button(`Leave ${name}`, () => confirmAndLeave(name), { className: 'quiet' }));
+
+/** @param {string} name */
+function preferencesOf(name) {
+  /** @type {[import('../model/profile.js').Preference, string][]} */
+  const offered = [['favourite', 'Favourite'], ['muted', 'Mute']];
+  if (isRoom(name) && pushEnabled()) offered.push(['notify-all', 'Notify for every message']);
+  return offered.map(([preference, label]) => ({ preference, label, checked: prefers(preference, name) }));
+}
+
+/** @param {{name: string, preferences: ReturnType<typeof preferencesOf>}} data */
+const drawPreferences = ({ name, preferences }) => make('p', { className: 'ticks' },
+  preferences.map(({ preference, label, checked }) => checkbox(label, {
+    name: preference,
+    checked,
+    async onchange(/** @type {Event} */ event) {
+      const box = /** @type {HTMLInputElement} */ (event.target);
+      await setPreference(preference, name, box.checked).finally(() => {
+        box.checked = prefers(preference, name);
+      });
+    },
+  })));
+
+/** @param {string} name */
+function drawInviteForm(name) {
+  const input = make('input', {
+    id: 'invitees', name: 'names', placeholder: 'Invite people', ariaLabel: 'Names of people to invite',
+    required: true, autocomplete: 'off',
+  });
+  const suggestions = make('ul', { id: 'invitable', className: 'commands', ariaLabel: 'Suggestions' });
+  const result = make('p', { id: 'invited', className: 'soft', role: 'status' });
+  const inviteForm = form(async ({ names }) => {
+    input.value = '';
+    result.textContent = await invite(name, names);
+  }, input, suggestions, submitButton('Invite'), result);
+  makeCombobox(input, suggestions,
+    async word => word ? suggestNames(await namesStartingWith(word.replace(/^@/, ''))) : []);
+  return inviteForm;
+}
+
+/** @param {RoomSettings} settings */
+function drawRetention({ retentionMessages, retentionDays }) {
+  const limits = [
+    retentionMessages && `The newest ${retentionMessages} are kept.`,
+    retentionDays && `Kept for ${retentionDays} days.`,
+  ];
+  return make('div', {},
+    make('h3', {}, 'Messages'),
+    make('p', {}, limits.filter(Boolean).join(' ') || 'The cluster keeps as many as it can.'));
+}
+
+const topicField = (topic = '') => field('Topic', { name: 'topic', value: topic, maxLength: MAX_TOPIC_LENGTH });
+
+/** @param {{name: string, topic?: string}} data */
+const drawTopicForm = ({ name, topic }) => disclosure('Set the topic',
+  form(values => changeSettings(name, { topic: values.topic }), topicField(topic), submitButton('Save')));
+
+/** @param {{name: string, settings: RoomSettings, owns: boolean}} data */
+function drawSettingsForm({ name, settings, owns }) {
+  /** @type {(label: string, key: keyof RoomSettings, placeholder: string) => HTMLElement} */
+  const retentionField = (label, key, placeholder) =>
+    field(label, { name: key, type: 'number', min: 0, value: settings[key] ?? '', placeholder });
+  /** @type {import('./dom.js').Submit} */
+  const submit = values => changeSettings(name, {
+    topic: values.topic,
+    ...owns && { retentionMessages: Number(values.retentionMessages), retentionDays: Number(values.retentionDays) },
+    ...Object.fromEntries(SWITCHES.map(([key]) => [key, key in values])),
+  });
+  return disclosure('Settings', form(submit,
+    topicField(settings.topic),
+    owns && retentionField('Retention in messages', 'retentionMessages', 'As many as possible'),
+    owns && retentionField('Retention in days', 'retentionDays', 'Forever'),
+    ...SWITCHES.map(([key, label]) => checkbox(label, { name: key, checked: Boolean(settings[key]) })),
+    submitButton('Save')));
+}
+
+/**
+ * Saves a conversation as a document, for example for a post-mortem.
+ * @param {string} name
+ */
+function drawExportForm(name) {
+  /** @param {Record<string, string>} values */
+  const submit = async ({ since }) => {
+    const markdown = toMarkdown(name, await fetchTranscript(name, since ? new Date(since) : undefined));
+    const href = URL.createObjectURL(new Blob([markdown], { type: 'text/markdown' }));
+    make('a', { href, download: titleOf(name) + '.md' }).click();
+    setTimeout(URL.revokeObjectURL, 60e3, href);
+  };
+  const sinceField = field('Since (empty: everything)', { name: 'since', type: 'datetime-local' });
+  return disclosure('Save as Markdown', form(submit, sinceField, submitButton('Save')), { id: 'save' });
+}
+
+/* Members */
+
+const MEMBER_GROUPS = { online: 'Online', away: 'Away', outside: 'Not in the room' };
+
+const drawMemberLists = () => make('div', {},
+  Object.entries(MEMBER_GROUPS).flatMap(([id, ariaLabel]) => [make('h3', { id }), make('ul', { ariaLabel })]));
+
+/** @param {Room} room */
+function drawMembers(room) {
+  const { owns, moderates } = rightsIn(room);
+  const rows = room.members
+    .toSorted((a, b) => rankOf(b.role) - rankOf(a.role) || a.user.localeCompare(b.user))
+    .map(({ user, role }) => ({
+      key: user, room: room.name, role, owns, online: isOnline(user),
+      changeable: !isMe(user) && (rankOf(role) >= rankOf(Role.moderator) ? owns : moderates),
+    }));
+  const groups = Map.groupBy(rows, row => String(!isMember(row.role) ? 'outside' : row.online ? 'online' : 'away'));
+  for (const [id, label] of Object.entries(MEMBER_GROUPS)) {
+    const group = groups.get(id) ?? [];
+    const isPartial = id === 'away' && rows.length >= MAX_LISTED_MEMBERS;
+    $('#' + id).textContent = `${label}, ${group.length}${isPartial ? ' or more' : ''}`;
+    $('#' + id).hidden = !group.length;
+    drawRows($(`#${id} + ul`), group, drawMember);
+  }
+}
+
+/**
+ * @typedef {object} MemberRow
+ * @property {string} key the member's name
+ * @property {string} room
+ * @property {RoomRole} role
+ * @property {boolean} online
+ * @property {boolean} changeable the user may change this member's role
+ * @property {boolean} owns the user owns the room
+ */
+
+/** @param {MemberRow} row */
+function drawMember(row) {
+  const { key: user, role, online } = row;
+  const roleName = role === Role.member ? '' : role.replace('ROOM_ROLE_', '').toLowerCase();
+  const remark = isMe(user) ? 'you' : roleName;
+  return make('li', {},
+    sigil(user, online),
+    make('a', { className: classes({ name: true, away: !online }), href: toHash(user) }, user),
+    remark && make('small', {}, remark),
+    row.changeable && iconButton('dots', `What ${user} may do`, () => openRoleMenu(row), { popovertarget: 'menu' }));
+}
+
+/** @param {MemberRow} row */
+function openRoleMenu({ key: user, room, role, owns }) {
+  /** @type {(label: string, to: RoomRole) => HTMLElement | false} */
+  const change = (label, to) => to !== role && menuItem(label, () => setRole(room, to, user));
+  // The user may have joined since the menu was opened, and must then stay.
+  const clearRole = () => requireOutsider(room, user).then(() => setRole(room, Role.none, user));
+  setChildren($('#menu'),
+    isMember(role) && owns &&
+      [change('Make owner', Role.owner), change('Make moderator', Role.moderator), change('Make member', Role.member)],
+    isMember(role) && change('Remove', Role.none),
+    role === Role.invited && menuItem('Revoke the invitation', clearRole),
+    role === Role.banned && menuItem('Unban', clearRole),
+    change('Ban', Role.banned));
+}
+
+/* Webhooks */
+
+/** @param {{name: string, moderates: boolean, speaks: boolean}} data */
+function drawWebhooks({ name, moderates, speaks }) {
+  const heading = make('h3', { hidden: !speaks }, 'Webhooks');
+  const list = make('ul', { ariaLabel: 'Webhooks' });
+
+  const refresh = async () => {
+    const webhooks = await listWebhooks(name).catch(() => []);
+    heading.hidden = !speaks && !webhooks.length;
+    setChildren(list, webhooks.map(({ tokenId, label = tokenId, creator }) => make('li', {},
+      make('span', { className: 'name' }, label),
+      make('small', {}, `created by ${creator}`),
+      (moderates || isMe(creator)) &&
+        iconButton('close', `Revoke the webhook ${label}`, () => revoke(tokenId, label)))));
+  };
+  /** @type {(tokenId: string, label: string) => Promise<void>} */
+  const revoke = async (tokenId, label) => {
+    if (!await confirmAction(`Revoke the webhook ${label}?`, 'Nothing can post with it any more.', 'Revoke')) return;
+    await revokeWebhook(name, tokenId);
+    await refresh();
+  };
+  const addForm = form(async ({ label }) => {
+    showWebhookURL(name, await addWebhook(name, label));
+    addForm.reset();
+    adding.open = false;
+    await refresh();
+  }, field('Name of the program', { name: 'label', required: true, maxLength: MAX_LABEL_LENGTH }), submitButton('Add'));
+  const adding = disclosure('Add a webhook', addForm);
+
+  refresh();
+  return make('div', { id: 'hooks' }, heading, list, speaks && adding);
+}
+
+/**
+ * The URL cannot be shown again, so it gets a dialog, which no change of the panel can take away.
+ * @param {string} room
+ * @param {string} url
+ */
+function showWebhookURL(room, url) {
+  const dialog = make('dialog', { className: 'sheet webhook', ariaLabel: 'The new webhook' });
+  const onfocus = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select();
+  const copyButton = button('Copy', async () => {
+    await navigator.clipboard.writeText(url);
+    copyButton.textContent = 'Copied';
+  }, { className: 'go' });
+  dialog.append(make('div', {},
+    make('h2', {}, 'The new webhook'),
+    make('p', {}, `Whoever has its URL can post in ${room}: plain text, or JSON as for Slack or from Alertmanager.`),
+    make('div', { className: 'ask' }, field('The URL is shown only now.', { value: url, readOnly: true, onfocus })),
+    make('p', { className: 'choices' },
+      button('Close', () => dialog.close(), { className: 'quiet' }),
+      navigator.clipboard && copyButton)));
+  showDialog(dialog);
+}

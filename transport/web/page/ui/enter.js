@@ -1,0 +1,67 @@
+// The form in which people sign up or log in.
+
+import { logIn, signUp } from '../api/account.js';
+import { asRefusal, call, login } from '../api/cluster.js';
+import { sentence } from '../lib/format.js';
+import { toName } from '../lib/names.js';
+import { $, $input, onSubmit } from './dom.js';
+import { invitationCode } from './router.js';
+
+const NO_PASSWORD_YET = 'No password yet? On your first device, press your name below the list, and choose one.';
+
+const nameInput = $input('#name');
+const passwordInput = $input('#password');
+/** A new name is not enough, because the cluster wants an invitation. */
+let registrationClosed = false;
+
+/** @param {() => Promise<void>} onEntered */
+export function initEnter(onEntered) {
+  const submit = $input('#enter .go');
+  nameInput.oninput = () => askForPassword(registrationClosed);
+  $('#enter form').onsubmit = onSubmit(async () => {
+    submit.disabled = true;
+    const problem = await enter(toName(nameInput.value), passwordInput.value).catch(explain);
+    $('#wrong').textContent = problem;
+    if (!problem) await onEntered();
+    submit.disabled = false;
+  });
+}
+
+export async function showEnter() {
+  $('#enter h1 span').textContent = `at ${location.host}`;
+  nameInput.value ||= login.user;
+  if (login.user) $('#wrong').textContent = 'Your login has expired. Log in again.';
+  nameInput.focus();
+  registrationClosed = !invitationCode() && Boolean((await call('GetPolicy')).invitationRequired);
+  askForPassword(registrationClosed);
+}
+
+/** @param {boolean} needed */
+function askForPassword(needed) {
+  $('.secret').hidden = !needed;
+  passwordInput.required = needed;
+  if (!needed) passwordInput.value = '';
+}
+
+/**
+ * @param {string} user
+ * @param {string} password
+ * @returns {Promise<string>} why the user is not logged in, or ''
+ */
+async function enter(user, password) {
+  if (password) {
+    if (await logIn(user, password)) return '';
+    return `This is not the password of ${user}. ${NO_PASSWORD_YET} An administrator can set a new one, too.` +
+      (registrationClosed ? ' New users need an invitation link.' : '');
+  }
+  if (await signUp(user, invitationCode())) return '';
+  askForPassword(true);
+  passwordInput.focus();
+  return `The name ${user} was made on another device. Type its password, or choose another name. ${NO_PASSWORD_YET}`;
+}
+
+/** @param {unknown} error */
+function explain(error) {
+  const { message, reason } = asRefusal(error);
+  return sentence(message) + (reason === 'INVITATION_NEEDED' ? ' Ask for a new link.' : '');
+}

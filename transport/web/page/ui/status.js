@@ -1,0 +1,195 @@
+// The state of the nodes: in the corner, above the composer, and in the view /status.
+
+import { callEachNode, checkCluster, cluster, clusterChanged, login, originOf } from '../api/cluster.js';
+import { capitalize, formatDuration, numberWord } from '../lib/format.js';
+import { showHint } from './composer.js';
+import { $, $all, button, classes, drawRows, make, setChildren, timeElement } from './dom.js';
+
+/** Most nodes are replaced sooner, and then nobody needs to know. */
+const RECONNECTING_AFTER_MS = 2000;
+const REFRESH_MS = 5000;
+const MINUTE = 60e3;
+const DAY = 1440 * MINUTE;
+/** The coordinates of the charts in index.html. */
+const CHART_WIDTH = 960;
+const LANE_HEIGHT = 28;
+const RATE_BASELINE = 57;
+const RATE_HEIGHT = 54;
+const ROLES = {
+  ROLE_LEADER: 'leads', ROLE_FOLLOWER: 'follows', ROLE_CANDIDATE: 'asks for votes', ROLE_LEARNER: 'receives the log',
+};
+
+/** Since when no node answers or the watch is down, or 0. */
+let lostSince = 0;
+/** @type {boolean | undefined} In the cluster of `parley dev`, people can kill a node, and go on chatting. */
+let killable;
+
+export function initStatus() {
+  clusterChanged.listen(draw);
+  setInterval(() => isStatusView() && !document.hidden && checkCluster(), REFRESH_MS);
+}
+
+export const isStatusView = () => location.pathname === '/status';
+
+function draw() {
+  const link = linkState();
+  const chat = $('#chat');
+  if (link !== chat.dataset.link) {
+    showHint(link === 'lost' && 'Keep writing. It is sent as soon as a node answers.');
+  }
+  chat.dataset.link = link;
+  drawSummary(link);
+  drawPromises(link);
+  if (!isStatusView()) return;
+  drawNodes();
+  drawActivity();
+}
+
+function linkState() {
+  if (cluster.answers && (cluster.alone || cluster.connected || !login.authorization)) {
+    lostSince = 0;
+    return cluster.alone ? 'alone' : 'up';
+  }
+  if (!lostSince) {
+    lostSince = Date.now();
+    setTimeout(draw, RECONNECTING_AFTER_MS + 1);
+  }
+  return Date.now() - lostSince >= RECONNECTING_AFTER_MS ? 'lost' : 'up';
+}
+
+/** @param {string} link */
+function drawSummary(link) {
+  const { node, voters, up } = cluster;
+  const lost = link === 'lost';
+  for (const dots of $all('.dots')) {
+    setChildren(dots, voters.map(({ reachable }) => make('i', { className: classes({ off: !reachable || lost }) })));
+  }
+  const summary = lost ? 'reconnecting…' : node && `${node} · ${up} of ${voters.length} up`;
+  for (const element of $all('.say')) {
+    if (element.textContent !== summary) element.textContent = summary; // a screen reader announces each change
+  }
+}
+
+/** @param {string} link */
+function drawPromises(link) {
+  const { voters, up, majority } = cluster;
+  const all = numberWord(voters.length);
+  const missing = majority - up;
+  const until = `until ${numberWord(missing)} more ${missing === 1 ? 'node is' : 'nodes are'} back.`;
+  $('.news').hidden = link !== 'alone';
+  $('.news b').textContent = `New messages wait ${until}`;
+  $('.news p span').textContent = `A message counts only when ${numberWord(majority)} of the ${all} have it. ` +
+    'What you write stays on this device and goes out by itself.';
+
+  const spare = voters.length > majority ? numberWord(voters.length - majority) : '';
+  $('#promise span').textContent = spare && `Any ${spare} of the ${all} can die now, and it is still here.`;
+  $('#nodes').textContent = link === 'alone' ? `Joining must wait ${until}` : spare &&
+    `${capitalize(all)} machines keep this chat. Any ${spare} of them can fail, and what you wrote is still here.`;
+}
+
+function drawNodes() {
+  const { node, members, voters } = cluster;
+  for (const section of $all('#status section')) section.hidden = !voters.length;
+  $('#status h1').textContent = headline();
+  $('#status header p').textContent = voters.length ? outlook() : '';
+  const rows = members.map(({ name, role, reachable, clientAddress = '' }) =>
+    ({ key: name, role, reachable, clientAddress, serves: name === node, killable }));
+  drawRows($('#status tbody'), rows, ({ key: name, role, reachable, clientAddress, serves, killable }) => {
+    const activity = !reachable ? 'does not answer' : role ? ROLES[role] : 'starts';
+    const kill = () => fetch(`${originOf(clientAddress)}/kill`, { method: 'POST' }).catch(checkCluster);
+    return make('tr', {},
+      make('th', { scope: 'row' }, name),
+      make('td', {}, make(role === 'ROLE_LEADER' ? 'b' : 'span', {}, activity), serves && ', serves you'),
+      make('td', {}, clientAddress,
+        killable && reachable && button('Kill', kill, { className: 'kill', ariaLabel: `Kill ${name}` })));
+  });
+}
+
+function headline() {
+  const { up } = cluster;
+  const all = cluster.voters.length;
+  if (!all) return 'Log in to see the nodes';
+  if (up === all) return all === 1 ? 'The node is up' : `All ${numberWord(all)} nodes are up`;
+  const nodes = all === 1 ? 'node' : 'nodes';
+  return `${capitalize(numberWord(up))} of ${numberWord(all)} ${nodes} ${up === 1 ? 'is' : 'are'} up`;
+}
+
+function outlook() {
+  const spare = cluster.up - cluster.majority;
+  if (spare < 0) return 'New messages wait.';
+  if (spare === 0) return 'The chat goes on; one more must not fail.';
+  return `Any ${numberWord(spare)} of them can fail now, and the chat goes on.`;
+}
+
+/** Shows the last day. A node forgets it when it exits, so all nodes are asked. */
+async function drawActivity() {
+  killable ??= await fetch('/kill').then(response => response.status === 204, () => undefined);
+  /** @type {{elections?: Election[], messagesPerMinute?: number[]}[]} */
+  const answers = await callEachNode('ClusterStatus', { activity: true });
+  // Of each election, the longest pause that any node has seen counts.
+  const seen = answers.flatMap(answer => answer.elections ?? []).sort((a, b) => (a.pauseMs ?? 0) - (b.pauseMs ?? 0));
+  const elections = [...new Map(seen.map(election => [election.term, election])).values()]
+    .sort((a, b) => Number(a.term) - Number(b.term));
+  const records = answers.map(answer => answer.messagesPerMinute ?? []);
+  const [longestRecord = []] = records.sort((a, b) => b.length - a.length);
+
+  const now = Date.now();
+  const firstElection = elections.length ? Date.parse(elections[0].time) : now;
+  const span = Math.min(Math.max(now - firstElection, MINUTE), DAY);
+  $('#led span').textContent = `in the last ${formatDuration(span)}`;
+  drawLeaders(elections, now - span, span);
+  drawRate(longestRecord.slice(-Math.ceil(span / MINUTE)));
+  setChildren($('.axis'), [0, 1, 2, 3].map(quarter => timeElement(now - span + quarter / 4 * span)), 'now');
+  setChildren($('.turns'), elections.map((election, i) => drawElection(election, elections[i - 1])).reverse());
+}
+
+/**
+ * Draws a lane for each node, with a thick line where it has led.
+ * @param {Election[]} elections
+ * @param {number} start
+ * @param {number} span
+ */
+function drawLeaders(elections, start, span) {
+  const names = cluster.members.map(member => member.name);
+  /** @param {string} name */
+  const laneOf = name => LANE_HEIGHT * (names.indexOf(name) + 0.5);
+  const points = elections.filter(({ leader }) => names.includes(leader)).map(({ leader, time }) => ({
+    x: Math.max(0, Math.round((Date.parse(time) - start) / span * CHART_WIDTH)),
+    y: laneOf(leader),
+  }));
+  setChildren($('.band ul'), names.map(name => make('li', {}, name)));
+  $('.lanes').setAttribute('viewBox', `0 0 ${CHART_WIDTH} ${LANE_HEIGHT * names.length}`);
+  $('.lanes').style.height = `${LANE_HEIGHT * names.length}px`;
+  setPath('.follow', names.map(name => `M0 ${laneOf(name)}H${CHART_WIDTH}`));
+  setPath('.lead', points.map(({ x, y }, i) => `M${x} ${y}H${points[i + 1]?.x ?? CHART_WIDTH}`));
+  setPath('.turn', points.slice(1).map(({ x, y }, i) => `M${x} ${points[i].y}V${y}`));
+}
+
+/** @param {number[]} counts of messages in each minute */
+function drawRate(counts) {
+  const most = Math.max(0, ...counts);
+  $('#rate span').textContent = `this minute ${counts.at(-1) ?? 0}, most ${most}`;
+  setPath('.rate path', counts.map((count, i) => {
+    const x = Math.round(i / (counts.length - 1 || 1) * CHART_WIDTH);
+    const y = RATE_BASELINE - Math.round(RATE_HEIGHT * count / (most || 1));
+    return `${i ? 'L' : 'M'}${x} ${y}`;
+  }));
+}
+
+/**
+ * @param {string} selector
+ * @param {string[]} segments
+ */
+const setPath = (selector, segments) => $(selector).setAttribute('d', segments.join(''));
+
+/**
+ * @param {Election} election
+ * @param {Election} [previous]
+ */
+function drawElection({ time, leader, pauseMs }, previous) {
+  const relation = !previous ? '' : previous.leader === leader ? ' again' : ` after ${previous.leader}`;
+  return make('li', {},
+    timeElement(time),
+    make('p', {}, `${leader} leads${relation}.`),
+    make('b', {}, pauseMs ? formatDuration(pauseMs) : ''));
+}
