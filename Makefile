@@ -32,13 +32,20 @@ fuzz: ## every fuzz target for FUZZTIME (60s)
 	done
 
 .PHONY: lint
-lint: ## gofmt, vet, iflint, staticcheck, licences, known vulnerabilities
+lint: lint-web ## gofmt, vet, iflint, staticcheck, licences, known vulnerabilities, and lint-web
 	@files=$$(gofmt -l .); [ -z "$$files" ] || { echo "gofmt: $$files"; exit 1; }
 	$(GO) vet ./...
 	$(GO) run ./internal/lab/iflint
 	$(GO) run $(STATICCHECK) ./...
 	GO='$(GO)' .ci/licences
 	.ci/vulncheck $(GOVULNCHECK)
+
+.PHONY: lint-web
+lint-web: ## the web client: types (tsc, Debian's package node-typescript), and lines of at most 120 columns
+	@command -v tsc >/dev/null || { echo 'tsc is missing: apt-get install node-typescript'; exit 1; }
+	tsc -p transport/web/page
+	tsc -p transport/web/page/tsconfig.worker.json
+	@! LC_ALL=C.UTF-8 grep -rnE '^.{121}' transport/web/page --include='*.js' --include='*.ts' --include='*.css' --include='*.html'
 
 .PHONY: lint-proto
 lint-proto: ## the .proto files (buf lint); 'generate' does it too
