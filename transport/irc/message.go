@@ -153,7 +153,7 @@ func (c *conn) submit(send parley.Send, mine sentMessage) (parley.Result, error)
 	if len(m.sent) > maxSent {
 		m.sent = m.sent[1:]
 	}
-	if c.isFromPerson(send) {
+	if c.isFromPerson(send) && !c.has(capReadMarker) { // with that capability, the client says what was read
 		m.markLater(send.To, r.Message)
 	}
 	c.g.apply(c, messageSent{send.To, r.Message})
