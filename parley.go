@@ -326,7 +326,6 @@ type Result struct {
 	LastEvent MessageID
 
 	Names    []string  // Users, Rooms, Presence; History: the conversation's display name
-	Typing   []string  // Presence: the users who are typing
 	More     bool      // there is a next page after the last item
 	Messages []Message // Inbox, History, Search
 	Unread   uint64    // Inbox: number of all unread messages

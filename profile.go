@@ -6,9 +6,6 @@ type Profile struct {
 	// under "favourite:" or "muted:" plus a conversation's name. The cluster itself interprets
 	// the items that configure notifications; see [ItemDevice].
 	Items map[string]string
-	// Rooms changes whenever the user joins or leaves a room, which tells a client to reload
-	// its [Conversations].
-	Rooms uint64
 	// PushKey is the public VAPID key with which a browser subscribes to notifications, or "" if
 	// the cluster sends none.
 	PushKey string

@@ -181,7 +181,7 @@ type MaySend struct {
 // With Typing, it also sends the others an [EventTyping], provided that the user may send there.
 // Presence is never stored, so clients ask again while somebody looks at it.
 //
-// Result: [CodeOK] with Names and Typing, [CodeNoSuchUser], [CodePermissionDenied] if the user is
+// Result: [CodeOK] with Names, [CodeNoSuchUser], [CodePermissionDenied] if the user is
 // not a member.
 type Presence struct {
 	Conversation string

@@ -129,13 +129,6 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 	for _, it := range f.st.profiles.of[user].items {
 		p.Items[it.key] = it.value
 	}
-	for _, room := range f.st.joined[user] {
-		if m := f.st.rooms[room].members[user]; m.role >= parley.RoomMember {
-			// Profile.Rooms is a hash of the join positions. It sums their squares, because in a
-			// plain sum one new room could cancel out two rooms that the user has left.
-			p.Rooms += m.since * (m.since | 1)
-		}
-	}
 	return parley.Result{Profile: p, Incarnation: box.incarnation}
 }
 

@@ -82,7 +82,6 @@ type Node struct {
 	leader        atomic.Pointer[leadership]
 	leaderMu      sync.Mutex // serializes the updates of leader
 	activity      activity
-	presence      presence
 	snapshotAlarm snapshotAlarm
 	voteGuard     voteGuard
 	oldCopies     oldCopies

@@ -7,7 +7,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// A node reports who is online and who is typing, also if those users are connected to another node.
+// A node reports who is online, also if those users are connected to another node.
 func TestPresence(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -34,29 +34,13 @@ func TestPresence(t *testing.T) {
 		}
 		return r
 	}
-	for _, conversation := range []string{"#ops", "bob"} {
-		ask(ann, parley.Presence{Conversation: conversation, By: "ann", Typing: true})
-		other := conversation
-		if other == "bob" {
-			other = "ann"
-		}
+	for _, conversation := range []string{"#ops", "ann"} {
 		for { // until the watch has begun
-			r := ask(bob, parley.Presence{Conversation: other, By: "bob"})
-			if !slices.Equal(r.Typing, []string{"Ann"}) {
-				t.Fatalf("%s: %q are typing", conversation, r.Typing)
-			}
+			r := ask(bob, parley.Presence{Conversation: conversation, By: "bob"})
 			if slices.Equal(r.Names, []string{"Ann"}) {
 				break
 			}
 		}
-	}
-	silence := parley.SetRoom{Name: "#ops", By: "ann", Settings: parley.RoomSettings{Moderated: true}}
-	if r, err := parley.Do(t.Context(), ann, parley.Request{Command: silence}); err != nil || r.Code != parley.CodeOK {
-		t.Fatalf("%+v, %v", r, err)
-	}
-	ask(bob, parley.Presence{Conversation: "#ops", By: "bob", Typing: true})
-	if r := ask(ann, parley.Presence{Conversation: "#ops", By: "ann"}); len(r.Typing) > 0 {
-		t.Errorf("%q write, but cannot speak", r.Typing)
 	}
 	if r := ask(bob, parley.Presence{Conversation: "#ops", By: "cy"}); r.Code != parley.CodePermissionDenied {
 		t.Errorf("a non-member: %+v", r)

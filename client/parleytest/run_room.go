@@ -96,14 +96,13 @@ func checkRooms(s *suite) {
 	s.want(parley.CodeNoSuchUser, parley.Send{From: ann, To: room, Body: "gone"})
 }
 
-// checkProfile: a device learns what another one has stored, and that it has joined a room.
+// checkProfile: a device learns what another one has stored.
 func checkProfile(s *suite) {
 	ann, _ := s.create("ann")
 	before := s.get(parley.GetProfile{User: ann}).Profile
 	s.ok(parley.SetProfile{User: ann, Item: "muted:#ops", Value: "yes"})
-	s.ok(parley.CreateRoom{Name: "#" + s.name("room"), By: ann})
 	after := s.get(parley.GetProfile{User: ann}).Profile
-	if before == nil || after == nil || after.Items["muted:#ops"] != "yes" || after.Rooms == before.Rooms {
+	if before == nil || after == nil || len(before.Items) > 0 || after.Items["muted:#ops"] != "yes" {
 		s.Errorf("the profile was %+v, and is %+v", before, after)
 	}
 }

@@ -136,5 +136,5 @@ func (c *chat) GetProfile(ctx context.Context, in *parleyv1.GetProfileRequest) (
 	if err != nil {
 		return nil, err
 	}
-	return &parleyv1.GetProfileResponse{Items: r.Profile.Items, Rooms: r.Profile.Rooms, PushKey: r.Profile.PushKey}, nil
+	return &parleyv1.GetProfileResponse{Items: r.Profile.Items, PushKey: r.Profile.PushKey}, nil
 }

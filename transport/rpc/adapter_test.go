@@ -166,7 +166,7 @@ func (a *adapter) Get(ctx context.Context, q parley.Query) (result parley.Result
 	case parley.GetProfile:
 		var out *parleyv1.GetProfileResponse
 		out, err = a.stub.GetProfile(ctx, &parleyv1.GetProfileRequest{User: q.User})
-		result.Profile = &parley.Profile{Items: out.GetItems(), Rooms: out.GetRooms()}
+		result.Profile = &parley.Profile{Items: out.GetItems()}
 	case parley.Search:
 		var out *parleyv1.SearchResponse
 		out, err = a.stub.Search(ctx, &parleyv1.SearchRequest{Query: "from:" + q.From, By: q.By, Before: fromMessageID(q.Before)})

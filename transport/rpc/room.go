@@ -195,5 +195,5 @@ func (c *chat) GetPresence(ctx context.Context, in *parleyv1.GetPresenceRequest)
 	if err != nil {
 		return nil, err
 	}
-	return &parleyv1.GetPresenceResponse{Online: r.Names, Typing: r.Typing}, nil
+	return &parleyv1.GetPresenceResponse{Online: r.Names}, nil
 }

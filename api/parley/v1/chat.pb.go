@@ -4154,13 +4154,11 @@ func (x *GetPresenceRequest) GetTyping() bool {
 	return false
 }
 
-// GetPresenceResponse says who is online and who is typing.
+// GetPresenceResponse says who is online.
 type GetPresenceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 users who have a Watch open.
-	Online []string `protobuf:"bytes,1,rep,name=online,proto3" json:"online,omitempty"`
-	// The users who are typing, except the user that asks.
-	Typing        []string `protobuf:"bytes,2,rep,name=typing,proto3" json:"typing,omitempty"`
+	Online        []string `protobuf:"bytes,1,rep,name=online,proto3" json:"online,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4198,13 +4196,6 @@ func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
 func (x *GetPresenceResponse) GetOnline() []string {
 	if x != nil {
 		return x.Online
-	}
-	return nil
-}
-
-func (x *GetPresenceResponse) GetTyping() []string {
-	if x != nil {
-		return x.Typing
 	}
 	return nil
 }
@@ -4370,8 +4361,6 @@ type GetProfileResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The values by their keys.
 	Items map[string]string `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Changes when the user joins or leaves a room. Then call ListConversations again.
-	Rooms uint64 `protobuf:"varint,2,opt,name=rooms,proto3" json:"rooms,omitempty"`
 	// The applicationServerKey with which a browser subscribes to push notifications. Empty if
 	// the cluster sends none.
 	PushKey       string `protobuf:"bytes,3,opt,name=push_key,json=pushKey,proto3" json:"push_key,omitempty"`
@@ -4414,13 +4403,6 @@ func (x *GetProfileResponse) GetItems() map[string]string {
 		return x.Items
 	}
 	return nil
-}
-
-func (x *GetProfileResponse) GetRooms() uint64 {
-	if x != nil {
-		return x.Rooms
-	}
-	return 0
 }
 
 func (x *GetProfileResponse) GetPushKey() string {
@@ -4834,10 +4816,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x12GetPresenceRequest\x12\"\n" +
 	"\fconversation\x18\x01 \x01(\tR\fconversation\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
-	"\x06typing\x18\x03 \x01(\bR\x06typing\"E\n" +
+	"\x06typing\x18\x03 \x01(\bR\x06typing\"-\n" +
 	"\x13GetPresenceResponse\x12\x16\n" +
-	"\x06online\x18\x01 \x03(\tR\x06online\x12\x16\n" +
-	"\x06typing\x18\x02 \x03(\tR\x06typing\"t\n" +
+	"\x06online\x18\x01 \x03(\tR\x06online\"t\n" +
 	"\x11SetProfileRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -4845,10 +4826,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
 	"\x12SetProfileResponse\"'\n" +
 	"\x11GetProfileRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\"\xbf\x01\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\"\xa9\x01\n" +
 	"\x12GetProfileResponse\x12>\n" +
-	"\x05items\x18\x01 \x03(\v2(.parley.v1.GetProfileResponse.ItemsEntryR\x05items\x12\x14\n" +
-	"\x05rooms\x18\x02 \x01(\x04R\x05rooms\x12\x19\n" +
+	"\x05items\x18\x01 \x03(\v2(.parley.v1.GetProfileResponse.ItemsEntryR\x05items\x12\x19\n" +
 	"\bpush_key\x18\x03 \x01(\tR\apushKey\x1a8\n" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +

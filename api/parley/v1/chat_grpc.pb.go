@@ -231,8 +231,8 @@ type ChatServiceClient interface {
 	// direct messages. The one with the latest message comes first. Error: NO_SUCH_USER.
 	ListConversations(ctx context.Context, in *ListConversationsRequest, opts ...grpc.CallOption) (*ListConversationsResponse, error)
 	// GetPresence returns who is online in a conversation: who has a Watch open on some node. It
-	// also tells the others whether the user is typing there. Poll it every few
-	// seconds. Nothing of it is stored. Errors: NO_SUCH_USER, PERMISSION_DENIED.
+	// can also send the others the event "typing". Nothing of it is stored, so ask again while
+	// somebody looks at it. Errors: NO_SUCH_USER, PERMISSION_DENIED.
 	GetPresence(ctx context.Context, in *GetPresenceRequest, opts ...grpc.CallOption) (*GetPresenceResponse, error)
 	// Mark moves a user's read marker in a conversation. It never moves back. Errors:
 	// NO_SUCH_USER, PERMISSION_DENIED if the user is not a member.
@@ -636,8 +636,8 @@ type ChatServiceServer interface {
 	// direct messages. The one with the latest message comes first. Error: NO_SUCH_USER.
 	ListConversations(context.Context, *ListConversationsRequest) (*ListConversationsResponse, error)
 	// GetPresence returns who is online in a conversation: who has a Watch open on some node. It
-	// also tells the others whether the user is typing there. Poll it every few
-	// seconds. Nothing of it is stored. Errors: NO_SUCH_USER, PERMISSION_DENIED.
+	// can also send the others the event "typing". Nothing of it is stored, so ask again while
+	// somebody looks at it. Errors: NO_SUCH_USER, PERMISSION_DENIED.
 	GetPresence(context.Context, *GetPresenceRequest) (*GetPresenceResponse, error)
 	// Mark moves a user's read marker in a conversation. It never moves back. Errors:
 	// NO_SUCH_USER, PERMISSION_DENIED if the user is not a member.
