@@ -210,6 +210,9 @@ type Token struct {
 	Label   string    `cbor:",omitzero"` // tells people what the token is for; UTF-8, at most 64 bytes
 	Expires time.Time `cbor:",omitzero"` // in the cluster's time; zero: never
 	Creator string    `cbor:",omitzero"` // the user who created it; set only in the list of a room's webhooks
+	// Urgent allows a webhook to send urgent messages. Its creator must be allowed to send them in
+	// the room. Other tokens cannot have it.
+	Urgent bool `cbor:",omitzero"`
 }
 
 // IsWebhook reports whether the token is a webhook: one that can only send, and only to one room.

@@ -301,6 +301,8 @@ const (
 	ReasonBadTokenScope Reason = "BAD_TOKEN_SCOPE"
 	// A token for a room has an invalid room name, or the full scope.
 	ReasonBadTokenRoom Reason = "BAD_TOKEN_ROOM"
+	// A token that is no webhook is marked as urgent.
+	ReasonUrgentNeedsWebhook Reason = "URGENT_NEEDS_WEBHOOK"
 	// A value of the policy is unknown, malformed or too large.
 	ReasonBadPolicy Reason = "BAD_POLICY"
 	// A password or an invitation code reached the log without being hashed.

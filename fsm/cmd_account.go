@@ -88,6 +88,8 @@ func (c *addTokenCmd) check(actor) reply {
 		return reply{code: parley.CodeBadRequest, reason: reasonTokenLabel}
 	case t.Scope > parley.ScopeRead:
 		return reply{code: parley.CodeBadRequest, reason: reasonScope}
+	case t.Urgent && !t.IsWebhook():
+		return reply{code: parley.CodeBadRequest, reason: reasonTokenUrgent}
 	case t.Room != "":
 		if foldRoomName(&t.Room).refused() || t.Scope == parley.ScopeFull {
 			return reply{code: parley.CodeBadRequest, reason: reasonTokenRoom}
@@ -112,6 +114,7 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 		room:    c.Token.Room,
 		label:   c.Token.Label,
 		expires: stampOf(c.Token.Expires),
+		urgent:  c.Token.Urgent,
 	}
 	// Replacing a webhook's token would hide the webhook from its creator.
 	if old := l.token(t.hash.ID()); old != nil && old.isWebhook() {

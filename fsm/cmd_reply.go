@@ -131,6 +131,7 @@ const (
 	reasonNotEncodable   reason = 160
 	reasonTokenRoom      reason = 61
 	reasonTokenPassword  reason = 174
+	reasonTokenUrgent    reason = 225
 
 	reasonNoUser reason = 69 // a command about a room names a user who does not exist
 
@@ -292,6 +293,8 @@ var reasons = map[reason]reasonInfo{
 		fmt.Sprintf("the label of a token must be one line of valid UTF-8: limit %d bytes", maxLabel)},
 	reasonTokenRoom: {parley.ReasonBadTokenRoom,
 		"a token for a room needs the name of a room, such as #ops, and the scope send-only or read-only"},
+	reasonTokenUrgent: {parley.ReasonUrgentNeedsWebhook,
+		"only a webhook can be marked as urgent: give the token a room and the scope send-only"},
 	reasonScope: {parley.ReasonBadTokenScope, "the scope of the token is unknown"},
 	reasonPolicy: {parley.ReasonBadPolicy,
 		fmt.Sprintf("the policy has an unknown mode, or too many tokens for each user: limit %d", maxTokens)},

@@ -46,7 +46,7 @@ func (st *state) copyTokens(name string) []token {
 }
 
 // addWebhook stores a new webhook with its room. It refuses if the creator may not send to that
-// room, if the room's quota of webhooks is used up, or if the token's ID is taken.
+// room what the webhook could, if the room's quota of webhooks is used up, or if the token's ID is taken.
 func (st *state) addWebhook(creator string, t token) reply {
 	r := st.rooms[t.room]
 	if r == nil {
@@ -56,6 +56,9 @@ func (st *state) addWebhook(creator string, t token) reply {
 	t.member = r.members[creator]
 	if rep := r.checkCanSend(t.member, false); rep.refused() {
 		return rep
+	}
+	if t.urgent && r.settings.ModeratorsUrgent && t.member.role < parley.RoomModerator {
+		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
 	}
 	webhooks := slices.DeleteFunc(st.copyTokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
 	if quota := webhookQuota(t.member.role); uint64(len(webhooks)) >= quota {

@@ -145,6 +145,7 @@ func fillAccount(a *parley.Account, payload string) error {
 			Label:   t.label,
 			Expires: timeOf(t.expires),
 			Creator: t.creator,
+			Urgent:  t.urgent,
 		})
 	}
 	return nil

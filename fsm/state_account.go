@@ -92,6 +92,7 @@ type token struct {
 	room    string // folded name of the room that the token is restricted to; "" if none
 	label   string
 	expires int64 // Unix nanoseconds, compared with state.now; 0 means never
+	urgent  bool  // the token is a webhook that may send urgent messages
 
 	// These are set only for a webhook in the login of its room.
 	creator string // folded name of the user who created the webhook
@@ -160,6 +161,7 @@ func (t *token) append(dst []byte) []byte {
 		dst = appendString(dst, t.creator)
 		dst = append(dst, byte(t.member.role))
 		dst = binary.AppendUvarint(dst, t.member.since)
+		dst = appendBool(dst, t.urgent)
 	}
 	return dst
 }
@@ -174,6 +176,7 @@ func readToken(r *reader) (t token) {
 		t.creator = r.string(maxName)
 		t.member.role = parley.RoomRole(r.uvarintAtMost(uint64(parley.RoomOwner)))
 		t.member.since = r.uvarint()
+		t.urgent = r.bool()
 	}
 	if t.scope > parley.ScopeRead || t.expires < 0 || !utf8.ValidString(t.label) {
 		r.fail()

@@ -39,13 +39,14 @@ func (s *script) account(w []string) parley.Command {
 		return c
 	case "password": // arguments: USER VERIFIER WAS [rehash]
 		return parley.StorePassword{User: w[1], Verifier: w[2], Was: s.credential(w[3]), Rehash: len(w) > 4}
-	case "token": // arguments: USER HASH SCOPE UNTIL [ROOM]
+	case "token", "urgenttoken": // arguments: USER HASH SCOPE UNTIL [ROOM]
 		return parley.AddToken{User: w[1], Token: parley.Token{
 			Hash:    hash(w[2]),
 			Scope:   parley.Scope(s.num(w[3])),
 			Label:   "of " + w[1],
 			Expires: until(w[4]),
 			Room:    strings.Join(w[5:], ""),
+			Urgent:  w[0] == "urgenttoken",
 		}}
 	case "revoke": // arguments: USER HASH [ROOM]; the hash "_" revokes all tokens
 		if w[2] == "" {
@@ -92,7 +93,11 @@ func (s *script) tokens(user string) string {
 	}
 	b.WriteByte('\n')
 	for _, t := range a.Tokens {
-		fmt.Fprintf(&b, "  %c %v %q until %v\n", t.Hash[0], t.Scope, t.Label, t.Expires)
+		fmt.Fprintf(&b, "  %c %v %q until %v", t.Hash[0], t.Scope, t.Label, t.Expires)
+		if t.Urgent {
+			b.WriteString(" urgent")
+		}
+		b.WriteByte('\n')
 	}
 	return b.String()
 }

@@ -30,7 +30,11 @@ func PrintTokens(out io.Writer, tokens []server.AdminToken) error {
 		if t.Expires != nil {
 			expires = t.Expires.Format(time.RFC3339)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s", t.ID, strings.TrimSpace(t.Scope+" "+Escape(t.Room)), expires, Escape(t.Label))
+		rights := strings.TrimSpace(t.Scope + " " + Escape(t.Room))
+		if t.Urgent {
+			rights += " urgent"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s", t.ID, rights, expires, Escape(t.Label))
 		if t.Creator != "" {
 			fmt.Fprintf(w, "\tcreated by %s", Escape(t.Creator))
 		}

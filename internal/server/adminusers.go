@@ -142,6 +142,7 @@ type AdminToken struct {
 	Room    string     `json:"room,omitempty"`
 	Label   string     `json:"label"`
 	Creator string     `json:"creator,omitempty"` // set only when listing a room's webhooks
+	Urgent  bool       `json:"urgent,omitempty"`  // the webhook may send urgent messages
 	Expires *time.Time `json:"expires,omitempty"`
 }
 
@@ -150,7 +151,9 @@ type AdminToken struct {
 func DescribeTokens(tokens []parley.Token) []AdminToken {
 	list := []AdminToken{}
 	for _, t := range tokens {
-		d := AdminToken{ID: t.Hash.ID().String(), Scope: t.Scope.String(), Room: t.Room, Label: t.Label, Creator: t.Creator}
+		d := AdminToken{
+			ID: t.Hash.ID().String(), Scope: t.Scope.String(), Room: t.Room, Label: t.Label, Creator: t.Creator, Urgent: t.Urgent,
+		}
 		if !t.Expires.IsZero() {
 			d.Expires = &t.Expires
 		}

@@ -24,7 +24,7 @@ func (c *chat) SetPassword(ctx context.Context, in *parleyv1.SetPasswordRequest)
 // IssueToken generates the token on this node and replicates only its hash. The gateway's retries
 // store the same hash.
 func (c *chat) IssueToken(ctx context.Context, in *parleyv1.IssueTokenRequest) (*parleyv1.IssueTokenResponse, error) {
-	t := parley.Token{Label: in.GetLabel(), Room: in.GetRoom()}
+	t := parley.Token{Label: in.GetLabel(), Room: in.GetRoom(), Urgent: in.GetUrgent()}
 	switch in.GetScope() {
 	case parleyv1.Scope_SCOPE_UNSPECIFIED, parleyv1.Scope_SCOPE_FULL:
 		t.Scope = parley.ScopeFull
@@ -58,6 +58,7 @@ func (c *chat) ListTokens(ctx context.Context, in *parleyv1.ListTokensRequest) (
 	for _, t := range r.Tokens {
 		listed := &parleyv1.Token{
 			TokenId: t.Hash.ID().String(), Label: t.Label, Room: t.Room, Scope: toScope(t.Scope), Creator: t.Creator,
+			Urgent: t.Urgent,
 		}
 		if !t.Expires.IsZero() {
 			listed.Expires = timestamppb.New(t.Expires)

@@ -1698,7 +1698,10 @@ type IssueTokenRequest struct {
 	Expires *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires,proto3" json:"expires,omitempty"`
 	// The only room that the token can be used for. Then the scope must be SCOPE_SEND_ONLY or
 	// SCOPE_READ_ONLY. Empty: no such limit.
-	Room          string `protobuf:"bytes,5,opt,name=room,proto3" json:"room,omitempty"`
+	Room string `protobuf:"bytes,5,opt,name=room,proto3" json:"room,omitempty"`
+	// The webhook may send urgent messages. It needs a room and SCOPE_SEND_ONLY, and a user who may
+	// send urgent messages in that room.
+	Urgent        bool `protobuf:"varint,6,opt,name=urgent,proto3" json:"urgent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1766,6 +1769,13 @@ func (x *IssueTokenRequest) GetRoom() string {
 		return x.Room
 	}
 	return ""
+}
+
+func (x *IssueTokenRequest) GetUrgent() bool {
+	if x != nil {
+		return x.Urgent
+	}
+	return false
 }
 
 // IssueTokenResponse is the new token.
@@ -1837,7 +1847,9 @@ type Token struct {
 	// The only room that the token can be used for.
 	Room string `protobuf:"bytes,5,opt,name=room,proto3" json:"room,omitempty"`
 	// In the list of a room's webhooks: the user who created it.
-	Creator       string `protobuf:"bytes,6,opt,name=creator,proto3" json:"creator,omitempty"`
+	Creator string `protobuf:"bytes,6,opt,name=creator,proto3" json:"creator,omitempty"`
+	// The webhook may send urgent messages.
+	Urgent        bool `protobuf:"varint,7,opt,name=urgent,proto3" json:"urgent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1912,6 +1924,13 @@ func (x *Token) GetCreator() string {
 		return x.Creator
 	}
 	return ""
+}
+
+func (x *Token) GetUrgent() bool {
+	if x != nil {
+		return x.Urgent
+	}
+	return false
 }
 
 // ListTokensRequest names a user.
@@ -4655,23 +4674,25 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12)\n" +
 	"\x10current_password\x18\x02 \x01(\tR\x0fcurrentPassword\x12!\n" +
 	"\fnew_password\x18\x03 \x01(\tR\vnewPassword\"\x15\n" +
-	"\x13SetPasswordResponse\"\xaf\x01\n" +
+	"\x13SetPasswordResponse\"\xc7\x01\n" +
 	"\x11IssueTokenRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12&\n" +
 	"\x05scope\x18\x02 \x01(\x0e2\x10.parley.v1.ScopeR\x05scope\x12\x14\n" +
 	"\x05label\x18\x03 \x01(\tR\x05label\x124\n" +
 	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x12\n" +
-	"\x04room\x18\x05 \x01(\tR\x04room\"E\n" +
+	"\x04room\x18\x05 \x01(\tR\x04room\x12\x16\n" +
+	"\x06urgent\x18\x06 \x01(\bR\x06urgent\"E\n" +
 	"\x12IssueTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x19\n" +
-	"\btoken_id\x18\x02 \x01(\tR\atokenId\"\xc4\x01\n" +
+	"\btoken_id\x18\x02 \x01(\tR\atokenId\"\xdc\x01\n" +
 	"\x05Token\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12&\n" +
 	"\x05scope\x18\x02 \x01(\x0e2\x10.parley.v1.ScopeR\x05scope\x12\x14\n" +
 	"\x05label\x18\x03 \x01(\tR\x05label\x124\n" +
 	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x12\n" +
 	"\x04room\x18\x05 \x01(\tR\x04room\x12\x18\n" +
-	"\acreator\x18\x06 \x01(\tR\acreator\";\n" +
+	"\acreator\x18\x06 \x01(\tR\acreator\x12\x16\n" +
+	"\x06urgent\x18\a \x01(\bR\x06urgent\";\n" +
 	"\x11ListTokensRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
 	"\x04room\x18\x02 \x01(\tR\x04room\">\n" +

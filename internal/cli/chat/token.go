@@ -34,6 +34,7 @@ func newTokenIssueCmd(a *cli.App) *cobra.Command {
 	q := &cli.ClientCmd{App: a}
 	var scope, room, label string
 	var expires time.Duration
+	var urgent bool
 	cmd := &cobra.Command{
 		Use:   "issue",
 		Short: "Create a token and print it, once",
@@ -42,10 +43,13 @@ func newTokenIssueCmd(a *cli.App) *cobra.Command {
 			if cmd.Flags().Changed("room") && room == "" {
 				return cli.Usagef("--room: the name of the room is empty")
 			}
-			t := parley.Token{Room: room, Label: label}
+			t := parley.Token{Room: room, Label: label, Urgent: urgent}
 			var err error
 			if t.Scope, err = parley.ParseScope(scope); err != nil {
 				return cli.Usagef("--scope: %w", err)
+			}
+			if urgent && !t.IsWebhook() {
+				return cli.Usagef("--urgent is for webhooks: add --room '#ROOM' --scope send-only")
 			}
 			if expires < 0 {
 				return cli.Usagef("--expires: %v must not be negative", expires)
@@ -67,7 +71,12 @@ func newTokenIssueCmd(a *cli.App) *cobra.Command {
 				_, node := c.Node()
 				hook := fmt.Sprintf("%s://%s/hooks/%s", scheme, node, string(text))
 				answer["url"] = hook
-				return q.PrintResult(err, answer, "%s\nURL for webhooks: %s", string(text), hook)
+				urls := "URL for webhooks: " + hook
+				if urgent {
+					answer["urgent_url"] = hook + "?urgent"
+					urls += "\nURL that pages:   " + hook + "?urgent"
+				}
+				return q.PrintResult(err, answer, "%s\n%s", string(text), urls)
 			})
 		},
 	}
@@ -77,6 +86,7 @@ func newTokenIssueCmd(a *cli.App) *cobra.Command {
 	f.StringVar(&room, "room", "",
 		"the only `room` that the token can be used for, such as '#ops'; needs --scope send-only or read-only")
 	f.StringVar(&label, "label", "", "`description` for people, at most 64 bytes")
+	f.BoolVar(&urgent, "urgent", false, "let the webhook page: a post to its URL with ?urgent is an urgent message")
 	f.DurationVar(&expires, "expires", 0, "`time` until the token expires (0 = never)")
 	return cmd
 }
