@@ -23,8 +23,8 @@ const (
 // mention, longest first. For example, "@ann." gives "ann.,ann".
 func mentionCandidates(text string) string {
 	var b strings.Builder
-	for keys := range name.Mentions(text) {
-		b.WriteString(strings.Join(keys, ",") + " ")
+	for mention := range name.Mentions(text) {
+		b.WriteString(strings.Join(mention.Keys, ",") + " ")
 		if b.Len() > maxCandidateBytes {
 			break
 		}

@@ -106,6 +106,9 @@ func Same(a, b string) bool { return a == b || Key(a) == Key(b) }
 // reserved reports whether a key mentions all members of a room, and so cannot name a user.
 func reserved(key string) bool { return key == "all" || key == "here" }
 
+// meansEverybody reports whether a key after an @ mentions all members of a room.
+func meansEverybody(key string) bool { return reserved(key) || key == "channel" || key == "everyone" }
+
 // check applies the rules that the names of users and rooms have in common.
 func check(s string) (n Name, err error) {
 	switch {

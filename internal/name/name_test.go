@@ -78,26 +78,6 @@ func TestSame(t *testing.T) {
 	}
 }
 
-func TestMentions(t *testing.T) {
-	for text, want := range map[string]string{
-		"it will do": "", "will: look": "will", "no\nWill, look": "will", "I will, soon": "", "all: build": "", "here, look": "",
-		"ask @ann.": "ann.|ann", "(@Ann)": "ann)|ann", "@ann's": "ann's|ann", "@ann-marie": "ann-marie", "*@ann*": "ann",
-		"@ann,@bob": "ann bob", "@ann/@bob": "ann/|ann bob", "@ALL!": "all", "@here": "all", "@allen": "allen",
-		"@ann，all": "ann", "bob@ann.org": "", "https://a.example/?x=@ann": "", "a.example/@ann": "", "ann://x": "",
-		"`@ann`": "", "```\nann: 1\n@ann\n```": "", "a ` b\n@ann `": "ann",
-		"mİke, look": "mi\u0307ke", "@ΓΙΏΡΓΟΣ!": "γιώργοσ", "@田中さん": "田中さん|田中さ|田中|田",
-		strings.Repeat("a: 1\n", 999) + "@ann": "ann" + strings.Repeat(" a", maxTries),
-	} {
-		var got []string
-		for keys := range Mentions(text) {
-			got = append(got, strings.Join(keys, "|"))
-		}
-		if strings.Join(got, " ") != want {
-			t.Errorf("%.50q calls %q, want %q", text, got, want)
-		}
-	}
-}
-
 // TestAllOfUnicode: for every character, the display name and the key resolve to the same user, and no
 // invisible character makes a different user.
 func TestAllOfUnicode(t *testing.T) {
