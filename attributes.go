@@ -42,6 +42,12 @@ const (
 	AttrEdited   = "edited"   // in History: the ID of the edit that supplied the message's text
 	AttrAgain    = "again"    // the edit adds newly firing alerts, so it counts as a new message
 	AttrHook     = "hook"     // the ID of the webhook's token
+	AttrVia      = "via"      // the service whose Confirm button has caused this confirmation, such as "ntfy"
+
+	// AttrSystem is "true" on a [KindNotice] that the cluster itself has written. Its AttrName is
+	// [SystemName]. Its sender only tells the conversation: it is the room, or in direct messages the
+	// other user, or "" if the notice belongs to no conversation. Nobody can edit or delete it.
+	AttrSystem = "system"
 
 	// AttrDeletedBy is on a message of [KindRedacted], and on its emptied edits, unless its sender
 	// deleted it. It is the display name of the moderator who did, or [Administrator].
@@ -51,6 +57,10 @@ const (
 // Administrator is the value of [AttrDeletedBy] for a message that an administrator has erased. No
 // user has this name, because it has a space.
 const Administrator = "an administrator"
+
+// SystemName is the [AttrName] of the cluster's own notices. A bot can use it too, so only
+// [AttrSystem] proves who wrote a message.
+const SystemName = "Parley"
 
 // The values of [AttrAlert].
 const (
@@ -137,6 +147,9 @@ func (a Attributes) IsText() bool {
 
 // Urgent reports whether the message asks to be confirmed; see [AttrUrgent].
 func (a Attributes) Urgent() bool { return a.Get(AttrUrgent) != "" }
+
+// IsSystem reports whether the cluster itself has written the message; see [AttrSystem].
+func (a Attributes) IsSystem() bool { return a.Get(AttrSystem) != "" }
 
 // Map returns all values by their keys.
 func (a Attributes) Map() map[string]string {

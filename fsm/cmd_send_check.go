@@ -95,6 +95,8 @@ func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
 		parley.AttrEdited:    "",
 		parley.AttrAgain:     "",
 		parley.AttrHook:      "",
+		parley.AttrVia:       "",
+		parley.AttrSystem:    "",
 		parley.AttrDeletedBy: "",
 	}
 	return c.Attributes.With(addFileAttributes(changes, file))

@@ -18,7 +18,7 @@ func (send *sendCmd) isRedaction() bool { return send.attributes().Kind() == par
 // findTarget returns the earlier message that an edit, a redaction or a confirmation refers to. It
 // searches the room, or the sender's own DM history. pos is 0 if the message is not there, or cannot
 // be a target: redacting redactions would let clients write without end to a full disk, and
-// confirmations must stay because other people rely on them.
+// confirmations and notices of the cluster must stay because other people rely on them.
 func (st *state) findTarget(send *sendCmd) (box *mailbox, pos uint64, m parley.Message) {
 	id, _ := parley.ParseMessageID(send.attributes().Get(parley.AttrRe))
 	if send.as.isWebhook() {
@@ -35,6 +35,9 @@ func (st *state) findTarget(send *sendCmd) (box *mailbox, pos uint64, m parley.M
 	}
 	pos = st.directory.position(box, i)
 	m = st.publicMessage(pos)
+	if m.Attributes.IsSystem() {
+		return nil, 0, m
+	}
 	switch m.Attributes.Kind() {
 	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm:
 		return nil, 0, m
@@ -107,7 +110,7 @@ func (st *state) redactAt(in parley.Incarnation, pos uint64, by string) {
 	if box := st.directory.history(in); box != nil {
 		st.histories().redactUnread(box, pos)
 	}
-	st.closeUrgent(parley.MessageID(pos &^ copyMask))
+	st.endUrgent(parley.MessageID(pos&^copyMask), parley.Outcome{State: parley.UrgentCanceled, By: by})
 	st.detachFile(pos)
 	if st.redacted[pos] == nil {
 		r := &redaction{pos, by}

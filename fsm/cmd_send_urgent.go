@@ -97,9 +97,9 @@ func (st *state) openUrgent(send *sendCmd) {
 	st.setRecord(urgentKey(u.ID), payload)
 }
 
-// closeUrgent stops the reminders for a message. It does nothing unless the message is urgent and
-// still unconfirmed.
-func (st *state) closeUrgent(id parley.MessageID) {
+// endUrgent ends an urgent message, and so its reminders. It does nothing unless the message is open.
+// Every end goes through here.
+func (st *state) endUrgent(id parley.MessageID, _ parley.Outcome) {
 	if i, open := st.findUrgent(id); open {
 		st.urgent = slices.Delete(st.urgent, i, i+1)
 		st.setRecord(urgentKey(id), "")
@@ -110,7 +110,7 @@ func (st *state) closeUrgent(id parley.MessageID) {
 func (st *state) closeUrgentIn(mailbox string) {
 	for _, u := range slices.Backward(st.urgent) {
 		if u.Mailbox == mailbox {
-			st.closeUrgent(u.ID)
+			st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentEnded})
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (st *state) closeUrgentIn(mailbox string) {
 func (st *state) closeUrgentFrom(sender string) {
 	for _, u := range slices.Backward(st.urgent) {
 		if u.From == sender && !isRoom(u.Mailbox) {
-			st.closeUrgent(u.ID)
+			st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentEnded})
 		}
 	}
 }

@@ -34,7 +34,7 @@ const maxText = 1 << 20
 const maxAttr = 1<<16 - 1
 
 // MaxOps is the maximum number of commands in a log entry.
-const MaxOps = 1<<14 - 1
+const MaxOps = entryPositions / 2
 
 // ErrEntry is wrapped by every error about a corrupt log entry.
 var ErrEntry = errors.New("log entry is damaged")

@@ -152,6 +152,10 @@ func (f *FSM) applyEntry(st *state, e decoded) (response any, err error) {
 				return nil, st.err
 			}
 		}
+		st.runFollowUps(e.log.Index, len(results))
+		if st.err != nil {
+			return nil, st.err
+		}
 		response = results
 	}
 	st.index, st.term = e.log.Index, e.log.Term

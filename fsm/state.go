@@ -54,6 +54,8 @@ type state struct {
 	files        fileIndex
 	filesChanged uint64 // log index since which the set of attached files is unchanged
 
+	followUps []func(pos uint64) // work for the end of the log entry that is being applied
+
 	events []Event // collected for Config.OnEvents while a batch is applied
 	err    error   // a storage error, after which the state must not be used
 }

@@ -102,7 +102,7 @@ func (st *state) dmHasCopy(user, from string, pos uint64) bool {
 // opens or confirms an urgent message, and marks the mailbox for the leader to examine.
 func (st *state) trackForNotification(send *sendCmd) {
 	if send.attrLen > 0 {
-		st.closeUrgent(st.urgentConfirmedBy(send))
+		st.endUrgent(st.urgentConfirmedBy(send), parley.Outcome{State: parley.UrgentConfirmed, By: send.senderName()})
 		if send.attributes().Urgent() {
 			st.openUrgent(send)
 		}
