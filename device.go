@@ -15,8 +15,8 @@ import (
 // The keys of the [Profile] items that say where and when the cluster notifies a user.
 // Conversations are given by their display names.
 const (
-	// ItemDevice is followed by an ID that the client chooses. The value is a [Device] as JSON. If
-	// the ID is that of a token, revoking the token also removes the device.
+	// ItemDevice is followed by an ID that the client chooses. The value is a [Device] as JSON. A
+	// device that is added with a token is removed when that token is revoked.
 	ItemDevice    = "device:"
 	ItemMuted     = "muted:"      // followed by a conversation that never notifies
 	ItemNotifyAll = "notify-all:" // followed by a room in which every message notifies
@@ -24,8 +24,8 @@ const (
 )
 
 // Device is a destination for push notifications. With keys, it is a browser's Web Push
-// subscription, as PushSubscription.toJSON returns it. Without keys, it is a URL that takes
-// plain text, as ntfy does.
+// subscription, as PushSubscription.toJSON returns it. Without keys, it is the URL of a topic
+// of ntfy, or of an application of Gotify; see [Device.Service].
 type Device struct {
 	Endpoint string `json:"endpoint"` // secret: knowing it is often enough to read or send notifications
 	Keys     struct {
@@ -53,6 +53,60 @@ func ParseDevice(value string) (d Device, ok bool) {
 
 // IsBrowser reports whether the device uses Web Push.
 func (d Device) IsBrowser() bool { return d.Keys.Auth != "" || d.Keys.P256dh != "" }
+
+// The kinds of push service.
+const (
+	ServiceBrowser = "browser" // Web Push
+	ServiceNtfy    = "ntfy"    // plain text, with the headers of ntfy
+	ServiceGotify  = "gotify"  // the JSON of Gotify
+)
+
+// Service returns the kind of the device's push service. A URL that ends in /message?token=… is
+// Gotify's. Any other URL is treated as a topic of ntfy.
+func (d Device) Service() string {
+	u, err := url.Parse(d.Endpoint)
+	switch {
+	case d.IsBrowser():
+		return ServiceBrowser
+	case err == nil && strings.HasSuffix(u.Path, "/message") && u.Query().Has("token"):
+		return ServiceGotify
+	}
+	return ServiceNtfy
+}
+
+// DeviceStatus describes a device to its owner. It has no secret.
+type DeviceStatus struct {
+	ID      string  // the key of its item, without [ItemDevice]
+	Label   string  // see [Device]
+	Service string  // see [Device.Service]
+	Host    string  // see [Device.Host]
+	Token   TokenID // the token that added it, or 0; revoking that removes the device
+	// FailingSince is zero unless the push service has refused the last notification, or has not
+	// answered for some time. The next notification or test that it accepts ends the failure.
+	FailingSince time.Time
+	// Problem says why the device gets no notifications, such as "404 Not Found". It is also set if
+	// the policy no longer allows the host.
+	Problem string
+}
+
+// TestDevice sends a test notification to a device, and waits up to 4 seconds for the answer of its
+// push service. The outcome becomes the state of the device; see [DeviceStatus]. A user can send 10
+// tests at once, and then one each 30 seconds.
+//
+// Result: [CodeOK] with Test, [CodeBadRequest] if there is no such device or the rate limit is
+// exceeded, [CodePermissionDenied] if the policy does not allow the device's host.
+type TestDevice struct {
+	User string
+	ID   string // see [DeviceStatus]
+}
+
+func (TestDevice) query() {}
+
+// DeviceTest is the outcome of [TestDevice].
+type DeviceTest struct {
+	Accepted bool   // the push service has taken the notification
+	Status   string // its HTTP status, such as "200 OK", or why there is none; never its response body
+}
 
 // validHost is compiled lazily, because compiling it takes a tenth of a short CLI command's run time.
 var validHost = sync.OnceValue(func() *regexp.Regexp {

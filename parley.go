@@ -336,6 +336,7 @@ type Result struct {
 
 	Conversations []Conversation // Conversations
 	Profile       *Profile       // GetProfile
+	Test          *DeviceTest    // TestDevice
 	Rooms         []RoomSummary  // Rooms
 	MaxBody       uint64         // GetPolicy: the maximum size of a message's body in bytes
 

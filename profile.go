@@ -9,6 +9,8 @@ type Profile struct {
 	// PushKey is the public VAPID key with which a browser subscribes to notifications, or "" if
 	// the cluster sends none.
 	PushKey string
+	// Devices describes the items that are devices, sorted by ID.
+	Devices []DeviceStatus
 }
 
 // SetProfile stores one item of a user's [Profile]. The items have a total quota of 64 KiB.

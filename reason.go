@@ -289,6 +289,10 @@ const (
 	ReasonNoSuchMessage Reason = "NO_SUCH_MESSAGE"
 	// The message to confirm does not exist, or is not urgent.
 	ReasonNoSuchUrgentMessage Reason = "NO_SUCH_URGENT_MESSAGE"
+	// The user has no device with this ID.
+	ReasonNoSuchDevice Reason = "NO_SUCH_DEVICE"
+	// The user has tested devices too often.
+	ReasonTestRateLimit Reason = "TEST_RATE_LIMIT"
 	// The edit has no text, or its target is a reaction.
 	ReasonBadEdit Reason = "BAD_EDIT"
 	// The message ID comes from another cluster.

@@ -131,7 +131,7 @@ func (st *state) revokeTokens() error {
 			}
 			if len(l.tokens) > 0 {
 				for _, t := range l.tokens {
-					st.dropItem(name, parley.ItemDevice+t.hash.ID().String())
+					st.dropDevicesOf(name, t)
 				}
 				l.tokens = nil
 				revoked[name] = l

@@ -167,7 +167,7 @@ func (c *revokeTokenCmd) apply(st *state, from origin) reply {
 		st.dropDevices(c.User)
 	}
 	for _, t := range revoked {
-		st.dropItem(c.User, parley.ItemDevice+t.hash.ID().String())
+		st.dropDevicesOf(c.User, t)
 	}
 	st.revokeWebhooks(revoked)
 	return reply{}

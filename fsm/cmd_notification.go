@@ -12,19 +12,12 @@ type NotificationProgress struct {
 	UpTo parley.MessageID
 	// Deliveries are changes to the pending deliveries. An empty value deletes one.
 	Deliveries []Item
-	// Gone are devices to remove from their users' profiles.
-	Gone []GoneDevice
+	// Devices says which devices have begun or ceased to fail, or are gone.
+	Devices []DeviceReport
 }
 
 // Item is a key-value pair, such as an item of a profile or a pending delivery.
 type Item struct{ Key, Value string }
-
-// GoneDevice is a device that its push service no longer knows. It is removed from the profile,
-// unless the user has changed that item in the meantime.
-type GoneDevice struct {
-	User   string // case-folded name of the device's user
-	Device Item
-}
 
 // AddProgress appends a command that stores the progress of notifications.
 func (b *Batch) AddProgress(p NotificationProgress) { b.addLeaderCommand(&notificationProgressCmd{p}) }
@@ -46,10 +39,8 @@ func (c *notificationProgressCmd) apply(st *state, _ origin) reply {
 	for _, delivery := range c.Deliveries {
 		st.putDelivery(delivery.Key, delivery.Value)
 	}
-	for _, gone := range c.Gone {
-		if st.profiles.of[gone.User].get(gone.Device.Key) == gone.Device.Value {
-			st.dropItem(gone.User, gone.Device.Key)
-		}
+	for _, report := range c.Devices {
+		report.apply(st)
 	}
 	return reply{}
 }

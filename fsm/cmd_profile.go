@@ -14,7 +14,7 @@ type setProfileCmd struct {
 	DeviceHost string
 }
 
-func (c *setProfileCmd) item() profileItem { return profileItem{c.Item, c.Value} }
+func (c *setProfileCmd) item() profileItem { return profileItem{key: c.Item, value: c.Value} }
 
 func (c *setProfileCmd) check(actor) reply {
 	switch {
@@ -57,8 +57,26 @@ func (c *setProfileCmd) apply(st *state, from origin) reply {
 	case st.profiles.space+growth > quota:
 		return reply{code: parley.CodeMailboxFull, reason: reasonProfiles, value: quota}
 	}
-	st.putItem(c.User, c.item())
+	if c.item().isDevice() && c.Value != "" {
+		st.putDevice(c.User, c.item(), c.deviceState(st, from))
+	} else {
+		st.putItem(c.User, c.item())
+	}
 	return reply{}
+}
+
+// deviceState returns the state of the device that the command stores. A device that is stored again
+// unchanged keeps its state: that does not show that it works.
+func (c *setProfileCmd) deviceState(st *state, from origin) deviceState {
+	d := deviceState{host: c.DeviceHost, added: from.pos}
+	if old := st.profiles.of[c.User].item(c.Item); old.value == c.Value {
+		d = *old.device
+	}
+	d.token = 0
+	if l := st.login(c.User); l != nil && l.token(parley.TokenID(from.as.credential)) != nil {
+		d.token = parley.TokenID(from.as.credential)
+	}
+	return d
 }
 
 // admitDevice refuses a device whose host the policy does not allow, or one too many for the user.

@@ -86,6 +86,8 @@ const (
 	reasonConfirmLogin reason = 130
 	reasonNotUrgent    reason = 131
 
+	reasonNoDevice reason = 215
+
 	reasonItemKey  reason = 105
 	reasonProfile  reason = 106
 	reasonProfiles reason = 107
@@ -194,6 +196,7 @@ var reasons = map[reason]reasonInfo{
 		"the cluster may not send notifications to this host: an administrator can allow it with 'parley admin policy push-hosts'"},
 	reasonDevices: {parley.ReasonTooManyDevices,
 		"limit of {value} devices for each user reached: remove one with 'parley notify remove'"},
+	reasonNoDevice: {parley.ReasonNoSuchDevice, "the user has no such device: 'parley notify list' shows the IDs"},
 	reasonQuiet: {parley.ReasonBadQuietHours,
 		"quiet hours must be two times and a time zone, such as 22:00-07:00 Europe/Berlin"},
 	reasonUrgentLogin: {parley.ReasonUrgentNeedsLogin,

@@ -90,7 +90,7 @@ func everyOp() *Batch {
 	b.AddSetLimits(Limits{Users: 7})
 	b.AddSetVersion(Version)
 	b.AddProgress(NotificationProgress{Key: "a key"})
-	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Gone: []GoneDevice{{"ann", Item{"device:1", "a key"}}}})
+	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Devices: []DeviceReport{{User: "ann", Device: Item{"device:1", "a key"}, Gone: true}}})
 	b.AddApplyRetention("#ops")
 	b.AddErase(Erasure{Copies: []StoredCopy{{4, 1 << 16}, {4, 2 << 16}}, Stored: 10})
 	return b

@@ -20,7 +20,10 @@ type profile struct {
 	space uint64        // bytes that the items count against maxProfile
 }
 
-type profileItem struct{ key, value string }
+type profileItem struct {
+	key, value string
+	device     *deviceState // nil unless the item registers a device
+}
 
 func profileKey(user, key string) string { return prefixProfile + user + "\x00" + key }
 
@@ -48,13 +51,16 @@ func (p profile) find(key string) (i int, space uint64) {
 	return i, p.items[i].space()
 }
 
-// get returns the value of a profile item, or "" if there is none.
-func (p profile) get(key string) string {
+// item returns the profile item with a key. Its value is "" if there is none.
+func (p profile) item(key string) profileItem {
 	if i, space := p.find(key); space > 0 {
-		return p.items[i].value
+		return p.items[i]
 	}
-	return ""
+	return profileItem{key: key}
 }
+
+// get returns the value of a profile item, or "" if there is none.
+func (p profile) get(key string) string { return p.item(key).value }
 
 // set stores a profile item in memory, or deletes it if its value is empty. It retains the strings.
 func (all *profiles) set(user string, it profileItem) {
@@ -75,7 +81,7 @@ func (all *profiles) set(user string, it profileItem) {
 	if len(p.items) == 0 {
 		delete(all.of, user)
 	}
-	all.devices[user] = len(p.devices())
+	all.devices[user] = len(p.deviceItems())
 	if all.devices[user] == 0 {
 		delete(all.devices, user)
 	}
@@ -83,7 +89,7 @@ func (all *profiles) set(user string, it profileItem) {
 
 // putItem stores or deletes a profile item, in memory and for the next checkpoint.
 func (st *state) putItem(user string, it profileItem) {
-	if st.profiles.of[user].get(it.key) != it.value {
+	if st.profiles.of[user].item(it.key) != it {
 		st.tellProfileChanged(user)
 	}
 	was := st.notificationsOn()
@@ -91,7 +97,15 @@ func (st *state) putItem(user string, it profileItem) {
 	if st.notificationsOn() != was {
 		st.resetNotifications()
 	}
-	st.setRecord(profileKey(user, it.key), it.value)
+	st.setRecord(profileKey(user, it.key), it.payload())
+}
+
+// payload encodes an item for the checkpoint: the state of a device, if it is one, and the value.
+func (it profileItem) payload() string {
+	if it.device == nil {
+		return it.value
+	}
+	return string(appendString(it.device.append(nil), it.value))
 }
 
 func (st *state) dropItem(user, key string) {
@@ -110,8 +124,17 @@ func (st *state) dropProfile(user string) {
 // profileRecord loads a profile item from a checkpoint, and reports whether it is well-formed.
 func (c *contents) profileRecord(key, payload string) bool {
 	user, item, _ := strings.Cut(key[1:], "\x00")
-	c.profiles.set(user, profileItem{item, payload})
-	return c.directory.get(user) != nil && item != "" && payload != ""
+	it := profileItem{key: item, value: payload}
+	if it.isDevice() {
+		r := reader{s: payload}
+		it.device = readDeviceState(&r)
+		it.value = r.string(maxProfile)
+		if !r.done() {
+			return false
+		}
+	}
+	c.profiles.set(user, it)
+	return c.directory.get(user) != nil && item != "" && it.value != ""
 }
 
 func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
@@ -128,26 +151,11 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 	p := &parley.Profile{Items: make(map[string]string), PushKey: f.st.publicPushKey()}
 	for _, it := range f.st.profiles.of[user].items {
 		p.Items[it.key] = it.value
+		if it.isDevice() {
+			p.Devices = append(p.Devices, f.st.deviceStatus(it))
+		}
 	}
 	return parley.Result{Profile: p, Incarnation: box.incarnation}
-}
-
-// isDevice reports whether the item registers a device for notifications. See ADR 100.
-func (it profileItem) isDevice() bool { return strings.HasPrefix(it.key, parley.ItemDevice) }
-
-func (p profile) devices() (all []Item) {
-	for i, _ := p.find(parley.ItemDevice); i < len(p.items) && p.items[i].isDevice(); i++ {
-		all = append(all, Item{p.items[i].key, p.items[i].value})
-	}
-	return all
-}
-
-// dropDevices removes all notification devices of a user. It is used when somebody other than the
-// account's owner may have registered them.
-func (st *state) dropDevices(user string) {
-	for _, d := range st.profiles.of[user].devices() {
-		st.dropItem(user, d.Key)
-	}
 }
 
 // publicPushKey returns the public Web Push key with which browsers subscribe, or "" if the policy

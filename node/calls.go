@@ -18,16 +18,17 @@ import (
 // exceptions. callReadIndex has no request, and returns an index of eight bytes. callCommitted
 // sends a term and an index of eight bytes each, and returns one byte if the follower lacks that entry.
 const (
-	callIdentify  = "identify"  // nothing → identity
-	callAnnounce  = "announce"  // parley.Node → nothing; leader only
-	callJoin      = "join"      // joinRequest → nothing; forwarded to the leader
-	callTransfer  = "transfer"  // adminRequest → nothing; forwarded to the leader
-	callRemove    = "remove"    // adminRequest → nothing; forwarded to the leader
-	callUpgrade   = "upgrade"   // adminRequest → nothing; forwarded to the leader
-	callErase     = "erase"     // adminRequest → nothing; forwarded to the leader
-	callPresence  = "presence"  // presenceCall → presenceCall
-	callReadIndex = "readindex" // nothing → read index; leader only
-	callCommitted = "committed" // a commit notice from the leader to a follower
+	callIdentify   = "identify"    // nothing → identity
+	callAnnounce   = "announce"    // parley.Node → nothing; leader only
+	callJoin       = "join"        // joinRequest → nothing; forwarded to the leader
+	callTransfer   = "transfer"    // adminRequest → nothing; forwarded to the leader
+	callRemove     = "remove"      // adminRequest → nothing; forwarded to the leader
+	callUpgrade    = "upgrade"     // adminRequest → nothing; forwarded to the leader
+	callErase      = "erase"       // adminRequest → nothing; forwarded to the leader
+	callPresence   = "presence"    // presenceCall → presenceCall
+	callTestDevice = "test-device" // parley.TestDevice → parley.Result; leader only
+	callReadIndex  = "readindex"   // nothing → read index; leader only
+	callCommitted  = "committed"   // a commit notice from the leader to a follower
 )
 
 // identity is a node's report of its own status. Any node can give it, even without a quorum.
@@ -74,6 +75,16 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 			return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
 		}
 		return json.Marshal(n.handlePresence(c))
+	case callTestDevice:
+		var q parley.TestDevice
+		if err := json.Unmarshal(body, &q); err != nil {
+			return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
+		}
+		r, err := n.handleTestDevice(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(r)
 	case callAnnounce:
 		var m parley.Node
 		if err := json.Unmarshal(body, &m); err != nil || m.ID != from {

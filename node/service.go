@@ -87,6 +87,9 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 	if q, ok := q.(parley.Presence); ok {
 		return n.getPresence(ctx, q)
 	}
+	if q, ok := q.(parley.TestDevice); ok {
+		return n.testDevice(ctx, q)
+	}
 	limiter := n.limiterFor(q)
 	if limiter == nil {
 		return n.fsm.Get(q)

@@ -37,6 +37,7 @@ var queryTable = map[uint8]parley.Query{
 	13: parley.MaySend{},
 	17: parley.GetProfile{},
 	18: parley.Search{},
+	24: parley.TestDevice{},
 }
 
 // appendRequest appends the session numbers, the actor if there is one, and the command.

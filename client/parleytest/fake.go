@@ -236,6 +236,12 @@ func (f *Fake) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 		return parley.Result{Nodes: slices.Clone(nodes)}, nil
 	case parley.Presence:
 		return f.presence(q), nil
+	case parley.TestDevice:
+		_, r := f.state.DeviceToTest(q)
+		if r.Code == parley.CodeOK {
+			r.Test = &parley.DeviceTest{Status: "the fake sends no notifications"}
+		}
+		return r, nil
 	}
 	return f.state.Get(q)
 }

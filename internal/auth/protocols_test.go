@@ -185,7 +185,7 @@ var rpcRows = map[string]string{
 	"IssueToken": "AddToken", "ListTokens": "Tokens", "RevokeToken": "RevokeToken", "GetPolicy": "GetPolicy", "ClusterStatus": "Status",
 	"GetTicket": "GetTicket", "CreateRoom": "CreateRoom", "SetRoom": "SetRoom", "DeleteRoom": "DeleteRoom", "SetRole": "SetRole",
 	"ListRooms": "Rooms", "GetRoom": "ShowRoom", "History": "History", "Mark": "Mark", "ListConversations": "Conversations", "GetPresence": "Presence",
-	"SetProfile": "SetProfile", "GetProfile": "GetProfile", "Search": "Search",
+	"SetProfile": "SetProfile", "GetProfile": "GetProfile", "TestDevice": "TestDevice", "Search": "Search",
 }
 
 // authorize puts a column's credentials into a call's metadata.
@@ -256,6 +256,11 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 		_, err = c.History(ctx, &parleyv1.HistoryRequest{Conversation: "#room", By: "ann"})
 	case "SetProfile":
 		_, err = c.SetProfile(ctx, &parleyv1.SetProfileRequest{User: "ann", Key: "muted:bob", Value: "yes"})
+	case "TestDevice":
+		_, err = c.TestDevice(ctx, &parleyv1.TestDeviceRequest{User: "ann", DeviceId: "phone"})
+		if strings.Contains(status.Convert(err).Message(), "no such device") { // the caller has the right
+			err = nil
+		}
 	case "GetProfile":
 		_, err = c.GetProfile(ctx, &parleyv1.GetProfileRequest{User: "ann"})
 	case "Search":

@@ -33,10 +33,10 @@ func (s *service) Get(ctx context.Context, q parley.Query) (r parley.Result, err
 	if refusal.Code != parley.CodeOK {
 		return refusal, nil
 	}
-	// These queries must also be checked before they run. Other users can observe a presence query,
-	// and the duration of a search reveals something about what it has found.
+	// These queries must also be checked before they run. Other users can observe a presence query
+	// or a test, and the duration of a search reveals something about what it has found.
 	switch q.(type) {
-	case parley.Presence, parley.Search:
+	case parley.Presence, parley.TestDevice, parley.Search:
 		if err := s.mayRead(owner, 0); err != nil {
 			return splitError(err)
 		}
@@ -135,6 +135,8 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner stri
 			return refusal, ""
 		}
 		return s.permitReading(q.User)
+	case parley.TestDevice:
+		return s.permitQuery(parley.GetProfile{User: q.User})
 	case parley.Search:
 		return s.permitQuery(parley.History{Of: q.In, By: q.By})
 	case parley.Conversations:

@@ -29,6 +29,7 @@ Ack              L   +   P   P   +   +   L   L   P
 Mark             L   +   P   P   +   +   L   L   P
 SetProfile       L   +   P   P   P   +   L   L   P
 GetProfile       L   +   P   P   P   +   L   L   P
+TestDevice       L   +   P   P   P   +   L   L   P
 OpenSession      +   +   +   +   +   +   +   +   +
 SetPassword      L   +   P   P   P   +   L   L   +
 AddToken         L   +   P   P   P   P   P   P   +
@@ -71,6 +72,7 @@ Ack              +   +   P
 Mark             +   +   P
 SetProfile       +   +   P
 GetProfile       +   +   P
+TestDevice       +   +   P
 OpenSession      +   +   +
 SetPassword      +   +   +
 AddToken         14  P   14
@@ -112,6 +114,7 @@ Ack              L   +   P   P   +   +   L   L   P
 Mark             L   +   P   P   +   +   L   L   P
 SetProfile       L   +   P   P   P   +   L   L   P
 GetProfile       L   +   P   P   P   +   L   L   P
+TestDevice       L   +   P   P   P   +   L   L   P
 OpenSession      +   +   +   +   +   +   +   +   +
 SetPassword      L   +   P   P   P   +   L   L   +
 AddToken         L   +   P   P   P   P   P   P   +
@@ -153,6 +156,7 @@ Ack              L   L   P   P   L   L   L   L   P   P
 Mark             L   L   P   P   L   L   L   L   P   P
 SetProfile       L   L   P   P   P   L   L   L   P   P
 GetProfile       L   L   P   P   P   L   L   L   P   P
+TestDevice       L   L   P   P   P   L   L   L   P   P
 OpenSession      +   +   +   +   +   +   +   +   +   +
 SetPassword      L   L   P   P   P   L   L   L   P   +
 AddToken         L   L   P   P   P   P   P   P   P   +
@@ -194,6 +198,7 @@ Ack              L   P   P
 Mark             L   P   P
 SetProfile       L   P   P
 GetProfile       L   P   P
+TestDevice       L   P   P
 OpenSession      +   +   +
 SetPassword      L   P   +
 AddToken         L   P   14
@@ -371,6 +376,9 @@ func (s *stage) try(svc parley.Service, row string) parley.Code {
 	if err != nil {
 		s.t.Fatalf("%s: %v", row, err)
 	}
+	if r.Reason == parley.ReasonNoSuchDevice { // the caller has the right, but nobody here has a device
+		return parley.CodeOK
+	}
 	return r.Code
 }
 
@@ -427,6 +435,8 @@ func (s *stage) query(row string) parley.Query {
 		return parley.Users{}
 	case "Inbox":
 		return parley.Inbox{User: s.about}
+	case "TestDevice":
+		return parley.TestDevice{User: s.about, ID: "phone"}
 	case "GetProfile":
 		return parley.GetProfile{User: s.about}
 	case "Search":

@@ -51,6 +51,7 @@ type attempt struct {
 	userCreated parley.Incarnation // orders users by the age of their accounts
 	rank        int                // how many due attempts of the same user come before this one
 	outcome     outcome
+	answer      answer
 }
 
 // notificationID identifies a notification on a device, regardless of the user. It deduplicates
@@ -181,9 +182,9 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 }
 
 // collectResults handles the attempts that have finished since the last step. It schedules a retry
-// for those that failed and removes the other deliveries. It returns the devices that their push
-// services no longer know.
-func (t *term) collectResults() (devices []fsm.GoneDevice) {
+// for those that failed and removes the other deliveries. It returns the changes to the
+// states of devices.
+func (t *term) collectResults() (devices []fsm.DeviceReport) {
 	t.mu.Lock()
 	results := t.results
 	t.results = nil
@@ -192,11 +193,12 @@ func (t *term) collectResults() (devices []fsm.GoneDevice) {
 		t.inFlight[a.service]--
 		delete(t.sending, a.id)
 		n := a.record
+		if a.answer.isVerdict(n.age(t.now)) {
+			devices = append(devices, t.reportDevice(a.user, a.item, a.answer)...)
+		}
 		switch {
 		case a.outcome == sent:
 			t.sentAt[a.id] = t.now
-		case a.outcome == gone:
-			devices = append(devices, fsm.GoneDevice{User: a.user, Device: a.item})
 		case a.outcome == failed && n.age(t.now) >= retryFor:
 			a.outcome = lost
 			t.warn("cannot deliver a notification, giving up", "user", a.user, "service", a.service, "after", retryFor)

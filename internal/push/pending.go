@@ -134,7 +134,7 @@ const (
 // save replicates the changes of a step, if there are any. That may take several commands, and the
 // leader can crash between two of them. So the order matters: first the deliveries, then the
 // cooldowns and reminders that rely on them, and last the high-water mark upTo.
-func (t *term) save(upTo parley.MessageID, gone []fsm.GoneDevice) error {
+func (t *term) save(upTo parley.MessageID, devices []fsm.DeviceReport) error {
 	var deliveries, others []fsm.Item
 	for k := range t.changed {
 		var value []byte
@@ -150,8 +150,8 @@ func (t *term) save(upTo parley.MessageID, gone []fsm.GoneDevice) error {
 	}
 	clear(t.changed)
 	var commands []fsm.NotificationProgress
-	for part := range slices.Chunk(gone, devicesPerCommand) {
-		commands = append(commands, fsm.NotificationProgress{Gone: part})
+	for part := range slices.Chunk(devices, devicesPerCommand) {
+		commands = append(commands, fsm.NotificationProgress{Devices: part})
 	}
 	for part := range slices.Chunk(append(deliveries, others...), recordsPerCommand) {
 		commands = append(commands, fsm.NotificationProgress{Deliveries: part})

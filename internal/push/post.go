@@ -4,12 +4,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"mime"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -27,7 +24,7 @@ type Notification struct {
 	Tag          parley.MessageID `json:"tag"` // a later notification with the same tag replaces this one
 	Title        string           `json:"title"`
 	Body         string           `json:"body"`
-	Conversation string           `json:"conversation"`
+	Conversation string           `json:"conversation,omitempty"` // a test has none
 	Urgent       bool             `json:"urgent,omitempty"`
 	Renotify     bool             `json:"renotify,omitempty"` // sound again, even if a notification with this tag is still shown
 }
@@ -70,39 +67,33 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 	if notification == nil {
 		return obsolete
 	}
-	var resp *http.Response
-	if d := a.id.device; d.IsBrowser() {
-		resp, err = s.postEncrypted(ctx, d, notification, keys)
-	} else {
-		resp, err = s.postText(ctx, d, notification)
-	}
-	if err != nil {
-		if withURL, ok := errors.AsType[*url.Error](err); ok { // keep the device's URL, a secret, out of the log
-			err = withURL.Err
-		}
-		if ctx.Err() == nil {
-			s.reportFailure(a, err.Error())
-		}
-		return failed
-	}
-	defer resp.Body.Close()
-	// Drain the body, so that the connection can be reused. This needs its own timer, because the
-	// client's timeout does not interrupt every stalled body.
-	slow := time.AfterFunc(time.Second, func() { resp.Body.Close() })
-	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10)
-	slow.Stop()
-	switch status := resp.StatusCode; {
-	case status/100 == 2:
+	a.answer = s.post(ctx, a.id.device, notification, keys)
+	switch {
+	case a.answer.accepted():
 		s.outages.clear(a.service)
 		return sent
-	case status == http.StatusNotFound, status == http.StatusGone,
-		status == http.StatusForbidden && a.id.device.IsBrowser():
-		s.warn("a push service does not know a device, removing it", "user", a.user, "service", a.service, "status", status)
+	case a.answer.gone:
+		s.warn("a push service does not know a browser, removing it", "user", a.user, "service", a.service, "status", a.answer.text)
 		return gone // the web client subscribes again when it finds its device missing
-	default:
-		s.reportFailure(a, fmt.Sprint(status, " ", http.StatusText(status)))
-		return failed
+	case ctx.Err() == nil:
+		s.reportFailure(a, a.answer.text)
 	}
+	return failed
+}
+
+// post sends a notification to the push service of a device.
+func (s *Sender) post(ctx context.Context, d parley.Device, n *Notification, keys string) answer {
+	var resp *http.Response
+	var err error
+	if d.IsBrowser() {
+		resp, err = s.postEncrypted(ctx, d, n, keys)
+	} else {
+		resp, err = s.postText(ctx, d, n)
+	}
+	if err != nil {
+		return answer{text: describeError(err)}
+	}
+	return readAnswer(d, resp)
 }
 
 // compose builds the notification for an attempt, or returns nil if it is no longer wanted. The

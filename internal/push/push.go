@@ -54,6 +54,7 @@ type Sender struct {
 	client   *http.Client
 	outcomes *prometheus.CounterVec
 	outages  outages
+	tests    testLimiter
 }
 
 // New returns a Sender. It does nothing before Run.
@@ -127,7 +128,7 @@ func (t *term) step(ctx context.Context) error {
 		return t.createVAPIDKeys()
 	}
 	t.now = t.Now()
-	gone := t.collectResults()
+	devices := t.collectResults()
 	if !a.On {
 		t.pending = loadPending(nil) // the state drops the pending deliveries when notifications are turned off
 		return nil
@@ -137,7 +138,7 @@ func (t *term) step(ctx context.Context) error {
 	if err = cmp.Or(err, t.expireCooldowns()); err != nil {
 		return err
 	}
-	if err := t.save(upTo, gone); err != nil {
+	if err := t.save(upTo, devices); err != nil {
 		return err
 	}
 	t.startDeliveries(ctx, a.Key)

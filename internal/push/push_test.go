@@ -194,7 +194,7 @@ func TestNewLeaderRetriesForTenMinutes(t *testing.T) {
 }
 
 func TestGoneDevicesAreRemoved(t *testing.T) {
-	for status, stays := range map[int]bool{404: false, 410: false, 403: false, 429: true, 307: true} {
+	for status, stays := range map[int]bool{404: false, 410: false, 403: true, 429: true, 307: true} {
 		inWorld(t, func(w *world) {
 			w.subscribe("Cy", "other.test")
 			w.serveOther(func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "https://push.test/Cy", status) })

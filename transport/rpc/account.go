@@ -137,5 +137,24 @@ func (c *chat) GetProfile(ctx context.Context, in *parleyv1.GetProfileRequest) (
 	if err != nil {
 		return nil, err
 	}
-	return &parleyv1.GetProfileResponse{Items: r.Profile.Items, PushKey: r.Profile.PushKey}, nil
+	out := &parleyv1.GetProfileResponse{Items: r.Profile.Items, PushKey: r.Profile.PushKey}
+	for _, d := range r.Profile.Devices {
+		device := &parleyv1.Device{Id: d.ID, Label: d.Label, Service: d.Service, Host: d.Host, Problem: d.Problem}
+		if !d.FailingSince.IsZero() {
+			device.FailingSince = timestamppb.New(d.FailingSince)
+		}
+		if d.Token != 0 {
+			device.TokenId = d.Token.String()
+		}
+		out.Devices = append(out.Devices, device)
+	}
+	return out, nil
+}
+
+func (c *chat) TestDevice(ctx context.Context, in *parleyv1.TestDeviceRequest) (*parleyv1.TestDeviceResponse, error) {
+	r, err := c.g.get(ctx, parley.TestDevice{User: in.GetUser(), ID: in.GetDeviceId()})
+	if err != nil {
+		return nil, err
+	}
+	return &parleyv1.TestDeviceResponse{Accepted: r.Test.Accepted, Status: r.Test.Status}, nil
 }

@@ -4382,7 +4382,9 @@ type GetProfileResponse struct {
 	Items map[string]string `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The applicationServerKey with which a browser subscribes to push notifications. Empty if
 	// the cluster sends none.
-	PushKey       string `protobuf:"bytes,3,opt,name=push_key,json=pushKey,proto3" json:"push_key,omitempty"`
+	PushKey string `protobuf:"bytes,3,opt,name=push_key,json=pushKey,proto3" json:"push_key,omitempty"`
+	// The items that are devices, sorted by id. A change of their state causes the event "profile".
+	Devices       []*Device `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4431,6 +4433,224 @@ func (x *GetProfileResponse) GetPushKey() string {
 	return ""
 }
 
+func (x *GetProfileResponse) GetDevices() []*Device {
+	if x != nil {
+		return x.Devices
+	}
+	return nil
+}
+
+// Device is a destination for notifications. SetProfile adds and removes it.
+type Device struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The key of its item, without "device:".
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The name that its owner has given it. It may be empty.
+	Label string `protobuf:"bytes,2,opt,name=label,proto3" json:"label,omitempty"`
+	// "browser", "gotify" for a URL that ends in /message?token=..., or "ntfy" for any other URL.
+	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
+	// The host of its push service, with the port if the URL has one.
+	Host string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
+	// Absent if it is not known to fail. The next notification or test that is accepted clears it.
+	FailingSince *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=failing_since,json=failingSince,proto3" json:"failing_since,omitempty"`
+	// Why it gets no notifications, such as "404 Not Found". It is also set, without failing_since,
+	// if the policy no longer allows the host.
+	Problem string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	// The token that added it. Revoking that token removes the device. Empty: it was added with a password.
+	TokenId       string `protobuf:"bytes,7,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Device) Reset() {
+	*x = Device{}
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Device) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Device) ProtoMessage() {}
+
+func (x *Device) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Device.ProtoReflect.Descriptor instead.
+func (*Device) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *Device) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Device) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *Device) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Device) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *Device) GetFailingSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FailingSince
+	}
+	return nil
+}
+
+func (x *Device) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *Device) GetTokenId() string {
+	if x != nil {
+		return x.TokenId
+	}
+	return ""
+}
+
+// TestDeviceRequest names a device.
+type TestDeviceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its owner.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// The id of the Device.
+	DeviceId      string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TestDeviceRequest) Reset() {
+	*x = TestDeviceRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TestDeviceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TestDeviceRequest) ProtoMessage() {}
+
+func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TestDeviceRequest.ProtoReflect.Descriptor instead.
+func (*TestDeviceRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *TestDeviceRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *TestDeviceRequest) GetDeviceId() string {
+	if x != nil {
+		return x.DeviceId
+	}
+	return ""
+}
+
+// TestDeviceResponse has the answer of the push service.
+type TestDeviceResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The push service has taken the notification. That does not prove that the device shows it.
+	Accepted bool `protobuf:"varint,1,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	// The HTTP status, such as "200 OK", or why there is none, such as "connection refused".
+	Status        string `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TestDeviceResponse) Reset() {
+	*x = TestDeviceResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TestDeviceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TestDeviceResponse) ProtoMessage() {}
+
+func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TestDeviceResponse.ProtoReflect.Descriptor instead.
+func (*TestDeviceResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *TestDeviceResponse) GetAccepted() bool {
+	if x != nil {
+		return x.Accepted
+	}
+	return false
+}
+
+func (x *TestDeviceResponse) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
 // SearchRequest says what to find.
 type SearchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4451,7 +4671,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4463,7 +4683,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4476,7 +4696,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -4527,7 +4747,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4539,7 +4759,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4552,7 +4772,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -4847,14 +5067,29 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
 	"\x12SetProfileResponse\"'\n" +
 	"\x11GetProfileRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\"\xa9\x01\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\"\xd6\x01\n" +
 	"\x12GetProfileResponse\x12>\n" +
 	"\x05items\x18\x01 \x03(\v2(.parley.v1.GetProfileResponse.ItemsEntryR\x05items\x12\x19\n" +
-	"\bpush_key\x18\x03 \x01(\tR\apushKey\x1a8\n" +
+	"\bpush_key\x18\x03 \x01(\tR\apushKey\x12+\n" +
+	"\adevices\x18\x04 \x03(\v2\x11.parley.v1.DeviceR\adevices\x1a8\n" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x98\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd2\x01\n" +
+	"\x06Device\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
+	"\x05label\x18\x02 \x01(\tR\x05label\x12\x18\n" +
+	"\aservice\x18\x03 \x01(\tR\aservice\x12\x12\n" +
+	"\x04host\x18\x04 \x01(\tR\x04host\x12?\n" +
+	"\rfailing_since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\ffailingSince\x12\x18\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x12\x19\n" +
+	"\btoken_id\x18\a \x01(\tR\atokenId\"D\n" +
+	"\x11TestDeviceRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\"H\n" +
+	"\x12TestDeviceResponse\x12\x1a\n" +
+	"\baccepted\x18\x01 \x01(\bR\baccepted\x12\x16\n" +
+	"\x06status\x18\x02 \x01(\tR\x06status\"\x98\x01\n" +
 	"\rSearchRequest\x12\x14\n" +
 	"\x05query\x18\x01 \x01(\tR\x05query\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x1b\n" +
@@ -4883,7 +5118,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\xda\x0f\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\xa5\x10\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -4919,7 +5154,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\n" +
 	"SetProfile\x12\x1c.parley.v1.SetProfileRequest\x1a\x1d.parley.v1.SetProfileResponse\x12I\n" +
 	"\n" +
-	"GetProfile\x12\x1c.parley.v1.GetProfileRequest\x1a\x1d.parley.v1.GetProfileResponse\x12R\n" +
+	"GetProfile\x12\x1c.parley.v1.GetProfileRequest\x1a\x1d.parley.v1.GetProfileResponse\x12I\n" +
+	"\n" +
+	"TestDevice\x12\x1c.parley.v1.TestDeviceRequest\x1a\x1d.parley.v1.TestDeviceResponse\x12R\n" +
 	"\rClusterStatus\x12\x1f.parley.v1.ClusterStatusRequest\x1a .parley.v1.ClusterStatusResponseB6Z4github.com/parley-chat/parley/api/parley/v1;parleyv1b\x06proto3"
 
 var (
@@ -4935,7 +5172,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -5004,36 +5241,39 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*SetProfileResponse)(nil),        // 64: parley.v1.SetProfileResponse
 	(*GetProfileRequest)(nil),         // 65: parley.v1.GetProfileRequest
 	(*GetProfileResponse)(nil),        // 66: parley.v1.GetProfileResponse
-	(*SearchRequest)(nil),             // 67: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 68: parley.v1.SearchResponse
-	nil,                               // 69: parley.v1.Message.AttributesEntry
-	nil,                               // 70: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 71: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 72: google.protobuf.Timestamp
+	(*Device)(nil),                    // 67: parley.v1.Device
+	(*TestDeviceRequest)(nil),         // 68: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),        // 69: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),             // 70: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 71: parley.v1.SearchResponse
+	nil,                               // 72: parley.v1.Message.AttributesEntry
+	nil,                               // 73: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 74: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 75: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	72, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	69, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	75, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	72, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,  // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,  // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,  // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	70, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	73, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,  // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,  // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,  // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19, // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	72, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	75, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,  // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,  // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
 	39, // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,  // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	72, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	75, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,  // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	72, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	75, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26, // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	38, // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	37, // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	72, // 21: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	75, // 21: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,  // 22: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,  // 23: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	39, // 24: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
@@ -5052,69 +5292,73 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	57, // 37: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
 	3,  // 38: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
 	3,  // 39: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	71, // 40: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	4,  // 41: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	5,  // 42: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,  // 43: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,  // 44: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11, // 45: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13, // 46: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15, // 47: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17, // 48: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	20, // 49: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	22, // 50: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	24, // 51: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	27, // 52: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	29, // 53: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	31, // 54: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	33, // 55: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	41, // 56: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	43, // 57: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	45, // 58: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	47, // 59: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	49, // 60: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	52, // 61: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	54, // 62: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	67, // 63: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	56, // 64: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	61, // 65: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	59, // 66: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	63, // 67: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	65, // 68: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	35, // 69: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,  // 70: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,  // 71: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10, // 72: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12, // 73: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14, // 74: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16, // 75: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18, // 76: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21, // 77: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23, // 78: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25, // 79: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28, // 80: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30, // 81: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32, // 82: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	34, // 83: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	42, // 84: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	44, // 85: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	46, // 86: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	48, // 87: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	50, // 88: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	53, // 89: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	55, // 90: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	68, // 91: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	58, // 92: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	62, // 93: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	60, // 94: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	64, // 95: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	66, // 96: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	36, // 97: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	70, // [70:98] is the sub-list for method output_type
-	42, // [42:70] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	74, // 40: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	67, // 41: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
+	75, // 42: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	4,  // 43: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	5,  // 44: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,  // 45: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,  // 46: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11, // 47: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13, // 48: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15, // 49: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17, // 50: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	20, // 51: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	22, // 52: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	24, // 53: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	27, // 54: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	29, // 55: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	31, // 56: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	33, // 57: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	41, // 58: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	43, // 59: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	45, // 60: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	47, // 61: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	49, // 62: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	52, // 63: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	54, // 64: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	70, // 65: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	56, // 66: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	61, // 67: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	59, // 68: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	63, // 69: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	65, // 70: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	68, // 71: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	35, // 72: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,  // 73: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,  // 74: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10, // 75: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12, // 76: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14, // 77: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16, // 78: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18, // 79: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21, // 80: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23, // 81: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25, // 82: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28, // 83: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30, // 84: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32, // 85: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	34, // 86: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	42, // 87: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	44, // 88: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	46, // 89: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	48, // 90: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	50, // 91: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	53, // 92: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	55, // 93: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	71, // 94: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	58, // 95: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	62, // 96: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	60, // 97: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	64, // 98: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	66, // 99: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	69, // 100: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	36, // 101: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	73, // [73:102] is the sub-list for method output_type
+	44, // [44:73] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -5128,7 +5372,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   69,
+			NumMessages:   72,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -136,6 +136,7 @@ const (
 	ChatService_Mark_FullMethodName              = "/parley.v1.ChatService/Mark"
 	ChatService_SetProfile_FullMethodName        = "/parley.v1.ChatService/SetProfile"
 	ChatService_GetProfile_FullMethodName        = "/parley.v1.ChatService/GetProfile"
+	ChatService_TestDevice_FullMethodName        = "/parley.v1.ChatService/TestDevice"
 	ChatService_ClusterStatus_FullMethodName     = "/parley.v1.ChatService/ClusterStatus"
 )
 
@@ -242,6 +243,10 @@ type ChatServiceClient interface {
 	SetProfile(ctx context.Context, in *SetProfileRequest, opts ...grpc.CallOption) (*SetProfileResponse, error)
 	// GetProfile returns all items of a user. Error: NO_SUCH_USER.
 	GetProfile(ctx context.Context, in *GetProfileRequest, opts ...grpc.CallOption) (*GetProfileResponse, error)
+	// TestDevice sends a test notification to a device, and waits up to 4 seconds for the answer of its
+	// push service. The outcome becomes the device's state. A user can send 10 tests at once, and then
+	// one each 30 seconds. Errors: BAD_REQUEST (NO_SUCH_DEVICE, TEST_RATE_LIMIT), PERMISSION_DENIED.
+	TestDevice(ctx context.Context, in *TestDeviceRequest, opts ...grpc.CallOption) (*TestDeviceResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error)
@@ -534,6 +539,16 @@ func (c *chatServiceClient) GetProfile(ctx context.Context, in *GetProfileReques
 	return out, nil
 }
 
+func (c *chatServiceClient) TestDevice(ctx context.Context, in *TestDeviceRequest, opts ...grpc.CallOption) (*TestDeviceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TestDeviceResponse)
+	err := c.cc.Invoke(ctx, ChatService_TestDevice_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chatServiceClient) ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClusterStatusResponse)
@@ -647,6 +662,10 @@ type ChatServiceServer interface {
 	SetProfile(context.Context, *SetProfileRequest) (*SetProfileResponse, error)
 	// GetProfile returns all items of a user. Error: NO_SUCH_USER.
 	GetProfile(context.Context, *GetProfileRequest) (*GetProfileResponse, error)
+	// TestDevice sends a test notification to a device, and waits up to 4 seconds for the answer of its
+	// push service. The outcome becomes the device's state. A user can send 10 tests at once, and then
+	// one each 30 seconds. Errors: BAD_REQUEST (NO_SUCH_DEVICE, TEST_RATE_LIMIT), PERMISSION_DENIED.
+	TestDevice(context.Context, *TestDeviceRequest) (*TestDeviceResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error)
@@ -740,6 +759,9 @@ func (UnimplementedChatServiceServer) SetProfile(context.Context, *SetProfileReq
 }
 func (UnimplementedChatServiceServer) GetProfile(context.Context, *GetProfileRequest) (*GetProfileResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetProfile not implemented")
+}
+func (UnimplementedChatServiceServer) TestDevice(context.Context, *TestDeviceRequest) (*TestDeviceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TestDevice not implemented")
 }
 func (UnimplementedChatServiceServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
@@ -1244,6 +1266,24 @@ func _ChatService_GetProfile_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChatService_TestDevice_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TestDeviceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).TestDevice(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_TestDevice_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).TestDevice(ctx, req.(*TestDeviceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChatService_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClusterStatusRequest)
 	if err := dec(in); err != nil {
@@ -1372,6 +1412,10 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetProfile",
 			Handler:    _ChatService_GetProfile_Handler,
+		},
+		{
+			MethodName: "TestDevice",
+			Handler:    _ChatService_TestDevice_Handler,
 		},
 		{
 			MethodName: "ClusterStatus",

@@ -1,0 +1,102 @@
+package push
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+)
+
+const (
+	// failingAfter is how long a push service must be down before a device counts as failing. A
+	// shorter outage is not worth a message to the owner, or the escalation of an urgent message.
+	failingAfter = 10 * time.Second
+	// restFor is how long a device gets nothing after its push service has refused the request itself.
+	// Retries would not help, and ntfy blocks an address for all users after 30 failed logins.
+	restFor = 10 * time.Minute
+)
+
+// answer is how a push service has answered a request. The zero value means that none was made.
+type answer struct {
+	status int    // the HTTP status; 0 if there was no response
+	text   string // such as "404 Not Found" or "connection refused"; the service has no say in its words
+	gone   bool   // a browser's subscription has ended
+}
+
+func (a answer) accepted() bool { return a.status/100 == 2 }
+
+// needsRest reports whether the service has refused the form or the credentials of the request.
+func (a answer) needsRest() bool {
+	return a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized || a.status == http.StatusForbidden
+}
+
+// isVerdict reports whether the answer shows if the device works. trying is how long the delivery
+// has been tried.
+func (a answer) isVerdict(trying time.Duration) bool {
+	switch {
+	case a.text == "", a.status == http.StatusTooManyRequests:
+		return false
+	case a.status == 0, a.status >= http.StatusInternalServerError:
+		return trying >= failingAfter
+	}
+	return true
+}
+
+// readAnswer reads and closes a response.
+func readAnswer(d parley.Device, resp *http.Response) answer {
+	defer resp.Body.Close()
+	// Drain the body, so that the connection can be reused. This needs its own timer, because the
+	// client's timeout does not interrupt every stalled body.
+	slow := time.AfterFunc(time.Second, func() { resp.Body.Close() })
+	defer slow.Stop()
+	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10)
+	status := resp.StatusCode
+	return answer{
+		status: status,
+		text:   strings.TrimSpace(fmt.Sprint(status, " ", http.StatusText(status))),
+		// At other URLs, these may come from a proxy whose server is restarting.
+		gone: d.IsBrowser() && (status == http.StatusNotFound || status == http.StatusGone),
+	}
+}
+
+// describeError says why a request got no response. It does not quote the error, which can have the
+// device's secret URL, addresses of the nodes' network, and bytes of the response.
+func describeError(err error) string {
+	timeout, isNetwork := errors.AsType[net.Error](err)
+	switch {
+	case errors.As(err, new(*net.DNSError)):
+		return "cannot resolve the host name"
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return "connection refused"
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return "the TLS certificate is not valid or not trusted"
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return "the server speaks http, not https"
+	case isNetwork && timeout.Timeout():
+		return "no answer in time"
+	}
+	return "the connection failed"
+}
+
+// reportDevice returns the change that an answer makes to the state of a device: one or none.
+func (s *Sender) reportDevice(user string, item fsm.Item, a answer) []fsm.DeviceReport {
+	report := fsm.DeviceReport{User: user, Device: item, Gone: a.gone}
+	if !a.accepted() {
+		report.Problem = a.text
+	}
+	if a.needsRest() {
+		report.Rest = restFor
+	}
+	if d, _ := s.State.Device(user, item.Key); d.Problem == report.Problem && report.Rest == 0 {
+		return nil
+	}
+	return []fsm.DeviceReport{report}
+}

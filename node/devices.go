@@ -1,0 +1,41 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+)
+
+// testDevice answers a [parley.TestDevice] query. The leader sends the test, because it also sends
+// the notifications, and another node may not reach the same hosts.
+func (n *Node) testDevice(ctx context.Context, q parley.TestDevice) (r parley.Result, err error) {
+	l := n.leader.Load()
+	if l.Self || l.ID == "" {
+		return n.handleTestDevice(ctx, q)
+	}
+	if _, refusal := n.fsm.DeviceToTest(q); refusal.Code != parley.CodeOK { // spares the leader names of any size
+		return refusal, nil
+	}
+	body, err := json.Marshal(q)
+	if err != nil {
+		return r, err
+	}
+	answer, err := n.cfg.Network.Peer(l.ID).Call(ctx, callTestDevice, body)
+	if err != nil {
+		return r, err
+	}
+	err = json.Unmarshal(answer, &r)
+	return r, err
+}
+
+// handleTestDevice is the leader's side of testDevice.
+func (n *Node) handleTestDevice(ctx context.Context, q parley.TestDevice) (parley.Result, error) {
+	if !n.leader.Load().Self {
+		return parley.Result{}, n.notLeader()
+	}
+	return n.push.Test(ctx, q, func(p fsm.NotificationProgress) error {
+		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddProgress(p) })
+	})
+}
