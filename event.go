@@ -39,7 +39,8 @@ type EventKind string
 // The kinds of events. The strings are part of the protocols.
 const (
 	// EventRole reports that a user has joined, left, or got another role. It goes to the room's
-	// members, and to that user. Creating a room and deleting a user cause it, too.
+	// members, and to that user, unless it would reveal a hidden room to the user. Creating a room and
+	// deleting a user cause it, too.
 	EventRole EventKind = "role"
 	// EventSettings reports new settings of a room to its members.
 	EventSettings EventKind = "settings"

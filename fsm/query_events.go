@@ -26,7 +26,7 @@ const minPageEvents = 16
 // they are more than a page, it selects an [parley.EventResync] in place of all of them.
 //
 // As with messages, a user gets the events of a room only from the latest joining on, and only while
-// still a member. Changes of the user's own role always arrive.
+// still a member. Changes of the user's own role arrive without being a member.
 func (p *page) collectEvents(st *state, user string, cursor *EventCursor) {
 	self, now := st.directory.get(user).incarnation, st.nextPosition()-1
 	if cursor.skipUpTo == 0 && p.after <= parley.MessageID(self) { // a watch from the start

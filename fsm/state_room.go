@@ -81,12 +81,16 @@ func (st *state) putRoom(name string, r *room) {
 }
 
 // changeMember changes a user's membership like putMember, and reports that to the user and to the
-// room's members. e comes from roleEvent.
+// room's members. A user from whom the room is hidden, before and after, is not told: a ban would
+// reveal the room. e comes from roleEvent.
 func (st *state) changeMember(name, user string, m member, e *parley.Event) {
-	e.Role, e.PreviousRole = m.role, st.rooms[name].members[user].role
-	st.tellUser(user, e)
+	r := st.rooms[name]
+	e.Role, e.PreviousRole = m.role, r.members[user].role
+	if !r.hiddenFrom(user, false) || m.role >= parley.RoomInvited {
+		st.tellUser(user, e)
+	}
 	st.tellMembers(name, user, e)
-	st.putMember(name, st.rooms[name], user, m)
+	st.putMember(name, r, user, m)
 }
 
 // putMember changes a user's membership in a room, and updates the user's list of rooms. If the user

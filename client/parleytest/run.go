@@ -54,6 +54,7 @@ func Run(t *testing.T, newService func(t *testing.T) parley.Service) {
 			"WatchEventsResumed":  checkWatchEventsResumed,
 			"WatchEventsOfOneID":  checkWatchEventsOfOneID,
 			"WatchEventsFlood":    checkWatchEventsFlood,
+			"WatchEventsHidden":   checkWatchEventsOfHiddenRoom,
 			"WatchTyping":         checkWatchTyping,
 			"WatchLast":           checkWatchLast,
 			"WatchCanceled":       checkWatchCanceled,

@@ -189,3 +189,31 @@ func checkWatchTyping(s *suite) {
 	member.wantsEvent(parley.Event{Kind: parley.EventTyping, Conversation: ann, By: ann})
 	owner.wantsNothing()
 }
+
+// checkWatchEventsOfHiddenRoom: a ban does not reveal a hidden room to a user who has never seen it.
+func checkWatchEventsOfHiddenRoom(s *suite) {
+	ann, _ := s.create("ann")
+	bob, _ := s.create("bob")
+	room := "#" + s.name("hidden")
+	s.ok(parley.CreateRoom{Name: room, By: ann, Settings: parley.RoomSettings{Hidden: true}})
+	owner, outsider := s.watchEvents(ann), s.watchEvents(bob)
+	previous := parley.RoomNobody
+	for _, step := range []struct {
+		role parley.RoomRole
+		told bool
+	}{
+		{parley.RoomBanned, false},
+		{parley.RoomNobody, false},
+		{parley.RoomInvited, true},
+		{parley.RoomBanned, true},
+	} {
+		s.ok(parley.SetRole{Room: room, By: ann, User: bob, Role: step.role})
+		want := roleEvent(room, ann, bob, previous, step.role)
+		owner.wantsEvent(want)
+		if step.told {
+			outsider.wantsEvent(want)
+		}
+		outsider.wantsNothing()
+		previous = step.role
+	}
+}
