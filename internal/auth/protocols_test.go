@@ -45,7 +45,7 @@ func (s *stage) serveAnonymous(anonymous func(address string) parley.Service, pr
 		s.t.Fatal(err)
 	}
 	calls := rpc.New(rpc.Config{Service: anonymous, Login: s.guard.Login, NodeID: "n1"})
-	pages := web.New(web.Config{Calls: calls, Login: s.guard.Login, Nodes: func() []string { return nil }})
+	pages := web.New(web.Config{Calls: calls, Login: s.guard.Login, Cluster: s.fake, Nodes: func() []string { return nil }})
 	protocols := append(pages.Protocols(),
 		calls.Protocol(),
 		framed.New("n1", mux.ServerConfig{Service: anonymous, Login: s.guard.Login}).Protocol(),

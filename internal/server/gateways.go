@@ -44,7 +44,7 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 		Memory: b.Memory, Logger: v.log, Metrics: v.reg,
 	})
 	pages := web.New(web.Config{
-		Calls: calls, Login: login, Nodes: v.clientAddresses, Origins: v.settings.WebOrigins,
+		Calls: calls, Login: login, Cluster: v.node, Nodes: v.clientAddresses, Origins: v.settings.WebOrigins,
 		IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(), Logger: v.log, Kill: v.killFunc(),
 		MaxBody: int(v.settings.Node.Limits.BodyBytes), Memory: b.Memory,
 	})

@@ -2,9 +2,6 @@ package rpc
 
 import (
 	"context"
-	"encoding/hex"
-	"fmt"
-	"hash/fnv"
 	"math"
 	"time"
 
@@ -125,20 +122,6 @@ func (c *chat) ClusterStatus(ctx context.Context, in *parleyv1.ClusterStatusRequ
 		}
 	}
 	return out, nil
-}
-
-// NodesDigest returns a short hexadecimal string that changes when ClusterStatus changes in the name,
-// the role, the reachability or the client address of any member.
-func (g *Gateway) NodesDigest(ctx context.Context) (string, error) {
-	r, err := parley.Ask(ctx, g.cfg.Service(""), parley.Status{})
-	if err != nil {
-		return "", err
-	}
-	digest := fnv.New64a()
-	for _, n := range r.Nodes {
-		fmt.Fprintf(digest, "%q %q %t %q\n", n.ID, n.Role, n.Reachable, n.Client)
-	}
-	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
 // limit converts a page size to an int.

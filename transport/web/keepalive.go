@@ -2,9 +2,14 @@ package web
 
 import (
 	"context"
+	"encoding/hex"
+	"fmt"
+	"hash/fnv"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/parley-chat/parley"
 )
 
 const (
@@ -29,6 +34,20 @@ type keepAlives struct {
 	nodes   string             // the last digest
 	started bool               // the first round is over, so a new socket need not wait for it
 	stop    context.CancelFunc // ends run
+}
+
+// nodesDigest returns a short hexadecimal string that changes when the cluster's status changes in the
+// name, the role, the reachability or the client address of any member.
+func (g *Gateway) nodesDigest(ctx context.Context) (string, error) {
+	r, err := parley.Ask(ctx, g.cfg.Cluster, parley.Status{})
+	if err != nil {
+		return "", err
+	}
+	digest := fnv.New64a()
+	for _, n := range r.Nodes {
+		fmt.Fprintf(digest, "%q %q %t %q\n", n.ID, n.Role, n.Reachable, n.Client)
+	}
+	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
 // keptSocket is a WebSocket that gets keep-alives.

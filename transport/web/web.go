@@ -28,6 +28,9 @@ type Config struct {
 	Calls *rpc.Gateway
 	// Login authenticates webhooks, bots and file transfers. Required.
 	Login parley.Login
+	// Cluster answers the one [parley.Status] query that all keep-alives share. It must need no login,
+	// whatever the policy says. Required.
+	Cluster parley.Service
 	// Nodes returns the client addresses of all nodes. Required.
 	Nodes func() []string
 	// Origins are further origins of the web client, such as https://chat.example.org behind a proxy.
@@ -80,7 +83,7 @@ func New(cfg Config) *Gateway {
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, 64<<10)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	g := &Gateway{cfg: cfg, conns: transport.NewListener()}
-	g.keepAlives.digest = cfg.Calls.NodesDigest
+	g.keepAlives.digest = g.nodesDigest
 	g.smallPosts, g.largePosts = fair.NewSemaphore(1, "posts"), fair.NewSemaphore(1, "large posts")
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /parley.v1.ChatService/{method}", g.serveCall)

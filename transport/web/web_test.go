@@ -76,7 +76,7 @@ func newSecure(t *testing.T, cfg Config, server *tls.Config) *world {
 	w.auth = auth.New(auth.Config{Cluster: w.fake})
 	cfg.Login = w.auth.Login
 	calls := rpc.New(rpc.Config{Service: w.auth.Anonymous, NodeID: "n1", Login: w.auth.Login, CommandTimeout: patience, Memory: w.memory, Metrics: w.metrics})
-	cfg.Calls, cfg.Memory = calls, w.memory
+	cfg.Calls, cfg.Cluster, cfg.Memory = calls, w.fake, w.memory
 	cfg.Nodes = func() []string { return []string{"n1.example.org:3000", "n2.example.org:3000"} }
 	gateway := New(cfg)
 	serving, cancelServing := context.WithCancel(context.Background())
@@ -244,12 +244,16 @@ func TestWatch(t *testing.T) {
 }
 
 // TestWatchWithEvents: a WebSocket with events gets a keep-alive as soon as it has begun, and then
-// events as JSON.
+// events as JSON. Keep-alives report a change of the nodes even if the cluster requires logins.
 func TestWatchWithEvents(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{})
-	w.prepare(parley.CreateUser{Name: "Ann"})
-	ws := w.watch(`{"user":"ann","events":true}`)
+	w.call("CreateUser", `{"name":"Ann","password":"correct horse"}`, 200, "")
+	require := parley.Request{As: &parley.Actor{Admin: true}, Command: parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}}
+	if r, err := parley.Do(w.ctx, w.fake, require); err != nil || r.Err() != nil {
+		t.Fatal(r.Err(), err)
+	}
+	ws := w.watch(`{"authorization":"` + basic("correct horse") + `","user":"ann","events":true}`)
 	defer ws.CloseNow()
 	next := func() (f struct {
 		KeepAlive struct{ Nodes string }
@@ -262,7 +266,7 @@ func TestWatchWithEvents(t *testing.T) {
 		return f
 	}
 	first := next()
-	w.prepare(parley.CreateRoom{Name: "#Ops", By: "ann"})
+	w.call("CreateRoom", `{"name":"#Ops"}`, 200, "", "Authorization", basic("correct horse"))
 	f := next()
 	for f.Event == nil {
 		f = next()
