@@ -1,9 +1,6 @@
 package parley
 
-import (
-	"context"
-	"time"
-)
+import "context"
 
 // Event is a change that a watch reports beside the messages, if it was started with [WithEvents].
 // It arrives as a [Message] in which only ID, Time and Event are set.
@@ -58,10 +55,6 @@ const (
 	EventResync EventKind = "resync"
 )
 
-// Resync returns an [EventResync]. Whoever resumes a watch from the start must yield it, because the new
-// watch does not report the events since the interruption.
-func Resync() Message { return Message{Time: time.Now().UTC(), Event: &Event{Kind: EventResync}} }
-
 type eventsKey struct{}
 
 // WithEvents returns a context with which [Service.Watch] also yields events; see [Event]. Without it,
@@ -72,3 +65,16 @@ func WithEvents(ctx context.Context) context.Context {
 
 // WantsEvents reports whether ctx comes from [WithEvents]. It is for implementations of [Service].
 func WantsEvents(ctx context.Context) bool { return ctx.Value(eventsKey{}) != nil }
+
+type resumedKey struct{}
+
+// WithResumed returns a context for a watch that continues an interrupted one. If that has brought no ID,
+// the new watch is from the start again, and has none of the events in between. So it begins with an
+// [EventResync]. The reader cannot make up that event itself: it would read the state before the watch
+// has begun, and still miss changes. Without [WithEvents], WithResumed has no effect.
+func WithResumed(ctx context.Context) context.Context {
+	return context.WithValue(ctx, resumedKey{}, true)
+}
+
+// IsResumed reports whether ctx comes from [WithResumed]. It is for implementations of [Service].
+func IsResumed(ctx context.Context) bool { return ctx.Value(resumedKey{}) != nil }

@@ -20,7 +20,7 @@ import (
 // other requests on the connection are not held up.
 func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
-		fromStart := after == 0 // until something with an ID has come
+		watchCtx := ctx
 		after, err := c.resolveStart(ctx, user, after)
 		for try := 0; err == nil; try++ {
 			var l *link
@@ -30,13 +30,7 @@ func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID)
 			if err = l.denied.Err(); err != nil {
 				break
 			}
-			if try > 0 && fromStart && parley.WantsEvents(ctx) {
-				// The new watch begins with no old events, so those since the interruption are lost.
-				if !yield(parley.Resync(), nil) {
-					return
-				}
-			}
-			for m, werr := range l.conn.Watch(ctx, user, after) {
+			for m, werr := range l.conn.Watch(watchCtx, user, after) {
 				if werr != nil {
 					err = werr
 					break
@@ -48,8 +42,8 @@ func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID)
 					return
 				}
 				after, try = max(after, m.ID), 0
-				fromStart = fromStart && m.ID == 0
 			}
+			watchCtx = parley.WithResumed(ctx)
 			if ctx.Err() == nil && (err == nil || parley.CodeOf(err).Retryable()) {
 				c.mu.Lock()
 				l.recordOutcome(time.Now(), err)

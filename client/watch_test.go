@@ -319,3 +319,40 @@ func TestReceiveLastAcknowledgement(t *testing.T) {
 		}
 	})
 }
+
+// A watch from the start has no ID to resume from, so it reports a resync. That must come after the next
+// watch has begun: the reader now reads the state, and relies on getting each later change.
+func TestNoEventIsLostAfterResync(t *testing.T) {
+	for _, start := range []string{"zero", "incarnation"} {
+		t.Run(start, func(t *testing.T) {
+			cl := newCluster(t, 1)
+			c := open(t, Config{Servers: cl.addrs()})
+			s := c.Session()
+			after := parley.MessageID(must(t, s, parley.CreateUser{Name: "bob"}).Incarnation)
+			if start == "zero" {
+				after = 0
+			}
+			var watches atomic.Int32
+			cl.fake.OnWatch(func(string) error {
+				if watches.Add(1) == 1 {
+					return parley.Errorf(parley.CodeInterrupted, "leadership lost")
+				}
+				return nil
+			})
+			var got []parley.EventKind
+			for m, err := range c.Watch(parley.WithEvents(testContext(t)), "bob", after) {
+				if err != nil || m.Event == nil {
+					break
+				}
+				got = append(got, m.Event.Kind)
+				if m.Event.Kind == parley.EventResync {
+					must(t, s, parley.SetProfile{User: "bob", Item: "muted:#ops", Value: "yes"})
+					send(t, s, "bob", "end")
+				}
+			}
+			if want := []parley.EventKind{parley.EventResync, parley.EventProfile}; !slices.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+		})
+	}
+}

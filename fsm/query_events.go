@@ -15,6 +15,8 @@ type EventCursor struct {
 	// Seen is how many events the watch has had with the ID at which it stands, if there may be more:
 	// deleting a user causes one in each of the user's rooms. It is 0 if there are no more.
 	Seen int
+	// Resumed makes a watch from the start begin with a resync; see [parley.WithResumed].
+	Resumed bool
 
 	skipUpTo uint64 // the events up to this position are older than the watch, or than its last resync
 }
@@ -29,11 +31,12 @@ const minPageEvents = 16
 // still a member. Changes of the user's own role arrive without being a member.
 func (p *page) collectEvents(st *state, user string, cursor *EventCursor) {
 	self, now := st.directory.get(user).incarnation, st.nextPosition()-1
-	if cursor.skipUpTo == 0 && p.after <= parley.MessageID(self) { // a watch from the start
+	fromStart := cursor.skipUpTo == 0 && p.after <= parley.MessageID(self)
+	if fromStart {
 		cursor.skipUpTo = now
 	}
 	after := max(uint64(p.after), cursor.skipUpTo)
-	lost := after < st.recent.began
+	lost := after < st.recent.began || fromStart && cursor.Resumed
 	atCursor := 0 // the user's events at the position after
 	collect := func(key string, since uint64, except parley.Incarnation) {
 		first := max(after, since+1)

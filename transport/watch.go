@@ -30,9 +30,10 @@ func backoff(n int) time.Duration { return pause.Backoff(n, 5*time.Millisecond, 
 // interrupted, for example by a change of leader.
 func Watch(ctx context.Context, svc parley.Service, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
+		watchCtx := ctx
 		for r := (Resumption{After: after}); ; {
 			var end error = parley.Errorf(parley.CodeInterrupted, "the watch ended without a reason")
-			for m, err := range svc.Watch(ctx, user, r.After) {
+			for m, err := range svc.Watch(watchCtx, user, r.After) {
 				if err != nil {
 					end = err
 					break
@@ -46,9 +47,7 @@ func Watch(ctx context.Context, svc parley.Service, user string, after parley.Me
 				yield(parley.Message{}, end)
 				return
 			}
-			if r.After == 0 && parley.WantsEvents(ctx) && !yield(parley.Resync(), nil) {
-				return
-			}
+			watchCtx = parley.WithResumed(ctx)
 		}
 	}
 }
@@ -147,7 +146,7 @@ func (w *Watches) Subscribe(
 }
 
 // Resumption tracks the progress of a watch, so that it can be resumed after an interruption. Only
-// gateways that use [Watches] need it; [Watch] resumes by itself.
+// gateways that use [Watches] need it, together with [parley.WithResumed]; [Watch] resumes by itself.
 type Resumption struct {
 	After parley.MessageID // the last message received
 

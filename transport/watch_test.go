@@ -2,9 +2,11 @@ package transport_test
 
 import (
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client/parleytest"
@@ -38,6 +40,36 @@ func TestBlockedWatchDelaysNoOther(t *testing.T) {
 		synctest.Wait()
 		if shown.Load() != all {
 			t.Errorf("%d of %d watches have the message", shown.Load(), all)
+		}
+	})
+}
+
+// The resync of an interrupted watch from the start comes after the next watch has begun, so a reader
+// that now reads the state gets each later change.
+func TestNoEventIsLostAfterResync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := parleytest.NewFake()
+		defer fake.Close()
+		do := func(c parley.Command) {
+			if r, err := parley.Do(t.Context(), fake, parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
+				t.Fatal(r, err)
+			}
+		}
+		do(parley.CreateUser{Name: "ann"})
+		time.AfterFunc(time.Second, func() { fake.EndWatches(parley.Errorf(parley.CodeInterrupted, "leadership lost")) })
+		var got []parley.EventKind
+		for m, err := range transport.Watch(parley.WithEvents(t.Context()), fake, "ann", 0) {
+			if err != nil || m.Event == nil {
+				break
+			}
+			got = append(got, m.Event.Kind)
+			if m.Event.Kind == parley.EventResync {
+				do(parley.SetProfile{User: "ann", Item: "muted:#ops", Value: "yes"})
+				do(parley.Send{To: "ann", Body: "end"})
+			}
+		}
+		if want := []parley.EventKind{parley.EventResync, parley.EventProfile}; !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
 		}
 	})
 }

@@ -61,6 +61,7 @@ type Frame struct {
 	User     string             // KindWatch: whose messages to watch
 	After    parley.MessageID   // KindWatch: the watch begins after this message
 	Events   bool               // KindWatch: the watch also pushes events
+	Resumed  bool               // KindWatch with Events: see [parley.WithResumed]
 	Credit   uint64             // KindWatch, KindCredit: how many more messages the server may push
 	Result   parley.Result      // KindResult: the answer
 	Err      *parley.Error      // KindError: what failed
@@ -209,7 +210,7 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 		b = binary.AppendUvarint(b, uint64(f.After))
 		b = binary.AppendUvarint(b, f.Credit)
 		if f.Events {
-			b = appendBool(b, true)
+			b = appendBool(b, f.Resumed)
 		}
 	case KindCredit:
 		b = binary.AppendUvarint(b, f.Credit)
@@ -305,9 +306,7 @@ func parseFrame(f *Frame, b []byte) error {
 		f.After = d.messageID()
 		f.Credit = d.uvarint()
 		f.Events = len(d.b) > 0
-		if f.Events && !d.bool() {
-			d.fail("a flag for events that is not 1")
-		}
+		f.Resumed = f.Events && d.bool()
 	case KindCredit:
 		f.Credit = d.uvarint()
 	case KindCancel, KindPing, KindPong:

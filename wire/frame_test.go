@@ -95,6 +95,8 @@ func samples() []sample {
 		{"get history", Frame{Kind: KindGet, ID: 7, Query: parley.History{Of: "#ops", By: "ann", Before: id, After: 1, Limit: 50}}},
 		{"get session", Frame{Kind: KindGet, ID: 7, Query: parley.OpenSession{}}},
 		{"watch", Frame{Kind: KindWatch, ID: 8, User: "bob", After: id, Credit: 128}},
+		{"watch with events", Frame{Kind: KindWatch, ID: 8, User: "bob", Credit: 128, Events: true}},
+		{"resumed watch with events", Frame{Kind: KindWatch, ID: 8, User: "bob", Credit: 128, Events: true, Resumed: true}},
 		{"credit", Frame{Kind: KindCredit, ID: 8, Credit: 64}},
 		{"cancel", Frame{Kind: KindCancel, ID: 8}},
 		{"call", Frame{Kind: KindCall, ID: 9, Method: "identify", Body: []byte{1, 2, 3}}},

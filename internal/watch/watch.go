@@ -34,7 +34,7 @@ func (h *Hub) Subscribe(ctx context.Context, state *fsm.FSM, user string, after 
 		h.unsubscribe(w)
 		w.end(ctx.Err())
 	})
-	cursor := fsm.EventCursor{Seen: 1} // after may be the ID of an event
+	cursor := fsm.EventCursor{Seen: 1, Resumed: parley.IsResumed(ctx)} // after may be the ID of an event
 	return (&watch{watcher: w, state: state, ctx: ctx, user: user, at: after, cursor: cursor}).next
 }
 

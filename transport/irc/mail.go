@@ -124,11 +124,7 @@ func (m *mailWatcher) watch(ctx context.Context, begun func()) <-chan struct{} {
 // resume restarts the watch after err if possible, and otherwise closes the connection.
 func (m *mailWatcher) resume(ctx context.Context, login *login, err error) {
 	if m.watched.Resume(ctx, err) || m.hasNewLogin(login) {
-		m.watch(ctx, func() {
-			if m.watched.After == 0 { // a watch from the start has no old events
-				m.c.resync()
-			}
-		})
+		m.watch(parley.WithResumed(parley.WithEvents(m.c.ctx)), func() {})
 	} else if ctx.Err() == nil {
 		m.c.cancel(quitError(err.Error()))
 	}

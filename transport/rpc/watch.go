@@ -107,7 +107,7 @@ func (g *Gateway) Watch(ctx context.Context, client Watcher) {
 		w.end(err)
 		return
 	}
-	w.subscribe()
+	w.subscribe(ctx)
 }
 
 // watch is a call of [Gateway.Watch].
@@ -119,8 +119,7 @@ type watch struct {
 	send func(parley.Message) error
 	end  func(error)
 
-	eventsBegun func() // may be nil
-	begun       bool   // a subscription has begun
+	eventsBegun func() // nil once it has been called, or if the client has none
 }
 
 // begin reads the request and authenticates the client. The error is a gRPC status.
@@ -149,8 +148,8 @@ func (w *watch) begin(client Watcher) (err error) {
 	return client.Begin()
 }
 
-func (w *watch) subscribe() {
-	ctx, svc := watchContext(w.ctx, &w.in), callOf(w.ctx).caller.svc
+func (w *watch) subscribe(ctx context.Context) {
+	ctx, svc := watchContext(ctx, &w.in), callOf(ctx).caller.svc
 	var first sync.Once // the first message, pause or error tells whether the subscription has begun
 	begun := func() { first.Do(w.reportBegun) }
 	w.g.watches.Subscribe(ctx, svc, w.in.GetUser(), w.After, func(m parley.Message, err error) bool {
@@ -170,17 +169,12 @@ func (w *watch) subscribe() {
 	}, begun)
 }
 
-// reportBegun tells the client that a subscription with events has begun. If an earlier one was
-// interrupted before it brought any ID, the events in between are lost.
+// reportBegun tells the client that its first subscription with events has begun.
 func (w *watch) reportBegun() {
-	switch {
-	case !w.in.GetEvents():
-	case !w.begun && w.eventsBegun != nil:
+	if w.in.GetEvents() && w.eventsBegun != nil {
 		w.eventsBegun()
-	case w.begun && w.After == 0:
-		w.send(parley.Resync()) //nolint:errcheck // a failed write also ends the watch's context
+		w.eventsBegun = nil
 	}
-	w.begun = true
 }
 
 // sendWithMemory sends a message. A long one first waits for room in the memory budget; a short one is covered
@@ -198,7 +192,7 @@ func (w *watch) sendWithMemory(m *parley.Message) error {
 
 func (w *watch) interrupted(err error) {
 	if w.Resume(w.ctx, err) {
-		w.subscribe()
+		w.subscribe(parley.WithResumed(w.ctx))
 	} else {
 		w.end(failure(w.ctx, cmp.Or(w.ctx.Err(), err)))
 	}

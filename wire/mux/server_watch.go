@@ -47,6 +47,9 @@ func (s *serverConn) watch(ctx context.Context, f *wire.Frame) error {
 	if f.Events {
 		ctx = parley.WithEvents(ctx)
 	}
+	if f.Resumed {
+		ctx = parley.WithResumed(ctx)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	w := &serverWatch{conn: s, id: id, credit: f.Credit, cancel: cancel}
 	if s.watches == nil {

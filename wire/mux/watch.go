@@ -31,7 +31,7 @@ func (w *clientWatch) end(err error) {
 // has CodeInterrupted, and comes after the messages that had arrived.
 func (c *Conn) Watch(ctx context.Context, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
 	return func(yield func(parley.Message, error) bool) {
-		id, w, err := c.subscribe(user, after, parley.WantsEvents(ctx))
+		id, w, err := c.subscribe(ctx, user, after)
 		if err != nil {
 			yield(parley.Message{}, err)
 			return
@@ -68,7 +68,7 @@ func (c *Conn) Watch(ctx context.Context, user string, after parley.MessageID) i
 	}
 }
 
-func (c *Conn) subscribe(user string, after parley.MessageID, events bool) (uint64, *clientWatch, error) {
+func (c *Conn) subscribe(ctx context.Context, user string, after parley.MessageID) (uint64, *clientWatch, error) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	if err := c.checkSend(); err != nil {
@@ -76,7 +76,10 @@ func (c *Conn) subscribe(user string, after parley.MessageID, events bool) (uint
 	}
 	c.lastID++
 	id := c.lastID
-	f := &wire.Frame{Kind: wire.KindWatch, ID: id, User: user, After: after, Events: events, Credit: watchWindow}
+	f := &wire.Frame{
+		Kind: wire.KindWatch, ID: id, User: user, After: after, Credit: watchWindow,
+		Events: parley.WantsEvents(ctx), Resumed: parley.IsResumed(ctx),
+	}
 	if err := c.post(f); err != nil {
 		return 0, nil, err
 	}
