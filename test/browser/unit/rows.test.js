@@ -102,3 +102,16 @@ test('an urgent message is for everybody, unless it names somebody', () => {
   ok(!mentionsMe({ from: 'Jonas', attributes: { urgent: 'true', mentions: 'Marat' } }));
   ok(!mentionsMe({ from: 'Mara', attributes: { mentions: 'all' } }));
 });
+
+test('only a reaction can vanish, whatever the attributes of others claim', () => {
+  const claim = { from: 'Mallory', attributes: { of: 'reaction' } };
+  const all = [
+    message(1),
+    annotation(2, 'reaction', 1, { ...claim, body: '' }),
+    message(3, { kind: 'redacted', body: 'by a moderator', attributes: { 'deleted-by': 'Mallory' } }),
+    annotation(4, 'redaction', 3, claim),
+    message(5, { kind: 'redacted', body: 'by its author' }),
+    annotation(6, 'reaction', 5, claim),
+  ];
+  equal(linesOf({ messages: all }), ['line 1', 'by a moderator', 'by its author']);
+});

@@ -97,3 +97,40 @@ test('a transcript has all pages, and says if older messages are gone', async ()
   const transcript = await fetchTranscript('#ops');
   equal([transcript.length, transcript[0].kind], [597, 'missing']);
 });
+
+test('reactions that were taken back push no text out', async () => {
+  serve([message(1)]);
+  const timeline = new Timeline('#ops');
+  await timeline.loadNewest();
+  for (let n = 2; n < 1000; n += 2) {
+    timeline.receive(annotation(n, 'reaction', 1), false);
+    timeline.receive(annotation(n + 1, 'redaction', n, { attributes: { of: 'reaction' } }), false);
+  }
+  equal(timeline.messages[0], message(1));
+});
+
+// Otherwise the log, which loads until the window is full, would go back and forth for ever.
+test('the texts at both ends of a flood of reactions are held together', async () => {
+  serve([message(1), ...Array.from({ length: 10_500 }, (_, i) => annotation(2 + i, 'reaction', 1)), message(20_000)]);
+  const timeline = new Timeline('#ops');
+  await timeline.loadNewest();
+  while (timeline.hasOlder) await timeline.loadOlder();
+  equal(rangeOf(timeline), [id(1), id(20_000), false, false]);
+  ok(timeline.messages.length <= 10_000);
+});
+
+test('a busy room does not grow without end while the user reads further up', async () => {
+  serve(messages(1, 3));
+  const timeline = new Timeline('#ops');
+  await timeline.loadNewest();
+  for (const one of messages(4, 2000)) timeline.receive(one, true);
+  equal(rangeOf(timeline), [id(1), id(800), true, true]);
+});
+
+test('the newest messages are dropped if a link has led elsewhere meanwhile', async () => {
+  const timeline = new Timeline('#ops');
+  let calls = 0;
+  serve(messages(1, 1000), () => ++calls === 1 && timeline.loadAround(id(300)));
+  await timeline.loadNewest();
+  equal(rangeOf(timeline), [id(200), id(399), true, true]);
+});

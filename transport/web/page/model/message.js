@@ -24,6 +24,23 @@ export const conversationOf = ({ from = '', to }) => to && (isRoom(to) || isMe(f
 export const isAnnotation = ({ kind = '' }) => ['reaction', 'redaction', 'edit', 'confirm'].includes(kind);
 
 /**
+ * Returns a function that reports whether one of these messages gets a row in the log.
+ *
+ * A reaction that was taken back leaves a placeholder, like a deleted text, and only its redaction says
+ * what it was. The cluster does not check that claim, so it counts only for what its own author has deleted.
+ * @param {Message[]} messages
+ * @returns {(message: Message) => boolean}
+ */
+export function shownAmong(messages) {
+  const takenBack = new Set(messages
+    .filter(({ kind, attributes }) => kind === 'redaction' && attributes?.of === 'reaction')
+    .map(({ attributes }) => attributes?.re));
+  return message => message.kind === 'redacted'
+    ? !takenBack.has(message.id) || Boolean(message.attributes?.['deleted-by'])
+    : !isAnnotation(message);
+}
+
+/**
  * Reports whether a message has a text of its own.
  * @param {Draft} message
  */
@@ -63,6 +80,9 @@ export function summaryOf(message) {
   if (message.kind !== 'redacted') return plainText(withFile(message).slice(0, SUMMARY_LENGTH));
   return `Deleted by ${message.attributes?.['deleted-by'] ?? authorText(message)}`;
 }
+
+/** @param {Draft} message */
+export const isAmendment = ({ kind }) => kind === 'edit' || kind === 'redaction';
 
 /**
  * Returns a message as an edit or a redaction leaves it.

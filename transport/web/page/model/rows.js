@@ -3,7 +3,7 @@
 
 import { formatDay, listOf } from '../lib/format.js';
 import { isRoom } from '../lib/names.js';
-import { authorText, isAnnotation, isMe, isText, mentionsMe, summaryOf } from './message.js';
+import { authorText, isAnnotation, isMe, isText, mentionsMe, shownAmong, summaryOf } from './message.js';
 import { isMember, Role } from './rooms.js';
 
 /** @typedef {import('../api/outbox.js').OutboxEntry} OutboxEntry */
@@ -90,11 +90,8 @@ function messageRows({ conversation, messages, outbox = [], target, withoutMajor
   const reactions = groupBySubject(messages, 'reaction');
   const confirmations = groupBySubject([...messages, ...outbox.filter(entry => !entry.failure)], 'confirm');
   const pendingEdits = groupBySubject(outbox.filter(entry => !entry.id && !entry.failure), 'edit');
-  // A reaction that was taken back leaves a placeholder, like a deleted text. Its redaction says what it was.
-  const removedReactions = new Set(
-    messages.filter(message => message.attributes?.of === 'reaction').map(message => message.attributes?.re));
 
-  const stored = messages.filter(message => !isAnnotation(message) && !removedReactions.has(message.id));
+  const stored = messages.filter(shownAmong(messages));
   const sending = outbox.filter(entry => (!isAnnotation(entry) || entry.failure && entry.kind !== 'reaction') &&
     !byId.has(entry.id ?? entry.echoId ?? ''));
   const newestOwn = [...stored, ...sending].findLast(message => message.id && isMe(message.from));

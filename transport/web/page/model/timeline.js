@@ -5,7 +5,7 @@ import { asRefusal, call, login, tryCall } from '../api/cluster.js';
 import { Signal } from '../lib/async.js';
 import { isRoom } from '../lib/names.js';
 import { isAnonymous } from './conversations.js';
-import { amended, conversationOf, isAnnotation, isMe, isText } from './message.js';
+import { amended, conversationOf, isAmendment, isMe, isText, shownAmong } from './message.js';
 import { copyMessages } from './offline.js';
 import { wasRemovedFrom } from './rooms.js';
 
@@ -14,7 +14,9 @@ const PREVIEW_SIZE = 20;
 /** How many messages a timeline shows. Anonymous ones cannot be loaded again, so it holds more of those. */
 const MAX_SHOWN = 400;
 const MAX_SHOWN_ANONYMOUS = 1000;
-/** How many it holds if most of them are reactions or edits. */
+/** While the user reads further up, it grows to this many. Later ones are loaded when the user gets there. */
+const MAX_SHOWN_SCROLLED_UP = 2 * MAX_SHOWN;
+/** How many it holds if most of them are reactions or edits. Beyond that, it forgets the older of those. */
 const MAX_HELD = 10_000;
 const MAX_EVENTS = 200;
 const MAX_TIMELINES = 20;
@@ -75,7 +77,8 @@ export class Timeline {
     } else {
       this.#merge([message]);
     }
-    if (!keepOldest) this.#dropOldest();
+    if (keepOldest && !isAnonymous(this.name)) this.#dropNewest(MAX_SHOWN_SCROLLED_UP);
+    else this.#dropOldest();
     timelineChanged.emit(this);
   }
 
@@ -97,6 +100,7 @@ export class Timeline {
     Object.assign(this, { messages: [], hasOlder: true, hasNewer: false, refusal: undefined });
     try {
       const { messages } = await this.#fetch({});
+      if (this.hasNewer) return; // the range was replaced, so the page would leave a gap
       this.hasOlder = messages.length > 0;
       this.#merge(messages);
     } catch (error) {
@@ -116,8 +120,9 @@ export class Timeline {
     if (this.#includes(id)) return;
     const { messages: before } = await this.#fetch({ before: id });
     const { messages: after, hasNewer } = await this.#fetchAfter(before.at(-1)?.id ?? BEFORE_ALL);
-    const messages = [...before, ...after];
-    Object.assign(this, { messages, hasOlder: before.length > 0, hasNewer, refusal: undefined, preview: undefined });
+    const hasOlder = before.length > 0;
+    Object.assign(this, { messages: before, hasOlder, hasNewer, refusal: undefined, preview: undefined });
+    this.#merge(after);
     timelineChanged.emit(this);
   }
 
@@ -139,7 +144,7 @@ export class Timeline {
       if (this.messages[0]?.id !== first.id) return; // the range was replaced, so the page would leave a gap
       this.hasOlder = messages.length > 0;
       this.#merge(messages);
-      this.#dropNewest();
+      this.#dropNewest(MAX_SHOWN);
     });
   }
 
@@ -214,8 +219,11 @@ export class Timeline {
   /** @param {Message[]} messages */
   #merge(messages) {
     const byId = new Map([...this.messages, ...messages].map(message => [message.id, message]));
+    for (const change of [...byId.values()].filter(isAmendment)) { // the watch can be faster than the history
+      const subject = byId.get(change.attributes?.re ?? '');
+      if (subject) byId.set(subject.id, amended(subject, change));
+    }
     this.messages = [...byId.values()].sort((a, b) => a.id < b.id ? -1 : 1);
-    for (const message of this.messages) this.#amend(message); // the watch can be faster than the history
   }
 
   /**
@@ -223,31 +231,46 @@ export class Timeline {
    * @param {Message} change
    */
   #amend(change) {
-    if (change.kind !== 'edit' && change.kind !== 'redaction') return;
+    if (!isAmendment(change)) return;
     const index = this.messages.findIndex(message => message.id === change.attributes?.re);
     if (index >= 0) this.messages[index] = amended(this.messages[index], change);
   }
 
   /**
-   * Returns how many messages fit the limits, counted from the beginning of the array.
+   * Returns how many messages, counted from the beginning of the array, have at most this many rows.
    * @param {Message[]} messages
+   * @param {number} rows
    */
-  #countFitting(messages) {
-    let free = isAnonymous(this.name) ? MAX_SHOWN_ANONYMOUS : MAX_SHOWN;
-    const firstExcess = messages.findIndex(message => !isAnnotation(message) && --free < 0);
-    return Math.min(firstExcess < 0 ? messages.length : firstExcess, MAX_HELD);
+  #countFitting(messages, rows) {
+    const isShown = shownAmong(messages);
+    const firstExcess = messages.findIndex(message => isShown(message) && --rows < 0);
+    return firstExcess < 0 ? messages.length : firstExcess;
+  }
+
+  /**
+   * Limits the messages without a row. They must not push out those with one: the log loads until the
+   * window is full, and would go back and forth for ever. The first message stays, as the end of the range.
+   */
+  #thinOut() {
+    if (this.messages.length <= MAX_HELD) return;
+    const isShown = shownAmong(this.messages);
+    this.messages = this.messages.filter((message, i) => i === 0 || i > MAX_HELD / 2 || isShown(message));
   }
 
   #dropOldest() {
     if (this.messages.length <= MAX_SHOWN) return;
-    const fitting = this.#countFitting(this.messages.toReversed());
+    this.#thinOut();
+    const rows = isAnonymous(this.name) ? MAX_SHOWN_ANONYMOUS : MAX_SHOWN;
+    const fitting = this.#countFitting(this.messages.toReversed(), rows);
     if (fitting === this.messages.length) return;
     this.messages = this.messages.slice(-fitting);
     this.hasOlder = true;
   }
 
-  #dropNewest() {
-    const fitting = this.#countFitting(this.messages);
+  /** @param {number} rows how many stay */
+  #dropNewest(rows) {
+    this.#thinOut();
+    const fitting = this.#countFitting(this.messages, rows);
     if (fitting === this.messages.length) return;
     this.messages = this.messages.slice(0, fitting);
     this.hasNewer = true;
