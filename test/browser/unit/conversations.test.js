@@ -94,3 +94,43 @@ test('after lost events, a room goes only if the cluster refuses it', async () =
   equal(changed, ['#new', '#left']);
   ok(conversationNamed('#ops') && !conversationNamed('#left'));
 });
+
+test('a room that was just joined gets its read marker and its last message', async () => {
+  const joined = { name: '#joined', active: id(7), readUpTo: id(170), last: message(7) };
+  answerWith({ ListConversations: () => ({ conversations: [joined] }) });
+  setMembership('#joined', true);
+  await nextUnread('');
+  equal(conversationNamed('#joined'), joined);
+});
+
+test('an answer does not bring back a room that was left meanwhile', async () => {
+  answerWith({
+    ListConversations() {
+      setMembership('#joined', false);
+      return { conversations: [{ name: '#joined' }] };
+    },
+  });
+  await refreshConversations();
+  equal(conversationNamed('#joined'), undefined);
+});
+
+test('a refresh waits for the network, which a device that wakes up does not have yet', async () => {
+  const read = { name: '#ops', active: id(180), readUpTo: id(180) };
+  const errors = [{ class: 'INTERRUPTED' }];
+  answerWith({ ListConversations: () => errors.length ? Promise.reject(errors.pop()) : { conversations: [read] } });
+  await refreshConversations();
+  noteMessage(message(180, mention));
+  equal(countsOf('#ops'), [0, undefined]);
+});
+
+test('a change that can affect no count and no preview causes no request', async () => {
+  noteMessage(message(181));
+  markRead('#ops');
+  answerWith({});
+  noteMessage(annotation(182, 'edit', 3));
+  await nextUnread('');
+  equal(requestsOf('ListConversations').length, 0);
+  noteMessage(annotation(183, 'redaction', 181));
+  await nextUnread('');
+  equal(requestsOf('ListConversations').length, 1);
+});

@@ -3,10 +3,10 @@
 // The cluster counts unread messages and finds mentions. This module adds what arrives in the watch.
 // Where that is not enough, as after an edit or when a part was read, it asks the cluster again.
 
-import { asRefusal, call, cluster, login, tryCall } from '../api/cluster.js';
+import { asRefusal, call, cluster, login } from '../api/cluster.js';
 import { coalesce, Signal } from '../lib/async.js';
 import { isRoom } from '../lib/names.js';
-import { conversationOf, isMe, isText, mentionsMe } from './message.js';
+import { conversationOf, isAmendment, isMe, isText, mentionsMe } from './message.js';
 import { prefers } from './profile.js';
 
 /** Read markers and acknowledgements are collected for this long. */
@@ -110,8 +110,19 @@ export async function reloadConversations() {
   }
 }
 
-/** Loads the most recent conversations again, which the user may have read on another device. */
-export const refreshConversations = () => loadPage('', tryCall);
+/** @type {Promise<unknown> | undefined} */
+let refreshing;
+
+/**
+ * Loads the most recent conversations again, which the user may have read on another device. It waits
+ * for a node, because a device that wakes up has no network at first.
+ */
+export function refreshConversations() {
+  refreshing ??= loadPage('').finally(() => {
+    refreshing = undefined;
+  });
+  return refreshing;
+}
 
 /**
  * @param {string} before
@@ -128,25 +139,24 @@ async function loadPages(before, isEnough = () => false) {
   return listed;
 }
 
-/**
- * @param {string} before
- * @param {typeof tryCall} ask
- */
-async function loadPage(before, ask = call) {
+/** @param {string} before */
+async function loadPage(before) {
+  const known = new Set(conversations.keys());
   /** @type {Message[]} */
   const arrivals = [];
   arrivalsDuringLoad.add(arrivals);
-  /** @type {{conversations?: Conversation[], nextBefore?: string} | undefined} */
-  const answer = await ask('ListConversations', { user: login.user, before })
+  /** @type {{conversations?: Conversation[], nextBefore?: string}} */
+  const answer = await call('ListConversations', { user: login.user, before })
     .finally(() => arrivalsDuringLoad.delete(arrivals));
-  const page = answer?.conversations ?? [];
+  const page = answer.conversations ?? [];
   for (const conversation of page) {
     const markerIsUnreported = (conversations.get(conversation.name)?.readUpTo ?? '') > (conversation.readUpTo ?? '');
-    if (!markerIsUnreported) conversations.set(conversation.name, conversation);
+    const wasLeft = known.has(conversation.name) && !conversations.has(conversation.name);
+    if (!markerIsUnreported && !wasLeft) conversations.set(conversation.name, conversation);
   }
   arrivals.forEach(count);
   conversationsChanged.emit();
-  return { page, nextBefore: answer?.nextBefore ?? '' };
+  return { page, nextBefore: answer.nextBefore ?? '' };
 }
 
 /* Changes */
@@ -157,8 +167,12 @@ async function loadPage(before, ask = call) {
  */
 export function setMembership(room, isMember) {
   if (isMember === conversations.has(room)) return;
-  if (isMember) conversations.set(room, { name: room });
-  else conversations.delete(room);
+  if (isMember) {
+    conversations.set(room, { name: room });
+    recountSoon(room); // only the cluster has its read marker and its last message
+  } else {
+    conversations.delete(room);
+  }
   membershipChanged.emit(room);
   conversationsChanged.emit();
 }
@@ -171,9 +185,18 @@ export function noteMessage(message) {
   if (message.id > listedUpTo) listedUpTo = message.id;
   for (const arrivals of arrivalsDuringLoad) arrivals.push(message);
   count(message);
-  if (message.kind === 'edit' || message.kind === 'redaction') recountSoon(conversationOf(message));
+  if (isAmendment(message) && canChangeList(message)) recountSoon(conversationOf(message));
   conversationsChanged.emit();
   scheduleReport();
+}
+
+/**
+ * Reports whether an edit or a redaction can change a count or a preview. Each tab of each member then asks.
+ * @param {Message} change
+ */
+function canChangeList(change) {
+  const { unread, last } = conversations.get(conversationOf(change)) ?? {};
+  return Boolean(unread || change.attributes?.again) || !last || last.id === change.attributes?.re;
 }
 
 /** @param {Message} message */
@@ -236,6 +259,17 @@ export function markRead(name, upTo) {
   }
   conversationsChanged.emit();
   scheduleReport();
+}
+
+/**
+ * Takes note that the user sees the end of a log. While the watch is down, the list can know of later
+ * messages. Those stay unread.
+ * @param {string} name
+ * @param {string} lastLoaded the ID of the log's last message
+ */
+export function markEndRead(name, lastLoaded = '') {
+  const reached = lastLoaded > listedUpTo ? lastLoaded : listedUpTo;
+  markRead(name, reached < (conversations.get(name)?.active ?? '') ? reached : undefined);
 }
 
 export function markAllRead() {

@@ -6,7 +6,9 @@
 import { asRefusal, cluster, clusterChanged } from '../api/cluster.js';
 import { outboxChanged, outboxOf, queued } from '../api/outbox.js';
 import { isRoom, toHash } from '../lib/names.js';
-import { conversationNamed, isAnonymous, markRead, membershipChanged, ready } from '../model/conversations.js';
+import {
+  conversationNamed, isAnonymous, markEndRead, markRead, membershipChanged, ready,
+} from '../model/conversations.js';
 import { conversationOf, isAnnotation, isMe, isText } from '../model/message.js';
 import { copyMessages, OFFLINE_AFTER_MS, offlineMessages } from '../model/offline.js';
 import { createRoom, joinRoom, rightsIn, roomChanged, roomNamed } from '../model/rooms.js';
@@ -98,7 +100,9 @@ export async function showLog(name, target) {
  */
 function unreadMarker(name) {
   const conversation = conversationNamed(name);
-  return conversation?.unread ? conversation.readUpTo ?? '' : undefined;
+  if (!conversation?.unread) return undefined;
+  // A room that was just joined has no marker yet, but its history is not unread.
+  return conversation.readUpTo ?? (isRoom(name) ? undefined : '');
 }
 
 /** @param {Visit} visit */
@@ -122,7 +126,7 @@ export function showArrival(message) {
   const atEnd = isAtEnd();
   addToTimeline(message, atEnd ? undefined : visit.timeline);
   const seen = atEnd && isLooking() && conversationOf(message) === visit.timeline.name;
-  if (seen) markRead(visit.timeline.name);
+  if (seen) markEndRead(visit.timeline.name, visit.timeline.messages.at(-1)?.id);
   return seen;
 }
 
@@ -155,7 +159,7 @@ function followScroll() {
 function markVisibleRead() {
   const { timeline } = visit;
   if (!isLooking() || timeline.isBlank) return;
-  if (isAtEnd()) return markRead(timeline.name);
+  if (isAtEnd()) return markEndRead(timeline.name, timeline.messages.at(-1)?.id);
   const { bottom } = scroller.getBoundingClientRect();
   const lastSeen = $all('.msg:not(.sending)', list).findLast(row => row.getBoundingClientRect().bottom <= bottom);
   if (lastSeen) markRead(timeline.name, keyOf(lastSeen));
