@@ -1,4 +1,4 @@
-import { openOutbox, outboxOf, resend, send, startOutbox } from '../page/api/outbox.js';
+import { noteDelivered, openOutbox, outboxOf, resend, send, startOutbox } from '../page/api/outbox.js';
 import { keysWith, load, save } from '../page/lib/storage.js';
 import { answerWith, id, requestsOf, until } from './node.js';
 import { equal, ok, test } from './testing.js';
@@ -52,4 +52,13 @@ test('a message that may have had an effect is retried with its number, and neve
   resend(entry.key);
   await settled('#unsure');
   equal(outboxOf('#unsure').map(({ id }) => id), [id(1)]);
+});
+
+test('the echo of a message does not hide the same text that waits behind it', async () => {
+  answerWith({ Send: () => requestsOf('Send').length > 1 ? new Promise(() => {}) : accept() });
+  send({ to: '#twice', body: 'ok' });
+  send({ to: '#twice', body: 'ok' });
+  await until(() => outboxOf('#twice')[0].id);
+  noteDelivered({ id: id(1), from: 'Mara', to: '#twice', body: 'ok' });
+  equal(outboxOf('#twice').map(({ echoId }) => echoId), [undefined]);
 });

@@ -114,7 +114,8 @@ export const cancelUpload = key => runningUploads.get(key)?.abort();
  */
 export function noteDelivered({ id, from, to = '', body = '' }) {
   const next = from === login.user ? outboxOf(to).find(isWaiting) : undefined;
-  if (next && !needsUpload(next) && next.body === body) next.echoId = id;
+  const isAnswered = entries.some(entry => entry.id === id);
+  if (next && !isAnswered && !needsUpload(next) && next.body === body) next.echoId = id;
   entries = entries.filter(entry => !entry.id || entry.id > id);
 }
 
