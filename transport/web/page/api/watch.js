@@ -72,20 +72,15 @@ function runSocket(origin, request, onFrame) {
     let opened = false;
     /** @type {Refusal | undefined} */
     let refusal;
-    let suspectTimer = 0;
-    let deadTimer = 0;
+    let silenceTimer = 0;
 
-    const stopTimers = () => {
-      clearInterval(suspectTimer);
-      clearTimeout(deadTimer);
-    };
-    const restartTimers = () => {
-      stopTimers();
-      suspectTimer = setInterval(checkCluster, SUSPECT_MS);
-      deadTimer = setTimeout(close, DEAD_MS);
+    const restartTimer = () => {
+      const silentSince = Date.now(); // unlike a timer, the clock goes on while the device sleeps
+      clearInterval(silenceTimer);
+      silenceTimer = setInterval(() => Date.now() - silentSince > DEAD_MS ? close() : checkCluster(), SUSPECT_MS);
     };
     const close = () => {
-      stopTimers();
+      clearInterval(silenceTimer);
       replaced.removeEventListener('abort', close);
       socket.onopen = socket.onmessage = socket.onclose = null;
       socket.close();
@@ -94,7 +89,7 @@ function runSocket(origin, request, onFrame) {
       resolve({ replaced, opened, refusal });
     };
 
-    restartTimers();
+    restartTimer();
     replaced.addEventListener('abort', close);
     socket.onclose = close;
     socket.onopen = () => {
@@ -108,7 +103,7 @@ function runSocket(origin, request, onFrame) {
       checkCluster();
     };
     socket.onmessage = ({ data }) => {
-      restartTimers();
+      restartTimer();
       const frame = parseAnswer(data);
       if (!frame.error) return onFrame(frame);
       const error = toError(frame.error);
