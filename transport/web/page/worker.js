@@ -27,7 +27,12 @@ async function cacheClient(page) {
   const html = await page.clone().text();
   const paths = new Set(html.match(/(?<=(?:href|src)=")\/[^"]+\.\w+(?=")/g));
   const cache = await caches.open(CACHE);
-  await cache.addAll([...paths]);
+  await Promise.all([...paths].map(async path => {
+    const file = await fetch(path);
+    // During an upgrade, a node with another version can answer. A Cache would ignore its no-store.
+    if (!file.ok || file.headers.get('Cache-Control') === 'no-store') throw new Error(`cannot cache ${path}`);
+    await cache.put(path, file);
+  }));
   await cache.put('/', page);
   for (const request of await cache.keys()) {
     const { pathname } = new URL(request.url);
