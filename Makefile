@@ -112,6 +112,10 @@ bench-search: ## search in ten million messages, in six minutes on a quiet machi
 bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet machine
 	cd test/bench && $(GO) run -mod=mod .
 
+.PHONY: bench-web
+bench-web: ## the web client beside that of the binary OTHER=path: a returning user, and 1,000 idle tabs; eight minutes
+	cd test/browser && $(GO) test -run '^TestCompareSpeed$$' -count=1 -timeout 30m -compare '$(abspath $(OTHER))'
+
 .PHONY: bench-files
 bench-files: ## files, compared with cp and with NATS' object store, in 90 s on a quiet machine
 	cd test/bench && $(GO) run -mod=mod . -files

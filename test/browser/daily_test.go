@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/chromedp/cdproto/cdp"
-	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
@@ -327,17 +326,13 @@ func (d dailyUse) loading() {
 	early.TypeLine("before the list")
 	early.sees(".msg:not(.sending)", "before the list")
 	const noList = `{ const real = fetch; fetch = (url, request) => url.endsWith('ListConversations') ? new Promise(() => {}) : real(url, request) }`
-	if _, err := chromedp.Call(early.Ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: noList}); err != nil {
-		d.T.Fatal(err)
-	}
+	early.onEachLoad(noList)
 	early.Do(script(`localStorage.removeItem('parley.offline'); Storage.prototype.setItem = () => {}; null`), chromedp.Reload())
 	early.sees(".msg", "before the list")
 
 	for lacks, want := range map[string]string{"Promise.withResolvers": "needs a browser of 2024", "window.AbortController": "Loading Parley"} { // without that, the page never starts
 		p := open(d.T, d.browser, d.address)
-		if _, err := chromedp.Call(p.Ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: "delete " + lacks}); err != nil {
-			d.T.Fatal(err)
-		}
+		p.onEachLoad("delete " + lacks)
 		p.Do(chromedp.Reload())
 		p.until(fmt.Sprintf(`document.body.innerText.includes(%q)`, want))
 	}

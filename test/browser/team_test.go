@@ -456,7 +456,7 @@ func (m team) keyboard() {
 	focusIs("a[href$='/66']")
 	m.Do(shiftTab)
 	focusIs(".fold")
-	m.Do(chromedp.KeyEvent(kb.Tab+kb.End))
+	m.Do(chromedp.KeyEvent(kb.Tab + kb.End))
 	m.pressEnter()
 	focusIs("#menu button")
 	m.Do(chromedp.KeyEvent(kb.Escape))
