@@ -158,6 +158,7 @@ func (m team) busyRoom() {
 	}
 	m.sees(rowOf("#busy"), "backup done")
 	wantCount("4")
+	m.wantText("#elsewhere", "1") // a phone shows it beside the open room's name
 	m.sayLines("#busy", "line ", 150)
 	wantCount("99+")
 	m.Do(click("#read"))
@@ -183,6 +184,12 @@ func (m team) firstUnread() {
 	m.hasInView("new 1")
 	m.sees(rowOf("#night")+" .count.you", "99+") // only what is in the window has been read
 	m.screenshot("first-unread.png")
+
+	// A jump to the end passes no mention.
+	m.Do(click("#newest"))
+	m.hasInView("last 60")
+	m.sees("#mention", "A mention for you")
+	m.until(`!log.querySelector('.since')`)
 
 	next := chromedp.KeyEvent(kb.ArrowDown, chromedp.KeyModifiers(chromedp.ModifierAlt, chromedp.ModifierShift))
 	for _, want := range []string{"@Mara one", "@Mara two", "no hurry"} {
@@ -256,6 +263,12 @@ func (m team) askFirst() {
 	m.wantMessages("I stay")
 	m.Do(click("#about p > .quiet"), click(".confirm .go"))
 	m.until(`!document.querySelector('` + rowOf("#private") + `')`)
+	m.Do(script(`location.hash = '#private'`))
+	m.wantText(".outside", "You are not in #private. To join, you need an invitation.")
+	harness.MustDo(m.T, m.others, parley.SetRole{Room: "#private", By: "Jonas", User: "Mara", Role: parley.RoomInvited})
+	m.wantText(".outside", "You are invited to #private.Join #private")
+	m.Do(chromedp.Reload())
+	m.wantText(".outside", "You are invited to #private.Join #private")
 }
 
 func (m team) alerts() {
@@ -412,6 +425,10 @@ func (m team) paste() {
 		m.Do(click(".send"))
 		m.wantText(".msg:last-child:not(.sending) p + pre", code)
 	}
+	m.Do(script("text.value = '```\\n'"))
+	m.pasteText(pods)
+	m.Do(click(".send"))
+	m.wantText(".msg:last-child:not(.sending) pre:first-child", pods)
 	m.pasteText(pods)
 	m.Do(script(`document.execCommand('undo')`))
 	m.until(fmt.Sprintf(`text.value === %q`, pods))
@@ -428,12 +445,12 @@ func (m team) emoji() {
 	m.Do(another...)
 	m.screenshot("emoji.png")
 	m.Do(chromedp.KeyEvent(kb.Tab + kb.ArrowRight + " "))
-	m.wantText(".msg .marks", "😁 1")
+	m.wantText(".msg .marks", "👎 1")
 	m.Do(another...)
-	m.Do(chromedp.KeyEvent("x"))
-	m.sees(".picker", "That is not a single emoji.")
+	m.Do(chromedp.KeyEvent(":rock"))
+	m.wantText(".picker .emoji", "🚀")
 	m.Do(script(`document.execCommand('selectAll'), document.execCommand('insertText', false, '👩🏽‍🚒')`))
-	m.wantText(".msg .marks", "😁 1👩🏽‍🚒 1")
+	m.wantText(".msg .marks", "👎 1👩🏽‍🚒 1")
 	m.Do(click(".msg .marks button"))
 	m.wantText(".msg .marks", "👩🏽‍🚒 1")
 	m.Do(chromedp.Reload())

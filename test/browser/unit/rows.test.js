@@ -24,6 +24,16 @@ test('the divider stands before the first unread text of somebody else', () => {
   equal(linesOf({ messages: all, readUpTo: id(1) }), ['line 1', 'line 2', '', 'New since you left', 'line 4']);
 });
 
+test('there is no divider while the first unread message is not loaded', () => {
+  equal(linesOf({ messages: [message(5)], readUpTo: id(1), hasOlder: true }), ['line 5']);
+});
+
+test('the user sees their own reaction, however many there are', () => {
+  const reactions = Array.from({ length: 30 }, (_, i) => annotation(2 + i, 'reaction', 1, { body: `${i}` }));
+  const [row] = rowsOf({ messages: [message(1), ...reactions, annotation(40, 'reaction', 1, { from: 'Mara' })] });
+  equal([row.reactions.length, row.reactions.at(-1).ownId], [21, id(40)]);
+});
+
 test('a person counts once for each emoji, and a reaction that was taken back leaves no trace', () => {
   const all = [
     message(1),
@@ -75,7 +85,7 @@ test('a row differs exactly if something that it shows has changed', () => {
 });
 
 test('an empty room offers to invite people only to who may', () => {
-  equal(linesOf({ messages: [], mayInvite: true }), ['Nothing has been said here yet.', 'invite']);
+  equal(linesOf({ messages: [], rights: { manages: true } }), ['Nothing has been said here yet.', 'invite']);
   equal(linesOf({ messages: [] }), ['Nothing has been said here yet.']);
   equal(linesOf({ messages: [], hasOlder: true }), ['Loading…']);
 });

@@ -284,6 +284,7 @@ function isEmail(lines) {
 // One such line is enough.
 const signatures = [
   /^(?:diff --git |@@ -\d[\d,]* \+\d[\d,]* @@)/,
+  /^\d+(?:,\d+)?[acd]\d+(?:,\d+)?$/, // diff without -u
   /^(?:Traceback \(most recent call last\):|goroutine \d+ \[.*\]:|stack backtrace:|#!\/.*)$/,
   /^\s+at .*(?:[a-z](?::\d+){1,2}\)?|:line \d+|\((?:Native Method|Unknown Source)\))$/, // stack frames
   /^\s+(?:File ".*", line \d|from \S+:\d+:in |\S+\.go:\d+)|^#\d+ +(?:0x[\da-f]+ |\/\S+\(\d+\): )/,

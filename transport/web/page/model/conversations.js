@@ -78,6 +78,14 @@ export async function nextUnread(current) {
   return mention ?? others.find(other => other.mentioned) ?? others.find(needsAttention) ?? others.find(shownUnread);
 }
 
+/**
+ * Returns the message at which to open a conversation for its first unread mention, if there is one. An alert that
+ * fires again is unread although it stands before the marker, and is no place to read on.
+ * @param {Conversation} conversation
+ */
+export const mentionToOpen = ({ firstMention = '', readUpTo = '' }) =>
+  firstMention > readUpTo ? firstMention : undefined;
+
 /* Loading */
 
 /** @type {Set<Message[]>} for each running request, the messages that have arrived since it began */

@@ -111,6 +111,8 @@ export function rightsIn(room) {
   const speaks = moderates || isMember(role) && !moderated;
   const isOpen = !inviteOnly && !hidden;
   return {
+    invited: role === Role.invited,
+    mayJoin: role === Role.invited || role !== Role.banned && !inviteOnly,
     owns: role === Role.owner,
     moderates,
     speaks,

@@ -33,10 +33,11 @@ const NO_LONGER_KEPT = 'Older messages are no longer kept.';
  * @property {Reaction[]} reactions
  * @property {{by: string[], sending: boolean}} [confirmation] of an urgent message
  *
+ * @typedef {ReturnType<typeof import('./rooms.js').rightsIn>} Rights
  * @typedef {{type: 'divider', key: string, style: '' | 'day' | 'since' | 'loading', text: string}} DividerRow
  * @typedef {{type: 'events', key: string, summary: string, details: {text: string, time: string}[]}} EventsRow
  * @typedef {{type: 'invite', key: string}} InviteRow
- * @typedef {{type: 'refusal', key: string, conversation: string, refusal: string}} RefusalRow
+ * @typedef {{type: 'refusal', key: string, conversation: string, refusal: string} & Partial<Rights>} RefusalRow
  * @typedef {MessageRow | DividerRow | EventsRow | InviteRow | RefusalRow} Row
  */
 
@@ -52,7 +53,7 @@ const NO_LONGER_KEPT = 'Older messages are no longer kept.';
  * @property {string} [readUpTo] the divider stands before the first unread message after it
  * @property {string} [target] the message to which a link has led
  * @property {boolean} [anonymous] the conversation has no history
- * @property {boolean} [mayInvite]
+ * @property {Partial<Rights>} [rights]
  * @property {boolean} [withoutMajority]
  */
 
@@ -61,15 +62,17 @@ const NO_LONGER_KEPT = 'Older messages are no longer kept.';
  * @returns {Row[]}
  */
 export function buildRows(source) {
-  const { conversation, messages, hasOlder, refusal, anonymous } = source;
-  if (refusal) return [{ type: 'refusal', key: 'refusal', conversation, refusal }];
+  const { conversation, messages, hasOlder, refusal, anonymous, rights } = source;
+  if (refusal) return [{ type: 'refusal', key: 'refusal', conversation, refusal, ...rights }];
   const items = withEvents(messageRows(source), source);
-  const rows = withDividers(items, source.readUpTo);
+  // If the first unread message may be among those that are not loaded, no divider is better than a wrong one.
+  const reachesMarker = !hasOlder || (messages[0]?.id ?? '') <= (source.readUpTo ?? '');
+  const rows = withDividers(items, reachesMarker ? source.readUpTo : undefined);
   if (!hasOlder && !anonymous && Number(messages[0]?.number) > 1) rows.unshift(divider('', NO_LONGER_KEPT));
   if (items.some(item => !Array.isArray(item))) return rows;
   if (!hasOlder) rows.push(divider('', 'Nothing has been said here yet.'));
   else if (!anonymous) rows.push(divider('loading', 'Loading…'));
-  if (!hasOlder && source.mayInvite) rows.push({ type: 'invite', key: 'invite' });
+  if (!hasOlder && rights?.manages) rows.push({ type: 'invite', key: 'invite' });
   return rows;
 }
 
@@ -146,12 +149,12 @@ function countReactions(reactions) {
   const byEmoji = Map.groupBy(reactions, reaction => reaction.body ?? '');
   return [...byEmoji]
     .filter(([emoji]) => emoji.length <= MAX_REACTION_LENGTH)
-    .slice(0, MAX_REACTIONS)
     .map(([emoji, all]) => ({
       emoji,
       count: new Set(all.map(reaction => reaction.from)).size,
       ownId: all.findLast(reaction => isMe(reaction.from))?.id,
-    }));
+    }))
+    .filter(({ ownId }, index) => index < MAX_REACTIONS || ownId);
 }
 
 /**
@@ -207,7 +210,7 @@ function withDividers(items, readUpTo) {
       interrupt(divider('since', 'New since you left'));
       readUpTo = undefined;
     }
-    item.continues = Boolean(groupStart && continues(item, groupStart));
+    item.continues = Boolean(groupStart && !item.isTarget && continues(item, groupStart));
     if (!item.continues) groupStart = item;
     rows.push(item);
   }

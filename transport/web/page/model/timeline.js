@@ -5,7 +5,7 @@ import { asRefusal, call, login, tryCall } from '../api/cluster.js';
 import { Signal } from '../lib/async.js';
 import { isRoom } from '../lib/names.js';
 import { isAnonymous } from './conversations.js';
-import { amended, conversationOf, isAmendment, isMe, isText, shownAmong } from './message.js';
+import { amended, conversationOf, isAmendment, isMe, isText, mentionsMe, shownAmong } from './message.js';
 import { copyMessages } from './offline.js';
 import { wasRemovedFrom } from './rooms.js';
 
@@ -59,6 +59,18 @@ export class Timeline {
    */
   firstUnread(marker) {
     return this.messages.find(message => message.id > marker && isText(message) && !isMe(message.from));
+  }
+
+  /**
+   * Reports whether the user may have an unread mention before a message. The read marker must not pass it.
+   * @param {Conversation} conversation
+   * @param {string} id
+   */
+  hasMentionBefore({ mentioned, firstMention = '', readUpTo = '' }, id) {
+    if (!mentioned) return false;
+    if (!this.#includes(readUpTo)) return firstMention < id;
+    const skipped = this.messages.filter(message => message.id > readUpTo && message.id < id);
+    return skipped.some(message => isText(message) && mentionsMe(message));
   }
 
   /**

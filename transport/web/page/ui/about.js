@@ -312,10 +312,21 @@ function openRoleMenu({ key: user, room, role, owns }) {
   setChildren($('#menu'),
     isMember(role) && owns &&
       [change('Make owner', Role.owner), change('Make moderator', Role.moderator), change('Make member', Role.member)],
-    isMember(role) && change('Remove', Role.none),
+    isMember(role) && menuItem('Remove', () => confirmAndRemove(room, user)),
     role === Role.invited && menuItem('Revoke the invitation', clearRole),
     role === Role.banned && menuItem('Unban', clearRole),
     change('Ban', Role.banned));
+}
+
+/**
+ * @param {string} room
+ * @param {string} user
+ */
+async function confirmAndRemove(room, user) {
+  const consequence = `To come back, ${user} will need a new invitation.`;
+  const isPrivate = roomNamed(room)?.settings.inviteOnly;
+  if (isPrivate && !await confirmAction(`Remove ${user} from ${room}?`, consequence, 'Remove')) return;
+  await setRole(room, Role.none, user);
 }
 
 /* Webhooks */
@@ -366,7 +377,8 @@ function showWebhookURL(room, url) {
   }, { className: 'go' });
   dialog.append(make('div', {},
     make('h2', {}, 'The new webhook'),
-    make('p', {}, `Whoever has its URL can post in ${room}: plain text, or JSON as for Slack or from Alertmanager.`),
+    make('p', {}, `Whoever has its URL can post in ${room}. It takes JSON as for Slack, or from Alertmanager:`),
+    make('pre', {}, `curl -d '{"text": "Hello"}' URL`),
     make('div', { className: 'ask' }, field('The URL is shown only now.', { value: url, readOnly: true, onfocus })),
     make('p', { className: 'choices' },
       button('Close', () => dialog.close(), { className: 'quiet' }),

@@ -166,6 +166,9 @@ function setUrgent(urgent) {
   else showHint('Urgent, but no phone is notified: notifications are off in this cluster.');
 }
 
+/** @param {string} text */
+const endsInCodeBlock = text => text.split('```').length % 2 === 0;
+
 /**
  * Makes a code block of pasted text whose columns or marks would otherwise be lost.
  * @param {ClipboardEvent} event
@@ -175,9 +178,8 @@ function pasteCode(event) {
   const start = input.selectionStart ?? 0;
   const before = input.value.slice(0, start);
   const after = input.value.slice(input.selectionEnd ?? 0);
-  const isInCodeBlock = before.split('```').length % 2 === 0;
   const goesAsFile = new Blob([text]).size > maxBody;
-  if (isInCodeBlock || goesAsFile || !looksLikeCode(text)) return;
+  if (endsInCodeBlock(before) || goesAsFile || !looksLikeCode(text)) return;
   event.preventDefault();
   // Two steps, so that Undo leaves the text as it was pasted. Only execCommand keeps the undo history.
   input.focus();
@@ -211,11 +213,20 @@ async function submit() {
   noteChange();
   try {
     if (command) await command.run(parsed?.argument ?? '');
-    else sendWithAttachments(text.replace(/^\/\//, '/'));
+    else sendWithAttachments(closeFence(text.replace(/^\/\//, '/')));
   } catch (error) {
     showHint(sentence(asRefusal(error).message));
     input.value ||= text;
   }
+}
+
+/**
+ * In other chats, a code block that is left open runs to the end.
+ * @param {string} text
+ */
+function closeFence(text) {
+  const isOpen = endsInCodeBlock(text) && /(^|\n)```\w*\n(?![^]*```)/.test(text);
+  return isOpen ? text + '\n```' : text;
 }
 
 /**

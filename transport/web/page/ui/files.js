@@ -74,6 +74,15 @@ export async function loadImage(blob, alt = '') {
 }
 
 /**
+ * In the log, a tall screenshot shows its top, instead of being a sliver.
+ * @param {HTMLImageElement} image
+ */
+function croppedIfTall(image) {
+  image.classList.toggle('tall', image.naturalHeight > 3 * image.naturalWidth);
+  return image;
+}
+
+/**
  * @param {Blob} blob
  * @param {Record<string, unknown>} [properties]
  */
@@ -130,7 +139,7 @@ function drawHeldFile({ key, name, size, type }) {
   const view = make('div', { className: 'file' },
     drawCaption(name, make('small', {}, describeFile(size, type))),
     make('progress', { ariaLabel: 'Sent so far' }));
-  heldFile(key).then(loadImage).then(image => image && view.prepend(image));
+  heldFile(key).then(loadImage).then(image => image && view.prepend(croppedIfTall(image)));
   return view;
 }
 
@@ -174,7 +183,7 @@ function drawStoredFile(conversation, id, attributes) {
     loaders.set(view, async () => {
       const blob = await fetchFile(usesPreview);
       const image = await loadImage(blob);
-      if (image) opener.prepend(image);
+      if (image) opener.prepend(croppedIfTall(image));
       else if (blob && isVideo(blob.type)) view.prepend(makeVideo(blob, { tabIndex: -1, ariaLabel: name }));
     });
     nearWindow.observe(view);

@@ -3,7 +3,7 @@
 import { escapeRegExp, ignoringCase, isRoom, titleOf, toHash, toName } from '../lib/names.js';
 import { save } from '../lib/storage.js';
 import {
-  allConversations, conversationsChanged, markAllRead, needsAttention, nextUnread, shownUnread,
+  allConversations, conversationsChanged, markAllRead, mentionToOpen, needsAttention, nextUnread, shownUnread,
 } from '../model/conversations.js';
 import { authorText, isMe, summaryOf } from '../model/message.js';
 import { copyList, OFFLINE_AFTER_MS, offlineList } from '../model/offline.js';
@@ -27,7 +27,7 @@ export function initList() {
   setTimeout(drawList, OFFLINE_AFTER_MS);
 
   $('#read').onclick = markAllRead;
-  $('#next').onclick = goToNextUnread;
+  $('#next').onclick = $('#mention').onclick = goToNextUnread;
   addEventListener('keydown', event => {
     if (event.key !== 'ArrowDown' || !event.altKey || !event.shiftKey) return;
     event.preventDefault();
@@ -69,10 +69,7 @@ export async function confirmAndLeave(name) {
 
 async function goToNextUnread() {
   const next = await nextUnread(current);
-  if (!next) return;
-  // An alert that fires again is unread, although it stands before the marker.
-  const { name, firstMention = '', readUpTo = '' } = next;
-  goToConversation(name, firstMention > readUpTo ? firstMention : undefined);
+  if (next) goToConversation(next.name, mentionToOpen(next));
 }
 
 /**
@@ -103,6 +100,8 @@ export const drawList = beforePaint(() => {
   $('#read').hidden = Boolean(query) || !shown.some(shownUnread);
   $('#next').hidden = Boolean(query) || !shown.some(one => one.name === current ? one.mentioned : shownUnread(one));
   const waiting = loaded.filter(needsAttention).length;
+  // On a phone, the open conversation hides the list.
+  $('#elsewhere').textContent = String(loaded.filter(one => one.name !== current && needsAttention(one)).length || '');
   document.title = (waiting ? `(${waiting}) ` : '') + (current ? `${current} · ` : '') + 'Parley';
 });
 

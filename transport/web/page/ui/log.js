@@ -7,7 +7,7 @@ import { asRefusal, cluster, clusterChanged } from '../api/cluster.js';
 import { outboxChanged, outboxOf, queued } from '../api/outbox.js';
 import { isRoom, toHash } from '../lib/names.js';
 import {
-  conversationNamed, isAnonymous, markEndRead, markRead, membershipChanged, ready,
+  conversationNamed, conversationsChanged, isAnonymous, markEndRead, markRead, membershipChanged, ready,
 } from '../model/conversations.js';
 import { conversationOf, isAnnotation, isMe, isText } from '../model/message.js';
 import { copyMessages, OFFLINE_AFTER_MS, offlineMessages } from '../model/offline.js';
@@ -48,6 +48,7 @@ export function initLog() {
   timelineChanged.listen(timeline => timeline === visit.timeline && draw());
   roomChanged.listen(name => name === visit.timeline.name && draw());
   outboxChanged.listen(draw);
+  conversationsChanged.listen(() => $('#mention').hidden || draw()); // the mention may have been read or deleted
   clusterChanged.listen(draw);
   queued.listen(entry => entry.to === visit.timeline.name && !isAnnotation(entry) && showNewest());
   membershipChanged.listen(name => {
@@ -80,6 +81,7 @@ export async function showLog(name, target) {
   previewed = true;
   scroller.ariaLabel = `Messages in ${name}`;
   scroller.scrollTop = 0;
+  $('#mention').hidden = true;
   drawNow(); // shows the outbox and the composer, also without a majority
   await ready;
   thisVisit.readUpTo ??= unreadMarker(name);
@@ -126,7 +128,7 @@ export function showArrival(message) {
   const atEnd = isAtEnd();
   addToTimeline(message, atEnd ? undefined : visit.timeline);
   const seen = atEnd && isLooking() && conversationOf(message) === visit.timeline.name;
-  if (seen) markEndRead(visit.timeline.name, visit.timeline.messages.at(-1)?.id);
+  if (seen && !skipsMention(message.id)) markEndRead(visit.timeline.name, visit.timeline.messages.at(-1)?.id);
   return seen;
 }
 
@@ -159,10 +161,24 @@ function followScroll() {
 function markVisibleRead() {
   const { timeline } = visit;
   if (!isLooking() || timeline.isBlank) return;
-  if (isAtEnd()) return markEndRead(timeline.name, timeline.messages.at(-1)?.id);
-  const { bottom } = scroller.getBoundingClientRect();
-  const lastSeen = $all('.msg:not(.sending)', list).findLast(row => row.getBoundingClientRect().bottom <= bottom);
-  if (lastSeen) markRead(timeline.name, keyOf(lastSeen));
+  const { top, bottom } = scroller.getBoundingClientRect();
+  const rows = $all('.msg:not(.sending)', list);
+  const firstSeen = rows.find(row => row.getBoundingClientRect().bottom > top);
+  const lastSeen = rows.findLast(row => row.getBoundingClientRect().bottom <= bottom);
+  const skips = skipsMention(firstSeen && keyOf(firstSeen));
+  $('#mention').hidden = !skips;
+  if (skips) return;
+  if (isAtEnd()) markEndRead(timeline.name, timeline.messages.at(-1)?.id);
+  else if (lastSeen) markRead(timeline.name, keyOf(lastSeen));
+}
+
+/**
+ * A user who jumps ahead has skipped the messages between on purpose, but does not know of a mention among them.
+ * @param {string | undefined} firstSeen the ID of the first message that the user sees
+ */
+function skipsMention(firstSeen) {
+  const conversation = conversationNamed(visit.timeline.name);
+  return Boolean(conversation && firstSeen && visit.timeline.hasMentionBefore(conversation, firstSeen));
 }
 
 /** What arrives while the user is elsewhere is new when they come back. */
@@ -194,7 +210,7 @@ function drawNow() {
     messages: isBlank ? timeline.preview ?? offlineMessages(name) : timeline.messages,
     outbox: outboxOf(name),
     anonymous: isAnonymous(name),
-    mayInvite: rightsIn(roomNamed(name)).manages,
+    rights: rightsIn(roomNamed(name)),
     withoutMajority: cluster.answers && cluster.alone,
     events, hasOlder, hasNewer, refusal, readUpTo, target,
   });
@@ -255,7 +271,7 @@ function drawContent(row) {
  * Draws what stands instead of a conversation that the user cannot read.
  * @param {import('../model/rows.js').RefusalRow} row
  */
-function drawRefusal({ conversation: name, refusal }) {
+function drawRefusal({ conversation: name, refusal, invited, mayJoin }) {
   /** @type {(why: string, action?: HTMLElement) => HTMLElement} */
   const row = (why, action) => make('li', { className: 'mid outside' }, make('p', {}, why), action);
   if (!isRoom(name)) return row(`Nobody here is called ${name}.`);
@@ -266,8 +282,10 @@ function drawRefusal({ conversation: name, refusal }) {
     const displayName = await joinRoom(name);
     if (displayName !== name) location.replace(toHash(displayName));
   };
+  const joinButton = button(`Join ${name}`, join, { className: 'go' });
+  if (invited) return row(`You are invited to ${name}.`, joinButton);
   const why = refusal === 'removed' ? `You were removed from ${name}.` : `You are not in ${name}.`;
-  return row(why, button(`Join ${name}`, join, { className: 'go' }));
+  return mayJoin ? row(why, joinButton) : row(`${why} To join, you need an invitation.`);
 }
 
 /* Keyboard */

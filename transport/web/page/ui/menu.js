@@ -19,6 +19,18 @@ const EMOJI_BLOCKS = [
   [0x1f600, 0x1f64f], [0x1f910, 0x1f92f], [0x1f440, 0x1f450], [0x2600, 0x27bf], [0x1f680, 0x1f6c5], [0x1f300, 0x1f3fa],
   [0x1f400, 0x1f43f], [0x1f451, 0x1f5ff], [0x1f7e0, 0x1f7eb], [0x1f930, 0x1f9af], [0x1f9b4, 0x1f9ff], [0x231a, 0x23f3],
 ];
+/** The emoji that teams use most come first, and can be found by these words. */
+const NAMED_EMOJI = Object.entries({
+  '👍': '+1 thumbs up yes', '👎': '-1 thumbs down no', '✅': 'check mark done', '❌': 'x cross failed',
+  '👀': 'eyes looking', '🙏': 'pray thanks please', '🎉': 'tada party', '🔥': 'fire',
+  '🚀': 'rocket ship', '🚨': 'siren alarm', '⚠️': 'warning', '❤️': 'heart love',
+  '😂': 'joy laugh', '🙂': 'smile', '😢': 'cry sad', '😱': 'scream',
+  '😅': 'sweat', '🤔': 'thinking', '🤦': 'facepalm', '🤷': 'shrug',
+  '👏': 'clap', '🙌': 'raised hands', '👋': 'wave hello', '👌': 'ok',
+  '💪': 'muscle', '🤞': 'fingers crossed', '💯': '100', '❓': 'question',
+  '⏳': 'hourglass wait', '🛑': 'stop', '🐛': 'bug', '🔧': 'wrench fix',
+  '💡': 'bulb idea', '☕': 'coffee', '😴': 'sleep',
+});
 const MAX_QUOTED_LENGTH = 120;
 
 /**
@@ -104,13 +116,19 @@ function pickEmoji() {
   const oninput = event => {
     const typed = /** @type {HTMLInputElement} */ (event.target).value.trim();
     if (isEmoji(typed)) dialog.close(typed);
-    problem.textContent = typed && 'That is not a single emoji.';
+    else offer(typed.toLowerCase().replaceAll(':', ''));
   };
-  const grid = make('div', { className: 'emoji', role: 'group', ariaLabel: 'Emoji', onkeydown: moveInGrid },
-    simpleEmoji().map((emoji, index) => button(emoji, () => dialog.close(emoji), { tabIndex: index ? -1 : 0 })));
-  dialog.append(make('div', {},
-    form(() => {}, field('Type or paste any emoji, or choose one', { oninput, autocomplete: 'off' }), problem),
-    grid));
+  const grid = make('div', { className: 'emoji', role: 'group', ariaLabel: 'Emoji', onkeydown: moveInGrid });
+  /** @param {string} word */
+  const offer = word => {
+    const named = NAMED_EMOJI.filter(([, words]) => words.includes(word)).map(([emoji]) => emoji);
+    const offered = word ? named : [...new Set([...named, ...simpleEmoji()])];
+    setChildren(grid, offered.map((emoji, i) => button(emoji, () => dialog.close(emoji), { tabIndex: i ? -1 : 0 })));
+    problem.textContent = offered.length ? '' : 'Only common emoji have names. Paste it, or look in the whole list.';
+  };
+  offer('');
+  const searchField = field('Search, or paste any emoji', { oninput, autocomplete: 'off' });
+  dialog.append(make('div', {}, form(() => grid.querySelector('button')?.click(), searchField, problem), grid));
   return showDialog(dialog);
 }
 

@@ -34,7 +34,9 @@ export function drawMessage(row) {
     sending: row.state !== 'kept',
     act: kind === 'action',
     deleted: kind === 'redacted',
+    bot: Boolean(authorOf(message).remark),
     firing: attributes.alert === 'firing',
+    resolved: attributes.alert === 'resolved',
   });
   return make('li', { className },
     kind !== 'action' && drawAuthor(message),

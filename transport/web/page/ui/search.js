@@ -5,7 +5,7 @@ import { sleep } from '../lib/async.js';
 import { formatDay, sentence, withFile } from '../lib/format.js';
 import { escapeRE2, escapeRegExp, fromHash, ignoringCase, isRoom, sameName, toHash, toName } from '../lib/names.js';
 import { conversationNamed } from '../model/conversations.js';
-import { authorText, conversationOf, isMe } from '../model/message.js';
+import { authorText, conversationOf, isMe, summaryOf } from '../model/message.js';
 import { isOnline } from '../model/presence.js';
 import { createRoom, namesStartingWith } from '../model/rooms.js';
 import { makeCombobox, suggestNames } from './combobox.js';
@@ -196,7 +196,8 @@ function highlightPattern(query) {
  * @param {RegExp} pattern
  */
 function drawHit(message, pattern) {
-  const body = withFile(message);
+  const plain = summaryOf(message); // but it has only the beginning
+  const body = pattern.test(plain) ? plain : withFile(message);
   const conversation = conversationOf(message);
   const start = Math.max(0, body.search(pattern) - EXCERPT_LEAD);
   const end = start + EXCERPT_LENGTH;
