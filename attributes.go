@@ -49,6 +49,10 @@ const (
 	// other user, or "" if the notice belongs to no conversation. Nobody can edit or delete it.
 	AttrSystem = "system"
 
+	// AttrAddedMentions is on an edit, and lists those of its AttrMentions that the message did not have
+	// just before. For these members the edit is news, even if they have read the message.
+	AttrAddedMentions = "added-mentions"
+
 	// AttrDeletedBy is on a message of [KindRedacted], and on its emptied edits, unless its sender
 	// deleted it. It is the display name of the moderator who did, or [Administrator].
 	AttrDeletedBy = "deleted-by"

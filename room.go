@@ -193,7 +193,8 @@ type Presence struct {
 //
 // A message is unread if it is a text (see [Attributes.IsText]) of somebody else that follows
 // ReadUpTo, and is neither deleted nor dropped by retention. An edit with [AttrAgain] moves its message
-// to the place of the edit. Only [Mark] makes a message read; sending one does not.
+// to the place of the edit. An edit with [AttrAddedMentions] makes these mentions unread until the edit
+// itself is read. Only [Mark] makes a message read; sending one does not.
 type Conversation struct {
 	Name       string
 	Active     MessageID // the newest entry of any kind, even a reaction; without one, the conversation's creation
@@ -201,7 +202,7 @@ type Conversation struct {
 	// Last is the newest text as [History] shows it, which may be the placeholder of a deleted one.
 	// Its body is cut after 200 bytes. It is a zero Message if there is no text.
 	Last      Message
-	Unread    int  // the number of unread messages, capped at 100
+	Unread    int  // the number of unread messages, capped at 100; at least 1 if Mentioned
 	Mentioned bool // FirstMention is not 0
 	// FirstMention is the message that has been unread longest among those whose latest text mentions
 	// the user (see [Attributes.Mentions]), however many others are unread. It is 0 if there is none.

@@ -24,6 +24,8 @@ type sendCmd struct {
 	editOf   uint64 // ID of the message that this one edits, or 0; set by apply
 	alertKey uint64 // hash of the sending webhook and its parley.AttrKey, or 0; set by apply
 
+	candidates string // parley.AttrMentions as it was logged, see mentionCandidates; set by apply
+
 	participants // set by apply
 }
 

@@ -98,6 +98,8 @@ func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
 		parley.AttrVia:       "",
 		parley.AttrSystem:    "",
 		parley.AttrDeletedBy: "",
+
+		parley.AttrAddedMentions: "",
 	}
 	return c.Attributes.With(addFileAttributes(changes, file))
 }

@@ -24,6 +24,7 @@ func (st *state) prepareEdit(send *sendCmd) (rep reply, done bool) {
 	}
 	send.editOf = uint64(original.ID)
 	send.setAttributes(map[string]string{parley.AttrName: original.Attributes.Get(parley.AttrName)})
+	st.resolveEditMentions(send, box, pos)
 	rep = st.checkEditQuotas(send, box)
 	return rep, rep.refused()
 }
@@ -70,7 +71,7 @@ func (st *state) checkEditQuotas(send *sendCmd, box *mailbox) reply {
 // other attributes, but with its own kind, and still as a reply if it was one.
 func withEdit(m, edit parley.Message) parley.Message {
 	changes := edit.Attributes.Map()
-	for _, key := range [...]string{parley.AttrKind, parley.AttrRe, parley.AttrAgain} {
+	for _, key := range [...]string{parley.AttrKind, parley.AttrRe, parley.AttrAgain, parley.AttrAddedMentions} {
 		delete(changes, key)
 	}
 	changes[parley.AttrEdited] = edit.ID.String()

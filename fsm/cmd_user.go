@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // storeUserCmd creates a user. The password and the invitation code are already hashed.
@@ -16,7 +17,7 @@ func (c *storeUserCmd) check(actor) (rep reply) {
 	if len(c.Verifier) > maxVerifier {
 		return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
 	}
-	c.Name, c.DisplayName, rep = foldName(c.Name, parley.CodeBadName)
+	c.Name, c.DisplayName, rep = foldWith(name.NewUser, c.Name, parley.CodeBadName)
 	return rep
 }
 

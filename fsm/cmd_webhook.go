@@ -208,6 +208,7 @@ func (st *state) convertAlertToEdit(send *sendCmd, box *mailbox, pos uint64, has
 	edit.alertKey = 0
 	edit.file = nil
 	edit.setAttributes(addFileAttributes(changes, nil))
+	st.resolveEditMentions(&edit, box, pos)
 	if !st.checkEditQuotas(&edit, box).refused() {
 		*send = edit
 	}

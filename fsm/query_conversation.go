@@ -142,6 +142,9 @@ func (o *overview) collect(st *state) {
 		o.found.Unread = view.count()
 		o.found.FirstMention = view.firstMention()
 		o.found.Mentioned = o.found.FirstMention != 0
+		if o.found.Mentioned { // an edit may have added the mention to a message that was read
+			o.found.Unread = max(o.found.Unread, 1)
+		}
 	}
 	last := view.lastText() &^ copyMask
 	if last != 0 {

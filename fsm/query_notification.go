@@ -3,6 +3,9 @@ package fsm
 import (
 	"maps"
 	"slices"
+	"strings"
+
+	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/name"
@@ -141,11 +144,45 @@ func (f *FSM) possibleSubscribers(mailbox string) []string {
 // Received returns the messages of a mailbox after an ID that can cause a notification, with their
 // latest edits applied. It examines at most limit messages. next is the ID after which to
 // continue, or 0 at the end of the mailbox.
+//
+// Each mention notifies once, at the version that has introduced it. So parley.AttrMentions of an edited
+// message lacks what edits have added. An edit with parley.AttrAddedMentions has only those that still
+// hold, in both attributes, and the message's latest text.
 func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (
 	messages []parley.Message, next parley.MessageID, err error,
 ) {
+	items, r := f.readEdited(mailbox, after, limit)
+	if r.More {
+		next = r.Messages[len(r.Messages)-1].ID
+	}
+	for i, m := range r.Messages {
+		switch {
+		case items[i].edit != nil:
+			m.Attributes = m.Attributes.With(map[string]string{parley.AttrMentions: stillMentioned(items[i].firstMentions, m)})
+		case m.Attributes.Get(parley.AttrAddedMentions) != "":
+			if m, err = f.updateAddedMentions(mailbox, m); err != nil {
+				return nil, 0, err
+			}
+		}
+		which := items[i].pos & copyMask
+		if which == copyReceived || which == 0 && (isRoom(mailbox) || f.notifiesAsMail(mailbox, &m)) {
+			messages = append(messages, m)
+		}
+	}
+	return messages, next, r.Err()
+}
+
+// editedItem describes a message that readEdited has read.
+type editedItem struct {
+	pageItem
+	firstMentions string // if the message is edited: parley.AttrMentions as it was sent
+}
+
+// readEdited reads at most limit messages of a mailbox after an ID, with their latest edits applied.
+// items runs parallel to the result's messages.
+func (f *FSM) readEdited(mailbox string, after parley.MessageID, limit int) (items []editedItem, r parley.Result) {
 	p := page{limit: min(limit, pageMessages)}
-	r := f.query(func(st *state) {
+	collect := func(st *state) {
 		if box := st.directory.get(mailbox); box != nil {
 			p.add(st, box, st.directory.countUpTo(box, uint64(after)), int(box.count()), "")
 			for i, it := range p.items {
@@ -155,17 +192,48 @@ func (f *FSM) Received(mailbox string, after parley.MessageID, limit int) (
 			}
 			p.copyRecent(st)
 		}
-	}, p.read)
-	if r.More {
-		next = r.Messages[len(r.Messages)-1].ID
 	}
-	for i, m := range r.Messages {
-		which := p.items[i].pos & copyMask
-		if which == copyReceived || which == 0 && (isRoom(mailbox) || f.notifiesAsMail(mailbox, &m)) {
-			messages = append(messages, m)
+	read := func(tx *bbolt.Tx) (parley.Result, error) {
+		r, err := p.read(tx)
+		items = make([]editedItem, len(r.Messages))
+		for i, it := range p.items[:len(items)] {
+			items[i].pageItem = it
+			if it.edit == nil {
+				continue
+			}
+			first, err := p.message(tx.Bucket(bucketMail.name).Cursor(), &it)
+			if err != nil {
+				return parley.Result{}, err
+			}
+			items[i].firstMentions = first.public(it.pos).Attributes.Get(parley.AttrMentions)
 		}
+		return r, err
 	}
-	return messages, next, r.Err()
+	r = f.query(collect, read)
+	return items, r
+}
+
+// updateAddedMentions returns an edit with parley.AttrAddedMentions as Received describes it. No mention
+// holds if the message is gone, or if it is an open urgent one, whose reminders follow its edits.
+func (f *FSM) updateAddedMentions(room string, edit parley.Message) (parley.Message, error) {
+	id, _ := parley.ParseMessageID(edit.Attributes.Get(parley.AttrRe))
+	_, r := f.readEdited(room, id-1, 1)
+	_, isOpen := f.OpenUrgent(id)
+	added := ""
+	if len(r.Messages) > 0 && r.Messages[0].ID == id && !isOpen {
+		added = stillMentioned(edit.Attributes.Get(parley.AttrAddedMentions), r.Messages[0])
+		edit.Body = r.Messages[0].Body
+	}
+	edit.Attributes = edit.Attributes.With(map[string]string{parley.AttrMentions: added, parley.AttrAddedMentions: added})
+	return edit, r.Err()
+}
+
+// stillMentioned returns the mentions of a message's latest version that an earlier list of mentions
+// covers. Both lists have the format of parley.AttrMentions.
+func stillMentioned(earlier string, latest parley.Message) string {
+	before := parley.MakeAttributes(map[string]string{parley.AttrMentions: earlier})
+	mentioned := strings.Fields(latest.Attributes.Get(parley.AttrMentions))
+	return strings.Join(slices.DeleteFunc(mentioned, func(who string) bool { return !before.Mentions(who) }), " ")
 }
 
 // notifiesAsMail reports whether a direct message notifies through its recipient's own mailbox.

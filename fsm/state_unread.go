@@ -2,7 +2,9 @@ package fsm
 
 import (
 	"math"
+	"slices"
 	"sort"
+	"strings"
 
 	"github.com/parley-chat/parley"
 )
@@ -13,7 +15,7 @@ import (
 //
 // An edited message has several versions: the original and its edits. Its mentions are those of the
 // newest version. It counts as unread at exactly one of them, which is the newest edit with
-// parley.AttrAgain, or else the original.
+// parley.AttrAgain, or else the original. A mention that a later edit has added counts at that edit.
 type unreadIndex struct {
 	// summaries runs parallel to the mailbox's messages, but can be shorter. The missing ones are 0,
 	// so a DM history that has only plain texts needs no index.
@@ -61,7 +63,7 @@ func (t *directory) userID(name string) userID {
 type mention struct {
 	user     userID
 	version  shortNumber // the original or the edit that has the mention
-	counted  shortNumber // where the message counts as unread, as long as this is its newest version
+	counted  shortNumber // where the mention counts as unread, as long as this is the newest version
 	original shortNumber
 }
 
@@ -162,9 +164,50 @@ func (h histories) addUnread(box *mailbox, header *messageHeader, attrs parley.A
 	if urgent && len(who.mentioned) == 0 { // as in parley.Attributes.Mentions
 		who.mentioned = []userID{allUsers}
 	}
-	for _, user := range who.mentioned {
-		x.mentions.push(mention{user, box.shortNumberAt(i), box.shortNumberAt(counted), box.shortNumberAt(original)})
+	var earlier []mention // of the version that an edit replaces, unless the whole message is new again
+	if counted != i {
+		versions := h.versions(box, header.editOf)
+		earlier = x.mentionsOf(box, versions[len(versions)-1])
 	}
+	added := addedMentions(attrs, who.mentioned)
+	for _, user := range who.mentioned {
+		m := mention{user, box.shortNumberAt(i), box.shortNumberAt(counted), box.shortNumberAt(original)}
+		if slices.Contains(added, user) {
+			m.counted = m.version
+		} else if kept, ok := findMention(earlier, user); ok {
+			m.counted = kept.counted
+		}
+		x.mentions.push(m)
+	}
+}
+
+// addedMentions returns the users in parley.AttrAddedMentions, given those in parley.AttrMentions.
+func addedMentions(attrs parley.Attributes, mentioned []userID) (added []userID) {
+	names := strings.Fields(attrs.Get(parley.AttrAddedMentions))
+	if len(names) == 0 {
+		return nil
+	}
+	for k, who := range strings.Fields(attrs.Get(parley.AttrMentions)) {
+		if slices.Contains(names, who) {
+			added = append(added, mentioned[k])
+		}
+	}
+	return added
+}
+
+// findMention returns the mention of a user, or else that of everybody.
+func findMention(mentions []mention, user userID) (mention, bool) {
+	for _, wanted := range [...]userID{user, allUsers} {
+		if k := slices.IndexFunc(mentions, func(m mention) bool { return m.user == wanted }); k >= 0 {
+			return mentions[k], true
+		}
+	}
+	return mention{}, false
+}
+
+// mentionsOf returns a copy of the mentions of a mailbox's i-th message.
+func (x *unreadIndex) mentionsOf(box *mailbox, i int) []mention {
+	return slices.Clone(x.mentions.all()[x.mentionsAmongFirst(box, i):x.mentionsAmongFirst(box, i+1)])
 }
 
 // supersede makes all versions of a message obsolete, because it has a new edit. If again is true, the

@@ -17,7 +17,8 @@ import (
 func naiveConversation(f *FSM, user string, c parley.Conversation, wasText map[parley.MessageID]bool) parley.Conversation {
 	want := parley.Conversation{Name: c.Name, ReadUpTo: c.ReadUpTo, Active: c.Active}
 	moved := make(map[string]parley.MessageID) // by the ID of a message: its newest edit with AttrAgain
-	for _, m := range wholeHistory(f, parley.History{Of: c.Name, By: user, AsSent: true}) {
+	sent := wholeHistory(f, parley.History{Of: c.Name, By: user, AsSent: true})
+	for _, m := range sent {
 		want.Active, want.ActiveTime = m.ID, m.Time
 		if m.Attributes.Get(parley.AttrAgain) != "" {
 			moved[m.Attributes.Get(parley.AttrRe)] = m.ID
@@ -29,15 +30,44 @@ func naiveConversation(f *FSM, user string, c parley.Conversation, wasText map[p
 			want.Last = preview(m)
 		}
 		place := cmp.Or(moved[m.ID.String()], m.ID)
-		if !m.Attributes.IsText() || m.From == user || place <= c.ReadUpTo {
+		if !m.Attributes.IsText() || m.From == user {
 			continue
 		}
-		want.Unread = min(want.Unread+1, 100)
-		if m.Attributes.Mentions(user) && (!want.Mentioned || place < firstPlace) {
-			want.Mentioned, want.FirstMention, firstPlace = true, m.ID, place
+		if place > c.ReadUpTo {
+			want.Unread = min(want.Unread+1, 100)
+		}
+		places := mentionPlaces(m, sent, place)
+		for _, place := range [...]parley.MessageID{places[user], places[parley.Everybody]} {
+			if place > c.ReadUpTo && (!want.Mentioned || place < firstPlace) {
+				want.Mentioned, want.FirstMention, firstPlace = true, m.ID, place
+			}
 		}
 	}
+	if want.Mentioned {
+		want.Unread = max(want.Unread, 1)
+	}
 	return want
+}
+
+// mentionPlaces replays the versions of m from its place on, and returns where each of its latest
+// mentions counts as unread.
+func mentionPlaces(m parley.Message, sent []parley.Message, place parley.MessageID) (places map[string]parley.MessageID) {
+	for _, version := range sent {
+		isEdit := version.Attributes.Kind() == parley.KindEdit && version.Attributes.Get(parley.AttrRe) == m.ID.String()
+		if version.ID < place || version.ID != m.ID && !isEdit {
+			continue
+		}
+		before := places
+		places = make(map[string]parley.MessageID)
+		mentioned := strings.Fields(version.Attributes.Get(parley.AttrMentions))
+		for _, who := range mentioned {
+			places[who] = cmp.Or(before[who], before[parley.Everybody], version.ID)
+		}
+		if len(mentioned) == 0 && m.Attributes.Urgent() {
+			places[parley.Everybody] = cmp.Or(before[parley.Everybody], place)
+		}
+	}
+	return places
 }
 
 func wholeHistory(f *FSM, q parley.History) (all []parley.Message) {
@@ -131,6 +161,8 @@ func (c *chatter) step() {
 	}
 	c.l.now = c.l.now.Add(3 * time.Minute)
 	switch n := c.rand.IntN(200); {
+	case n < 10:
+		c.send(user, earlier.To, about(""))
 	case n < 50:
 		c.send(user, conversation, map[string]string{parley.AttrKind: c.pick("", "", parley.KindNotice, parley.KindAction, "unknown")})
 	case n < 56:

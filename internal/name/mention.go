@@ -39,7 +39,7 @@ type Mention struct {
 func Mentions(text string) iter.Seq[Mention] {
 	return func(yield func(Mention) bool) {
 		hasAt := strings.Contains(text, "@") || strings.Contains(text, "＠")
-		hasAddress := anyLineAddresses(text)
+		hasAddress := mayAddress(text)
 		if !hasAt && !hasAddress || isLog(text) {
 			return
 		}
@@ -190,30 +190,36 @@ func isUnspaced(r rune) bool {
 // inWord reports whether r continues a word.
 func inWord(r rune) bool { return isAlphanumeric(r) && !isUnspaced(r) }
 
-// anyLineAddresses reports whether some line has an addressee, whatever the markup. It spares most
-// texts the search for code and links.
-func anyLineAddresses(text string) bool {
+// mayAddress reports whether a text may have an addressee. It spares most texts the search for code
+// and links.
+func mayAddress(text string) bool {
 	if !strings.Contains(text, ":") && !strings.Contains(text, ",") {
 		return false
 	}
 	for line := range strings.Lines(text) {
-		if addressee(line) != "" {
+		if word, _ := cutFirstWord(line); word != "" {
 			return true
 		}
 	}
-	return false
+	return strings.Contains(text, fence) // a line also begins after a code block
 }
 
-// addressee returns the first word of a line if a colon or a comma ends it, as in "ann: look" but not
-// in "root:x:0:0". Otherwise it returns "".
-func addressee(line string) string {
+// cutFirstWord cuts a line around the colon or comma that ends its first word. If there is none, or
+// the word is too long for a name, it returns "".
+func cutFirstWord(line string) (word, rest string) {
 	i := strings.IndexAny(line[:min(len(line), Max+1)], ":, ")
-	if i <= 0 || line[i] == ' ' {
+	if i < 0 || line[i] == ' ' {
+		return "", ""
+	}
+	return line[:i], line[i+1:]
+}
+
+// addressee returns whom a line addresses, as in "ann: look" but not in "root:x:0:0", or "".
+func addressee(line string) string {
+	word, rest := cutFirstWord(line)
+	next, _ := utf8.DecodeRuneInString(rest)
+	if rest != "" && !unicode.IsSpace(next) && !isUnspaced(next) {
 		return ""
 	}
-	next, size := utf8.DecodeRuneInString(line[i+1:])
-	if size > 0 && !unicode.IsSpace(next) && !isUnspaced(next) {
-		return ""
-	}
-	return line[:i]
+	return word
 }

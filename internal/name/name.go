@@ -3,7 +3,7 @@
 //
 // The rules follow RFC 8265 (class IdentifierClass of RFC 8264) and Unicode TR 39. Their tables
 // change with the version of Go, so nodes could disagree. Names are therefore checked before they
-// enter the log, and never when entries are applied.
+// enter the log. The result of applying an entry must not depend on whether a name is valid.
 package name
 
 import (
@@ -67,6 +67,16 @@ func User(s string) (Name, error) {
 		return Name{}, ErrReserved
 	}
 	return n, nil
+}
+
+// NewUser checks the name of a user who is being created. Unlike [User], it also refuses "channel"
+// and "everyone". Users who had these names before they were reserved can still log in.
+func NewUser(s string) (Name, error) {
+	n, err := User(s)
+	if err == nil && meansEverybody(n.Key) {
+		return Name{}, ErrReserved
+	}
+	return n, err
 }
 
 // Room checks the name of a room. What follows the # has the rules of [User], but can also have

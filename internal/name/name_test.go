@@ -125,3 +125,14 @@ func BenchmarkUser(b *testing.B) {
 		})
 	}
 }
+
+func TestOnlyNewUsersCannotBeCalledChannel(t *testing.T) {
+	for _, name := range []string{"channel", "Everyone"} {
+		if _, err := NewUser(name); !errors.Is(err, ErrReserved) {
+			t.Errorf("a new user %q: %v", name, err)
+		}
+		if _, err := User(name); err != nil {
+			t.Errorf("an older user %q: %v", name, err)
+		}
+	}
+}

@@ -125,16 +125,22 @@ func (t *term) readDue(mailbox string, after, upTo parley.MessageID) (mentionInd
 }
 
 // notifies reports whether a message causes an ordinary notification: it is a text, or an edit that
-// counts as a new message. Urgent messages are left to queueReminders.
+// counts as a new message or adds mentions. Urgent messages are left to queueReminders.
 func notifies(a parley.Attributes) bool {
-	return (a.IsText() || a.Get(parley.AttrAgain) != "") && !a.Urgent()
+	return (a.IsText() || a.Get(parley.AttrAgain) != "" || addsMentions(a)) && !a.Urgent()
 }
+
+// addsMentions reports whether a message is an edit that is news only for those whom it mentions.
+func addsMentions(a parley.Attributes) bool { return a.Get(parley.AttrAddedMentions) != "" }
 
 func (found mentionIndex) add(m *parley.Message) {
 	// The strings are cloned so that the index does not keep the whole message in memory.
 	s := messageRef{m.ID, strings.Clone(m.From)}
 	mentions := strings.Fields(strings.Clone(m.Attributes.Get(parley.AttrMentions)))
-	for _, name := range append(mentions, "") {
+	if !addsMentions(m.Attributes) {
+		mentions = append(mentions, "")
+	}
+	for _, name := range mentions {
 		found[name] = append(lastN(found[name], maxPerMention-1), s)
 	}
 }
@@ -143,9 +149,9 @@ func lastN[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
 
 // unreadBy returns the unread messages of which a subscriber wants to be notified, oldest first.
 func (found mentionIndex) unreadBy(sub *fsm.Subscriber) (ids []parley.MessageID) {
-	relevant := found[""]
-	if !sub.Everything {
-		relevant = slices.Concat(found[sub.Name], found[parley.Everybody])
+	relevant := slices.Concat(found[sub.Name], found[parley.Everybody])
+	if sub.Everything {
+		relevant = append(relevant, found[""]...)
 	}
 	for _, s := range relevant {
 		if s.id > sub.Read && !isOwn(sub, s.from) {
