@@ -66,6 +66,9 @@ test('a muted room shows a count only for a mention, and a muted person none', a
   equal(shownUnread({ name: '#noise', unread: 7 }), 0);
   equal(shownUnread({ name: '#noise', unread: 7, mentioned: true }), 7);
   ok(needsAttention({ name: 'Jonas', unread: 1 }) && !needsAttention({ name: 'Pest', unread: 1 }));
+  const edit = (added = '') =>
+    message(1, { kind: 'edit', attributes: { 'mentions': 'Mara Ben', 'added-mentions': added } });
+  ok(isForMe(edit('Mara')) && isForMe(edit('all')) && !isForMe(edit('Ben')) && !isForMe(edit()));
   ok(isForMe(message(1, { to: '' })) && !isForMe(message(1, { from: 'Pest', to: '' })));
 });
 

@@ -1,4 +1,6 @@
-import { fence, isEmoji, isLog, looksLikeCode, namesIn, parse, plainText } from '../page/lib/markup.js';
+import {
+  fence, isEmoji, isLog, looksLikeCode, mentionsIn, parse, plainText, withMentions,
+} from '../page/lib/markup.js';
 import { equal, ok, readJSON, readText, test } from './testing.js';
 
 /** @typedef {import('../page/lib/markup.js').Block} Block */
@@ -74,15 +76,15 @@ test('parse finds blocks', () => {
   equal(parse('```ls -l```'), [{ type: 'code', text: 'ls -l', open: '```', close: '```' }]);
 });
 
-test('parse finds emphasis, code and names', () => {
+test('parse finds emphasis, code and rooms', () => {
   equal(inlinesOf('*a _b_* ~`c`~ **@ann**, #ops.'), [
     { type: 'strong', mark: '*', inlines: [plain('a '), { type: 'emphasis', mark: '_', inlines: [plain('b')] }] },
     plain(' '),
     { type: 'strike', mark: '~', inlines: [{ type: 'code', text: 'c' }] },
     plain(' '),
-    { type: 'strong', mark: '**', inlines: [{ type: 'name', text: '@ann' }] },
+    { type: 'strong', mark: '**', inlines: [plain('@ann')] },
     plain(', '),
-    { type: 'name', text: '#ops' },
+    { type: 'room', text: '#ops' },
     plain('.'),
   ]);
 });
@@ -123,7 +125,7 @@ function countObjects(value) {
 }
 
 test('a message has a bounded number of parts, and loses no text', () => {
-  for (const unit of ['*a* ', '`a`', '@a ', 'http://a ', '- a\n', '> *a*\nb\n', '```\na\n```\n']) {
+  for (const unit of ['*a* ', '`a`', '#a ', 'http://a ', '- a\n', '> *a*\nb\n', '```\na\n```\n']) {
     const text = unit.repeat(5000).trim();
     const blocks = parse(text);
     ok(countObjects(blocks) < 1000, `${countObjects(blocks)} parts for ${unit}`);
@@ -137,7 +139,7 @@ test('hostile texts take linear time', () => {
   for (const unit of units) {
     for (const start of ['', 'http://a', '@a', '```', '[', 'a\n']) {
       const text = `${start}${unit.repeat((1 << 18) / unit.length)}a`;
-      for (const read of [parse, plainText, isLog, looksLikeCode, isEmoji]) read(text);
+      for (const read of [parse, plainText, mentionsIn, isLog, looksLikeCode, isEmoji]) read(text);
     }
   }
 });
@@ -149,9 +151,36 @@ test('plainText is one line without marks', () => {
   equal(plainText(`${'a'.repeat(499)}👍`), 'a'.repeat(499));
 });
 
-test('namesIn skips code, links and addresses', () => {
-  equal(namesIn('@ann, *see #ops.*\n- @Jörg-2 `@a` ann@b.example https://a.example/#c\n```\n@d\n```\n@ann'),
-    ['@ann', '#ops', '@Jörg-2', '@ann']);
+/** @type {{text: string, mentions: string}[]} */
+const mentionCases = await readJSON('internal/name/testdata/mentions.json');
+
+test('mentionsIn agrees with Go', () => {
+  for (const { text, mentions } of mentionCases) {
+    const found = mentionsIn(text).map(({ explicit, keys }) => (explicit ? '@' : '') + keys.join('|'));
+    equal(found.sort(), mentions.split(' ').filter(Boolean).sort(), text);
+  }
+});
+
+/**
+ * @param {Inline} inline
+ * @returns {string}
+ */
+function showMentions(inline) {
+  if ('mark' in inline) return inline.mark + inline.inlines.map(showMentions).join('') + inline.mark;
+  return inline.type === 'mention' ? `{${inline.text}=${inline.user}}` : asTyped(inline);
+}
+
+test('withMentions marks only what has worked', () => {
+  const text = "ann: ask @ANN's, _@ann.b_. or @bob\n- ＠田中さん @channel `@ann`\n> @ann";
+  equal(write(withMentions(parse(text), 'Ann ann.b 田中 all'), showMentions),
+    "{ann=Ann}: ask {@ANN=Ann}'s, _{@ann.b=ann.b}_. or @bob\n- {＠田中=田中}さん {@channel=all} `@ann`\n> @ann");
+});
+
+test('withMentions adds a bounded number of parts, and loses no text', () => {
+  const text = '@a '.repeat(5000);
+  const blocks = withMentions(parse(text), 'a');
+  ok(countObjects(blocks) < 1000, `${countObjects(blocks)} parts`);
+  equal(write(blocks, asTyped), text);
 });
 
 test('isLog wants many lines without markup', () => {

@@ -44,7 +44,7 @@ test('who may invite and set the topic', () => {
 
 test('only the names of outsiders are looked up, and none in code', async () => {
   answerWith({ ListUsers: () => ({ names: ['Ben'] }) });
-  equal(await mentionedOutsiders('#ops', '@ann @all `@Cy`'), []);
+  equal(await mentionedOutsiders('#ops', '@ann @all @channel @everyone `@Cy`\n> @Cy\nCy: @ann\'s'), []);
   equal(await mentionedOutsiders('#ops', '@ann @ben @a.b'), ['Ben']);
   equal(requestsOf('ListUsers'), [{ pattern: '(?i)^(ben|a\\.b)$' }]);
 });

@@ -1,7 +1,9 @@
 // Parses the markup of messages, and recognizes the output of programs. Go's internal/markup has the same rules for
-// code, emphasis and labeled links. Anybody can send a text, so nothing here may need quadratic time.
+// code, emphasis and labeled links, and internal/name for mentions, quotes and logs. Anybody can send a text, so
+// nothing here may need quadratic time.
 
 import { trimEnd } from './format.js';
+import { foldName } from './names.js';
 
 /**
  * In both types, open, close, mark and marker are as they were typed, so that copying can restore them.
@@ -12,7 +14,8 @@ import { trimEnd } from './format.js';
  *   | {type: 'code', text: string}
  *   | {type: 'strong' | 'emphasis' | 'strike', mark: string, inlines: Inline[]}
  *   | {type: 'link', url: string, text: string, open: string, close: string}
- *   | {type: 'name', text: string}} Inline
+ *   | {type: 'room', text: string}
+ *   | {type: 'mention', text: string, user: string}} Inline
  */
 
 /** @typedef {{parts: number}} Budget how many more list items and inlines a message may have */
@@ -35,7 +38,7 @@ const inlinePart = new RegExp([
   /\[(?<label>(?:[^[\]\n]|\[[^[\]\n]*\])+)\]\((?<target>(?:https?:\/\/|mailto:)[^\s()]+)\)/.source,
   /<(?<slackTarget>https?:\/\/[^\s<>|]+)\|(?<slackLabel>[^<>\n]+)>/.source,
   /\b(?<url>(?<scheme>https?:\/\/)[^\s<>"\u2066-\u2069]+)/.source,
-  /(?<![\p{L}\p{N}/&#@])(?<name>[#@][\p{L}\p{N}][^\s#@,*?!:;/()<>"'\u2066-\u2069]*)/u.source,
+  /(?<![\p{L}\p{N}/&#@])(?<room>#[\p{L}\p{N}][^\s#@,*?!:;/()<>"'\u2066-\u2069]*)/u.source,
   markOpens + markedText + markCloses,
 ].join('|'), 'gu');
 
@@ -128,12 +131,12 @@ function parseInlines(text, budget) {
 }
 
 /**
- * typedLength returns how much of a match an inline covers: names and bare URLs leave out final punctuation.
+ * typedLength returns how much of a match an inline covers: rooms and bare URLs leave out final punctuation.
  * @param {Inline} inline
  * @param {string} match
  */
 function typedLength(inline, match) {
-  if (inline.type === 'name') return inline.text.length;
+  if (inline.type === 'room') return inline.text.length;
   if (inline.type === 'link') return inline.open.length + inline.text.length + inline.close.length;
   return match.length;
 }
@@ -143,10 +146,10 @@ function typedLength(inline, match) {
  * @param {Budget} budget
  * @returns {Inline | undefined} undefined for a link with an invalid URL
  */
-function toInline({ code, mark, inner, name, url, scheme, label, target, slackLabel, slackTarget }, budget) {
+function toInline({ code, mark, inner, room, url, scheme, label, target, slackLabel, slackTarget }, budget) {
   if (code) return { type: 'code', text: code };
   if (mark) return { type: markTypes[mark], mark, inlines: parseInlines(inner, budget) };
-  if (name) return { type: 'name', text: trimEnd(name, '.-') };
+  if (room) return { type: 'room', text: trimEnd(room, '.-') };
   if (url) return bareLink(url, scheme);
   if (target) return labeledLink(target, '[', label, `](${target})`);
   return labeledLink(slackTarget, `<${slackTarget}|`, slackLabel, '>');
@@ -227,11 +230,162 @@ export function plainText(text) {
 }
 
 /**
- * namesIn returns the words such as "@ann" and "#ops" outside code and links, in order and with repetitions.
+ * A place in a text that may mention somebody, like name.Mention in Go. It begins at start, and has a reading for each
+ * name that it could mean, longest first. key is the folded name, or 'all'. Only "@ann" is explicit, not "ann:".
+ * @typedef {{start: number, explicit: boolean, readings: {key: string, end: number}[]}} Candidate
+ */
+
+const maxName = 64;
+const maxCandidates = 256; // the cluster looks at no more
+
+/** In these scripts, no space follows a name. */
+const unspaced = /[\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\p{sc=Hangul}\p{sc=Thai}]/u.source;
+const wordCharacter = String.raw`(?!${unspaced})[\p{L}\p{N}\p{M}]`;
+const endsInWord = new RegExp(`${wordCharacter}$`, 'u');
+const continuesName = new RegExp(`^[-_./]*${wordCharacter}`, 'u');
+const addressee = new RegExp(String.raw`(?<=^|\n)[^\s:,@＠*]{1,${maxName}}(?=[:,](?:$|\s|${unspaced}))`, 'gu');
+
+/** No user has one of these names. Only an older user can have one of the others. */
+const reservedNames = ['all', 'here'];
+const wordsForEverybody = [...reservedNames, 'channel', 'everyone'];
+
+/**
+ * afterAt yields the candidates of the form "@ann", but none in a path or an email address.
+ * @param {string} text
+ * @returns {Generator<Candidate>}
+ */
+function* afterAt(text) {
+  for (const { 0: word, index = 0 } of text.matchAll(/\S+/g)) {
+    const [first, ...others] = word.split(/[@＠]/);
+    if (!others.length || isPath(first)) continue;
+    let before = first;
+    let start = index + first.length;
+    for (const after of others) {
+      if (endsInWord.test(before.slice(-2))) break;
+      yield toCandidate(after, start);
+      before = after;
+      start += 1 + after.length;
+    }
+  }
+}
+
+/**
+ * isPath reports whether the text before an @ is a path or an address, such as "a.example/". "cc/" is not.
+ * @param {string} before
+ */
+function isPath(before) {
+  const slashes = before.split('/').length - 1;
+  return slashes > 1 || slashes === 1 && before.includes('.');
+}
+
+/**
+ * toCandidate finds the readings of what follows an @. "ann's" can mean ann, but "ann-marie" and "ann/src" cannot.
+ * @param {string} after
+ * @param {number} start the position of the @
+ * @returns {Candidate}
+ */
+function toCandidate(after, start) {
+  const characters = [...after.slice(0, 2 * maxName).split(/[,:!?*]/, 1)[0]];
+  const names = [];
+  for (let length = Math.min(characters.length, maxName); length > 0; length--) {
+    if (!continuesName.test(characters.slice(length).join(''))) names.push(characters.slice(0, length).join(''));
+  }
+  const readings = names.flatMap(name => keysOf(name).map(key => ({ key, end: start + 1 + name.length })));
+  const typed = names[0]?.replace(/[^\p{L}\p{N}\p{M}]+$/u, '');
+  return { start, explicit: Boolean(typed) && !typed.includes('/'), readings };
+}
+
+/** @param {string} name as typed after an @ */
+function keysOf(name) {
+  const key = foldName(name);
+  if (/[\s,@*]/.test(key)) return [];
+  if (reservedNames.includes(key)) return ['all'];
+  return wordsForEverybody.includes(key) ? [key, 'all'] : [key];
+}
+
+/**
+ * addressed yields the candidates of the forms "ann:" and "ann," at the start of a line.
+ * @param {string} text
+ * @param {boolean} beginsLine whether the text's first line is a whole one
+ * @returns {Generator<Candidate>}
+ */
+function* addressed(text, beginsLine) {
+  for (const { 0: name, index: start = 0 } of text.matchAll(addressee)) {
+    const key = foldName(name);
+    if (start === 0 && !beginsLine || wordsForEverybody.includes(key)) continue;
+    yield { start, explicit: false, readings: [{ key, end: start + name.length }] };
+  }
+}
+
+/**
+ * replaceProse returns blocks in which each text outside quotes is replaced, given its candidates in order.
+ * @param {Block[]} blocks
+ * @param {(text: string, candidates: Candidate[]) => Inline[]} replace
+ * @returns {Block[]}
+ */
+function replaceProse(blocks, replace) {
+  let budget = maxCandidates;
+  /** @param {Iterable<Candidate>} candidates */
+  const withinBudget = candidates => {
+    const taken = [];
+    for (const candidate of budget > 0 ? candidates : []) {
+      if (candidate.readings.length) taken.push(candidate);
+      budget--;
+      if (budget === 0) break;
+    }
+    return taken;
+  };
+  /** @type {(inlines: Inline[], beginsLine?: boolean) => Inline[]} */
+  const replaceIn = (inlines, beginsLine = false) => inlines.flatMap((inline, i) => {
+    if ('inlines' in inline) return { ...inline, inlines: replaceIn(inline.inlines) };
+    if (inline.type !== 'text') return inline;
+    const forms = [afterAt(inline.text), addressed(inline.text, beginsLine && i === 0)];
+    return replace(inline.text, forms.flatMap(withinBudget).sort((a, b) => a.start - b.start));
+  });
+  return blocks.map(block => {
+    if (block.type === 'code' || block.type === 'quote') return block;
+    if (block.type === 'paragraph') return { ...block, inlines: replaceIn(block.inlines, true) };
+    return { ...block, items: block.items.map(item => ({ ...item, inlines: replaceIn(item.inlines) })) };
+  });
+}
+
+/**
+ * mentionsIn returns the possible mentions in a text, as name.Mentions does in Go: for each one its keys, and whether
+ * it is explicit.
  * @param {string} text
  */
-export function namesIn(text) {
-  return linesOf(text).flatMap(withoutMarks).filter(inline => inline.type === 'name').map(inline => inline.text);
+export function mentionsIn(text) {
+  /** @type {Candidate[]} */
+  const all = [];
+  replaceProse(isLog(text) ? [] : parse(text), (_, candidates) => {
+    all.push(...candidates);
+    return [];
+  });
+  return all.map(({ explicit, readings }) => ({ explicit, keys: readings.map(({ key }) => key) }));
+}
+
+/**
+ * withMentions returns blocks in which each mention that has worked is an inline of its own.
+ * @param {Block[]} blocks
+ * @param {string} [mentions] the attribute in which the cluster lists whom the text mentions
+ */
+export function withMentions(blocks, mentions) {
+  if (!mentions) return blocks;
+  const users = new Map(mentions.split(' ').map(user => [foldName(user), user]));
+  return replaceProse(blocks, (text, candidates) => {
+    /** @type {Inline[]} */
+    const inlines = [];
+    let end = 0;
+    for (const { start, readings } of candidates) {
+      const reading = readings.find(({ key }) => users.has(key));
+      if (!reading) continue;
+      if (start > end) inlines.push({ type: 'text', text: text.slice(end, start) });
+      inlines.push({ type: 'mention', text: text.slice(start, reading.end), user: users.get(reading.key) ?? '' });
+      end = reading.end;
+    }
+    if (end < text.length) inlines.push({ type: 'text', text: text.slice(end) });
+    return inlines;
+  });
 }
 
 /**

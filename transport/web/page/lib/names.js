@@ -64,8 +64,17 @@ export const escapeRE2 = text => text.replace(/[!-/:-@[-`{-~]/g, '\\$&');
 export const ignoringCase = pattern => new RegExp(pattern, 'iu');
 
 /**
- * Reports whether two typed names differ at most in case.
+ * Reports whether two typed names are the same.
  * @param {string} a
  * @param {string} b
  */
-export const sameName = (a, b) => a.toLowerCase() === b.toLowerCase();
+export const sameName = (a, b) => foldName(a) === foldName(b);
+
+/**
+ * Returns the key of a typed name, as Go's package name does: two names are the same if their keys are equal.
+ * @param {string} name
+ */
+export function foldName(name) {
+  const lowerCase = name.replace(/[\u2018\u2019\u02bb\u02bc]/g, "'").normalize('NFKC').toLowerCase().normalize('NFKC');
+  return lowerCase.replace(/\u200c|\u200d/g, '').replaceAll('ς', 'σ');
+}

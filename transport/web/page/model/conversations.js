@@ -58,10 +58,13 @@ export const shownUnread = conversation =>
   prefers('muted', conversation.name) && !needsAttention(conversation) ? 0 : conversation.unread ?? 0;
 
 /**
- * Reports whether a new message deserves a notification. An edit does if it adds firing alerts.
+ * Reports whether a new message deserves a notification. An edit does if it adds firing alerts, or a
+ * mention of the user.
  * @param {Message} message
  */
 export function isForMe(message) {
+  const added = message.attributes?.['added-mentions'];
+  if (added) return mentionsMe({ ...message, attributes: { mentions: added } });
   const isNews = isText(message) || Boolean(message.attributes?.again);
   return isNews && !isMe(message.from) && (mentionsMe(message) || isPersonal(conversationOf(message)));
 }

@@ -6,8 +6,8 @@ import { asRefusal, call, command, login, Refusal, tryCall } from '../api/cluste
 import { send } from '../api/outbox.js';
 import { Signal } from '../lib/async.js';
 import { listOf, sentence } from '../lib/format.js';
-import { namesIn } from '../lib/markup.js';
-import { escapeRE2, isRoom, sameName } from '../lib/names.js';
+import { mentionsIn } from '../lib/markup.js';
+import { escapeRE2, foldName, isRoom, sameName } from '../lib/names.js';
 import { allConversations, setMembership } from './conversations.js';
 import { isMe } from './message.js';
 
@@ -239,13 +239,12 @@ async function resolveUser(typed) {
 export async function mentionedOutsiders(name, text) {
   const members = rooms.get(name)?.members;
   if (!members || members.length >= MAX_LISTED_MEMBERS) return [];
-  const present = ['all', 'here', ...members.filter(member => isMember(member.role)).map(member => member.user)];
-  const unknown = namesIn(text)
-    .filter(word => word.startsWith('@'))
-    .map(word => word.slice(1))
-    .filter(typed => !present.some(user => sameName(user, typed)));
+  const present = ['all', ...members.filter(member => isMember(member.role)).map(member => foldName(member.user))];
+  const unknown = mentionsIn(text)
+    .filter(({ explicit, keys }) => explicit && !keys.some(key => present.includes(key)))
+    .flatMap(({ keys }) => keys);
   if (!unknown.length) return [];
-  const pattern = `(?i)^(${unknown.slice(0, 5).map(escapeRE2).join('|')})$`;
+  const pattern = `(?i)^(${unknown.slice(0, 10).map(escapeRE2).join('|')})$`;
   return /** @type {string[]} */ ((await tryCall('ListUsers', { pattern }))?.names ?? []);
 }
 

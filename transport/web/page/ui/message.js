@@ -2,7 +2,7 @@
 
 import { cancelUpload, discard, resend, send } from '../api/outbox.js';
 import { listOf } from '../lib/format.js';
-import { isLog, parse } from '../lib/markup.js';
+import { isLog, parse, withMentions } from '../lib/markup.js';
 import { toHash } from '../lib/names.js';
 import { authorOf, isMe, summaryOf } from '../model/message.js';
 import { openTimeline } from '../model/timeline.js';
@@ -162,12 +162,16 @@ function foldIfLong({ key, message }, body) {
 
 /** @param {MessageRow} row */
 function drawBody({ message, mentionsMe }) {
-  const { kind, from, body = '' } = message;
+  const { kind, from, body = '', attributes } = message;
   if (kind === 'redacted') return [make('p', {}, summaryOf(message))];
   if (kind === 'redaction') return [make('p', {}, 'Deleting a message')]; // it is shown only if it has failed
-  if (kind === 'action') return [make('p', { dir: 'auto' }, make('b', {}, make('bdi', {}, from)), ' ', body)];
-  if (isLog(body)) return [make('pre', {}, make('code', {}, body))];
-  return parse(body).map(block => drawBlock(block, mentionsMe));
+  const blocks = isLog(body)
+    ? [make('pre', {}, make('code', {}, body))]
+    : withMentions(parse(body), attributes?.mentions).map(block => drawBlock(block, mentionsMe));
+  if (kind !== 'action') return blocks;
+  if (!blocks[0]?.matches('p')) blocks.unshift(make('p', { dir: 'auto' }));
+  blocks[0].prepend(make('b', {}, make('bdi', {}, from)), ' ');
+  return blocks;
 }
 
 /**
@@ -206,8 +210,10 @@ function drawInlines(inlines, mentionsMe) {
         return inline.text;
       case 'code':
         return withMarks(make('code', {}, inline.text), '`', '`');
-      case 'name':
-        return drawName(inline.text, mentionsMe);
+      case 'room':
+        return drawRoom(inline.text);
+      case 'mention':
+        return drawMention(inline, mentionsMe);
       case 'link': {
         const properties = { href: inline.url, title: inline.url, target: '_blank', rel: 'noopener noreferrer' };
         return withMarks(make('a', properties, inline.text), inline.open, inline.close);
@@ -221,13 +227,20 @@ function drawInlines(inlines, mentionsMe) {
 }
 
 /**
- * @param {string} name such as @ann or #ops
+ * Links to a room. #123 is a ticket.
+ * @param {string} name
+ */
+const drawRoom = name => /^#\p{L}/u.test(name) ? make('a', { href: toHash(name) }, name) : name;
+
+/**
+ * Marks a mention that has worked. One that has failed stays ordinary text.
+ * @param {{text: string, user: string}} mention
  * @param {boolean} mentionsMe
  */
-function drawName(name, mentionsMe) {
-  if (/^#\p{L}/u.test(name)) return make('a', { href: toHash(name) }, name); // #123 is a ticket
-  const meansMe = name.startsWith('@') && (isMe(name.slice(1)) || name === '@all' || name === '@here');
-  return mentionsMe && meansMe ? make('mark', {}, name) : name;
+function drawMention({ text, user }, mentionsMe) {
+  const meansMe = mentionsMe && (user === 'all' || isMe(user));
+  const title = user === 'all' ? 'Mentions everybody' : `Mentions ${user}`;
+  return make(meansMe ? 'mark' : 'span', { className: 'mention', title }, text);
 }
 
 /**
