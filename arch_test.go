@@ -260,17 +260,18 @@ func listImports(t *testing.T) map[string][]string {
 // names are folded only by package name.
 func foldsText() map[string]string {
 	return map[string]string{
-		"internal/certs/certs.go":       "domain names",
-		"internal/cli/terminal.go":      "yes and no",
-		"internal/cli/chat/chatline.go": "commands",
-		"fsm/query_search.go":           "words to search for",
-		"fsm/query_pattern.go":          "patterns",
-		"fsm/log_describe.go":           "names of fields",
-		"transport/irc/history.go":      "commands",
-		"transport/irc/login.go":        "SASL mechanisms",
-		"transport/rpc/login.go":        "HTTP schemes",
-		"transport/web/guard.go":        "domain names",
-		"internal/auth/password.go":     "passwords",
+		"internal/certs/certs.go":               "domain names",
+		"internal/cli/terminal.go":              "yes and no",
+		"internal/cli/chat/chatline.go":         "commands",
+		"fsm/query_search.go":                   "words to search for",
+		"fsm/query_pattern.go":                  "patterns",
+		"fsm/log_describe.go":                   "names of fields",
+		"transport/irc/history.go":              "commands",
+		"transport/irc/login.go":                "SASL mechanisms",
+		"transport/rpc/login.go":                "HTTP schemes",
+		"transport/web/internal/post/paging.go": "priorities and severities",
+		"transport/web/guard.go":                "domain names",
+		"internal/auth/password.go":             "passwords",
 
 		"internal/transcript/time.go": "weekdays",
 	}

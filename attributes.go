@@ -21,13 +21,13 @@ const (
 	AttrName = "name" // the name that a bot wants shown, next to its room or user
 	AttrTags = "tags" // the tags of an IRC client, for other IRC clients
 
-	// AttrKey identifies a webhook's alert, for deduplication. While the alert fires, the cluster
-	// turns a new message with the same key into an edit. A message that only repeats the text is
-	// dropped; without AttrFiring, that holds only for 15 seconds.
+	// AttrKey deduplicates a webhook's messages: one with the key and the text of a message of the last
+	// 15 seconds is a retry, and is dropped. With AttrAlerts, it identifies the group of the alerts instead.
 	AttrKey = "key"
-	// AttrFiring has two numbers, such as "2 1798156800000": how many alerts of the message fire, and when
-	// the newest one began, in milliseconds since 1970.
-	AttrFiring = "firing"
+	// AttrAlerts lists the alerts that a webhook's notice reports; see [FormatAlerts]. While they fire,
+	// the cluster turns a notice with any of the same alerts into an edit. It is not stored with the
+	// message, and does not count for the limit on the size of attributes.
+	AttrAlerts = "alerts"
 	// AttrAlert is [AlertFiring] or [AlertResolved] if a webhook's or a bot's message reports an alert.
 	// An edit replaces the value, or removes it.
 	AttrAlert = "alert"
@@ -96,7 +96,7 @@ const (
 )
 
 const (
-	maxAttributes = 512  // bytes, not counting AttrTags
+	maxAttributes = 512  // bytes, not counting AttrTags and AttrAlerts
 	maxTags       = 4096 // bytes of AttrTags, as IRC allows
 )
 
@@ -186,6 +186,9 @@ func (a Attributes) Valid() bool {
 	if kind == KindRedacted || kind == KindMissing {
 		return false
 	}
-	size := len(a) - min(len(values[AttrTags]), maxTags)
+	if _, ok := ParseAlerts(values[AttrAlerts]); !ok {
+		return false
+	}
+	size := len(a) - min(len(values[AttrTags]), maxTags) - min(len(values[AttrAlerts]), maxAlertsSize)
 	return size <= maxAttributes && MakeAttributes(values) == a
 }

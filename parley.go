@@ -316,6 +316,8 @@ type Result struct {
 	Code   Code   // CodeOK, or the class of a refusal
 	Reason Reason // the exact cause of a refusal
 	Detail string // explains a refusal to people, with the value and the limit
+	// Warning says why a webhook's urgent message was stored as an ordinary one.
+	Warning string
 
 	Session     SessionID   // OpenSession
 	Index       uint64      // CodeSessionOver: a log index for the next session ID

@@ -14,7 +14,7 @@ import (
 // there can be millions of them, so a reply holds only numbers. [reply.result] builds the text.
 type reply struct {
 	value  uint64 // a result or a limit, as reason tells
-	size   uint32 // a second number for the text of a refusal: a size or a count
+	size   uint32 // a second number for the text of a refusal: a size or a count; for a message, sendCmd.notPaged
 	code   parley.Code
 	reason reason
 }
@@ -358,6 +358,9 @@ func (p reply) result() parley.Result {
 		r.Incarnation = parley.Incarnation(p.value)
 	case reasonMessage:
 		r.Message = parley.MessageID(p.value)
+		if p.size != 0 {
+			r.Warning = notPagedWarning(reason(p.size))
+		}
 	case reasonEvent:
 		r.LastEvent = parley.MessageID(p.value)
 	default:

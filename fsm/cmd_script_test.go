@@ -132,13 +132,15 @@ func (s *script) line(line string) string {
 	case "say": // arguments: KIND RE FROM TO TEXT
 		values := map[string]string{parley.AttrKind: w[1], parley.AttrRe: parley.MessageID(s.pos(w[2])).String()}
 		r.Command = parley.Send{From: w[3], To: w[4], Body: strings.Join(w[5:], " "), Attributes: parley.MakeAttributes(values)}
-	case "alert": // arguments: #ROOM KEY FIRING/NEWEST TEXT
-		values := map[string]string{
-			parley.AttrKind:   parley.KindNotice,
-			parley.AttrKey:    w[2],
-			parley.AttrFiring: strings.ReplaceAll(w[3], "/", " "),
+	case "keyed": // arguments: #ROOM KEY TEXT; a leading ! in the key makes the message urgent
+		values := map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrKey: w[2]}
+		if strings.HasPrefix(w[2], "!") {
+			values[parley.AttrUrgent] = "true"
 		}
-		r.Command = parley.Send{To: w[1], Body: strings.Join(w[4:], " "), Attributes: parley.MakeAttributes(values)}
+		r.Command = parley.Send{To: w[1], Body: strings.Join(w[3:], " "), Attributes: parley.MakeAttributes(values)}
+	case "alerts": // arguments: #ROOM GROUP ALERTS TEXT; ALERTS is parley.AttrAlerts with + for a space
+		alerts, _ := parley.ParseAlerts(strings.ReplaceAll(w[3], "+", " "))
+		r.Command = alertPostTo(w[1], w[2], strings.Join(w[4:], " "), alerts)
 	case "urgent": // arguments: FROM TO TEXT
 		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " "), Attributes: "urgent=true\n"}
 	case "pushhosts":
@@ -351,6 +353,9 @@ func (s *script) result(r parley.Result) string {
 	b.WriteString(r.Code.String())
 	if r.Detail != "" {
 		fmt.Fprintf(&b, ": %s", r.Detail)
+	}
+	if r.Warning != "" {
+		fmt.Fprintf(&b, " (%s)", r.Warning)
 	}
 	at := func(what string, n uint64) {
 		if n != 0 {

@@ -21,8 +21,11 @@ type sendCmd struct {
 	attrLen   int
 	file      *ReplicatedFile // the attached file, or nil
 
-	editOf   uint64 // ID of the message that this one edits, or 0; set by apply
-	alertKey uint64 // hash of the sending webhook and its parley.AttrKey, or 0; set by apply
+	editOf  uint64 // ID of the message that this one edits, or 0; set by apply
+	keyHash uint64 // hash of the sending webhook and its parley.AttrKey, or 0; set by apply
+
+	alerts   *alertPost // the parley.AttrAlerts of a webhook's message, or nil; set by apply
+	notPaged reason     // why a webhook's urgent message has become an ordinary one, or 0; set by apply
 
 	candidates string // parley.AttrMentions as it was logged, see mentionCandidates; set by apply
 
@@ -69,7 +72,15 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 		st.dropOldest(box, evict)
 	}
 	st.storeSend(send, box, r)
-	return reply{reason: reasonMessage, value: send.pos}
+	if send.alerts != nil {
+		st.trackAlerts(send, parley.MessageID(cmp.Or(send.editOf, send.pos)))
+	}
+	return send.replyWith(parley.MessageID(send.pos))
+}
+
+// replyWith returns the reply that tells the sender under which ID its message is stored.
+func (send *sendCmd) replyWith(id parley.MessageID) reply {
+	return reply{reason: reasonMessage, value: uint64(id), size: uint32(send.notPaged)}
 }
 
 // isAllowedOnFullDisk reports whether a message is accepted although the disk is nearly full. Users
@@ -94,16 +105,17 @@ func (st *state) prepareSend(send *sendCmd, box *mailbox, r *room) (rep reply, d
 	fromWebhook := send.as.isWebhook()
 	if fromWebhook {
 		st.addWebhookAttributes(send)
+		send.alerts = send.takeAlerts()
 	}
 	switch kind := send.attributes().Kind(); {
+	case fromWebhook && send.attributes().IsText():
+		return st.prepareWebhookText(send, box, r)
 	case send.attributes().Urgent():
 		rep = st.admitUrgent(send, r)
 	case kind == parley.KindConfirm:
 		rep = st.admitConfirmation(send)
 	case kind == parley.KindEdit:
 		return st.prepareEdit(send)
-	case fromWebhook && kind == parley.KindNotice && send.attributes().Get(parley.AttrKey) != "":
-		return st.prepareAlert(send, box)
 	}
 	return rep, rep.refused()
 }
@@ -215,6 +227,9 @@ func (send *sendCmd) attributes() parley.Attributes {
 
 // body returns what the sender wrote, without the sender's name and the attributes.
 func (send *sendCmd) body() string { return send.text[send.senderLen+send.attrLen:] }
+
+// setBody replaces what the sender wrote.
+func (send *sendCmd) setBody(body string) { send.text = send.text[:send.senderLen+send.attrLen] + body }
 
 // size returns what the message counts against the limits on bytes.
 func (send *sendCmd) size() uint64 { return chargedSize(len(send.text), len(send.mentioned)) }

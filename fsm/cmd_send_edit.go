@@ -50,7 +50,6 @@ func (st *state) hasSendOnlyToken(send *sendCmd) bool {
 // or a DM history. Unlike other messages, an edit never makes space by evicting older ones.
 func (st *state) checkEditQuotas(send *sendCmd, box *mailbox) reply {
 	index := st.editIndexes[box.incarnation]
-	size := send.size()
 	if len(index.editsOf(send.editOf)) >= maxEdits {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEdits, value: maxEdits}
 	}
@@ -58,6 +57,13 @@ func (st *state) checkEditQuotas(send *sendCmd, box *mailbox) reply {
 	if len(index.byOriginal)-index.countEditsUpTo(send.editOf) >= maxLaterEdits {
 		return reply{code: parley.CodeMailboxFull, reason: reasonLaterEdits, value: maxLaterEdits}
 	}
+	return st.checkEditSpace(send, box)
+}
+
+// checkEditSpace is the part of checkEditQuotas that counts bytes.
+func (st *state) checkEditSpace(send *sendCmd, box *mailbox) reply {
+	index := st.editIndexes[box.incarnation]
+	size := send.size()
 	if quota := st.editQuota(send, box); index.editBytes(len(index.edits))+size > quota {
 		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: quota}
 	}

@@ -2,10 +2,10 @@ package fsm
 
 import (
 	"cmp"
-	"fmt"
 	"hash/fnv"
 	"slices"
 	"time"
+	"unicode/utf8"
 
 	"github.com/parley-chat/parley"
 )
@@ -74,6 +74,7 @@ func (st *state) addWebhook(creator string, t token) reply {
 // putWebhooks replaces all webhooks of a room.
 func (st *state) putWebhooks(room string, webhooks []token) {
 	st.putLogin(room, &login{incarnation: st.directory.get(room).incarnation, tokens: webhooks})
+	st.forgetRemovedWebhooks(room)
 }
 
 // removeWebhooks revokes the matching webhooks of a room, and removes them from their creators'
@@ -103,6 +104,7 @@ func (st *state) removeTokens(name string, match func(token) bool) []token {
 		updated := *st.login(name)
 		updated.tokens = slices.DeleteFunc(st.copyTokens(name), match)
 		st.putLogin(name, &updated)
+		st.forgetRemovedWebhooks(name)
 	}
 	return removed
 }
@@ -145,89 +147,94 @@ func (st *state) addWebhookAttributes(send *sendCmd) {
 // Parley's docs recommend.
 const retryWindow = 15 * time.Second
 
-// prepareAlert deduplicates a webhook's message by its parley.AttrKey. If it only repeats the last
-// message with that key, done is true and rep has that message's ID. If that message's alert is
-// still firing, the new message becomes an edit of it. Otherwise it stays a new message.
-func (st *state) prepareAlert(send *sendCmd, box *mailbox) (rep reply, done bool) {
-	attrs := send.attributes().Map()
-	send.alertKey = hashAlertKey(attrs[parley.AttrHook], attrs[parley.AttrKey])
-	index := st.editIndexes[box.incarnation]
-	pos := index.withKey(send.alertKey)
-	// A redacted message has lost its webhook's ID, so the author check keeps it from being edited.
-	if pos == 0 || !st.isAuthor(send, st.publicMessage(pos)) {
+// prepareWebhookText is prepareSend for a webhook's message that has a text of its own.
+func (st *state) prepareWebhookText(send *sendCmd, box *mailbox, r *room) (rep reply, done bool) {
+	if send.alerts != nil {
+		return st.prepareAlerts(send, box, r)
+	}
+	if send.attributes().Get(parley.AttrKey) != "" {
+		send.keyHash = send.hashKey()
+	}
+	body := send.body()
+	if send.attributes().Urgent() {
+		st.admitPage(send, r)
+	}
+	pos := st.editIndexes[box.incarnation].withKey(send.keyHash)
+	if pos == 0 {
 		return reply{}, false
 	}
-	last := st.publicMessage(index.newest(pos))
-	if st.isRepeatedAlert(send, last) {
-		return reply{reason: reasonMessage, value: uint64(last.ID)}, true
-	}
-	before := parseFiring(last.Attributes.Get(parley.AttrFiring))
-	if before.alerts != 0 {
-		now := parseFiring(attrs[parley.AttrFiring])
-		st.convertAlertToEdit(send, box, pos, now.hasNewAlerts(before))
+	switch first := st.publicMessage(pos); {
+	case !st.isAuthor(send, first) || timeOf(st.now).Sub(first.Time) >= retryWindow:
+		return reply{}, false
+	case first.Body == send.body() && first.Attributes.Urgent() == send.attributes().Urgent():
+		return send.replyWith(first.ID), true
+	case first.Body == body && first.Attributes.Urgent(): // the first try has used up the quota
+		return reply{reason: reasonMessage, value: uint64(first.ID)}, true
 	}
 	return reply{}, false
 }
 
-// hashAlertKey returns the FNV-1a hash of a webhook's ID and an alert's key. The lowest bit is
-// always set, because 0 stands for a message without a key.
-func hashAlertKey(webhookID, key string) uint64 {
+// hashKey returns the FNV-1a hash of a webhook's ID and the parley.AttrKey of its message. The lowest
+// bit is always set, because 0 stands for a message without a key.
+func (send *sendCmd) hashKey() uint64 {
 	h := fnv.New64a()
-	h.Write([]byte(webhookID + key))
+	h.Write([]byte(send.attributes().Get(parley.AttrHook) + send.attributes().Get(parley.AttrKey)))
 	return h.Sum64() | 1
 }
 
-// isRepeatedAlert reports whether a webhook's message adds nothing to last, the newest message with
-// its key. If they do not say which alerts are firing, an equal text counts as a repetition only
-// within retryWindow, because later it may be a new occurrence of the alert.
-func (st *state) isRepeatedAlert(send *sendCmd, last parley.Message) bool {
-	lastFiring := last.Attributes.Get(parley.AttrFiring)
-	if last.Body != send.body() || lastFiring != send.attributes().Get(parley.AttrFiring) {
-		return false
+// reasonWebhookNotUrgent is no refusal, but only a value of sendCmd.notPaged.
+const reasonWebhookNotUrgent reason = 226
+
+// admitPage reports whether a webhook's urgent message may page. If not, it makes it an ordinary
+// message that says so. It is never refused, because most senders would not try again.
+func (st *state) admitPage(send *sendCmd, r *room) bool {
+	send.notPaged = reasonWebhookNotUrgent
+	if st.tokenOf(&send.as).urgent {
+		send.notPaged = st.admitUrgent(send, r).reason
 	}
-	return lastFiring != "" || timeOf(st.now).Sub(last.Time) < retryWindow
+	if send.notPaged == 0 {
+		return true
+	}
+	st.makeOrdinary(send, r)
+	st.prependLine(send, notPagedWarning(send.notPaged))
+	return false
 }
 
-// convertAlertToEdit turns a webhook's message into an edit of the message at pos. An edit that
-// reports new alerts is marked, so that it notifies like a new message. The message stays a new one
-// if the quotas for edits are used up, or if it reports new alerts and has a file.
-func (st *state) convertAlertToEdit(send *sendCmd, box *mailbox, pos uint64, hasNewAlerts bool) {
-	changes := map[string]string{
-		parley.AttrKind: parley.KindEdit,
-		parley.AttrRe:   parley.MessageID(pos).String(),
-	}
-	if hasNewAlerts {
-		if send.file != nil {
-			// An edit cannot have a file, and the new alerts may be listed only there.
-			return
-		}
-		changes[parley.AttrAgain] = "true"
-	}
-	edit := *send
-	edit.editOf = pos
-	edit.alertKey = 0
-	edit.file = nil
-	edit.setAttributes(addFileAttributes(changes, nil))
-	st.resolveEditMentions(&edit, box, pos)
-	if !st.checkEditQuotas(&edit, box).refused() {
-		*send = edit
-	}
+// makeOrdinary takes the urgency from a webhook's message. More counts as a mention then.
+func (st *state) makeOrdinary(send *sendCmd, r *room) {
+	send.setAttributes(map[string]string{parley.AttrUrgent: ""})
+	st.setMentions(send, r, send.attributes())
 }
 
-// firing summarizes the alerts that a webhook's message reports. It is the parsed form of
-// parley.AttrFiring.
-type firing struct {
-	alerts int64 // number of alerts that are firing
-	newest int64 // when the newest of them began to fire, in Unix milliseconds
+// notPagedWarning tells people why a webhook's message could not page. Messages store the text, so
+// changing it needs a new version of the state.
+func notPagedWarning(why reason) string {
+	const prefix = "Could not page: "
+	switch why {
+	case reasonWebhookNotUrgent:
+		return prefix + "this webhook was not made for urgent messages (parley token issue --urgent)."
+	case reasonUrgentRole:
+		return prefix + "only moderators may page in this room, and the creator of this webhook is none."
+	case reasonUrgentAll:
+		return prefix + "only moderators may page everybody in this room, and this message names nobody."
+	}
+	return prefix + "the creator of this webhook has too many unconfirmed urgent messages."
 }
 
-// parseFiring parses the value of parley.AttrFiring. A number that is missing or malformed is 0.
-func parseFiring(value string) (f firing) {
-	fmt.Sscanf(value, "%d %d", &f.alerts, &f.newest) //nolint:errcheck // unparsed numbers stay 0
-	return f
+// prependLine puts a line before the text of a message, where notifications and previews show it. It
+// cuts the end of a text that would become too long.
+func (st *state) prependLine(send *sendCmd, line string) {
+	limit := max(int(st.limits.BodyBytes), len(send.body())) // a text that was too long is still refused
+	send.setBody(truncate(line+"\n"+send.body(), limit))
 }
 
-// hasNewAlerts reports whether an alert has begun to fire since an earlier summary.
-func (f firing) hasNewAlerts(earlier firing) bool {
-	return f.alerts > earlier.alerts || f.alerts > 0 && f.newest > earlier.newest
+// truncate returns at most the first n bytes of a text, without splitting a character.
+func truncate(text string, n int) string {
+	if len(text) <= n {
+		return text
+	}
+	for n > 0 && !utf8.RuneStart(text[n]) {
+		n--
+	}
+	return text[:n]
 }

@@ -43,6 +43,7 @@ type state struct {
 	notifications
 	unreadIndexes unreadIndexes
 	editIndexes   editIndexes
+	alerts        alertIndex
 	editCount     uint64                // number of edits in all rooms and DM histories
 	redacted      map[uint64]*redaction // the redactions of both deltas, by position
 	logins        map[string]*login     // cache of decoded logins, by folded name; nil for a user without one
@@ -83,6 +84,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		notifications: c.notifications,
 		unreadIndexes: c.unreadIndexes,
 		editIndexes:   c.editIndexes,
+		alerts:        c.alerts,
 		editCount:     c.editCount,
 		redacted:      make(map[uint64]*redaction),
 		logins:        make(map[string]*login),
@@ -172,6 +174,7 @@ func (st *state) removeMailbox(box *mailbox) {
 	c.deleted = true
 	st.recordNameChange(c)
 	st.dropLogin(c.name)
+	st.forgetRemovedWebhooks(c.name)
 	st.closeUrgentIn(c.name)
 	st.recent.forget(c.name)
 	st.directory.remove(box)
@@ -203,7 +206,7 @@ func (st *state) appendMessage(box *mailbox, pos uint64, send *sendCmd) message 
 		senderLen: uint8(send.senderLen),
 		attrLen:   uint16(send.attrLen),
 		editOf:    send.editOf,
-		keyHash:   send.alertKey,
+		keyHash:   send.keyHash,
 		notText:   send.editOf == 0 && !attrs.IsText(),
 		mentions:  uint16(len(send.mentioned)),
 	}}

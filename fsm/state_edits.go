@@ -8,7 +8,7 @@ import (
 )
 
 // editIndex indexes the messages of one room or DM history that are edits, and those that a
-// webhook can update later through parley.AttrKey. It is not stored: verify rebuilds it from the
+// webhook has sent with a parley.AttrKey. It is not stored: verify rebuilds it from the
 // message headers. Most mailboxes have no such messages, and no index.
 type editIndex struct {
 	edits        []editOffset // all edits in the mailbox, in log order
@@ -91,6 +91,9 @@ func (l editIndex) newest(pos uint64) uint64 {
 
 // withKey returns the position of the newest message with the given key hash, or 0 if there is none.
 func (l editIndex) withKey(key uint64) uint64 {
+	if key == 0 {
+		return 0
+	}
 	for _, k := range slices.Backward(l.keys) {
 		if k.keyHash == key {
 			return k.pos

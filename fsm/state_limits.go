@@ -41,7 +41,9 @@ const (
 	maxUrgent        = 10_000    // unconfirmed urgent messages in the cluster
 	maxEdits         = 20        // edits of one message
 	maxLaterEdits    = 10_000    // edits of newer messages that a new edit may shift in the sorted edit index
-	maxKeys          = 4000      // newest messages of a room that a webhook can find by parley.AttrKey
+	maxKeys          = 4000      // newest messages of a room whose retries are found by parley.AttrKey
+	maxWebhookAlerts = 1 << 20   // bytes of memory for the alerts of one webhook: about 5,000 messages with one each
+	maxAlerts        = 128 << 20 // the same for all webhooks
 	maxWebhooks      = 256       // webhooks of one room
 )
 

@@ -103,6 +103,9 @@ func (st *state) dmHasCopy(user, from string, pos uint64) bool {
 func (st *state) trackForNotification(send *sendCmd) {
 	if send.attrLen > 0 {
 		st.endUrgent(st.urgentConfirmedBy(send), parley.Outcome{State: parley.UrgentConfirmed, By: send.senderName()})
+		if send.attributes().Kind() == parley.KindConfirm {
+			st.confirmAlerts(send)
+		}
 		if send.attributes().Urgent() {
 			st.openUrgent(send)
 		}

@@ -140,3 +140,17 @@ func webhookQuota(role parley.RoomRole) uint64 {
 	}
 	return maxWebhooks
 }
+
+// alertQuota returns how many bytes the remembered alerts of a webhook may use after a post. own is what
+// they use before it, and total what those of all webhooks do. Half of maxAlerts is reserved for
+// webhooks with few alerts. A webhook never has to give up what it has for another. A person's use is
+// bounded by the quota of tokens.
+func alertQuota(own, total int) int {
+	switch {
+	case total < maxAlerts/2:
+		return maxWebhookAlerts
+	case total < maxAlerts:
+		return max(own, maxWebhookAlerts/64)
+	}
+	return own
+}

@@ -168,8 +168,8 @@ func (c *chatter) step() {
 	case n < 56:
 		c.send(user, conversation, map[string]string{parley.AttrUrgent: "true"})
 	case n < 80:
-		firing := fmt.Sprint(c.rand.IntN(4), " 1")
-		c.send(room, room, map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrKey: c.pick("a", "b"), parley.AttrFiring: firing})
+		alerts := c.pick("a,f,1,0", "a,f,1,0 b,f,2,0", "b,f,2,0", "a,r,1,3", "a,r,1,3 b,r,2,3")
+		c.send(room, room, map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrKey: c.pick("a", "b"), parley.AttrAlerts: alerts})
 	case n < 100:
 		c.send(user, earlier.To, about(c.pick(parley.KindReaction, parley.KindReaction, parley.KindConfirm)))
 	case n < 150:

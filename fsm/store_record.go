@@ -38,6 +38,7 @@ var buckets = []bucket{bucketRecords, bucketMail, bucketMeta, bucketNodes, bucke
 
 // The one-byte key prefixes in bucketRecords. keyNotifications is one more.
 const (
+	prefixAlert   = "a"
 	prefixFile    = "f"
 	prefixInvite  = "i"
 	prefixMember  = "m"

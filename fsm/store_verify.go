@@ -31,6 +31,7 @@ type contents struct {
 	roomsCreated  map[parley.Incarnation]int
 	unreadIndexes unreadIndexes
 	editIndexes   editIndexes
+	alerts        alertIndex
 	files         fileIndex
 	editCount     uint64
 	profiles      profiles

@@ -124,11 +124,11 @@ func TestWebhookAlertNotifiesAgainWhenItGrows(t *testing.T) {
 		room, _ := w.state.Account("#ops")
 		w.actors["#Ops"] = &parley.Actor{User: "#Ops", Incarnation: room.Incarnation, Credential: uint64(hook.Hash.ID())}
 		w.set("Bob", "notify-all:#Ops", "yes")
-		w.send("#Ops", "#ops", "*one*", "firing=1 1", "key=k", "kind=notice")
+		w.send("#Ops", "#ops", "*one*", "alerts=a,f,1,0", "key=k", "kind=notice")
 		w.want(70, "Bob < prometheus (bot) in #Ops: one")
-		w.send("#Ops", "#ops", "two", "firing=2 2", "key=k", "kind=notice")
+		w.send("#Ops", "#ops", "two", "alerts=a,f,1,0 b,f,2,0", "key=k", "kind=notice")
 		w.want(70, "Bob < prometheus (bot) in #Ops: two")
-		w.send("#Ops", "#ops", "resolved", "firing=0 0", "key=k", "kind=notice")
+		w.send("#Ops", "#ops", "resolved", "alerts=a,r,1,3 b,r,2,3", "key=k", "kind=notice")
 		w.wantIdle()
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -85,6 +86,85 @@ func TestAlertChangesInPlace(t *testing.T) {
 	t.Logf("1 message with %d edits", len(r.history(true))-1)
 }
 
+// TestAnOutagePagesOnce follows one outage from its first post to its end. The leader is killed after it
+// has stored the first post, before Alertmanager has the answer, and again after the confirmation.
+// Alertmanager repeats its post every two seconds, and is killed once, too. It runs with the
+// configuration from the docs.
+func TestAnOutagePagesOnce(t *testing.T) {
+	r := newRoom(t)
+	am := r.runAlertmanager(r.documentedConfig())
+	outage := []alert{{Labels: map[string]string{"alertname": "Down", "severity": "critical"}, StartsAt: time.Now(), EndsAt: time.Now().Add(time.Hour)}}
+	pagesAfterRepeats := func(when string, want int) []parley.Message {
+		t.Helper()
+		am.post(outage)
+		before := am.answered("webhook")
+		wait.Until(t, "Alertmanager repeats "+when, func() bool { return am.answered("webhook") >= before+3 })
+		pages := r.pages()
+		t.Logf("%s: %d posts answered, %d failed, %d urgent message(s)",
+			when, am.answered("webhook"), am.count("notification_requests_failed_total", "webhook"), len(pages))
+		if len(pages) != want {
+			t.Fatalf("want %d urgent messages: %+v", want, pages)
+		}
+		return pages
+	}
+
+	leader := r.leader()
+	r.victim.Store(leader)
+	am.post(outage)
+	<-leader.Exited()
+	page := pagesAfterRepeats("after kill -9 of the leader", 1)[0]
+	if am.count("notification_requests_failed_total", "webhook") == 0 {
+		t.Error("Alertmanager has not retried the first post")
+	}
+	r.restart(leader)
+
+	confirmation := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindConfirm, parley.AttrRe: page.ID.String()})
+	result, err := r.client.Session().Do(t.Context(), parley.Send{To: "#ops", Attributes: confirmation})
+	check(t, errors.Join(err, result.Err()))
+	pagesAfterRepeats("after the confirmation", 1)
+	leader = r.leader()
+	leader.Kill()
+	pagesAfterRepeats("after kill -9 of the next leader", 1)
+	r.restart(leader)
+	am.kill()
+	am.start()
+	pagesAfterRepeats("after kill -9 of Alertmanager", 1)
+
+	outage[0].EndsAt = time.Now()
+	am.post(outage)
+	wait.Until(t, "the message is resolved", func() bool { return r.pages()[0].Attributes.Get(parley.AttrAlert) == parley.AlertResolved })
+	am.post([]alert{{Labels: map[string]string{"alertname": "Slow", "severity": "warning"}}})
+	wait.Until(t, "the warning arrives", func() bool {
+		return slices.ContainsFunc(r.history(false), func(m parley.Message) bool { return strings.Contains(m.Body, "Slow") })
+	})
+	outage[0].StartsAt, outage[0].EndsAt = time.Now(), time.Now().Add(time.Hour)
+	pagesAfterRepeats("after a warning and the next outage", 2)
+}
+
+// documentedConfig returns the configuration of Alertmanager in docs/paging.md, with the room's webhook
+// and with seconds instead of minutes.
+func (r *room) documentedConfig() string {
+	page, err := os.ReadFile("../../docs/paging.md")
+	check(r.t, err)
+	const start = "# alertmanager.yml\n"
+	_, config, found := strings.Cut(string(page), start)
+	if !found {
+		r.t.Fatalf("docs/paging.md lacks %q", start)
+	}
+	config, _, _ = strings.Cut(config, "```")
+	return strings.NewReplacer(
+		"http://parley:3000/hooks/TOKEN", r.hook(),
+		"group_wait: 30s", "group_wait: 0s",
+		"group_interval: 1m", "group_interval: 1s",
+		"repeat_interval: 30m", "repeat_interval: 2s",
+	).Replace(config)
+}
+
+// pages returns the urgent messages of the room.
+func (r *room) pages() []parley.Message {
+	return slices.DeleteFunc(r.history(false), func(m parley.Message) bool { return !m.Attributes.Urgent() })
+}
+
 // TestNoAlertIsLostOrDoubled sends alerts through Alertmanager's Slack receiver, and kills the leader
 // while they arrive.
 func TestNoAlertIsLostOrDoubled(t *testing.T) {
@@ -103,13 +183,13 @@ func TestNoAlertIsLostOrDoubled(t *testing.T) {
 		r.restart(leader)
 	}
 	wait.Until(t, "Alertmanager has an answer to each alert", func() bool {
-		return am.count("notification_latency_seconds_count")-am.count("notification_requests_failed_total") >= kills*each
+		return am.answered("slack") >= kills*each
 	})
 	all, texts := r.history(true), make(map[string]bool)
 	for _, m := range all {
 		texts[m.Body] = true
 	}
-	retries := am.count("notification_requests_failed_total")
+	retries := am.count("notification_requests_failed_total", "slack")
 	t.Logf("%d messages, %d different ones, %d kills, %d retries", len(all), len(texts), kills, retries)
 	if len(all) != kills*each || len(texts) != len(all) || retries < kills {
 		t.Fail()
@@ -149,7 +229,7 @@ func newRoom(t *testing.T) *room {
 		return cl
 	}
 	ann := parley.Credentials{User: "ann", Password: "correct horse"}
-	token := parley.Token{Scope: parley.ScopeSend, Room: "#ops"}
+	token := parley.Token{Scope: parley.ScopeSend, Room: "#ops", Urgent: true}
 	r.token = string(token.Issue(ann.User))
 	do(client.Config{}, parley.CreateUser{Name: ann.User, Password: ann.Password})
 	r.client = do(client.Config{Credentials: client.Static(ann)},
@@ -248,11 +328,19 @@ type alert struct {
 
 // startAlertmanager starts Alertmanager with one receiver. In receiver, %q stands for the webhook's URL.
 func (r *room) startAlertmanager(receiver string) *alertmanager {
+	const route = "route: {receiver: ops, group_by: [alertname], group_wait: 0s, group_interval: 1s}\n"
+	return r.runAlertmanager(route + fmt.Sprintf("receivers: [{name: ops, "+receiver+"}]", r.hook()))
+}
+
+// hook returns a URL of the room's webhook that reaches all nodes.
+func (r *room) hook() string { return "http://" + r.balance() + "/hooks/" + r.token }
+
+// runAlertmanager starts Alertmanager with a whole configuration.
+func (r *room) runAlertmanager(config string) *alertmanager {
 	port, err := local.FreePort("127.0.0.1", nil)
 	check(r.t, err)
 	am := &alertmanager{t: r.t, dir: r.t.TempDir(), address: fmt.Sprint("127.0.0.1:", port)}
-	config := "route: {receiver: ops, group_by: [alertname], group_wait: 0s, group_interval: 1s}\nreceivers: [{name: ops, " + receiver + "}]"
-	check(r.t, os.WriteFile(filepath.Join(am.dir, "alertmanager.yml"), fmt.Appendf(nil, config, "http://"+r.balance()+"/hooks/"+r.token), 0o600))
+	check(r.t, os.WriteFile(filepath.Join(am.dir, "alertmanager.yml"), []byte(config), 0o600))
 	am.start()
 	r.t.Cleanup(am.kill)
 	return am
@@ -277,13 +365,18 @@ func (am *alertmanager) post(alerts []alert) {
 	})
 }
 
-// count returns the value of one of Alertmanager's counters for its Slack integration.
-func (am *alertmanager) count(metric string) (n int) {
+// answered returns how many posts of an integration, such as "slack", have succeeded.
+func (am *alertmanager) answered(integration string) int {
+	return am.count("notification_latency_seconds_count", integration) - am.count("notification_requests_failed_total", integration)
+}
+
+// count returns the value of one of Alertmanager's counters for an integration.
+func (am *alertmanager) count(metric, integration string) (n int) {
 	r, err := http.Get("http://" + am.address + "/metrics")
 	check(am.t, err)
 	defer r.Body.Close()
 	page, _ := io.ReadAll(r.Body)
-	_, value, _ := strings.Cut(string(page), "alertmanager_"+metric+`{integration="slack"} `)
+	_, value, _ := strings.Cut(string(page), "alertmanager_"+metric+`{integration="`+integration+`"} `)
 	fmt.Sscan(value, &n)
 	return n
 }

@@ -61,7 +61,7 @@ func (c *chat) Send(ctx context.Context, in *parleyv1.SendRequest) (*parleyv1.Se
 	if err != nil {
 		return nil, err
 	}
-	return &parleyv1.SendResponse{MessageId: r.Message.String()}, nil
+	return &parleyv1.SendResponse{MessageId: r.Message.String(), Warning: r.Warning}, nil
 }
 
 func (c *chat) Inbox(ctx context.Context, in *parleyv1.InboxRequest) (*parleyv1.InboxResponse, error) {

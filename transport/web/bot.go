@@ -31,7 +31,11 @@ func (g *Gateway) serveBot(w http.ResponseWriter, r *http.Request) {
 	}
 	g.limitWrite(w)
 	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(map[string]any{"ok": true, "channel": channel, "ts": ts}) //nolint:errcheck // the client has gone
+	answer := map[string]any{"ok": true, "channel": channel, "ts": ts}
+	if p.warning != "" {
+		answer["warning"] = p.warning
+	}
+	json.NewEncoder(w).Encode(answer) //nolint:errcheck // the client has gone
 }
 
 // editErrors overrides slackErrors for a refused edit.

@@ -42,10 +42,12 @@ type postRequest struct {
 	post  post.Post
 	sum   [sha256.Size]byte // the hash of the body
 	held  int64             // bytes reserved in Config.Memory
+
+	warning string // why the message could not page, or ""
 }
 
 // serveHook posts a message to the webhook's room. It accepts the format of Slack's incoming webhooks,
-// and Alertmanager's own.
+// Alertmanager's own, and plain text.
 func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
 	p := &postRequest{g: g, w: w, r: r}
 	defer p.release()
@@ -54,8 +56,11 @@ func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	g.limitWrite(w)
-	// Alertmanager accepts no other text as success.
-	io.WriteString(w, "ok") //nolint:errcheck // the client has gone
+	answer := "ok" // senders of Slack's format accept no other text as success
+	if p.warning != "" && !p.post.LikeSlack {
+		answer += "\n" + p.warning + "\n"
+	}
+	io.WriteString(w, answer) //nolint:errcheck // the client has gone
 }
 
 func (p *postRequest) hook() error {
@@ -107,7 +112,7 @@ func (p *postRequest) read(limit int64) error {
 			"the request did not arrive within %v", p.g.cfg.RequestTimeout)
 	case errors.As(err, new(*http.MaxBytesError)):
 		return refusal(parley.CodeBodyTooLarge, parley.ReasonRequestTooLarge,
-			"the request is too large: limit %d bytes; for Alertmanager, set max_alerts", limit)
+			"the request is too large: limit %d bytes; for Alertmanager, make the groups smaller with group_by", limit)
 	case errors.As(err, new(*parley.Error)):
 		return rpc.StatusOf(err)
 	case err != nil:
@@ -130,7 +135,13 @@ func (p *postRequest) read(limit int64) error {
 	}
 	defer parser.Release(p.address(), 1)
 	p.sum = sha256.Sum256(body)
-	if p.post, err = post.Parse(body, p.r.Header.Get("Content-Type"), p.g.cfg.MaxBody); err != nil {
+	p.post, err = post.Parse(body, post.Options{
+		ContentType: p.r.Header.Get("Content-Type"),
+		MaxText:     p.g.cfg.MaxBody,
+		PlainText:   strings.HasPrefix(p.r.URL.Path, "/hooks/"),
+		Paging:      post.ParsePaging(p.r.URL.Query(), p.r.Header),
+	})
+	if err != nil {
 		return refusal(parley.CodeBadRequest, "", "%v", err)
 	}
 	return nil
@@ -168,7 +179,10 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 	attributes := map[string]string{
 		parley.AttrName:   cmp.Or(p.post.Name, p.id.Label, "bot"),
 		parley.AttrAlert:  p.post.Alert,
-		parley.AttrFiring: p.post.Firing,
+		parley.AttrAlerts: parley.FormatAlerts(p.post.Alerts),
+	}
+	if p.post.Urgent && kind != parley.KindEdit {
+		attributes[parley.AttrUrgent] = "true"
 	}
 	if _, err := parley.ParseMessageID(re); err == nil { // with an invalid ID, it is sent as an ordinary message
 		attributes[parley.AttrRe] = re
@@ -210,11 +224,18 @@ func (p *postRequest) upload(ctx context.Context) string {
 	return f.ID.String()
 }
 
+// invoke calls Send. If the message could not page, it also says so in a header of the response.
 func (p *postRequest) invoke(ctx context.Context, request *parleyv1.SendRequest) (id string, err error) {
 	err = p.g.cfg.Calls.Invoke(ctx, "Send", func(_ context.Context, in proto.Message) error {
 		proto.Merge(in, request)
 		return nil
-	}, func(out proto.Message) { id = out.(*parleyv1.SendResponse).GetMessageId() })
+	}, func(out proto.Message) {
+		response := out.(*parleyv1.SendResponse)
+		id, p.warning = response.GetMessageId(), response.GetWarning()
+	})
+	if p.warning != "" {
+		p.w.Header().Set("Parley-Warning", p.warning)
+	}
 	return id, err
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,15 +20,17 @@ func newRoom(t *testing.T) (w *world, hook, own string) {
 	w = newWorld(t, Config{})
 	w.call("CreateUser", `{"name":"ann","password":"correct horse"}`, 200, "")
 	w.call("CreateRoom", `{"name":"#ops"}`, 200, "", "Authorization", basic("correct horse"))
-	issue := func(t parley.Token) string {
-		text := t.Issue("ann")
-		r, err := parley.Do(w.ctx, w.auth.Admin(), parley.Request{Command: parley.AddToken{User: "ann", Token: t}})
-		if err = errors.Join(err, r.Err()); err != nil {
-			w.Fatal(err)
-		}
-		return string(text)
+	return w, w.issue(parley.Token{Scope: parley.ScopeSend, Room: "#ops", Label: "alerts"}), w.issue(parley.Token{Scope: parley.ScopeSend})
+}
+
+// issue gives ann a token, and returns its text.
+func (w *world) issue(t parley.Token) string {
+	text := t.Issue("ann")
+	r, err := parley.Do(w.ctx, w.auth.Admin(), parley.Request{Command: parley.AddToken{User: "ann", Token: t}})
+	if err = errors.Join(err, r.Err()); err != nil {
+		w.Fatal(err)
 	}
-	return w, issue(parley.Token{Scope: parley.ScopeSend, Room: "#ops", Label: "alerts"}), issue(parley.Token{Scope: parley.ScopeSend})
+	return string(text)
 }
 
 // post posts to a webhook, and returns the history of its room.
@@ -36,6 +39,11 @@ func (w *world) post(hook, body string, headers ...string) []parley.Message {
 	if r, answer := w.do("POST", "/hooks/"+hook, body, headers...); r.StatusCode != 200 || answer != "ok" {
 		w.Fatalf("%.200q: %s %s", body, r.Status, answer)
 	}
+	return w.history()
+}
+
+func (w *world) history() []parley.Message {
+	w.Helper()
 	r, err := parley.Ask(w.ctx, w.fake, parley.History{Of: "#ops", By: "ann"})
 	if err != nil {
 		w.Fatal(err)
@@ -68,6 +76,11 @@ func TestHookTakesAllForms(t *testing.T) {
 		{post: `{"text":"down<!here><@ann><@bob> @channel <https://a.example | a>"}`, text: "down @here @ann @bob @channel [a](https://a.example)"},
 		{post: `{"text":"@channel, a@channel.org @channel/lib","link_names":"1"}`, text: "@all, a@channel.org @channel/lib"},
 		{post: `text=a%5Cn%09"%0Ab&attachments={"title":"lone"}`, text: "a\\n\t\"\nb\n*lone*"},
+		{post: `{"title":"Backup","message":"db1 has failed"}`, text: "*Backup*\ndb1 has failed"},
+		{post: `{"content":"as for Discord"}`, text: "as for Discord"},
+		{post: `title=Backup&body=as+for+Apprise`, text: "*Backup*\nas for Apprise"},
+		{post: "db1 has failed: <none> & \"C:\\new\" +1%20\n", text: `db1 has failed: <none> & "C:\new" +1%20`},
+		{post: "load=5 is high", kind: "application/x-www-form-urlencoded", text: "load=5 is high"},
 		{post: zipped(`{"text":"small"}`), text: "small"},
 		{post: "a=1&payload=" + url.QueryEscape(`{"text":"a+b c"}`), text: "a+b c"},
 		{post: `payload={"text": "R&D: 95% of C++"}`, text: "R&D: 95% of C++"},
@@ -99,7 +112,9 @@ func TestBotsLearnWhyTheyAreRefused(t *testing.T) {
 	refused("/hooks/wrong", `{"text":"x"}`, 401, "invalid_auth")
 	refused("/hooks/"+own, `{"text":"x"}`, 403, "restricted_action")
 	refused("/hooks/"+hook, `{"text":" "}`, 400, "no_text")
-	refused("/hooks/"+hook, `x`, 400, "invalid_payload")
+	refused("/hooks/"+hook, `{x`, 400, "invalid_payload")
+	refused("/hooks/"+hook, "\x00\x01", 400, "invalid_payload")
+	refused("/hooks/"+hook, "token=secret&channel=ops", 400, "no_text")
 	refused("/api/chat.postMessage", zipped(strings.Repeat(" ", maxAnonymousPost+1)), 200, "msg_too_long")
 	refused("/api/chat.postMessage", "text=x&channel=ops", 200, "invalid_auth")
 	refused("/api/chat.postMessage", "text=x&channel=other&token="+hook, 200, "channel_not_found")
@@ -124,7 +139,7 @@ func TestBotsLearnWhyTheyAreRefused(t *testing.T) {
 func TestNewMessageAfterEditLimit(t *testing.T) {
 	w, hook, _ := newRoom(t)
 	alert := func(status string, n int) string {
-		return fmt.Sprintf(`{"version":"4","groupKey":"g","alerts":[{"status":%q,"labels":{"n":%d}}]}`, status, n)
+		return fmt.Sprintf(`{"version":"4","groupKey":"g","alerts":[{"status":%q,"fingerprint":"a","labels":{"n":%d}}]}`, status, n)
 	}
 	for n := range 21 {
 		if all := w.post(hook, alert("firing", n)); len(all) != 1 || !strings.Contains(all[0].Body, fmt.Sprint("n=", n)) {
@@ -132,7 +147,7 @@ func TestNewMessageAfterEditLimit(t *testing.T) {
 		}
 	}
 	all := w.post(hook, alert("resolved", 0))
-	if len(all) != 2 || !strings.Contains(all[1].Body, "RESOLVED") {
+	if len(all) != 2 || !strings.Contains(all[1].Body, "RESOLVED") || all[0].Attributes.Get(parley.AttrAlert) != "" {
 		t.Fatalf("resolved: %+v", all)
 	}
 	for m, same := range map[parley.MessageID]bool{all[0].ID: false, all[1].ID: true} {
@@ -152,7 +167,7 @@ func TestHistoryHasTheNewestStateOfAnAlert(t *testing.T) {
 			t.Errorf("want the alert %q with the name of the webhook: %q", want, m.Attributes)
 		}
 	}
-	const group = `{"groupKey":"g","alerts":[{"status":"resolved"},{"status":%q}]}`
+	const group = `{"groupKey":"g","alerts":[{"status":"resolved","labels":{"n":1}},{"status":%q,"labels":{"n":2}}]}`
 	check(w.post(hook, fmt.Sprintf(group, "firing"))[0], parley.AlertFiring)
 	check(w.post(hook, fmt.Sprintf(group, "resolved"))[0], parley.AlertResolved)
 
@@ -172,6 +187,132 @@ func TestOnlyAlertmanagerRepeatsByMistake(t *testing.T) {
 		w.post(hook, `{"text":"x"}`, "User-Agent", agent)
 		if got := len(w.post(hook, `{"text":"x"}`, "User-Agent", agent)); got != want {
 			t.Errorf("%s: %d messages, want %d", agent, got, want)
+		}
+	}
+}
+
+// urgentHook returns a world with a webhook that may page.
+func urgentHook(t *testing.T) (w *world, hook string) {
+	w, _, _ = newRoom(t)
+	return w, w.issue(parley.Token{Scope: parley.ScopeSend, Room: "#ops", Urgent: true})
+}
+
+// alertGroup returns a post of Alertmanager with one alert for each host. more has further fields.
+func alertGroup(status, severity, more string, hosts ...string) string {
+	var alerts []string
+	for _, host := range hosts {
+		alerts = append(alerts, fmt.Sprintf(`{"status":%q,"fingerprint":%q,"labels":{"host":%q,"severity":%q},"startsAt":"2026-03-01T09:00:00Z"}`,
+			status, host, host, severity))
+	}
+	return fmt.Sprintf(`{"groupKey":"g","status":%q,%s"alerts":[%s]}`, status, more, strings.Join(alerts, ","))
+}
+
+func TestWhatMakesAPostUrgent(t *testing.T) {
+	t.Parallel()
+	w, hook := urgentHook(t)
+	const green = `{"attachments":[{"text":"up","color":"good"}]}`
+	for i, c := range []struct {
+		query, priority, post string
+		want                  bool
+	}{
+		{"", "", "down", false},
+		{"?urgent", "", "down", true},
+		{"?urgent=true", "", `{"text":"down"}`, true},
+		{"?urgent=false", "", "down", false},
+		{"?urgent=critical", "", "down", true},
+		{"", "urgent", "down", true},
+		{"", "5", "down", true},
+		{"", "4", "down", false},
+		{"?urgent", "", green, false},
+		{"", "5", green, true},
+		{"", "", alertGroup("firing", "critical", "", "a"), false},
+		{"?urgent", "", alertGroup("firing", "warning", "", "b"), true},
+		{"?urgent=1", "", alertGroup("firing", "warning", "", "c"), true},
+		{"?urgent", "5", alertGroup("resolved", "critical", "", "d"), false},
+		{"?urgent=critical", "", alertGroup("firing", "Critical", "", "e"), true},
+		{"?urgent=critical", "", alertGroup("firing", "warning", `"commonLabels":{"severity":"critical"},`, "f"), false},
+		{"?urgent=critical,page", "", alertGroup("firing", "page", "", "g"), true},
+	} {
+		all := w.post(hook+c.query, c.post, "X-Priority", c.priority)
+		if len(all) != i+1 || all[i].Attributes.Urgent() != c.want {
+			t.Fatalf("%+v: got %+v", c, all[len(all)-1])
+		}
+	}
+}
+
+func TestAPostThatCouldNotPageSaysSo(t *testing.T) {
+	t.Parallel()
+	w, hook, _ := newRoom(t)
+	const warning = "Could not page: this webhook was not made for urgent messages (parley token issue --urgent)."
+	for _, c := range []struct{ path, post, answer, ending string }{
+		{"/hooks/" + hook, "down", "ok\n" + warning + "\n", "down"},
+		{"/hooks/" + hook, alertGroup("firing", "critical", "", "a"), "ok\n" + warning + "\n", "UTC"},
+		{"/hooks/" + hook, `{"text":"down"}`, "ok", "down"},
+		{"/hooks/" + hook, `{"text":"` + strings.Repeat("x", 100_000) + `"}`, "ok", "bytes missing"},
+		{"/api/chat.postMessage", "text=down&token=" + hook, `"warning":"` + warning + `"}` + "\n", "down"},
+	} {
+		r, answer := w.do("POST", c.path+"?urgent", c.post)
+		if r.StatusCode != 200 || !strings.HasSuffix(answer, c.answer) || r.Header.Get("Parley-Warning") != warning {
+			t.Errorf("%.100s: %s %q %v", c.post, r.Status, answer, r.Header)
+		}
+		all := w.history()
+		if m := all[len(all)-1]; m.Attributes.Urgent() || !strings.HasPrefix(m.Body, warning+"\n") || !strings.HasSuffix(m.Body, c.ending) {
+			t.Errorf("%.100s: the message is %.200q with %q", c.post, m.Body, m.Attributes)
+		}
+	}
+}
+
+func TestATruncatedPostResolvesNothing(t *testing.T) {
+	t.Parallel()
+	w, hook := urgentHook(t)
+	w.post(hook+"?urgent", alertGroup("firing", "critical", `"truncatedAlerts":19,`, "a"))
+	all := w.post(hook+"?urgent", alertGroup("resolved", "critical", `"truncatedAlerts":19,`, "a"))
+	if len(all) != 1 || !strings.Contains(all[0].Body, "[UNKNOWN:19]") || all[0].Attributes.Get(parley.AttrAlert) != "" {
+		t.Fatalf("after the truncated end: %+v", all)
+	}
+	// The alert would page again if its urgent message had been resolved.
+	if all = w.post(hook+"?urgent", alertGroup("firing", "critical", "", "a")); len(all) != 1 {
+		t.Errorf("after a repeat: %+v", all)
+	}
+}
+
+func TestAGroupOfThousandsPagesOnceAndEnds(t *testing.T) {
+	t.Parallel()
+	w, hook := urgentHook(t)
+	var hosts []string
+	for i := range 3 * parley.MaxAlerts {
+		hosts = append(hosts, fmt.Sprint("db", i))
+	}
+	for _, status := range []string{"firing", "firing", "resolved"} {
+		slices.Reverse(hosts)
+		all := w.post(hook+"?urgent", alertGroup(status, "critical", "", hosts...))
+		if len(all) != 1 || !all[0].Attributes.Urgent() || all[0].Attributes.Get(parley.AttrAlert) != status {
+			t.Fatalf("%s: %d messages, the last with %q", status, len(all), all[len(all)-1].Attributes)
+		}
+	}
+	all := w.post(hook+"?urgent", alertGroup("firing", "critical", "", hosts...))
+	if m := all[len(all)-1]; !m.Attributes.Urgent() || m.Attributes.Get(parley.AttrEdited) != "" {
+		t.Errorf("the resolved message was still open: %q", m.Attributes)
+	}
+}
+
+// TestAnEditThatAddsAlertsHasWhatClientsShow covers the attributes that clients take from an edit.
+func TestAnEditThatAddsAlertsHasWhatClientsShow(t *testing.T) {
+	t.Parallel()
+	w, hook, _ := newRoom(t)
+	const notes = `"commonAnnotations":{"summary":"@ann look"},`
+	first := w.post(hook, alertGroup("firing", "warning", notes, "a"))[0]
+	w.post(hook, alertGroup("firing", "warning", notes, "a", "b"))
+	r, err := parley.Ask(w.ctx, w.fake, parley.History{Of: "#ops", By: "ann", AsSent: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	edit := r.Messages[len(r.Messages)-1].Attributes
+	for key, want := range map[string]string{
+		"kind": "edit", "re": first.ID.String(), "again": "true", "alert": "firing", "mentions": "ann", "name": "alerts", "alerts": "",
+	} {
+		if edit.Get(key) != want {
+			t.Errorf("want %s=%s in %q", key, want, edit)
 		}
 	}
 }

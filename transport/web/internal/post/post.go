@@ -14,35 +14,56 @@ import (
 	"io"
 	"mime"
 	"mime/multipart"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/parley-chat/parley"
 )
 
 // Post is a parsed request of a webhook sender or a bot.
 type Post struct {
-	Text  string // valid UTF-8; "" if there is nothing to show
-	Whole string // the full text if Text is truncated, else ""
-	Name  string // the sender's display name: one line of at most maxName bytes, or ""
-	Alert string // the value for parley.AttrAlert, or ""
+	Text   string // valid UTF-8; "" if there is nothing to show
+	Whole  string // the full text if Text is truncated, else ""
+	Name   string // the sender's display name: one line of at most maxName bytes, or ""
+	Alert  string // the value for parley.AttrAlert, or ""
+	Urgent bool   // the sender asks to page
 
 	// Fields of Slack's methods for bots.
 	Channel, Thread, TS string
+	// LikeSlack is true if the post is JSON or a form in any format but Alertmanager's, so that its
+	// sender may expect exactly the answer that Slack gives.
+	LikeSlack bool
 
 	// Fields that only Alertmanager's format has.
-	Group  string // the same for all posts about one group of alerts
-	Firing string // the number of firing alerts and the start of the newest; see parley.AttrFiring
+	Group  string         // the same for all posts about one group of alerts
+	Alerts []parley.Alert // at most parley.MaxAlerts
 }
 
-const maxName = 80
+// Options say how a post is read.
+type Options struct {
+	ContentType string
+	MaxText     int  // a text of more bytes is truncated
+	PlainText   bool // a body in none of the known formats is the text itself
+	Paging      Paging
+}
+
+const (
+	maxName = 80
+	// maxAlertText limits the text of a group of alerts, in bytes, so that it fits into one frame
+	// together with parley.AttrAlerts.
+	maxAlertText = 64 << 10
+	// warningSpace is the bytes left free for the line by which the cluster says that it could not page.
+	warningSpace = 128
+)
 
 // Parse reads JSON, a form with JSON in its field "payload", or a form with the fields of a message. It
-// detects the format from the body, because many scripts send the wrong Content-Type. A text of more
-// than maxText bytes is truncated.
-func Parse(body []byte, contentType string, maxText int) (Post, error) {
-	m, err := message(body, contentType)
+// detects the format from the body, because many scripts send the wrong Content-Type.
+func Parse(body []byte, o Options) (Post, error) {
+	m, plain, err := message(body, o)
 	if err != nil {
 		return Post{}, err
 	}
@@ -53,12 +74,20 @@ func Parse(body []byte, contentType string, maxText int) (Post, error) {
 	var w writer
 	if group := m.Get("groupKey"); group.Exists() && m.Get("alerts").IsArray() {
 		p.Group = m.Get("receiver").String() + "\x00" + group.String()
-		p.Alert, p.Firing = w.alerts(m)
+		p.Alert = w.alerts(m)
+		p.Alerts = listAlerts(m, o.Paging)
+		p.Urgent = slices.ContainsFunc(p.Alerts, func(a parley.Alert) bool { return a.State == parley.AlertStateUrgent })
+		o.MaxText = min(o.MaxText, maxAlertText)
 	} else {
 		w.message(m)
 		p.Alert = alertOfAttachments(m)
+		p.Urgent = o.Paging.pagesForMessage(p.Alert)
+		p.LikeSlack = !plain
 	}
-	p.Text, p.Whole = finish(w.String(), maxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
+	if p.Urgent {
+		o.MaxText -= min(warningSpace, o.MaxText/4)
+	}
+	p.Text, p.Whole = finish(w.String(), o.MaxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
 	isBlank := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
 	p.Name = strings.Join(strings.FieldsFunc(prefix(p.Name, maxName), isBlank), " ")
 	return p, nil
@@ -73,23 +102,41 @@ func Token(body []byte, contentType string) string {
 	return form(body, contentType)["token"]
 }
 
-// message returns the JSON object in a body.
-func message(body []byte, contentType string) (gjson.Result, error) {
+// message returns the JSON object in a body. For plain text, it makes one, and plain is true.
+func message(body []byte, o Options) (m gjson.Result, plain bool, err error) {
 	if body = trim(body); !bytes.HasPrefix(body, []byte("{")) {
-		fields := form(body, contentType)
-		if payload, ok := fields["payload"]; ok {
+		fields := form(body, o.ContentType)
+		payload, hasPayload := fields["payload"]
+		switch {
+		case hasPayload:
 			body = trim([]byte(payload))
-		} else if len(fields) > 0 {
+		case o.PlainText && isPlainText(body, o.ContentType, fields):
+			body, plain = object(map[string]string{"text": escape(string(body))}), true
+		case len(fields) > 0:
 			body = object(fields)
-		} else {
-			return gjson.Result{}, errors.New(`this is no JSON object, and no form with one in its field payload: send {"text": "…"}`)
+		default:
+			return m, false, errors.New(`this is no JSON object, and no form with one in its field payload: send {"text": "…"}`)
 		}
 	}
 	body = repair(body)
 	if err := json.Unmarshal(body, &struct{}{}); err != nil {
-		return gjson.Result{}, fmt.Errorf("this is no JSON object: %w", err)
+		return m, false, fmt.Errorf("this is no JSON object: %w", err)
 	}
-	return gjson.ParseBytes(body), nil
+	return gjson.ParseBytes(body), plain, nil
+}
+
+// formFields are the fields by which a form is told from a text such as "load=5 is high".
+var formFields = append([]string{"text", "markdown_text", "blocks", "attachments", "title", "token", "channel"}, otherTextFields...)
+
+// isPlainText reports whether a body that is no JSON object is a text for people. fields are the result
+// of reading it as a form.
+func isPlainText(body []byte, contentType string, fields map[string]string) bool {
+	isBinary := bytes.IndexByte(body, 0) >= 0
+	isForm := strings.HasPrefix(contentType, "multipart/") || slices.ContainsFunc(formFields, func(name string) bool {
+		_, found := fields[name]
+		return found
+	})
+	return !isBinary && !isForm
 }
 
 // object encodes form fields as sloppy JSON that repair must fix. It avoids json.Marshal, whose

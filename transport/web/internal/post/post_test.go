@@ -21,7 +21,7 @@ func TestColorsTellTheStateOfAnAlert(t *testing.T) {
 			for color := range strings.FieldsSeq(colors) {
 				body += `, {"color": "` + color + `"}`
 			}
-			if p, err := Parse([]byte(body+"]}"), "", 100); err != nil || p.Alert != want {
+			if p, err := Parse([]byte(body+"]}"), Options{MaxText: 100}); err != nil || p.Alert != want {
 				t.Errorf("%s: %q, %v; want %q", colors, p.Alert, err, want)
 			}
 		}
@@ -37,8 +37,8 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		const limit = 300
-		p, _ := Parse(body, "", limit)
-		if a := parley.MakeAttributes(map[string]string{parley.AttrName: p.Name, parley.AttrFiring: p.Firing}); len(p.Text) > limit || !utf8.ValidString(p.Text) || !a.Valid() {
+		p, _ := Parse(body, Options{MaxText: limit, PlainText: true})
+		if a := parley.MakeAttributes(map[string]string{parley.AttrName: p.Name, parley.AttrAlerts: parley.FormatAlerts(p.Alerts)}); len(p.Text) > limit || !utf8.ValidString(p.Text) || !a.Valid() {
 			t.Errorf("%#v", p)
 		}
 	})

@@ -22,15 +22,24 @@ func (w *writer) line(text string) {
 	}
 }
 
+// otherTextFields hold the text in the formats of other services: ntfy and Gotify, Apprise, and Discord.
+var otherTextFields = []string{"message", "body", "content"}
+
 func (w *writer) message(m gjson.Result) {
 	w.withBlocks(cmp.Or(text(m.Get("text")), fromMarkdown(text(m.Get("markdown_text")))), m)
 	for a := range each(m.Get("attachments")) {
 		w.attachment(a)
 	}
-	if w.Len() == 0 { // old senders put the fields of an attachment into the message itself
+	hasText := w.Len() > 0
+	if !hasText { // old senders put the fields of an attachment into the message itself
 		w.attachment(m)
 	} else {
 		w.fields(m)
+	}
+	if !hasText {
+		for _, name := range otherTextFields {
+			w.line(text(m.Get(name)))
+		}
 	}
 }
 
