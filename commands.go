@@ -28,6 +28,7 @@ var commandTable = []CommandSpec{
 	{Number: 22, Command: Mark{}, Access: AccessUser, Scope: ScopeRead},
 	{Number: 23, Command: SetDisabled{}, Access: AccessAdmin},
 	{Number: 27, Command: SetProfile{}, Access: AccessUser},
+	{Number: 30, Command: ConfirmByLink{}, Access: AccessPublic},
 }
 
 // CommandSpec says how one type of [Command] is identified in a frame, and who may use it.

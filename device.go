@@ -108,6 +108,20 @@ type DeviceTest struct {
 	Status   string // its HTTP status, such as "200 OK", or why there is none; never its response body
 }
 
+// ConfirmByLink confirms an urgent message with the secret that its notification has brought to one
+// device, in the name of that device's owner. It needs no login. The secret ends with the message
+// and with the device, and does not work while the owner is disabled or banned from the room.
+//
+// Result: [CodeOK] with Message, [CodePermissionDenied], [CodeBadRequest] if the message has ended.
+type ConfirmByLink struct {
+	Secret Secret `log:"secret"`
+}
+
+// Key returns "": only the cluster can tell whom the secret is for.
+func (ConfirmByLink) Key() string { return "" }
+
+func (ConfirmByLink) command() {}
+
 // validHost is compiled lazily, because compiling it takes a tenth of a short CLI command's run time.
 var validHost = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^([a-z0-9_][a-z0-9_.-]{0,240}|\[[0-9a-f:.]{2,45}\])(:[0-9]{1,5})?$`)

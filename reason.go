@@ -255,6 +255,8 @@ const (
 	ReasonMentionAllNeedsModerator Reason = "MENTION_ALL_NEEDS_MODERATOR"
 	// The policy does not allow notifications to the device's host.
 	ReasonPushHostNotAllowed Reason = "PUSH_HOST_NOT_ALLOWED"
+	// The link behind a Confirm button is forged, or its device or user has gone.
+	ReasonBadConfirmLink Reason = "BAD_CONFIRM_LINK"
 	// An administrator has turned files off.
 	ReasonFilesDisabled Reason = "FILES_DISABLED"
 	// The Host header of an HTTP request names no host of this node.
@@ -289,6 +291,8 @@ const (
 	ReasonNoSuchMessage Reason = "NO_SUCH_MESSAGE"
 	// The message to confirm does not exist, or is not urgent.
 	ReasonNoSuchUrgentMessage Reason = "NO_SUCH_URGENT_MESSAGE"
+	// The urgent message behind a Confirm button is no longer open.
+	ReasonUrgentEnded Reason = "URGENT_MESSAGE_ENDED"
 	// The user has no device with this ID.
 	ReasonNoSuchDevice Reason = "NO_SUCH_DEVICE"
 	// The user has tested devices too often.

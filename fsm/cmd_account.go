@@ -167,7 +167,11 @@ func (c *revokeTokenCmd) apply(st *state, from origin) reply {
 		st.dropDevices(c.User)
 	}
 	for _, t := range revoked {
-		st.dropDevicesOf(c.User, t)
+		for _, it := range st.dropDevicesOf(c.User, t) {
+			if it.deviceID() != t.hash.ID().String() { // a browser that logs out expects its own subscription to end
+				st.tellAboutDevice(c.User, it, "was removed, because the login that added it has ended. Add it again if you need it.")
+			}
+		}
 	}
 	st.revokeWebhooks(revoked)
 	return reply{}

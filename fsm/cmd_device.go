@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"fmt"
 	"time"
 )
 
@@ -22,7 +23,13 @@ func (r *DeviceReport) apply(st *state) {
 	}
 	if r.Gone {
 		st.dropItem(r.User, it.key)
+		st.tellAboutDevice(r.User, it, fmt.Sprintf(
+			"was removed, because its subscription has ended (%s). To be notified there again, open Parley in that browser.", r.Problem))
 		return
+	}
+	if r.Problem != "" && !it.isFailing() {
+		st.tellAboutDevice(r.User, it, fmt.Sprintf(
+			"is failing (%s), so you may miss urgent messages. Test it in the web client, or with 'parley notify test'.", r.Problem))
 	}
 	d := *it.device
 	d.problem = r.Problem
@@ -36,4 +43,10 @@ func (r *DeviceReport) apply(st *state) {
 		d.failingSince = cmp.Or(d.failingSince, st.now)
 	}
 	st.putDevice(r.User, it, d)
+}
+
+// tellAboutDevice sends a notice to the owner of a device. Like any message, it notifies the owner's
+// devices.
+func (st *state) tellAboutDevice(user string, it profileItem, what string) {
+	st.postNotice(notice{to: user, text: fmt.Sprintf("Your device %s at %s %s", it.deviceID(), it.device.host, what)})
 }

@@ -86,7 +86,9 @@ const (
 	reasonConfirmLogin reason = 130
 	reasonNotUrgent    reason = 131
 
-	reasonNoDevice reason = 215
+	reasonNoDevice         reason = 215
+	reasonConfirmLink      reason = 216
+	reasonConfirmLinkEnded reason = 217
 
 	reasonItemKey  reason = 105
 	reasonProfile  reason = 106
@@ -197,6 +199,9 @@ var reasons = map[reason]reasonInfo{
 	reasonDevices: {parley.ReasonTooManyDevices,
 		"limit of {value} devices for each user reached: remove one with 'parley notify remove'"},
 	reasonNoDevice: {parley.ReasonNoSuchDevice, "the user has no such device: 'parley notify list' shows the IDs"},
+	reasonConfirmLink: {parley.ReasonBadConfirmLink,
+		"this link confirms nothing, perhaps because its device was removed: confirm in the web client, or with 'parley confirm'"},
+	reasonConfirmLinkEnded: {parley.ReasonUrgentEnded, "this urgent message has already ended"},
 	reasonQuiet: {parley.ReasonBadQuietHours,
 		"quiet hours must be two times and a time zone, such as 22:00-07:00 Europe/Berlin"},
 	reasonUrgentLogin: {parley.ReasonUrgentNeedsLogin,

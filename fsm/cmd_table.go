@@ -59,6 +59,7 @@ var commandTable = indexCommands(map[opKind]command{
 	22: new(markCmd),
 	24: new(setDisabledCmd),
 	27: new(setProfileCmd),
+	40: new(confirmByLinkCmd),
 
 	// Issued only by the leader.
 	7:  new(refusalCmd),

@@ -91,6 +91,7 @@ func everyOp() *Batch {
 	b.AddSetVersion(Version)
 	b.AddProgress(NotificationProgress{Key: "a key"})
 	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Devices: []DeviceReport{{User: "ann", Device: Item{"device:1", "a key"}, Gone: true}}})
+	b.Add(parley.Request{Command: parley.ConfirmByLink{Secret: "a key"}})
 	b.AddApplyRetention("#ops")
 	b.AddErase(Erasure{Copies: []StoredCopy{{4, 1 << 16}, {4, 2 << 16}}, Stored: 10})
 	return b

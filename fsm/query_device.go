@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"slices"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -24,14 +25,36 @@ func (f *FSM) Device(user, key string) (Device, bool) {
 	if it.device == nil {
 		return Device{}, false
 	}
+	return f.st.publicDevice(user, it), true
+}
+
+// FailingDevices returns one failing device each for the first limit users, by name, who have one.
+// users counts all such users.
+func (f *FSM) FailingDevices(limit int) (failing []Device, users int) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	var first []string
+	for user := range f.st.profiles.failing {
+		if i, _ := slices.BinarySearch(first, user); i < limit {
+			first = slices.Insert(first[:min(len(first), limit-1)], i, user)
+		}
+	}
+	for _, user := range first {
+		items := f.st.profiles.of[user].deviceItems()
+		failing = append(failing, f.st.publicDevice(user, items[slices.IndexFunc(items, profileItem.isFailing)]))
+	}
+	return failing, len(f.st.profiles.failing)
+}
+
+func (st *state) publicDevice(user string, it profileItem) Device {
 	return Device{
 		Item:         Item{it.key, it.value},
 		User:         user,
-		Incarnation:  f.st.directory.get(user).incarnation,
+		Incarnation:  st.directory.get(user).incarnation,
 		FailingSince: timeOf(it.device.failingSince),
 		Problem:      it.device.problem,
 		RestsUntil:   timeOf(it.device.restsUntil),
-	}, true
+	}
 }
 
 // DeviceToTest returns the device that a query names, or the reason why it cannot be tested.

@@ -52,6 +52,9 @@ func (it profileItem) isDevice() bool { return strings.HasPrefix(it.key, parley.
 // deviceID returns the ID of the device that the item registers.
 func (it profileItem) deviceID() string { return strings.TrimPrefix(it.key, parley.ItemDevice) }
 
+// isFailing reports whether the device that the item registers is known to fail.
+func (it profileItem) isFailing() bool { return it.device.failingSince != 0 }
+
 // deviceItems returns the items that register devices. The slice is valid until the profile changes.
 func (p profile) deviceItems() []profileItem {
 	first, _ := p.find(parley.ItemDevice)
@@ -79,7 +82,7 @@ func (st *state) putDevice(user string, it profileItem, d deviceState) {
 // the policy allows.
 func (st *state) hasWorkingDevice(user string) bool {
 	return slices.ContainsFunc(st.profiles.of[user].deviceItems(), func(it profileItem) bool {
-		return it.device.failingSince == 0 && st.policy.PushHosts.Service(it.device.host) != ""
+		return !it.isFailing() && st.policy.PushHosts.Service(it.device.host) != ""
 	})
 }
 
@@ -88,7 +91,7 @@ func (st *state) hasWorkingDevice(user string) bool {
 func (st *state) devicesFailingSince(user string) time.Time {
 	var since int64
 	for _, it := range st.profiles.of[user].deviceItems() {
-		if it.device.failingSince == 0 {
+		if !it.isFailing() {
 			return time.Time{}
 		}
 		since = max(since, it.device.failingSince)

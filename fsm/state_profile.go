@@ -12,6 +12,7 @@ import (
 type profiles struct {
 	of      map[string]profile // keyed by folded user name
 	devices map[string]int     // number of devices of each user who has any
+	failing map[string]bool    // the users who have a failing device
 	space   uint64             // bytes that all profiles count against maxProfiles
 }
 
@@ -84,6 +85,11 @@ func (all *profiles) set(user string, it profileItem) {
 	all.devices[user] = len(p.deviceItems())
 	if all.devices[user] == 0 {
 		delete(all.devices, user)
+	}
+	if slices.ContainsFunc(p.deviceItems(), profileItem.isFailing) {
+		all.failing[user] = true
+	} else {
+		delete(all.failing, user)
 	}
 }
 

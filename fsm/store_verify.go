@@ -41,7 +41,7 @@ type contents struct {
 
 func newContents() contents {
 	return contents{
-		profiles:      profiles{of: make(map[string]profile), devices: make(map[string]int)},
+		profiles:      profiles{of: make(map[string]profile), devices: make(map[string]int), failing: make(map[string]bool)},
 		notifications: notifications{deliveries: make(map[string]string)},
 		nodes:         make(map[string]parley.Node),
 		sessions:      make(map[parley.SessionID]*session),

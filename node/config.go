@@ -57,6 +57,7 @@ type Config struct {
 	ClientAddr    string // the host:port at which clients reach this node
 	PeerAddr      string // the host:port at which other nodes reach this node
 	Public        bool   // clients on other machines can reach this node
+	WebURL        string // the origin of this node's web client, for the links in notifications; may be ""
 	BinaryVersion string // the version of this binary, such as v1.2.0
 
 	// Members are the names of all nodes of a new cluster, including this one. They must be the same

@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"strings"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
@@ -38,4 +40,22 @@ func (n *Node) handleTestDevice(ctx context.Context, q parley.TestDevice) (parle
 	return n.push.Test(ctx, q, func(p fsm.NotificationProgress) error {
 		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddProgress(p) })
 	})
+}
+
+// deviceWarning names the users who have a failing device. It returns "" if there are none.
+func (n *Node) deviceWarning() string {
+	const maxNamed = 5
+	failing, users := n.fsm.FailingDevices(maxNamed)
+	if users == 0 {
+		return ""
+	}
+	var each []string
+	for _, d := range failing {
+		each = append(each, fmt.Sprintf("%s since %s (%s)", d.User, d.FailingSince.Format("2006-01-02 15:04 MST"), d.Problem))
+	}
+	if users > len(failing) {
+		each = append(each, fmt.Sprintf("and %d more users", users-len(failing)))
+	}
+	return "devices are failing: " + strings.Join(each, ", ") +
+		": their owners can check them with 'parley notify test', or remove them"
 }

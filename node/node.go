@@ -288,7 +288,7 @@ func (n *Node) start(empty bool) {
 	n.followerReads = &readRounds{n: n, find: func() (uint64, error) { return n.askReadIndex(ctx) }}
 	n.proposer = newProposer(n)
 	n.notices = newCommitNotices(n)
-	n.push = push.New(push.Config{State: n.fsm, Now: n.Now, Logger: n.log, Metrics: n.metrics.reg})
+	n.push = push.New(push.Config{State: n.fsm, Now: n.Now, WebURL: n.cfg.WebURL, Logger: n.log, Metrics: n.metrics.reg})
 	n.metrics.registerNode(n)
 	n.refreshLeader()
 	n.revokeRemoved()

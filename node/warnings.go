@@ -163,6 +163,9 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 				name, id.MissingFiles)})
 		}
 	}
+	if text := n.deviceWarning(); text != "" {
+		all = append(all, warning{notificationsFail, text})
+	}
 	public := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !identities[name].Public })
 	if len(public) > 0 && voters > 0 {
 		if p := n.Policy(); p.Auth == parley.AuthOpen || p.Registration == parley.RegistrationOpen {

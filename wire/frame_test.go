@@ -82,6 +82,7 @@ func samples() []sample {
 		{"do set profile", do(parley.SetProfile{User: "ann", Item: "muted:#ops", Value: "yes"})},
 		{"get search", Frame{Kind: KindGet, ID: 7, Query: parley.Search{By: "ann", Words: []string{"db-2", "down"}, From: "bob", In: "#ops", Since: msgs[0].Time, Before: id, Limit: 50}}},
 		{"get profile", Frame{Kind: KindGet, ID: 7, Query: parley.GetProfile{User: "ann"}}},
+		{"do confirm by link", do(parley.ConfirmByLink{Secret: "s"})},
 		{"get test device", Frame{Kind: KindGet, ID: 7, Query: parley.TestDevice{User: "ann", ID: "phone"}}},
 		{"result profile", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Profile: &parley.Profile{Items: map[string]string{"a": "1", "b": "2"}, PushKey: "k"}}}},
 		{"result summaries", Frame{Kind: KindResult, ID: 7, Result: parley.Result{Rooms: []parley.RoomSummary{{Name: "#ops", Members: 3}}}}},

@@ -185,7 +185,8 @@ var rpcRows = map[string]string{
 	"IssueToken": "AddToken", "ListTokens": "Tokens", "RevokeToken": "RevokeToken", "GetPolicy": "GetPolicy", "ClusterStatus": "Status",
 	"GetTicket": "GetTicket", "CreateRoom": "CreateRoom", "SetRoom": "SetRoom", "DeleteRoom": "DeleteRoom", "SetRole": "SetRole",
 	"ListRooms": "Rooms", "GetRoom": "ShowRoom", "History": "History", "Mark": "Mark", "ListConversations": "Conversations", "GetPresence": "Presence",
-	"SetProfile": "SetProfile", "GetProfile": "GetProfile", "TestDevice": "TestDevice", "Search": "Search",
+	"SetProfile": "SetProfile", "GetProfile": "GetProfile", 
+"TestDevice": "TestDevice", "ConfirmByLink": "ConfirmByLink", "Search": "Search",
 }
 
 // authorize puts a column's credentials into a call's metadata.
@@ -259,6 +260,11 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 	case "TestDevice":
 		_, err = c.TestDevice(ctx, &parleyv1.TestDeviceRequest{User: "ann", DeviceId: "phone"})
 		if strings.Contains(status.Convert(err).Message(), "no such device") { // the caller has the right
+			err = nil
+		}
+	case "ConfirmByLink":
+		_, err = c.ConfirmByLink(ctx, &parleyv1.ConfirmByLinkRequest{Secret: "forged"})
+		if strings.Contains(status.Convert(err).Message(), "this link confirms nothing") { // as above
 			err = nil
 		}
 	case "GetProfile":

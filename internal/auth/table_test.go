@@ -30,6 +30,7 @@ Mark             L   +   P   P   +   +   L   L   P
 SetProfile       L   +   P   P   P   +   L   L   P
 GetProfile       L   +   P   P   P   +   L   L   P
 TestDevice       L   +   P   P   P   +   L   L   P
+ConfirmByLink    +   +   +   P   P   +   L   L   +
 OpenSession      +   +   +   +   +   +   +   +   +
 SetPassword      L   +   P   P   P   +   L   L   +
 AddToken         L   +   P   P   P   P   P   P   +
@@ -73,6 +74,7 @@ Mark             +   +   P
 SetProfile       +   +   P
 GetProfile       +   +   P
 TestDevice       +   +   P
+ConfirmByLink    +   +   +
 OpenSession      +   +   +
 SetPassword      +   +   +
 AddToken         14  P   14
@@ -115,6 +117,7 @@ Mark             L   +   P   P   +   +   L   L   P
 SetProfile       L   +   P   P   P   +   L   L   P
 GetProfile       L   +   P   P   P   +   L   L   P
 TestDevice       L   +   P   P   P   +   L   L   P
+ConfirmByLink    +   +   +   P   P   +   L   L   +
 OpenSession      +   +   +   +   +   +   +   +   +
 SetPassword      L   +   P   P   P   +   L   L   +
 AddToken         L   +   P   P   P   P   P   P   +
@@ -157,6 +160,7 @@ Mark             L   L   P   P   L   L   L   L   P   P
 SetProfile       L   L   P   P   P   L   L   L   P   P
 GetProfile       L   L   P   P   P   L   L   L   P   P
 TestDevice       L   L   P   P   P   L   L   L   P   P
+ConfirmByLink    +   L   +   P   P   L   L   L   P   +
 OpenSession      +   +   +   +   +   +   +   +   +   +
 SetPassword      L   L   P   P   P   L   L   L   P   +
 AddToken         L   L   P   P   P   P   P   P   P   +
@@ -199,6 +203,7 @@ Mark             L   P   P
 SetProfile       L   P   P
 GetProfile       L   P   P
 TestDevice       L   P   P
+ConfirmByLink    +   +   +
 OpenSession      +   +   +
 SetPassword      L   P   +
 AddToken         L   P   14
@@ -376,7 +381,8 @@ func (s *stage) try(svc parley.Service, row string) parley.Code {
 	if err != nil {
 		s.t.Fatalf("%s: %v", row, err)
 	}
-	if r.Reason == parley.ReasonNoSuchDevice { // the caller has the right, but nobody here has a device
+	// The caller has the right, but nobody here has a device.
+	if r.Reason == parley.ReasonNoSuchDevice || r.Reason == parley.ReasonBadConfirmLink {
 		return parley.CodeOK
 	}
 	return r.Code
@@ -393,6 +399,8 @@ func (s *stage) command(svc parley.Service, row string) parley.Command {
 		return parley.Send{To: "bob", Body: "hello"}
 	case "Ack":
 		return parley.Ack{User: s.about, UpTo: 1}
+	case "ConfirmByLink":
+		return parley.ConfirmByLink{Secret: "forged"}
 	case "SetProfile":
 		return parley.SetProfile{User: s.about, Item: "muted:bob", Value: "yes"}
 	case "Mark":

@@ -21,7 +21,7 @@ const (
 	failingAfter = 10 * time.Second
 	// restFor is how long a device gets nothing after its push service has refused the request itself.
 	// Retries would not help, and ntfy blocks an address for all users after 30 failed logins.
-	restFor = 10 * time.Minute
+	restFor = 5 * time.Minute
 )
 
 // answer is how a push service has answered a request. The zero value means that none was made.
@@ -29,6 +29,9 @@ type answer struct {
 	status int    // the HTTP status; 0 if there was no response
 	text   string // such as "404 Not Found" or "connection refused"; the service has no say in its words
 	gone   bool   // a browser's subscription has ended
+
+	fromNtfy  bool // the response is that of a real ntfy
+	exhausted bool // a 429 in a long series; see throttle.observe
 }
 
 func (a answer) accepted() bool { return a.status/100 == 2 }
@@ -38,30 +41,42 @@ func (a answer) needsRest() bool {
 	return a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized || a.status == http.StatusForbidden
 }
 
+// isTemporary reports whether the service is down or overloaded.
+func (a answer) isTemporary() bool {
+	return a.status == 0 || a.status == http.StatusTooManyRequests || a.status >= http.StatusInternalServerError
+}
+
 // isVerdict reports whether the answer shows if the device works. trying is how long the delivery
 // has been tried.
 func (a answer) isVerdict(trying time.Duration) bool {
 	switch {
-	case a.text == "", a.status == http.StatusTooManyRequests:
+	case a.text == "":
 		return false
-	case a.status == 0, a.status >= http.StatusInternalServerError:
+	case a.status == http.StatusTooManyRequests:
+		return a.exhausted
+	case a.isTemporary():
 		return trying >= failingAfter
 	}
 	return true
 }
 
-// readAnswer reads and closes a response.
-func readAnswer(d parley.Device, resp *http.Response) answer {
+// readBody returns the first 4 KiB of a response, and closes it. Reading lets the connection be reused.
+func readBody(resp *http.Response) []byte {
 	defer resp.Body.Close()
-	// Drain the body, so that the connection can be reused. This needs its own timer, because the
-	// client's timeout does not interrupt every stalled body.
+	// This needs its own timer, because the client's timeout does not interrupt every stalled body.
 	slow := time.AfterFunc(time.Second, func() { resp.Body.Close() })
 	defer slow.Stop()
-	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10)
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
+	return body
+}
+
+// readAnswer reads and closes a response.
+func readAnswer(d parley.Device, resp *http.Response) answer {
 	status := resp.StatusCode
 	return answer{
-		status: status,
-		text:   strings.TrimSpace(fmt.Sprint(status, " ", http.StatusText(status))),
+		status:   status,
+		fromNtfy: isFromNtfy(readBody(resp)),
+		text:     strings.TrimSpace(fmt.Sprint(status, " ", http.StatusText(status))),
 		// At other URLs, these may come from a proxy whose server is restarting.
 		gone: d.IsBrowser() && (status == http.StatusNotFound || status == http.StatusGone),
 	}

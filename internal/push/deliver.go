@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
+	"net/http"
 	"slices"
 	"time"
 
@@ -50,16 +52,39 @@ type attempt struct {
 	service     string             // the entry of parley.PushHosts that matches the device's host
 	userCreated parley.Incarnation // orders users by the age of their accounts
 	rank        int                // how many due attempts of the same user come before this one
-	outcome     outcome
-	answer      answer
+	// turn orders the attempts for a service whose requests are scarce. It is 0 for a first
+	// notification. For a reminder, it is the time of the device's last one, so that all get their turn.
+	turn      int64
+	withdraws []int // the reminders that it withdraws, if its record is a receipt
+
+	// The attempt's goroutine sets these.
+	outcome      outcome
+	answer       answer
+	conversation string // as the notification has named it
+}
+
+// lastTurn is the turn of a withdrawal.
+const lastTurn = math.MaxInt64
+
+// isFirstUrgent reports whether the attempt is for an urgent message that the device has not got yet.
+func (a *attempt) isFirstUrgent() bool { return a.id.reminder > 0 && a.turn == 0 }
+
+// backoff returns how long to wait after the attempt has failed. After a 429 the whole service pauses,
+// so a new urgent message does not wait longer, or reminders would take its place.
+func (a *attempt) backoff(now time.Time) time.Duration {
+	if a.answer.status == http.StatusTooManyRequests && a.isFirstUrgent() && a.record.age(now) < exhaustedAfter {
+		return 0
+	}
+	return pause.Backoff(a.record.failures, stepInterval, maxBackoff)
 }
 
 // notificationID identifies a notification on a device, regardless of the user. It deduplicates
 // notifications for a device that several users have added.
 type notificationID struct {
-	device   parley.Device // with an empty label, since each user chooses their own
-	message  parley.MessageID
-	reminder int
+	device    parley.Device // with an empty label, since each user chooses their own
+	message   parley.MessageID
+	reminder  int
+	withdrawn int // for a withdrawal, the newest reminder that it withdraws; reminder is then 0
 }
 
 // startDeliveries starts the attempts that are due, within the rate and concurrency limits of each
@@ -74,6 +99,9 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 	for _, a := range due {
 		_, alreadySent := t.sentAt[a.id]
 		switch {
+		case alreadySent && a.receipt:
+			a.outcome = sent
+			t.finishWithdrawal(a)
 		case alreadySent:
 			t.remove(a.key)
 		case t.sending[a.id]:
@@ -82,11 +110,35 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 			// The service is at its limit. Try again in the next step.
 		case a.record.failures > 0 && t.inFlight[a.service] >= maxInFlight/2:
 			// The remaining slots are reserved for first attempts.
+		case !t.throttles.of(a.service).allows(t.now, t.inFlight[a.service], a.isFirstUrgent()), t.isResting(a):
+			t.dropIfStale(a)
 		default:
 			delay := time.Duration(started[a.service]) * stepInterval / time.Duration(t.pace[a.service])
 			t.start(ctx, a, keys, delay)
 			started[a.service]++
 		}
+	}
+}
+
+// isResting reports whether the device must get no request now; see restFor.
+func (t *term) isResting(a *attempt) bool {
+	d, _ := t.State.Device(a.user, a.device)
+	return t.now.Before(d.RestsUntil)
+}
+
+// dropIfStale drops a delivery that cannot start, if it has waited too long or is no longer wanted.
+func (t *term) dropIfStale(a *attempt) {
+	if _, open := t.State.OpenUrgent(a.message); !open && a.record.Reminder > 0 {
+		t.remove(a.key)
+		return
+	}
+	if a.record.age(t.now) < retryFor {
+		return
+	}
+	t.remove(a.key)
+	if !a.receipt {
+		t.count(lost)
+		t.warn("cannot deliver a notification, giving up", "user", a.user, "service", a.service, "after", retryFor)
 	}
 }
 
@@ -105,10 +157,10 @@ func (t *term) setPace(due []*attempt) {
 
 // dueAttempts returns the attempts that can start now, in a fair order: first attempts before
 // retries, and round-robin over users, the oldest account first. So attackers who create many
-// users delay only each other.
+// users delay only each other. Where requests are scarce, reminders and withdrawals come last.
 func (t *term) dueAttempts() (due []*attempt) {
 	for k, n := range t.records {
-		if !k.isDelivery() || n.started || t.now.Before(n.retryAt) {
+		if !k.isDelivery() && n.Outcome == "" || n.started || t.now.Before(n.retryAt) {
 			continue
 		}
 		if n.next == nil {
@@ -124,6 +176,7 @@ func (t *term) dueAttempts() (due []*attempt) {
 		return cmp.Or(
 			cmp.Compare(a.userCreated, b.userCreated),
 			cmp.Compare(a.record.failures, b.record.failures),
+			cmp.Compare(a.turn, b.turn),
 			cmp.Compare(b.id.reminder, a.id.reminder), // urgent messages first
 			cmp.Compare(a.message, b.message),
 		)
@@ -134,8 +187,15 @@ func (t *term) dueAttempts() (due []*attempt) {
 			a.rank = due[i-1].rank + 1
 		}
 	}
+	scarce := t.throttles.scarce(t.now)
+	turn := func(a *attempt) int64 {
+		if scarce[a.service] {
+			return a.turn
+		}
+		return 0
+	}
 	slices.SortStableFunc(due, func(a, b *attempt) int {
-		return cmp.Or(min(a.record.failures, 1)-min(b.record.failures, 1), a.rank-b.rank)
+		return cmp.Or(cmp.Compare(turn(a), turn(b)), min(a.record.failures, 1)-min(b.record.failures, 1), a.rank-b.rank)
 	})
 	return due
 }
@@ -143,12 +203,24 @@ func (t *term) dueAttempts() (due []*attempt) {
 // prepare returns the next attempt of a delivery. It returns nil if the user no longer subscribes
 // with that device, or if the policy no longer allows the device's push service.
 func (t *term) prepare(k key, n *record) *attempt {
+	if k.receipt {
+		return t.prepareWithdrawal(k, n)
+	}
 	sub, _ := t.State.Subscriber(k.mailbox, k.user)
 	i := slices.IndexFunc(sub.Devices, func(d fsm.Item) bool { return d.Key == k.device })
 	if i < 0 {
 		return nil
 	}
-	d, _ := parley.ParseDevice(sub.Devices[i].Value)
+	a := t.newAttempt(k, n, sub.Devices[i], sub.Incarnation)
+	if receipt := t.records[k.receiptKey()]; a != nil && receipt != nil {
+		a.turn = receipt.Time
+	}
+	return a
+}
+
+// newAttempt returns an attempt for a device, or nil if the policy does not allow its push service.
+func (t *term) newAttempt(k key, n *record, device fsm.Item, userCreated parley.Incarnation) *attempt {
+	d, _ := parley.ParseDevice(device.Value)
 	service := t.State.Policy().PushHosts.Service(d.Host())
 	if service == "" {
 		return nil
@@ -156,11 +228,11 @@ func (t *term) prepare(k key, n *record) *attempt {
 	d.Label = ""
 	return &attempt{
 		key:         k,
-		id:          notificationID{d, k.message, n.Reminder},
+		id:          notificationID{device: d, message: k.message, reminder: n.Reminder},
 		record:      n,
-		item:        sub.Devices[i],
+		item:        device,
 		service:     service,
-		userCreated: sub.Incarnation,
+		userCreated: userCreated,
 	}
 }
 
@@ -170,10 +242,15 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 	a.record.next = nil
 	t.sending[a.id] = true
 	t.inFlight[a.service]++
+	throttle := t.throttles.of(a.service)
+	throttle.charge(t.now)
 	t.running.Go(func() {
 		a.outcome = failed
 		if pause.For(ctx, delay) {
 			a.outcome = t.deliver(ctx, a, keys)
+		}
+		if a.answer.fromNtfy && throttle.startCheck(t.Now()) {
+			t.running.Go(func() { throttle.setExempt(t.Now(), t.isExempt(ctx, a.id.device)) })
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -193,23 +270,28 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 		t.inFlight[a.service]--
 		delete(t.sending, a.id)
 		n := a.record
-		if a.answer.isVerdict(n.age(t.now)) {
+		if !a.receipt && a.answer.isVerdict(n.age(t.now)) {
 			devices = append(devices, t.reportDevice(a.user, a.item, a.answer)...)
 		}
 		switch {
 		case a.outcome == sent:
 			t.sentAt[a.id] = t.now
+			if n.Reminder > 0 {
+				t.addReceipt(a)
+			}
 		case a.outcome == failed && n.age(t.now) >= retryFor:
 			a.outcome = lost
 			t.warn("cannot deliver a notification, giving up", "user", a.user, "service", a.service, "after", retryFor)
 		}
-		if a.outcome != obsolete {
+		if a.outcome != obsolete && !a.receipt {
 			t.count(a.outcome)
 		}
 		if a.outcome == failed {
 			n.failures++
 			n.started = false
-			n.retryAt = t.now.Add(pause.Backoff(n.failures, stepInterval, maxBackoff))
+			n.retryAt = t.now.Add(a.backoff(t.now))
+		} else if a.receipt {
+			t.finishWithdrawal(a)
 		} else if t.records[a.key] == n { // otherwise the next reminder has replaced the delivery
 			t.remove(a.key)
 		}

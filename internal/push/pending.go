@@ -10,28 +10,38 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// key identifies a record of pending work. The fields that are set tell the three kinds apart:
+// key identifies a record of pending work. The fields that are set tell the kinds apart:
 //
 //	kind      meaning                                                 fields
 //	delivery  a device has yet to receive a notification              all
 //	cooldown  a conversation has notified a user in the last minute   user, mailbox
 //	reminder  an urgent message has notified, and will do so again    mailbox, message
+//	receipt   a device shows an urgent message; see withdraw.go       all, and receipt
 type key struct {
 	user    string // the case-folded name
 	mailbox string // the conversation, as fsm.NotificationState names it
 	message parley.MessageID
 	device  string // the key of the device's item in the user's profile
+	receipt bool
 }
 
-func (k key) isDelivery() bool { return k.device != "" }
+func (k key) isDelivery() bool { return k.device != "" && !k.receipt }
 func (k key) isCooldown() bool { return k.message == 0 }
 func (k key) isReminder() bool { return k.user == "" }
 
 func (k key) String() string {
-	return k.user + "\x00" + k.mailbox + "\x00" + k.message.String() + "\x00" + k.device
+	s := k.user + "\x00" + k.mailbox + "\x00" + k.message.String() + "\x00" + k.device
+	if k.receipt {
+		return receiptPrefix + s
+	}
+	return s
 }
 
+// receiptPrefix marks the key of a receipt. No name begins with it.
+const receiptPrefix = "\x01"
+
 func parseKey(s string) (k key) {
+	s, k.receipt = strings.CutPrefix(s, receiptPrefix)
 	k.user, s, _ = strings.Cut(s, "\x00")
 	k.mailbox, s, _ = strings.Cut(s, "\x00")
 	s, k.device, _ = strings.Cut(s, "\x00")
@@ -39,7 +49,7 @@ func parseKey(s string) (k key) {
 	return k
 }
 
-// record is a pending delivery, a cooldown or a reminder. Its exported fields are replicated as
+// record is a pending delivery, a cooldown, a reminder or a receipt. Its exported fields are replicated as
 // JSON, so that the next leader can continue where this one stops.
 type record struct {
 	// Time is when a delivery was queued or a cooldown began, in Unix milliseconds.
@@ -54,7 +64,12 @@ type record struct {
 	Waiting []parley.MessageID `json:"waiting,omitempty"` // the newest messages that it holds back
 	Last    parley.MessageID   `json:"last,omitempty"`    // high-water mark, so that no message is added twice
 
-	// Only a delivery has these. A new leader starts without them.
+	// Only a receipt has these. Its Time is that of the last notification, and then of the message's end.
+	Shown        []int  `json:"shown,omitempty"`        // the reminders that the device has got, oldest first
+	Conversation string `json:"conversation,omitempty"` // as the notifications have named it
+	Outcome      string `json:"outcome,omitempty"`      // how the message has ended; "" while it is open
+
+	// Only a delivery or a receipt has these. A new leader starts without them.
 	next     *attempt // the prepared next attempt, or nil
 	started  bool     // an attempt is in flight
 	failures int
@@ -66,9 +81,10 @@ func (n *record) age(now time.Time) time.Duration { return now.Sub(time.UnixMill
 // pending is the leader's working copy of the replicated records, including the changes of the
 // current step.
 type pending struct {
-	records map[key]*record
-	perUser map[string]int // the number of records of each user
-	changed map[key]bool   // the records that were put or removed since the last save
+	records  map[key]*record
+	perUser  map[string]int // the number of records of each user, without receipts
+	receipts int            // the number of receipts
+	changed  map[key]bool   // the records that were put or removed since the last save
 }
 
 func loadPending(stored map[string]string) pending {
@@ -89,7 +105,7 @@ func loadPending(stored map[string]string) pending {
 // put adds or replaces a record, and marks it for the next save.
 func (p *pending) put(k key, n *record) {
 	if p.records[k] == nil {
-		p.perUser[k.user]++
+		p.addToCount(k, 1)
 	}
 	p.records[k] = n
 	p.changed[k] = true
@@ -97,11 +113,19 @@ func (p *pending) put(k key, n *record) {
 
 func (p *pending) remove(k key) {
 	delete(p.records, k)
-	p.perUser[k.user]--
+	p.addToCount(k, -1)
+	p.changed[k] = true
+}
+
+func (p *pending) addToCount(k key, n int) {
+	if k.receipt {
+		p.receipts += n
+		return
+	}
+	p.perUser[k.user] += n
 	if p.perUser[k.user] == 0 {
 		delete(p.perUser, k.user)
 	}
-	p.changed[k] = true
 }
 
 // Quotas for pending records, because an attacker can create many users, rooms and devices. Below
@@ -115,14 +139,14 @@ const (
 
 // withinQuota reports whether another notification may be queued for a user.
 func (p *pending) withinQuota(user string, urgent bool) bool {
-	quota := userQuota
-	if len(p.records) >= maxRecords {
+	records, quota := len(p.records)-p.receipts, userQuota
+	if records >= maxRecords {
 		quota = reducedUserQuota
 	}
 	if urgent {
 		quota *= 2
 	}
-	return len(p.records) < maxRecords/2 || p.perUser[user] < quota
+	return records < maxRecords/2 || p.perUser[user] < quota
 }
 
 // These limit the size of one command, because chat messages wait behind it in the log.
@@ -139,7 +163,7 @@ func (t *term) save(upTo parley.MessageID, devices []fsm.DeviceReport) error {
 	for k := range t.changed {
 		var value []byte
 		if n := t.records[k]; n != nil {
-			value, _ = json.Marshal(n) // cannot fail: a record has only numbers
+			value, _ = json.Marshal(n) // cannot fail: a record has only numbers and strings
 		}
 		it := fsm.Item{Key: k.String(), Value: string(value)}
 		if k.isDelivery() {

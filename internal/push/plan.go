@@ -58,7 +58,7 @@ func (t *term) admit(sub *fsm.Subscriber, urgent bool) bool {
 func (t *term) queueDeliveries(sub *fsm.Subscriber, mailbox string, id parley.MessageID, n record) {
 	n.Time = t.now.UnixMilli()
 	for _, d := range sub.Devices {
-		t.put(key{sub.User, mailbox, id, d.Key}, new(n))
+		t.put(key{user: sub.User, mailbox: mailbox, message: id, device: d.Key}, new(n))
 	}
 }
 

@@ -5,8 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"mime"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -27,6 +27,12 @@ type Notification struct {
 	Conversation string           `json:"conversation,omitempty"` // a test has none
 	Urgent       bool             `json:"urgent,omitempty"`
 	Renotify     bool             `json:"renotify,omitempty"` // sound again, even if a notification with this tag is still shown
+	Silent       bool             `json:"silent,omitempty"`
+
+	// These are for ntfy only.
+	reminder      int    // see record.Reminder
+	confirmSecret string // see parley.ConfirmByLink; "" if there shall be no Confirm button
+	withdraws     bool   // the notification with this tag and reminder is to be withdrawn
 }
 
 const (
@@ -67,11 +73,15 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 	if notification == nil {
 		return obsolete
 	}
+	a.conversation = notification.Conversation
 	a.answer = s.post(ctx, a.id.device, notification, keys)
+	a.answer.exhausted = s.throttles.of(a.service).observe(s.Now(), a.id.device, a.answer)
 	switch {
 	case a.answer.accepted():
 		s.outages.clear(a.service)
 		return sent
+	case a.receipt && !a.answer.isTemporary():
+		return obsolete // only ntfy knows the request, so this says nothing about another URL
 	case a.answer.gone:
 		s.warn("a push service does not know a browser, removing it", "user", a.user, "service", a.service, "status", a.answer.text)
 		return gone // the web client subscribes again when it finds its device missing
@@ -85,10 +95,15 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 func (s *Sender) post(ctx context.Context, d parley.Device, n *Notification, keys string) answer {
 	var resp *http.Response
 	var err error
-	if d.IsBrowser() {
+	switch service := d.Service(); {
+	case service == parley.ServiceBrowser:
 		resp, err = s.postEncrypted(ctx, d, n, keys)
-	} else {
-		resp, err = s.postText(ctx, d, n)
+	case service == parley.ServiceGotify:
+		resp, err = s.postGotify(ctx, d, n)
+	case n.withdraws:
+		resp, err = s.clearNtfy(ctx, d, n)
+	default:
+		resp, err = s.postNtfy(ctx, d, n)
 	}
 	if err != nil {
 		return answer{text: describeError(err)}
@@ -99,6 +114,9 @@ func (s *Sender) post(ctx context.Context, d parley.Device, n *Notification, key
 // compose builds the notification for an attempt, or returns nil if it is no longer wanted. The
 // delivery may have waited for minutes, so the subscription, the policy and the message are checked again.
 func (s *Sender) compose(a *attempt) (*Notification, error) {
+	if a.receipt {
+		return s.composeWithdrawal(a), nil
+	}
 	sub, subscribed := s.State.Subscriber(a.mailbox, a.user)
 	policy := s.State.Policy()
 	account, err := s.State.Account(a.user)
@@ -113,7 +131,11 @@ func (s *Sender) compose(a *attempt) (*Notification, error) {
 	} else if m == nil || a.record.Reminder > 0 || m.ID <= sub.Read || s.isQuiet(&sub) {
 		return nil, err
 	}
-	return describe(&sub, m, a.record, policy.PushText), err
+	n := describe(&sub, m, a.record, policy.PushText)
+	if n.Urgent && a.id.device.Service() == parley.ServiceNtfy {
+		n.confirmSecret = s.State.ConfirmSecret(a.user, a.device, a.message)
+	}
+	return n, err
 }
 
 // describe words the notification for a message. It quotes the message only if withText is set.
@@ -125,6 +147,10 @@ func describe(sub *fsm.Subscriber, m *parley.Message, n *record, withText bool) 
 		Conversation: cmp.Or(sub.Room, m.From),
 		Urgent:       n.Reminder > 0,
 		Renotify:     n.Reminder > 1,
+		reminder:     n.Reminder,
+	}
+	if m.From == "" && m.Attributes.IsSystem() {
+		a.Title = parley.SystemName
 	}
 	if sub.Room != "" {
 		if m.From == sub.Room {
@@ -181,17 +207,22 @@ func (s *Sender) postEncrypted(ctx context.Context, d parley.Device, a *Notifica
 	})
 }
 
-// postText sends a notification to a plain URL as one line of text, with the headers that ntfy reads.
-func (s *Sender) postText(ctx context.Context, d parley.Device, a *Notification) (*http.Response, error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, d.Endpoint, strings.NewReader(a.Title+": "+a.Body))
-	if err != nil {
-		return nil, err
+// linkTo returns the URL at which the web client shows the message of a notification, or "".
+//
+// It names this node, unless the nodes share an origin. This node is the leader, so it is alive. If
+// it dies, the next reminder comes from another node, with a link to that.
+func (s *Sender) linkTo(n *Notification) string {
+	if s.WebURL == "" {
+		return ""
 	}
-	r.Header.Set("Content-Type", "text/plain; charset=utf-8")
-	r.Header.Set("X-Title", mime.BEncoding.Encode("utf-8", cmp.Or(a.Conversation, "Parley")))
-	r.Header.Set("X-Sequence-ID", a.Tag.String())
-	if a.Urgent {
-		r.Header.Set("X-Priority", "urgent")
+	if n.Conversation == "" {
+		return s.WebURL + "/"
 	}
-	return s.client.Do(r)
+	// This is toHash of the web client's lib/names.js. Names have no spaces, which would become "+".
+	name, isRoom := strings.CutPrefix(n.Conversation, "#")
+	conversation := url.QueryEscape(name)
+	if !isRoom {
+		conversation = "@" + conversation
+	}
+	return s.WebURL + "/#" + conversation + "/" + n.Tag.String()
 }

@@ -40,8 +40,11 @@ const (
 
 // Config holds the dependencies of a Sender.
 type Config struct {
-	State   *fsm.FSM
-	Now     func() time.Time // returns the cluster's time, on which message timestamps are based
+	State *fsm.FSM
+	Now   func() time.Time // returns the cluster's time, on which message timestamps are based
+	// WebURL is the origin of this node's web client, such as https://chat.example.org. Links and
+	// Confirm buttons lead there. Without it, notifications have none.
+	WebURL  string
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 
@@ -51,10 +54,11 @@ type Config struct {
 // Sender sends the cluster's push notifications while its node is the leader.
 type Sender struct {
 	Config
-	client   *http.Client
-	outcomes *prometheus.CounterVec
-	outages  outages
-	tests    testLimiter
+	client    *http.Client
+	outcomes  *prometheus.CounterVec
+	outages   outages
+	throttles throttles
+	tests     testLimiter
 }
 
 // New returns a Sender. It does nothing before Run.
@@ -133,6 +137,7 @@ func (t *term) step(ctx context.Context) error {
 		t.pending = loadPending(nil) // the state drops the pending deliveries when notifications are turned off
 		return nil
 	}
+	t.queueWithdrawals()
 	t.queueReminders(a.Urgent)
 	upTo, err := t.queueDue(a)
 	if err = cmp.Or(err, t.expireCooldowns()); err != nil {

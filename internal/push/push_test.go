@@ -193,20 +193,6 @@ func TestNewLeaderRetriesForTenMinutes(t *testing.T) {
 	})
 }
 
-func TestGoneDevicesAreRemoved(t *testing.T) {
-	for status, stays := range map[int]bool{404: false, 410: false, 403: true, 429: true, 307: true} {
-		inWorld(t, func(w *world) {
-			w.subscribe("Cy", "other.test")
-			w.serveOther(func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "https://push.test/Cy", status) })
-			w.send("Ann", "cy", "hi")
-			w.want(20)
-			if stays != (w.profile("Cy").Items[phone] != "") {
-				w.Errorf("status %d: profile %v", status, w.profile("Cy").Items)
-			}
-		})
-	}
-}
-
 type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
@@ -253,7 +239,7 @@ func TestURLGetsText(t *testing.T) {
 		})
 		w.set("Cy", phone, `{"endpoint":"https://:secret@other.test/oncall"}`)
 		id := w.send("Ann", "cy", "down", urgent)
-		if got := <-got; got != "secret | "+id.String()+" | urgent | Urgent: Ann: down" {
+		if got := <-got; got != "secret | "+id.String()+"-1 | urgent | Urgent: Ann: down" {
 			w.Error(got)
 		}
 	})
@@ -338,7 +324,7 @@ func TestTwoUsersLeaveSpaceForOthers(t *testing.T) {
 	p := loadPending(nil)
 	fill := func(user string, urgent bool) int {
 		for p.withinQuota(user, urgent) {
-			p.put(key{user, "#ops", parley.MessageID(len(p.records) + 1), phone}, new(record))
+			p.put(key{user: user, mailbox: "#ops", message: parley.MessageID(len(p.records) + 1), device: phone}, new(record))
 		}
 		return p.perUser[user]
 	}

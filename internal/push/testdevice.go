@@ -37,7 +37,10 @@ func (s *Sender) Test(ctx context.Context, q parley.TestDevice, store func(fsm.N
 	test := &Notification{Title: "Test", Body: "This device gets the notifications of Parley.", Renotify: true}
 	request, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
+	throttle := s.throttles.of(s.State.Policy().PushHosts.Service(device.Host()))
+	throttle.charge(s.Now())
 	a := s.post(request, device, test, s.State.NotificationState().Key)
+	a.exhausted = throttle.observe(s.Now(), device, a)
 	if err := ctx.Err(); err != nil {
 		return parley.Result{}, err
 	}

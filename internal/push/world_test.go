@@ -45,7 +45,7 @@ func inWorld(t *testing.T, test func(*world)) {
 			t.Fatal(err)
 		}
 		w := &world{T: t, state: state, service: pushservice.New(t), actors: map[string]*parley.Actor{"admin": {Admin: true}}}
-		w.sender = New(Config{State: state, Now: time.Now, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: w})
+		w.sender = New(Config{State: state, Now: time.Now, WebURL: "https://chat.test", Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: w})
 		w.policy("push.test other.test", true)
 		w.do("admin", parley.CreateRoom{Name: "#Ops"})
 		w.lead()
@@ -154,13 +154,13 @@ func (w *world) send(from, to, text string, attributes ...string) parley.Message
 	return w.do(from, parley.Send{From: from, To: to, Body: text, Attributes: parley.Attributes(strings.Join(append(attributes, ""), "\n"))}).Message
 }
 
-// pass advances the time, and returns the notifications that arrived meanwhile.
+// pass advances the time, and returns the notifications that arrived meanwhile, without withdrawals.
 func (w *world) pass(seconds int) []pushservice.Notification {
 	time.Sleep(time.Duration(seconds) * time.Second)
 	synctest.Wait()
 	notifications := w.service.Notifications()[w.seen:]
 	w.seen += len(notifications)
-	return notifications
+	return slices.DeleteFunc(slices.Clone(notifications), func(n pushservice.Notification) bool { return n.Silent })
 }
 
 // want advances the time, and checks that exactly these notifications arrive meanwhile.

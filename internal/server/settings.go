@@ -12,7 +12,7 @@ import (
 
 // Settings configure a node and its listeners. Start with [DefaultSettings].
 type Settings struct {
-	// Node configures the replicated part. [Run] sets PeerAddr, Public, Members, Network,
+	// Node configures the replicated part. [Run] sets PeerAddr, Public, WebURL, Members, Network,
 	// Warnings, BinaryVersion, Logger and Metrics.
 	Node  node.Config
 	Peers map[string]string // peer address of every node in the cluster, by name

@@ -158,3 +158,8 @@ func (c *chat) TestDevice(ctx context.Context, in *parleyv1.TestDeviceRequest) (
 	}
 	return &parleyv1.TestDeviceResponse{Accepted: r.Test.Accepted, Status: r.Test.Status}, nil
 }
+
+func (c *chat) ConfirmByLink(ctx context.Context, in *parleyv1.ConfirmByLinkRequest) (*parleyv1.ConfirmByLinkResponse, error) {
+	_, err := c.g.do(ctx, parley.ConfirmByLink{Secret: parley.Secret(in.GetSecret())}, nil)
+	return &parleyv1.ConfirmByLinkResponse{}, err
+}

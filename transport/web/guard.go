@@ -29,6 +29,11 @@ func (g *Gateway) guard(next http.Handler) http.Handler {
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")
+		if isConfirmation(r) { // ntfy's web app posts it from its own origin, and only the secret has an effect
+			h.Set("Access-Control-Allow-Origin", "*")
+			next.ServeHTTP(w, r)
+			return
+		}
 		sites := g.sites(r)
 		if !needsToken(r) && !knownHost(r.Host, sites[1:]) {
 			// DNS rebinding: another site may have pointed its own name at this node's address.

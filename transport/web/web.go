@@ -90,6 +90,7 @@ func New(cfg Config) *Gateway {
 	mux.HandleFunc("GET /watch", g.serveWatch)
 	mux.HandleFunc("POST /hooks/{token}", g.serveHook)
 	mux.HandleFunc("POST /hooks/{token}/", g.serveHook) // some senders add a path
+	mux.HandleFunc("POST "+confirmPath+"{secret}", g.serveConfirm)
 	mux.HandleFunc("POST /api/{method}", g.serveBot)
 	mux.HandleFunc("POST /files", g.withFiles(uploadMemory, g.upload))
 	mux.HandleFunc("GET /files/{conversation}/{message}", g.withFiles(downloadMemory, g.download))

@@ -4550,6 +4550,89 @@ func (x *Device) GetTokenId() string {
 	return ""
 }
 
+// ConfirmByLinkRequest has the secret of a Confirm button.
+type ConfirmByLinkRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The last part of the button's URL.
+	Secret        string `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmByLinkRequest) Reset() {
+	*x = ConfirmByLinkRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmByLinkRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmByLinkRequest) ProtoMessage() {}
+
+func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmByLinkRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmByLinkRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *ConfirmByLinkRequest) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+// ConfirmByLinkResponse says that the confirmation is stored.
+type ConfirmByLinkResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmByLinkResponse) Reset() {
+	*x = ConfirmByLinkResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmByLinkResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmByLinkResponse) ProtoMessage() {}
+
+func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmByLinkResponse.ProtoReflect.Descriptor instead.
+func (*ConfirmByLinkResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
+}
+
 // TestDeviceRequest names a device.
 type TestDeviceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4563,7 +4646,7 @@ type TestDeviceRequest struct {
 
 func (x *TestDeviceRequest) Reset() {
 	*x = TestDeviceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4575,7 +4658,7 @@ func (x *TestDeviceRequest) String() string {
 func (*TestDeviceRequest) ProtoMessage() {}
 
 func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4588,7 +4671,7 @@ func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceRequest.ProtoReflect.Descriptor instead.
 func (*TestDeviceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TestDeviceRequest) GetUser() string {
@@ -4618,7 +4701,7 @@ type TestDeviceResponse struct {
 
 func (x *TestDeviceResponse) Reset() {
 	*x = TestDeviceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4630,7 +4713,7 @@ func (x *TestDeviceResponse) String() string {
 func (*TestDeviceResponse) ProtoMessage() {}
 
 func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4643,7 +4726,7 @@ func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceResponse.ProtoReflect.Descriptor instead.
 func (*TestDeviceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TestDeviceResponse) GetAccepted() bool {
@@ -4680,7 +4763,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4692,7 +4775,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4705,7 +4788,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -4756,7 +4839,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4768,7 +4851,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4781,7 +4864,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -5093,7 +5176,10 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04host\x18\x04 \x01(\tR\x04host\x12?\n" +
 	"\rfailing_since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\ffailingSince\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x12\x19\n" +
-	"\btoken_id\x18\a \x01(\tR\atokenId\"D\n" +
+	"\btoken_id\x18\a \x01(\tR\atokenId\".\n" +
+	"\x14ConfirmByLinkRequest\x12\x16\n" +
+	"\x06secret\x18\x01 \x01(\tR\x06secret\"\x17\n" +
+	"\x15ConfirmByLinkResponse\"D\n" +
 	"\x11TestDeviceRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\"H\n" +
@@ -5128,7 +5214,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\xa5\x10\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\xf9\x10\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -5167,6 +5253,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"GetProfile\x12\x1c.parley.v1.GetProfileRequest\x1a\x1d.parley.v1.GetProfileResponse\x12I\n" +
 	"\n" +
 	"TestDevice\x12\x1c.parley.v1.TestDeviceRequest\x1a\x1d.parley.v1.TestDeviceResponse\x12R\n" +
+	"\rConfirmByLink\x12\x1f.parley.v1.ConfirmByLinkRequest\x1a .parley.v1.ConfirmByLinkResponse\x12R\n" +
 	"\rClusterStatus\x12\x1f.parley.v1.ClusterStatusRequest\x1a .parley.v1.ClusterStatusResponseB6Z4github.com/parley-chat/parley/api/parley/v1;parleyv1b\x06proto3"
 
 var (
@@ -5182,7 +5269,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -5252,38 +5339,40 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*GetProfileRequest)(nil),         // 65: parley.v1.GetProfileRequest
 	(*GetProfileResponse)(nil),        // 66: parley.v1.GetProfileResponse
 	(*Device)(nil),                    // 67: parley.v1.Device
-	(*TestDeviceRequest)(nil),         // 68: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),        // 69: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),             // 70: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 71: parley.v1.SearchResponse
-	nil,                               // 72: parley.v1.Message.AttributesEntry
-	nil,                               // 73: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 74: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 75: google.protobuf.Timestamp
+	(*ConfirmByLinkRequest)(nil),      // 68: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),     // 69: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),         // 70: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),        // 71: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),             // 72: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 73: parley.v1.SearchResponse
+	nil,                               // 74: parley.v1.Message.AttributesEntry
+	nil,                               // 75: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 76: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 77: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	75, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	72, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	77, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	74, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,  // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,  // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,  // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	73, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	75, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,  // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,  // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,  // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19, // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	75, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	77, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,  // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,  // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
 	39, // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,  // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	75, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	77, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,  // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	75, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	77, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26, // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	38, // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	37, // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	75, // 21: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	77, // 21: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,  // 22: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,  // 23: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	39, // 24: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
@@ -5302,9 +5391,9 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	57, // 37: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
 	3,  // 38: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
 	3,  // 39: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	74, // 40: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	76, // 40: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
 	67, // 41: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	75, // 42: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	77, // 42: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
 	4,  // 43: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
 	5,  // 44: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
 	7,  // 45: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
@@ -5327,45 +5416,47 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	49, // 62: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
 	52, // 63: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
 	54, // 64: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	70, // 65: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	72, // 65: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
 	56, // 66: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
 	61, // 67: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
 	59, // 68: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
 	63, // 69: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
 	65, // 70: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	68, // 71: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
-	35, // 72: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,  // 73: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,  // 74: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10, // 75: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12, // 76: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14, // 77: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16, // 78: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18, // 79: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21, // 80: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23, // 81: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25, // 82: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28, // 83: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30, // 84: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32, // 85: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	34, // 86: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	42, // 87: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	44, // 88: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	46, // 89: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	48, // 90: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	50, // 91: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	53, // 92: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	55, // 93: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	71, // 94: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	58, // 95: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	62, // 96: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	60, // 97: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	64, // 98: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	66, // 99: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	69, // 100: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	36, // 101: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	73, // [73:102] is the sub-list for method output_type
-	44, // [44:73] is the sub-list for method input_type
+	70, // 71: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	68, // 72: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
+	35, // 73: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,  // 74: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,  // 75: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10, // 76: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12, // 77: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14, // 78: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16, // 79: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18, // 80: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21, // 81: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23, // 82: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25, // 83: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28, // 84: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30, // 85: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32, // 86: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	34, // 87: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	42, // 88: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	44, // 89: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	46, // 90: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	48, // 91: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	50, // 92: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	53, // 93: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	55, // 94: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	73, // 95: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	58, // 96: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	62, // 97: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	60, // 98: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	64, // 99: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	66, // 100: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	71, // 101: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	69, // 102: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	36, // 103: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	74, // [74:104] is the sub-list for method output_type
+	44, // [44:74] is the sub-list for method input_type
 	44, // [44:44] is the sub-list for extension type_name
 	44, // [44:44] is the sub-list for extension extendee
 	0,  // [0:44] is the sub-list for field type_name
@@ -5382,7 +5473,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   72,
+			NumMessages:   74,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -137,6 +137,7 @@ const (
 	ChatService_SetProfile_FullMethodName        = "/parley.v1.ChatService/SetProfile"
 	ChatService_GetProfile_FullMethodName        = "/parley.v1.ChatService/GetProfile"
 	ChatService_TestDevice_FullMethodName        = "/parley.v1.ChatService/TestDevice"
+	ChatService_ConfirmByLink_FullMethodName     = "/parley.v1.ChatService/ConfirmByLink"
 	ChatService_ClusterStatus_FullMethodName     = "/parley.v1.ChatService/ClusterStatus"
 )
 
@@ -247,6 +248,10 @@ type ChatServiceClient interface {
 	// push service. The outcome becomes the device's state. A user can send 10 tests at once, and then
 	// one each 30 seconds. Errors: BAD_REQUEST (NO_SUCH_DEVICE, TEST_RATE_LIMIT), PERMISSION_DENIED.
 	TestDevice(ctx context.Context, in *TestDeviceRequest, opts ...grpc.CallOption) (*TestDeviceResponse, error)
+	// ConfirmByLink is what the Confirm button of a notification does, with POST /confirm/SECRET. It
+	// confirms one urgent message as the owner of one device, and needs no login.
+	// Errors: PERMISSION_DENIED, BAD_REQUEST if the message has ended.
+	ConfirmByLink(ctx context.Context, in *ConfirmByLinkRequest, opts ...grpc.CallOption) (*ConfirmByLinkResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error)
@@ -549,6 +554,16 @@ func (c *chatServiceClient) TestDevice(ctx context.Context, in *TestDeviceReques
 	return out, nil
 }
 
+func (c *chatServiceClient) ConfirmByLink(ctx context.Context, in *ConfirmByLinkRequest, opts ...grpc.CallOption) (*ConfirmByLinkResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfirmByLinkResponse)
+	err := c.cc.Invoke(ctx, ChatService_ConfirmByLink_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chatServiceClient) ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClusterStatusResponse)
@@ -666,6 +681,10 @@ type ChatServiceServer interface {
 	// push service. The outcome becomes the device's state. A user can send 10 tests at once, and then
 	// one each 30 seconds. Errors: BAD_REQUEST (NO_SUCH_DEVICE, TEST_RATE_LIMIT), PERMISSION_DENIED.
 	TestDevice(context.Context, *TestDeviceRequest) (*TestDeviceResponse, error)
+	// ConfirmByLink is what the Confirm button of a notification does, with POST /confirm/SECRET. It
+	// confirms one urgent message as the owner of one device, and needs no login.
+	// Errors: PERMISSION_DENIED, BAD_REQUEST if the message has ended.
+	ConfirmByLink(context.Context, *ConfirmByLinkRequest) (*ConfirmByLinkResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error)
@@ -762,6 +781,9 @@ func (UnimplementedChatServiceServer) GetProfile(context.Context, *GetProfileReq
 }
 func (UnimplementedChatServiceServer) TestDevice(context.Context, *TestDeviceRequest) (*TestDeviceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TestDevice not implemented")
+}
+func (UnimplementedChatServiceServer) ConfirmByLink(context.Context, *ConfirmByLinkRequest) (*ConfirmByLinkResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConfirmByLink not implemented")
 }
 func (UnimplementedChatServiceServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
@@ -1284,6 +1306,24 @@ func _ChatService_TestDevice_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChatService_ConfirmByLink_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfirmByLinkRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).ConfirmByLink(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_ConfirmByLink_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).ConfirmByLink(ctx, req.(*ConfirmByLinkRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChatService_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClusterStatusRequest)
 	if err := dec(in); err != nil {
@@ -1416,6 +1456,10 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "TestDevice",
 			Handler:    _ChatService_TestDevice_Handler,
+		},
+		{
+			MethodName: "ConfirmByLink",
+			Handler:    _ChatService_ConfirmByLink_Handler,
 		},
 		{
 			MethodName: "ClusterStatus",

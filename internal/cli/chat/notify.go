@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -25,8 +26,8 @@ func newNotifyCmd(a *cli.App) *cobra.Command {
 unread after 10 seconds. A conversation notifies you at most once a minute. An urgent message
 notifies you at once, and reminds you each minute until somebody confirms it.
 
-A device is a browser, which you add in the web client, or a URL such as a topic of ntfy.
-To try your devices, send a message to yourself.`,
+A device is a browser, which you add in the web client, or the URL of a topic of ntfy or of an
+application of Gotify. If a device fails, you get a message.`,
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
 	}
@@ -41,11 +42,23 @@ To try your devices, send a message to yourself.`,
 		cmd.AddCommand(sub)
 	}
 	add(&cobra.Command{
-		Use:     "add URL",
-		Short:   "Send notifications to a topic of ntfy, or to any URL",
-		Args:    cli.ExactArgs("the URL"),
-		Example: "  parley notify add https://ntfy.example.org/oncall --user ann",
+		Use:   "add URL",
+		Short: "Send notifications to ntfy, to Gotify or to any URL, and test it",
+		Long: `Adds a device, and sends it a test. If the push service does not accept the test, the device
+stays, and the exit status is 1.
+
+Use a topic that only you can read: whoever reads it can confirm urgent messages in your name.
+A device that is added with a token is removed when that token is revoked.`,
+		Args: cli.ExactArgs("the URL"),
+		Example: `  parley notify add https://:ACCESS_TOKEN@ntfy.example.org/ann --user ann
+  parley notify add 'https://gotify.example.org/message?token=APP_TOKEN' --user ann`,
 	}, (*notifyCmd).addDevice)
+	add(&cobra.Command{
+		Use:   "test [ID|URL]",
+		Short: "Send a test to one of your devices, or to all",
+		Long:  "Prints how the push service of each device has answered. The exit status is 1 unless all have accepted.",
+		Args:  cli.MaxArgs(1),
+	}, (*notifyCmd).testDevices)
 	add(&cobra.Command{
 		Use:   "remove ID|URL",
 		Short: "Remove a device",
@@ -53,7 +66,7 @@ To try your devices, send a message to yourself.`,
 	}, (*notifyCmd).removeDevice)
 	add(&cobra.Command{
 		Use:   "list",
-		Short: "Show your devices and settings",
+		Short: "Show your devices, their state, and your settings",
 		Args:  cli.ExactArgs(),
 	}, (*notifyCmd).list)
 	add(&cobra.Command{
@@ -96,21 +109,106 @@ func (n *notifyCmd) addDevice(ctx context.Context, args []string) error {
 	if err := n.set(ctx, parley.ItemDevice+id, string(value)); err != nil {
 		return fmt.Errorf("%s: %w", d.Host(), err)
 	}
-	return n.PrintResult(nil, map[string]string{"id": id, "host": d.Host()}, "added device %s at %s", id, d.Host())
+	test, err := n.test(ctx, id, d.Host())
+	if err != nil {
+		return fmt.Errorf("added device %s, but cannot test it: %w", id, err)
+	}
+	if err := n.PrintResult(nil, test, "added %v", test); err != nil || test.Accepted {
+		return err
+	}
+	advice := "check the URL"
+	if d.Service() == parley.ServiceNtfy && strings.HasPrefix(test.Status, "404") {
+		advice += " (a topic of ntfy has no dot, and no slash at its end)"
+	}
+	return fmt.Errorf("the device is added, but has not got the test: %s, or remove it with 'parley notify remove %s'", advice, id)
 }
 
-func (n *notifyCmd) removeDevice(ctx context.Context, args []string) error {
+// deviceTest is the outcome of a test, as the command prints it.
+type deviceTest struct {
+	ID       string `json:"id"`
+	Host     string `json:"host"`
+	Accepted bool   `json:"accepted"`
+	Status   string `json:"status"`
+}
+
+func (t deviceTest) String() string {
+	verdict := "the test has failed"
+	if t.Accepted {
+		verdict = "the push service has accepted a test"
+	}
+	return cli.Escape(fmt.Sprintf("device %s at %s: %s (%s)", t.ID, t.Host, verdict, t.Status))
+}
+
+func (n *notifyCmd) test(ctx context.Context, id, host string) (deviceTest, error) {
+	r, err := parley.Ask(ctx, n.client, parley.TestDevice{User: n.user, ID: id})
+	if err != nil {
+		return deviceTest{}, err
+	}
+	return deviceTest{id, host, r.Test.Accepted, r.Test.Status}, nil
+}
+
+// findDevices returns the user's device with the ID or the URL in args, or all devices if args is
+// empty. It fails if there is none.
+func (n *notifyCmd) findDevices(ctx context.Context, args []string) ([]parley.DeviceStatus, error) {
 	r, err := parley.Ask(ctx, n.client, parley.GetProfile{User: n.user})
+	if err != nil {
+		return nil, err
+	}
+	devices := r.Profile.Devices
+	if len(devices) == 0 {
+		return nil, parley.Errorf(parley.CodeBadRequest, "%s has no devices: add one with 'parley notify add'", n.user)
+	}
+	if len(args) == 0 {
+		return devices, nil
+	}
+	for _, d := range devices {
+		stored, _ := parley.ParseDevice(r.Profile.Items[parley.ItemDevice+d.ID])
+		if d.ID == args[0] || stored.Endpoint == args[0] {
+			return []parley.DeviceStatus{d}, nil
+		}
+	}
+	return nil, parley.Errorf(parley.CodeBadRequest, "%s has no such device: 'parley notify list' shows the IDs", n.user)
+}
+
+// testDevices tests devices at the same time, so that dead ones do not add up to the command's timeout.
+func (n *notifyCmd) testDevices(ctx context.Context, args []string) error {
+	devices, err := n.findDevices(ctx, args)
 	if err != nil {
 		return err
 	}
-	for _, id := range []string{args[0], deviceID(args[0])} {
-		if r.Profile.Items[parley.ItemDevice+id] != "" {
-			err := n.set(ctx, parley.ItemDevice+id, "")
-			return n.PrintResult(err, map[string]string{"id": id}, "removed device %s", cli.Escape(id))
+	tests := make([]deviceTest, len(devices))
+	var running sync.WaitGroup
+	for i, d := range devices {
+		running.Go(func() {
+			test, err := n.test(ctx, d.ID, d.Host)
+			if err != nil {
+				test = deviceTest{ID: d.ID, Host: d.Host, Status: err.Error()}
+			}
+			tests[i] = test
+		})
+	}
+	running.Wait()
+	var lines []string
+	failed := 0
+	for _, test := range tests {
+		lines = append(lines, test.String())
+		if !test.Accepted {
+			failed++
 		}
 	}
-	return parley.Errorf(parley.CodeBadRequest, "%s has no such device: 'parley notify list' shows the IDs", n.user)
+	if err := n.PrintResult(nil, map[string]any{"devices": tests}, "%s", strings.Join(lines, "\n")); err != nil || failed == 0 {
+		return err
+	}
+	return fmt.Errorf("%d of %d tests have failed", failed, len(tests))
+}
+
+func (n *notifyCmd) removeDevice(ctx context.Context, args []string) error {
+	devices, err := n.findDevices(ctx, args)
+	if err != nil {
+		return err
+	}
+	id := devices[0].ID
+	return n.PrintResult(n.set(ctx, parley.ItemDevice+id, ""), map[string]string{"id": id}, "removed device %s", cli.Escape(id))
 }
 
 func (n *notifyCmd) setQuiet(ctx context.Context, args []string) error {
@@ -149,21 +247,23 @@ func (n *notifyCmd) setLevel(ctx context.Context, args []string) error {
 // because the full URL is a secret.
 func (n *notifyCmd) list(ctx context.Context, _ []string) error {
 	r, err := parley.Ask(ctx, n.client, parley.GetProfile{User: n.user})
-	cluster, policyErr := parley.Ask(ctx, n.client, parley.GetPolicy{})
-	if err := cmp.Or(err, policyErr); err != nil {
+	if err != nil {
 		return err
 	}
 	items := r.Profile.Items
 	devices, lines := []map[string]any{}, []string{}
-	for _, id := range keysWithPrefix(items, parley.ItemDevice) {
-		d, _ := parley.ParseDevice(items[parley.ItemDevice+id])
-		allowed := cluster.Policy.PushHosts.Service(d.Host()) != ""
-		line := strings.TrimSpace(cli.Escape(fmt.Sprintf("device %s at %s %s", id, d.Host(), d.Label)))
-		if !allowed {
-			line += " (gets no notifications: the policy does not name its host)"
+	for _, d := range r.Profile.Devices {
+		line := strings.TrimSpace(fmt.Sprintf("device %s at %s %s", d.ID, d.Host, d.Label))
+		device := map[string]any{"id": d.ID, "host": d.Host, "label": d.Label, "service": d.Service, "problem": d.Problem}
+		switch {
+		case !d.FailingSince.IsZero():
+			line += fmt.Sprintf(" (failing since %s: %s)", d.FailingSince.Local().Format("2006-01-02 15:04"), d.Problem)
+			device["failing_since"] = d.FailingSince
+		case d.Problem != "":
+			line += fmt.Sprintf(" (gets no notifications: %s)", d.Problem)
 		}
-		devices = append(devices, map[string]any{"id": id, "host": d.Host(), "label": d.Label, "allowed": allowed})
-		lines = append(lines, line)
+		devices = append(devices, device)
+		lines = append(lines, cli.Escape(line))
 	}
 	if len(devices) == 0 {
 		lines = append(lines, "no devices")

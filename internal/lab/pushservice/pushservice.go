@@ -1,6 +1,7 @@
 // Package pushservice is a fake Web Push service for tests, together with its devices. It accepts
 // notifications (RFC 8030), verifies their VAPID signatures (RFC 8292), and decrypts them
 // (RFC 8291). It shares no code with the sender, so that it checks the sender independently.
+// [Ntfy] stands in for ntfy.
 package pushservice
 
 import (
@@ -51,7 +52,7 @@ type Notification struct {
 	Time   time.Time
 
 	Tag, Title, Body, Conversation string
-	Urgent, Renotify               bool
+	Urgent, Renotify, Silent       bool
 }
 
 // New returns a service without devices.

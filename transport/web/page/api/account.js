@@ -84,12 +84,29 @@ export async function logIn(user, password) {
     const refusal = asRefusal(error);
     if (refusal.class === 'UNAUTHENTICATED') return false;
     if (refusal.reason !== 'TOO_MANY_TOKENS') throw refusal;
-    // Browsers that nobody has logged out have used up the quota. The oldest login makes room.
-    const [oldest] = await browserTokens(user, authorization);
-    if (!oldest) throw refusal;
-    await call('RevokeToken', { user, tokenId: oldest.tokenId }, { authorization });
+    await revokeOldestLogin(user, authorization);
     return logIn(user, password);
   }
+}
+
+/**
+ * Makes room for a login, when browsers that nobody has logged out have used up the quota of tokens.
+ * A token with a device stays, because the device would go with it, and may be an on-call phone.
+ * @param {string} user
+ * @param {string} authorization
+ */
+async function revokeOldestLogin(user, authorization) {
+  /** @type {{devices?: {tokenId?: string}[]}} */
+  const { devices = [] } = await call('GetProfile', { user }, { authorization });
+  const tokens = await browserTokens(user, authorization);
+  const oldest = tokens.find(token => !devices.some(device => device.tokenId === token.tokenId));
+  if (!oldest) {
+    throw new Refusal({
+      message: 'you have too many logins, and each belongs to a bot or to a device that gets notifications: '
+        + "log out on another device, or end one with 'parley token list' and 'parley token revoke'",
+    });
+  }
+  await call('RevokeToken', { user, tokenId: oldest.tokenId }, { authorization });
 }
 
 /**

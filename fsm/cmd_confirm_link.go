@@ -1,0 +1,109 @@
+package fsm
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/name"
+)
+
+// The secret behind a Confirm button is stored nowhere. It is base64 of
+//
+//	HMAC-SHA256, cut to 16 bytes | message ID, 8 bytes | deviceState.added, 8 bytes | case-folded name of the user
+//
+// The HMAC covers the rest, and has the key that signs tickets. See ADR 109.
+const (
+	confirmMACSize = 16
+	confirmNumbers = 16 // bytes
+)
+
+var refusedConfirmLink = reply{code: parley.CodePermissionDenied, reason: reasonConfirmLink}
+
+func (st *state) signConfirmLink(claim []byte) []byte {
+	mac := hmac.New(sha256.New, []byte("confirm\x00"+st.ticketKey)) // the prefix keeps it from signing a ticket
+	mac.Write(claim)                                                //nolint:errcheck // it never fails
+	return mac.Sum(nil)[:confirmMACSize]
+}
+
+// mayConfirmByLink reports whether a user may have Confirm buttons. Without a password, anybody could
+// have added the device.
+func (st *state) mayConfirmByLink(user string) bool {
+	l := st.login(user)
+	return st.ticketKey != "" && l != nil && l.verifier != "" && !l.disabled
+}
+
+// ConfirmSecret returns the secret with which a device of a user can confirm an urgent message; see
+// [parley.ConfirmByLink]. The user's name is case-folded, and key is that of the device's profile
+// item. It returns "" if there is no such device, or the user has no password.
+func (f *FSM) ConfirmSecret(user, key string, id parley.MessageID) string {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	d := f.st.profiles.of[user].item(key).device
+	if d == nil || !f.st.mayConfirmByLink(user) {
+		return ""
+	}
+	claim := binary.BigEndian.AppendUint64(nil, uint64(id))
+	claim = binary.BigEndian.AppendUint64(claim, d.added)
+	claim = append(claim, user...)
+	return base64.RawURLEncoding.EncodeToString(append(f.st.signConfirmLink(claim), claim...))
+}
+
+// openConfirmLink returns the user and the message that a secret is for. ok is false if it is forged, or
+// if its device or its user's login has ended.
+func (st *state) openConfirmLink(secret parley.Secret) (user string, id parley.MessageID, ok bool) {
+	b, err := base64.RawURLEncoding.DecodeString(string(secret))
+	if err != nil || len(b) <= confirmMACSize+confirmNumbers {
+		return "", 0, false
+	}
+	mac, claim := b[:confirmMACSize], b[confirmMACSize:]
+	id, added := parley.MessageID(binary.BigEndian.Uint64(claim)), binary.BigEndian.Uint64(claim[8:])
+	user = string(claim[confirmNumbers:])
+	if !hmac.Equal(mac, st.signConfirmLink(claim)) || !st.mayConfirmByLink(user) {
+		return "", 0, false
+	}
+	for _, it := range st.profiles.of[user].deviceItems() {
+		if it.device.added == added {
+			return user, id, true
+		}
+	}
+	return "", 0, false
+}
+
+// confirmByLinkCmd confirms an urgent message in the name of the user whose device has got the secret.
+type confirmByLinkCmd struct{ parley.ConfirmByLink }
+
+func (c *confirmByLinkCmd) check(actor) reply {
+	if len(c.Secret) > base64.RawURLEncoding.EncodedLen(confirmMACSize+confirmNumbers+maxName) {
+		return refusedConfirmLink
+	}
+	return reply{}
+}
+
+func (c *confirmByLinkCmd) apply(st *state, from origin) reply {
+	user, id, ok := st.openConfirmLink(c.Secret)
+	if !ok {
+		return refusedConfirmLink
+	}
+	i, open := st.findUrgent(id)
+	if !open || !st.urgent[i].Active(timeOf(st.now)) {
+		return reply{code: parley.CodeBadRequest, reason: reasonConfirmLinkEnded}
+	}
+	send := &sendCmd{to: st.urgent[i].Mailbox}
+	if !isRoom(send.to) {
+		send.to = name.Key(st.urgent[i].From)
+	}
+	sender := st.displayName(user, user)
+	send.text, send.senderLen = sender+"confirmed", len(sender)
+	send.setAttributes(map[string]string{
+		parley.AttrKind: parley.KindConfirm,
+		parley.AttrRe:   id.String(),
+		"via":           parley.ServiceNtfy,
+	})
+	// From here on it is the user's own confirmation, with all its checks, such as for a ban.
+	l := st.login(user)
+	from.as = actor{kind: asUser, name: user, incarnation: l.incarnation, credential: l.passwordChanged}
+	return send.apply(st, from)
+}

@@ -1,0 +1,156 @@
+package push
+
+import (
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/parley-chat/parley"
+)
+
+const (
+	// The token bucket that ntfy has by default for each address.
+	limitBurst = 60
+	limitEvery = 5 * time.Second
+	// urgentReserve is how many of its tokens only the first notifications of urgent messages may take.
+	urgentReserve = 30
+
+	// After a 429, a service gets no request for pauseFor. Then it gets one at a time, and each that it
+	// accepts allows windowGrowth more (slow start).
+	pauseFor     = limitEvery
+	windowGrowth = 3
+	// exhaustedAfter is how long a service must answer only 429 before its devices count as failing.
+	exhaustedAfter = time.Minute
+
+	// How often ntfy is asked whether it exempts this node. A wrong yes would cost more than a wrong no.
+	recheckExempt  = time.Minute
+	recheckLimited = 10 * time.Minute
+)
+
+// throttle keeps the requests to one push service within its rate limit. See ADR 109.
+//
+// Waiting for a 429 is not enough: by then, reminders have taken the tokens that the next urgent
+// message needs. So throttle keeps a copy of ntfy's default token bucket. While the service is known
+// to have a limit, only first notifications of urgent messages may empty it.
+type throttle struct {
+	mu     sync.Mutex
+	fullAt time.Time // when the token bucket will be full again
+
+	isNtfy  bool      // it has answered as ntfy does
+	exempt  bool      // ntfy has said that its limit does not apply to this node
+	checkAt time.Time // when to ask that again
+
+	limitedUntil time.Time // a recent 429 has shown that it has a limit
+	pausedUntil  time.Time
+	window       int       // how many requests may be in flight after a 429; 0 means no limit
+	refusedSince time.Time // the first 429 since it last accepted a request
+}
+
+// throttles has a throttle for each entry of parley.PushHosts that was used.
+type throttles struct {
+	mu        sync.Mutex
+	byService map[string]*throttle
+}
+
+func (all *throttles) of(service string) *throttle {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byService == nil {
+		all.byService = make(map[string]*throttle)
+	}
+	if all.byService[service] == nil {
+		all.byService[service] = new(throttle)
+	}
+	return all.byService[service]
+}
+
+// scarce returns the services at which requests may have to wait for each other.
+func (all *throttles) scarce(now time.Time) map[string]bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	scarce := make(map[string]bool)
+	for service, th := range all.byService {
+		th.mu.Lock()
+		scarce[service] = th.isLimited(now) || th.window > 0
+		th.mu.Unlock()
+	}
+	return scarce
+}
+
+// isLimited reports whether the service is known to have a rate limit. mu is held.
+func (th *throttle) isLimited(now time.Time) bool {
+	return th.isNtfy && !th.exempt || now.Before(th.limitedUntil)
+}
+
+// allows reports whether a request may start while inFlight others are running. firstUrgent says
+// that it is the first notification of an urgent message for its device.
+func (th *throttle) allows(now time.Time, inFlight int, firstUrgent bool) bool {
+	th.mu.Lock()
+	defer th.mu.Unlock()
+	if now.Before(th.pausedUntil) || th.window > 0 && inFlight >= th.window {
+		return false
+	}
+	aboveReserve := !th.fullAt.After(now.Add((limitBurst - urgentReserve - 1) * limitEvery))
+	return firstUrgent || aboveReserve || !th.isLimited(now)
+}
+
+// charge takes a token for a request, if there is one.
+func (th *throttle) charge(now time.Time) {
+	th.mu.Lock()
+	defer th.mu.Unlock()
+	if th.fullAt.Before(now) {
+		th.fullAt = now
+	}
+	th.fullAt = now.Add(min(th.fullAt.Sub(now)+limitEvery, limitBurst*limitEvery))
+}
+
+// observe learns from the answer for a device. It reports whether the service has answered
+// nothing but 429 for exhaustedAfter, as it does when a daily quota is used up.
+func (th *throttle) observe(now time.Time, d parley.Device, a answer) (exhausted bool) {
+	th.mu.Lock()
+	defer th.mu.Unlock()
+	switch {
+	case a.status == http.StatusTooManyRequests:
+		th.pausedUntil = now.Add(pauseFor)
+		th.window = 1
+		th.fullAt = now.Add(limitBurst * limitEvery)
+		if !d.IsBrowser() { // their services limit each subscription, and far above ntfy's rate
+			th.limitedUntil = now.Add(parley.UrgentFor)
+		}
+		if th.refusedSince.IsZero() {
+			th.refusedSince = now
+		}
+		return now.Sub(th.refusedSince) >= exhaustedAfter
+	case a.accepted():
+		th.isNtfy = th.isNtfy || a.fromNtfy
+		th.refusedSince = time.Time{}
+		if th.window > 0 {
+			th.window += windowGrowth
+		}
+		if th.window >= minPerStep {
+			th.window = 0
+		}
+	}
+	return false
+}
+
+// startCheck reports whether it is time to ask ntfy if this node is exempt. If so, the caller must
+// pass the answer to setExempt.
+func (th *throttle) startCheck(now time.Time) bool {
+	th.mu.Lock()
+	defer th.mu.Unlock()
+	if now.Before(th.checkAt) {
+		return false
+	}
+	th.checkAt = now.Add(recheckLimited)
+	return true
+}
+
+func (th *throttle) setExempt(now time.Time, exempt bool) {
+	th.mu.Lock()
+	defer th.mu.Unlock()
+	th.exempt = exempt
+	if exempt {
+		th.checkAt = now.Add(recheckExempt)
+	}
+}

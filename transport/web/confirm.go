@@ -1,0 +1,35 @@
+package web
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+)
+
+// confirmPath is followed by the secret of a Confirm button.
+const confirmPath = "/confirm/"
+
+func isConfirmation(r *http.Request) bool {
+	return r.Method == http.MethodPost && strings.HasPrefix(r.URL.EscapedPath(), confirmPath)
+}
+
+// serveConfirm is behind the Confirm button of a notification. It takes only POST, so that a program
+// that merely fetches links, such as for a preview, confirms nothing.
+func (g *Gateway) serveConfirm(w http.ResponseWriter, r *http.Request) {
+	read := func(_ context.Context, in proto.Message) error {
+		in.(*parleyv1.ConfirmByLinkRequest).Secret = r.PathValue("secret")
+		return nil
+	}
+	err := g.cfg.Calls.Invoke(r.Context(), "ConfirmByLink", read, func(proto.Message) {
+		g.limitWrite(w)
+		io.WriteString(w, "confirmed\n") //nolint:errcheck // the client has gone
+	})
+	if err != nil {
+		g.refuse(w, toError(err))
+	}
+}
