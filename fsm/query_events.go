@@ -12,9 +12,9 @@ import (
 // EventCursor says which events a watch has had, beyond what the ID of its last message says.
 // [FSM.Watched] updates it.
 type EventCursor struct {
-	// Seen is how many events the watch has had with the ID at which it stands, if there may be more:
-	// deleting a user causes one in each of the user's rooms. It is 0 if there are no more.
-	Seen int
+	// AtEvent says that the ID at which the watch stands may be that of an event, and that the watch may
+	// lack others with that ID: deleting a user causes one in each of the user's rooms.
+	AtEvent bool
 	// Resumed makes a watch from the start begin with a resync; see [parley.WithResumed].
 	Resumed bool
 
@@ -37,14 +37,9 @@ func (p *page) collectEvents(st *state, user string, cursor *EventCursor) {
 	}
 	after := max(uint64(p.after), cursor.skipUpTo)
 	lost := after < st.recent.began || fromStart && cursor.Resumed
-	atCursor := 0 // the user's events at the position after
 	collect := func(key string, since uint64, except parley.Incarnation) {
 		first := max(after, since+1)
-		switch evicted := st.recent.evicted[key]; {
-		case evicted < first:
-		case evicted == after:
-			atCursor++
-		default:
+		if evicted := st.recent.evicted[key]; evicted >= first && (evicted > after || cursor.AtEvent) {
 			lost = true
 		}
 		log := st.recent.logs[key]
@@ -52,7 +47,8 @@ func (p *page) collectEvents(st *state, user string, cursor *EventCursor) {
 			switch e := log[i]; {
 			case except != 0 && e.subject == except:
 			case e.pos == after:
-				atCursor++
+				// Counting the events of the series would not do: the user may have left some of its rooms.
+				lost = e.inSeries && cursor.AtEvent
 			default:
 				p.events = append(p.events, e.message())
 				lost = len(p.events) > max(p.limit, minPageEvents)
@@ -65,11 +61,11 @@ func (p *page) collectEvents(st *state, user string, cursor *EventCursor) {
 			collect(room, m.since, self)
 		}
 	}
-	if lost || cursor.Seen > 0 && atCursor > cursor.Seen {
+	if lost {
 		p.events = []parley.Message{{Time: time.Unix(0, st.now).UTC(), Event: &parley.Event{Kind: parley.EventResync}}}
 		cursor.skipUpTo = now
 	}
-	cursor.Seen = 0 // a page has all events of a position, or none
+	cursor.AtEvent = false // a page has all events of a position, or none
 }
 
 // mergeEvents adds the selected events to a page of messages, in log order. Those after the last

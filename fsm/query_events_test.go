@@ -50,7 +50,7 @@ func TestRestartCausesOneResync(t *testing.T) {
 	s.line("restart")
 	after := parley.MessageID(s.f.st.nextPosition() - 1)
 	for start, want := range map[parley.MessageID]int{0: 0, before: 1, after: 0} {
-		resyncs, cursor := 0, EventCursor{Seen: 1}
+		resyncs, cursor := 0, EventCursor{AtEvent: true}
 		for at, more := start, true; more; {
 			r := s.f.Watched("ann", at, 0, 1, &cursor)
 			for _, m := range r.Messages {

@@ -20,6 +20,7 @@ type recentEvents struct {
 	count   int                      // number of events in all logs
 	began   uint64                   // the events up to this position are unknown
 	command uint64                   // position of the command that is being applied
+	series  uint64                   // position of the latest command that causes events in several rooms
 }
 
 // loggedEvent is an event with its place in the Raft log.
@@ -30,6 +31,8 @@ type loggedEvent struct {
 	// subject is the user whose role has changed, or 0. That user gets the event from the user's own
 	// log, whether a member or not, and so skips it in the log of the room.
 	subject parley.Incarnation
+	// inSeries says that other rooms have an event at the same position, because a user was deleted.
+	inSeries bool
 }
 
 func (e loggedEvent) message() parley.Message {
@@ -92,6 +95,7 @@ func (r *recentEvents) forget(key string) {
 func (st *state) logEvent(kind EventKind, box *mailbox, subject parley.Incarnation, e *parley.Event) {
 	key, _ := st.directory.names(box) // a copy, which does not pin the log entry
 	logged := loggedEvent{Event: e, pos: st.recent.command, time: st.now, subject: subject}
+	logged.inSeries = logged.pos == st.recent.series
 	st.recent.add(key, logged)
 	st.events = append(st.events, Event{Kind: kind, Key: key, Incarnation: subject, Message: logged.message()})
 }

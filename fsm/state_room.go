@@ -128,6 +128,9 @@ func (st *state) storeMember(name string, r *room, user string, m member) {
 
 // leaveRooms removes a user who is being deleted from all rooms. Bans of the name remain.
 func (st *state) leaveRooms(as actor, user string) {
+	if len(st.joined[user]) > 1 {
+		st.recent.series = st.recent.command
+	}
 	for _, name := range slices.Clone(st.joined[user]) {
 		st.changeMember(name, user, member{}, st.roleEvent(name, as, user, user))
 	}

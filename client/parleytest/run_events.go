@@ -142,7 +142,7 @@ func checkWatchEventsResumed(s *suite) {
 }
 
 // checkWatchEventsOfOneID: deleting a user causes an event in each room. A watch that is resumed among
-// them is told that it may have missed some.
+// them is told that it may have missed some, even if its user has left one of the rooms since.
 func checkWatchEventsOfOneID(s *suite) {
 	ann, _ := s.create("ann")
 	bob, _ := s.create("bob")
@@ -153,6 +153,8 @@ func checkWatchEventsOfOneID(s *suite) {
 	w.wantsEvent(roleEvent(two, bob, bob, parley.RoomMember, parley.RoomNobody))
 	s.resumeEvents(ann, id).wantsEvent(parley.Event{Kind: parley.EventResync})
 	w.wantsNothing()
+	s.ok(parley.SetRole{Room: one, By: ann, Role: parley.RoomNobody})
+	s.resumeEvents(ann, id).wantsEvent(parley.Event{Kind: parley.EventResync})
 }
 
 // checkWatchEventsFlood: a flood of events costs a resumed watch in that room a resync, but no message.

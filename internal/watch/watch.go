@@ -34,7 +34,7 @@ func (h *Hub) Subscribe(ctx context.Context, state *fsm.FSM, user string, after 
 		h.unsubscribe(w)
 		w.end(ctx.Err())
 	})
-	cursor := fsm.EventCursor{Seen: 1, Resumed: parley.IsResumed(ctx)} // after may be the ID of an event
+	cursor := fsm.EventCursor{AtEvent: true, Resumed: parley.IsResumed(ctx)} // after may be the ID of an event
 	return (&watch{watcher: w, state: state, ctx: ctx, user: user, at: after, cursor: cursor}).next
 }
 
@@ -120,7 +120,7 @@ func (v *watch) event(e *fsm.Event) (m parley.Message, ok bool, err error) {
 			return e.Message, true, nil
 		}
 	case e.Message.ID > v.at: // else it was read from the mailbox
-		v.at, v.cursor.Seen = e.Message.ID, 0
+		v.at, v.cursor.AtEvent = e.Message.ID, false
 		return e.Message, true, nil
 	}
 	return m, false, nil
@@ -129,13 +129,8 @@ func (v *watch) event(e *fsm.Event) (m parley.Message, ok bool, err error) {
 // advanceToEvent moves the cursor to a queued event, and reports whether the event is new. Several
 // events can have one ID. They are either all in a page, or all come through the queue.
 func (v *watch) advanceToEvent(id parley.MessageID) bool {
-	switch {
-	case id > v.at:
-		v.at, v.cursor.Seen = id, 1
-	case id == v.at && v.cursor.Seen > 0:
-		v.cursor.Seen++
-	default:
-		return false
+	if id > v.at {
+		v.at, v.cursor.AtEvent = id, true
 	}
-	return true
+	return id == v.at && v.cursor.AtEvent
 }
