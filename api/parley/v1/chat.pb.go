@@ -1385,7 +1385,8 @@ type Event struct {
 	// When it happened.
 	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
 	// One of these. Ignore other kinds.
-	//   - "role": user had previous_role, and now has role. It goes to the members, and to that user.
+	//   - "role": user had previous_role, and now has role. It goes to the members, and to that user,
+	//     unless it would reveal a hidden room.
 	//   - "settings": the room has new settings. It goes to the members.
 	//   - "room-deleted": it goes to everybody who was a member or invited.
 	//   - "profile": the profile of the watching user has changed. Call GetProfile.
