@@ -93,7 +93,8 @@ func (f *follower) handle(m ircmsg.Message, text string) {
 			delete(f.channels, name)
 		}
 	}
-	switch last := m.Params[len(m.Params)-1]; m.Command {
+	last := m.Params[len(m.Params)-1]
+	switch m.Command {
 	case "JOIN":
 		view.operators[m.Nick()] = false
 	case "PART":
