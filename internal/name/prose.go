@@ -159,11 +159,16 @@ func beginsBold(line string) bool {
 }
 
 // isLog reports whether a text is the output of a program: it has many lines, and hardly any markup.
-// The web client shows all of it as code.
+// The web client shows all of it as code. A person who pastes a log below "@ann look" must reach Ann, so
+// that is no log.
 func isLog(text string) bool {
 	text = strings.TrimSpace(text)
 	lines := 1 + strings.Count(text, "\n")
 	if lines < minLogLines || strings.Contains(text, fence) || strings.Contains(text, "](http") {
+		return false
+	}
+	first, _, _ := strings.Cut(text, "\n")
+	if strings.Contains(" "+first, " @") || strings.Contains(" "+first, " ＠") {
 		return false
 	}
 	written := 0 // lines that suggest a human author

@@ -226,7 +226,8 @@ func idleCost(t *testing.T, browser context.Context, c devCluster) float64 {
 		asUser := strings.NewReplacer(model, user, authorization(model), authorization(user), "#lobby", room)
 		starts = append(starts, func() {
 			pause.For(ctx, period*time.Duration(i)/tabs/4) // tabs do not ask at the same moment
-			if err := c.replay(ctx, user, traffic, asUser, period); ctx.Err() == nil {
+			err := c.replay(ctx, user, traffic, asUser, period)
+			if ctx.Err() == nil {
 				t.Errorf("%s: %v", user, err)
 			}
 		})

@@ -390,10 +390,12 @@ export function withMentions(blocks, mentions) {
 
 /**
  * isLog reports whether a message is the output of a program: it has more than ten lines, and hardly any markup.
+ * A person who pastes a log below "@ann look" must reach Ann, so that is no log.
  * @param {string} text
  */
 export function isLog(text) {
   const lines = text.trim().split('\n');
+  if (/(^| )[@＠]/.test(lines[0])) return false;
   const written = lines.filter(line => !line || lineMarker.test(line));
   return lines.length > 10 && written.length < lines.length / 4 && !/```|^\*\*?\w|\]\(http/m.test(text);
 }
