@@ -1,6 +1,7 @@
+import { sleep } from '../page/lib/async.js';
 import {
-  conversationNamed, isForMe, loadConversations, markRead, membershipChanged, needsAttention, nextUnread, noteMessage,
-  refreshConversations, reloadConversations, setMembership, setReady, setVisible, shownUnread,
+  conversationNamed, isForMe, loadConversations, loadUnlistedMail, markRead, membershipChanged, needsAttention,
+  nextUnread, noteMessage, refreshConversations, reloadConversations, setMembership, setReady, setVisible, shownUnread,
 } from '../page/model/conversations.js';
 import { setPreference } from '../page/model/profile.js';
 import { annotation, answerWith, id, message, messages, requestsOf, until } from './node.js';
@@ -136,4 +137,30 @@ test('a change that can affect no count and no preview causes no request', async
   noteMessage(annotation(183, 'redaction', 181));
   await nextUnread('');
   equal(requestsOf('ListConversations').length, 1);
+});
+
+test('a room that a message has moved past the pages being loaded is not left out', async () => {
+  const moved = { name: '#moved', active: id(190), readUpTo: id(1), unread: 9 };
+  answerWith({ ListConversations: () => ({ conversations: [moved] }) });
+  noteMessage(message(190, { to: '#moved' }));
+  await nextUnread('');
+  equal(countsOf('#moved'), [9, undefined]);
+});
+
+test('what was read on another device does not notify when the watch catches up', () => {
+  ok(!isForMe(message(180, mention)) && isForMe(message(191, mention)));
+});
+
+test('mail of somebody on a later page of the list is not taken for anonymous', async () => {
+  answerWith({
+    async ListConversations({ before }) {
+      if (!before) return { conversations: [], nextBefore: id(5) };
+      await until(() => requestsOf('Inbox').length);
+      await sleep(20);
+      return { conversations: [{ name: 'Priya' }] };
+    },
+    Inbox: () => ({ messages: [message(4, { from: 'Priya', to: '' })] }),
+  });
+  await loadConversations();
+  equal(await loadUnlistedMail(), []);
 });

@@ -63,6 +63,7 @@ export const shownUnread = conversation =>
  * @param {Message} message
  */
 export function isForMe(message) {
+  if (message.id <= (conversations.get(conversationOf(message))?.readUpTo ?? '')) return false; // read elsewhere
   const added = message.attributes?.['added-mentions'];
   if (added) return mentionsMe({ ...message, attributes: { mentions: added } });
   const isNews = isText(message) || Boolean(message.attributes?.again);
@@ -93,6 +94,14 @@ export const mentionToOpen = ({ firstMention = '', readUpTo = '' }) =>
 
 /** @type {Set<Message[]>} for each running request, the messages that have arrived since it began */
 const arrivalsDuringLoad = new Set();
+/** @type {Promise<unknown> | undefined} */
+let laterPages;
+
+/**
+ * Waits until the list has a conversation, or has all its pages.
+ * @param {string} name
+ */
+export const whenListed = name => conversations.has(name) ? undefined : laterPages;
 
 /**
  * Loads the first page, and the others in the background.
@@ -100,7 +109,7 @@ const arrivalsDuringLoad = new Set();
  */
 export async function loadConversations() {
   const { page, nextBefore } = await loadPage('');
-  if (nextBefore) loadPages(nextBefore);
+  if (nextBefore) laterPages = loadPages(nextBefore);
   // A quiet room's last message can be older than the user, and no watch can begin there. But the
   // first read marker is where the user has joined.
   listedUpTo = page.flatMap(({ active = '', readUpTo = '' }) => [active, readUpTo]).sort().at(-1) ?? '';
@@ -195,6 +204,8 @@ export function setMembership(room, isMember) {
 export function noteMessage(message) {
   if (message.id > listedUpTo) listedUpTo = message.id;
   for (const arrivals of arrivalsDuringLoad) arrivals.push(message);
+  // The message may have moved its conversation to a page that was loaded already, or be the first of a user.
+  if (!conversations.has(conversationOf(message))) recountSoon(conversationOf(message));
   count(message);
   if (isAmendment(message) && canChangeList(message)) recountSoon(conversationOf(message));
   conversationsChanged.emit();
@@ -334,5 +345,6 @@ export async function loadUnlistedMail() {
     mail.push(...page.messages ?? []);
     more = page.more;
   }
+  await Promise.all(mail.map(message => whenListed(conversationOf(message))));
   return mail.filter(message => !conversations.has(conversationOf(message)));
 }
