@@ -34,6 +34,19 @@ func TestReading(t *testing.T) {
 		m.until(`!document.querySelector('.list .new')`)
 	})
 
+	t.Run("what the panel of a phone covers stays unread", func(t *testing.T) {
+		m.T = t
+		m.Do(chromedp.EmulateViewport(390, 800), hidden("#about"), click(".fold"), visible("#about"))
+		m.say("#old", "behind the panel")
+		m.until(`document.querySelector('.list').textContent.includes('behind the panel')`)
+		if m.text(`document.querySelector('.list .count')?.textContent ?? ''`) == "" {
+			t.Error("it counts as read")
+		}
+		m.Do(click(".fold"))
+		m.until(`!document.querySelector('.list .count')`)
+		m.Do(chromedp.EmulateViewport(1440, 940))
+	})
+
 	t.Run("what a dead watch has not shown stays unread", func(t *testing.T) {
 		m.T = t
 		m.Do(script(`socket.onmessage = null`))

@@ -196,6 +196,7 @@ func (m team) firstUnread() {
 		m.Do(next)
 		m.hasInView(want)
 	}
+	m.until(`!document.querySelector('` + rowOf("#later") + `.new')`) // it is shown before it has finished opening
 	m.until(`/^new messages: [34]\d$/.test(document.querySelector('` + rowOf("#night") + ` .count').textContent)`)
 	m.Do(click(rowOf("#night")))
 	m.Do(click("#newest"))
@@ -492,6 +493,8 @@ func (m team) keyboard() {
 }
 
 func (m team) logOut() {
+	second := openTab(m.T, m.Ctx, m.address)
+	second.Do(visible("#text"), typeInto("#text", "another draft"))
 	m.openRoom("#logs")
 	m.Do(click("button.file"), visible(".full pre"), chromedp.KeyEvent(kb.Escape))
 	file := m.text(`performance.getEntriesByType('resource').findLast(({ name }) => name.includes('/files/')).name`)
@@ -504,6 +507,7 @@ func (m team) logOut() {
 	m.limitUploads(-1)
 	m.Do(click(".confirm .go"))
 	m.until(`!enter.hidden`)
+	second.until(`!enter.hidden`)
 	m.until(`Object.keys(localStorage).every(key => key === 'parley.nodes')`) // the form stores the list of nodes again
 	m.until(`Promise.all([caches.keys(), indexedDB.databases(), navigator.serviceWorker.getRegistrations()]).then(all => !all.flat().length)`)
 	m.until(fmt.Sprintf(`fetch(%q, { cache: 'only-if-cached', mode: 'same-origin' }).then(() => false, () => true)`, file))

@@ -7,7 +7,7 @@ import { asRefusal, cluster, clusterChanged } from '../api/cluster.js';
 import { outboxChanged, outboxOf, queued } from '../api/outbox.js';
 import { isRoom, toHash } from '../lib/names.js';
 import {
-  conversationNamed, conversationsChanged, isAnonymous, markEndRead, markRead, membershipChanged, ready,
+  conversationNamed, conversationsChanged, isAnonymous, markEndRead, markRead, membershipChanged, ready, whenListed,
 } from '../model/conversations.js';
 import { conversationOf, isAnnotation, isMe, isText } from '../model/message.js';
 import { copyMessages, OFFLINE_AFTER_MS, offlineMessages } from '../model/offline.js';
@@ -59,6 +59,7 @@ export function initLog() {
   setTimeout(draw, OFFLINE_AFTER_MS);
 
   scroller.addEventListener('scroll', followScroll);
+  new ResizeObserver(markVisibleRead).observe($('#about')); // closing it uncovers the log
   $('#newest').onclick = showNewest;
   addEventListener('copy', copyAsTyped);
   initFocus();
@@ -84,6 +85,7 @@ export async function showLog(name, target) {
   $('#mention').hidden = true;
   drawNow(); // shows the outbox and the composer, also without a majority
   await ready;
+  await whenListed(name);
   thisVisit.readUpTo ??= unreadMarker(name);
   if (!isAnonymous(name)) await load(thisVisit);
   if (visit !== thisVisit) return;
@@ -136,8 +138,8 @@ export function showArrival(message) {
 
 const isAtEnd = () => scroller.scrollTop > -END_SLACK && !visit.timeline.hasNewer;
 
-/** On a phone, the list can hide the log. */
-const isLooking = () => !visit.opening && document.hasFocus() && scroller.clientHeight > 0;
+/** On a phone, the list can hide the log, and the panel can cover it. */
+const isLooking = () => !visit.opening && document.hasFocus() && scroller.clientWidth > $('#about').offsetWidth;
 
 async function showNewest() {
   const thisVisit = visit;
