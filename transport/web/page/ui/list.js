@@ -97,8 +97,8 @@ export const drawList = beforePaint(() => {
     drawRows($('#' + id), sections.get(id)?.map(toRow) ?? [], drawRow);
   }
   $('#browse').hidden = Boolean(query);
-  $('#read').hidden = Boolean(query) || !shown.some(shownUnread);
-  $('#next').hidden = Boolean(query) || !shown.some(one => one.name === current ? one.mentioned : shownUnread(one));
+  $('#read').hidden = Boolean(query) || !loaded.some(shownUnread);
+  $('#next').hidden = Boolean(query) || !loaded.some(one => one.name === current ? one.mentioned : shownUnread(one));
   const waiting = loaded.filter(needsAttention).length;
   // On a phone, the open conversation hides the list.
   $('#elsewhere').textContent = String(loaded.filter(one => one.name !== current && needsAttention(one)).length || '');
