@@ -68,7 +68,7 @@ test('a muted room shows a count only for a mention, and a muted person none', a
   equal(shownUnread({ name: '#noise', unread: 7, mentioned: true }), 7);
   ok(needsAttention({ name: 'Jonas', unread: 1 }) && !needsAttention({ name: 'Pest', unread: 1 }));
   const edit = (added = '') =>
-    message(1, { kind: 'edit', attributes: { 'mentions': 'Mara Ben', 'added-mentions': added } });
+    message(158, { kind: 'edit', attributes: { 'mentions': 'Mara Ben', 'added-mentions': added } });
   ok(isForMe(edit('Mara')) && isForMe(edit('all')) && !isForMe(edit('Ben')) && !isForMe(edit()));
   ok(isForMe(message(1, { to: '' })) && !isForMe(message(1, { from: 'Pest', to: '' })));
 });
@@ -163,4 +163,14 @@ test('mail of somebody on a later page of the list is not taken for anonymous', 
   });
   await loadConversations();
   equal(await loadUnlistedMail(), []);
+});
+
+test('an edit that adds a mention to a read message is counted', async () => {
+  const edited = { name: '#ops', active: id(200), readUpTo: id(199), unread: 1, mentioned: true, firstMention: id(3) };
+  noteMessage(message(199));
+  markRead('#ops');
+  answerWith({ ListConversations: () => ({ conversations: [edited] }) });
+  noteMessage(annotation(200, 'edit', 3, { attributes: { 'mentions': 'Mara', 'added-mentions': 'Mara' } }));
+  await nextUnread('');
+  equal(countsOf('#ops'), [1, id(3)]);
 });

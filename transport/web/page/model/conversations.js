@@ -218,7 +218,8 @@ export function noteMessage(message) {
  */
 function canChangeList(change) {
   const { unread, last } = conversations.get(conversationOf(change)) ?? {};
-  return Boolean(unread || change.attributes?.again) || !last || last.id === change.attributes?.re;
+  const isNews = change.attributes?.again || change.attributes?.['added-mentions'];
+  return Boolean(unread || isNews) || !last || last.id === change.attributes?.re;
 }
 
 /** @param {Message} message */
