@@ -292,7 +292,7 @@ const (
 	// The message to confirm does not exist, or is not urgent.
 	ReasonNoSuchUrgentMessage Reason = "NO_SUCH_URGENT_MESSAGE"
 	// The urgent message behind a Confirm button is no longer open.
-	ReasonUrgentEnded Reason = "URGENT_MESSAGE_ENDED"
+	ReasonUrgentMessageEnded Reason = "URGENT_MESSAGE_ENDED"
 	// The user has no device with this ID.
 	ReasonNoSuchDevice Reason = "NO_SUCH_DEVICE"
 	// The user has tested devices too often.

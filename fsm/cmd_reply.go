@@ -201,7 +201,7 @@ var reasons = map[reason]reasonInfo{
 	reasonNoDevice: {parley.ReasonNoSuchDevice, "the user has no such device: 'parley notify list' shows the IDs"},
 	reasonConfirmLink: {parley.ReasonBadConfirmLink,
 		"this link confirms nothing, perhaps because its device was removed: confirm in the web client, or with 'parley confirm'"},
-	reasonConfirmLinkEnded: {parley.ReasonUrgentEnded, "this urgent message has already ended"},
+	reasonConfirmLinkEnded: {parley.ReasonUrgentMessageEnded, "this urgent message has already ended"},
 	reasonQuiet: {parley.ReasonBadQuietHours,
 		"quiet hours must be two times and a time zone, such as 22:00-07:00 Europe/Berlin"},
 	reasonUrgentLogin: {parley.ReasonUrgentNeedsLogin,

@@ -250,6 +250,10 @@ func (s *script) other(w []string) string {
 		return s.apply(&b)
 	case "notifications":
 		return s.notifications()
+	case "device":
+		return s.reportDevice(w)
+	case "devices":
+		return s.devices(w[1])
 	case "profile":
 		return s.result(s.f.getProfile(parley.GetProfile{User: w[1]}))
 	case "rooms":

@@ -126,7 +126,7 @@ func TestConfirmButtonConfirmsAsItsUser(t *testing.T) {
 			if m := history.Messages[i]; m.From != "Cy" || string(m.Attributes) != "kind=confirm\n"+re(id)+"\nvia=ntfy\n" {
 				w.Errorf("the confirmation: %+v", m)
 			}
-			if r := w.press(secret); r.Reason != parley.ReasonUrgentEnded {
+			if r := w.press(secret); r.Reason != parley.ReasonUrgentMessageEnded {
 				w.Errorf("a second time: %+v", r)
 			}
 			_, open := w.state.OpenUrgent(id)

@@ -82,7 +82,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.until(module("api/cluster.js") + fmt.Sprintf(`.then(({ call }) => call('GetProfile', { user: 'Ann' })).then(({ items }) => %q in items)`,
 		parley.ItemNotifyAll+"#lobby"))
 
-	// When the push service answers 403, the web client subscribes again.
+	// When the push service answers 410, the web client subscribes again.
 	v.subscriptions.Clear()
 	harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "still there?", Attributes: "urgent=true\n"})
 	ann.until(module("model/profile.js") + `.then(profile => !profile.deviceSubscribed())`)

@@ -92,7 +92,7 @@ func (v *fakePushService) push(w http.ResponseWriter, r *http.Request) {
 	found, known := v.subscriptions.Load(r.PathValue("token"))
 	switch browser := v.browser.Load(); {
 	case !known:
-		w.WriteHeader(http.StatusForbidden)
+		w.WriteHeader(http.StatusGone)
 	case browser == nil:
 		w.WriteHeader(http.StatusServiceUnavailable)
 	default:
