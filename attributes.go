@@ -32,9 +32,9 @@ const (
 	// An edit replaces the value, or removes it.
 	AttrAlert = "alert"
 
-	// AttrUrgent, with any value, makes the message urgent: until somebody confirms it, it notifies
-	// the mentioned members every minute, or all members if it mentions nobody. The sender needs
-	// a login.
+	// AttrUrgent, with any value, makes the message urgent: until somebody confirms it, it notifies every
+	// minute. In a room, it notifies those whom it names with an @, or else the member who is on call, or
+	// else all members. See [RoomSettings] for the escalation, and [Report]. The sender needs a login.
 	AttrUrgent = "urgent"
 
 	// Only the cluster sets these. It ignores them in a new message.
@@ -89,6 +89,9 @@ const (
 	KindEdit = "edit"
 	// KindConfirm confirms the urgent message in AttrRe. The sender needs a login. The body becomes "confirmed".
 	KindConfirm = "confirm"
+	// KindCancel ends the open urgent message in AttrRe without a confirmation. Its sender may, and the
+	// moderators of its room. A KindConfirm of its sender becomes this, too. The body becomes "canceled".
+	KindCancel = "cancel"
 
 	// Only the cluster creates these.
 	KindRedacted = "redacted" // the placeholder of a deleted message; it has no body

@@ -15,7 +15,7 @@ import "context"
 // All names are display names. Watches share an Event, so it must not be modified.
 type Event struct {
 	Kind         EventKind
-	Conversation string       `cbor:",omitzero"` // the room; for typing in direct messages, the same as By
+	Conversation string       `cbor:",omitzero"` // the room; in direct messages, the other user
 	By           string       `cbor:",omitzero"` // who did it; "" for an administrator
 	User         string       `cbor:",omitzero"` // EventRole: whose role has changed
 	Role         RoomRole     `cbor:",omitzero"` // EventRole: the new role
@@ -23,6 +23,7 @@ type Event struct {
 	Settings     RoomSettings `cbor:",omitzero"` // EventSettings: all settings of the room
 	TopicChanged bool         `cbor:",omitzero"` // EventSettings: the topic is among the changes
 	Comment      string       `cbor:",omitzero"` // EventRole: why the user has left or was removed; see [SetRole]
+	Message      MessageID    `cbor:",omitzero"` // EventUrgent: the urgent message
 
 	// Previous is the ID of the room's previous event, as in Result.LastEvent. With it, readers that
 	// share one view of a room can tell whether they have missed an event. Only a node's own gateways
@@ -45,13 +46,17 @@ const (
 	EventRoomDeleted EventKind = "room-deleted"
 	// EventProfile reports that the watching user's [Profile] has changed. Read it with [GetProfile].
 	EventProfile EventKind = "profile"
+	// EventUrgent reports that an urgent message was sent or has ended, or that its [Report] may have changed.
+	// It goes to the readers of the conversation, and to the invited users whom the message names. Read
+	// [GetReport] or [ListUrgent] again. After EventRoomDeleted, the room's messages have ended without it.
+	EventUrgent EventKind = "urgent"
 	// EventTyping reports that another user is typing; see [Presence]. It comes at most every 2 seconds
 	// for a user and a conversation, and may be dropped. No event says that the user has stopped, so
 	// clients expire it after 6 seconds.
 	EventTyping EventKind = "typing"
 	// EventResync reports that events may have been lost, because the watch was resumed from, or has
-	// fallen behind to, a point whose events the node does not have. Read the rooms, their members and
-	// the profile again.
+	// fallen behind to, a point whose events the node does not have. Read the rooms, their members, the
+	// profile and the urgent messages again.
 	EventResync EventKind = "resync"
 )
 

@@ -46,8 +46,8 @@
 // # Where things are
 //
 // auth.go has logins, passwords, tokens and invitations; room.go has rooms, history and
-// search; attributes.go has replies, mentions, edits and urgent messages; file.go has
-// uploads; event.go has the changes that a watch reports; and device.go has the
+// search; attributes.go has replies, mentions and edits; urgent.go has the reports of
+// urgent messages; file.go has uploads; event.go has the changes that a watch reports; and device.go has the
 // settings for push notifications.
 package parley
 
@@ -337,6 +337,7 @@ type Result struct {
 	Activity *Activity // Status
 
 	Conversations []Conversation // Conversations
+	Reports       []Report       // GetReport, PreviewReport, ListUrgent
 	Profile       *Profile       // GetProfile
 	Test          *DeviceTest    // TestDevice
 	Rooms         []RoomSummary  // Rooms

@@ -90,6 +90,8 @@ const (
 	ReasonBadDevice Reason = "BAD_DEVICE"
 	// The quiet hours are not two times and a time zone.
 	ReasonBadQuietHours Reason = "BAD_QUIET_HOURS"
+	// The delay of a room's escalation is too long.
+	ReasonBadEscalation Reason = "BAD_ESCALATION"
 	// This kind of message cannot be urgent.
 	ReasonUrgentNotAllowed Reason = "URGENT_NOT_ALLOWED"
 	// This kind of message cannot have a file.
@@ -139,7 +141,7 @@ const (
 	ReasonTooOldToEdit Reason = "TOO_OLD_TO_EDIT"
 	// Edits take up too many bytes.
 	ReasonNoSpaceForEdits Reason = "NO_SPACE_FOR_EDITS"
-	// The sender has too many unconfirmed urgent messages.
+	// The sender has too many open urgent messages. Those of a webhook count for its creator.
 	ReasonTooManyUrgentMessages Reason = "TOO_MANY_URGENT_MESSAGES"
 	// The user has too many devices for notifications.
 	ReasonTooManyDevices Reason = "TOO_MANY_DEVICES"
@@ -289,10 +291,12 @@ const (
 	ReasonNotEncodable Reason = "NOT_ENCODABLE"
 	// The message to edit or delete does not exist, or no longer does.
 	ReasonNoSuchMessage Reason = "NO_SUCH_MESSAGE"
-	// The message to confirm does not exist, or is not urgent.
+	// The message to confirm or cancel does not exist, or is not urgent.
 	ReasonNoSuchUrgentMessage Reason = "NO_SUCH_URGENT_MESSAGE"
-	// The urgent message behind a Confirm button is no longer open.
+	// The urgent message to cancel, or behind a Confirm button, is no longer open.
 	ReasonUrgentMessageEnded Reason = "URGENT_MESSAGE_ENDED"
+	// The conversation has no such urgent message that the user may see, or its report is forgotten.
+	ReasonNoSuchReport Reason = "NO_SUCH_REPORT"
 	// The user has no device with this ID.
 	ReasonNoSuchDevice Reason = "NO_SUCH_DEVICE"
 	// The user has tested devices too often.

@@ -1,6 +1,9 @@
 package parley
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A room is a mailbox that has members and retains its messages. Its name begins with #.
 // To post in a room, [Send] to its name. A user's [Service.Watch] also delivers the messages
@@ -36,6 +39,23 @@ type RoomSettings struct {
 	ModeratorsMentionAll bool // only moderators and owners can mention everybody with "@all"
 	ModeratorsUrgent     bool // only moderators and owners can send urgent messages
 	MembersManage        bool // members can invite and set the topic even if InviteOnly or Hidden is set
+
+	// OnCall is the member whom an urgent message notifies first if it names nobody, or "". When that
+	// member goes, the cluster clears it and tells the room.
+	OnCall string `cbor:",omitzero"`
+	// EscalateAfter is the number of seconds after which an urgent message for some members goes to all of
+	// them. It must be less than [UrgentFor]. 0 means [DefaultEscalation]. If none of the first can be
+	// reached, the message escalates at once.
+	EscalateAfter uint32 `cbor:",omitzero"`
+	NoEscalation  bool   `cbor:",omitzero"` // urgent messages never escalate, even if nobody can be reached
+}
+
+// DefaultEscalation is the default for [RoomSettings].EscalateAfter.
+const DefaultEscalation = 5 * time.Minute
+
+// EscalationDelay returns EscalateAfter as a duration, or the default.
+func (s RoomSettings) EscalationDelay() time.Duration {
+	return cmp.Or(time.Duration(s.EscalateAfter)*time.Second, DefaultEscalation)
 }
 
 // MayManage reports whether a user with this role may invite users and set the topic. Moderators
@@ -187,6 +207,9 @@ type Presence struct {
 	Conversation string
 	By           string // the user that asks. The [Service] of a login sets it
 	Typing       bool
+	// Active says that a person has just used the client, and so would see an urgent message; see
+	// [ActiveFor]. Typing implies it. A client should say so on input, at most every 30 seconds.
+	Active bool `cbor:",omitzero"`
 }
 
 // Conversation is a room, or the direct messages with another user, as one user sees it.

@@ -1,5 +1,7 @@
 package parley
 
+import "time"
+
 // UrgentState says whether an urgent message is still open, and otherwise how it has ended.
 type UrgentState string
 
@@ -41,3 +43,106 @@ func (o Outcome) String() string {
 	}
 	return ""
 }
+
+// Report says whom an urgent message has reached, whom not, and why. [Report.Text] words it. It says
+// something only about members of the conversation and users who are invited to it.
+type Report struct {
+	Conversation string // the room, or the other user of direct messages
+	// Message has the latest text, cut after 200 bytes. It is nil in a preview. The report keeps the text
+	// while the message is open. Afterwards, the body is "" unless the asker can read it in [History].
+	Message *Message
+	Outcome
+
+	Recipients []Recipient             // at most [MaxReportNames]: those who were named, then those who were not reached
+	Counts     map[RecipientStatus]int // of all recipients, including those in Recipients
+	Reachable  bool                    // somebody at all can be reached, or was
+
+	Escalated   bool      // it was meant for some members, and now goes to all
+	EscalatesAt time.Time // when it will escalate unless it ends before; zero if it will not
+	Invited     bool      // the asker is only invited to the room, and must join it to read more
+}
+
+// MaxReportNames is how many recipients a [Report] names. It only counts the others.
+const MaxReportNames = 10
+
+// Recipient is somebody whom an urgent message is meant for.
+type Recipient struct {
+	User    string // the display name; in lower case if there is no such user
+	Status  RecipientStatus
+	Browser bool      `cbor:",omitzero"` // RecipientSent: only to a browser, and not to the app of a push service
+	Since   time.Time `cbor:",omitzero"` // RecipientFailing: since when
+}
+
+// RecipientStatus says whether a [Recipient] has been notified, or why not.
+type RecipientStatus string
+
+// The statuses of a recipient. The strings are part of the protocols.
+const (
+	// RecipientSent means that a push service has accepted a notification for a device of the recipient.
+	// Only a confirmation shows that a person has seen it.
+	RecipientSent RecipientStatus = "sent"
+	// RecipientPending has a device that is not known to fail, but no push service has accepted the
+	// notification yet. In a preview, it will be tried. After the end, it no longer is.
+	RecipientPending RecipientStatus = "pending"
+	// RecipientActive has no device that works, but has used a client within [ActiveFor].
+	RecipientActive RecipientStatus = "active"
+	// RecipientNoDevice has no device that the cluster may notify. A recipient who has muted the sender has
+	// this status too, so that the sender does not learn of it.
+	RecipientNoDevice  RecipientStatus = "no-device"
+	RecipientFailing   RecipientStatus = "failing"    // all devices of the recipient are failing
+	RecipientMuted     RecipientStatus = "muted"      // has muted the room, and is neither named nor on call
+	RecipientNotMember RecipientStatus = "not-member" // is neither a member nor invited, and may not exist
+)
+
+// Reachable reports whether a recipient with this status has been reached, or can be.
+func (s RecipientStatus) Reachable() bool {
+	return s == RecipientSent || s == RecipientPending || s == RecipientActive
+}
+
+// ActiveFor is how long a person counts as reachable after using a client: after a [Mark], or a
+// [Presence] with Active.
+const ActiveFor = 5 * time.Minute
+
+// UrgentNeedsLogin is the refusal of an urgent message, or of its preview, for a client without a login.
+var UrgentNeedsLogin = Result{
+	Code:   CodePermissionDenied,
+	Reason: ReasonUrgentNeedsLogin,
+	Detail: "an urgent message needs a login with a password or a token: set a password with 'parley passwd'",
+}
+
+// GetReport asks for the report of an urgent message. The members of its room may, and the invited users
+// whom it names; for a direct message, the two users. The cluster keeps the reports of all open
+// messages, and of the newest 4,096 that have ended.
+//
+// Result: [CodeOK] with one of Reports, [CodeNoSuchUser] with [ReasonNoSuchReport].
+type GetReport struct {
+	Conversation string // a room, or the other user of direct messages
+	ID           MessageID
+	By           string // the asking user. The [Service] of a login sets it
+	// SentWith is the caller's token if that can only send. Such a caller gets only the reports of messages
+	// that were sent with it. The [Service] of a login sets it.
+	SentWith TokenID `cbor:"-"`
+}
+
+// PreviewReport asks what would happen if a text were sent as an urgent message now. It needs a login.
+//
+// Result: [CodeOK] with one of Reports, or the refusal that [Send] would get for the sender's role or
+// quota of urgent messages.
+type PreviewReport struct {
+	Conversation string
+	Body         string
+	By           string // as in GetReport
+}
+
+// ListUrgent asks for the open urgent messages of others that are currently meant for a user, who has not
+// muted them. It returns the oldest [MaxListedUrgent]. [EventUrgent] says when to ask again.
+//
+// Result: [CodeOK] with Reports and Incarnation, [CodeNoSuchUser].
+type ListUrgent struct{ User string }
+
+// MaxListedUrgent is the maximum number of reports that [ListUrgent] returns.
+const MaxListedUrgent = 50
+
+func (GetReport) query()     {}
+func (PreviewReport) query() {}
+func (ListUrgent) query()    {}

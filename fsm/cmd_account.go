@@ -69,6 +69,11 @@ func (c *setDisabledCmd) apply(st *state, _ origin) reply {
 	if !ok {
 		return reply{code: parley.CodeNoSuchUser}
 	}
+	if c.Disabled && !l.disabled {
+		st.abortUrgent("its sender was disabled", func(u *urgentMessage) bool { return u.Sender == c.User })
+		st.announceWebhooksOfDisabled(c.User)
+	}
+	st.announceUrgentFor(c.User)
 	l.disabled = c.Disabled
 	if l.verifier == "" && !l.disabled {
 		st.dropLogin(c.User) // without a password, any client can act as the user again

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/name"
 )
 
 // The secret behind a Confirm button is stored nowhere. It is base64 of
@@ -87,20 +86,20 @@ func (c *confirmByLinkCmd) apply(st *state, from origin) reply {
 	if !ok {
 		return refusedConfirmLink
 	}
-	i, open := st.findUrgent(id)
-	if !open || !st.urgent[i].Active(timeOf(st.now)) {
+	u := st.openUrgentMessage(id)
+	if u == nil || !u.Active(timeOf(st.now)) {
 		return reply{code: parley.CodeBadRequest, reason: reasonConfirmLinkEnded}
 	}
-	send := &sendCmd{to: st.urgent[i].Mailbox}
+	send := &sendCmd{to: u.To}
 	if !isRoom(send.to) {
-		send.to = name.Key(st.urgent[i].From)
+		send.to = u.Sender
 	}
 	sender := st.displayName(user, user)
-	send.text, send.senderLen = sender+"confirmed", len(sender)
+	send.text, send.senderLen = sender+stopBodies[parley.KindConfirm], len(sender)
 	send.setAttributes(map[string]string{
 		parley.AttrKind: parley.KindConfirm,
 		parley.AttrRe:   id.String(),
-		"via":           parley.ServiceNtfy,
+		parley.AttrVia:  parley.ServiceNtfy,
 	})
 	// From here on it is the user's own confirmation, with all its checks, such as for a ban.
 	l := st.login(user)

@@ -14,6 +14,54 @@ type NotificationProgress struct {
 	Deliveries []Item
 	// Devices says which devices have begun or ceased to fail, or are gone.
 	Devices []DeviceReport
+	// Urgent is stored even while notifications are off.
+	Urgent UrgentProgress `cbor:",omitzero"`
+}
+
+// UrgentProgress is what the leader has learned or decided about open urgent messages. What concerns a
+// message that has ended meanwhile is ignored.
+type UrgentProgress struct {
+	Reached  []Reached
+	Escalate []parley.MessageID // these go to their whole rooms from now on
+	Expire   bool               // end those that have been open for parley.UrgentFor
+}
+
+// Reached says that an urgent message has reached a user.
+type Reached struct {
+	Message     parley.MessageID
+	User        string // case-folded
+	Incarnation parley.Incarnation
+	Sent        bool // a push service has accepted a notification; otherwise, the user is only active
+	Browser     bool // that notification was for a browser
+}
+
+func (r *Reached) reach() reach {
+	switch {
+	case !r.Sent:
+		return reachActive
+	case r.Browser:
+		return reachBrowser
+	}
+	return reachPhone
+}
+
+func (p *UrgentProgress) apply(st *state) {
+	for _, r := range p.Reached {
+		u, user := st.openUrgentMessage(r.Message), st.directory.get(r.User)
+		if u != nil && user != nil && user.incarnation == r.Incarnation {
+			st.putReach(u, r.User, r.reach())
+		}
+	}
+	for _, id := range p.Escalate {
+		// The room's settings or the text may have changed since the leader has decided.
+		if u := st.openUrgentMessage(id); u != nil && !st.audienceOf(u).escalatesAt().IsZero() {
+			u.Escalated = true
+			st.putUrgent(u)
+		}
+	}
+	if p.Expire {
+		st.expireUrgent()
+	}
 }
 
 // Item is a key-value pair, such as an item of a profile or a pending delivery.
@@ -29,10 +77,10 @@ func (c *notificationProgressCmd) apply(st *state, _ origin) reply {
 		st.pushKey = c.Key
 		st.setRecord(keyPushKey, st.pushKey)
 	}
+	c.Urgent.apply(st)
 	if !st.notificationsOn() {
 		return reply{}
 	}
-	st.expireUrgent()
 	if uint64(c.UpTo) > st.notifiedUpTo {
 		st.putNotifiedUpTo(uint64(c.UpTo))
 	}

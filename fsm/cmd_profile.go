@@ -72,8 +72,10 @@ func (c *setProfileCmd) deviceState(st *state, from origin) deviceState {
 	if old := st.profiles.of[c.User].item(c.Item); old.value == c.Value {
 		d = *old.device
 	}
+	l := st.login(c.User)
+	d.unprotected = l == nil
 	d.token = 0
-	if l := st.login(c.User); l != nil && l.token(parley.TokenID(from.as.credential)) != nil {
+	if l.token(parley.TokenID(from.as.credential)) != nil {
 		d.token = parley.TokenID(from.as.credential)
 	}
 	return d

@@ -51,6 +51,9 @@ func (c *markCmd) check(actor) (rep reply) {
 func (c *markCmd) apply(st *state, from origin) reply {
 	box := st.mailboxOf(c.User, c.Conversation)
 	upTo := min(uint64(c.UpTo), from.pos)
+	if box != nil {
+		st.lastUse.note(c.User, timeOf(st.now))
+	}
 	switch {
 	case box == nil && isRoom(c.Conversation):
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}

@@ -85,6 +85,11 @@ const (
 	reasonUrgentOpen   reason = 129
 	reasonConfirmLogin reason = 130
 	reasonNotUrgent    reason = 131
+	reasonUrgentOver   reason = 200
+	reasonCancel       reason = 201
+	reasonNoReport     reason = 202
+	reasonOnCall       reason = 203
+	reasonEscalation   reason = 204
 
 	reasonNoDevice         reason = 215
 	reasonConfirmLink      reason = 216
@@ -204,18 +209,25 @@ var reasons = map[reason]reasonInfo{
 	reasonConfirmLinkEnded: {parley.ReasonUrgentMessageEnded, "this urgent message has already ended"},
 	reasonQuiet: {parley.ReasonBadQuietHours,
 		"quiet hours must be two times and a time zone, such as 22:00-07:00 Europe/Berlin"},
-	reasonUrgentLogin: {parley.ReasonUrgentNeedsLogin,
-		"an urgent message needs a login with a password or a token: set a password with 'parley passwd'"},
+	reasonUrgentLogin: {parley.ReasonUrgentNeedsLogin, parley.UrgentNeedsLogin.Detail},
 	reasonUrgentRole: {parley.ReasonUrgentNeedsModerator,
 		"only moderators and owners can send urgent messages in this room"},
 	reasonUrgentAll: {parley.ReasonMentionAllNeedsModerator,
 		"only moderators and owners can mention everybody in this room: mention somebody with @ in an urgent message"},
 	reasonUrgentKind: {parley.ReasonUrgentNotAllowed, "a message of this kind cannot be urgent"},
 	reasonUrgentOpen: {parley.ReasonTooManyUrgentMessages,
-		"limit of {value} urgent messages without a confirmation for each sender reached: confirm one, or wait until it has notified for 30 minutes"},
+		"limit of {value} open urgent messages for each person, including that person's webhooks, reached: cancel one, or wait until one ends"},
 	reasonConfirmLogin: {parley.ReasonUrgentNeedsLogin,
 		"a confirmation needs a login with a password or a full token: set a password with 'parley passwd'"},
-	reasonNotUrgent: {parley.ReasonNoSuchUrgentMessage, "this conversation has no urgent message with this ID"},
+	reasonNotUrgent:  {parley.ReasonNoSuchUrgentMessage, "this conversation has no urgent message with this ID"},
+	reasonUrgentOver: {parley.ReasonUrgentMessageEnded, "the urgent message has already ended"},
+	reasonCancel: {parley.ReasonNotAuthor,
+		"only the sender of an urgent message or a moderator of the room can cancel it: confirm it instead"},
+	reasonNoReport: {parley.ReasonNoSuchReport,
+		fmt.Sprintf("this conversation has no urgent message with this ID that the user may see, or it is older than the last %d", maxFinalReports)},
+	reasonOnCall: {parley.ReasonTargetNotAMember, "only a member of the room can be on call: the user must join it first"},
+	reasonEscalation: {parley.ReasonBadEscalation,
+		fmt.Sprintf("an urgent message must escalate before it ends: the delay must be less than %.0f seconds", parley.UrgentFor.Seconds())},
 
 	reasonItemKey: {parley.ReasonBadProfileKey,
 		fmt.Sprintf("a key in a profile must be valid UTF-8 with 1 to %d bytes", maxItemKey)},

@@ -35,11 +35,25 @@ func isShortLine(text string) bool {
 	return len(text) <= maxTopic && utf8.ValidString(text) && !strings.ContainsAny(text, "\r\n\x00")
 }
 
-func checkSettings(s parley.RoomSettings) reply {
-	if !isShortLine(s.Topic) {
+// checkSettings validates the settings of a room, and case-folds the name of who is on call.
+func checkSettings(s *parley.RoomSettings) reply {
+	switch {
+	case !isShortLine(s.Topic):
 		return reply{code: parley.CodeBadText, reason: reasonTopic}
+	case s.EscalationDelay() >= parley.UrgentFor:
+		return reply{code: parley.CodeBadRequest, reason: reasonEscalation}
+	case s.OnCall != "" && foldUserName(&s.OnCall).refused():
+		return refusedOnCall
 	}
 	return reply{}
+}
+
+var refusedOnCall = reply{code: parley.CodePermissionDenied, reason: reasonOnCall}
+
+// displayed returns checked settings as clients see them, with the display name of who is on call.
+func (st *state) displayed(s parley.RoomSettings) parley.RoomSettings {
+	s.OnCall = cmp.Or(st.displayName(s.OnCall, s.OnCall), s.OnCall)
+	return s
 }
 
 // issuerRole returns the role with which a command is made in the room. Administrators count as owners.
@@ -58,7 +72,7 @@ type createRoomCmd struct {
 
 func (c *createRoomCmd) check(as actor) (rep reply) {
 	c.Name, c.DisplayName, rep = foldRoom(c.Name, parley.CodeBadName)
-	return cmp.Or(rep, checkSettings(c.Settings), foldIssuer(&c.By, as))
+	return cmp.Or(rep, checkSettings(&c.Settings), foldIssuer(&c.By, as))
 }
 
 func (c *createRoomCmd) apply(st *state, from origin) reply {
@@ -73,8 +87,15 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeTooManyUsers, reason: reasonRooms, value: quota}
 	case len(st.joined[c.By]) >= maxRoomsOfUser:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: maxRoomsOfUser}
+	case c.Settings.OnCall != "" && c.Settings.OnCall != c.By:
+		return refusedOnCall
 	}
-	r := &room{settings: c.Settings, members: make(map[string]member), created: st.now / int64(time.Second)}
+	r := &room{
+		settings: st.displayed(c.Settings),
+		onCall:   c.Settings.OnCall,
+		members:  make(map[string]member),
+		created:  st.now / int64(time.Second),
+	}
 	if c.By != "" {
 		r.creator = st.directory.get(c.By).incarnation
 		if st.roomsCreated[r.creator] >= maxRoomsCreated {
@@ -99,7 +120,7 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 type setRoomCmd struct{ parley.SetRoom }
 
 func (c *setRoomCmd) check(as actor) reply {
-	return cmp.Or(foldRoomName(&c.Name), checkSettings(c.Settings), foldIssuer(&c.By, as))
+	return cmp.Or(foldRoomName(&c.Name), checkSettings(&c.Settings), foldIssuer(&c.By, as))
 }
 
 func (c *setRoomCmd) apply(st *state, from origin) reply {
@@ -107,6 +128,8 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	if r == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
+	onCall := c.Settings.OnCall
+	c.Settings = st.displayed(c.Settings)
 	role := r.issuerRole(from.as, c.By)
 	retentionChanges := c.Settings.RetentionMessages != r.settings.RetentionMessages ||
 		c.Settings.RetentionDays != r.settings.RetentionDays
@@ -117,6 +140,8 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 		return refuseManaging(role)
 	case retentionChanges && role < parley.RoomOwner:
 		return refusedRoomRole
+	case onCall != "" && r.members[onCall].role < parley.RoomMember:
+		return refusedOnCall
 	}
 	if c.Settings == r.settings {
 		return reply{}
@@ -125,8 +150,9 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	e.Settings = c.Settings
 	e.TopicChanged = c.Settings.Topic != r.settings.Topic
 	st.tellMembers(c.Name, "", e)
-	r.settings = c.Settings
+	r.settings, r.onCall = c.Settings, onCall
 	st.putRoom(c.Name, r)
+	st.announceUrgentIn(c.Name, "")
 	if retentionChanges {
 		// Apply the new retention at once. If the next message caused the evictions, they could be
 		// charged to the quota of new members.
@@ -167,6 +193,7 @@ func (c *deleteRoomCmd) apply(st *state, from origin) reply {
 	case r.issuerRole(from.as, c.By) != parley.RoomOwner:
 		return refusedRoomRole
 	}
+	st.abortUrgent(st.displayName(c.Name, c.Name)+" was deleted", func(u *urgentMessage) bool { return u.To == c.Name })
 	deleted := st.roomEvent(parley.EventRoomDeleted, c.Name, from.as, c.By)
 	for user, m := range r.members {
 		if m.role >= parley.RoomInvited {
@@ -212,6 +239,9 @@ func (c *setRoleCmd) apply(st *state, from origin) reply {
 	rep := c.changeRole(st, from, r, user)
 	if !rep.refused() && user != c.By {
 		st.syncWebhooksWithRole(c.Room, user, c.Role)
+	}
+	if !rep.refused() && c.Role == parley.RoomBanned {
+		st.abortUrgent("its sender was banned", func(u *urgentMessage) bool { return u.To == c.Room && u.Sender == user })
 	}
 	return rep
 }

@@ -48,6 +48,8 @@ type script struct {
 	dir string
 	f   *FSM
 	l   *testLog
+
+	lastUrgent parley.MessageID // what "last" stands for in place of an ID
 }
 
 // newScript returns a script with an empty state.
@@ -60,7 +62,8 @@ func newScript(t *testing.T) *script {
 }
 
 func (s *script) open() *FSM {
-	f, err := Open(Config{Dir: s.dir, Fatal: func(err error) { s.t.Error(err) }})
+	now := func() time.Time { return s.l.now }
+	f, err := Open(Config{Dir: s.dir, Now: now, Fatal: func(err error) { s.t.Error(err) }})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -116,11 +119,19 @@ func (s *script) line(line string) string {
 			w = w[4:]
 		}
 	}
+	if w[0] == "by" { // "by USER", who has logged in with the password
+		a, _ := s.f.Account(w[1])
+		r.As = &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: a.Changed}
+		w = w[2:]
+	}
 	for i := range w { // "_" stands for the empty string, and x*N for x repeated N times
 		w[i] = strings.TrimSuffix(w[i], "_")
 		if a, b, ok := strings.Cut(w[i], "*"); ok && len(a) == 1 {
 			w[i] = strings.Repeat(a, int(s.num(b)))
 		}
+	}
+	if output, ok := s.urgent(r, w); ok {
+		return output
 	}
 	switch w[0] {
 	case "create":
@@ -143,6 +154,8 @@ func (s *script) line(line string) string {
 		r.Command = alertPostTo(w[1], w[2], strings.Join(w[4:], " "), alerts)
 	case "urgent": // arguments: FROM TO TEXT
 		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " "), Attributes: "urgent=true\n"}
+	case "system": // arguments: FROM TO TEXT
+		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " "), Attributes: "system=true\nvia=ntfy\n"}
 	case "pushhosts":
 		r.Command = parley.SetPolicy{Policy: parley.Policy{PushHosts: parley.PushHosts(w[1])}}
 	case "file":
@@ -177,6 +190,9 @@ func (s *script) line(line string) string {
 		if r.Command = s.account(w); r.Command == nil {
 			return s.other(w)
 		}
+	}
+	if w[0] == "urgent" {
+		s.lastUrgent = parley.MessageID(position(s.l.index+1, 0))
 	}
 	var b Batch
 	if answer, answered := b.Add(r); answered {
@@ -348,6 +364,9 @@ func (s *script) session(w string) parley.SessionID {
 }
 
 func (s *script) pos(w string) uint64 {
+	if w == "last" {
+		return uint64(s.lastUrgent)
+	}
 	index, n, _ := strings.Cut(w, ".")
 	return position(s.num(index), int(s.num(cmp.Or(n, "0"))))
 }

@@ -30,6 +30,8 @@ type sendCmd struct {
 	candidates string // parley.AttrMentions as it was logged, see mentionCandidates; set by apply
 
 	participants // set by apply
+
+	remarkOnly bool // an edit by which the cluster adds a remark; it leaves an urgent message as it is
 }
 
 // apply stores the message if the recipient exists, the sender may send to it, and the quotas allow
@@ -56,10 +58,12 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 		return rep
 	}
 	evict, rep := st.planSpace(send, box, r)
-	if rep.refused() {
-		return rep
+	// Nothing that is full may keep an urgent message ringing. Each of them is stopped only once.
+	mustFit := send.attrLen > 0 && st.urgentStoppedBy(send) != nil
+	if !mustFit && !rep.refused() {
+		rep = st.chargeEviction(send, box, r, evict)
 	}
-	if rep := st.chargeEviction(send, box, r, evict); rep.refused() {
+	if !mustFit && rep.refused() {
 		return rep
 	}
 
@@ -85,9 +89,9 @@ func (send *sendCmd) replyWith(id parley.MessageID) reply {
 
 // isAllowedOnFullDisk reports whether a message is accepted although the disk is nearly full. Users
 // must still be able to delete messages, if they add no text, and to stop the reminders of an
-// urgent message by confirming it.
+// urgent message.
 func (st *state) isAllowedOnFullDisk(send *sendCmd) bool {
-	return send.isRedaction() && send.body() == "" || st.urgentConfirmedBy(send) != 0
+	return send.isRedaction() && send.body() == "" || st.urgentStoppedBy(send) != nil
 }
 
 // prepareSend checks the sender's right to send this kind of message, and adds the attributes that
@@ -95,8 +99,7 @@ func (st *state) isAllowedOnFullDisk(send *sendCmd) bool {
 // to be stored: rep is then a refusal, or the ID of an earlier message that this one only repeats.
 func (st *state) prepareSend(send *sendCmd, box *mailbox, r *room) (rep reply, done bool) {
 	if r != nil {
-		bypassModeration := send.isRedaction() || st.urgentConfirmedBy(send) != 0
-		if rep := r.checkCanSend(st.senderMembership(r, send), bypassModeration); rep.refused() {
+		if rep := st.admitToRoom(send, r); rep.refused() {
 			return rep, true
 		}
 		send.author = st.directory.userID(send.sender())
@@ -112,12 +115,22 @@ func (st *state) prepareSend(send *sendCmd, box *mailbox, r *room) (rep reply, d
 		return st.prepareWebhookText(send, box, r)
 	case send.attributes().Urgent():
 		rep = st.admitUrgent(send, r)
-	case kind == parley.KindConfirm:
-		rep = st.admitConfirmation(send)
+	case stopsUrgent(kind):
+		rep = st.admitStop(send, r)
 	case kind == parley.KindEdit:
 		return st.prepareEdit(send)
 	}
 	return rep, rep.refused()
+}
+
+// admitToRoom refuses a message whose sender may not write in the room. Whoever an urgent message is
+// meant for can stop it, even a user who is only invited.
+func (st *state) admitToRoom(send *sendCmd, r *room) reply {
+	u := st.urgentStoppedBy(send)
+	if u != nil && st.audienceOf(u).includes(send.sender()) {
+		return reply{}
+	}
+	return r.checkCanSend(st.senderMembership(r, send), send.isRedaction() || u != nil)
 }
 
 // planSpace checks a message against the size limit, the limits of its mailbox and the cluster-wide

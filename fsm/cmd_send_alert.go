@@ -324,15 +324,15 @@ func (st *state) markContinued(id parley.MessageID, from origin) {
 		return
 	}
 	attrs := parley.MakeAttributes(map[string]string{
-		parley.AttrKind: parley.KindEdit,
-		parley.AttrRe:   id.String(),
-		parley.AttrHook: last.Attributes.Get(parley.AttrHook),
-		parley.AttrName: last.Attributes.Get(parley.AttrName),
-		// Without the same mentions, an urgent message that is still open would get other recipients.
+		parley.AttrKind:     parley.KindEdit,
+		parley.AttrRe:       id.String(),
+		parley.AttrHook:     last.Attributes.Get(parley.AttrHook),
+		parley.AttrName:     last.Attributes.Get(parley.AttrName),
 		parley.AttrMentions: last.Attributes.Get(parley.AttrMentions),
 	})
 	edit := &sendCmd{origin: from, to: from.as.name, editOf: uint64(id), senderLen: len(last.From), attrLen: len(attrs)}
 	edit.text = last.From + string(attrs) + last.Body
+	edit.remarkOnly = true
 	edit.author = st.directory.userID(edit.to)
 	for displayName := range strings.FieldsSeq(attrs.Get(parley.AttrMentions)) {
 		user := allUsers

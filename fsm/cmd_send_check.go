@@ -25,13 +25,12 @@ func checkSend(c parley.Send, as *parley.Actor, file *ReplicatedFile) (checked c
 	if rep := checkFile(c.Attributes, file); rep.refused() {
 		return checked, rep
 	}
-	if c.Attributes.Kind() == parley.KindConfirm {
-		// A confirmation cannot be deleted later, so discard any text that its sender has added.
+	if kind := c.Attributes.Kind(); stopsUrgent(kind) {
 		c.Attributes = parley.MakeAttributes(map[string]string{
-			parley.AttrKind: parley.KindConfirm,
+			parley.AttrKind: kind,
 			parley.AttrRe:   c.Attributes.Get(parley.AttrRe),
 		})
-		c.Body = "confirmed" // for clients that ignore attributes and show only the body
+		c.Body = stopBodies[kind]
 	}
 	fromWebhook := as != nil && isRoom(as.User)
 	if c.Attributes.Get(parley.AttrAlerts) != "" && (!fromWebhook || c.Attributes.Kind() != parley.KindNotice) {

@@ -22,6 +22,11 @@ func (st *state) prepareEdit(send *sendCmd) (rep reply, done bool) {
 	if newest.Body == send.body() && newest.Attributes.Get(parley.AttrAlert) == send.attributes().Get(parley.AttrAlert) {
 		return reply{reason: reasonMessage, value: uint64(newest.ID)}, true
 	}
+	if st.openUrgentMessage(original.ID) != nil {
+		if rep := st.admitAddressees(send, st.rooms[send.to]); rep.refused() {
+			return rep, true
+		}
+	}
 	send.editOf = uint64(original.ID)
 	send.setAttributes(map[string]string{parley.AttrName: original.Attributes.Get(parley.AttrName)})
 	st.resolveEditMentions(send, box, pos)

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/parley-chat/parley"
@@ -39,7 +40,7 @@ func (st *state) findTarget(send *sendCmd) (box *mailbox, pos uint64, m parley.M
 		return nil, 0, m
 	}
 	switch m.Attributes.Kind() {
-	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm:
+	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm, parley.KindCancel:
 		return nil, 0, m
 	case parley.KindEdit:
 		// An edit is normally redacted along with its original message. It can be redacted by
@@ -110,7 +111,9 @@ func (st *state) redactAt(in parley.Incarnation, pos uint64, by string) {
 	if box := st.directory.history(in); box != nil {
 		st.histories().redactUnread(box, pos)
 	}
-	st.endUrgent(parley.MessageID(pos&^copyMask), parley.Outcome{State: parley.UrgentCanceled, By: by})
+	if u := st.openUrgentMessage(parley.MessageID(pos &^ copyMask)); u != nil {
+		st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentCanceled, By: cmp.Or(by, u.From)})
+	}
 	st.detachFile(pos)
 	if st.redacted[pos] == nil {
 		r := &redaction{pos, by}

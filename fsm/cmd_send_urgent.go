@@ -1,77 +1,69 @@
 package fsm
 
 import (
-	"cmp"
-	"encoding/binary"
 	"slices"
-	"time"
+	"strings"
 
 	"github.com/parley-chat/parley"
 )
 
-// Urgent is an open urgent message: one that nobody has confirmed yet. It is stored apart from the
-// message itself, so that its reminders continue even if the room evicts the message.
-type Urgent struct {
-	ID       parley.MessageID
-	Time     time.Time // when the message was sent
-	Mailbox  string    // name of the room, DM history or user's mailbox that holds the message
-	From     string    // the sender's display name
-	Mentions string    // whom the message mentions, in the format of parley.AttrMentions
-}
-
-// Active reports whether an urgent message is still recent enough to cause reminders.
-func (u *Urgent) Active(now time.Time) bool { return now.Sub(u.Time) < parley.UrgentFor }
-
-func urgentKey(id parley.MessageID) string { return keyUrgent + id.String() }
-
-// append encodes an urgent message for the checkpoint. The ID is left out, because it is in the key.
-func (u *Urgent) append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(dst, uint64(u.Time.UnixNano()))
-	dst = appendString(dst, u.Mailbox)
-	dst = appendString(dst, u.From)
-	return appendString(dst, u.Mentions)
-}
-
-// readUrgent decodes the stored record of an urgent message, and reports whether it is well-formed.
-func readUrgent(id parley.MessageID, payload string) (Urgent, bool) {
-	r := reader{s: payload}
-	u := Urgent{
-		ID:       id,
-		Time:     timeOf(r.int64()),
-		Mailbox:  r.string(maxDMName),
-		From:     r.string(maxName),
-		Mentions: r.string(maxAttr),
+// named returns whom the text of a message names with an @: the case-folded names, which need not be those
+// of members, and whether it has an "@all" that its sender may use. r is nil for a direct message.
+func (st *state) named(send *sendCmd, r *room) (users []string, all bool) {
+	for candidate := range strings.FieldsSeq(send.candidates) {
+		readings, explicit := strings.CutPrefix(candidate, explicitMark)
+		if !explicit {
+			continue
+		}
+		switch key := r.chooseAddressee(strings.Split(readings, ",")); {
+		case key == parley.Everybody:
+			all = !st.isRestricted(send, r)
+		case !slices.Contains(users, key):
+			users = append(users, strings.Clone(key))
+		}
 	}
-	return u, r.done()
+	return users, all
 }
 
-// findUrgent returns the index of a message in the list of open urgent messages, and reports
-// whether it is there.
-func (n *notifications) findUrgent(id parley.MessageID) (int, bool) {
-	return slices.BinarySearchFunc(n.urgent, id, func(u Urgent, id parley.MessageID) int {
-		return cmp.Compare(u.ID, id)
-	})
+// chooseAddressee returns the first of a mention's possible keys that means everybody, a member or an
+// invited user. Otherwise it returns the last, which has no punctuation.
+func (r *room) chooseAddressee(keys []string) string {
+	for _, key := range keys {
+		if key == parley.Everybody || r.members[key].role >= parley.RoomInvited {
+			return key
+		}
+	}
+	return keys[len(keys)-1]
 }
 
-// admitUrgent refuses an urgent message if its sender has not logged in, lacks the role that the
-// room requires, or has too many unconfirmed urgent messages already. r is nil for a direct message.
+// isRestricted reports whether a room keeps the sender of a message from notifying all members.
+func (st *state) isRestricted(send *sendCmd, r *room) bool {
+	return r != nil && r.settings.ModeratorsMentionAll && st.senderMembership(r, send).role < parley.RoomModerator
+}
+
+// makerOf returns the person who is charged for a message: its sender, or the creator of its webhook.
+func (st *state) makerOf(send *sendCmd) string {
+	if send.as.isWebhook() {
+		return st.tokenOf(&send.as).creator
+	}
+	return send.sender()
+}
+
+// admitUrgent refuses an urgent message if its sender has not logged in, lacks the role that the room
+// requires, or has too many open ones already. r is nil for a direct message. It changes nothing.
 func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 	if send.as.kind != asUser {
 		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentLogin}
 	}
-	if r != nil && st.senderMembership(r, send).role < parley.RoomModerator {
-		if r.settings.ModeratorsUrgent {
-			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
-		}
-		// An urgent message that mentions nobody notifies all members, just as "@all" does.
-		if r.settings.ModeratorsMentionAll && send.attributes().Get(parley.AttrMentions) == "" {
-			return reply{code: parley.CodePermissionDenied, reason: reasonUrgentAll}
-		}
+	if r != nil && r.settings.ModeratorsUrgent && st.senderMembership(r, send).role < parley.RoomModerator {
+		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
 	}
-	st.expireUrgent()
-	own := uint64(0)
-	for i := range st.urgent {
-		if st.urgent[i].From == send.senderName() {
+	if rep := st.admitAddressees(send, r); rep.refused() {
+		return rep
+	}
+	maker, own := st.makerOf(send), uint64(0)
+	for _, u := range st.urgent {
+		if u.Maker == maker && u.Active(timeOf(st.now)) {
 			own++
 		}
 	}
@@ -81,94 +73,142 @@ func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 	return reply{}
 }
 
-// openUrgent records a newly stored urgent message, so that the leader sends reminders for it.
-func (st *state) openUrgent(send *sendCmd) {
-	u := Urgent{
-		ID:       parley.MessageID(send.pos),
-		Time:     timeOf(st.now),
-		Mailbox:  st.notifiedMailbox(send),
-		From:     send.senderName(),
-		Mentions: send.attributes().Get(parley.AttrMentions),
-	}
-	payload := string(u.append(nil))
-	// Keep a decoded copy, because the original's strings would pin the whole log entry in memory.
-	u, _ = readUrgent(u.ID, payload)
-	st.urgent = append(st.urgent, u)
-	st.setRecord(urgentKey(u.ID), payload)
-}
-
-// endUrgent ends an urgent message, and so its reminders. It does nothing unless the message is open.
-// Every end goes through here.
-func (st *state) endUrgent(id parley.MessageID, _ parley.Outcome) {
-	if i, open := st.findUrgent(id); open {
-		st.urgent = slices.Delete(st.urgent, i, i+1)
-		st.setRecord(urgentKey(id), "")
-	}
-}
-
-// closeUrgentIn stops the reminders for all urgent messages in a mailbox that is being deleted.
-func (st *state) closeUrgentIn(mailbox string) {
-	for _, u := range slices.Backward(st.urgent) {
-		if u.Mailbox == mailbox {
-			st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentEnded})
-		}
-	}
-}
-
-// closeUrgentFrom stops the reminders for the urgent direct messages of a user who is being deleted.
-// Nobody could confirm them any more, because a confirmation is a message to their sender.
-func (st *state) closeUrgentFrom(sender string) {
-	for _, u := range slices.Backward(st.urgent) {
-		if u.From == sender && !isRoom(u.Mailbox) {
-			st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentEnded})
-		}
-	}
-}
-
-// expireUrgent forgets the unconfirmed urgent messages that are too old to cause reminders.
-func (st *state) expireUrgent() {
-	for len(st.urgent) > 0 && !st.urgent[0].Active(timeOf(st.now)) {
-		st.setRecord(urgentKey(st.urgent[0].ID), "")
-		st.urgent = st.urgent[1:]
-	}
-}
-
-// urgentConfirmedBy returns the ID of the open urgent message that a confirmation refers to. It
-// returns 0 if send is not a confirmation, or if its conversation has no such open message.
-func (st *state) urgentConfirmedBy(send *sendCmd) parley.MessageID {
-	if send.attributes().Kind() != parley.KindConfirm {
-		return 0
-	}
-	id, _ := parley.ParseMessageID(send.attributes().Get(parley.AttrRe))
-	i, open := st.findUrgent(id)
-	if !open {
-		return 0
-	}
-	u := &st.urgent[i]
-	sender := send.sender()
-	switch {
-	case isRoom(send.to) && u.Mailbox == send.to:
-		return id
-	case u.Mailbox == dmName(sender, send.to), u.Mailbox == dmName(send.to, sender):
-		return id
-	case u.Mailbox == sender && u.From == st.displayName(sender, send.to):
-		// No DM history has a copy of the urgent message, so it was recorded under its recipient.
-		return id
-	}
-	return 0
-}
-
-// admitConfirmation refuses a confirmation unless its sender has logged in with a password or a full
-// token, and it refers to an urgent message. A message can still be confirmed after its reminders
-// have stopped, so several people can confirm the same one.
-func (st *state) admitConfirmation(send *sendCmd) reply {
-	if send.as.kind != asUser || st.hasSendOnlyToken(send) {
-		return reply{code: parley.CodePermissionDenied, reason: reasonConfirmLogin}
-	}
-	_, pos, target := st.findTarget(send)
-	storedAsUrgent := pos != 0 && target.Attributes.Urgent()
-	if !storedAsUrgent && st.urgentConfirmedBy(send) == 0 {
-		return reply{code: parley.CodeBadRequest, reason: reasonNotUrgent}
+// admitAddressees refuses the text of an urgent message if it would go to all members, just as "@all" does,
+// and its sender may not mention them.
+func (st *state) admitAddressees(send *sendCmd, r *room) reply {
+	named, _ := st.named(send, r)
+	if st.isRestricted(send, r) && len(named) == 0 && (r.onCall == "" || r.onCall == send.sender()) {
+		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentAll}
 	}
 	return reply{}
 }
+
+// newUrgent returns the state of an urgent message that has been admitted. It copies the strings, which
+// would otherwise pin the whole log entry in memory.
+func (st *state) newUrgent(send *sendCmd) *urgentMessage {
+	u := &urgentMessage{
+		Urgent: Urgent{
+			ID:      parley.MessageID(send.pos),
+			Time:    timeOf(st.now),
+			Mailbox: strings.Clone(st.notifiedMailbox(send)),
+			From:    strings.Clone(send.senderName()),
+		},
+		To:         strings.Clone(send.to),
+		Sender:     strings.Clone(send.sender()),
+		Maker:      strings.Clone(st.makerOf(send)),
+		Credential: send.as.credential,
+		Attributes: parley.MakeAttributes(map[string]string{
+			parley.AttrUrgent: "true",
+			parley.AttrKind:   send.attributes().Kind(),
+			parley.AttrName:   send.attributes().Get(parley.AttrName),
+			parley.AttrHook:   send.attributes().Get(parley.AttrHook),
+		}),
+		Restricted: st.isRestricted(send, st.rooms[send.to]),
+		Outcome:    parley.Outcome{State: parley.UrgentOpen},
+		reached:    make(map[string]reach),
+	}
+	st.setUrgentText(u, send)
+	return u
+}
+
+// setUrgentText takes what depends on the text of an urgent message from that message, or from an edit.
+func (st *state) setUrgentText(u *urgentMessage, send *sendCmd) {
+	u.Excerpt = strings.Clone(excerpt(send.body()))
+	u.Named, u.NamesAll = st.named(send, st.rooms[send.to])
+}
+
+// trackUrgent opens, edits or ends the urgent message that a newly stored message concerns, if any.
+func (st *state) trackUrgent(send *sendCmd) {
+	if u := st.urgentStoppedBy(send); u != nil {
+		st.stopUrgent(u, send)
+	} else if u := st.openUrgentMessage(parley.MessageID(send.editOf)); u != nil && !send.remarkOnly {
+		st.announceUrgent(u, st.invitedAddressees(u)...)
+		st.setUrgentText(u, send)
+		st.putUrgent(u)
+	} else if send.editOf == 0 && send.attributes().Urgent() {
+		u := st.newUrgent(send)
+		st.urgent = append(st.urgent, u)
+		st.putUrgent(u)
+	}
+}
+
+// stopUrgent ends an urgent message because of a confirmation or a cancellation. An invited user joins the
+// room by confirming.
+func (st *state) stopUrgent(u *urgentMessage, send *sendCmd) {
+	outcome := parley.Outcome{State: parley.UrgentCanceled, By: send.senderName()}
+	if send.attributes().Kind() == parley.KindConfirm {
+		outcome.State, outcome.Via = parley.UrgentConfirmed, send.attributes().Get(parley.AttrVia)
+	}
+	if r := st.rooms[u.To]; r != nil && r.members[send.sender()].role == parley.RoomInvited {
+		as, user := send.as, send.sender()
+		st.followUp(func(pos uint64) {
+			if st.rooms[u.To] == r && r.members[user].role == parley.RoomInvited {
+				join := setRoleCmd{parley.SetRole{Room: u.To, By: user, Role: parley.RoomMember}}
+				join.apply(st, origin{as, pos})
+			}
+		})
+	}
+	st.endUrgent(u.ID, outcome)
+}
+
+// stopsUrgent reports whether messages of a kind end an urgent message.
+func stopsUrgent(kind string) bool { return kind == parley.KindConfirm || kind == parley.KindCancel }
+
+// urgentStoppedBy returns the open urgent message that a confirmation or a cancellation refers to. It
+// returns nil for other messages, and if the conversation has no such open message.
+func (st *state) urgentStoppedBy(send *sendCmd) *urgentMessage {
+	if !stopsUrgent(send.attributes().Kind()) {
+		return nil
+	}
+	id, _ := parley.ParseMessageID(send.attributes().Get(parley.AttrRe))
+	if u := st.openUrgentMessage(id); u != nil && u.isIn(send.to, send.sender()) {
+		return u
+	}
+	return nil
+}
+
+// isIn reports whether the message belongs to a conversation, as a user names it.
+func (u *urgentMessage) isIn(conversation, user string) bool {
+	if isRoom(u.To) {
+		return u.To == conversation
+	}
+	return u.To == conversation && u.Sender == user || u.To == user && u.Sender == conversation
+}
+
+// isFrom reports whether a message has the same sender as the open urgent message.
+func (u *urgentMessage) isFrom(send *sendCmd) bool {
+	return u.Sender == send.sender() && (!u.fromWebhook() || u.Credential == send.as.credential)
+}
+
+// admitStop checks a confirmation or a cancellation. Both need a login, because others rely on the name.
+// It turns a confirmation by the sender of the urgent message into a cancellation.
+//
+// A message can still be confirmed after it has ended, so several people can confirm the same one.
+func (st *state) admitStop(send *sendCmd, r *room) reply {
+	u := st.urgentStoppedBy(send)
+	if u != nil && send.as.kind == asUser && u.isFrom(send) {
+		send.text = send.senderName() + string(send.attributes()) + stopBodies[parley.KindCancel]
+		send.setAttributes(map[string]string{parley.AttrKind: parley.KindCancel})
+		return reply{}
+	}
+	if send.as.kind != asUser || st.hasSendOnlyToken(send) {
+		return reply{code: parley.CodePermissionDenied, reason: reasonConfirmLogin}
+	}
+	cancels := send.attributes().Kind() == parley.KindCancel
+	if u == nil {
+		switch _, pos, target := st.findTarget(send); {
+		case pos == 0 || !target.Attributes.Urgent():
+			return reply{code: parley.CodeBadRequest, reason: reasonNotUrgent}
+		case cancels || st.isAuthor(send, target):
+			return reply{code: parley.CodeBadRequest, reason: reasonUrgentOver}
+		}
+	}
+	if cancels && (r == nil || r.members[send.sender()].role < parley.RoomModerator) {
+		return reply{code: parley.CodePermissionDenied, reason: reasonCancel}
+	}
+	return reply{}
+}
+
+// stopBodies replace the text of a confirmation or a cancellation, which nobody could delete later. They
+// are for clients that ignore attributes.
+var stopBodies = map[string]string{parley.KindConfirm: "confirmed", parley.KindCancel: "canceled"}

@@ -104,7 +104,12 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 	if from.as.kind != asAdmin { // otherwise one person could leave any number of webhooks behind
 		st.revokeWebhooks(st.copyTokens(c.Name))
 	}
-	st.closeUrgentFrom(st.displayName(c.Name, c.Name))
+	st.abortUrgent("its sender was deleted", func(u *urgentMessage) bool { return u.Sender == c.Name })
+	st.abortUrgent("its recipient was deleted", func(u *urgentMessage) bool { return u.To == c.Name })
+	st.abortUrgent("the creator of its webhook was deleted", func(u *urgentMessage) bool { return u.Maker == c.Name })
+	for _, u := range st.urgent {
+		st.dropReach(u, c.Name) // or it would count for a later user of this name
+	}
 	st.leaveRooms(from.as, c.Name)
 	st.removeMailbox(box)
 	st.dropProfile(c.Name)

@@ -97,7 +97,8 @@ func (st *state) revokeWebhooks(tokens []token) {
 	}
 }
 
-// removeTokens removes the matching tokens of a user or a room, and returns them.
+// removeTokens removes the matching tokens of a user or a room, and returns them. The urgent messages
+// of a webhook end with it.
 func (st *state) removeTokens(name string, match func(token) bool) []token {
 	removed := slices.DeleteFunc(st.copyTokens(name), func(t token) bool { return !match(t) })
 	if len(removed) > 0 {
@@ -105,6 +106,13 @@ func (st *state) removeTokens(name string, match func(token) bool) []token {
 		updated.tokens = slices.DeleteFunc(st.copyTokens(name), match)
 		st.putLogin(name, &updated)
 		st.forgetRemovedWebhooks(name)
+	}
+	for _, t := range removed {
+		if isRoom(name) {
+			st.abortUrgent("its webhook was revoked", func(u *urgentMessage) bool {
+				return u.Sender == name && u.Credential == uint64(t.hash.ID())
+			})
+		}
 	}
 	return removed
 }
@@ -131,6 +139,22 @@ func (st *state) syncWebhooksWithRole(room, user string, role parley.RoomRole) {
 			}
 		}
 		st.putWebhooks(room, webhooks)
+	}
+}
+
+// announceWebhooksOfDisabled tells each room that has webhooks of a user who is being disabled. They go on
+// working, so that no alert is lost, but somebody else should take them over.
+func (st *state) announceWebhooksOfDisabled(user string) {
+	var rooms []string
+	for _, t := range st.copyTokens(user) {
+		if t.isWebhook() && !expired(t.expires, st.now) && !slices.Contains(rooms, t.room) {
+			rooms = append(rooms, t.room)
+		}
+	}
+	text := st.displayName(user, user) + " was disabled. The webhooks that this user has created for this room still work. " +
+		"A moderator can replace and revoke them."
+	for _, room := range rooms {
+		st.postNotice(notice{to: room, text: text})
 	}
 }
 

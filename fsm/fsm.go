@@ -33,6 +33,10 @@ type Config struct {
 	// CheckpointEvery is the interval of periodic checkpoints. Default 30 s.
 	CheckpointEvery time.Duration
 
+	// Now returns the cluster's time, by which queries tell who is active and what is due. Commands never
+	// use it. It is called without the state's lock. Default time.Now.
+	Now func() time.Time
+
 	// OnEvents is called with the events of each applied batch of entries, in log order. It must
 	// not block, and must not retain the slice.
 	OnEvents func([]Event)
@@ -49,6 +53,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.CheckpointEvery <= 0 {
 		c.CheckpointEvery = 30 * time.Second
+	}
+	if c.Now == nil {
+		c.Now = time.Now
 	}
 	if c.OnEvents == nil {
 		c.OnEvents = func([]Event) {}
@@ -80,6 +87,8 @@ type FSM struct {
 	once    sync.Once     // ensures that only the first failure sets err
 	err     error         // why the FSM has failed; set before failed is closed
 	failed  chan struct{} // closed when the FSM has failed or is closed
+
+	urgentChanged chan struct{} // see UrgentChanged
 
 	snaps *snapshots // Raft's snapshot store, backed by the checkpoint file
 
@@ -122,6 +131,8 @@ func newFSM(cfg Config) *FSM {
 		stop:    make(chan struct{}),
 		stopped: make(chan struct{}),
 		closed:  make(chan struct{}),
+
+		urgentChanged: make(chan struct{}, 1),
 	}
 	f.snaps = &snapshots{fsm: f}
 	return f
@@ -325,12 +336,13 @@ type Event struct {
 
 // NewInMemory returns an empty FSM for tests. It never writes a checkpoint, so it is cheap, runs
 // no goroutine and needs no Close. For the same reason, snapshots and Digest do not work.
-func NewInMemory(onEvents func([]Event)) (*FSM, error) {
+// It uses only Now and OnEvents of cfg.
+func NewInMemory(cfg Config) (*FSM, error) {
 	db, err := emptyDB()
 	if err != nil {
 		return nil, err
 	}
-	f := newFSM(Config{OnEvents: onEvents, CheckpointBytes: 1 << 50})
+	f := newFSM(Config{Now: cfg.Now, OnEvents: cfg.OnEvents, CheckpointBytes: 1 << 50})
 	c := newContents()
 	c.limits, c.version = firstLimits(), firstVersion
 	f.st = newState(db, &c, &f.revision, &f.version)

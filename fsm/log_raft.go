@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/pause"
 )
 
 var (
@@ -74,6 +75,7 @@ func (f *FSM) applySome(logs []*raft.Log, responses []any) (n int, err error) {
 	entries, decodeErr := f.decode(logs)
 	f.mu.Lock()
 	st := f.st
+	urgentChanges := st.urgentChanges
 	for i, e := range entries {
 		if responses[i], err = f.applyEntry(st, e); err != nil {
 			break
@@ -85,6 +87,9 @@ func (f *FSM) applySome(logs []*raft.Log, responses []any) (n int, err error) {
 		err = st.err
 	}
 	events, index := st.events, st.index
+	if st.urgentChanges != urgentChanges {
+		pause.Notify(f.urgentChanged)
+	}
 	if f.checkpointDue(st.active) {
 		f.requestCheckpoint()
 	}

@@ -84,6 +84,12 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 		r, about = f.getProfile(q), q.User
 	case parley.Search:
 		r, about = f.search(q, searchTime), q.In
+	case parley.GetReport:
+		r = f.getReport(q)
+	case parley.PreviewReport:
+		r, about = f.previewReport(q), q.Conversation
+	case parley.ListUrgent:
+		r, about = f.listUrgent(q), q.User
 	case parley.MaySend:
 		r, about = f.MaySend(q), q.To
 	default:

@@ -37,12 +37,12 @@ func (p *page) collectEvents(st *state, user string, cursor *EventCursor) {
 	}
 	after := max(uint64(p.after), cursor.skipUpTo)
 	lost := after < st.recent.began || fromStart && cursor.Resumed
-	collect := func(key string, since uint64, except parley.Incarnation) {
+	collect := func(recent *recentEvents, key string, since uint64, except parley.Incarnation) {
 		first := max(after, since+1)
-		if evicted := st.recent.evicted[key]; evicted >= first && (evicted > after || cursor.AtEvent) {
+		if evicted := recent.evicted[key]; evicted >= first && (evicted > after || cursor.AtEvent) {
 			lost = true
 		}
-		log := st.recent.logs[key]
+		log := recent.logs[key]
 		for i := sort.Search(len(log), func(i int) bool { return log[i].pos >= first }); i < len(log) && !lost; i++ {
 			switch e := log[i]; {
 			case except != 0 && e.subject == except:
@@ -55,10 +55,12 @@ func (p *page) collectEvents(st *state, user string, cursor *EventCursor) {
 			}
 		}
 	}
-	collect(user, 0, 0)
-	for _, room := range st.joined[user] {
-		if m := st.rooms[room].members[user]; m.role >= parley.RoomMember {
-			collect(room, m.since, self)
+	for _, recent := range [...]*recentEvents{&st.recent, &st.recentUrgent} {
+		collect(recent, user, 0, 0)
+		for _, room := range st.joined[user] {
+			if m := st.rooms[room].members[user]; m.role >= parley.RoomMember {
+				collect(recent, room, m.since, self)
+			}
 		}
 	}
 	if lost {

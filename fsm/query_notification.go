@@ -22,7 +22,7 @@ type NotificationState struct {
 	Last parley.MessageID // no message after this one needs a notification yet
 
 	Candidates []string // mailboxes that may have messages after UpTo
-	Urgent     []Urgent // unconfirmed urgent messages that are not muted, sorted by ID
+	Urgent     []Urgent // the open urgent messages, sorted by ID
 }
 
 // NotificationState returns the current state of push notifications.
@@ -38,7 +38,9 @@ func (f *FSM) NotificationState() NotificationState {
 	}
 	if a.On {
 		a.Candidates = slices.Collect(maps.Keys(st.candidates))
-		a.Urgent = slices.DeleteFunc(slices.Clone(st.urgent), func(u Urgent) bool { return st.mutes(u.Mailbox, u.From) })
+		for _, u := range st.urgent {
+			a.Urgent = append(a.Urgent, u.Urgent)
+		}
 	}
 	return a
 }
@@ -49,17 +51,6 @@ func (f *FSM) PendingDeliveries() map[string]string {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return maps.Clone(f.st.deliveries)
-}
-
-// OpenUrgent returns the urgent message with the given ID. It returns false if the message is no
-// longer open, for example because it was confirmed or redacted.
-func (f *FSM) OpenUrgent(id parley.MessageID) (Urgent, bool) {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	if i, open := f.st.findUrgent(id); open {
-		return f.st.urgent[i], true
-	}
-	return Urgent{}, false
 }
 
 // Subscriber is a user who can be notified about the messages of a mailbox: the user has a device,
@@ -73,6 +64,20 @@ type Subscriber struct {
 	Everything  bool             // every message notifies, not only those that mention the user
 	Quiet       string           // the user's quiet hours: the value of parley.ItemQuiet
 	Devices     []Item           // the profile items that register the user's devices
+	Notified    bool             // in [FSM.Recipient]: a push service has accepted the message for the user
+}
+
+// subscriber returns the part of a Subscriber that does not depend on a conversation.
+func (st *state) subscriber(user string) Subscriber {
+	p := st.profiles.of[user]
+	return Subscriber{
+		User:        user,
+		Name:        st.displayName(user, user),
+		Incarnation: st.directory.get(user).incarnation,
+		Everything:  true,
+		Quiet:       p.get(parley.ItemQuiet),
+		Devices:     p.devices(),
+	}
 }
 
 // mutes reports whether a user has turned off notifications for a room or a peer.
@@ -90,25 +95,16 @@ func (f *FSM) Subscriber(mailbox, user string) (Subscriber, bool) {
 	if box == nil || st.profiles.devices[user] == 0 {
 		return Subscriber{}, false
 	}
-	own := st.directory.get(user)
-	p := st.profiles.of[user]
-	l := Subscriber{
-		User:        user,
-		Incarnation: own.incarnation,
-		Everything:  true,
-		Quiet:       p.get(parley.ItemQuiet),
-		Devices:     p.devices(),
-	}
-	_, l.Name = st.directory.names(own)
+	l := st.subscriber(user)
 	_, conversation := st.directory.names(box)
 	if r := st.rooms[mailbox]; r != nil {
 		if r.members[user].role < parley.RoomMember {
 			return Subscriber{}, false
 		}
 		l.Room = conversation
-		l.Everything = p.get(parley.ItemNotifyAll+conversation) != ""
+		l.Everything = st.profiles.of[user].get(parley.ItemNotifyAll+conversation) != ""
 	}
-	if box != own {
+	if mailbox != user {
 		l.Read = parley.MessageID(st.readMarker(user, mailbox, box))
 	}
 	return l, !st.mutes(user, conversation)
@@ -124,21 +120,25 @@ func (f *FSM) Subscribers(mailbox string) (all []Subscriber) {
 	return all
 }
 
-// possibleSubscribers returns a superset of a mailbox's subscribers. For a room, that is its
-// members or all users with a device, whichever are fewer.
+// possibleSubscribers returns a superset of a mailbox's subscribers.
 func (f *FSM) possibleSubscribers(mailbox string) []string {
 	if user, _, isDM := splitDMName(mailbox); isDM {
 		return []string{user}
 	}
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	switch r := f.st.rooms[mailbox]; {
-	case r == nil:
-		return []string{mailbox}
-	case len(r.members) < len(f.st.profiles.devices):
+	if r := f.st.rooms[mailbox]; r != nil {
+		return f.st.possibleSubscribersOf(r)
+	}
+	return []string{mailbox}
+}
+
+// possibleSubscribersOf returns the members of a room or all users with a device, whichever are fewer.
+func (st *state) possibleSubscribersOf(r *room) []string {
+	if len(r.members) < len(st.profiles.devices) {
 		return slices.Collect(maps.Keys(r.members))
 	}
-	return slices.Collect(maps.Keys(f.st.profiles.devices))
+	return slices.Collect(maps.Keys(st.profiles.devices))
 }
 
 // Received returns the messages of a mailbox after an ID that can cause a notification, with their

@@ -50,12 +50,20 @@ type state struct {
 	revision      *atomic.Uint64        // incremented whenever an account or the policy changes
 	version       *atomic.Uint64        // format version of the state, which FSM.Version reads without the lock
 
-	recent recentEvents // for watches; lost in a restart
+	disabled map[string]bool // the users whose logins are disabled, for queries, which cannot use logins
+
+	// These are lost in a restart, and no command depends on them.
+	recent        recentEvents // for watches
+	recentUrgent  recentEvents // each parley.EventUrgent; apart, so that they evict no other events
+	urgentChanges uint64       // the latest Urgent.Revision
+	lastUse       lastUse
 
 	files        fileIndex
 	filesChanged uint64 // log index since which the set of attached files is unchanged
 
-	followUps []func(pos uint64) // work for the end of the log entry that is being applied
+	// These are empty between log entries.
+	followUps   []func(pos uint64)          // work for the end of the entry
+	unannounced map[*urgentMessage][]string // see announceUrgent
 
 	events []Event // collected for Config.OnEvents while a batch is applied
 	err    error   // a storage error, after which the state must not be used
@@ -88,6 +96,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		editCount:     c.editCount,
 		redacted:      make(map[uint64]*redaction),
 		logins:        make(map[string]*login),
+		disabled:      c.disabled,
 		revision:      revision,
 		version:       version,
 		files:         c.files,
@@ -98,6 +107,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 	st.older.stored = true
 	st.older.from, st.active.from = st.nextPosition(), st.nextPosition()
 	st.recent = newRecentEvents(st.nextPosition() - 1)
+	st.recentUrgent = newRecentEvents(st.nextPosition() - 1)
 	st.loadSessions(c.sessions)
 	st.loadCandidates()
 	return st
@@ -175,8 +185,8 @@ func (st *state) removeMailbox(box *mailbox) {
 	st.recordNameChange(c)
 	st.dropLogin(c.name)
 	st.forgetRemovedWebhooks(c.name)
-	st.closeUrgentIn(c.name)
 	st.recent.forget(c.name)
+	st.recentUrgent.forget(c.name)
 	st.directory.remove(box)
 	st.mailboxes--
 }

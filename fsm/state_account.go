@@ -215,6 +215,9 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 			v.foundAccounts++
 			ok = ok && (l.verifier != "" || l.disabled && len(l.tokens) == 0)
 		}
+		if l.disabled {
+			v.disabled[key[1:]] = true
+		}
 		box := v.directory.get(key[1:])
 		return ok && box != nil && box.incarnation == l.incarnation
 	case strings.HasPrefix(key, prefixInvite) && len(key) == len(inviteKey(parley.Hash{})):
@@ -306,6 +309,10 @@ func (st *state) cacheLogin(name string, l *login) {
 func (st *state) putLogin(name string, l *login) {
 	st.setAccountRecord(loginKey(name), string(l.append(nil)))
 	st.cacheLogin(name, l.clone())
+	delete(st.disabled, name)
+	if l.disabled {
+		st.disabled[strings.Clone(name)] = true
+	}
 }
 
 // dropLogin deletes the login of a user or a room, if there is one.
@@ -318,6 +325,7 @@ func (st *state) dropLogin(name string) {
 	}
 	st.setAccountRecord(loginKey(name), "")
 	st.cacheLogin(name, nil)
+	delete(st.disabled, name)
 }
 
 // timeOf converts Unix nanoseconds to a time in UTC, and 0 to the zero time.

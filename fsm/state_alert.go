@@ -131,8 +131,8 @@ func (st *state) isOpen(m *alertMessage) bool {
 	if len(m.paged) == 0 {
 		return false
 	}
-	i, found := st.findUrgent(m.id)
-	return found && st.urgent[i].Active(timeOf(st.now))
+	u := st.openUrgentMessage(m.id)
+	return u != nil && u.Active(timeOf(st.now))
 }
 
 // forgetRemovedWebhooks forgets the alerts of the webhooks that a room no longer has.

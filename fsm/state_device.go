@@ -15,6 +15,8 @@ type deviceState struct {
 	host  string         // of its endpoint, as the leader has parsed it
 	added uint64         // position of the command that added it; tells it from an earlier device with its ID
 	token parley.TokenID // the token that added it, or 0
+	// unprotected is true if its owner has no password. That never changes: the first one removes all devices.
+	unprotected bool
 
 	failingSince int64  // in Unix nanoseconds; 0 unless it is failing
 	problem      string // why the last attempt failed, such as "404 Not Found"
@@ -30,6 +32,7 @@ func (d *deviceState) append(dst []byte) []byte {
 	dst = appendString(dst, d.host)
 	dst = binary.AppendUvarint(dst, d.added)
 	dst = binary.AppendUvarint(dst, uint64(d.token))
+	dst = appendBool(dst, d.unprotected)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(d.failingSince))
 	dst = appendString(dst, d.problem)
 	return binary.BigEndian.AppendUint64(dst, uint64(d.restsUntil))
@@ -40,6 +43,7 @@ func readDeviceState(r *reader) *deviceState {
 		host:         r.string(maxDeviceHost),
 		added:        r.uvarint(),
 		token:        parley.TokenID(r.uvarint()),
+		unprotected:  r.bool(),
 		failingSince: r.int64(),
 		problem:      r.string(maxDeviceProblem),
 		restsUntil:   r.int64(),
@@ -78,11 +82,12 @@ func (st *state) putDevice(user string, it profileItem, d deviceState) {
 	st.putItem(user, it)
 }
 
-// hasWorkingDevice reports whether a user has a device that is not known to fail, and whose host
-// the policy allows.
+// hasWorkingDevice reports whether a user has a device that is not known to fail, and that the
+// policy allows.
 func (st *state) hasWorkingDevice(user string) bool {
 	return slices.ContainsFunc(st.profiles.of[user].deviceItems(), func(it profileItem) bool {
-		return !it.isFailing() && st.policy.PushHosts.Service(it.device.host) != ""
+		lockedOut := it.device.unprotected && st.policy.Auth == parley.AuthRequired
+		return !it.isFailing() && !lockedOut && st.policy.PushHosts.Service(it.device.host) != ""
 	})
 }
 

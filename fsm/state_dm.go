@@ -147,7 +147,8 @@ const recentDMs = 100
 func (st *state) hasSentRecently(dm *mailbox) bool {
 	n := int(dm.count())
 	for i := max(n-recentDMs, 0); i < n; i++ {
-		if st.directory.position(dm, i)&copyMask == copySent {
+		pos := st.directory.position(dm, i)
+		if pos&copyMask == copySent && !st.publicMessage(pos).Attributes.IsSystem() { // the peer can cause a notice
 			return true
 		}
 	}
@@ -156,7 +157,14 @@ func (st *state) hasSentRecently(dm *mailbox) bool {
 
 // removeDM deletes user's DM history with other. The peer's own history is not affected.
 func (st *state) removeDM(user, other string) {
-	st.removeMailbox(st.directory.get(dmName(user, other)))
+	name := dmName(user, other)
+	for _, u := range st.urgent {
+		if u.Mailbox == name { // nobody must be able to stop it by causing an eviction
+			u.Mailbox = u.To
+			st.putUrgent(u)
+		}
+	}
+	st.removeMailbox(st.directory.get(name))
 	st.dmPeers[user] = slices.DeleteFunc(st.dmPeers[user], func(s string) bool { return s == other })
 	if len(st.dmPeers[user]) == 0 {
 		delete(st.dmPeers, user)

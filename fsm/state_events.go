@@ -93,10 +93,14 @@ func (r *recentEvents) forget(key string) {
 // logEvent records an event of the current command in the log of a room or user, and passes it on to
 // the watches. For a user, subject is that user.
 func (st *state) logEvent(kind EventKind, box *mailbox, subject parley.Incarnation, e *parley.Event) {
+	st.logEventIn(&st.recent, kind, box, subject, e)
+}
+
+func (st *state) logEventIn(recent *recentEvents, kind EventKind, box *mailbox, subject parley.Incarnation, e *parley.Event) {
 	key, _ := st.directory.names(box) // a copy, which does not pin the log entry
 	logged := loggedEvent{Event: e, pos: st.recent.command, time: st.now, subject: subject}
 	logged.inSeries = logged.pos == st.recent.series
-	st.recent.add(key, logged)
+	recent.add(key, logged)
 	st.events = append(st.events, Event{Kind: kind, Key: key, Incarnation: subject, Message: logged.message()})
 }
 
@@ -149,6 +153,7 @@ func (st *state) tellProfileChanged(user string) {
 	log := st.recent.logs[user]
 	if len(log) == 0 || log[len(log)-1].pos != st.recent.command {
 		st.tellUser(user, profileEvent)
+		st.announceUrgentFor(user)
 	}
 }
 

@@ -20,5 +20,5 @@ func (st *state) runFollowUps(index uint64, commands int) {
 		st.recent.command = position(index, commands+i)
 		st.followUps[i](st.recent.command)
 	}
-	st.followUps = nil
+	st.followUps, st.unannounced = nil, nil
 }

@@ -38,7 +38,8 @@ const (
 	maxProfile       = 64 << 10  // bytes of a user's profile
 	maxProfiles      = 64 << 20  // bytes of all profiles, which are in memory
 	maxDevices       = 10        // devices that one user can register for notifications
-	maxUrgent        = 10_000    // unconfirmed urgent messages in the cluster
+	maxUrgentOfUser  = 20        // open urgent messages of one person, including the person's webhooks
+	manyUrgent       = 5000      // open urgent messages in the cluster, from which on each person may have only one
 	maxEdits         = 20        // edits of one message
 	maxLaterEdits    = 10_000    // edits of newer messages that a new edit may shift in the sorted edit index
 	maxKeys          = 4000      // newest messages of a room whose retries are found by parley.AttrKey

@@ -15,7 +15,9 @@ type notifications struct {
 	pushKey      string            // the public and the private Web Push key, separated by a space
 	notifiedUpTo uint64            // the leader has handled all messages up to this position
 	deliveries   map[string]string // pending deliveries, in an encoding that package push defines
-	urgent       []Urgent          // unconfirmed urgent messages, in log order
+
+	urgent      []*urgentMessage // the open urgent messages, sorted by ID
+	endedUrgent []*urgentMessage // the newest maxFinalReports that have ended, sorted by ID
 
 	// candidates maps each mailbox that may have messages to notify about to the position of its
 	// newest message. Like lastSent, it is not stored, and no command depends on it.
@@ -29,7 +31,7 @@ const (
 	keyPushKey       = "nk"
 	keyNotifiedUpTo  = "np"
 	keyDelivery      = "nn" // followed by the key of a pending delivery
-	keyUrgent        = "nu" // followed by the ID of an urgent message
+	keyUrgent        = "nu" // followed by the ID of an urgent message, and perhaps by a user whom it has reached
 )
 
 // notificationRecord loads a record of the notification state from a checkpoint, and reports
@@ -44,10 +46,7 @@ func (a *notifications) notificationRecord(key, payload string) bool {
 	case strings.HasPrefix(key, keyDelivery):
 		a.deliveries[key[len(keyDelivery):]] = payload
 	default:
-		id, err := parley.ParseMessageID(strings.TrimPrefix(key, keyUrgent))
-		u, ok := readUrgent(id, payload)
-		a.urgent = append(a.urgent, u)
-		return ok && err == nil
+		return a.urgentRecord(key, payload)
 	}
 	return true
 }
@@ -99,15 +98,12 @@ func (st *state) dmHasCopy(user, from string, pos uint64) bool {
 }
 
 // trackForNotification updates the notification state for a message that was just stored. It
-// opens or confirms an urgent message, and marks the mailbox for the leader to examine.
+// opens, edits or ends an urgent message, and marks the mailbox for the leader to examine.
 func (st *state) trackForNotification(send *sendCmd) {
 	if send.attrLen > 0 {
-		st.endUrgent(st.urgentConfirmedBy(send), parley.Outcome{State: parley.UrgentConfirmed, By: send.senderName()})
+		st.trackUrgent(send)
 		if send.attributes().Kind() == parley.KindConfirm {
 			st.confirmAlerts(send)
-		}
-		if send.attributes().Urgent() {
-			st.openUrgent(send)
 		}
 	}
 	st.lastSent = send.pos

@@ -16,7 +16,7 @@ func (s *script) notifications() string {
 	out := fmt.Sprintf("on=%v key=%s up to %d candidates=%q deliveries=%v\n",
 		a.On, a.Key, a.UpTo.Index(), a.Candidates, s.f.PendingDeliveries())
 	for _, u := range a.Urgent {
-		out += fmt.Sprintf("  urgent %d in %q from %s mentions=%s\n", u.ID.Index(), u.Mailbox, u.From, u.Mentions)
+		out += fmt.Sprintf("  urgent %d in %q from %s\n", u.ID.Index(), u.Mailbox, u.From)
 	}
 	return out
 }

@@ -105,16 +105,13 @@ func (st *state) editQuota(send *sendCmd, box *mailbox) uint64 {
 	return send.as.quota(limit)
 }
 
-// urgentQuota returns how many unconfirmed urgent messages one sender may have, given the number
-// open in the whole cluster. Half of maxUrgent is reserved for senders who have none.
+// urgentQuota returns how many open urgent messages one person may have, given the number in the whole
+// cluster. It is never 0, so that nobody can keep others from paging.
 func urgentQuota(open int) uint64 {
-	switch {
-	case open < maxUrgent/2:
-		return 20
-	case open < maxUrgent:
-		return 1
+	if open < manyUrgent {
+		return maxUrgentOfUser
 	}
-	return 0
+	return 1
 }
 
 // fileQuota returns how much of Policy.Files may be in use after a sender attaches a file. own is

@@ -17,7 +17,7 @@ import (
 func TestQuotas(t *testing.T) {
 	t.Parallel()
 	for seed := range *schedules / 50 {
-		f, err := NewInMemory(nil)
+		f, err := NewInMemory(Config{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,6 +14,7 @@ import (
 // bucketRecords has one record for each room, and one for each member.
 type room struct {
 	settings parley.RoomSettings
+	onCall   string                    // the folded form of settings.OnCall
 	members  map[string]member         // keyed by folded name; includes invited and banned users
 	count    [parley.RoomOwner + 1]int // number of members with each role
 	creator  parley.Incarnation        // the user who created the room; 0 for an administrator
@@ -73,7 +74,7 @@ func memberKey(room, user string) string { return prefixMember + room + "\x00" +
 
 // putRoom stores a room's record, which has everything but its members and messages.
 func (st *state) putRoom(name string, r *room) {
-	payload := appendSettings(nil, r.settings)
+	payload := appendString(appendSettings(nil, r.settings), r.onCall)
 	for _, v := range [...]uint64{uint64(r.creator), r.evicted.hour, r.evicted.fraction, uint64(r.created)} {
 		payload = binary.AppendUvarint(payload, v)
 	}
@@ -90,7 +91,26 @@ func (st *state) changeMember(name, user string, m member, e *parley.Event) {
 		st.tellUser(user, e)
 	}
 	st.tellMembers(name, user, e)
+	st.announceUrgentIn(name, user)
 	st.putMember(name, r, user, m)
+	if user == r.onCall && m.role < parley.RoomMember {
+		st.clearOnCall(name, r)
+	}
+}
+
+// clearOnCall takes a member who has gone off call, and tells the room.
+func (st *state) clearOnCall(name string, r *room) {
+	text := r.settings.OnCall + " was on call, but is no longer in this room. Nobody is on call now."
+	r.settings.OnCall, r.onCall = "", ""
+	st.putRoom(name, r)
+	st.followUp(func(uint64) {
+		if st.rooms[name] == r {
+			e := st.roomEvent(parley.EventSettings, name, actor{kind: asAdmin}, "")
+			e.Settings = r.settings
+			st.tellMembers(name, "", e)
+		}
+	})
+	st.postNotice(notice{to: name, text: text})
 }
 
 // putMember changes a user's membership in a room, and updates the user's list of rooms. If the user
@@ -151,6 +171,7 @@ func (c *contents) roomRecord(key, payload string) bool {
 	}
 	if !isMember {
 		known.settings = readSettings(&r)
+		known.onCall = strings.Clone(r.string(maxName))
 		known.creator = parley.Incarnation(r.uvarint())
 		known.evicted = hourlyEviction{hour: r.uvarint(), fraction: r.uvarint()}
 		known.created = int64(r.uvarint())
@@ -173,6 +194,7 @@ const (
 	flagModeratorsMentionAll
 	flagModeratorsUrgent
 	flagMembersManage
+	flagNoEscalation
 	allRoomFlags = 1<<iota - 1
 )
 
@@ -194,10 +216,15 @@ func appendSettings(dst []byte, s parley.RoomSettings) []byte {
 	if s.MembersManage {
 		flags |= flagMembersManage
 	}
+	if s.NoEscalation {
+		flags |= flagNoEscalation
+	}
 	dst = appendString(dst, s.Topic)
 	dst = append(appendBool(dst, s.InviteOnly), flags)
 	dst = binary.AppendUvarint(dst, uint64(s.RetentionMessages))
-	return binary.AppendUvarint(dst, uint64(s.RetentionDays))
+	dst = binary.AppendUvarint(dst, uint64(s.RetentionDays))
+	dst = appendString(dst, s.OnCall)
+	return binary.AppendUvarint(dst, uint64(s.EscalateAfter))
 }
 
 func readSettings(r *reader) parley.RoomSettings {
@@ -212,5 +239,8 @@ func readSettings(r *reader) parley.RoomSettings {
 		MembersManage:        flags&flagMembersManage != 0,
 		RetentionMessages:    uint32(r.uvarintAtMost(math.MaxUint32)),
 		RetentionDays:        uint32(r.uvarintAtMost(math.MaxUint32)),
+		OnCall:               strings.Clone(r.string(maxName)),
+		EscalateAfter:        uint32(r.uvarintAtMost(math.MaxUint32)),
+		NoEscalation:         flags&flagNoEscalation != 0,
 	}
 }

@@ -26,7 +26,7 @@ func naiveConversation(f *FSM, user string, c parley.Conversation, wasText map[p
 	}
 	var firstPlace parley.MessageID
 	for _, m := range wholeHistory(f, parley.History{Of: c.Name, By: user}) {
-		if wasText[m.ID] {
+		if wasText[m.ID] || m.Attributes.IsSystem() {
 			want.Last = preview(m)
 		}
 		place := cmp.Or(moved[m.ID.String()], m.ID)

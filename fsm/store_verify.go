@@ -35,6 +35,7 @@ type contents struct {
 	files         fileIndex
 	editCount     uint64
 	profiles      profiles
+	disabled      map[string]bool
 	dmIndex
 	notifications
 }
@@ -43,6 +44,7 @@ func newContents() contents {
 	return contents{
 		profiles:      profiles{of: make(map[string]profile), devices: make(map[string]int), failing: make(map[string]bool)},
 		notifications: notifications{deliveries: make(map[string]string)},
+		disabled:      make(map[string]bool),
 		nodes:         make(map[string]parley.Node),
 		sessions:      make(map[parley.SessionID]*session),
 		directory:     newDirectory(),

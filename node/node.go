@@ -180,7 +180,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.fsm, err = fsm.Open(fsm.Config{
-		Dir: statePath, OnEvents: n.publish, Logger: n.log, Fatal: n.fatal,
+		Dir: statePath, Now: n.Now, OnEvents: n.publish, Logger: n.log, Fatal: n.fatal,
 		CheckpointBytes: n.cfg.CheckpointBytes, CheckpointEvery: n.cfg.CheckpointEvery,
 	})
 	if err != nil {

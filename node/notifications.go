@@ -8,12 +8,12 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// sendNotifications runs the sender of push notifications whenever this node is the leader and the
-// policy allows a push service.
+// sendNotifications runs the sender of push notifications whenever this node is the leader. Even if the
+// policy allows no push service, it must escalate and end urgent messages.
 func (n *Node) sendNotifications(ctx context.Context) {
 	for pause.For(ctx, tick) {
 		l, term := n.leader.Load(), n.raft.CurrentTerm()
-		if !l.Self || n.fsm.Policy().PushHosts == "" {
+		if !l.Self {
 			continue
 		}
 		err := n.sendNotificationsInTerm(ctx, l, term)

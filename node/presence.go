@@ -20,12 +20,16 @@ const (
 type presenceCall struct {
 	Conversation string   `json:"conversation"`     // the key that fsm.FSM.Audience returns
 	Typist       string   `json:"typist,omitempty"` // in a request: the key of a user who is typing there
+	Active       string   `json:"active,omitempty"` // in a request: the key of a user who has just used a client
 	Online       []string `json:"online,omitempty"`
 }
 
 // handlePresence returns which of this node's own clients are online in a conversation.
-// It also tells their watches about a typist.
+// It also tells their watches about a typist, and remembers who is active.
 func (n *Node) handlePresence(c presenceCall) presenceCall {
+	if c.Active != "" {
+		n.fsm.NoteActive(c.Active)
+	}
 	if c.Typist != "" {
 		n.hub.Typing(n.fsm, c.Conversation, c.Typist)
 	}
@@ -42,6 +46,9 @@ func (n *Node) getPresence(ctx context.Context, q parley.Presence) (parley.Resul
 	ask := presenceCall{Conversation: conversation}
 	if q.Typing && n.fsm.MaySend(parley.MaySend{From: q.By, To: q.Conversation}).Code == parley.CodeOK {
 		ask.Typist = user
+	}
+	if q.Active || q.Typing {
+		ask.Active = user
 	}
 	body, err := json.Marshal(ask)
 	if err != nil {

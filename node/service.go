@@ -107,7 +107,7 @@ func (n *Node) limiterFor(q parley.Query) *fair.CPULimiter {
 	switch q.(type) {
 	case parley.Users, parley.Rooms:
 		return n.lists
-	case parley.ShowRoom, parley.Conversations:
+	case parley.ShowRoom, parley.Conversations, parley.GetReport, parley.PreviewReport, parley.ListUrgent:
 		return n.overviews
 	}
 	return nil

@@ -37,6 +37,9 @@ var queryTable = map[uint8]parley.Query{
 	13: parley.MaySend{},
 	17: parley.GetProfile{},
 	18: parley.Search{},
+	19: parley.GetReport{},
+	20: parley.PreviewReport{},
+	21: parley.ListUrgent{},
 	24: parley.TestDevice{},
 }
 

@@ -63,7 +63,7 @@ func NewFake() *Fake {
 		nodes: []parley.Node{{ID: "fake", Role: parley.RoleLeader, Term: 1, Reachable: true}},
 	}
 	var err error
-	if f.state, err = fsm.NewInMemory(f.hub.Publish); err != nil {
+	if f.state, err = fsm.NewInMemory(fsm.Config{Now: f.Now, OnEvents: f.hub.Publish}); err != nil {
 		panic(fmt.Errorf("parleytest: %w", err))
 	}
 	f.batch.AddSetTicketKey("the key of the fake")
@@ -251,6 +251,9 @@ func (f *Fake) presence(q parley.Presence) parley.Result {
 	key, user, refusal := f.state.Audience(q.Conversation, q.By)
 	if refusal.Code != parley.CodeOK {
 		return refusal
+	}
+	if q.Active || q.Typing {
+		f.state.NoteActive(user)
 	}
 	if q.Typing && f.state.MaySend(parley.MaySend{From: q.By, To: q.Conversation}).Code == parley.CodeOK {
 		f.hub.Typing(f.state, key, user)

@@ -185,8 +185,8 @@ var rpcRows = map[string]string{
 	"IssueToken": "AddToken", "ListTokens": "Tokens", "RevokeToken": "RevokeToken", "GetPolicy": "GetPolicy", "ClusterStatus": "Status",
 	"GetTicket": "GetTicket", "CreateRoom": "CreateRoom", "SetRoom": "SetRoom", "DeleteRoom": "DeleteRoom", "SetRole": "SetRole",
 	"ListRooms": "Rooms", "GetRoom": "ShowRoom", "History": "History", "Mark": "Mark", "ListConversations": "Conversations", "GetPresence": "Presence",
-	"SetProfile": "SetProfile", "GetProfile": "GetProfile", 
-"TestDevice": "TestDevice", "ConfirmByLink": "ConfirmByLink", "Search": "Search",
+	"GetReport": "GetReport", "PreviewReport": "PreviewReport", "ListUrgent": "ListUrgent",
+	"SetProfile": "SetProfile", "GetProfile": "GetProfile", "TestDevice": "TestDevice", "ConfirmByLink": "ConfirmByLink", "Search": "Search",
 }
 
 // authorize puts a column's credentials into a call's metadata.
@@ -273,6 +273,15 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 		_, err = c.Search(ctx, &parleyv1.SearchRequest{Query: "in:#room", By: "ann"})
 	case "Mark":
 		_, err = c.Mark(ctx, &parleyv1.MarkRequest{User: "ann", Conversation: "bob"})
+	case "GetReport":
+		_, err = c.GetReport(ctx, &parleyv1.GetReportRequest{Conversation: "#room", By: "ann"})
+		if strings.Contains(status.Convert(err).Message(), "no urgent message") { // the caller may ask
+			err = nil
+		}
+	case "PreviewReport":
+		_, err = c.PreviewReport(ctx, &parleyv1.PreviewReportRequest{Conversation: "#room", Body: "down"})
+	case "ListUrgent":
+		_, err = c.ListUrgent(ctx, &parleyv1.ListUrgentRequest{User: "ann"})
 	case "GetPresence":
 		_, err = c.GetPresence(ctx, &parleyv1.GetPresenceRequest{Conversation: "#room", By: "ann"})
 	case "ListConversations":

@@ -96,6 +96,15 @@ func (s *service) setReader(q parley.Query) parley.Query {
 	case parley.MaySend:
 		q.From = by(q.From)
 		return q
+	case parley.GetReport:
+		q.By, q.SentWith = by(q.By), 0
+		if s.scope == parley.ScopeSend {
+			q.SentWith = parley.TokenID(s.actor.Credential)
+		}
+		return q
+	case parley.PreviewReport:
+		q.By = by(q.By)
+		return q
 	}
 	return q
 }
@@ -148,6 +157,18 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner stri
 			return parley.NeedsOwner, ""
 		}
 		return s.permitRoom(q.To, parley.ScopeSend), s.claimedName(q.From)
+	case parley.GetReport:
+		if q.SentWith != 0 {
+			return s.permitRoom(q.Conversation, parley.ScopeSend), ""
+		}
+		return s.permitQuery(parley.History{Of: q.Conversation, By: q.By})
+	case parley.PreviewReport: // it is for those who may page, and tells about members
+		if s.anonymous() || s.admin() {
+			return parley.UrgentNeedsLogin, ""
+		}
+		return s.permitScope(parley.ScopeFull), ""
+	case parley.ListUrgent:
+		return s.permitReading(q.User)
 	case parley.Inbox:
 		return s.permitReading(q.User)
 	case parley.Tokens:

@@ -25,6 +25,7 @@ CreateUser       +   +   +   P   P   +   L   L   +
 DeleteUser       L   +   P   P   P   +   L   L   +
 Send             L   +   +   +   P   +   L   L   P
 MaySend          L   +   +   +   P   +   L   L   P
+PreviewReport    L   +   P   P   P   +   L   L   P
 Ack              L   +   P   P   +   +   L   L   P
 Mark             L   +   P   P   +   +   L   L   P
 SetProfile       L   +   P   P   P   +   L   L   P
@@ -45,6 +46,7 @@ Refuse           P   P   P   P   P   P   P   P   P
 Users            L   +   +   P   +   +   L   L   +
 Inbox            L   +   P   P   +   +   L   L   P
 Conversations    L   +   P   P   +   +   L   L   P
+ListUrgent       L   +   P   P   +   +   L   L   P
 Status           L   +   +   +   +   +   L   L   +
 GetPolicy        +   +   +   +   +   +   +   +   +
 Tokens           L   +   P   P   P   +   L   L   +
@@ -56,6 +58,7 @@ SetRole          L   +   +   P   P   +   L   L   +
 Rooms            L   +   +   P   +   +   L   L   +
 ShowRoom         L   +   +   P   +   +   L   L   +
 History          L   +   P   P   +   +   L   L   P
+GetReport        L   +   +   +   +   +   L   L   P
 Search           L   +   P   P   +   +   L   L   P
 Presence         L   +   P   P   +   +   L   L   P
 Watch            L   +   P   P   +   +   L   L   P
@@ -69,6 +72,7 @@ CreateUser       +   +   +
 DeleteUser       +   +   +
 Send             +   +   P
 MaySend          +   +   P
+PreviewReport    P   P   P
 Ack              +   +   P
 Mark             +   +   P
 SetProfile       +   +   P
@@ -89,6 +93,7 @@ Refuse           P   P   P
 Users            +   +   +
 Inbox            +   +   P
 Conversations    +   +   P
+ListUrgent       +   +   P
 Status           +   +   +
 GetPolicy        +   +   +
 Tokens           L   P   +
@@ -100,6 +105,7 @@ SetRole          +   +   +
 Rooms            +   +   +
 ShowRoom         +   +   +
 History          +   P   P
+GetReport        +   +   P
 Search           +   P   P
 Presence         +   P   P
 Watch            +   +   P
@@ -112,6 +118,7 @@ CreateUser       +   +   +   P   P   +   L   L   +
 DeleteUser       L   +   P   P   P   +   L   L   +
 Send             +   +   +   +   P   +   L   L   P
 MaySend          +   +   +   +   P   +   L   L   P
+PreviewReport    P   +   P   P   P   +   L   L   P
 Ack              L   +   P   P   +   +   L   L   P
 Mark             L   +   P   P   +   +   L   L   P
 SetProfile       L   +   P   P   P   +   L   L   P
@@ -132,6 +139,7 @@ Refuse           P   P   P   P   P   P   P   P   P
 Users            +   +   +   P   +   +   L   L   +
 Inbox            L   +   P   P   +   +   L   L   P
 Conversations    L   +   P   P   +   +   L   L   P
+ListUrgent       L   +   P   P   +   +   L   L   P
 Status           +   +   +   +   +   +   L   L   +
 GetPolicy        +   +   +   +   +   +   +   +   +
 Tokens           L   +   P   P   P   +   L   L   +
@@ -143,6 +151,7 @@ SetRole          L   +   +   P   P   +   L   L   +
 Rooms            +   +   +   P   +   +   L   L   +
 ShowRoom         +   +   +   P   +   +   L   L   +
 History          L   +   P   P   +   +   L   L   P
+GetReport        L   +   +   +   +   +   L   L   P
 Search           L   +   P   P   +   +   L   L   P
 Presence         L   +   P   P   +   +   L   L   P
 Watch            L   +   P   P   +   +   L   L   P
@@ -155,6 +164,7 @@ CreateUser       +   L   +   P   P   L   L   L   P   +
 DeleteUser       L   L   P   P   P   L   L   L   P   +
 Send             +   L   +   L   P   L   L   L   P   P
 MaySend          +   L   +   L   P   L   L   L   P   P
+PreviewReport    P   L   P   P   P   L   L   L   P   P
 Ack              L   L   P   P   L   L   L   L   P   P
 Mark             L   L   P   P   L   L   L   L   P   P
 SetProfile       L   L   P   P   P   L   L   L   P   P
@@ -175,6 +185,7 @@ Refuse           P   P   P   P   P   P   P   P   P   P
 Users            +   L   +   P   L   L   L   L   P   +
 Inbox            L   L   P   P   L   L   L   L   P   P
 Conversations    L   L   P   P   L   L   L   L   P   P
+ListUrgent       L   L   P   P   L   L   L   L   P   P
 Status           +   L   +   L   L   L   L   L   +   +
 GetPolicy        +   +   +   +   +   +   +   +   +   +
 Tokens           L   L   P   P   P   L   L   L   P   +
@@ -186,6 +197,7 @@ SetRole          L   L   +   P   P   L   L   L   P   +
 Rooms            +   L   +   P   L   L   L   L   P   +
 ShowRoom         +   L   +   P   L   L   L   L   P   +
 History          L   L   P   P   L   L   L   L   P   P
+GetReport        L   L   +   L   L   L   L   L   +   P
 Search           L   L   P   P   L   L   L   L   P   P
 Presence         L   L   P   P   L   L   L   L   P   P
 Watch            L   L   P   P   L   L   L   L   P   P
@@ -198,6 +210,7 @@ CreateUser       +   +   +
 DeleteUser       L   P   +
 Send             +   +   P
 MaySend          +   +   P
+PreviewReport    P   P   P
 Ack              L   P   P
 Mark             L   P   P
 SetProfile       L   P   P
@@ -218,6 +231,7 @@ Refuse           P   P   P
 Users            +   +   +
 Inbox            L   P   P
 Conversations    L   P   P
+ListUrgent       L   P   P
 Status           +   +   +
 GetPolicy        +   +   +
 Tokens           L   P   +
@@ -229,6 +243,7 @@ SetRole          L   +   +
 Rooms            +   +   +
 ShowRoom         +   +   +
 History          L   P   P
+GetReport        L   +   P
 Search           L   P   P
 Presence         L   P   P
 Watch            L   P   P
@@ -381,8 +396,8 @@ func (s *stage) try(svc parley.Service, row string) parley.Code {
 	if err != nil {
 		s.t.Fatalf("%s: %v", row, err)
 	}
-	// The caller has the right, but nobody here has a device.
-	if r.Reason == parley.ReasonNoSuchDevice || r.Reason == parley.ReasonBadConfirmLink {
+	switch r.Reason {
+	case parley.ReasonNoSuchDevice, parley.ReasonBadConfirmLink, parley.ReasonNoSuchReport: // the caller may ask, but there is none
 		return parley.CodeOK
 	}
 	return r.Code
@@ -469,6 +484,12 @@ func (s *stage) query(row string) parley.Query {
 		return parley.Rooms{}
 	case "ShowRoom":
 		return parley.ShowRoom{Name: "#room"}
+	case "GetReport":
+		return parley.GetReport{Conversation: "#room", ID: 1, By: s.about}
+	case "PreviewReport":
+		return parley.PreviewReport{Conversation: "#room", Body: "down", By: s.about}
+	case "ListUrgent":
+		return parley.ListUrgent{User: s.about}
 	case "History":
 		return parley.History{Of: "#room", By: s.about}
 	}

@@ -93,7 +93,7 @@ func (w *world) must(err error) {
 }
 
 func (w *world) stateAt(index uint64) *fsm.FSM {
-	state, err := fsm.NewInMemory(nil)
+	state, err := fsm.NewInMemory(fsm.Config{})
 	w.must(err)
 	state.ApplyBatch(w.log[:index])
 	return state

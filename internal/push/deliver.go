@@ -94,8 +94,14 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 		return t.now.Sub(at) > 2*notifyInterval
 	})
 	due := t.dueAttempts()
-	t.setPace(due)
 	started := make(map[string]int) // in this step, by push service
+	if t.early {
+		due = slices.DeleteFunc(due, func(a *attempt) bool { return a.id.reminder == 0 })
+		started = t.startedEarly
+	} else {
+		t.setPace(due)
+		clear(t.startedEarly)
+	}
 	for _, a := range due {
 		_, alreadySent := t.sentAt[a.id]
 		switch {
@@ -103,18 +109,18 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 			a.outcome = sent
 			t.finishWithdrawal(a)
 		case alreadySent:
+			t.noteReached(a)
 			t.remove(a.key)
 		case t.sending[a.id]:
 			// Another user shares the device. Wait for the outcome of that attempt.
-		case started[a.service] == t.pace[a.service], t.inFlight[a.service] >= maxInFlight:
+		case started[a.service] >= t.maxStarts(a.service), t.inFlight[a.service] >= maxInFlight:
 			// The service is at its limit. Try again in the next step.
 		case a.record.failures > 0 && t.inFlight[a.service] >= maxInFlight/2:
 			// The remaining slots are reserved for first attempts.
 		case !t.throttles.of(a.service).allows(t.now, t.inFlight[a.service], a.isFirstUrgent()), t.isResting(a):
 			t.dropIfStale(a)
 		default:
-			delay := time.Duration(started[a.service]) * stepInterval / time.Duration(t.pace[a.service])
-			t.start(ctx, a, keys, delay)
+			t.start(ctx, a, keys, t.delayOf(a.service, started[a.service]))
 			started[a.service]++
 		}
 	}
@@ -140,6 +146,24 @@ func (t *term) dropIfStale(a *attempt) {
 		t.count(lost)
 		t.warn("cannot deliver a notification, giving up", "user", a.user, "service", a.service, "after", retryFor)
 	}
+}
+
+// maxStarts returns how many attempts a push service may start in this step. All early steps between two
+// regular ones count as one.
+func (t *term) maxStarts(service string) int {
+	if t.early {
+		return minPerStep
+	}
+	return t.pace[service]
+}
+
+// delayOf returns how long the nth attempt of this step at a push service waits. A regular step spreads its
+// attempts evenly until the next one.
+func (t *term) delayOf(service string, n int) time.Duration {
+	if t.early {
+		return 0
+	}
+	return time.Duration(n) * stepInterval / time.Duration(t.pace[service])
 }
 
 // setPace chooses how many attempts each push service may start in this step. The rate does not
@@ -206,7 +230,7 @@ func (t *term) prepare(k key, n *record) *attempt {
 	if k.receipt {
 		return t.prepareWithdrawal(k, n)
 	}
-	sub, _ := t.State.Subscriber(k.mailbox, k.user)
+	sub, _ := t.subscriber(k, n)
 	i := slices.IndexFunc(sub.Devices, func(d fsm.Item) bool { return d.Key == k.device })
 	if i < 0 {
 		return nil
@@ -255,6 +279,9 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.results = append(t.results, a)
+		if a.id.reminder > 0 {
+			pause.Notify(t.answered)
+		}
 	})
 }
 
@@ -279,6 +306,7 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 			if n.Reminder > 0 {
 				t.addReceipt(a)
 			}
+			t.noteReached(a)
 		case a.outcome == failed && n.age(t.now) >= retryFor:
 			a.outcome = lost
 			t.warn("cannot deliver a notification, giving up", "user", a.user, "service", a.service, "after", retryFor)

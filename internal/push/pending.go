@@ -60,6 +60,9 @@ type record struct {
 	// More counts the earlier unread messages, which a notification sums up as "(and 3 more)".
 	More int `json:"more,omitempty"`
 
+	// Only a reminder has this: the fsm.Urgent.Revision for which its deliveries were queued, plus 1.
+	examined uint64
+
 	// Only a cooldown has these.
 	Waiting []parley.MessageID `json:"waiting,omitempty"` // the newest messages that it holds back
 	Last    parley.MessageID   `json:"last,omitempty"`    // high-water mark, so that no message is added twice

@@ -9,35 +9,6 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// queueReminders queues the notifications of unconfirmed urgent messages, once a minute for each.
-func (t *term) queueReminders(open []fsm.Urgent) {
-	active := make(map[key]bool)
-	for _, u := range open {
-		if !u.Active(t.now) {
-			continue
-		}
-		k := key{mailbox: u.Mailbox, message: u.ID}
-		active[k] = true
-		reminder := 1 + int(t.now.Sub(u.Time)/notifyInterval)
-		if last := t.records[k]; last != nil && last.Reminder >= reminder {
-			continue
-		}
-		t.put(k, &record{Reminder: reminder})
-		mentions := cmp.Or(u.Mentions, parley.Everybody)
-		attributes := parley.MakeAttributes(map[string]string{parley.AttrMentions: mentions})
-		for _, sub := range t.State.Subscribers(u.Mailbox) {
-			if attributes.Mentions(sub.Name) && !isOwn(&sub, u.From) && t.admit(&sub, true) {
-				t.queueDeliveries(&sub, u.Mailbox, u.ID, record{Reminder: reminder})
-			}
-		}
-	}
-	for k := range t.records {
-		if k.isReminder() && !active[k] {
-			t.remove(k)
-		}
-	}
-}
-
 // isOwn reports whether a message in a room is the subscriber's own, and so must not notify them.
 // A direct message to oneself does notify, so that people can test their devices.
 func isOwn(sub *fsm.Subscriber, from string) bool { return sub.Room != "" && from == sub.Name }

@@ -117,7 +117,7 @@ func (s *Sender) compose(a *attempt) (*Notification, error) {
 	if a.receipt {
 		return s.composeWithdrawal(a), nil
 	}
-	sub, subscribed := s.State.Subscriber(a.mailbox, a.user)
+	sub, subscribed := s.subscriber(a.key, a.record)
 	policy := s.State.Policy()
 	account, err := s.State.Account(a.user)
 	lockedOut := account.Disabled || account.Verifier == "" && policy.Auth == parley.AuthRequired

@@ -3,9 +3,13 @@
 //
 // Once a second, it takes a step:
 //
-//  1. It finds the messages beyond a high-water mark that should notify, and their subscribers (plan.go).
-//  2. It replicates the pending deliveries, and then the new high-water mark (pending.go).
-//  3. It starts the deliveries that are due (deliver.go, post.go).
+//  1. It replicates whom urgent messages have reached, and which of them escalate or end (urgent.go).
+//  2. It finds the messages beyond a high-water mark that should notify, and their subscribers (plan.go).
+//  3. It replicates the pending deliveries, and then the new high-water mark (pending.go).
+//  4. It starts the deliveries that are due (deliver.go, post.go).
+//
+// Urgent messages do not wait for that. When one has changed, or a push service has answered for one, it
+// takes an early step, which does only what concerns them.
 //
 // Delivery is at least once. Nothing is sent before its pending delivery is replicated, and that
 // stays until the push service has answered. So a new leader loses no notification, and repeats
@@ -24,6 +28,7 @@ import (
 	webpush "github.com/SherClockHolmes/webpush-go"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
 )
 
@@ -86,7 +91,12 @@ type term struct {
 	*Sender
 	store func(fsm.NotificationProgress) error
 	now   time.Time // the cluster's time at the start of the current step
+	early bool      // the current step is an early one
 	pending
+
+	reached      []fsm.Reached  // what push services have accepted of urgent messages, and is not replicated yet
+	answered     chan struct{}  // signals an early step, because reached or results has something new
+	startedEarly map[string]int // the attempts of early steps since the last regular one, by push service
 
 	running  sync.WaitGroup               // the goroutines of attempts
 	inFlight map[string]int               // the number of running attempts, by push service
@@ -102,12 +112,14 @@ type term struct {
 // of previous leaders. store must replicate the progress, and return once the state has applied it.
 func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) error) error {
 	t := &term{
-		Sender:   s,
-		store:    store,
-		pending:  loadPending(s.State.PendingDeliveries()),
-		inFlight: make(map[string]int),
-		sending:  make(map[notificationID]bool),
-		sentAt:   make(map[notificationID]time.Time),
+		Sender:       s,
+		store:        store,
+		pending:      loadPending(s.State.PendingDeliveries()),
+		inFlight:     make(map[string]int),
+		answered:     make(chan struct{}, 1),
+		startedEarly: make(map[string]int),
+		sending:      make(map[notificationID]bool),
+		sentAt:       make(map[notificationID]time.Time),
 	}
 	defer s.client.CloseIdleConnections()
 	defer t.running.Wait()
@@ -118,29 +130,30 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 		if err := t.step(ctx); err != nil {
 			return err
 		}
-		select {
-		case <-steps:
-		case <-ctx.Done():
+		if !t.awaitStep(ctx, steps) {
 			return ctx.Err()
 		}
 	}
 }
 
 func (t *term) step(ctx context.Context) error {
+	t.now = t.Now()
+	devices := t.collectResults()
+	if err := t.advanceUrgent(); err != nil {
+		return err
+	}
 	a := t.State.NotificationState()
 	if a.Key == "" && t.State.Policy().PushHosts != "" {
 		return t.createVAPIDKeys()
 	}
-	t.now = t.Now()
-	devices := t.collectResults()
 	if !a.On {
 		t.pending = loadPending(nil) // the state drops the pending deliveries when notifications are turned off
 		return nil
 	}
 	t.queueWithdrawals()
 	t.queueReminders(a.Urgent)
-	upTo, err := t.queueDue(a)
-	if err = cmp.Or(err, t.expireCooldowns()); err != nil {
+	upTo, err := t.queueOrdinary(a)
+	if err != nil {
 		return err
 	}
 	if err := t.save(upTo, devices); err != nil {
@@ -148,6 +161,16 @@ func (t *term) step(ctx context.Context) error {
 	}
 	t.startDeliveries(ctx, a.Key)
 	return nil
+}
+
+// queueOrdinary queues the notifications that are not urgent, unless the step is an early one. It returns
+// the new high-water mark, or 0 if that has not moved.
+func (t *term) queueOrdinary(a fsm.NotificationState) (upTo parley.MessageID, err error) {
+	if t.early {
+		return 0, nil
+	}
+	upTo, err = t.queueDue(a)
+	return upTo, cmp.Or(err, t.expireCooldowns())
 }
 
 // createVAPIDKeys generates and replicates the key pair that identifies the cluster to Web Push

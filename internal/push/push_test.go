@@ -56,7 +56,7 @@ func TestWhichMessagesNotify(t *testing.T) {
 		"read in DM": {act: func(w *world) {
 			w.do("Bob", parley.Mark{User: "bob", Conversation: "ann", UpTo: w.send("Ann", "bob", "hi")})
 		}},
-		"muted room":   {act: func(w *world) { w.set("Bob", "muted:#Ops", "yes"); w.send("Ann", "#ops", "@bob", urgent) }},
+		"muted room":   {act: func(w *world) { w.set("Bob", "muted:#Ops", "yes"); w.send("Ann", "#ops", "@bob") }},
 		"muted person": {act: func(w *world) { w.set("Bob", "muted:Ann", "yes"); w.send("Ann", "bob", "hi") }},
 		"quiet hours":  {act: func(w *world) { w.set("Bob", "quiet", "22:00-07:00 Europe/Berlin"); w.send("Ann", "bob", "hi") }},
 		"redacted":     {act: func(w *world) { w.send("Ann", "bob", "", "kind=redaction", re(w.send("Ann", "bob", "hi"))) }},
@@ -148,8 +148,8 @@ func TestUrgentRemindsUntilConfirmed(t *testing.T) {
 		w.send("Cy", "#ops", "", "kind=confirm", re(id))
 		w.wantIdle()
 
-		w.send("Ann", "#ops", "@cy only", urgent)
-		if n := len(w.pass(35 * 60)); n != 30 {
+		w.send("Ann", "#ops", "@cy first", urgent)
+		if n := len(w.pass(35 * 60)); n != 30+25 { // Bob from the escalation on
 			w.Errorf("it notified %d times", n)
 		}
 		w.wantIdle()
@@ -214,18 +214,6 @@ func TestAttemptEndsWithSilentBody(t *testing.T) {
 		w.lead()
 		w.send("Ann", "bob", "hi")
 		w.want(30, "Bob < Ann: hi")
-	})
-}
-
-func TestUrgentOfDeletedUserEnds(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.send("Ann", "bob", "down", urgent)
-		id := w.send("Ann", "#ops", "@cy down", urgent)
-		w.want(1, "Bob < Urgent: Ann: down", "Cy < Urgent: Ann in #Ops: @cy down")
-		w.do("Ann", parley.DeleteUser{Name: "ann"})
-		w.want(61, "Cy < Urgent: Ann in #Ops: @cy down")
-		w.send("Cy", "#ops", "", "kind=confirm", re(id))
-		w.wantIdle()
 	})
 }
 

@@ -58,7 +58,11 @@ func (t *term) queueWithdrawals() {
 // describeOutcome returns the text that replaces the notifications of an urgent message that has
 // ended. It returns "" if they stay, because nobody has attended to the message.
 func (s *Sender) describeOutcome(id parley.MessageID) string {
-	return "No longer urgent"
+	switch outcome := s.State.UrgentOutcome(id); outcome.State {
+	case parley.UrgentConfirmed, parley.UrgentCanceled, parley.UrgentResolved:
+		return outcome.String()
+	}
+	return ""
 }
 
 // prepareWithdrawal returns the next attempt for a receipt, or nil if its device cannot withdraw a

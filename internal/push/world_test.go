@@ -40,7 +40,7 @@ type world struct {
 
 func inWorld(t *testing.T, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		state, err := fsm.NewInMemory(nil)
+		state, err := fsm.NewInMemory(fsm.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}

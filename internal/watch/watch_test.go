@@ -15,7 +15,7 @@ import (
 // has acknowledged meanwhile.
 func TestSlowWatch(t *testing.T) {
 	h := NewHub(1)
-	state, err := fsm.NewInMemory(h.Publish)
+	state, err := fsm.NewInMemory(fsm.Config{OnEvents: h.Publish})
 	if err != nil {
 		t.Fatal(err)
 	}

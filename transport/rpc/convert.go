@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -22,6 +23,9 @@ func parseMessageID(id string) (parley.MessageID, error) {
 	}
 	return v, nil
 }
+
+// zoneOf returns the time zone that is a number of minutes east of UTC.
+func zoneOf(minutes int32) *time.Location { return time.FixedZone("", 60*int(minutes%(24*60))) }
 
 // toMessage converts a message. It replaces invalid UTF-8, which gRPC cannot send.
 func toMessage(m parley.Message) *parleyv1.Message {
@@ -44,6 +48,9 @@ func toEvent(m parley.Message) *parleyv1.Event {
 	}
 	if m.ID != 0 {
 		out.Id = m.ID.String()
+	}
+	if e.Message != 0 {
+		out.MessageId = e.Message.String()
 	}
 	if e.Kind == parley.EventSettings {
 		out.Settings = toSettings(e.Settings)

@@ -21,6 +21,9 @@ func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
 		ModeratorsMentionAll: s.GetModeratorsMentionAll(),
 		ModeratorsUrgent:     s.GetModeratorsUrgent(),
 		MembersManage:        s.GetMembersManage(),
+		OnCall:               s.GetOnCall(),
+		EscalateAfter:        s.GetEscalateAfterSeconds(),
+		NoEscalation:         s.GetNoEscalation(),
 	}
 }
 
@@ -35,6 +38,9 @@ func toSettings(s parley.RoomSettings) *parleyv1.RoomSettings {
 		ModeratorsMentionAll: s.ModeratorsMentionAll,
 		ModeratorsUrgent:     s.ModeratorsUrgent,
 		MembersManage:        s.MembersManage,
+		OnCall:               s.OnCall,
+		EscalateAfterSeconds: s.EscalateAfter,
+		NoEscalation:         s.NoEscalation,
 	}
 }
 
@@ -126,8 +132,7 @@ func (c *chat) History(ctx context.Context, in *parleyv1.HistoryRequest) (*parle
 }
 
 func (c *chat) Search(ctx context.Context, in *parleyv1.SearchRequest) (*parleyv1.SearchResponse, error) {
-	zone := time.FixedZone("", 60*int(in.GetUtcOffsetMinutes()%(24*60)))
-	q, err := transcript.ParseSearch(in.GetQuery(), time.Now().In(zone))
+	q, err := transcript.ParseSearch(in.GetQuery(), time.Now().In(zoneOf(in.GetUtcOffsetMinutes())))
 	if err != nil {
 		return nil, newStatus(parley.CodeBadPattern, err.Error())
 	}
@@ -191,7 +196,9 @@ func (c *chat) Mark(ctx context.Context, in *parleyv1.MarkRequest) (*parleyv1.Ma
 }
 
 func (c *chat) GetPresence(ctx context.Context, in *parleyv1.GetPresenceRequest) (*parleyv1.GetPresenceResponse, error) {
-	r, err := c.g.get(ctx, parley.Presence{Conversation: in.GetConversation(), By: in.GetBy(), Typing: in.GetTyping()})
+	r, err := c.g.get(ctx, parley.Presence{
+		Conversation: in.GetConversation(), By: in.GetBy(), Typing: in.GetTyping(), Active: in.GetActive(),
+	})
 	if err != nil {
 		return nil, err
 	}

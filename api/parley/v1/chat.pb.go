@@ -394,6 +394,7 @@ type Message struct {
 	//	reaction   the body is an emoji for the message in "re"
 	//	edit       the body is the new text of the message in "re", or empty if that was deleted
 	//	confirm    the sender confirms the urgent message in "re"
+	//	cancel     the sender, or a moderator, ends the urgent message in "re" without a confirmation
 	//	redaction  the message in "re" was deleted
 	//	redacted   this message was deleted, and has no body
 	//	missing    a placeholder for older messages that the room no longer retains
@@ -1390,10 +1391,14 @@ type Event struct {
 	//   - "settings": the room has new settings. It goes to the members.
 	//   - "room-deleted": it goes to everybody who was a member or invited.
 	//   - "profile": the profile of the watching user has changed. Call GetProfile.
+	//   - "urgent": the urgent message message_id was sent or has ended, or its report may have changed.
+	//     It goes to the readers of the conversation, and to the invited users whom the message names. Call
+	//     GetReport or ListUrgent. After "room-deleted", the room's messages have ended without it.
 	//   - "typing": by is typing. It comes at most every 2 seconds, and expires after 6.
-	//   - "resync": events may have been lost. Read the rooms, their members and the profile again.
+	//   - "resync": events may have been lost. Read the rooms, their members, the profile and the urgent
+	//     messages again.
 	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
-	// The room. For "typing" in direct messages, the same as by.
+	// The room. In direct messages, the other user.
 	Conversation string `protobuf:"bytes,4,opt,name=conversation,proto3" json:"conversation,omitempty"`
 	// Who did it. Empty for an administrator.
 	By string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
@@ -1406,7 +1411,9 @@ type Event struct {
 	// For "settings": all settings of the room.
 	Settings *RoomSettings `protobuf:"bytes,9,opt,name=settings,proto3" json:"settings,omitempty"`
 	// For "settings": the topic is among the changes.
-	TopicChanged  bool `protobuf:"varint,10,opt,name=topic_changed,json=topicChanged,proto3" json:"topic_changed,omitempty"`
+	TopicChanged bool `protobuf:"varint,10,opt,name=topic_changed,json=topicChanged,proto3" json:"topic_changed,omitempty"`
+	// For "urgent": the urgent message.
+	MessageId     string `protobuf:"bytes,11,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1509,6 +1516,13 @@ func (x *Event) GetTopicChanged() bool {
 		return x.TopicChanged
 	}
 	return false
+}
+
+func (x *Event) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
 }
 
 // OpenSessionRequest asks for a session.
@@ -2680,6 +2694,14 @@ type RoomSettings struct {
 	// Members can invite users and set the topic even if the room is invite_only or hidden. In other
 	// rooms they always can, and in a moderated room never.
 	MembersManage bool `protobuf:"varint,9,opt,name=members_manage,json=membersManage,proto3" json:"members_manage,omitempty"`
+	// The member whom an urgent message notifies first if it names nobody. When that member goes, the
+	// cluster clears it and tells the room.
+	OnCall string `protobuf:"bytes,10,opt,name=on_call,json=onCall,proto3" json:"on_call,omitempty"`
+	// After this time, an urgent message for some members goes to all of them; at once if none of the
+	// first can be reached. Less than 1,800. 0: 300.
+	EscalateAfterSeconds uint32 `protobuf:"varint,11,opt,name=escalate_after_seconds,json=escalateAfterSeconds,proto3" json:"escalate_after_seconds,omitempty"`
+	// Urgent messages never escalate.
+	NoEscalation  bool `protobuf:"varint,12,opt,name=no_escalation,json=noEscalation,proto3" json:"no_escalation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2773,6 +2795,27 @@ func (x *RoomSettings) GetModeratorsUrgent() bool {
 func (x *RoomSettings) GetMembersManage() bool {
 	if x != nil {
 		return x.MembersManage
+	}
+	return false
+}
+
+func (x *RoomSettings) GetOnCall() string {
+	if x != nil {
+		return x.OnCall
+	}
+	return ""
+}
+
+func (x *RoomSettings) GetEscalateAfterSeconds() uint32 {
+	if x != nil {
+		return x.EscalateAfterSeconds
+	}
+	return 0
+}
+
+func (x *RoomSettings) GetNoEscalation() bool {
+	if x != nil {
+		return x.NoEscalation
 	}
 	return false
 }
@@ -4119,6 +4162,559 @@ func (*MarkResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
 }
 
+// Report says whom an urgent message has reached, whom not, and why.
+type Report struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The room, or the other user of direct messages.
+	Conversation string `protobuf:"bytes,1,opt,name=conversation,proto3" json:"conversation,omitempty"`
+	// The message with its latest text, cut after 200 bytes, and of its attributes only "urgent", "name" and
+	// "hook". Absent in a preview. The report keeps the text while the message is open. Afterwards, the body
+	// is empty unless the asker can read it in History.
+	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// One of these:
+	//   - "open": it notifies each minute. A preview has this state, too.
+	//   - "confirmed", "canceled": by that user.
+	//   - "resolved": its webhook has reported that the alerts are over.
+	//   - "unconfirmed": nobody has confirmed it within 30 minutes.
+	//   - "ended": its sender was banned, disabled or deleted, its webhook revoked, or its conversation deleted.
+	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	// Who has confirmed or canceled it.
+	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
+	// The service whose Confirm button was pressed, such as "ntfy".
+	Via string `protobuf:"bytes,5,opt,name=via,proto3" json:"via,omitempty"`
+	// At most ten: those who were named, then those who were not reached.
+	Recipients []*Recipient `protobuf:"bytes,6,rep,name=recipients,proto3" json:"recipients,omitempty"`
+	// The number of all recipients with each status.
+	Counts map[string]uint32 `protobuf:"bytes,7,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Somebody at all can be reached, or was.
+	Reachable bool `protobuf:"varint,8,opt,name=reachable,proto3" json:"reachable,omitempty"`
+	// It was meant for some members, and now goes to all.
+	Escalated bool `protobuf:"varint,9,opt,name=escalated,proto3" json:"escalated,omitempty"`
+	// When it will escalate unless it ends before. Absent if it will not.
+	EscalatesAt *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=escalates_at,json=escalatesAt,proto3" json:"escalates_at,omitempty"`
+	// The asker is only invited to the room, and must join it to read more. Confirming joins it.
+	Invited bool `protobuf:"varint,11,opt,name=invited,proto3" json:"invited,omitempty"`
+	// All of this in one line for people, such as "Sent to Anouk's phone. Kenji has no device."
+	Text          string `protobuf:"bytes,12,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Report) Reset() {
+	*x = Report{}
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Report) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Report) ProtoMessage() {}
+
+func (x *Report) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Report.ProtoReflect.Descriptor instead.
+func (*Report) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *Report) GetConversation() string {
+	if x != nil {
+		return x.Conversation
+	}
+	return ""
+}
+
+func (x *Report) GetMessage() *Message {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *Report) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *Report) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *Report) GetVia() string {
+	if x != nil {
+		return x.Via
+	}
+	return ""
+}
+
+func (x *Report) GetRecipients() []*Recipient {
+	if x != nil {
+		return x.Recipients
+	}
+	return nil
+}
+
+func (x *Report) GetCounts() map[string]uint32 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *Report) GetReachable() bool {
+	if x != nil {
+		return x.Reachable
+	}
+	return false
+}
+
+func (x *Report) GetEscalated() bool {
+	if x != nil {
+		return x.Escalated
+	}
+	return false
+}
+
+func (x *Report) GetEscalatesAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EscalatesAt
+	}
+	return nil
+}
+
+func (x *Report) GetInvited() bool {
+	if x != nil {
+		return x.Invited
+	}
+	return false
+}
+
+func (x *Report) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+// Recipient is somebody whom an urgent message is meant for.
+type Recipient struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the user; in lower case if there is no such user.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// One of these:
+	//   - "sent": a push service has accepted a notification for a device of the user.
+	//   - "pending": the user has a device that is not known to fail, but nothing was accepted yet.
+	//   - "active": the user has no device that works, but has used a client in the last five minutes.
+	//   - "no-device": the user has no device that the cluster may notify, or has muted the sender.
+	//   - "failing": all devices of the user are failing.
+	//   - "muted": the user has muted the room, and is neither named nor on call.
+	//   - "not-member": the user is neither a member nor invited, and may not exist.
+	Status        string `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Recipient) Reset() {
+	*x = Recipient{}
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Recipient) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Recipient) ProtoMessage() {}
+
+func (x *Recipient) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Recipient.ProtoReflect.Descriptor instead.
+func (*Recipient) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *Recipient) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Recipient) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+// GetReportRequest names an urgent message.
+type GetReportRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of a room, or of the person at the other end.
+	Conversation string `protobuf:"bytes,1,opt,name=conversation,proto3" json:"conversation,omitempty"`
+	// The id of the message.
+	MessageId string `protobuf:"bytes,2,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	// The user that asks. Only for clients without a login.
+	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
+	// The time zone for the clock times in the text, in minutes east of UTC.
+	UtcOffsetMinutes int32 `protobuf:"varint,4,opt,name=utc_offset_minutes,json=utcOffsetMinutes,proto3" json:"utc_offset_minutes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *GetReportRequest) Reset() {
+	*x = GetReportRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetReportRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetReportRequest) ProtoMessage() {}
+
+func (x *GetReportRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetReportRequest.ProtoReflect.Descriptor instead.
+func (*GetReportRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *GetReportRequest) GetConversation() string {
+	if x != nil {
+		return x.Conversation
+	}
+	return ""
+}
+
+func (x *GetReportRequest) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
+}
+
+func (x *GetReportRequest) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *GetReportRequest) GetUtcOffsetMinutes() int32 {
+	if x != nil {
+		return x.UtcOffsetMinutes
+	}
+	return 0
+}
+
+// GetReportResponse has the report.
+type GetReportResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The report.
+	Report        *Report `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetReportResponse) Reset() {
+	*x = GetReportResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetReportResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetReportResponse) ProtoMessage() {}
+
+func (x *GetReportResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetReportResponse.ProtoReflect.Descriptor instead.
+func (*GetReportResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *GetReportResponse) GetReport() *Report {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+// PreviewReportRequest has a message that is not sent yet.
+type PreviewReportRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of a room or a user.
+	Conversation string `protobuf:"bytes,1,opt,name=conversation,proto3" json:"conversation,omitempty"`
+	// The text.
+	Body string `protobuf:"bytes,2,opt,name=body,proto3" json:"body,omitempty"`
+	// Ignored, because the call needs a login.
+	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
+	// As in GetReportRequest.
+	UtcOffsetMinutes int32 `protobuf:"varint,4,opt,name=utc_offset_minutes,json=utcOffsetMinutes,proto3" json:"utc_offset_minutes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *PreviewReportRequest) Reset() {
+	*x = PreviewReportRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewReportRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewReportRequest) ProtoMessage() {}
+
+func (x *PreviewReportRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewReportRequest.ProtoReflect.Descriptor instead.
+func (*PreviewReportRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *PreviewReportRequest) GetConversation() string {
+	if x != nil {
+		return x.Conversation
+	}
+	return ""
+}
+
+func (x *PreviewReportRequest) GetBody() string {
+	if x != nil {
+		return x.Body
+	}
+	return ""
+}
+
+func (x *PreviewReportRequest) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *PreviewReportRequest) GetUtcOffsetMinutes() int32 {
+	if x != nil {
+		return x.UtcOffsetMinutes
+	}
+	return 0
+}
+
+// PreviewReportResponse has the report.
+type PreviewReportResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The report, without a message.
+	Report        *Report `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewReportResponse) Reset() {
+	*x = PreviewReportResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewReportResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewReportResponse) ProtoMessage() {}
+
+func (x *PreviewReportResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewReportResponse.ProtoReflect.Descriptor instead.
+func (*PreviewReportResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *PreviewReportResponse) GetReport() *Report {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+// ListUrgentRequest names a user.
+type ListUrgentRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// As in GetReportRequest.
+	UtcOffsetMinutes int32 `protobuf:"varint,2,opt,name=utc_offset_minutes,json=utcOffsetMinutes,proto3" json:"utc_offset_minutes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ListUrgentRequest) Reset() {
+	*x = ListUrgentRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUrgentRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUrgentRequest) ProtoMessage() {}
+
+func (x *ListUrgentRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUrgentRequest.ProtoReflect.Descriptor instead.
+func (*ListUrgentRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *ListUrgentRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ListUrgentRequest) GetUtcOffsetMinutes() int32 {
+	if x != nil {
+		return x.UtcOffsetMinutes
+	}
+	return 0
+}
+
+// ListUrgentResponse has the urgent messages that wait for the user.
+type ListUrgentResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The oldest 50, oldest first.
+	Reports       []*Report `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUrgentResponse) Reset() {
+	*x = ListUrgentResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUrgentResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUrgentResponse) ProtoMessage() {}
+
+func (x *ListUrgentResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUrgentResponse.ProtoReflect.Descriptor instead.
+func (*ListUrgentResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *ListUrgentResponse) GetReports() []*Report {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
 // GetPresenceRequest names a conversation.
 type GetPresenceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4127,14 +4723,17 @@ type GetPresenceRequest struct {
 	// The user that asks. Only for clients without a login.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	// The user is typing. The others get the event "typing", if the user may send there.
-	Typing        bool `protobuf:"varint,3,opt,name=typing,proto3" json:"typing,omitempty"`
+	Typing bool `protobuf:"varint,3,opt,name=typing,proto3" json:"typing,omitempty"`
+	// A person has just used this client, and so counts as reachable by urgent messages for five minutes.
+	// Set it on input, at most every 30 seconds. typing and Mark imply it.
+	Active        bool `protobuf:"varint,4,opt,name=active,proto3" json:"active,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetPresenceRequest) Reset() {
 	*x = GetPresenceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4146,7 +4745,7 @@ func (x *GetPresenceRequest) String() string {
 func (*GetPresenceRequest) ProtoMessage() {}
 
 func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4159,7 +4758,7 @@ func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceRequest.ProtoReflect.Descriptor instead.
 func (*GetPresenceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *GetPresenceRequest) GetConversation() string {
@@ -4183,6 +4782,13 @@ func (x *GetPresenceRequest) GetTyping() bool {
 	return false
 }
 
+func (x *GetPresenceRequest) GetActive() bool {
+	if x != nil {
+		return x.Active
+	}
+	return false
+}
+
 // GetPresenceResponse says who is online.
 type GetPresenceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4194,7 +4800,7 @@ type GetPresenceResponse struct {
 
 func (x *GetPresenceResponse) Reset() {
 	*x = GetPresenceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4206,7 +4812,7 @@ func (x *GetPresenceResponse) String() string {
 func (*GetPresenceResponse) ProtoMessage() {}
 
 func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4219,7 +4825,7 @@ func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceResponse.ProtoReflect.Descriptor instead.
 func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GetPresenceResponse) GetOnline() []string {
@@ -4246,7 +4852,7 @@ type SetProfileRequest struct {
 
 func (x *SetProfileRequest) Reset() {
 	*x = SetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4258,7 +4864,7 @@ func (x *SetProfileRequest) String() string {
 func (*SetProfileRequest) ProtoMessage() {}
 
 func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4271,7 +4877,7 @@ func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileRequest.ProtoReflect.Descriptor instead.
 func (*SetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetProfileRequest) GetUser() string {
@@ -4311,7 +4917,7 @@ type SetProfileResponse struct {
 
 func (x *SetProfileResponse) Reset() {
 	*x = SetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4323,7 +4929,7 @@ func (x *SetProfileResponse) String() string {
 func (*SetProfileResponse) ProtoMessage() {}
 
 func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4336,7 +4942,7 @@ func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
 func (*SetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
 }
 
 // GetProfileRequest names a user.
@@ -4350,7 +4956,7 @@ type GetProfileRequest struct {
 
 func (x *GetProfileRequest) Reset() {
 	*x = GetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4362,7 +4968,7 @@ func (x *GetProfileRequest) String() string {
 func (*GetProfileRequest) ProtoMessage() {}
 
 func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4981,7 @@ func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
 func (*GetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *GetProfileRequest) GetUser() string {
@@ -4401,7 +5007,7 @@ type GetProfileResponse struct {
 
 func (x *GetProfileResponse) Reset() {
 	*x = GetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4413,7 +5019,7 @@ func (x *GetProfileResponse) String() string {
 func (*GetProfileResponse) ProtoMessage() {}
 
 func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4426,7 +5032,7 @@ func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
 func (*GetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetProfileResponse) GetItems() map[string]string {
@@ -4474,7 +5080,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4486,7 +5092,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4499,7 +5105,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Device) GetId() string {
@@ -4562,7 +5168,7 @@ type ConfirmByLinkRequest struct {
 
 func (x *ConfirmByLinkRequest) Reset() {
 	*x = ConfirmByLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4574,7 +5180,7 @@ func (x *ConfirmByLinkRequest) String() string {
 func (*ConfirmByLinkRequest) ProtoMessage() {}
 
 func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4587,7 +5193,7 @@ func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ConfirmByLinkRequest) GetSecret() string {
@@ -4606,7 +5212,7 @@ type ConfirmByLinkResponse struct {
 
 func (x *ConfirmByLinkResponse) Reset() {
 	*x = ConfirmByLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4618,7 +5224,7 @@ func (x *ConfirmByLinkResponse) String() string {
 func (*ConfirmByLinkResponse) ProtoMessage() {}
 
 func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4631,7 +5237,7 @@ func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
 }
 
 // TestDeviceRequest names a device.
@@ -4647,7 +5253,7 @@ type TestDeviceRequest struct {
 
 func (x *TestDeviceRequest) Reset() {
 	*x = TestDeviceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4659,7 +5265,7 @@ func (x *TestDeviceRequest) String() string {
 func (*TestDeviceRequest) ProtoMessage() {}
 
 func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4672,7 +5278,7 @@ func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceRequest.ProtoReflect.Descriptor instead.
 func (*TestDeviceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *TestDeviceRequest) GetUser() string {
@@ -4702,7 +5308,7 @@ type TestDeviceResponse struct {
 
 func (x *TestDeviceResponse) Reset() {
 	*x = TestDeviceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4714,7 +5320,7 @@ func (x *TestDeviceResponse) String() string {
 func (*TestDeviceResponse) ProtoMessage() {}
 
 func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4727,7 +5333,7 @@ func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceResponse.ProtoReflect.Descriptor instead.
 func (*TestDeviceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *TestDeviceResponse) GetAccepted() bool {
@@ -4764,7 +5370,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4776,7 +5382,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4789,7 +5395,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -4840,7 +5446,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4852,7 +5458,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4865,7 +5471,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -4967,7 +5573,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x06events\x18\x04 \x01(\bR\x06events\"e\n" +
 	"\rWatchResponse\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.parley.v1.MessageR\amessage\x12&\n" +
-	"\x05event\x18\x02 \x01(\v2\x10.parley.v1.EventR\x05event\"\xe0\x02\n" +
+	"\x05event\x18\x02 \x01(\v2\x10.parley.v1.EventR\x05event\"\xff\x02\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
@@ -4979,7 +5585,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\rprevious_role\x18\b \x01(\x0e2\x13.parley.v1.RoomRoleR\fpreviousRole\x123\n" +
 	"\bsettings\x18\t \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\x12#\n" +
 	"\rtopic_changed\x18\n" +
-	" \x01(\bR\ftopicChanged\"\x14\n" +
+	" \x01(\bR\ftopicChanged\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\v \x01(\tR\tmessageId\"\x14\n" +
 	"\x12OpenSessionRequest\"4\n" +
 	"\x13OpenSessionResponse\x12\x1d\n" +
 	"\n" +
@@ -5049,7 +5657,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fpeer_address\x18\x05 \x01(\tR\vpeerAddress\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x1c\n" +
-	"\treachable\x18\b \x01(\bR\treachable\"\xdb\x02\n" +
+	"\treachable\x18\b \x01(\bR\treachable\"\xcf\x03\n" +
 	"\fRoomSettings\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1f\n" +
 	"\vinvite_only\x18\x02 \x01(\bR\n" +
@@ -5060,7 +5668,11 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\tmoderated\x18\x06 \x01(\bR\tmoderated\x124\n" +
 	"\x16moderators_mention_all\x18\a \x01(\bR\x14moderatorsMentionAll\x12+\n" +
 	"\x11moderators_urgent\x18\b \x01(\bR\x10moderatorsUrgent\x12%\n" +
-	"\x0emembers_manage\x18\t \x01(\bR\rmembersManage\"I\n" +
+	"\x0emembers_manage\x18\t \x01(\bR\rmembersManage\x12\x17\n" +
+	"\aon_call\x18\n" +
+	" \x01(\tR\x06onCall\x124\n" +
+	"\x16escalate_after_seconds\x18\v \x01(\rR\x14escalateAfterSeconds\x12#\n" +
+	"\rno_escalation\x18\f \x01(\bR\fnoEscalation\"I\n" +
 	"\n" +
 	"RoomMember\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12'\n" +
@@ -5147,11 +5759,54 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fconversation\x18\x02 \x01(\tR\fconversation\x12\x13\n" +
 	"\x05up_to\x18\x03 \x01(\tR\x04upTo\x12#\n" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x0e\n" +
-	"\fMarkResponse\"`\n" +
+	"\fMarkResponse\"\xe3\x03\n" +
+	"\x06Report\x12\"\n" +
+	"\fconversation\x18\x01 \x01(\tR\fconversation\x12,\n" +
+	"\amessage\x18\x02 \x01(\v2\x12.parley.v1.MessageR\amessage\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x0e\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\x12\x10\n" +
+	"\x03via\x18\x05 \x01(\tR\x03via\x124\n" +
+	"\n" +
+	"recipients\x18\x06 \x03(\v2\x14.parley.v1.RecipientR\n" +
+	"recipients\x125\n" +
+	"\x06counts\x18\a \x03(\v2\x1d.parley.v1.Report.CountsEntryR\x06counts\x12\x1c\n" +
+	"\treachable\x18\b \x01(\bR\treachable\x12\x1c\n" +
+	"\tescalated\x18\t \x01(\bR\tescalated\x12=\n" +
+	"\fescalates_at\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\vescalatesAt\x12\x18\n" +
+	"\ainvited\x18\v \x01(\bR\ainvited\x12\x12\n" +
+	"\x04text\x18\f \x01(\tR\x04text\x1a9\n" +
+	"\vCountsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"7\n" +
+	"\tRecipient\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
+	"\x06status\x18\x02 \x01(\tR\x06status\"\x93\x01\n" +
+	"\x10GetReportRequest\x12\"\n" +
+	"\fconversation\x18\x01 \x01(\tR\fconversation\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\x02 \x01(\tR\tmessageId\x12\x0e\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\x12,\n" +
+	"\x12utc_offset_minutes\x18\x04 \x01(\x05R\x10utcOffsetMinutes\">\n" +
+	"\x11GetReportResponse\x12)\n" +
+	"\x06report\x18\x01 \x01(\v2\x11.parley.v1.ReportR\x06report\"\x8c\x01\n" +
+	"\x14PreviewReportRequest\x12\"\n" +
+	"\fconversation\x18\x01 \x01(\tR\fconversation\x12\x12\n" +
+	"\x04body\x18\x02 \x01(\tR\x04body\x12\x0e\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\x12,\n" +
+	"\x12utc_offset_minutes\x18\x04 \x01(\x05R\x10utcOffsetMinutes\"B\n" +
+	"\x15PreviewReportResponse\x12)\n" +
+	"\x06report\x18\x01 \x01(\v2\x11.parley.v1.ReportR\x06report\"U\n" +
+	"\x11ListUrgentRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12,\n" +
+	"\x12utc_offset_minutes\x18\x02 \x01(\x05R\x10utcOffsetMinutes\"A\n" +
+	"\x12ListUrgentResponse\x12+\n" +
+	"\areports\x18\x01 \x03(\v2\x11.parley.v1.ReportR\areports\"x\n" +
 	"\x12GetPresenceRequest\x12\"\n" +
 	"\fconversation\x18\x01 \x01(\tR\fconversation\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
-	"\x06typing\x18\x03 \x01(\bR\x06typing\"-\n" +
+	"\x06typing\x18\x03 \x01(\bR\x06typing\x12\x16\n" +
+	"\x06active\x18\x04 \x01(\bR\x06active\"-\n" +
 	"\x13GetPresenceResponse\x12\x16\n" +
 	"\x06online\x18\x01 \x03(\tR\x06online\"t\n" +
 	"\x11SetProfileRequest\x12\x12\n" +
@@ -5215,7 +5870,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\xf9\x10\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\xe0\x12\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -5247,7 +5902,11 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x06Search\x12\x18.parley.v1.SearchRequest\x1a\x19.parley.v1.SearchResponse\x12^\n" +
 	"\x11ListConversations\x12#.parley.v1.ListConversationsRequest\x1a$.parley.v1.ListConversationsResponse\x12L\n" +
 	"\vGetPresence\x12\x1d.parley.v1.GetPresenceRequest\x1a\x1e.parley.v1.GetPresenceResponse\x127\n" +
-	"\x04Mark\x12\x16.parley.v1.MarkRequest\x1a\x17.parley.v1.MarkResponse\x12I\n" +
+	"\x04Mark\x12\x16.parley.v1.MarkRequest\x1a\x17.parley.v1.MarkResponse\x12F\n" +
+	"\tGetReport\x12\x1b.parley.v1.GetReportRequest\x1a\x1c.parley.v1.GetReportResponse\x12R\n" +
+	"\rPreviewReport\x12\x1f.parley.v1.PreviewReportRequest\x1a .parley.v1.PreviewReportResponse\x12I\n" +
+	"\n" +
+	"ListUrgent\x12\x1c.parley.v1.ListUrgentRequest\x1a\x1d.parley.v1.ListUrgentResponse\x12I\n" +
 	"\n" +
 	"SetProfile\x12\x1c.parley.v1.SetProfileRequest\x1a\x1d.parley.v1.SetProfileResponse\x12I\n" +
 	"\n" +
@@ -5270,7 +5929,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -5333,47 +5992,56 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*ListConversationsResponse)(nil), // 58: parley.v1.ListConversationsResponse
 	(*MarkRequest)(nil),               // 59: parley.v1.MarkRequest
 	(*MarkResponse)(nil),              // 60: parley.v1.MarkResponse
-	(*GetPresenceRequest)(nil),        // 61: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),       // 62: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),         // 63: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),        // 64: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),         // 65: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),        // 66: parley.v1.GetProfileResponse
-	(*Device)(nil),                    // 67: parley.v1.Device
-	(*ConfirmByLinkRequest)(nil),      // 68: parley.v1.ConfirmByLinkRequest
-	(*ConfirmByLinkResponse)(nil),     // 69: parley.v1.ConfirmByLinkResponse
-	(*TestDeviceRequest)(nil),         // 70: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),        // 71: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),             // 72: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 73: parley.v1.SearchResponse
-	nil,                               // 74: parley.v1.Message.AttributesEntry
-	nil,                               // 75: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 76: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 77: google.protobuf.Timestamp
+	(*Report)(nil),                    // 61: parley.v1.Report
+	(*Recipient)(nil),                 // 62: parley.v1.Recipient
+	(*GetReportRequest)(nil),          // 63: parley.v1.GetReportRequest
+	(*GetReportResponse)(nil),         // 64: parley.v1.GetReportResponse
+	(*PreviewReportRequest)(nil),      // 65: parley.v1.PreviewReportRequest
+	(*PreviewReportResponse)(nil),     // 66: parley.v1.PreviewReportResponse
+	(*ListUrgentRequest)(nil),         // 67: parley.v1.ListUrgentRequest
+	(*ListUrgentResponse)(nil),        // 68: parley.v1.ListUrgentResponse
+	(*GetPresenceRequest)(nil),        // 69: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),       // 70: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),         // 71: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),        // 72: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),         // 73: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),        // 74: parley.v1.GetProfileResponse
+	(*Device)(nil),                    // 75: parley.v1.Device
+	(*ConfirmByLinkRequest)(nil),      // 76: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),     // 77: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),         // 78: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),        // 79: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),             // 80: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 81: parley.v1.SearchResponse
+	nil,                               // 82: parley.v1.Message.AttributesEntry
+	nil,                               // 83: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 84: parley.v1.Report.CountsEntry
+	nil,                               // 85: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 86: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	77, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	74, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	86, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	82, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,  // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,  // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,  // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	75, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	83, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,  // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,  // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,  // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19, // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	77, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	86, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,  // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,  // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
 	39, // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,  // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	77, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	86, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,  // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	77, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	86, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26, // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	38, // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	37, // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	77, // 21: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	86, // 21: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,  // 22: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,  // 23: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	39, // 24: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
@@ -5391,76 +6059,89 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	4,  // 36: parley.v1.Conversation.last:type_name -> parley.v1.Message
 	57, // 37: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
 	3,  // 38: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
-	3,  // 39: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	76, // 40: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	67, // 41: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	77, // 42: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
-	4,  // 43: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	5,  // 44: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,  // 45: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,  // 46: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11, // 47: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13, // 48: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15, // 49: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17, // 50: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	20, // 51: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	22, // 52: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	24, // 53: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	27, // 54: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	29, // 55: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	31, // 56: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	33, // 57: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	41, // 58: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	43, // 59: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	45, // 60: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	47, // 61: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	49, // 62: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	52, // 63: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	54, // 64: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	72, // 65: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	56, // 66: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	61, // 67: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	59, // 68: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	63, // 69: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	65, // 70: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	70, // 71: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
-	68, // 72: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
-	35, // 73: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,  // 74: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,  // 75: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10, // 76: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12, // 77: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14, // 78: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16, // 79: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18, // 80: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21, // 81: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23, // 82: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25, // 83: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28, // 84: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30, // 85: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32, // 86: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	34, // 87: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	42, // 88: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	44, // 89: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	46, // 90: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	48, // 91: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	50, // 92: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	53, // 93: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	55, // 94: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	73, // 95: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	58, // 96: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	62, // 97: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	60, // 98: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	64, // 99: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	66, // 100: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	71, // 101: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	69, // 102: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	36, // 103: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	74, // [74:104] is the sub-list for method output_type
-	44, // [44:74] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	4,  // 39: parley.v1.Report.message:type_name -> parley.v1.Message
+	62, // 40: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
+	84, // 41: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	86, // 42: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	61, // 43: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
+	61, // 44: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
+	61, // 45: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
+	3,  // 46: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
+	85, // 47: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	75, // 48: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
+	86, // 49: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	4,  // 50: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	5,  // 51: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,  // 52: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,  // 53: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11, // 54: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13, // 55: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15, // 56: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17, // 57: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	20, // 58: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	22, // 59: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	24, // 60: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	27, // 61: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	29, // 62: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	31, // 63: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	33, // 64: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	41, // 65: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	43, // 66: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	45, // 67: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	47, // 68: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	49, // 69: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	52, // 70: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	54, // 71: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	80, // 72: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	56, // 73: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	69, // 74: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	59, // 75: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	63, // 76: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
+	65, // 77: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
+	67, // 78: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
+	71, // 79: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	73, // 80: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	78, // 81: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	76, // 82: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
+	35, // 83: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,  // 84: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,  // 85: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10, // 86: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12, // 87: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14, // 88: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16, // 89: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18, // 90: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21, // 91: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23, // 92: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25, // 93: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28, // 94: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30, // 95: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32, // 96: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	34, // 97: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	42, // 98: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	44, // 99: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	46, // 100: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	48, // 101: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	50, // 102: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	53, // 103: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	55, // 104: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	81, // 105: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	58, // 106: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	70, // 107: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	60, // 108: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	64, // 109: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	66, // 110: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	68, // 111: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	72, // 112: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	74, // 113: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	79, // 114: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	77, // 115: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	36, // 116: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	84, // [84:117] is the sub-list for method output_type
+	51, // [51:84] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -5474,7 +6155,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   74,
+			NumMessages:   83,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -134,6 +134,9 @@ const (
 	ChatService_ListConversations_FullMethodName = "/parley.v1.ChatService/ListConversations"
 	ChatService_GetPresence_FullMethodName       = "/parley.v1.ChatService/GetPresence"
 	ChatService_Mark_FullMethodName              = "/parley.v1.ChatService/Mark"
+	ChatService_GetReport_FullMethodName         = "/parley.v1.ChatService/GetReport"
+	ChatService_PreviewReport_FullMethodName     = "/parley.v1.ChatService/PreviewReport"
+	ChatService_ListUrgent_FullMethodName        = "/parley.v1.ChatService/ListUrgent"
 	ChatService_SetProfile_FullMethodName        = "/parley.v1.ChatService/SetProfile"
 	ChatService_GetProfile_FullMethodName        = "/parley.v1.ChatService/GetProfile"
 	ChatService_TestDevice_FullMethodName        = "/parley.v1.ChatService/TestDevice"
@@ -239,6 +242,16 @@ type ChatServiceClient interface {
 	// Mark moves a user's read marker in a conversation. It never moves back. Errors:
 	// NO_SUCH_USER, PERMISSION_DENIED if the user is not a member.
 	Mark(ctx context.Context, in *MarkRequest, opts ...grpc.CallOption) (*MarkResponse, error)
+	// GetReport says whom an urgent message has reached. The members of its room may ask, and the invited
+	// users whom it names. A token that can only send gets the reports of its own messages. The reason
+	// NO_SUCH_REPORT also means that the message has ended, and is not among the newest 4,096.
+	GetReport(ctx context.Context, in *GetReportRequest, opts ...grpc.CallOption) (*GetReportResponse, error)
+	// PreviewReport says what would happen if a text were sent as an urgent message now. It needs a login,
+	// and fails as Send would for the sender's role or quota of urgent messages.
+	PreviewReport(ctx context.Context, in *PreviewReportRequest, opts ...grpc.CallOption) (*PreviewReportResponse, error)
+	// ListUrgent returns the open urgent messages of others that are currently meant for a user, who has
+	// not muted them. The event "urgent" says when to ask again.
+	ListUrgent(ctx context.Context, in *ListUrgentRequest, opts ...grpc.CallOption) (*ListUrgentResponse, error)
 	// SetProfile stores an item for all devices of a user, such as that a room is muted. A profile
 	// has up to 64 KiB. Errors: NO_SUCH_USER, BAD_TEXT, MAILBOX_FULL.
 	SetProfile(ctx context.Context, in *SetProfileRequest, opts ...grpc.CallOption) (*SetProfileResponse, error)
@@ -524,6 +537,36 @@ func (c *chatServiceClient) Mark(ctx context.Context, in *MarkRequest, opts ...g
 	return out, nil
 }
 
+func (c *chatServiceClient) GetReport(ctx context.Context, in *GetReportRequest, opts ...grpc.CallOption) (*GetReportResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetReportResponse)
+	err := c.cc.Invoke(ctx, ChatService_GetReport_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) PreviewReport(ctx context.Context, in *PreviewReportRequest, opts ...grpc.CallOption) (*PreviewReportResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PreviewReportResponse)
+	err := c.cc.Invoke(ctx, ChatService_PreviewReport_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) ListUrgent(ctx context.Context, in *ListUrgentRequest, opts ...grpc.CallOption) (*ListUrgentResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListUrgentResponse)
+	err := c.cc.Invoke(ctx, ChatService_ListUrgent_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chatServiceClient) SetProfile(ctx context.Context, in *SetProfileRequest, opts ...grpc.CallOption) (*SetProfileResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetProfileResponse)
@@ -672,6 +715,16 @@ type ChatServiceServer interface {
 	// Mark moves a user's read marker in a conversation. It never moves back. Errors:
 	// NO_SUCH_USER, PERMISSION_DENIED if the user is not a member.
 	Mark(context.Context, *MarkRequest) (*MarkResponse, error)
+	// GetReport says whom an urgent message has reached. The members of its room may ask, and the invited
+	// users whom it names. A token that can only send gets the reports of its own messages. The reason
+	// NO_SUCH_REPORT also means that the message has ended, and is not among the newest 4,096.
+	GetReport(context.Context, *GetReportRequest) (*GetReportResponse, error)
+	// PreviewReport says what would happen if a text were sent as an urgent message now. It needs a login,
+	// and fails as Send would for the sender's role or quota of urgent messages.
+	PreviewReport(context.Context, *PreviewReportRequest) (*PreviewReportResponse, error)
+	// ListUrgent returns the open urgent messages of others that are currently meant for a user, who has
+	// not muted them. The event "urgent" says when to ask again.
+	ListUrgent(context.Context, *ListUrgentRequest) (*ListUrgentResponse, error)
 	// SetProfile stores an item for all devices of a user, such as that a room is muted. A profile
 	// has up to 64 KiB. Errors: NO_SUCH_USER, BAD_TEXT, MAILBOX_FULL.
 	SetProfile(context.Context, *SetProfileRequest) (*SetProfileResponse, error)
@@ -772,6 +825,15 @@ func (UnimplementedChatServiceServer) GetPresence(context.Context, *GetPresenceR
 }
 func (UnimplementedChatServiceServer) Mark(context.Context, *MarkRequest) (*MarkResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Mark not implemented")
+}
+func (UnimplementedChatServiceServer) GetReport(context.Context, *GetReportRequest) (*GetReportResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetReport not implemented")
+}
+func (UnimplementedChatServiceServer) PreviewReport(context.Context, *PreviewReportRequest) (*PreviewReportResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PreviewReport not implemented")
+}
+func (UnimplementedChatServiceServer) ListUrgent(context.Context, *ListUrgentRequest) (*ListUrgentResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListUrgent not implemented")
 }
 func (UnimplementedChatServiceServer) SetProfile(context.Context, *SetProfileRequest) (*SetProfileResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetProfile not implemented")
@@ -1252,6 +1314,60 @@ func _ChatService_Mark_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChatService_GetReport_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetReportRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).GetReport(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_GetReport_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).GetReport(ctx, req.(*GetReportRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_PreviewReport_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PreviewReportRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).PreviewReport(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_PreviewReport_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).PreviewReport(ctx, req.(*PreviewReportRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_ListUrgent_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListUrgentRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).ListUrgent(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_ListUrgent_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).ListUrgent(ctx, req.(*ListUrgentRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChatService_SetProfile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetProfileRequest)
 	if err := dec(in); err != nil {
@@ -1444,6 +1560,18 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Mark",
 			Handler:    _ChatService_Mark_Handler,
+		},
+		{
+			MethodName: "GetReport",
+			Handler:    _ChatService_GetReport_Handler,
+		},
+		{
+			MethodName: "PreviewReport",
+			Handler:    _ChatService_PreviewReport_Handler,
+		},
+		{
+			MethodName: "ListUrgent",
+			Handler:    _ChatService_ListUrgent_Handler,
 		},
 		{
 			MethodName: "SetProfile",

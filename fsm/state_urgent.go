@@ -1,0 +1,226 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/codec"
+)
+
+// An urgent message is open from when it is stored until endUrgent. Whom it is meant for, and who can be
+// reached, is derived from the state whenever it is needed (state_audience.go). Only what the state
+// cannot know is stored, by commands of the leader: what push services have accepted, who was using a
+// client, and that the message has escalated. See ADR 108.
+
+// urgentMessage is what the state knows about an urgent message, apart from the message itself. So its
+// reminders continue even if the room evicts it. The exported fields are stored as CBOR.
+type urgentMessage struct {
+	Urgent
+
+	To         string // the case-folded name of the room or the recipient
+	Sender     string // the case-folded name of the sender; for a webhook, of its room
+	Maker      string // the person who is charged for it: the sender, or the creator of the webhook
+	Credential uint64 // of the sender's login; for a webhook, the ID of its token
+	Attributes parley.Attributes
+
+	Named      []string // the case-folded names after an @ in the latest text; there need be no such users
+	NamesAll   bool     // the latest text has "@all"
+	Restricted bool     // the sender may not mention everybody, so it never goes to the whole room
+	Escalated  bool
+
+	// Only an open message has these.
+	Excerpt string           // the beginning of the latest text
+	reached map[string]reach // by case-folded name; each is a record of its own
+
+	// Only a message that has ended has these.
+	Outcome parley.Outcome
+	Final   tally
+}
+
+// reach is how an urgent message has reached a recipient. A greater one replaces a lesser one. The numbers
+// are stored, so they never change.
+type reach uint8
+
+const (
+	reachActive  reach = 1 + iota // the recipient was using a client
+	reachBrowser                  // a push service has accepted a notification for a browser
+	reachPhone                    // a push service such as ntfy has accepted one
+)
+
+// maxFinalReports is how many urgent messages the state remembers after their end.
+const maxFinalReports = 4096
+
+func (u *urgentMessage) isOpen() bool      { return u.Outcome.State == parley.UrgentOpen }
+func (u *urgentMessage) fromWebhook() bool { return isRoom(u.Sender) }
+
+// names reports whether the latest text of the message names a user.
+func (u *urgentMessage) names(user string) bool { return slices.Contains(u.Named, user) }
+
+func urgentKey(id parley.MessageID) string { return keyUrgent + id.String() }
+
+// reachKey sorts directly after the key of its message, so a checkpoint loads the message first.
+func reachKey(id parley.MessageID, user string) string { return urgentKey(id) + user }
+
+// searchUrgent returns the index at which a message is or belongs in a list that is sorted by ID.
+func searchUrgent(list []*urgentMessage, id parley.MessageID) (i int, found bool) {
+	return slices.BinarySearchFunc(list, id, func(u *urgentMessage, id parley.MessageID) int {
+		return cmp.Compare(u.ID, id)
+	})
+}
+
+// openUrgentMessage returns the open urgent message with an ID, or nil.
+func (n *notifications) openUrgentMessage(id parley.MessageID) *urgentMessage {
+	if i, found := searchUrgent(n.urgent, id); found {
+		return n.urgent[i]
+	}
+	return nil
+}
+
+// urgentMessage returns the urgent message with an ID, open or not. It returns nil if it is forgotten.
+func (n *notifications) urgentMessage(id parley.MessageID) *urgentMessage {
+	if i, found := searchUrgent(n.endedUrgent, id); found {
+		return n.endedUrgent[i]
+	}
+	return n.openUrgentMessage(id)
+}
+
+// urgentRecord loads an urgent message or whom it has reached from a checkpoint, and reports whether the
+// record is well-formed.
+func (n *notifications) urgentRecord(key, payload string) bool {
+	if last := len(n.urgent) - 1; last >= 0 {
+		if user, isReach := strings.CutPrefix(key, urgentKey(n.urgent[last].ID)); isReach {
+			if len(payload) != 1 {
+				return false
+			}
+			n.urgent[last].reached[user] = reach(payload[0])
+			return true
+		}
+	}
+	u := new(urgentMessage)
+	if codec.Entries.Unmarshal([]byte(payload), u) != nil || key != urgentKey(u.ID) {
+		return false
+	}
+	if u.isOpen() {
+		u.reached = make(map[string]reach)
+		n.urgent = append(n.urgent, u)
+	} else {
+		n.endedUrgent = append(n.endedUrgent, u)
+	}
+	return true
+}
+
+// putUrgent stores a new or changed urgent message, and tells its readers.
+func (st *state) putUrgent(u *urgentMessage) {
+	payload, err := codec.Marshal(u)
+	if err != nil {
+		panic(fmt.Sprintf("urgentMessage has a field that CBOR cannot encode: %v", err))
+	}
+	st.setRecord(urgentKey(u.ID), string(payload))
+	st.announceUrgent(u)
+}
+
+// putReach records that an open urgent message has reached a user.
+func (st *state) putReach(u *urgentMessage, user string, r reach) {
+	if r > u.reached[user] {
+		u.reached[user] = r
+		st.setRecord(reachKey(u.ID, user), string([]byte{byte(r)}))
+		st.announceUrgent(u)
+	}
+}
+
+func (st *state) dropReach(u *urgentMessage, user string) {
+	if u.reached[user] != 0 {
+		delete(u.reached, user)
+		st.setRecord(reachKey(u.ID, user), "")
+	}
+}
+
+// endUrgent ends an urgent message, and so its reminders, and makes its report final. It does nothing
+// unless the message is open. Every end goes through here.
+func (st *state) endUrgent(id parley.MessageID, outcome parley.Outcome) {
+	i, open := searchUrgent(st.urgent, id)
+	if !open {
+		return
+	}
+	u := st.urgent[i]
+	st.urgent = slices.Delete(st.urgent, i, i+1)
+	u.Final = st.audienceOf(u).finalTally()
+	u.Outcome = parley.Outcome{State: outcome.State, By: strings.Clone(outcome.By), Via: strings.Clone(outcome.Via)}
+	u.Excerpt = "" // from now on, the text must not outlive a deletion or the room's retention
+	for user := range u.reached {
+		st.dropReach(u, user)
+	}
+	u.reached = nil
+	st.putUrgent(u)
+
+	i, _ = searchUrgent(st.endedUrgent, id)
+	st.endedUrgent = slices.Insert(st.endedUrgent, i, u)
+	if len(st.endedUrgent) > maxFinalReports {
+		st.setRecord(urgentKey(st.endedUrgent[0].ID), "")
+		st.endedUrgent = slices.Delete(st.endedUrgent, 0, 1)
+	}
+}
+
+// abortUrgent ends the matching urgent messages, each with a notice. because completes its sentence.
+func (st *state) abortUrgent(because string, match func(*urgentMessage) bool) {
+	for i := 0; i < len(st.urgent); {
+		u := st.urgent[i]
+		if !match(u) {
+			i++
+			continue
+		}
+		st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentEnded})
+		st.postUrgentNotice(u, "has ended without a confirmation, because "+because)
+	}
+}
+
+// maxExpiredAtOnce limits how many urgent messages one command ends because of their age.
+const maxExpiredAtOnce = 256
+
+// expireUrgent ends the urgent messages that nobody has confirmed in time, each with a notice.
+func (st *state) expireUrgent() {
+	for range maxExpiredAtOnce {
+		if len(st.urgent) == 0 || st.urgent[0].Active(timeOf(st.now)) {
+			return
+		}
+		u := st.urgent[0]
+		st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentUnconfirmed})
+		st.postUrgentNotice(u, fmt.Sprintf("was not confirmed within %d minutes, and notifies nobody any more",
+			parley.UrgentFor/time.Minute))
+	}
+}
+
+// postUrgentNotice says in the conversation of an urgent message what has become of it, in a way that
+// notifies its sender. If the conversation is gone, the notice goes to whoever is left. It does not quote
+// the message, because nobody could delete the quote.
+func (st *state) postUrgentNotice(u *urgentMessage, predicate string) {
+	from := u.From
+	if u.fromWebhook() {
+		from = "a webhook"
+	}
+	st.followUp(func(pos uint64) {
+		n := notice{re: u.ID, text: "The urgent message from " + from + " " + predicate + "."}
+		switch {
+		case isRoom(u.To) && st.existedAt(u.To, u.ID):
+			n.to, n.mention = u.To, u.Sender
+		case st.existedAt(u.Maker, u.ID):
+			n.to = u.Maker
+			if st.existedAt(u.To, u.ID) {
+				n.peer = u.To
+			}
+		case st.existedAt(u.To, u.ID):
+			n.to = u.To
+		}
+		st.storeNotice(n, pos)
+	})
+}
+
+// existedAt reports whether the user or room that has a name now already existed when a message was sent.
+func (st *state) existedAt(name string, id parley.MessageID) bool {
+	box := st.directory.get(name)
+	return box != nil && uint64(box.incarnation) < uint64(id)
+}

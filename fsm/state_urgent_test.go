@@ -1,0 +1,246 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley"
+)
+
+// urgent executes the script lines about urgent messages. It returns false for other lines.
+func (s *script) urgent(r parley.Request, w []string) (output string, ok bool) {
+	var b Batch
+	switch w[0] {
+	case "report": // arguments: BY CONVERSATION ID
+		return s.reports(parley.GetReport{By: w[1], Conversation: w[2], ID: parley.MessageID(s.pos(w[3]))}), true
+	case "preview": // arguments: BY CONVERSATION TEXT
+		return s.reports(parley.PreviewReport{By: w[1], Conversation: w[2], Body: strings.Join(w[3:], " ")}), true
+	case "waiting": // argument: USER
+		return s.reports(parley.ListUrgent{User: w[1]}), true
+	case "recipients": // argument: ID; prints whose devices the leader notifies
+		var users []string
+		for _, sub := range s.f.Recipients(parley.MessageID(s.pos(w[1]))) {
+			users = append(users, sub.User)
+		}
+		slices.Sort(users)
+		return fmt.Sprint(users), true
+	case "lead": // escalates and ends what is due, as the leader does each second
+		due, ok := s.f.UrgentDue()
+		if !ok {
+			return "nothing is due", true
+		}
+		b.AddProgress(NotificationProgress{Urgent: due})
+	case "accepted": // arguments: ID USER phone|browser; a push service has accepted a notification
+		account, _ := s.f.Account(w[2])
+		b.AddProgress(NotificationProgress{Urgent: UrgentProgress{Reached: []Reached{{
+			Message: parley.MessageID(s.pos(w[1])), User: w[2], Incarnation: account.Incarnation, Sent: true, Browser: w[3] == "browser",
+		}}}})
+	case "broken": // argument: USER; the push service has refused the user's device
+		d, _ := s.f.Device(w[1], parley.ItemDevice+"1")
+		b.AddProgress(NotificationProgress{Devices: []DeviceReport{{User: w[1], Device: d.Item, Problem: "404 Not Found"}}})
+	case "paging": // arguments: BY #ROOM ON_CALL SECONDS|never; the other settings stay
+		settings := s.f.showRoom(parley.ShowRoom{Name: w[2]}).Room.Settings
+		seconds, _ := strconv.Atoi(w[4])
+		settings.OnCall, settings.EscalateAfter, settings.NoEscalation = w[3], uint32(seconds), w[4] == "never"
+		r.Command = parley.SetRoom{By: w[1], Name: w[2], Settings: settings}
+		if answer, answered := b.Add(r); answered {
+			return "without the log: " + s.result(answer), true
+		}
+	default:
+		return "", false
+	}
+	return s.apply(&b), true
+}
+
+func (s *script) reports(q parley.Query) string {
+	result, err := s.f.Get(q)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	if len(result.Reports) == 0 {
+		return s.result(result)
+	}
+	var out strings.Builder
+	for _, r := range result.Reports {
+		if m := r.Message; m != nil {
+			fmt.Fprintf(&out, "%s <%s> %q: ", r.Conversation, m.From, m.Body)
+		}
+		if r.Invited {
+			out.WriteString("(invited) ")
+		}
+		out.WriteString(r.Text(time.UTC) + "\n")
+	}
+	return out.String()
+}
+
+// must executes lines of a script, each of which must succeed.
+func (s *script) must(lines ...string) {
+	s.t.Helper()
+	for _, line := range lines {
+		if got := s.line(line); got != "" && !strings.HasPrefix(got, "ok") {
+			s.t.Fatalf("%s: %s", line, got)
+		}
+	}
+}
+
+// want executes a line of a script, whose output must contain a text.
+func (s *script) want(line, text string) {
+	s.t.Helper()
+	if got := s.line(line); !strings.Contains(got, text) {
+		s.t.Fatalf("%s: got %q, want %q", line, got, text)
+	}
+}
+
+// newOpsScript returns a script in which Ann owns #ops, and Bob is a member.
+func newOpsScript(t *testing.T) *script {
+	s := newScript(t)
+	s.must("register Ann v", "register Bob v", "by ann room ann #ops open 0", "by bob role bob #ops _ member")
+	return s
+}
+
+func TestUrgentMessagesOfWebhooksCountForTheirCreator(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("by bob urgenttoken bob a 1 _ #ops", "by bob urgenttoken bob b 1 _ #ops")
+	for i := range maxUrgentOfUser {
+		s.must(fmt.Sprintf("as #ops 3.0 %c urgent _ #ops down %d", "ab"[i%2], i))
+	}
+	s.want("by bob urgent Bob ann down", "limit of 20 open urgent messages")
+	s.want("preview bob #ops down", "limit of 20 open urgent messages")
+	s.line("as #ops 3.0 a urgent _ #ops one more")
+	if n := s.f.OpenUrgentCount(); n != maxUrgentOfUser {
+		t.Errorf("%d urgent messages are open", n)
+	}
+	s.must("by ann urgent Ann #ops down", "by ann role ann #ops bob banned")
+	if n := s.f.OpenUrgentCount(); n != 1 {
+		t.Errorf("%d urgent messages are open after the ban, want only Ann's", n)
+	}
+}
+
+func TestNobodyIsRefusedAFirstUrgentMessage(t *testing.T) {
+	s := newOpsScript(t)
+	for i := range manyUrgent / maxUrgentOfUser {
+		s.must(fmt.Sprintf("register u%d v", i))
+		for range maxUrgentOfUser {
+			s.must(fmt.Sprintf("by u%d urgent u%d u0 down", i, i))
+		}
+	}
+	s.must("by ann urgent Ann #ops down")
+	s.want("preview ann #ops down", "limit of 1 open urgent messages")
+
+	s.line("time 30m")
+	for s.line("lead") != "nothing is due" {
+	}
+	s.want("history ann #ops 0 0 0", "was not confirmed within 30 minutes")
+	s.want("report u0 u0 6.0", "older than the last 4096")
+	s.must("restart")
+	s.want("report ann #ops last", "Nobody has confirmed.")
+	if n := len(s.f.st.endedUrgent); n != maxFinalReports {
+		t.Errorf("%d final reports", n)
+	}
+}
+
+func TestReportNamesTenAndThenCounts(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("as admin pushhosts ntfy.test")
+	for i := range maxTalliedMembers {
+		user := fmt.Sprintf("u%03d", i)
+		s.must("create "+user, "role "+user+" #ops _ member")
+		if i >= 2 {
+			s.must("setprofile " + user + ` device:1 {"endpoint":"https://ntfy.test/"}`)
+		}
+	}
+	s.must("by ann urgent Ann #ops @all @u500 down", "accepted last u500 phone", "accepted last u999 browser")
+	s.want("report bob #ops last", "Sent to u500's phone and 1 other. "+
+		"Sending to u002, u003, u004, u005, u006, u007 and 990 others. Bob, u000 and u001 have no device.")
+	// The command that ends the message does not examine each member of so large a room.
+	s.must("by bob say confirm last Bob #ops")
+	s.want("report bob #ops last", "Confirmed by Bob. Sent to u500's phone and u999's browser. It had not been sent to 999 people yet.")
+}
+
+// This is no script, because a restart forgets who is active.
+func TestActiveUserCanBeReached(t *testing.T) {
+	for name, use := range map[string]func(*script){
+		"read marker": func(s *script) { s.must("by bob mark bob #ops 4.0") },
+		"presence":    func(s *script) { s.f.NoteActive("bob") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newOpsScript(t)
+			use(s)
+			s.must("time 4m59s")
+			s.want("preview ann #ops @bob", "Bob is active, but has no working device. Everybody will be notified at 12:09.")
+			s.must("by ann urgent Ann #ops @bob", "lead", "time 1s")
+			s.want("preview ann #ops @bob", "Bob has no device. It will escalate to the whole room at once. Nobody can be reached.")
+			s.must("restart")
+			s.want("lead", "nothing is due")
+			s.want("report ann #ops last", "Bob is active, but has no working device. Everybody is notified at 12:09.")
+		})
+	}
+}
+
+func TestNoticesGetThroughButAreBounded(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("limits 0 8 0 0 0 0")
+	for range 7 {
+		s.must("by bob send Bob ann hi")
+	}
+	s.want("by bob send Bob ann hi", "limit of 7 unread messages")
+	for range maxNoticesOverQuota + 5 {
+		s.must("register Cy v", "by ann urgent Ann cy down", "by cy delete cy")
+	}
+	s.want("inbox ann", fmt.Sprint("unread=", 7+maxNoticesOverQuota))
+}
+
+// urgentEvents returns the events for urgent messages that a user's watch gets from the lines of a script.
+func (s *script) urgentEvents(user string, lines ...string) (events []string) {
+	after := parley.MessageID(position(s.l.index+1, 0) - 1)
+	s.must(lines...)
+	for _, m := range s.f.Watched(user, after, 0, 0, new(EventCursor)).Messages {
+		if e := m.Event; e != nil && (e.Kind == parley.EventUrgent || e.Kind == parley.EventResync) {
+			events = append(events, strings.TrimSpace(string(e.Kind)+" "+e.Conversation))
+		}
+	}
+	return events
+}
+
+func TestChangesOfReportsAreEvents(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("register Cy v", "register Dee v", "by ann role ann #ops cy invited", "by ann role ann #ops dee invited",
+		"as admin pushhosts ntfy.test")
+	for _, step := range []struct{ user, line, want string }{
+		{"dee", "by ann urgent Ann #ops @bob", ""},
+		{"bob", "by ann urgent Ann bob down", "urgent Ann"},
+		{"ann", "by bob say confirm last Bob ann", "urgent Bob"},
+		{"ann", "by ann say cancel 10.0 Ann #ops", "urgent #ops"},
+		{"cy", "by ann urgent Ann #ops @cy", "urgent #ops"},
+		{"bob", "lead", "urgent #ops"},
+		{"ann", `by cy setprofile cy device:1 {"endpoint":"https://ntfy.test/"}`, "urgent #ops"},
+		{"ann", "accepted last cy phone", "urgent #ops"},
+		{"ann", "accepted last cy phone", ""},
+		{"cy", "by ann say edit last Ann #ops @dee", "urgent #ops"},
+		{"dee", "by ann paging ann #ops bob 0", "urgent #ops"},
+		{"bob", "by bob role bob #ops _ nobody", "urgent #ops"},
+	} {
+		if got := strings.Join(s.urgentEvents(step.user, step.line), ", "); got != step.want {
+			t.Errorf("after %q, %s gets %q, want %q", step.line, step.user, got, step.want)
+		}
+	}
+}
+
+func TestUrgentEventsEvictNoOthers(t *testing.T) {
+	s := newOpsScript(t)
+	before := s.f.showRoom(parley.ShowRoom{Name: "#ops"}).LastEvent
+	var flood []string
+	for range maxEventsPerLog {
+		flood = append(flood, "by ann urgent Ann #ops down", "by ann say cancel last Ann #ops")
+	}
+	if got := s.urgentEvents("bob", flood...); len(got) != 1 || got[0] != "resync" {
+		t.Errorf("a watch that has missed them gets %q", got)
+	}
+	if log := s.f.st.recent.logs["#ops"]; len(log) != 2 || parley.MessageID(log[1].pos) != before {
+		t.Errorf("the room's other events are %v", log)
+	}
+}

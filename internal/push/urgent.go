@@ -1,0 +1,118 @@
+package push
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/pause"
+)
+
+// restPerItem is the pause between a step and an early one, for each pending record and open urgent message.
+// A step examines them all, so this keeps a flood of urgent messages from using up a processor.
+const restPerItem = 10 * time.Microsecond
+
+// awaitStep waits until the next step is due, and sets t.early. It returns false if ctx is done.
+func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
+	select {
+	case <-steps:
+		t.early = false
+		return true
+	case <-ctx.Done():
+		return false
+	case <-t.State.UrgentChanged():
+	case <-t.answered:
+	}
+	rest := time.Duration(len(t.records)+t.State.OpenUrgentCount()) * restPerItem
+	select {
+	case <-steps:
+		t.early = false
+	case <-time.After(rest):
+		t.early = true
+	case <-ctx.Done():
+		return false
+	}
+	return true
+}
+
+// noteReached records that a push service has accepted a notification, if that is for an urgent message.
+func (t *term) noteReached(a *attempt) {
+	if a.id.reminder == 0 {
+		return
+	}
+	t.reached = append(t.reached, fsm.Reached{
+		Message:     a.message,
+		User:        a.user,
+		Incarnation: a.userCreated,
+		Sent:        true,
+		Browser:     a.id.device.IsBrowser(),
+	})
+	pause.Notify(t.answered)
+}
+
+// advanceUrgent replicates whom urgent messages have reached, and then which of them escalate or end. It
+// comes before the step's other changes. So if the leader crashes in between, the deliveries are still
+// pending, and the next leader repeats them and records the answers itself.
+func (t *term) advanceUrgent() error {
+	for part := range slices.Chunk(t.reached, recordsPerCommand) {
+		if err := t.store(fsm.NotificationProgress{Urgent: fsm.UrgentProgress{Reached: part}}); err != nil {
+			return err
+		}
+	}
+	t.reached = nil
+	if due, ok := t.State.UrgentDue(); ok {
+		return t.store(fsm.NotificationProgress{Urgent: due})
+	}
+	return nil
+}
+
+// queueReminders queues the notifications of open urgent messages, once a minute for each. Whoever becomes
+// a recipient in between, for example by an escalation or an edit, does not wait for the next minute.
+func (t *term) queueReminders(open []fsm.Urgent) {
+	active := make(map[key]bool)
+	for _, u := range open {
+		if !u.Active(t.now) {
+			continue
+		}
+		k := key{mailbox: u.Mailbox, message: u.ID}
+		active[k] = true
+		reminder := 1 + int(t.now.Sub(u.Time)/notifyInterval)
+		isNew := t.records[k] == nil || t.records[k].Reminder < reminder
+		if isNew {
+			t.put(k, &record{Reminder: reminder})
+		}
+		if n := t.records[k]; n.examined != u.Revision+1 {
+			n.examined = u.Revision + 1
+			t.queueReminder(u, n.Reminder, isNew)
+		}
+	}
+	for k := range t.records {
+		if k.isReminder() && !active[k] {
+			t.remove(k)
+		}
+	}
+}
+
+// queueReminder queues one notification of an urgent message for its recipients. Unless the reminder is a new
+// one, it skips those who have been notified, and the devices that still have a delivery pending.
+func (t *term) queueReminder(u fsm.Urgent, reminder int, isNew bool) {
+	for _, sub := range t.State.Recipients(u.ID) {
+		if !isNew {
+			sub.Devices = slices.DeleteFunc(sub.Devices, func(d fsm.Item) bool {
+				return sub.Notified || t.records[key{user: sub.User, mailbox: u.Mailbox, message: u.ID, device: d.Key}] != nil
+			})
+		}
+		if len(sub.Devices) > 0 && t.admit(&sub, true) {
+			t.queueDeliveries(&sub, u.Mailbox, u.ID, record{Reminder: reminder})
+		}
+	}
+}
+
+// subscriber returns the settings of the user of a delivery, or false if it shall no longer notify that user.
+func (s *Sender) subscriber(k key, n *record) (fsm.Subscriber, bool) {
+	if n.Reminder > 0 {
+		return s.State.Recipient(k.message, k.user)
+	}
+	return s.State.Subscriber(k.mailbox, k.user)
+}
