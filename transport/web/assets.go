@@ -16,7 +16,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 )
 
 // The type declarations and the settings of tsc are not part of the binary.
@@ -59,13 +58,16 @@ var loadWebClient = sync.OnceValue(func() webClient {
 	c := webClient{files: make(map[string]asset), version: fmt.Sprintf("%.6x", hash.Sum(nil))}
 	sources["index.html"] = expandIndex(sources["index.html"], slices.Sorted(maps.Keys(sources)), c.version)
 	for name, content := range sources {
-		if ext := path.Ext(name); ext == ".js" || ext == ".css" {
+		if isSource(name) {
 			content = minify(content)
 		}
 		c.files[name] = asset{content, compress(content)}
 	}
 	return c
 })
+
+// isSource reports whether a file is a script or a style sheet.
+func isSource(name string) bool { return path.Ext(name) == ".js" || path.Ext(name) == ".css" }
 
 // expandIndex puts the version into the URLs of index.html, and adds a preload link for each module. Without those
 // links, a browser would need a round trip for each level of imports.
@@ -117,7 +119,19 @@ func (g *Gateway) serveAsset(w http.ResponseWriter, r *http.Request) {
 	if r.PathValue("version") == c.version {
 		cacheControl = "max-age=31536000, immutable"
 	}
-	c.serveFile(w, r, r.PathValue("name"), cacheControl)
+	name := r.PathValue("name")
+	if !isSource(name) {
+		http.NotFound(w, r)
+		return
+	}
+	// These files are public, and no documents, so they need none of the policies that guard has set. The headers
+	// would be a tenth of a first visit.
+	h := w.Header()
+	h.Del("Content-Security-Policy")
+	h.Del("Cross-Origin-Resource-Policy")
+	h.Del("Referrer-Policy")
+	h["Date"] = nil // keeps net/http from adding it
+	c.serveFile(w, r, name, cacheControl)
 }
 
 // servePage serves index.html, and the files that need a fixed URL: the service worker, the manifest and the icons.
@@ -145,14 +159,17 @@ func (c webClient) serveFile(w http.ResponseWriter, r *http.Request, name, cache
 	// browser sends that header for a module, but not for the worker's request.
 	h.Del("Access-Control-Allow-Origin")
 	h.Set("Vary", "Accept-Encoding")
+	if etag := h.Get("Etag"); etag != "" && r.Header.Get("If-None-Match") == etag {
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
 	content := f.content
 	if f.gzipped != nil && acceptsGzip(r) {
 		content = f.gzipped
 		h.Set("Content-Encoding", "gzip")
-		h.Set("Content-Length", strconv.Itoa(len(content))) // ServeContent leaves it out for an encoded body
-		r.Header.Del("Range")
 	}
-	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
+	h.Set("Content-Length", strconv.Itoa(len(content)))
+	w.Write(content) //nolint:errcheck // the client has gone
 }
 
 // acceptsGzip reports whether the header Accept-Encoding lists gzip with a weight other than 0 (RFC 9110, 12.5.3).

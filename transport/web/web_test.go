@@ -362,6 +362,9 @@ func TestAssetsAreCached(t *testing.T) {
 			t.Errorf("%s: %s, %v", path, r.Status, r.Header)
 		}
 	}
+	if r, _ := w.do("GET", "/assets/other/index.html", ""); r.StatusCode != 404 {
+		t.Errorf("a document without a Content-Security-Policy: %s", r.Status)
+	}
 }
 
 func TestAssetsAreCompressed(t *testing.T) {
