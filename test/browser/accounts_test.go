@@ -46,6 +46,15 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	ines.Do(revokeToken, visible("#wrong:not(:empty)"))
 	ines.Do(typeInto("#password", "correct horse\r"), inLobby) // the web client remembers the name
 
+	ines.Do(typeInto("#text", "a draft"), revokeToken, visible("#wrong:not(:empty)"))
+	second := openTab(t, ines.Ctx, n.Client)
+	second.Do(visible("#password"))
+	another := "#invite=" + strings.TrimSpace(harness.MustAdmin(t, n, "admin", "invite", "add"))
+	ines.Do(script(fmt.Sprintf(`location.hash = '%s', document.querySelector('#name').value = ''`, another)), hidden("#password"))
+	ines.Enter("Iris")
+	second.wantText("#me", "Iris")
+	second.until(`text.value === ''`) // the draft was somebody else's
+
 	ivan := open(t, browser, n.Client)
 	ivan.Do(visible("#password"), follow, hidden("#password"),
 		typeInto("#name", "Ivan\r"), visible("#wrong:not(:empty)"))

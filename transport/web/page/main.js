@@ -11,7 +11,7 @@ import { watch } from './api/watch.js';
 import { throttle } from './lib/async.js';
 import { sentence } from './lib/format.js';
 import { fromHash } from './lib/names.js';
-import { load, onDeleted, save } from './lib/storage.js';
+import { load, onChangedElsewhere, save } from './lib/storage.js';
 import {
   isForMe, loadConversations, loadUnlistedMail, noteMessage, refreshConversations, reloadConversations, setReady,
   setVisible,
@@ -64,7 +64,8 @@ function main() {
   initLog();
   initAbout();
   navigated.listen(showAddress);
-  onDeleted('login', () => location.reload()); // another tab has logged out
+  // All tabs are the same user. A second sign-up would overwrite the only copy of the first one's password.
+  onChangedElsewhere('login', () => (load('login')?.user ?? '') !== login.user && location.reload());
   document.addEventListener('visibilitychange', saveOfflineCopy);
 
   if (login.authorization) startChat(false);

@@ -1,6 +1,6 @@
 // Signing up, logging in and out, and passwords.
 
-import { clearStorage, load, save } from '../lib/storage.js';
+import { clearStorage, keysWith, load, save } from '../lib/storage.js';
 import { asRefusal, basicAuth, call, command, login, Refusal, tryCall } from './cluster.js';
 import { randomHex } from './outbox.js';
 
@@ -21,6 +21,8 @@ export function restoreLogin() {
 
 /** @param {Partial<typeof login>} changes */
 function updateLogin(changes) {
+  // After a login has expired, somebody else may enter.
+  if (changes.user && changes.user !== login.user) keysWith('draft.').forEach(key => save(key, null));
   Object.assign(login, changes);
   save('login', login);
 }

@@ -40,13 +40,13 @@ export function keysWith(prefix) {
 }
 
 /**
- * Calls listener when another tab deletes a key.
+ * Calls listener when another tab changes or deletes a value.
  * @param {string} key
  * @param {() => void} listener
  */
-export function onDeleted(key, listener) {
+export function onChangedElsewhere(key, listener) {
   addEventListener('storage', event => {
-    if (event.key === PREFIX + key && !event.newValue) listener();
+    if (event.key === PREFIX + key) listener();
   });
 }
 
