@@ -47,9 +47,9 @@ func TestPushToChromium(t *testing.T) {
 	}
 	ann.Do(click(".me"), click("#account .notifications"))
 	ann.sees("#account", "This device notifies you")
-	ann.Do(click("#account summary"))
+	ann.Do(click("#add-device + details summary"))
 	ann.screenshot("notifications.png")
-	ann.Do(script(`['22:00', '07:00'].forEach((time, i) => account.querySelectorAll('[type=time]')[i].value = time)`), click("#account details .go"))
+	ann.Do(script(`['22:00', '07:00'].forEach((time, i) => account.querySelectorAll('[type=time]')[i].value = time)`), click("#add-device + details .go"))
 	ann.sees("#account", "Only urgent messages notify you during 22:00-07:00")
 	chromedp.Cancel(ann.Ctx)
 
@@ -65,15 +65,15 @@ func TestPushToChromium(t *testing.T) {
 	t.Log("registration.getNotifications():", shown)
 	worker.Do(script(`dispatchEvent(new NotificationEvent('notificationclick', { notification, action: 'confirm' }))`))
 	ann = openTab(t, browser, home.Client+"/#lobby")
-	ann.sees(".urgent", "confirmed by Ann")
+	ann.sees(".urgent", "Confirmed by Ann")
 
 	ann.Do(typeInto("#text", "db-2, too"), click("#urgent"))
 	ann.screenshot("urgent-field.png")
 	ann.Do(click(".send"))
-	ann.sees(".urgent button", "Stop reminders")
+	ann.sees(".urgent button", "Cancel it")
 	ann.checkView("urgent")
 	ann.Do(click(".urgent button"))
-	ann.sees(".mine .urgent", "confirmed by Ann")
+	ann.sees(".mine .urgent", "Canceled by Ann")
 
 	// "Notify for every message" stores the item that the cluster reads.
 	ann.Do(script(`document.querySelector('.list [href$="#lobby"]').dispatchEvent(new MouseEvent('contextmenu', { bubbles: true }))`))

@@ -38,7 +38,7 @@ func testViews(t *testing.T, browser context.Context, c *local.Cluster) {
 	p.checkView("write", script(`text.value = ''; text.focus()`), chromedp.KeyEvent("/"), visible("#commands [role=option]"))
 	p.Do(chromedp.KeyEvent(kb.Backspace))
 	p.checkView("settings", script(`chat.dataset.about || document.querySelector('.fold').click()`),
-		visible("#about summary"), script(`document.querySelector('#about details').open = true`))
+		visible("#about summary"), script(`document.querySelector('#about details:has([name=topic])').open = true`))
 	// On a phone, the panel must not hide what its links lead to.
 	p.Do(chromedp.EmulateViewport(320, 640), script(nextFrame), hidden("#about"), click(".fold"), click("#about li a"),
 		hidden("#about"), chromedp.EmulateViewport(1440, 940), script(nextFrame))

@@ -61,8 +61,20 @@ test('an edit shows its text at once, but is not called kept', () => {
 test('a confirmation counts only once a majority has it', () => {
   const urgent = message(1, { attributes: { urgent: 'true' } });
   const outbox = [waiting({ kind: 'confirm', attributes: { re: id(1) } })];
-  equal(rowsOf({ messages: [urgent], outbox })[0].confirmation, { by: [], sending: true });
-  equal(rowsOf({ messages: [urgent, annotation(2, 'confirm', 1)] })[0].confirmation, { by: ['Jonas'], sending: false });
+  const reportOf = () => ({ state: 'open', text: 'Sent.' });
+  equal(rowsOf({ messages: [urgent], outbox, reportOf })[0].urgency,
+    { open: true, text: 'Sent.', confirmable: true, confirming: true });
+});
+
+test('where the report is missing or behind, the messages say how an urgent message has ended', () => {
+  const urgent = message(1, { attributes: { urgent: 'true' } });
+  for (const reportOf of [() => undefined, () => ({ state: 'open', text: 'Sent.' })]) {
+    const urgencyAfter = end => rowsOf({ messages: [urgent, end], reportOf })[0].urgency;
+    const ended = { open: false, confirmable: false, confirming: false };
+    equal(urgencyAfter(annotation(2, 'confirm', 1, { from: 'Priya' })), { ...ended, text: 'Confirmed by Priya.' });
+    equal(urgencyAfter(annotation(2, 'cancel', 1)), { ...ended, text: 'Canceled by Jonas.' });
+  }
+  ok(!rowsOf({ messages: [urgent] })[0].urgency.open, 'it is older than 30 minutes');
 });
 
 test('events stand between the messages, and say who did it', () => {

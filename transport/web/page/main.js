@@ -22,8 +22,10 @@ import { noteTyping, refreshListPresence, refreshPresence, stopTyping } from './
 import { deviceSubscribed, installWorker, loadProfile, removeWorker } from './model/profile.js';
 import { forgetRoomsExcept, joinOrCreateRoom, loadRoom, noteRoomEvent, roomNamed } from './model/rooms.js';
 import { addEventToTimeline, addToTimeline } from './model/timeline.js';
+import { noteUrgentEvent, reloadUrgent } from './model/urgent.js';
 import { initAbout, showAbout } from './ui/about.js';
 import { initAccount } from './ui/account.js';
+import { initAlarm } from './ui/alarm.js';
 import { focusComposer, initComposer, showComposer, showHint } from './ui/composer.js';
 import { $ } from './ui/dom.js';
 import { initEnter, showEnter } from './ui/enter.js';
@@ -63,6 +65,7 @@ function main() {
   initComposer();
   initLog();
   initAbout();
+  initAlarm();
   navigated.listen(showAddress);
   // All tabs are the same user. A second sign-up would overwrite the only copy of the first one's password.
   onChangedElsewhere('login', () => (load('login')?.user ?? '') !== login.user && location.reload());
@@ -116,6 +119,7 @@ async function startChat(justEntered) {
     }
     setReady();
     startOutbox();
+    reloadUrgent();
     installWorker();
     followActivity();
     throw await watch(after, { onMessage, onEvent });
@@ -143,7 +147,7 @@ async function endChat(refusal, authorization) {
 /** Asks for what the watch does not bring, but only while the user is there. An idle tab makes no request. */
 function followActivity() {
   const refreshOnline = throttle(PRESENCE_INTERVAL_MS, () => {
-    refreshPresence(current);
+    refreshPresence(current, { active: document.hasFocus() });
     refreshListPresence();
   });
   refreshOnline();
@@ -171,13 +175,18 @@ function onEvent(event) {
     case 'typing':
       return noteTyping(event.conversation, event.by ?? '');
     case 'profile':
+      reloadUrgent(); // muting changes which ones are for the user
       return loadProfile();
+    case 'urgent':
+      return noteUrgentEvent(event.messageId);
     case 'resync':
+      reloadUrgent();
       forgetRoomsExcept(current);
       return Promise.all([loadRoom(current), loadProfile(), reloadConversations()]);
     default: {
       const isLarge = (roomNamed(event.conversation)?.members.length ?? 0) > MAX_MEMBERS_FOR_EVENTS;
       if (event.kind === 'settings' || !isLarge) addEventToTimeline(event);
+      if (event.kind === 'room-deleted' || event.user === login.user) reloadUrgent();
       return noteRoomEvent(event);
     }
   }

@@ -52,6 +52,9 @@ interface RoomSettings {
   moderatorsUrgent?: boolean;
   retentionMessages?: number;
   retentionDays?: number;
+  onCall?: string;
+  escalateAfterSeconds?: number;
+  noEscalation?: boolean;
 }
 
 interface RoomMember {
@@ -73,7 +76,7 @@ interface RoomSummary {
 
 /** parley.v1.Event. The events "typing" and "resync" have no ID. */
 interface WatchEvent {
-  kind: 'role' | 'settings' | 'room-deleted' | 'profile' | 'typing' | 'resync';
+  kind: 'role' | 'settings' | 'room-deleted' | 'profile' | 'typing' | 'urgent' | 'resync';
   id: string;
   time: string;
   conversation: string;
@@ -83,12 +86,34 @@ interface WatchEvent {
   previousRole?: RoomRole;
   settings?: RoomSettings;
   topicChanged?: boolean;
+  messageId: string;
 }
 
 interface Token {
   tokenId: string;
   label?: string;
   creator?: string;
+  urgent?: boolean;
+}
+
+/** parley.v1.Report. A preview has no message. */
+interface UrgentReport {
+  conversation: string;
+  message: Message;
+  state?: 'open' | 'confirmed' | 'canceled' | 'resolved' | 'unconfirmed' | 'ended';
+  text: string;
+  recipients?: { user: string, status: string }[];
+  reachable?: boolean;
+  invited?: boolean;
+}
+
+interface Device {
+  id: string;
+  label?: string;
+  service: 'browser' | 'ntfy' | 'gotify';
+  host: string;
+  failingSince?: string;
+  problem?: string;
 }
 
 /** parley.v1.Member. */

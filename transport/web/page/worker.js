@@ -77,7 +77,7 @@ async function getPage(event) {
  * @property {string} title
  * @property {string} body
  * @property {string} tag the ID of the message
- * @property {string} conversation
+ * @property {string} [conversation] absent in a test
  * @property {boolean} [urgent]
  * @property {boolean} [renotify]
  */
@@ -100,13 +100,21 @@ worker.addEventListener('notificationclick', event => {
 
 /** @param {Push} push */
 async function openMessage({ conversation, tag }) {
-  // This is toHash of lib/names.js. Firefox has no modules in a service worker.
-  const prefix = conversation.startsWith('#') ? '#' : '#@';
-  const hash = `${prefix}${encodeURIComponent(conversation.replace(/^#/, ''))}/${tag}`;
+  const hash = conversation === undefined ? '' : toHash(conversation, tag);
   const [tab] = await worker.clients.matchAll({ type: 'window', includeUncontrolled: true });
   if (!tab) return worker.clients.openWindow('/' + hash);
   tab.postMessage(hash);
   return tab.focus();
+}
+
+/**
+ * As in lib/names.js. Firefox has no modules in a service worker.
+ * @param {string} conversation
+ * @param {string} messageId
+ */
+function toHash(conversation, messageId) {
+  const prefix = conversation.startsWith('#') ? '#' : '#@';
+  return `${prefix}${encodeURIComponent(conversation.replace(/^#/, ''))}/${messageId}`;
 }
 
 /** @param {Push} push */

@@ -21,7 +21,7 @@ export const conversationOf = ({ from = '', to }) => to && (isRoom(to) || isMe(f
  * Reports whether a message changes or annotates another one, instead of being shown itself.
  * @param {Draft} message
  */
-export const isAnnotation = ({ kind = '' }) => ['reaction', 'redaction', 'edit', 'confirm'].includes(kind);
+export const isAnnotation = ({ kind = '' }) => ['reaction', 'redaction', 'edit', 'confirm', 'cancel'].includes(kind);
 
 /**
  * Returns a function that reports whether one of these messages gets a row in the log.
@@ -61,6 +61,7 @@ export function mentionsMe({ from, attributes }) {
  * @param {Draft} message
  */
 export function authorOf({ from = '', attributes }) {
+  if (attributes?.system) return { name: 'Parley', remark: '(the cluster)' };
   if (isRoom(from)) return { name: attributes?.name ?? from, remark: '(bot)' };
   if (attributes?.name) return { name: attributes.name, remark: from ? `(bot of ${from})` : '(bot)' };
   return { name: from, remark: '' };

@@ -30,14 +30,16 @@ export const typistsIn = conversation =>
 /**
  * Asks who is online in a conversation.
  * @param {string} conversation
- * @param {boolean} typing also tells the others that the user is typing there
+ * @param {{typing?: boolean, active?: boolean}} user also says that the user is typing there, or has just used the tab.
+ *   Who uses a tab can be reached by an urgent message.
  */
-export async function refreshPresence(conversation, typing = false) {
-  const answer = conversation && await tryCall('GetPresence', { conversation, by: login.user, typing });
+export async function refreshPresence(conversation, user = {}) {
+  const { typing, active = typing } = user;
+  const answer = conversation && await tryCall('GetPresence', { conversation, by: login.user, typing, active });
   if (!answer) return;
   const asked = isRoom(conversation) ? roomNamed(conversation)?.members.map(({ user }) => user) : [conversation];
-  for (const user of asked ?? []) online.delete(user);
-  for (const user of answer.online ?? []) online.add(user);
+  for (const name of asked ?? []) online.delete(name);
+  for (const name of answer.online ?? []) online.add(name);
   presenceChanged.emit();
 }
 

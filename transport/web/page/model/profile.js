@@ -2,6 +2,7 @@
 // which is one of its items.
 
 import { call, login, Refusal } from '../api/cluster.js';
+import { randomHex } from '../api/outbox.js';
 import { Signal, sleep } from '../lib/async.js';
 import { load, save } from '../lib/storage.js';
 
@@ -18,6 +19,8 @@ const RENEW_INTERVAL_MS = 60e3;
 let items = {};
 /** The cluster's key for Web Push, or '' if it sends no notifications to browsers. */
 let pushKey = '';
+/** @type {Device[]} */
+let devices = [];
 let loads = 0;
 let lastSubscribed = 0;
 /** @type {Signal} */
@@ -29,6 +32,7 @@ export async function loadProfile() {
   if (thisLoad !== loads) return;
   items = answer.items ?? {};
   pushKey = answer.pushKey ?? '';
+  devices = answer.devices ?? [];
   profileChanged.emit();
   renewSubscription();
 }
@@ -85,6 +89,32 @@ const deviceItem = () => 'device:' + login.tokenId;
 export const pushEnabled = () => Boolean(pushKey);
 export const deviceSubscribed = () => pushEnabled() && Boolean(items[deviceItem()]);
 
+export const allDevices = () => devices;
+
+/** @param {Device} device */
+export const isThisDevice = ({ id }) => 'device:' + id === deviceItem();
+
+/**
+ * Sends a test notification, and returns the push service's answer.
+ * @param {string} deviceId
+ * @returns {Promise<{accepted?: boolean, status: string}>}
+ */
+export const testDevice = deviceId => call('TestDevice', { user: login.user, deviceId });
+
+/**
+ * Adds the URL of an ntfy topic or a Gotify application.
+ * @param {string} endpoint
+ * @returns {Promise<string>} the ID of the device
+ */
+export async function addDevice(endpoint) {
+  const id = randomHex(4);
+  await setItem('device:' + id, JSON.stringify({ endpoint }));
+  return id;
+}
+
+/** @param {Device} device */
+export const removeDevice = device => isThisDevice(device) ? unsubscribeDevice() : setItem('device:' + device.id, '');
+
 /** Subscribes again if the cluster has removed this device, or the browser has changed its subscription. */
 function renewSubscription() {
   const wanted = pushEnabled() && load('notifications') === login.user;
@@ -108,7 +138,7 @@ export async function subscribeDevice() {
   const subscription = await Promise.race([subscribeBrowser().catch(() => undefined), sleep(SUBSCRIBE_TIMEOUT_MS)]);
   if (!subscription) {
     throw cannotSubscribe('this network does not reach the push service of the browser. ' +
-      '“parley notify add” sends notifications to ntfy');
+      'Add ntfy or Gotify instead');
   }
   // The worker confirms urgent messages while no tab is open, and cannot read localStorage.
   const credentials = JSON.stringify({ authorization: login.authorization, nodes: load('nodes') });
@@ -127,7 +157,7 @@ async function subscribeBrowser() {
   return pushManager.subscribe({ userVisibleOnly: true, applicationServerKey: pushKey });
 }
 
-export function unsubscribeDevice() {
+function unsubscribeDevice() {
   save('notifications', null);
   return setItem(deviceItem(), '');
 }

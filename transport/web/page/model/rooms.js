@@ -10,6 +10,7 @@ import { mentionsIn } from '../lib/markup.js';
 import { escapeRE2, foldName, isRoom, sameName } from '../lib/names.js';
 import { allConversations, setMembership } from './conversations.js';
 import { isMe } from './message.js';
+import { pushEnabled } from './profile.js';
 
 /** GetRoom returns at most this many members. */
 export const MAX_LISTED_MEMBERS = 1000;
@@ -106,7 +107,7 @@ export function noteRoomEvent(event) {
  */
 export function rightsIn(room) {
   const role = room?.members.find(member => isMe(member.user))?.role;
-  const { inviteOnly, hidden, moderated, membersManage } = room?.settings ?? {};
+  const { inviteOnly, hidden, moderated, membersManage, moderatorsUrgent } = room?.settings ?? {};
   const moderates = rankOf(role) >= rankOf(Role.moderator);
   const speaks = moderates || isMember(role) && !moderated;
   const isOpen = !inviteOnly && !hidden;
@@ -116,6 +117,7 @@ export function rightsIn(room) {
     owns: role === Role.owner,
     moderates,
     speaks,
+    pages: moderates || speaks && !moderatorsUrgent,
     /** May invite, and set the topic. */
     manages: moderates || speaks && (isOpen || Boolean(membersManage)),
   };
@@ -218,7 +220,25 @@ export async function invite(room, text) {
       failures.push(sentence(asRefusal(error).message));
     }
   }
-  return [`You have invited ${listOf(invited) || 'nobody'}.`, ...failures].join(' ');
+  const sentences = [`You have invited ${listOf(invited) || 'nobody'}.`, await warnOfUnreachable(room, invited)];
+  return [...sentences, ...failures].filter(Boolean).join(' ');
+}
+
+/**
+ * Returns a sentence about those who will see an invitation only when they next open Parley, or ''.
+ * @param {string} room
+ * @param {string[]} users
+ */
+async function warnOfUnreachable(room, users) {
+  if (!users.length || !pushEnabled()) return '';
+  const body = users.map(user => '@' + user).join(' ');
+  /** @type {UrgentReport | undefined} */
+  const report = (await tryCall('PreviewReport', { conversation: room, body }))?.report;
+  const names = (report?.recipients ?? [])
+    .filter(({ user, status }) => users.includes(user) && (status === 'no-device' || status === 'failing'))
+    .map(({ user }) => user);
+  if (!names.length) return '';
+  return `${listOf(names)} ${names.length === 1 ? 'has' : 'have'} no device that works, so tell them another way, too.`;
 }
 
 /** @param {string} typed */
@@ -278,11 +298,12 @@ export const listWebhooks = async room => (await call('ListTokens', { user: logi
 /**
  * @param {string} room
  * @param {string} label
+ * @param {boolean} urgent it may send urgent messages
  * @returns {Promise<string>} its URL, which the cluster cannot show again
  */
-export async function addWebhook(room, label) {
-  const { token } = await call('IssueToken', { user: login.user, room, label, scope: 'SCOPE_SEND_ONLY' });
-  return `${location.origin}/hooks/${token}`;
+export async function addWebhook(room, label, urgent) {
+  const { token } = await call('IssueToken', { user: login.user, room, label, urgent, scope: 'SCOPE_SEND_ONLY' });
+  return `${location.origin}/hooks/${token}${urgent ? '?urgent' : ''}`;
 }
 
 /**

@@ -10,6 +10,8 @@ import { isMember, Role } from './rooms.js';
 
 /** Messages of one author within this time share a name and a time. */
 const GROUP_MS = 5 * 60e3;
+/** parley.UrgentFor. */
+const URGENT_FOR_MS = 30 * 60e3;
 const MAX_REACTIONS = 20;
 /** Long enough for any emoji. IRC clients can react with any text. */
 const MAX_REACTION_LENGTH = 16;
@@ -17,6 +19,12 @@ const NO_LONGER_KEPT = 'Older messages are no longer kept.';
 
 /**
  * @typedef {{emoji: string, count: number, ownId?: string}} Reaction ownId is the user's own reaction
+ *
+ * @typedef {object} Urgency
+ * @property {boolean} open it still notifies
+ * @property {string} text what has become of it, and whom it has reached
+ * @property {boolean} confirmable
+ * @property {boolean} confirming the user's confirmation counts only once a majority has it
  *
  * @typedef {object} MessageRow
  * @property {'message'} type
@@ -31,7 +39,7 @@ const NO_LONGER_KEPT = 'Older messages are no longer kept.';
  * @property {boolean} showsState
  * @property {{author: string, summary: string}} [repliedTo] if the timeline has that message
  * @property {Reaction[]} reactions
- * @property {{by: string[], sending: boolean}} [confirmation] of an urgent message
+ * @property {Urgency} [urgency]
  *
  * @typedef {ReturnType<typeof import('./rooms.js').rightsIn>} Rights
  * @typedef {{type: 'divider', key: string, style: '' | 'day' | 'since' | 'loading', text: string}} DividerRow
@@ -55,6 +63,7 @@ const NO_LONGER_KEPT = 'Older messages are no longer kept.';
  * @property {boolean} [anonymous] the conversation has no history
  * @property {Partial<Rights>} [rights]
  * @property {boolean} [withoutMajority]
+ * @property {(id: string) => UrgentReport | undefined} [reportOf]
  */
 
 /**
@@ -88,10 +97,11 @@ const divider = (style, text, key = text) => ({ type: 'divider', key, style, tex
  * @param {RowSource} source
  * @returns {MessageRow[]}
  */
-function messageRows({ conversation, messages, outbox = [], target, withoutMajority }) {
+function messageRows({ conversation, messages, outbox = [], target, withoutMajority, reportOf }) {
   const byId = new Map(messages.map(message => [message.id, message]));
   const reactions = groupBySubject(messages, 'reaction');
   const confirmations = groupBySubject([...messages, ...outbox.filter(entry => !entry.failure)], 'confirm');
+  const cancellations = groupBySubject(messages, 'cancel');
   const pendingEdits = groupBySubject(outbox.filter(entry => !entry.id && !entry.failure), 'edit');
 
   const stored = messages.filter(shownAmong(messages));
@@ -109,7 +119,6 @@ function messageRows({ conversation, messages, outbox = [], target, withoutMajor
     const pendingEdit = pendingEdits.get(id)?.at(-1);
     const repliedTo = byId.get(attributes?.re ?? '');
     const kept = Boolean(id) && !pendingEdit;
-    const confirmed = confirmations.get(id) ?? [];
     return {
       type: 'message',
       key: id || (entry?.key ?? ''),
@@ -123,13 +132,37 @@ function messageRows({ conversation, messages, outbox = [], target, withoutMajor
       showsState: !entry?.failure && message.kind !== 'redacted' && (message === newestOwn || !kept),
       repliedTo: repliedTo && { author: authorText(repliedTo), summary: summaryOf(repliedTo) },
       reactions: message.kind === 'redacted' ? [] : countReactions(reactions.get(id) ?? []),
-      confirmation: attributes?.urgent ? {
-        by: [...new Set(confirmed.filter(one => one.id).map(one => one.from ?? ''))],
-        sending: confirmed.some(one => !one.id),
-      } : undefined,
+      urgency: attributes?.urgent
+        ? urgencyOf(message, reportOf?.(id), confirmations.get(id) ?? [], cancellations.get(id) ?? [])
+        : undefined,
     };
   };
   return [...stored, ...sending].map(toRow);
+}
+
+/**
+ * The report says more than the messages, but it is loaded later, and the cluster forgets old ones.
+ * @param {Draft & {id?: string, time?: string}} message
+ * @param {UrgentReport | undefined} report
+ * @param {(Message | OutboxEntry)[]} confirmations
+ * @param {Message[]} cancellations
+ * @returns {Urgency}
+ */
+function urgencyOf({ id, time, from }, report, confirmations, cancellations) {
+  const confirming = confirmations.some(one => !one.id);
+  // The sender's own confirmation becomes a cancellation.
+  const confirmedBy = [...new Set(confirmations.filter(one => one.id && one.from !== from).map(one => one.from ?? ''))];
+  const outcome = confirmedBy.length ? `Confirmed by ${listOf(confirmedBy)}.`
+    : cancellations.length ? `Canceled by ${cancellations[0].from}.` : '';
+  const reportIsBehind = Boolean(outcome) && report?.state === 'open';
+  if (report && !reportIsBehind) {
+    const open = report.state === 'open';
+    const isOverdue = report.state === 'unconfirmed' && !outcome && !isMe(from);
+    const text = report.state === 'unconfirmed' ? `${report.text} ${outcome}`.trim() : report.text;
+    return { open, text, confirmable: open || isOverdue, confirming };
+  }
+  const open = !outcome && (!time || Date.now() - Date.parse(time) < URGENT_FOR_MS);
+  return { open, text: outcome, confirmable: open && Boolean(id), confirming };
 }
 
 /**
@@ -228,7 +261,8 @@ const timeOf = ({ message }) => message.time ? Date.parse(message.time) : Date.n
  * @param {MessageRow} first
  */
 function continues(row, first) {
-  const standsAlone = row.message.kind === 'action' || first.message.kind === 'action' || isRoom(row.message.from);
+  const standsAlone = row.message.kind === 'action' || first.message.kind === 'action' ||
+    isRoom(row.message.from) || row.urgency;
   return !standsAlone && authorText(row.message) === authorText(first.message) &&
     timeOf(row) - timeOf(first) < GROUP_MS;
 }

@@ -16,6 +16,7 @@ import {
   namesStartingWith, rankOf, requireOutsider, revokeWebhook, rightsIn, Role, roomChanged, roomNamed, setRole,
 } from '../model/rooms.js';
 import { fetchTranscript } from '../model/timeline.js';
+import { previewReport } from '../model/urgent.js';
 import { makeCombobox, suggestNames } from './combobox.js';
 import {
   $, beforePaint, button, checkbox, classes, confirmAction, disclosure, drawRows, field, form, iconButton, make,
@@ -30,6 +31,7 @@ const OPEN_FROM_WIDTH = 1360;
 const PRESENCE_DELAY_MS = 2000;
 const MAX_TOPIC_LENGTH = 390;
 const MAX_LABEL_LENGTH = 64;
+const DEFAULT_ESCALATION_SECONDS = 300;
 
 /** @type {[keyof RoomSettings, string][]} */
 const SWITCHES = [
@@ -46,6 +48,8 @@ const chat = $('#chat');
 const wideWindow = matchMedia('(width >= 75rem)');
 /** The name of the open conversation. */
 let current = '';
+/** The room in which the user has set who is on call. It shows who would be reached: that member may have no device. */
+let onCallSetIn = '';
 
 export function initAbout() {
   const refreshSoon = coalesce(PRESENCE_DELAY_MS, () => refreshPresence(current));
@@ -138,20 +142,22 @@ const section = (draw, data) => ({ key: draw.name, draw, data });
  */
 function sectionsOf(name, room) {
   const takesPart = !isRoom(name) || Boolean(conversationNamed(name));
-  const { owns, moderates, speaks, manages } = rightsIn(room);
+  const { owns, moderates, speaks, pages, manages } = rightsIn(room);
   const settings = room?.settings ?? {};
   const sections = [
     settings.topic && section(drawTopic, settings.topic),
     takesPart && section(drawPreferences, { name, preferences: preferencesOf(name) }),
     settings.inviteOnly && section(drawInviteOnly, undefined),
     manages && section(drawInviteForm, name),
+    room && takesPart && section(drawPaging, { name, settings, pages, showsPreview: onCallSetIn === name }),
+    room && moderates && section(drawPagingForm, { name, settings, members: namesOfMembers(room) }),
     room && section(drawRetention, settings),
     moderates && section(drawSettingsForm, { name, settings, owns }),
     manages && !moderates && section(drawTopicForm, { name, topic: settings.topic }),
     takesPart && section(drawExportForm, name),
     room && takesPart && section(drawLeaveButton, name),
     room && section(drawMemberLists, name),
-    room && takesPart && section(drawWebhooks, { name, moderates, speaks }),
+    room && takesPart && section(drawWebhooks, { name, moderates, speaks, pages }),
   ];
   return sections.flatMap(one => one || []);
 }
@@ -201,6 +207,48 @@ function drawInviteForm(name) {
   makeCombobox(input, suggestions,
     async word => word ? suggestNames(await namesStartingWith(word.replace(/^@/, ''))) : []);
   return inviteForm;
+}
+
+/** @param {{name: string, settings: RoomSettings, pages: boolean, showsPreview: boolean}} data */
+function drawPaging({ name, settings: { onCall }, pages, showsPreview }) {
+  const preview = make('p', { className: 'preview', role: 'status' });
+  const ontoggle = async () => {
+    if (!details.open) return;
+    preview.textContent = 'Asking…';
+    const { text, reachable } = await previewReport(name, '');
+    preview.textContent = text;
+    preview.classList.toggle('failing', !reachable);
+  };
+  /** @type {HTMLDetailsElement} */
+  const details = disclosure('Who would be reached?', preview, { ontoggle, open: showsPreview });
+  return make('div', { id: 'paging' },
+    make('h3', {}, 'Urgent messages'),
+    make('p', {}, onCall ? `${onCall} is on call.` : 'Nobody is on call.'),
+    pages && details);
+}
+
+/** @param {Room} room */
+const namesOfMembers = room => room.members.filter(member => isMember(member.role)).map(member => member.user).sort();
+
+/** @param {{name: string, settings: RoomSettings, members: string[]}} data */
+function drawPagingForm({ name, settings, members }) {
+  const { onCall = '', escalateAfterSeconds = DEFAULT_ESCALATION_SECONDS, noEscalation } = settings;
+  /** @param {Record<string, string>} values */
+  const submit = async values => {
+    const seconds = Math.round(Number(values.minutes) * 60);
+    await changeSettings(name, { onCall: values.onCall, escalateAfterSeconds: seconds, noEscalation: !seconds });
+    onCallSetIn = name;
+    draw();
+  };
+  const options = ['', ...members]
+    .map(value => make('option', { value, selected: value === onCall }, value || 'Nobody'));
+  const minutes = noEscalation ? 0 : escalateAfterSeconds / 60;
+  return disclosure('Set who is on call', form(submit,
+    make('label', {}, 'On call', make('select', { name: 'onCall' }, options)),
+    field('Minutes until everybody is notified (0: never)', {
+      name: 'minutes', type: 'number', min: 0, step: 'any', required: true, value: minutes,
+    }),
+    submitButton('Save')), { id: 'on-call' });
 }
 
 /** @param {RoomSettings} settings */
@@ -331,16 +379,16 @@ async function confirmAndRemove(room, user) {
 
 /* Webhooks */
 
-/** @param {{name: string, moderates: boolean, speaks: boolean}} data */
-function drawWebhooks({ name, moderates, speaks }) {
+/** @param {{name: string, moderates: boolean, speaks: boolean, pages: boolean}} data */
+function drawWebhooks({ name, moderates, speaks, pages }) {
   const heading = make('h3', { hidden: !speaks }, 'Webhooks');
   const list = make('ul', { ariaLabel: 'Webhooks' });
 
   const refresh = async () => {
     const webhooks = await listWebhooks(name).catch(() => []);
     heading.hidden = !speaks && !webhooks.length;
-    setChildren(list, webhooks.map(({ tokenId, label = tokenId, creator }) => make('li', {},
-      make('span', { className: 'name' }, label),
+    setChildren(list, webhooks.map(({ tokenId, label = tokenId, creator, urgent }) => make('li', {},
+      make('span', { className: 'name' }, label, urgent && ' (urgent)'),
       make('small', {}, `created by ${creator}`),
       (moderates || isMe(creator)) &&
         iconButton('close', `Revoke the webhook ${label}`, () => revoke(tokenId, label)))));
@@ -351,12 +399,17 @@ function drawWebhooks({ name, moderates, speaks }) {
     await revokeWebhook(name, tokenId);
     await refresh();
   };
-  const addForm = form(async ({ label }) => {
-    showWebhookURL(name, await addWebhook(name, label));
+  /** @param {Record<string, string>} values */
+  const add = async ({ label, urgent }) => {
+    showWebhookURL(name, await addWebhook(name, label, Boolean(urgent)));
     addForm.reset();
     adding.open = false;
     await refresh();
-  }, field('Name of the program', { name: 'label', required: true, maxLength: MAX_LABEL_LENGTH }), submitButton('Add'));
+  };
+  const addForm = form(add,
+    field('Name of the program', { name: 'label', required: true, maxLength: MAX_LABEL_LENGTH }),
+    pages && checkbox('Its posts are urgent', { name: 'urgent' }),
+    submitButton('Add'));
   const adding = disclosure('Add a webhook', addForm);
 
   refresh();

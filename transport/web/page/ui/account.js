@@ -1,19 +1,33 @@
 // The card behind the user's name: notifications, password and logging out.
 
 import { logOut, logOutOtherBrowsers, setPassword } from '../api/account.js';
-import { login } from '../api/cluster.js';
+import { asRefusal, login } from '../api/cluster.js';
+import { formatClock, formatDay, sentence } from '../lib/format.js';
 import {
-  deviceSubscribed, pushEnabled, quietHours, removeWorker, setQuietHours, subscribeDevice, unsubscribeDevice,
+  addDevice, allDevices, deviceSubscribed, isThisDevice, profileChanged, pushEnabled, quietHours, removeDevice,
+  removeWorker, setQuietHours, subscribeDevice, testDevice,
 } from '../model/profile.js';
 import { showHint } from './composer.js';
-import { $, button, confirmAction, disclosure, field, form, make, setChildren, submitButton, targetOf } from './dom.js';
+import {
+  $, button, classes, confirmAction, disclosure, drawRows, field, form, make, setChildren, submitButton, targetOf,
+} from './dom.js';
 
 const MIN_PASSWORD_LENGTH = 8;
 
+const SERVICE_NAMES = { browser: 'A browser', ntfy: 'ntfy', gotify: 'Gotify' };
+
 const card = $('#account');
+const deviceList = make('ul', { className: 'devices', ariaLabel: 'Your devices' });
+/** @type {Map<string, string>} what the tests have shown since the card was opened, by the ID of the device */
+const testResults = new Map();
 
 export function initAccount() {
-  card.addEventListener('beforetoggle', () => card.matches(':popover-open') || draw());
+  card.addEventListener('beforetoggle', () => {
+    if (card.matches(':popover-open')) return;
+    testResults.clear();
+    draw();
+  });
+  profileChanged.listen(drawDevices);
 }
 
 /** @param {string} news what has just happened */
@@ -21,21 +35,81 @@ function draw(news = '') {
   const hasPassword = Boolean(login.tokenId) && !login.password;
   setChildren(card,
     news && make('p', { className: 'ask', role: 'status' }, news),
-    pushEnabled() && [notificationButton(), quietHoursForm()],
+    deviceList,
+    pushEnabled() && [!deviceSubscribed() && subscribeButton(), addDeviceForm(), quietHoursForm()],
+    !pushEnabled() && make('p', { className: 'ask soft' }, 'Notifications are off. An administrator can turn them on.'),
     hasPassword ? [changePasswordForm(), button('Log out other devices', logOutOthers)] : firstPasswordForm(),
     button(login.password ? 'Log out and give up this name' : 'Log out', confirmAndLogOut));
+  drawDevices();
 }
 
-function notificationButton() {
-  const label = deviceSubscribed() ? 'Stop notifications on this device' : 'Notify this device';
-  return button(label, async event => {
-    Object.assign(targetOf(event), { disabled: true, textContent: 'One moment…' });
-    try {
-      await (deviceSubscribed() ? unsubscribeDevice() : subscribeDevice());
-    } finally {
-      draw(deviceSubscribed() ? 'This device notifies you if a message for you stays unread.' : '');
-    }
-  }, { className: 'notifications' });
+function drawDevices() {
+  const rows = allDevices().map(device => ({
+    key: device.id, device, isThis: isThisDevice(device), testResult: testResults.get(device.id),
+  }));
+  drawRows(deviceList, rows, drawDevice);
+  $('#device-fails').hidden = !allDevices().some(device => device.problem);
+}
+
+/** @param {{device: Device, isThis: boolean, testResult?: string}} row */
+function drawDevice({ device, isThis, testResult }) {
+  const { id, label, service, host, failingSince, problem } = device;
+  const since = failingSince ? ` since ${formatDay(failingSince).toLowerCase()} ${formatClock(failingSince)}` : '';
+  const name = isThis ? 'This device' : label ?? SERVICE_NAMES[service];
+  return make('li', {},
+    make('b', {}, name),
+    make('small', { className: classes({ failing: problem }) }, problem ? `Failing${since}: ${problem}` : host),
+    make('small', { role: 'status' }, testResult),
+    button('Test', () => runTest(id), { ariaLabel: `Test ${name}` }),
+    button('Remove', () => confirmAndRemove(device, name), { ariaLabel: `Remove ${name}` }));
+}
+
+/** @param {string} deviceId */
+async function runTest(deviceId) {
+  /** @param {string} result */
+  const show = result => {
+    testResults.set(deviceId, result);
+    drawDevices();
+  };
+  show('Testing…');
+  try {
+    const { accepted, status } = await testDevice(deviceId);
+    show(accepted ? 'Its push service has taken the test. Did it arrive?' : `The test has failed: ${status}.`);
+  } catch (error) {
+    show(sentence(asRefusal(error).message));
+  }
+}
+
+/**
+ * @param {Device} device
+ * @param {string} name
+ */
+async function confirmAndRemove(device, name) {
+  const consequence = 'It is your only device, so urgent messages will reach you only while you use Parley.';
+  if (allDevices().length === 1 && !await confirmAction(`Remove “${name}”?`, consequence, 'Remove')) return;
+  await removeDevice(device);
+  draw();
+}
+
+const subscribeButton = () => button('Notify this device', async event => {
+  Object.assign(targetOf(event), { disabled: true, textContent: 'One moment…' });
+  try {
+    await subscribeDevice();
+  } finally {
+    draw(deviceSubscribed() ? 'This device notifies you if a message for you stays unread.' : '');
+  }
+}, { className: 'notifications' });
+
+function addDeviceForm() {
+  /** @param {Record<string, string>} values */
+  const submit = async ({ endpoint }) => {
+    const id = await addDevice(endpoint.trim());
+    draw();
+    await runTest(id);
+  };
+  const properties = { name: 'endpoint', type: 'url', required: true, placeholder: 'https://ntfy.example.org/topic' };
+  const addForm = form(submit, field('Its URL', properties), submitButton('Add and test'));
+  return disclosure('Add ntfy or Gotify', addForm, { id: 'add-device' });
 }
 
 function quietHoursForm() {

@@ -3,18 +3,19 @@
 import { displayNameOf } from '../api/account.js';
 import { asRefusal, call, login } from '../api/cluster.js';
 import { send } from '../api/outbox.js';
-import { throttle } from '../lib/async.js';
+import { coalesce, throttle } from '../lib/async.js';
 import { formatSize, listOf, sentence } from '../lib/format.js';
-import { fence, looksLikeCode } from '../lib/markup.js';
+import { fence, looksLikeCode, mentionsIn } from '../lib/markup.js';
 import { isRoom } from '../lib/names.js';
 import { load, save } from '../lib/storage.js';
 import { ready } from '../model/conversations.js';
 import { authorText, isMe, summaryOf } from '../model/message.js';
 import { presenceChanged, refreshPresence, typistsIn } from '../model/presence.js';
-import { prefers, pushEnabled, setPreference } from '../model/profile.js';
+import { prefers, setPreference } from '../model/profile.js';
 import {
   changeSettings, invite, joinOrCreateRoom, mentionedOutsiders, namesStartingWith, rightsIn, roomNamed,
 } from '../model/rooms.js';
+import { previewReport } from '../model/urgent.js';
 import { makeCombobox, suggestNames } from './combobox.js';
 import { $, $input, button, make, onSubmit, setChildren, usesTouch } from './dom.js';
 import { loadImage } from './files.js';
@@ -23,6 +24,7 @@ import { goToConversation } from './router.js';
 
 /** How often the others are told that the user is still typing. */
 const TYPING_INTERVAL_MS = 3000;
+const PREVIEW_DELAY_MS = 300;
 const MAX_NAMED_TYPISTS = 3;
 /** A text that goes as a file leaves this much of its beginning in the message. */
 const EXCERPT_LENGTH = 600;
@@ -42,9 +44,10 @@ let maxFile = Infinity;
 
 export function initComposer() {
   makeCombobox(input, $('#commands'), suggest);
-  const reportTyping = throttle(TYPING_INTERVAL_MS, () => refreshPresence(conversation, true));
+  const reportTyping = throttle(TYPING_INTERVAL_MS, () => refreshPresence(conversation, { typing: true }));
   input.addEventListener('input', () => {
     noteChange();
+    if (isUrgent()) drawPreviewSoon();
     if (input.value && !input.value.startsWith('/')) reportTyping();
   });
   input.addEventListener('keydown', event => {
@@ -161,9 +164,29 @@ const isUrgent = () => urgentButton.ariaPressed === 'true';
 /** @param {boolean} urgent */
 function setUrgent(urgent) {
   urgentButton.ariaPressed = String(urgent);
-  if (!urgent) showHint('');
-  else if (pushEnabled()) showHint('Urgent: it notifies each minute until somebody confirms it.');
-  else showHint('Urgent, but no phone is notified: notifications are off in this cluster.');
+  showHint('');
+  previewedFor = undefined;
+  drawPreview();
+}
+
+/** @type {string | undefined} the conversation and the names for which the preview was asked */
+let previewedFor;
+const drawPreviewSoon = coalesce(PREVIEW_DELAY_MS, drawPreview);
+
+/** Says whom an urgent message would reach, before it is sent. */
+async function drawPreview() {
+  const preview = $('#preview');
+  preview.hidden = !isUrgent();
+  if (!isUrgent()) return preview.replaceChildren();
+  const question = JSON.stringify([conversation, mentionsIn(input.value)]);
+  if (question === previewedFor) return;
+  previewedFor = question;
+  preview.textContent ||= 'Asking who can be reached…';
+  const { text, reachable } = await previewReport(conversation, input.value)
+    .catch(error => ({ text: sentence(asRefusal(error).message), reachable: false }));
+  if (question !== previewedFor) return;
+  preview.classList.toggle('failing', !reachable);
+  setChildren(preview, make('b', {}, 'Urgent.'), ' ', text);
 }
 
 /** @param {string} text */
@@ -254,11 +277,12 @@ function sendMessage(draft, file) {
   /** @type {Attributes} */
   const attributes = {};
   if (subject) attributes.re = subject.message.id;
-  if (isUrgent()) attributes.urgent = 'true';
+  const urgent = isUrgent();
+  if (urgent) attributes.urgent = 'true';
   send({ ...draft, to: conversation, attributes }, file);
   setUrgent(false);
   setSubject(undefined);
-  if (login.password) offerPassword();
+  if (login.password && !urgent) offerPassword();
   offerInvitation(conversation, draft.body);
 }
 

@@ -10,6 +10,7 @@ import { copyList, OFFLINE_AFTER_MS, offlineList } from '../model/offline.js';
 import { isOnline, presenceChanged } from '../model/presence.js';
 import { prefers, profileChanged } from '../model/profile.js';
 import { createRoom, leaveRoom, loadRoom, roomNamed } from '../model/rooms.js';
+import { urgentChanged, urgentForMe } from '../model/urgent.js';
 import { $, $all, $input, beforePaint, classes, confirmAction, drawRows, make, onSubmit, spoken } from './dom.js';
 import { goToConversation, navigate } from './router.js';
 
@@ -24,6 +25,7 @@ export function initList() {
   conversationsChanged.listen(drawList);
   profileChanged.listen(drawList);
   presenceChanged.listen(drawList);
+  urgentChanged.listen(drawList);
   setTimeout(drawList, OFFLINE_AFTER_MS);
 
   $('#read').onclick = markAllRead;
@@ -102,7 +104,8 @@ export const drawList = beforePaint(() => {
   const waiting = loaded.filter(needsAttention).length;
   // On a phone, the open conversation hides the list.
   $('#elsewhere').textContent = String(loaded.filter(one => one.name !== current && needsAttention(one)).length || '');
-  document.title = (waiting ? `(${waiting}) ` : '') + (current ? `${current} · ` : '') + 'Parley';
+  const prefix = urgentForMe().length ? 'URGENT · ' : waiting ? `(${waiting}) ` : '';
+  document.title = prefix + (current ? `${current} · ` : '') + 'Parley';
 });
 
 /**

@@ -14,6 +14,7 @@ import { copyMessages, OFFLINE_AFTER_MS, offlineMessages } from '../model/offlin
 import { createRoom, joinRoom, rightsIn, roomChanged, roomNamed } from '../model/rooms.js';
 import { buildRows } from '../model/rows.js';
 import { addToTimeline, dropTimeline, openTimeline, Timeline, timelineChanged } from '../model/timeline.js';
+import { followReport, reportOf, urgentChanged, urgentForMe } from '../model/urgent.js';
 import { editMessage, focusComposer, prefill } from './composer.js';
 import {
   $, $all, $input, beforePaint, button, childWithKey, controlsIn, drawRows, keyOf, make, targetOf, timeElement,
@@ -50,6 +51,8 @@ export function initLog() {
   outboxChanged.listen(draw);
   conversationsChanged.listen(() => $('#mention').hidden || draw()); // the mention may have been read or deleted
   clusterChanged.listen(draw);
+  urgentChanged.listen(draw);
+  urgentChanged.listen(joinIfPaged);
   queued.listen(entry => entry.to === visit.timeline.name && !isAnnotation(entry) && showNewest());
   membershipChanged.listen(name => {
     dropTimeline(name);
@@ -78,6 +81,7 @@ export async function showLog(name, target) {
   /** @type {Visit} */
   const thisVisit = { timeline, target, readUpTo: unreadMarker(name), opening: true };
   visit = thisVisit;
+  joinIfPaged();
   if (!target && !previewed) timeline.loadPreview(); // at the start, it saves waiting for the list
   previewed = true;
   scroller.ariaLabel = `Messages in ${name}`;
@@ -96,6 +100,13 @@ export async function showLog(name, target) {
   drawNow();
   thisVisit.opening = false;
   followScroll();
+}
+
+/** An invited user who opens an urgent message that names them has no time for a button "Join". */
+function joinIfPaged() {
+  const { timeline, target } = visit;
+  const isPaged = urgentForMe().some(({ message, invited }) => invited && message.id === target);
+  if (isPaged && !conversationNamed(timeline.name)) joinRoom(timeline.name);
 }
 
 /**
@@ -157,7 +168,18 @@ function followScroll() {
   if (opening || !scroller.clientHeight) return;
   if (timeline.hasOlder && above < LOAD_AHEAD) timeline.loadOlder();
   else if (timeline.hasNewer && below < LOAD_AHEAD) timeline.loadNewer();
+  loadNearReports();
   markVisibleRead();
+}
+
+/** A room can have hundreds of urgent messages, so only those near the window get their reports. */
+function loadNearReports() {
+  const { top, bottom } = scroller.getBoundingClientRect();
+  for (const row of $all('.msg:not(.sending):has(.urgent)', list)) {
+    const box = row.getBoundingClientRect();
+    const isNear = box.bottom > top - LOAD_AHEAD && box.top < bottom + LOAD_AHEAD;
+    if (isNear) followReport(visit.timeline.name, keyOf(row) ?? '');
+  }
 }
 
 function markVisibleRead() {
@@ -214,7 +236,7 @@ function drawNow() {
     anonymous: isAnonymous(name),
     rights: rightsIn(roomNamed(name)),
     withoutMajority: cluster.answers && cluster.alone,
-    events, hasOlder, hasNewer, refusal, readUpTo, target,
+    events, hasOlder, hasNewer, refusal, readUpTo, target, reportOf,
   });
   keepingPosition(() => drawRows(list, rows, drawRow));
 

@@ -1,11 +1,11 @@
 // One message in the log.
 
-import { cancelUpload, discard, resend, send } from '../api/outbox.js';
-import { listOf } from '../lib/format.js';
+import { cancelUpload, discard, resend } from '../api/outbox.js';
 import { isLog, parse, withMentions } from '../lib/markup.js';
 import { toHash } from '../lib/names.js';
 import { authorOf, isMe, summaryOf } from '../model/message.js';
 import { openTimeline } from '../model/timeline.js';
+import { confirmUrgent } from '../model/urgent.js';
 import { prefill } from './composer.js';
 import { $, $all, button, classes, disclosure, icon, iconButton, make, spoken, targetOf, timeElement } from './dom.js';
 import { drawFile } from './files.js';
@@ -34,6 +34,8 @@ export function drawMessage(row) {
     sending: row.state !== 'kept',
     act: kind === 'action',
     deleted: kind === 'redacted',
+    paging: row.urgency?.open,
+    system: attributes.system,
     bot: Boolean(authorOf(message).remark),
     firing: attributes.alert === 'firing',
     resolved: attributes.alert === 'resolved',
@@ -47,7 +49,7 @@ export function drawMessage(row) {
       drawFile(conversation, message, entry),
       entry?.uploading && button('Cancel', () => cancelUpload(entry.key), { className: 'cancel' }),
       id && attributes.edited && drawEdited(conversation, id),
-      row.confirmation && drawConfirmation(row, row.confirmation),
+      row.urgency && drawUrgency(row, row.urgency),
       entry?.failure && drawFailure(entry),
       row.reactions.length > 0 && drawReactions(row)),
     make('div', { className: 'when' },
@@ -104,17 +106,15 @@ function drawEdited(conversation, id) {
 }
 
 /**
- * A confirmation counts only once a majority has it.
  * @param {MessageRow} row
- * @param {NonNullable<MessageRow['confirmation']>} confirmation
+ * @param {import('../model/rows.js').Urgency} urgency
  */
-function drawConfirmation({ conversation, message: { id, from } }, { by, sending }) {
-  if (by.length) return make('p', { className: 'urgent' }, `Urgent, confirmed by ${listOf(by)}`);
-  const confirm = () => send({ to: conversation, kind: 'confirm', body: 'confirmed', attributes: { re: id ?? '' } });
-  const action = isMe(from) ? button('Stop reminders', confirm) : button('Confirm', confirm, { className: 'go' });
-  return make('p', { className: 'urgent' },
-    make('b', {}, 'Urgent, not confirmed yet'),
-    id && (sending ? 'Confirming…' : action));
+function drawUrgency({ conversation, message: { id = '', from } }, { open, text, confirmable, confirming }) {
+  const confirm = () => confirmUrgent(conversation, id);
+  const action = isMe(from) ? button('Cancel it', confirm) : button('Confirm', confirm, { className: 'go' });
+  return make('div', { className: 'urgent' },
+    make('p', {}, make('b', {}, open ? 'Urgent, not confirmed yet.' : 'Urgent.'), ' ', text),
+    confirmable && (confirming ? make('p', {}, isMe(from) ? 'Canceling…' : 'Confirming…') : action));
 }
 
 /** @param {import('../api/outbox.js').OutboxEntry} entry */
