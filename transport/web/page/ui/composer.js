@@ -13,7 +13,7 @@ import { authorText, isMe, summaryOf } from '../model/message.js';
 import { presenceChanged, refreshPresence, typistsIn } from '../model/presence.js';
 import { prefers, setPreference } from '../model/profile.js';
 import {
-  changeSettings, invite, joinOrCreateRoom, mentionedOutsiders, namesStartingWith, rightsIn, roomNamed,
+  changeSettings, invite, joinOrCreateRoom, mentionedOutsiders, namesStartingWith, rightsIn, Role, roomNamed,
 } from '../model/rooms.js';
 import { previewReport } from '../model/urgent.js';
 import { makeCombobox, suggestNames } from './combobox.js';
@@ -283,7 +283,7 @@ function sendMessage(draft, file) {
   setUrgent(false);
   setSubject(undefined);
   if (login.password && !urgent) offerPassword();
-  offerInvitation(conversation, draft.body);
+  offerInvitation(conversation, draft.body, urgent);
 }
 
 /** Only this browser can use a name until its user has chosen a password. The reminder comes and goes. */
@@ -298,9 +298,12 @@ function offerPassword() {
  * Says that a mention has reached nobody, because that user is not in the room.
  * @param {string} room
  * @param {string} text
+ * @param {boolean} urgent such a message reaches invited users, too
  */
-async function offerInvitation(room, text) {
-  const outsiders = await mentionedOutsiders(room, text);
+async function offerInvitation(room, text, urgent) {
+  const isInvited = (/** @type {string} */ name) =>
+    roomNamed(room)?.members.some(({ user, role }) => user === name && role === Role.invited);
+  const outsiders = (await mentionedOutsiders(room, text)).filter(name => !(urgent && isInvited(name)));
   if (!outsiders.length || room !== conversation) return;
   const inviteThem = async () => showHint(await invite(room, outsiders.join(' ')));
   showHint(
