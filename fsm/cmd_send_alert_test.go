@@ -130,6 +130,9 @@ var alertCases = map[string]func(m *monitoring){
 		m.shows("still down, red, open")
 		m.post("g", "a,r,10,20", "up")
 		m.shows("up, ended")
+		if got := m.f.st.urgentMessage(m.messages()[0].ID).Outcome.State; got != parley.UrgentResolved {
+			m.t.Errorf("the outcome is %v", got)
+		}
 		m.post("g", "a,u,30,0", "down again")
 		m.shows("up, ended", "down again, red, open")
 	},
@@ -150,6 +153,20 @@ var alertCases = map[string]func(m *monitoring){
 		m.shows("up, ended", "down, red")
 		m.post("g", "a,u,30,0", "another outage")
 		m.shows("up, ended", "continued: down", "another outage, red, open")
+	},
+	"a cancellation is no confirmation": func(m *monitoring) {
+		m.post("g", "a,u,10,0", "down")
+		m.must(fmt.Sprintf("as ann 1.0 1.0 say cancel %d.0 ann #ops", m.messages()[0].ID.Index()))
+		m.post("g", "a,u,10,0", "down")
+		m.shows("continued: down, ended", "down, red, open")
+	},
+	"the webhook of a disabled creator pages and resolves": func(m *monitoring) {
+		m.post("ga", "a,u,10,0", "a")
+		m.must("as admin disable ann")
+		m.post("gb", "b,u,10,0", "b")
+		m.shows("a, red, open", "b, red, open")
+		m.post("ga", "a,r,10,20", "up")
+		m.shows("up, ended", "b, red, open")
 	},
 	"a late confirmation counts": func(m *monitoring) {
 		m.post("g", "a,u,10,0", "down")
@@ -248,6 +265,9 @@ var alertCases = map[string]func(m *monitoring){
 		m.shows("continued: @bob 20, open", "@bob 21, red")
 		if got := m.messages()[0].Attributes.Get(parley.AttrMentions); got != "bob" {
 			m.t.Errorf("the continued message mentions %q", got)
+		}
+		if u := m.f.st.urgentMessage(m.messages()[0].ID); !u.names("bob") {
+			m.t.Errorf("the continued message pages %+v", u.Named)
 		}
 		m.post("g", "a,r,10,20", "up")
 		m.shows("continued: @bob 20, ended", "up")

@@ -138,7 +138,13 @@ func TestAnOutagePagesOnce(t *testing.T) {
 		return slices.ContainsFunc(r.history(false), func(m parley.Message) bool { return strings.Contains(m.Body, "Slow") })
 	})
 	outage[0].StartsAt, outage[0].EndsAt = time.Now(), time.Now().Add(time.Hour)
-	pagesAfterRepeats("after a warning and the next outage", 2)
+	next := pagesAfterRepeats("after a warning and the next outage", 2)[1]
+	outage[0].EndsAt = time.Now()
+	am.post(outage)
+	wait.Until(t, "the end of the outage stops the paging", func() bool { return r.outcome(next.ID) == parley.UrgentResolved })
+	if got := r.outcome(page.ID); got != parley.UrgentConfirmed {
+		t.Errorf("the first urgent message is %v", got)
+	}
 }
 
 // documentedConfig returns the configuration of Alertmanager in docs/paging.md, with the room's webhook
@@ -158,6 +164,13 @@ func (r *room) documentedConfig() string {
 		"group_interval: 1m", "group_interval: 1s",
 		"repeat_interval: 30m", "repeat_interval: 2s",
 	).Replace(config)
+}
+
+// outcome returns the state of an urgent message, as its report has it.
+func (r *room) outcome(id parley.MessageID) parley.UrgentState {
+	result, err := parley.Ask(r.t.Context(), r.client, parley.GetReport{Conversation: "#ops", ID: id})
+	check(r.t, err)
+	return result.Reports[0].State
 }
 
 // pages returns the urgent messages of the room.
