@@ -257,3 +257,40 @@ func TestGotifyGetsJSON(t *testing.T) {
 		}
 	})
 }
+
+func TestBrowserGetsASilentReplacement(t *testing.T) {
+	for want, end := range map[string]func(*world, parley.MessageID){
+		"Confirmed by Cy": func(w *world, id parley.MessageID) { w.send("Cy", "#ops", "", "kind=confirm", re(id)) },
+		"Canceled by Ann": func(w *world, id parley.MessageID) { w.send("Ann", "#ops", "", "kind=confirm", re(id)) },
+		"":                func(w *world, _ parley.MessageID) { w.pass(31 * 60) }, // nobody has attended to it, so it stays
+	} {
+		inWorld(t, func(w *world) {
+			id := w.send("Ann", "#ops", "@bob down", urgent)
+			w.pass(130)
+			end(w, id)
+			w.wantIdle()
+			var got []string
+			for _, n := range w.service.Notifications() {
+				if n.Silent && !n.Urgent && n.Device == "Bob" && n.Tag == id.String() && n.Conversation == "#Ops" {
+					got = append(got, n.Title)
+				}
+			}
+			if strings.Join(got, ", ") != want {
+				w.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+func TestReportSaysThatADeviceIsFailing(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addURL("Cy", "cy")
+		w.answerWith(http.StatusNotFound)
+		id := w.send("Ann", "#ops", "@cy down", urgent)
+		w.want(2, "Bob < Urgent: Ann in #Ops: @cy down") // it escalates at once
+		r, _ := w.state.Get(parley.GetReport{Conversation: "#ops", ID: id, By: "ann"})
+		if text := r.Reports[0].Text(time.UTC); !strings.Contains(text, "Cy has a failing device (since Jan 1, 00:00)") {
+			w.Errorf("the report: %s", text)
+		}
+	})
+}
