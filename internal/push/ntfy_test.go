@@ -243,8 +243,8 @@ func TestServiceWithoutLimitGetsAllReminders(t *testing.T) {
 			}
 			id := w.send("Ann", "#ops", "down", urgent)
 			w.pass(9*60 + 5)
-			if counts := timesNotified(ntfy, id); len(ntfy.Requests()) != 30*10 {
-				w.Errorf("ntfy %v: want 10 each, got %v", isNtfy, counts)
+			if len(ntfy.Requests()) != 30*10 {
+				w.Errorf("ntfy %v: want 10 each, got %v", isNtfy, timesNotified(ntfy, id))
 			}
 		})
 	}
