@@ -56,7 +56,7 @@ A device that is added with a token is removed when that token is revoked.`,
 	add(&cobra.Command{
 		Use:   "test [ID|URL]",
 		Short: "Send a test to one of your devices, or to all",
-		Long:  "Prints how the push service of each device has answered. The exit status is 1 unless all have accepted.",
+		Long:  "Prints the answer of each push service. The exit status is 1 unless all have accepted.",
 		Args:  cli.MaxArgs(1),
 	}, (*notifyCmd).testDevices)
 	add(&cobra.Command{
