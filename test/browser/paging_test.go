@@ -94,6 +94,11 @@ func TestPaging(t *testing.T) {
 	anouk.Do(chromedp.KeyEvent(kb.Escape))
 	anouk.sees("#device-fails", "A device fails")
 
+	anouk.Do(click(".me"), typeInto("[name=newPassword]", "her own password\r"))
+	anouk.sees("#account", "The password is saved")
+	anouk.Do(click("#account > button:last-child"))
+	anouk.sees(".confirm", "That removes devices, which then get no urgent messages: ntfy.")
+
 	// Monitoring can page.
 	mara.Do(click(".fold"), click("#hooks summary"), typeInto("#hooks [name=label]", "Grafana"), click("#hooks [name=urgent]"), click("#hooks .go"))
 	mara.sees(".webhook", "The new webhook")

@@ -114,6 +114,8 @@ interface Device {
   host: string;
   failingSince?: string;
   problem?: string;
+  /** The login that has added it. It goes with that login. */
+  tokenId?: string;
 }
 
 /** parley.v1.Member. */

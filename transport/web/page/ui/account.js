@@ -2,7 +2,7 @@
 
 import { logOut, logOutOtherBrowsers, setPassword } from '../api/account.js';
 import { asRefusal, login } from '../api/cluster.js';
-import { formatClock, formatDay, sentence } from '../lib/format.js';
+import { formatClock, formatDay, listOf, sentence } from '../lib/format.js';
 import {
   addDevice, allDevices, deviceSubscribed, isThisDevice, profileChanged, pushEnabled, quietHours, removeDevice,
   removeWorker, setQuietHours, subscribeDevice, testDevice,
@@ -43,6 +43,9 @@ function draw(news = '') {
   drawDevices();
 }
 
+/** @param {Device} device */
+const nameOf = ({ label, service }) => label ?? SERVICE_NAMES[service];
+
 function drawDevices() {
   const rows = allDevices().map(device => ({
     key: device.id, device, isThis: isThisDevice(device), testResult: testResults.get(device.id),
@@ -53,9 +56,9 @@ function drawDevices() {
 
 /** @param {{device: Device, isThis: boolean, testResult?: string}} row */
 function drawDevice({ device, isThis, testResult }) {
-  const { id, label, service, host, failingSince, problem } = device;
+  const { id, host, failingSince, problem } = device;
   const since = failingSince ? ` since ${formatDay(failingSince).toLowerCase()} ${formatClock(failingSince)}` : '';
-  const name = isThis ? 'This device' : label ?? SERVICE_NAMES[service];
+  const name = isThis ? 'This device' : nameOf(device);
   return make('li', {},
     make('b', {}, name),
     make('small', { className: classes({ failing: problem }) }, problem ? `Failing${since}: ${problem}` : host),
@@ -108,7 +111,10 @@ function addDeviceForm() {
     await runTest(id);
   };
   const properties = { name: 'endpoint', type: 'url', required: true, placeholder: 'https://ntfy.example.org/topic' };
-  const addForm = form(submit, field('Its URL', properties), submitButton('Add and test'));
+  const addForm = form(submit,
+    field('Its URL', properties),
+    make('p', { className: 'soft' }, 'It stays until you log out of this browser.'),
+    submitButton('Add and test'));
   return disclosure('Add ntfy or Gotify', addForm, { id: 'add-device' });
 }
 
@@ -158,7 +164,19 @@ async function savePassword({ newPassword, currentPassword }) {
     : 'Your name has already got a password, elsewhere or in another tab. It stays.');
 }
 
+/**
+ * Asks first if the end of some logins would remove devices, which may be how the user is paged.
+ * @param {(tokenId: string) => boolean} ends
+ * @param {string} question
+ */
+function confirmLossOfDevices(ends, question) {
+  const lost = allDevices().filter(device => device.tokenId && ends(device.tokenId) && !isThisDevice(device));
+  const consequence = `That removes devices, which then get no urgent messages: ${listOf(lost.map(nameOf))}.`;
+  return !lost.length || confirmAction(question, consequence, 'Log out');
+}
+
 async function logOutOthers() {
+  if (!await confirmLossOfDevices(tokenId => tokenId !== login.tokenId, 'Log out other devices?')) return;
   await logOutOtherBrowsers();
   draw('All other browsers are logged out. To log out IRC clients and terminals, change your password.');
 }
@@ -167,6 +185,7 @@ async function confirmAndLogOut() {
   const consequence = 'It has no password that you know, so you cannot come back to its rooms and messages. ' +
     'To keep it, choose a password first.';
   if (login.password && !await confirmAction(`Give up the name ${login.user}?`, consequence, 'Give it up')) return;
+  if (!login.password && !await confirmLossOfDevices(tokenId => tokenId === login.tokenId, 'Log out?')) return;
   await logOut();
   await removeWorker();
   location.replace('/');
