@@ -41,6 +41,10 @@ func (a answer) needsRest() bool {
 	return a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized || a.status == http.StatusForbidden
 }
 
+// tookToken reports whether ntfy has counted the request against its rate limit. It does not if the
+// request was never made, or has not arrived at a topic.
+func (a answer) tookToken() bool { return a.accepted() || a.needsRest() }
+
 // isTemporary reports whether the service is down or overloaded.
 func (a answer) isTemporary() bool {
 	return a.status == 0 || a.status == http.StatusTooManyRequests || a.status >= http.StatusInternalServerError

@@ -52,16 +52,23 @@ type attempt struct {
 	service     string             // the entry of parley.PushHosts that matches the device's host
 	userCreated parley.Incarnation // orders users by the age of their accounts
 	rank        int                // how many due attempts of the same user come before this one
+	precedence  precedence         // zero unless the requests to its service are scarce
 	// turn orders the attempts for a service whose requests are scarce. It is 0 for a first
 	// notification. For a reminder, it is the time of the device's last one, so that all get their turn.
 	turn      int64
 	withdraws []int // the reminders that it withdraws, if its record is a receipt
+	failing   bool  // the device was known to fail when the attempt was last due
 
 	// The attempt's goroutine sets these.
 	outcome      outcome
 	answer       answer
 	conversation string // as the notification has named it
 }
+
+// deviceKey identifies a device of a user.
+type deviceKey struct{ user, device string }
+
+func (a *attempt) deviceKey() deviceKey { return deviceKey{a.user, a.device} }
 
 // lastTurn is the turn of a withdrawal.
 const lastTurn = math.MaxInt64
@@ -118,6 +125,9 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 		case a.record.failures > 0 && t.inFlight[a.service] >= maxInFlight/2:
 			// The remaining slots are reserved for first attempts.
 		case !t.throttles.of(a.service).allows(t.now, t.inFlight[a.service], a.isFirstUrgent()), t.isResting(a):
+			t.dropIfStale(a)
+		case t.probing[a.deviceKey()]:
+			// A failing device gets one request at a time, or the end of a rest would be a burst of failed logins.
 			t.dropIfStale(a)
 		default:
 			t.start(ctx, a, keys, t.delayOf(a.service, started[a.service]))
@@ -181,7 +191,7 @@ func (t *term) setPace(due []*attempt) {
 
 // dueAttempts returns the attempts that can start now, in a fair order: first attempts before
 // retries, and round-robin over users, the oldest account first. So attackers who create many
-// users delay only each other. Where requests are scarce, reminders and withdrawals come last.
+// users delay only each other. Where requests are scarce, an attempt's precedence comes before that.
 func (t *term) dueAttempts() (due []*attempt) {
 	for k, n := range t.records {
 		if !k.isDelivery() && n.Outcome == "" || n.started || t.now.Before(n.retryAt) {
@@ -192,9 +202,11 @@ func (t *term) dueAttempts() (due []*attempt) {
 		}
 		if n.next == nil {
 			t.remove(k)
-		} else {
-			due = append(due, n.next)
+			continue
 		}
+		d, _ := t.State.Device(k.user, k.device)
+		n.next.failing = !d.FailingSince.IsZero()
+		due = append(due, n.next)
 	}
 	slices.SortFunc(due, func(a, b *attempt) int {
 		return cmp.Or(
@@ -205,23 +217,53 @@ func (t *term) dueAttempts() (due []*attempt) {
 			cmp.Compare(a.message, b.message),
 		)
 	})
+	scarce := t.throttles.scarce(t.now)
 	for i, a := range due {
 		a.rank = 0
 		if i > 0 && due[i-1].userCreated == a.userCreated {
 			a.rank = due[i-1].rank + 1
 		}
-	}
-	scarce := t.throttles.scarce(t.now)
-	turn := func(a *attempt) int64 {
+		a.precedence = precedence{}
 		if scarce[a.service] {
-			return a.turn
+			a.precedence = t.precedenceOf(a)
 		}
-		return 0
 	}
 	slices.SortStableFunc(due, func(a, b *attempt) int {
-		return cmp.Or(cmp.Compare(turn(a), turn(b)), min(a.record.failures, 1)-min(b.record.failures, 1), a.rank-b.rank)
+		return cmp.Or(a.precedence.compare(b.precedence), falseFirst(a.record.isRetry(), b.record.isRetry()), a.rank-b.rank)
 	})
 	return due
+}
+
+// precedence orders the attempts for a service whose requests are scarce: first notifications of urgent
+// messages, ordinary notifications, reminders, withdrawals, and last those for failing devices.
+type precedence struct {
+	failing   bool
+	turn      int64
+	ordinary  bool
+	lastProbe time.Time // of its user; see throttle.probes
+}
+
+func (t *term) precedenceOf(a *attempt) precedence {
+	return precedence{a.failing, a.turn, a.id.reminder == 0, t.throttles.of(a.service).lastProbe(t.now, a.user)}
+}
+
+func (p precedence) compare(q precedence) int {
+	return cmp.Or(
+		falseFirst(p.failing, q.failing),
+		cmp.Compare(p.turn, q.turn),
+		falseFirst(p.ordinary, q.ordinary),
+		p.lastProbe.Compare(q.lastProbe),
+	)
+}
+
+func falseFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
 }
 
 // prepare returns the next attempt of a delivery. It returns nil if the user no longer subscribes
@@ -267,11 +309,17 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 	t.sending[a.id] = true
 	t.inFlight[a.service]++
 	throttle := t.throttles.of(a.service)
-	throttle.charge(t.now)
+	throttle.charge(t.now, a.user)
+	if a.failing {
+		t.probing[a.deviceKey()] = true
+	}
 	t.running.Go(func() {
 		a.outcome = failed
 		if pause.For(ctx, delay) {
 			a.outcome = t.deliver(ctx, a, keys)
+		}
+		if !a.answer.tookToken() {
+			throttle.refund()
 		}
 		if a.answer.fromNtfy && throttle.startCheck(t.Now()) {
 			t.running.Go(func() { throttle.setExempt(t.Now(), t.isExempt(ctx, a.id.device)) })
@@ -296,6 +344,9 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 	for _, a := range results {
 		t.inFlight[a.service]--
 		delete(t.sending, a.id)
+		if a.failing {
+			delete(t.probing, a.deviceKey())
+		}
 		n := a.record
 		if !a.receipt && a.answer.isVerdict(n.age(t.now)) {
 			devices = append(devices, t.reportDevice(a.user, a.item, a.answer)...)
@@ -316,6 +367,7 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 		}
 		if a.outcome == failed {
 			n.failures++
+			n.throttled = a.answer.status == http.StatusTooManyRequests
 			n.started = false
 			n.retryAt = t.now.Add(a.backoff(t.now))
 		} else if a.receipt {

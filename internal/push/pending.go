@@ -73,11 +73,15 @@ type record struct {
 	Outcome      string `json:"outcome,omitempty"`      // how the message has ended; "" while it is open
 
 	// Only a delivery or a receipt has these. A new leader starts without them.
-	next     *attempt // the prepared next attempt, or nil
-	started  bool     // an attempt is in flight
-	failures int
-	retryAt  time.Time
+	next      *attempt // the prepared next attempt, or nil
+	started   bool     // an attempt is in flight
+	failures  int
+	throttled bool // the last failure was a 429
+	retryAt   time.Time
 }
+
+// isRetry reports whether the last attempt has failed for a reason of its own. Others can cause a 429.
+func (n *record) isRetry() bool { return n.failures > 0 && !n.throttled }
 
 func (n *record) age(now time.Time) time.Duration { return now.Sub(time.UnixMilli(n.Time)) }
 

@@ -75,7 +75,7 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 	}
 	a.conversation = notification.Conversation
 	a.answer = s.post(ctx, a.id.device, notification, keys)
-	a.answer.exhausted = s.throttles.of(a.service).observe(s.Now(), a.id.device, a.answer)
+	a.answer.exhausted = s.throttles.of(a.service).observe(s.Now(), a.id.device, a.failing, a.answer)
 	switch {
 	case a.answer.accepted():
 		s.outages.clear(a.service)

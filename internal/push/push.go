@@ -102,6 +102,7 @@ type term struct {
 	inFlight map[string]int               // the number of running attempts, by push service
 	pace     map[string]int               // how many attempts may start in one step, by push service
 	sending  map[notificationID]bool      // the notifications that have an attempt in flight
+	probing  map[deviceKey]bool           // the failing devices that have an attempt in flight
 	sentAt   map[notificationID]time.Time // recently delivered notifications, for deduplication
 
 	mu      sync.Mutex
@@ -119,6 +120,7 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 		answered:     make(chan struct{}, 1),
 		startedEarly: make(map[string]int),
 		sending:      make(map[notificationID]bool),
+		probing:      make(map[deviceKey]bool),
 		sentAt:       make(map[notificationID]time.Time),
 	}
 	defer s.client.CloseIdleConnections()

@@ -1,6 +1,7 @@
 package push
 
 import (
+	"maps"
 	"net/http"
 	"sync"
 	"time"
@@ -44,6 +45,10 @@ type throttle struct {
 	pausedUntil  time.Time
 	window       int       // how many requests may be in flight after a 429; 0 means no limit
 	refusedSince time.Time // the first 429 since it last accepted a request
+
+	// probes says when each user last had the first request after a pause. Under a flood no other
+	// request is accepted, so users take turns. A turn counts for notifyInterval.
+	probes map[string]time.Time
 }
 
 // throttles has a throttle for each entry of parley.PushHosts that was used.
@@ -59,7 +64,7 @@ func (all *throttles) of(service string) *throttle {
 		all.byService = make(map[string]*throttle)
 	}
 	if all.byService[service] == nil {
-		all.byService[service] = new(throttle)
+		all.byService[service] = &throttle{probes: make(map[string]time.Time)}
 	}
 	return all.byService[service]
 }
@@ -94,26 +99,51 @@ func (th *throttle) allows(now time.Time, inFlight int, firstUrgent bool) bool {
 	return firstUrgent || aboveReserve || !th.isLimited(now)
 }
 
-// charge takes a token for a request, if there is one.
-func (th *throttle) charge(now time.Time) {
+// lastProbe returns when a user last had the first request after a pause, or the zero time if that
+// no longer counts.
+func (th *throttle) lastProbe(now time.Time, user string) time.Time {
 	th.mu.Lock()
 	defer th.mu.Unlock()
+	if at := th.probes[user]; now.Sub(at) < notifyInterval {
+		return at
+	}
+	return time.Time{}
+}
+
+// charge takes a token, if there is one, for a request to a device of a user.
+func (th *throttle) charge(now time.Time, user string) {
+	th.mu.Lock()
+	defer th.mu.Unlock()
+	if th.window == 1 {
+		maps.DeleteFunc(th.probes, func(_ string, at time.Time) bool { return now.Sub(at) >= notifyInterval })
+		th.probes[user] = now
+	}
 	if th.fullAt.Before(now) {
 		th.fullAt = now
 	}
 	th.fullAt = now.Add(min(th.fullAt.Sub(now)+limitEvery, limitBurst*limitEvery))
 }
 
-// observe learns from the answer for a device. It reports whether the service has answered
-// nothing but 429 for exhaustedAfter, as it does when a daily quota is used up.
-func (th *throttle) observe(now time.Time, d parley.Device, a answer) (exhausted bool) {
+// refund returns the token of a request that the service has not counted. Otherwise the retries for a
+// few failing devices would stop the reminders for all others.
+func (th *throttle) refund() {
+	th.mu.Lock()
+	defer th.mu.Unlock()
+	th.fullAt = th.fullAt.Add(-limitEvery)
+}
+
+// observe learns from the answer for a device; failing says that this was known to fail before. It reports
+// whether the service has answered nothing but 429 for exhaustedAfter, as it does when a daily quota is used up.
+func (th *throttle) observe(now time.Time, d parley.Device, failing bool, a answer) (exhausted bool) {
 	th.mu.Lock()
 	defer th.mu.Unlock()
 	switch {
 	case a.status == http.StatusTooManyRequests:
 		th.pausedUntil = now.Add(pauseFor)
 		th.window = 1
-		th.fullAt = now.Add(limitBurst * limitEvery)
+		if !failing { // otherwise the limit may be that of the device alone
+			th.fullAt = now.Add(limitBurst * limitEvery)
+		}
 		if !d.IsBrowser() { // their services limit each subscription, and far above ntfy's rate
 			th.limitedUntil = now.Add(parley.UrgentFor)
 		}
