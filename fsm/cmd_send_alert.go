@@ -112,6 +112,12 @@ func (st *state) prepareAlerts(send *sendCmd, box *mailbox, r *room) (rep reply,
 	messages := st.alerts.of(post.webhook)
 	newerOutage := post.findOutdated(messages)
 	if len(post.outdated) == len(post.alerts) {
+		// There is nothing to show, but an earlier outage may have an urgent message of its own.
+		for _, m := range messages {
+			if st.updatePaged(m, post) {
+				st.putAlertMessage(m)
+			}
+		}
 		return reply{reason: reasonMessage, value: uint64(newerOutage.id)}, true
 	}
 	post.previous = post.choosePrevious(messages)
@@ -139,13 +145,22 @@ func (st *state) prepareAlerts(send *sendCmd, box *mailbox, r *room) (rep reply,
 	return reply{}, false
 }
 
-// findOutdated fills in p.outdated. It returns a message that shows a newer outage, or nil.
+// findOutdated fills in p.outdated. It returns a message that shows a newer outage or has paged for it, or
+// nil. The pages count, because a late post may have replaced the newer outage in what is shown.
 func (p *alertPost) findOutdated(messages []*alertMessage) (newerOutage *alertMessage) {
+	check := func(m *alertMessage, tracked trackedAlert) {
+		if endsBefore(p.byFingerprint[tracked.fingerprint], tracked) {
+			p.outdated[tracked.fingerprint] = true
+			newerOutage = m
+		}
+	}
 	for _, m := range messages {
 		for _, tracked := range m.listed {
-			if endsBefore(p.byFingerprint[tracked.fingerprint], tracked) {
-				p.outdated[tracked.fingerprint] = true
-				newerOutage = m
+			check(m, tracked)
+		}
+		for _, tracked := range m.paged {
+			if tracked.isFiring() {
+				check(m, tracked)
 			}
 		}
 	}

@@ -221,6 +221,20 @@ var alertCases = map[string]func(m *monitoring){
 		m.post("g", "a,r,10,20 b,r,30,40", "b is up")
 		m.shows("down, red, open", "b is up")
 	},
+	"the late end of an earlier outage stops the message of that outage": func(m *monitoring) {
+		m.post("g", "a,u,10,0", "first")
+		m.post("g", "a,u,30,0", "second")
+		m.post("g", "a,r,10,20", "first is over")
+		m.shows("continued: first, ended", "second, red, open")
+	},
+	"an Alertmanager that is a whole outage behind does not show the next one as resolved": func(m *monitoring) {
+		m.post("g", "a,u,30,0", "second")
+		m.post("g", "a,u,10,0", "first")
+		m.post("g", "a,r,10,20", "first is over")
+		m.shows("continued: second, open", "first, red, ended")
+		m.post("g", "a,r,30,40", "up")
+		m.shows("continued: second, ended", "up, ended")
+	},
 	"two sites with the same group do not overwrite each other": func(m *monitoring) {
 		m.post("g", "e,f,10,0", "eu")
 		m.post("g", "a,f,10,0", "us")
