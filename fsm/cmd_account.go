@@ -168,18 +168,26 @@ func (c *revokeTokenCmd) apply(st *state, from origin) reply {
 	if c.ID != 0 && len(revoked) == 0 {
 		return reply{code: parley.CodeNoSuchToken}
 	}
-	if c.ID == 0 && from.as.kind == asAdmin { // the account may be stolen, so stop notifying its devices
-		st.dropDevices(c.User)
-	}
-	for _, t := range revoked {
-		for _, it := range st.dropDevicesOf(c.User, t) {
-			if it.deviceID() != t.hash.ID().String() { // a browser that logs out expects its own subscription to end
+	c.dropDevices(st, from.as)
+	st.revokeWebhooks(revoked)
+	return reply{}
+}
+
+// dropDevices removes the devices that the selected tokens have added, and tells their owner. It goes by
+// the devices, because they outlive a token that has expired.
+func (c *revokeTokenCmd) dropDevices(st *state, as actor) {
+	for _, it := range slices.Clone(st.profiles.of[c.User].deviceItems()) {
+		switch token := it.device.token; {
+		case c.ID == 0 && as.kind == asAdmin: // the account may be stolen, so stop notifying all its devices
+			st.dropItem(c.User, it.key)
+			st.tellAboutDevice(c.User, it, "was removed, because an administrator has revoked all your tokens. Add it again if you need it.")
+		case token != 0 && (c.ID == 0 || c.ID == token):
+			st.dropItem(c.User, it.key)
+			if it.deviceID() != token.String() { // a browser that logs out expects its own subscription to end
 				st.tellAboutDevice(c.User, it, "was removed, because the login that added it has ended. Add it again if you need it.")
 			}
 		}
 	}
-	st.revokeWebhooks(revoked)
-	return reply{}
 }
 
 // revokeInRoom revokes the selected webhooks that the user has created. A moderator also revokes

@@ -112,13 +112,11 @@ func (st *state) dropDevices(user string) {
 	}
 }
 
-// dropDevicesOf removes the devices that a user has added with a token, and returns them.
-func (st *state) dropDevicesOf(user string, t token) (dropped []profileItem) {
+// dropDevicesOf removes the devices that a user has added with a token.
+func (st *state) dropDevicesOf(user string, t token) {
 	for _, it := range slices.Clone(st.profiles.of[user].deviceItems()) {
 		if it.device.token == t.hash.ID() {
 			st.dropItem(user, it.key)
-			dropped = append(dropped, it)
 		}
 	}
-	return dropped
 }
