@@ -13,9 +13,6 @@ import (
 // The leader scans every message, so no text may make this slow.
 const maxTries = 128
 
-// atSigns begin a mention. Chinese and Japanese keyboards type the full-width one.
-const atSigns = "@＠"
-
 // Mention is a place in a text that may mention somebody. Only the members of the room decide whether
 // it does.
 type Mention struct {

@@ -14,12 +14,12 @@ import (
 // is in another room, an edit mentions her in a message that she has read.
 func testMentions(t *testing.T, browser context.Context, c *local.Cluster) {
 	s := harness.NewClientWith(t, client.Config{Servers: c.Servers()}).Session()
-	for _, name := range []string{"Nadia", "Omar", "Priya", "Quentin"} {
+	for _, name := range []string{"Nadia", "Omar", "Petra", "Quentin"} {
 		harness.MustDo(t, s, parley.CreateUser{Name: name})
 	}
 	harness.MustDo(t, s, parley.CreateRoom{Name: "#elsewhere", By: "Nadia"})
 	harness.MustDo(t, s, parley.CreateRoom{Name: "#release", By: "Omar"})
-	for _, name := range []string{"Nadia", "Priya"} {
+	for _, name := range []string{"Nadia", "Petra"} {
 		harness.MustDo(t, s, parley.SetRole{Room: "#release", By: name, Role: parley.RoomMember})
 	}
 	say := func(text string, attributes map[string]string) parley.MessageID {
@@ -31,24 +31,24 @@ func testMentions(t *testing.T, browser context.Context, c *local.Cluster) {
 	nadia.Do(script(`location.hash = '#release'`), visible("#text[placeholder*='release']"))
 
 	for i, c := range []struct{ text, want string }{
-		{"@priya's and @quentin's, cc/＠NADIA", "Omar, mentions the reader\n<p><span>@priya</span>'s and @quentin's, cc/<mark>＠NADIA</mark></p>"},
+		{"@petra's and @quentin's, cc/＠NADIA", "Omar, mentions the reader\n<p><span>@petra</span>'s and @quentin's, cc/<mark>＠NADIA</mark></p>"},
 		{"@channel lunch", "Omar, mentions the reader\n<p><mark>@channel</mark> lunch</p>"},
-		{"> @nadia @priya\npriya: yes", "Omar\n<blockquote><p>@nadia @priya</p></blockquote>\n<p><span>priya</span>: yes</p>"},
+		{"> @nadia @petra\npetra: yes", "Omar\n<blockquote><p>@nadia @petra</p></blockquote>\n<p><span>petra</span>: yes</p>"},
 	} {
 		say(c.text, nil)
 		if got := nadia.markup(i, ".text"); got != c.want {
 			t.Errorf("%q is shown as %s", c.text, got)
 		}
 	}
-	last := say("waves to @priya", map[string]string{parley.AttrKind: parley.KindAction})
-	nadia.wantText(".act .mention", "@priya")
+	last := say("waves to @petra", map[string]string{parley.AttrKind: parley.KindAction})
+	nadia.wantText(".act .mention", "@petra")
 
 	harness.MustDo(t, s, parley.Mark{User: "Nadia", Conversation: "#release", UpTo: last})
 	nadia.Do(script(`location.hash = '#elsewhere'`), visible("#text[placeholder*='elsewhere']"), script(`
 		window.Notification = class {
 			constructor(title, { body }) { document.body.dataset.notified = title + ': ' + body }
 		}`))
-	say("waves to @priya and @nadia", map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: last.String()})
-	nadia.Do(visible(`body[data-notified="Omar in #release: waves to @priya and @nadia"]`))
+	say("waves to @petra and @nadia", map[string]string{parley.AttrKind: parley.KindEdit, parley.AttrRe: last.String()})
+	nadia.Do(visible(`body[data-notified="Omar in #release: waves to @petra and @nadia"]`))
 	nadia.wantText(`#mine a[href="#release"] .count`, "new for you: 1")
 }
