@@ -28,10 +28,10 @@ func (st *state) signConfirmLink(claim []byte) []byte {
 }
 
 // mayConfirmByLink reports whether a user may have Confirm buttons. Without a password, anybody could
-// have added the device.
+// have added the device. Queries call it too, so it must not use st.login.
 func (st *state) mayConfirmByLink(user string) bool {
-	l := st.login(user)
-	return st.ticketKey != "" && l != nil && l.verifier != "" && !l.disabled
+	devices := st.profiles.of[user].deviceItems()
+	return st.ticketKey != "" && len(devices) > 0 && !devices[0].device.unprotected && !st.disabled[user]
 }
 
 // ConfirmSecret returns the secret with which a device of a user can confirm an urgent message; see

@@ -281,6 +281,8 @@ const maxLogins = 1 << 14
 
 // login returns the login of a user or a room, or nil if there is none. Anybody can act as a user
 // without a login. Decoded logins are cached, because every message needs that of its sender.
+//
+// Only commands may call it. It writes to the cache and opens st.readTx, which the read lock does not allow.
 func (st *state) login(name string) *login {
 	if st.accounts == 0 && !isRoom(name) {
 		return nil
