@@ -103,6 +103,11 @@ func (s RecipientStatus) Reachable() bool {
 // [Presence] with Active.
 const ActiveFor = 5 * time.Minute
 
+// Confirmation returns the command with which a user confirms an urgent message; see [KindConfirm].
+func Confirmation(user, conversation string, id MessageID) Send {
+	return Send{From: user, To: conversation, Attributes: MakeAttributes(map[string]string{AttrKind: KindConfirm, AttrRe: id.String()})}
+}
+
 // UrgentNeedsLogin is the refusal of an urgent message, or of its preview, for a client without a login.
 var UrgentNeedsLogin = Result{
 	Code:   CodePermissionDenied,
@@ -117,8 +122,10 @@ var UrgentNeedsLogin = Result{
 // Result: [CodeOK] with one of Reports, [CodeNoSuchUser] with [ReasonNoSuchReport].
 type GetReport struct {
 	Conversation string // a room, or the other user of direct messages
-	ID           MessageID
-	By           string // the asking user. The [Service] of a login sets it
+	// ID is the message. 0 means the newest open one that is meant for the asker, or else the newest open one,
+	// or else the newest.
+	ID MessageID
+	By string // the asking user. The [Service] of a login sets it
 	// SentWith is the caller's token if that can only send. Such a caller gets only the reports of messages
 	// that were sent with it. The [Service] of a login sets it.
 	SentWith TokenID `cbor:"-"`

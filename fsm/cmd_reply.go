@@ -224,7 +224,7 @@ var reasons = map[reason]reasonInfo{
 	reasonCancel: {parley.ReasonNotAuthor,
 		"only the sender of an urgent message or a moderator of the room can cancel it: confirm it instead"},
 	reasonNoReport: {parley.ReasonNoSuchReport,
-		fmt.Sprintf("this conversation has no urgent message with this ID that the user may see, or it is older than the last %d", maxFinalReports)},
+		fmt.Sprintf("this conversation has no such urgent message that the user may see, or it is older than the last %d", maxFinalReports)},
 	reasonOnCall: {parley.ReasonTargetNotAMember, "only a member of the room can be on call: the user must join it first"},
 	reasonEscalation: {parley.ReasonBadEscalation,
 		fmt.Sprintf("an urgent message must escalate before it ends: the delay must be less than %.0f seconds", parley.UrgentFor.Seconds())},

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"iter"
 	"maps"
 	"slices"
@@ -35,8 +36,8 @@ func (st *state) report(u *urgentMessage, user string, now time.Time) parley.Rep
 	return r
 }
 
-// maySeeReport reports whether the report of an urgent message is the one that a query asks for, and whether
-// the asker may see it. The names in q are case-folded.
+// maySeeReport reports whether an urgent message is in the conversation of a query, and the asker may see its
+// report. The names in q are case-folded.
 func (st *state) maySeeReport(u *urgentMessage, q parley.GetReport) bool {
 	switch {
 	case !u.isIn(q.Conversation, q.By):
@@ -52,13 +53,35 @@ func (st *state) maySeeReport(u *urgentMessage, q parley.GetReport) bool {
 	return role >= parley.RoomMember || role == parley.RoomInvited && u.names(q.By)
 }
 
+// findReport returns the urgent message that a query asks for, or nil. The names in q are case-folded.
+func (st *state) findReport(q parley.GetReport) *urgentMessage {
+	if q.ID != 0 {
+		if u := st.urgentMessage(q.ID); u != nil && st.maySeeReport(u, q) {
+			return u
+		}
+		return nil
+	}
+	newest := func(list []*urgentMessage, match func(*urgentMessage) bool) *urgentMessage {
+		for _, u := range slices.Backward(list) {
+			if st.maySeeReport(u, q) && match(u) {
+				return u
+			}
+		}
+		return nil
+	}
+	isForAsker := func(u *urgentMessage) bool { return st.audienceOf(u).notifies(q.By) }
+	always := func(*urgentMessage) bool { return true }
+	return cmp.Or(newest(st.urgent, isForAsker), newest(st.urgent, always), newest(st.endedUrgent, always))
+}
+
 func (f *FSM) getReport(q parley.GetReport) parley.Result {
 	q.Conversation, _ = foldConversation(q.Conversation) // an invalid name has no report
 	q.By, _ = foldConversation(q.By)                     // a webhook has the name of its room
 	now := f.cfg.Now()
 	result := reply{code: parley.CodeNoSuchUser, reason: reasonNoReport}.result()
 	f.mu.RLock()
-	if u := f.st.urgentMessage(q.ID); u != nil && f.st.maySeeReport(u, q) {
+	if u := f.st.findReport(q); u != nil {
+		q.ID = u.ID
 		result = parley.Result{Reports: []parley.Report{f.st.report(u, q.By, now)}}
 	}
 	f.mu.RUnlock()
@@ -209,6 +232,9 @@ func (f *FSM) UrgentChanged() <-chan struct{} { return f.urgentChanged }
 // UrgentDue returns what the leader must commit now, so that urgent messages escalate and end in time.
 // ok is false if that is nothing. There may be more afterwards.
 func (f *FSM) UrgentDue() (p UrgentProgress, ok bool) {
+	if f.OpenUrgentCount() == 0 {
+		return p, false
+	}
 	now := f.cfg.Now()
 	for st, u := range f.eachOpenUrgent() {
 		if !u.Active(now) {

@@ -201,6 +201,7 @@ func (f *Fake) apply(r parley.Request) (parley.Result, error) {
 	if err := fsm.Malformed(r); err != nil {
 		return parley.Result{}, err
 	}
+	f.advanceUrgent()
 	answer, answered := f.batch.Add(r)
 	if !answered {
 		answer = f.commit()
@@ -209,6 +210,15 @@ func (f *Fake) apply(r parley.Request) (parley.Result, error) {
 		return parley.Result{}, answer.Err()
 	}
 	return fsm.Explain(answer, r), nil
+}
+
+// advanceUrgent escalates and ends the urgent messages that are due, as a leader does each second. The Fake
+// has no timer, so it does that before each request. It notifies no device. mu is held.
+func (f *Fake) advanceUrgent() {
+	if due, ok := f.state.UrgentDue(); ok {
+		f.batch.AddProgress(fsm.NotificationProgress{Urgent: due})
+		f.commit()
+	}
 }
 
 // commit applies the command in the batch. mu is held.
@@ -222,6 +232,7 @@ func (f *Fake) commit() parley.Result {
 func (f *Fake) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 	f.mu.Lock()
 	inject, nodes := f.onGet, f.nodes
+	f.advanceUrgent()
 	f.mu.Unlock()
 	if inject != nil {
 		if err := inject(q); err != nil {

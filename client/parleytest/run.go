@@ -74,6 +74,8 @@ func Run(t *testing.T, newService func(t *testing.T) parley.Service) {
 			"Status":              checkStatus,
 			"Rooms":               checkRooms,
 			"Profile":             checkProfile,
+			"WatchOnCall":         checkWatchOnCall,
+			"NoReports":           checkNoReports,
 			"Removed":             checkRemoved,
 		}
 		for name, check := range checks {

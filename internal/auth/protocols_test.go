@@ -275,7 +275,7 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 		_, err = c.Mark(ctx, &parleyv1.MarkRequest{User: "ann", Conversation: "bob"})
 	case "GetReport":
 		_, err = c.GetReport(ctx, &parleyv1.GetReportRequest{Conversation: "#room", By: "ann"})
-		if strings.Contains(status.Convert(err).Message(), "no urgent message") { // the caller may ask
+		if strings.Contains(status.Convert(err).Message(), "no such urgent message") { // the caller may ask
 			err = nil
 		}
 	case "PreviewReport":

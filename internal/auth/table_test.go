@@ -544,6 +544,17 @@ func cell(c parley.Code) string {
 	return fmt.Sprint(uint16(c))
 }
 
+func TestSendOnlyTokenGetsOnlyItsOwnReports(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	urgent := parley.Send{To: "#room", Body: "down", Attributes: "urgent=true\n"}
+	for sender, want := range map[string]parley.Code{"snd": parley.CodeOK, "ann": parley.CodeNoSuchUser} {
+		id := s.must(s.as[sender], urgent).Message
+		if r, err := s.as["snd"].Get(s.ctx, parley.GetReport{Conversation: "#room", ID: id}); err != nil || r.Code != want {
+			t.Errorf("the report of a message from %s: %v, %v; want %v", sender, r.Code, err, want)
+		}
+	}
+}
+
 // TestTokenForOneRoom: such a token can be used for nothing else.
 func TestTokenForOneRoom(t *testing.T) {
 	s := newStage(t, parley.Policy{}, "ann")

@@ -16,6 +16,7 @@ const (
 	ExitUsage       = 2   // the command line, environment or config file is wrong
 	ExitNoAnswer    = 3   // no quorum, or no node reachable
 	ExitUnconfirmed = 4   // an urgent message was sent, but nobody has confirmed it in time
+	ExitUnreachable = 5   // an urgent message was sent, but nobody can be reached
 	ExitInterrupted = 130 // Ctrl-C before the command was done
 )
 

@@ -59,7 +59,12 @@ func FormatMessage(m parley.Message, escape func(string) string) string {
 	}
 	switch m.Attributes.Kind() {
 	case parley.KindConfirm:
+		if via := m.Attributes.Get(parley.AttrVia); via != "" {
+			return FormatSender(m) + " confirmed an urgent message from " + Escape(via)
+		}
 		return FormatSender(m) + " confirmed an urgent message"
+	case parley.KindCancel:
+		return FormatSender(m) + " canceled an urgent message"
 	case parley.KindEdit:
 		return FormatSender(m) + " corrected: " + escape(cmp.Or(m.Body, formatDeleted(m)))
 	case parley.KindAction:
@@ -92,13 +97,24 @@ func FormatSender(m parley.Message) string {
 	if m.From == "" {
 		name = "(anonymous)"
 	}
-	if strings.HasPrefix(m.To, "#") && m.From != m.To { // a webhook posts under the room's own name
+	if m.Attributes.IsSystem() { // no user has such a name, and a bot's is in square brackets
+		return strings.TrimSpace(Escape(roomOf(m)) + " (" + parley.SystemName + ")")
+	}
+	if roomOf(m) != "" && m.From != m.To { // a webhook posts under the room's own name
 		name = Escape(m.To) + " " + name
 	}
 	if bot := m.Attributes.Get(parley.AttrName); bot != "" {
 		name = "[" + Escape(withoutBrackets(bot)) + "] " + name
 	}
 	return name
+}
+
+// roomOf returns the room of a message, or "" for a direct message.
+func roomOf(m parley.Message) string {
+	if strings.HasPrefix(m.To, "#") {
+		return m.To
+	}
+	return ""
 }
 
 var withoutBrackets = strings.NewReplacer("[", "(", "]", ")").Replace

@@ -72,6 +72,7 @@ var verbs = map[string]string{
 	parley.KindReaction:  "reacted to",
 	parley.KindRedaction: "deleted",
 	parley.KindConfirm:   "confirmed",
+	parley.KindCancel:    "canceled",
 }
 
 func (d *document) write(e *entry) {
@@ -139,7 +140,7 @@ func (d *document) quote(indent string, m parley.Message) {
 	if m.Attributes.Kind() == parley.KindAction {
 		body = "/me " + body
 	}
-	if body == "" || m.Attributes.Kind() == parley.KindConfirm {
+	if kind := m.Attributes.Kind(); body == "" || kind == parley.KindConfirm || kind == parley.KindCancel {
 		return
 	}
 	if active.MatchString(body) {

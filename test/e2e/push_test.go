@@ -98,7 +98,7 @@ func TestPushUrgentWaits(t *testing.T) {
 		harness.MustDo(t, p.session, parley.CreateUser{Name: user, Password: "a long password"})
 		run(user, 0, "room", "join", "#ops")
 	}
-	want(run("ann", 0, "send", "bob", "db-1 is down", "--urgent", "--wait", "100ms"), "status 4: no confirmation came within 100ms")
+	want(run("ann", 0, "send", "bob", "db-1 is down", "--urgent", "--wait", "100ms"), "status 4: bob has no device. Nobody can be reached.")
 
 	ended := make(chan string, 1)
 	go func() { ended <- run("ann", 0, "send", "#ops", "db-1 is down", "--urgent", "--wait", "5m") }()
@@ -117,8 +117,10 @@ func TestPushUrgentWaits(t *testing.T) {
 		}
 		harness.WaitReady(t, p.cluster)
 	}
-	want(run("bob", 1, "confirm", "#ops", first.Tag), "status 0: confirmed "+first.Tag)
-	want(wait.For(t, "the sender exits", ended), "status 0: confirmed by bob")
+	want(run("bob", 1, "confirm", "#ops", first.Tag), "status 0: confirmed #ops ann: (urgent) db-1 is down")
+	if got := wait.For(t, "the sender exits", ended); !strings.HasPrefix(got, "status 0: Confirmed by bob. ") {
+		t.Error(got)
+	}
 }
 
 // TestPushWhileLeadersDie sends each of 300 users a mention or a direct message, and kills the leader

@@ -55,6 +55,9 @@ func (m *mailWatcher) deliverEvent(ctx context.Context, msg parley.Message) erro
 	switch msg.Event.Kind {
 	case parley.EventResync:
 		c.resync()
+		m.checkUrgent()
+	case parley.EventUrgent:
+		m.checkUrgent()
 	case parley.EventRole, parley.EventSettings, parley.EventRoomDeleted:
 		c.followChange(msg)
 	}

@@ -49,6 +49,7 @@ type mailWatcher struct {
 	acking       bool                        // the PONG has arrived, and the acknowledgement is in flight
 	marks        map[string]parley.Mark      // by conversation key: the read markers that markLater has yet to store
 	markLimit    tokenBucket                 // rate limit for storing them
+	alarm        urgentAlarm
 	ended        bool
 	acks         sync.WaitGroup
 }
@@ -74,6 +75,7 @@ const (
 // change can be missed, and before anything is delivered.
 func (m *mailWatcher) start(begun func()) {
 	<-m.watch(parley.WithEvents(m.c.ctx), begun)
+	m.checkUrgent()
 }
 
 // stop cancels the connection's context, and waits for pending acknowledgements and read markers.

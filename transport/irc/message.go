@@ -67,7 +67,7 @@ func isCTCPRequest(text string) bool {
 	return strings.HasPrefix(text, ctcp) && !strings.HasPrefix(text, ctcpAction)
 }
 
-// sendTo sends a message to one user or room. It returns the error reply, or a zero line on success.
+// sendTo sends a message to one user or room. It returns the reply, which a plain success does not have.
 func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	if to == playback && c.has(capPlayback) {
 		c.play(strings.Fields(text))
@@ -75,6 +75,9 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	}
 	if isService(to) {
 		return c.numeric(errNoSuchNick, to, "No such nick: this chat has no services")
+	}
+	if m.Command == "PRIVMSG" && strings.EqualFold(strings.TrimSpace(text), confirmWord) {
+		return c.confirm(to)
 	}
 	attributes := make(map[string]string)
 	tags := maps.Clone(m.ClientOnlyTags())
@@ -153,8 +156,12 @@ func (c *conn) submit(send parley.Send, mine sentMessage) (parley.Result, error)
 	if len(m.sent) > maxSent {
 		m.sent = m.sent[1:]
 	}
-	if c.isFromPerson(send) && !c.has(capReadMarker) { // with that capability, the client says what was read
-		m.markLater(send.To, r.Message)
+	switch {
+	case !c.isFromPerson(send):
+	case c.has(capReadMarker): // the client itself says what was read
+		m.noteActive()
+	default:
+		m.markLater(send.To, r.Message) // which also says that the user is active
 	}
 	c.g.apply(c, messageSent{send.To, r.Message})
 	return r, nil
@@ -335,6 +342,8 @@ func (c *conn) messageLinesFor(caps capability, msg *parley.Message, old bool) i
 		l.command = "NOTICE"
 	case parley.KindAction:
 		before, after = ctcpAction, ctcp
+	case parley.KindConfirm, parley.KindCancel:
+		before, text, after = ctcpAction, describeStop(msg.Attributes), ctcp
 	case parley.KindReaction:
 		if !caps.has(capMessageTags) {
 			return only()
@@ -366,7 +375,7 @@ func (c *conn) messageLinesFor(caps capability, msg *parley.Message, old bool) i
 		return only(line{source: c.g.server, command: "NOTICE", params: params, time: msg.Time})
 	}
 	if msg.Attributes.Urgent() {
-		text = "(urgent) " + text
+		text = "(urgent, reply " + confirmWord + " to take it) " + text
 	}
 	if old && !caps.has(capServerTime) {
 		before += "[" + msg.Time.Local().Format("Jan 2 15:04") + "] "

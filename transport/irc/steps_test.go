@@ -91,6 +91,7 @@ func (s *script) steps(lines ...string) {
 //	joins ROOM          the user is created, too
 //	fills ROOM N        so many new users join; their names begin with that of the user
 //	says ROOM TEXT…
+//	pages TO TEXT…      an urgent message; the user, who has a password, and a room are created, too
 //	counts ROOM N       the messages 1 to N, all at once
 //	removes ROOM USER
 //	invites ROOM USER
@@ -132,6 +133,8 @@ func (s *script) apiStep(words []string) {
 		}
 	case "says":
 		start(parley.Send{From: user, To: args[0], Body: strings.Join(args[1:], " ")})
+	case "pages":
+		s.page(user, args[0], strings.Join(args[1:], " "))
 	case "counts":
 		for i := range s.number(args[1]) {
 			start(parley.Send{From: user, To: args[0], Body: fmt.Sprint(i + 1)})
@@ -155,6 +158,23 @@ func (s *script) apiStep(words []string) {
 		s.watches[user]()
 	default:
 		s.fatalf("unknown step")
+	}
+}
+
+// page sends an urgent message as a user with a password. It creates the user, and the room if to is one.
+func (s *script) page(user, to, text string) {
+	who := parley.Credentials{User: user, Password: "a long password"}
+	_, _ = parley.NewSession(s.cluster).Do(s.t.Context(), parley.CreateUser{Name: user, Password: who.Password})
+	c, err := framed.New(framed.Config{Servers: nodes.Ports["n1"][:1], Credentials: framed.Static(who)})
+	if err != nil {
+		s.fatalf("%v", err)
+	}
+	defer c.Close()
+	session := c.Session()
+	_, _ = session.Do(s.t.Context(), parley.CreateRoom{Name: to}) // refused if it exists, or is a user
+	r, err := session.Do(s.t.Context(), parley.Send{To: to, Body: text, Attributes: "urgent=true\n"})
+	if err = cmp.Or(err, r.Err()); err != nil {
+		s.fatalf("%v", err)
 	}
 }
 

@@ -4381,7 +4381,8 @@ type GetReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of a room, or of the person at the other end.
 	Conversation string `protobuf:"bytes,1,opt,name=conversation,proto3" json:"conversation,omitempty"`
-	// The id of the message.
+	// The id of the message. Empty: the newest open one that is meant for the asker, or else the newest
+	// open one, or else the newest.
 	MessageId string `protobuf:"bytes,2,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	// The user that asks. Only for clients without a login.
 	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`

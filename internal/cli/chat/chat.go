@@ -8,6 +8,7 @@ import (
 	"iter"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -28,6 +29,9 @@ type screen interface {
 	note(line string)
 	// message shows one message. It is safe for concurrent use.
 	message(m parley.Message) error
+	// urgent shows how many urgent messages wait for the user, and an alarm for each that is new. A pipe drops
+	// both. It is safe for concurrent use.
+	urgent(waiting int, alarms []string)
 	// setUser shows which user is logged in, or "" for none.
 	setUser(user string)
 	// open shows which conversation is open, or "" for none. It reports whether this screen
@@ -68,6 +72,8 @@ type chat struct {
 	interactive     bool // a person types the commands on a terminal
 	sendsPlainLines bool // lines without a leading slash are sent to the open conversation
 
+	lastActive time.Time // when noteActive last told the cluster
+
 	outcome struct{ misunderstood, unanswered bool } // decides the exit status
 
 	mu        sync.Mutex
@@ -89,7 +95,7 @@ func newChatCmd(a *cli.App) *cobra.Command {
 
 On a terminal, the prompt shows your user and the node that serves you. Chat asks for
 a password if one is needed, and marks a conversation as read when you write there or
-show its history.
+show its history. While an urgent message waits for you, the prompt says so.
 
 In a pipe, each answer is one line, and nothing is marked as read. A password then comes
 from PARLEY_PASSWORD (for connect) or PARLEY_NEW_PASSWORD (for create). Chat shows all
@@ -198,6 +204,7 @@ func (c *chat) run(ctx context.Context, user string) error {
 		if cmd.verb != "" {
 			c.runCommand(ctx, cmd)
 		}
+		c.noteActive(ctx)
 	}
 	c.catchUp(ctx)
 	return c.exitError()
@@ -381,6 +388,8 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 		c.markRead(ctx, cmd.target, newest)
 		return fmt.Sprintf("ok: the last %d messages of %s", len(messages), cli.Escape(cmd.target)), err
+	case "confirm":
+		return c.confirm(ctx, cmd.target)
 	case "connect":
 		return "", c.connect(ctx, cmd.target, cmd.password)
 	case "whoami":
@@ -502,6 +511,7 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 // which gets a heading of its own.
 func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint64) {
 	inBacklog := false
+	urgent := c.showUrgent(ctx, user, nil)
 	for m, err := range c.receive(parley.WithEvents(ctx), user) {
 		if ctx.Err() != nil {
 			return
@@ -512,6 +522,9 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 		}
 		if m.Event != nil {
 			c.showEvent(m.Event)
+			if affectsUrgent(m.Event) {
+				urgent = c.showUrgent(ctx, user, urgent)
+			}
 			continue
 		}
 		missed := m.ID.Index() <= connectIndex
@@ -522,6 +535,9 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			c.screen.note("now:")
 		}
 		inBacklog = missed
+		if m.Attributes.Urgent() { // its event may be older than the watch
+			urgent = c.showUrgent(ctx, user, urgent)
+		}
 		if c.screen.message(m) != nil {
 			return // the message stays unread
 		}

@@ -34,6 +34,7 @@ leave [ROOM]       leave a room
 history [ROOM] [N] show the last N messages of a room
 members [ROOM]     show who is in a room
 topic [TEXT]       show or change what the open room is about
+confirm [ROOM]     take an urgent message, so that its reminders stop
 whoami             show who you are, and which node serves you
 help               show this list
 quit               leave
@@ -48,7 +49,7 @@ func chatVerbs() map[string]string {
 	return map[string]string{
 		"create": "USER", "connect": "USER", "delete": "USER", "list": "", "send": "USER TEXT",
 		"rooms": "", "join": "ROOM", "leave": "[ROOM]", "history": "", "members": "[ROOM]", "topic": "[TEXT]",
-		"help": "", "whoami": "", "quit": "",
+		"confirm": "[ROOM]", "help": "", "whoami": "", "quit": "",
 	}
 }
 

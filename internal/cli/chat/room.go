@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -43,6 +44,8 @@ the topic, too. In a room that is hidden or by invitation, that needs --members-
 
 // roomSettings holds the flags that 'room create' and 'room set' share.
 type roomSettings struct {
+	onCall                           string
+	escalateAfter                    time.Duration
 	topic, join                      string
 	hidden                           bool
 	moderated                        bool
@@ -60,6 +63,9 @@ func (s *roomSettings) addFlags(cmd *cobra.Command) {
 		"members can invite users and set the topic even if the room is hidden or by invitation")
 	f.String("mention-all", "members", "`who` can mention everybody with @all: members or moderators")
 	f.String("send-urgent", "members", "`who` can send urgent messages: members or moderators")
+	f.StringVar(&s.onCall, "on-call", "", "the `member` whom an urgent message notifies first if it names nobody ('' = all members)")
+	f.DurationVar(&s.escalateAfter, "escalate-after", parley.DefaultEscalation,
+		"`time` after which an unconfirmed urgent message notifies all members (0 = never)")
 	f.Uint32Var(&s.retentionMessages, "retention-messages", 0,
 		"maximum `number` of messages to keep; the oldest are deleted first (0 = the maximum of the cluster)")
 	f.Uint32Var(&s.retentionDays, "retention-days", 0,
@@ -86,6 +92,15 @@ func (s *roomSettings) apply(cmd *cobra.Command, old parley.RoomSettings) (parle
 	}
 	if f.Changed("retention-days") {
 		old.RetentionDays = s.retentionDays
+	}
+	if f.Changed("on-call") {
+		old.OnCall = s.onCall
+	}
+	if f.Changed("escalate-after") {
+		if s.escalateAfter != 0 && s.escalateAfter < time.Second || s.escalateAfter >= parley.UrgentFor {
+			return old, cli.Usagef("--escalate-after: %v must be at least 1s and less than %v, or 0 for never", s.escalateAfter, parley.UrgentFor)
+		}
+		old.EscalateAfter, old.NoEscalation = uint32(s.escalateAfter/time.Second), s.escalateAfter == 0
 	}
 	if f.Changed("join") {
 		if s.join != "open" && s.join != "invite" {
@@ -121,8 +136,11 @@ func newRoomCreateCmd(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s cli.Session) error {
-				_, err := s.Do(ctx, parley.CreateRoom{Name: args[0], By: q.Login.User, Settings: settings})
+			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, session cli.Session) error {
+				_, err := session.Do(ctx, parley.CreateRoom{Name: args[0], By: q.Login.User, Settings: settings})
+				if err == nil && s.onCall != "" {
+					warnIfUnreachable(ctx, q, c, s.onCall)
+				}
 				return q.PrintResult(err, map[string]any{"room": args[0]}, "created %s", cli.Escape(args[0]))
 			})
 		},
@@ -135,9 +153,10 @@ func newRoomCreateCmd(a *cli.App) *cobra.Command {
 func newRoomSetCmd(a *cli.App) *cobra.Command {
 	q, s := &cli.ClientCmd{App: a}, &roomSettings{}
 	cmd := &cobra.Command{
-		Use:   "set ROOM",
-		Short: "Change the topic or the settings of a room",
-		Args:  cli.ExactArgs(cli.RoomArg),
+		Use:     "set ROOM",
+		Short:   "Change the topic or the settings of a room",
+		Example: "  parley room set '#ops' --on-call ann --escalate-after 10m",
+		Args:    cli.ExactArgs(cli.RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, session cli.Session) error {
 				room, err := showRoom(ctx, c, args[0], q.Login.User)
@@ -149,6 +168,9 @@ func newRoomSetCmd(a *cli.App) *cobra.Command {
 					return err
 				}
 				_, err = session.Do(ctx, parley.SetRoom{Name: args[0], By: q.Login.User, Settings: settings})
+				if err == nil && s.onCall != "" {
+					warnIfUnreachable(ctx, q, c, s.onCall)
+				}
 				return q.PrintResult(err, map[string]any{"room": args[0]}, "changed %s", cli.Escape(args[0]))
 			})
 		},
@@ -342,6 +364,14 @@ func joinPolicy(s parley.RoomSettings) string {
 	return "open"
 }
 
+// escalateAfter returns the value of --escalate-after that corresponds to a room's settings.
+func escalateAfter(s parley.RoomSettings) time.Duration {
+	if s.NoEscalation {
+		return 0
+	}
+	return s.EscalationDelay()
+}
+
 // formatRoom returns the output of 'parley room show'.
 func formatRoom(r *parley.Room) string {
 	s := r.Settings
@@ -361,6 +391,12 @@ func formatRoom(r *parley.Room) string {
 	}
 	if s.ModeratorsUrgent {
 		b.WriteString(", send-urgent moderators")
+	}
+	if s.OnCall != "" {
+		b.WriteString(", on-call " + cli.Escape(s.OnCall))
+	}
+	if s.OnCall != "" || escalateAfter(s) != parley.DefaultEscalation {
+		fmt.Fprintf(&b, ", escalate-after %v", escalateAfter(s))
 	}
 	if s.RetentionMessages > 0 {
 		fmt.Fprintf(&b, ", retention-messages %d", s.RetentionMessages)
@@ -390,6 +426,8 @@ func roomJSON(r *parley.Room) map[string]any {
 		"members_manage":         r.Settings.MembersManage,
 		"moderators_mention_all": r.Settings.ModeratorsMentionAll,
 		"moderators_urgent":      r.Settings.ModeratorsUrgent,
+		"on_call":                r.Settings.OnCall,
+		"escalate_after_seconds": escalateAfter(r.Settings).Seconds(),
 		"retention_messages":     r.Settings.RetentionMessages,
 		"retention_days":         r.Settings.RetentionDays,
 		"messages":               r.Messages,

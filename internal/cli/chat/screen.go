@@ -61,10 +61,11 @@ func (p *pipe) message(m parley.Message) error {
 	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, cli.FormatSender(m), body))
 }
 
-func (p *pipe) setUser(string)     {}
-func (p *pipe) open(string) bool   { return false }
-func (p *pipe) event(client.Event) {}
-func (p *pipe) close()             {}
+func (p *pipe) urgent(int, []string) {}
+func (p *pipe) setUser(string)       {}
+func (p *pipe) open(string) bool     { return false }
+func (p *pipe) event(client.Event)   {}
+func (p *pipe) close()               {}
 
 // lines reads the input on a separate goroutine, so that the iterator can stop when ctx is done. A
 // blocked read cannot be interrupted, so that goroutine may live until the next line arrives.
@@ -151,6 +152,7 @@ type console struct {
 	lastProblem string // the last kind of connection problem shown, to suppress repeats
 
 	conversation string // the open conversation, for the prompt
+	waiting      int    // how many urgent messages wait for the user, for the prompt
 }
 
 var _ screen = (*console)(nil)
@@ -280,10 +282,25 @@ func (c *console) message(m parley.Message) error {
 	return c.print(text)
 }
 
+func (c *console) urgent(waiting int, alarms []string) {
+	const bell, reverse = "\a", "\x1b[7m"
+	c.mu.Lock()
+	c.waiting = waiting
+	c.updatePrompt()
+	c.mu.Unlock()
+	for _, text := range alarms {
+		if c.color {
+			text = string(c.t.Escape.Red) + reverse + text + string(c.t.Escape.Reset)
+		}
+		c.print(bell + text)
+	}
+	_, _ = c.t.Write(nil) // redraws the prompt
+}
+
 func (c *console) setUser(user string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.user = user
+	c.user, c.waiting = user, 0
 	c.updatePrompt()
 }
 
@@ -336,6 +353,9 @@ func (c *console) updatePrompt() {
 	}
 	if c.conversation != "" {
 		node += " " + c.conversation
+	}
+	if c.waiting > 0 {
+		node = fmt.Sprintf("[%d URGENT] %s", c.waiting, node)
 	}
 	c.t.SetPrompt(cli.Escape(node) + "> ")
 }

@@ -33,10 +33,11 @@ location is removed from a photo before it is sent.
 If there is no answer, the exit status is 3, and the error says whether the message was
 not sent, or may still be delivered.
 
-An urgent message notifies the devices of its readers each minute, until one of them runs
-'parley confirm' or presses a button, for 30 minutes at most. If it mentions members with
-@name, it notifies only them. With --wait, the exit status is 0 after a confirmation,
-and 4 without one.`,
+An urgent message notifies each minute until somebody confirms it, for 30 minutes at most.
+In a room, it notifies those whom it names with @name, or else the member who is on call,
+and later all members. Send prints who was notified, who was not, and why. The exit status
+is 5 if nobody at all can be reached. With --wait, it is 0 after a confirmation, and 4
+without one.`,
 		Example: "  parley send '#ops' 'db-1 is down' --urgent --wait 5m || parley send boss 'nobody answers' --urgent",
 		Args:    cli.MinArgs("the user's name, or " + cli.RoomArg + ","),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -137,7 +137,7 @@ func TestChatOnATerminal(t *testing.T) {
 	node := p.expect(`\r?\n?(n[123])> `)
 	p.send("crX\x7feate term\r") // a typo, fixed with backspace
 	p.expect(`ok: created term`)
-	p.send("con\tterm\r")
+	p.send("conn\tterm\r")
 	p.expect(`ok: connected as term, 0 unread`)
 	p.expect(`term@` + node + `> `)
 	p.send("send term one\r")

@@ -1,0 +1,149 @@
+package e2e
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/test/internal/harness"
+)
+
+const pagerPassword = "a long password"
+
+// pager is a cluster in which Ann can page Ben, whose phone is a URL, in #ops.
+type pager struct {
+	t       *testing.T
+	cluster *local.Cluster
+	ann     *parley.Session
+	rings   chan time.Time // when each urgent notification has arrived at the push service
+}
+
+// startPager starts a pager with nodes of a binary, or of this source code if that is "".
+func startPager(t *testing.T, binary string) *pager {
+	p := &pager{t: t, rings: make(chan time.Time, 100)}
+	service := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Priority") == "urgent" {
+			p.rings <- time.Now()
+		}
+	}))
+	t.Cleanup(service.Close)
+	cfg := local.Config{Nodes: 3}
+	if binary != "" {
+		harness.SetNodeBinary(&cfg, binary)
+	}
+	p.cluster = harness.StartClusterWith(t, cfg)
+	harness.MustAdmin(t, p.cluster.Nodes()[0], "admin", "policy", "push-hosts", service.Listener.Addr().String())
+	anonymous := harness.NewClient(t, p.cluster.Servers()...).Session()
+	for _, user := range []string{"Ann", "Ben", "Cy"} {
+		harness.MustDo(t, anonymous, parley.CreateUser{Name: user, Password: pagerPassword})
+	}
+	p.ann = p.logIn("Ann")
+	harness.MustDo(t, p.ann, parley.CreateRoom{Name: "#ops"})
+	ben := p.logIn("Ben")
+	harness.MustDo(t, ben, parley.SetRole{Room: "#ops", Role: parley.RoomMember})
+	harness.MustDo(t, ben, parley.SetProfile{User: "Ben", Item: parley.ItemDevice + "1", Value: `{"endpoint":"` + service.URL + `/ben"}`})
+	return p
+}
+
+func (p *pager) logIn(user string) *parley.Session {
+	who := client.Static(parley.Credentials{User: user, Password: pagerPassword})
+	return harness.NewClientWith(p.t, client.Config{Servers: p.cluster.Servers(), Credentials: who}).Session()
+}
+
+func (p *pager) want(pattern, user string, args ...string) {
+	p.t.Helper()
+	if err := p.check(pattern, user, args...); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// check runs the binary as a user, and matches its exit status and all its output with a regular expression.
+func (p *pager) check(pattern, user string, args ...string) error {
+	password := filepath.Join(p.t.TempDir(), "password")
+	if err := os.WriteFile(password, []byte(pagerPassword), 0o600); err != nil {
+		p.t.Fatal(err)
+	}
+	args = append(args, "--user", user, "--password-file", password, "--timeout", "1m", "--servers", strings.Join(p.cluster.Servers(), ","))
+	status, stdout, stderr := harness.RunParley(p.t, args...)
+	if got := fmt.Sprintf("%d: %s%s", status, stdout, stderr); !regexp.MustCompile(pattern).MatchString(got) {
+		return fmt.Errorf("%s: got %q, want %q", args, got, pattern)
+	}
+	return nil
+}
+
+func TestUrgentSaysWhomItHasReached(t *testing.T) {
+	t.Parallel()
+	p := startPager(t, "")
+	p.want(`^0: `, "Cy", "room", "join", "#ops")
+	p.want(`^0: changed #ops\nwarning: cy has no device that works`, "Ann", "room", "set", "#ops", "--on-call", "cy")
+	p.want(`^0: Sent to Ben's phone\. Cy has no device\. Escalated to the whole room\.\n$`, "Ann", "send", "#ops", "down", "--urgent")
+	p.want(`^0: canceled #ops Ann: \(urgent\) down\n$`, "Ann", "confirm", "#ops")
+	p.want(`^5: Cy has no device\. Nobody can be reached\.\n$`, "Ann", "send", "cy", "down", "--urgent")
+	cy := harness.NewClientWith(t, client.Config{
+		Servers:     p.cluster.Servers(),
+		Credentials: client.Static(parley.Credentials{User: "Cy", Password: pagerPassword}),
+	})
+	harness.Eventually(t, func() error { // presence does not wait long for the other nodes
+		_, _ = cy.Get(t.Context(), parley.Presence{Conversation: "#ops", Active: true})
+		return p.check(`^0: .*\nCy is active, but has no working device\.\n$`, "Ann", "report", "cy")
+	})
+
+	p.want(`^0: changed #ops\n$`, "Ann", "room", "set", "#ops", "--on-call", "ben")
+	p.want(`^0: Sent to Ben's phone\. Everybody is notified at \d\d:\d\d\.\n$`, "Ann", "send", "#ops", "Cy: db-1 is down", "--urgent")
+	harness.Leader(t, p.cluster).Kill()
+	p.want(`^0: .* #ops Ann: \(urgent\) Cy: db-1 is down\nSent to Ben's phone\. Everybody`, "Cy", "report", "#ops")
+	p.want(`^0: confirmed `, "Ben", "confirm", "#ops")
+	p.want(`^0: .*"state":"confirmed","by":"Ben".*"recipients":\[{"user":"Ben","status":"sent"}\]`, "Ann", "report", "#ops", "--json")
+}
+
+var (
+	compare = flag.String("compare", "", "`binary` with which TestUrgentLatency compares this source code")
+	pages   = flag.Int("pages", 300, "`number` of urgent messages for each cluster in TestUrgentLatency")
+)
+
+// TestUrgentLatency measures the time from the acknowledgement of an urgent message to the first request at
+// the push service, in two clusters by turns. Random pauses keep it out of step with any timer of theirs.
+func TestUrgentLatency(t *testing.T) {
+	if *compare == "" {
+		t.Skip("needs -compare: make bench-urgent OTHER=path")
+	}
+	pagers := []*pager{startPager(t, ""), startPager(t, *compare)}
+	var latencies [2][]time.Duration
+	for range 1 + *pages {
+		for i, p := range pagers {
+			time.Sleep(rand.N(time.Second))
+			latencies[i] = append(latencies[i], p.measure())
+		}
+	}
+	for i := range latencies {
+		latencies[i] = latencies[i][1:] // the first has waited for the cluster's keys and for connections
+		slices.Sort(latencies[i])
+	}
+	for _, percent := range []int{50, 99} {
+		this, other := latencies[0][(*pages-1)*percent/100], latencies[1][(*pages-1)*percent/100]
+		t.Logf("p%d: this %v, other %v, ratio %.3f", percent, this.Round(time.Microsecond), other.Round(time.Microsecond), float64(this)/float64(other))
+	}
+}
+
+// measure pages Ben, and returns how long after the acknowledgement his push service is called.
+func (p *pager) measure() time.Duration {
+	urgent := parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})
+	id := harness.MustDo(p.t, p.ann, parley.Send{To: "#ops", Body: "@Ben down", Attributes: urgent}).Message
+	acknowledged := time.Now()
+	rang := wait.For(p.t, "the push service is called", p.rings)
+	harness.MustDo(p.t, p.ann, parley.Confirmation("Ann", "#ops", id))
+	return max(0, rang.Sub(acknowledged))
+}

@@ -1,0 +1,138 @@
+package irc
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/transport"
+)
+
+// confirmWord is the text that confirms an urgent message. It is a message and no IRC command, because many
+// clients refuse to send commands that they do not know.
+const confirmWord = "!confirm"
+
+// confirm confirms the open urgent message of a conversation, and returns the reply to the client.
+func (c *conn) confirm(to string) line {
+	found, err := c.get(parley.GetReport{Conversation: to, By: c.nick})
+	switch {
+	case err != nil || found.Code != parley.CodeOK && found.Reason != parley.ReasonNoSuchReport:
+		return c.sendRefusal("PRIVMSG", to, found, err)
+	case found.Code != parley.CodeOK:
+		return c.numeric("NOTICE", "No urgent message waits in "+to+".")
+	case found.Reports[0].State != parley.UrgentOpen:
+		return c.numeric("NOTICE", "No urgent message waits in "+to+". The last one: "+found.Reports[0].Outcome.String()+".")
+	}
+	m := found.Reports[0].Message
+	r, err := c.do(parley.Confirmation(c.nick, to, m.ID))
+	switch {
+	case err != nil || r.Code != parley.CodeOK:
+		return c.sendRefusal("PRIVMSG", to, r, err)
+	case fold(m.From) == c.key:
+		return c.numeric("NOTICE", "You have canceled: "+stripLineBreaks(m.Body))
+	}
+	return c.numeric("NOTICE", "You have confirmed: "+stripLineBreaks(m.Body))
+}
+
+// describeStop returns the action that shows a confirmation or a cancellation.
+func describeStop(attrs parley.Attributes) string {
+	switch via := attrs.Get(parley.AttrVia); {
+	case attrs.Kind() == parley.KindCancel:
+		return "canceled an urgent message"
+	case via != "":
+		return "confirmed an urgent message from " + via
+	}
+	return "confirmed an urgent message"
+}
+
+// urgentAlarm tells a client when an urgent message becomes one for its user. The message itself need not
+// highlight that user, who may be on call, be only invited, or get it by an escalation. The fields are
+// guarded by mailWatcher.mu.
+type urgentAlarm struct {
+	running bool               // a goroutine is checking, or rests after that
+	stale   bool               // it must check again
+	raised  []parley.MessageID // the open messages that the client has been told of; only that goroutine uses it
+
+	lastActive time.Time // when the cluster was last told that a person uses this client
+}
+
+const (
+	// alarmInterval is the least time between two checks, because each answer of a push service is an event.
+	alarmInterval = time.Second
+	// activeEvery is the least time between two reports that a person uses the client.
+	activeEvery = 30 * time.Second
+)
+
+// checkUrgent looks for new urgent messages for the user. It does not wait for the cluster.
+func (m *mailWatcher) checkUrgent() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.alarm.stale = true
+	if m.alarm.running || m.ended {
+		return
+	}
+	m.alarm.running = true
+	m.acks.Go(func() {
+		for m.takeStale() {
+			m.raiseAlarms()
+			pause.For(m.c.ctx, alarmInterval)
+		}
+	})
+}
+
+// takeStale reports whether another check is needed. If not, the goroutine that checks must end.
+func (m *mailWatcher) takeStale() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.alarm.running, m.alarm.stale = m.alarm.stale && m.c.ctx.Err() == nil, false
+	return m.alarm.running
+}
+
+// raiseAlarms sends a NOTICE for each urgent message for the user that the client has not been told of.
+func (m *mailWatcher) raiseAlarms() {
+	c := m.c
+	var r parley.Result
+	err := transport.Retry(c.ctx, func() (err error) {
+		r, err = parley.Ask(c.ctx, c.login.Load().svc, parley.ListUrgent{User: c.nick})
+		return err
+	})
+	if err != nil {
+		return
+	}
+	var waiting []parley.MessageID
+	for _, report := range r.Reports {
+		urgent := report.Message
+		waiting = append(waiting, urgent.ID)
+		if slices.Contains(m.alarm.raised, urgent.ID) {
+			continue
+		}
+		from := nickOf(urgent.From)
+		if strings.HasPrefix(report.Conversation, "#") && urgent.From != report.Conversation {
+			from += " in " + report.Conversation
+		}
+		c.send(c.numeric("NOTICE", c.currentNick()+": urgent, from "+from+": "+stripLineBreaks(urgent.Body)))
+		c.send(c.numeric("NOTICE", "To take it: /msg "+report.Conversation+" "+confirmWord))
+	}
+	m.alarm.raised = waiting
+}
+
+// noteActive tells the cluster that a person has just written, and so would see an urgent message. It does
+// not wait for the cluster.
+func (m *mailWatcher) noteActive() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ended || time.Since(m.alarm.lastActive) < activeEvery {
+		return
+	}
+	m.alarm.lastActive = time.Now()
+	c := m.c
+	m.acks.Go(func() {
+		ctx, cancel := context.WithTimeout(c.ctx, c.g.cfg.CommandTimeout)
+		defer cancel()
+		active := parley.Presence{Conversation: c.nick, By: c.nick, Active: true}
+		c.login.Load().svc.Get(ctx, active) //nolint:errcheck // at worst, an urgent message escalates early
+	})
+}
