@@ -83,6 +83,10 @@ sim: ## simulate SEEDS (1000) clusters with random faults; SEED=n is the first s
 model-files: ## search 20,000 random schedules for one that loses a file; SEED=n is the first seed
 	cd internal/files && $(GO) test -run '^TestModel$$' -count=1 -v -schedules 20000 -seed $(SEED)
 
+.PHONY: model-urgent
+model-urgent: ## search 2,000 random schedules for an urgent message that ends in silence, or whose report lies; SEED=n is the first seed
+	cd internal/push && $(GO) test -run '^TestUrgentSearch$$' -count=1 -v -timeout 60m -schedules 2000 -seed $(SEED)
+
 # ROW is an alias of SCENARIO.
 .PHONY: matrix
 matrix: ## each scenario of the fault matrix once; SCENARIO=names with commas (SCENARIO=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
@@ -115,6 +119,10 @@ bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet 
 .PHONY: bench-web
 bench-web: ## the web client beside that of the binary OTHER=path: a returning user, and 1,000 idle tabs; eight minutes
 	cd test/browser && $(GO) test -run '^TestCompareSpeed$$' -count=1 -timeout 30m -compare '$(abspath $(OTHER))'
+
+.PHONY: bench-urgent
+bench-urgent: ## from an urgent message to the push service, beside the binary OTHER=path; eight minutes on a quiet machine
+	cd test/e2e && $(GO) test -run '^TestUrgentLatency$$' -count=1 -v -timeout 30m -compare '$(abspath $(OTHER))'
 
 .PHONY: bench-files
 bench-files: ## files, compared with cp and with NATS' object store, in 90 s on a quiet machine

@@ -1,0 +1,629 @@
+package push
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/lab/pushservice"
+	"github.com/parley-chat/parley/internal/pause"
+)
+
+var (
+	schedules = flag.Int("schedules", 12, "`number` of random schedules in TestUrgentSearch")
+	firstSeed = flag.Uint64("seed", 1, "`seed` of the first schedule")
+)
+
+// TestUrgentSearch runs random schedules on the real state machine and Sender, in virtual time, and checks:
+//
+//   - Each urgent message is confirmed, resolved or canceled, or ends with a notice, after 30 minutes at most.
+//   - Its report never says "sent" for somebody whose push service has accepted nothing.
+//   - Once the faults have stopped, nobody stays pending.
+//   - Nobody is notified after the end, or of a message from somebody whom they have muted.
+//   - A node that restarts from its checkpoints has the same state as one that never does.
+//
+// A seed fixes what users and faults do. The order of goroutines can still differ between runs.
+func TestUrgentSearch(t *testing.T) {
+	t.Parallel()
+	outcomes := make(map[parley.UrgentState]int)
+	for seed := *firstSeed; seed < *firstSeed+uint64(*schedules) && !t.Failed(); seed++ {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSchedule(t, seed)
+			defer s.close()
+			s.run()
+			for _, p := range s.pages {
+				outcomes[s.state.UrgentOutcome(p.id).State]++
+			}
+		})
+	}
+	t.Logf("%d schedules; the urgent messages have ended so: %v", *schedules, outcomes)
+}
+
+var (
+	searchUsers = []string{"ann", "bob", "cy", "dee", "eve"}
+	searchRooms = []string{"#ops", "#db"}
+)
+
+// schedule is one random run. Only the goroutine of the test acts, and only while all others are blocked.
+type schedule struct {
+	*testing.T
+	seed     uint64
+	rand     *rand.Rand
+	dir      string
+	state    *fsm.FSM // of the leader, which restarts
+	follower *fsm.FSM // applies the same entries, and never restarts
+	browsers *pushservice.Service
+	stop     func() // stops the leader; nil while there is none
+	pages    []*page
+	hooks    []hook
+	trace    []string
+
+	mu         sync.Mutex                   // guards the fields below, and orders the log
+	statuses   map[string]int               // how the push service answers, by user; 0 is never
+	muted      map[[2]string]bool           // by the user and the muted person
+	accepted   map[parley.MessageID][]taken // what the push service has accepted
+	closers    map[parley.MessageID]string  // the kind of the first message that has ended an urgent one; "system" for a notice
+	crashAfter int                          // the leader crashes at its command with this number from now; 0: never
+	crashLate  bool                         // that command is committed, but the leader does not learn it
+}
+
+// page is an urgent message that was acknowledged.
+type page struct {
+	id              parley.MessageID
+	sent            time.Time
+	from, to, maker string
+	alert           uint64 // the fingerprint, if it is from a webhook
+	actor           *parley.Actor
+}
+
+type hook struct {
+	actor *parley.Actor
+	maker string
+}
+
+// taken says whose device has got a notification.
+type taken struct {
+	user        string
+	incarnation parley.Incarnation
+}
+
+func newSchedule(t *testing.T, seed uint64) *schedule {
+	s := &schedule{
+		T: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), dir: t.TempDir(), browsers: pushservice.New(t),
+		statuses: make(map[string]int), muted: make(map[[2]string]bool),
+		accepted: make(map[parley.MessageID][]taken), closers: make(map[parley.MessageID]string),
+	}
+	s.state, s.follower = s.open(s.dir, nil), s.open(t.TempDir(), s.observe)
+	var b fsm.Batch
+	b.AddSetTicketKey("key")
+	s.apply(&b)
+	s.setPushHosts("push.test")
+	for _, room := range searchRooms {
+		s.do(admin, parley.CreateRoom{Name: room})
+	}
+	s.lead()
+	synctest.Wait()
+	for _, user := range searchUsers {
+		s.register(user)
+	}
+	return s
+}
+
+var admin = &parley.Actor{Admin: true}
+
+func (s *schedule) open(dir string, onEvents func([]fsm.Event)) *fsm.FSM {
+	state, err := fsm.Open(fsm.Config{Dir: dir, OnEvents: onEvents, CheckpointEvery: 24 * time.Hour})
+	if err != nil {
+		s.Fatal(err)
+	}
+	return state
+}
+
+func (s *schedule) close() {
+	s.crash()
+	if err := errors.Join(s.state.Close(), s.follower.Close()); err != nil {
+		s.Error(err)
+	}
+	if s.Failed() {
+		s.Logf("seed %d:\n%s", s.seed, strings.Join(s.trace, "\n"))
+	}
+}
+
+func (s *schedule) run() {
+	for range 120 {
+		s.act()
+		pauses := []time.Duration{0, 0, 0, 5 * time.Millisecond, 700 * time.Millisecond, 4 * time.Second, time.Minute}
+		s.pass(pick(s, pauses...))
+		if s.rand.IntN(25) == 0 {
+			s.calmDown()
+		}
+	}
+	s.calmDown()
+	s.pass(parley.UrgentFor)
+	for _, p := range s.pages {
+		s.checkEnd(p)
+	}
+	s.crash()
+	s.checkSameState()
+}
+
+func pick[T any](s *schedule, from ...T) T { return from[s.rand.IntN(len(from))] }
+
+func (s *schedule) note(format string, args ...any) {
+	s.trace = append(s.trace, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, args...))
+}
+
+// pass advances the time, and checks the reports.
+func (s *schedule) pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+	for _, p := range s.pages {
+		if r := s.report(p); r != nil {
+			s.checkSentIsTrue(p, r)
+		}
+	}
+}
+
+// The actions.
+
+func (s *schedule) act() {
+	user, other, room := pick(s, searchUsers...), pick(s, searchUsers...), pick(s, searchRooms...)
+	switch n := s.rand.IntN(100); {
+	case n < 16:
+		s.page(s.login(user), user, pick(s, room, room, room, other), nil)
+	case n < 22:
+		s.pageByWebhook(user, room)
+	case n < 40:
+		s.answer(user)
+	case n < 46:
+		s.do(s.login(user), parley.Send{From: user, To: room, Body: "chat"})
+		s.do(s.login(user), parley.Mark{User: user, Conversation: room})
+		s.do(s.login(user), parley.Ack{User: user, UpTo: 1 << 62})
+	case n < 62:
+		s.changeUser(user, other, room)
+	case n < 76:
+		s.changeRoom(user, room)
+	case n < 86:
+		s.note("the push service answers %s with %d", user, s.setStatus(user, pick(s, 200, 200, 403, 404, 503, 0)))
+	default:
+		s.injectFault()
+	}
+}
+
+func (s *schedule) text() string {
+	return pick(s, "", "", "", "@ann", "@bob", "@cy", "@dee @eve", "@nobody", "@all", "bob:") + " down"
+}
+
+func (s *schedule) page(as *parley.Actor, maker, to string, alerts []parley.Alert) {
+	if to == maker {
+		return // if its only user were deleted, nobody would be left to tell
+	}
+	attrs := map[string]string{parley.AttrUrgent: "true", parley.AttrAlerts: parley.FormatAlerts(alerts)}
+	p := &page{sent: time.Now(), from: as.User, to: to, maker: maker, actor: as}
+	if alerts != nil {
+		attrs[parley.AttrKind], p.alert = parley.KindNotice, alerts[0].Fingerprint
+	}
+	r := s.do(as, parley.Send{From: as.User, To: to, Body: s.text(), Attributes: parley.MakeAttributes(attrs)})
+	if r.Code == parley.CodeOK && r.Warning == "" {
+		p.id = r.Message
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.pages = append(s.pages, p)
+	}
+}
+
+func (s *schedule) pageByWebhook(user, room string) {
+	if len(s.hooks) == 0 || s.rand.IntN(2) == 0 {
+		token := parley.Token{Hash: parley.Hash{byte(1 + len(s.hooks))}, Scope: parley.ScopeSend, Room: room, Urgent: true}
+		s.do(s.login(user), parley.AddToken{User: user, Token: token})
+		account, _ := s.state.Account(room)
+		actor := &parley.Actor{User: room, Incarnation: account.Incarnation, Credential: uint64(token.Hash.ID())}
+		s.hooks = append(s.hooks, hook{actor, user})
+	}
+	h := s.hooks[max(0, len(s.hooks)-1-s.rand.IntN(2))]
+	s.page(h.actor, h.maker, h.actor.User, []parley.Alert{{Fingerprint: s.rand.Uint64() | 1, State: parley.AlertStateUrgent, StartsAt: 1}})
+}
+
+// answer confirms, cancels, edits, deletes or resolves one of the latest urgent messages. It may be refused.
+func (s *schedule) answer(user string) {
+	if len(s.pages) == 0 {
+		return
+	}
+	p := s.pages[max(0, len(s.pages)-1-s.rand.IntN(5))]
+	send := func(as *parley.Actor, kind, body string) {
+		to := p.to
+		if to == as.User && !strings.HasPrefix(to, "#") {
+			to = p.from
+		}
+		attrs := parley.MakeAttributes(map[string]string{parley.AttrKind: kind, parley.AttrRe: p.id.String()})
+		s.do(as, parley.Send{From: as.User, To: to, Body: body, Attributes: attrs})
+	}
+	switch n := s.rand.IntN(10); {
+	case n < 3:
+		send(s.login(user), pick(s, parley.KindConfirm, parley.KindConfirm, parley.KindCancel), "")
+	case n < 5 && p.alert != 0:
+		resolved := parley.FormatAlerts([]parley.Alert{{Fingerprint: p.alert, State: parley.AlertStateResolved, StartsAt: 1, EndsAt: 2}})
+		attrs := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrAlerts: resolved})
+		if s.do(p.actor, parley.Send{To: p.to, Body: "resolved", Attributes: attrs}).Code == parley.CodeOK {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.noteCloser(p.id, "resolved")
+		}
+	case n < 5:
+		send(p.actor, pick(s, parley.KindConfirm, parley.KindRedaction), "")
+	case n < 6 && p.alert != 0:
+		s.do(s.login(p.maker), parley.RevokeToken{User: p.maker, ID: parley.TokenID(p.actor.Credential)})
+	default:
+		send(p.actor, parley.KindEdit, s.text())
+	}
+}
+
+func (s *schedule) changeUser(user, other, room string) {
+	switch n := s.rand.IntN(16); {
+	case n < 4:
+		s.addDevice(user)
+	case n < 5:
+		s.do(s.login(user), parley.SetProfile{User: user, Item: parley.ItemDevice + "phone"})
+	case n < 11:
+		muted, value := pick(s, other, room), pick(s, "yes", "")
+		if s.do(s.login(user), parley.SetProfile{User: user, Item: parley.ItemMuted + muted, Value: value}).Code == parley.CodeOK {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.muted[[2]string{user, muted}] = value != ""
+		}
+	case n < 15:
+		s.do(admin, parley.SetDisabled{User: user, Disabled: n == 11})
+	default:
+		s.do(pick(s, admin, s.login(user)), parley.DeleteUser{Name: user})
+		s.register(user)
+	}
+}
+
+func (s *schedule) changeRoom(user, room string) {
+	switch n := s.rand.IntN(20); {
+	case n < 6:
+		s.do(admin, parley.SetRole{Room: room, User: user, Role: pick(s, parley.RoomBanned, parley.RoomNobody, parley.RoomNobody)})
+		s.do(admin, parley.SetRole{Room: room, User: user, Role: pick(s, parley.RoomInvited, parley.RoomInvited, parley.RoomBanned)})
+	case n < 12:
+		s.do(s.login(user), parley.SetRole{Room: room, By: user, Role: parley.RoomMember})
+	case n < 19:
+		s.do(admin, parley.SetRoom{Name: room, Settings: parley.RoomSettings{
+			OnCall:            pick(s, "", user),
+			EscalateAfter:     pick[uint32](s, 0, 30),
+			NoEscalation:      s.rand.IntN(5) == 0,
+			RetentionMessages: pick[uint32](s, 0, 1, 3),
+		}})
+	default:
+		s.do(admin, parley.DeleteRoom{Name: room})
+		s.do(admin, parley.CreateRoom{Name: room})
+		for _, user := range searchUsers {
+			s.do(s.login(user), parley.SetRole{Room: room, By: user, Role: parley.RoomMember})
+		}
+	}
+}
+
+func (s *schedule) injectFault() {
+	switch n := s.rand.IntN(14); {
+	case n < 5:
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.crashAfter, s.crashLate = 1+s.rand.IntN(4), s.rand.IntN(2) == 0
+		s.note("the leader will crash at its command %d, committed: %v", s.crashAfter, s.crashLate)
+	case n < 7:
+		s.note("no leader")
+		s.crash()
+	case n < 9:
+		s.note("a new leader")
+		s.crash()
+		s.lead()
+	case n < 11:
+		s.note("a restart from the checkpoint")
+		s.crash()
+		if err := s.state.Close(); err != nil {
+			s.Fatal(err)
+		}
+		s.state = s.open(s.dir, nil)
+		s.lead()
+	case n < 13:
+		s.setPushHosts(pick[parley.PushHosts](s, "push.test", "push.test", ""))
+	default:
+		s.setDiskFull(s.rand.IntN(2) == 0)
+	}
+}
+
+// calmDown ends all faults but for a policy without push services, waits, and checks the open messages.
+func (s *schedule) calmDown() {
+	s.note("calm")
+	for _, user := range searchUsers {
+		s.setStatus(user, http.StatusOK)
+	}
+	s.mu.Lock()
+	s.crashAfter = 0
+	s.mu.Unlock()
+	s.setDiskFull(false)
+	if s.stop == nil {
+		s.lead()
+	}
+	s.pass(notifyInterval + 2*postTimeout) // a reminder repairs what a crash has lost
+	for _, p := range s.pages {
+		if _, open := s.state.OpenUrgent(p.id); open {
+			s.checkOpen(p)
+		}
+	}
+}
+
+func (s *schedule) register(user string) {
+	if s.do(nil, parley.StoreUser{Name: user, Verifier: "hash"}).Code != parley.CodeOK {
+		return
+	}
+	s.mu.Lock()
+	for _, other := range searchUsers {
+		delete(s.muted, [2]string{user, other})
+	}
+	s.mu.Unlock()
+	s.setStatus(user, http.StatusOK)
+	for _, room := range searchRooms {
+		s.do(s.login(user), parley.SetRole{Room: room, By: user, Role: parley.RoomMember})
+	}
+	if s.rand.IntN(4) > 0 {
+		s.addDevice(user)
+	}
+}
+
+func (s *schedule) addDevice(user string) {
+	as := s.login(user)
+	path := fmt.Sprint(user, "-", as.Incarnation)
+	device := parley.SetProfile{User: user, Item: parley.ItemDevice + "phone", Value: `{"endpoint":"https://push.test/` + path + `"}`}
+	if s.rand.IntN(4) == 0 {
+		public, _, _ := strings.Cut(s.state.NotificationState().Key, " ")
+		device.Item, device.Value = parley.ItemDevice+"browser", s.browsers.Subscribe("https://push.test", path, public)
+	}
+	s.do(as, device)
+}
+
+func (s *schedule) setStatus(user string, status int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.statuses[user] = status
+	return status
+}
+
+func (s *schedule) setPushHosts(hosts parley.PushHosts) {
+	s.do(admin, parley.SetPolicy{Policy: parley.Policy{PushHosts: hosts}})
+}
+
+func (s *schedule) setDiskFull(full bool) {
+	s.note("disk full: %v", full)
+	var b fsm.Batch
+	b.AddSetLimits(fsm.Limits{DiskFull: full})
+	s.apply(&b)
+}
+
+// The cluster.
+
+func (s *schedule) login(user string) *parley.Actor {
+	a, _ := s.state.Account(user)
+	return &parley.Actor{User: user, Incarnation: a.Incarnation, Credential: a.Changed}
+}
+
+// do runs a command, which may be refused.
+func (s *schedule) do(as *parley.Actor, c parley.Command) parley.Result {
+	synctest.Wait()
+	var b fsm.Batch
+	r, answered := b.Add(parley.Request{As: as, Command: c})
+	if !answered {
+		r = s.apply(&b)
+	}
+	s.note("%.200s: %v %v", strings.ReplaceAll(fmt.Sprintf("%T%+v", c, c), "\n", " "), r.Code, r.Message)
+	return r
+}
+
+func (s *schedule) apply(b *fsm.Batch) parley.Result {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	entry := &raft.Log{Index: s.state.Applied() + 1, Term: 1, Data: b.Encode(time.Now())}
+	s.follower.Apply(entry)
+	return s.state.Apply(entry).([]parley.Result)[0]
+}
+
+// lead starts a leader. When one crashes at a command, the next takes over a second later.
+func (s *schedule) lead() {
+	ctx, cancel := context.WithCancel(s.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ctx.Err() == nil {
+			cfg := Config{State: s.state, Now: time.Now, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: s}
+			_ = New(cfg).Run(ctx, s.store)
+			pause.For(ctx, time.Second)
+		}
+	})
+	s.stop = func() { cancel(); running.Wait() }
+}
+
+func (s *schedule) crash() {
+	if s.stop != nil {
+		s.stop()
+		s.stop = nil
+	}
+}
+
+func (s *schedule) store(p fsm.NotificationProgress) error {
+	s.mu.Lock()
+	crashes, late := s.crashAfter == 1, s.crashLate
+	s.crashAfter = max(0, s.crashAfter-1)
+	s.mu.Unlock()
+	if !crashes || late {
+		var b fsm.Batch
+		b.AddProgress(p)
+		s.apply(&b)
+	}
+	if crashes {
+		return errors.New("leadership lost")
+	}
+	return nil
+}
+
+// RoundTrip is the push service.
+func (s *schedule) RoundTrip(r *http.Request) (*http.Response, error) {
+	var to taken
+	fmt.Sscanf(strings.ReplaceAll(r.URL.Path, "-", " "), "/%s %d", &to.user, &to.incarnation) //nolint:errcheck // addDevice has made it
+	tag := r.Header.Get("X-Sequence-ID") + strings.TrimPrefix(r.Header.Get("Topic"), "msg")
+	id, _ := parley.ParseMessageID(fmt.Sprintf("%.13s", tag))
+	s.mu.Lock()
+	status := s.statuses[to.user]
+	i := slices.IndexFunc(s.pages, func(p *page) bool { return p.id == id })
+	if r.Header.Get("X-Priority") == "urgent" && i >= 0 { // a browser's request does not show if it only withdraws
+		s.checkWanted(s.pages[i], to.user)
+	}
+	if status == http.StatusOK && s.closers[id] == "" {
+		s.accepted[id] = append(s.accepted[id], to)
+	}
+	s.mu.Unlock()
+	if status == 0 {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	resp := httptest.NewRecorder()
+	resp.WriteHeader(status)
+	return resp.Result(), nil
+}
+
+// observe sees each new message as readers do. mu is held.
+func (s *schedule) observe(events []fsm.Event) {
+	for _, e := range events {
+		attrs := e.Message.Attributes
+		id, _ := parley.ParseMessageID(attrs.Get(parley.AttrRe))
+		switch kind := attrs.Kind(); {
+		case attrs.IsSystem():
+			s.noteCloser(id, "system")
+		case kind == parley.KindConfirm, kind == parley.KindCancel, kind == parley.KindRedaction:
+			s.noteCloser(id, kind)
+		}
+	}
+}
+
+func (s *schedule) noteCloser(id parley.MessageID, kind string) {
+	if id != 0 && s.closers[id] == "" {
+		s.closers[id] = kind
+	}
+}
+
+// report returns the report of a message as any user gets it, or nil if none can.
+func (s *schedule) report(p *page) *parley.Report {
+	for _, user := range searchUsers {
+		if strings.HasPrefix(p.to, "#") || user == p.from {
+			if r, _ := s.state.Get(parley.GetReport{Conversation: p.to, ID: p.id, By: user}); r.Code == parley.CodeOK {
+				return &r.Reports[0]
+			}
+		}
+	}
+	return nil
+}
+
+// The checks.
+
+// checkWanted checks a notification for an urgent message. mu is held.
+func (s *schedule) checkWanted(p *page, user string) {
+	switch {
+	case s.closers[p.id] != "":
+		s.Errorf("%s is notified of %v, which has ended", user, p.id)
+	case s.muted[[2]string{user, p.maker}]:
+		s.Errorf("%s is notified of %v, but has muted %s", user, p.id, p.maker)
+	}
+}
+
+// hasAccepted reports whether a notification was accepted for the user, or for any user of this name.
+func (s *schedule) hasAccepted(p *page, user string, anyOfName bool) bool {
+	incarnation := s.login(user).Incarnation
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.accepted[p.id], func(t taken) bool {
+		return t.user == user && (anyOfName || t.incarnation == incarnation)
+	})
+}
+
+func (s *schedule) checkSentIsTrue(p *page, r *parley.Report) {
+	named := 0
+	for _, to := range r.Recipients {
+		if to.Status != parley.RecipientSent {
+			continue
+		}
+		named++
+		if !s.hasAccepted(p, to.User, r.State != parley.UrgentOpen) {
+			s.Fatalf("nothing of %v was accepted for %s, but the report says: %s", p.id, to.User, r.Text(time.UTC))
+		}
+	}
+	if r.Counts[parley.RecipientSent] != named {
+		s.Fatalf("the report of %v counts more than it names: %+v", p.id, r)
+	}
+}
+
+// checkOpen checks an open message after a calm time.
+func (s *schedule) checkOpen(p *page) {
+	if time.Since(p.sent) > parley.UrgentFor+stepInterval {
+		s.Fatalf("%v is open after %v", p.id, time.Since(p.sent))
+	}
+	r := s.report(p)
+	if r == nil || time.Since(p.sent) >= parley.UrgentFor {
+		return
+	}
+	// Until the next step, somebody can be pending because of an escalation that has just become due.
+	_, justDue := s.state.UrgentDue()
+	if justDue {
+		s.pass(stepInterval)
+		if r = s.report(p); r.State != parley.UrgentOpen {
+			return
+		}
+	}
+	for _, to := range r.Recipients {
+		if to.Status == parley.RecipientPending {
+			s.Fatalf("%s is still not notified of %v: %s", to.User, p.id, r.Text(time.UTC))
+		}
+	}
+}
+
+func (s *schedule) checkEnd(p *page) {
+	want := map[string][]parley.UrgentState{
+		parley.KindConfirm:   {parley.UrgentConfirmed},
+		parley.KindCancel:    {parley.UrgentCanceled},
+		parley.KindRedaction: {parley.UrgentCanceled},
+		"resolved":           {parley.UrgentResolved},
+		"system":             {parley.UrgentUnconfirmed, parley.UrgentEnded},
+	}
+	s.mu.Lock()
+	closer := s.closers[p.id]
+	s.mu.Unlock()
+	if state := s.state.UrgentOutcome(p.id).State; !slices.Contains(want[closer], state) {
+		s.Fatalf("%v is %q, but what readers have seen of its end is %q", p.id, state, closer)
+	}
+}
+
+func (s *schedule) checkSameState() {
+	var digests [2]string
+	for i, state := range []*fsm.FSM{s.state, s.follower} {
+		_, digest, err := state.Digest()
+		if err != nil {
+			s.Fatal(err)
+		}
+		digests[i] = digest
+	}
+	if digests[0] != digests[1] {
+		s.Fatal("the node that has restarted has another state")
+	}
+}
