@@ -167,7 +167,9 @@ func TestSlowPattern(t *testing.T) {
 		name := fmt.Sprintf("%s%05d", strings.Repeat("ab", 29), i)
 		create = append(create, parley.Request{Command: parley.CreateUser{Name: name}})
 	}
-	l.do(create...)
+	for entry := range slices.Chunk(create, MaxOps) {
+		l.do(entry...)
+	}
 	if r := f.listUsers(parley.Users{Pattern: "(?:(?:a|b)?){400}z"}); r.Code != parley.CodeBadPattern {
 		t.Errorf("%v", r.Code)
 	}

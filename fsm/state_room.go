@@ -151,7 +151,8 @@ func (st *state) leaveRooms(as actor, user string) {
 	if len(st.joined[user]) > 1 {
 		st.recent.series = st.recent.command
 	}
-	for _, name := range slices.Clone(st.joined[user]) {
+	// The order of joined differs after a restart, and decides the IDs of notices.
+	for _, name := range slices.Sorted(slices.Values(st.joined[user])) {
 		st.changeMember(name, user, member{}, st.roleEvent(name, as, user, user))
 	}
 }

@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"cmp"
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/parley-chat/parley"
@@ -16,13 +18,20 @@ func (st *state) announceUrgent(u *urgentMessage, former ...string) {
 	if st.unannounced == nil {
 		st.unannounced = make(map[*urgentMessage][]string)
 	}
-	if _, scheduled := st.unannounced[u]; !scheduled {
-		st.followUp(func(uint64) {
-			st.tellUrgent(u, st.unannounced[u])
-			delete(st.unannounced, u)
-		})
-	}
 	st.unannounced[u] = append(st.unannounced[u], former...)
+}
+
+// scheduleUrgentEvents adds a follow-up for each message that announceUrgent was called for.
+func (st *state) scheduleUrgentEvents() {
+	if len(st.unannounced) == 0 {
+		return
+	}
+	byID := func(a, b *urgentMessage) int { return cmp.Compare(a.ID, b.ID) }
+	for _, u := range slices.SortedFunc(maps.Keys(st.unannounced), byID) {
+		former := st.unannounced[u]
+		st.followUp(func(uint64) { st.tellUrgent(u, former) })
+	}
+	st.unannounced = nil
 }
 
 // tellUrgent sends the event for an urgent message to the two users of a direct message. In a room, it
