@@ -88,7 +88,7 @@ func (c *confirmByLinkCmd) apply(st *state, from origin) reply {
 	}
 	u := st.openUrgentMessage(id)
 	if u == nil || !u.Active(timeOf(st.now)) {
-		return reply{code: parley.CodeBadRequest, reason: reasonConfirmLinkEnded}
+		return reply{code: parley.CodeBadRequest, reason: reasonUrgentEnded}
 	}
 	send := &sendCmd{to: u.To}
 	if !isRoom(send.to) {

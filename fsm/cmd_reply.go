@@ -85,15 +85,14 @@ const (
 	reasonUrgentOpen   reason = 129
 	reasonConfirmLogin reason = 130
 	reasonNotUrgent    reason = 131
-	reasonUrgentOver   reason = 200
 	reasonCancel       reason = 201
 	reasonNoReport     reason = 202
 	reasonOnCall       reason = 203
 	reasonEscalation   reason = 204
 
-	reasonNoDevice         reason = 215
-	reasonConfirmLink      reason = 216
-	reasonConfirmLinkEnded reason = 217
+	reasonNoDevice    reason = 215
+	reasonConfirmLink reason = 216
+	reasonUrgentEnded reason = 217
 
 	reasonItemKey  reason = 105
 	reasonProfile  reason = 106
@@ -206,7 +205,7 @@ var reasons = map[reason]reasonInfo{
 	reasonNoDevice: {parley.ReasonNoSuchDevice, "the user has no such device: 'parley notify list' shows the IDs"},
 	reasonConfirmLink: {parley.ReasonBadConfirmLink,
 		"this link confirms nothing, perhaps because its device was removed: confirm in the web client, or with 'parley confirm'"},
-	reasonConfirmLinkEnded: {parley.ReasonUrgentMessageEnded, "this urgent message has already ended"},
+	reasonUrgentEnded: {parley.ReasonUrgentMessageEnded, "this urgent message has already ended"},
 	reasonQuiet: {parley.ReasonBadQuietHours,
 		"quiet hours must be two times and a time zone, such as 22:00-07:00 Europe/Berlin"},
 	reasonUrgentLogin: {parley.ReasonUrgentNeedsLogin, parley.UrgentNeedsLogin.Detail},
@@ -219,8 +218,7 @@ var reasons = map[reason]reasonInfo{
 		"limit of {value} open urgent messages for each person, including that person's webhooks, reached: cancel one, or wait until one ends"},
 	reasonConfirmLogin: {parley.ReasonUrgentNeedsLogin,
 		"a confirmation needs a login with a password or a full token: set a password with 'parley passwd'"},
-	reasonNotUrgent:  {parley.ReasonNoSuchUrgentMessage, "this conversation has no urgent message with this ID"},
-	reasonUrgentOver: {parley.ReasonUrgentMessageEnded, "the urgent message has already ended"},
+	reasonNotUrgent: {parley.ReasonNoSuchUrgentMessage, "this conversation has no urgent message with this ID"},
 	reasonCancel: {parley.ReasonNotAuthor,
 		"only the sender of an urgent message or a moderator of the room can cancel it: confirm it instead"},
 	reasonNoReport: {parley.ReasonNoSuchReport,

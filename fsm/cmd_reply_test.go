@@ -51,7 +51,8 @@ func TestEveryReasonHasName(t *testing.T) {
 // Two reasons share a name only if they are one cause in two wordings.
 func TestReasonNamesAreDistinct(t *testing.T) {
 	shared := map[parley.Reason][]reason{
-		parley.ReasonNotAuthor:             {reasonNotSender, reasonNotAuthor},
+		parley.ReasonNotAuthor:             {reasonNotSender, reasonNotAuthor, reasonCancel},
+		parley.ReasonTargetNotAMember:      {reasonTargetNoMember, reasonOnCall},
 		parley.ReasonRoleTooLow:            {reasonRoom, reasonManage, reasonOnlyTopic},
 		parley.CodePasswordNeeded.Reason(): {reasonPassword, reasonTokenPassword},
 		parley.ReasonUrgentNeedsLogin:      {reasonUrgentLogin, reasonConfirmLogin},

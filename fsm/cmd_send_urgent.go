@@ -200,7 +200,7 @@ func (st *state) admitStop(send *sendCmd, r *room) reply {
 		case pos == 0 || !target.Attributes.Urgent():
 			return reply{code: parley.CodeBadRequest, reason: reasonNotUrgent}
 		case cancels || st.isAuthor(send, target):
-			return reply{code: parley.CodeBadRequest, reason: reasonUrgentOver}
+			return reply{code: parley.CodeBadRequest, reason: reasonUrgentEnded}
 		}
 	}
 	if cancels && (r == nil || r.members[send.sender()].role < parley.RoomModerator) {
