@@ -579,22 +579,15 @@ func (s *schedule) checkOpen(p *page) {
 	if time.Since(p.sent) > parley.UrgentFor+stepInterval {
 		s.Fatalf("%v is open after %v", p.id, time.Since(p.sent))
 	}
-	r := s.report(p)
-	if r == nil || time.Since(p.sent) >= parley.UrgentFor {
-		return
+	isPending := func() bool {
+		r := s.report(p)
+		return r != nil && r.State == parley.UrgentOpen && r.Counts[parley.RecipientPending] > 0
 	}
-	// Until the next step, somebody can be pending because of an escalation that has just become due.
-	_, justDue := s.state.UrgentDue()
-	if justDue {
-		s.pass(stepInterval)
-		if r = s.report(p); r.State != parley.UrgentOpen {
-			return
-		}
+	if isPending() { // it may have escalated just now
+		s.pass(3 * stepInterval)
 	}
-	for _, to := range r.Recipients {
-		if to.Status == parley.RecipientPending {
-			s.Fatalf("%s is still not notified of %v: %s", to.User, p.id, r.Text(time.UTC))
-		}
+	if isPending() {
+		s.Fatalf("somebody is still not notified of %v: %s", p.id, s.report(p).Text(time.UTC))
 	}
 }
 

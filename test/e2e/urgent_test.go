@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"bytes"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -14,8 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/test/internal/harness"
@@ -27,7 +27,6 @@ const pagerPassword = "a long password"
 type pager struct {
 	t       *testing.T
 	cluster *local.Cluster
-	ann     *parley.Session
 	rings   chan time.Time // when each urgent notification has arrived at the push service
 }
 
@@ -46,21 +45,41 @@ func startPager(t *testing.T, binary string) *pager {
 	}
 	p.cluster = harness.StartClusterWith(t, cfg)
 	harness.MustAdmin(t, p.cluster.Nodes()[0], "admin", "policy", "push-hosts", service.Listener.Addr().String())
-	anonymous := harness.NewClient(t, p.cluster.Servers()...).Session()
 	for _, user := range []string{"Ann", "Ben", "Cy"} {
-		harness.MustDo(t, anonymous, parley.CreateUser{Name: user, Password: pagerPassword})
+		p.call("", "CreateUser", fields{"name": user, "password": pagerPassword})
 	}
-	p.ann = p.logIn("Ann")
-	harness.MustDo(t, p.ann, parley.CreateRoom{Name: "#ops"})
-	ben := p.logIn("Ben")
-	harness.MustDo(t, ben, parley.SetRole{Room: "#ops", Role: parley.RoomMember})
-	harness.MustDo(t, ben, parley.SetProfile{User: "Ben", Item: parley.ItemDevice + "1", Value: `{"endpoint":"` + service.URL + `/ben"}`})
+	p.call("Ann", "CreateRoom", fields{"name": "#ops"})
+	p.call("Ben", "SetRole", fields{"room": "#ops", "role": "ROOM_ROLE_MEMBER"})
+	p.call("Ben", "SetProfile", fields{"user": "Ben", "key": "device:1", "value": `{"endpoint":"` + service.URL + `/ben"}`})
 	return p
 }
 
-func (p *pager) logIn(user string) *parley.Session {
-	who := client.Static(parley.Credentials{User: user, Password: pagerPassword})
-	return harness.NewClientWith(p.t, client.Config{Servers: p.cluster.Servers(), Credentials: who}).Session()
+type fields = map[string]any
+
+// call makes a call at the first node, and returns the ID of the message that it has sent, if any. It uses
+// JSON, which other binaries understand too. user may be "".
+func (p *pager) call(user, method string, request fields) (messageID string) {
+	p.t.Helper()
+	body, _ := json.Marshal(request) // cannot fail for strings
+	url := "http://" + p.cluster.Servers()[0] + "/parley.v1.ChatService/" + method
+	r, err := http.NewRequestWithContext(p.t.Context(), http.MethodPost, url, bytes.NewReader(body))
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	r.Header.Set("Content-Type", "application/json")
+	if user != "" {
+		r.SetBasicAuth(user, pagerPassword)
+	}
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	var answer struct{ MessageID, Message string }
+	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil || resp.StatusCode != http.StatusOK {
+		p.t.Fatalf("%s: %s: %s, %v", method, resp.Status, answer.Message, err)
+	}
+	return answer.MessageID
 }
 
 func (p *pager) want(pattern, user string, args ...string) {
@@ -92,12 +111,8 @@ func TestUrgentSaysWhomItHasReached(t *testing.T) {
 	p.want(`^0: Sent to Ben's phone\. Cy has no device\. Escalated to the whole room\.\n$`, "Ann", "send", "#ops", "down", "--urgent")
 	p.want(`^0: canceled #ops Ann: \(urgent\) down\n$`, "Ann", "confirm", "#ops")
 	p.want(`^5: Cy has no device\. Nobody can be reached\.\n$`, "Ann", "send", "cy", "down", "--urgent")
-	cy := harness.NewClientWith(t, client.Config{
-		Servers:     p.cluster.Servers(),
-		Credentials: client.Static(parley.Credentials{User: "Cy", Password: pagerPassword}),
-	})
 	harness.Eventually(t, func() error { // presence does not wait long for the other nodes
-		_, _ = cy.Get(t.Context(), parley.Presence{Conversation: "#ops", Active: true})
+		p.call("Cy", "GetPresence", fields{"conversation": "#ops", "active": true})
 		return p.check(`^0: .*\nCy is active, but has no working device\.\n$`, "Ann", "report", "cy")
 	})
 
@@ -140,10 +155,9 @@ func TestUrgentLatency(t *testing.T) {
 
 // measure pages Ben, and returns how long after the acknowledgement his push service is called.
 func (p *pager) measure() time.Duration {
-	urgent := parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})
-	id := harness.MustDo(p.t, p.ann, parley.Send{To: "#ops", Body: "@Ben down", Attributes: urgent}).Message
+	id := p.call("Ann", "Send", fields{"to": "#ops", "body": "@Ben down", "attributes": fields{"urgent": "true"}})
 	acknowledged := time.Now()
 	rang := wait.For(p.t, "the push service is called", p.rings)
-	harness.MustDo(p.t, p.ann, parley.Confirmation("Ann", "#ops", id))
+	p.call("Ben", "Send", fields{"to": "#ops", "kind": "confirm", "attributes": fields{"re": id}})
 	return max(0, rang.Sub(acknowledged))
 }
