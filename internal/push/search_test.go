@@ -543,7 +543,7 @@ func (s *schedule) checkWanted(p *page, user string) {
 	switch {
 	case s.closers[p.id] != "":
 		s.Errorf("%s is notified of %v, which has ended", user, p.id)
-	case s.muted[[2]string{user, p.maker}]:
+	case s.muted[[2]string{user, p.maker}] && s.login(p.maker).Incarnation != 0: // a webhook can outlive its creator
 		s.Errorf("%s is notified of %v, but has muted %s", user, p.id, p.maker)
 	}
 }

@@ -164,7 +164,10 @@ func (s *script) apiStep(words []string) {
 // page sends an urgent message as a user with a password. It creates the user, and the room if to is one.
 func (s *script) page(user, to, text string) {
 	who := parley.Credentials{User: user, Password: "a long password"}
-	_, _ = parley.NewSession(s.cluster).Do(s.t.Context(), parley.CreateUser{Name: user, Password: who.Password})
+	created, err := parley.NewSession(s.cluster).Do(s.t.Context(), parley.CreateUser{Name: user, Password: who.Password})
+	if err = cmp.Or(err, created.Err()); err != nil && created.Code != parley.CodeNameTaken {
+		s.fatalf("%v", err)
+	}
 	c, err := framed.New(framed.Config{Servers: nodes.Ports["n1"][:1], Credentials: framed.Static(who)})
 	if err != nil {
 		s.fatalf("%v", err)
