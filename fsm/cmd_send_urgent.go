@@ -41,12 +41,14 @@ func (st *state) isRestricted(send *sendCmd, r *room) bool {
 	return r != nil && r.settings.ModeratorsMentionAll && st.senderMembership(r, send).role < parley.RoomModerator
 }
 
-// makerOf returns the person who is charged for a message: its sender, or the creator of its webhook.
-func (st *state) makerOf(send *sendCmd) string {
-	if send.as.isWebhook() {
-		return st.tokenOf(&send.as).creator
+// makerOf returns the person who is charged for a message: its sender, or the creator of its webhook. gone
+// is true if that creator has been deleted. The name may then be somebody else's.
+func (st *state) makerOf(send *sendCmd) (maker string, gone bool) {
+	if !send.as.isWebhook() {
+		return send.sender(), false
 	}
-	return send.sender()
+	t := st.tokenOf(&send.as)
+	return t.creator, st.directory.get(t.creator) == nil || !st.isCreatedBy(t, t.creator)
 }
 
 // admitUrgent refuses an urgent message if its sender has not logged in, lacks the role that the room
@@ -61,9 +63,10 @@ func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 	if rep := st.admitAddressees(send, r); rep.refused() {
 		return rep
 	}
-	maker, own := st.makerOf(send), uint64(0)
+	maker, gone := st.makerOf(send)
+	own := uint64(0)
 	for _, u := range st.urgent {
-		if u.Maker == maker && u.Active(timeOf(st.now)) {
+		if u.Maker == maker && u.MakerGone == gone && u.Active(timeOf(st.now)) {
 			own++
 		}
 	}
@@ -86,6 +89,7 @@ func (st *state) admitAddressees(send *sendCmd, r *room) reply {
 // newUrgent returns the state of an urgent message that has been admitted. It copies the strings, which
 // would otherwise pin the whole log entry in memory.
 func (st *state) newUrgent(send *sendCmd) *urgentMessage {
+	maker, gone := st.makerOf(send)
 	u := &urgentMessage{
 		Urgent: Urgent{
 			ID:      parley.MessageID(send.pos),
@@ -95,7 +99,8 @@ func (st *state) newUrgent(send *sendCmd) *urgentMessage {
 		},
 		To:         strings.Clone(send.to),
 		Sender:     strings.Clone(send.sender()),
-		Maker:      strings.Clone(st.makerOf(send)),
+		Maker:      strings.Clone(maker),
+		MakerGone:  gone,
 		Credential: send.as.credential,
 		Attributes: parley.MakeAttributes(map[string]string{
 			parley.AttrUrgent: "true",

@@ -24,6 +24,7 @@ type urgentMessage struct {
 	To         string // the case-folded name of the room or the recipient
 	Sender     string // the case-folded name of the sender; for a webhook, of its room
 	Maker      string // the person who is charged for it: the sender, or the creator of the webhook
+	MakerGone  bool   `cbor:",omitempty"` // the creator was deleted before, so a user of that name is somebody else
 	Credential uint64 // of the sender's login; for a webhook, the ID of its token
 	Attributes parley.Attributes
 
@@ -207,7 +208,7 @@ func (st *state) postUrgentNotice(u *urgentMessage, predicate string) {
 		switch {
 		case isRoom(u.To) && st.existedAt(u.To, u.ID):
 			n.to, n.mention = u.To, u.Sender
-		case st.existedAt(u.Maker, u.ID):
+		case !u.MakerGone && st.existedAt(u.Maker, u.ID):
 			n.to = u.Maker
 			if st.existedAt(u.To, u.ID) {
 				n.peer = u.To

@@ -244,3 +244,18 @@ func TestUrgentEventsEvictNoOthers(t *testing.T) {
 		t.Errorf("the room's other events are %v", log)
 	}
 }
+
+// An administrator's deletion leaves webhooks working, and anybody can register the name of their creator.
+func TestLaterUserOfACreatorsNameHasNoHoldOnWebhooks(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("by bob urgenttoken bob a 1 _ #ops", "as admin delete bob", "register Bob v")
+	for range maxUrgentOfUser {
+		s.must("by bob urgent Bob bob mine")
+	}
+	s.want("as #ops 3.0 a urgent _ #ops down", "ok message=")
+	s.must("restart", "by bob delete bob")
+	s.want("report ann #ops last", `"down": Ann has no device.`)
+
+	s.must("register Bob v", "as #ops 3.0 a urgent _ #ops down", "by ann unroom ann #ops")
+	s.want("inbox bob", "unread=0")
+}
