@@ -196,8 +196,8 @@ func (st *state) expireUrgent() {
 }
 
 // postUrgentNotice says in the conversation of an urgent message what has become of it, in a way that
-// notifies its sender. If the conversation is gone, the notice goes to whoever is left. It does not quote
-// the message, because nobody could delete the quote.
+// notifies its sender, or the creator of its webhook. If the conversation is gone, the notice goes to whoever
+// is left. It does not quote the message, because nobody could delete the quote.
 func (st *state) postUrgentNotice(u *urgentMessage, predicate string) {
 	from := u.From
 	if u.fromWebhook() {
@@ -207,7 +207,10 @@ func (st *state) postUrgentNotice(u *urgentMessage, predicate string) {
 		n := notice{re: u.ID, text: "The urgent message from " + from + " " + predicate + "."}
 		switch {
 		case isRoom(u.To) && st.existedAt(u.To, u.ID):
-			n.to, n.mention = u.To, u.Sender
+			n.to = u.To
+			if !u.MakerGone && st.existedAt(u.Maker, u.ID) {
+				n.mention = u.Maker
+			}
 		case !u.MakerGone && st.existedAt(u.Maker, u.ID):
 			n.to = u.Maker
 			if st.existedAt(u.To, u.ID) {

@@ -259,3 +259,9 @@ func TestLaterUserOfACreatorsNameHasNoHoldOnWebhooks(t *testing.T) {
 	s.must("register Bob v", "as #ops 3.0 a urgent _ #ops down", "by ann unroom ann #ops")
 	s.want("inbox bob", "unread=0")
 }
+
+func TestCreatorOfAWebhookLearnsThatNobodyHasConfirmed(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("by bob urgenttoken bob a 1 _ #ops", "as #ops 3.0 a urgent _ #ops down", "time 30m", "lead")
+	s.want("history ann #ops 0 0 1", "mentions=Bob name=Parley")
+}
