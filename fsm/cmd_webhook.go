@@ -215,13 +215,31 @@ func (st *state) admitPage(send *sendCmd, r *room) bool {
 	send.notPaged = reasonWebhookNotUrgent
 	if st.tokenOf(&send.as).urgent {
 		send.notPaged = st.admitUrgent(send, r).reason
-	}
-	if send.notPaged == 0 {
-		return true
+		if send.notPaged == 0 {
+			return true
+		}
+		st.mentionInsteadOfPaging(send, r)
 	}
 	st.makeOrdinary(send, r)
 	st.prependLine(send, notPagedWarning(send.notPaged))
 	return false
+}
+
+// mentionInsteadOfPaging adds a mention to a message that could not page, unless it names a member. People
+// rely on such a webhook to wake them, and an ordinary message that mentions nobody notifies hardly anybody.
+func (st *state) mentionInsteadOfPaging(send *sendCmd, r *room) {
+	named, all := st.named(send, r)
+	if all || slices.ContainsFunc(named, func(user string) bool { return r.members[user].role >= parley.RoomMember }) {
+		return
+	}
+	switch maker, gone := st.makerOf(send); {
+	case r.onCall != "":
+		send.candidates += r.onCall + " "
+	case !st.isRestricted(send, r):
+		send.candidates += parley.Everybody + " "
+	case !gone:
+		send.candidates += maker + " "
+	}
 }
 
 // makeOrdinary takes the urgency from a webhook's message. More counts as a mention then.

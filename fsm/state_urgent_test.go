@@ -265,3 +265,27 @@ func TestCreatorOfAWebhookLearnsThatNobodyHasConfirmed(t *testing.T) {
 	s.must("by bob urgenttoken bob a 1 _ #ops", "as #ops 3.0 a urgent _ #ops down", "time 30m", "lead")
 	s.want("history ann #ops 0 0 1", "mentions=Bob name=Parley")
 }
+
+func TestPostThatCouldNotPageStillNotifies(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("register Cy v", "by cy role cy #ops _ member", "by bob urgenttoken bob a 1 _ #ops", "by bob token bob b 1 _ #ops")
+	for range maxUrgentOfUser {
+		s.must("by bob urgent Bob bob mine")
+	}
+	for _, step := range []struct{ setup, webhook, text, want string }{
+		{"", "a", "down", "mentions=all name="},
+		{"", "a", "@cy down", "mentions=Cy name="},
+		{"", "b", "down", "hook=6262626262626262 name="}, // it was never meant to wake anybody
+		{"by ann setroom ann #ops moderators-mention-all 0", "a", "down", "mentions=Bob name="},
+		{"by ann paging ann #ops ann 0", "a", "down", "mentions=Ann name="},
+		{"", "a", "@nobody down", "mentions=Ann name="},
+		{"", "a", "cy: down", "mentions=Cy Ann name="},
+	} {
+		if step.setup != "" {
+			s.must(step.setup)
+		}
+		s.want("as #ops 3.0 "+step.webhook+" urgent _ #ops "+step.text, "Could not page")
+		s.want("history ann #ops 0 0 1", step.want)
+	}
+	s.must("restart")
+}
