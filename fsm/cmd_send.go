@@ -34,10 +34,18 @@ type sendCmd struct {
 	remarkOnly bool // an edit by which the cluster adds a remark; it leaves an urgent message as it is
 }
 
-// apply stores the message if the recipient exists, the sender may send to it, and the quotas allow
-// it. All checks come first, so that a refused message neither evicts nor redacts anything.
 func (send *sendCmd) apply(st *state, from origin) reply {
 	send.origin = from
+	rep := send.store(st)
+	if rep.refused() && send.as.isWebhook() {
+		st.resolveDespiteRefusal(send)
+	}
+	return rep
+}
+
+// store stores the message if the recipient exists, the sender may send to it, and the quotas allow
+// it. All checks come first, so that a refused message neither evicts nor redacts anything.
+func (send *sendCmd) store(st *state) reply {
 	if st.limits.DiskFull && !st.isAllowedOnFullDisk(send) {
 		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
 	}

@@ -113,11 +113,7 @@ func (st *state) prepareAlerts(send *sendCmd, box *mailbox, r *room) (rep reply,
 	newerOutage := post.findOutdated(messages)
 	if len(post.outdated) == len(post.alerts) {
 		// There is nothing to show, but an earlier outage may have an urgent message of its own.
-		for _, m := range messages {
-			if st.updatePaged(m, post) {
-				st.putAlertMessage(m)
-			}
-		}
+		st.resolvePages(post)
 		return reply{reason: reasonMessage, value: uint64(newerOutage.id)}, true
 	}
 	post.previous = post.choosePrevious(messages)
@@ -285,6 +281,38 @@ func (st *state) trackAlerts(send *sendCmd, id parley.MessageID) {
 		}
 	}
 	st.trimAlerts(post.webhook, messages, before)
+}
+
+// resolveDespiteRefusal ends the urgent messages that a refused post of a webhook resolves. A full disk or
+// a moderated room keeps its text out, but must not keep phones ringing for an outage that is over.
+func (st *state) resolveDespiteRefusal(send *sendCmd) {
+	if send.as.name != send.to {
+		return
+	}
+	if send.alerts == nil {
+		send.alerts = send.takeAlerts()
+	}
+	if send.alerts == nil {
+		return
+	}
+	for _, u := range st.resolvePages(send.alerts) {
+		st.postUrgentNotice(u, "is resolved, but the post that says so could not be stored")
+	}
+}
+
+// resolvePages applies a post that is not shown to the urgent messages of its webhook. It returns those
+// that have ended by that.
+func (st *state) resolvePages(post *alertPost) (ended []*urgentMessage) {
+	for _, m := range st.alerts.of(post.webhook) {
+		u := st.openUrgentMessage(m.id)
+		if st.updatePaged(m, post) {
+			st.putAlertMessage(m)
+		}
+		if u != nil && !u.isOpen() {
+			ended = append(ended, u)
+		}
+	}
+	return ended
 }
 
 // updatePaged applies a post to the alerts for which a message has paged, and reports whether any has

@@ -289,3 +289,29 @@ func TestPostThatCouldNotPageStillNotifies(t *testing.T) {
 	}
 	s.must("restart")
 }
+
+func TestRefusedPostStillResolves(t *testing.T) {
+	for name, block := range map[string]func(*script){
+		"moderated": func(s *script) { s.must("by ann setroom ann #ops moderated 0") },
+		"full disk": func(s *script) { s.l.setLimits(Limits{DiskFull: true}) },
+		"too long":  func(s *script) { s.must("limits 5 0 0 0 0 0") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			post := func(state parley.AlertState, text string) string {
+				alerts := parley.FormatAlerts([]parley.Alert{{Fingerprint: 1, State: state, StartsAt: 1}})
+				return "as #ops 3.0 a alerts #ops g " + alerts + " " + text
+			}
+			s := newOpsScript(t)
+			s.must("by bob urgenttoken bob a 1 _ #ops", post(parley.AlertStateUrgent, "down"))
+			block(s)
+			s.line(post(parley.AlertStateUrgent, "still down"))
+			s.want("waiting ann", `"down"`)
+			if got := s.line(post(parley.AlertStateResolved, "up again")); strings.HasPrefix(got, "ok") {
+				t.Fatalf("the post was not refused: %s", got)
+			}
+			s.must("restart")
+			s.want("report ann #ops 0", `"down": Resolved.`)
+			s.want("history ann #ops 0 0 1", "is resolved, but the post that says so could not be stored")
+		})
+	}
+}

@@ -597,7 +597,7 @@ func (s *schedule) checkEnd(p *page) {
 		parley.KindCancel:    {parley.UrgentCanceled},
 		parley.KindRedaction: {parley.UrgentCanceled},
 		"resolved":           {parley.UrgentResolved},
-		"system":             {parley.UrgentUnconfirmed, parley.UrgentEnded},
+		"system":             {parley.UrgentUnconfirmed, parley.UrgentEnded, parley.UrgentResolved}, // if the post was refused
 	}
 	s.mu.Lock()
 	closer := s.closers[p.id]
