@@ -133,7 +133,7 @@ var usersCreated atomic.Int64
 func (c devCluster) addUser(t *testing.T, room string) (name string) {
 	name = fmt.Sprint("user", usersCreated.Add(1))
 	c.mustCall(t, "", "CreateUser", `{"name": %q}`, name)
-	c.mustCall(t, name, "SetRole", `{"room": %q, "role": "ROOM_ROLE_MEMBER"}`, room)
+	c.mustCall(t, name, "SetRole", `{"room": %q, "by": %q, "role": "ROOM_ROLE_MEMBER"}`, room, name)
 	return name
 }
 
@@ -169,7 +169,7 @@ func returnTimes(t *testing.T, browser context.Context, c devCluster, prepare st
 	for visit := range 5 {
 		newest := fmt.Sprintf("news %d for %s.", visit, writer)
 		p.Do(script(fmt.Sprintf(`localStorage.newest = %q`, newest)), chromedp.Navigate("about:blank"))
-		c.mustCall(t, writer, "Send", `{"to": "#lobby", "body": %q}`, newest)
+		c.mustCall(t, writer, "Send", `{"from": %q, "to": "#lobby", "body": %q}`, writer, newest)
 		p.Do(home)
 		p.until(`window.shownAt`)
 		ms, _ := strconv.ParseFloat(p.text(`String(shownAt)`), 64)
@@ -220,7 +220,7 @@ func idleCost(t *testing.T, browser context.Context, c devCluster) float64 {
 	for i := range tabs {
 		room := fmt.Sprint("#team", i/perRoom)
 		if i%perRoom == 0 {
-			c.mustCall(t, model, "CreateRoom", `{"name": %q}`, room)
+			c.mustCall(t, model, "CreateRoom", `{"name": %q, "by": %q}`, room, model)
 		}
 		user := c.addUser(t, room)
 		asUser := strings.NewReplacer(model, user, authorization(model), authorization(user), "#lobby", room)
