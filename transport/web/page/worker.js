@@ -51,23 +51,22 @@ worker.addEventListener('fetch', event => {
 const getFile = async path => await caches.match(path) ?? fetch(path);
 
 /**
- * Asks the node first, so that an upgrade shows at once.
+ * A visit gets the cached version at once, and an upgrade with the next one. A reload asks the node first.
  * @param {FetchEvent} event
  */
 async function getPage(event) {
   const cached = await caches.match('/');
   if (!cached) return fetch('/');
-  /** @type {Response | undefined} */
-  const fresh = await Promise.race([
-    fetch('/').catch(() => undefined),
-    new Promise(resolve => setTimeout(resolve, PAGE_TIMEOUT_MS)),
-  ]);
-  if (!fresh?.ok) return cached;
+  const fresh = fetch('/').then(response => response.ok ? response : undefined, () => undefined);
   // The policy names the nodes, which can change without an upgrade.
-  const changed = ['Etag', 'Content-Security-Policy']
-    .some(name => fresh.headers.get(name) !== cached.headers.get(name));
-  if (changed) event.waitUntil(cacheClient(fresh.clone()));
-  return fresh;
+  const differs = (/** @type {Response} */ page) =>
+    ['Etag', 'Content-Security-Policy'].some(name => page.headers.get(name) !== cached.headers.get(name));
+  event.waitUntil(fresh.then(page => page && differs(page) ? cacheClient(page.clone()) : undefined));
+  const isReload = event.request.cache === 'no-cache';
+  if (!isReload) return cached;
+  /** @type {Promise<undefined>} */
+  const timeout = new Promise(resolve => setTimeout(resolve, PAGE_TIMEOUT_MS));
+  return await Promise.race([fresh, timeout]) ?? cached;
 }
 
 /* Notifications */

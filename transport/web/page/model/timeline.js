@@ -104,7 +104,6 @@ export class Timeline {
   async loadPreview() {
     const answer = await tryCall('History', { conversation: this.name, pageSize: PREVIEW_SIZE, by: login.user });
     if (this.isBlank) this.preview = answer?.messages;
-    timelineChanged.emit(this);
   }
 
   /** Replaces the range with the newest messages. */

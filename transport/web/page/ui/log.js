@@ -82,7 +82,7 @@ export async function showLog(name, target) {
   const thisVisit = { timeline, target, readUpTo: unreadMarker(name), opening: true };
   visit = thisVisit;
   joinIfPaged();
-  if (!target && !previewed) timeline.loadPreview(); // at the start, it saves waiting for the list
+  if (!target && !previewed) timeline.loadPreview().then(drawNow); // at the start, it saves waiting for the list
   previewed = true;
   scroller.ariaLabel = `Messages in ${name}`;
   scroller.scrollTop = 0;
