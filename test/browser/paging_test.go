@@ -45,8 +45,10 @@ func TestPaging(t *testing.T) {
 	// The preview follows the names in the text.
 	mara.Do(typeInto("#text", "@Tomasz, db-1 is down"), click("#urgent"))
 	mara.sees("#preview.failing", "Tomasz has no device")
-	mara.Do(chromedp.KeyEvent(" @Anouk @Kenji @benn."))
-	mara.sees("#preview:not(.failing)", "benn is not in this room")
+	mara.Do(chromedp.KeyEvent(" @Anouk @Kenji,"))
+	mara.sees("#preview:not(.failing)", "Anouk")
+	mara.Do(chromedp.KeyEvent(" @benn."))
+	mara.sees("#preview.failing", "benn is not in this room")
 	mara.screenshot("preview.png")
 	mara.Do(click(".send"))
 	mara.sees(".paging .urgent", "Sent to Anouk")

@@ -104,6 +104,7 @@ interface UrgentReport {
   text: string;
   recipients?: { user: string, status: string }[];
   reachable?: boolean;
+  escalated?: boolean;
   invited?: boolean;
 }
 

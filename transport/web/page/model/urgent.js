@@ -46,6 +46,14 @@ export const previewReport = async (conversation, body) =>
   (await call('PreviewReport', { conversation, body, ...readerFields() })).report;
 
 /**
+ * Reports whether a preview should make the sender think again: those who are meant first cannot be reached, or a
+ * name is mistyped.
+ * @param {Partial<UrgentReport>} preview
+ */
+export const needsSecondLook = ({ reachable, escalated, recipients = [] }) =>
+  !reachable || Boolean(escalated) || recipients.some(({ status }) => status === 'not-member');
+
+/**
  * Takes note that an urgent message has changed.
  * @param {string} messageId
  */

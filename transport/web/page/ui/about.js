@@ -16,7 +16,7 @@ import {
   namesStartingWith, rankOf, requireOutsider, revokeWebhook, rightsIn, Role, roomChanged, roomNamed, setRole,
 } from '../model/rooms.js';
 import { fetchTranscript } from '../model/timeline.js';
-import { previewReport } from '../model/urgent.js';
+import { needsSecondLook, previewReport } from '../model/urgent.js';
 import { makeCombobox, suggestNames } from './combobox.js';
 import {
   $, beforePaint, button, checkbox, classes, confirmAction, disclosure, drawRows, field, form, iconButton, make,
@@ -215,9 +215,9 @@ function drawPaging({ name, settings: { onCall }, pages, showsPreview }) {
   const ontoggle = async () => {
     if (!details.open) return;
     preview.textContent = 'Asking…';
-    const { text, reachable } = await previewReport(name, '');
-    preview.textContent = text;
-    preview.classList.toggle('failing', !reachable);
+    const report = await previewReport(name, '');
+    preview.textContent = report.text;
+    preview.classList.toggle('failing', needsSecondLook(report));
   };
   /** @type {HTMLDetailsElement} */
   const details = disclosure('Who would be reached?', preview, { ontoggle, open: showsPreview });

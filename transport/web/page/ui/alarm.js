@@ -9,6 +9,7 @@ import { $, button, drawRows, make } from './dom.js';
 
 /** Further messages are only counted, so that the bar leaves room for the chat. */
 const MAX_SHOWN = 2;
+const DOUBLE_TAP_MS = 1000;
 const SOUND_INTERVAL_MS = 15_000;
 /** The sound: pitches in hertz, the length of each in seconds, and the volume from 0 to 1. */
 const TONES = [880, 660, 880, 660];
@@ -18,6 +19,7 @@ const VOLUME = 0.25;
 /** @type {AudioContext | undefined} */
 let audio;
 let soundTimer = 0;
+let lastConfirmed = -Infinity;
 /** @type {Set<string>} the messages that have had their first sound */
 let announced = new Set();
 
@@ -55,8 +57,19 @@ const drawRow = ({ key: id, conversation, title, summary, confirming, failure })
   make('a', { href: toHash(conversation, id) }, make('b', {}, title), ' ', make('span', { dir: 'auto' }, summary)),
   confirming
     ? make('span', {}, 'Confirming…')
-    : button('Confirm', () => confirmUrgent(conversation, id), { className: 'go' }),
+    : button('Confirm', () => confirmOnce(conversation, id), { className: 'go' }),
   failure && make('p', {}, failure));
+
+/**
+ * After a confirmation, the next message moves under the finger. A double tap must not confirm that one, too.
+ * @param {string} conversation
+ * @param {string} id
+ */
+function confirmOnce(conversation, id) {
+  if (performance.now() - lastConfirmed < DOUBLE_TAP_MS) return;
+  lastConfirmed = performance.now();
+  confirmUrgent(conversation, id);
+}
 
 /** @param {string[]} unconfirmed */
 function updateSound(unconfirmed) {

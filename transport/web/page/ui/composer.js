@@ -15,7 +15,7 @@ import { prefers, setPreference } from '../model/profile.js';
 import {
   changeSettings, invite, joinOrCreateRoom, mentionedOutsiders, namesStartingWith, rightsIn, Role, roomNamed,
 } from '../model/rooms.js';
-import { previewReport } from '../model/urgent.js';
+import { needsSecondLook, previewReport } from '../model/urgent.js';
 import { makeCombobox, suggestNames } from './combobox.js';
 import { $, $input, button, make, onSubmit, setChildren, usesTouch } from './dom.js';
 import { loadImage } from './files.js';
@@ -182,11 +182,11 @@ async function drawPreview() {
   if (question === previewedFor) return;
   previewedFor = question;
   preview.textContent ||= 'Asking who can be reached…';
-  const { text, reachable } = await previewReport(conversation, input.value)
-    .catch(error => ({ text: sentence(asRefusal(error).message), reachable: false }));
+  const report = await previewReport(conversation, input.value)
+    .catch(error => ({ text: sentence(asRefusal(error).message) }));
   if (question !== previewedFor) return;
-  preview.classList.toggle('failing', !reachable);
-  setChildren(preview, make('b', {}, 'Urgent.'), ' ', text);
+  preview.classList.toggle('failing', needsSecondLook(report));
+  setChildren(preview, make('b', {}, 'Urgent.'), ' ', report.text);
 }
 
 /** @param {string} text */
