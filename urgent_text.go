@@ -12,13 +12,13 @@ import (
 func (r *Report) Text(zone *time.Location) string {
 	sentences := []string{
 		r.Outcome.String(),
+		r.describe(RecipientNotMember), // first, because the sender can correct a mistyped name
 		r.describeSent(),
 		r.describePending(),
-		r.describe(RecipientActive, "is active, but has no working device", "are active, but have no working device"),
-		r.describe(RecipientNoDevice, "has no device", "have no device"),
+		r.describe(RecipientActive),
+		r.describe(RecipientNoDevice),
 		r.describeFailing(zone),
-		r.describe(RecipientMuted, "has muted this room", "have muted this room"),
-		r.describe(RecipientNotMember, "is not in this room", "are not in this room"),
+		r.describe(RecipientMuted),
 		r.describeEscalation(zone),
 		r.describeUnreachable(),
 	}
@@ -29,23 +29,47 @@ func (r *Report) Text(zone *time.Location) string {
 func (r *Report) isPreview() bool { return r.Message == nil }
 func (r *Report) hasEnded() bool  { return r.State != UrgentOpen }
 
-// pastTense converts the verbs of the sentences above.
-var pastTense = strings.NewReplacer("is ", "was ", "are ", "were ", "has ", "had ", "have ", "had ")
+// predicate is what a sentence says about one recipient or several, in the present and in the past tense.
+type predicate struct{ singular, plural, pastSingular, pastPlural string }
 
-// describe returns a sentence about the recipients with a status, or "" if there are none. The predicate
-// is given in the singular and the plural of the present tense.
-func (r *Report) describe(status RecipientStatus, singular, plural string) string {
-	predicate := plural
-	switch r.Counts[status] {
-	case 0:
+var predicates = map[RecipientStatus]predicate{
+	RecipientActive: {
+		"is active, but has no working device", "are active, but have no working device",
+		"was active, but had no working device", "were active, but had no working device",
+	},
+	RecipientNoDevice: {
+		"has no device", "have no device",
+		"had no device", "had no device",
+	},
+	RecipientFailing: {
+		"has a failing device", "have failing devices",
+		"had a failing device", "had failing devices",
+	},
+	RecipientMuted: {
+		"has muted this room", "have muted this room",
+		"had muted this room", "had muted this room",
+	},
+	RecipientNotMember: {
+		"is not in this room", "are not in this room",
+		"was not in this room", "were not in this room",
+	},
+}
+
+// describe returns a sentence about the recipients with a status, or "" if there are none.
+func (r *Report) describe(status RecipientStatus) string {
+	if r.Counts[status] == 0 {
 		return ""
-	case 1:
-		predicate = singular
 	}
+	p := predicates[status]
+	singular, plural := p.singular, p.plural
 	if r.hasEnded() {
-		predicate = pastTense.Replace(predicate)
+		singular, plural = p.pastSingular, p.pastPlural
 	}
-	return r.list(status, func(to Recipient) string { return to.User }) + " " + predicate
+	names := r.list(status, func(to Recipient) string { return to.User })
+	if r.Counts[status] == 1 {
+		return names + " " + singular
+	}
+	return names + " " + plural
 }
 
 // list enumerates the recipients with a status, such as "Ann, Bob and 3 others".
@@ -101,7 +125,7 @@ func (r *Report) describePending() string {
 
 // describeFailing names the recipients whose devices fail. If that is only one, it says since when.
 func (r *Report) describeFailing(zone *time.Location) string {
-	sentence := r.describe(RecipientFailing, "has a failing device", "have failing devices")
+	sentence := r.describe(RecipientFailing)
 	i := slices.IndexFunc(r.Recipients, func(to Recipient) bool { return to.Status == RecipientFailing })
 	if r.Counts[RecipientFailing] == 1 && i >= 0 {
 		sentence += " (since " + r.Recipients[i].Since.In(zone).Format("Jan 2, 15:04") + ")"
