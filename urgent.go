@@ -70,7 +70,7 @@ type Recipient struct {
 	User    string // the display name; in lower case if there is no such user
 	Status  RecipientStatus
 	Browser bool      `cbor:",omitzero"` // RecipientSent: only to a browser, and not to the app of a push service
-	Since   time.Time `cbor:",omitzero"` // RecipientFailing: since when
+	Since   time.Time `cbor:",omitzero"` // RecipientFailing, RecipientSent: since when all devices are failing, if they are
 }
 
 // RecipientStatus says whether a [Recipient] has been notified, or why not.

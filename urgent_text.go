@@ -14,6 +14,7 @@ func (r *Report) Text(zone *time.Location) string {
 		r.Outcome.String(),
 		r.describe(RecipientNotMember), // first, because the sender can correct a mistyped name
 		r.describeSent(),
+		r.describeFailingAfterSent(zone),
 		r.describePending(),
 		r.describe(RecipientActive),
 		r.describe(RecipientNoDevice),
@@ -128,9 +129,28 @@ func (r *Report) describeFailing(zone *time.Location) string {
 	sentence := r.describe(RecipientFailing)
 	i := slices.IndexFunc(r.Recipients, func(to Recipient) bool { return to.Status == RecipientFailing })
 	if r.Counts[RecipientFailing] == 1 && i >= 0 {
-		sentence += " (since " + r.Recipients[i].Since.In(zone).Format("Jan 2, 15:04") + ")"
+		sentence += describeSince(r.Recipients[i], zone)
 	}
 	return sentence
+}
+
+// describeFailingAfterSent names the recipients who were notified, but whom reminders no longer reach.
+func (r *Report) describeFailingAfterSent(zone *time.Location) string {
+	verb := "is failing now"
+	if r.hasEnded() {
+		verb = "was failing at the end"
+	}
+	var sentences []string
+	for _, to := range r.Recipients {
+		if to.Status == RecipientSent && !to.Since.IsZero() {
+			sentences = append(sentences, to.User+"'s device "+verb+describeSince(to, zone))
+		}
+	}
+	return strings.Join(sentences, ". ")
+}
+
+func describeSince(to Recipient, zone *time.Location) string {
+	return " (since " + to.Since.In(zone).Format("Jan 2, 15:04") + ")"
 }
 
 func (r *Report) describeEscalation(zone *time.Location) string {

@@ -157,7 +157,8 @@ type tally struct {
 	Counts     map[parley.RecipientStatus]int
 }
 
-// tally counts the recipients by status, and names the first ones and then those who were not reached.
+// tally counts the recipients by status, and names the first ones and then those who were not reached,
+// or whose devices have begun to fail.
 func (a *audience) tally() tally { return a.tallyOf(a.others(a.wholeRoom)) }
 
 // maxTalliedMembers is the size of a room up to which a command examines each member for a report.
@@ -205,7 +206,8 @@ func (a *audience) tallyOf(others iter.Seq[string]) tally {
 	for user := range others {
 		status := a.statusOf(user)
 		t.Counts[status]++
-		if status.Reachable() {
+		failsNow := status == parley.RecipientSent && !a.st.devicesFailingSince(user).IsZero()
+		if status.Reachable() && !failsNow {
 			reached = keepLeast(reached, user)
 		} else {
 			unreached = keepLeast(unreached, user)
@@ -233,6 +235,7 @@ func (a *audience) describe(user string) parley.Recipient {
 	switch r.Status {
 	case parley.RecipientSent:
 		r.Browser = a.u.reached[user] == reachBrowser
+		r.Since = a.st.devicesFailingSince(user)
 	case parley.RecipientFailing:
 		r.Since = a.st.devicesFailingSince(user)
 	}

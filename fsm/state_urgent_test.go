@@ -315,3 +315,20 @@ func TestRefusedPostStillResolves(t *testing.T) {
 		})
 	}
 }
+
+func TestReportSaysThatADeviceHasBegunToFail(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("as admin pushhosts ntfy.test", `by bob setprofile bob device:1 {"endpoint":"https://ntfy.test/bob"}`)
+	for i := range parley.MaxReportNames { // these would push Bob out of the names
+		user := fmt.Sprint("a", i)
+		s.must("create "+user, "role "+user+" #ops _ member", "setprofile "+user+` device:1 {"endpoint":"https://ntfy.test/"}`)
+	}
+	s.must("by ann urgent Ann #ops down", "accepted last bob phone", "time 1m")
+	if events := s.urgentEvents("ann", "broken bob"); len(events) == 0 {
+		t.Error("the sender is not told that the report has changed")
+	}
+	s.want("report ann #ops 0", "Sent to Bob's phone. Bob's device is failing now (since ")
+	s.want("report ann #ops 0", ", 12:01).")
+	s.must("by bob say confirm last Bob #ops", "restart")
+	s.want("report ann #ops 0", "Sent to Bob's phone. Bob's device was failing at the end (since ")
+}
