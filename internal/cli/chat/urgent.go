@@ -48,7 +48,11 @@ func sendUrgent(q *cli.ClientCmd, cmd *cobra.Command, m draft, wait time.Duratio
 		if err != nil {
 			return fmt.Errorf("the message is sent, but its report cannot be read: %w", err)
 		}
-		err = printReport(q, report)
+		if wait > 0 && report.State == parley.UrgentOpen { // awaitEnd has shown the report
+			err = q.PrintResult(nil, newJSONReport(report), "Nobody has confirmed within %v. The message is still open.", wait)
+		} else {
+			err = printReport(q, report)
+		}
 		switch {
 		case wait > 0 && report.State != parley.UrgentConfirmed:
 			return exitWith(cli.ExitUnconfirmed, err)
@@ -112,7 +116,7 @@ func (f reportFollower) awaitEnd(ctx context.Context, wait time.Duration) (*parl
 	fmt.Fprintf(f.cmd.Stderr, "waiting up to %v for a confirmation\n", wait)
 	shown := ""
 	return f.poll(ctx, func(r *parley.Report, waited time.Duration) bool {
-		if text := reportText(r); text != shown && waited < wait {
+		if text := reportText(r); text != shown {
 			fmt.Fprintln(f.cmd.Stderr, text)
 			shown = text
 		}
