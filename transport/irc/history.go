@@ -92,7 +92,7 @@ func (c *conn) chathistory(m *ircmsg.Message) error {
 		return refuse(historyError(err), target, "Messages could not be retrieved: "+err.Error())
 	}
 	end := c.beginBatch("chathistory", h.name())
-	lines := func(m *parley.Message) iter.Seq[line] { return c.messageLines(m, false) }
+	lines := func(m *parley.Message) iter.Seq[line] { return c.messageLines(m, deliveryHistory) }
 	for i := range spans {
 		if err = h.replySpan(&spans[i], lines); err != nil {
 			break
@@ -496,7 +496,7 @@ func (c *conn) play(words []string) {
 			if c.wouldMisattribute(m) || !times[1].IsZero() && !m.Time.Before(times[1]) {
 				return slices.Values([]line{})
 			}
-			return c.messageLines(m, true)
+			return c.messageLines(m, deliveryReplay)
 		})
 		if err == nil {
 			c.mail.historyRequested(name)

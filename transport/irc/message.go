@@ -125,7 +125,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 		if err == nil && len(stored.Messages) > 0 && stored.Messages[0].ID == r.Message {
 			msg.Time, msg.Attributes = stored.Messages[0].Time, stored.Messages[0].Attributes
 		}
-		for l := range c.messageLines(&msg, false) {
+		for l := range c.messageLines(&msg, deliveryLive) {
 			c.reply(l)
 		}
 	}
@@ -275,7 +275,7 @@ func (c *conn) wouldMisattribute(msg *parley.Message) bool {
 
 // echo sends the client its own room message, with the label of the command that sent it.
 func (c *conn) echo(msg *parley.Message, mine sentMessage) {
-	lines := slices.Collect(c.messageLines(msg, false))
+	lines := slices.Collect(c.messageLines(msg, deliveryLive))
 	switch {
 	case mine.label == "":
 	case len(lines) == 0: // such as /me without a text
@@ -295,33 +295,45 @@ func (c *conn) echo(msg *parley.Message, mine sentMessage) {
 	c.sendLines(slices.Values(lines))
 }
 
+// delivery says why a client gets a message.
+type delivery int
+
+const (
+	deliveryLive    delivery = iota // it has just been sent
+	deliveryReplay                  // it is from before the connection, and clients show it among new ones
+	deliveryHistory                 // the client has asked for it with CHATHISTORY
+)
+
 // sendMessage queues a message from the watch, which flushes the outbox afterwards. A short, live
 // message is encoded once for all clients with the same capabilities. old is true for the backlog.
 func (c *conn) sendMessage(msg *parley.Message, old bool) {
-	if old || len(msg.Body) > 8*maxBody || strings.Count(msg.Body, "\n") > 16 { // may be many lines
-		c.sendLines(c.messageLines(msg, old))
+	if old {
+		c.sendLines(c.messageLines(msg, deliveryReplay))
+		return
+	}
+	if len(msg.Body) > 8*maxBody || strings.Count(msg.Body, "\n") > 16 { // may be many lines
+		c.sendLines(c.messageLines(msg, deliveryLive))
 		return
 	}
 	caps := c.caps.Load()
 	c.out.hold(c.g.encodings.Get(msg, uint64(caps), func() (b []byte) {
-		for l := range c.messageLinesFor(capability(caps), msg, false) {
+		for l := range c.messageLinesFor(capability(caps), msg, deliveryLive) {
 			b = l.append(b, capability(caps))
 		}
 		return b
 	}))
 }
 
-// messageLines converts a message to IRC lines for the client. old is true for a message from before
-// the connection.
+// messageLines converts a message to IRC lines for the client.
 //
 // A message can have 1,000 lines, so they are produced lazily.
-func (c *conn) messageLines(msg *parley.Message, old bool) iter.Seq[line] {
-	return c.messageLinesFor(capability(c.caps.Load()), msg, old)
+func (c *conn) messageLines(msg *parley.Message, how delivery) iter.Seq[line] {
+	return c.messageLinesFor(capability(c.caps.Load()), msg, how)
 }
 
 // messageLinesFor is like messageLines, for the given capabilities. For a room message, the result
 // must not depend on anything else about the client, because it is cached and shared.
-func (c *conn) messageLinesFor(caps capability, msg *parley.Message, old bool) iter.Seq[line] {
+func (c *conn) messageLinesFor(caps capability, msg *parley.Message, how delivery) iter.Seq[line] {
 	only := func(lines ...line) iter.Seq[line] { return slices.Values(lines) }
 	values := msg.Attributes.Map()
 	to, from := cmp.Or(msg.To, c.currentNick()), nickOf(msg.From)
@@ -375,9 +387,9 @@ func (c *conn) messageLinesFor(caps capability, msg *parley.Message, old bool) i
 		return only(line{source: c.g.server, command: "NOTICE", params: params, time: msg.Time})
 	}
 	if msg.Attributes.Urgent() {
-		text = "(urgent, reply " + confirmWord + " to take it) " + text
+		text = urgentPrefix(how) + text
 	}
-	if old && !caps.has(capServerTime) {
+	if how == deliveryReplay && !caps.has(capServerTime) {
 		before += "[" + msg.Time.Local().Format("Jan 2 15:04") + "] "
 	}
 	if name := values[parley.AttrName]; name != "" {

@@ -37,6 +37,15 @@ func (c *conn) confirm(to string) line {
 	return c.numeric("NOTICE", "You have confirmed: "+stripLineBreaks(m.Body))
 }
 
+// urgentPrefix returns what precedes the text of an urgent message. Only a live one asks for a confirmation,
+// because an older one may have ended. If that still waits for the user, raiseAlarms says so.
+func urgentPrefix(how delivery) string {
+	if how == deliveryLive {
+		return "(urgent, reply " + confirmWord + " to take it) "
+	}
+	return "(urgent) "
+}
+
 // describeStop returns the action that shows a confirmation or a cancellation.
 func describeStop(attrs parley.Attributes) string {
 	switch via := attrs.Get(parley.AttrVia); {
