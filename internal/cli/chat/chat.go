@@ -527,6 +527,13 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			}
 			continue
 		}
+		if m.Attributes.Urgent() { // its event may be older than the watch
+			urgent = c.showUrgent(ctx, user, urgent)
+		}
+		if c.interactive && urgent.cover(m) { // a pipe shows no alarms
+			c.markShown(m.ID)
+			continue
+		}
 		missed := m.ID.Index() <= connectIndex
 		switch {
 		case missed && !inBacklog:
@@ -535,9 +542,6 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			c.screen.note("now:")
 		}
 		inBacklog = missed
-		if m.Attributes.Urgent() { // its event may be older than the watch
-			urgent = c.showUrgent(ctx, user, urgent)
-		}
 		if c.screen.message(m) != nil {
 			return // the message stays unread
 		}

@@ -2,25 +2,37 @@ package chat
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/parley-chat/parley"
 )
 
+// alarmTexts has, for each urgent message that waits for the user, how its alarm has described it.
+type alarmTexts map[parley.MessageID]string
+
+// cover reports whether an alarm has shown all of a message. The alarm of a long one has only its beginning.
+func (a alarmTexts) cover(m parley.Message) bool {
+	text, raised := a[m.ID]
+	return raised && text == describeUrgent(m)
+}
+
 // showUrgent reads which urgent messages wait for the user, and raises an alarm for each that is not in
-// known. It returns the IDs of all of them.
-func (c *chat) showUrgent(ctx context.Context, user string, known []parley.MessageID) (waiting []parley.MessageID) {
+// known. It returns all of them.
+func (c *chat) showUrgent(ctx context.Context, user string, known alarmTexts) alarmTexts {
 	r, err := parley.Ask(ctx, c, parley.ListUrgent{User: user}) // the client retries until the cluster answers
 	if err != nil {
 		return known
 	}
 	var alarms []string
+	waiting := make(alarmTexts)
 	for _, report := range r.Reports {
-		waiting = append(waiting, report.Message.ID)
-		if !slices.Contains(known, report.Message.ID) {
-			alarms = append(alarms, "URGENT: "+describeUrgent(*report.Message)+" -- type /confirm to take it")
+		m := *report.Message
+		text, raised := known[m.ID]
+		if !raised {
+			text = describeUrgent(m)
+			alarms = append(alarms, formatTime(m.Time)+" URGENT: "+text+" -- type /confirm to take it")
 		}
+		waiting[m.ID] = text
 	}
 	c.screen.urgent(len(waiting), alarms)
 	return waiting

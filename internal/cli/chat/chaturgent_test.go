@@ -33,7 +33,7 @@ func (l loggedIn) Start(ctx context.Context, r parley.Request, done func(parley.
 	l.Fake.Start(ctx, r, done)
 }
 
-// alarmScreen is a screen that passes each change of what it shows about urgent messages to a channel.
+// alarmScreen is a screen that passes each message, and each change of its alarms, to a channel.
 type alarmScreen struct {
 	screen
 	shown   chan string
@@ -45,6 +45,13 @@ func (s *alarmScreen) urgent(waiting int, alarms []string) {
 		s.waiting = waiting
 		s.shown <- fmt.Sprint(waiting, alarms)
 	}
+}
+
+func (s *alarmScreen) message(m parley.Message) error {
+	if m.Attributes.Kind() == "" {
+		s.shown <- m.Body
+	}
+	return nil
 }
 
 func TestChatRaisesAnAlarmUntilConfirmed(t *testing.T) {
@@ -69,8 +76,12 @@ func TestChatRaisesAnAlarmUntilConfirmed(t *testing.T) {
 
 	c.noteActive(t.Context())
 	do(ann, parley.Send{From: "ann", To: "#ops", Body: "@bob down", Attributes: "urgent=true\n"})
-	if got := wait.For(t, "an alarm", shown); got != "1 [URGENT: #ops ann: (urgent) @bob down -- type /confirm to take it]" {
+	if got := wait.For(t, "an alarm", shown); !strings.HasSuffix(got, " URGENT: #ops ann: (urgent) @bob down -- type /confirm to take it]") {
 		t.Errorf("shown: %s", got)
+	}
+	do(ann, parley.Send{From: "ann", To: "#ops", Body: "next"})
+	if got := wait.For(t, "the next message", shown); got != "next" {
+		t.Errorf("shown after the alarm: %s", got)
 	}
 	if answer, err := c.execute(t.Context(), chatCommand{verb: "confirm"}); answer != "ok: confirmed #ops ann: (urgent) @bob down" {
 		t.Errorf("answer %q, error %v", answer, err)
@@ -81,5 +92,12 @@ func TestChatRaisesAnAlarmUntilConfirmed(t *testing.T) {
 	r, err := getReport(t.Context(), f, parley.GetReport{Conversation: "#ops", By: "ann"})
 	if err != nil || r.Text(time.UTC) != "Confirmed by bob. bob was active, but had no working device." {
 		t.Errorf("report %+v, error %v", r, err)
+	}
+
+	long := "@bob " + strings.Repeat("down ", 100)
+	do(ann, parley.Send{From: "ann", To: "#ops", Body: long, Attributes: "urgent=true\n"})
+	wait.For(t, "the alarm of a long message", shown)
+	if got := wait.For(t, "its whole text", shown); got != long {
+		t.Errorf("shown: %s", got)
 	}
 }

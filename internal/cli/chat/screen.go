@@ -267,17 +267,21 @@ func (c *console) note(text string) {
 	c.print(text)
 }
 
-func (c *console) message(m parley.Message) error {
-	at, format := m.Time.Local(), time.TimeOnly
+// formatTime returns the local time of a message, with the date unless it is recent.
+func formatTime(at time.Time) string {
 	if time.Since(at) > 12*time.Hour {
-		format = time.DateTime
+		return at.Local().Format(time.DateTime)
 	}
+	return at.Local().Format(time.TimeOnly)
+}
+
+func (c *console) message(m parley.Message) error {
 	text := cli.FormatMessage(m, cli.EscapeLines)
 	name := cli.FormatMessage(m, func(string) string { return "" }) // the part before the body
 	if c.color {
-		text = string(c.t.Escape.Cyan) + at.Format(format) + " " + name + string(c.t.Escape.Reset) + text[len(name):]
+		text = string(c.t.Escape.Cyan) + formatTime(m.Time) + " " + name + string(c.t.Escape.Reset) + text[len(name):]
 	} else {
-		text = at.Format(format) + " " + text
+		text = formatTime(m.Time) + " " + text
 	}
 	return c.print(text)
 }
