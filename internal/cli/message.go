@@ -43,7 +43,12 @@ func PrintMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
 	if IsTerminal(w) {
 		show = EscapeLines
 	}
-	_, err := fmt.Fprintf(w, "%s %s\n", m.Time.Local().Format(time.DateTime), FormatMessage(m, show))
+	return PrintLine(w, m.Time, FormatMessage(m, show))
+}
+
+// PrintLine prints the local time of a message and its text, which must be safe to print.
+func PrintLine(w io.Writer, at time.Time, text string) error {
+	_, err := fmt.Fprintf(w, "%s %s\n", at.Local().Format(time.DateTime), text)
 	return err
 }
 

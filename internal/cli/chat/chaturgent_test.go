@@ -75,7 +75,7 @@ func TestChatRaisesAnAlarmUntilConfirmed(t *testing.T) {
 	c.session = bob
 
 	c.noteActive(t.Context())
-	do(ann, parley.Send{From: "ann", To: "#ops", Body: "@bob down", Attributes: "urgent=true\n"})
+	do(ann, parley.Send{From: "ann", To: "#ops", Body: "@bob\r\ndown\n", Attributes: "urgent=true\n"})
 	if got := wait.For(t, "an alarm", shown); !strings.HasSuffix(got, " URGENT: #ops ann: (urgent) @bob down -- type /confirm to take it]") {
 		t.Errorf("shown: %s", got)
 	}

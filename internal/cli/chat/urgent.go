@@ -3,6 +3,7 @@ package chat
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -208,7 +209,7 @@ comes first. 'parley history --ids' shows the IDs.`,
 					return err
 				}
 				if !q.JSON {
-					if err := cli.PrintMessage(q.Stdout, *r.Message, r.Message.To, false); err != nil {
+					if err := cli.PrintLine(q.Stdout, r.Message.Time, describeUrgent(*r.Message)); err != nil {
 						return err
 					}
 				}
@@ -279,8 +280,11 @@ func describeUrgent(m parley.Message) string {
 	if m.From == "" {
 		return m.ID.String()
 	}
-	return cli.FormatMessage(m, cli.Escape)
+	return cli.FormatMessage(m, oneLine)
 }
+
+// oneLine makes a text safe to print, with a single space for each run of line breaks and other white space.
+func oneLine(text string) string { return cli.Escape(strings.Join(strings.Fields(text), " ")) }
 
 // warnIfUnreachable warns if an urgent message would notify no device of the member who is on call.
 func warnIfUnreachable(ctx context.Context, q *cli.ClientCmd, s parley.Service, onCall string) {
