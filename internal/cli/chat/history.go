@@ -2,6 +2,7 @@ package chat
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/markup"
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
@@ -105,12 +107,42 @@ func (h *historyCmd) print(ctx context.Context, s parley.Service, q parley.Histo
 	if h.format == "markdown" {
 		return transcript.Markdown(h.Stdout, q.Of, messages, cli.EscapeKeepTabs)
 	}
+	urgent := make(map[string]parley.Message) // by ID, as in parley.AttrRe
 	for _, m := range messages {
-		if err := printStored(&h.ClientCmd, m, h.ids); err != nil {
+		if m.Attributes.Urgent() {
+			urgent[m.ID.String()] = m
+		}
+		if kind := m.Attributes.Kind(); !h.JSON && (kind == parley.KindConfirm || kind == parley.KindCancel) {
+			err = h.printStop(m, urgent)
+		} else {
+			err = printStored(&h.ClientCmd, m, h.ids)
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// maxQuote is how many characters of an urgent message its confirmation or cancellation quotes.
+const maxQuote = 40
+
+// printStop prints a confirmation or a cancellation, and says which message it is for: with the time and the
+// beginning of the text if that message is in urgent, and otherwise with its ID.
+func (h *historyCmd) printStop(m parley.Message, urgent map[string]parley.Message) error {
+	id := m.Attributes.Get(parley.AttrRe)
+	which := "ID " + cli.Escape(id)
+	if target, ok := urgent[id]; ok {
+		text := []rune(markup.Plain(&target))
+		if len(text) > maxQuote {
+			text = append(text[:maxQuote], '…')
+		}
+		which = formatTime(target.Time) + ` "` + oneLine(string(text)) + `"`
+	}
+	if h.ids {
+		fmt.Fprint(h.Stdout, m.ID, " ")
+	}
+	return cli.PrintLine(h.Stdout, m.Time, cli.FormatMessage(m, cli.Escape)+" ("+which+")")
 }
 
 // fetchHistory returns up to q.Limit messages within the period p, oldest first. It pages forwards
