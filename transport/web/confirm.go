@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 )
 
@@ -25,11 +26,18 @@ func (g *Gateway) serveConfirm(w http.ResponseWriter, r *http.Request) {
 		in.(*parleyv1.ConfirmByLinkRequest).Secret = r.PathValue("secret")
 		return nil
 	}
-	err := g.cfg.Calls.Invoke(r.Context(), "ConfirmByLink", read, func(proto.Message) {
+	answer := func(text string) {
 		g.limitWrite(w)
-		io.WriteString(w, "confirmed\n") //nolint:errcheck // the client has gone
-	})
-	if err != nil {
-		g.refuse(w, toError(err))
+		io.WriteString(w, text+"\n") //nolint:errcheck // the client has gone
 	}
+	err := g.cfg.Calls.Invoke(r.Context(), "ConfirmByLink", read, func(proto.Message) { answer("confirmed") })
+	if err == nil {
+		return
+	}
+	refusal := toError(err)
+	if refusal.Reason == parley.ReasonUrgentMessageEnded { // such as a second press, which ntfy would show as a failure
+		answer("This urgent message has already ended.")
+		return
+	}
+	g.refuse(w, refusal)
 }
