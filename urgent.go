@@ -56,6 +56,9 @@ type Report struct {
 	Recipients []Recipient             // at most [MaxReportNames]: those who were named, then those who were not reached
 	Counts     map[RecipientStatus]int // of all recipients, including those in Recipients
 	Reachable  bool                    // somebody at all can be reached, or was
+	// NotJoined is the number of invited users, who are notified only if they are named. It is set only for
+	// members of the room, and only while a message that names nobody can reach nobody.
+	NotJoined int `cbor:",omitzero"`
 
 	Escalated   bool      // it was meant for some members, and now goes to all
 	EscalatesAt time.Time // when it will escalate unless it ends before; zero if it will not

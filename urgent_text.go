@@ -22,6 +22,7 @@ func (r *Report) Text(zone *time.Location) string {
 		r.describe(RecipientMuted),
 		r.describeEscalation(zone),
 		r.describeUnreachable(),
+		r.describeNotJoined(),
 	}
 	sentences = slices.DeleteFunc(sentences, func(s string) bool { return s == "" })
 	return strings.Join(sentences, ". ") + "."
@@ -176,4 +177,14 @@ func (r *Report) describeUnreachable() string {
 		return "Nobody is known to have been reached"
 	}
 	return "Nobody can be reached"
+}
+
+func (r *Report) describeNotJoined() string {
+	switch r.NotJoined {
+	case 0:
+		return ""
+	case 1:
+		return "1 invited person has not joined; name them with @ to reach them"
+	}
+	return fmt.Sprint(r.NotJoined, " invited people have not joined; name them with @ to reach them")
 }

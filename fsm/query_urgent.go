@@ -33,7 +33,22 @@ func (st *state) report(u *urgentMessage, user string, now time.Time) parley.Rep
 	r.Reachable = u.Outcome.State == parley.UrgentConfirmed ||
 		t.Counts[parley.RecipientSent]+t.Counts[parley.RecipientActive] > 0 ||
 		t.Counts[parley.RecipientPending] > 0 && u.isOpen()
+	if room := st.rooms[u.To]; room != nil && u.isOpen() && !r.Reachable && len(u.Named) == 0 {
+		if room.members[user].role >= parley.RoomMember {
+			r.NotJoined = room.countInvited()
+		}
+	}
 	return r
+}
+
+// countInvited returns the number of users who are invited to the room, and have not joined it.
+func (r *room) countInvited() (n int) {
+	for _, m := range r.members {
+		if m.role == parley.RoomInvited {
+			n++
+		}
+	}
+	return n
 }
 
 // maySeeReport reports whether an urgent message is in the conversation of a query, and the asker may see its
@@ -83,6 +98,9 @@ func (f *FSM) getReport(q parley.GetReport) parley.Result {
 	if u := f.st.findReport(q); u != nil {
 		q.ID = u.ID
 		result = parley.Result{Reports: []parley.Report{f.st.report(u, q.By, now)}}
+		if q.SentWith != 0 { // such a token may not see who is in the room
+			result.Reports[0].NotJoined = 0
+		}
 	}
 	f.mu.RUnlock()
 	if result.Code == parley.CodeOK && result.Reports[0].State != parley.UrgentOpen && q.SentWith == 0 {

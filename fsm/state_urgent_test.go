@@ -332,3 +332,17 @@ func TestReportSaysThatADeviceHasBegunToFail(t *testing.T) {
 	s.must("by bob say confirm last Bob #ops", "restart")
 	s.want("report ann #ops 0", "Sent to Bob's phone. Bob's device was failing at the end (since ")
 }
+
+func TestReportSaysThatInvitedUsersMustBeNamed(t *testing.T) {
+	s := newScript(t)
+	s.must("register Ann v", "register Bob v", "register Cy v", "by ann room ann #ops open 0", "by ann role ann #ops bob invited")
+	s.want("preview ann #ops down", "Nobody can be reached. 1 invited person has not joined; name them with @ to reach them.")
+	s.must("by ann role ann #ops cy invited", "by ann urgent Ann #ops down")
+	s.want("report ann #ops last", "Nobody can be reached. 2 invited people have not joined; name them with @ to reach them.")
+	if r := s.f.st.report(s.f.st.urgent[0], "bob", s.l.now); r.NotJoined != 0 {
+		t.Errorf("somebody who is no member learns of %d invited users", r.NotJoined)
+	}
+	s.want("preview ann #ops @bob down", "Nobody can be reached.\n")
+	s.must("by ann say confirm last Ann #ops")
+	s.want("report ann #ops 0", "Nobody is known to have been reached.\n")
+}
