@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Text words the report as one line, such as "Sent to Anouk's phone. Kenji has no device. Everybody is
-// notified at 03:17." All clients show this text. zone is the reader's time zone.
+// Text words the report as one line, such as "Sent to Anouk's phone. Kenji has no device. Everybody
+// reachable is notified at 03:17." All clients show this text. zone is the reader's time zone.
 func (r *Report) Text(zone *time.Location) string {
 	sentences := []string{
 		r.Outcome.String(),
@@ -164,9 +164,9 @@ func (r *Report) describeEscalation(zone *time.Location) string {
 	case r.EscalatesAt.IsZero():
 		return ""
 	case r.isPreview():
-		return "Everybody will be notified at " + at
+		return "Everybody reachable will be notified at " + at
 	}
-	return "Everybody is notified at " + at
+	return "Everybody reachable is notified at " + at
 }
 
 func (r *Report) describeUnreachable() string {

@@ -29,13 +29,13 @@ func TestUrgentNotifiesAndReportsAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		id := w.send("Ann", "#ops", "@bob down", urgent)
 		w.wantAtOnce("Bob < Urgent: Ann in #Ops: @bob down")
-		w.wantReport(id, "Sent to Bob's browser. Everybody is notified at 00:05.")
+		w.wantReport(id, "Sent to Bob's browser. Everybody reachable is notified at 00:05.")
 		w.send("Ann", "#ops", "@bob @cy down", "kind=edit", re(id))
 		w.wantAtOnce("Cy < Urgent: Ann in #Ops: @bob @cy down")
 		w.crash()
 		w.lead()
 		w.want(30)
-		w.wantReport(id, "Sent to Bob's browser and Cy's browser. Everybody is notified at 00:05.")
+		w.wantReport(id, "Sent to Bob's browser and Cy's browser. Everybody reachable is notified at 00:05.")
 	})
 }
 

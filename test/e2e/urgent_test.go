@@ -117,7 +117,7 @@ func TestUrgentSaysWhomItHasReached(t *testing.T) {
 	})
 
 	p.want(`^0: changed #ops\n$`, "Ann", "room", "set", "#ops", "--on-call", "ben")
-	p.want(`^0: Sent to Ben's phone\. Everybody is notified at \d\d:\d\d\.\n$`, "Ann", "send", "#ops", "Cy: db-1 is down", "--urgent")
+	p.want(`^0: Sent to Ben's phone\. Everybody reachable is notified at \d\d:\d\d\.\n$`, "Ann", "send", "#ops", "Cy: db-1 is down", "--urgent")
 	harness.Leader(t, p.cluster).Kill()
 	p.want(`^0: .* #ops Ann: \(urgent\) Cy: db-1 is down\nSent to Ben's phone\. Everybody`, "Cy", "report", "#ops")
 	p.want(`^0: confirmed `, "Ben", "confirm", "#ops")
