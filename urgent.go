@@ -145,7 +145,8 @@ type PreviewReport struct {
 }
 
 // ListUrgent asks for the open urgent messages of others that are currently meant for a user, who has not
-// muted them. It returns the oldest [MaxListedUrgent]. [EventUrgent] says when to ask again.
+// muted them. It returns at most [MaxListedUrgent], oldest first. If there are more, their senders take
+// turns, and a webhook counts as its creator. [EventUrgent] says when to ask again.
 //
 // Result: [CodeOK] with Reports and Incarnation, [CodeNoSuchUser].
 type ListUrgent struct{ User string }

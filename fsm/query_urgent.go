@@ -169,17 +169,50 @@ func (f *FSM) listUrgent(q parley.ListUrgent) parley.Result {
 	}
 	result := parley.Result{Incarnation: box.incarnation}
 	f.mu.RUnlock()
+	var waiting []*urgentMessage
 	for st, u := range f.eachOpenUrgent() {
-		// Most messages are for other users and rooms, which is quick to tell.
-		concerns := u.To == user || isRoom(u.To) && st.rooms[u.To].members[user].role >= parley.RoomInvited
-		if concerns && u.Sender != user && st.audienceAt(u, now).notifies(user) {
-			result.Reports = append(result.Reports, st.report(u, user, now))
-		}
-		if len(result.Reports) == parley.MaxListedUrgent {
-			break
+		if st.waitsFor(u, user, now) {
+			waiting = append(waiting, u)
 		}
 	}
+	for _, chosen := range chooseListed(waiting) {
+		f.mu.RLock()
+		// The state may have changed while it was not locked.
+		if u := f.st.openUrgentMessage(chosen.ID); u != nil && f.st.waitsFor(u, user, now) {
+			result.Reports = append(result.Reports, f.st.report(u, user, now))
+		}
+		f.mu.RUnlock()
+	}
 	return result
+}
+
+// waitsFor reports whether an open urgent message of somebody else notifies a user.
+func (st *state) waitsFor(u *urgentMessage, user string, now time.Time) bool {
+	// Most messages are for other users and rooms, which is quick to tell.
+	concerns := u.To == user || isRoom(u.To) && st.rooms[u.To].members[user].role >= parley.RoomInvited
+	return concerns && u.Sender != user && st.audienceAt(u, now).notifies(user)
+}
+
+// chooseListed returns at most [parley.MaxListedUrgent] of a list of messages, both oldest first. The people
+// who are charged for them take turns, so that a few cannot crowd out the others. It reads only fields
+// that never change, and so needs no lock.
+func chooseListed(all []*urgentMessage) []*urgentMessage {
+	if len(all) <= parley.MaxListedUrgent {
+		return all
+	}
+	var rounds [][]*urgentMessage // rounds[0] has each person's oldest message, and so on
+	seen := make(map[string]int)
+	for _, u := range all {
+		round := seen[u.Maker]
+		seen[u.Maker]++
+		if round == len(rounds) {
+			rounds = append(rounds, nil)
+		}
+		rounds[round] = append(rounds[round], u)
+	}
+	chosen := slices.Concat(rounds...)[:parley.MaxListedUrgent]
+	slices.SortFunc(chosen, func(a, b *urgentMessage) int { return cmp.Compare(a.ID, b.ID) })
+	return chosen
 }
 
 // eachOpenUrgent yields the open urgent messages, oldest first. It holds the state's lock while it yields,

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"iter"
 	"maps"
 	"slices"
 
@@ -84,7 +83,7 @@ func (st *state) invitedAddressees(u *urgentMessage) (users []string) {
 // user is the one whose role changes, or "".
 func (st *state) announceUrgentIn(room, user string) {
 	role := st.rooms[room].members[user].role
-	for u := range st.announceable(func(u *urgentMessage) bool { return u.To == room }) {
+	for _, u := range st.announceable(func(u *urgentMessage) bool { return u.To == room }) {
 		if role >= parley.RoomMember || role == parley.RoomInvited && u.names(user) {
 			st.announceUrgent(u, user)
 		} else {
@@ -96,24 +95,19 @@ func (st *state) announceUrgentIn(room, user string) {
 // announceUrgentFor announces the open urgent messages that are meant for a user, whose devices or
 // mutes have changed.
 func (st *state) announceUrgentFor(user string) {
-	for u := range st.announceable(func(u *urgentMessage) bool { return st.audienceOf(u).includes(user) }) {
+	for _, u := range st.announceable(func(u *urgentMessage) bool { return st.audienceOf(u).includes(user) }) {
 		st.announceUrgent(u)
 	}
 }
 
-// announceable yields the oldest open urgent messages that match, as many as a client lists. Without this
-// limit, each cheap command could cause thousands of events.
-func (st *state) announceable(match func(*urgentMessage) bool) iter.Seq[*urgentMessage] {
-	return func(yield func(*urgentMessage) bool) {
-		found := 0
-		for _, u := range st.urgent {
-			if !match(u) {
-				continue
-			}
-			found++
-			if !yield(u) || found == parley.MaxListedUrgent {
-				return
-			}
+// announceable returns the open urgent messages that match, limited in the same way as a client's list.
+// Without a limit, each cheap command could cause thousands of events.
+func (st *state) announceable(match func(*urgentMessage) bool) []*urgentMessage {
+	var matching []*urgentMessage
+	for _, u := range st.urgent {
+		if match(u) {
+			matching = append(matching, u)
 		}
 	}
+	return chooseListed(matching)
 }

@@ -346,3 +346,26 @@ func TestReportSaysThatInvitedUsersMustBeNamed(t *testing.T) {
 	s.must("by ann say confirm last Ann #ops")
 	s.want("report ann #ops 0", "Nobody is known to have been reached.\n")
 }
+
+func TestFewSendersCannotCrowdOutAnUrgentMessage(t *testing.T) {
+	s := newOpsScript(t)
+	for _, user := range []string{"x", "y", "z"} {
+		s.must("register " + user + " v")
+		for range maxUrgentOfUser {
+			s.must("by " + user + " urgent " + user + " bob noise")
+		}
+	}
+	s.must("as admin pushhosts ntfy.test", "by ann urgent Ann #ops down")
+	reports := s.f.listUrgent(parley.ListUrgent{User: "bob"}).Reports
+	var senders strings.Builder
+	for _, r := range reports {
+		senders.WriteString(r.Message.From)
+	}
+	want := strings.Repeat("x", 17) + strings.Repeat("y", 16) + strings.Repeat("z", 16) + "Ann"
+	if senders.String() != want {
+		t.Errorf("the senders are %s, want %s", &senders, want)
+	}
+	if events := s.urgentEvents("ann", `by bob setprofile bob device:1 {"endpoint":"https://ntfy.test/bob"}`); len(events) != 1 {
+		t.Errorf("a change of Bob's profile causes the events %q for Ann, want one", events)
+	}
+}

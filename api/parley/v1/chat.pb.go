@@ -4673,7 +4673,7 @@ func (x *ListUrgentRequest) GetUtcOffsetMinutes() int32 {
 // ListUrgentResponse has the urgent messages that wait for the user.
 type ListUrgentResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The oldest 50, oldest first.
+	// At most 50, oldest first. If there are more, their senders take turns.
 	Reports       []*Report `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
