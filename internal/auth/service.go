@@ -134,8 +134,10 @@ func (auth *Authorizer) isUnexpired(t *parley.Token) bool {
 func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	r.As = s.actor
 	// The cluster never runs a command whose session ID has the log index 0. It only answers with a
-	// current index, from which the client can make a valid ID. So there is nothing to check.
+	// current index, from which the client can make a valid ID. So there is nothing to check. But a node
+	// that has applied nothing yet gets that answer from the log, which must not see the command's secrets.
 	if r.Session != (parley.SessionID{}) && r.Session.Index() == 0 {
+		r.Command = parley.Refuse{Code: parley.CodeSessionOver}
 		s.auth.cluster.Start(ctx, r, done)
 		return
 	}
