@@ -141,7 +141,8 @@ const (
 	reasonTokenPassword  reason = 174
 	reasonTokenUrgent    reason = 225
 
-	reasonNoUser reason = 69 // a command about a room names a user who does not exist
+	reasonNoUser       reason = 69 // a command about a room names a user who does not exist
+	reasonNoOnCallUser reason = 241
 
 	// A gateway has refused the command before it reached the log; see [parley.Refuse].
 	reasonCreationRate    reason = 150
@@ -321,7 +322,8 @@ var reasons = map[reason]reasonInfo{
 	reasonVerifier: {parley.ReasonSecretNotHashed,
 		"passwords and invitation codes must be hashed before they are replicated"},
 
-	reasonNoUser: {parley.ReasonNoSuchUser, ""}, // Explain adds the text, which quotes the request
+	reasonNoUser:       {parley.ReasonNoSuchUser, ""}, // Explain adds the text, which quotes the request
+	reasonNoOnCallUser: {parley.ReasonNoSuchUser, "the user who is to be on call does not exist: check the name"},
 
 	reasonCreationRate: {parley.ReasonCreationRateLimit,
 		"this address has created too many users and rooms: try again later"},
@@ -389,6 +391,11 @@ func (p reply) result() parley.Result {
 // Explain completes a refusal from [FSM.Apply] whose text or reason depends on the request, such as
 // the name of a missing user. Stored replies omit that, because a retry brings the request again.
 func Explain(r parley.Result, q parley.Request) parley.Result {
+	if c, ok := q.Command.(parley.SetProfile); ok && r.Reason == parley.ReasonPushHostNotAllowed {
+		if device, ok := parley.ParseDevice(c.Value); ok {
+			return refuseHost(device)
+		}
+	}
 	if r.Detail != "" {
 		return r
 	}
@@ -411,6 +418,16 @@ func Explain(r parley.Result, q parley.Request) parley.Result {
 	case parley.CodeForgotten:
 		r.Detail = fmt.Sprintf("command %d of the session was declared answered", q.Seq)
 	}
+	return r
+}
+
+// refuseHost returns the refusal of a device whose host the policy does not allow, with the command that
+// allows it.
+func refuseHost(d parley.Device) parley.Result {
+	r := reply{code: parley.CodePermissionDenied, reason: reasonDeviceHost}.result()
+	r.Detail = "the cluster may not send notifications to this host: an administrator can allow it with " +
+		"'parley admin policy push-hosts " + d.Host() + "'. A port is part of the host. " +
+		"The command replaces the list, so add the hosts that are allowed already"
 	return r
 }
 

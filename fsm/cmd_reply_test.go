@@ -53,6 +53,7 @@ func TestReasonNamesAreDistinct(t *testing.T) {
 	shared := map[parley.Reason][]reason{
 		parley.ReasonNotAuthor:             {reasonNotSender, reasonNotAuthor, reasonCancel},
 		parley.ReasonTargetNotAMember:      {reasonTargetNoMember, reasonOnCall},
+		parley.ReasonNoSuchUser:            {reasonNoUser, reasonNoOnCallUser},
 		parley.ReasonRoleTooLow:            {reasonRoom, reasonManage, reasonOnlyTopic},
 		parley.CodePasswordNeeded.Reason(): {reasonPassword, reasonTokenPassword},
 		parley.ReasonUrgentNeedsLogin:      {reasonUrgentLogin, reasonConfirmLogin},

@@ -43,12 +43,20 @@ func checkSettings(s *parley.RoomSettings) reply {
 	case s.EscalationDelay() >= parley.UrgentFor:
 		return reply{code: parley.CodeBadRequest, reason: reasonEscalation}
 	case s.OnCall != "" && foldUserName(&s.OnCall).refused():
-		return refusedOnCall
+		return noOnCallUser
 	}
 	return reply{}
 }
 
-var refusedOnCall = reply{code: parley.CodePermissionDenied, reason: reasonOnCall}
+var noOnCallUser = reply{code: parley.CodeNoSuchUser, reason: reasonNoOnCallUser}
+
+// refuseOnCall says why somebody who is no member of a room cannot be on call.
+func (st *state) refuseOnCall(user string) reply {
+	if st.directory.get(user) == nil {
+		return noOnCallUser
+	}
+	return reply{code: parley.CodePermissionDenied, reason: reasonOnCall}
+}
 
 // displayed returns checked settings as clients see them, with the display name of who is on call.
 func (st *state) displayed(s parley.RoomSettings) parley.RoomSettings {
@@ -88,7 +96,7 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	case len(st.joined[c.By]) >= maxRoomsOfUser:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: maxRoomsOfUser}
 	case c.Settings.OnCall != "" && c.Settings.OnCall != c.By:
-		return refusedOnCall
+		return st.refuseOnCall(c.Settings.OnCall)
 	}
 	r := &room{
 		settings: st.displayed(c.Settings),
@@ -141,7 +149,7 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	case retentionChanges && role < parley.RoomOwner:
 		return refusedRoomRole
 	case onCall != "" && r.members[onCall].role < parley.RoomMember:
-		return refusedOnCall
+		return st.refuseOnCall(onCall)
 	}
 	if c.Settings == r.settings {
 		return reply{}

@@ -68,7 +68,7 @@ func (f *FSM) DeviceToTest(q parley.TestDevice) (Device, parley.Result) {
 		return d, reply{code: parley.CodeBadRequest, reason: reasonNoDevice}.result()
 	}
 	if parsed, _ := parley.ParseDevice(d.Value); f.Policy().PushHosts.Service(parsed.Host()) == "" {
-		return d, reply{code: parley.CodePermissionDenied, reason: reasonDeviceHost}.result()
+		return d, refuseHost(parsed)
 	}
 	return d, parley.Result{}
 }

@@ -369,3 +369,9 @@ func TestFewSendersCannotCrowdOutAnUrgentMessage(t *testing.T) {
 		t.Errorf("a change of Bob's profile causes the events %q for Ann, want one", events)
 	}
 }
+
+func TestUnknownUserCannotBeOnCall(t *testing.T) {
+	s := newOpsScript(t)
+	s.want("by ann paging ann #ops anm 0", "no such user: the user who is to be on call does not exist")
+	s.want("by ann paging ann #ops a,b 0", "no such user: the user who is to be on call does not exist")
+}
