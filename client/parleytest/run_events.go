@@ -1,9 +1,13 @@
 package parleytest
 
 import (
+	"context"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/pause"
 )
 
 // watchEvents starts a watch with events from the start, and waits until it has begun.
@@ -185,11 +189,37 @@ func checkWatchTyping(s *suite) {
 	owner, member := s.watchEvents(ann), s.watchEvents(bob)
 	s.get(parley.Presence{Conversation: room, By: bob, Typing: true})
 	s.get(parley.Presence{Conversation: bob, By: ann})
-	s.get(parley.Presence{Conversation: room, By: ann, Typing: true})
-	member.wantsEvent(parley.Event{Kind: parley.EventTyping, Conversation: room, By: ann})
-	s.get(parley.Presence{Conversation: bob, By: ann, Typing: true})
-	member.wantsEvent(parley.Event{Kind: parley.EventTyping, Conversation: ann, By: ann})
+	inRoom := parley.Event{Kind: parley.EventTyping, Conversation: room, By: ann}
+	stop := s.keepTyping(room, ann)
+	member.wantsEvent(inRoom)
+	stop()
+
+	defer s.keepTyping(bob, ann)()
+	m := member.next()
+	for m.Event != nil && *m.Event == inRoom { // repeated before it was stopped
+		m = member.next()
+	}
+	if want := (parley.Event{Kind: parley.EventTyping, Conversation: ann, By: ann}); m.Event == nil || *m.Event != want {
+		s.Fatalf("%s is shown %+v with the event %+v, want %+v", bob, m, m.Event, want)
+	}
 	owner.wantsNothing()
+}
+
+// keepTyping says that a user is typing until stop is called, as a client does. Saying it once is not
+// enough, because a watch that is catching up drops such events.
+func (s *suite) keepTyping(conversation, user string) (stop func()) {
+	ctx, cancel := context.WithCancel(s.ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ctx.Err() == nil {
+			s.svc.Get(ctx, parley.Presence{Conversation: conversation, By: user, Typing: true}) //nolint:errcheck // it is repeated
+			pause.For(ctx, time.Second)
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // checkWatchEventsOfHiddenRoom: a ban does not reveal a hidden room to a user who has never seen it.
