@@ -260,6 +260,7 @@ func listImports(t *testing.T) map[string][]string {
 // names are folded only by package name.
 func foldsText() map[string]string {
 	return map[string]string{
+		"transport/irc/urgent.go":               "the word that confirms",
 		"internal/certs/certs.go":               "domain names",
 		"internal/cli/terminal.go":              "yes and no",
 		"internal/cli/chat/chatline.go":         "commands",

@@ -64,7 +64,7 @@ func TestPushToNtfy(t *testing.T) {
 		{http.MethodGet, path, http.StatusNotFound},
 		{http.MethodPost, "/confirm/A" + path[len("/confirm/"):], http.StatusForbidden},
 		{http.MethodPost, path, http.StatusOK},
-		{http.MethodPost, path, http.StatusBadRequest},
+		{http.MethodPost, path, http.StatusOK}, // it has ended, which is no error for a second press
 	} {
 		r, err := http.NewRequestWithContext(t.Context(), step.method, "http://"+follower.Client+step.path, nil)
 		if err != nil {

@@ -76,7 +76,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 	if isService(to) {
 		return c.numeric(errNoSuchNick, to, "No such nick: this chat has no services")
 	}
-	if m.Command == "PRIVMSG" && strings.EqualFold(strings.TrimSpace(text), confirmWord) {
+	if m.Command == "PRIVMSG" && isConfirmWord(text) {
 		return c.confirm(to)
 	}
 	attributes := make(map[string]string)

@@ -15,6 +15,8 @@ import (
 // clients refuse to send commands that they do not know.
 const confirmWord = "!confirm"
 
+func isConfirmWord(text string) bool { return strings.EqualFold(strings.TrimSpace(text), confirmWord) }
+
 // confirm confirms the open urgent message of a conversation, and returns the reply to the client.
 func (c *conn) confirm(to string) line {
 	found, err := c.get(parley.GetReport{Conversation: to, By: c.nick})
