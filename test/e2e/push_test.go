@@ -98,7 +98,8 @@ func TestPushUrgentWaits(t *testing.T) {
 		harness.MustDo(t, p.session, parley.CreateUser{Name: user, Password: "a long password"})
 		run(user, 0, "room", "join", "#ops")
 	}
-	want(run("ann", 0, "send", "bob", "db-1 is down", "--urgent", "--wait", "100ms"), "status 4: bob has no device. Nobody can be reached.")
+	want(run("ann", 0, "send", "bob", "db-1 is down", "--urgent", "--wait", "100ms"),
+		"status 4: Nobody has confirmed within 100ms. The message is still open.")
 
 	ended := make(chan string, 1)
 	go func() { ended <- run("ann", 0, "send", "#ops", "db-1 is down", "--urgent", "--wait", "5m") }()
