@@ -90,11 +90,13 @@ type page struct {
 	from, to, maker string
 	alert           uint64 // the fingerprint, if it is from a webhook
 	actor           *parley.Actor
+	nobodyLeft      bool // its room was deleted, and before that the creator of its webhook
 }
 
 type hook struct {
-	actor *parley.Actor
-	maker string
+	actor   *parley.Actor
+	maker   string
+	created parley.Incarnation // of the maker
 }
 
 // taken says whose device has got a notification.
@@ -234,7 +236,7 @@ func (s *schedule) pageByWebhook(user, room string) {
 		s.do(s.login(user), parley.AddToken{User: user, Token: token})
 		account, _ := s.state.Account(room)
 		actor := &parley.Actor{User: room, Incarnation: account.Incarnation, Credential: uint64(token.Hash.ID())}
-		s.hooks = append(s.hooks, hook{actor, user})
+		s.hooks = append(s.hooks, hook{actor, user, s.login(user).Incarnation})
 	}
 	h := s.hooks[max(0, len(s.hooks)-1-s.rand.IntN(2))]
 	s.page(h.actor, h.maker, h.actor.User, []parley.Alert{{Fingerprint: s.rand.Uint64() | 1, State: parley.AlertStateUrgent, StartsAt: 1}})
@@ -310,6 +312,13 @@ func (s *schedule) changeRoom(user, room string) {
 			RetentionMessages: pick[uint32](s, 0, 1, 3),
 		}})
 	default:
+		for _, h := range s.hooks {
+			for _, p := range s.pages {
+				if p.actor == h.actor && p.to == room && s.login(h.maker).Incarnation != h.created {
+					p.nobodyLeft = true
+				}
+			}
+		}
 		s.do(admin, parley.DeleteRoom{Name: room})
 		s.do(admin, parley.CreateRoom{Name: room})
 		for _, user := range searchUsers {
@@ -602,6 +611,9 @@ func (s *schedule) checkEnd(p *page) {
 	s.mu.Lock()
 	closer := s.closers[p.id]
 	s.mu.Unlock()
+	if p.nobodyLeft {
+		want[""] = []parley.UrgentState{parley.UrgentEnded} // a later user of the creator's name must not be told
+	}
 	if state := s.state.UrgentOutcome(p.id).State; !slices.Contains(want[closer], state) {
 		s.Fatalf("%v is %q, but what readers have seen of its end is %q", p.id, state, closer)
 	}
