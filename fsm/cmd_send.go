@@ -66,7 +66,7 @@ func (send *sendCmd) store(st *state) reply {
 		return rep
 	}
 	evict, rep := st.planSpace(send, box, r)
-	// Nothing that is full may keep an urgent message ringing. Each of them is stopped only once.
+	// Nothing that is full may keep an urgent message notifying. Each of them is stopped only once.
 	mustFit := send.attrLen > 0 && st.urgentStoppedBy(send) != nil
 	if !mustFit && !rep.refused() {
 		rep = st.chargeEviction(send, box, r, evict)

@@ -284,7 +284,7 @@ func (st *state) trackAlerts(send *sendCmd, id parley.MessageID) {
 }
 
 // resolveDespiteRefusal ends the urgent messages that a refused post of a webhook resolves. A full disk or
-// a moderated room keeps its text out, but must not keep phones ringing for an outage that is over.
+// a moderated room keeps its text out, but must not keep notifying people of an outage that is over.
 func (st *state) resolveDespiteRefusal(send *sendCmd) {
 	if send.as.name != send.to {
 		return

@@ -203,7 +203,7 @@ func idleCost(t *testing.T, browser context.Context, c devCluster) float64 {
 	p.Enter(model)
 	time.Sleep(6 * time.Second) // until it has acknowledged what it has shown
 	p.Do(script(`traffic.Calls = []`))
-	time.Sleep(period)
+	time.Sleep(period) // the recording lasts this long
 	traffic, err := chromedp.Run(p.Ctx, chromedp.Evaluate[tabTraffic](`traffic`))
 	if err != nil {
 		t.Fatal(err)
@@ -235,9 +235,9 @@ func idleCost(t *testing.T, browser context.Context, c devCluster) float64 {
 	for _, start := range starts {
 		running.Go(start)
 	}
-	time.Sleep(period / 2)
+	time.Sleep(period / 2) // until all tabs have connected
 	before := processorTime(t, c.pid)
-	time.Sleep(period)
+	time.Sleep(period) // the measurement lasts this long
 	return float64((processorTime(t, c.pid) - before).Milliseconds()) / period.Seconds()
 }
 
