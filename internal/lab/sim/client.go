@@ -23,11 +23,11 @@ type Client struct {
 
 var _ parley.Service = (*Client)(nil)
 
-// NewClient returns a client on a host of its own.
+// NewClient returns a client on a host of its own, beside the node that it uses first.
 func NewClient(n *Net, host string, nodes []string, rng *rand.Rand) *Client {
-	return &Client{
-		port: n.Listen(host, nil), nodes: nodes, rng: rng, now: nodes[rng.IntN(len(nodes))],
-	}
+	first := nodes[rng.IntN(len(nodes))]
+	n.Colocate(host, first)
+	return &Client{port: n.Listen(host, nil), nodes: nodes, rng: rng, now: first}
 }
 
 // Close closes the client's connections.
@@ -93,19 +93,11 @@ func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID)
 			yield(parley.Message{}, err)
 			return
 		}
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(conn.ctx, cancel)()
-		for m, err := range conn.target().Watch(ctx, user, after) {
-			if !conn.pass(conn.to.name, conn.from.name) {
-				err = conn.interrupted()
-			}
+		for m, err := range conn.watch(ctx, user, after) {
 			if err != nil {
 				c.changeNode(node)
-				yield(parley.Message{}, err)
-				return
 			}
-			if !yield(m, nil) {
+			if !yield(m, err) {
 				return
 			}
 		}

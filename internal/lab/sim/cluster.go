@@ -50,6 +50,21 @@ type host struct {
 	join   bool       // it has lost its data once: it must join
 }
 
+// NewCluster returns a cluster of the nodes n1, n2 and so on, on a network of its own. No node runs
+// yet. Their data will be in dir, which must exist.
+func NewCluster(seed uint64, dir string, nodes int, topology Topology, log *slog.Logger) *Cluster {
+	c := &Cluster{
+		net: NewNet(rand.New(rand.NewPCG(seed, 3))), dir: dir, log: log, replicas: check.NewReplicas(),
+		hosts:  make(map[string]*host),
+		copies: copies{rng: rand.New(rand.NewPCG(seed, 2)), tries: make(map[string]int)},
+	}
+	for i := range nodes {
+		c.names = append(c.names, fmt.Sprint("n", i+1))
+	}
+	topology.Apply(c.net, c.names)
+	return c
+}
+
 // wrongClock returns the time of a clock that jumps every few seconds: it is a year behind, right,
 // or a year ahead.
 func wrongClock() time.Time {

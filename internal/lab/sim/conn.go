@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"iter"
 	"sync"
 	"time"
 
@@ -19,10 +20,7 @@ type conn struct {
 	ctx      context.Context // context of the requests at the receiver
 	cancel   context.CancelFunc
 	reset    <-chan struct{}
-
-	mu     sync.Mutex
-	queue  []func() // messages to deliver, in order
-	moving bool     // a goroutine is delivering the queue
+	commands *stream
 }
 
 // dial returns the connection to a node. It makes one if there is none.
@@ -38,6 +36,7 @@ func (p *Port) dial(to string) (*conn, error) {
 		return nil, parley.Errorf(parley.CodeNotLeader, "no connection to %s", to)
 	}
 	c := &conn{from: p, to: q, closed: make(chan struct{}), reset: p.net.broken(p.name, to)}
+	c.commands = p.net.newStream(p.name, to)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	p.conns[to] = c
 	go func() {
@@ -78,7 +77,7 @@ func (c *conn) interrupted() error {
 func (c *conn) start(r parley.Request, forwarded bool, done func(parley.Result, error)) {
 	finish := first(done)
 	stop := context.AfterFunc(c.ctx, func() { finish(parley.Result{}, c.interrupted()) })
-	c.push(func() {
+	c.push(c.commands, c.from, func() {
 		if c.to.dead() {
 			return
 		}
@@ -104,40 +103,18 @@ func first(done func(parley.Result, error)) func(parley.Result, error) {
 	return func(r parley.Result, err error) { once.Do(func() { done(r, err) }) }
 }
 
-// push appends a message to the queue.
-func (c *conn) push(deliver func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.queue = append(c.queue, deliver)
-	if !c.moving {
-		c.moving = true
-		go c.move()
-	}
-}
-
-// move delivers the queue until it is empty. Messages may arrive after the connection is
-// closed.
-func (c *conn) move() {
-	for {
-		c.mu.Lock()
-		now := c.queue
-		c.queue = nil
-		c.moving = len(now) > 0
-		c.mu.Unlock()
-		if len(now) == 0 {
+// push sends a message from one end of the connection, behind the earlier ones of a stream. It may
+// arrive after the connection is closed.
+func (c *conn) push(s *stream, sender *Port, deliver func()) {
+	limit := time.AfterFunc(idleTimeout, c.close)
+	s.send(func(f fate) {
+		limit.Stop()
+		if f == lost || sender.powerLost.Load() {
+			c.close()
 			return
 		}
-		limit := time.AfterFunc(idleTimeout, c.close)
-		f := c.from.net.carry(c.from.name, c.to.name)
-		limit.Stop()
-		if f == lost || c.from.powerLost.Load() {
-			c.close()
-			continue
-		}
-		for _, deliver := range now {
-			deliver()
-		}
-	}
+		deliver()
+	})
 }
 
 // pass sleeps for the transit time of one message, and reports whether the message arrives.
@@ -148,6 +125,47 @@ func (c *conn) pass(from, to string) bool {
 		c.close()
 	}
 	return !c.isClosed()
+}
+
+// watchWindow is how many messages of a watch may be in transit or unread.
+const watchWindow = 32
+
+// watch runs a watch at the other end of c. It ends after the first error.
+func (c *conn) watch(ctx context.Context, user string, after parley.MessageID) iter.Seq2[parley.Message, error] {
+	type item struct {
+		message parley.Message
+		err     error
+	}
+	return func(yield func(parley.Message, error) bool) {
+		there, cancel := context.WithCancel(c.ctx)
+		defer cancel()
+		window, arrived := make(chan struct{}, watchWindow), make(chan item, watchWindow)
+		go func() {
+			s := c.from.net.newStream(c.to.name, c.from.name)
+			for m, err := range c.target().Watch(there, user, after) {
+				select {
+				case window <- struct{}{}:
+					c.push(s, c.to, func() { arrived <- item{m, err} })
+				case <-there.Done():
+					return
+				}
+			}
+		}()
+		for {
+			var next item
+			select {
+			case next = <-arrived:
+				<-window
+			case <-c.closed:
+				next.err = c.interrupted()
+			case <-ctx.Done():
+				next.err = context.Cause(ctx)
+			}
+			if !yield(next.message, next.err) || next.err != nil {
+				return
+			}
+		}
+	}
 }
 
 // ask simulates a remote call: it runs answer at the other end of c, with network delays and

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -8,7 +9,8 @@ import (
 )
 
 // Net is a network in memory. Each host has a name, and at most one process that listens, its
-// [Port]. Every message takes time. Each direction of a link can be slow, lossy or cut.
+// [Port]. Every message takes time: that of a LAN, plus the delay of a long line if there is one.
+// Each direction of a link can be slow, lossy or cut.
 //
 // The network behaves as TCP does. The messages of one connection arrive once and in order.
 // Those of different connections can overtake each other. A message that was sent during a
@@ -19,11 +21,13 @@ type Net struct {
 	rng   *rand.Rand
 	ports map[string]*Port
 	links map[[2]string]*link
-	stats map[string]int // messages by fate
+	sites map[string]string // maps a host to the one beside which it stands
+	stats map[string]int    // messages by fate
 }
 
 // link is one direction between two hosts.
 type link struct {
+	delay time.Duration // added to each message, with jitter
 	slow  time.Duration // added to each message, at most
 	loss  float64       // fraction of the messages that TCP retransmits
 	twice float64       // fraction of Raft's messages that arrive twice
@@ -41,9 +45,15 @@ const (
 	rpcTimeout  = 10 * time.Second       // timeout of a message of Raft
 )
 
+// jitter is the largest random addition to the delay of a long line, as a fraction of it.
+const jitter = 0.05
+
 // NewNet returns a network without hosts.
 func NewNet(rng *rand.Rand) *Net {
-	return &Net{rng: rng, ports: make(map[string]*Port), links: make(map[[2]string]*link), stats: make(map[string]int)}
+	return &Net{
+		rng: rng, ports: make(map[string]*Port), links: make(map[[2]string]*link),
+		sites: make(map[string]string), stats: make(map[string]int),
+	}
 }
 
 // link returns one direction. mu is held.
@@ -62,6 +72,23 @@ func (n *Net) port(host string) *Port {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.ports[host]
+}
+
+// SetDelay puts a long line between two hosts: each message takes oneWay longer, in both directions,
+// and up to 5 % more. It may be called at any time.
+func (n *Net) SetDelay(a, b string, oneWay time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.link(a, b).delay = oneWay
+	n.link(b, a).delay = oneWay
+}
+
+// Colocate puts a host beside another one, so that it has the same long lines. It does not share
+// that host's faults.
+func (n *Net) Colocate(host, beside string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.sites[host] = beside
 }
 
 // Cut holds all messages in one direction until the returned function is called.
@@ -136,34 +163,50 @@ const (
 	lost    fate = "lost in a cut"
 )
 
-// carry sleeps for the transit time of a message, and returns what happened to it. During a cut,
-// the message waits for the repair, and is then lost half of the time.
-func (n *Net) carry(from, to string) fate {
+// transit is what lies ahead of a message that has just been sent.
+type transit struct {
+	delay    time.Duration
+	cut      <-chan struct{} // not nil: the message waits until it is closed
+	survives bool            // the message arrives after the cut
+}
+
+// depart decides the transit of a message that is sent now.
+func (n *Net) depart(from, to string) transit {
 	n.mu.Lock()
+	defer n.mu.Unlock()
 	l := n.link(from, to)
 	d := fastest + time.Duration(n.rng.Int64N(int64(ordinary-fastest)))
+	line := n.link(cmp.Or(n.sites[from], from), cmp.Or(n.sites[to], to)).delay
+	d += line + time.Duration(jitter*n.rng.Float64()*float64(line))
 	if l.slow > 0 {
 		d += time.Duration(n.rng.Int64N(int64(l.slow)))
 	}
 	for again := resend; l.loss > 0 && n.rng.Float64() < l.loss && again < 8*resend; again *= 2 {
 		d += again
 	}
-	held := l.held
-	survives := n.rng.IntN(2) == 0
-	n.mu.Unlock()
-	time.Sleep(d)
-	f := arrives
-	if held != nil {
-		<-held
-		f = lost
-		if survives {
-			f = late
-			time.Sleep(d)
-		}
+	return transit{delay: d, cut: l.held, survives: n.rng.IntN(2) == 0}
+}
+
+// outlastCut sleeps until the cut is repaired and the message has arrived, unless it is lost.
+func (t transit) outlastCut() fate {
+	<-t.cut
+	if !t.survives {
+		return lost
 	}
-	n.mu.Lock()
-	n.stats[string(f)]++
-	n.mu.Unlock()
+	time.Sleep(t.delay)
+	return late
+}
+
+// carry sleeps for the transit time of a message, and returns what happened to it. During a cut,
+// the message waits for the repair, and is then lost half of the time.
+func (n *Net) carry(from, to string) fate {
+	t := n.depart(from, to)
+	time.Sleep(t.delay)
+	f := arrives
+	if t.cut != nil {
+		f = t.outlastCut()
+	}
+	n.count(string(f))
 	return f
 }
 

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/lab/check"
 )
 
 var stories = flag.Int("stories", 6, "`number` of random stories in TestRandomOldCopy")
@@ -108,12 +107,8 @@ func tell(t *testing.T, seed uint64, steps string) *story {
 	defer os.RemoveAll(dir)
 	s := &story{t: t}
 	synctest.Test(t, func(*testing.T) {
-		net := NewNet(rand.New(rand.NewPCG(seed, 0)))
-		s.c = &Cluster{
-			net: net, dir: dir, names: []string{"n1", "n2", "n3"}, log: slog.New(slog.NewTextHandler(&s.log, nil)), replicas: check.NewReplicas(),
-			hosts: make(map[string]*host), copies: copies{rng: rand.New(rand.NewPCG(seed, 1)), tries: make(map[string]int)},
-		}
-		s.client = NewClient(net, "client", s.c.names, rand.New(rand.NewPCG(seed, 2)))
+		s.c = NewCluster(seed, dir, 3, LAN, slog.New(slog.NewTextHandler(&s.log, nil)))
+		s.client = NewClient(s.c.net, "client", s.c.names, rand.New(rand.NewPCG(seed, 0)))
 		for step := range strings.SplitSeq("start n1 n2 n3; lead n1; create ann; "+steps, "; ") {
 			words := strings.Fields(step)
 			for _, word := range words[1:] {
@@ -123,7 +118,7 @@ func tell(t *testing.T, seed uint64, steps string) *story {
 		}
 		s.end()
 		s.c.Close()
-		net.KillAll()
+		s.c.net.KillAll()
 		time.Sleep(drains)
 	})
 	return s

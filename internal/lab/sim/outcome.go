@@ -18,6 +18,7 @@ import (
 type Outcome struct {
 	Runs       int
 	Virtual    time.Duration  // total virtual time
+	Clusters   map[string]int // simulations, by topology and number of nodes
 	Faults     map[string]int // injected faults, by kind
 	Messages   map[string]int // network messages, by fate
 	Images     map[string]int // copies of the data of killed nodes, by how they were made
@@ -39,6 +40,7 @@ const checkLimit = 20 * time.Second
 func (s *Simulation) Judge() Outcome {
 	o := Outcome{
 		Runs: 1, Virtual: s.took, Faults: s.done, Operations: s.history.Len(),
+		Clusters: map[string]int{fmt.Sprintf("%s/%d", s.topology.Name, s.nodes): 1},
 		Delivery: s.log.Verdict(), Violations: slices.Clone(s.problems),
 	}
 	if s.net != nil {
@@ -91,6 +93,7 @@ func (o *Outcome) Add(p Outcome) {
 	o.Runs += p.Runs
 	o.Virtual += p.Virtual
 	o.Faults, o.Messages, o.Images = plus(o.Faults, p.Faults), plus(o.Messages, p.Messages), plus(o.Images, p.Images)
+	o.Clusters = plus(o.Clusters, p.Clusters)
 	o.Operations += p.Operations
 	o.Parts += p.Parts
 	o.Files += p.Files
@@ -127,6 +130,7 @@ func (o Outcome) String() string {
 	}
 	fmt.Fprintf(&b, "%d simulations, %v of virtual time, %d terms, %d faults, %d violations\n",
 		o.Runs, o.Virtual.Round(time.Second), o.Compared.Terms, faults, len(o.Violations))
+	fmt.Fprintf(&b, "topology/nodes: %s\n", counts(o.Clusters))
 	fmt.Fprintf(&b, "linearizability: %d operations checked in %d parts, the largest of %d\n", o.Operations, o.Parts, o.Largest)
 	fmt.Fprintf(&b, "mail: %v\n", o.Delivery)
 	fmt.Fprintf(&b, "files: %d acknowledged, and read from every node\n", o.Files)
@@ -149,7 +153,7 @@ func counts(m map[string]int) string {
 // history.
 func (s *Simulation) Keep(o Outcome, dir, command string) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "seed %d: %d nodes, %v\nrepeat it with: %s\n\n", s.Seed, s.nodes, s.length, command)
+	fmt.Fprintf(&b, "seed %d: %d nodes, %v, %v\nrepeat it with: %s\n\n", s.Seed, s.nodes, s.topology, s.length, command)
 	for _, f := range s.Faults() {
 		fmt.Fprintln(&b, f)
 	}

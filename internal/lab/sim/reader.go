@@ -41,6 +41,7 @@ func (r *reader) run(c *Client) {
 
 // watch reads messages until the watch ends.
 func (r *reader) watch(ctx context.Context, c *Client) error {
+	var nextAck time.Time
 	for m, err := range c.Watch(ctx, r.box, r.at) {
 		if err != nil {
 			return err
@@ -51,8 +52,10 @@ func (r *reader) watch(ctx context.Context, c *Client) error {
 			r.seen.Deliver(m)
 		}
 		r.at, r.pending = m.ID, m.ID
-		if r.acks && m.Number%4 == 0 {
+		// On a long line, a reader that spent all its time waiting for acknowledgements would fall behind.
+		if began := time.Now(); r.acks && m.Number%4 == 0 && began.After(nextAck) {
 			r.ack(c)
+			nextAck = time.Now().Add(time.Since(began))
 		}
 	}
 	return nil

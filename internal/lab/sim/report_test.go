@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
-	"math/rand/v2"
 	"os"
 	"regexp"
 	"slices"
@@ -13,8 +12,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/parley-chat/parley/internal/lab/check"
 )
 
 // TestOneLineForEachEvent: a node logs what happens to the others, each event on one line, and
@@ -92,10 +89,7 @@ func readLog(t *testing.T, test func(t *testing.T, c *Cluster, leader, here, oth
 	defer os.RemoveAll(dir)
 	synctest.Test(t, func(t *testing.T) {
 		log := &nodeLog{}
-		c := &Cluster{
-			net: NewNet(rand.New(rand.NewPCG(19, 0))), dir: dir, names: []string{"n1", "n2", "n3"}, log: slog.New(slog.NewTextHandler(log, nil)), replicas: check.NewReplicas(),
-			hosts: make(map[string]*host), copies: copies{rng: rand.New(rand.NewPCG(19, 1)), tries: make(map[string]int)},
-		}
+		c := NewCluster(19, dir, 3, LAN, slog.New(slog.NewTextHandler(log, nil)))
 		start := func(names ...string) {
 			for _, name := range names {
 				if err := c.Start(name); err != nil {

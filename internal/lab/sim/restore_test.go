@@ -29,12 +29,9 @@ func TestRestore(t *testing.T) {
 	}
 	defer os.RemoveAll(dir)
 	synctest.Test(t, func(t *testing.T) {
-		rng := rand.New(rand.NewPCG(16, 0))
-		r := &restoreTest{t: t, rng: rng, net: NewNet(rand.New(rand.NewPCG(16, 1)))} // the net has a lock of its own
-		r.c = &Cluster{
-			net: r.net, dir: dir, names: []string{"n1", "n2", "n3"}, wrongClockHost: "n1", log: slog.New(slog.DiscardHandler), replicas: check.NewReplicas(),
-			hosts: make(map[string]*host), copies: copies{rng: rng, tries: make(map[string]int)},
-		}
+		c := NewCluster(16, dir, 3, LAN, slog.New(slog.DiscardHandler))
+		c.wrongClockHost = "n1"
+		r := &restoreTest{t: t, rng: rand.New(rand.NewPCG(16, 0)), net: c.net, c: c}
 		r.run()
 	})
 }

@@ -24,6 +24,8 @@ var (
 	keep  = flag.String("keep", "", "directory for what failed (default: the system's for temporary files)")
 	tries = flag.Int("shrink", 20, "reruns to find fewer faults that still make a simulation fail")
 	lasts = flag.Duration("for", 0, "begin no other simulation after this time (0 = no limit)")
+
+	topology = flag.String("topology", "", "lan, far, continent, world, one-far or uneven (default: the seed decides)")
 )
 
 // regressions are seeds that once found a bug: a leader that was never forgotten, a
@@ -126,7 +128,11 @@ func run(t *testing.T, s uint64, only []int) (*Simulation, Outcome) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := New(s, dir)
+	e, err := New(s, dir, *topology)
+	if err != nil {
+		os.Remove(dir)
+		t.Fatal(err)
+	}
 	e.Only = only
 	synctest.Test(t, func(*testing.T) { e.Run() })
 	return e, e.Judge()
@@ -139,7 +145,8 @@ func report(t *testing.T, e *Simulation, o Outcome) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := fmt.Sprintf("go test ./internal/lab/sim -run '^TestSim$' -count=1 -v -seed %d", e.Seed)
+	command := fmt.Sprintf("go test ./internal/lab/sim -run '^TestSim$' -count=1 -v -seed %d -topology %s",
+		e.Seed, e.topology.Name)
 	if e.Only != nil {
 		command += " -only " + listed(e.Only)
 	}

@@ -21,6 +21,7 @@ type Simulation struct {
 	Only []int  // numbers of the faults that happen; nil: all
 
 	nodes    int
+	topology Topology
 	trailing uint64 // log entries that are kept after a snapshot; 0: all
 	length   time.Duration
 	faults   []Fault
@@ -48,8 +49,13 @@ const (
 	drains         = 30 * time.Second           // messages to dead processes time out; synctest panics if a goroutine is left
 )
 
-// New returns a simulation. The seed decides what will happen.
-func New(seed uint64, dir string) *Simulation {
+// farStretch is how much longer a simulation with long lines lasts, and each of its faults. Elections
+// take longer there, and would otherwise seldom end before the next fault.
+const farStretch = 3
+
+// New returns a simulation. The seed decides what will happen. topology is the name of a topology,
+// "far" for any with long lines, or "" to let the seed decide.
+func New(seed uint64, dir, topology string) (*Simulation, error) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	s := &Simulation{Seed: seed, Dir: dir, nodes: 3, done: make(map[string]int)}
 	if rng.IntN(3) == 0 {
@@ -60,10 +66,21 @@ func New(seed uint64, dir string) *Simulation {
 	if rng.IntN(2) == 0 {
 		s.trailing = 20 + rng.Uint64N(200)
 	}
+	var err error
+	if s.topology, err = chooseTopology(rng, topology); err != nil {
+		return nil, err
+	}
+	if s.topology.isFar() {
+		s.length *= farStretch
+		for i := range s.faults {
+			s.faults[i].At *= farStretch
+			s.faults[i].For *= farStretch
+		}
+	}
 	s.history, s.log, s.replicas = check.NewHistory(), check.NewLog(), check.NewReplicas()
 	s.trace = &trace{}
 	s.flushes, _ = interceptFlushes() // nil on error: then no power is lost and no disk fails
-	return s
+	return s, nil
 }
 
 // Faults returns the faults that will happen.
@@ -77,16 +94,10 @@ func (s *Simulation) Faults() []Fault {
 // returns. Call Judge afterwards, outside the bubble.
 func (s *Simulation) Run() {
 	logger := slog.New(slog.NewTextHandler(s.trace, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	rng := rand.New(rand.NewPCG(s.Seed, 2))
-	s.net = NewNet(rand.New(rand.NewPCG(s.Seed, 3)))
-	s.cluster = &Cluster{
-		net: s.net, dir: s.Dir, log: logger, replicas: s.replicas, flushes: s.flushes,
-		trailing: s.trailing, wrongClockHost: "n1", upload: make(chan struct{}, 1),
-		hosts: make(map[string]*host), copies: copies{rng: rng, tries: make(map[string]int)},
-	}
-	for i := range s.nodes {
-		s.cluster.names = append(s.cluster.names, fmt.Sprint("n", i+1))
-	}
+	s.cluster = NewCluster(s.Seed, s.Dir, s.nodes, s.topology, logger)
+	s.cluster.flushes, s.cluster.trailing = s.flushes, s.trailing
+	s.cluster.wrongClockHost, s.cluster.upload = "n1", make(chan struct{}, 1)
+	s.cluster.replicas, s.net = s.replicas, s.cluster.net
 	stop, stopWriting := context.WithCancel(context.Background())
 	end, stopReading := context.WithCancel(context.Background())
 	s.load = &Load{
