@@ -29,6 +29,7 @@ func TestWebClient(t *testing.T) {
 	t.Run("history", func(t *testing.T) { testHistory(t, browser, c) })
 	t.Run("attackers", func(t *testing.T) { testAttackers(t, browser, c) })
 	t.Run("accounts", func(t *testing.T) { testAccounts(t, browser, c) })
+	t.Run("logout", func(t *testing.T) { testLogOut(t, browser, c) })
 	t.Run("find", func(t *testing.T) { testFind(t, browser, c) })
 	t.Run("unread", func(t *testing.T) { testUnread(t, browser, c) })
 	t.Run("away", func(t *testing.T) { testAway(t, browser, c) })

@@ -45,6 +45,6 @@ test('clearing the storage deletes only what the web client has stored', async (
   save('draft.#ops', 'text');
   await withFiles(files => files.put(new Blob(['x']), 'key'));
   equal([load('draft.#ops'), keysWith('draft.')], ['text', ['draft.#ops']]);
-  await clearStorage();
+  clearStorage();
   equal([Object.keys(localStorage), await withFiles(files => files.get('key'))], [['other'], undefined]);
 });

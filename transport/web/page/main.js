@@ -11,7 +11,7 @@ import { watch } from './api/watch.js';
 import { throttle } from './lib/async.js';
 import { sentence } from './lib/format.js';
 import { fromHash } from './lib/names.js';
-import { load, onChangedElsewhere, save } from './lib/storage.js';
+import { clearStorage, load, onChangedElsewhere, save } from './lib/storage.js';
 import {
   isForMe, loadConversations, loadUnlistedMail, noteMessage, refreshConversations, reloadConversations, setReady,
   setVisible,
@@ -53,6 +53,7 @@ function isSupported() {
 
 function main() {
   restoreLogin();
+  if (!login.authorization) deleteUserData();
   loadOfflineCopy();
   initRouter();
   initNotices();
@@ -74,6 +75,16 @@ function main() {
   if (login.authorization) startChat(false);
   else showAddress();
   checkCluster();
+}
+
+/**
+ * Deletes what the last login has left. When a login ends, each tab reloads, which stops all that it has in flight.
+ * So the tab that starts last cleans up after all others.
+ */
+function deleteUserData() {
+  if (login.user) deleteOfflineCopy(); // the login has only expired, so drafts and unsent messages stay
+  else clearStorage();
+  removeWorker();
 }
 
 function showAddress() {
@@ -137,10 +148,7 @@ async function endChat(refusal, authorization) {
   if (!['UNAUTHENTICATED', 'NO_SUCH_USER', 'BAD_REQUEST'].includes(refusal.class)) {
     return showHint(sentence(refusal.message));
   }
-  if (!await renewLogin(authorization)) {
-    deleteOfflineCopy();
-    await removeWorker();
-  }
+  await renewLogin(authorization);
   location.reload();
 }
 

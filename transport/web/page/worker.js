@@ -15,18 +15,18 @@ const CONFIRM_TIMEOUT_MS = 4000;
 worker.addEventListener('install', event => event.waitUntil(install()));
 
 async function install() {
-  await cacheClient(await fetch('/'));
+  await cacheClient(await caches.open(CACHE), await fetch('/'));
   await worker.skipWaiting();
 }
 
 /**
  * Replaces the cached version. index.html goes in last, so the cache always has the files that it names.
+ * @param {Cache} cache
  * @param {Response} page
  */
-async function cacheClient(page) {
+async function cacheClient(cache, page) {
   const html = await page.clone().text();
   const paths = new Set(html.match(/(?<=(?:href|src)=")\/[^"]+\.\w+(?=")/g));
-  const cache = await caches.open(CACHE);
   await Promise.all([...paths].map(async path => {
     const file = await fetch(path);
     // During an upgrade, a node with another version can answer. A Cache would ignore its no-store.
@@ -57,11 +57,13 @@ const getFile = async path => await caches.match(path) ?? fetch(path);
 async function getPage(event) {
   const cached = await caches.match('/');
   if (!cached) return fetch('/');
+  // Opened later, the cache would come back after the page has deleted it for a logout.
+  const cache = await caches.open(CACHE);
   const fresh = fetch('/').then(response => response.ok ? response : undefined, () => undefined);
   // The policy names the nodes, which can change without an upgrade.
   const differs = (/** @type {Response} */ page) =>
     ['Etag', 'Content-Security-Policy'].some(name => page.headers.get(name) !== cached.headers.get(name));
-  event.waitUntil(fresh.then(page => page && differs(page) ? cacheClient(page.clone()) : undefined));
+  event.waitUntil(fresh.then(page => page && differs(page) ? cacheClient(cache, page.clone()) : undefined));
   const isReload = event.request.cache === 'no-cache';
   if (!isReload) return cached;
   /** @type {Promise<undefined>} */

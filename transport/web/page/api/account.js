@@ -1,6 +1,6 @@
 // Signing up, logging in and out, and passwords.
 
-import { clearStorage, keysWith, load, save } from '../lib/storage.js';
+import { clearStorage, closeStorage, keysWith, load, save } from '../lib/storage.js';
 import { asRefusal, basicAuth, call, command, login, Refusal, tryCall } from './cluster.js';
 import { randomHex } from './outbox.js';
 
@@ -18,6 +18,9 @@ let loginSettled = Promise.resolve();
 export function restoreLogin() {
   Object.assign(login, load('login'));
 }
+
+/** Reports whether the browser is logged in. A tab keeps its own copy of a login that has ended until it reloads. */
+export const isLoginStored = () => Boolean(load('login')?.authorization);
 
 /** @param {Partial<typeof login>} changes */
 function updateLogin(changes) {
@@ -164,22 +167,20 @@ export async function logOutOtherBrowsers() {
 /** Revokes the token, and deletes what the browser has stored. The caller must reload the tab. */
 export async function logOut() {
   loginSettled = new Promise(() => {});
-  save('login', null);
+  clearStorage();
+  closeStorage();
   // Without a majority, the token stays valid, but nobody has it any more.
   if (login.tokenId) await tryCall('RevokeToken', { user: login.user, tokenId: login.tokenId });
-  await clearStorage();
 }
 
 /**
  * Handles a login that the cluster no longer accepts. The caller must reload the tab.
  * @param {string} authorization the header that was refused
- * @returns {Promise<boolean>} false if the user must log in again
  */
 export async function renewLogin(authorization) {
   await loginSettled;
-  if (load('login')?.authorization !== authorization) return true; // this tab or another one has a newer login
+  if (load('login')?.authorization !== authorization) return; // this tab or another one has a newer login
   // Nobody but this browser knows a random password, so it must not be forgotten while it works.
-  if (login.password && await logIn(login.user, login.password).catch(() => false)) return true;
+  if (login.password && await logIn(login.user, login.password).catch(() => false)) return;
   save('login', { user: login.user });
-  return false;
 }

@@ -3,6 +3,10 @@
 
 const PREFIX = 'parley.';
 const DATABASE = 'parley';
+/** These values are about the cluster, and stay after a logout. */
+const CLUSTER_KEYS = ['nodes'];
+
+let closed = false;
 
 /**
  * @param {string} key
@@ -21,6 +25,7 @@ export function load(key) {
  * @param {unknown} value null deletes the key
  */
 export function save(key, value) {
+  if (closed) return;
   try {
     if (value === null) localStorage.removeItem(PREFIX + key);
     else localStorage.setItem(PREFIX + key, JSON.stringify(value));
@@ -55,7 +60,8 @@ export function onChangedElsewhere(key, listener) {
  * @param {(files: IDBObjectStore) => IDBRequest} makeRequest
  * @returns {Promise<any>} its result, or undefined after an error
  */
-export function withFiles(makeRequest) {
+export async function withFiles(makeRequest) {
+  if (closed) return undefined;
   return new Promise(resolve => {
     const opening = indexedDB.open(DATABASE);
     opening.onerror = () => resolve(undefined);
@@ -68,11 +74,19 @@ export function withFiles(makeRequest) {
   });
 }
 
-/** Deletes all values and files. */
-export async function clearStorage() {
-  await new Promise(resolve => {
-    const request = indexedDB.deleteDatabase(DATABASE);
-    request.onsuccess = request.onerror = request.onblocked = resolve;
-  });
-  for (const key of keysWith('')) save(key, null);
+/** Deletes the user's values at once, and the files soon after. */
+export function clearStorage() {
+  for (const key of keysWith('')) {
+    if (!CLUSTER_KEYS.includes(key)) save(key, null);
+  }
+  try {
+    indexedDB.deleteDatabase(DATABASE);
+  } catch {
+    // See above.
+  }
+}
+
+/** Makes this tab store nothing more, whatever it is still doing. */
+export function closeStorage() {
+  closed = true;
 }

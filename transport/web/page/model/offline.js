@@ -1,5 +1,6 @@
 // A copy of the list and of the last messages, which is shown while no node answers.
 
+import { isLoginStored } from '../api/account.js';
 import { cluster } from '../api/cluster.js';
 import { load, save } from '../lib/storage.js';
 
@@ -45,7 +46,7 @@ export function loadOfflineCopy() {
 }
 
 export function saveOfflineCopy() {
-  if (!load('login')?.authorization) return; // some tab has logged out
+  if (!isLoginStored()) return; // some tab has logged out
   save('offline', { list, messages: [...messages].map(([name, all]) => [name, all.map(shortened)]) });
 }
 

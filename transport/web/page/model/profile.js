@@ -1,6 +1,7 @@
 // The profile, which is the same on all devices of the user, and this device's push subscription,
 // which is one of its items.
 
+import { isLoginStored } from '../api/account.js';
 import { call, login, Refusal } from '../api/cluster.js';
 import { randomHex } from '../api/outbox.js';
 import { Signal, sleep } from '../lib/async.js';
@@ -72,13 +73,26 @@ export const setQuietHours = hours => setItem('quiet', hours);
 
 /* The service worker, which browsers offer only with a certificate that they trust */
 
-export const installWorker = () => navigator.serviceWorker?.register('/worker.js').catch(() => undefined);
+/** @type {Promise<void> | undefined} */
+let removal;
+
+/** Returns the registration, or undefined if the browser refuses, or the user has logged out. */
+export async function installWorker() {
+  await removal;
+  return isLoginStored() ? navigator.serviceWorker?.register('/worker.js').catch(() => undefined) : undefined;
+}
 
 /** Removes the worker, and with it the push subscription, its notifications and its cache. */
-export async function removeWorker() {
+export function removeWorker() {
+  // The cache goes last, because a worker that is being installed fills it. Unregistering waits for that.
+  removal = unregisterWorker().finally(() => self.caches?.delete(CACHE)).catch(() => {});
+}
+
+async function unregisterWorker() {
   const registration = await navigator.serviceWorker?.getRegistration();
-  for (const notification of await registration?.getNotifications?.() ?? []) notification.close();
-  await Promise.allSettled([registration?.unregister(), self.caches?.delete(CACHE)]);
+  const notifications = await registration?.getNotifications?.().catch(() => []); // it may not be active yet
+  for (const notification of notifications ?? []) notification.close();
+  await registration?.unregister();
 }
 
 /* Push notifications */
@@ -140,6 +154,7 @@ export async function subscribeDevice() {
     throw cannotSubscribe('this network does not reach the push service of the browser. ' +
       'Add ntfy or Gotify instead');
   }
+  if (!isLoginStored()) throw cannotSubscribe('you have logged out');
   // The worker confirms urgent messages while no tab is open, and cannot read localStorage.
   const credentials = JSON.stringify({ authorization: login.authorization, nodes: load('nodes') });
   await (await caches.open(CACHE)).put('/login', new Response(credentials));

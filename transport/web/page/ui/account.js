@@ -5,7 +5,7 @@ import { asRefusal, login } from '../api/cluster.js';
 import { formatClock, formatDay, listOf, sentence } from '../lib/format.js';
 import {
   addDevice, allDevices, deviceSubscribed, isThisDevice, profileChanged, pushEnabled, quietHours, removeDevice,
-  removeWorker, setQuietHours, subscribeDevice, testDevice,
+  setQuietHours, subscribeDevice, testDevice,
 } from '../model/profile.js';
 import { showHint } from './composer.js';
 import {
@@ -187,6 +187,5 @@ async function confirmAndLogOut() {
   if (login.password && !await confirmAction(`Give up the name ${login.user}?`, consequence, 'Give it up')) return;
   if (!login.password && !await confirmLossOfDevices(tokenId => tokenId === login.tokenId, 'Log out?')) return;
   await logOut();
-  await removeWorker();
   location.replace('/');
 }
