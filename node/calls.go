@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/node/internal/store"
 )
@@ -227,9 +228,17 @@ func (n *Node) status(ctx context.Context) (parley.Result, error) {
 		}
 	}
 	names := slices.Sorted(maps.Keys(known))
-	identities := n.identifyAll(ctx, names)
-	if err := ctx.Err(); err != nil {
+	others := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == n.cfg.Name })
+	var identities map[string]identity
+	err := fair.Suspend(ctx, func() error {
+		identities = n.identifyAll(ctx, others)
+		return ctx.Err()
+	})
+	if err != nil {
 		return parley.Result{}, err
+	}
+	if slices.Contains(names, n.cfg.Name) {
+		identities[n.cfg.Name] = n.identity()
 	}
 	r := parley.Result{Code: parley.CodeOK, Detail: n.formatWarnings(names, identities)}
 	newest := uint64(0) // the highest term of any leader; a leader of an older term has been deposed

@@ -9,6 +9,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/fair"
 )
 
 const (
@@ -54,10 +55,25 @@ func (n *Node) getPresence(ctx context.Context, q parley.Presence) (parley.Resul
 	if err != nil {
 		return parley.Result{}, err
 	}
+	online := n.handlePresence(ask).Online
+	err = fair.Suspend(ctx, func() error {
+		online = append(online, n.askPresence(ctx, body)...)
+		return nil
+	})
+	if err != nil {
+		return parley.Result{}, err
+	}
+	slices.Sort(online)
+	online = slices.Compact(online)
+	return parley.Result{Names: n.fsm.DisplayNames(online[:min(len(online), maxPresenceNames)])}, nil
+}
+
+// askPresence sends an encoded presenceCall to the other nodes, and returns who is online at those
+// that answer in time.
+func (n *Node) askPresence(ctx context.Context, body []byte) (online []string) {
 	ctx, cancel := context.WithTimeout(ctx, presenceTimeout)
 	defer cancel()
 	var answers sync.WaitGroup
-	all := []presenceCall{n.handlePresence(ask)}
 	var mu sync.Mutex
 	for _, name := range serverNames(n.servers()) {
 		if name == n.cfg.Name {
@@ -69,16 +85,10 @@ func (n *Node) getPresence(ctx context.Context, q parley.Presence) (parley.Resul
 			if err == nil && json.Unmarshal(b, &answer) == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				all = append(all, answer)
+				online = append(online, answer.Online...)
 			}
 		})
 	}
 	answers.Wait()
-	var online []string
-	for _, answer := range all {
-		online = append(online, answer.Online...)
-	}
-	slices.Sort(online)
-	online = slices.Compact(online)
-	return parley.Result{Names: n.fsm.DisplayNames(online[:min(len(online), maxPresenceNames)])}, nil
+	return online
 }

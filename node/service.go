@@ -81,7 +81,7 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 	case parley.OpenSession: // needs no read index, so it works without a quorum
 		return n.fsm.Get(q)
 	}
-	if err := n.waitReadIndex(ctx, forward); err != nil {
+	if err := fair.Suspend(ctx, func() error { return n.waitReadIndex(ctx, forward) }); err != nil {
 		return parley.Result{}, err
 	}
 	if q, ok := q.(parley.Presence); ok {

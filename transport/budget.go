@@ -30,6 +30,9 @@ type Budget struct {
 	// Searches limits the processor time of searches. They do not count as Queries, because they wait
 	// much longer.
 	Searches *fair.Turns
+	// Suspended limits the queries and searches that only wait for other nodes. These take nothing
+	// from Queries and Searches, which a long round trip would otherwise use up; see [fair.Suspend].
+	Suspended *fair.Semaphore
 	// MaxConns is how many connections fit into the memory limit, at the fixed cost of each.
 	MaxConns int
 
@@ -46,6 +49,8 @@ const (
 
 	maxCommands = 2048
 	maxQueries  = 64
+	// maxSuspended is enough for 1,700 queries a second at a round trip of 300 ms.
+	maxSuspended = 512
 
 	maxSearchers = 4 // waiting addresses above which the processors idle between searches
 )
@@ -63,6 +68,7 @@ func NewBudget(leadership parley.Leadership) *Budget {
 		Commands:   fair.NewSemaphore(maxCommands, "pending commands"),
 		Queries:    fair.NewSemaphore(maxQueries, "pending queries"),
 		Searches:   fair.NewTurns(fair.NewCPULimiter(runtime.GOMAXPROCS(0)/4, maxSearchers)),
+		Suspended:  fair.NewBudget(maxSuspended, "queries that wait for other nodes"),
 		leadership: leadership,
 	}
 }
@@ -116,21 +122,32 @@ func (c client) Get(ctx context.Context, q parley.Query) (parley.Result, error) 
 	default:
 		c.b.awaitLeader(ctx)
 	}
-	if q, ok := q.(parley.Search); ok {
-		return c.search(ctx, q)
+	job := &fair.Job{Acquire: c.acquireSlot, Suspended: c.b.Suspended, Who: c.who}
+	if _, ok := q.(parley.Search); ok {
+		job.Acquire = c.acquireTurn
 	}
-	if err := c.b.Queries.Acquire(ctx, c.who, 1); err != nil {
-		return parley.Result{}, parley.Errorf(parley.CodeOverloaded, "canceled before the query had begun: %v", err)
+	if err := job.Begin(ctx); err != nil {
+		return parley.Result{}, err
 	}
-	defer c.b.Queries.Release(c.who, 1)
-	return c.svc.Get(ctx, q)
+	defer job.End()
+	return c.svc.Get(fair.WithJob(ctx, job), q)
 }
 
-func (c client) search(ctx context.Context, q parley.Search) (r parley.Result, err error) {
-	if canceled := c.b.Searches.Do(ctx, c.who, func() { r, err = c.svc.Get(ctx, q) }); canceled != nil {
-		return r, parley.Errorf(parley.CodeOverloaded, "canceled while others were searching: %v", canceled)
+// acquireSlot waits until a query may run.
+func (c client) acquireSlot(ctx context.Context) (release func(), err error) {
+	if err := c.b.Queries.Acquire(ctx, c.who, 1); err != nil {
+		return nil, parley.Errorf(parley.CodeOverloaded, "canceled while other queries were running: %v", err)
 	}
-	return r, err
+	return func() { c.b.Queries.Release(c.who, 1) }, nil
+}
+
+// acquireTurn waits until a search may run.
+func (c client) acquireTurn(ctx context.Context) (release func(), err error) {
+	release, err = c.b.Searches.Acquire(ctx, c.who)
+	if err != nil {
+		return nil, parley.Errorf(parley.CodeOverloaded, "canceled while others were searching: %v", err)
+	}
+	return release, nil
 }
 
 // Upload implements [parley.Files].

@@ -31,25 +31,33 @@ func NewCPULimiter(slots, maxWaiting int) *CPULimiter {
 
 // Do waits for a slot and runs work. If ctx is done first, Do returns its cause.
 func (s *CPULimiter) Do(ctx context.Context, work func()) error {
+	release, err := s.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	work()
+	return nil
+}
+
+// acquire waits for a slot. The time until release counts as work.
+func (s *CPULimiter) acquire(ctx context.Context) (release func(), err error) {
 	s.waiting.Add(1)
+	defer s.waiting.Add(-1)
 	select {
 	case s.slots <- struct{}{}:
-		s.waiting.Add(-1)
 	case <-ctx.Done():
-		s.waiting.Add(-1)
-		return context.Cause(ctx)
+		return nil, context.Cause(ctx)
 	}
 	began := time.Now()
-	defer func() {
+	return func() {
 		rest := s.rest(time.Since(began))
 		if rest == 0 {
 			<-s.slots
 			return
 		}
 		time.AfterFunc(rest, func() { <-s.slots })
-	}()
-	work()
-	return nil
+	}, nil
 }
 
 // rest returns how long a slot stays idle after a job of this duration.

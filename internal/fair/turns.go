@@ -26,21 +26,32 @@ func NewTurns(limiter *CPULimiter) *Turns {
 	return &Turns{limiter: limiter, lanes: make(map[string]*lane)}
 }
 
-// Do runs work when it is the turn of the address who. If ctx is done first, Do returns its cause.
-func (t *Turns) Do(ctx context.Context, who string, work func()) error {
+// Acquire waits until it is the turn of the address who. The turn lasts until release is called.
+// If ctx is done first, Acquire returns its cause.
+func (t *Turns) Acquire(ctx context.Context, who string) (release func(), err error) {
 	if t == nil {
-		work()
-		return nil
+		return func() {}, nil
 	}
 	l := t.count(who, 1)
-	defer t.count(who, -1)
 	select {
 	case l.first <- struct{}{}:
-		defer func() { <-l.first }()
-		return t.limiter.Do(ctx, work)
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		t.count(who, -1)
+		return nil, context.Cause(ctx)
 	}
+	leaveLane := func() {
+		<-l.first
+		t.count(who, -1)
+	}
+	releaseSlot, err := t.limiter.acquire(ctx)
+	if err != nil {
+		leaveLane()
+		return nil, err
+	}
+	return func() {
+		releaseSlot()
+		leaveLane()
+	}, nil
 }
 
 // count adds n to the number of jobs of an address, and returns its lane. Empty lanes are deleted.

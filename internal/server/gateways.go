@@ -51,7 +51,7 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 	frames := framed.New(v.settings.Node.Name, mux.ServerConfig{
 		Service: v.auth.Anonymous, Login: v.auth.Login, Leadership: v.node.Leadership,
 		IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(),
-		Commands: b.Commands, Queries: b.Queries, Memory: b.Memory, Logger: v.log,
+		Commands: b.Commands, Queries: b.Queries, Suspended: b.Suspended, Memory: b.Memory, Logger: v.log,
 	})
 	frames.Generation = v.node.Generation
 	listener := transport.New(transport.Config{

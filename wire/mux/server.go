@@ -52,6 +52,9 @@ type ServerConfig struct {
 	// Commands and Queries limit the pending commands and queries of all connections together. A
 	// connection stops reading while it waits for a slot; nil: unlimited.
 	Commands, Queries *fair.Semaphore
+	// Suspended limits the queries of all connections that only wait for other nodes. Such a query has
+	// neither a slot of Queries nor space for its answer; see [fair.Suspend]. nil: unlimited.
+	Suspended *fair.Semaphore
 	// Memory is the budget for large incoming frames and for output that clients do not read, shared
 	// by all connections; nil: unlimited.
 	Memory *fair.Semaphore
@@ -115,8 +118,9 @@ func Serve(ctx context.Context, nc net.Conn, br wire.Buffer, cfg ServerConfig) e
 func (s *Server) Serve(ctx context.Context, nc net.Conn, br wire.Buffer, address string) error {
 	c := &serverConn{
 		Server: s, nc: nc, address: address,
-		svc: s.cfg.Service(address),
-		in:  wire.NewFrameReader(br, s.cfg.MaxFrame),
+		svc:       s.cfg.Service(address),
+		in:        wire.NewFrameReader(br, s.cfg.MaxFrame),
+		spaceTurn: make(chan struct{}, 1),
 	}
 	c.out.init(nc, s.cfg.WriteTimeout, &s.buffers)
 	c.out.memory = fair.Account{Budget: s.cfg.Memory, Who: address}
@@ -127,8 +131,8 @@ func (s *Server) Serve(ctx context.Context, nc net.Conn, br wire.Buffer, address
 // serverConn is the server's end of one connection.
 //
 // At most MaxBuffered bytes wait for the client, including the space for the answers to
-// pending queries. The small answers to pending commands, and one message for each watch,
-// can exceed this.
+// running queries. The small answers to pending commands, the errors of suspended queries,
+// and one message for each watch, can exceed this.
 type serverConn struct {
 	*Server
 	nc      net.Conn
@@ -141,6 +145,9 @@ type serverConn struct {
 
 	serving  context.Context // ends when the drain begins
 	refusals fair.Refusals
+	// spaceTurn is full while a query waits for space in the output. The others queue here, so that
+	// not every change of the output wakes them all.
+	spaceTurn chan struct{}
 
 	// Guarded by out.mu.
 	reserved reservation             // of all pending requests

@@ -179,21 +179,68 @@ func (s *serverConn) get(ctx context.Context, id uint64, q parley.Query) error {
 	if inbox, ok := q.(parley.Inbox); ok && inbox.Limit < 0 {
 		space = smallSpace
 	}
-	reserved, err := s.reserve(space)
+	reserved, err := s.reserve(0)
 	if err != nil {
 		return err
 	}
-	if s.cfg.Queries.Acquire(s.serving, s.address, 1) != nil {
-		s.answer(id, nil, errStopping, reserved)
+	job := &fair.Job{
+		Acquire:   func(ctx context.Context) (func(), error) { return s.acquireQuery(ctx, space) },
+		Suspended: s.cfg.Suspended, Who: s.address, Bytes: reserved.bytes,
+	}
+	if err := job.Begin(s.serving); err != nil {
+		s.answer(id, nil, err, reserved)
 		return errDraining
 	}
 	svc := s.svc
 	s.wg.Go(func() {
-		r, err := svc.Get(ctx, q)
-		s.cfg.Queries.Release(s.address, 1)
+		defer job.End()
+		r, err := svc.Get(fair.WithJob(ctx, job), q)
 		s.answer(id, &r, err, reserved)
 	})
 	return nil
+}
+
+// acquireQuery waits for what a query needs in order to run: space for its answer, and then a slot.
+// In this order, no slot waits for a client that does not read.
+func (s *serverConn) acquireQuery(ctx context.Context, space int) (release func(), err error) {
+	if !s.reserveSpace(ctx, space) {
+		return nil, errStopping
+	}
+	if s.cfg.Queries.Acquire(ctx, s.address, 1) != nil {
+		s.releaseSpace(space)
+		return nil, errStopping
+	}
+	return func() {
+		s.cfg.Queries.Release(s.address, 1)
+		s.releaseSpace(space)
+	}, nil
+}
+
+// reserveSpace waits for space in the output, and reserves it. It reports false if ctx is done or the
+// connection closes first. A drain alone does not end it, because pending queries are still answered.
+func (s *serverConn) reserveSpace(ctx context.Context, space int) bool {
+	select {
+	case s.spaceTurn <- struct{}{}:
+		defer func() { <-s.spaceTurn }()
+	case <-ctx.Done():
+		return false
+	}
+	s.out.mu.Lock()
+	defer s.out.mu.Unlock()
+	for ctx.Err() == nil && !s.sendClosed() {
+		if !s.outputFull(space) {
+			s.reserved.space += space
+			return true
+		}
+		s.out.changed.Wait()
+	}
+	return false
+}
+
+func (s *serverConn) releaseSpace(space int) {
+	s.out.mu.Lock()
+	defer s.out.mu.Unlock()
+	s.release(reservation{space: space})
 }
 
 func (s *serverConn) call(ctx context.Context, id uint64, method string, body []byte) error {
