@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -23,7 +24,8 @@ type conn struct {
 	kind    kind
 	inbound bool // the other node has dialed
 
-	midMessage bool // on an inbound Raft connection: part of a message has arrived
+	midMessage bool      // on an inbound Raft connection: part of a message has arrived
+	deadline   time.Time // on an outbound Raft connection: the last one set by SetDeadline
 
 	closing atomic.Bool // this side has closed it, or its loss was reported
 	once    sync.Once
@@ -53,15 +55,45 @@ func (c *conn) Read(b []byte) (int, error) {
 	return k, err
 }
 
-func (c *conn) Write(b []byte) (int, error) {
+// Write implements [net.Conn].
+func (c *conn) Write(b []byte) (written int, err error) {
 	if c.kind == kindRaft && c.inbound {
 		c.midMessage = false // Raft answers each message before it reads the next one
 	}
-	k, err := c.Conn.Write(b)
+	if c.kind == kindRaft && !c.inbound && len(b) >= progressBytes {
+		written, err = c.writeWithProgress(b)
+	} else {
+		written, err = c.Conn.Write(b)
+	}
 	if err != nil {
 		c.checkEnd(err)
 	}
-	return k, err
+	return written, err
+}
+
+// writeWithProgress writes a large Raft request in pieces, and extends the deadline after each one. Raft sets one
+// deadline for the whole request, which a follower behind a slow line could never meet.
+func (c *conn) writeWithProgress(b []byte) (written int, err error) {
+	for piece := range slices.Chunk(b, progressBytes) {
+		k, err := c.Conn.Write(piece)
+		written += k
+		if extended := time.Now().Add(raftTimeout); err == nil && extended.After(c.deadline) {
+			err = c.Conn.SetDeadline(extended)
+		}
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+// SetDeadline implements [net.Conn]. It remembers Raft's deadline, which is much longer for a snapshot,
+// so that Write does not shorten it.
+func (c *conn) SetDeadline(t time.Time) error {
+	if c.kind == kindRaft && !c.inbound {
+		c.deadline = t
+	}
+	return c.Conn.SetDeadline(t)
 }
 
 func (c *conn) checkEnd(err error) {
@@ -105,15 +137,15 @@ func (c *conn) closeRaw() error {
 	return c.raw.Close()
 }
 
-// dial connects to a node. It tries all its addresses.
+// dial connects to a node. It tries all its addresses, which share Config.DialTimeout.
 func (n *Network) dial(ctx context.Context, name string, k kind) (*conn, error) {
 	addrs := n.addrs.addrs(name)
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("no address known for %s", name)
 	}
 	var errs []error
-	for i, addr := range addrs {
-		c, err := n.dialAddr(ctx, name, addr, k, len(addrs)-i)
+	for _, addr := range addrs {
+		c, err := n.dialAddr(ctx, name, addr, k, n.cfg.DialTimeout/time.Duration(len(addrs)))
 		if err == nil {
 			n.addrs.setGood(name, addr)
 			return c, nil
@@ -123,20 +155,17 @@ func (n *Network) dial(ctx context.Context, name string, k kind) (*conn, error) 
 	return nil, errors.Join(errs...)
 }
 
-// dialAddr tries one address. It divides the time until the deadline of ctx evenly among the addresses
-// that remain to be tried, including this one.
-func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, remaining int) (*conn, error) {
-	limit := n.cfg.HandshakeTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)/time.Duration(remaining))
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	d := net.Dialer{KeepAliveConfig: keepAlive()}
+// dialAddr tries one address. TCP's handshake must end within timeout, and shows how far away the node is. TLS
+// and the preface need two more round trips, so they get four on top of timeout.
+func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, timeout time.Duration) (*conn, error) {
+	begun := time.Now()
+	d := net.Dialer{Timeout: timeout, KeepAliveConfig: keepAlive()}
 	tcp, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithTimeout(ctx, min(timeout+4*time.Since(begun), n.cfg.HandshakeTimeout))
+	defer cancel()
 	raw := &socket{Conn: tcp}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	t := tls.Client(raw, n.source.Dial(name))

@@ -19,7 +19,7 @@ import (
 //
 // A host that stops together with its process, such as a container, does not answer. That
 // counts as a crash only if the other end had closed a connection. Otherwise the network may
-// have failed.
+// have failed. For a far node it never counts, because one lost packet would look the same.
 //
 // One check of a node runs at a time. Each crash is reported once, until the node connects
 // again.
@@ -100,13 +100,19 @@ func (d *crashDetector) report(node string) {
 // hasCrashed reports whether the process of a node has crashed. It probes the address at
 // which the node was last reached, or all known addresses if it never was.
 func (d *crashDetector) hasCrashed(node string, c *nodeCheck) bool {
+	p := d.n.existingPeer(node)
+	far := p != nil && p.far.Load()
+	timeout := d.n.cfg.ProbeTimeout
+	if far {
+		timeout = d.n.cfg.DialTimeout
+	}
 	addrs := d.n.addrs.reached(node)
 	for _, addr := range addrs {
-		ctx, cancel := context.WithTimeout(d.n.ctx, d.n.cfg.ProbeTimeout)
+		ctx, cancel := context.WithTimeout(d.n.ctx, timeout)
 		found := probe(ctx, addr)
 		cancel()
 		d.mu.Lock()
-		crashed := found == portClosed || found == portSilent && c.closed && d.n.ctx.Err() == nil
+		crashed := found == portClosed || found == portSilent && !far && c.closed && d.n.ctx.Err() == nil
 		d.mu.Unlock()
 		if !crashed {
 			return false

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -26,6 +27,10 @@ type Peer struct {
 	wake  chan struct{} // signals run to skip the backoff
 	files *filePool
 
+	far           atomic.Bool // see SetFar
+	spares        chan *conn  // unused connections for Raft
+	dialingSpares atomic.Bool
+
 	mu      sync.Mutex
 	conn    *mux.Conn     // nil while there is no connection
 	err     error         // why conn is nil
@@ -36,6 +41,7 @@ func newPeer(n *Network, name string) *Peer {
 	return &Peer{
 		n: n, name: name, files: newFilePool(),
 		wake:    make(chan struct{}, 1),
+		spares:  make(chan *conn, spareConns),
 		attempt: make(chan struct{}),
 		err:     errors.New("not connected yet"),
 	}
@@ -62,6 +68,14 @@ func (p *Peer) Start(ctx context.Context, r parley.Request, done func(parley.Res
 		return
 	}
 	conn.Do(r, done)
+}
+
+// Interrupt stops waiting for the answers to the forwarded commands, which fail with CodeInterrupted. The
+// connection and its calls go on.
+func (p *Peer) Interrupt() {
+	if conn, err := p.current(); err == nil {
+		conn.Interrupt(parley.Errorf(parley.CodeInterrupted, "%s is no longer the leader", p.name))
+	}
 }
 
 // Call sends a call to the node and waits for the reply. Without a connection, it first
@@ -119,6 +133,7 @@ func (p *Peer) run() {
 			p.n.log.Debug("connected to node", "peer", p.name)
 			began := time.Now()
 			err = p.waitClosed(ctx, conn)
+			p.closeSpares() // they are probably broken, too
 			if time.Since(began) > maxRedial {
 				fails = 0
 			}
@@ -132,10 +147,8 @@ func (p *Peer) run() {
 	p.set(nil, errors.New("this node is shutting down"))
 }
 
-// connect connects within Config.DialTimeout.
+// connect opens the connection for commands and calls.
 func (p *Peer) connect(ctx context.Context) (*mux.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, p.n.cfg.DialTimeout)
-	defer cancel()
 	c, err := p.n.dial(ctx, p.name, kindForward)
 	if err != nil {
 		return nil, err

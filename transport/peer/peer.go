@@ -40,10 +40,11 @@ type Config struct {
 	// HandshakeTimeout is the maximum time for TLS and the preface; default 5 s.
 	HandshakeTimeout time.Duration
 	// DialTimeout is the maximum time to connect to a node, for all its addresses together;
-	// default 1 s.
+	// default 1 s. For TLS and the preface, four times the duration of TCP's handshake is added.
 	DialTimeout time.Duration
 	// ProbeTimeout is how long crash detection waits for a node's port. A port that neither accepts
 	// nor refuses counts as a crash only if the node has closed a connection; default 100 ms.
+	// For a far node, it waits for DialTimeout instead, and only a refusal counts.
 	ProbeTimeout time.Duration
 
 	// PingEvery is the time between pings on an idle forwarding connection;
@@ -68,15 +69,14 @@ type Config struct {
 }
 
 const (
-	// raftTimeout is the maximum time of one Raft request, or of 256 KiB of a snapshot.
-	// The largest AppendEntries must cross the network and be synced in this time.
-	// Otherwise a follower that lags never catches up.
-	raftTimeout = 10 * time.Second
+	// raftTimeout is how long a Raft request may make no progress: the time to send progressBytes of it,
+	// and after its end the time for the follower to flush it and respond.
+	raftTimeout   = 10 * time.Second
+	progressBytes = 64 << 10
 	// raftMaxPool is how many idle Raft connections are kept for each node.
 	raftMaxPool = 3
-	// raftInFlight turns pipelining off. It can block a follower forever
-	// (hashicorp/raft #612), and it made nothing faster.
-	raftInFlight = 1
+	// raftInFlight is the most requests in a pipeline. The node decides which followers get one.
+	raftInFlight = 64
 	// maxBuffered is how many bytes of commands can wait to be written to one node;
 	// more are refused with CodeOverloaded. It is also how many bytes of one node's
 	// commands, and of answers to it, can be pending before reading from it pauses.

@@ -98,12 +98,3 @@ func TestRaftOverTheNetwork(t *testing.T) {
 		})
 	}
 }
-
-// Raft must not use pipelines, because they can block a follower forever (hashicorp/raft
-// #612).
-func TestNoPipelines(t *testing.T) {
-	n, _ := listen(t, authority(t, "n1"), "n1")
-	if _, err := n.Transport().AppendEntriesPipeline("id-n2", "n2"); err != raft.ErrPipelineReplicationNotSupported {
-		t.Errorf("a pipeline: %v", err)
-	}
-}

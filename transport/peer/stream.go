@@ -55,7 +55,7 @@ func (s *stream) Close() error {
 // Addr returns the address of this node for Raft, which is its name.
 func (s *stream) Addr() net.Addr { return nodeAddr(s.n.cfg.Name) }
 
-// Dial connects to the node with the name address. It is limited by Config.DialTimeout,
+// Dial returns a connection to the node with the name address. It is also limited by Config.DialTimeout,
 // because Raft's own timeout is for whole RPCs.
 func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	select {
@@ -63,7 +63,12 @@ func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Co
 		return nil, net.ErrClosed
 	default:
 	}
-	ctx, cancel := context.WithTimeout(s.n.ctx, min(timeout, s.n.cfg.DialTimeout))
+	if p := s.n.existingPeer(string(address)); p != nil {
+		if c := p.takeSpare(); c != nil {
+			return c, nil
+		}
+	}
+	ctx, cancel := context.WithTimeout(s.n.ctx, timeout)
 	defer cancel()
 	c, err := s.n.dial(ctx, string(address), kindRaft)
 	if err != nil {

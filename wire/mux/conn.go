@@ -185,6 +185,21 @@ func (c *Conn) Call(ctx context.Context, method string, body []byte) ([]byte, er
 	}
 }
 
+// Interrupt fails the pending commands and queries with err, in their order, and discards their answers if
+// these still arrive. The connection stays open, and calls and watches go on.
+func (c *Conn) Interrupt(err error) {
+	interrupted := make(map[uint64]pending)
+	c.out.mu.Lock()
+	for id, p := range c.pending {
+		if p.result != nil {
+			interrupted[id] = p
+			delete(c.pending, id)
+		}
+	}
+	c.out.mu.Unlock()
+	failInOrder(interrupted, err)
+}
+
 // Done is closed when the connection has closed and all callbacks have returned.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
@@ -357,8 +372,12 @@ func (c *Conn) failPending() {
 		w.end(lost)
 	}
 	c.out.mu.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(waiting)) {
-		waiting[id].fail(lost)
+	failInOrder(waiting, lost)
+}
+
+func failInOrder(requests map[uint64]pending, err error) {
+	for _, id := range slices.Sorted(maps.Keys(requests)) {
+		requests[id].fail(err)
 	}
 }
 
