@@ -188,10 +188,10 @@ func TestAdminWaitsForTheLeader(t *testing.T) {
 	for _, who := range []string{"the leader", "a follower", "both"} {
 		leader, asked := c.leader(), c.follower()
 		if who != "a follower" {
-			leader.leader.Store(&leadership{changed: make(chan struct{})})
+			leader.leader.Store(newLeadership(parley.Leader{}, "", time.Time{}))
 		}
 		if who != "the leader" {
-			asked.leader.Store(&leadership{changed: make(chan struct{})})
+			asked.leader.Store(newLeadership(parley.Leader{}, "", time.Time{}))
 		}
 		if err := asked.HandOver(deadline(t, patience), asked.cfg.Name); err != nil {
 			t.Errorf("%s did not know: %v", who, err)

@@ -15,9 +15,8 @@ import (
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-// The methods of calls between nodes, each with its request → response. Bodies are JSON, with two
-// exceptions. callReadIndex has no request, and returns an index of eight bytes. callCommitted
-// sends a term and an index of eight bytes each, and returns one byte if the follower lacks that entry.
+// The methods of calls between nodes, each with its request → response. Structs are sent as JSON. Terms
+// and indexes on their own are eight big-endian bytes each.
 const (
 	callIdentify   = "identify"    // nothing → identity
 	callAnnounce   = "announce"    // parley.Node → nothing; leader only
@@ -28,8 +27,10 @@ const (
 	callErase      = "erase"       // adminRequest → nothing; forwarded to the leader
 	callPresence   = "presence"    // presenceCall → presenceCall
 	callTestDevice = "test-device" // parley.TestDevice → parley.Result; leader only
-	callReadIndex  = "readindex"   // nothing → read index; leader only
-	callCommitted  = "committed"   // a commit notice from the leader to a follower
+	callReadIndex  = "readindex"   // termReport → read index; leader only
+	callCommitted  = "committed"   // term and index of a commitNotice → nothing; from the leader
+	callPing       = "ping"        // nothing → termReport
+	callSilence    = "silence"     // the leader's name → silenceReport; between followers
 )
 
 // identity is a node's report of its own status. Any node can give it, even without a quorum.
@@ -65,9 +66,13 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 	}
 	switch method {
 	case callReadIndex:
-		return n.handleReadIndex(ctx)
+		return n.handleReadIndex(ctx, body)
 	case callCommitted:
-		return n.handleCommitted(from, body)
+		return nil, n.noticesIn.handle(from, body)
+	case callPing:
+		return n.reportTerm(), nil
+	case callSilence:
+		return n.handleSilence(ctx, string(body))
 	case callIdentify:
 		return json.Marshal(n.identity())
 	case callPresence:

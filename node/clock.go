@@ -24,10 +24,8 @@ func (n *Node) Now() time.Time {
 
 func (n *Node) majorityTime() time.Time {
 	var voters []raft.ServerID
-	for _, s := range n.servers() {
-		if s.Suffrage == raft.Voter {
-			voters = append(voters, s.ID)
-		}
+	for _, s := range n.voters() {
+		voters = append(voters, s.ID)
 	}
 	return n.link.MajorityTime(voters)
 }

@@ -46,6 +46,10 @@ type Peer interface {
 	// CallFiles is like Call, but for file transfers, which must not delay other calls. At the other
 	// end it reaches [Node.HandleFiles].
 	CallFiles(ctx context.Context, head []byte, body *io.SectionReader) ([]byte, error)
+	// Interrupt stops waiting for the answers to the forwarded commands. They fail with CodeInterrupted.
+	Interrupt()
+	// SetFar is called about once a second, and says whether the node is far away.
+	SetFar(far bool)
 }
 
 // Config configures a Node. Fields that are not marked as required may be left zero.
@@ -75,7 +79,7 @@ type Config struct {
 	Limits  fsm.Limits // the quotas that this node sets for the cluster when it leads; defaults as in fsm.Limits
 
 	// HeartbeatTimeout is how long a follower waits for a heartbeat before it starts an election.
-	// The default is 250 ms. Raise it if hosts or disks stall.
+	// The default is 250 ms. Raise it if hosts or disks stall. The time for distance is added automatically.
 	HeartbeatTimeout time.Duration
 	// CommitTimeout is the idle time after which Raft resends the commit index to followers.
 	// The default is 250 ms.
@@ -86,7 +90,7 @@ type Config struct {
 	QueueCommands int    // the most commands that may wait to be proposed; default 16384
 	QueueBytes    int    // the most bytes of commands that may wait to be proposed; default 32 MiB
 	BatchCommands int    // the most commands in one log entry; default 1024
-	InFlight      int    // the most log entries that are proposed and not yet applied; default 4
+	InFlight      int    // the most log entries that are proposed and not yet applied, on a LAN; default 4
 	TrailingLogs  uint64 // the entries that compaction leaves for lagging followers; default MinTrailingLogs
 	LogBytes      int    // the size of the log above which compaction leaves fewer entries; default 256 MiB
 
@@ -132,8 +136,8 @@ const (
 	maxWatches = 128
 )
 
-// maxAppendEntries is the most entries in one AppendEntries request. Together with batchBytes, it
-// bounds the size of the request. See docs/adr/0011.
+// maxAppendEntries is the most entries that Raft puts into one AppendEntries request. Together with
+// batchBytes, it bounds the size of the request. Package link adds more if they are small. See docs/adr/0011.
 const maxAppendEntries = 128
 
 func (c Config) withDefaults() Config {

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -13,14 +14,21 @@ import (
 // rankTimeout is how long a node spends comparing logs with the others after the leader's crash.
 const rankTimeout = 50 * time.Millisecond
 
-// watchCrashes starts an election as soon as the network reports that the leader's process has
-// crashed, without waiting for the heartbeat timeout. A false report only costs an election.
-func (n *Node) watchCrashes(ctx context.Context) {
+// watchLeader starts an election as soon as the network reports that the leader's process has crashed, or
+// when the followers agree that the leader is silent. A false alarm only costs an election.
+func (n *Node) watchLeader(ctx context.Context) {
 	for {
+		l := n.leader.Load()
+		var check <-chan time.Time
+		if l.ID != "" && !l.Self {
+			check = time.After(n.checkSilence(ctx, l))
+		}
 		select {
 		case name := <-n.cfg.Network.Crashed():
 			n.activity.recordCrash(name, time.Now())
 			n.onCrash(ctx, name)
+		case <-check:
+		case <-l.changed():
 		case <-ctx.Done():
 			return
 		}
@@ -31,72 +39,78 @@ func (n *Node) watchCrashes(ctx context.Context) {
 func (n *Node) onCrash(ctx context.Context, name string) {
 	addr, leader := n.raft.LeaderWithID()
 	term := n.raft.CurrentTerm()
-	if string(addr) != name || n.raft.State() != raft.Follower {
+	rivals, ok := n.rivals(leader)
+	if !ok || string(addr) != name || n.raft.State() != raft.Follower {
 		return
 	}
-	select {
-	case <-n.voteRefusals: // drop a stale signal from an earlier election
-	default:
+	rank := n.electionRank(rivals, n.lastIndexes(ctx, serverNames(rivals)))
+	if n.waitForTurn(ctx, rank, leader, term) {
+		n.log.Debug("the leader has crashed, starting an election", "leader", name, "term", term, "rank", rank)
+		n.metrics.crash()
+		n.campaign()
 	}
-	rank, ok := n.electionRank(ctx, leader)
-	if !ok {
-		return
-	}
-	// Only the best-ranked node campaigns at once: a split vote would cost another election timeout,
-	// and a disk may need 200 ms to store a vote. The others wait for one heartbeat timeout per rank,
-	// or until they have refused a candidate their vote. That happens if the crashed leader's last
-	// entries arrived here after the ranking.
-	if rank > 0 {
-		select {
-		case <-n.voteRefusals:
-		case <-time.After(time.Duration(rank) * n.cfg.HeartbeatTimeout):
-		case <-ctx.Done():
-		}
-	}
-	if ctx.Err() != nil || !n.leaderless(leader, term) {
-		return
-	}
-	n.log.Debug("the leader has crashed, starting an election", "leader", name, "term", term, "rank", rank)
-	n.metrics.crash()
-	n.campaign()
 }
 
-// electionRank returns this node's place, from 0, in the order in which the surviving voters should
-// campaign. The longest log comes first, because no node votes for a log shorter than its own. Ties
-// go by the order of Raft's configuration. ok is false if this node is not a voter.
-func (n *Node) electionRank(ctx context.Context, leader raft.ServerID) (electionRank int, ok bool) {
-	var names []string
-	before := make(map[string]bool) // the voters that precede this node in the configuration
-	for _, s := range n.servers() {
-		switch {
-		case s.Suffrage != raft.Voter || s.ID == leader:
-		case s.ID == n.server:
+// rivals returns the voters other than this node and the lost leader. ok is false if this node is not a voter.
+func (n *Node) rivals(leader raft.ServerID) (rivals []raft.Server, ok bool) {
+	for _, s := range n.voters() {
+		switch s.ID {
+		case n.server:
 			ok = true
+		case leader:
 		default:
-			names = append(names, string(s.Address))
-			before[string(s.Address)] = !ok
+			rivals = append(rivals, s)
 		}
 	}
-	if !ok {
-		return 0, false
-	}
-	last := n.lastIndexes(ctx, names)
+	return rivals, ok
+}
+
+// electionRank returns this node's place, from 0, in the order in which it and its rivals should campaign.
+// last has the last log indexes by node name, and a missing one counts as equal to this node's. The longest
+// log comes first, because no node votes for a log shorter than its own. Ties go by the order of Raft's configuration.
+func (n *Node) electionRank(rivals []raft.Server, last map[string]uint64) (rank int) {
+	order := serverNames(n.servers())
 	mine := last[n.cfg.Name]
-	for _, name := range names {
+	for _, name := range serverNames(rivals) {
 		theirs, ok := last[name]
 		if !ok {
 			theirs = mine
 		}
-		if theirs > mine || theirs == mine && before[name] {
-			electionRank++
+		if theirs > mine || theirs == mine && slices.Index(order, name) < slices.Index(order, n.cfg.Name) {
+			rank++
 		}
 	}
-	return electionRank, true
+	return rank
+}
+
+// waitForTurn waits until this node should campaign to succeed the leader of term. It returns false if
+// that is no longer needed.
+//
+// Only the best-ranked node campaigns at once: a split vote would cost another election timeout, and a
+// disk may need 200 ms to store a vote. The others wait for one election timeout per rank, or until they have
+// refused a candidate their vote. That happens if the lost leader's last entries arrived here after the ranking.
+func (n *Node) waitForTurn(ctx context.Context, rank int, leader raft.ServerID, term uint64) bool {
+	turn := time.After(time.Duration(rank) * n.electionTimeout())
+	for waiting := rank > 0; waiting; {
+		select {
+		case <-n.voteRefusals:
+			waiting = n.raft.CurrentTerm() == term // then the signal is from an earlier election
+		case <-turn:
+			waiting = false
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return n.leaderless(leader, term)
 }
 
 // lastIndexes returns the last log index of the named nodes and of this one. It polls until the
-// answers are stable, because nodes may still be storing the crashed leader's last entries.
+// answers are stable, because nodes may still be storing the crashed leader's last entries. It returns nil if
+// a node is too far away for that: a refused vote shows a longer log just as soon.
 func (n *Node) lastIndexes(ctx context.Context, names []string) (last map[string]uint64) {
+	if slices.ContainsFunc(names, func(name string) bool { return 2*n.roundTrips.distance(name) > rankTimeout }) {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, rankTimeout)
 	defer cancel()
 	for {
@@ -113,7 +127,7 @@ func (n *Node) lastIndexes(ctx context.Context, names []string) (last map[string
 	}
 }
 
-// leaderless reports whether a crashed leader still has no successor, so that this node should
+// leaderless reports whether a lost leader still has no successor, so that this node should
 // campaign. That includes a later term in which this node has not voted, because it refused a
 // candidate with a shorter log.
 func (n *Node) leaderless(leader raft.ServerID, term uint64) bool {

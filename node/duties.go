@@ -37,7 +37,7 @@ func (n *Node) runDuties(ctx context.Context) {
 		}
 		select {
 		case <-ticker.C:
-		case <-l.changed:
+		case <-l.changed():
 		case <-ctx.Done():
 			return
 		}

@@ -16,9 +16,30 @@ import (
 // leadership is this node's view of who leads. It is immutable: a change replaces the whole value.
 type leadership struct {
 	parley.Leader
-	server  raft.ServerID
-	since   time.Time     // when this leader took over, or when the last one was lost
-	changed chan struct{} // closed when this value is replaced
+	server raft.ServerID
+	since  time.Time // when this leader took over, or when the last one was lost
+
+	current context.Context // done when this value is replaced
+	retire  context.CancelFunc
+}
+
+func newLeadership(leader parley.Leader, server raft.ServerID, since time.Time) *leadership {
+	l := &leadership{Leader: leader, server: server, since: since}
+	l.current, l.retire = context.WithCancel(context.Background())
+	return l
+}
+
+// changed returns a channel that is closed when l is replaced.
+func (l *leadership) changed() <-chan struct{} { return l.current.Done() }
+
+// whileCurrent returns a context that also ends when l is replaced.
+func (l *leadership) whileCurrent(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(l.current, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // Leadership returns the current leader, and a channel that is closed when that changes. It names
@@ -26,9 +47,9 @@ type leadership struct {
 func (n *Node) Leadership() (parley.Leader, <-chan struct{}) {
 	l := n.leader.Load()
 	if !l.Self && l.Client == "" {
-		return parley.Leader{Missing: l.Missing}, l.changed
+		return parley.Leader{Missing: l.Missing}, l.changed()
 	}
-	return l.Leader, l.changed
+	return l.Leader, l.changed()
 }
 
 // leaderlessStep is the granularity in which clients are told how long there has been no leader.
@@ -38,13 +59,15 @@ const leaderlessStep = 5 * time.Second
 // tick is the polling interval for conditions that Raft does not signal.
 const tick = 200 * time.Millisecond
 
-// trackLeader keeps n.leader up to date, and has the reporter log changes in the cluster.
+// trackLeader keeps n.leader and Raft's timeouts up to date, and has the reporter log changes in the cluster.
 func (n *Node) trackLeader(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var lost raft.ServerAddress
 	report := reporter{n: n}
 	for {
+		n.startPings(ctx)
+		n.adaptToDistance()
 		select {
 		case <-n.leaderCh: // Raft blocks if this channel is not drained
 		case <-n.observations:
@@ -70,7 +93,7 @@ func (n *Node) trackLeader(ctx context.Context) {
 // only when two consecutive calls find the same one.
 func (n *Node) forgetLeader(before raft.ServerAddress) (lost raft.ServerAddress) {
 	addr, _ := n.raft.LeaderWithID()
-	if addr == "" || n.raft.State() != raft.Candidate || time.Since(n.raft.LastContact()) < 2*n.cfg.HeartbeatTimeout {
+	if addr == "" || n.raft.State() != raft.Candidate || time.Since(n.raft.LastContact()) < 2*n.electionTimeout() {
 		return ""
 	}
 	if addr == before {
@@ -116,8 +139,9 @@ func (n *Node) refreshLeader() {
 	if now.Leader == next && now.server == server {
 		return
 	}
-	n.leader.Store(&leadership{Leader: next, server: server, since: since, changed: make(chan struct{})})
-	close(now.changed)
+	n.leader.Store(newLeadership(next, server, since))
+	now.retire()
+	n.abandonOldLeader(next.ID)
 	if now.ID == "" && next.ID == "" {
 		return
 	}
@@ -130,6 +154,19 @@ func (n *Node) refreshLeader() {
 		n.activity.recordLeader(next.ID, term, since)
 		n.log.Debug("leader changed", "leader", next.ID, "term", term)
 	}
+}
+
+// abandonOldLeader interrupts the commands that were forwarded to the previous leader, once another one is
+// known. If the previous one is silent, they would wait for the timeout of its connection before they are retried.
+// n.leaderMu must be held.
+func (n *Node) abandonOldLeader(leader string) {
+	if leader == "" || leader == n.lastLeader {
+		return
+	}
+	if n.lastLeader != "" && n.lastLeader != n.cfg.Name {
+		n.cfg.Network.Peer(n.lastLeader).Interrupt()
+	}
+	n.lastLeader = leader
 }
 
 // Nodes returns the replicated node table: the addresses of all nodes, whether they are running or not.
@@ -202,11 +239,3 @@ func (n *Node) revokeRemoved() {
 		n.departure.CompareAndSwap(p, nil)
 	}
 }
-
-// roundTimeout is the deadline for calls between nodes that need at most one round of Raft
-// replication. It is long enough to include an election.
-func (n *Node) roundTimeout() time.Duration { return 4 * n.cfg.HeartbeatTimeout }
-
-// stuckTransfer is the maximum time for which a leadership transfer may block entries. Raft
-// cancels a transfer after one or two election timeouts.
-func (n *Node) stuckTransfer() time.Duration { return 4 * n.cfg.HeartbeatTimeout }

@@ -168,6 +168,9 @@ func (w wirePeer) CallFiles(_ context.Context, head []byte, body *io.SectionRead
 	return n.HandleFiles(head, body), w.Err()
 }
 
+func (wirePeer) Interrupt()  {}
+func (wirePeer) SetFar(bool) {}
+
 var _ Network = (*port)(nil)
 
 var eventually = wait.Until

@@ -5,14 +5,16 @@
 //
 //	Raft                runs its own goroutines, on top of node/internal/store and node/internal/link
 //	proposer            batches commands into log entries, and delivers their results (propose.go)
-//	commitNotices       tells followers of a commit when no further entry does (notice.go)
+//	noticeSender        tells followers of a commit when no further entry does (notice.go)
+//	noticeReceiver      passes that on to a follower's Raft (notice.go)
 //	readRounds          finds the read index for linearizable queries (read.go)
 //	hub                 delivers new messages to watches (package watch)
 //	trackLeader         keeps track of who leads (leader.go)
 //	runDuties           does the leader's periodic work: quotas, learners, retention (duties.go)
 //	sendNotifications   sends push notifications from the leader (notifications.go, package push)
 //	boot                forms or joins a cluster, and then exits (boot.go)
-//	watchCrashes        starts an election when the leader has crashed (crash.go)
+//	watchLeader         starts an election when the leader has crashed or is silent (crash.go, silence.go)
+//	pingNode            measures the round trip to one other node, for the timeouts (roundtrip.go, timeouts.go)
 //	housekeeping        compacts the log, and monitors disk space (disk.go)
 //	reconcileFiles      deletes unused attachments, and copies missing ones (files.go)
 //	askPeers            compares logs with the other nodes at startup, and then exits (oldcopy.go)
@@ -70,17 +72,18 @@ type Node struct {
 	voteRefusals chan struct{} // signaled when this node has refused a candidate its vote
 
 	proposer      *proposer
-	notices       *commitNotices
+	noticesOut    *noticeSender
+	noticesIn     *noticeReceiver
 	hub           *watch.Hub
 	push          *push.Sender
 	lists         *fair.CPULimiter // limits the processor time for listing users and rooms
 	overviews     *fair.CPULimiter // limits the processor time for listing conversations and members
 	leaderReads   *readRounds      // finds read indexes while this node is the leader
 	followerReads *readRounds      // asks the leader for read indexes while this node is a follower
-	leaderCheck   *leaderCheck
 
 	leader        atomic.Pointer[leadership]
 	leaderMu      sync.Mutex // serializes the updates of leader
+	lastLeader    string     // the name of the latest known leader, also while there is none; guarded by leaderMu
 	activity      activity
 	snapshotAlarm snapshotAlarm
 	voteGuard     voteGuard
@@ -89,7 +92,8 @@ type Node struct {
 	failedTransfers failedTransfers
 	departure       atomic.Pointer[departure] // the node that is being removed, or nil
 
-	flushes flushStats // the latency of log flushes
+	flushes    flushStats // the latency of log flushes
+	roundTrips roundTrips
 
 	space    atomic.Pointer[diskUsage] // the latest measurement of the disk, or nil
 	diskFull atomic.Bool               // the free space is below the reserve
@@ -142,7 +146,7 @@ func newNode(cfg Config) *Node {
 	n.lists = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, maxWaitingLists)
 	// Overviews are not throttled when many wait: after a failover, thousands of clients each need one.
 	n.overviews = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, math.MaxInt)
-	n.leader.Store(&leadership{since: n.started, changed: make(chan struct{})})
+	n.leader.Store(newLeadership(parley.Leader{}, "", n.started))
 	return n
 }
 
@@ -157,6 +161,10 @@ func (n *Node) open(ctx context.Context) (err error) {
 		Inner:          n.cfg.Network.Transport(),
 		Server:         n.server,
 		HeartbeatEvery: n.cfg.HeartbeatTimeout / 3,
+		Distance:       n.roundTrips.distance,
+		LeaseExtension: n.leaseExtension,
+		MaxEntries:     maxAppendEntries,
+		ReadEntry:      func(index uint64, e *raft.Log) error { return n.entries.GetLog(index, e) },
 		OnInstall:      n.onInstall,
 		OnRefusal:      func() { pause.Notify(n.voteRefusals) },
 		Clock:          n.cfg.Clock,
@@ -283,22 +291,31 @@ func (n *Node) raftConfig() *raft.Config {
 func (n *Node) start(empty bool) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
-	n.leaderCheck = &leaderCheck{n: n}
-	n.leaderReads = &readRounds{n: n, find: func() (uint64, error) { return n.leaderReadIndex(ctx) }}
-	n.followerReads = &readRounds{n: n, find: func() (uint64, error) { return n.askReadIndex(ctx) }}
+	n.leaderReads = &readRounds{
+		n:        n,
+		find:     func() (uint64, error) { return n.leaderReadIndex(ctx, nil) },
+		distance: n.roundTrips.toMajority,
+	}
+	n.followerReads = &readRounds{
+		n:        n,
+		find:     func() (uint64, error) { return n.askReadIndex(ctx) },
+		distance: func() time.Duration { return n.roundTrips.distance(n.leader.Load().ID) },
+	}
 	n.proposer = newProposer(n)
-	n.notices = newCommitNotices(n)
+	n.noticesOut = newNoticeSender(n)
+	n.noticesIn = newNoticeReceiver(n)
 	n.push = push.New(push.Config{State: n.fsm, Now: n.Now, WebURL: n.cfg.WebURL, Logger: n.log, Metrics: n.metrics.reg})
 	n.metrics.registerNode(n)
 	n.refreshLeader()
 	n.revokeRemoved()
 	n.background(n.proposer.propose)
 	n.background(n.proposer.deliverResults)
-	n.background(func() { n.notices.run(ctx) })
+	n.background(func() { n.noticesOut.run(ctx) })
+	n.background(func() { n.noticesIn.run(ctx) })
 	n.background(func() { n.trackLeader(ctx) })
 	n.background(func() { n.runDuties(ctx) })
 	n.background(func() { n.sendNotifications(ctx) })
-	n.background(func() { n.watchCrashes(ctx) })
+	n.background(func() { n.watchLeader(ctx) })
 	n.background(func() { n.housekeeping(ctx) })
 	n.background(func() { n.reconcileFiles(ctx) })
 	n.background(func() { n.askPeers(ctx) })
@@ -363,6 +380,11 @@ func (n *Node) follows(term uint64, leader raft.ServerID) bool {
 // servers returns a copy of Raft's latest configuration.
 func (n *Node) servers() []raft.Server {
 	return slices.Clone(n.raft.GetConfiguration().Configuration().Servers)
+}
+
+// voters returns the servers that have a vote in Raft's latest configuration.
+func (n *Node) voters() []raft.Server {
+	return slices.DeleteFunc(n.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 }
 
 // InCluster reports whether this node knows a cluster's configuration. A new node does not, until

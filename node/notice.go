@@ -15,127 +15,146 @@ import (
 // noticeAfter is how long the leader waits for another entry before it sends a commit notice.
 const noticeAfter = time.Millisecond
 
-// commitNotices tells followers promptly that the last entry is committed. Raft would tell them only
-// with the next entry or after the commit timeout, and their watches would get new messages that late.
+// commitNotice says that the leader of term has committed its log up to index, and that the entry at
+// index is of that term.
+type commitNotice struct{ term, index uint64 }
+
+// noticeSender tells followers promptly what is committed. Raft would tell them only with the next
+// entry or after the commit timeout, and their watches would get new messages that late.
 //
-// Under load no notices are sent, because each entry carries the commit index of those before it.
-// One goroutine waits for commits, and at most one for each follower sends notices.
-type commitNotices struct {
+// Under load few notices are sent, because each entry carries the commit index. One goroutine waits for
+// commits. Each notice has a goroutine for each follower, so that it does not wait for the one before.
+type noticeSender struct {
 	n    *Node
 	wake chan struct{}
 
-	mu      sync.Mutex
-	last    committedEntry
-	sending map[string]bool // the followers to which a goroutine is sending notices
+	mu       sync.Mutex
+	notice   commitNotice
+	proposed uint64 // how many entries had been proposed when the notice's entry was applied
 }
 
-// committedEntry is an entry that this leader has proposed and applied in the same term. number is
-// its sequence number in the proposer.
-type committedEntry struct{ number, term, index uint64 }
-
-func newCommitNotices(n *Node) *commitNotices {
-	return &commitNotices{n: n, wake: make(chan struct{}, 1), sending: make(map[string]bool)}
+func newNoticeSender(n *Node) *noticeSender {
+	return &noticeSender{n: n, wake: make(chan struct{}, 1)}
 }
 
-// applied schedules a commit notice for the newest proposed entry, which has just been applied.
-func (t *commitNotices) applied(c committedEntry) {
-	t.mu.Lock()
-	t.last = c
-	t.mu.Unlock()
-	pause.Notify(t.wake)
+// schedule has a notice sent, unless the count of proposed entries soon exceeds the given one.
+func (s *noticeSender) schedule(notice commitNotice, proposed uint64) {
+	s.mu.Lock()
+	s.notice, s.proposed = notice, proposed
+	s.mu.Unlock()
+	pause.Notify(s.wake)
 }
 
-func (t *commitNotices) run(ctx context.Context) {
+// due returns the latest notice, and reports whether it is needed because no entry has been proposed since.
+func (s *noticeSender) due() (commitNotice, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.notice, s.proposed == s.n.proposer.proposed.Load()
+}
+
+func (s *noticeSender) run(ctx context.Context) {
+	var sent commitNotice
 	for {
 		select {
-		case <-t.wake:
+		case <-s.wake:
 		case <-ctx.Done():
 			return
 		}
 		pause.For(ctx, noticeAfter)
-		if _, due := t.due(); !due {
+		notice, due := s.due()
+		if !due || notice == sent {
 			continue
 		}
-		for _, s := range t.n.servers() {
-			if s.ID != t.n.server {
-				t.startSending(ctx, string(s.Address))
-			}
+		sent = notice
+		for _, name := range s.n.peerNames() {
+			s.n.background(func() { s.send(ctx, name, notice) })
 		}
 	}
 }
 
-// due returns the last applied entry, and reports whether it needs a notice because no entry has
-// been proposed since.
-func (t *commitNotices) due() (committedEntry, bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.last, t.last.number == t.n.proposer.lastNumber.Load()
-}
-
-// startSending starts a goroutine that sends commit notices to a follower, unless one is running.
-// If the follower lacks the entry, it retries with exponential backoff until the commit timeout.
-func (t *commitNotices) startSending(ctx context.Context, name string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.sending[name] {
-		return // the running goroutine looks for a newer entry before it exits
-	}
-	t.sending[name] = t.n.background(func() {
-		var told committedEntry
-		for again := noticeAfter; t.continueSending(name, told); {
-			c, _ := t.due()
-			if t.send(ctx, name, c) || again > t.n.cfg.CommitTimeout {
-				told, again = c, noticeAfter
-				continue
-			}
-			pause.For(ctx, again)
-			again *= 2
-		}
-	})
-}
-
-// continueSending reports whether a follower needs a newer notice than told. If not, the follower's
-// goroutine must exit.
-func (t *commitNotices) continueSending(name string, told committedEntry) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	more := t.last != told && t.last.number == t.n.proposer.lastNumber.Load() && !t.n.stopped()
-	if !more {
-		delete(t.sending, name)
-	}
-	return more
-}
-
-// send sends one commit notice. It returns false if the follower does not have the entry yet, so
-// that the notice should be retried. Errors are ignored, because Raft will tell the follower anyway.
-func (t *commitNotices) send(ctx context.Context, name string, c committedEntry) bool {
-	ctx, cancel := context.WithTimeout(ctx, t.n.roundTimeout())
+// send sends a notice to one follower. It gives up after the commit timeout and ignores errors, because by
+// then Raft tells the follower anyway.
+func (s *noticeSender) send(ctx context.Context, name string, notice commitNotice) {
+	ctx, cancel := context.WithTimeout(ctx, s.n.cfg.CommitTimeout)
 	defer cancel()
-	body := binary.BigEndian.AppendUint64(nil, c.term)
-	body = binary.BigEndian.AppendUint64(body, c.index)
-	reply, err := t.n.cfg.Network.Peer(name).Call(ctx, callCommitted, body)
-	return err != nil || len(reply) == 0
+	body := binary.BigEndian.AppendUint64(nil, notice.term)
+	body = binary.BigEndian.AppendUint64(body, notice.index)
+	_, _ = s.n.cfg.Network.Peer(name).Call(ctx, callCommitted, body)
 }
 
-// handleCommitted handles a commit notice on a follower. It hands Raft an AppendEntries request
-// without entries that carries the new commit index, and Raft checks that its log matches. The reply
-// is not empty if this node does not have the entry yet.
-func (n *Node) handleCommitted(from string, body []byte) (reply []byte, err error) {
+// noticeReceiver passes the leader's commit notices on to a follower's Raft. A notice can overtake its
+// entry, which has another connection and must be flushed. So one goroutine waits for that entry.
+type noticeReceiver struct {
+	n    *Node
+	wake chan struct{}
+
+	mu     sync.Mutex
+	latest commitNotice
+}
+
+func newNoticeReceiver(n *Node) *noticeReceiver {
+	return &noticeReceiver{n: n, wake: make(chan struct{}, 1)}
+}
+
+// handle accepts a notice from the named node. It ignores one that is not from the current leader.
+func (r *noticeReceiver) handle(from string, body []byte) error {
 	if len(body) != 16 {
-		return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s has %d bytes, not 16", callCommitted, from, len(body))
+		return parley.Errorf(parley.CodeBadRequest, "%s from %s has %d bytes, not 16", callCommitted, from, len(body))
 	}
-	term, index := binary.BigEndian.Uint64(body), binary.BigEndian.Uint64(body[8:])
+	notice := commitNotice{term: binary.BigEndian.Uint64(body), index: binary.BigEndian.Uint64(body[8:])}
+	if addr, _ := r.n.raft.LeaderWithID(); string(addr) != from || r.n.raft.CurrentTerm() != notice.term {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if notice.index > r.latest.index { // notices can overtake each other, too
+		r.latest = notice
+		pause.Notify(r.wake)
+	}
+	return nil
+}
+
+// run commits what the latest notice names. While entries are missing, it retries with exponential backoff.
+func (r *noticeReceiver) run(ctx context.Context) {
+	var retry <-chan time.Time
+	var backoff time.Duration
+	for {
+		select {
+		case <-r.wake:
+			backoff = noticeAfter
+		case <-retry:
+			backoff *= 2
+		case <-ctx.Done():
+			return
+		}
+		r.mu.Lock()
+		notice := r.latest
+		r.mu.Unlock()
+		retry = nil
+		if !r.commit(notice) && backoff < r.n.cfg.CommitTimeout {
+			retry = time.After(backoff)
+		}
+	}
+}
+
+// commit commits as much of what a notice names as this node has. It returns false if more may arrive.
+//
+// It hands Raft an AppendEntries request without entries. That names an entry of the leader's term as its
+// predecessor, so by Raft's log matching property, this log equals the leader's up to there.
+func (r *noticeReceiver) commit(notice commitNotice) (done bool) {
+	n := r.n
 	addr, leader := n.raft.LeaderWithID()
-	if string(addr) != from || n.raft.CurrentTerm() != term || n.raft.LastIndex() < index {
-		return []byte{1}, nil
+	if leader == "" || !n.follows(notice.term, leader) || n.raft.CommitIndex() >= notice.index {
+		return true
 	}
-	if n.fsm.Applied() >= index {
-		return nil, nil
+	index := min(notice.index, n.raft.LastIndex())
+	if index <= n.raft.CommitIndex() || n.store.EntryID(index).Term != notice.term {
+		return false
 	}
 	n.link.Inject(&raft.AppendEntriesRequest{
 		RPCHeader:    raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader), Addr: []byte(addr)},
-		Term:         term,
-		PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index,
+		Term:         notice.term,
+		PrevLogEntry: index, PrevLogTerm: notice.term, LeaderCommitIndex: index,
 	}, n.quit)
-	return nil, nil
+	return index == notice.index
 }

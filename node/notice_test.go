@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/parley-chat/parley"
 )
 
@@ -24,42 +26,60 @@ func TestFollowersLearnOfCommits(t *testing.T) {
 	}
 }
 
-// A follower ignores a commit notice that is not from the leader of its term, or for an entry that it lacks.
+func noticeBody(term, index uint64) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, term), index)
+}
+
+// A follower ignores a commit notice that is not from the leader of its term.
 func TestNoticesAreChecked(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	leader, follower := c.leader(), c.follower()
-	must(t, leader, parley.CreateUser{Name: "anna"})
-	term, index := follower.raft.CurrentTerm(), leader.fsm.Applied()
-	eventually(t, "the follower has applied it", func() bool { return follower.fsm.Applied() >= index })
-	body := func(term, index uint64) []byte {
-		return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, term), index)
-	}
-	var third string
-	for name := range c.nodes {
-		if name != leader.cfg.Name && name != follower.cfg.Name {
-			third = name
-		}
-	}
+	term := follower.raft.CurrentTerm()
+	const index = 1_000_000
 	for name, x := range map[string]struct {
-		from        string
-		term, index uint64
-		later       bool
+		from string
+		term uint64
 	}{
-		"another term":   {leader.cfg.Name, term + 1, index, true},
-		"not the leader": {third, term, index + 1, true},
-		"not in the log": {leader.cfg.Name, term, index + 1000, true},
-		"again":          {leader.cfg.Name, term, index, false},
+		"another term":   {leader.cfg.Name, term + 1},
+		"not the leader": {"n9", term},
 	} {
-		reply, err := follower.handleCommitted(x.from, body(x.term, x.index))
-		if err != nil || len(reply) > 0 != x.later {
-			t.Errorf("%s: reply %v, %v", name, reply, err)
+		err := follower.noticesIn.handle(x.from, noticeBody(x.term, index))
+		follower.noticesIn.mu.Lock()
+		accepted := follower.noticesIn.latest.index == index
+		follower.noticesIn.mu.Unlock()
+		if err != nil || accepted {
+			t.Errorf("%s: accepted %v, %v", name, accepted, err)
 		}
 	}
-	if _, err := follower.handleCommitted(leader.cfg.Name, []byte("too short")); err == nil {
+	if err := follower.noticesIn.handle(leader.cfg.Name, []byte("too short")); err == nil {
 		t.Error("a short notice is no error")
 	}
-	if now := follower.raft.CurrentTerm(); now != term || follower.Err() != nil {
-		t.Errorf("term %d, now %d: %v", term, now, follower.Err())
+}
+
+// A notice may overtake its entries. Then it must not commit what an earlier leader has left at their indexes.
+func TestNoticeCommitsOnlyEntriesOfItsTerm(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, patient)
+	leader, follower := c.leader(), c.follower()
+	c.f.isolate(follower.cfg.Name, true)
+
+	// The test plays two later leaders. The first one leaves an entry, and the second one commits another at its index.
+	header := leader.rpcHeader()
+	term := follower.raft.CurrentTerm() + 1
+	follower.link.Inject(&raft.AppendEntriesRequest{RPCHeader: header, Term: term}, nil)
+	eventually(t, "the first term has begun", func() bool { return follower.follows(term, leader.server) })
+	last := follower.store.EntryID(follower.raft.LastIndex())
+	left := &raft.Log{Index: last.Index + 1, Term: term, Type: raft.LogNoop}
+	follower.link.Inject(&raft.AppendEntriesRequest{
+		RPCHeader: header, Term: term, PrevLogEntry: last.Index, PrevLogTerm: last.Term, Entries: []*raft.Log{left},
+	}, nil)
+	follower.link.Inject(&raft.AppendEntriesRequest{RPCHeader: header, Term: term + 1}, nil)
+	eventually(t, "the second term has begun", func() bool { return follower.follows(term+1, leader.server) })
+
+	done := follower.noticesIn.commit(commitNotice{term: term + 1, index: left.Index + 1})
+	follower.link.Inject(&raft.AppendEntriesRequest{RPCHeader: header, Term: term + 1}, nil) // Raft is done with the notice
+	if commit := follower.raft.CommitIndex(); done || commit >= left.Index {
+		t.Errorf("done %v, commit index %d, and entry %d is of an earlier term", done, commit, left.Index)
 	}
 }

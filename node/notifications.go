@@ -29,7 +29,7 @@ func (n *Node) sendNotificationsInTerm(ctx context.Context, l *leadership, term 
 	defer cancel()
 	n.background(func() {
 		select {
-		case <-l.changed:
+		case <-l.changed():
 			cancel()
 		case <-ctx.Done():
 		}

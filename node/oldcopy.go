@@ -91,13 +91,9 @@ func (g *voteGuard) learn(id identity) {
 // It retries with exponential backoff until each has answered once. It makes this node exit if a
 // majority has committed entries that conflict with its log.
 func (n *Node) askPeers(ctx context.Context) {
-	peers := serverNames(n.servers())
-	if len(peers) == 0 { // the data may be a copy from before this node was in the cluster
-		peers = slices.Clone(n.cfg.Members)
-	}
-	majority := len(peers)/2 + 1
+	peers := n.peerNames() // also without a configuration: the data may be a copy from before this node joined
+	majority := (len(peers)+1)/2 + 1
 	conflicts := 0
-	peers = slices.DeleteFunc(peers, func(name string) bool { return name == n.cfg.Name })
 	for wait := 10 * time.Millisecond; ; wait = min(2*wait, time.Second) {
 		ask, cancel := context.WithTimeout(ctx, askPeersTimeout)
 		identities := n.identifyAll(ask, peers)

@@ -19,7 +19,8 @@ import (
 //
 // While a log entry is in flight, new commands wait in a queue. When that entry commits, they become
 // the next entry. Further entries are proposed in the meantime only if they are full, because every
-// entry costs work on every node.
+// entry costs work on every node. If a majority is far away, a command would then wait for up to two round
+// trips. So there, entries are pipelined: they begin at a steady pace, without waiting for each other.
 //
 // The queue is bounded, and commands are refused while it is full (backpressure). One goroutine,
 // propose, builds the entries. Another, deliverResults, waits for their results in order.
@@ -34,9 +35,9 @@ type proposer struct {
 	closed   bool
 	wake     chan struct{} // signals the propose goroutine that an entry may be ready
 
-	stamp      time.Time     // the timestamp of the newest entry; only the propose goroutine uses it
-	entries    chan entry    // the entries in flight, in order; closed by the propose goroutine
-	lastNumber atomic.Uint64 // the sequence number of the newest proposed entry
+	stamp    time.Time     // the timestamp of the newest entry; only the propose goroutine uses it
+	entries  chan entry    // the entries in flight, in order; closed by the propose goroutine
+	proposed atomic.Uint64 // counts the entries that this node has proposed
 
 	// committedInTerm is the latest term in which this node has applied an entry that it proposed
 	// itself. In that term, it has also applied everything that earlier leaders committed.
@@ -60,7 +61,6 @@ type proposal struct {
 
 // entry is a log entry that has been proposed, and awaits its results.
 type entry struct {
-	number uint64 // counts the entries that this node has proposed
 	future raft.ApplyFuture
 	term   uint64
 	begun  time.Time
@@ -68,9 +68,13 @@ type entry struct {
 	empty  []proposal // internal proposals that added no operation, and only wait for the commit
 }
 
+// maxPipelined is the most entries in flight while a majority is far away. It leaves room for a round trip
+// that takes twice as long as usual.
+const maxPipelined = 2 * stepsPerRoundTrip
+
 func newProposer(n *Node) *proposer {
 	return &proposer{
-		n: n, wake: make(chan struct{}, 1), entries: make(chan entry, n.cfg.InFlight),
+		n: n, wake: make(chan struct{}, 1), entries: make(chan entry, max(n.cfg.InFlight, maxPipelined)),
 		fileGate: fileGate{last: make(map[parley.SessionID]chan struct{})},
 	}
 }
@@ -120,17 +124,37 @@ func (p *proposer) enqueue(c proposal) {
 }
 
 // ready reports whether the queued commands should become an entry now: when no entry is in flight,
-// or when they fill one and the limit allows another. p.mu must be held.
+// or when entries are pipelined or these fill one, and the limit allows another. p.mu must be held.
 func (p *proposer) ready() bool {
 	switch commands := len(p.queue); {
 	case commands == 0:
 		return false
 	case p.inFlight == 0:
 		return true
-	case p.inFlight == p.n.cfg.InFlight:
-		return false
+	case p.n.roundTrips.toMajority() > 0:
+		return p.inFlight < maxPipelined
 	default:
-		return commands >= p.n.cfg.BatchCommands || p.bytes >= batchBytes
+		return p.inFlight < p.n.cfg.InFlight && p.fillEntry(commands, p.bytes)
+	}
+}
+
+// fillEntry reports whether so many commands, of so many bytes in all, fill a log entry.
+func (p *proposer) fillEntry(commands, bytes int) bool {
+	return commands >= p.n.cfg.BatchCommands || bytes >= batchBytes
+}
+
+// pace waits after a pipelined entry, so that the next one collects the commands that arrive meanwhile.
+// Each entry costs a flush on every node, so entries do not follow each other faster than flushes do.
+func (p *proposer) pace() {
+	distance := p.n.roundTrips.toMajority()
+	if distance == 0 {
+		return
+	}
+	p.mu.Lock()
+	backlog := p.fillEntry(len(p.queue), p.bytes)
+	p.mu.Unlock()
+	if !backlog {
+		time.Sleep(max(pipelineStep(distance), min(p.n.flushes.get(), distance)))
 	}
 }
 
@@ -168,10 +192,11 @@ func (p *proposer) propose() {
 			continue
 		}
 		e.term, e.begun = p.n.raft.CurrentTerm(), time.Now()
-		e.number = p.lastNumber.Add(1)
+		p.proposed.Add(1)
 		p.n.metrics.batch(len(e.ops))
 		e.future = p.n.raft.Apply(bytes.Clone(batch.Encode(p.stamp)), proposeTimeout)
 		p.entries <- e
+		p.pace()
 	}
 }
 
@@ -287,8 +312,13 @@ func (c *proposal) deliver(r parley.Result) {
 func (p *proposer) deliverResults() {
 	for e := range p.entries {
 		err := e.future.Error()
+		proposed := p.proposed.Load() // before entryDone, which may start an entry that carries the commit index
 		p.entryDone()
 		results, err := p.outcome(e, err)
+		if err == nil && e.term == p.n.raft.CurrentTerm() { // the term has not changed, so the entry was committed in it
+			p.committedInTerm.Store(e.term)
+			p.n.noticesOut.schedule(commitNotice{e.term, e.future.Index()}, proposed)
+		}
 		p.n.metrics.committed(e.begun, err)
 		for i := range e.ops {
 			if err != nil {
@@ -313,12 +343,6 @@ func (p *proposer) outcome(e entry, err error) ([]parley.Result, error) {
 	case []parley.Result:
 		if len(r) != len(e.ops) {
 			return nil, parley.Errorf(parley.CodeInterrupted, "%d results for %d commands", len(r), len(e.ops))
-		}
-		if e.term == p.n.raft.CurrentTerm() { // the term has not changed, so the entry was committed in it
-			p.committedInTerm.Store(e.term)
-			if e.number == p.lastNumber.Load() {
-				p.n.notices.applied(committedEntry{e.number, e.term, e.future.Index()})
-			}
 		}
 		return r, nil
 	case error:

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -65,11 +66,13 @@ func noQuorum(err *parley.Error) *parley.Error {
 	return err
 }
 
-// readRounds batches requests for the read index. One round runs at a time, and all reads that
-// arrived before it began share its result. Its goroutine exits when no read is waiting.
+// readRounds batches requests for the read index. All reads that arrived before a round began share its
+// result. On a LAN, one round runs at a time. Over long lines they overlap, so that a read takes one round
+// trip and not up to two. Its goroutines exit when no read is waiting.
 type readRounds struct {
-	n    *Node
-	find func() (uint64, error) // finds the read index; must time out by itself
+	n        *Node
+	find     func() (uint64, error) // finds the read index; must time out by itself
+	distance func() time.Duration   // the round trip that find needs if that is long, or 0
 
 	mu      sync.Mutex
 	next    *round // the round that new reads join, or nil if none is waiting
@@ -115,18 +118,26 @@ func (r *readRounds) run() {
 		if now == nil {
 			return
 		}
-		now.index, now.err = r.find()
-		close(now.done)
+		resolve := func() {
+			now.index, now.err = r.find()
+			close(now.done)
+		}
+		step := pipelineStep(r.distance())
+		if step > 0 && r.n.background(resolve) {
+			time.Sleep(step)
+		} else {
+			resolve()
+		}
 	}
 }
 
 // leaderReadIndex returns the read index: the log index that a node must have applied before it
-// answers a linearizable query.
+// answers a linearizable query. reader is the report of the follower that asks, or nil.
 //
 // That is Raft's commit index, once this leader has applied an entry of its own in this term. Before
 // that, the commit index may lag behind what earlier leaders have acknowledged. It may also point at
 // the no-op that begins the term, which the state machine never sees.
-func (n *Node) leaderReadIndex(ctx context.Context) (uint64, error) {
+func (n *Node) leaderReadIndex(ctx context.Context, reader termReport) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
 	term := n.raft.CurrentTerm()
@@ -140,36 +151,46 @@ func (n *Node) leaderReadIndex(ctx context.Context) (uint64, error) {
 		return 0, n.notLeader()
 	}
 	index := n.raft.CommitIndex()
-	if err := n.leaderCheck.confirm(ctx, term); err != nil {
+	if err := n.confirmLeader(ctx, term, reader); err != nil {
 		return 0, err
 	}
 	return index, nil
 }
 
-// askReadIndex asks the leader for the read index.
+// askReadIndex asks the leader for the read index. If leadership changes meanwhile, it does not wait for the
+// old leader, which may be silent, but starts over.
 func (n *Node) askReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
-	l := n.leader.Load()
-	if l.ID == "" || l.Self {
-		return 0, noQuorum(n.notLeader())
+	for {
+		l := n.leader.Load()
+		switch {
+		case l.Self:
+			return n.leaderReadIndex(ctx, nil)
+		case l.ID == "":
+			return 0, noQuorum(n.notLeader())
+		}
+		call, stop := l.whileCurrent(ctx)
+		b, err := n.cfg.Network.Peer(l.ID).Call(call, callReadIndex, n.reportTerm())
+		stop()
+		switch {
+		case err != nil && ctx.Err() == nil && n.leader.Load() != l:
+			continue
+		case err != nil:
+			return 0, err
+		case len(b) != 8:
+			return 0, parley.Errorf(parley.CodeUnsupported, "%s answered %s with %d bytes", l.ID, callReadIndex, len(b))
+		}
+		return binary.BigEndian.Uint64(b), nil
 	}
-	b, err := n.cfg.Network.Peer(l.ID).Call(ctx, callReadIndex, nil)
-	if err != nil {
-		return 0, err
-	}
-	if len(b) != 8 {
-		return 0, parley.Errorf(parley.CodeUnsupported, "%s answered %s with %d bytes", l.ID, callReadIndex, len(b))
-	}
-	return binary.BigEndian.Uint64(b), nil
 }
 
-// handleReadIndex serves a follower's request for the read index.
-func (n *Node) handleReadIndex(ctx context.Context) ([]byte, error) {
+// handleReadIndex serves a follower's request for the read index. The follower has batched its reads already.
+func (n *Node) handleReadIndex(ctx context.Context, reader termReport) ([]byte, error) {
 	if !n.leader.Load().Self {
 		return nil, n.notLeader()
 	}
-	index, err := n.leaderReads.get(ctx)
+	index, err := n.leaderReadIndex(ctx, reader)
 	if err != nil {
 		return nil, err
 	}

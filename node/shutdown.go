@@ -157,7 +157,7 @@ func (n *Node) waitForSuccessor(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-l.changed:
+		case <-l.changed():
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -21,6 +21,10 @@ type conn struct {
 	cancel   context.CancelFunc
 	reset    <-chan struct{}
 	commands *stream
+
+	mu          sync.Mutex
+	waiting     context.Context // ends when the pending commands fail
+	stopWaiting context.CancelFunc
 }
 
 // dial returns the connection to a node. It makes one if there is none.
@@ -38,6 +42,7 @@ func (p *Port) dial(to string) (*conn, error) {
 	c := &conn{from: p, to: q, closed: make(chan struct{}), reset: p.net.broken(p.name, to)}
 	c.commands = p.net.newStream(p.name, to)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.waiting, c.stopWaiting = context.WithCancel(c.ctx)
 	p.conns[to] = c
 	go func() {
 		select {
@@ -76,7 +81,9 @@ func (c *conn) interrupted() error {
 // start sends a command. If forwarded, the node must not forward it again.
 func (c *conn) start(r parley.Request, forwarded bool, done func(parley.Result, error)) {
 	finish := first(done)
-	stop := context.AfterFunc(c.ctx, func() { finish(parley.Result{}, c.interrupted()) })
+	c.mu.Lock()
+	stop := context.AfterFunc(c.waiting, func() { finish(parley.Result{}, c.interrupted()) })
+	c.mu.Unlock()
 	c.push(c.commands, c.from, func() {
 		if c.to.dead() {
 			return
@@ -95,6 +102,14 @@ func (c *conn) start(r parley.Request, forwarded bool, done func(parley.Result, 
 			}()
 		})
 	})
+}
+
+// interrupt fails the pending commands, and leaves the connection open.
+func (c *conn) interrupt() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stopWaiting()
+	c.waiting, c.stopWaiting = context.WithCancel(c.ctx)
 }
 
 // first returns a function that calls done only the first time.

@@ -153,25 +153,22 @@ func (p *Port) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddre
 // SetHeartbeatHandler implements raft.Transport.
 func (p *Port) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// AppendEntriesPipeline implements raft.Transport. The real transport has no pipelines
-// either.
-func (p *Port) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
-	return nil, raft.ErrPipelineReplicationNotSupported
-}
-
 // AppendEntries implements raft.Transport.
 func (p *Port) AppendEntries(_ raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	p.leads(p.name, args.Term)
 	p.wrote(args)
-	return rpc(p, to, func() raft.RPC {
-		copied := *args
-		copied.Entries = make([]*raft.Log, len(args.Entries))
-		for i, e := range args.Entries {
-			c := *e
-			copied.Entries[i] = &c
-		}
-		return raft.RPC{Command: &copied}
-	}, resp)
+	return rpc(p, to, func() raft.RPC { return raft.RPC{Command: copyEntries(args)} }, resp)
+}
+
+// copyEntries returns a copy of a request and of its entries, which the receiver may change.
+func copyEntries(args *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	copied := *args
+	copied.Entries = make([]*raft.Log, len(args.Entries))
+	for i, e := range args.Entries {
+		c := *e
+		copied.Entries[i] = &c
+	}
+	return &copied
 }
 
 // RequestVote implements raft.Transport.
@@ -224,6 +221,11 @@ func rpc[T any](p *Port, to raft.ServerAddress, message func() raft.RPC, resp *T
 			p.send(string(to), m, make(chan raft.RPCResponse, 1))
 		}()
 	}
+	return awaitAnswer(p, broken, answer, resp)
+}
+
+// awaitAnswer waits for the answer to a message of Raft, until its connection breaks or times out.
+func awaitAnswer[T any](p *Port, broken <-chan struct{}, answer <-chan raft.RPCResponse, resp *T) error {
 	limit := time.NewTimer(rpcTimeout)
 	defer limit.Stop()
 	select {
@@ -252,22 +254,27 @@ func (p *Port) send(to string, rpc raft.RPC, answer chan<- raft.RPCResponse) {
 		answer <- raft.RPCResponse{Error: errRefused}
 		return
 	}
-	back := make(chan raft.RPCResponse, 1)
-	rpc.RespChan = back
-	var r raft.RPCResponse
-	select {
-	case q.consumer <- rpc:
-		q.wrote(rpc.Command)
-		select {
-		case r = <-back:
-		case <-q.gone:
-			r.Error = errReset
-		}
-	case <-q.gone:
-		r.Error = errReset
-	}
+	r := q.consume(rpc)
 	if p.net.carry(to, p.name) != lost && !q.powerLost.Load() {
 		answer <- r
+	}
+}
+
+// consume hands a message to the node at this port, and waits for its answer.
+func (p *Port) consume(rpc raft.RPC) raft.RPCResponse {
+	back := make(chan raft.RPCResponse, 1)
+	rpc.RespChan = back
+	select {
+	case p.consumer <- rpc:
+		p.wrote(rpc.Command)
+	case <-p.gone:
+		return raft.RPCResponse{Error: errReset}
+	}
+	select {
+	case r := <-back:
+		return r
+	case <-p.gone:
+		return raft.RPCResponse{Error: errReset}
 	}
 }
 
@@ -303,6 +310,18 @@ func (w peer) Call(ctx context.Context, method string, body []byte) ([]byte, err
 		return c.target().HandleCall(ctx, w.p.name, method, body)
 	})
 }
+
+func (w peer) Interrupt() {
+	w.p.mu.Lock()
+	c := w.p.conns[w.to]
+	w.p.mu.Unlock()
+	if c != nil {
+		c.interrupt()
+	}
+}
+
+// SetFar has no effect, because the simulation's connections need no handshake.
+func (w peer) SetFar(bool) {}
 
 func (w peer) CallFiles(ctx context.Context, head []byte, body *io.SectionReader) ([]byte, error) {
 	c, err := w.p.dial(w.to)

@@ -82,7 +82,7 @@ func TestClocksAreExchanged(t *testing.T) {
 	check(p.a, "server-b", -5*time.Hour)
 	p.b.clocks.wall = func() time.Time { return time.Now().Add(3 * time.Hour) }
 	p.a.clocks.learn(appendClock(nil, "server-c", time.Now().Add(7*time.Hour).UnixNano()))
-	if err := p.a.Heartbeat("server-b", "b", &raft.AppendEntriesRequest{RPCHeader: head(), Term: 1}, new(raft.AppendEntriesResponse)); err != nil {
+	if err := p.a.AppendEntries("server-b", "b", &raft.AppendEntriesRequest{RPCHeader: head(), Term: 1}, new(raft.AppendEntriesResponse)); err != nil {
 		t.Fatal(err)
 	}
 	check(p.a, "server-b", 3*time.Hour)

@@ -5,6 +5,7 @@
 //   - The checksums of entries are verified on arrival.
 //   - Heartbeats are answered even while a follower waits for its disk.
 //   - A follower that comes back gets its entries at once, without Raft's backoff.
+//   - A far follower gets its entries through a pipeline, and has more time to respond to heartbeats.
 //   - Servers exchange the times of their wall clocks.
 //   - A binary that is too old for the state's version gets no entries and no votes.
 //   - A node whose data was rolled back to an old copy is detected.
@@ -33,9 +34,19 @@ type Config struct {
 	// HeartbeatEvery is the interval of a leader's heartbeats to followers that respond promptly.
 	// 0 means as often as Raft sends them. It must be a fraction of Raft's heartbeat timeout.
 	HeartbeatEvery time.Duration
-	OnInstall      func(raft.ServerID) // called before a snapshot is sent to a server
-	OnRefusal      func()              // called when this server has refused its vote to a candidate
-	Clock          func() time.Time    // the wall clock of this node
+	// Distance returns the round trip to the named node if that is far away, and otherwise 0. If it is nil,
+	// no node is far away.
+	Distance func(name string) time.Duration
+	// LeaseExtension returns for how long after its last response a follower at the given distance is
+	// reported to Raft as responsive. It is required with Distance.
+	LeaseExtension func(distance time.Duration) time.Duration
+	// ReadEntry reads this node's log, to add entries to a request that has MaxEntries of them, Raft's maximum.
+	// If it is nil, none are added.
+	ReadEntry  func(index uint64, e *raft.Log) error
+	MaxEntries int
+	OnInstall  func(raft.ServerID) // called before a snapshot is sent to a server
+	OnRefusal  func()              // called when this server has refused its vote to a candidate
+	Clock      func() time.Time    // the wall clock of this node
 	// MayVote returns an error if a candidate whose log ends with last must not get a vote in the given
 	// term. It is also asked when this server is the candidate. The term is 0 for a pre-vote.
 	MayVote func(term uint64, last store.EntryID) error
@@ -91,9 +102,27 @@ type Transport struct {
 	// check compares an entry from the leader with this node's log. It is nil until Raft has started.
 	check atomic.Pointer[func(leader string, term uint64, e store.EntryID) error]
 
-	mu        sync.Mutex
-	answers   map[raft.ServerID]chan struct{} // closed when the server answers the next heartbeat
-	confirmed map[raft.ServerID]uint64        // the highest committed index that each follower has acknowledged
+	mu         sync.Mutex
+	followers  map[raft.ServerID]*follower
+	fromLeader time.Time // when the last message of a leader arrived
+	leaderTerm uint64    // the highest term of such a message
+}
+
+// follower is what a leader or a candidate knows about another server.
+type follower struct {
+	confirmed    uint64        // the highest committed index that it has acknowledged
+	matched      bool          // it has accepted the last request with entries
+	lastResponse time.Time     // when it last responded to a heartbeat or to a request for its vote
+	responded    chan struct{} // closed at its next such response; nil if nobody waits for that
+	beat         *heartbeat    // the heartbeat that is on its way to it in the background, or nil
+}
+
+// follower returns the state for a server. t.mu must be held.
+func (t *Transport) follower(id raft.ServerID) *follower {
+	if t.followers[id] == nil {
+		t.followers[id] = new(follower)
+	}
+	return t.followers[id]
 }
 
 var (
@@ -128,8 +157,7 @@ func New(cfg Config) (*Transport, error) {
 		closing:   make(chan struct{}),
 		schedule:  newSchedule(cfg.HeartbeatEvery),
 		clocks:    newClocks(cfg.Server, cfg.Clock),
-		answers:   make(map[raft.ServerID]chan struct{}),
-		confirmed: make(map[raft.ServerID]uint64),
+		followers: make(map[raft.ServerID]*follower),
 	}
 	return t, nil
 }
@@ -173,6 +201,23 @@ func (t *Transport) SetCheck(f func(leader string, term uint64, e store.EntryID)
 // reached, or the zero time if too few clocks are known. The clock of an unreachable voter is
 // extrapolated from its last report.
 func (t *Transport) MajorityTime(voters []raft.ServerID) time.Time { return t.clocks.majority(voters) }
+
+// LastFromLeader returns when the last heartbeat or entry of the newest leader arrived. Unlike Raft's
+// LastContact, it does not lag while this node waits for its disk.
+func (t *Transport) LastFromLeader() time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.fromLeader
+}
+
+// recordLeader notes that a message from the leader of a term has arrived.
+func (t *Transport) recordLeader(term uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if term >= t.leaderTerm {
+		t.leaderTerm, t.fromLeader = term, time.Now()
+	}
+}
 
 // Refuse refuses all messages from now on, in both directions.
 func (t *Transport) Refuse() {
@@ -428,8 +473,10 @@ func (t *Transport) accept(command any) error {
 	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest:
 		return t.mayVote(c)
 	case *raft.InstallSnapshotRequest:
+		t.recordLeader(c.Term)
 		return t.checkEntry(h, c.Term, store.EntryID{Index: c.LastLogIndex, Term: c.LastLogTerm})
 	case *raft.AppendEntriesRequest:
+		t.recordLeader(c.Term)
 		if isHeartbeat(c) {
 			t.clocks.learn(rest[2:])
 			return nil

@@ -440,7 +440,7 @@ func TestOldBinaryIsRefused(t *testing.T) {
 			for what, err := range map[string]error{
 				"vote":      p.a.RequestVote("server-b", "b", &raft.RequestVoteRequest{RPCHeader: head()}, new(raft.RequestVoteResponse)),
 				"pre-vote":  p.a.RequestPreVote("server-b", "b", &raft.RequestPreVoteRequest{RPCHeader: head()}, new(raft.RequestPreVoteResponse)),
-				"heartbeat": p.a.Heartbeat("server-b", "b", &raft.AppendEntriesRequest{RPCHeader: head(), Term: 1}, new(raft.AppendEntriesResponse)),
+				"heartbeat": p.a.AppendEntries("server-b", "b", &raft.AppendEntriesRequest{RPCHeader: head(), Term: 1}, new(raft.AppendEntriesResponse)),
 			} {
 				if errors.Is(err, errVersion) != test.refused || !test.refused && err != nil {
 					t.Errorf("%s: %v", what, err)

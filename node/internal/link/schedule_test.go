@@ -90,16 +90,13 @@ func TestHeartbeatsToTheBusy(t *testing.T) {
 	})
 }
 
-// The heartbeats of a leader check bypass the schedule, and after Refuse no heartbeat waits for it.
-func TestHeartbeatsThatDoNotWait(t *testing.T) {
+// After Refuse, no heartbeat waits for the schedule.
+func TestRefuseEndsTheWaitOfAHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		link, send := newPaced(t, &slowpoke{})
 		defer link.Close()
 		send("b")
 		begun := time.Now()
-		if err := link.Heartbeat("b", "b", &raft.AppendEntriesRequest{RPCHeader: head(), Term: 1}, new(raft.AppendEntriesResponse)); err != nil || time.Since(begun) > 0 {
-			t.Errorf("a question: %v after %v", err, time.Since(begun))
-		}
 		time.AfterFunc(every/4, link.Refuse)
 		err := link.AppendEntries("b", "b", &raft.AppendEntriesRequest{RPCHeader: head(), Term: 1}, new(raft.AppendEntriesResponse))
 		if took := time.Since(begun); !errors.Is(err, errRefused) || took != every/4 {

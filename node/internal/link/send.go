@@ -25,18 +25,28 @@ func (t *Transport) extendHeader(h raft.RPCHeader, id raft.ServerID) raft.RPCHea
 	return h
 }
 
-// AppendEntries implements raft.Transport. Heartbeats follow the schedule, and are not retried.
+// distance returns the round trip to a far server, and 0 for any other.
+func (t *Transport) distance(target raft.ServerAddress) time.Duration {
+	if t.cfg.Distance == nil {
+		return 0
+	}
+	return t.cfg.Distance(string(target))
+}
+
+// AppendEntries implements raft.Transport. Heartbeats are not retried.
 // Entries are retried until they arrive or are no longer wanted. That hides the failures from Raft,
 // which would back off exponentially.
 func (t *Transport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
 	if isHeartbeat(args) {
-		t.sleep(t.schedule.wait(id, time.Now()))
-		begun := time.Now()
-		err := t.Heartbeat(id, target, args, resp)
-		t.schedule.sent(id, begun, time.Now(), err)
-		return err
+		if distance := t.distance(target); distance > 0 {
+			return t.farHeartbeat(id, target, distance, args, resp)
+		}
+		return t.sendHeartbeat(id, target, args, resp)
+	}
+	if t.matched(id) { // otherwise Raft is still searching for the place where the logs match
+		t.addBacklog(args)
 	}
 	for {
 		if t.refused.Load() {
@@ -56,7 +66,7 @@ func (t *Transport) AppendEntries(
 		}
 		timer := time.NewTimer(retryEvery)
 		select {
-		case <-t.nextAnswer(id): // the follower is back
+		case <-t.nextContact(id): // the follower is back
 		case <-timer.C:
 		case <-t.closing:
 		}
@@ -64,10 +74,11 @@ func (t *Transport) AppendEntries(
 	}
 }
 
-// Heartbeat sends a heartbeat at once, bypassing the schedule. It also exchanges clocks with the follower.
-func (t *Transport) Heartbeat(
+// sendHeartbeat sends a heartbeat when the schedule allows. It also exchanges clocks with the follower.
+func (t *Transport) sendHeartbeat(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	t.sleep(t.schedule.wait(id, time.Now()))
 	if t.refused.Load() {
 		return errRefused
 	}
@@ -75,10 +86,12 @@ func (t *Transport) Heartbeat(
 	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
 	req.Addr = append(req.Addr, t.clocks.encodeAll()...)
 	*resp = raft.AppendEntriesResponse{}
+	begun := time.Now()
 	err := t.Transport.AppendEntries(id, target, &req, resp)
+	t.schedule.sent(id, begun, time.Now(), err)
 	if err == nil {
 		t.clocks.learn(resp.Addr)
-		t.heartbeatAnswered(id)
+		t.recordContact(id)
 	}
 	return err
 }
@@ -116,7 +129,13 @@ func (t *Transport) entriesRequest(id raft.ServerID, args *raft.AppendEntriesReq
 func (t *Transport) confirmedIndex(id raft.ServerID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.confirmed[id]
+	return t.follower(id).confirmed
+}
+
+func (t *Transport) matched(id raft.ServerID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.follower(id).matched
 }
 
 // recordResponse tracks the highest committed index that a follower has acknowledged. had is that
@@ -126,12 +145,14 @@ func (t *Transport) recordResponse(
 	id raft.ServerID, had uint64, sent *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) {
 	t.mu.Lock()
+	f := t.follower(id)
+	f.matched = resp.Success
 	lost := !resp.Success && resp.Term == sent.Term && resp.LastLog < had
 	switch {
 	case lost:
-		t.confirmed[id] = resp.LastLog
+		f.confirmed = resp.LastLog
 	case resp.Success:
-		t.confirmed[id] = max(t.confirmed[id], min(sent.PrevLogEntry+uint64(len(sent.Entries)), sent.LeaderCommitIndex))
+		f.confirmed = max(f.confirmed, min(sent.PrevLogEntry+uint64(len(sent.Entries)), sent.LeaderCommitIndex))
 	}
 	t.mu.Unlock()
 	if lost {
@@ -143,12 +164,6 @@ func (t *Transport) recordResponse(
 // position. raft.NetworkTransport recognizes them in the same way.
 func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
-}
-
-// AppendEntriesPipeline implements raft.Transport. Pipelining is turned off: after a follower has
-// refused entries, a pipelining leader may never send them again (hashicorp/raft #612).
-func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
-	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
 // RequestVote implements raft.Transport.
@@ -166,6 +181,7 @@ func (t *Transport) RequestVote(
 	err := retryOnClosedConn(func() error { return t.Transport.RequestVote(id, target, &req, resp) })
 	if err == nil {
 		t.clocks.learn(resp.Addr)
+		t.recordContact(id) // if this node wins, the first response to a heartbeat is a round trip away
 	}
 	return err
 }
@@ -186,12 +202,13 @@ func (t *Transport) RequestPreVote(
 }
 
 // retryOnClosedConn retries a request for a vote that failed on a stale connection. Raft's transport
-// pools up to three idle connections to a node, and does not notice when that node restarts.
+// pools idle connections to a node, and does not notice when that node restarts or is cut off for a while.
 func retryOnClosedConn(request func() error) (err error) {
-	const pooledConns = 3
-	for range pooledConns + 1 {
+	const idleConns = 5 // three in the pool, and two spares for a far node
+	stale := []error{io.EOF, syscall.ECONNRESET, syscall.EPIPE, syscall.ETIMEDOUT}
+	for range idleConns + 1 {
 		err = request()
-		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
+		if !slices.ContainsFunc(stale, func(e error) bool { return errors.Is(err, e) }) {
 			break
 		}
 	}
@@ -224,21 +241,25 @@ func (t *Transport) TimeoutNow(
 	return t.Transport.TimeoutNow(id, target, &req, resp)
 }
 
-// nextAnswer returns a channel that is closed when the server answers the next heartbeat.
-func (t *Transport) nextAnswer(id raft.ServerID) <-chan struct{} {
+// nextContact returns a channel that is closed when the server responds to the next heartbeat.
+func (t *Transport) nextContact(id raft.ServerID) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.answers[id] == nil {
-		t.answers[id] = make(chan struct{})
+	f := t.follower(id)
+	if f.responded == nil {
+		f.responded = make(chan struct{})
 	}
-	return t.answers[id]
+	return f.responded
 }
 
-func (t *Transport) heartbeatAnswered(id raft.ServerID) {
+// recordContact notes that a server has responded to a heartbeat, or to a request for its vote.
+func (t *Transport) recordContact(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if ch := t.answers[id]; ch != nil {
-		close(ch)
-		delete(t.answers, id)
+	f := t.follower(id)
+	f.lastResponse = time.Now()
+	if f.responded != nil {
+		close(f.responded)
+		f.responded = nil
 	}
 }

@@ -1,0 +1,184 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/parley-chat/parley/internal/pause"
+)
+
+const (
+	// farRoundTrip is the round trip from which a node counts as far away. A shorter one changes no
+	// timeout, and is not worth a pipeline.
+	farRoundTrip = 5 * time.Millisecond
+
+	pingInterval = time.Second
+	pingTimeout  = 5 * time.Second // fixed, because the other timeouts depend on the result
+
+	// The estimate of a round trip is the minimum of the latest samples, so that a lost packet or a
+	// busy process is not mistaken for distance. It needs at least minSamples of them.
+	minSamples = 3
+	maxSamples = 8
+)
+
+// roundTrips has the round-trip times to the other nodes. They are measured with calls, so unlike the
+// kernel's estimates, they include TCP proxies and tunnels. A node that is down keeps its last estimate.
+type roundTrips struct {
+	mu      sync.Mutex
+	samples map[string][]time.Duration // by node name, oldest first; has a key for each node that is pinged
+
+	majority atomic.Int64 // the round trip to the nearest majority of the voters, in nanoseconds; 0 if it is near
+}
+
+// to returns the round trip to a node, or 0 if it is not known.
+func (r *roundTrips) to(name string) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return estimate(r.samples[name])
+}
+
+// all returns the known round trips, by node name.
+func (r *roundTrips) all() map[string]time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := make(map[string]time.Duration)
+	for name, samples := range r.samples {
+		if len(samples) >= minSamples {
+			all[name] = estimate(samples)
+		}
+	}
+	return all
+}
+
+// distance returns the round trip to a node that is far away, and 0 for any other.
+func (r *roundTrips) distance(name string) time.Duration { return ifFar(r.to(name)) }
+
+// farthest returns the greatest distance to any node.
+func (r *roundTrips) farthest() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var longest time.Duration
+	for _, samples := range r.samples {
+		longest = max(longest, estimate(samples))
+	}
+	return ifFar(longest)
+}
+
+// toMajority returns the distance to the nearest majority of the voters: the least time in which this
+// node could commit an entry.
+func (r *roundTrips) toMajority() time.Duration { return time.Duration(r.majority.Load()) }
+
+func estimate(samples []time.Duration) time.Duration {
+	if len(samples) < minSamples {
+		return 0
+	}
+	return slices.Min(samples)
+}
+
+func ifFar(roundTrip time.Duration) time.Duration {
+	if roundTrip < farRoundTrip {
+		return 0
+	}
+	return roundTrip
+}
+
+// track adds a node, and reports whether it is new.
+func (r *roundTrips) track(name string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, ok := r.samples[name]; ok {
+		return false
+	}
+	if r.samples == nil {
+		r.samples = make(map[string][]time.Duration)
+	}
+	r.samples[name] = nil
+	return true
+}
+
+func (r *roundTrips) forget(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.samples, name)
+}
+
+// record adds a sample for a tracked node, and reports whether there are enough for an estimate.
+func (r *roundTrips) record(name string, sample time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	samples := append(r.samples[name], sample)
+	r.samples[name] = samples[max(len(samples)-maxSamples, 0):]
+	return len(samples) >= minSamples
+}
+
+// peerNames returns the names of the other nodes. A node that is in no cluster yet takes them from its flags.
+func (n *Node) peerNames() []string {
+	names := serverNames(n.servers())
+	if len(names) == 0 {
+		names = slices.Clone(n.cfg.Members)
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == n.cfg.Name })
+}
+
+// startPings starts a goroutine for each node whose round trip is not being measured yet.
+func (n *Node) startPings(ctx context.Context) {
+	for _, name := range n.peerNames() {
+		if n.roundTrips.track(name) {
+			n.background(func() { n.pingNode(ctx, name) })
+		}
+	}
+}
+
+// pingNode measures the round trip to a node for as long as that node is in the cluster. The first pings
+// follow each other at once, because no election over a long line can succeed without an estimate.
+func (n *Node) pingNode(ctx context.Context, name string) {
+	defer n.roundTrips.forget(name)
+	peer := n.cfg.Network.Peer(name)
+	for slices.Contains(n.peerNames(), name) {
+		begun := time.Now()
+		call, cancel := context.WithTimeout(ctx, pingTimeout)
+		_, err := peer.Call(call, callPing, nil)
+		cancel()
+		if err == nil && !n.roundTrips.record(name, time.Since(begun)) {
+			continue
+		}
+		peer.SetFar(n.roundTrips.distance(name) > 0)
+		if !pause.For(ctx, pingInterval) {
+			return
+		}
+	}
+	peer.SetFar(false)
+}
+
+// adaptToDistance updates what depends on the round trips and on this node's role: the distance to a
+// majority, and Raft's timeouts.
+func (n *Node) adaptToDistance() {
+	var distances []time.Duration // 0 for this node
+	for _, s := range n.voters() {
+		distances = append(distances, n.roundTrips.distance(string(s.Address)))
+	}
+	if len(distances) > 0 {
+		slices.Sort(distances)
+		n.roundTrips.majority.Store(int64(distances[len(distances)/2]))
+	}
+
+	current := n.raft.ReloadableConfig()
+	next := current
+	next.ElectionTimeout = n.electionTimeout()
+	next.HeartbeatTimeout = next.ElectionTimeout
+	if n.raft.State() == raft.Leader {
+		// A leader uses this only to pace its heartbeats, which must keep up with a lease that cannot be changed.
+		next.HeartbeatTimeout = n.cfg.HeartbeatTimeout
+	}
+	if next == current {
+		return
+	}
+	if err := n.raft.ReloadConfig(next); err != nil {
+		n.log.Error("cannot adapt Raft's timeouts to the round trips", "error", err)
+	}
+}
