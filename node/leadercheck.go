@@ -26,7 +26,7 @@ func (r termReport) confirms(server raft.ServerID, term uint64) bool {
 
 // confirmLeader returns nil once a majority of the voters has reported, after a read began, that they
 // know no later term than this leader's. Then no other leader was elected before the read began, so this
-// one knows every entry that was committed by then. No clock or lease is involved. See docs/adr/0112.
+// one knows every entry that was committed by then. No clock or lease is involved. See docs/adr/0010.
 //
 // reader is the report of the follower that wants to read, or nil. That follower has made it after its read
 // began, so it counts. Of three voters, it and the leader are a majority, and nobody else is asked.

@@ -50,7 +50,8 @@ func (s *settings) addNode(f *pflag.FlagSet) {
 	f.BoolVar(&s.Node.Join, "join", false, "add this node to an existing cluster; ignored if the node has data")
 	f.StringVar(&s.PeerListen, "peer-listen", s.PeerListen, "`address` to listen on for the other nodes")
 	f.DurationVar(&s.Node.HeartbeatTimeout, "heartbeat-timeout", s.Node.HeartbeatTimeout,
-		"start an election after this `time` without a heartbeat from the leader; raise it if hosts or disks stall")
+		"start an election after this `time`, plus the measured round trips, without a heartbeat from the leader; "+
+			"raise it if hosts or disks stall")
 }
 
 func (s *settings) addClients(f *pflag.FlagSet) {
