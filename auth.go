@@ -54,7 +54,7 @@ type Identity struct {
 	Protected MessageID
 	// Ticket is a short-lived token for later logins, which saves the slow password hash. Every
 	// node accepts it for an hour, or until the password changes. It is "" after a login with a
-	// token or a ticket.
+	// token or a ticket. After a stale login (see [WithStale]), it only reads.
 	Ticket Secret
 }
 
@@ -127,6 +127,10 @@ type Policy struct {
 	FileSize     int64 // size of one file; 0: 25 MB
 	FilesPerUser int64 // total of the files in one user's messages; 0: 1 GB
 	Files        int64 // total of all files; 0: 20 GiB
+
+	// StaleAge is the maximum age of the data that a node without a majority serves; see [WithStale].
+	// 0: [DefaultStaleAge]. [NoStaleReads] turns that off.
+	StaleAge time.Duration `cbor:",omitzero"`
 }
 
 // WithDefaults returns the policy with the default for every limit that is 0.
@@ -140,6 +144,7 @@ func (p Policy) WithDefaults() Policy {
 	p.FileSize = cmp.Or(p.FileSize, 25e6)
 	p.FilesPerUser = cmp.Or(p.FilesPerUser, 1e9)
 	p.Files = cmp.Or(p.Files, 20<<30)
+	p.StaleAge = cmp.Or(p.StaleAge, DefaultStaleAge)
 	return p
 }
 

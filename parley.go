@@ -47,8 +47,8 @@
 //
 // auth.go has logins, passwords, tokens and invitations; room.go has rooms, history and
 // search; attributes.go has replies, mentions and edits; urgent.go has the reports of
-// urgent messages; file.go has uploads; event.go has the changes that a watch reports; and device.go has the
-// settings for push notifications.
+// urgent messages; file.go has uploads; event.go has the changes that a watch reports; device.go has the
+// settings for push notifications; and stale.go has reading without a majority.
 package parley
 
 import (
@@ -75,7 +75,8 @@ type Service interface {
 	Start(ctx context.Context, r Request, done func(Result, error))
 
 	// Get answers a query. The answer is linearizable: it reflects every command that
-	// was answered before the call of Get. [Status] is the exception.
+	// was answered before the call of Get. The exceptions are [Status], and
+	// a ctx from [WithStale].
 	Get(ctx context.Context, q Query) (Result, error)
 
 	// Watch yields the unread messages of a user's mailbox that follow the ID after, oldest
@@ -347,6 +348,9 @@ type Result struct {
 	Tokens  []Token  // Tokens
 	Invites []Invite // Invites
 	Ticket  Secret   // login: see Identity
+
+	// AsOf carries the time of a stale answer in the framed protocol. Callers use [StaleReads].
+	AsOf *time.Time
 }
 
 // Role is what a node currently does in the Raft protocol.

@@ -201,6 +201,20 @@ const (
 const (
 	// The file exists, but has no preview.
 	ReasonNoPreview Reason = "NO_PREVIEW"
+	// A stale download has failed, because neither this node nor one that it reaches has the file.
+	ReasonFileNotOnNode Reason = "FILE_NOT_ON_NODE"
+)
+
+// Stale reads that a node without a majority refuses. The code is [CodeNoQuorum]: another node may answer.
+const (
+	// An administrator has turned stale reads off.
+	ReasonStaleReadsDisabled Reason = "STALE_READS_DISABLED"
+	// The node's data is older than the policy allows.
+	ReasonStateTooOld Reason = "STATE_TOO_OLD"
+	// The node was removed from the cluster, or its data was replaced by a restore.
+	ReasonNodeRemoved Reason = "NODE_REMOVED"
+	// The credentials are wrong or have expired as far as the node knows, but it may have missed a change.
+	ReasonCredentialsUnconfirmed Reason = "CREDENTIALS_UNCONFIRMED"
 )
 
 // Failed authentication. The code is [CodeUnauthenticated].
@@ -231,6 +245,8 @@ const (
 	ReasonNodesOnly Reason = "NODES_ONLY"
 	// The scope or the room of the token does not allow this.
 	ReasonTokenScope Reason = "TOKEN_SCOPE"
+	// The ticket is from a stale login, and only reads.
+	ReasonReadOnlyTicket Reason = "READ_ONLY_TICKET"
 	// This needs a login with the password, not with a token or a ticket.
 	ReasonPasswordLoginRequired Reason = "PASSWORD_LOGIN_REQUIRED"
 	// The user's role in the room does not allow this.

@@ -48,7 +48,7 @@ func appendPolicy(dst []byte, p parley.Policy) []byte {
 	dst = append(dst, byte(p.Auth), byte(p.Registration))
 	dst = appendString(dst, string(p.PushHosts))
 	dst = appendBool(dst, p.PushText)
-	for _, limit := range [...]int64{p.FileSize, p.FilesPerUser, p.Files} {
+	for _, limit := range [...]int64{p.FileSize, p.FilesPerUser, p.Files, int64(p.StaleAge)} {
 		dst = binary.AppendUvarint(dst, uint64(limit))
 	}
 	dst = binary.AppendUvarint(dst, uint64(p.Tokens))
@@ -62,6 +62,7 @@ func readPolicy(r *reader) parley.Policy {
 	p.FileSize = int64(r.uvarint())
 	p.FilesPerUser = int64(r.uvarint())
 	p.Files = int64(r.uvarint())
+	p.StaleAge = time.Duration(r.uvarint())
 	p.Tokens = uint32(r.uvarintAtMost(maxTokens))
 	p.Invites = uint32(r.uvarintAtMost(math.MaxUint32))
 	if p.Auth > parley.AuthRequired || p.Registration > parley.RegistrationInvite {

@@ -59,30 +59,35 @@ func (n *Node) boot(ctx context.Context) {
 
 // removed reports whether this node was once in the cluster, and has since been removed or replaced.
 func (n *Node) removed() bool {
-	return n.raft.LastIndex() > 0 && (!n.inCluster() || n.replaced.Load())
+	return n.raft.LastIndex() > 0 && (!n.inCluster() || n.contact.replaced.Load())
 }
 
 const removedText = "this node was removed or replaced: stop it; " +
 	"to use it again, move its data directory away and start it with --join"
 
 // checkReplaced asks the other nodes, if this one knows no leader, whether it is still in the
-// cluster. A node that was removed or replaced while it was down has no other way to find out.
+// cluster. A node that was removed or replaced while it was down has no other way to find out. Their
+// verdict stands, also across restarts and when they no longer answer, until this node has a leader.
 func (n *Node) checkReplaced(ctx context.Context) {
-	replaced := false
-	if n.leader.Load().ID == "" && n.raft.LastIndex() > 0 {
-		for _, id := range n.identifyAll(ctx, serverNames(n.servers())) {
-			if id.Leader != "" && id.Servers[n.cfg.Name] != string(n.server) {
-				replaced = true
-			}
-		}
-		// The others refuse the certificate of a removed node, so it gets no identities at all.
-		for _, name := range serverNames(n.servers()) {
-			if name != n.cfg.Name && parley.CodeOf(n.cfg.Network.Peer(name).Err()) == parley.CodePermissionDenied {
-				replaced = true
-			}
+	switch {
+	case n.leader.Load().ID != "":
+		n.setReplaced(false)
+	case n.raft.LastIndex() > 0 && n.othersSayReplaced(ctx):
+		n.setReplaced(true)
+	}
+}
+
+func (n *Node) othersSayReplaced(ctx context.Context) bool {
+	names := serverNames(n.servers())
+	for _, id := range n.identifyAll(ctx, names) {
+		if id.Leader != "" && id.Servers[n.cfg.Name] != string(n.server) {
+			return true
 		}
 	}
-	n.replaced.Store(replaced)
+	// The others refuse the certificate of a removed node, so it gets no identities at all.
+	return slices.ContainsFunc(names, func(name string) bool {
+		return name != n.cfg.Name && parley.CodeOf(n.cfg.Network.Peer(name).Err()) == parley.CodePermissionDenied
+	})
 }
 
 func (n *Node) inCluster() bool {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -20,6 +21,18 @@ func (n *Node) Now() time.Time {
 		return t
 	}
 	return now
+}
+
+// ExpiryTime returns the time by which tokens and tickets expire. It is Now, unless this node has not
+// heard the clocks of a majority since it started, so that Now stands still at the last entry. Then it
+// is this node's own clock, but at least the last known time plus the uptime, in case that clock was
+// reset. One wrong clock can make it too late, so it is only for refusing, never for stamping or deleting.
+func (n *Node) ExpiryTime() time.Time {
+	if !n.majorityTime().IsZero() {
+		return n.Now()
+	}
+	atLeast := n.startedAfter.Add(time.Since(n.started))
+	return slices.MaxFunc([]time.Time{n.Now(), n.cfg.Clock(), atLeast}, time.Time.Compare)
 }
 
 func (n *Node) majorityTime() time.Time {

@@ -51,10 +51,16 @@ func (n *Node) Upload(ctx context.Context, u parley.Upload) (parley.File, error)
 
 // Download implements [parley.Files].
 func (n *Node) Download(ctx context.Context, d parley.Download) (parley.File, io.ReaderAt, error) {
-	if err := n.waitReadIndex(ctx, true); err != nil {
+	stale, err := n.awaitRead(ctx)
+	if err != nil {
 		return parley.File{}, nil, err
 	}
-	return n.files.Download(ctx, d)
+	f, content, err := n.files.Download(ctx, d)
+	if stale && parley.CodeOf(err) == parley.CodeNoQuorum {
+		err = parley.Errorf(parley.CodeNoSuchFile, "%s does not have this file, and reaches no node that has it: "+
+			"try another node, or start more nodes", n.cfg.Name).WithReason(parley.ReasonFileNotOnNode)
+	}
+	return f, content, err
 }
 
 // Files returns this node's file store, from which backups copy attachments.

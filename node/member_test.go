@@ -278,5 +278,5 @@ func TestStatusWarns(t *testing.T) {
 	c.kill("n3")
 	check([]string{"n1", "n2"}, "n3 does not answer (interrupted: no link to n3): start it, or check its network; ", "n2: its certificate", "n2: the disk", "the nodes run different")
 	c.kill("n2")
-	check([]string{"n1"}, "nobody can read or write here: n1 reaches 1 of 3 nodes with a vote, 2 are needed; check its network, and start 1 of n2, n3; if", "n2 does not answer", "n3 does not answer")
+	check([]string{"n1"}, "nobody can write here, and only stale reads work: n1 reaches 1 of 3 nodes with a vote, 2 are needed; check its network, and start 1 of n2, n3; if", "n2 does not answer", "n3 does not answer")
 }

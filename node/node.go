@@ -16,6 +16,7 @@
 //	watchLeader         starts an election when the leader has crashed or is silent (crash.go, silence.go)
 //	pingNode            measures the round trip to one other node, for the timeouts (roundtrip.go, timeouts.go)
 //	housekeeping        compacts the log, and monitors disk space (disk.go)
+//	trackContact        records when this node was last up to date, for stale reads (contact.go, stale.go)
 //	reconcileFiles      deletes unused attachments, and copies missing ones (files.go)
 //	askPeers            compares logs with the other nodes at startup, and then exits (oldcopy.go)
 package node
@@ -88,6 +89,8 @@ type Node struct {
 	snapshotAlarm snapshotAlarm
 	voteGuard     voteGuard
 	oldCopies     oldCopies
+	contact       contact
+	startedAfter  time.Time // the cluster's time had reached this before the node started
 
 	failedTransfers failedTransfers
 	departure       atomic.Pointer[departure] // the node that is being removed, or nil
@@ -98,7 +101,6 @@ type Node struct {
 	space    atomic.Pointer[diskUsage] // the latest measurement of the disk, or nil
 	diskFull atomic.Bool               // the free space is below the reserve
 
-	replaced  atomic.Bool        // other nodes say that this one was removed or replaced
 	draining  atomic.Bool        // PrepareStop has been called
 	stopping  atomic.Bool        // the node is shutting down or has failed, and refuses requests
 	quit      chan struct{}      // closed when the background goroutines must exit
@@ -201,6 +203,15 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	// Raft applies nothing until a leader says what is committed. A node that stays alone would be left at
+	// its checkpoint, and accept a token whose revocation it had already applied.
+	if err := applyLog(n.fsm, n.store.Log(), n.store.Committed().Index); err != nil {
+		return err
+	}
+	if err := n.loadContact(); err != nil {
+		return err
+	}
+	n.startedAfter = n.upToDate()
 	if err := n.openFiles(); err != nil {
 		return err
 	}
@@ -317,6 +328,7 @@ func (n *Node) start(empty bool) {
 	n.background(func() { n.sendNotifications(ctx) })
 	n.background(func() { n.watchLeader(ctx) })
 	n.background(func() { n.housekeeping(ctx) })
+	n.background(func() { n.trackContact(ctx) })
 	n.background(func() { n.reconcileFiles(ctx) })
 	n.background(func() { n.askPeers(ctx) })
 	if empty {

@@ -135,9 +135,14 @@ func replay(f *fsm.FSM, d *store.Dir) (err error) {
 	if err != nil {
 		return err
 	}
-	for i := f.Applied() + 1; i <= last; i++ {
+	return applyLog(f, s.Log(), last)
+}
+
+// applyLog applies the log entries that the state lacks, up to the index last.
+func applyLog(f *fsm.FSM, log raft.LogStore, last uint64) error {
+	for i := f.Applied() + 1; i <= last && f.Err() == nil; i++ {
 		var entry raft.Log
-		if err := s.Log().GetLog(i, &entry); err != nil {
+		if err := log.GetLog(i, &entry); err != nil {
 			return err
 		}
 		// Configurations count too: whether a message with a file is accepted depends on the voters.
@@ -181,6 +186,6 @@ func (n *Node) CheckGeneration(other string, generation uint64) error {
 			other, generation, n.Generation()),
 		fmt.Sprintf("move %s away, and start this node with --join", n.cfg.Dir),
 	}
-	n.fatal(err)
+	n.exitReplaced(err)
 	return err
 }

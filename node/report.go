@@ -56,7 +56,7 @@ func (r *reporter) poll(now time.Time) {
 	l := r.n.leader.Load()
 	if l.ID == "" && !r.leaderless && now.Sub(l.since) > leaderlessAfter && now.Sub(r.outside) > leaderlessAfter {
 		r.leaderless = true
-		r.n.log.Warn("nobody can read or write here, because this node finds no leader")
+		r.n.log.Warn(r.n.describeAlone()+", because this node finds no leader", "as_of", r.n.upToDate().UTC())
 	}
 	pending := r.n.activity.electionsAfter(r.election)
 	for _, name := range slices.Sorted(maps.Keys(r.links)) {

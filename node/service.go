@@ -81,7 +81,8 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 	case parley.OpenSession: // needs no read index, so it works without a quorum
 		return n.fsm.Get(q)
 	}
-	if err := fair.Suspend(ctx, func() error { return n.waitReadIndex(ctx, forward) }); err != nil {
+	err := fair.Suspend(ctx, func() error { return n.awaitQuery(ctx, q, forward) })
+	if err != nil {
 		return parley.Result{}, err
 	}
 	if q, ok := q.(parley.Presence); ok {
@@ -95,7 +96,6 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 		return n.fsm.Get(q)
 	}
 	var r parley.Result
-	var err error
 	if canceled := limiter.Do(ctx, func() { r, err = n.fsm.Get(q) }); canceled != nil {
 		return parley.Result{}, parley.Errorf(parley.CodeOverloaded, "canceled while other lists were made: %v", canceled)
 	}

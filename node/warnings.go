@@ -131,10 +131,11 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 	case lost:
 		slices.Sort(missing)
 		all = append(all, warning{noMajority, fmt.Sprintf(
-			"nobody can read or write here: %s reaches %d of %d nodes with a vote, %d are needed; "+
+			"%s: %s reaches %d of %d nodes with a vote, %d are needed; "+
 				"check its network, and start %d of %s; "+
-				`if their machines are lost for good, see "Recover" in docs/operations.md`,
-			n.cfg.Name, up, voters, need, need-up, strings.Join(missing, ", "))})
+				`if their machines are lost for good, see "Recover" in docs/operations.md; its data is as of %s UTC`,
+			n.describeAlone(), n.cfg.Name, up, voters, need, need-up, strings.Join(missing, ", "),
+			n.upToDate().UTC().Format(time.DateTime))})
 	case voters == 0:
 		all = append(all, warning{noMajority, n.cfg.Name + " is not in a cluster yet: its log says what it waits for"})
 	}

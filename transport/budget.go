@@ -120,7 +120,7 @@ func (c client) Get(ctx context.Context, q parley.Query) (parley.Result, error) 
 	switch q.(type) {
 	case parley.Status, parley.OpenSession: // a node answers these without a leader
 	default:
-		c.b.awaitLeader(ctx)
+		c.b.awaitLeaderToRead(ctx)
 	}
 	job := &fair.Job{Acquire: c.acquireSlot, Suspended: c.b.Suspended, Who: c.who}
 	if _, ok := q.(parley.Search); ok {
@@ -158,7 +158,7 @@ func (c client) Upload(ctx context.Context, u parley.Upload) (parley.File, error
 
 // Download implements [parley.Files].
 func (c client) Download(ctx context.Context, d parley.Download) (parley.File, io.ReaderAt, error) {
-	c.b.awaitLeader(ctx)
+	c.b.awaitLeaderToRead(ctx)
 	return parley.FilesOf(c.svc).Download(ctx, d)
 }
 
@@ -198,5 +198,12 @@ func (b *Budget) awaitLeader(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+// awaitLeaderToRead is awaitLeader, unless ctx allows stale reads, which need no leader.
+func (b *Budget) awaitLeaderToRead(ctx context.Context) {
+	if parley.StaleReadsOf(ctx) == nil {
+		b.awaitLeader(ctx)
 	}
 }

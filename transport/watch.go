@@ -13,8 +13,12 @@ import (
 )
 
 // Retry calls f with exponential backoff until it succeeds, its error is not retryable, or ctx ends.
-// It returns the last error.
+// It returns the last error. If ctx allows stale reads, it makes only one attempt: such a client wants to
+// hear at once why this node has no answer.
 func Retry(ctx context.Context, f func() error) error {
+	if parley.StaleReadsOf(ctx) != nil {
+		return f()
+	}
 	for n := 0; ; n++ {
 		err := f()
 		if err == nil || !parley.CodeOf(err).Retryable() || !pause.For(ctx, backoff(n)) {

@@ -58,6 +58,7 @@ type Frame struct {
 	ID       uint64             // matches an answer to its request
 	Request  parley.Request     // KindDo: the command
 	Query    parley.Query       // KindGet: the query
+	Stale    bool               // KindGet, KindLogin: a stale answer is allowed; see [parley.WithStale]
 	User     string             // KindWatch: whose messages to watch
 	After    parley.MessageID   // KindWatch: the watch begins after this message
 	Events   bool               // KindWatch: the watch also pushes events
@@ -204,6 +205,9 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 	case KindDo:
 		b, err = appendRequest(b, &f.Request)
 	case KindGet:
+		if f.Stale {
+			b = append(b, numberStale)
+		}
 		b, err = appendQuery(b, f.Query)
 	case KindWatch:
 		b = appendRaw(b, f.User)
@@ -222,6 +226,9 @@ func AppendFrame(dst []byte, f *Frame) ([]byte, error) {
 		b = appendRaw(b, f.Login.User)
 		b = appendRaw(b, string(f.Login.Password))
 		b = appendRaw(b, string(f.Login.Token))
+		if f.Stale {
+			b = append(b, numberStale)
+		}
 	case KindResult:
 		b = appendResult(b, &f.Result)
 	case KindError:
@@ -299,6 +306,7 @@ func parseFrame(f *Frame, b []byte) error {
 	case KindDo:
 		known = d.request(&f.Request)
 	case KindGet:
+		f.Stale = d.stale()
 		f.Query = d.query()
 		known = f.Query != nil
 	case KindWatch:
@@ -317,6 +325,7 @@ func parseFrame(f *Frame, b []byte) error {
 		f.Login.User = d.raw()
 		f.Login.Password = parley.Secret(d.raw())
 		f.Login.Token = parley.Secret(d.raw())
+		f.Stale = d.stale()
 	case KindResult:
 		d.result(&f.Result)
 	case KindError:

@@ -20,6 +20,9 @@ const (
 	numberActor = 16 // no command: a node forwards a command with the actor who made it
 )
 
+// numberStale is no query. It precedes a query, or follows a login, that allows a stale answer.
+const numberStale = 255
+
 // queryTable has the zero value of each type of query by its number. The numbers never change.
 var queryTable = map[uint8]parley.Query{
 	1:  parley.Users{},
@@ -97,6 +100,15 @@ func appendQuery(b []byte, q parley.Query) ([]byte, error) {
 		}
 	}
 	return nil, fmt.Errorf("%w: query %T", ErrUnsupported, q)
+}
+
+// stale reads numberStale if that is the next byte, and reports whether it was.
+func (d *fields) stale() bool {
+	if len(d.b) == 0 || d.b[0] != numberStale {
+		return false
+	}
+	d.byte()
+	return true
 }
 
 // query reads what appendQuery has written. It returns nil for a query of a newer version.

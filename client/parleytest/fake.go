@@ -309,6 +309,9 @@ func (f *Fake) isClosed() bool {
 	}
 }
 
+// ExpiryTime returns the time by which tokens expire, which is Now.
+func (f *Fake) ExpiryTime() time.Time { return f.Now() }
+
 // Now returns the time that a command would get.
 func (f *Fake) Now() time.Time {
 	now := f.state.Now()

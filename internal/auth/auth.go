@@ -40,9 +40,12 @@ type Cluster interface {
 	TicketKey() string
 	// Revision changes when an account or the policy changes.
 	Revision() uint64
-	// Now returns the cluster's time. Whether a token has expired depends on this time only,
-	// never on the clock of this node. It is at least the time of every applied command.
+	// Now returns the cluster's time, which does not depend on the clock of one node. It is at least
+	// the time of every applied command.
 	Now() time.Time
+	// ExpiryTime returns the time by which tokens and tickets expire. It is later than Now only while
+	// the node does not know the cluster's time, as after a restart alone.
+	ExpiryTime() time.Time
 }
 
 // Config configures an [Authorizer]. Only Cluster is required.
@@ -91,6 +94,8 @@ type Authorizer struct {
 	metrics metrics
 	guesses fair.LogLines // rate limit for logging wrong passwords
 
+	staleReaders staleReaders
+
 	maxWatches int
 
 	mu       sync.Mutex
@@ -114,6 +119,8 @@ func New(cfg Config) *Authorizer {
 		maxWatches: maxWatches,
 		watches:    make(map[*watch]struct{}),
 		watching:   make(map[string]int),
+
+		staleReaders: staleReaders{lines: fair.LogLines{PerMinute: 600}},
 	}
 }
 
@@ -137,13 +144,20 @@ var _ parley.Login = (*Authorizer)(nil).Login
 // It first checks the credentials against this node's possibly stale state. Only if they look
 // wrong does it catch up with the cluster and check again. Accepting stale credentials is safe,
 // because the returned service checks the login at each use.
-func (auth *Authorizer) Login(ctx context.Context, c parley.Credentials) (svc parley.Service, id parley.Identity, err error) {
+func (auth *Authorizer) Login(ctx context.Context, c parley.Credentials) (parley.Service, parley.Identity, error) {
+	if parley.StaleReadsOf(ctx) != nil {
+		return auth.loginStale(ctx, c)
+	}
+	return auth.login(ctx, c)
+}
+
+func (auth *Authorizer) login(ctx context.Context, c parley.Credentials) (svc parley.Service, id parley.Identity, err error) {
 	var s *service
 	if c.Token == "" && c.Password == "" {
 		s, id, err = auth.byName(ctx, c)
 	} else if s, err = auth.bySecret(ctx, c); err == nil {
 		id = s.identity()
-		id.Ticket = auth.newTicket(s)
+		id.Ticket = auth.newTicket(s, parley.StaleReadsOf(ctx) != nil)
 	}
 	if err == nil && c.User != "" && s.actor != nil && !s.isSelf(c.User) && !name.IsRoom(s.key) {
 		err = errWrong // a token of somebody else
@@ -325,7 +339,7 @@ func (auth *Authorizer) byToken(ctx context.Context, c parley.Credentials) (*ser
 }
 
 // account returns a user's current credentials. It first runs a linearizable query, which makes
-// this node catch up with the leader.
+// this node catch up with the leader, unless ctx allows stale reads and there is no majority.
 func (auth *Authorizer) account(ctx context.Context, user string) (parley.Account, error) {
 	if _, err := auth.cluster.Get(ctx, parley.Inbox{User: user, Limit: -1}); err != nil {
 		return parley.Account{}, err

@@ -38,6 +38,7 @@ func (s *service) Download(ctx context.Context, d parley.Download) (parley.File,
 	if err := s.mayRead(owner, 0); err != nil {
 		return parley.File{}, nil, err
 	}
+	s.logStaleRead(ctx, owner)
 	f.Owner = 0
 	return f, content, err
 }

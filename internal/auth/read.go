@@ -52,6 +52,9 @@ func (s *service) Get(ctx context.Context, q parley.Query) (r parley.Result, err
 	if err := s.mayRead(owner, r.Incarnation); err != nil {
 		return splitError(err)
 	}
+	if parley.MayBeStale(q) {
+		s.logStaleRead(ctx, owner)
+	}
 	return r, nil
 }
 
@@ -113,6 +116,9 @@ func (s *service) setReader(q parley.Query) parley.Query {
 // scope. If the query reads as a user whom the caller has not logged in as, owner is that user's
 // name, and mayRead must still check that the user is unprotected.
 func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner string) {
+	if refusal := s.permitReadOnly(q); refusal.Code != parley.CodeOK {
+		return refusal, ""
+	}
 	switch q.(type) {
 	case parley.GetPolicy, parley.OpenSession:
 		return parley.Result{}, ""

@@ -18,13 +18,14 @@ type service struct {
 	actor   *parley.Actor // who has logged in; nil for an anonymous client
 
 	// These fields are set only for a user or a webhook that has logged in.
-	key     string // the case-folded name
-	token   bool   // whether the login used a token
-	ticket  bool   // whether the login used a ticket
-	scope   parley.Scope
-	room    string    // the room to which the token is restricted, or ""
-	label   string    // the token's label
-	expires time.Time // when the token expires; zero if it never does
+	key      string // the case-folded name
+	token    bool   // whether the login used a token
+	ticket   bool   // whether the login used a ticket
+	readOnly bool   // whether that ticket is from a stale login
+	scope    parley.Scope
+	room     string    // the room to which the token is restricted, or ""
+	label    string    // the token's label
+	expires  time.Time // when the token expires; zero if it never does
 
 	protected parley.MessageID // the log position at which the user first got a password, or 0
 
@@ -79,7 +80,7 @@ func (s *service) checkLogin() error {
 		return nil
 	}
 	revision := s.auth.cluster.Revision()
-	if !s.expires.IsZero() && !s.auth.cluster.Now().Before(s.expires) {
+	if !s.expires.IsZero() && !s.auth.cluster.ExpiryTime().Before(s.expires) {
 		return parley.LoginEnded.Err()
 	}
 	if s.valid.Load() == revision+1 {
@@ -124,9 +125,9 @@ func (auth *Authorizer) findToken(a *parley.Account, h parley.Hash) *parley.Toke
 	return nil
 }
 
-// isUnexpired reports whether a token has not expired yet by the cluster's clock.
+// isUnexpired reports whether a token has not expired yet.
 func (auth *Authorizer) isUnexpired(t *parley.Token) bool {
-	return t.Expires.IsZero() || t.Expires.After(auth.cluster.Now())
+	return t.Expires.IsZero() || t.Expires.After(auth.cluster.ExpiryTime())
 }
 
 // Start implements [parley.Service]. It checks the caller's rights, replaces secrets by their hashes,
@@ -170,9 +171,9 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 			refusal = s.limitCreation()
 		}
 	case parley.CreateUser:
-		r.Command, refusal, err = s.createUser(ctx, c)
+		r.Command, refusal, err = s.createUser(parley.WithoutStale(ctx), c)
 	case parley.SetPassword:
-		r.Command, refusal, err = s.setPassword(ctx, c)
+		r.Command, refusal, err = s.setPassword(parley.WithoutStale(ctx), c)
 	}
 	switch {
 	case err != nil:
@@ -246,6 +247,8 @@ func withIssuer(c parley.Command, user string) parley.Command {
 // not, and the scope of the token. The state machine enforces the rest, from the same table.
 func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Result {
 	switch {
+	case s.readOnly:
+		return needsFullLogin
 	case rights.Internal:
 		return parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonNodesOnly,
 			Detail: "only nodes may use this command"}

@@ -14,15 +14,16 @@ import (
 
 // A ticket proves that its user has recently logged in with a password. Its text is
 //
-//	"parleyticket_" | base64 of: HMAC-SHA256, 32 bytes | expiry | incarnation | version | user's name
+//	"parleyticket_" | base64 of: HMAC-SHA256, 32 bytes | expiry | incarnation | version | kind | user's name
 //
 // The HMAC covers the rest. Its key is in the replicated state, so every node can check a
 // ticket without hashing a password. The three numbers have 8 bytes each. The expiry is in
-// seconds since 1970, in the cluster's time.
+// seconds since 1970, in the cluster's time. The kind is one byte: 1 for a ticket that only reads, else 0.
 type ticket struct {
 	expires     time.Time
 	incarnation parley.Incarnation
 	version     uint64 // Account.Changed
+	readOnly    bool
 	user        string
 }
 
@@ -35,14 +36,27 @@ var ticketText = base64.RawURLEncoding
 
 // newTicket returns a ticket for a user who has logged in with a password, and "" for other logins.
 // If a ticket could be exchanged for a new one, a stolen ticket would never expire.
-func (auth *Authorizer) newTicket(s *service) parley.Secret {
+//
+// A node that has restarted alone does not know the cluster's time. It dates a read-only ticket by its own
+// clock. Any other ticket must not outlive its hour because of one wrong clock, so it may get none.
+func (auth *Authorizer) newTicket(s *service, readOnly bool) parley.Secret {
 	key := auth.cluster.TicketKey()
 	if key == "" || s.token || s.ticket {
 		return ""
 	}
-	b := binary.BigEndian.AppendUint64(nil, uint64(auth.cluster.Now().Add(ticketLifetime).Unix()))
+	issued, kind := auth.cluster.Now(), byte(0)
+	now := auth.cluster.ExpiryTime()
+	if readOnly {
+		issued, kind = now, 1
+	}
+	expires := issued.Add(ticketLifetime)
+	if !now.Before(expires) {
+		return ""
+	}
+	b := binary.BigEndian.AppendUint64(nil, uint64(expires.Unix()))
 	b = binary.BigEndian.AppendUint64(b, uint64(s.actor.Incarnation))
 	b = binary.BigEndian.AppendUint64(b, s.actor.Credential)
+	b = append(b, kind)
 	b = append(b, s.actor.User...)
 	return parley.Secret(ticketPrefix + ticketText.EncodeToString(append(signTicket(key, b), b...)))
 }
@@ -65,10 +79,10 @@ func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t t
 			return t, true, err
 		}
 	}
-	const numbers = 24
+	const head = 25 // the three numbers and the kind
 	key := auth.cluster.TicketKey()
 	b, err := ticketText.DecodeString(coded)
-	if err != nil || key == "" || len(b) <= sha256.Size+numbers {
+	if err != nil || key == "" || len(b) <= sha256.Size+head {
 		return t, true, errWrong
 	}
 	sum, b := b[:sha256.Size], b[sha256.Size:]
@@ -76,12 +90,19 @@ func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t t
 		expires:     time.Unix(int64(binary.BigEndian.Uint64(b)), 0),
 		incarnation: parley.Incarnation(binary.BigEndian.Uint64(b[8:])),
 		version:     binary.BigEndian.Uint64(b[16:]),
-		user:        string(b[numbers:]),
+		readOnly:    b[24] != 0,
+		user:        string(b[head:]),
 	}
-	if !hmac.Equal(sum, signTicket(key, b)) || !auth.cluster.Now().Before(t.expires) {
+	if !hmac.Equal(sum, signTicket(key, b)) || !t.validAt(auth.cluster.ExpiryTime()) {
 		return t, true, errWrong
 	}
 	return t, true, nil
+}
+
+// validAt reports whether the ticket has not expired. A read-only ticket is dated by one node's clock, so
+// it is also refused if that clock was so far ahead that the ticket would last for hours.
+func (t *ticket) validAt(now time.Time) bool {
+	return now.Before(t.expires) && (!t.readOnly || t.expires.Sub(now) <= 2*ticketLifetime)
 }
 
 // byTicket logs in with a ticket, provided that the password has not changed since it was issued.
@@ -100,7 +121,7 @@ func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ti
 		return nil, err
 	}
 	s := auth.passwordService(c, &a)
-	s.ticket = true
+	s.ticket, s.readOnly = true, t.readOnly
 	return s, nil
 }
 

@@ -102,6 +102,9 @@ type AdminPolicy struct {
 	Files        int64  `json:"files"`
 	PushHosts    string `json:"push_hosts"`
 	PushText     bool   `json:"push_text"`
+	// StaleReads is the maximum age of the data that a node without a majority serves, such as "7d";
+	// "0" if it serves none.
+	StaleReads string `json:"stale_reads"`
 	// WithoutPassword is how many users cannot log in where passwords are required.
 	WithoutPassword uint64 `json:"users_without_password"`
 }
@@ -304,6 +307,7 @@ func (v *server) policy(ctx context.Context, a AdminArgs) (any, error) {
 		Files:           max(p.Files, 0),
 		PushHosts:       string(p.PushHosts),
 		PushText:        p.PushText,
+		StaleReads:      formatStaleAge(p.StaleAge),
 		WithoutPassword: v.node.UsersWithoutPassword(),
 	}, nil
 }
@@ -322,6 +326,11 @@ func setPolicy(p *parley.Policy, key, value string) error {
 		}
 		*limit = cmp.Or(int64(bytes), parley.NoFiles)
 		return nil
+	}
+	if key == "stale-reads" {
+		age, err := parseStaleAge(value)
+		p.StaleAge = age
+		return err
 	}
 	number, err := strconv.ParseUint(value, 10, 32)
 	isNumber := err == nil && number > 0
@@ -347,9 +356,39 @@ func setPolicy(p *parley.Policy, key, value string) error {
 	default:
 		return parley.Errorf(parley.CodeBadRequest,
 			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, "+
-				"file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off", key, value).WithReason(parley.ReasonBadPolicy)
+				"file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off, "+
+				"stale-reads AGE", key, value).WithReason(parley.ReasonBadPolicy)
 	}
 	return nil
+}
+
+const day = 24 * time.Hour
+
+// parseStaleAge parses the policy "stale-reads": whole days such as 7d, a duration such as 12h, or 0.
+func parseStaleAge(value string) (time.Duration, error) {
+	age, err := time.ParseDuration(value)
+	if number, ok := strings.CutSuffix(value, "d"); ok {
+		var days uint64
+		days, err = strconv.ParseUint(number, 10, 16)
+		age = time.Duration(days) * day
+	}
+	if err != nil || age < 0 {
+		return 0, parley.Errorf(parley.CodeBadRequest,
+			"%.20q is no age for stale-reads: use one such as 7d or 12h, or 0 for no stale reads", value).
+			WithReason(parley.ReasonBadPolicy)
+	}
+	return cmp.Or(age, parley.NoStaleReads), nil
+}
+
+// formatStaleAge is the inverse of parseStaleAge.
+func formatStaleAge(age time.Duration) string {
+	switch {
+	case age < 0:
+		return "0"
+	case age%day == 0:
+		return strconv.Itoa(int(age/day)) + "d"
+	}
+	return age.String()
 }
 
 func (v *server) invites(ctx context.Context) (any, error) {

@@ -41,7 +41,7 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 	calls := rpc.New(rpc.Config{
 		Service: service, Login: login, NodeID: v.settings.Node.Name, Leadership: v.node.Leadership,
 		CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(),
-		Memory: b.Memory, Logger: v.log, Metrics: v.reg,
+		Generation: v.node.Generation, Memory: b.Memory, Logger: v.log, Metrics: v.reg,
 	})
 	pages := web.New(web.Config{
 		Calls: calls, Login: login, Cluster: v.node, Nodes: v.clientAddresses, Origins: v.settings.WebOrigins,

@@ -107,6 +107,9 @@ func (c *chat) GetTicket(ctx context.Context, _ *parleyv1.GetTicketRequest) (*pa
 			return nil, failure(ctx, err)
 		}
 	}
+	if id.Ticket == "" && who.Password != "" {
+		return nil, newStatus(parley.CodeNoQuorum, "this node can make no ticket until it has heard from a majority")
+	}
 	if id.Ticket == "" {
 		return nil, StatusOf(parley.Errorf(parley.CodeUnauthenticated, "a ticket needs a login with the password").
 			WithReason(parley.ReasonPasswordLoginRequired))

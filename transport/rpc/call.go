@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/parley-chat/parley"
 )
 
 // call is the state of one RPC. Once the handler has started, only the handler's goroutine uses it,
@@ -65,6 +68,9 @@ func (g *Gateway) begin(ctx context.Context, info *tap.Info) (context.Context, e
 func (g *Gateway) unary(ctx context.Context, in any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (out any, err error) {
 	c := callOf(ctx)
 	c.arrived()
+	if asksForStale(ctx) && !strings.HasPrefix(c.method, legacyPrefix) {
+		ctx, _ = parley.WithStale(ctx)
+	}
 	limit := time.AfterFunc(c.timeout, func() { c.cancel(errTimeout) })
 	defer limit.Stop()
 	defer func() {
@@ -76,12 +82,31 @@ func (g *Gateway) unary(ctx context.Context, in any, _ *grpc.UnaryServerInfo, ha
 			c.response = 0 // the response owns the memory now
 		}
 		c.release(&c.response)
-		grpc.SetTrailer(ctx, g.trailer(err)) // fails only if the call has ended
+		trailer := g.trailer(err)
+		if asOf := FormatAsOf(ctx); asOf != "" {
+			trailer.Set("parley-as-of", asOf)
+		}
+		grpc.SetTrailer(ctx, trailer) // fails only if the call has ended
 	}()
 	if err := g.identify(ctx, c); err != nil {
 		return nil, err
 	}
 	return handle(ctx, in)
+}
+
+// asksForStale reports whether the metadata of a call allows stale reads.
+func asksForStale(ctx context.Context) bool {
+	return slices.Contains(metadata.ValueFromIncomingContext(ctx, "parley-stale"), "true")
+}
+
+// FormatAsOf returns the time of the stale answers that ctx has recorded, in the form of RFC 3339, or "" if
+// there were none.
+func FormatAsOf(ctx context.Context) string {
+	asOf := parley.StaleReadsOf(ctx).AsOf()
+	if asOf.IsZero() {
+		return ""
+	}
+	return asOf.UTC().Format(time.RFC3339)
 }
 
 // stream is the interceptor of all streams. After the request has arrived, watches have no time

@@ -109,6 +109,9 @@ func (c *chat) ClusterStatus(ctx context.Context, in *parleyv1.ClusterStatusRequ
 		return nil, err
 	}
 	out := &parleyv1.ClusterStatusResponse{Node: c.g.cfg.NodeID}
+	if c.g.cfg.Generation != nil {
+		out.Generation = c.g.cfg.Generation()
+	}
 	for _, m := range r.Nodes {
 		out.Members = append(out.Members, toMember(m))
 	}

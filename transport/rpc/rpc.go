@@ -40,6 +40,8 @@ type Config struct {
 	// Leadership returns the leader, for hints to clients and for the health service.
 	// nil: there are no hints, and the node is always healthy.
 	Leadership parley.Leadership
+	// Generation returns the generation of the node's data; nil: it is 0.
+	Generation func() uint64
 	// HandshakeTimeout is how long the exchange of HTTP/2 settings may take; default 5 s.
 	HandshakeTimeout time.Duration
 	// CommandTimeout is how long a call without a deadline may take. For a watch, it limits

@@ -2,6 +2,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"mime"
 	"net/http"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -31,8 +33,9 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request) {
 		g.serveLines(w, r)
 		return
 	}
-	ctx := withAuthorization(r.Context(), r.Header["Authorization"])
+	ctx := withAuthorization(allowStale(r).Context(), r.Header["Authorization"])
 	err := g.cfg.Calls.Invoke(ctx, method, g.reader(w, r), func(out proto.Message) {
+		setAsOf(ctx, w)
 		b, err := encode(out)
 		if err != nil {
 			g.refuse(w, toError(err))
@@ -43,7 +46,27 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request) {
 		w.Write(b) //nolint:errcheck // the client has gone
 	})
 	if err != nil {
+		setAsOf(ctx, w)
 		g.refuse(w, toError(err))
+	}
+}
+
+// allowStale returns r with a context that allows stale reads, if its URL has the parameter "stale"
+// without a value, or with a true one such as 1.
+func allowStale(r *http.Request) *http.Request {
+	query := r.URL.Query()
+	if on, _ := strconv.ParseBool(cmp.Or(query.Get("stale"), "true")); !on || !query.Has("stale") {
+		return r
+	}
+	ctx, _ := parley.WithStale(r.Context())
+	return r.WithContext(ctx)
+}
+
+// setAsOf marks a response as stale, if ctx has recorded a stale read.
+func setAsOf(ctx context.Context, w http.ResponseWriter) {
+	if asOf := rpc.FormatAsOf(ctx); asOf != "" {
+		w.Header().Set("Parley-As-Of", asOf)
+		w.Header().Set("Access-Control-Expose-Headers", "Parley-As-Of") // for the web client of another node
 	}
 }
 

@@ -52,11 +52,15 @@ func (g *Gateway) withFiles(memory int64, serve fileHandler) http.HandlerFunc {
 			g.refuse(w, toError(err))
 			return
 		}
+		if r.Method != http.MethodPost {
+			r = allowStale(r)
+		}
 		svc, id, err := g.login(r, who)
 		if err == nil {
 			err = serve(w, r, parley.FilesOf(svc), id.User)
 		}
 		if err != nil {
+			setAsOf(r.Context(), w)
 			g.refuse(w, toError(rpc.StatusOf(err)))
 		}
 	}
@@ -167,6 +171,7 @@ func (g *Gateway) download(w http.ResponseWriter, r *http.Request, files parley.
 		f.Type = http.DetectContentType(start)
 	}
 	setDownloadHeaders(w.Header(), f)
+	setAsOf(r.Context(), w)
 	if strings.Contains(r.Header.Get("Range"), ",") { // ignore multiple ranges: each one would cost a block read
 		r.Header.Del("Range")
 	}

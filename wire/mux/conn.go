@@ -141,8 +141,10 @@ func (c *Conn) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 	return c.ask(ctx, &wire.Frame{Kind: wire.KindGet, Query: q})
 }
 
-// ask sends a frame and waits for its result, or until ctx ends.
+// ask sends a frame and waits for its result, or until ctx ends. If ctx allows stale reads, so does the frame.
 func (c *Conn) ask(ctx context.Context, f *wire.Frame) (parley.Result, error) {
+	reads := parley.StaleReadsOf(ctx)
+	f.Stale = reads != nil
 	type outcome struct {
 		result parley.Result
 		err    error
@@ -156,6 +158,9 @@ func (c *Conn) ask(ctx context.Context, f *wire.Frame) (parley.Result, error) {
 	}
 	select {
 	case o := <-ch:
+		if f.Stale && o.result.AsOf != nil {
+			reads.Record(*o.result.AsOf)
+		}
 		return o.result, o.err
 	case <-ctx.Done():
 		c.forget(id)

@@ -32,6 +32,7 @@ func (s *serverConn) login(ctx context.Context, id uint64, c parley.Credentials)
 	case code.IsAnswer():
 		r, err = parley.Refusal(err), nil
 	}
+	r.AsOf = asOf(ctx)
 	s.answer(id, &r, err, reserved)
 	return nil
 }

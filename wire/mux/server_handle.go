@@ -27,11 +27,11 @@ func (s *serverConn) handle(ctx context.Context, f *wire.Frame) error {
 		}
 		s.svc.Start(ctx, f.Request, s.command(id, reserved).done)
 	case wire.KindGet:
-		return s.get(ctx, id, f.Query)
+		return s.get(allowStale(ctx, f), id, f.Query)
 	case wire.KindCall:
 		return s.call(ctx, id, f.Method, f.Body)
 	case wire.KindLogin:
-		return s.login(ctx, id, f.Login)
+		return s.login(allowStale(ctx, f), id, f.Login)
 	case wire.KindWatch:
 		return s.watch(ctx, f)
 	case wire.KindCredit:
@@ -195,6 +195,7 @@ func (s *serverConn) get(ctx context.Context, id uint64, q parley.Query) error {
 	s.wg.Go(func() {
 		defer job.End()
 		r, err := svc.Get(fair.WithJob(ctx, job), q)
+		r.AsOf = asOf(ctx)
 		s.answer(id, &r, err, reserved)
 	})
 	return nil

@@ -88,6 +88,12 @@
 // without a deadline gets 5 s. After DEADLINE_EXCEEDED, the command may still take
 // effect.
 //
+// # Stale reads
+//
+// With the metadata "parley-stale: true", a node without a majority answers logins and
+// reading calls from its own data. The trailer "parley-as-of" then has the time up to
+// which the answer is complete, in the form of RFC 3339. See docs/api.md.
+//
 // # Trailers
 //
 // "parley-node" names the node that answered. "parley-leader" and
@@ -2411,7 +2417,10 @@ type ClusterStatusResponse struct {
 	// is not over yet.
 	MessagesPerMinute []uint32 `protobuf:"varint,4,rep,packed,name=messages_per_minute,json=messagesPerMinute,proto3" json:"messages_per_minute,omitempty"`
 	// The number of messages since the start of this node.
-	Messages      uint64 `protobuf:"varint,5,opt,name=messages,proto3" json:"messages,omitempty"`
+	Messages uint64 `protobuf:"varint,5,opt,name=messages,proto3" json:"messages,omitempty"`
+	// The generation of this node's data, which a restore raises. Do not read from a node whose
+	// generation is lower than one that you have seen.
+	Generation    uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2477,6 +2486,13 @@ func (x *ClusterStatusResponse) GetMessagesPerMinute() []uint32 {
 func (x *ClusterStatusResponse) GetMessages() uint64 {
 	if x != nil {
 		return x.Messages
+	}
+	return 0
+}
+
+func (x *ClusterStatusResponse) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
 	}
 	return 0
 }
@@ -5637,13 +5653,16 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x0emax_file_bytes\x18\n" +
 	" \x01(\rR\fmaxFileBytes\"2\n" +
 	"\x14ClusterStatusRequest\x12\x1a\n" +
-	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xd7\x01\n" +
+	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xf7\x01\n" +
 	"\x15ClusterStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12+\n" +
 	"\amembers\x18\x02 \x03(\v2\x11.parley.v1.MemberR\amembers\x121\n" +
 	"\telections\x18\x03 \x03(\v2\x13.parley.v1.ElectionR\telections\x12.\n" +
 	"\x13messages_per_minute\x18\x04 \x03(\rR\x11messagesPerMinute\x12\x1a\n" +
-	"\bmessages\x18\x05 \x01(\x04R\bmessages\"\x9d\x01\n" +
+	"\bmessages\x18\x05 \x01(\x04R\bmessages\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x06 \x01(\x04R\n" +
+	"generation\"\x9d\x01\n" +
 	"\bElection\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x1a\n" +

@@ -88,6 +88,12 @@
 // without a deadline gets 5 s. After DEADLINE_EXCEEDED, the command may still take
 // effect.
 //
+// # Stale reads
+//
+// With the metadata "parley-stale: true", a node without a majority answers logins and
+// reading calls from its own data. The trailer "parley-as-of" then has the time up to
+// which the answer is complete, in the form of RFC 3339. See docs/api.md.
+//
 // # Trailers
 //
 // "parley-node" names the node that answered. "parley-leader" and

@@ -263,6 +263,8 @@ func (r *adminCmd) policyCmd() *cobra.Command {
                               as ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
                               the push services of the known browsers
   push-text on|off            whether notifications have the text, or only who wrote and where
+  stale-reads AGE             maximum age of the data that a node without a majority lets
+                              people read, such as 7d or 12h; 0 turns that off
 
 'auth required' locks out users without a password. The command says how many there
 are. On a terminal, it asks first.`,
@@ -311,6 +313,7 @@ func formatPolicy(p server.AdminPolicy) string {
 	fmt.Fprintln(&b, "files", cli.FormatExactSize(p.Files))
 	fmt.Fprintln(&b, "push-hosts", cmp.Or(p.PushHosts, "none"))
 	fmt.Fprintln(&b, "push-text", pushText)
+	fmt.Fprintln(&b, "stale-reads", p.StaleReads)
 	return b.String()
 }
 

@@ -35,7 +35,7 @@ func TestOneLineForEachEvent(t *testing.T) {
 		c.Crash(leader, false)
 		c.Crash(other, false)
 		expect("the majority is lost", leader+" is gone (process exited)", other+" is gone (process exited)",
-			"nobody can read or write here, because this node finds no leader")
+			"nobody can write here, and only stale reads work, because this node finds no leader")
 		start(leader, other)
 		time.Sleep(5 * time.Second)
 		expect("it returns", leader+" is back", other+" is back", c.leader()+" leads after T")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 
 	"github.com/parley-chat/parley/internal/disk"
@@ -22,6 +23,8 @@ type committed struct {
 	f        *os.File
 	failStop *failStop
 	entry    atomic.Pointer[EntryID]
+
+	flushing sync.Mutex
 	flushed  *EntryID // the value of entry at the last fsync
 }
 
@@ -77,9 +80,11 @@ func (s *Store) Commit(e EntryID) error {
 	return nil
 }
 
-// FlushCommitted fsyncs what Commit has written. It must not be called concurrently.
+// FlushCommitted fsyncs what Commit has written.
 func (s *Store) FlushCommitted() error {
 	c := &s.committed
+	c.flushing.Lock()
+	defer c.flushing.Unlock()
 	now := c.entry.Load()
 	if now == c.flushed {
 		return nil

@@ -135,7 +135,7 @@ func walkFile(path string, conf, logs func(key, value []byte) error) error {
 	}
 	err = b.Walk("conf", func(key, value []byte) error {
 		switch string(key) {
-		case keyTerm, keyVote, keyStage:
+		case keyTerm, keyVote, keyStage, keyContact:
 			return conf(key, value)
 		}
 		return fmt.Errorf("%w: a value has the unknown name %q", ErrDamaged, key)
