@@ -28,6 +28,8 @@ func levels() map[string]int {
 		"internal/disk":  -1, // crash-safe files, for the log and the state
 		"internal/photo": -1, // strips the location from photographs
 
+		"internal/progress": -1, // timeouts that measure the progress of a transfer
+
 		".":              0, // the core types
 		"internal/local": 0, // starts and stops node processes
 
@@ -113,7 +115,7 @@ func gateways() map[string][]string {
 		"transport/framed":  {".", "transport", "wire", "wire/mux"},
 		"transport/rpc":     {".", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause", "internal/transcript"},
 		"transport/irc":     {".", "internal/name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause"},
-		"transport/web":     {".", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup"},
+		"transport/web":     {".", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/progress"},
 	}
 }
 

@@ -30,16 +30,52 @@ const (
 // If that is refused with [parley.CodeUploadAgain], repeat both steps.
 func (c *Client) Upload(ctx context.Context, name string, content []byte) (f parley.File, err error) {
 	err = c.tryNodes(ctx, func(site string) error {
-		r, err := http.NewRequestWithContext(ctx, http.MethodPost, site+"/files?name="+url.QueryEscape(name), bytes.NewReader(content))
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, site+"/files?progress&name="+url.QueryEscape(name), bytes.NewReader(content))
 		if err != nil {
 			return err
 		}
 		if len(content) > 256<<10 { // otherwise a refusal could look like a broken connection
 			r.Header.Set("Expect", "100-continue")
 		}
-		return c.request(r, func(answer *http.Response) error { return json.NewDecoder(answer.Body).Decode(&f) })
+		return c.request(r, func(answer *http.Response) (err error) {
+			f, err = readUploadResult(answer.Body)
+			return err
+		})
 	})
 	return f, err
+}
+
+// readUploadResult reads the answer to an upload. A node that takes long to copy the file sends its
+// status early, and newlines while it makes progress. So a successful status can have a refusal.
+func readUploadResult(body io.Reader) (parley.File, error) {
+	var result struct {
+		parley.File
+		refusal
+	}
+	if err := json.NewDecoder(body).Decode(&result); err != nil {
+		return parley.File{}, err
+	}
+	if err := result.refusal.err(); err != nil {
+		return parley.File{}, err
+	}
+	if result.ID == (parley.FileID{}) {
+		return parley.File{}, parley.Errorf(parley.CodeInterrupted, "the upload has failed: %s", result.Message)
+	}
+	return result.File, nil
+}
+
+// refusal is an error of the HTTP API.
+type refusal struct {
+	Class, Message string
+	Reason         parley.Reason
+}
+
+// err returns the refusal as an error, or nil if it has no known class.
+func (r refusal) err() error {
+	if code, ok := parley.CodeNamed(r.Class); ok && code != parley.CodeOK {
+		return &parley.Error{Code: code, Reason: r.Reason, Detail: r.Message}
+	}
+	return nil
 }
 
 // Download writes the file attached to a message to w, and verifies its hash. If a node fails, the
@@ -138,15 +174,12 @@ func (c *Client) request(r *http.Request, read func(*http.Response) error) error
 	if answer.StatusCode < 300 {
 		return read(answer)
 	}
-	var refusal struct {
-		Class, Message string
-		Reason         parley.Reason
+	var refused refusal
+	json.NewDecoder(io.LimitReader(answer.Body, 1<<16)).Decode(&refused) //nolint:errcheck // a proxy sends no JSON
+	if err := refused.err(); err != nil {
+		return err
 	}
-	json.NewDecoder(io.LimitReader(answer.Body, 1<<16)).Decode(&refusal) //nolint:errcheck // a proxy sends no JSON
-	if code, ok := parley.CodeNamed(refusal.Class); ok && code != parley.CodeOK {
-		return &parley.Error{Code: code, Reason: refusal.Reason, Detail: refusal.Message}
-	}
-	return parley.Errorf(parley.CodeInterrupted, "%s: %s %s", r.URL.Host, answer.Status, refusal.Message)
+	return parley.Errorf(parley.CodeInterrupted, "%s: %s %s", r.URL.Host, answer.Status, refused.Message)
 }
 
 func (c *Client) newHTTP() *http.Transport {

@@ -21,7 +21,7 @@ var _ parley.Files = (*Node)(nil)
 
 func (n *Node) openFiles() (err error) {
 	n.files, err = files.Open(files.Config{
-		Dir: n.dir.FilesPath(), Server: n.server, State: n.fsm, Timeout: n.roundTimeout(),
+		Dir: n.dir.FilesPath(), Server: n.server, State: n.fsm, Timeout: n.roundTimeout,
 		Now: n.Now, Space: n.spaceForFiles, Fatal: n.fatal, Logger: n.log,
 		Call: func(ctx context.Context, name string, head []byte, body *io.SectionReader) ([]byte, error) {
 			return n.cfg.Network.Peer(name).CallFiles(ctx, head, body)

@@ -33,9 +33,10 @@ type Config struct {
 	Server raft.ServerID // of this node
 	State  *fsm.FSM
 	// Call sends a request to [Replicator.Handle] on the named node, and returns its response.
+	// While bytes move, it must report that to ctx; see package progress.
 	Call func(ctx context.Context, node string, head []byte, body *io.SectionReader) ([]byte, error)
-	// Timeout limits the calls that need no disk access on the other node.
-	Timeout time.Duration
+	// Timeout returns the limit for a call that transfers no file. It must include the time to connect.
+	Timeout func() time.Duration
 	// Now returns an estimate of the cluster's time. Deletions never depend on it, only on the log.
 	Now func() time.Time
 	// Space returns how many bytes the disk has left for files.

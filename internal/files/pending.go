@@ -141,12 +141,12 @@ func (p *pending) recount() {
 	p.all -= min(redacted, p.state.FreeForFiles())
 }
 
-// isArriving reports whether an upload is incomplete and has recently received a part.
+// isArriving reports whether an upload is incomplete, and receives a part or has recently done so.
 func (p *pending) isArriving(id parley.FileID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	u := p.uploads[id]
-	return u != nil && !u.complete && time.Since(u.touched) < 2*headStart
+	return u != nil && !u.complete && (u.writing || time.Since(u.touched) < 2*headStart)
 }
 
 // forget stops counting an upload. It reports false if the upload is unknown or is being written.

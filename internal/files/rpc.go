@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/progress"
 )
 
 // call is the JSON header of an RPC between nodes, which a body of raw bytes may follow. The response
@@ -35,8 +36,8 @@ const (
 	callRead     = "read"     // returns blocks of a file
 )
 
-// diskTimeout is the maximum time of a call that reads or writes a part.
-const diskTimeout = 10 * time.Second
+// stallTimeout is how long a call may make no progress. The other node's disk must answer in that time.
+const stallTimeout = 10 * time.Second
 
 // Handle answers the call of another node.
 func (r *Replicator) Handle(head []byte, body io.Reader) []byte {
@@ -91,7 +92,7 @@ func (r *Replicator) ask(ctx context.Context, to raft.Server, c call, body *io.S
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, diskTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	answer, err := r.cfg.Call(ctx, string(to.Address), head, body)
 	if err != nil || len(answer) < 2 {

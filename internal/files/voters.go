@@ -56,7 +56,7 @@ func (r *Replicator) Count(ctx context.Context, id parley.FileID) (*fsm.Replicat
 // canceling a call closes its connection.
 func (r *Replicator) describe(ctx context.Context, servers []raft.Server, id parley.FileID) <-chan answer[parley.File] {
 	return askAll(servers, func(s raft.Server) (f parley.File, err error) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*r.cfg.Timeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*r.cfg.Timeout())
 		defer cancel()
 		b, err := r.ask(ctx, s, call{Method: callDescribe, File: parley.File{ID: id}}, nil)
 		if err == nil {
@@ -110,7 +110,7 @@ func (r *Replicator) takeInventory(ctx context.Context, servers []raft.Server, f
 			for _, f := range some {
 				ids = append(ids, f.ID[:]...)
 			}
-			ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+			ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout())
 			b, err := r.ask(ctx, s, call{Method: callHas}, section(ids))
 			cancel()
 			if err != nil {

@@ -116,8 +116,9 @@ func (w *world) start(s *server, index uint64) {
 	w.note("%s starts as %s at index %d", s.ID, s.Address, index)
 	s.state, s.dieIn = w.stateAt(index), 0
 	k, err := Open(Config{
-		Dir: s.dir, Server: s.ID, State: s.state, Call: w.call, Timeout: time.Second, Sync: s.sync,
-		Now: func() time.Time { return w.now.Add(s.clock) }, Space: func() int64 { return s.space },
+		Dir: s.dir, Server: s.ID, State: s.state, Call: w.call, Sync: s.sync,
+		Timeout: func() time.Duration { return time.Second },
+		Now:     func() time.Time { return w.now.Add(s.clock) }, Space: func() int64 { return s.space },
 		Fatal: func(error) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	w.must(err)

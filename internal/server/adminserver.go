@@ -23,6 +23,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/progress"
 )
 
 // AdminArgs are the arguments of an admin action. Each action uses only some of the fields.
@@ -237,12 +238,13 @@ func writeJSON(w http.ResponseWriter, result any, err error) {
 // sendBackup streams a backup, with no limit on its total duration. If the backup fails after its
 // first byte, the connection is aborted so that the client sees a truncated response.
 func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who string) {
-	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
-	defer cancel()
 	out := &backupWriter{out: w, conn: http.NewResponseController(w), closing: a.closing}
 	var request BackupRequest
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBackupRequest)).Decode(&request)
+	body := progress.NewReader(http.MaxBytesReader(w, r.Body, maxBackupRequest), out.conn.SetReadDeadline, AdminTimeout)
+	err := json.NewDecoder(body).Decode(&request)
 	if err == nil || errors.Is(err, io.EOF) {
+		ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
+		defer cancel()
 		err = a.backup(ctx, out, request)
 	}
 	outcome := "ok"

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/progress"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/rpc"
 )
@@ -21,8 +22,6 @@ const (
 	// What one upload or download reserves in Config.Memory, whatever the size of the file.
 	uploadMemory   = 384 << 10
 	downloadMemory = 192 << 10
-	// uploadStep is the minimum rate of an upload: this many bytes in each Config.WriteTimeout.
-	uploadStep = 40 << 10
 	// maxRefused is how much of a refused upload is read and discarded. A browser does not look at the
 	// response until it has sent the whole request.
 	maxRefused = 32 << 20
@@ -87,7 +86,9 @@ func (g *Gateway) upload(w http.ResponseWriter, r *http.Request, files parley.Fi
 		return parley.Errorf(parley.CodeBadRequest, "the body must be the file itself, and no form: use curl --data-binary @FILE")
 	}
 	query := r.URL.Query()
-	body := &progressReader{r: r.Body, control: http.NewResponseController(w), timeout: g.cfg.WriteTimeout}
+	body := &uploadProgress{
+		g: g, w: w, body: progress.NewReader(r.Body, http.NewResponseController(w).SetReadDeadline, g.cfg.WriteTimeout),
+	}
 	preview, err := strconv.ParseInt(cmp.Or(query.Get("preview"), "0"), 10, 64)
 	if err != nil || preview < 0 || preview > parley.MaxPreview {
 		return parley.Errorf(parley.CodeBadRequest, "preview=%.20q is no number of bytes: limit %d", query.Get("preview"), parley.MaxPreview)
@@ -103,7 +104,22 @@ func (g *Gateway) upload(w http.ResponseWriter, r *http.Request, files parley.Fi
 	if _, err := io.ReadFull(body, u.Preview); err != nil {
 		return parley.Errorf(parley.CodeBadRequest, "the body must begin with the preview of %d bytes: %v", preview, err)
 	}
-	f, err := files.Upload(r.Context(), u)
+	var f parley.File
+	store := func(ctx context.Context) { f, err = files.Upload(ctx, u) }
+	if query.Has("progress") {
+		body.during(r.Context(), store)
+	} else {
+		store(r.Context())
+	}
+	if body.accepted { // too late for a status
+		var result any = f
+		if err != nil {
+			result = toError(rpc.StatusOf(err))
+		}
+		g.limitWrite(w)
+		json.NewEncoder(w).Encode(result) //nolint:errcheck // the client has gone
+		return nil
+	}
 	if err != nil {
 		if r.Header.Get("Origin") != "" && parley.CodeOf(err).IsAnswer() {
 			io.CopyN(io.Discard, body, maxRefused) //nolint:errcheck // the refusal follows anyway
@@ -116,27 +132,6 @@ func (g *Gateway) upload(w http.ResponseWriter, r *http.Request, files parley.Fi
 	w.WriteHeader(http.StatusCreated)
 	json.NewEncoder(w).Encode(f) //nolint:errcheck // the client has gone
 	return nil
-}
-
-// progressReader reads a request body of any length, and extends the read deadline while it makes progress.
-type progressReader struct {
-	r       io.Reader
-	control *http.ResponseController
-	timeout time.Duration
-	due     int // bytes to read before the deadline is extended again
-}
-
-func (s *progressReader) Read(b []byte) (int, error) {
-	if s.due <= 0 {
-		s.due = uploadStep
-		s.control.SetReadDeadline(time.Now().Add(s.timeout)) //nolint:errcheck // every connection has deadlines
-	}
-	n, err := s.r.Read(b)
-	s.due -= n
-	if err == io.EOF {
-		s.control.SetReadDeadline(time.Time{}) //nolint:errcheck // as above; the other nodes may take longer
-	}
-	return n, err
 }
 
 // inlineTypes lists the media types that a browser may display inline, because they cannot run scripts.

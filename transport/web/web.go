@@ -38,7 +38,8 @@ type Config struct {
 	// Kill ends this process like a crash, for demonstrations. If it is not nil, clients on this
 	// machine can trigger it at /kill.
 	Kill func()
-	// RequestTimeout is how long the header of a request may take, and then its body; default 5 s.
+	// RequestTimeout is how long the header of a request may take, and then its body. The post of a
+	// webhook or bot has this time for each 40 KiB. Default 5 s.
 	RequestTimeout time.Duration
 	// IdleTimeout closes a connection that has had no requests for this long. Watches send a keepalive
 	// every third of it. Default 90 s.

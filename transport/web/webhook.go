@@ -12,12 +12,12 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
+	"github.com/parley-chat/parley/internal/progress"
 	"github.com/parley-chat/parley/transport/rpc"
 	"github.com/parley-chat/parley/transport/web/internal/post"
 )
@@ -103,13 +103,11 @@ func (p *postRequest) login(token string) (err error) {
 // read reads and parses a post of at most limit bytes. If the request has not logged in yet, the post
 // must contain the token.
 func (p *postRequest) read(limit int64) error {
-	control := http.NewResponseController(p.w)
-	control.SetReadDeadline(time.Now().Add(p.g.cfg.RequestTimeout)) //nolint:errcheck // every connection has deadlines
 	body, err := p.body(limit)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return refusal(parley.CodeOverloaded, parley.ReasonRequestTooSlow,
-			"the request did not arrive within %v", p.g.cfg.RequestTimeout)
+			"the request arrives too slowly: it needs at least %d bytes in each %v", progress.Step, p.g.cfg.RequestTimeout)
 	case errors.As(err, new(*http.MaxBytesError)):
 		return refusal(parley.CodeBodyTooLarge, parley.ReasonRequestTooLarge,
 			"the request is too large: limit %d bytes; for Alertmanager, make the groups smaller with group_by", limit)
@@ -118,7 +116,6 @@ func (p *postRequest) read(limit int64) error {
 	case err != nil:
 		return refusal(parley.CodeBadRequest, "", "cannot read the request: %v", err)
 	}
-	control.SetReadDeadline(time.Time{}) //nolint:errcheck // as above; the call may take longer
 
 	// Log in before parsing, so that anonymous clients cannot keep the parser busy.
 	if p.token == "" {
@@ -149,7 +146,8 @@ func (p *postRequest) read(limit int64) error {
 
 // body returns the body of the request, decompressed.
 func (p *postRequest) body(limit int64) (b []byte, err error) {
-	raw := bufio.NewReader(http.MaxBytesReader(p.w, p.r.Body, limit))
+	setDeadline := http.NewResponseController(p.w).SetReadDeadline
+	raw := bufio.NewReader(progress.NewReader(http.MaxBytesReader(p.w, p.r.Body, limit), setDeadline, p.g.cfg.RequestTimeout))
 	body := io.NopCloser(raw)
 	if magic, _ := raw.Peek(2); string(magic) == "\x1f\x8b" {
 		if body, err = gzip.NewReader(raw); err != nil {
@@ -213,7 +211,7 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 }
 
 // upload stores the full text of a truncated post as a file, and returns its ID. It returns "" if that
-// fails, because the alert must be delivered anyway.
+// fails or takes long, even with progress, because the alert must not wait for it.
 func (p *postRequest) upload(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, p.g.cfg.RequestTimeout/2)
 	defer cancel()

@@ -6,6 +6,8 @@ import { allNodes, basicAuth, login, parseAnswer, Refusal, toError, TransientErr
 
 /** A transfer may take any time, but fails over after this long without progress. */
 const STALL_MS = 20_000;
+/** The status of an upload that the node takes long to copy. Newlines show its progress, and the result follows. */
+const STILL_COPYING = 202;
 /** Smaller images are their own preview. */
 const PREVIEW_FROM_BYTES = 200e3;
 /** parley.MaxPreview. */
@@ -58,7 +60,7 @@ export function releaseFile(key) {
 export async function upload(file, options) {
   const preview = await makePreview(file).catch(() => undefined) ?? new Blob();
   const body = new Blob([preview, ...stripLocation(new Uint8Array(await file.arrayBuffer()))]);
-  const query = new URLSearchParams({ name: file.name, preview: String(preview.size) });
+  const query = new URLSearchParams({ name: file.name, preview: String(preview.size), progress: '' });
   const answer = await transfer(`?${query}`, body, options);
   return JSON.parse(await answer.text()).id;
 }
@@ -103,11 +105,12 @@ function transfer(path, body, options) {
     const { status, response } = await request(`${origin}/files${path}`, body, options);
     if (options.signal?.aborted) throw new Refusal({ message: 'you have canceled it' });
     if (status === 413) throw new Refusal({ message: 'a proxy refuses files of this size' });
-    if (status >= 200 && status < 300) return response;
+    if (status >= 200 && status < 300 && status !== STILL_COPYING) return response;
     if (!response) throw new TransientError({ message: 'the node does not answer' });
-    const error = parseAnswer(await response.text());
-    const othersMayHaveSpace = error.reason === 'DISK_FULL' && ++fullDisks < allNodes().length;
-    throw othersMayHaveSpace ? new TransientError(error) : toError(error);
+    const result = parseAnswer(await response.text());
+    if (status === STILL_COPYING && result.id) return response;
+    const othersMayHaveSpace = result.reason === 'DISK_FULL' && ++fullDisks < allNodes().length;
+    throw othersMayHaveSpace ? new TransientError(result) : toError(result);
   });
 }
 
@@ -125,11 +128,13 @@ async function request(url, body, { onProgress, signal }) {
   xhr.open(body ? 'POST' : 'GET', url);
   xhr.setRequestHeader('Authorization', login.authorization || basicAuth(login.user, ''));
   xhr.responseType = 'blob';
-  (body ? xhr.upload : xhr).addEventListener('progress', event => {
+  const restartTimer = () => {
     clearTimeout(stallTimer);
     stallTimer = setTimeout(abort, STALL_MS);
-    onProgress(/** @type {ProgressEvent} */ (event));
-  });
+  };
+  xhr.addEventListener('progress', restartTimer);
+  if (body) xhr.upload.addEventListener('progress', restartTimer);
+  (body ? xhr.upload : xhr).addEventListener('progress', event => onProgress(/** @type {ProgressEvent} */ (event)));
   signal?.addEventListener('abort', abort);
   await new Promise(resolve => {
     xhr.onloadend = resolve;
