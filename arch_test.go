@@ -87,7 +87,7 @@ func levels() map[string]int {
 		"internal/lab/pages":       -1, // bbolt files with wrong page numbers
 		"internal/lab/iflint":      -1, // a check of make lint
 		"internal/lab/pushservice": -1, // checks and decrypts Web Push
-		"internal/lab/netns":       0,  // networks of namespaces, whose links can be cut
+		"internal/lab/netns":       0,  // networks of namespaces, whose links can be cut or long
 		"internal/lab/proxy":       0,  // TCP connections with faults
 		"internal/lab/faultfs":     0,  // disks with faults
 		"internal/lab/check":       1,  // the checkers

@@ -1,25 +1,23 @@
 // Package netns makes networks on this machine whose links can be cut. Each host is a
-// network namespace. All hosts are connected to a switch in another namespace. The networks
+// network namespace. In a [Net], all hosts are connected to a switch in another namespace. In a
+// [WAN], they are connected by long lines with delay, loss and limited bandwidth. The networks
 // have no connection to the network of the machine.
 //
 // The namespaces are anonymous, so the kernel deletes them when this process and the processes
 // in them have exited, even after a crash.
 //
 // Package netns needs Linux, root, and the programs ip, nft, tc and nsenter (Debian: iproute2,
-// nftables, util-linux).
+// nftables, util-linux). A WAN needs /dev/net/tun and ss instead of nft and tc.
 package netns
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // ErrUnavailable means that this machine cannot make networks. Tests that need one are
@@ -28,14 +26,11 @@ var ErrUnavailable = errors.New("netns: this machine cannot make network namespa
 
 // Net is a network of hosts. Its methods may be called concurrently.
 type Net struct {
-	hosts []string // host i has the address subnet.(i+1)
+	Hosts
 
-	mu     sync.Mutex // held while rules change
-	sw     *space
-	spaces map[string]*space
+	mu sync.Mutex // held while rules change
+	sw *space
 }
-
-const subnet = "10.77.0."
 
 // Fault disturbs what one host sends to another.
 type Fault struct {
@@ -79,15 +74,10 @@ func (f Fault) String() string {
 
 // New makes a network. Hosts have names of at most 15 letters and digits.
 func New(hosts ...string) (*Net, error) {
-	if len(hosts) == 0 || len(hosts) > 200 {
-		return nil, fmt.Errorf("netns: %d hosts: must be 1 to 200", len(hosts))
+	n := new(Net)
+	if err := n.create(hosts, "ip", "nft", "tc", "nsenter"); err != nil {
+		return nil, err
 	}
-	for _, program := range []string{"ip", "nft", "tc", "nsenter"} {
-		if _, err := exec.LookPath(program); err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)
-		}
-	}
-	n := &Net{hosts: hosts, spaces: make(map[string]*space)}
 	if err := n.build(); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
@@ -102,19 +92,14 @@ func (n *Net) build() error {
 	}
 	// Nothing but IPv4 and ARP, so that an idle network is silent.
 	plan := "link set lo up\nlink add name sw type bridge stp_state 0 forward_delay 0 mcast_snooping 0\nlink set dev sw addrgenmode none up\n"
-	for _, host := range n.hosts {
-		s, err := newSpace()
-		if err != nil {
-			return fmt.Errorf("%w: %w", ErrUnavailable, err)
-		}
-		n.spaces[host] = s
-		plan += fmt.Sprintf("link add name %s type veth peer name eth0 netns %s\n", host, s.path())
+	for _, host := range n.names {
+		plan += fmt.Sprintf("link add name %s type veth peer name eth0 netns %s\n", host, n.spaces[host].path())
 		plan += fmt.Sprintf("link set dev %s addrgenmode none master sw up\n", host)
 	}
 	if err := n.sw.run(plan, "ip", "-batch", "-"); err != nil {
 		return wrapUnavailable(err)
 	}
-	for _, host := range n.hosts {
+	for _, host := range n.names {
 		plan := fmt.Sprintf("link set lo up\naddr add %s/24 dev eth0\nlink set eth0 addrgenmode none up\n", n.Addr(host))
 		if err := n.spaces[host].run(plan, "ip", "-batch", "-"); err != nil {
 			return err
@@ -137,49 +122,7 @@ func wrapUnavailable(err error) error {
 func (n *Net) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	errs := []error{n.sw.close()}
-	for _, s := range n.spaces {
-		errs = append(errs, s.close())
-	}
-	return errors.Join(errs...)
-}
-
-// Addr is the address of a host.
-func (n *Net) Addr(host string) string {
-	i := slices.Index(n.hosts, host)
-	if i < 0 {
-		panic("netns: no host " + host)
-	}
-	return fmt.Sprint(subnet, i+1)
-}
-
-// Command wraps argv in nsenter, so that it runs on a host. The command keeps the process ID of
-// the wrapper.
-func (n *Net) Command(host string, argv []string) []string {
-	return append([]string{"nsenter", "--net=" + n.spaces[host].path(), "--"}, argv...)
-}
-
-// Dial connects from a host, as net.Dialer.DialContext does. addr must be a numeric address.
-func (n *Net) Dial(ctx context.Context, host, network, addr string) (conn net.Conn, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // the dial blocks an OS thread
-	defer cancel()
-	enter := n.spaces[host].do(func() {
-		conn, err = (&net.Dialer{FallbackDelay: -1}).DialContext(ctx, network, addr)
-	})
-	return conn, errors.Join(enter, err)
-}
-
-// Listen listens for TCP connections on a free port of a host.
-func (n *Net) Listen(host string) (ln net.Listener, err error) {
-	enter := n.spaces[host].do(func() { ln, err = net.Listen("tcp4", n.Addr(host)+":0") })
-	return ln, errors.Join(enter, err)
-}
-
-// Dialer is Dial from one host.
-func (n *Net) Dialer(host string) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return n.Dial(ctx, host, network, addr)
-	}
+	return errors.Join(n.sw.close(), n.remove())
 }
 
 // Set replaces all faults of the network at one moment. Without arguments it repairs the
@@ -189,12 +132,12 @@ func (n *Net) Set(faults ...Fault) error {
 	defer n.mu.Unlock()
 	var cuts strings.Builder
 	refusals := make(map[string]*strings.Builder)
-	for _, host := range n.hosts {
+	for _, host := range n.names {
 		refusals[host] = &strings.Builder{}
 	}
 	for _, f := range faults {
 		for _, host := range []string{f.From, f.To} {
-			if host != "" && !slices.Contains(n.hosts, host) {
+			if host != "" && !slices.Contains(n.names, host) {
 				return fmt.Errorf("netns: no host %s", host)
 			}
 		}

@@ -1,6 +1,7 @@
 package netns
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"runtime"
@@ -34,6 +35,26 @@ func (s *space) do(f func()) (err error) {
 		f()
 	})
 	return err
+}
+
+// openTun makes a tun device in the namespace. Each read of the file returns an IP packet that the
+// host sends, and each write delivers one. Closing the file removes the device.
+func (s *space) openTun(name string) (*os.File, error) {
+	request, err := unix.NewIfreq(name)
+	if err != nil {
+		return nil, err
+	}
+	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+	var fd int
+	// The device belongs to the namespace in which the file was opened.
+	enter := s.do(func() { fd, err = unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0) })
+	if err := errors.Join(enter, err); err != nil {
+		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
+	}
+	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
+		return nil, errors.Join(fmt.Errorf("make a tun device: %w", err), unix.Close(fd))
+	}
+	return os.NewFile(uintptr(fd), name), nil
 }
 
 // onThread calls f on a dedicated OS thread, which exits afterwards.
