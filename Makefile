@@ -116,6 +116,10 @@ bench-search: ## search in ten million messages, in six minutes on a quiet machi
 bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet machine
 	cd test/bench && $(GO) run -mod=mod .
 
+.PHONY: bench-far
+bench-far: ## the same over long lines, as root, in a quarter of an hour; ROWS=, SYSTEMS=, BINARY=path, RTT=80,150,230, SHORT=1, FLAGS=-help
+	cd test/bench && $(GO) run -mod=mod . far -rows '$(ROWS)' -systems '$(SYSTEMS)' -parley '$(abspath $(BINARY))' $(if $(RTT),-rtt $(RTT) -join-rtt $(RTT)) $(if $(SHORT),-short) $(FLAGS)
+
 .PHONY: bench-web
 bench-web: ## the web client beside that of the binary OTHER=path: a returning user, and 1,000 idle tabs; eight minutes
 	cd test/browser && $(GO) test -run '^TestCompareSpeed$$' -count=1 -timeout 30m -compare '$(abspath $(OTHER))'

@@ -18,20 +18,31 @@ import (
 )
 
 // serveEtcd starts an etcd server with its defaults.
-func serveEtcd(cfg serverConfig) (ready func() error, err error) {
+func serveEtcd(cfg serverConfig) (server, error) {
 	listen := func(addr string) []url.URL { return []url.URL{{Scheme: "http", Host: addr}} }
 	ec := embed.NewConfig()
 	ec.Name, ec.Dir = cfg.name, cfg.data
 	ec.ListenClientUrls, ec.AdvertiseClientUrls = listen(cfg.client), listen(cfg.client)
 	ec.ListenPeerUrls, ec.AdvertisePeerUrls = listen(cfg.peer), listen(cfg.peer)
 	ec.InitialCluster = strings.ReplaceAll(cfg.members, "=", "=http://")
+	if cfg.join {
+		ec.ClusterState = embed.ClusterStateFlagExisting
+	}
 	e, err := embed.StartEtcd(ec)
-	return func() error {
+	if err != nil {
+		return server{}, err
+	}
+	ready := func() error {
 		if e.Server.Leader() == 0 {
 			return errors.New("no leader")
 		}
 		return nil
-	}, err
+	}
+	state := func() replicaState {
+		leads := e.Server.Leader() == e.Server.MemberID()
+		return replicaState{Term: e.Server.Term(), Leads: leads, Position: e.Server.AppliedIndex()}
+	}
+	return server{ready, state}, nil
 }
 
 type etcdDriver struct{}

@@ -1,5 +1,6 @@
 // Bench compares Parley with other systems that replicate messages, on this machine.
-// It prints one table. See docs/performance.md.
+// It prints one table. `bench far` compares them over long lines. See README.md and
+// docs/performance.md.
 //
 // Bench is a module of its own, so that the other systems do not become dependencies of Parley.
 package main
@@ -75,6 +76,9 @@ func parseFlags(args []string, stderr io.Writer) (settings, error) {
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
+	if len(args) > 0 && args[0] == "far" {
+		return runFar(ctx, args[1:], stdout, stderr)
+	}
 	s, err := parseFlags(args, stderr)
 	if err != nil {
 		return err
@@ -85,11 +89,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if s.parley == "" {
-		s.parley = filepath.Join(dir, "parley")
-		build := exec.CommandContext(ctx, "go", "build", "-o", s.parley, "./cmd/parley")
-		build.Dir = "../.."
-		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("go build ./cmd/parley: %w: %s", err, out)
+		if s.parley, err = buildParley(ctx, dir); err != nil {
+			return err
 		}
 	}
 	if s.files {
@@ -105,6 +106,17 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	return compare(ctx, s, dir, systems, loads, stdout, stderr)
+}
+
+// buildParley builds this source into a directory, and returns the path of the binary.
+func buildParley(ctx context.Context, dir string) (string, error) {
+	binary := filepath.Join(dir, "parley")
+	build := exec.CommandContext(ctx, "go", "build", "-o", binary, "./cmd/parley")
+	build.Dir = "../.."
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("go build ./cmd/parley: %w: %s", err, out)
+	}
+	return binary, nil
 }
 
 // choose returns the items with these ids, or all items if ids is empty.

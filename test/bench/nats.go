@@ -19,14 +19,15 @@ import (
 
 // serveNATS starts a NATS server with JetStream and otherwise its defaults. With
 // syncAlways it syncs each write before it acknowledges a message.
-func serveNATS(cfg serverConfig, syncAlways bool) (ready func() error, err error) {
+func serveNATS(cfg serverConfig, syncAlways bool) (server, error) {
+	var err error
 	opts := &natsserver.Options{ServerName: cfg.name, JetStream: true, StoreDir: cfg.data, SyncAlways: syncAlways, NoSigs: true}
 	opts.Cluster.Name = "bench"
 	if opts.Host, opts.Port, err = hostPort(cfg.client); err != nil {
-		return nil, err
+		return server{}, err
 	}
 	if opts.Cluster.Host, opts.Cluster.Port, err = hostPort(cfg.peer); err != nil {
-		return nil, err
+		return server{}, err
 	}
 	for m := range strings.SplitSeq(cfg.members, ",") {
 		if name, addr, _ := strings.Cut(m, "="); name != cfg.name {
@@ -35,16 +36,38 @@ func serveNATS(cfg serverConfig, syncAlways bool) (ready func() error, err error
 	}
 	s, err := natsserver.NewServer(opts)
 	if err != nil {
-		return nil, err
+		return server{}, err
 	}
 	s.ConfigureLogger()
 	s.Start()
-	return func() error {
+	ready := func() error {
 		if !s.ReadyForConnections(100*time.Millisecond) || !s.JetStreamIsCurrent() {
 			return errors.New("JetStream is not ready")
 		}
 		return nil
-	}, nil
+	}
+	return server{ready, func() replicaState { return natsState(s) }}, nil
+}
+
+// natsState returns the server's state in the Raft group of natsStream, or the zero value if it has no
+// replica of that stream.
+func natsState(s *natsserver.Server) replicaState {
+	info, err := s.Jsz(&natsserver.JSzOptions{Accounts: true, Streams: true, RaftGroups: true})
+	if err != nil {
+		return replicaState{}
+	}
+	for _, account := range info.AccountDetails {
+		for _, stream := range account.Streams {
+			if stream.Name != natsStream {
+				continue
+			}
+			groups := *s.Raftz(&natsserver.RaftzOptions{AccountFilter: account.Id, GroupFilter: stream.RaftGroup})
+			group := groups[account.Id][stream.RaftGroup]
+			leads := group.State == natsserver.Leader.String()
+			return replicaState{Term: group.Term, Leads: leads, Position: stream.State.Msgs}
+		}
+	}
+	return replicaState{}
 }
 
 func hostPort(addr string) (host string, port int, err error) {

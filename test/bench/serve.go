@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"flag"
 	"fmt"
 	"net/http"
@@ -26,6 +27,13 @@ type serverConfig struct {
 	name, data   string
 	client, peer string // host:port
 	members      string // name=host:port of all nodes, with commas
+	join         bool   // the cluster exists, and this node is new
+}
+
+// server is a running server of another system.
+type server struct {
+	ready func() error
+	state func() replicaState // nil if it does not replicate
 }
 
 // serve makes this process a server of another system, until it is killed. internal/local
@@ -39,6 +47,7 @@ func serve(args []string) error {
 	f.StringVar(&cfg.client, "client-listen", "", "")
 	f.StringVar(&cfg.peer, "peer-listen", "", "")
 	f.StringVar(&cfg.members, "members", "", "")
+	f.BoolVar(&cfg.join, "join", false, "")
 	ops := f.String("ops-listen", "", "")
 	_ = f.String("certs", "", "not used: these clusters need no certificates")
 	_ = f.Bool("client-plaintext", true, "not used")
@@ -48,15 +57,15 @@ func serve(args []string) error {
 	if err := os.MkdirAll(cfg.data, 0o700); err != nil {
 		return err
 	}
-	var ready func() error
+	var s server
 	var err error
 	switch *kind {
 	case "etcd":
-		ready, err = serveEtcd(cfg)
+		s, err = serveEtcd(cfg)
 	case "inspircd":
-		ready, err = serveIRC(cfg)
+		s.ready, err = serveIRC(cfg)
 	case "nats-always", "nats-default":
-		ready, err = serveNATS(cfg, *kind == "nats-always")
+		s, err = serveNATS(cfg, *kind == "nats-always")
 	default:
 		err = fmt.Errorf("--kind: there is no %q", *kind)
 	}
@@ -64,9 +73,12 @@ func serve(args []string) error {
 		return err
 	}
 	http.HandleFunc("/readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := ready(); err != nil {
+		if err := s.ready(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	})
+	if s.state != nil {
+		http.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(s.state()) })
+	}
 	return http.ListenAndServe(*ops, nil)
 }

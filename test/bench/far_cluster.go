@@ -1,0 +1,303 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley/internal/lab/netns"
+	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/internal/pause"
+)
+
+// The nodes of a far cluster, as indexes. n4 stands beside n3, and runs only once it has been added.
+const (
+	n1 = iota
+	n2
+	n3
+	n4
+)
+
+var (
+	farHosts     = []string{"n1", "n2", "n3", "n4"}
+	initialNodes = []int{n1, n2, n3}
+	followers    = []int{n2, n3}
+)
+
+// roundTrips are the round trips n1–n2, n1–n3 and n2–n3. It implements flag.Value.
+type roundTrips [3]time.Duration
+
+func (r *roundTrips) String() string {
+	return fmt.Sprintf("%d,%d,%d", r[0].Milliseconds(), r[1].Milliseconds(), r[2].Milliseconds())
+}
+
+// Set parses three numbers of milliseconds.
+func (r *roundTrips) Set(text string) error {
+	parts := strings.Split(text, ",")
+	if len(parts) != len(r) {
+		return errors.New("want three numbers, such as 80,150,230")
+	}
+	for i, part := range parts {
+		ms, err := strconv.Atoi(part)
+		if err != nil || ms < 1 || ms > 2000 {
+			return fmt.Errorf("%q: want 1 to 2000 ms", part)
+		}
+		r[i] = time.Duration(ms) * time.Millisecond
+	}
+	return nil
+}
+
+func (r roundTrips) describe() string {
+	return fmt.Sprintf("n1–n2 %v, n1–n3 %v, n2–n3 %v", r[0], r[1], r[2])
+}
+
+func (r roundTrips) between(a, b int) time.Duration {
+	a, b = min(a, n3), min(b, n3) // n4 is where n3 is
+	if a == b {
+		return 0
+	}
+	return r[a+b-1]
+}
+
+// commitFloor is the least time in which n1, the leader, can hear from a majority.
+func (r roundTrips) commitFloor() time.Duration { return min(r.between(n1, n2), r.between(n1, n3)) }
+
+// deliveryFloor is the least time in which a message gets from one node to the leader, is committed,
+// and gets from there to a node. If both nodes are the same, that is also the floor of a send.
+func (r roundTrips) deliveryFloor(from, to int) time.Duration {
+	return r.between(from, n1)/2 + r.commitFloor() + r.between(n1, to)/2
+}
+
+// lines describes all lines of a cluster. The zero value has no delay and no limits.
+type lines struct {
+	trips roundTrips
+	loss  float64 // fraction of packets
+	mbit  float64
+}
+
+func cleanLines(s farSettings) lines { return lines{trips: s.trips, mbit: 100} }
+func lossyLines(s farSettings) lines { return lines{trips: s.trips, loss: 0.01, mbit: 20} }
+
+// farCluster is a running cluster of a system in a network of its own, with a client beside each node.
+type farCluster struct {
+	*local.Cluster
+	farSystem
+	wan     *netns.WAN
+	dir     string
+	logf    func(format string, args ...any) // reports progress
+	clients []farClient                      // one beside each initial node
+	opened  []farClient                      // all that close must close
+}
+
+// startFarCluster starts three nodes, and returns when n1 leads and each client has sent a message.
+func startFarCluster(
+	ctx context.Context, sys farSystem, s farSettings, l lines, logf func(string, ...any),
+) (*farCluster, error) {
+	dir, err := os.MkdirTemp(s.dir, "")
+	if err != nil {
+		return nil, err
+	}
+	c := &farCluster{farSystem: sys, dir: dir, logf: logf}
+	if c.wan, err = netns.NewWAN(farHosts...); err != nil {
+		return nil, err
+	}
+	c.setLines(l)
+	cfg := local.Config{
+		Binary: sys.binary, Args: sys.args, Dir: dir, Nodes: len(farHosts),
+		ClientPort: 3000, PeerPort: 7000, OpsPort: 8080, Wrap: c.wrap, Dial: c.dialLocally,
+	}
+	for _, host := range farHosts {
+		cfg.Hosts = append(cfg.Hosts, c.wan.Addr(host))
+	}
+	if c.Cluster, err = local.New(ctx, cfg); err != nil {
+		return nil, errors.Join(err, c.wan.Close())
+	}
+	err = c.form(ctx)
+	if err == nil {
+		err = c.settle(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.close(s.logs, sys.name+", start"))
+	}
+	return c, nil
+}
+
+// form starts the initial nodes, connects their clients, and creates the rooms.
+func (c *farCluster) form(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("no working cluster within a minute"))
+	defer cancel()
+	for _, i := range initialNodes {
+		if err := c.Nodes()[i].Start(); err != nil {
+			return err
+		}
+	}
+	if err := c.WaitReady(ctx); err != nil {
+		return err
+	}
+	for _, i := range initialNodes {
+		cl, err := c.newClient(i)
+		if err != nil {
+			return err
+		}
+		c.clients = append(c.clients, cl)
+	}
+	return retry(ctx, "preparing the rooms", c.clients[n1].prepare)
+}
+
+// wrap runs a node on its host. The initial nodes do not know n4.
+func (c *farCluster) wrap(node string, argv []string) []string {
+	if spare := c.Nodes()[n4]; node != spare.Name {
+		members := slices.Index(argv, "--members") + 1
+		argv[members] = strings.TrimSuffix(argv[members], ","+spare.Name+"="+spare.Peer)
+	}
+	return c.wan.Command(node, argv)
+}
+
+// dialLocally connects to a node from its own host, so that no line is in between.
+func (c *farCluster) dialLocally(ctx context.Context, network, addr string) (net.Conn, error) {
+	for _, host := range farHosts {
+		if strings.HasPrefix(addr, c.wan.Addr(host)+":") {
+			return c.wan.Dial(ctx, host, network, addr)
+		}
+	}
+	return nil, fmt.Errorf("no node has the address %s", addr)
+}
+
+// newClient connects a client that can reach only the node beside it. It is closed with the cluster.
+func (c *farCluster) newClient(i int) (farClient, error) {
+	node := c.Nodes()[i]
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if addr != node.Client { // clients learn of the other nodes
+			return nil, fmt.Errorf("this client uses only %s", node.Name)
+		}
+		return c.dialLocally(ctx, network, addr)
+	}
+	cl, err := c.connect(node, dial)
+	if err != nil {
+		return nil, fmt.Errorf("connecting to %s: %w", node.Name, err)
+	}
+	c.opened = append(c.opened, cl)
+	return cl, nil
+}
+
+func (c *farCluster) setLines(l lines) {
+	for a := range farHosts {
+		for b := range a {
+			line := netns.Line{RoundTrip: l.trips.between(a, b), Jitter: 0.05, Loss: l.loss, Mbit: l.mbit}
+			c.wan.SetLine(farHosts[a], farHosts[b], line)
+		}
+	}
+}
+
+// settle makes n1 the leader, and waits until a message through each node is acknowledged.
+func (c *farCluster) settle(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Minute, errors.New("not done within two minutes"))
+	defer cancel()
+	for {
+		leader, _, err := c.awaitLeader(ctx, initialNodes)
+		if err != nil {
+			return err
+		}
+		if leader == n1 {
+			break
+		}
+		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+		err = c.clients[leader].transfer(attempt, farHosts[n1])
+		cancel()
+		if err != nil {
+			c.logf("moving the leadership from %s to n1: %v", farHosts[leader], err)
+		}
+		if !pause.For(ctx, 2*time.Second) {
+			return fmt.Errorf("making n1 the leader: %w", context.Cause(ctx))
+		}
+	}
+	for _, i := range initialNodes {
+		send := func(ctx context.Context) error { return c.clients[i].send(ctx, bulkRoom, "hello") }
+		if err := retry(ctx, "sending through "+farHosts[i], send); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitLeader waits until one of the nodes leads in the highest term that they know.
+func (c *farCluster) awaitLeader(ctx context.Context, nodes []int) (leader int, term uint64, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("none within a minute"))
+	defer cancel()
+	err = retry(ctx, "looking for the leader", func(ctx context.Context) error {
+		leader, term = -1, 0
+		for _, i := range nodes {
+			state, err := c.clients[i].state(ctx)
+			if err != nil {
+				return err
+			}
+			if state.Term > term {
+				leader, term = -1, state.Term
+			}
+			if state.Leads && state.Term == term {
+				leader = i
+			}
+		}
+		if leader < 0 {
+			return errors.New("no node leads")
+		}
+		return nil
+	})
+	return leader, term, err
+}
+
+// latePackets returns the fraction of all packets that this process has delivered late.
+func (c *farCluster) latePackets() float64 {
+	var late, all int64
+	for _, host := range farHosts {
+		sent := c.wan.Sent(host)
+		late += sent.Late
+		all += sent.Packets
+	}
+	return float64(late) / float64(max(all, 1))
+}
+
+// close stops the clients and nodes, and deletes their data. If logDir is set, it first copies the
+// nodes' logs there, under names that begin with label.
+func (c *farCluster) close(logDir, label string) error {
+	for _, cl := range c.opened {
+		cl.close()
+	}
+	c.Close()
+	errs := []error{c.wan.Close()}
+	if logDir != "" {
+		errs = append(errs, os.MkdirAll(logDir, 0o755))
+		prefix := strings.NewReplacer(", ", "-", " ", "-", "/", "_").Replace(label)
+		for _, node := range c.Nodes() {
+			if log, err := os.ReadFile(node.Log); err == nil { // n4 may have none
+				errs = append(errs, os.WriteFile(filepath.Join(logDir, prefix+"-"+node.Name+".log"), log, 0o644))
+			}
+		}
+	}
+	return errors.Join(append(errs, os.RemoveAll(c.dir))...)
+}
+
+// attemptTimeout limits one attempt at a step that is not measured.
+const attemptTimeout = 10 * time.Second
+
+// retry calls f until it succeeds or ctx is done. what describes f in the error.
+func retry(ctx context.Context, what string, f func(context.Context) error) error {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+		err := f(attempt)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		if !pause.For(ctx, 100*time.Millisecond) {
+			return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), err)
+		}
+	}
+}
