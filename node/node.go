@@ -171,6 +171,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		OnRefusal:      func() { pause.Notify(n.voteRefusals) },
 		Clock:          n.cfg.Clock,
 		MayVote:        n.voteGuard.check,
+		Membership:     membership{n},
 		OnOldCopy:      n.onOldCopy,
 		MaxVersion:     fsm.Version,
 		OnNewer:        func(version uint64) { n.fatal(fsm.TooOld(version)) },

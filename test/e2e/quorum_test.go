@@ -3,11 +3,13 @@ package e2e
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
@@ -67,4 +69,59 @@ func TestOneNodeLeftOfThree(t *testing.T) {
 	if strings.Join(kept, " ") != "one two three four" {
 		t.Errorf("inbox: %q", got)
 	}
+}
+
+// n3 is off while n4 takes the place of n2. Then n1 dies, and n3 starts. It knows neither the server ID
+// nor the address of n4, but the two are a majority.
+func TestNodeThatMissedAJoinVotesForTheNewNode(t *testing.T) {
+	t.Parallel()
+	hideN4 := func(node string, argv []string) []string {
+		if node != "n4" {
+			members := slices.Index(argv, "--members") + 1
+			argv[members], _, _ = strings.Cut(argv[members], ",n4=")
+		}
+		return argv
+	}
+	c := harness.NewCluster(t, local.Config{Nodes: 4, Wrap: hideN4})
+	n1, n2, n3, n4 := c.Node("n1"), c.Node("n2"), c.Node("n3"), c.Node("n4")
+	start := func(n *local.Node, args ...string) {
+		t.Helper()
+		if err := n.Start(args...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	awaitReady := func(n *local.Node) {
+		t.Helper()
+		harness.Eventually(t, func() error { return n.Ready(t.Context()) })
+	}
+	start(n1)
+	start(n2)
+	start(n3)
+	awaitReady(n3)
+	harness.MustDo(t, harness.NewClient(t, n1.Client).Session(), parley.CreateUser{Name: "ann"})
+
+	n3.Kill()
+	start(n4, "--join")
+	// The removal is refused until n4 is a voter, because n1 alone is no majority of n1 and n3.
+	harness.Eventually(t, func() error {
+		status, _, stderr := harness.RunAdmin(t, n1, "member", "remove", "n2")
+		if status != 0 && !strings.Contains(stderr, "no node is named") { // an interrupted attempt may have worked
+			return errors.New(stderr)
+		}
+		return nil
+	})
+	n2.Kill()
+	harness.MustDo(t, harness.NewClient(t, n1.Client, n4.Client).Session(), parley.Send{To: "ann", Body: "missed"})
+	n1.Kill()
+
+	start(n3)
+	awaitReady(n3)
+	classic := dialClassic(t, n3) // a classic client stays at its node, so n3 must reach n4
+	harness.Eventually(t, func() error {
+		classic.send("send", "ann", "forwarded")
+		if got := classic.recv(); got != "ok" {
+			return errors.New(got)
+		}
+		return nil
+	})
 }

@@ -9,6 +9,7 @@
 //   - Servers exchange the times of their wall clocks.
 //   - A binary that is too old for the state's version gets no entries and no votes.
 //   - A node whose data was rolled back to an old copy is detected.
+//   - A node that has missed a change of the members votes for candidates that it does not know.
 package link
 
 import (
@@ -50,6 +51,8 @@ type Config struct {
 	// MayVote returns an error if a candidate whose log ends with last must not get a vote in the given
 	// term. It is also asked when this server is the candidate. The term is 0 for a pre-vote.
 	MayVote func(term uint64, last store.EntryID) error
+	// Membership decides about candidates that are no voters in this node's log.
+	Membership Membership
 	// OnOldCopy is called when a follower has lost committed entries: it had acknowledged the log up
 	// to index had, and now its log ends at index has.
 	OnOldCopy func(id raft.ServerID, had, has uint64)
@@ -470,7 +473,11 @@ func (t *Transport) accept(command any) error {
 		return fmt.Errorf("message of term %d has an entry of term %d: %w", term, newest, errDeposed)
 	}
 	switch c := command.(type) {
-	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest:
+	case *raft.RequestVoteRequest:
+		t.admitCandidate(h, store.EntryID{Index: c.LastLogIndex, Term: c.LastLogTerm})
+		return t.mayVote(c)
+	case *raft.RequestPreVoteRequest:
+		t.admitCandidate(h, store.EntryID{Index: c.LastLogIndex, Term: c.LastLogTerm})
 		return t.mayVote(c)
 	case *raft.InstallSnapshotRequest:
 		t.recordLeader(c.Term)

@@ -68,6 +68,7 @@ func config(inner raft.Transport, server raft.ServerID) Config {
 	return Config{
 		Inner: inner, Server: server, OnInstall: func(raft.ServerID) {}, OnRefusal: func() {}, Clock: time.Now, Logger: slog.New(slog.DiscardHandler),
 		MayVote: func(uint64, store.EntryID) error { return nil }, OnOldCopy: func(raft.ServerID, uint64, uint64) {},
+		Membership: fixedMembership{},
 	}
 }
 

@@ -33,6 +33,17 @@ func StartCluster(t *testing.T, nodes int, args ...string) *local.Cluster {
 // StartClusterWith is like StartCluster, but takes a configuration. It sets cfg.Binary and cfg.Dir.
 func StartClusterWith(t *testing.T, cfg local.Config) *local.Cluster {
 	t.Helper()
+	c := NewCluster(t, cfg)
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	WaitReady(t, c)
+	return c
+}
+
+// NewCluster is like StartClusterWith, but starts no node.
+func NewCluster(t *testing.T, cfg local.Config) *local.Cluster {
+	t.Helper()
 	cfg.Binary, cfg.Dir, cfg.Args = Binary, t.TempDir(), append(SlowElectionFlags(), cfg.Args...)
 	c, err := local.New(t.Context(), cfg)
 	if err != nil {
@@ -47,10 +58,6 @@ func StartClusterWith(t *testing.T, cfg local.Config) *local.Cluster {
 			}
 		}
 	})
-	if err := c.Start(); err != nil {
-		t.Fatal(err)
-	}
-	WaitReady(t, c)
 	return c
 }
 
