@@ -23,7 +23,8 @@ import (
 type Cluster struct {
 	net            *Net
 	dir            string
-	names          []string
+	names          []string // the members; a change replaces the slice, under mu
+	spares         []string // the hosts on which Add can start further nodes
 	log            *slog.Logger
 	replicas       *check.Replicas
 	flushes        *flushes // nil if fsync cannot be intercepted on this machine
@@ -50,6 +51,9 @@ type host struct {
 	join   bool       // it has lost its data once: it must join
 }
 
+// spareHosts is how many nodes can be added to a cluster.
+const spareHosts = 2
+
 // NewCluster returns a cluster of the nodes n1, n2 and so on, on a network of its own. No node runs
 // yet. Their data will be in dir, which must exist.
 func NewCluster(seed uint64, dir string, nodes int, topology Topology, log *slog.Logger) *Cluster {
@@ -61,7 +65,10 @@ func NewCluster(seed uint64, dir string, nodes int, topology Topology, log *slog
 	for i := range nodes {
 		c.names = append(c.names, fmt.Sprint("n", i+1))
 	}
-	topology.Apply(c.net, c.names)
+	for i := range spareHosts {
+		c.spares = append(c.spares, fmt.Sprint("n", nodes+i+1))
+	}
+	topology.Apply(c.net, slices.Concat(c.names, c.spares))
 	return c
 }
 

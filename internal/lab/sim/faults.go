@@ -19,7 +19,14 @@ type Fault struct {
 	Seed   uint64 // seeds the random choices that are made when the fault is injected
 }
 
+// kindMissedChange is the kind of a missedChange. It is not in the schedule: it takes as long as it
+// takes, and the schedule begins after it.
+const kindMissedChange = "missed change"
+
 func (f Fault) String() string {
+	if f.Kind == kindMissedChange {
+		return fmt.Sprintf("%d: %v, before the others", f.Number, f.Kind)
+	}
 	return fmt.Sprintf("%d: %v after %v, for %v", f.Number, f.Kind, f.At.Round(time.Millisecond), f.For.Round(time.Millisecond))
 }
 

@@ -77,6 +77,9 @@ func New(seed uint64, dir, topology string) (*Simulation, error) {
 			s.faults[i].For *= farStretch
 		}
 	}
+	if rng.IntN(4) == 0 {
+		s.faults = append(s.faults, Fault{Number: len(s.faults) + 1, Kind: kindMissedChange, Seed: rng.Uint64()})
+	}
 	s.history, s.log, s.replicas = check.NewHistory(), check.NewLog(), check.NewReplicas()
 	s.trace = &trace{}
 	s.flushes, _ = interceptFlushes() // nil on error: then no power is lost and no disk fails
@@ -90,6 +93,18 @@ func (s *Simulation) Faults() []Fault {
 	})
 }
 
+// splitFaults returns the changes of the members, and the faults that have a time.
+func (s *Simulation) splitFaults() (changes, scheduled []Fault) {
+	for _, f := range s.Faults() {
+		if f.Kind == kindMissedChange {
+			changes = append(changes, f)
+		} else {
+			scheduled = append(scheduled, f)
+		}
+	}
+	return changes, scheduled
+}
+
 // Run runs the simulation. Call it in a synctest bubble; all its goroutines have exited when it
 // returns. Call Judge afterwards, outside the bubble.
 func (s *Simulation) Run() {
@@ -100,8 +115,13 @@ func (s *Simulation) Run() {
 	s.cluster.replicas, s.net = s.replicas, s.cluster.net
 	stop, stopWriting := context.WithCancel(context.Background())
 	end, stopReading := context.WithCancel(context.Background())
+	changes, scheduled := s.splitFaults()
+	servers := s.cluster.names
+	if len(changes) > 0 {
+		servers = slices.Concat(servers, s.cluster.spares)
+	}
 	s.load = &Load{
-		net: s.net, nodes: s.cluster.names, seed: s.Seed, history: s.history, log: s.log,
+		net: s.net, nodes: servers, seed: s.Seed, history: s.history, log: s.log,
 		stop: stop, end: end, upload: s.cluster.upload,
 	}
 	defer func() {
@@ -129,23 +149,31 @@ func (s *Simulation) Run() {
 		s.problem("creating the mailboxes: %v", err)
 		return
 	}
+	in := &injector{c: s.cluster, busy: make(map[string]bool), done: s.done}
+	in.note = func(format string, args ...any) { logger.Info("lab: " + fmt.Sprintf(format, args...)) }
+	for _, f := range changes {
+		in.note("fault %v", f)
+		s.done[f.Kind]++
+		if err := in.missChange(f); err != nil {
+			s.problem("%v", err)
+		}
+	}
 	s.began = time.Now()
-	s.injectFaults(logger)
+	s.injectFaults(in, scheduled)
 	s.awaitRecovery(stopWriting)
 	s.took = time.Since(start)
 }
 
 // injectFaults injects and repairs each fault at its scheduled time.
-func (s *Simulation) injectFaults(logger *slog.Logger) {
+func (s *Simulation) injectFaults(in *injector, faults []Fault) {
 	type event struct {
 		at  time.Duration
 		do  func()
 		say string
 	}
-	in := &injector{c: s.cluster, busy: make(map[string]bool), done: s.done, clients: s.net.Hosts(s.cluster.names)}
-	in.note = func(format string, args ...any) { logger.Info("lab: " + fmt.Sprintf(format, args...)) }
+	in.clients = s.net.Hosts(s.cluster.names)
 	var events []event
-	for _, f := range s.Faults() {
+	for _, f := range faults {
 		events = append(events, event{f.At, func() {
 			if repair := in.inject(f); repair != nil {
 				s.done[f.Kind]++
@@ -202,7 +230,7 @@ func (s *Simulation) awaitRecovery(stopWriting func()) {
 // unhealthy returns why the cluster is not healthy, or "".
 func (s *Simulation) unhealthy() string {
 	running := s.cluster.running()
-	if len(running) != s.nodes {
+	if len(running) != len(s.cluster.names) {
 		return fmt.Sprintf("only %v run", running)
 	}
 	var first uint64
