@@ -73,7 +73,7 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	// But a login that has a device must stay, because the device would go with it.
 	harness.MustAdmin(t, n, "admin", "policy", "push-hosts", "ntfy.test")
 	defer harness.MustAdmin(t, n, "admin", "policy", "push-hosts", "none")
-	other.until(module("api/cluster.js") + `.then(({ call }) =>
+	other.until(exports + `.then(({ call }) =>
 		call('SetProfile', { user: 'Ines', key: 'device:pager', value: '{"endpoint":"https://ntfy.test/ines"}' })).then(() => true)`)
 	third := open(t, browser, n.Client)
 	third.Do(visible("#password"), typeInto("#name", "Ines"), typeInto("#password", "correct horse\r"))

@@ -109,7 +109,7 @@ func (d dailyUse) markdown() {
 func (d dailyUse) times() {
 	d.newRoom("slow")
 	d.sees("#log", "Nothing has been said")
-	d.Do(chromedp.EmulateViewport(390, 844), script(module("ui/log.js")+`.then(({ showArrival }) => [0, 3, 6, 9].forEach(minute =>
+	d.Do(chromedp.EmulateViewport(390, 844), script(exports+`.then(({ showArrival }) => [0, 3, 6, 9].forEach(minute =>
 		showArrival({ id: 'v00000000000' + minute, from: 'Jonas', to: '#slow', body: 'minute ' + minute, time: '2026-01-05T12:0' + minute + ':00Z' })))`))
 	d.until(`[...log.querySelectorAll('.msg:not(.more) .text')].map(text => text.textContent).join() === 'minute 0,minute 6'`)
 	const timeIsVisible = `log.querySelector('.more time').checkVisibility({ opacityProperty: true })`
@@ -188,7 +188,7 @@ func (d dailyUse) list() {
 	d.screenshot("favourites.png")
 	d.Do(click("#read"))
 	d.until(`!document.querySelector('.list .new')`)
-	d.until(module("api/cluster.js") + `.then(({ call }) => call('ListConversations', { user: 'Mara' })).then(all => all.conversations.every(one => !one.unread))`)
+	d.until(exports + `.then(({ call }) => call('ListConversations', { user: 'Mara' })).then(all => all.conversations.every(one => !one.unread))`)
 }
 
 func (d dailyUse) limit() {
@@ -341,10 +341,8 @@ func (d dailyUse) loading() {
 // toList shows the list of conversations, which a phone hides behind the open one.
 var toList = script(`document.querySelector('.conversation .back').click()`)
 
-// module returns an expression that imports a module of the web client, such as "api/cluster.js".
-func module(path string) string {
-	return fmt.Sprintf(`import(new URL(%q, document.querySelector('script[type=module]').src))`, path)
-}
+// exports is an expression for a promise of all that the modules of the web client export.
+const exports = `import(document.querySelector('script[type=module]').src)`
 
 func typeInto(selector, keys string) chromedp.Action[chromedp.Void] {
 	return chromedp.SendKeys(chromedp.CSS(selector), keys, webclient.PollInterval)

@@ -31,7 +31,7 @@ func testLogOut(t *testing.T, browser context.Context, c *local.Cluster) {
 		Notification.requestPermission = async () => 'granted',
 		PushManager.prototype.getSubscription = async () => null,
 		PushManager.prototype.subscribe = () => (self.subscribing = true, gate.promise.then(() => ({}))))`))
-	subscribe := module("model/profile.js") + `.then(profile => void profile.subscribeDevice().catch(() => {}).then(() => ended++))`
+	subscribe := exports + `.then(profile => void profile.subscribeDevice().catch(() => {}).then(() => ended++))`
 	lena.Do(script(`self.ended = 0, void ` + subscribe))
 	lena.until(`self.subscribing`)
 	lena.Do(script(`Notification.requestPermission = () => gate.promise.then(() => 'granted'), void ` + subscribe))

@@ -38,12 +38,12 @@ func TestPushToChromium(t *testing.T) {
 		t.Fatal(err)
 	}
 	ann.Enter("Ann")
-	ann.until(module("model/profile.js") + `.then(profile => profile.pushEnabled())`)
+	ann.until(exports + `.then(profile => profile.pushEnabled())`)
 	if *harness.Long { // without the internet, subscribe waits for ever
 		ann.Do(script(`void (PushManager.prototype.subscribe = () => new Promise(() => {}))`), click(".me"), click("#account .notifications"))
 		ann.sees("#refused", "this network does not reach the push service")
 		ann.Do(chromedp.Reload())
-		ann.until(module("model/profile.js") + `.then(profile => profile.pushEnabled())`)
+		ann.until(exports + `.then(profile => profile.pushEnabled())`)
 	}
 	ann.Do(click(".me"), click("#account .notifications"))
 	ann.sees("#account", "This device notifies you")
@@ -79,15 +79,15 @@ func TestPushToChromium(t *testing.T) {
 	ann.Do(script(`document.querySelector('.list [href$="#lobby"]').dispatchEvent(new MouseEvent('contextmenu', { bubbles: true }))`))
 	ann.sees("#about", "Notify for every message")
 	ann.Do(click("#about .ticks label:last-child input"))
-	ann.until(module("api/cluster.js") + fmt.Sprintf(`.then(({ call }) => call('GetProfile', { user: 'Ann' })).then(({ items }) => %q in items)`,
+	ann.until(exports + fmt.Sprintf(`.then(({ call }) => call('GetProfile', { user: 'Ann' })).then(({ items }) => %q in items)`,
 		parley.ItemNotifyAll+"#lobby"))
 
 	// When the push service answers 410, the web client subscribes again.
 	v.subscriptions.Clear()
 	harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "still there?", Attributes: "urgent=true\n"})
-	ann.until(module("model/profile.js") + `.then(profile => !profile.deviceSubscribed())`)
+	ann.until(exports + `.then(profile => !profile.deviceSubscribed())`)
 	ann.Do(chromedp.Reload()) // without a reload, it would take a minute
-	ann.until(module("model/profile.js") + `.then(profile => profile.deviceSubscribed())`)
+	ann.until(exports + `.then(profile => profile.deviceSubscribed())`)
 	id = harness.MustDo(t, bob, parley.Send{To: "Ann", Body: "and now?", Attributes: "urgent=true\n"}).Message
 	worker.until(fmt.Sprintf(`shown.has("%v")`, id))
 

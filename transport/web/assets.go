@@ -11,7 +11,6 @@ import (
 	"mime"
 	"net/http"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,7 +28,7 @@ const assetsPrefix = "/assets/"
 
 // webClient is the web client as it is served.
 type webClient struct {
-	files   map[string]asset // by their path below the directory page, such as "ui/log.js"
+	files   map[string]asset // by name, such as "main.js"
 	version string           // a hash of all files
 }
 
@@ -39,64 +38,49 @@ type asset struct {
 	gzipped []byte // nil if that would not be smaller
 }
 
-// loadWebClient compresses the embedded files, on the first request for one.
+// loadWebClient bundles and compresses the embedded files, on the first request for one.
 var loadWebClient = sync.OnceValue(func() webClient {
-	sources := make(map[string][]byte)
+	sources := embeddedSources()
+	files := map[string][]byte{
+		"main.js":       bundle(sources, "main.js"),
+		"worker.js":     minify(sources["worker.js"]),
+		"style.css":     minify(sources["style.css"]),
+		"index.html":    sources["index.html"],
+		"manifest.json": sources["manifest.json"],
+		"mark.png":      sources["mark.png"],
+		"mark.svg":      sources["mark.svg"],
+	}
 	hash := sha256.New()
-	err := fs.WalkDir(embedded, "page", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		content, err := embedded.ReadFile(name)
-		sources[strings.TrimPrefix(name, "page/")] = content
-		fmt.Fprintf(hash, "%s %d %s", name, len(content), content)
-		return err
-	})
-	if err != nil { // impossible, because the files are in memory
-		panic(err)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		fmt.Fprintf(hash, "%s %d %s", name, len(files[name]), files[name])
 	}
 	c := webClient{files: make(map[string]asset), version: fmt.Sprintf("%.6x", hash.Sum(nil))}
-	sources["index.html"] = expandIndex(sources["index.html"], slices.Sorted(maps.Keys(sources)), c.version)
-	for name, content := range sources {
-		if isSource(name) {
-			content = minify(content)
-		}
+	versioned := assetsPrefix + c.version + "/"
+	files["index.html"] = bytes.ReplaceAll(files["index.html"], []byte(`"`+assetsPrefix), []byte(`"`+versioned))
+	for name, content := range files {
 		c.files[name] = asset{content, compress(content)}
 	}
 	return c
 })
 
+// embeddedSources returns the embedded files by their path below the directory page, such as "ui/log.js".
+func embeddedSources() map[string][]byte {
+	sources := make(map[string][]byte)
+	err := fs.WalkDir(embedded, "page", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		sources[strings.TrimPrefix(name, "page/")], err = embedded.ReadFile(name)
+		return err
+	})
+	if err != nil { // impossible, because the files are in memory
+		panic(err)
+	}
+	return sources
+}
+
 // isSource reports whether a file is a script or a style sheet.
 func isSource(name string) bool { return path.Ext(name) == ".js" || path.Ext(name) == ".css" }
-
-// expandIndex puts the version into the URLs of index.html, and adds a preload link for each module. Without those
-// links, a browser would need a round trip for each level of imports.
-func expandIndex(index []byte, names []string, version string) []byte {
-	var links strings.Builder
-	for _, name := range names {
-		if path.Ext(name) == ".js" && path.Dir(name) != "." {
-			fmt.Fprintf(&links, "<link rel=\"modulepreload\" href=\"%s%s\">\n", assetsPrefix, name)
-		}
-	}
-	html := strings.Replace(string(index), "</head>", links.String()+"</head>", 1)
-	return []byte(strings.ReplaceAll(html, `"`+assetsPrefix, `"`+assetsPrefix+version+"/"))
-}
-
-// ownLineComment matches a comment of JavaScript or CSS that has no code on its lines. Like indentation, it could also
-// match inside a string of several lines, but the web client has none.
-var (
-	ownLineComment = regexp.MustCompile(`(?m)^ *(//.*|/\*([^*]|\*+[^*/])*\*+/)$`)
-	indentation    = regexp.MustCompile(`(?m)^ +`)
-)
-
-// minify removes most comments, and the indentation. Together, they are a quarter of the compressed size. The lines
-// keep their numbers, so a stack trace fits the source.
-func minify(source []byte) []byte {
-	source = ownLineComment.ReplaceAllFunc(source, func(comment []byte) []byte {
-		return bytes.Repeat([]byte("\n"), bytes.Count(comment, []byte("\n")))
-	})
-	return indentation.ReplaceAll(source, nil)
-}
 
 // compress returns content in the gzip format, or nil if that is not smaller.
 func compress(content []byte) []byte {
@@ -124,13 +108,6 @@ func (g *Gateway) serveAsset(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
-	// These files are public, and no documents, so they need none of the policies that guard has set. The headers
-	// would be a tenth of a first visit.
-	h := w.Header()
-	h.Del("Content-Security-Policy")
-	h.Del("Cross-Origin-Resource-Policy")
-	h.Del("Referrer-Policy")
-	h["Date"] = nil // keeps net/http from adding it
 	c.serveFile(w, r, name, cacheControl)
 }
 

@@ -99,7 +99,7 @@ func New(cfg Config) *Gateway {
 		mux.HandleFunc("GET /kill", g.serveKill)
 		mux.HandleFunc("POST /kill", g.serveKill)
 	}
-	mux.HandleFunc("GET "+assetsPrefix+"{version}/{name...}", g.serveAsset)
+	mux.HandleFunc("GET "+assetsPrefix+"{version}/{name}", g.serveAsset)
 	mux.HandleFunc("GET /", g.servePage)
 	g.server = &http.Server{
 		Handler: g.guard(mux), MaxHeaderBytes: maxHeader,

@@ -343,20 +343,20 @@ func TestAssetsAreServed(t *testing.T) {
 	}
 }
 
-// TestAssetsAreCached: index.html names each module by a URL that can be cached for ever, unless it is of
+// TestAssetsAreCached: index.html names the script by a URL that can be cached for ever, unless it is of
 // another version.
 func TestAssetsAreCached(t *testing.T) {
 	w := newWorld(t, Config{})
 	_, index := w.do("GET", "/", "")
-	url := regexp.MustCompile(`/assets/\w+/ui/log\.js`).FindString(index)
+	url := regexp.MustCompile(`/assets/\w+/main\.js`).FindString(index)
 	if url == "" {
-		t.Fatalf("index.html does not preload ui/log.js: %s", index)
+		t.Fatalf("index.html does not name main.js: %s", index)
 	}
 	for path, want := range map[string]string{
 		"/":                       "no-cache",
 		"/worker.js":              "no-cache",
 		url:                       "max-age=31536000, immutable",
-		"/assets/other/ui/log.js": "no-store",
+		"/assets/other/main.js": "no-store",
 	} {
 		if r, _ := w.do("GET", path, ""); r.StatusCode != 200 || r.Header.Get("Cache-Control") != want {
 			t.Errorf("%s: %s, %v", path, r.Status, r.Header)
@@ -386,6 +386,57 @@ func TestMinifyKeepsCodeAndLines(t *testing.T) {
 	}
 }
 
+func TestBundleHasEachModuleOnceAfterItsImports(t *testing.T) {
+	got := bundle(map[string][]byte{
+		"main.js":   []byte("import { b } from './ui/b.js';\nimport {\n  $a,\n} from './lib/a.js';\nb($a);\n"),
+		"ui/b.js":   []byte("import { $a } from '../lib/a.js';\nconst own = 1;\nexport async function b() {}\n"),
+		"lib/a.js":  []byte("// why\nexport const $a = 1;\nexport class A {}\n"),
+		"unused.js": []byte("export const unused = 1;\n"),
+	}, "main.js")
+	const want = `export const {$a, A} = (() => { // lib/a.js
+
+const $a = 1;
+class A {}
+return {$a, A};
+})();
+export const {b} = (() => { // ui/b.js
+
+const own = 1;
+async function b() {}
+return {b};
+})();
+export const {} = (() => { // main.js
+
+
+
+
+b($a);
+return {};
+})();
+`
+	if string(got) != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
+	}
+}
+
+// TestModulesCanBeBundled checks what bundle requires of the web client. A browser would only report a syntax error.
+func TestModulesCanBeBundled(t *testing.T) {
+	otherForm := regexp.MustCompile(`(?m)^(import|export)\b.*|\bimport[(.].*`)
+	exporters := make(map[string]string)
+	for name, source := range embeddedSources() {
+		for _, match := range exportStatement.FindAllStringSubmatch(string(source), -1) {
+			if other, ok := exporters[match[2]]; ok {
+				t.Errorf("both %s and %s export %s; rename one", name, other, match[2])
+			}
+			exporters[match[2]] = name
+		}
+		rest := exportStatement.ReplaceAll(importStatement.ReplaceAll(source, nil), nil)
+		if line := otherForm.Find(minify(rest)); line != nil {
+			t.Errorf("%s has a form of import or export that bundle does not know: %s", name, line)
+		}
+	}
+}
+
 // TestOnlyViewsTouchTheDOM checks the layers of the web client: a module imports only from its own directory and
 // from lower ones, there is no cycle, and only ui/ uses the DOM.
 func TestOnlyViewsTouchTheDOM(t *testing.T) {
@@ -393,12 +444,13 @@ func TestOnlyViewsTouchTheDOM(t *testing.T) {
 	importPath := regexp.MustCompile(`from '(.+)';`)
 	usesDOM := regexp.MustCompile(`\b(document|window)\.\w`)
 	imports := make(map[string][]string)
-	for name, f := range loadWebClient().files {
+	for name, source := range embeddedSources() {
+		source = minify(source)
 		layer := slices.Index(layers, path.Dir(name))
-		if layer < slices.Index(layers, "ui") && usesDOM.Match(f.content) {
+		if layer < slices.Index(layers, "ui") && usesDOM.Match(source) {
 			t.Errorf("%s uses the DOM", name)
 		}
-		for _, match := range importPath.FindAllStringSubmatch(string(f.content), -1) {
+		for _, match := range importPath.FindAllStringSubmatch(string(source), -1) {
 			imported := path.Join(path.Dir(name), match[1])
 			imports[name] = append(imports[name], imported)
 			if slices.Index(layers, path.Dir(imported)) > layer {

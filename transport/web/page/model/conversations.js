@@ -22,11 +22,12 @@ export const conversationsChanged = new Signal();
 export const membershipChanged = new Signal();
 
 /** @type {(value?: unknown) => void} */
-export let setReady;
+let resolveReady;
 /** Fulfilled when the list and the mail have been loaded. */
 export const ready = new Promise(resolve => {
-  setReady = resolve;
+  resolveReady = resolve;
 });
+export const setReady = () => resolveReady();
 
 /** @param {string} name */
 export const conversationNamed = name => conversations.get(name);
