@@ -19,7 +19,13 @@ func (n *Node) compact(keep uint64) error {
 	if err != nil || last <= keep {
 		return err
 	}
-	if to := min(snapshots[0].Index, last-keep); first != 0 && first <= to {
+	to := min(snapshots[0].Index, last-keep)
+	if n.raft != nil {
+		// After a restart, the state and its next checkpoint are ahead of Raft. Raft reads those entries
+		// again once they are known to be committed, and panics if one is missing.
+		to = min(to, n.raft.AppliedIndex())
+	}
+	if first != 0 && first <= to {
 		return log.DeleteRange(first, to)
 	}
 	return nil
