@@ -337,6 +337,9 @@ type Result struct {
 	Room     *Room     // ShowRoom
 	Activity *Activity // Status
 
+	RoundTrips []RoundTrip // Status: between the nodes that answer, sorted by their names
+	Advice     string      // Status: tells people if another node would be a much better leader
+
 	Conversations []Conversation // Conversations
 	Reports       []Report       // GetReport, PreviewReport, ListUrgent
 	Profile       *Profile       // GetProfile
@@ -383,6 +386,13 @@ type Node struct {
 	// Barred is when a node of this name was last removed from the cluster. Certificates that were
 	// issued for the name before then are refused. It is never sent to clients.
 	Barred time.Time `json:"-"`
+}
+
+// RoundTrip is the round-trip time between two nodes, without delays from load or lost packets.
+type RoundTrip struct {
+	From         string  `json:"from"` // the name that sorts first
+	To           string  `json:"to"`
+	Milliseconds float64 `json:"ms"`
 }
 
 // Leader describes the current Raft leader, as one node sees it.

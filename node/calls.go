@@ -51,6 +51,9 @@ type identity struct {
 
 	MissingFiles files.Amount `json:"missing_files,omitzero"` // attachments that it has yet to copy
 
+	RoundTrips map[string]time.Duration `json:"round_trips,omitempty"` // to the other nodes, by name
+	Laggards   []string                 `json:"laggards,omitempty"`    // if it leads: the nodes that have lagged for long
+
 	MayVote  bool `json:"may_vote,omitempty"`  // its voteGuard has finished the check at startup
 	Draining bool `json:"draining,omitempty"`  // it is about to stop, and should not become the leader
 	DiskFull bool `json:"disk_full,omitempty"` // its disk is full or nearly full
@@ -126,6 +129,7 @@ func (n *Node) identity() identity {
 		Public:       n.cfg.Public,
 		Warnings:     n.warnings(),
 		MissingFiles: n.files.Health().Lacking,
+		RoundTrips:   n.roundTrips.all(),
 	}
 	id.Term = n.raft.CurrentTerm()
 	id.Applied = n.fsm.Applied()
@@ -143,6 +147,7 @@ func (n *Node) identity() identity {
 	switch n.raft.State() {
 	case raft.Leader:
 		id.Role = parley.RoleLeader
+		id.Laggards = n.lags.laggards()
 		if id.Committed.Term == n.raft.CurrentTerm() { // the leader's uncommitted entries have not been acknowledged
 			id.LastEntry = id.Committed
 		}
@@ -263,5 +268,7 @@ func (n *Node) status(ctx context.Context) (parley.Result, error) {
 		}
 		r.Nodes = append(r.Nodes, m)
 	}
+	r.RoundTrips = listRoundTrips(names, identities)
+	r.Advice = adviseLeader(serverNames(n.voters()), identities)
 	return r, nil
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -29,6 +30,7 @@ func (n *Node) runDuties(ctx context.Context) {
 			d = nil
 			n.announce(ctx, l)
 		case d == nil:
+			n.lags.reset()
 			d = &duties{n: n, caughtUp: make(map[raft.ServerID]int), diskFull: n.fsm.Limits().DiskFull}
 			fallthrough
 		default:
@@ -52,22 +54,13 @@ type duties struct {
 	nextRetention time.Time
 	catchUpIndex  uint64                // the commit index at the last poll, which a learner must reach
 	caughtUp      map[raft.ServerID]int // consecutive polls in which each learner had caught up
-	lagging       map[string]lag        // by node name
 	diskFull      bool                  // too few voters have disk space, so new messages are refused
 	shortPolls    int                   // consecutive polls with a full disk and no reachable majority with space
 }
 
-// lag is how far a follower was behind the leader's log at the last poll.
-type lag struct {
-	entries uint64
-	times   int // consecutive polls in which the lag did not shrink
-}
-
 const (
-	pollInterval  = time.Second
-	promoteAfter  = 3    // consecutive polls in which a learner must have caught up to become a voter
-	lagAlarm      = 4096 // the number of missing entries from which a follower counts as lagging
-	lagAlarmAfter = 10   // consecutive polls without progress after which lag is logged as an error
+	pollInterval = time.Second
+	promoteAfter = 3 // consecutive polls in which a learner must have caught up to become a voter
 
 	promoteWarnEvery = 60  // polls between two warnings about a promotion that fails
 	retentionBatch   = 100 // the most rooms whose expired messages one poll deletes
@@ -166,6 +159,7 @@ func (d *duties) pruneNodeTable(ctx context.Context) error {
 			return err
 		}
 		d.n.metrics.behind.DeleteLabelValues(m.ID)
+		d.n.lags.forget(m.ID)
 	}
 	return nil
 }
@@ -197,7 +191,7 @@ func (d *duties) finishRemovals(ctx context.Context) error {
 
 // poll asks all nodes for their progress, and promotes the learners that have caught up. If all
 // nodes have been running a newer binary for the given time, it upgrades the version of the state.
-// It also logs an error if a follower stays behind, which can happen (hashicorp/raft #612).
+// It also logs a warning if a follower stays behind.
 func (d *duties) poll(ctx context.Context, running time.Duration) {
 	n := d.n
 	servers := n.servers()
@@ -209,6 +203,9 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 		}
 		if !ok || id.Server != string(s.ID) {
 			delete(d.caughtUp, s.ID)
+			if n.cfg.Network.Peer(string(s.Address)).Err() != nil { // one that is only slow to answer may well lag
+				n.lags.forget(string(s.Address))
+			}
 			continue
 		}
 		d.checkLag(id)
@@ -232,22 +229,15 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 	_ = n.upgrade(ctx, identities, running) // errors are normal during a rolling upgrade
 }
 
-// checkLag records how far a follower is behind, and logs an error once if it makes no progress.
+// checkLag records how far a follower is behind, and logs a warning when it begins to lag.
 func (d *duties) checkLag(id identity) {
-	behind := d.n.raft.LastIndex() - min(id.Last, d.n.raft.LastIndex())
-	d.n.metrics.lag(id.ID, behind)
-	if d.lagging == nil {
-		d.lagging = make(map[string]lag)
-	}
-	l := d.lagging[id.ID]
-	if behind < lagAlarm || behind < l.entries {
-		d.lagging[id.ID] = lag{entries: behind}
-		return
-	}
-	l = lag{behind, l.times + 1}
-	d.lagging[id.ID] = l
-	if l.times == lagAlarmAfter {
-		d.n.log.Error(id.ID+" does not catch up: restart it", "entries", behind)
+	n := d.n
+	last := n.raft.LastIndex()
+	behind := last - min(id.Last, last)
+	n.metrics.lag(id.ID, behind)
+	if n.lags.observe(id.ID, id.Last, n.raft.CommitIndex(), time.Now()) {
+		n.log.Warn(fmt.Sprintf("%s has not caught up for %v: if 'parley status' shows no progress, "+
+			"check its disk and network, or restart it", id.ID, lagTime), "entries", behind)
 	}
 }
 

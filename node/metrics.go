@@ -96,6 +96,27 @@ func (m *metrics) registerNode(n *Node) {
 	gauge("lists_waiting", "Queries for lists of users or rooms that wait for processor time.",
 		func() uint64 { return uint64(n.lists.Waiting()) })
 	gauge("queue_commands", "Commands waiting for the log.", n.proposer.waiting)
+	m.reg.MustRegister(roundTripCollector{
+		roundTrips: &n.roundTrips,
+		desc: prometheus.NewDesc("parley_node_round_trip_seconds",
+			"Round-trip time to another node, without delays from load or lost packets.", []string{"peer"}, nil),
+	})
+}
+
+// roundTripCollector exports a gauge for each node to which the round trip is known.
+type roundTripCollector struct {
+	roundTrips *roundTrips
+	desc       *prometheus.Desc
+}
+
+// Describe implements [prometheus.Collector].
+func (c roundTripCollector) Describe(descs chan<- *prometheus.Desc) { descs <- c.desc }
+
+// Collect implements [prometheus.Collector].
+func (c roundTripCollector) Collect(metrics chan<- prometheus.Metric) {
+	for name, d := range c.roundTrips.all() {
+		metrics <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, d.Seconds(), name)
+	}
 }
 
 func (m *metrics) batch(ops int) { m.ops.Observe(float64(ops)) }

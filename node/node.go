@@ -97,6 +97,7 @@ type Node struct {
 
 	flushes    flushStats // the latency of log flushes
 	roundTrips roundTrips
+	lags       lagTracker
 
 	space    atomic.Pointer[diskUsage] // the latest measurement of the disk, or nil
 	diskFull atomic.Bool               // the free space is below the reserve

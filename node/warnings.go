@@ -154,7 +154,7 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 			all = append(all, warning{nodeDown, unreachableWarning(name, n.cfg.Network.Peer(name).Err())})
 		case id.Draining:
 			all = append(all, warning{nodeDown, name + " is drained and serves no clients: restart it"})
-		case id.Last+lagAlarm < last:
+		case lags(id, identities):
 			all = append(all, warning{nodeLags, fmt.Sprintf(
 				"%s is %d log entries behind: wait, and if the number does not fall, check its disk and network",
 				name, last-id.Last)})

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"math"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -43,8 +44,38 @@ func PrintTokens(out io.Writer, tokens []server.AdminToken) error {
 	return w.Flush()
 }
 
-// PrintMembers prints a table of the nodes of a cluster.
-func PrintMembers(out io.Writer, members []parley.Node) error {
+// PrintStatus prints the nodes of a cluster, the round trips between them, and any advice.
+func PrintStatus(out io.Writer, status server.ClusterStatus) error {
+	if err := printMembers(out, status.Members); err != nil {
+		return err
+	}
+	var lines string
+	if len(status.RoundTrips) > 0 {
+		lines += "round trips: " + formatRoundTrips(status.RoundTrips) + "\n"
+	}
+	if status.Advice != "" {
+		lines += "advice: " + Escape(status.Advice) + "\n"
+	}
+	_, err := io.WriteString(out, lines)
+	return err
+}
+
+// formatRoundTrips lists the round trips, or names only the longest one if all are those of a LAN.
+func formatRoundTrips(all []parley.RoundTrip) string {
+	const lanMilliseconds = 5
+	var longest float64
+	var each []string
+	for _, r := range all {
+		longest = max(longest, r.Milliseconds)
+		each = append(each, fmt.Sprintf("%s to %s %.0f ms", Escape(r.From), Escape(r.To), r.Milliseconds))
+	}
+	if longest < lanMilliseconds {
+		return fmt.Sprintf("at most %.1f ms", math.Ceil(longest*10)/10)
+	}
+	return strings.Join(each, ", ")
+}
+
+func printMembers(out io.Writer, members []parley.Node) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "NODE\tROLE\tCLIENT\tPEER\tTERM\tAPPLIED\tBINARY\tVERSION\tREACHABLE")
 	for _, m := range members {

@@ -11,8 +11,10 @@ import (
 
 // ClusterStatus lists the nodes of a cluster and their warnings.
 type ClusterStatus struct {
-	Members  []parley.Node `json:"members"`
-	Warnings []string      `json:"warnings,omitempty"`
+	Members    []parley.Node      `json:"members"`
+	RoundTrips []parley.RoundTrip `json:"round_trips,omitempty"`
+	Advice     string             `json:"advice,omitempty"` // needs no attention, unlike a warning
+	Warnings   []string           `json:"warnings,omitempty"`
 }
 
 // GetStatus gets the status from a node. The nodes are in the order of their names.
@@ -21,7 +23,11 @@ func GetStatus(ctx context.Context, s parley.Service) (ClusterStatus, error) {
 	if err != nil {
 		return ClusterStatus{}, err
 	}
-	status := ClusterStatus{Members: append([]parley.Node{}, res.Nodes...)} // [] in JSON if there is none
+	status := ClusterStatus{
+		Members:    append([]parley.Node{}, res.Nodes...), // [] in JSON if there is none
+		RoundTrips: res.RoundTrips,
+		Advice:     res.Advice,
+	}
 	slices.SortFunc(status.Members, func(x, y parley.Node) int { return cmp.Compare(x.ID, y.ID) })
 	if res.Detail != "" {
 		status.Warnings = strings.Split(res.Detail, "\n")

@@ -108,12 +108,15 @@ func (c *chat) ClusterStatus(ctx context.Context, in *parleyv1.ClusterStatusRequ
 	if err != nil {
 		return nil, err
 	}
-	out := &parleyv1.ClusterStatusResponse{Node: c.g.cfg.NodeID}
+	out := &parleyv1.ClusterStatusResponse{Node: c.g.cfg.NodeID, Advice: r.Advice}
 	if c.g.cfg.Generation != nil {
 		out.Generation = c.g.cfg.Generation()
 	}
 	for _, m := range r.Nodes {
 		out.Members = append(out.Members, toMember(m))
+	}
+	for _, rt := range r.RoundTrips {
+		out.RoundTrips = append(out.RoundTrips, &parleyv1.RoundTrip{From: rt.From, To: rt.To, Ms: rt.Milliseconds})
 	}
 	if a := r.Activity; a != nil {
 		out.MessagesPerMinute, out.Messages = a.Minutes, a.Messages

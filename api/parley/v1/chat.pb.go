@@ -2420,7 +2420,11 @@ type ClusterStatusResponse struct {
 	Messages uint64 `protobuf:"varint,5,opt,name=messages,proto3" json:"messages,omitempty"`
 	// The generation of this node's data, which a restore raises. Do not read from a node whose
 	// generation is lower than one that you have seen.
-	Generation    uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The round trips between the nodes that answer, one for each pair.
+	RoundTrips []*RoundTrip `protobuf:"bytes,7,rep,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"`
+	// A line for people, if another node would be a much better leader. Otherwise empty.
+	Advice        string `protobuf:"bytes,8,opt,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2497,6 +2501,84 @@ func (x *ClusterStatusResponse) GetGeneration() uint64 {
 	return 0
 }
 
+func (x *ClusterStatusResponse) GetRoundTrips() []*RoundTrip {
+	if x != nil {
+		return x.RoundTrips
+	}
+	return nil
+}
+
+func (x *ClusterStatusResponse) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+// RoundTrip is the round-trip time between two nodes, without delays from load or lost packets.
+type RoundTrip struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node whose name sorts first.
+	From string `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	// The other node.
+	To string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	// The time in milliseconds.
+	Ms            float64 `protobuf:"fixed64,3,opt,name=ms,proto3" json:"ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoundTrip) Reset() {
+	*x = RoundTrip{}
+	mi := &file_parley_v1_chat_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoundTrip) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoundTrip) ProtoMessage() {}
+
+func (x *RoundTrip) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
+func (*RoundTrip) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *RoundTrip) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *RoundTrip) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *RoundTrip) GetMs() float64 {
+	if x != nil {
+		return x.Ms
+	}
+	return 0
+}
+
 // Election is a change of the leader, as one node saw it.
 type Election struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2516,7 +2598,7 @@ type Election struct {
 
 func (x *Election) Reset() {
 	*x = Election{}
-	mi := &file_parley_v1_chat_proto_msgTypes[34]
+	mi := &file_parley_v1_chat_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2528,7 +2610,7 @@ func (x *Election) String() string {
 func (*Election) ProtoMessage() {}
 
 func (x *Election) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[34]
+	mi := &file_parley_v1_chat_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2541,7 +2623,7 @@ func (x *Election) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Election.ProtoReflect.Descriptor instead.
 func (*Election) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{34}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Election) GetTime() *timestamppb.Timestamp {
@@ -2604,7 +2686,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_parley_v1_chat_proto_msgTypes[35]
+	mi := &file_parley_v1_chat_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2616,7 +2698,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[35]
+	mi := &file_parley_v1_chat_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2629,7 +2711,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{35}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Member) GetName() string {
@@ -2724,7 +2806,7 @@ type RoomSettings struct {
 
 func (x *RoomSettings) Reset() {
 	*x = RoomSettings{}
-	mi := &file_parley_v1_chat_proto_msgTypes[36]
+	mi := &file_parley_v1_chat_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2736,7 +2818,7 @@ func (x *RoomSettings) String() string {
 func (*RoomSettings) ProtoMessage() {}
 
 func (x *RoomSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[36]
+	mi := &file_parley_v1_chat_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2749,7 +2831,7 @@ func (x *RoomSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomSettings.ProtoReflect.Descriptor instead.
 func (*RoomSettings) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{36}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RoomSettings) GetTopic() string {
@@ -2849,7 +2931,7 @@ type RoomMember struct {
 
 func (x *RoomMember) Reset() {
 	*x = RoomMember{}
-	mi := &file_parley_v1_chat_proto_msgTypes[37]
+	mi := &file_parley_v1_chat_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +2943,7 @@ func (x *RoomMember) String() string {
 func (*RoomMember) ProtoMessage() {}
 
 func (x *RoomMember) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[37]
+	mi := &file_parley_v1_chat_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +2956,7 @@ func (x *RoomMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomMember.ProtoReflect.Descriptor instead.
 func (*RoomMember) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{37}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RoomMember) GetUser() string {
@@ -2908,7 +2990,7 @@ type CreateRoomRequest struct {
 
 func (x *CreateRoomRequest) Reset() {
 	*x = CreateRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[38]
+	mi := &file_parley_v1_chat_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2920,7 +3002,7 @@ func (x *CreateRoomRequest) String() string {
 func (*CreateRoomRequest) ProtoMessage() {}
 
 func (x *CreateRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[38]
+	mi := &file_parley_v1_chat_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2933,7 +3015,7 @@ func (x *CreateRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRoomRequest.ProtoReflect.Descriptor instead.
 func (*CreateRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{38}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CreateRoomRequest) GetName() string {
@@ -2973,7 +3055,7 @@ type CreateRoomResponse struct {
 
 func (x *CreateRoomResponse) Reset() {
 	*x = CreateRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[39]
+	mi := &file_parley_v1_chat_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2985,7 +3067,7 @@ func (x *CreateRoomResponse) String() string {
 func (*CreateRoomResponse) ProtoMessage() {}
 
 func (x *CreateRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[39]
+	mi := &file_parley_v1_chat_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2998,7 +3080,7 @@ func (x *CreateRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRoomResponse.ProtoReflect.Descriptor instead.
 func (*CreateRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{39}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{40}
 }
 
 // SetRoomRequest has the new settings of a room.
@@ -3018,7 +3100,7 @@ type SetRoomRequest struct {
 
 func (x *SetRoomRequest) Reset() {
 	*x = SetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[40]
+	mi := &file_parley_v1_chat_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3030,7 +3112,7 @@ func (x *SetRoomRequest) String() string {
 func (*SetRoomRequest) ProtoMessage() {}
 
 func (x *SetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[40]
+	mi := &file_parley_v1_chat_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,7 +3125,7 @@ func (x *SetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoomRequest.ProtoReflect.Descriptor instead.
 func (*SetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{40}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetRoomRequest) GetName() string {
@@ -3083,7 +3165,7 @@ type SetRoomResponse struct {
 
 func (x *SetRoomResponse) Reset() {
 	*x = SetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	mi := &file_parley_v1_chat_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3095,7 +3177,7 @@ func (x *SetRoomResponse) String() string {
 func (*SetRoomResponse) ProtoMessage() {}
 
 func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	mi := &file_parley_v1_chat_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3108,7 +3190,7 @@ func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoomResponse.ProtoReflect.Descriptor instead.
 func (*SetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{41}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
 }
 
 // DeleteRoomRequest names a room.
@@ -3126,7 +3208,7 @@ type DeleteRoomRequest struct {
 
 func (x *DeleteRoomRequest) Reset() {
 	*x = DeleteRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[42]
+	mi := &file_parley_v1_chat_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3138,7 +3220,7 @@ func (x *DeleteRoomRequest) String() string {
 func (*DeleteRoomRequest) ProtoMessage() {}
 
 func (x *DeleteRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[42]
+	mi := &file_parley_v1_chat_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3151,7 +3233,7 @@ func (x *DeleteRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoomRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteRoomRequest) GetName() string {
@@ -3184,7 +3266,7 @@ type DeleteRoomResponse struct {
 
 func (x *DeleteRoomResponse) Reset() {
 	*x = DeleteRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[43]
+	mi := &file_parley_v1_chat_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3196,7 +3278,7 @@ func (x *DeleteRoomResponse) String() string {
 func (*DeleteRoomResponse) ProtoMessage() {}
 
 func (x *DeleteRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[43]
+	mi := &file_parley_v1_chat_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3209,7 +3291,7 @@ func (x *DeleteRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoomResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{44}
 }
 
 // SetRoleRequest sets the role of a user in a room.
@@ -3231,7 +3313,7 @@ type SetRoleRequest struct {
 
 func (x *SetRoleRequest) Reset() {
 	*x = SetRoleRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[44]
+	mi := &file_parley_v1_chat_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3243,7 +3325,7 @@ func (x *SetRoleRequest) String() string {
 func (*SetRoleRequest) ProtoMessage() {}
 
 func (x *SetRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[44]
+	mi := &file_parley_v1_chat_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3256,7 +3338,7 @@ func (x *SetRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoleRequest.ProtoReflect.Descriptor instead.
 func (*SetRoleRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{44}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetRoleRequest) GetRoom() string {
@@ -3303,7 +3385,7 @@ type SetRoleResponse struct {
 
 func (x *SetRoleResponse) Reset() {
 	*x = SetRoleResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[45]
+	mi := &file_parley_v1_chat_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3315,7 +3397,7 @@ func (x *SetRoleResponse) String() string {
 func (*SetRoleResponse) ProtoMessage() {}
 
 func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[45]
+	mi := &file_parley_v1_chat_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3328,7 +3410,7 @@ func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoleResponse.ProtoReflect.Descriptor instead.
 func (*SetRoleResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{45}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{46}
 }
 
 // ListRoomsRequest asks for a page of names, like ListUsersRequest.
@@ -3350,7 +3432,7 @@ type ListRoomsRequest struct {
 
 func (x *ListRoomsRequest) Reset() {
 	*x = ListRoomsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[46]
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +3444,7 @@ func (x *ListRoomsRequest) String() string {
 func (*ListRoomsRequest) ProtoMessage() {}
 
 func (x *ListRoomsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[46]
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3457,7 @@ func (x *ListRoomsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRoomsRequest.ProtoReflect.Descriptor instead.
 func (*ListRoomsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{46}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListRoomsRequest) GetPattern() string {
@@ -3428,7 +3510,7 @@ type ListRoomsResponse struct {
 
 func (x *ListRoomsResponse) Reset() {
 	*x = ListRoomsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3440,7 +3522,7 @@ func (x *ListRoomsResponse) String() string {
 func (*ListRoomsResponse) ProtoMessage() {}
 
 func (x *ListRoomsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3535,7 @@ func (x *ListRoomsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRoomsResponse.ProtoReflect.Descriptor instead.
 func (*ListRoomsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListRoomsResponse) GetNames() []string {
@@ -3492,7 +3574,7 @@ type RoomSummary struct {
 
 func (x *RoomSummary) Reset() {
 	*x = RoomSummary{}
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3504,7 +3586,7 @@ func (x *RoomSummary) String() string {
 func (*RoomSummary) ProtoMessage() {}
 
 func (x *RoomSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3517,7 +3599,7 @@ func (x *RoomSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomSummary.ProtoReflect.Descriptor instead.
 func (*RoomSummary) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RoomSummary) GetName() string {
@@ -3554,7 +3636,7 @@ type GetRoomRequest struct {
 
 func (x *GetRoomRequest) Reset() {
 	*x = GetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3566,7 +3648,7 @@ func (x *GetRoomRequest) String() string {
 func (*GetRoomRequest) ProtoMessage() {}
 
 func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3579,7 +3661,7 @@ func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomRequest.ProtoReflect.Descriptor instead.
 func (*GetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetRoomRequest) GetName() string {
@@ -3618,7 +3700,7 @@ type GetRoomResponse struct {
 
 func (x *GetRoomResponse) Reset() {
 	*x = GetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3630,7 +3712,7 @@ func (x *GetRoomResponse) String() string {
 func (*GetRoomResponse) ProtoMessage() {}
 
 func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3725,7 @@ func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomResponse.ProtoReflect.Descriptor instead.
 func (*GetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetRoomResponse) GetName() string {
@@ -3710,7 +3792,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3804,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3817,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *HistoryRequest) GetConversation() string {
@@ -3795,7 +3877,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3807,7 +3889,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3820,7 +3902,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *HistoryResponse) GetMessages() []*Message {
@@ -3859,7 +3941,7 @@ type ListConversationsRequest struct {
 
 func (x *ListConversationsRequest) Reset() {
 	*x = ListConversationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3871,7 +3953,7 @@ func (x *ListConversationsRequest) String() string {
 func (*ListConversationsRequest) ProtoMessage() {}
 
 func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3884,7 +3966,7 @@ func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsRequest.ProtoReflect.Descriptor instead.
 func (*ListConversationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListConversationsRequest) GetUser() string {
@@ -3936,7 +4018,7 @@ type Conversation struct {
 
 func (x *Conversation) Reset() {
 	*x = Conversation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3948,7 +4030,7 @@ func (x *Conversation) String() string {
 func (*Conversation) ProtoMessage() {}
 
 func (x *Conversation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3961,7 +4043,7 @@ func (x *Conversation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversation.ProtoReflect.Descriptor instead.
 func (*Conversation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Conversation) GetName() string {
@@ -4026,7 +4108,7 @@ type ListConversationsResponse struct {
 
 func (x *ListConversationsResponse) Reset() {
 	*x = ListConversationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +4120,7 @@ func (x *ListConversationsResponse) String() string {
 func (*ListConversationsResponse) ProtoMessage() {}
 
 func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +4133,7 @@ func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsResponse.ProtoReflect.Descriptor instead.
 func (*ListConversationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListConversationsResponse) GetConversations() []*Conversation {
@@ -4085,7 +4167,7 @@ type MarkRequest struct {
 
 func (x *MarkRequest) Reset() {
 	*x = MarkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4097,7 +4179,7 @@ func (x *MarkRequest) String() string {
 func (*MarkRequest) ProtoMessage() {}
 
 func (x *MarkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4110,7 +4192,7 @@ func (x *MarkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRequest.ProtoReflect.Descriptor instead.
 func (*MarkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *MarkRequest) GetUser() string {
@@ -4150,7 +4232,7 @@ type MarkResponse struct {
 
 func (x *MarkResponse) Reset() {
 	*x = MarkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4162,7 +4244,7 @@ func (x *MarkResponse) String() string {
 func (*MarkResponse) ProtoMessage() {}
 
 func (x *MarkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4175,7 +4257,7 @@ func (x *MarkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkResponse.ProtoReflect.Descriptor instead.
 func (*MarkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
 }
 
 // Report says whom an urgent message has reached, whom not, and why.
@@ -4218,7 +4300,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4230,7 +4312,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4243,7 +4325,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Report) GetConversation() string {
@@ -4350,7 +4432,7 @@ type Recipient struct {
 
 func (x *Recipient) Reset() {
 	*x = Recipient{}
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4362,7 +4444,7 @@ func (x *Recipient) String() string {
 func (*Recipient) ProtoMessage() {}
 
 func (x *Recipient) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4457,7 @@ func (x *Recipient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recipient.ProtoReflect.Descriptor instead.
 func (*Recipient) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Recipient) GetUser() string {
@@ -4410,7 +4492,7 @@ type GetReportRequest struct {
 
 func (x *GetReportRequest) Reset() {
 	*x = GetReportRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4422,7 +4504,7 @@ func (x *GetReportRequest) String() string {
 func (*GetReportRequest) ProtoMessage() {}
 
 func (x *GetReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4435,7 +4517,7 @@ func (x *GetReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReportRequest.ProtoReflect.Descriptor instead.
 func (*GetReportRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GetReportRequest) GetConversation() string {
@@ -4477,7 +4559,7 @@ type GetReportResponse struct {
 
 func (x *GetReportResponse) Reset() {
 	*x = GetReportResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4489,7 +4571,7 @@ func (x *GetReportResponse) String() string {
 func (*GetReportResponse) ProtoMessage() {}
 
 func (x *GetReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4502,7 +4584,7 @@ func (x *GetReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReportResponse.ProtoReflect.Descriptor instead.
 func (*GetReportResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetReportResponse) GetReport() *Report {
@@ -4529,7 +4611,7 @@ type PreviewReportRequest struct {
 
 func (x *PreviewReportRequest) Reset() {
 	*x = PreviewReportRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4541,7 +4623,7 @@ func (x *PreviewReportRequest) String() string {
 func (*PreviewReportRequest) ProtoMessage() {}
 
 func (x *PreviewReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4554,7 +4636,7 @@ func (x *PreviewReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReportRequest.ProtoReflect.Descriptor instead.
 func (*PreviewReportRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PreviewReportRequest) GetConversation() string {
@@ -4596,7 +4678,7 @@ type PreviewReportResponse struct {
 
 func (x *PreviewReportResponse) Reset() {
 	*x = PreviewReportResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4608,7 +4690,7 @@ func (x *PreviewReportResponse) String() string {
 func (*PreviewReportResponse) ProtoMessage() {}
 
 func (x *PreviewReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4621,7 +4703,7 @@ func (x *PreviewReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReportResponse.ProtoReflect.Descriptor instead.
 func (*PreviewReportResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PreviewReportResponse) GetReport() *Report {
@@ -4644,7 +4726,7 @@ type ListUrgentRequest struct {
 
 func (x *ListUrgentRequest) Reset() {
 	*x = ListUrgentRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4656,7 +4738,7 @@ func (x *ListUrgentRequest) String() string {
 func (*ListUrgentRequest) ProtoMessage() {}
 
 func (x *ListUrgentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4669,7 +4751,7 @@ func (x *ListUrgentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUrgentRequest.ProtoReflect.Descriptor instead.
 func (*ListUrgentRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListUrgentRequest) GetUser() string {
@@ -4697,7 +4779,7 @@ type ListUrgentResponse struct {
 
 func (x *ListUrgentResponse) Reset() {
 	*x = ListUrgentResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4709,7 +4791,7 @@ func (x *ListUrgentResponse) String() string {
 func (*ListUrgentResponse) ProtoMessage() {}
 
 func (x *ListUrgentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4722,7 +4804,7 @@ func (x *ListUrgentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUrgentResponse.ProtoReflect.Descriptor instead.
 func (*ListUrgentResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListUrgentResponse) GetReports() []*Report {
@@ -4750,7 +4832,7 @@ type GetPresenceRequest struct {
 
 func (x *GetPresenceRequest) Reset() {
 	*x = GetPresenceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4762,7 +4844,7 @@ func (x *GetPresenceRequest) String() string {
 func (*GetPresenceRequest) ProtoMessage() {}
 
 func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4775,7 +4857,7 @@ func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceRequest.ProtoReflect.Descriptor instead.
 func (*GetPresenceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GetPresenceRequest) GetConversation() string {
@@ -4817,7 +4899,7 @@ type GetPresenceResponse struct {
 
 func (x *GetPresenceResponse) Reset() {
 	*x = GetPresenceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4829,7 +4911,7 @@ func (x *GetPresenceResponse) String() string {
 func (*GetPresenceResponse) ProtoMessage() {}
 
 func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4842,7 +4924,7 @@ func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceResponse.ProtoReflect.Descriptor instead.
 func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetPresenceResponse) GetOnline() []string {
@@ -4869,7 +4951,7 @@ type SetProfileRequest struct {
 
 func (x *SetProfileRequest) Reset() {
 	*x = SetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +4963,7 @@ func (x *SetProfileRequest) String() string {
 func (*SetProfileRequest) ProtoMessage() {}
 
 func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4894,7 +4976,7 @@ func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileRequest.ProtoReflect.Descriptor instead.
 func (*SetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetProfileRequest) GetUser() string {
@@ -4934,7 +5016,7 @@ type SetProfileResponse struct {
 
 func (x *SetProfileResponse) Reset() {
 	*x = SetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4946,7 +5028,7 @@ func (x *SetProfileResponse) String() string {
 func (*SetProfileResponse) ProtoMessage() {}
 
 func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4959,7 +5041,7 @@ func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
 func (*SetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
 }
 
 // GetProfileRequest names a user.
@@ -4973,7 +5055,7 @@ type GetProfileRequest struct {
 
 func (x *GetProfileRequest) Reset() {
 	*x = GetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4985,7 +5067,7 @@ func (x *GetProfileRequest) String() string {
 func (*GetProfileRequest) ProtoMessage() {}
 
 func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4998,7 +5080,7 @@ func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
 func (*GetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetProfileRequest) GetUser() string {
@@ -5024,7 +5106,7 @@ type GetProfileResponse struct {
 
 func (x *GetProfileResponse) Reset() {
 	*x = GetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5036,7 +5118,7 @@ func (x *GetProfileResponse) String() string {
 func (*GetProfileResponse) ProtoMessage() {}
 
 func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5049,7 +5131,7 @@ func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
 func (*GetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GetProfileResponse) GetItems() map[string]string {
@@ -5097,7 +5179,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5191,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5204,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Device) GetId() string {
@@ -5185,7 +5267,7 @@ type ConfirmByLinkRequest struct {
 
 func (x *ConfirmByLinkRequest) Reset() {
 	*x = ConfirmByLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5197,7 +5279,7 @@ func (x *ConfirmByLinkRequest) String() string {
 func (*ConfirmByLinkRequest) ProtoMessage() {}
 
 func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5210,7 +5292,7 @@ func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ConfirmByLinkRequest) GetSecret() string {
@@ -5229,7 +5311,7 @@ type ConfirmByLinkResponse struct {
 
 func (x *ConfirmByLinkResponse) Reset() {
 	*x = ConfirmByLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5241,7 +5323,7 @@ func (x *ConfirmByLinkResponse) String() string {
 func (*ConfirmByLinkResponse) ProtoMessage() {}
 
 func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5254,7 +5336,7 @@ func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
 }
 
 // TestDeviceRequest names a device.
@@ -5270,7 +5352,7 @@ type TestDeviceRequest struct {
 
 func (x *TestDeviceRequest) Reset() {
 	*x = TestDeviceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5282,7 +5364,7 @@ func (x *TestDeviceRequest) String() string {
 func (*TestDeviceRequest) ProtoMessage() {}
 
 func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5295,7 +5377,7 @@ func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceRequest.ProtoReflect.Descriptor instead.
 func (*TestDeviceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *TestDeviceRequest) GetUser() string {
@@ -5325,7 +5407,7 @@ type TestDeviceResponse struct {
 
 func (x *TestDeviceResponse) Reset() {
 	*x = TestDeviceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5337,7 +5419,7 @@ func (x *TestDeviceResponse) String() string {
 func (*TestDeviceResponse) ProtoMessage() {}
 
 func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5350,7 +5432,7 @@ func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceResponse.ProtoReflect.Descriptor instead.
 func (*TestDeviceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TestDeviceResponse) GetAccepted() bool {
@@ -5387,7 +5469,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5399,7 +5481,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5412,7 +5494,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -5463,7 +5545,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5475,7 +5557,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5488,7 +5570,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -5653,7 +5735,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x0emax_file_bytes\x18\n" +
 	" \x01(\rR\fmaxFileBytes\"2\n" +
 	"\x14ClusterStatusRequest\x12\x1a\n" +
-	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xf7\x01\n" +
+	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xc6\x02\n" +
 	"\x15ClusterStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12+\n" +
 	"\amembers\x18\x02 \x03(\v2\x11.parley.v1.MemberR\amembers\x121\n" +
@@ -5662,7 +5744,14 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\bmessages\x18\x05 \x01(\x04R\bmessages\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x06 \x01(\x04R\n" +
-	"generation\"\x9d\x01\n" +
+	"generation\x125\n" +
+	"\vround_trips\x18\a \x03(\v2\x14.parley.v1.RoundTripR\n" +
+	"roundTrips\x12\x16\n" +
+	"\x06advice\x18\b \x01(\tR\x06advice\"?\n" +
+	"\tRoundTrip\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12\x0e\n" +
+	"\x02ms\x18\x03 \x01(\x01R\x02ms\"\x9d\x01\n" +
 	"\bElection\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x1a\n" +
@@ -5949,7 +6038,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -5988,180 +6077,182 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*GetPolicyResponse)(nil),         // 34: parley.v1.GetPolicyResponse
 	(*ClusterStatusRequest)(nil),      // 35: parley.v1.ClusterStatusRequest
 	(*ClusterStatusResponse)(nil),     // 36: parley.v1.ClusterStatusResponse
-	(*Election)(nil),                  // 37: parley.v1.Election
-	(*Member)(nil),                    // 38: parley.v1.Member
-	(*RoomSettings)(nil),              // 39: parley.v1.RoomSettings
-	(*RoomMember)(nil),                // 40: parley.v1.RoomMember
-	(*CreateRoomRequest)(nil),         // 41: parley.v1.CreateRoomRequest
-	(*CreateRoomResponse)(nil),        // 42: parley.v1.CreateRoomResponse
-	(*SetRoomRequest)(nil),            // 43: parley.v1.SetRoomRequest
-	(*SetRoomResponse)(nil),           // 44: parley.v1.SetRoomResponse
-	(*DeleteRoomRequest)(nil),         // 45: parley.v1.DeleteRoomRequest
-	(*DeleteRoomResponse)(nil),        // 46: parley.v1.DeleteRoomResponse
-	(*SetRoleRequest)(nil),            // 47: parley.v1.SetRoleRequest
-	(*SetRoleResponse)(nil),           // 48: parley.v1.SetRoleResponse
-	(*ListRoomsRequest)(nil),          // 49: parley.v1.ListRoomsRequest
-	(*ListRoomsResponse)(nil),         // 50: parley.v1.ListRoomsResponse
-	(*RoomSummary)(nil),               // 51: parley.v1.RoomSummary
-	(*GetRoomRequest)(nil),            // 52: parley.v1.GetRoomRequest
-	(*GetRoomResponse)(nil),           // 53: parley.v1.GetRoomResponse
-	(*HistoryRequest)(nil),            // 54: parley.v1.HistoryRequest
-	(*HistoryResponse)(nil),           // 55: parley.v1.HistoryResponse
-	(*ListConversationsRequest)(nil),  // 56: parley.v1.ListConversationsRequest
-	(*Conversation)(nil),              // 57: parley.v1.Conversation
-	(*ListConversationsResponse)(nil), // 58: parley.v1.ListConversationsResponse
-	(*MarkRequest)(nil),               // 59: parley.v1.MarkRequest
-	(*MarkResponse)(nil),              // 60: parley.v1.MarkResponse
-	(*Report)(nil),                    // 61: parley.v1.Report
-	(*Recipient)(nil),                 // 62: parley.v1.Recipient
-	(*GetReportRequest)(nil),          // 63: parley.v1.GetReportRequest
-	(*GetReportResponse)(nil),         // 64: parley.v1.GetReportResponse
-	(*PreviewReportRequest)(nil),      // 65: parley.v1.PreviewReportRequest
-	(*PreviewReportResponse)(nil),     // 66: parley.v1.PreviewReportResponse
-	(*ListUrgentRequest)(nil),         // 67: parley.v1.ListUrgentRequest
-	(*ListUrgentResponse)(nil),        // 68: parley.v1.ListUrgentResponse
-	(*GetPresenceRequest)(nil),        // 69: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),       // 70: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),         // 71: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),        // 72: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),         // 73: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),        // 74: parley.v1.GetProfileResponse
-	(*Device)(nil),                    // 75: parley.v1.Device
-	(*ConfirmByLinkRequest)(nil),      // 76: parley.v1.ConfirmByLinkRequest
-	(*ConfirmByLinkResponse)(nil),     // 77: parley.v1.ConfirmByLinkResponse
-	(*TestDeviceRequest)(nil),         // 78: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),        // 79: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),             // 80: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 81: parley.v1.SearchResponse
-	nil,                               // 82: parley.v1.Message.AttributesEntry
-	nil,                               // 83: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 84: parley.v1.Report.CountsEntry
-	nil,                               // 85: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 86: google.protobuf.Timestamp
+	(*RoundTrip)(nil),                 // 37: parley.v1.RoundTrip
+	(*Election)(nil),                  // 38: parley.v1.Election
+	(*Member)(nil),                    // 39: parley.v1.Member
+	(*RoomSettings)(nil),              // 40: parley.v1.RoomSettings
+	(*RoomMember)(nil),                // 41: parley.v1.RoomMember
+	(*CreateRoomRequest)(nil),         // 42: parley.v1.CreateRoomRequest
+	(*CreateRoomResponse)(nil),        // 43: parley.v1.CreateRoomResponse
+	(*SetRoomRequest)(nil),            // 44: parley.v1.SetRoomRequest
+	(*SetRoomResponse)(nil),           // 45: parley.v1.SetRoomResponse
+	(*DeleteRoomRequest)(nil),         // 46: parley.v1.DeleteRoomRequest
+	(*DeleteRoomResponse)(nil),        // 47: parley.v1.DeleteRoomResponse
+	(*SetRoleRequest)(nil),            // 48: parley.v1.SetRoleRequest
+	(*SetRoleResponse)(nil),           // 49: parley.v1.SetRoleResponse
+	(*ListRoomsRequest)(nil),          // 50: parley.v1.ListRoomsRequest
+	(*ListRoomsResponse)(nil),         // 51: parley.v1.ListRoomsResponse
+	(*RoomSummary)(nil),               // 52: parley.v1.RoomSummary
+	(*GetRoomRequest)(nil),            // 53: parley.v1.GetRoomRequest
+	(*GetRoomResponse)(nil),           // 54: parley.v1.GetRoomResponse
+	(*HistoryRequest)(nil),            // 55: parley.v1.HistoryRequest
+	(*HistoryResponse)(nil),           // 56: parley.v1.HistoryResponse
+	(*ListConversationsRequest)(nil),  // 57: parley.v1.ListConversationsRequest
+	(*Conversation)(nil),              // 58: parley.v1.Conversation
+	(*ListConversationsResponse)(nil), // 59: parley.v1.ListConversationsResponse
+	(*MarkRequest)(nil),               // 60: parley.v1.MarkRequest
+	(*MarkResponse)(nil),              // 61: parley.v1.MarkResponse
+	(*Report)(nil),                    // 62: parley.v1.Report
+	(*Recipient)(nil),                 // 63: parley.v1.Recipient
+	(*GetReportRequest)(nil),          // 64: parley.v1.GetReportRequest
+	(*GetReportResponse)(nil),         // 65: parley.v1.GetReportResponse
+	(*PreviewReportRequest)(nil),      // 66: parley.v1.PreviewReportRequest
+	(*PreviewReportResponse)(nil),     // 67: parley.v1.PreviewReportResponse
+	(*ListUrgentRequest)(nil),         // 68: parley.v1.ListUrgentRequest
+	(*ListUrgentResponse)(nil),        // 69: parley.v1.ListUrgentResponse
+	(*GetPresenceRequest)(nil),        // 70: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),       // 71: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),         // 72: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),        // 73: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),         // 74: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),        // 75: parley.v1.GetProfileResponse
+	(*Device)(nil),                    // 76: parley.v1.Device
+	(*ConfirmByLinkRequest)(nil),      // 77: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),     // 78: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),         // 79: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),        // 80: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),             // 81: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 82: parley.v1.SearchResponse
+	nil,                               // 83: parley.v1.Message.AttributesEntry
+	nil,                               // 84: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 85: parley.v1.Report.CountsEntry
+	nil,                               // 86: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 87: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	86, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	82, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	87, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	83, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,  // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,  // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,  // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	83, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	84, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,  // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,  // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,  // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19, // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	86, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	87, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,  // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,  // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
-	39, // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
+	40, // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,  // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	86, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	87, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,  // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	86, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	87, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26, // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
-	38, // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
-	37, // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	86, // 21: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
-	1,  // 22: parley.v1.Member.role:type_name -> parley.v1.Role
-	2,  // 23: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
-	39, // 24: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
-	3,  // 25: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
-	39, // 26: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomSettings
-	3,  // 27: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
-	3,  // 28: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
-	2,  // 29: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
-	3,  // 30: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
-	51, // 31: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
-	39, // 32: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
-	39, // 33: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
-	40, // 34: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
-	4,  // 35: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
-	4,  // 36: parley.v1.Conversation.last:type_name -> parley.v1.Message
-	57, // 37: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
-	3,  // 38: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
-	4,  // 39: parley.v1.Report.message:type_name -> parley.v1.Message
-	62, // 40: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
-	84, // 41: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
-	86, // 42: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
-	61, // 43: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
-	61, // 44: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
-	61, // 45: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
-	3,  // 46: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	85, // 47: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	75, // 48: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	86, // 49: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
-	4,  // 50: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	5,  // 51: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,  // 52: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,  // 53: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11, // 54: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13, // 55: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15, // 56: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17, // 57: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	20, // 58: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	22, // 59: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	24, // 60: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	27, // 61: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	29, // 62: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	31, // 63: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	33, // 64: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	41, // 65: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	43, // 66: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	45, // 67: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	47, // 68: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	49, // 69: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	52, // 70: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	54, // 71: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	80, // 72: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	56, // 73: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	69, // 74: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	59, // 75: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	63, // 76: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
-	65, // 77: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
-	67, // 78: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
-	71, // 79: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	73, // 80: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	78, // 81: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
-	76, // 82: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
-	35, // 83: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,  // 84: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,  // 85: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10, // 86: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12, // 87: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14, // 88: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16, // 89: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18, // 90: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21, // 91: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23, // 92: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25, // 93: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28, // 94: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30, // 95: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32, // 96: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	34, // 97: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	42, // 98: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	44, // 99: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	46, // 100: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	48, // 101: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	50, // 102: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	53, // 103: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	55, // 104: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	81, // 105: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	58, // 106: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	70, // 107: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	60, // 108: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	64, // 109: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
-	66, // 110: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
-	68, // 111: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
-	72, // 112: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	74, // 113: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	79, // 114: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	77, // 115: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	36, // 116: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	84, // [84:117] is the sub-list for method output_type
-	51, // [51:84] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	39, // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
+	38, // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
+	37, // 21: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
+	87, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	1,  // 23: parley.v1.Member.role:type_name -> parley.v1.Role
+	2,  // 24: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
+	40, // 25: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	3,  // 26: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
+	40, // 27: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	3,  // 28: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
+	3,  // 29: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
+	2,  // 30: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
+	3,  // 31: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
+	52, // 32: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
+	40, // 33: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
+	40, // 34: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
+	41, // 35: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
+	4,  // 36: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
+	4,  // 37: parley.v1.Conversation.last:type_name -> parley.v1.Message
+	58, // 38: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
+	3,  // 39: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
+	4,  // 40: parley.v1.Report.message:type_name -> parley.v1.Message
+	63, // 41: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
+	85, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	87, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	62, // 44: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
+	62, // 45: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
+	62, // 46: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
+	3,  // 47: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
+	86, // 48: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	76, // 49: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
+	87, // 50: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	4,  // 51: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	5,  // 52: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,  // 53: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,  // 54: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11, // 55: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13, // 56: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15, // 57: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17, // 58: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	20, // 59: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	22, // 60: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	24, // 61: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	27, // 62: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	29, // 63: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	31, // 64: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	33, // 65: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	42, // 66: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	44, // 67: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	46, // 68: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	48, // 69: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	50, // 70: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	53, // 71: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	55, // 72: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	81, // 73: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	57, // 74: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	70, // 75: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	60, // 76: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	64, // 77: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
+	66, // 78: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
+	68, // 79: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
+	72, // 80: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	74, // 81: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	79, // 82: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	77, // 83: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
+	35, // 84: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,  // 85: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,  // 86: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10, // 87: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12, // 88: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14, // 89: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16, // 90: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18, // 91: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21, // 92: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23, // 93: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25, // 94: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28, // 95: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30, // 96: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32, // 97: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	34, // 98: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	43, // 99: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	45, // 100: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	47, // 101: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	49, // 102: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	51, // 103: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	54, // 104: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	56, // 105: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	82, // 106: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	59, // 107: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	71, // 108: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	61, // 109: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	65, // 110: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	67, // 111: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	69, // 112: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	73, // 113: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	75, // 114: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	80, // 115: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	78, // 116: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	36, // 117: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	85, // [85:118] is the sub-list for method output_type
+	52, // [52:85] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -6175,7 +6266,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   83,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

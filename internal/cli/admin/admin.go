@@ -240,7 +240,7 @@ func (r *adminCmd) showStatus(s server.AdminStatus) error {
 	for _, w := range s.Warnings {
 		fmt.Fprintf(r.Stderr, "warning: %s\n", cli.Escape(w))
 	}
-	return cli.PrintMembers(r.Stdout, s.Members)
+	return cli.PrintStatus(r.Stdout, s.ClusterStatus)
 }
 
 func newMemberCmd(a *cli.App) *cobra.Command {

@@ -24,6 +24,9 @@ is no quorum, and the exit status is 3.
 BINARY is the version of the binary that a node runs. VERSION is that of the cluster's
 state. "1 of 2" means that the binary also supports version 2, see 'parley admin upgrade'.
 
+The round trips between the nodes follow the table. If another node would be a much better
+leader, a line of advice says so.
+
 Warnings say what needs attention, the worst first, and what to do. They are on stderr. With
 --json, they are under "warnings".`,
 		Args: cli.ExactArgs(),
@@ -46,7 +49,7 @@ Warnings say what needs attention, the worst first, and what to do. They are on 
 				for _, w := range status.Warnings {
 					fmt.Fprintf(q.Stderr, "warning: %s\n", cli.Escape(w))
 				}
-				err = cli.PrintMembers(q.Stdout, status.Members)
+				err = cli.PrintStatus(q.Stdout, status)
 			}
 			return errors.Join(err, cli.CheckQuorum(status.Members))
 		},
