@@ -47,6 +47,7 @@ type testNode struct {
 	svc        parley.Service // default: the fake
 	login      parley.Login   // default: none
 	generation uint64
+	toLeader   time.Duration // the round trip that its redirects name
 
 	mu     sync.Mutex
 	ln     net.Listener
@@ -255,7 +256,7 @@ func (n *testNode) serve(raw net.Conn, cfg *tls.Config) {
 		gated.Write(wire.AppendHelloRefusal(nil, parley.Errorf(parley.CodeNoQuorum, "no leader")))
 		return
 	case !leader.Self:
-		gated.Write(wire.AppendRedirect(nil, wire.Redirect{Node: leader.ID, Addr: leader.Client}))
+		gated.Write(wire.AppendRedirect(nil, wire.Redirect{Node: leader.ID, Addr: leader.Client, RoundTrip: n.toLeader}))
 		io.Copy(io.Discard, nc) // until the client closes
 		return
 	}

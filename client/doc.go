@@ -19,7 +19,8 @@
 //
 // The client asks any server that it knows, and a follower redirects it to the leader.
 // The client refreshes its list of addresses from the cluster, so it does not depend on
-// the configured ones.
+// the configured ones. If the follower is near and the leader far away, the client stays at the
+// follower, which forwards its commands.
 //
 // # Timeouts
 //

@@ -24,7 +24,14 @@ const (
 	// followerAfter is how long the client tries to reach the leader to which it was redirected,
 	// before it settles for a follower.
 	followerAfter = time.Second
+
+	// farLeader is the round trip from a follower to the leader from which a client beside that follower
+	// stays there. A new connection to the leader would cost several such round trips, and gain nothing.
+	farLeader = 20 * time.Millisecond
 )
+
+// errNearFollower ends a round at a follower that is much nearer to the client than to the leader.
+var errNearFollower = errors.New("the leader is far away")
 
 // errNoOther ends a search for another leader: the current server still leads.
 var errNoOther = errors.New("no other server leads")
@@ -71,10 +78,21 @@ func (c *Client) findServer(ctx context.Context, current *link, n int) *link {
 	}
 	s := c.newSearcher(mode, current)
 	s.leaderless = leaderless
+	s.lastRound = current != nil
+	s.wantsNearFollower = current == nil
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.stop(cancel)
 	for ; ; n++ {
 		l, err := s.round(ctx, n)
+		if errors.Is(err, errNearFollower) {
+			if l := c.connectThrough(ctx, s.follower); l != nil {
+				l.forwards = false // the client does not move on to the leader
+				l.answerTimeout += 2 * s.leaderDistance
+				return l
+			}
+			s.wantsNearFollower = false
+			continue
+		}
 		if l == nil && !s.redirected.IsZero() && (leaderless || current == nil && time.Since(s.redirected) >= followerAfter) {
 			l = c.connectThrough(ctx, s.follower)
 		}
@@ -114,6 +132,10 @@ type searcher struct {
 	mode       wire.Mode
 	current    *link // the current connection, when looking for a new leader; otherwise nil
 	leaderless bool  // the server of current knows no leader
+	// lastRound is set if no further round follows. The round then waits for its pending attempts, because
+	// a far server takes longer than any head start.
+	lastRound         bool
+	wantsNearFollower bool // a round may end with errNearFollower
 
 	replies chan reply
 	pending map[string]bool // addresses with a pending attempt
@@ -124,6 +146,8 @@ type searcher struct {
 	problems   []problem       // the last error of each address
 	follower   target          // the last server that redirected to another one
 	redirected time.Time       // time of the first redirect; zero if there was none
+
+	leaderDistance time.Duration // the round trip from follower to the leader; 0 if that is near
 }
 
 // reply reports the progress or the outcome of a connection attempt.
@@ -132,6 +156,7 @@ type reply struct {
 	accepted bool // the server accepted the connection; another reply will follow
 	link     *link
 	err      error
+	took     time.Duration // of the whole attempt
 }
 
 // problem is the last error of an address.
@@ -180,7 +205,7 @@ func (s *searcher) round(ctx context.Context, n int) (*link, error) {
 			last = t
 			s.tryServer(ctx, t)
 			timer.Reset(headStart(dialHeadStart, n))
-		case late || len(s.pending) == 0:
+		case late && !s.lastRound || len(s.pending) == 0:
 			return nil, s.summary()
 		}
 		next, late = true, false
@@ -255,8 +280,9 @@ func (s *searcher) tryServer(ctx context.Context, t target) {
 	s.pending[t.addr] = true
 	limit := s.c.cfg.DialTimeout << min(s.slow[t.addr], 2)
 	go func() {
+		began := time.Now()
 		l, err := s.c.connect(ctx, t, s.mode, limit, func() { s.replies <- reply{target: t, accepted: true} })
-		s.replies <- reply{target: t, link: l, err: err}
+		s.replies <- reply{target: t, link: l, err: err, took: time.Since(began)}
 	}()
 }
 
@@ -279,7 +305,7 @@ func (s *searcher) handle(r reply) (*link, error) {
 			return nil, errNoOther
 		}
 		s.c.emit(Event{Kind: Redirected, Node: redirect.Node, Addr: redirect.Addr})
-		s.follower = r.target
+		s.follower, s.leaderDistance = r.target, redirect.RoundTrip
 		if s.redirected.IsZero() {
 			s.redirected = time.Now()
 		}
@@ -288,6 +314,9 @@ func (s *searcher) handle(r reply) (*link, error) {
 		first, last := s.c.addrs.redirect(redirect.Node, redirect.Addr)
 		s.c.mu.Unlock()
 		s.todo = append(slices.Insert(s.todo, 0, first), last)
+		if s.wantsNearFollower && redirect.RoundTrip >= max(farLeader, 2*r.took) {
+			return nil, errNearFollower
+		}
 	default:
 		if errors.Is(r.err, errSlow) {
 			s.slow[r.target.addr]++

@@ -8,6 +8,13 @@ import (
 	"github.com/parley-chat/parley"
 )
 
+// Distance returns the round trip to a node that is far away, and 0 for any other.
+func (n *Node) Distance(name string) time.Duration { return n.roundTrips.distance(name) }
+
+// FailoverTimeout returns how long a request should be retried in order to outlast the loss of the
+// leader. It is 2 s on a LAN with default settings.
+func (n *Node) FailoverTimeout() time.Duration { return 2 * n.roundTimeout() }
+
 // roundTripBetween returns the round trip between two nodes, as the lower of their two estimates. It
 // reports false unless both nodes have answered, and one of them has an estimate.
 func roundTripBetween(a, b string, identities map[string]identity) (time.Duration, bool) {

@@ -14,7 +14,7 @@ import (
 
 const (
 	maxPresenceNames = 1000                   // the most online users in one result
-	presenceTimeout  = 300 * time.Millisecond // how long a query waits for the other nodes
+	presenceTimeout  = 300 * time.Millisecond // how long a query waits for the other nodes, on a LAN
 )
 
 // presenceCall is both the request for a conversation's presence on another node, and the response.
@@ -71,7 +71,7 @@ func (n *Node) getPresence(ctx context.Context, q parley.Presence) (parley.Resul
 // askPresence sends an encoded presenceCall to the other nodes, and returns who is online at those
 // that answer in time.
 func (n *Node) askPresence(ctx context.Context, body []byte) (online []string) {
-	ctx, cancel := context.WithTimeout(ctx, presenceTimeout)
+	ctx, cancel := context.WithTimeout(ctx, presenceTimeout+2*n.roundTrips.farthest())
 	defer cancel()
 	var answers sync.WaitGroup
 	var mu sync.Mutex

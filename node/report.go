@@ -40,8 +40,8 @@ type linkReport struct {
 const (
 	// settleTime is how long the reporter waits before it logs an event, so that it can name the cause.
 	settleTime = 2 * tick
-	// leaderlessAfter is how long there must be no leader before that is logged. An election
-	// usually takes much less.
+	// leaderlessAfter is how long there must be no leader before that is logged, on a LAN.
+	// An election usually takes much less.
 	leaderlessAfter = 2 * time.Second
 )
 
@@ -54,7 +54,8 @@ func (r *reporter) poll(now time.Time) {
 		r.outside = now
 	}
 	l := r.n.leader.Load()
-	if l.ID == "" && !r.leaderless && now.Sub(l.since) > leaderlessAfter && now.Sub(r.outside) > leaderlessAfter {
+	electionTime := leaderlessAfter + 6*r.n.roundTrips.farthest()
+	if l.ID == "" && !r.leaderless && now.Sub(l.since) > electionTime && now.Sub(r.outside) > electionTime {
 		r.leaderless = true
 		r.n.log.Warn(r.n.describeAlone()+", because this node finds no leader", "as_of", r.n.upToDate().UTC())
 	}
@@ -66,7 +67,7 @@ func (r *reporter) poll(now time.Time) {
 		// Wait longer for a node that may still be starting, and for a leader, whose loss is
 		// reported in the same line as its successor.
 		if !s.known || led {
-			timeout = leaderlessAfter
+			timeout = electionTime
 		}
 		if s.err != nil && !s.logged && now.Sub(s.lost) > timeout {
 			r.n.log.Warn(s.reportLoss(name))

@@ -51,6 +51,9 @@ const generationBits = 48
 type Redirect struct {
 	Node string // the leader's node ID
 	Addr string // the leader's advertised address for clients; "" if unknown
+	// RoundTrip is the round trip from the answering node to the leader, in whole milliseconds. It is 0 if
+	// the leader is near.
+	RoundTrip time.Duration
 }
 
 func (r *Redirect) Error() string {
@@ -87,7 +90,11 @@ func AppendWelcome(dst []byte, w Welcome) []byte {
 // AppendRedirect appends the frame that answers a hello with the leader's address. After it,
 // the server closes the connection.
 func AppendRedirect(dst []byte, r Redirect) []byte {
-	return AppendClassic(dst, CommandRedirect, fmt.Sprintf("%d,%s,%s", Version, r.Node, r.Addr))
+	args := fmt.Sprintf("%d,%s,%s", Version, r.Node, r.Addr)
+	if ms := r.RoundTrip.Milliseconds(); ms > 0 {
+		args += fmt.Sprintf(",%d", ms)
+	}
+	return AppendClassic(dst, CommandRedirect, args)
 }
 
 // AppendHelloRefusal appends the frame that refuses a hello: "error" if a retry can help,
@@ -148,12 +155,16 @@ func parseWelcome(args string) (Welcome, error) {
 	}, nil
 }
 
+// parseRedirect parses the arguments of a redirect that follow the protocol's version:
+// "<node>,<address>", and perhaps ",<round trip in milliseconds>".
 func parseRedirect(args string) error {
-	node, addr, ok := strings.Cut(args, ",")
-	if !ok || node == "" || strings.Contains(addr, ",") {
+	node, rest, ok := strings.Cut(args, ",")
+	addr, roundTrip, far := strings.Cut(rest, ",")
+	ms, isNumber := parseNumber(roundTrip)
+	if !ok || node == "" || far && !isNumber {
 		return badAnswer(CommandRedirect, args)
 	}
-	return &Redirect{Node: node, Addr: addr}
+	return &Redirect{Node: node, Addr: addr, RoundTrip: time.Duration(ms) * time.Millisecond}
 }
 
 func parseRefusal(args string) error {

@@ -40,10 +40,11 @@ func TestAnswersToHello(t *testing.T) {
 	if got, err := read(AppendWelcome(nil, w)); err != nil || got != w {
 		t.Errorf("%+v, %v", got, err)
 	}
-	want := Redirect{Node: "n2", Addr: "10.0.0.2:3000"}
-	var to *Redirect
-	if _, err := read(AppendRedirect(nil, want)); !errors.As(err, &to) || *to != want {
-		t.Errorf("%v", err)
+	for _, want := range []Redirect{{Node: "n2", Addr: "10.0.0.2:3000"}, {Node: "n2", RoundTrip: 150 * time.Millisecond}} {
+		var to *Redirect
+		if _, err := read(AppendRedirect(nil, want)); !errors.As(err, &to) || *to != want {
+			t.Errorf("got %+v, want %+v", err, want)
+		}
 	}
 	for _, e := range []*parley.Error{
 		{Code: parley.CodeUnsupported, Detail: "no, and that's that"},

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -26,7 +27,8 @@ func (v *server) nodeActions() map[string]adminAction {
 		"transfer": func(ctx context.Context, a AdminArgs) (any, error) {
 			err := v.node.HandOver(ctx, a.Node)
 			leader, _ := v.node.Leadership()
-			return map[string]string{"leader": leader.ID}, err
+			// A far follower may not have heard of the new leader yet.
+			return map[string]string{"leader": cmp.Or(a.Node, leader.ID)}, err
 		},
 		"member-remove": func(ctx context.Context, a AdminArgs) (any, error) {
 			return map[string]string{"removed": a.Node}, v.node.Remove(ctx, a.Node)

@@ -424,9 +424,9 @@ func (v *server) rooms(ctx context.Context, pattern string) (any, error) {
 }
 
 // ask runs a query with an administrator's rights, and returns a refusal as an error. It retries
-// for up to 2 s, to ride out an election.
+// for long enough to ride out an election.
 func (v *server) ask(ctx context.Context, q parley.Query) (r parley.Result, err error) {
-	election, cancel := context.WithTimeout(ctx, 2*time.Second)
+	election, cancel := context.WithTimeout(ctx, v.node.FailoverTimeout())
 	defer cancel()
 	err = transport.Retry(election, func() error {
 		r, err = v.auth.Admin().Get(ctx, q)

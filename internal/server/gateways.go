@@ -54,6 +54,7 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 		Commands: b.Commands, Queries: b.Queries, Suspended: b.Suspended, Memory: b.Memory, Logger: v.log,
 	})
 	frames.Generation = v.node.Generation
+	frames.Distance = v.node.Distance
 	listener := transport.New(transport.Config{
 		// All protocols that share the client port. The first bytes of a connection select one.
 		Protocols: append(pages.Protocols(),

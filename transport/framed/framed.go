@@ -19,6 +19,8 @@ import (
 type Gateway struct {
 	// Generation returns the generation of the node's data. If it is nil, the generation is 0.
 	Generation func() uint64
+	// Distance returns the round trip to a node that is far away, and 0 for any other. It may be nil.
+	Distance func(node string) time.Duration
 
 	nodeID  string
 	cfg     mux.ServerConfig
@@ -106,5 +108,8 @@ func (g *Gateway) accept(frame wire.Classic) (server *mux.Server, answer []byte,
 		return nil, wire.AppendHelloRefusal(nil, refusal), refusal
 	}
 	redirect := &wire.Redirect{Node: leader.ID, Addr: leader.Client}
+	if g.Distance != nil {
+		redirect.RoundTrip = g.Distance(leader.ID)
+	}
 	return nil, wire.AppendRedirect(nil, *redirect), redirect
 }

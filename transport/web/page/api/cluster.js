@@ -11,6 +11,8 @@ const SINGLE_ATTEMPT_TIMEOUT_MS = 2000;
 const SLOW_CALL_MS = 1000;
 /** After this time without an answer, a status check also asks the next node. */
 const HEDGE_MS = 1500;
+/** Long enough for a new connection to a far node: TCP, TLS, the CORS preflight and the call. */
+const EACH_NODE_TIMEOUT_MS = 3000;
 const RECHECK_WITHOUT_MAJORITY_MS = 5000;
 
 /** A Refusal is a final answer: a retry would be refused again. Its message is for people. */
@@ -220,7 +222,7 @@ export async function tryCall(method, request) {
  * @param {object} request
  */
 export async function callEachNode(method, request) {
-  const results = await Promise.allSettled(origins.map(origin => post(origin, method, request, HEDGE_MS)));
+  const results = await Promise.allSettled(origins.map(origin => post(origin, method, request, EACH_NODE_TIMEOUT_MS)));
   return results.flatMap(result => result.status === 'fulfilled' ? [result.value] : []);
 }
 
