@@ -79,12 +79,16 @@ func (r refusal) err() error {
 }
 
 // Download writes the file attached to a message to w, and verifies its hash. If a node fails, the
-// download resumes on another one.
+// download resumes on another one. It works without a majority if ctx comes from [parley.WithStale].
 func (c *Client) Download(ctx context.Context, conversation string, id parley.MessageID, w io.Writer) error {
 	sum, have := sha256.New(), int64(0)
-	return c.tryNodes(ctx, func(site string) error {
+	tryNodes, query := c.tryNodes, ""
+	if parley.StaleReadsOf(ctx) != nil {
+		tryNodes, query = c.tryStaleNodes, "?stale"
+	}
+	return tryNodes(ctx, func(site string) error {
 		of := strings.ReplaceAll(url.PathEscape(conversation), ".", "%2E") // so that a name such as ".." is not taken for a path segment
-		r, err := http.NewRequestWithContext(ctx, http.MethodGet, site+"/files/"+of+"/"+id.String(), nil)
+		r, err := http.NewRequestWithContext(ctx, http.MethodGet, site+"/files/"+of+"/"+id.String()+query, nil)
 		if err != nil {
 			return err
 		}
@@ -119,10 +123,6 @@ func (o output) Write(b []byte) (int, error) {
 // tryNodes calls try with the base URL of one node after another, until one succeeds or gives a
 // definite refusal. If all fail, it starts over with backoff, for up to fileRetries.
 func (c *Client) tryNodes(ctx context.Context, try func(site string) error) (err error) {
-	scheme := "http://"
-	if c.cfg.TLS != nil {
-		scheme = "https://"
-	}
 	var failed time.Time
 	for round := 0; ; round++ {
 		c.mu.Lock()
@@ -130,7 +130,7 @@ func (c *Client) tryNodes(ctx context.Context, try func(site string) error) (err
 		c.mu.Unlock()
 		var full, nodeErr error
 		for _, t := range targets {
-			err = try(scheme + t.addr)
+			err = try(c.scheme() + t.addr)
 			final, isFinal := errors.AsType[finalError](err)
 			switch code := parley.CodeOf(err); {
 			case isFinal:
@@ -152,6 +152,14 @@ func (c *Client) tryNodes(ctx context.Context, try func(site string) error) (err
 	}
 }
 
+// scheme returns the beginning of a node's URL.
+func (c *Client) scheme() string {
+	if c.cfg.TLS != nil {
+		return "https://"
+	}
+	return "http://"
+}
+
 // request sends an HTTP request with the client's credentials, and passes a successful response to
 // read. It returns a refusal as an error.
 func (c *Client) request(r *http.Request, read func(*http.Response) error) error {
@@ -171,6 +179,7 @@ func (c *Client) request(r *http.Request, read func(*http.Response) error) error
 		return err
 	}
 	defer answer.Body.Close()
+	recordAsOf(r.Context(), answer)
 	if answer.StatusCode < 300 {
 		return read(answer)
 	}

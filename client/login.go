@@ -60,7 +60,8 @@ func (c *Client) login(ctx context.Context, l *link) error {
 	if who == (parley.Credentials{}) {
 		return nil
 	}
-	if who.Password != "" && ticket != "" {
+	// A node without a majority cannot say that a ticket has ended, so a stale login does not try one.
+	if who.Password != "" && ticket != "" && parley.StaleReadsOf(ctx) == nil {
 		if r, err := c.loginWith(ctx, l, user, parley.Credentials{Token: ticket}); err != nil || r.Code == parley.CodeOK {
 			return err
 		}
@@ -82,7 +83,7 @@ func (c *Client) loginWith(ctx context.Context, l *link, user string, who parley
 	case err != nil:
 	case r.Code != parley.CodeOK:
 		c.ticket = ""
-	case r.Ticket != "":
+	case r.Ticket != "" && r.AsOf == nil: // the ticket of a stale login only reads
 		c.loginState = loginState{user: user, ticket: r.Ticket, renewAt: time.Now().Add(pause.Jitter(renewAfter))}
 	default:
 		c.user = user

@@ -25,6 +25,7 @@ const (
 	callRemove     = "remove"      // adminRequest → nothing; forwarded to the leader
 	callUpgrade    = "upgrade"     // adminRequest → nothing; forwarded to the leader
 	callErase      = "erase"       // adminRequest → nothing; forwarded to the leader
+	callApplied    = "applied"     // log index → nothing, once that entry is applied for good
 	callPresence   = "presence"    // presenceCall → presenceCall
 	callTestDevice = "test-device" // parley.TestDevice → parley.Result; leader only
 	callReadIndex  = "readindex"   // termReport → read index; leader only
@@ -76,6 +77,8 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 		return n.reportTerm(), nil
 	case callSilence:
 		return n.handleSilence(ctx, string(body))
+	case callApplied:
+		return nil, n.handleApplied(ctx, body)
 	case callIdentify:
 		return json.Marshal(n.identity())
 	case callPresence:

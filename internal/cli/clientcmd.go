@@ -22,6 +22,8 @@ type ClientCmd struct {
 	*App
 	Remote
 	JSON bool // --json
+
+	staleReads *parley.StaleReads // set while a command runs with --stale
 }
 
 // AddFlags defines the connection flags and --json on cmd.
@@ -37,7 +39,7 @@ func (q *ClientCmd) PrintResult(err error, obj any, format string, args ...any) 
 		return err
 	}
 	if q.JSON {
-		return PrintJSON(q.Stdout, obj)
+		return q.PrintJSON(obj)
 	}
 	_, err = fmt.Fprintf(q.Stdout, format+"\n", args...)
 	return err
@@ -45,9 +47,19 @@ func (q *ClientCmd) PrintResult(err error, obj any, format string, args ...any) 
 
 // Run calls f with a client, a session, and a context that is limited by --timeout. If change is
 // not nil, it can adjust the client's configuration first. With --json, an error is also printed as
-// JSON.
+// JSON. With --stale, that context and the one of cmd allow stale reads.
 func (q *ClientCmd) Run(cmd *cobra.Command, change func(*client.Config), f ClientFunc) error {
-	return q.ReportJSON(q.JSON, q.withClient(cmd.Context(), change, f))
+	if q.Stale {
+		ctx, reads := parley.WithStale(cmd.Context())
+		cmd.SetContext(ctx)
+		q.staleReads = reads
+	}
+	err := q.withClient(cmd.Context(), change, f)
+	q.warnIfStale()
+	if !q.Stale && cmd.Flags().Lookup("stale") != nil {
+		err = suggestStale(err)
+	}
+	return q.ReportJSON(q.JSON, err)
 }
 
 // RequireUser returns a usage error if neither --user nor a token is given.

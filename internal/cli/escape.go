@@ -113,6 +113,22 @@ func PrintJSON(w io.Writer, v any) error {
 	return err
 }
 
+// PrintJSONWith is [PrintJSON] for an object, to which it adds one field.
+func PrintJSONWith(w io.Writer, object any, name string, value any) error {
+	raw, err := json.Marshal(object)
+	if err != nil {
+		return err
+	}
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(raw, &fields); err != nil {
+		return err
+	}
+	if fields[name], err = json.Marshal(value); err != nil {
+		return err
+	}
+	return PrintJSON(w, fields)
+}
+
 // JSONWriter copies JSON to W, and replaces characters that are unsafe for terminals by \u escapes.
 // Each Write must consist of whole lines.
 type JSONWriter struct{ W io.Writer }

@@ -28,16 +28,20 @@ type jsonMessage struct {
 	Attributes map[string]string `json:"attributes,omitempty"` // all attributes except the kind
 }
 
+func toJSONMessage(m parley.Message, to string) jsonMessage {
+	attributes := m.Attributes.Map()
+	delete(attributes, parley.AttrKind)
+	return jsonMessage{
+		ID: m.ID, Number: m.Number, From: m.From, To: to, Body: m.Body, Time: m.Time,
+		Kind: m.Attributes.Kind(), Attributes: attributes,
+	}
+}
+
 // PrintMessage prints a message as text or JSON; to is the user or room that it was sent to. The
 // output is a single line unless w is a terminal.
 func PrintMessage(w io.Writer, m parley.Message, to string, asJSON bool) error {
 	if asJSON {
-		attributes := m.Attributes.Map()
-		delete(attributes, parley.AttrKind)
-		return PrintJSON(w, jsonMessage{
-			ID: m.ID, Number: m.Number, From: m.From, To: to, Body: m.Body, Time: m.Time,
-			Kind: m.Attributes.Kind(), Attributes: attributes,
-		})
+		return PrintJSON(w, toJSONMessage(m, to))
 	}
 	show := Escape
 	if IsTerminal(w) {

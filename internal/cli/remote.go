@@ -24,6 +24,7 @@ type Remote struct {
 	TLS     bool
 	CA      string
 	Login   LoginFlags
+	Stale   bool // --stale, which only commands that read have
 }
 
 // AddFlags defines the connection and login flags on cmd. timeout is the help text of --timeout.
@@ -90,8 +91,11 @@ func (r *Remote) hasPassword() bool {
 	defer c.Close()
 	ctx, cancel := r.WithTimeout(context.Background(), c)
 	defer cancel()
+	if r.Stale {
+		ctx, _ = parley.WithStale(ctx)
+	}
 	answer, err := c.Get(ctx, parley.Inbox{User: r.Login.User, Limit: -1})
-	return err == nil && answer.Code == parley.CodeUnauthenticated
+	return answer.Code == parley.CodeUnauthenticated || parley.ReasonOf(err) == parley.ReasonCredentialsUnconfirmed
 }
 
 // UsesTLS reports whether --tls or --ca is given.

@@ -33,6 +33,10 @@ func (v *server) nodeActions() map[string]adminAction {
 		"member-remove": func(ctx context.Context, a AdminArgs) (any, error) {
 			return map[string]string{"removed": a.Node}, v.node.Remove(ctx, a.Node)
 		},
+		"unapplied": func(ctx context.Context, _ AdminArgs) (any, error) {
+			nodes, err := v.node.Unapplied(ctx)
+			return AdminUnapplied{nodes}, err
+		},
 		"upgrade": func(ctx context.Context, _ AdminArgs) (any, error) {
 			version, err := v.node.Upgrade(ctx)
 			return map[string]uint64{"version": version}, err
@@ -58,6 +62,11 @@ type AdminStatus struct {
 	Version string `json:"version"`
 	Drained bool   `json:"drained"`
 	ClusterStatus
+}
+
+// AdminUnapplied is the result of the action "unapplied".
+type AdminUnapplied struct {
+	Nodes []string `json:"nodes"` // those that may lack a command that was acknowledged before the action
 }
 
 // listenAdmin starts the admin API on its Unix socket and, if configured, on a TLS port. Failing to

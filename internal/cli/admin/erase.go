@@ -53,10 +53,9 @@ func (r *adminCmd) erase(ctx context.Context, user string) error {
 		default:
 		}
 	}
-	if r.json {
-		return cli.PrintJSON(r.Stdout, all)
-	}
-	_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n",
-		cli.Escape(user), all.Messages, all.Bytes)
-	return err
+	return r.printRestriction(ctx, all, func() error {
+		_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n",
+			cli.Escape(user), all.Messages, all.Bytes)
+		return err
+	})
 }

@@ -55,7 +55,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			Short: "Revoke a token, by the id that 'parley admin tokens' shows",
 			Args:  cli.ExactArgs("the user's name", "the token's id"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "token-revoke", server.AdminArgs{User: args[0], ID: args[1]}, r.printValue("revoked %s"))
+				return runRestriction(cmd, r, "token-revoke", server.AdminArgs{User: args[0], ID: args[1]}, r.printValue("revoked %s"))
 			},
 		},
 	}
@@ -118,7 +118,7 @@ revokes them, too.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request := server.AdminArgs{User: args[0], RevokeWebhooks: webhooks}
-			return runAction(cmd, r, "user-disable", request, func(t server.AdminTokens) error {
+			return runRestriction(cmd, r, "user-disable", request, func(t server.AdminTokens) error {
 				fmt.Fprintf(r.Stdout, "disabled %s\n", cli.Escape(t.User))
 				switch {
 				case len(t.Tokens) == 0:
@@ -159,7 +159,7 @@ func (r *adminCmd) roomCmd() *cobra.Command {
 		Short: "Delete a room and its messages",
 		Args:  cli.ExactArgs(cli.RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "room-delete", server.AdminArgs{Room: args[0]}, r.printValue("deleted %s"))
+			return runRestriction(cmd, r, "room-delete", server.AdminArgs{Room: args[0]}, r.printValue("deleted %s"))
 		},
 	}, cli.NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
 		request := server.AdminArgs{Room: room, User: user, Role: role.String()}
@@ -193,7 +193,7 @@ all names that begin with bot.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return runAction(cmd, r, "user-delete", server.AdminArgs{User: args[0]}, r.printValue("deleted %s"))
+				return runRestriction(cmd, r, "user-delete", server.AdminArgs{User: args[0]}, r.printValue("deleted %s"))
 			}
 			return r.ReportJSON(r.json, r.deleteMatching(cmd.Context(), pattern, yes))
 		},
@@ -209,24 +209,25 @@ func (r *adminCmd) deleteMatching(ctx context.Context, pattern string, yes bool)
 	if err != nil {
 		return err
 	}
-	deleted := 0
-	if yes {
-		deleted, err = r.forAllMatching(ctx, "users-delete", pattern, func(n int) {
-			fmt.Fprintf(r.Stderr, "deleted users: %d of %d\n", n, matched)
-		})
-		if err != nil {
-			return fmt.Errorf("deleted users: %d, the others are still there: %w", deleted, err)
-		}
+	result := map[string]int{"matched": matched, "deleted": 0}
+	if !yes && r.json {
+		return cli.PrintJSON(r.Stdout, result)
 	}
-	switch {
-	case r.json:
-		return cli.PrintJSON(r.Stdout, map[string]int{"matched": matched, "deleted": deleted})
-	case yes:
-		fmt.Fprintf(r.Stdout, "deleted users: %d\n", deleted)
-	default:
-		fmt.Fprintf(r.Stdout, "matching users: %d; delete them with --yes\n", matched)
+	if !yes {
+		_, err := fmt.Fprintf(r.Stdout, "matching users: %d; delete them with --yes\n", matched)
+		return err
 	}
-	return nil
+	deleted, err := r.forAllMatching(ctx, "users-delete", pattern, func(n int) {
+		fmt.Fprintf(r.Stderr, "deleted users: %d of %d\n", n, matched)
+	})
+	if err != nil {
+		return fmt.Errorf("deleted users: %d, the others are still there: %w", deleted, err)
+	}
+	result["deleted"] = deleted
+	return r.printRestriction(ctx, result, func() error {
+		_, err := fmt.Fprintf(r.Stdout, "deleted users: %d\n", deleted)
+		return err
+	})
 }
 
 // forAllMatching runs a paginated action over all users that match pattern, and returns their
@@ -286,7 +287,11 @@ are. On a terminal, it asks first.`,
 					return err
 				}
 			}
-			return runAction(cmd, r, "policy", a, func(p server.AdminPolicy) error {
+			run := runAction[server.AdminPolicy]
+			if requiresAuth || a.Key == "stale-reads" {
+				run = runRestriction[server.AdminPolicy]
+			}
+			return run(cmd, r, "policy", a, func(p server.AdminPolicy) error {
 				if requiresAuth && !interactive && p.WithoutPassword > 0 {
 					fmt.Fprintf(r.Stderr, "warning: %s\n", lockoutWarning(p))
 				}
@@ -347,7 +352,7 @@ All logins with the old password end. Tokens stay valid, unless you give --token
 				return err
 			}
 			request := server.AdminArgs{User: args[0], Password: string(password), RevokeTokens: tokens}
-			return runAction(cmd, r, "user-password", request, r.printValue("password of %s set"))
+			return runRestriction(cmd, r, "user-password", request, r.printValue("password of %s set"))
 		},
 	}
 	cmd.Flags().StringVar(&file, "new-password-file", "",

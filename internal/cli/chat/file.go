@@ -139,7 +139,7 @@ Without --output, the file gets its own name in this directory, and replaces no 
 			})
 		},
 	}
-	q.AddFlags(get)
+	q.AddReadFlags(get)
 	get.Flags().StringVarP(&path, "output", "o", "", "`file` to write, or - for stdout")
 	cmd := &cobra.Command{
 		Use:   "file",

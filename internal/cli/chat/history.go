@@ -54,7 +54,7 @@ A time is ` + transcript.TimeExamples + `.`,
 			})
 		},
 	}
-	h.AddFlags(cmd)
+	h.AddReadFlags(cmd)
 	f := cmd.Flags()
 	f.IntVar(&h.limit, "limit", 50, "maximum `number` of messages; --since and --format markdown print all without it")
 	f.StringVar(&h.format, "format", "text", "`format` of the output: text or markdown")

@@ -316,13 +316,13 @@ func newRoomListCmd(a *cli.App) *cobra.Command {
 					return err
 				}
 				if q.JSON {
-					return cli.PrintJSON(q.Stdout, map[string][]string{"rooms": names})
+					return q.PrintJSON(map[string][]string{"rooms": names})
 				}
 				return cli.PrintNames(q.Stdout, names)
 			})
 		},
 	}
-	q.AddFlags(cmd)
+	q.AddReadFlags(cmd)
 	return cmd
 }
 
@@ -345,14 +345,14 @@ func newRoomShowCmd(a *cli.App) *cobra.Command {
 					return err
 				}
 				if q.JSON {
-					return cli.PrintJSON(q.Stdout, roomJSON(r))
+					return q.PrintJSON(roomJSON(r))
 				}
 				_, err = fmt.Fprint(q.Stdout, formatRoom(r))
 				return err
 			})
 		},
 	}
-	q.AddFlags(cmd)
+	q.AddReadFlags(cmd)
 	return cmd
 }
 

@@ -45,7 +45,7 @@ A time is ` + transcript.TimeExamples + `.`,
 			})
 		},
 	}
-	q.AddFlags(cmd)
+	q.AddReadFlags(cmd)
 	cmd.Flags().UintVar(&limit, "limit", 50, "maximum `number` of messages (0 = all)")
 	cmd.Flags().BoolVar(&ids, "ids", false, "print the ID before each message")
 	return cmd
@@ -86,7 +86,7 @@ func printStored(q *cli.ClientCmd, m parley.Message, withID bool) error {
 	if withID && !q.JSON {
 		fmt.Fprint(q.Stdout, m.ID, " ")
 	}
-	return cli.PrintMessage(q.Stdout, m, m.To, q.JSON)
+	return q.PrintMessage(m)
 }
 
 // perPageTimeout is a client that applies --timeout to each query separately, for commands that

@@ -106,13 +106,13 @@ func newTokenListCmd(a *cli.App) *cobra.Command {
 				}
 				tokens := server.DescribeTokens(r.Tokens)
 				if q.JSON {
-					return cli.PrintJSON(q.Stdout, map[string]any{"tokens": tokens})
+					return q.PrintJSON(map[string]any{"tokens": tokens})
 				}
 				return cli.PrintTokens(q.Stdout, tokens)
 			})
 		},
 	}
-	q.AddFlags(cmd)
+	q.AddReadFlags(cmd)
 	cmd.Flags().StringVar(&room, "room", "", "list the webhooks of this `room`, and their creators")
 	return cmd
 }

@@ -217,7 +217,7 @@ comes first. 'parley history --ids' shows the IDs.`,
 			})
 		},
 	}
-	q.AddFlags(cmd)
+	q.AddReadFlags(cmd)
 	return cmd
 }
 

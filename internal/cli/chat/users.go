@@ -108,13 +108,13 @@ func newListCmd(a *cli.App) *cobra.Command {
 					return err
 				}
 				if q.JSON {
-					return cli.PrintJSON(q.Stdout, map[string][]string{"users": names})
+					return q.PrintJSON(map[string][]string{"users": names})
 				}
 				return cli.PrintNames(q.Stdout, names)
 			})
 		},
 	}
-	q.AddFlags(cmd)
+	q.AddReadFlags(cmd)
 	return cmd
 }
 
