@@ -9,7 +9,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: Nobody can read or write, because no node leads.
+          summary: Nobody can write, because no node leads.
           runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#no-leader
       - alert: ParleyNodeDown
         expr: up{job="parley"} == 0
