@@ -90,6 +90,7 @@ type farCluster struct {
 	*local.Cluster
 	farSystem
 	wan     *netns.WAN
+	earlier netns.Traffic // what was sent before the last setLines
 	dir     string
 	logf    func(format string, args ...any) // reports progress
 	clients []farClient                      // one beside each initial node
@@ -188,6 +189,7 @@ func (c *farCluster) newClient(i int) (farClient, error) {
 }
 
 func (c *farCluster) setLines(l lines) {
+	c.earlier = c.countPackets()
 	for a := range farHosts {
 		for b := range a {
 			line := netns.Line{RoundTrip: l.trips.between(a, b), Jitter: 0.05, Loss: l.loss, Mbit: l.mbit}
@@ -253,15 +255,20 @@ func (c *farCluster) awaitLeader(ctx context.Context, nodes []int) (leader int, 
 	return leader, term, err
 }
 
-// latePackets returns the fraction of all packets that this process has delivered late.
-func (c *farCluster) latePackets() float64 {
-	var late, all int64
+// countPackets returns the number of packets that all hosts have sent, and how many of them were late.
+func (c *farCluster) countPackets() (sum netns.Traffic) {
 	for _, host := range farHosts {
 		sent := c.wan.Sent(host)
-		late += sent.Late
-		all += sent.Packets
+		sum.Packets += sent.Packets
+		sum.Late += sent.Late
 	}
-	return float64(late) / float64(max(all, 1))
+	return sum
+}
+
+// latePackets returns the fraction of the packets since setLines that this process has delivered late.
+func (c *farCluster) latePackets() float64 {
+	now := c.countPackets()
+	return float64(now.Late-c.earlier.Late) / float64(max(now.Packets-c.earlier.Packets, 1))
 }
 
 // close stops the clients and nodes, and deletes their data. If logDir is set, it first copies the

@@ -318,8 +318,14 @@ func measureJoin(ctx context.Context, c *farCluster, s farSettings) ([]reading, 
 	}
 	c.logf("plain TCP needs %s; adding n4", formatTime(plain))
 	m := reading{row: "join", reference: plain.Seconds(), referenceText: "TCP " + formatTime(plain)}
+	var background sync.WaitGroup
+	defer background.Wait()
 	joining, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	// People go on writing. etcd needs that: its new member counts a snapshot as applied only once
+	// an entry has followed.
+	write := func() { _ = c.clients[n1].send(joining, chatRoom, randomText(messageBytes)) }
+	background.Go(func() { openLoop(joining, 10, limit, []func(){write}) })
 	sentBefore, began := c.wan.Sent(farHosts[n1]).Bytes, time.Now()
 	if err := c.clients[n1].addNode(joining, c.Nodes()[n4]); err != nil {
 		return nil, err
