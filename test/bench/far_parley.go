@@ -92,7 +92,7 @@ func (p *farParley) upload(ctx context.Context, content []byte) error {
 		return err
 	}
 	attributes := parley.MakeAttributes(map[string]string{parley.AttrFile: file.ID.String()})
-	return outcomeOf(ann.Session().Do(ctx, parley.Send{To: "#" + bulkRoom, Attributes: attributes}))
+	return outcomeOf(ann.Session().Do(ctx, parley.Send{From: "ann", To: "#" + bulkRoom, Attributes: attributes}))
 }
 
 func (p *farParley) state(ctx context.Context) (replicaState, error) {

@@ -42,7 +42,7 @@ func allScenarios() []scenario {
 	return slices.Concat(
 		processScenarios(), powerScenarios(), diskScenarios(), damageScenarios(), restoreScenarios(), fileScenarios(),
 		networkScenarios(), proxyScenarios(), resourceScenarios(), clockScenarios(), attackerScenarios(), ircScenarios(),
-		aloneScenarios(), upgradeScenarios(), yearScenarios(), composeScenarios(),
+		farScenarios(), aloneScenarios(), upgradeScenarios(), yearScenarios(), composeScenarios(),
 	)
 }
 

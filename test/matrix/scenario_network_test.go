@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -137,11 +136,7 @@ const (
 func startNet(e *env, s setup) *netns.Net {
 	e.Helper()
 	setDefault(&s.nodes, 3)
-	var hosts []string
-	for i := range s.nodes {
-		hosts = append(hosts, fmt.Sprint("n", i+1))
-	}
-	n, err := netns.New(append(slices.Clone(hosts), clientHost, client2Host)...)
+	n, err := netns.New(append(nodeHosts(s.nodes), clientHost, client2Host)...)
 	if err != nil {
 		e.Fatal(err)
 	}
@@ -150,15 +145,29 @@ func startNet(e *env, s setup) *netns.Net {
 			e.Error(err)
 		}
 	})
+	e.startOn(&n.Hosts, s)
+	return n
+}
+
+// nodeHosts returns the names of the hosts for a number of nodes. They are those of the nodes.
+func nodeHosts(nodes int) (hosts []string) {
+	for i := range nodes {
+		hosts = append(hosts, fmt.Sprint("n", i+1))
+	}
+	return hosts
+}
+
+// startOn starts a cluster with each node on its host, and the load on clientHost.
+func (e *env) startOn(hosts *netns.Hosts, s setup) {
+	e.Helper()
 	s.configure = func(cfg *local.Config) {
-		for _, h := range hosts {
-			cfg.Hosts = append(cfg.Hosts, n.Addr(h))
+		for _, h := range nodeHosts(s.nodes) {
+			cfg.Hosts = append(cfg.Hosts, hosts.Addr(h))
 		}
 		cfg.ClientPort, cfg.PeerPort, cfg.OpsPort = 3000, 7000, 8080
-		cfg.Wrap, cfg.Dial = n.Command, n.Dialer(clientHost)
+		cfg.Wrap, cfg.Dial = hosts.Command, hosts.Dialer(clientHost)
 	}
 	e.start(s)
-	return n
 }
 
 // cut injects network faults, and counts them as one.
@@ -198,20 +207,25 @@ type pinnedClient struct {
 	done   chan int // receives the number of attempts
 }
 
-// startPinnedClient starts a client that sends to n and reads from it until stop is called.
-func (e *env) startPinnedClient(n *local.Node) *pinnedClient {
-	e.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
+// pinnedConfig configures a client that can reach only one node.
+func (e *env) pinnedConfig(n *local.Node) client.Config {
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if addr != n.Client { // the client may have learned of other nodes
 			return nil, errors.New("this client is pinned to one node")
 		}
 		return e.Dial(ctx, network, addr)
 	}
+	return client.Config{Servers: []string{n.Client}, Any: true, Dial: dial}
+}
+
+// startPinnedClient starts a client that sends to n and reads from it until stop is called.
+func (e *env) startPinnedClient(n *local.Node) *pinnedClient {
+	e.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
 	h := &pinnedClient{
 		e: e, node: n, cancel: cancel, done: make(chan int, 1),
-		client: harness.NewClientWith(e.T, client.Config{Servers: []string{n.Client}, Any: true, Dial: dial}),
-		stream: check.Stream{From: fmt.Sprintf("pinned%d", sumOf(e.faults)), To: e.load.Users[0]},
+		client: harness.NewClientWith(e.T, e.pinnedConfig(n)),
+		stream: check.Stream{From: fmt.Sprintf("pinned%d-%s", sumOf(e.faults), n.Name), To: e.load.Users[0]},
 	}
 	go h.run(ctx)
 	return h
