@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"time"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
@@ -92,7 +93,12 @@ func (p *farParley) upload(ctx context.Context, content []byte) error {
 		return err
 	}
 	attributes := parley.MakeAttributes(map[string]string{parley.AttrFile: file.ID.String()})
-	return outcomeOf(ann.Session().Do(ctx, parley.Send{From: "ann", To: "#" + bulkRoom, Attributes: attributes}))
+	uploaded := time.Now()
+	send := parley.Send{From: "ann", To: "#" + bulkRoom, Attributes: attributes}
+	if err := outcomeOf(ann.Session().Do(ctx, send)); err != nil {
+		return fmt.Errorf("its message, %s after the upload: %w", formatTime(time.Since(uploaded)), err)
+	}
+	return nil
 }
 
 func (p *farParley) state(ctx context.Context) (replicaState, error) {
