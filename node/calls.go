@@ -166,11 +166,15 @@ func (n *Node) identity() identity {
 }
 
 // identify asks a node, which may be this one, for its status report.
-func (n *Node) identify(ctx context.Context, name string) (id identity, err error) {
+func (n *Node) identify(ctx context.Context, name string) (identity, error) {
+	return n.identifyWithin(ctx, name, n.roundTimeout())
+}
+
+func (n *Node) identifyWithin(ctx context.Context, name string, timeout time.Duration) (id identity, err error) {
 	if name == n.cfg.Name {
 		return n.identity(), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	b, err := n.cfg.Network.Peer(name).Call(ctx, callIdentify, nil)
 	if err != nil {
@@ -188,6 +192,10 @@ func (n *Node) identify(ctx context.Context, name string) (id identity, err erro
 // identifyAll asks several nodes in parallel for their status reports. Nodes that do not answer in
 // time are missing from the result.
 func (n *Node) identifyAll(ctx context.Context, names []string) map[string]identity {
+	return n.identifyAllWithin(ctx, names, n.roundTimeout())
+}
+
+func (n *Node) identifyAllWithin(ctx context.Context, names []string, timeout time.Duration) map[string]identity {
 	type answer struct {
 		name string
 		id   identity
@@ -195,8 +203,8 @@ func (n *Node) identifyAll(ctx context.Context, names []string) map[string]ident
 	}
 	ch := make(chan answer, len(names))
 	for _, name := range names {
-		go func() { // cannot leak: identify has a deadline, and ch has room for every answer
-			id, err := n.identify(ctx, name)
+		go func() { // cannot leak: the call has a deadline, and ch has room for every answer
+			id, err := n.identifyWithin(ctx, name, timeout)
 			ch <- answer{name, id, err}
 		}()
 	}

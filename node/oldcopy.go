@@ -30,8 +30,9 @@ import (
 
 const (
 	// askPeersTimeout is how long a starting node withholds its vote while it waits for the others
-	// to say where their logs end.
-	askPeersTimeout = time.Second
+	// to say where their logs end. No round trip is known yet, and connecting to a far node and asking it
+	// takes four. The network gives up much sooner on a host that does not respond at all.
+	askPeersTimeout = 3 * time.Second
 	// lastEntryTTL is how long this node refuses candidates that lack another node's last entry.
 	// The rule must expire, because that entry may never have been committed, and its node may be gone.
 	lastEntryTTL = 3 * time.Second
@@ -95,9 +96,7 @@ func (n *Node) askPeers(ctx context.Context) {
 	majority := (len(peers)+1)/2 + 1
 	conflicts := 0
 	for wait := 10 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		ask, cancel := context.WithTimeout(ctx, askPeersTimeout)
-		identities := n.identifyAll(ask, peers)
-		cancel()
+		identities := n.identifyAllWithin(ctx, peers, askPeersTimeout)
 		for name, id := range identities {
 			n.voteGuard.learn(id)
 			// The leader of a later term has all committed entries. So an entry here that has a later term

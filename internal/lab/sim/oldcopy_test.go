@@ -28,6 +28,7 @@ func TestOldCopy(t *testing.T) {
 	}{
 		{"the others go on", "copy n2; send 5; back n2; start n2; send 1", 0, "n2 runs with an old copy of its data: it had"},
 		{"all start together", "copy n2; crash n3; send 5; back n2; crash n1; start n1 n2 n3; send 1", 0, ""},
+		{"the node with the messages is far away", "copy n2; crash n3; send 5; back n2; crash n1; far n1; start n1 n2 n3; wait 10s", 0, ""},
 		{"the node with the messages starts last", "copy n2; crash n3; send 5; back n2; crash n1; start n2 n3; send 1; start n1", 5, "n1 acknowledged messages are missing"},
 		{"two leaders have the same term", "crash n3; copy n2; lead n2; send 5; back n2; crash n1; start n2 n3; send 7; start n1", 5, "n1 acknowledged messages are missing"},
 		{"the node with the messages has a later term", "crash n3; copy n2; lead n2; lead n1; lead n2; lead n1; send 5; back n2; crash n1; start n2 n3; send 7; start n1", 5, "n1 acknowledged messages are missing"},
@@ -157,6 +158,10 @@ func (s *story) step(what, arg string) {
 			if err := s.c.Start(arg); err != nil {
 				s.t.Errorf("%s does not start: %v", arg, err)
 			}
+		}
+	case "far": // the first call takes 1.4 s, like one that must connect over a round trip of 350 ms
+		for _, other := range s.c.names {
+			s.c.net.SetDelay(arg, other, 700*time.Millisecond)
 		}
 	case "crash":
 		s.c.Crash(arg, true)
