@@ -1,6 +1,6 @@
 import {
-  capitalize, formatClock, formatDate, formatDay, formatDuration, formatSize, listOf, numberWord, sanitize, sentence,
-  trimEnd, withFile,
+  capitalize, formatClock, formatDate, formatDay, formatDuration, formatMoment, formatSize, listOf, numberWord,
+  sanitize, sentence, trimEnd, withFile,
 } from '../page/lib/format.js';
 import { equal, readJSON, test } from './testing.js';
 
@@ -76,4 +76,9 @@ test('sanitize removes overrides and piles of marks', () => {
   equal(sanitize(`a${'\u0301\u202a'.repeat(5000)}`), `a${'\u0301'.repeat(10)}`);
   const harmless = 'Tiếng Việt, क्षि, 👨‍👩‍👧‍👦, 👍🏽, \u2067שלום\u2069';
   equal(sanitize(harmless), harmless);
+});
+
+test('a moment has its date unless it is today', () => {
+  equal(formatMoment('2026-01-05T04:42:00Z', '2026-01-05T22:59:00Z'), '05:42');
+  equal(formatMoment('2026-01-05T04:42:00Z', '2026-01-05T23:00:00Z'), '5 January 2026, 05:42');
 });

@@ -134,3 +134,14 @@ test('the newest messages are dropped if a link has led elsewhere meanwhile', as
   await timeline.loadNewest();
   equal(rangeOf(timeline), [id(200), id(399), true, true]);
 });
+
+test('catching up fills the gap between a stale read and the watch', async () => {
+  for (const [newest, want] of [[20, [messages(1, 20), false]], [300, [messages(1, 110), true]]]) {
+    serve(messages(1, 10));
+    const timeline = new Timeline('#ops');
+    await timeline.loadNewest();
+    serve(messages(1, newest), () => timeline.receive(message(newest), false));
+    await timeline.catchUp();
+    equal([timeline.messages, timeline.hasNewer], want);
+  }
+});

@@ -4,8 +4,8 @@
 // The layers import only downwards: ui/ has the views, model/ what the user's data means, api/ the
 // calls to the cluster, and lib/ what needs neither. Only ui/ and this file touch the DOM.
 
-import { renewLogin, restoreLogin } from './api/account.js';
-import { asRefusal, checkCluster, login } from './api/cluster.js';
+import { renewLogin, restoreLogin, whenLoginSettled } from './api/account.js';
+import { asRefusal, checkCluster, cluster, login, majorityRegained, whenMajority } from './api/cluster.js';
 import { noteDelivered, openOutbox, startOutbox } from './api/outbox.js';
 import { watch } from './api/watch.js';
 import { throttle } from './lib/async.js';
@@ -13,8 +13,8 @@ import { sentence } from './lib/format.js';
 import { fromHash } from './lib/names.js';
 import { clearStorage, load, onChangedElsewhere, save } from './lib/storage.js';
 import {
-  isForMe, loadConversations, loadUnlistedMail, noteMessage, refreshConversations, reloadConversations, setReady,
-  setVisible,
+  isForMe, loadConversations, loadUnlistedMail, noteMessage, ready, refreshConversations, reloadConversations,
+  setReady, setVisible,
 } from './model/conversations.js';
 import { conversationOf } from './model/message.js';
 import { deleteOfflineCopy, loadOfflineCopy, saveOfflineCopy } from './model/offline.js';
@@ -84,6 +84,7 @@ function main() {
 function deleteUserData() {
   if (login.user) deleteOfflineCopy(); // the login has only expired, so drafts and unsent messages stay
   else clearStorage();
+  save('generation', null); // the next login may be at a new cluster
   removeWorker();
 }
 
@@ -118,12 +119,13 @@ async function enterChat() {
 
 /** @param {boolean} justEntered the user has just signed up or logged in */
 async function startChat(justEntered) {
-  const { authorization } = login;
+  let { authorization } = login;
+  majorityRegained.listen(() => ready.then(resync));
   $('#me').textContent = login.user;
   showAddress();
   try {
     const [after] = await Promise.all([loadConversations(), loadProfile(), openOutbox()]);
-    if (justEntered) await joinOrCreateRoom(FIRST_ROOM).catch(() => {}); // some users may not
+    if (justEntered && !cluster.alone) await joinOrCreateRoom(FIRST_ROOM).catch(() => {}); // some users may not
     for (const message of await loadUnlistedMail()) {
       noteMessage(message);
       addToTimeline(message);
@@ -131,8 +133,10 @@ async function startChat(justEntered) {
     setReady();
     startOutbox();
     reloadUrgent();
-    installWorker();
     followActivity();
+    await whenLoginSettled(); // a provisional login gets its token first
+    ({ authorization } = login);
+    installWorker();
     throw await watch(after, { onMessage, onEvent });
   } catch (error) {
     await endChat(asRefusal(error), authorization);
@@ -148,7 +152,13 @@ async function endChat(refusal, authorization) {
   if (!['UNAUTHENTICATED', 'NO_SUCH_USER', 'BAD_REQUEST'].includes(refusal.class)) {
     return showHint(sentence(refusal.message));
   }
-  await renewLogin(authorization);
+  // A node without a majority may have missed a change, so its word ends no login.
+  if (cluster.alone) {
+    showHint(sentence(refusal.message));
+    await whenMajority();
+  } else {
+    await renewLogin(authorization);
+  }
   location.reload();
 }
 
@@ -188,9 +198,7 @@ function onEvent(event) {
     case 'urgent':
       return noteUrgentEvent(event.messageId);
     case 'resync':
-      reloadUrgent();
-      forgetRoomsExcept(current);
-      return Promise.all([loadRoom(current), loadProfile(), reloadConversations()]);
+      return resync();
     default: {
       const isLarge = (roomNamed(event.conversation)?.members.length ?? 0) > MAX_MEMBERS_FOR_EVENTS;
       if (event.kind === 'settings' || !isLarge) addEventToTimeline(event);
@@ -198,6 +206,13 @@ function onEvent(event) {
       return noteRoomEvent(event);
     }
   }
+}
+
+/** Loads again what lost events or stale reads may have made wrong. */
+function resync() {
+  reloadUrgent();
+  forgetRoomsExcept(current);
+  return Promise.all([loadRoom(current), loadProfile(), reloadConversations()]);
 }
 
 // Browsers that cannot even parse these modules get the same sentence from style.css.

@@ -4,6 +4,8 @@ import { clearStorage, closeStorage, keysWith, load, save } from '../lib/storage
 import { asRefusal, basicAuth, call, command, login, Refusal, tryCall } from './cluster.js';
 import { randomHex } from './outbox.js';
 
+/** @typedef {import('./cluster.js').CallOptions} CallOptions */
+
 /** The label of the tokens with which browsers are logged in. */
 const TOKEN_LABEL = 'browser';
 
@@ -13,6 +15,14 @@ const TOKEN_LABEL = 'browser';
  * @type {Promise<unknown>}
  */
 let loginSettled = Promise.resolve();
+
+/** The tab has logged in without a majority, and has only the password until it can get a token. */
+let provisional = false;
+
+export const isLoginProvisional = () => provisional;
+
+/** Waits until the login is no longer being changed. */
+export const whenLoginSettled = () => loginSettled;
 
 /** Continues the login that this browser has stored, if any. */
 export function restoreLogin() {
@@ -34,11 +44,11 @@ function updateLogin(changes) {
  * Returns the display name of a user or a room. People can type a name in other ways, such as #OPS.
  * @param {string} name
  * @param {string} by
- * @param {string} [authorization]
+ * @param {CallOptions} [options]
  * @returns {Promise<string>}
  */
-export async function displayNameOf(name, by = login.user, authorization = undefined) {
-  const { conversation } = await call('History', { conversation: name, by, pageSize: 1 }, { authorization });
+export async function displayNameOf(name, by = login.user, options = undefined) {
+  const { conversation } = await call('History', { conversation: name, by, pageSize: 1 }, options);
   return conversation;
 }
 
@@ -62,11 +72,14 @@ export async function signUp(user, invitationCode) {
   return true;
 }
 
-/** @param {string} user */
-async function logInByName(user) {
-  const authorization = basicAuth(user, '');
+/**
+ * @param {string} user
+ * @returns {Promise<boolean>} false if there is no such user without a password
+ */
+export async function logInByName(user) {
   try {
-    updateLogin({ user: await displayNameOf(user, user, authorization), authorization });
+    const displayName = await displayNameOf(user, user, { authorization: basicAuth(user, '') });
+    updateLogin({ user: displayName, authorization: basicAuth(displayName, '') });
     return true;
   } catch {
     return false;
@@ -74,36 +87,61 @@ async function logInByName(user) {
 }
 
 /**
- * Trades the password for a token.
+ * Trades the password for a token. That waits for a majority.
  * @param {string} user
  * @param {string} password
  * @returns {Promise<boolean>} false if the password is wrong
  */
 export async function logIn(user, password) {
-  const authorization = basicAuth(user, password);
+  /** @type {CallOptions} */
+  const options = { authorization: basicAuth(user, password), withoutMajority: 'wait' };
   try {
-    const { token, tokenId } = await call('IssueToken', { user, label: TOKEN_LABEL }, { authorization });
-    updateLogin({ user: await displayNameOf(user, user, authorization), tokenId, authorization: `Bearer ${token}` });
+    const { token, tokenId } = await call('IssueToken', { user, label: TOKEN_LABEL }, options);
+    updateLogin({ user: await displayNameOf(user, user, options), tokenId, authorization: `Bearer ${token}` });
+    provisional = false;
     return true;
   } catch (error) {
     const refusal = asRefusal(error);
     if (refusal.class === 'UNAUTHENTICATED') return false;
     if (refusal.reason !== 'TOO_MANY_TOKENS') throw refusal;
-    await revokeOldestLogin(user, authorization);
+    await revokeOldestLogin(user, options);
     return logIn(user, password);
   }
+}
+
+/**
+ * Logs in without a majority. A token cannot be issued then, so the calls carry the password, which is never
+ * stored. When the majority is back, the tab trades it for a token by itself.
+ * @param {string} user
+ * @param {string} password
+ * @returns {Promise<boolean>} false if the password is wrong, as far as the node knows
+ */
+export async function logInProvisionally(user, password) {
+  const authorization = basicAuth(user, password);
+  try {
+    updateLogin({ user: await displayNameOf(user, user, { authorization }) }); // so the outbox survives a reload
+  } catch (error) {
+    const refusal = asRefusal(error);
+    if (refusal.reason === 'CREDENTIALS_UNCONFIRMED' || refusal.class === 'UNAUTHENTICATED') return false;
+    throw refusal;
+  }
+  login.authorization = authorization;
+  provisional = true;
+  // If the majority refuses the password, it refuses the watch, too, which ends the login.
+  loginSettled = new Promise(resolve => logIn(user, password).finally(() => resolve(undefined)));
+  return true;
 }
 
 /**
  * Makes room for a login, when browsers that nobody has logged out have used up the quota of tokens.
  * A token with a device stays, because the device would go with it, and may be an on-call phone.
  * @param {string} user
- * @param {string} authorization
+ * @param {CallOptions} options
  */
-async function revokeOldestLogin(user, authorization) {
+async function revokeOldestLogin(user, options) {
   /** @type {{devices?: {tokenId?: string}[]}} */
-  const { devices = [] } = await call('GetProfile', { user }, { authorization });
-  const tokens = await browserTokens(user, authorization);
+  const { devices = [] } = await call('GetProfile', { user }, options);
+  const tokens = await browserTokens(user, options);
   const oldest = tokens.find(token => !devices.some(device => device.tokenId === token.tokenId));
   if (!oldest) {
     throw new Refusal({
@@ -111,16 +149,16 @@ async function revokeOldestLogin(user, authorization) {
         + "log out on another device, or end one with 'parley token list' and 'parley token revoke'",
     });
   }
-  await call('RevokeToken', { user, tokenId: oldest.tokenId }, { authorization });
+  await call('RevokeToken', { user, tokenId: oldest.tokenId }, options);
 }
 
 /**
  * @param {string} user
- * @param {string} [authorization]
+ * @param {CallOptions} [options]
  */
-async function browserTokens(user, authorization) {
+async function browserTokens(user, options) {
   /** @type {{tokens?: Token[]}} */
-  const { tokens = [] } = await call('ListTokens', { user }, { authorization });
+  const { tokens = [] } = await call('ListTokens', { user }, options);
   return tokens.filter(token => token.label === TOKEN_LABEL);
 }
 
@@ -156,7 +194,7 @@ async function changePassword(newPassword, currentPassword) {
 }
 
 export async function logOutOtherBrowsers() {
-  for (const { tokenId } of await browserTokens(login.user)) {
+  for (const { tokenId } of await browserTokens(login.user, { withoutMajority: 'refuse' })) {
     if (tokenId === login.tokenId) continue;
     await call('RevokeToken', { user: login.user, tokenId }).catch(error => {
       if (error.reason !== 'NO_SUCH_TOKEN') throw error;

@@ -1,5 +1,7 @@
 // Calls to the cluster, with failover. Every node can answer every call. When the serving node does
 // not answer, the others are asked, and the first one that answers becomes the serving node.
+//
+// If no node has a majority, the client asks for stale reads. Commands then wait, or are refused.
 
 import { Signal, sleep } from '../lib/async.js';
 import { sanitize } from '../lib/format.js';
@@ -13,7 +15,15 @@ const SLOW_CALL_MS = 1000;
 const HEDGE_MS = 1500;
 /** Long enough for a new connection to a far node: TCP, TLS, the CORS preflight and the call. */
 const EACH_NODE_TIMEOUT_MS = 3000;
-const RECHECK_WITHOUT_MAJORITY_MS = 5000;
+/** Without a majority, the time between two checks grows from the first value to the second. */
+const FIRST_RECHECK_MS = 1000;
+const MAX_RECHECK_MS = 10_000;
+
+/** The methods that a node answers without a majority, if it is asked to. */
+const STALE_METHODS = [
+  'History', 'Search', 'Inbox', 'ListConversations', 'ListRooms', 'GetRoom', 'ListUsers', 'GetProfile', 'GetPolicy',
+  'GetReport', 'ListUrgent', 'ListTokens', 'OpenSession',
+];
 
 /** A Refusal is a final answer: a retry would be refused again. Its message is for people. */
 export class Refusal extends Error {
@@ -32,6 +42,7 @@ export class TransientError extends Error {
   /** @param {CallError} error */
   constructor(error) {
     super(error.message);
+    this.class = error.class ?? '';
     /** The command certainly had no effect. */
     this.notApplied = error.applied === 'no';
   }
@@ -40,8 +51,15 @@ export class TransientError extends Error {
 const TRANSIENT_CLASSES = ['NOT_LEADER', 'NO_QUORUM', 'SHUTTING_DOWN', 'INTERRUPTED', 'OVERLOADED', 'OUT_OF_ORDER'];
 
 /** @param {CallError} error */
-export const toError = error =>
-  error.class && !TRANSIENT_CLASSES.includes(error.class) ? new Refusal(error) : new TransientError(error);
+export function toError(error) {
+  // Each retry of credentials that a node cannot confirm would count as a failed login.
+  const isFinal = error.class && !TRANSIENT_CLASSES.includes(error.class) || error.reason === 'CREDENTIALS_UNCONFIRMED';
+  return isFinal ? new Refusal(error) : new TransientError(error);
+}
+
+/** Returns the refusal of an action that needs a majority. */
+export const readOnlyRefusal = () =>
+  new Refusal({ message: 'this needs a majority of the nodes: try again when more of them are back' });
 
 /**
  * Returns error if it is a Refusal, and otherwise throws it.
@@ -61,8 +79,12 @@ export const cluster = {
   /** How many voters are reachable. */
   up: 0,
   majority: 1,
-  /** The serving node sees no majority. */
+  /** No node that answers has a majority. */
   alone: false,
+  /** While alone: the time up to which the serving node's data is complete, or '' if it cannot be read. */
+  asOf: '',
+  /** While alone: why it cannot be read. */
+  unreadable: '',
   /** A node has answered the last check. */
   answers: false,
   /** The watch is connected, so new messages arrive. */
@@ -70,6 +92,15 @@ export const cluster = {
 };
 /** @type {Signal} */
 export const clusterChanged = new Signal();
+/** @type {Signal} What was read before this may be stale. */
+export const majorityRegained = new Signal();
+
+/** Waits while no node has a majority. */
+export async function whenMajority() {
+  while (cluster.alone) await clusterChanged.next();
+}
+
+const canReadStale = () => cluster.answers && Boolean(cluster.asOf);
 
 /**
  * Who the user is, and the Authorization header that proves it. password is set while the user has a
@@ -111,6 +142,11 @@ export const nodeAfter = origin => origins[(origins.indexOf(origin) + 1) % origi
 export function useNode(origin) {
   if (origin === serving) return;
   serving = origin;
+  abortRequests();
+}
+
+/** Ends the calls and the watch at the serving node, which then decide anew where and how to go on. */
+function abortRequests() {
   const previous = servingAbort;
   servingAbort = new AbortController();
   previous.abort();
@@ -127,10 +163,10 @@ export const backoff = attempts => sleep(Math.min(20 * 2 ** attempts, 1000) * (0
 
 /**
  * @param {string} origin
- * @param {string} method
+ * @param {string} method can end in ?stale
  * @param {object} request
  * @param {number} timeoutMs
- * @returns {Promise<any>}
+ * @returns {Promise<{answer: any, asOf: string}>} asOf is '' unless the answer is stale
  */
 async function post(origin, method, request, timeoutMs, authorization = login.authorization) {
   const abortSignal = /** @type {any} */ (AbortSignal); // tsc 4.8 lacks its static methods
@@ -143,23 +179,51 @@ async function post(origin, method, request, timeoutMs, authorization = login.au
   });
   const answer = parseAnswer(await response.text());
   if (!response.ok) throw toError(answer);
+  return { answer, asOf: response.headers.get('Parley-As-Of') ?? '' };
+}
+
+/**
+ * Makes one attempt at a call. Without a majority, it asks for a stale read.
+ * @param {string} origin
+ * @param {string} method
+ * @param {object} request
+ * @param {number} timeoutMs
+ * @param {string} [authorization]
+ */
+async function attemptCall(origin, method, request, timeoutMs, authorization) {
+  const path = cluster.alone ? `${method}?stale` : method;
+  const { answer, asOf } = await post(origin, path, request, timeoutMs, authorization);
+  // The views have reloaded what was stale, and would not do so again.
+  if (asOf && !cluster.alone) throw new TransientError({ message: 'the majority is back' });
   return answer;
 }
 
 /**
+ * @typedef {object} CallOptions
+ * @property {string} [authorization] replaces that of the login
+ * @property {(error: unknown) => void} [onFailure] gets the error of each attempt that had no answer
+ * @property {'read' | 'wait' | 'refuse'} [withoutMajority] whether to read stale data, to wait for a majority, or
+ *   to throw a Refusal. A command that may have taken effect is never refused, but waits.
+ */
+
+/**
  * Runs attempt at one node after the other, until it succeeds or throws a Refusal.
  * @template T
- * @param {(origin: string) => Promise<T>} attempt
- * @param {(error: unknown) => void} [onFailure] gets the error of each attempt that had no answer
+ * @param {(origin: string) => Promise<T>} attempt must ask for a stale read if `cluster.alone`
+ * @param {CallOptions} options
  */
-export async function withFailover(attempt, onFailure) {
+export async function withFailover(attempt, { authorization, onFailure, withoutMajority = 'wait' }) {
+  if (cluster.alone && withoutMajority === 'refuse') {
+    await Promise.race([checkCluster(), sleep(HEDGE_MS)]); // the majority may just have come back
+    if (cluster.alone) throw readOnlyRefusal();
+  }
   let origin = serving;
   for (let attempts = 0; ; attempts++) {
-    // A browser has six connections to a node, for all its tabs. Without a majority, calls would
-    // occupy them all, so they wait here.
-    while (cluster.alone) {
-      await backoff(Infinity);
-      await checkCluster();
+    // A browser has six connections to a node, for all its tabs. Calls that the node cannot answer
+    // would occupy them all, so they wait here.
+    if (cluster.alone) {
+      while (cluster.alone && !(withoutMajority === 'read' && canReadStale())) await clusterChanged.next();
+      origin = serving;
     }
     const slow = setTimeout(checkCluster, SLOW_CALL_MS);
     try {
@@ -167,9 +231,12 @@ export async function withFailover(attempt, onFailure) {
       useNode(origin);
       return answer;
     } catch (error) {
-      if (error instanceof Refusal) throw error;
+      // The majority may accept a login that this node does not know, so the call waits.
+      if (authorization === undefined && await isLoginUnconfirmed(error)) loginUnconfirmedAt.add(origin);
+      else if (error instanceof Refusal) throw error;
       onFailure?.(error);
       const replaced = error instanceof Error && error.name === 'AbortError';
+      if (cluster.alone && !replaced) await checkCluster();
       origin = replaced ? serving : nodeAfter(origin);
     } finally {
       clearTimeout(slow);
@@ -178,16 +245,30 @@ export async function withFailover(attempt, onFailure) {
   }
 }
 
-/** @typedef {{authorization?: string, onFailure?: (error: unknown) => void}} CallOptions */
+/**
+ * Reports whether an error is the refusal of a login by a node without a majority.
+ * @param {unknown} error
+ */
+async function isLoginUnconfirmed(error) {
+  if (!(error instanceof Refusal)) return false;
+  if (error.class !== 'UNAUTHENTICATED') return error.reason === 'CREDENTIALS_UNCONFIRMED';
+  await checkCluster(); // at the start, a call can be faster than the first check
+  return cluster.alone;
+}
 
 /**
- * Calls a method of ChatService until the cluster answers. It throws only a Refusal.
+ * Calls a method of ChatService until the cluster answers. It throws only a Refusal. By default, a client
+ * without a majority reads stale data, and refuses all else.
  * @param {string} method
  * @param {object} [request] needs `once` if it must not take effect twice
  * @param {CallOptions} [options]
  */
-export const call = (method, request = {}, options = {}) =>
-  withFailover(origin => post(origin, method, request, CALL_TIMEOUT_MS, options.authorization), options.onFailure);
+export function call(method, request = {}, options = {}) {
+  const { authorization, withoutMajority = STALE_METHODS.includes(method) ? 'read' : 'refuse' } = options;
+  return withFailover(
+    origin => attemptCall(origin, method, request, CALL_TIMEOUT_MS, authorization),
+    { ...options, withoutMajority });
+}
 
 /**
  * Like call, for a command that must take effect exactly once.
@@ -196,7 +277,7 @@ export const call = (method, request = {}, options = {}) =>
  * @param {CallOptions} [options]
  */
 export async function command(method, request, options) {
-  const { sessionId } = await call('OpenSession', {}, options);
+  const { sessionId } = await call('OpenSession', {}, { withoutMajority: 'refuse', ...options });
   return call(method, { ...request, once: { sessionId, sequence: 1 } }, options);
 }
 
@@ -207,9 +288,9 @@ export async function command(method, request, options) {
  * @returns {Promise<any>} undefined after any error
  */
 export async function tryCall(method, request) {
-  if (cluster.alone) return undefined;
+  if (cluster.alone && !(canReadStale() && STALE_METHODS.includes(method))) return undefined;
   try {
-    return await post(serving, method, request, SINGLE_ATTEMPT_TIMEOUT_MS);
+    return await attemptCall(serving, method, request, SINGLE_ATTEMPT_TIMEOUT_MS);
   } catch (error) {
     if (!(error instanceof Refusal)) checkCluster();
     return undefined;
@@ -223,7 +304,7 @@ export async function tryCall(method, request) {
  */
 export async function callEachNode(method, request) {
   const results = await Promise.allSettled(origins.map(origin => post(origin, method, request, EACH_NODE_TIMEOUT_MS)));
-  return results.flatMap(result => result.status === 'fulfilled' ? [result.value] : []);
+  return results.flatMap(result => result.status === 'fulfilled' ? [result.value.answer] : []);
 }
 
 /* The state of the cluster */
@@ -231,61 +312,127 @@ export async function callEachNode(method, request) {
 /** @type {Promise<void> | undefined} */
 let checking;
 let recheckTimer = 0;
+let recheckMs = FIRST_RECHECK_MS;
+/** The latest generation of the cluster that this login has seen. A restore begins a new one. */
+let generation = 0;
+/** @type {Set<string>} the origins of the nodes without a majority that do not accept the login */
+const loginUnconfirmedAt = new Set();
 
 /** Updates `cluster`, and finds a better serving node if needed. Without a majority, it repeats itself. */
 export function checkCluster() {
   checking ??= fetchStatus().then(status => {
+    const wasAlone = cluster.alone;
     checking = undefined;
     cluster.answers = Boolean(status);
     if (status) adoptStatus(status);
-    clearTimeout(recheckTimer);
-    if (cluster.alone) recheckTimer = setTimeout(checkCluster, RECHECK_WITHOUT_MAJORITY_MS * (0.5 + Math.random()));
+    scheduleRecheck();
+    if (cluster.alone && !wasAlone) abortRequests(); // they would wait for a leader until their time is up
+    if (wasAlone && !cluster.alone) majorityRegained.emit();
     clusterChanged.emit();
   });
   return checking;
 }
 
+function scheduleRecheck() {
+  clearTimeout(recheckTimer);
+  if (cluster.alone || lacksMajority(cluster)) {
+    recheckTimer = setTimeout(checkCluster, recheckMs * (0.5 + Math.random()));
+    recheckMs = Math.min(1.5 * recheckMs, MAX_RECHECK_MS);
+  } else {
+    recheckMs = FIRST_RECHECK_MS;
+  }
+}
+
+/** @param {{voters: ClusterNode[], up: number, majority: number}} status */
+const lacksMajority = ({ voters, up, majority }) => voters.length > 0 && up < majority;
+
 /** @typedef {Awaited<ReturnType<typeof statusOf>>} Status */
 
 /**
- * Sends hedged requests: if a node is silent or sees no majority, the next one is asked, too. The
- * first good answer counts, so a slow node is not left for one that is as slow.
+ * Sends hedged requests: if a node is silent or has no majority, the next one is asked, too. The
+ * first good answer counts, so a slow node is not left for one that is as slow. If there is none,
+ * the node with the newest data serves.
  * @returns {Promise<Status | undefined>}
  */
 async function fetchStatus() {
   /** @type {Promise<Status>[]} */
   const requests = [];
-  /** @type {Status | undefined} */
-  let withoutMajority;
+  /** @type {Status[]} */
+  const lone = [];
   const firstGood = () => Promise.any(requests).catch(() => undefined);
+  const newestLone = () => lone.sort((a, b) => b.generation - a.generation || b.asOf.localeCompare(a.asOf)).at(0);
   for (let origin = serving; requests.length < origins.length; origin = nodeAfter(origin)) {
     requests.push(statusOf(origin).then(status => {
       if (!status.alone) return status;
-      withoutMajority ??= status;
-      throw new Error('this node sees no majority');
+      lone.push(status);
+      throw new Error('this node has no majority');
     }));
     const status = await Promise.race([firstGood(), sleep(HEDGE_MS)]);
     if (status) return status;
   }
-  return withoutMajority ?? await firstGood() ?? withoutMajority;
+  return newestLone() ?? await firstGood() ?? newestLone();
 }
 
 /** @param {string} origin */
 async function statusOf(origin) {
-  /** @type {{node: string, members?: ClusterNode[]}} */
-  const { node, members = [] } = await post(origin, 'ClusterStatus', {}, CALL_TIMEOUT_MS);
+  const { error, ...status } = await fetchMembers(origin);
+  const isInDoubt = error || lacksMajority(status) || cluster.alone;
+  let { asOf, unreadable } = isInDoubt ? await probeStaleRead(origin) : { asOf: '', unreadable: '' };
+  const hasMajority = !asOf && !unreadable;
+  if (hasMajority && error instanceof TransientError) throw error;
+  // A majority that refuses the login can be a new cluster, whose generation says nothing.
+  if (status.generation < Math.max(generation, load('generation')) && !(hasMajority && error)) {
+    unreadable = 'this node may have data that a restore has replaced: wait for the other nodes';
+  } else if (asOf && loginUnconfirmedAt.has(origin)) {
+    unreadable = 'this node cannot confirm your login: wait for the other nodes, or log in with your password in a ' +
+      'private window';
+  }
+  return { ...status, origin, alone: Boolean(asOf || unreadable), asOf: unreadable ? '' : asOf, unreadable };
+}
+
+/**
+ * Asks a node what it sees of the others. If it answers with an error, the result has that, and no members.
+ * @param {string} origin
+ */
+async function fetchMembers(origin) {
+  // A node needs a majority to check a login by name, and to refuse one that it does not know.
+  const isCheckable = login.authorization !== basicAuth(login.user, '') && !loginUnconfirmedAt.has(origin);
+  /** @type {{node?: string, members?: ClusterNode[], generation?: string, error?: Error}} */
+  const { node = '', members = [], generation = '0', error } =
+    await post(origin, 'ClusterStatus', {}, CALL_TIMEOUT_MS, isCheckable ? login.authorization : '').then(
+      ({ answer }) => answer,
+      error => ({ error: error instanceof TransientError ? error : asRefusal(error) }));
   const voters = members.filter(member => member.role !== 'ROLE_LEARNER');
   const up = voters.filter(voter => voter.reachable).length;
   const majority = Math.floor(voters.length / 2) + 1;
-  return { origin, node, members, voters, up, majority, alone: voters.length > 0 && up < majority };
+  return { node, members, voters, up, majority, generation: Number(generation), error };
+}
+
+/**
+ * Finds out whether a node can be read, by a read that needs no login. With a majority, both results are ''.
+ * @param {string} origin
+ */
+async function probeStaleRead(origin) {
+  try {
+    const { asOf } = await post(origin, 'GetPolicy?stale', {}, CALL_TIMEOUT_MS, '');
+    return { asOf, unreadable: '' };
+  } catch (error) {
+    if (!(error instanceof TransientError && error.class === 'NO_QUORUM')) throw error;
+    return { asOf: '', unreadable: `the node says: ${error.message}` };
+  }
 }
 
 /** @param {Status} status */
-function adoptStatus({ origin, ...status }) {
+function adoptStatus({ origin, generation: seen, ...status }) {
   Object.assign(cluster, status);
-  const others = status.members.flatMap(({ clientAddress }) => clientAddress ? [originOf(clientAddress)] : []);
-  origins = [...new Set([location.origin, origin, ...others])];
-  save('nodes', origins);
+  if (!status.alone) loginUnconfirmedAt.clear();
+  generation = Math.max(generation, seen);
+  if (generation > load('generation')) save('generation', generation);
+  if (status.members.length) {
+    const others = status.members.flatMap(({ clientAddress }) => clientAddress ? [originOf(clientAddress)] : []);
+    origins = [...new Set([location.origin, origin, ...others])];
+    save('nodes', origins);
+  }
   useNode(origin);
 }
 

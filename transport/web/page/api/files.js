@@ -2,7 +2,9 @@
 
 import { stripLocation } from '../lib/exif.js';
 import { withFiles } from '../lib/storage.js';
-import { allNodes, basicAuth, login, parseAnswer, Refusal, toError, TransientError, withFailover } from './cluster.js';
+import {
+  allNodes, basicAuth, cluster, login, parseAnswer, Refusal, toError, TransientError, withFailover,
+} from './cluster.js';
 
 /** A transfer may take any time, but fails over after this long without progress. */
 const STALL_MS = 20_000;
@@ -102,7 +104,9 @@ async function makePreview(file) {
 function transfer(path, body, options) {
   let fullDisks = 0;
   return withFailover(async origin => {
-    const { status, response } = await request(`${origin}/files${path}`, body, options);
+    const url = new URL(`${origin}/files${path}`);
+    if (cluster.alone) url.searchParams.set('stale', '');
+    const { status, response } = await request(url.href, body, options);
     if (options.signal?.aborted) throw new Refusal({ message: 'you have canceled it' });
     if (status === 413) throw new Refusal({ message: 'a proxy refuses files of this size' });
     if (status >= 200 && status < 300 && status !== STILL_COPYING) return response;
@@ -111,7 +115,7 @@ function transfer(path, body, options) {
     if (status === STILL_COPYING && result.id) return response;
     const othersMayHaveSpace = result.reason === 'DISK_FULL' && ++fullDisks < allNodes().length;
     throw othersMayHaveSpace ? new TransientError(result) : toError(result);
-  });
+  }, { withoutMajority: body ? 'wait' : 'read' });
 }
 
 /**

@@ -215,6 +215,7 @@ async function deliver(entry) {
   const { from, to, body, kind, attributes, session, sequence } = entry;
   const once = { sessionId: session, sequence, answered: sequence - 1 };
   const { messageId } = await call('Send', { from, to, body, kind, attributes, once }, {
+    withoutMajority: 'wait',
     onFailure(error) {
       entry.maybeApplied ||= !(error instanceof TransientError && error.notApplied);
     },

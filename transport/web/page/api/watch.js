@@ -3,6 +3,7 @@
 
 import {
   backoff, checkCluster, cluster, clusterChanged, login, nodeAfter, parseAnswer, Refusal, servingNode, toError, useNode,
+  whenMajority,
 } from './cluster.js';
 
 /** A node sends a keep-alive every 4 s. After this silence, the client looks for another node. */
@@ -48,6 +49,10 @@ export async function watch(after, { onMessage, onEvent }) {
 
   let { origin } = servingNode();
   for (let attempts = 0; ;) {
+    if (cluster.alone) {
+      await whenMajority();
+      ({ origin } = servingNode());
+    }
     const began = Date.now();
     lostEvents ||= !after;
     const { replaced, refusal, opened } = await runSocket(origin, { authorization, user, after }, onFrame);

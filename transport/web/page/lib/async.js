@@ -8,15 +8,22 @@
 export class Signal {
   /** @type {((value: T) => unknown)[]} */
   #listeners = [];
+  /** @type {((value: T) => void)[]} */
+  #waiting = [];
 
   /** @param {(value: T) => unknown} listener */
   listen(listener) {
     this.#listeners.push(listener);
   }
 
+  /** @returns {Promise<T>} fulfilled at the next emit */
+  next() {
+    return new Promise(resolve => this.#waiting.push(resolve));
+  }
+
   /** @param {T} value */
   emit(value) {
-    for (const listener of this.#listeners) listener(value);
+    for (const listener of [...this.#listeners, ...this.#waiting.splice(0)]) listener(value);
   }
 }
 

@@ -77,6 +77,14 @@ export function formatDay(when, now = Date.now()) {
 }
 
 /**
+ * formatMoment returns a text such as "05:42" for today, and "24 December 2026, 05:42" for any other day.
+ * @param {When} when
+ * @param {When} now
+ */
+export const formatMoment = (when, now = Date.now()) =>
+  startOfDay(when) === startOfDay(now) ? formatClock(when) : `${formatDate(when)}, ${formatClock(when)}`;
+
+/**
  * formatDuration returns a text such as "250 ms", "90 s", "5 minutes" or "3 hours".
  * @param {number} ms
  */

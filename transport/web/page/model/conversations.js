@@ -3,7 +3,7 @@
 // The cluster counts unread messages and finds mentions. This module adds what arrives in the watch.
 // Where that is not enough, as after an edit or when a part was read, it asks the cluster again.
 
-import { asRefusal, call, cluster, login } from '../api/cluster.js';
+import { asRefusal, call, cluster, login, readOnlyRefusal } from '../api/cluster.js';
 import { coalesce, Signal } from '../lib/async.js';
 import { isRoom } from '../lib/names.js';
 import { conversationOf, isAmendment, isMe, isText, mentionsMe } from './message.js';
@@ -266,14 +266,14 @@ function recount() {
 /* Reading */
 
 /**
- * Moves the read marker of a conversation forward.
+ * Moves the read marker of a conversation forward. Without a majority it stays, because the log may lack messages.
  * @param {string} name
  * @param {string} [upTo] the last message that the user has seen; by default, all
  */
 export function markRead(name, upTo) {
   const conversation = conversations.get(name);
   const marker = upTo ?? conversation?.active;
-  if (!conversation || !marker || marker <= (conversation.readUpTo ?? '')) return;
+  if (cluster.alone || !conversation || !marker || marker <= (conversation.readUpTo ?? '')) return;
   conversation.readUpTo = marker;
   unreportedMarkers.set(name, marker);
   if (marker >= (conversation.active ?? '')) {
@@ -297,6 +297,7 @@ export function markEndRead(name, lastLoaded = '') {
 }
 
 export function markAllRead() {
+  if (cluster.alone) throw readOnlyRefusal();
   for (const { name, unread } of conversations.values()) {
     if (unread) markRead(name);
   }
@@ -322,7 +323,7 @@ export function setVisible(isVisible) {
 
 function reportMarkers() {
   const calls = [...unreportedMarkers]
-    .map(([conversation, upTo]) => call('Mark', { user: login.user, conversation, upTo }));
+    .map(([conversation, upTo]) => call('Mark', { user: login.user, conversation, upTo }, { withoutMajority: 'wait' }));
   unreportedMarkers.clear();
   return Promise.allSettled(calls); // the user may have left a room
 }
@@ -335,7 +336,7 @@ async function report() {
   const mailIsUnread = [...conversations.values()].some(({ anonymous, unread }) => anonymous && unread);
   if (!visible || mailIsUnread || listedUpTo === acknowledgedUpTo) return;
   acknowledgedUpTo = listedUpTo;
-  call('Ack', { user: login.user, upTo: listedUpTo, rooms: true });
+  call('Ack', { user: login.user, upTo: listedUpTo, rooms: true }, { withoutMajority: 'wait' });
 }
 
 /** Returns the unacknowledged messages that are in no conversation of the list: those of anonymous senders. */

@@ -1,8 +1,8 @@
 // The profile, which is the same on all devices of the user, and this device's push subscription,
 // which is one of its items.
 
-import { isLoginStored } from '../api/account.js';
-import { call, login, Refusal } from '../api/cluster.js';
+import { isLoginProvisional, isLoginStored } from '../api/account.js';
+import { call, cluster, login, Refusal } from '../api/cluster.js';
 import { randomHex } from '../api/outbox.js';
 import { Signal, sleep } from '../lib/async.js';
 import { load, save } from '../lib/storage.js';
@@ -131,7 +131,7 @@ export const removeDevice = device => isThisDevice(device) ? unsubscribeDevice()
 
 /** Subscribes again if the cluster has removed this device, or the browser has changed its subscription. */
 function renewSubscription() {
-  const wanted = pushEnabled() && load('notifications') === login.user;
+  const wanted = pushEnabled() && load('notifications') === login.user && !cluster.alone && !isLoginProvisional();
   const interval = deviceSubscribed() ? VERIFY_INTERVAL_MS : RENEW_INTERVAL_MS;
   if (wanted && Date.now() - lastSubscribed > interval) subscribeDevice();
 }

@@ -34,6 +34,8 @@ export class Timeline {
   /** @type {Message[] | undefined} Stands in for messages until those are loaded. */
   preview;
   hasNewer = false;
+  /** Messages that a stale read has missed are being loaded. */
+  isCatchingUp = false;
   /** @type {'missing' | 'outside' | 'removed' | undefined} Why the user cannot read the conversation. */
   refusal;
   /** The ID of the last message from the watch. */
@@ -171,6 +173,26 @@ export class Timeline {
     });
   }
 
+  /** Adds what stale reads have missed, without moving the range. The watch may resume after some of it. */
+  async catchUp() {
+    if (this.isBlank || this.hasNewer) return; // what is loaded next is current
+    const id = this.messages.at(-1)?.id;
+    if (!id) return this.loadNewest();
+    this.isCatchingUp = true;
+    try {
+      const { messages, more } = await this.#fetch({ after: id }, { withoutMajority: 'wait' });
+      if (!this.messages.some(message => message.id === id)) return; // the range was replaced
+      if (more) Object.assign(this, { messages: this.messages.filter(message => message.id <= id), hasNewer: true });
+      this.#merge(messages);
+    } catch (error) {
+      asRefusal(error);
+      await this.loadNewest(); // finds out why
+    } finally {
+      this.isCatchingUp = false;
+      timelineChanged.emit(this);
+    }
+  }
+
   /**
    * Returns the text that an edited message had at first, if the cluster still has it.
    * @param {string} id
@@ -211,10 +233,12 @@ export class Timeline {
 
   /**
    * @param {object} range fields of a HistoryRequest
+   * @param {import('../api/cluster.js').CallOptions} [options]
    * @returns {Promise<{messages: Message[], more: boolean}>}
    */
-  async #fetch(range) {
-    const answer = await call('History', { conversation: this.name, pageSize: PAGE_SIZE, by: login.user, ...range });
+  async #fetch(range, options) {
+    const request = { conversation: this.name, pageSize: PAGE_SIZE, by: login.user, ...range };
+    const answer = await call('History', request, options);
     this.displayName = answer.conversation;
     return { messages: answer.messages ?? [], more: Boolean(answer.more) };
   }
@@ -309,6 +333,17 @@ export function openTimeline(name) {
  * @param {string} name
  */
 export const dropTimeline = name => timelines.delete(name);
+
+/**
+ * Replaces what stale reads have brought.
+ * @param {Timeline} open the one that the user sees; the others are loaded again when they are opened
+ */
+export function refreshTimelines(open) {
+  for (const name of timelines.keys()) {
+    if (name !== open.name && !isAnonymous(name)) timelines.delete(name);
+  }
+  if (!isAnonymous(open.name)) open.catchUp();
+}
 
 /**
  * Adds a message from the watch to its timeline, if the tab has one.

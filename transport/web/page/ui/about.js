@@ -3,6 +3,7 @@
 // Each section of the panel is drawn from data that includes the name of its room, and its buttons act
 // on that name. So they can never hit another room than the one that they stand under.
 
+import { cluster, clusterChanged } from '../api/cluster.js';
 import { coalesce } from '../lib/async.js';
 import { toMarkdown } from '../lib/export.js';
 import { isRoom, titleOf, toHash } from '../lib/names.js';
@@ -64,6 +65,7 @@ export function initAbout() {
   membershipChanged.listen(name => name === current && reload(name));
   profileChanged.listen(draw);
   presenceChanged.listen(draw);
+  clusterChanged.listen(draw);
 
   restorePanel();
   wideWindow.onchange = restorePanel;
@@ -305,10 +307,21 @@ function drawExportForm(name) {
 
 /* Members */
 
-const MEMBER_GROUPS = { online: 'Online', away: 'Away', outside: 'Not in the room' };
+const MEMBER_GROUPS = { online: 'Online', away: 'Away', unknown: 'Members', outside: 'Not in the room' };
 
 const drawMemberLists = () => make('div', {},
   Object.entries(MEMBER_GROUPS).flatMap(([id, ariaLabel]) => [make('h3', { id }), make('ul', { ariaLabel })]));
+
+/**
+ * Returns a key of MEMBER_GROUPS. Without a majority, nobody knows who is online.
+ * @param {MemberRow} row
+ * @returns {string}
+ */
+function groupOf({ role, online }) {
+  if (!isMember(role)) return 'outside';
+  if (cluster.alone) return 'unknown';
+  return online ? 'online' : 'away';
+}
 
 /** @param {Room} room */
 function drawMembers(room) {
@@ -319,10 +332,10 @@ function drawMembers(room) {
       key: user, room: room.name, role, owns, online: isOnline(user),
       changeable: !isMe(user) && (rankOf(role) >= rankOf(Role.moderator) ? owns : moderates),
     }));
-  const groups = Map.groupBy(rows, row => String(!isMember(row.role) ? 'outside' : row.online ? 'online' : 'away'));
+  const groups = Map.groupBy(rows, groupOf);
   for (const [id, label] of Object.entries(MEMBER_GROUPS)) {
     const group = groups.get(id) ?? [];
-    const isPartial = id === 'away' && rows.length >= MAX_LISTED_MEMBERS;
+    const isPartial = (id === 'away' || id === 'unknown') && rows.length >= MAX_LISTED_MEMBERS;
     $('#' + id).textContent = `${label}, ${group.length}${isPartial ? ' or more' : ''}`;
     $('#' + id).hidden = !group.length;
     drawRows($(`#${id} + ul`), group, drawMember);

@@ -1,6 +1,6 @@
 // The card behind the user's name: notifications, password and logging out.
 
-import { logOut, logOutOtherBrowsers, setPassword } from '../api/account.js';
+import { isLoginProvisional, logOut, logOutOtherBrowsers, setPassword } from '../api/account.js';
 import { asRefusal, login } from '../api/cluster.js';
 import { formatClock, formatDay, listOf, sentence } from '../lib/format.js';
 import {
@@ -32,6 +32,10 @@ export function initAccount() {
 
 /** @param {string} news what has just happened */
 function draw(news = '') {
+  if (isLoginProvisional()) {
+    const note = 'Until a majority of the nodes has confirmed your login, it lasts only as long as this tab.';
+    return setChildren(card, make('p', { className: 'ask soft' }, note), button('Log out', confirmAndLogOut));
+  }
   const hasPassword = Boolean(login.tokenId) && !login.password;
   setChildren(card,
     news && make('p', { className: 'ask', role: 'status' }, news),

@@ -1,7 +1,7 @@
 // The field in which the user writes: drafts, replies and edits, commands, files, and the hints below it.
 
 import { displayNameOf } from '../api/account.js';
-import { asRefusal, call, login } from '../api/cluster.js';
+import { asRefusal, call, login, majorityRegained } from '../api/cluster.js';
 import { send } from '../api/outbox.js';
 import { coalesce, throttle } from '../lib/async.js';
 import { formatSize, listOf, sentence } from '../lib/format.js';
@@ -68,6 +68,7 @@ export function initComposer() {
     input.focus();
   };
   presenceChanged.listen(drawTypists);
+  majorityRegained.listen(() => setUrgent(isUrgent())); // the preview was refused
   initAttachments();
   ready.then(loadLimits);
 }

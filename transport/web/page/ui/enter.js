@@ -1,7 +1,7 @@
 // The form in which people sign up or log in.
 
-import { logIn, signUp } from '../api/account.js';
-import { asRefusal, call, login } from '../api/cluster.js';
+import { logIn, logInByName, logInProvisionally, signUp } from '../api/account.js';
+import { asRefusal, call, checkCluster, cluster, clusterChanged, login } from '../api/cluster.js';
 import { sentence } from '../lib/format.js';
 import { toName } from '../lib/names.js';
 import { $, $input, onSubmit } from './dom.js';
@@ -18,6 +18,10 @@ let registrationClosed = false;
 export function initEnter(onEntered) {
   const submit = $input('#enter .go');
   nameInput.oninput = () => askForPassword(registrationClosed);
+  clusterChanged.listen(() => {
+    submit.textContent = cluster.alone ? 'Log in to read' : 'Join';
+    if (cluster.alone) $('.secret').hidden = false;
+  });
   $('#enter form').onsubmit = onSubmit(async () => {
     submit.disabled = true;
     const problem = await enter(toName(nameInput.value), passwordInput.value).catch(explain);
@@ -38,9 +42,10 @@ export async function showEnter() {
 
 /** @param {boolean} needed */
 function askForPassword(needed) {
-  $('.secret').hidden = !needed;
+  const isShown = needed || cluster.alone; // without a majority, nobody can sign up
+  $('.secret').hidden = !isShown;
   passwordInput.required = needed;
-  if (!needed) passwordInput.value = '';
+  if (!isShown) passwordInput.value = '';
 }
 
 /**
@@ -49,6 +54,8 @@ function askForPassword(needed) {
  * @returns {Promise<string>} why the user is not logged in, or ''
  */
 async function enter(user, password) {
+  await checkCluster(); // this screen has no watch, so it does not hear of nodes that come or go
+  if (cluster.alone) return enterToRead(user, password);
   if (password) {
     if (await logIn(user, password)) return '';
     return `This is not the password of ${user}. ${NO_PASSWORD_YET} An administrator can set a new one, too.` +
@@ -58,6 +65,20 @@ async function enter(user, password) {
   askForPassword(true);
   passwordInput.focus();
   return `The name ${user} was made on another device. Type its password, or choose another name. ${NO_PASSWORD_YET}`;
+}
+
+/**
+ * Like enter, while no node has a majority.
+ * @param {string} user
+ * @param {string} password
+ */
+async function enterToRead(user, password) {
+  if (cluster.unreadable) return sentence(cluster.unreadable);
+  if (await (password ? logInProvisionally(user, password) : logInByName(user))) return '';
+  passwordInput.focus();
+  return password
+    ? `This is not the password of ${user}, as far as this node knows. If you have just changed it, try the old one.`
+    : 'Type your password. New users can join only when more nodes are back.';
 }
 
 /** @param {unknown} error */

@@ -1,6 +1,6 @@
 // Files in the log, and the viewer in which they open.
 
-import { asRefusal } from '../api/cluster.js';
+import { asRefusal, majorityRegained } from '../api/cluster.js';
 import { download, heldFile } from '../api/files.js';
 import { uploadProgressed } from '../api/outbox.js';
 import { formatSize, sanitize, sentence } from '../lib/format.js';
@@ -165,9 +165,16 @@ function drawStoredFile(conversation, id, attributes) {
       note.textContent = description;
       return blob;
     } catch (error) {
-      note.textContent = sentence(asRefusal(error).message);
+      const { message, reason } = asRefusal(error);
+      const isElsewhere = reason === 'FILE_NOT_ON_NODE';
+      note.textContent = isElsewhere ? 'Not on this node. It needs one of the others.' : sentence(message);
+      if (isElsewhere) majorityRegained.next().then(offerAgain);
       return undefined;
     }
+  };
+  const offerAgain = () => {
+    note.textContent = description;
+    if (loaders.has(view) && !view.querySelector('img, video')) nearWindow.observe(view);
   };
 
   const open = async () => openFile(await fetchFile(false), name);

@@ -3,7 +3,7 @@
 // The log is a reversed column, so it sticks to its end by itself. There, scrollTop is 0, and further up
 // it is negative.
 
-import { asRefusal, cluster, clusterChanged } from '../api/cluster.js';
+import { asRefusal, cluster, clusterChanged, majorityRegained } from '../api/cluster.js';
 import { outboxChanged, outboxOf, queued } from '../api/outbox.js';
 import { isRoom, toHash } from '../lib/names.js';
 import {
@@ -13,7 +13,9 @@ import { conversationOf, isAnnotation, isMe, isText } from '../model/message.js'
 import { copyMessages, OFFLINE_AFTER_MS, offlineMessages } from '../model/offline.js';
 import { createRoom, joinRoom, rightsIn, roomChanged, roomNamed } from '../model/rooms.js';
 import { buildRows } from '../model/rows.js';
-import { addToTimeline, dropTimeline, openTimeline, Timeline, timelineChanged } from '../model/timeline.js';
+import {
+  addToTimeline, dropTimeline, openTimeline, refreshTimelines, Timeline, timelineChanged,
+} from '../model/timeline.js';
 import { followReport, reportOf, urgentChanged, urgentForMe } from '../model/urgent.js';
 import { editMessage, focusComposer, prefill } from './composer.js';
 import {
@@ -51,6 +53,7 @@ export function initLog() {
   outboxChanged.listen(draw);
   conversationsChanged.listen(() => $('#mention').hidden || draw()); // the mention may have been read or deleted
   clusterChanged.listen(draw);
+  majorityRegained.listen(() => refreshTimelines(visit.timeline));
   urgentChanged.listen(draw);
   urgentChanged.listen(joinIfPaged);
   queued.listen(entry => entry.to === visit.timeline.name && !isAnnotation(entry) && showNewest());
@@ -106,7 +109,7 @@ export async function showLog(name, target) {
 function joinIfPaged() {
   const { timeline, target } = visit;
   const isPaged = urgentForMe().some(({ message, invited }) => invited && message.id === target);
-  if (isPaged && !conversationNamed(timeline.name)) joinRoom(timeline.name);
+  if (isPaged && !cluster.alone && !conversationNamed(timeline.name)) joinRoom(timeline.name);
 }
 
 /**
@@ -150,7 +153,8 @@ export function showArrival(message) {
 const isAtEnd = () => scroller.scrollTop > -END_SLACK && !visit.timeline.hasNewer;
 
 /** On a phone, the list can hide the log, and the panel can cover it. */
-const isLooking = () => !visit.opening && document.hasFocus() && scroller.clientWidth > $('#about').offsetWidth;
+const isLooking = () => !visit.opening && !visit.timeline.isCatchingUp &&
+  document.hasFocus() && scroller.clientWidth > $('#about').offsetWidth;
 
 async function showNewest() {
   const thisVisit = visit;

@@ -1,6 +1,6 @@
 // The search field above the list. It finds rooms, people and messages.
 
-import { asRefusal, call, login } from '../api/cluster.js';
+import { asRefusal, call, login, majorityRegained } from '../api/cluster.js';
 import { sleep } from '../lib/async.js';
 import { formatDay, sentence, withFile } from '../lib/format.js';
 import { escapeRE2, escapeRegExp, fromHash, ignoringCase, isRoom, sameName, toHash, toName } from '../lib/names.js';
@@ -33,6 +33,7 @@ export function initSearch() {
   makeCombobox(input, $('#filters'), suggestFilter);
   input.addEventListener('input', search);
   input.addEventListener('keydown', event => event.key === 'Enter' && openBestMatch(event));
+  majorityRegained.listen(() => input.value && search());
   $('#clear').onclick = () => searchFor('');
   $('.list').addEventListener('keydown', event => event.key === 'Escape' && input.value && searchFor(''));
   $('.list').addEventListener('click', event => {

@@ -1,7 +1,7 @@
 // The state of the nodes: in the corner, above the composer, and in the view /status.
 
 import { callEachNode, checkCluster, cluster, clusterChanged, login, originOf } from '../api/cluster.js';
-import { capitalize, formatDuration, numberWord } from '../lib/format.js';
+import { capitalize, formatDuration, formatMoment, numberWord, sentence } from '../lib/format.js';
 import { showHint } from './composer.js';
 import { $, $all, button, classes, drawRows, make, setChildren, timeElement } from './dom.js';
 
@@ -39,6 +39,7 @@ function draw() {
   }
   chat.dataset.link = link;
   drawSummary(link);
+  drawReadOnly(link);
   drawPromises(link);
   if (!isStatusView()) return;
   drawNodes();
@@ -65,25 +66,48 @@ function drawSummary(link) {
     setChildren(dots, voters.map(({ reachable }) => make('i', { className: classes({ off: !reachable || lost }) })));
   }
   const summary = lost ? 'reconnecting…' : node && `${node} · ${up} of ${voters.length} up`;
-  for (const element of $all('.say')) {
-    if (element.textContent !== summary) element.textContent = summary; // a screen reader announces each change
-  }
+  for (const element of $all('.say')) setText(element, summary);
+}
+
+/** Returns a title and a sentence that say what can be read without a majority. */
+const describeReading = () => cluster.asOf
+  ? [`Read-only, as of ${formatMoment(cluster.asOf)}.`, 'Later messages may be missing.']
+  : ['No reading or writing for now.', sentence(cluster.unreadable)];
+
+function untilMajority() {
+  const missing = cluster.majority - cluster.up;
+  if (!cluster.voters.length || missing < 1) return 'until a majority of the nodes is back';
+  return `until ${numberWord(missing)} more ${missing === 1 ? 'node is' : 'nodes are'} back`;
+}
+
+/** @param {string} link */
+function drawReadOnly(link) {
+  for (const banner of $all('.news, .stale')) banner.hidden = link !== 'alone';
+  if (link !== 'alone') return;
+  const [title, detail] = describeReading();
+  const outbox = `What you write waits on this device ${untilMajority()}, and then goes out by itself.`;
+  for (const element of $all('.news b, .stale b')) setText(element, title);
+  setText($('.news p span'), `${detail} ${outbox}`);
+  setText($('.stale span'), detail);
+}
+
+/**
+ * A screen reader announces each change, also to the same text.
+ * @param {HTMLElement} element
+ * @param {string} text
+ */
+function setText(element, text) {
+  if (element.textContent !== text) element.textContent = text;
 }
 
 /** @param {string} link */
 function drawPromises(link) {
-  const { voters, up, majority } = cluster;
+  const { voters, majority, asOf } = cluster;
   const all = numberWord(voters.length);
-  const missing = majority - up;
-  const until = `until ${numberWord(missing)} more ${missing === 1 ? 'node is' : 'nodes are'} back.`;
-  $('.news').hidden = link !== 'alone';
-  $('.news b').textContent = `New messages wait ${until}`;
-  $('.news p span').textContent = `A message counts only when ${numberWord(majority)} of the ${all} have it. ` +
-    'What you write stays on this device and goes out by itself.';
-
-  const spare = voters.length > majority ? numberWord(voters.length - majority) : '';
+  const spare = voters.length > majority && link !== 'alone' ? numberWord(voters.length - majority) : '';
   $('#promise span').textContent = spare && `Any ${spare} of the ${all} can die now, and it is still here.`;
-  $('#nodes').textContent = link === 'alone' ? `Joining must wait ${until}` : spare &&
+  const waiting = `${asOf ? 'Writing and joining' : 'Logging in'} must wait ${untilMajority()}.`;
+  $('#nodes').textContent = link === 'alone' ? `${describeReading().join(' ')} ${waiting}` : spare &&
     `${capitalize(all)} machines keep this chat. Any ${spare} of them can fail, and what you wrote is still here.`;
 }
 
@@ -91,7 +115,7 @@ function drawNodes() {
   const { node, members, voters } = cluster;
   for (const section of $all('#status section')) section.hidden = !voters.length;
   $('#status h1').textContent = headline();
-  $('#status header p').textContent = voters.length ? outlook() : '';
+  $('#status header p').textContent = voters.length || cluster.alone ? outlook() : '';
   const rows = members.map(({ name, role, reachable, clientAddress = '' }) =>
     ({ key: name, role, reachable, clientAddress, serves: name === node, killable }));
   drawRows($('#status tbody'), rows, ({ key: name, role, reachable, clientAddress, serves, killable }) => {
@@ -115,6 +139,7 @@ function headline() {
 }
 
 function outlook() {
+  if (cluster.alone) return `${describeReading().join(' ')} New messages wait ${untilMajority()}.`;
   const spare = cluster.up - cluster.majority;
   if (spare < 0) return 'New messages wait.';
   if (spare === 0) return 'The chat goes on; one more must not fail.';

@@ -1,0 +1,126 @@
+import { isLoginProvisional, logInProvisionally, whenLoginSettled } from '../page/api/account.js';
+import { call, checkCluster, cluster, login, majorityRegained } from '../page/api/cluster.js';
+import { watch } from '../page/api/watch.js';
+import { load } from '../page/lib/storage.js';
+import { conversationNamed, loadConversations, markRead } from '../page/model/conversations.js';
+import { id, until } from './node.js';
+import { equal, ok, test } from './testing.js';
+
+const EARLIER = '2026-01-05T05:40:00Z';
+const LATER = '2026-01-05T05:42:00Z';
+const HOSTS = { n1: location.host, n2: 'n2.test', n3: 'n3.test' };
+
+/** The requests that nodes have answered, such as "n1 History?stale". */
+let requests = [];
+
+/**
+ * Replaces the cluster, and waits until the client has checked it. nodes has the living ones by name. Those with
+ * `asOf` have no majority. `answers` has answers by method; one with a class is an error.
+ */
+async function setNodes(nodes) {
+  await checkCluster(); // one that is running would see the former nodes
+  globalThis.fetch = async url => {
+    const { host, pathname, search } = new URL(url);
+    const name = Object.keys(HOSTS).find(name => HOSTS[name] === host);
+    if (!nodes[name]) throw new TypeError('connection refused');
+    const method = pathname.split('/').at(-1);
+    requests.push(`${name} ${method}${search}`);
+    const { asOf, generation, answers = {} } = nodes[name];
+    const members = Object.entries(HOSTS)
+      .map(([other, clientAddress]) => ({ name: other, clientAddress, reachable: !asOf || other === name }));
+    if (method === 'ClusterStatus') return Response.json({ node: name, members, generation });
+    const answer = asOf && !search ? { class: 'NO_QUORUM' } : await answers[method] ?? {};
+    return Response.json(answer, { status: answer.class ? 503 : 200, headers: asOf ? { 'Parley-As-Of': asOf } : {} });
+  };
+  await checkCluster();
+  requests = [];
+}
+
+/** Returns the requests other than those of checks. */
+const calls = () => requests.filter(request => !/ClusterStatus|GetPolicy/.test(request));
+
+test('a node with a majority is preferred, and then the one with the newest data', async () => {
+  await setNodes({ n1: {}, n2: {}, n3: {} });
+  await setNodes({ n1: { asOf: LATER }, n3: {} });
+  await call('History');
+  equal([cluster.alone, calls()], [false, ['n3 History']]);
+
+  await setNodes({ n2: { asOf: LATER }, n3: { asOf: EARLIER } });
+  await call('History');
+  equal([cluster.alone, cluster.asOf, calls()], [true, LATER, ['n2 History?stale']]);
+});
+
+test('without a majority, an action is refused, while a message and the watch wait without a request', async () => {
+  let sockets = 0;
+  globalThis.WebSocket = class {
+    constructor() {
+      sockets++;
+    }
+
+    close() {}
+  };
+  await setNodes({ n1: { asOf: LATER } });
+  watch(id(1), {});
+  const sent = call('Send', {}, { withoutMajority: 'wait' });
+  ok((await call('SetRoom').catch(refusal => refusal.message)).includes('needs a majority'));
+  equal([calls(), sockets], [[], 0]);
+  await setNodes({ n1: {} });
+  await sent;
+  await until(() => sockets > 0);
+});
+
+test('without a majority, nothing is marked as read', async () => {
+  const conversations = [{ name: '#ops', active: id(2), unread: 2 }];
+  await setNodes({ n1: { asOf: LATER, answers: { ListConversations: { conversations } } } });
+  await loadConversations();
+  markRead('#ops');
+  equal(conversationNamed('#ops').unread, 2);
+});
+
+test('a stale answer that arrives after the majority is back is asked for again', async () => {
+  const slow = Promise.withResolvers();
+  await setNodes({ n1: { asOf: LATER, answers: { History: slow.promise } } });
+  const answer = call('History');
+  const regained = majorityRegained.next();
+  await setNodes({ n1: { answers: { History: { fresh: true } } } });
+  await regained;
+  slow.resolve({ fresh: false });
+  equal(await answer, { fresh: true });
+});
+
+test('a login that the node cannot confirm is tried once, and then waits for the majority', async () => {
+  const unconfirmed = { class: 'NO_QUORUM', reason: 'CREDENTIALS_UNCONFIRMED' };
+  await setNodes({ n1: { asOf: LATER, answers: { History: unconfirmed } } });
+  equal(await logInProvisionally('Mara', 'mistyped'), false);
+  const answer = call('History');
+  await until(() => cluster.unreadable.includes('cannot confirm your login'));
+  await setNodes({ n1: { answers: { History: { fresh: true } } } });
+  equal(await answer, { fresh: true });
+});
+
+test('a provisional login stores no password, and gets a token when the majority is back', async () => {
+  const answers = { History: { conversation: 'Mara' }, IssueToken: { token: 'T', tokenId: '7' } };
+  await setNodes({ n1: { asOf: LATER, answers } });
+  ok(await logInProvisionally('mara', 'a password'));
+  equal([isLoginProvisional(), load('login')], [true, { user: 'Mara', authorization: '' }]);
+  await setNodes({ n1: { answers } });
+  await whenLoginSettled();
+  const want = { user: 'Mara', authorization: 'Bearer T', tokenId: '7' };
+  equal([isLoginProvisional(), login, load('login')], [false, want, want]);
+});
+
+test('the reason why a node refuses stale reads is passed on', async () => {
+  const tooOld = { class: 'NO_QUORUM', reason: 'STATE_TOO_OLD', message: 'too old' };
+  await setNodes({ n1: { asOf: EARLIER, answers: { GetPolicy: tooOld } } });
+  equal([cluster.alone, cluster.asOf, cluster.unreadable], [true, '', 'the node says: too old']);
+});
+
+test('a node of an earlier generation is not read', async () => {
+  await setNodes({ n1: { asOf: LATER }, n2: { asOf: EARLIER, generation: '2' } });
+  equal([cluster.node, load('generation')], ['n2', 2]);
+  for (const old of [{ asOf: LATER, generation: '1' }, { generation: '1' }]) {
+    await setNodes({ n1: old });
+    equal([cluster.alone, cluster.asOf], [true, '']);
+    ok(cluster.unreadable.includes('restore'));
+  }
+});
