@@ -10,6 +10,13 @@ const EARLIER = '2026-01-05T05:40:00Z';
 const LATER = '2026-01-05T05:42:00Z';
 const HOSTS = { n1: location.host, n2: 'n2.test', n3: 'n3.test' };
 
+/** Unlike a real Response, this one needs no timer or task, so no answer can lose a race on a busy machine. */
+const response = (answer, asOf) => ({
+  ok: !answer.class,
+  headers: new Headers(asOf && { 'Parley-As-Of': asOf }),
+  text: async () => JSON.stringify(answer),
+});
+
 /** The requests that nodes have answered, such as "n1 History?stale". */
 let requests = [];
 
@@ -28,9 +35,8 @@ async function setNodes(nodes) {
     const { asOf, generation, answers = {} } = nodes[name];
     const members = Object.entries(HOSTS)
       .map(([other, clientAddress]) => ({ name: other, clientAddress, reachable: !asOf || other === name }));
-    if (method === 'ClusterStatus') return Response.json({ node: name, members, generation });
-    const answer = asOf && !search ? { class: 'NO_QUORUM' } : await answers[method] ?? {};
-    return Response.json(answer, { status: answer.class ? 503 : 200, headers: asOf ? { 'Parley-As-Of': asOf } : {} });
+    if (method === 'ClusterStatus') return response({ node: name, members, generation });
+    return response(asOf && !search ? { class: 'NO_QUORUM' } : await answers[method] ?? {}, asOf);
   };
   await checkCluster();
   requests = [];
@@ -69,6 +75,20 @@ test('without a majority, an action is refused, while a message and the watch wa
   await until(() => sockets > 0);
 });
 
+test('without a majority, the checks become rare', async () => {
+  await setNodes({ n1: { asOf: LATER } });
+  for (let i = 0; i < 10; i++) await checkCluster();
+  const { setTimeout } = globalThis;
+  let delay;
+  globalThis.setTimeout = (action, ms) => {
+    if (action === checkCluster) delay = ms;
+    return setTimeout(action, ms);
+  };
+  await checkCluster();
+  globalThis.setTimeout = setTimeout;
+  ok(delay >= 5000 && delay <= 15_000, `the next check is in ${delay} ms`);
+});
+
 test('without a majority, nothing is marked as read', async () => {
   const conversations = [{ name: '#ops', active: id(2), unread: 2 }];
   await setNodes({ n1: { asOf: LATER, answers: { ListConversations: { conversations } } } });
@@ -94,6 +114,7 @@ test('a login that the node cannot confirm is tried once, and then waits for the
   equal(await logInProvisionally('Mara', 'mistyped'), false);
   const answer = call('History');
   await until(() => cluster.unreadable.includes('cannot confirm your login'));
+  equal(calls().filter(request => request.includes('History')).length, 2, 'one for each login');
   await setNodes({ n1: { answers: { History: { fresh: true } } } });
   equal(await answer, { fresh: true });
 });

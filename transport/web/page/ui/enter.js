@@ -37,7 +37,8 @@ export async function showEnter() {
   if (login.user) $('#wrong').textContent = 'Your login has expired. Log in again.';
   nameInput.focus();
   registrationClosed = !invitationCode() && Boolean((await call('GetPolicy')).invitationRequired);
-  askForPassword(registrationClosed);
+  // A late answer must not take away a password that the user is typing.
+  if (registrationClosed || invitationCode()) askForPassword(registrationClosed);
 }
 
 /** @param {boolean} needed */
