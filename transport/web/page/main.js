@@ -5,7 +5,8 @@
 // calls to the cluster, and lib/ what needs neither. Only ui/ and this file touch the DOM.
 
 import { renewLogin, restoreLogin, whenLoginSettled } from './api/account.js';
-import { asRefusal, checkCluster, cluster, login, majorityRegained, whenMajority } from './api/cluster.js';
+import { checkCluster, cluster, login, majorityRegained, whenMajority } from './api/cluster.js';
+import { asRefusal } from './api/errors.js';
 import { noteDelivered, openOutbox, startOutbox } from './api/outbox.js';
 import { watch } from './api/watch.js';
 import { throttle } from './lib/async.js';
@@ -145,7 +146,7 @@ async function startChat(justEntered) {
 
 /**
  * Logs in again if the login has expired, or if the cluster is a new one.
- * @param {import('./api/cluster.js').Refusal} refusal
+ * @param {import('./api/errors.js').Refusal} refusal
  * @param {string} authorization
  */
 async function endChat(refusal, authorization) {

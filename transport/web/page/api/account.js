@@ -1,7 +1,8 @@
 // Signing up, logging in and out, and passwords.
 
 import { clearStorage, closeStorage, keysWith, load, save } from '../lib/storage.js';
-import { asRefusal, basicAuth, call, command, login, Refusal, tryCall } from './cluster.js';
+import { basicAuth, call, command, login, tryCall } from './cluster.js';
+import { asRefusal, Refusal } from './errors.js';
 import { randomHex } from './outbox.js';
 
 /** @typedef {import('./cluster.js').CallOptions} CallOptions */

@@ -2,9 +2,8 @@
 
 import { stripLocation } from '../lib/exif.js';
 import { withFiles } from '../lib/storage.js';
-import {
-  allNodes, basicAuth, cluster, login, parseAnswer, Refusal, toError, TransientError, withFailover,
-} from './cluster.js';
+import { allNodes, basicAuth, cluster, login, parseAnswer, withFailover } from './cluster.js';
+import { Refusal, toError, TransientError } from './errors.js';
 
 /** A transfer may take any time, but fails over after this long without progress. */
 const STALL_MS = 20_000;

@@ -7,7 +7,8 @@
 
 import { Signal } from '../lib/async.js';
 import { keysWith, load, save } from '../lib/storage.js';
-import { asRefusal, call, login, Refusal, TransientError } from './cluster.js';
+import { call, login } from './cluster.js';
+import { asRefusal, Refusal, TransientError } from './errors.js';
 import { heldFile, holdFile, releaseFile, upload } from './files.js';
 
 /** How often a file is uploaded if the cluster loses it before its message is sent. */

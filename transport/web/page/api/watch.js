@@ -2,9 +2,9 @@
 // only traffic of an idle tab.
 
 import {
-  backoff, checkCluster, cluster, clusterChanged, login, nodeAfter, parseAnswer, Refusal, servingNode, toError, useNode,
-  whenMajority,
+  backoff, checkCluster, cluster, clusterChanged, login, nodeAfter, parseAnswer, servingNode, useNode, whenMajority,
 } from './cluster.js';
+import { Refusal, toError } from './errors.js';
 
 /** A node sends a keep-alive every 4 s. After this silence, the client looks for another node. */
 const SUSPECT_MS = 5500;

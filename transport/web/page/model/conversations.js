@@ -3,7 +3,8 @@
 // The cluster counts unread messages and finds mentions. This module adds what arrives in the watch.
 // Where that is not enough, as after an edit or when a part was read, it asks the cluster again.
 
-import { asRefusal, call, cluster, login, readOnlyRefusal } from '../api/cluster.js';
+import { call, cluster, login } from '../api/cluster.js';
+import { asRefusal, readOnlyRefusal } from '../api/errors.js';
 import { coalesce, Signal } from '../lib/async.js';
 import { isRoom } from '../lib/names.js';
 import { conversationOf, isAmendment, isMe, isText, mentionsMe } from './message.js';

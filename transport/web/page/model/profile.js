@@ -2,7 +2,8 @@
 // which is one of its items.
 
 import { isLoginProvisional, isLoginStored } from '../api/account.js';
-import { call, cluster, login, Refusal } from '../api/cluster.js';
+import { call, cluster, login } from '../api/cluster.js';
+import { Refusal } from '../api/errors.js';
 import { randomHex } from '../api/outbox.js';
 import { Signal, sleep } from '../lib/async.js';
 import { load, save } from '../lib/storage.js';

@@ -2,7 +2,8 @@
 // is opened. After that, the events of the watch keep it current.
 
 import { displayNameOf } from '../api/account.js';
-import { asRefusal, call, command, login, Refusal, tryCall } from '../api/cluster.js';
+import { call, command, login, tryCall } from '../api/cluster.js';
+import { asRefusal, Refusal } from '../api/errors.js';
 import { send } from '../api/outbox.js';
 import { Signal } from '../lib/async.js';
 import { listOf, sentence } from '../lib/format.js';

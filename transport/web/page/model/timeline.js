@@ -1,7 +1,8 @@
 // A timeline is the part of a conversation that the tab holds: a range of messages without gaps, which
 // grows at both ends as the user scrolls.
 
-import { asRefusal, call, login, tryCall } from '../api/cluster.js';
+import { call, login, tryCall } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { Signal } from '../lib/async.js';
 import { isRoom } from '../lib/names.js';
 import { isAnonymous } from './conversations.js';

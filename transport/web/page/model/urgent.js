@@ -1,7 +1,8 @@
 // Urgent messages: which ones wait for the user, and whom each has reached. The cluster words the
 // reports, and the event "urgent" says when one has changed.
 
-import { asRefusal, call, login } from '../api/cluster.js';
+import { call, login } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { outboxOf, send } from '../api/outbox.js';
 import { Signal, sleep } from '../lib/async.js';
 

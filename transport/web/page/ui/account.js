@@ -1,7 +1,8 @@
 // The card behind the user's name: notifications, password and logging out.
 
 import { isLoginProvisional, logOut, logOutOtherBrowsers, setPassword } from '../api/account.js';
-import { asRefusal, login } from '../api/cluster.js';
+import { login } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { formatClock, formatDay, listOf, sentence } from '../lib/format.js';
 import {
   addDevice, allDevices, deviceSubscribed, isThisDevice, profileChanged, pushEnabled, quietHours, removeDevice,

@@ -1,7 +1,8 @@
 // The field in which the user writes: drafts, replies and edits, commands, files, and the hints below it.
 
 import { displayNameOf } from '../api/account.js';
-import { asRefusal, call, login, majorityRegained } from '../api/cluster.js';
+import { call, login, majorityRegained } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { send } from '../api/outbox.js';
 import { coalesce, throttle } from '../lib/async.js';
 import { formatSize, listOf, sentence } from '../lib/format.js';

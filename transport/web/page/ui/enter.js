@@ -1,7 +1,8 @@
 // The form in which people sign up or log in.
 
 import { logIn, logInByName, logInProvisionally, signUp } from '../api/account.js';
-import { asRefusal, call, checkCluster, cluster, clusterChanged, login } from '../api/cluster.js';
+import { call, checkCluster, cluster, clusterChanged, login } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { sentence } from '../lib/format.js';
 import { toName } from '../lib/names.js';
 import { $, $input, onSubmit } from './dom.js';

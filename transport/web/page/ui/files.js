@@ -1,6 +1,7 @@
 // Files in the log, and the viewer in which they open.
 
-import { asRefusal, majorityRegained } from '../api/cluster.js';
+import { majorityRegained } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { download, heldFile } from '../api/files.js';
 import { uploadProgressed } from '../api/outbox.js';
 import { formatSize, sanitize, sentence } from '../lib/format.js';

@@ -3,7 +3,8 @@
 // The log is a reversed column, so it sticks to its end by itself. There, scrollTop is 0, and further up
 // it is negative.
 
-import { asRefusal, cluster, clusterChanged, majorityRegained } from '../api/cluster.js';
+import { cluster, clusterChanged, majorityRegained } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { outboxChanged, outboxOf, queued } from '../api/outbox.js';
 import { isRoom, toHash } from '../lib/names.js';
 import {

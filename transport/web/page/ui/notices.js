@@ -1,6 +1,6 @@
 // What interrupts the user: refusals of the cluster, and notifications from an open tab.
 
-import { Refusal } from '../api/cluster.js';
+import { Refusal } from '../api/errors.js';
 import { sentence } from '../lib/format.js';
 import { isRoom } from '../lib/names.js';
 import { authorText, conversationOf, summaryOf } from '../model/message.js';

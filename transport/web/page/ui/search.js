@@ -1,6 +1,7 @@
 // The search field above the list. It finds rooms, people and messages.
 
-import { asRefusal, call, login, majorityRegained } from '../api/cluster.js';
+import { call, login, majorityRegained } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { sleep } from '../lib/async.js';
 import { formatDay, sentence, withFile } from '../lib/format.js';
 import { escapeRE2, escapeRegExp, fromHash, ignoringCase, isRoom, sameName, toHash, toName } from '../lib/names.js';
