@@ -353,9 +353,9 @@ func TestAssetsAreCached(t *testing.T) {
 		t.Fatalf("index.html does not name main.js: %s", index)
 	}
 	for path, want := range map[string]string{
-		"/":                       "no-cache",
-		"/worker.js":              "no-cache",
-		url:                       "max-age=31536000, immutable",
+		"/":                     "no-cache",
+		"/worker.js":            "no-cache",
+		url:                     "max-age=31536000, immutable",
 		"/assets/other/main.js": "no-store",
 	} {
 		if r, _ := w.do("GET", path, ""); r.StatusCode != 200 || r.Header.Get("Cache-Control") != want {
