@@ -143,9 +143,13 @@ func (n *Network) dial(ctx context.Context, name string, k kind) (*conn, error) 
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("no address known for %s", name)
 	}
+	timeout := n.cfg.DialTimeout
+	if n.isFar(name) {
+		timeout *= 3 // long lines lose packets, and TCP resends a lost SYN only after a second
+	}
 	var errs []error
 	for _, addr := range addrs {
-		c, err := n.dialAddr(ctx, name, addr, k, n.cfg.DialTimeout/time.Duration(len(addrs)))
+		c, err := n.dialAddr(ctx, name, addr, k, timeout/time.Duration(len(addrs)))
 		if err == nil {
 			n.addrs.setGood(name, addr)
 			return c, nil

@@ -100,8 +100,7 @@ func (d *crashDetector) report(node string) {
 // hasCrashed reports whether the process of a node has crashed. It probes the address at
 // which the node was last reached, or all known addresses if it never was.
 func (d *crashDetector) hasCrashed(node string, c *nodeCheck) bool {
-	p := d.n.existingPeer(node)
-	far := p != nil && p.far.Load()
+	far := d.n.isFar(node)
 	timeout := d.n.cfg.ProbeTimeout
 	if far {
 		timeout = d.n.cfg.DialTimeout

@@ -40,7 +40,8 @@ type Config struct {
 	// HandshakeTimeout is the maximum time for TLS and the preface; default 5 s.
 	HandshakeTimeout time.Duration
 	// DialTimeout is the maximum time to connect to a node, for all its addresses together;
-	// default 1 s. For TLS and the preface, four times the duration of TCP's handshake is added.
+	// default 1 s, and three times as much for a far node. For TLS and the preface, four times the
+	// duration of TCP's handshake is added.
 	DialTimeout time.Duration
 	// ProbeTimeout is how long crash detection waits for a node's port. A port that neither accepts
 	// nor refuses counts as a crash only if the node has closed a connection; default 100 ms.

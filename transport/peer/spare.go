@@ -17,6 +17,12 @@ func (p *Peer) SetFar(far bool) {
 	}
 }
 
+// isFar reports what SetFar has last said of a node.
+func (n *Network) isFar(name string) bool {
+	p := n.existingPeer(name)
+	return p != nil && p.far.Load()
+}
+
 // dialSpares connects until there are enough spares, or an attempt fails. Only one call runs at a time.
 func (p *Peer) dialSpares() {
 	defer p.dialingSpares.Store(false)
