@@ -59,7 +59,17 @@ func (n *Node) boot(ctx context.Context) {
 
 // removed reports whether this node was once in the cluster, and has since been removed or replaced.
 func (n *Node) removed() bool {
-	return n.raft.LastIndex() > 0 && (!n.inCluster() || n.contact.replaced.Load())
+	switch {
+	case n.raft.LastIndex() == 0:
+		return false
+	case n.contact.replaced.Load():
+		return true
+	case n.inCluster():
+		return false
+	}
+	// A node that joins is not in its own configuration either, until it has caught up. But it has a leader.
+	isThis := func(m parley.Node) bool { return m.Server == string(n.server) }
+	return n.leader.Load().ID == "" || slices.ContainsFunc(n.fsm.Barred(), isThis)
 }
 
 const removedText = "this node was removed or replaced: stop it; " +
@@ -79,8 +89,10 @@ func (n *Node) checkReplaced(ctx context.Context) {
 
 func (n *Node) othersSayReplaced(ctx context.Context) bool {
 	names := serverNames(n.servers())
+	own := n.store.EntryID(n.raft.LastIndex())
 	for _, id := range n.identifyAll(ctx, names) {
-		if id.Leader != "" && id.Servers[n.cfg.Name] != string(n.server) {
+		// A node with an older log may not have got as far as this node's joining.
+		if id.Leader != "" && !id.LastEntry.Before(own) && id.Servers[n.cfg.Name] != string(n.server) {
 			return true
 		}
 	}

@@ -280,3 +280,29 @@ func TestStatusWarns(t *testing.T) {
 	c.kill("n2")
 	check([]string{"n1"}, "nobody can write here, and only stale reads work: n1 reaches 1 of 3 nodes with a vote, 2 are needed; check its network, and start 1 of n2, n3; if", "n2 does not answer", "n3 does not answer")
 }
+
+// A node that is still catching up has an old configuration, or none. That lacks the node itself, and
+// others that have joined since. Neither of them has been removed.
+func TestCatchingUpIsNoRemoval(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, nil)
+	leader, name := c.leader(), c.follower().cfg.Name
+	c.kill(name)
+	joiner := c.start(name, patient, func(cfg *Config) {
+		cfg.Dir, cfg.Members = t.TempDir(), []string{name, "n9"} // it waits for n9, so only the test sends it entries
+	})
+	old := raft.Configuration{Servers: []raft.Server{{ID: "a founder", Address: "n8"}}}
+	joiner.link.Inject(&raft.AppendEntriesRequest{
+		RPCHeader: leader.rpcHeader(), Term: 1,
+		Entries: []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(old)}},
+	}, nil)
+	eventually(t, "it has a leader and an entry", func() bool {
+		return joiner.leader.Load().ID != "" && joiner.raft.LastIndex() == 1
+	})
+	if joiner.removed() {
+		t.Error("the joining node believes that it was removed")
+	}
+	if leader.othersSayReplaced(deadline(t, patience)) {
+		t.Error("a member believes that it was replaced")
+	}
+}
