@@ -86,6 +86,18 @@ func schedule(rng *rand.Rand, within time.Duration) []Fault {
 	}
 }
 
+// depositions chooses up to two faults of the kind "depose" within a time. They come on top of the
+// schedule, because little else puts the rules for reads to the test.
+func depositions(rng *rand.Rand, within time.Duration, firstNumber int) (faults []Fault) {
+	for i := range rng.IntN(3) {
+		faults = append(faults, Fault{
+			Number: firstNumber + i, Kind: "depose", Seed: rng.Uint64(),
+			At: time.Duration(rng.Int64N(int64(within))), For: time.Duration(rng.Int64N(int64(time.Second))),
+		})
+	}
+	return faults
+}
+
 // injector injects faults into a cluster.
 type injector struct {
 	c        *Cluster
@@ -137,11 +149,37 @@ func (s *injector) inject(f Fault) (repair func()) {
 	case "false alarm":
 		s.c.reportCrash(s.c.leader())
 		return func() {}
+	case "depose":
+		leader := s.c.leader()
+		return s.depose(leader, without(names, leader)[:max(len(names)-3, 0)/2]...) // the largest minority
 	case "checkpoint":
 		s.c.compare(names[0]) // an error means that the node has failed, which is found elsewhere
 		return func() {}
 	}
 	return s.network(f, rng, names)
+}
+
+// depose cuts a leader and some of its followers off, and tells the other nodes that it has crashed.
+// They elect another one while it still believes that it leads.
+func (s *injector) depose(leader string, followers ...string) (repair func()) {
+	if leader == "" {
+		return nil
+	}
+	inside := append(followers, leader)
+	var repairs []func()
+	for _, other := range without(s.c.names, inside...) {
+		for _, name := range inside {
+			repairs = append(repairs, s.c.net.Cut(name, other), s.c.net.Cut(other, name))
+		}
+		if port := s.c.net.port(other); port != nil {
+			port.ReportCrash(leader)
+		}
+	}
+	return func() {
+		for _, repair := range repairs {
+			repair()
+		}
+	}
 }
 
 // network injects a network fault.

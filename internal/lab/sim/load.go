@@ -14,7 +14,7 @@ import (
 
 // Load keeps a cluster busy and reports to the checkers. Lanes run random operations for the
 // linearizability check. Senders and readers exchange direct and room messages for the delivery
-// check.
+// check. Probes look for stale reads at each node.
 type Load struct {
 	net     *Net
 	nodes   []string
@@ -22,6 +22,7 @@ type Load struct {
 	history *check.History
 	log     *check.Log
 	files   check.Files
+	probes  probes
 	upload  <-chan struct{} // asks for an upload now
 
 	stop    context.Context // ends the lanes and the senders
@@ -66,7 +67,7 @@ func (l *Load) Run() error {
 			return err
 		}
 	}
-	if err := l.createRoom(s); err != nil {
+	if err := l.populate(s); err != nil {
 		return err
 	}
 	for i := range lanes {
@@ -77,6 +78,9 @@ func (l *Load) Run() error {
 	}
 	l.writers.Go(func() { l.recreate(s) })
 	l.writers.Go(l.sendFiles)
+	for _, host := range l.nodes {
+		l.writers.Go(func() { l.probes.run(l.stop, host, l.rng("probe"+host)) })
+	}
 	for _, box := range mailboxes() {
 		for _, name := range [...]string{"a", "b"} {
 			r := &reader{l: l, box: box, seen: l.log.Reader(name, box), acks: name == "a"}
@@ -93,11 +97,13 @@ func (l *Load) Run() error {
 	return nil
 }
 
-// createRoom creates the senders and the room, and lets all members join.
-func (l *Load) createRoom(s *parley.Session) error {
+// populate creates the mailbox of the probes, the senders and the room, and lets all members join.
+func (l *Load) populate(s *parley.Session) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	commands := []parley.Command{parley.CreateUser{Name: uploader}}
+	commands := []parley.Command{
+		parley.CreateUser{Name: uploader}, parley.CreateUser{Name: probeBox}, parley.Send{To: probeBox, Body: "first"},
+	}
 	for i := range senders {
 		commands = append(commands, parley.CreateUser{Name: fmt.Sprint("sender", i)})
 	}

@@ -172,7 +172,8 @@ func (m *missedChange) changeMembers() error {
 	return nil
 }
 
-// missPromotion adds a node, and takes the minority away while that node is still a learner.
+// missPromotion adds a node, and takes the minority away while that node is still a learner. Before
+// that, it deposes the leader, and leaves it only the learner.
 func (m *missedChange) missPromotion(minority []string) error {
 	name, err := m.c.Add()
 	if err == nil {
@@ -180,6 +181,10 @@ func (m *missedChange) missPromotion(minority []string) error {
 	}
 	if err != nil {
 		return err
+	}
+	if repair := m.depose(m.c.leader(), name); repair != nil {
+		time.Sleep(2 * time.Second)
+		repair()
 	}
 	m.record("promote", name)
 	m.leave(minority)

@@ -23,6 +23,7 @@ type Outcome struct {
 	Messages   map[string]int // network messages, by fate
 	Images     map[string]int // copies of the data of killed nodes, by how they were made
 	Operations int            // operations checked for linearizability
+	Probes     int            // reads checked for staleness
 	Parts      int            // number of parts into which the histories were split
 	Largest    int            // operations in the largest part
 	Files      int            // files of acknowledged messages; each was read from every node
@@ -45,7 +46,7 @@ func (s *Simulation) Judge() Outcome {
 	}
 	if s.net != nil {
 		o.Messages, o.Images = s.net.Stats(), s.cluster.copies.tries
-		o.Files = s.load.files.Len()
+		o.Files, o.Probes = s.load.files.Len(), s.load.probes.reads
 	}
 	o.Violations = append(o.Violations, s.compareLogs()...)
 	o.Compared = s.replicas.Compared()
@@ -95,6 +96,7 @@ func (o *Outcome) Add(p Outcome) {
 	o.Faults, o.Messages, o.Images = plus(o.Faults, p.Faults), plus(o.Messages, p.Messages), plus(o.Images, p.Images)
 	o.Clusters = plus(o.Clusters, p.Clusters)
 	o.Operations += p.Operations
+	o.Probes += p.Probes
 	o.Parts += p.Parts
 	o.Files += p.Files
 	o.Largest = max(o.Largest, p.Largest)
@@ -132,6 +134,7 @@ func (o Outcome) String() string {
 		o.Runs, o.Virtual.Round(time.Second), o.Compared.Terms, faults, len(o.Violations))
 	fmt.Fprintf(&b, "topology/nodes: %s\n", counts(o.Clusters))
 	fmt.Fprintf(&b, "linearizability: %d operations checked in %d parts, the largest of %d\n", o.Operations, o.Parts, o.Largest)
+	fmt.Fprintf(&b, "probes: %d reads checked for staleness\n", o.Probes)
 	fmt.Fprintf(&b, "mail: %v\n", o.Delivery)
 	fmt.Fprintf(&b, "files: %d acknowledged, and read from every node\n", o.Files)
 	fmt.Fprintf(&b, "compared: states at %d log indexes, %d log entries\n", o.Compared.States, o.Compared.Entries)

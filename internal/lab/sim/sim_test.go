@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,7 +30,7 @@ var (
 	topology = flag.String("topology", "", "lan, far, continent, world, one-far or uneven (default: the seed decides)")
 )
 
-// regressions are seeds that once found a bug: a leader that was never forgotten, a
+// regressions are seeds that once found a bug on a LAN: a leader that was never forgotten, a
 // checkpoint on a failing disk, and a leader whose messages to all others were lost.
 var regressions = []uint64{298105081787, 275561955533, 762454297553}
 
@@ -128,7 +130,11 @@ func run(t *testing.T, s uint64, only []int) (*Simulation, Outcome) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, err := New(s, dir, *topology)
+	name := *topology
+	if slices.Contains(regressions, s) {
+		name = cmp.Or(name, LAN.Name)
+	}
+	e, err := New(s, dir, name)
 	if err != nil {
 		os.Remove(dir)
 		t.Fatal(err)

@@ -66,6 +66,7 @@ func New(seed uint64, dir, topology string) (*Simulation, error) {
 	if rng.IntN(2) == 0 {
 		s.trailing = 20 + rng.Uint64N(200)
 	}
+	s.faults = append(s.faults, depositions(rng, s.length, len(s.faults)+1)...)
 	var err error
 	if s.topology, err = chooseTopology(rng, topology); err != nil {
 		return nil, err
@@ -122,7 +123,7 @@ func (s *Simulation) Run() {
 	}
 	s.load = &Load{
 		net: s.net, nodes: servers, seed: s.Seed, history: s.history, log: s.log,
-		stop: stop, end: end, upload: s.cluster.upload,
+		stop: stop, end: end, upload: s.cluster.upload, probes: probes{c: s.cluster},
 	}
 	defer func() {
 		stopWriting()

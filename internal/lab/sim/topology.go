@@ -48,14 +48,16 @@ func farTopologies(rng *rand.Rand) []Topology {
 	return []Topology{Continent, World, OneFar, uneven(rng)}
 }
 
-// chooseTopology returns the topology of the given name. For "far" it picks one with long lines.
+// chooseTopology returns the topology of the given name. For "far" it picks one with long lines, and
+// for "" it does so half of the time.
 func chooseTopology(rng *rand.Rand, name string) (Topology, error) {
 	far := farTopologies(rng)
 	picked := far[rng.IntN(len(far))]
-	switch name {
-	case "", LAN.Name:
+	near := rng.IntN(2) == 0 // drawn in any case, so that the name changes nothing else about a seed
+	switch {
+	case name == LAN.Name, name == "" && near:
 		return LAN, nil
-	case "far":
+	case name == "far", name == "":
 		return picked, nil
 	}
 	for _, t := range far {
