@@ -3,6 +3,7 @@ package matrix
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"time"
 
@@ -67,8 +68,8 @@ func processScenarios() []scenario {
 			name: "restart-storm",
 			fault: "about every second a random node is killed, and restarted within 1.5 s, for a minute (ten with " +
 				"LONG=1); half of the runs have five nodes",
-			expect: "9 of 10 seconds in which a majority accepts connections see a commit; all nodes are ready within 10 " +
-				"s of the last kill",
+			expect: "9 of 10 seconds in which a majority serves, and has served for a second, see a commit; all nodes " +
+				"are ready within 10 s of the last kill",
 			run: restartStorm,
 		},
 		{
@@ -226,8 +227,9 @@ func restartBKillC(e *env) {
 	e.healed()
 }
 
-// restartStorm kills and restarts random nodes. Of the seconds in which a majority is up, nine in ten
-// must see a commit.
+// restartStorm kills and restarts random nodes. Of the seconds in which a majority serves, nine in ten
+// must see a commit. The first second after the majority's return does not count: it is for the
+// election, and for the backoff of the waiting clients.
 func restartStorm(e *env) {
 	nodes := 3 + 2*e.rng.IntN(2)
 	e.start(setup{nodes: nodes})
@@ -237,31 +239,24 @@ func restartStorm(e *env) {
 		length = 10 * time.Minute
 	}
 	back := make(map[*local.Node]time.Time) // killed nodes, and when to restart them
-	starting := make(map[*local.Node]bool)  // restarted nodes whose peer port is not open yet
-	quorate := func() bool {
-		for n := range starting {
-			if conn, err := net.Dial("tcp", n.Peer); err == nil {
-				conn.Close()
-				delete(starting, n)
-			}
-		}
-		return len(back)+len(starting) <= nodes/2
-	}
+	starting := make(map[*local.Node]bool)  // restarted nodes that do not serve yet
+	var lastMinority time.Time              // when no majority was seen to serve for the last time
 	seconds, commits := 0, 0
 	end, kill := time.Now().Add(length), time.Now()
 	for time.Now().Before(end) {
-		acked, whole := e.load.Acked.Load(), quorate()
-		for second := time.Now(); time.Since(second) < time.Second; time.Sleep(5 * time.Millisecond) {
+		second, acked := time.Now(), e.load.Acked.Load()
+		for ; time.Since(second) < time.Second; time.Sleep(5 * time.Millisecond) {
 			now := time.Now()
-			n := e.Nodes()[e.rng.IntN(nodes)]
 			if now.After(kill) {
+				// All is drawn for each kill, so that the seed decides the schedule.
+				n, down := e.Nodes()[e.rng.IntN(nodes)], e.randomDuration(100*time.Millisecond, 1500*time.Millisecond)
+				kill = now.Add(e.randomDuration(700*time.Millisecond, 1300*time.Millisecond))
 				if n.PID() != 0 {
 					e.fault("kill", "%s", n.Name)
 					n.Kill()
 					delete(starting, n)
-					back[n] = now.Add(e.randomDuration(100*time.Millisecond, 1500*time.Millisecond))
+					back[n] = now.Add(down)
 				}
-				kill = now.Add(e.randomDuration(700*time.Millisecond, 1300*time.Millisecond))
 			}
 			for n, at := range back {
 				if now.After(at) {
@@ -270,15 +265,19 @@ func restartStorm(e *env) {
 					starting[n] = true
 				}
 			}
-			whole = whole && quorate()
-		}
-		if whole {
-			seconds++
-			if e.load.Acked.Load() > acked {
-				commits++
-			} else {
-				e.note("a second without a commit")
+			if len(back)+len(starting) > nodes/2 {
+				lastMinority = time.Now()
 			}
+			maps.DeleteFunc(starting, func(n *local.Node, _ bool) bool { return serves(n) })
+		}
+		if second.Sub(lastMinority) < time.Second {
+			continue
+		}
+		seconds++
+		if e.load.Acked.Load() > acked {
+			commits++
+		} else {
+			e.note("a second without a commit")
 		}
 	}
 	for n := range back {
@@ -286,14 +285,25 @@ func restartStorm(e *env) {
 	}
 	e.healed()
 	e.remarks = append(e.remarks, fmt.Sprintf("commits in %d of %d seconds with a majority", commits, seconds))
-	if commits*10 < seconds*9 {
-		e.Errorf("commits in only %d of %d seconds in which a majority ran", commits, seconds)
+	if commits == 0 || commits*10 < seconds*9 {
+		e.Errorf("commits in only %d of %d seconds in which a majority served", commits, seconds)
 	}
 	ctx, cancel := context.WithTimeout(e.Context(), commitsWithin)
 	defer cancel()
 	if err := e.WaitReady(ctx); err != nil {
 		e.Errorf("not healed %v after the last kill: %v", commitsWithin, err)
 	}
+}
+
+// serves reports whether a node has finished its start. Its ports do not show that, because it opens them
+// before it reads its data. It opens its admin socket last.
+func serves(n *local.Node) bool {
+	conn, err := net.Dial("unix", harness.AdminSocket(n))
+	if err != nil {
+		return false
+	}
+	conn.Close()
+	return true
 }
 
 // slowFollower compares the p99 latency of sending before, while and after a follower is slow.
