@@ -76,8 +76,8 @@ chaos-compose: ## the same against containers; needs Docker
 	deploy/chaos-compose.sh
 
 .PHONY: sim
-sim: ## simulate SEEDS (1000) clusters with random faults; SEED=n is the first seed
-	cd internal/lab/sim && $(GO) test -run '^TestSim$$' -count=1 -timeout 60m -seeds $(SEEDS) -seed $(SEED)
+sim: ## simulate SEEDS (1000) clusters with random faults; SEED=n is the first seed; TOPOLOGY=lan or far
+	cd internal/lab/sim && $(GO) test -run '^TestSim$$' -count=1 -timeout 120m -seeds $(SEEDS) -seed $(SEED) -topology '$(TOPOLOGY)'
 
 .PHONY: model-files
 model-files: ## search 20,000 random schedules for one that loses a file; SEED=n is the first seed
