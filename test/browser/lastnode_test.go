@@ -88,9 +88,13 @@ func TestLastNodeCanBeRead(t *testing.T) {
 	unknown.sees(".news", "cannot confirm your login")
 	unknown.until(fmt.Sprintf(`localStorage['parley.login'] === %q`, unknownLogin))
 
+	newcomer := open(t, browser, last.Client)
+	newcomer.Do(typeInto("#name", "Cy\r"))
+	newcomer.sees("#wrong", "you will join when more nodes are back")
+
 	ann.Do(script(`self.sameDocument = true`))
 	mustStart(t, second)
-	for _, p := range []person{ann, ben} {
+	for _, p := range []person{ann, ben, newcomer} {
 		p.sees("#log .msg:not(.sending)", "is anybody there?")
 		p.sees("#log .msg:not(.sending)", "still here")
 		p.Do(hidden(".news"))

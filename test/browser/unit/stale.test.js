@@ -2,7 +2,9 @@ import { isLoginProvisional, logInProvisionally, whenLoginSettled } from '../pag
 import { call, checkCluster, cluster, login, majorityRegained } from '../page/api/cluster.js';
 import { watch } from '../page/api/watch.js';
 import { load } from '../page/lib/storage.js';
-import { conversationNamed, loadConversations, markRead } from '../page/model/conversations.js';
+import {
+  conversationNamed, loadConversations, loadUnlistedMail, markRead, setReady, setVisible,
+} from '../page/model/conversations.js';
 import { id, until } from './node.js';
 import { equal, ok, test } from './testing.js';
 
@@ -68,11 +70,21 @@ test('without a majority, an action is refused, while a message and the watch wa
   await setNodes({ n1: { asOf: LATER } });
   watch(id(1), {});
   const sent = call('Send', {}, { withoutMajority: 'wait' });
+  const later = performance.now() + 60e3;
+  performance.now = () => later;
   ok((await call('SetRoom').catch(refusal => refusal.message)).includes('needs a majority'));
+  delete performance.now;
   equal([calls(), sockets], [[], 0]);
   await setNodes({ n1: {} });
   await sent;
   await until(() => sockets > 0);
+});
+
+test('an action outlasts a short loss of the majority', async () => {
+  await setNodes({ n1: { asOf: LATER } });
+  const answer = call('SetRoom');
+  await setNodes({ n1: { answers: { SetRoom: { done: true } } } });
+  equal(await answer, { done: true });
 });
 
 test('without a majority, the checks become rare', async () => {
@@ -95,6 +107,19 @@ test('without a majority, nothing is marked as read', async () => {
   await loadConversations();
   markRead('#ops');
   equal(conversationNamed('#ops').unread, 2);
+});
+
+test('mail is not acknowledged until a majority has confirmed that the tab has all of it', async () => {
+  await setNodes({ n1: { asOf: LATER } });
+  await loadUnlistedMail();
+  setReady();
+  await setNodes({ n1: {} });
+  setVisible(true); // this reports what can be reported
+  await call('History');
+  equal(calls(), ['n1 History']);
+  await loadUnlistedMail();
+  setVisible(true);
+  await until(() => calls().includes('n1 Ack'));
 });
 
 test('a stale answer that arrives after the majority is back is asked for again', async () => {

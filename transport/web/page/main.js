@@ -14,8 +14,8 @@ import { sentence } from './lib/format.js';
 import { fromHash } from './lib/names.js';
 import { clearStorage, load, onChangedElsewhere, save } from './lib/storage.js';
 import {
-  isForMe, loadConversations, loadUnlistedMail, noteMessage, ready, refreshConversations, reloadConversations,
-  setReady, setVisible,
+  isForMe, isMailStale, loadConversations, loadUnlistedMail, noteMessage, ready, refreshConversations,
+  reloadConversations, setReady, setVisible,
 } from './model/conversations.js';
 import { conversationOf } from './model/message.js';
 import { deleteOfflineCopy, loadOfflineCopy, saveOfflineCopy } from './model/offline.js';
@@ -126,11 +126,9 @@ async function startChat(justEntered) {
   showAddress();
   try {
     const [after] = await Promise.all([loadConversations(), loadProfile(), openOutbox()]);
-    if (justEntered && !cluster.alone) await joinOrCreateRoom(FIRST_ROOM).catch(() => {}); // some users may not
-    for (const message of await loadUnlistedMail()) {
-      noteMessage(message);
-      addToTimeline(message);
-    }
+    const joining = justEntered && joinFirstRoom();
+    if (!cluster.alone) await joining;
+    await loadMail();
     setReady();
     startOutbox();
     reloadUrgent();
@@ -141,6 +139,18 @@ async function startChat(justEntered) {
     throw await watch(after, { onMessage, onEvent });
   } catch (error) {
     await endChat(asRefusal(error), authorization);
+  }
+}
+
+async function joinFirstRoom() {
+  await whenMajority();
+  await joinOrCreateRoom(FIRST_ROOM).catch(() => {}); // some users may not
+}
+
+async function loadMail() {
+  for (const message of await loadUnlistedMail()) {
+    noteMessage(message);
+    addToTimeline(message);
   }
 }
 
@@ -213,7 +223,7 @@ function onEvent(event) {
 function resync() {
   reloadUrgent();
   forgetRoomsExcept(current);
-  return Promise.all([loadRoom(current), loadProfile(), reloadConversations()]);
+  return Promise.all([loadRoom(current), loadProfile(), reloadConversations(), isMailStale() && loadMail()]);
 }
 
 // Browsers that cannot even parse these modules get the same sentence from style.css.

@@ -6,7 +6,7 @@
 import { Signal, sleep } from '../lib/async.js';
 import { sanitize } from '../lib/format.js';
 import { load, save } from '../lib/storage.js';
-import { asRefusal, readOnlyRefusal, Refusal, toError, TransientError } from './errors.js';
+import { asRefusal, Refusal, toError, TransientError } from './errors.js';
 
 const CALL_TIMEOUT_MS = 10_000;
 const SINGLE_ATTEMPT_TIMEOUT_MS = 2000;
@@ -19,6 +19,8 @@ const EACH_NODE_TIMEOUT_MS = 3000;
 /** Without a majority, the time between two checks grows from the first value to the second. */
 const FIRST_RECHECK_MS = 1000;
 const MAX_RECHECK_MS = 10_000;
+/** An action waits this long from the loss of the majority before it is refused. Most losses are shorter. */
+const GRACE_MS = 10_000;
 
 /** The methods that a node answers without a majority, if it is asked to. */
 const STALE_METHODS = [
@@ -54,6 +56,16 @@ export const majorityRegained = new Signal();
 /** Waits while no node has a majority. */
 export async function whenMajority() {
   while (cluster.alone) await clusterChanged.next();
+}
+
+/** When the majority was lost, on the clock of performance.now. */
+let aloneSince = 0;
+
+/** Waits for a majority that has only just been lost, and throws a Refusal if there still is none. */
+export async function requireMajority() {
+  await Promise.race([whenMajority(), sleep(aloneSince + GRACE_MS - performance.now())]);
+  if (cluster.alone) await Promise.race([checkCluster(), sleep(HEDGE_MS)]); // it may just have come back
+  if (cluster.alone) throw new Refusal({ message: 'this needs a majority of the nodes: try again when more are back' });
 }
 
 const canReadStale = () => cluster.answers && Boolean(cluster.asOf);
@@ -169,10 +181,7 @@ async function attemptCall(origin, method, request, timeoutMs, authorization) {
  * @param {CallOptions} options
  */
 export async function withFailover(attempt, { authorization, onFailure, withoutMajority = 'wait' }) {
-  if (cluster.alone && withoutMajority === 'refuse') {
-    await Promise.race([checkCluster(), sleep(HEDGE_MS)]); // the majority may just have come back
-    if (cluster.alone) throw readOnlyRefusal();
-  }
+  if (cluster.alone && withoutMajority === 'refuse') await requireMajority();
   let origin = serving;
   for (let attempts = 0; ; attempts++) {
     // A browser has six connections to a node, for all its tabs. Calls that the node cannot answer
@@ -282,7 +291,10 @@ export function checkCluster() {
     cluster.answers = Boolean(status);
     if (status) adoptStatus(status);
     scheduleRecheck();
-    if (cluster.alone && !wasAlone) abortRequests(); // they would wait for a leader until their time is up
+    if (cluster.alone && !wasAlone) {
+      aloneSince = performance.now();
+      abortRequests(); // they would wait for a leader until their time is up
+    }
     if (wasAlone && !cluster.alone) majorityRegained.emit();
     clusterChanged.emit();
   });

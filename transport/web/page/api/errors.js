@@ -32,10 +32,6 @@ export function toError(error) {
   return isFinal ? new Refusal(error) : new TransientError(error);
 }
 
-/** Returns the refusal of an action that needs a majority. */
-export const readOnlyRefusal = () =>
-  new Refusal({ message: 'this needs a majority of the nodes: try again when more of them are back' });
-
 /**
  * Returns error if it is a Refusal, and otherwise throws it.
  * @param {unknown} error

@@ -3,8 +3,8 @@
 // The cluster counts unread messages and finds mentions. This module adds what arrives in the watch.
 // Where that is not enough, as after an edit or when a part was read, it asks the cluster again.
 
-import { call, cluster, login } from '../api/cluster.js';
-import { asRefusal, readOnlyRefusal } from '../api/errors.js';
+import { call, cluster, login, requireMajority } from '../api/cluster.js';
+import { asRefusal } from '../api/errors.js';
 import { coalesce, Signal } from '../lib/async.js';
 import { isRoom } from '../lib/names.js';
 import { conversationOf, isAmendment, isMe, isText, mentionsMe } from './message.js';
@@ -297,8 +297,8 @@ export function markEndRead(name, lastLoaded = '') {
   markRead(name, reached < (conversations.get(name)?.active ?? '') ? reached : undefined);
 }
 
-export function markAllRead() {
-  if (cluster.alone) throw readOnlyRefusal();
+export async function markAllRead() {
+  if (cluster.alone) await requireMajority();
   for (const { name, unread } of conversations.values()) {
     if (unread) markRead(name);
   }
@@ -310,6 +310,8 @@ const unreportedMarkers = new Map();
 /** The list reflects all messages up to this ID. */
 let listedUpTo = '';
 let acknowledgedUpTo = '';
+/** The mail is from a stale read, so an acknowledgement could delete some that the tab has never had. */
+let mailIsStale = false;
 let visible = true;
 const scheduleReport = coalesce(REPORT_DELAY_MS, report);
 
@@ -335,7 +337,7 @@ async function report() {
   await ready; // an earlier acknowledgement would delete mail that has not been loaded
   // Only the mailbox has the messages of anonymous senders, so those must be read first.
   const mailIsUnread = [...conversations.values()].some(({ anonymous, unread }) => anonymous && unread);
-  if (!visible || mailIsUnread || listedUpTo === acknowledgedUpTo) return;
+  if (!visible || mailIsUnread || mailIsStale || listedUpTo === acknowledgedUpTo) return;
   acknowledgedUpTo = listedUpTo;
   call('Ack', { user: login.user, upTo: listedUpTo, rooms: true }, { withoutMajority: 'wait' });
 }
@@ -344,11 +346,17 @@ async function report() {
 export async function loadUnlistedMail() {
   /** @type {Message[]} */
   const mail = [];
+  let isStale = false;
   for (let more = true; more;) {
     const page = await call('Inbox', { user: login.user, after: mail.at(-1)?.id });
     mail.push(...page.messages ?? []);
     more = page.more;
+    isStale ||= cluster.alone;
   }
   await Promise.all(mail.map(message => whenListed(conversationOf(message))));
+  mailIsStale = isStale;
   return mail.filter(message => !conversations.has(conversationOf(message)));
 }
+
+/** Reports whether loadUnlistedMail must be repeated when the majority is back. Nothing is acknowledged until then. */
+export const isMailStale = () => mailIsStale;

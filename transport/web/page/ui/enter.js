@@ -1,7 +1,7 @@
 // The form in which people sign up or log in.
 
 import { logIn, logInByName, logInProvisionally, signUp } from '../api/account.js';
-import { call, checkCluster, cluster, clusterChanged, login } from '../api/cluster.js';
+import { call, checkCluster, cluster, clusterChanged, login, majorityRegained } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { sentence } from '../lib/format.js';
 import { toName } from '../lib/names.js';
@@ -23,10 +23,17 @@ export function initEnter(onEntered) {
     submit.textContent = cluster.alone ? 'Log in to read' : 'Join';
     if (cluster.alone) $('.secret').hidden = false;
   });
+  // What has failed without a majority is tried again with one, unless the user has typed something since.
+  let awaitsMajority = false;
+  $('#enter form').oninput = () => {
+    awaitsMajority = false;
+  };
+  majorityRegained.listen(() => awaitsMajority && submit.click());
   $('#enter form').onsubmit = onSubmit(async () => {
     submit.disabled = true;
     const problem = await enter(toName(nameInput.value), passwordInput.value).catch(explain);
     $('#wrong').textContent = problem;
+    awaitsMajority = Boolean(problem) && cluster.alone;
     if (!problem) await onEntered();
     submit.disabled = false;
   });
@@ -80,7 +87,7 @@ async function enterToRead(user, password) {
   passwordInput.focus();
   return password
     ? `This is not the password of ${user}, as far as this node knows. If you have just changed it, try the old one.`
-    : 'Type your password. New users can join only when more nodes are back.';
+    : 'Type your password. If you are new here, wait: you will join when more nodes are back.';
 }
 
 /** @param {unknown} error */
