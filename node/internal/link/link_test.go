@@ -360,7 +360,7 @@ func TestCommitIndexIsBounded(t *testing.T) {
 	})
 	p.a.SetDurable(func(commit uint64) uint64 { return min(commit, 7) })
 	for _, commit := range []uint64{5, 9} {
-		req := &raft.AppendEntriesRequest{RPCHeader: head(), Term: 1, PrevLogEntry: 3, PrevLogTerm: 1, LeaderCommitIndex: commit}
+		req := &raft.AppendEntriesRequest{RPCHeader: head(), Term: 1, PrevLogEntry: 9, PrevLogTerm: 1, LeaderCommitIndex: commit}
 		if err := p.a.AppendEntries("server-b", "b", req, new(raft.AppendEntriesResponse)); err != nil {
 			t.Fatal(err)
 		}

@@ -85,3 +85,26 @@ func TestBacklogHasOnlyCommittedEntries(t *testing.T) {
 		}
 	}
 }
+
+// A pipeline can leave entries at a follower that the leader does not know of. If that leader is deposed, learns
+// its successor's commit index, and then repeats a part of them, the follower must not commit the rest.
+func TestFollowerCommitsOnlyWhatTheRequestMatches(t *testing.T) {
+	follower := newVoter(t, raft.Voter)
+	send := func(last, commit uint64) {
+		req := &raft.AppendEntriesRequest{
+			RPCHeader: head(), Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: commit,
+		}
+		for index := uint64(2); index <= last; index++ {
+			req.Entries = append(req.Entries, &raft.Log{Index: index, Term: 2, Type: raft.LogNoop})
+		}
+		var resp raft.AppendEntriesResponse
+		if err := follower.candidates.AppendEntries("voter", "n1", req, &resp); err != nil || !resp.Success {
+			t.Fatalf("entries up to %d: %+v, %v", last, resp, err)
+		}
+	}
+	send(9, 1)
+	send(5, 20)
+	if commit := follower.raft.CommitIndex(); commit != 5 {
+		t.Errorf("the follower has committed up to %d, but its log is known to match only up to 5", commit)
+	}
+}

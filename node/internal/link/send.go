@@ -111,6 +111,9 @@ func (t *Transport) sleep(d time.Duration) {
 
 // entriesRequest returns the request to send in place of Raft's. Its header also has the checksum of
 // the preceding entry, and its commit index is capped at what this node has on disk.
+//
+// The commit index is also capped at the request's last entry, because hashicorp/raft would commit what a
+// follower has beyond that, too. A pipeline can leave such entries, and a later leader may have replaced them.
 func (t *Transport) entriesRequest(id raft.ServerID, args *raft.AppendEntriesRequest) raft.AppendEntriesRequest {
 	req := *args
 	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
@@ -123,6 +126,7 @@ func (t *Transport) entriesRequest(id raft.ServerID, args *raft.AppendEntriesReq
 	if durable := t.durable.Load(); durable != nil {
 		req.LeaderCommitIndex = (*durable)(args.LeaderCommitIndex)
 	}
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, args.PrevLogEntry+uint64(len(args.Entries)))
 	return req
 }
 
