@@ -66,14 +66,20 @@ func (n *Node) rivals(leader raft.ServerID) (rivals []raft.Server, ok bool) {
 }
 
 // electionRank returns this node's place, from 0, in the order in which it and its rivals should campaign.
-// last has the last log indexes by node name, and a missing one counts as equal to this node's. The longest
-// log comes first, because no node votes for a log shorter than its own. Ties go by the order of Raft's configuration.
+// The longest log comes first, because no node votes for a log shorter than its own. Ties go by the order of
+// Raft's configuration.
+//
+// last has the last log indexes by node name. A missing one counts as equal to this node's, unless there is no
+// connection to that rival. Then it is probably down, and nobody should wait for its turn.
 func (n *Node) electionRank(rivals []raft.Server, last map[string]uint64) (rank int) {
 	order := serverNames(n.servers())
 	mine := last[n.cfg.Name]
 	for _, name := range serverNames(rivals) {
 		theirs, ok := last[name]
 		if !ok {
+			if !n.connected(name) {
+				continue
+			}
 			theirs = mine
 		}
 		if theirs > mine || theirs == mine && slices.Index(order, name) < slices.Index(order, n.cfg.Name) {

@@ -203,7 +203,7 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 		}
 		if !ok || id.Server != string(s.ID) {
 			delete(d.caughtUp, s.ID)
-			if n.cfg.Network.Peer(string(s.Address)).Err() != nil { // one that is only slow to answer may well lag
+			if !n.connected(string(s.Address)) { // one that is only slow to answer may well lag
 				n.lags.forget(string(s.Address))
 			}
 			continue

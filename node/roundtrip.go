@@ -69,8 +69,8 @@ func (r *roundTrips) farthest() time.Duration {
 	return ifFar(longest)
 }
 
-// toMajority returns the distance to the nearest majority of the voters: the least time in which this
-// node could commit an entry.
+// toMajority returns the distance to the nearest majority of the voters that are connected: the least
+// time in which this node could commit an entry.
 func (r *roundTrips) toMajority() time.Duration { return time.Duration(r.majority.Load()) }
 
 func estimate(samples []time.Duration) time.Duration {
@@ -125,6 +125,11 @@ func (n *Node) peerNames() []string {
 	return slices.DeleteFunc(names, func(name string) bool { return name == n.cfg.Name })
 }
 
+// connected reports whether the named node is this one, or has a connection from it.
+func (n *Node) connected(name string) bool {
+	return name == n.cfg.Name || n.cfg.Network.Peer(name).Err() == nil
+}
+
 // startPings starts a goroutine for each node whose round trip is not being measured yet.
 func (n *Node) startPings(ctx context.Context) {
 	for _, name := range n.peerNames() {
@@ -158,13 +163,16 @@ func (n *Node) pingNode(ctx context.Context, name string) {
 // adaptToDistance updates what depends on the round trips and on this node's role: the distance to a
 // majority, and Raft's timeouts.
 func (n *Node) adaptToDistance() {
+	voters := serverNames(n.voters())
 	var distances []time.Duration // 0 for this node
-	for _, s := range n.voters() {
-		distances = append(distances, n.roundTrips.distance(string(s.Address)))
+	for _, name := range voters {
+		if n.connected(name) { // a near voter that is down acknowledges nothing
+			distances = append(distances, n.roundTrips.distance(name))
+		}
 	}
-	if len(distances) > 0 {
+	if majority := len(voters)/2 + 1; len(distances) >= majority {
 		slices.Sort(distances)
-		n.roundTrips.majority.Store(int64(distances[len(distances)/2]))
+		n.roundTrips.majority.Store(int64(distances[majority-1]))
 	}
 
 	current := n.raft.ReloadableConfig()

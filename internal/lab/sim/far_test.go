@@ -185,6 +185,39 @@ func TestSilentLeaderIsReplacedQuickly(t *testing.T) {
 	}
 }
 
+// The survivors do not wait for the turn of a node that is down, although it would be the first to campaign.
+func TestNobodyWaitsForACandidateThatIsDown(t *testing.T) {
+	t.Parallel()
+	withLeader(t, 5, World, func(t *testing.T, c *Cluster) {
+		c.Crash("n2", true)
+		time.Sleep(5 * time.Second)
+		defer isolate(c, "n1")()
+		if took, limit := sendAt(t, c, "n3"), 1800*ms; took > limit {
+			t.Errorf("a send took %v, limit %v", took, limit)
+		}
+	})
+}
+
+// A leader that has lost its near follower depends on the far one, and begins to pipeline.
+func TestEntriesArePipelinedWhenTheNearFollowerIsDown(t *testing.T) {
+	t.Parallel()
+	withLeader(t, 3, OneFar, func(t *testing.T, c *Cluster) {
+		c.Crash("n2", true)
+		time.Sleep(5 * time.Second)
+		took := make([]time.Duration, 50)
+		var sends sync.WaitGroup
+		for i := range took {
+			sends.Go(func() { took[i] = sendAt(t, c, "n1") })
+			time.Sleep(23 * ms)
+		}
+		sends.Wait()
+		slices.Sort(took)
+		if median, floor := took[len(took)/2], 200*ms; median > floor+floor/10 {
+			t.Errorf("the median of a send is %v, and the floor %v", median, floor)
+		}
+	})
+}
+
 // One follower that does not hear the leader cannot depose it.
 func TestOneDeafFollowerCausesNoElection(t *testing.T) {
 	t.Parallel()
