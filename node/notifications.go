@@ -25,15 +25,8 @@ func (n *Node) sendNotifications(ctx context.Context) {
 
 // sendNotificationsInTerm runs the sender of push notifications until leadership changes.
 func (n *Node) sendNotificationsInTerm(ctx context.Context, l *leadership, term uint64) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := l.whileCurrent(ctx)
 	defer cancel()
-	n.background(func() {
-		select {
-		case <-l.changed():
-			cancel()
-		case <-ctx.Done():
-		}
-	})
 	// Commit an empty entry as a barrier. After it, the state has all progress that was proposed
 	// earlier, even by commands whose result never arrived.
 	if err := n.proposer.admin(ctx, func(*fsm.Batch) {}); err != nil {

@@ -86,7 +86,7 @@ const (
 	// it pauses.
 	maxPending = 16384
 	// maxConns is the maximum number of connections, in both directions. Each other node
-	// needs about ten, and twice fileConns.
+	// needs about fifteen, and twice transferConns and promptConns.
 	maxConns = 512
 )
 
