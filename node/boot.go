@@ -87,6 +87,7 @@ func (n *Node) checkReplaced(ctx context.Context) {
 	}
 }
 
+// othersSayReplaced reports whether another node has a cluster without this one, or refuses its certificate.
 func (n *Node) othersSayReplaced(ctx context.Context) bool {
 	names := serverNames(n.servers())
 	own := n.store.EntryID(n.raft.LastIndex())

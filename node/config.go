@@ -30,7 +30,7 @@ type Network interface {
 	// SetAddr tells the network the address of a node.
 	SetAddr(name, addr string)
 	// RevokeCerts makes the network refuse the named node's certificates that were issued before the
-	// given time. On that node, Peer.Err then has CodePermissionDenied.
+	// given time. On that node, and on no other, Peer.Err then has CodePermissionDenied.
 	RevokeCerts(name string, before time.Time)
 }
 

@@ -197,7 +197,8 @@ func (n *Network) sendPreface(ctx context.Context, t *tls.Conn, name string, k k
 		return err
 	}
 	if err := n.checkCert(name, t.ConnectionState()); err != nil {
-		return err
+		// Not wrapped: CodePermissionDenied from a dial means that this node's own certificate is revoked.
+		return errors.New(err.Error())
 	}
 	werr := preface{generation: n.generation(), kind: k, from: n.cfg.Name}.write(t)
 	generation, err := readAnswer(t)

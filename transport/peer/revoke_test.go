@@ -3,6 +3,7 @@ package peer
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,7 +27,14 @@ func TestRevokeCerts(t *testing.T) {
 	removed := certs.Issued(n2.Certs().Leaf()).Add(time.Second)
 	n1.RevokeCerts("n2", removed)
 	eventually(t, "n2 hears that it is revoked", func() bool { return parley.CodeOf(n2.Peer("n1").Err()) == parley.CodePermissionDenied })
-	eventually(t, "n1 does not connect to it", func() bool { return parley.CodeOf(n1.Peer("n2").Err()) == parley.CodePermissionDenied })
+	var refusal error
+	eventually(t, "n1 does not connect to it", func() bool {
+		refusal = n1.Peer("n2").Err()
+		return refusal != nil && strings.Contains(refusal.Error(), "n2 was removed")
+	})
+	if parley.CodeOf(refusal) == parley.CodePermissionDenied {
+		t.Error("n1 is told that its own certificate is revoked:", refusal)
+	}
 
 	files := certs.Paths(dir, "n2")
 	eventually(t, "a certificate that was made later", func() bool {
