@@ -44,7 +44,8 @@ func (n *Node) upToDate() time.Time {
 }
 
 // trackContact keeps upToDate current while the cluster is idle. It stores the time seldom while there
-// is a leader, and once more when the leader is lost or the node stops.
+// is a leader, and once more when the leader is lost or the node stops. If the cluster's clocks are set
+// back, so is the time.
 func (n *Node) trackContact(ctx context.Context) {
 	defer n.storeContact(0)
 	for pause.For(ctx, time.Second) {
@@ -52,20 +53,22 @@ func (n *Node) trackContact(ctx context.Context) {
 		switch {
 		case n.leader.Load().ID == "":
 			n.storeContact(0)
-		case now.Sub(n.upToDate()) >= confirmEvery && n.confirmUpToDate(ctx) == nil:
+		case now.Sub(n.upToDate()).Abs() >= confirmEvery && n.confirmUpToDate(ctx) == nil:
 			n.contact.upToDate.Store(now.Unix())
 			n.storeContact(storeContactEvery)
 		}
 	}
 }
 
-// storeContact stores the time of the last contact, if a restart would otherwise lose more than slack.
+// storeContact stores the time of the last contact, if a restart would otherwise lose more than slack,
+// or state a time that is too late.
 func (n *Node) storeContact(slack time.Duration) {
 	c := &n.contact
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	upToDate := n.upToDate()
-	if upToDate.Sub(c.stored.UpToDate) > slack && upToDate.Sub(n.fsm.Now()) > slack {
+	tooEarly := upToDate.Sub(c.stored.UpToDate) > slack && upToDate.Sub(n.fsm.Now()) > slack
+	if tooEarly || c.stored.UpToDate.After(upToDate) {
 		n.storeContactLocked()
 	}
 }

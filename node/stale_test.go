@@ -41,3 +41,20 @@ func TestOwnClockOnlyRefuses(t *testing.T) {
 	clocks.set("n1", -year)
 	eventually(t, "the time for expiry advances", func() bool { return n.ExpiryTime().After(stands) })
 }
+
+// The clocks of a quiet cluster can go back, because no entry holds its time. A node that kept the later time
+// would claim data that it does not have, and let all tokens expire at its next restart.
+func TestContactFollowsClocksThatAreSetBack(t *testing.T) {
+	t.Parallel()
+	const year = 365 * 24 * time.Hour
+	c := newCluster(t, 1, nil)
+	c.announced()
+	n := c.leader()
+	n.contact.upToDate.Store(time.Now().Add(year).Unix()) // as trackContact does while the clocks are ahead
+	n.storeContact(0)
+	eventually(t, "the stored time is not in the future", func() bool {
+		stored, err := n.store.Contact()
+		return err == nil && time.Until(stored.UpToDate) < time.Minute
+	})
+	checkTime(t, "the time of the node's data", n.upToDate())
+}
