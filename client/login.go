@@ -60,9 +60,10 @@ func (c *Client) login(ctx context.Context, l *link) error {
 	if who == (parley.Credentials{}) {
 		return nil
 	}
-	// A node without a majority cannot say that a ticket has ended, so a stale login does not try one.
-	if who.Password != "" && ticket != "" && parley.StaleReadsOf(ctx) == nil {
-		if r, err := c.loginWith(ctx, l, user, parley.Credentials{Token: ticket}); err != nil || r.Code == parley.CodeOK {
+	if who.Password != "" && ticket != "" {
+		switch r, err := c.loginWith(ctx, l, user, parley.Credentials{Token: ticket}); {
+		case parley.CodeOf(err) == parley.CodeNoQuorum: // the node cannot judge the ticket, but may know the password
+		case err != nil, r.Code == parley.CodeOK:
 			return err
 		}
 	}

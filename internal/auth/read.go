@@ -301,6 +301,9 @@ func (s *service) Watch(ctx context.Context, user string, after parley.MessageID
 // Subscribe implements [parley.Subscriber]. It checks the caller's rights again before each message.
 // An idle watch is checked periodically by [Authorizer.sweep].
 func (s *service) Subscribe(ctx context.Context, user string, after parley.MessageID, ready func()) parley.Next {
+	if s.readOnly {
+		return parley.Ended(needsFullLogin.Err())
+	}
 	refusal, owner := s.permitReading(user)
 	w := &watch{s: s, user: owner}
 	err := refusal.Err()

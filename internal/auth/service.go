@@ -25,7 +25,7 @@ type service struct {
 	scope    parley.Scope
 	room     string    // the room to which the token is restricted, or ""
 	label    string    // the token's label
-	expires  time.Time // when the token expires; zero if it never does
+	expires  time.Time // when the token or the read-only ticket expires; zero if the login never does
 
 	protected parley.MessageID // the log position at which the user first got a password, or 0
 

@@ -63,11 +63,47 @@ func TestTicketOfStaleLoginOnlyReads(t *testing.T) {
 	}
 	_, err := parley.FilesOf(reader).Upload(s.ctx, parley.Upload{Body: strings.NewReader("graph")})
 	refused(parley.Upload{}, err)
+	_, _, err = parley.Subscribe(s.ctx, reader, "ann", 0, func() {})()
+	refused(&watch{}, err)
 
 	issued := s.fake.Now()
 	s.fake.Clock = func() time.Time { return issued.Add(ticketLifetime) }
 	if _, _, err := s.guard.Login(s.ctx, parley.Credentials{Token: ticket}); err == nil {
 		t.Error("the ticket is valid after its hour")
+	}
+	if _, err := parley.Ask(s.ctx, reader, parley.Inbox{User: "ann"}); parley.CodeOf(err) != parley.CodeUnauthenticated {
+		t.Error("a connection that has logged in with the ticket, after its hour:", err)
+	}
+}
+
+// fastNode has restarted with a clock that is ahead. It learns the cluster's time with its first read.
+type fastNode struct {
+	Cluster
+	ahead time.Duration
+}
+
+func (n *fastNode) ExpiryTime() time.Time { return n.Now().Add(n.ahead) }
+
+func (n *fastNode) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
+	r, err := n.Cluster.Get(ctx, q)
+	if err == nil {
+		n.ahead = 0
+	}
+	return r, err
+}
+
+// A client discards its ticket at CodeUnauthenticated, so one node's clock must not cause that.
+func TestOnlyTheClustersTimeCallsATicketWrong(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	_, id, err := s.guard.Login(s.ctx, s.creds["ann"])
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, cluster := range map[parley.Code]Cluster{parley.CodeOK: s.fake, parley.CodeNoQuorum: loneNode{s.fake}} {
+		auth := quick(Config{Cluster: &fastNode{cluster, 24 * time.Hour}})
+		if _, _, err := auth.Login(s.ctx, parley.Credentials{Token: id.Ticket}); parley.CodeOf(err) != want {
+			t.Errorf("got %v, want %v", err, want)
+		}
 	}
 }
 

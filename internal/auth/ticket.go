@@ -93,10 +93,28 @@ func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t t
 		readOnly:    b[24] != 0,
 		user:        string(b[head:]),
 	}
-	if !hmac.Equal(sum, signTicket(key, b)) || !t.validAt(auth.cluster.ExpiryTime()) {
+	if !hmac.Equal(sum, signTicket(key, b)) {
 		return t, true, errWrong
 	}
-	return t, true, nil
+	return t, true, auth.checkTicketTime(ctx, &t)
+}
+
+// checkTicketTime returns an error if a ticket has expired. If only this node's own clock says so, it first
+// asks for a majority, and so learns the cluster's time.
+func (auth *Authorizer) checkTicketTime(ctx context.Context, t *ticket) error {
+	if t.validAt(auth.cluster.ExpiryTime()) {
+		return nil
+	}
+	if !t.validAt(auth.cluster.Now()) {
+		return errWrong
+	}
+	if _, err := auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil {
+		return err
+	}
+	if !t.validAt(auth.cluster.ExpiryTime()) {
+		return errWrong
+	}
+	return nil
 }
 
 // validAt reports whether the ticket has not expired. A read-only ticket is dated by one node's clock, so
@@ -121,7 +139,10 @@ func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ti
 		return nil, err
 	}
 	s := auth.passwordService(c, &a)
-	s.ticket, s.readOnly = true, t.readOnly
+	s.ticket = true
+	if t.readOnly {
+		s.readOnly, s.expires = true, t.expires
+	}
 	return s, nil
 }
 
