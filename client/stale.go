@@ -56,8 +56,13 @@ func (c *Client) getStale(ctx context.Context, q parley.Query) (parley.Result, e
 		if denied := source.link.denied; denied.Code != parley.CodeOK {
 			return denied, nil
 		}
-		r, err := source.link.conn.Get(ctx, q)
-		if err == nil || !parley.CodeOf(err).Retryable() {
+		attempt, reads := parley.WithStale(ctx)
+		r, err := source.link.conn.Get(attempt, q)
+		// If the node has lost its majority since the survey, the others may still have one. That is checked
+		// only once, because a slow node can pass every survey and then fail to confirm the read.
+		lostMajority := try == 0 && source.majority && !reads.AsOf().IsZero()
+		if !lostMajority && (err == nil || !parley.CodeOf(err).Retryable()) {
+			parley.StaleReadsOf(ctx).Record(reads.AsOf())
 			return r, err
 		}
 		if ctx.Err() == nil && parley.CodeOf(err) != parley.CodeOverloaded {

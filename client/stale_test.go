@@ -73,6 +73,55 @@ func TestStaleReadsGoOnWhenTheirNodeDies(t *testing.T) {
 	}
 }
 
+// cutOffNode reaches a majority until it is cut off.
+type cutOffNode struct {
+	staleNode
+	cutOff func() bool
+}
+
+func (s cutOffNode) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
+	if s.cutOff() {
+		s.asOf = time.Unix(1000, 0)
+	}
+	return s.staleNode.Get(ctx, q)
+}
+
+func TestStaleReadLeavesANodeThatHasLostItsMajority(t *testing.T) {
+	cl := newCluster(t, 2)
+	cl.lead(-1)
+	var withMajority atomic.Pointer[testNode]
+	for _, n := range cl.nodes {
+		n.svc = cutOffNode{staleNode{Service: cl.fake, node: n}, func() bool { return withMajority.Load() != n }}
+	}
+	c := open(t, Config{Servers: cl.addrs()})
+	for _, n := range cl.nodes {
+		withMajority.Store(n)
+		ctx, reads := parley.WithStale(testContext(t))
+		if r, err := parley.Ask(ctx, c, parley.Users{}); err != nil || r.Names[0] != n.id || !reads.AsOf().IsZero() {
+			t.Errorf("read from %v as of %v, %v; want %s", r.Names, reads.AsOf(), err, n.id)
+		}
+	}
+}
+
+// A node that has restarted alone cannot confirm that a ticket has expired, but it can check the password.
+func TestUnconfirmedTicketFallsBackOnThePassword(t *testing.T) {
+	cl := newCluster(t, 1)
+	cl.lead(-1)
+	node := cl.nodes[0]
+	node.login = func(_ context.Context, who parley.Credentials) (parley.Service, parley.Identity, error) {
+		if who.Password == "" {
+			return nil, parley.Identity{}, parley.Errorf(parley.CodeNoQuorum, "no leader")
+		}
+		return staleNode{Service: cl.fake, node: node}, parley.Identity{User: "ann", Ticket: "ticket"}, nil
+	}
+	c := open(t, Config{Servers: cl.addrs(), Credentials: Static(parley.Credentials{User: "ann", Password: "right"})})
+	for range 2 { // the first login gets the ticket
+		if _, err := parley.Ask(testContext(t), c, parley.Status{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestUnconfirmedPasswordIsNotRetried(t *testing.T) {
 	cl := newCluster(t, 1)
 	cl.lead(-1)
