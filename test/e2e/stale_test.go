@@ -42,6 +42,21 @@ func TestLastNodeCanBeRead(t *testing.T) {
 		}
 		return nil
 	})
+	passwordFile := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(passwordFile, []byte(password), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run := func(command string, timeout time.Duration) (int, string, string) {
+		return harness.RunParley(t, append(strings.Fields(command), "--servers", last.Client,
+			"--user", "ann", "--password-file", passwordFile, "--timeout", timeout.String())...)
+	}
+	harness.Eventually(t, func() error {
+		_, stdout, stderr := run("token revoke --all", wait.Timeout)
+		if !strings.Contains(stderr, "warning: probably not applied on n3. ") {
+			return fmt.Errorf("token revoke: %s%s", stdout, stderr)
+		}
+		return nil
+	})
 	second.Kill()
 
 	const history = "/parley.v1.ChatService/History?stale"
@@ -67,14 +82,6 @@ func TestLastNodeCanBeRead(t *testing.T) {
 		t.Errorf("gRPC: %v, %v, trailer %v", users, err, trailer)
 	}
 
-	passwordFile := filepath.Join(t.TempDir(), "password")
-	if err := os.WriteFile(passwordFile, []byte(password), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	run := func(command string, timeout time.Duration) (int, string, string) {
-		return harness.RunParley(t, append(strings.Fields(command), "--servers", last.Client,
-			"--user", "ann", "--password-file", passwordFile, "--timeout", timeout.String())...)
-	}
 	for command, want := range map[string]string{
 		"history carl": "graph.png", "search graph --json": `"as_of":"`, "file get carl -o -": "the runbook", "list": "carl",
 	} {

@@ -3,6 +3,7 @@ package chat
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -136,8 +137,14 @@ func newTokenRevokeCmd(a *cli.App) *cobra.Command {
 					return cli.Usagef("%w", err)
 				}
 			}
-			return q.RunWithUserName(cmd, func(ctx context.Context, user string, _ *client.Client, s cli.Session) error {
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
+				unreachable := unreachableNodes(ctx, c) // first, because the revocation may end this login
 				_, err := s.Do(ctx, parley.RevokeToken{User: user, ID: id, Room: room})
+				if err == nil && len(unreachable) > 0 {
+					fmt.Fprintf(q.Stderr, "warning: probably not applied on %s. Until it is back with a majority, such a node "+
+						"lets people read with the revoked tokens. If one was stolen, tell an administrator.\n",
+						cli.Escape(strings.Join(unreachable, ", ")))
+				}
 				return q.PrintResult(err, map[string]any{"user": user}, "revoked")
 			})
 		},
@@ -146,4 +153,21 @@ func newTokenRevokeCmd(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&all, "all", false, "revoke all tokens of the user")
 	cmd.Flags().StringVar(&room, "room", "", "only webhooks of this `room`; a moderator can revoke those of others")
 	return cmd
+}
+
+// unreachableNodes returns the names of the nodes that the cluster's status shows as unreachable. It
+// returns none if there is no status within half of ctx's time, so that the revocation is still sent.
+func unreachableNodes(ctx context.Context, c *client.Client) (names []string) {
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	status, _ := c.Get(ctx, parley.Status{})
+	for _, n := range status.Nodes {
+		if !n.Reachable {
+			names = append(names, n.ID)
+		}
+	}
+	return names
 }
