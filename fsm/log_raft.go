@@ -34,9 +34,18 @@ func (f *FSM) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 // ApplyBatch implements raft.BatchingFSM. The responses are those of Apply, and nil for
 // configurations.
 func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
-	responses := make([]any, len(logs))
+	responses, _ := f.ApplyEntries(logs)
+	return responses
+}
+
+// ApplyEntries is ApplyBatch. It also reports whether the entries had no other commands than Send and Ack,
+// which change nobody's rights.
+func (f *FSM) ApplyEntries(logs []*raft.Log) (responses []any, onlyMessages bool) {
+	responses = make([]any, len(logs))
+	onlyMessages = true
 	for i := 0; i < len(logs); {
 		n, err := f.applySome(logs[i:], responses[i:])
+		onlyMessages = onlyMessages && areMessages(f.ops)
 		i += n
 		if err != nil {
 			for ; i < len(logs); i++ {
@@ -44,7 +53,18 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 			}
 		}
 	}
-	return responses
+	return responses, onlyMessages
+}
+
+func areMessages(ops []op) bool {
+	for i := range ops {
+		switch ops[i].command.(type) {
+		case nil, *ackCmd: // nil is a Send
+		default:
+			return false
+		}
+	}
+	return true
 }
 
 // StoreConfiguration implements raft.ConfigurationStore.

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"io"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -17,6 +18,7 @@ type durable struct {
 	*fsm.FSM
 	store interface {
 		Commit(store.EntryID) error
+		WriteCommitted() error
 		SetSnapshot(index, term uint64)
 	}
 }
@@ -32,13 +34,18 @@ func (d durable) Apply(l *raft.Log) any { return d.ApplyBatch([]*raft.Log{l})[0]
 // ApplyBatch implements raft.BatchingFSM.
 func (d durable) ApplyBatch(logs []*raft.Log) []any {
 	if err := d.store.Commit(store.IDOf(logs[len(logs)-1])); err != nil {
-		responses := make([]any, len(logs))
-		for i := range responses {
-			responses[i] = err
-		}
+		return slices.Repeat([]any{err}, len(logs))
+	}
+	responses, onlyMessages := d.FSM.ApplyEntries(logs)
+	if onlyMessages {
 		return responses
 	}
-	return d.FSM.ApplyBatch(logs)
+	// The entries may have revoked a login. Once that is acknowledged, this node must know it even if it is
+	// killed at once, and restarts alone.
+	if err := d.store.WriteCommitted(); err != nil {
+		return slices.Repeat([]any{err}, len(logs))
+	}
+	return responses
 }
 
 // Restore implements raft.FSM.
