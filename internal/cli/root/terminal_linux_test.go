@@ -152,14 +152,15 @@ func TestChatOnATerminal(t *testing.T) {
 	if next == node {
 		t.Errorf("connected to the dead node %s", next)
 	}
-	p.expect(`term@` + next + `> `)
+	survivor := `term@n[^` + node[1:] + `]` // after another election, the client moves on
+	p.expect(survivor + `> `)
 	p.send("\x1b[A\r") // the last line again
 	p.expect(`ok: sent to term`)
 	p.expectTimes(2, `\d\d:\d\d:\d\d term: one`) // before or after the answers
 
 	p.send("join #ops\r")
 	p.expect(`ok: created #ops`)
-	p.expect(`term@` + next + ` #ops> `)
+	p.expect(survivor + ` #ops> `)
 	p.send("list of disks\r") // no command
 	p.expect(`#ops term: list of disks`)
 	p.send("/topic disks\r")
@@ -171,7 +172,7 @@ func TestChatOnATerminal(t *testing.T) {
 	p.send("hello\r")
 	p.expect(`refused: no such user`)
 	p.send("/leave\r")
-	p.expect(`term@` + next + `> `)
+	p.expect(survivor + `> `)
 
 	p.send("\x03") // Ctrl-C
 	ended := make(chan error, 1)
