@@ -37,8 +37,8 @@ func FuzzClient(f *testing.F) {
 			}
 			steady.l.index++
 			entry := &raft.Log{Index: steady.l.index, Term: 1, Type: raft.LogCommand, Data: c.batch().Encode(now)}
-			one, ok := steady.f.Apply(entry).([]parley.Result)
-			other, _ := restarting.f.Apply(entry).([]parley.Result)
+			one, ok := resultsOf(steady.f.Apply(entry))
+			other, _ := resultsOf(restarting.f.Apply(entry))
 			if !ok {
 				t.Fatal(steady.f.Err())
 			}

@@ -204,7 +204,7 @@ func (s *script) line(line string) string {
 func (s *script) apply(b *Batch) string {
 	s.l.index++
 	l := &raft.Log{Index: s.l.index, Term: 1, Type: raft.LogCommand, Data: b.Encode(s.l.now)}
-	return s.result(s.f.Apply(l).([]parley.Result)[0])
+	return s.result(s.f.Apply(l).(Results).At(0))
 }
 
 // other executes the script lines that are not client commands: queries, the leader's own

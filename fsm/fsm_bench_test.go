@@ -75,7 +75,7 @@ func benchmarkApply(b *testing.B, acks bool) {
 				break
 			}
 			l.index++
-			if r := f.Apply(&raft.Log{Index: l.index, Term: 1, Data: e}).([]parley.Result); r[0].Code != parley.CodeOK {
+			if r := f.Apply(&raft.Log{Index: l.index, Term: 1, Data: e}).(Results); r.At(0).Code != parley.CodeOK {
 				b.Fatalf("%+v", r[0])
 			}
 			done += perEntry

@@ -65,7 +65,7 @@ func newTestLog(t testing.TB, f *FSM) *testLog {
 func (l *testLog) do(requests ...parley.Request) []parley.Result {
 	l.t.Helper()
 	l.index++
-	r, ok := l.f.Apply(entryOf(l.t, l.index, l.now, requests...)).([]parley.Result)
+	r, ok := resultsOf(l.f.Apply(entryOf(l.t, l.index, l.now, requests...)))
 	if !ok || len(r) != len(requests) {
 		l.t.Fatalf("entry %d: results %v", l.index, r)
 	}
@@ -183,4 +183,14 @@ func sessionID(index uint64, n byte) (id parley.SessionID) {
 // in returns a request for a command in a session.
 func in(id parley.SessionID, seq, answered uint64, c parley.Command) parley.Request {
 	return parley.Request{Session: id, Seq: seq, Answered: answered, Command: c}
+}
+
+// resultsOf returns the results in a response of Apply. ok is false if it has none.
+func resultsOf(response any) (all []parley.Result, ok bool) {
+	results, ok := response.(Results)
+	all = make([]parley.Result, len(results))
+	for i := range results {
+		all[i] = results.At(i)
+	}
+	return all, ok
 }

@@ -295,7 +295,7 @@ func (h *history) check(t testing.TB, i int, response any) {
 		}
 		return
 	}
-	got, ok := response.([]parley.Result)
+	got, ok := resultsOf(response)
 	if !ok {
 		t.Fatalf("entry %d: %v", h.logs[i].Index, response)
 	}

@@ -57,7 +57,7 @@ func (w *world) encode() []byte {
 
 func (w *world) apply(entry []byte) {
 	w.index++
-	if r := w.f.Apply(&raft.Log{Index: w.index, Term: 1, Data: entry}).([]parley.Result); r[0].Code != parley.CodeOK {
+	if r := w.f.Apply(&raft.Log{Index: w.index, Term: 1, Data: entry}).(Results); r.At(0).Code != parley.CodeOK {
 		w.t.Fatalf("%+v", r[0])
 	}
 }

@@ -26,9 +26,15 @@ const (
 	maxBytesPerLock = 4 << 20
 )
 
-// Apply implements raft.FSM. The response is a []parley.Result with one result for each
-// command of the entry. It is an error if the entry was applied before (ErrApplied) or if
-// the FSM has failed.
+// Results has the results of the commands of one log entry, in order. It keeps them in compact form: a
+// parley.Result has hundreds of bytes, and only the leader needs it.
+type Results []reply
+
+// At returns the result of the i-th command.
+func (r Results) At(i int) parley.Result { return r[i].result() }
+
+// Apply implements raft.FSM. The response is the entry's [Results]. It is an error if the entry was
+// applied before (ErrApplied), or if the FSM has failed.
 func (f *FSM) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
 // ApplyBatch implements raft.BatchingFSM. The responses are those of Apply, and nil for
@@ -170,9 +176,9 @@ func (f *FSM) applyEntry(st *state, e decoded) (response any, err error) {
 		st.confIndex, st.conf = e.log.Index, string(e.log.Data)
 	} else {
 		st.now = max(st.now, e.stamp)
-		results := make([]parley.Result, e.to-e.from)
+		results := make(Results, e.to-e.from)
 		for i := range results {
-			results[i] = apply(st, &f.ops[e.from+i]).result()
+			results[i] = apply(st, &f.ops[e.from+i])
 			if st.err != nil {
 				return nil, st.err
 			}

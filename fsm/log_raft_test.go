@@ -118,7 +118,7 @@ func (s *server) cmd(c parley.Command) parley.Result {
 	b.Add(parley.Request{Command: c})
 	f := s.raft.Apply(b.Encode(epoch), wait.Timeout)
 	s.must(f)
-	r, ok := f.Response().([]parley.Result)
+	r, ok := resultsOf(f.Response())
 	if !ok {
 		s.t.Fatalf("response %v", f.Response())
 	}

@@ -386,7 +386,7 @@ func TestEntryThatCannotBeApplied(t *testing.T) {
 			one, two, three := entryOf(t, 1, epoch, good), entryOf(t, 2, epoch, good, good), entryOf(t, 3, epoch, good)
 			two.Data = c.change(two.Data)
 			r := f.ApplyBatch([]*raft.Log{one, two, three})
-			if _, ok := r[0].([]parley.Result); !ok {
+			if _, ok := r[0].(Results); !ok {
 				t.Errorf("the entry before: %v", r[0])
 			}
 			for _, x := range r[1:] {

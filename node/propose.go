@@ -324,7 +324,7 @@ func (p *proposer) deliverResults() {
 			if err != nil {
 				e.ops[i].done(parley.Result{}, err)
 			} else {
-				e.ops[i].deliver(results[i])
+				e.ops[i].deliver(results.At(i))
 			}
 		}
 		for i := range e.empty {
@@ -334,13 +334,13 @@ func (p *proposer) deliverResults() {
 }
 
 // outcome returns the results of an entry's operations. err is what Raft's future has returned.
-func (p *proposer) outcome(e entry, err error) ([]parley.Result, error) {
+func (p *proposer) outcome(e entry, err error) (fsm.Results, error) {
 	p.checkTransfer(e.term, err)
 	if err != nil {
 		return nil, p.n.proposeError(err)
 	}
 	switch r := e.future.Response().(type) {
-	case []parley.Result:
+	case fsm.Results:
 		if len(r) != len(e.ops) {
 			return nil, parley.Errorf(parley.CodeInterrupted, "%d results for %d commands", len(r), len(e.ops))
 		}

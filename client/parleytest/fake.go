@@ -225,7 +225,7 @@ func (f *Fake) advanceUrgent() {
 func (f *Fake) commit() parley.Result {
 	defer f.batch.Reset()
 	entry := raft.Log{Index: f.state.Applied() + 1, Term: 1, Data: f.batch.Encode(f.Now())}
-	return f.state.Apply(&entry).([]parley.Result)[0]
+	return f.state.Apply(&entry).(fsm.Results).At(0)
 }
 
 // Get implements [parley.Service].

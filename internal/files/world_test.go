@@ -274,7 +274,7 @@ func (w *world) ask(leader *server, f parley.File, away ...*server) (commit func
 		send := parley.Send{From: "ann", To: "#ops", Attributes: parley.MakeAttributes(map[string]string{parley.AttrFile: f.ID.String()})}
 		r, answered := b.AddWithFile(parley.Request{Command: send}, counted)
 		if !answered {
-			r = w.append(raft.LogCommand, b.Encode(w.now)).([]parley.Result)[0]
+			r = w.append(raft.LogCommand, b.Encode(w.now)).(fsm.Results).At(0)
 		}
 		w.note("index %d: a message with %v: %v", len(w.log), f.ID, r.Code)
 		if r.Code == parley.CodeOK && !w.most(func(s *server) bool { return s.durable(f) }) {

@@ -448,7 +448,7 @@ func (s *schedule) apply(b *fsm.Batch) parley.Result {
 	defer s.mu.Unlock()
 	entry := &raft.Log{Index: s.state.Applied() + 1, Term: 1, Data: b.Encode(time.Now())}
 	s.follower.Apply(entry)
-	return s.state.Apply(entry).([]parley.Result)[0]
+	return s.state.Apply(entry).(fsm.Results).At(0)
 }
 
 // lead starts a leader. When one crashes at a command, the next takes over a second later.

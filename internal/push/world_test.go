@@ -84,7 +84,7 @@ func (w *world) store(p fsm.NotificationProgress) error {
 func (w *world) apply(b *fsm.Batch) parley.Result {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.state.Apply(&raft.Log{Index: w.state.Applied() + 1, Data: b.Encode(time.Now())}).([]parley.Result)[0]
+	return w.state.Apply(&raft.Log{Index: w.state.Applied() + 1, Data: b.Encode(time.Now())}).(fsm.Results).At(0)
 }
 
 func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -22,7 +22,7 @@ func TestSlowWatch(t *testing.T) {
 	do := func(c parley.Command) parley.Result {
 		var b fsm.Batch
 		b.Add(parley.Request{Command: c})
-		return state.Apply(&raft.Log{Index: state.Applied() + 1, Term: 1, Data: b.Encode(time.Now())}).([]parley.Result)[0]
+		return state.Apply(&raft.Log{Index: state.Applied() + 1, Term: 1, Data: b.Encode(time.Now())}).(fsm.Results).At(0)
 	}
 	do(parley.CreateUser{Name: "box"})
 	ids := make([]parley.MessageID, 4000)
