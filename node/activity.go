@@ -13,6 +13,7 @@ import (
 // activity holds the recent elections and message rates that "parley status" can show. It is kept
 // in memory only, so it starts empty after a restart.
 type activity struct {
+	started  time.Time     // when this node started; it never changes
 	messages atomic.Uint64 // the number of new messages since this node started
 
 	mu            sync.Mutex
@@ -62,11 +63,14 @@ func (a *activity) recordLeader(leader string, term uint64, since time.Time) {
 	}
 }
 
-// countMessages counts the new messages among events. It skips those that are older than a minute,
-// because this node is only catching up with them.
+// countMessages counts the new messages among events. It skips those from before the start of this node,
+// which it replays from its log, and those that are older than a minute, with which it only catches up.
 func (a *activity) countMessages(events []fsm.Event) {
 	var n uint64
 	since := time.Now().Add(-time.Minute)
+	if since.Before(a.started) {
+		since = a.started
+	}
 	for i := range events {
 		if e := &events[i]; e.Kind == fsm.EventMail && !isSenderCopy(e) && e.Message.Time.After(since) {
 			n++

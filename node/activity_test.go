@@ -36,3 +36,14 @@ func TestActivity(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestActivityDoesNotCountMessagesFromBeforeARestart(t *testing.T) {
+	n := newNode(Config{})
+	n.publish([]fsm.Event{
+		{Kind: fsm.EventMail, Message: parley.Message{Time: n.started.Add(-time.Second)}},
+		{Kind: fsm.EventMail, Message: parley.Message{Time: n.started.Add(time.Hour)}},
+	})
+	if got := n.activity.get(); got.Messages != 1 || !slices.Equal(got.Minutes, []uint32{1}) {
+		t.Errorf("got %+v, want only the message from after the start", got)
+	}
+}

@@ -145,7 +145,7 @@ func newNode(cfg Config) *Node {
 		done:         make(chan struct{}),
 	}
 	n.hub = watch.NewHub(maxWatches)
-	n.activity.minuteStart = n.started
+	n.activity.started, n.activity.minuteStart = n.started, n.started
 	n.lists = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, maxWaitingLists)
 	// Overviews are not throttled when many wait: after a failover, thousands of clients each need one.
 	n.overviews = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, math.MaxInt)
