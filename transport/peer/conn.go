@@ -139,12 +139,20 @@ func (c *conn) closeRaw() error {
 
 // dial connects to a node. It tries all its addresses, which share Config.DialTimeout.
 func (n *Network) dial(ctx context.Context, name string, k kind) (*conn, error) {
+	return n.dialAs(ctx, name, k, n.isFar(name))
+}
+
+// errSlowHandshake means that an address has accepted the connection, but TLS and the preface took too long.
+var errSlowHandshake = fmt.Errorf("no handshake in time: %w", context.DeadlineExceeded)
+
+// dialAs is like dial, but the caller says whether the node gets the time of a far one.
+func (n *Network) dialAs(ctx context.Context, name string, k kind, far bool) (*conn, error) {
 	addrs := n.addrs.addrs(name)
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("no address known for %s", name)
 	}
 	timeout := n.cfg.DialTimeout
-	if n.isFar(name) {
+	if far {
 		timeout *= 3 // long lines lose packets, and TCP resends a lost SYN only after a second
 	}
 	var errs []error
@@ -168,7 +176,8 @@ func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, timeo
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(timeout+4*time.Since(begun), n.cfg.HandshakeTimeout))
+	timeout = min(timeout+4*time.Since(begun), n.cfg.HandshakeTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errSlowHandshake)
 	defer cancel()
 	raw := &socket{Conn: tcp}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })

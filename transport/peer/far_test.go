@@ -15,6 +15,19 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
+// A near proxy accepts at once, so TCP's handshake does not show that the node behind it is far away.
+func TestFarNodeBehindANearProxyIsReached(t *testing.T) {
+	const dialTimeout = 400 * time.Millisecond
+	dir := authority(t, "n1", "n2")
+	n1, _ := listen(t, dir, "n1", func(cfg *Config) { cfg.DialTimeout = dialTimeout })
+	n2, _ := listen(t, dir, "n2")
+	n2.Serve(fake())
+	p := newProxy(t, n2.Addr())
+	p.setDelay(dialTimeout * 5 / 4)
+	n1.SetAddr("n2", p.addr())
+	connected(t, n1, "n2")
+}
+
 // A far node has spare connections, so Raft's first request needs no handshake.
 func TestFarNodeHasSpareConnections(t *testing.T) {
 	dir := authority(t, "n1", "n2")

@@ -178,6 +178,7 @@ type proxy struct {
 	bytes  bytes.Buffer
 	open   []net.Conn
 	frozen chan struct{} // closed while bytes pass
+	delay  time.Duration // how long it takes to reach the target
 }
 
 func newProxy(t testing.TB, target net.Addr) *proxy {
@@ -204,6 +205,10 @@ func (p *proxy) run() {
 		if err != nil {
 			return
 		}
+		p.mu.Lock()
+		delay := p.delay
+		p.mu.Unlock()
+		time.Sleep(delay)
 		out, err := net.Dial("tcp", p.target)
 		if err != nil {
 			in.Close()
@@ -231,6 +236,13 @@ func (p *proxy) copy(dst, src net.Conn) {
 			return
 		}
 	}
+}
+
+// setDelay makes later connections wait before they reach the target.
+func (p *proxy) setDelay(delay time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.delay = delay
 }
 
 // freeze holds back all bytes until thaw.

@@ -126,8 +126,12 @@ func (p *Peer) notify() { pause.Notify(p.wake) }
 // run keeps a connection open until the Network closes.
 func (p *Peer) run() {
 	ctx := p.n.ctx
+	// A TCP proxy or a tunnel accepts at once, however far away the node is, and the round trip cannot be
+	// measured without a connection. So after a slow handshake, the next attempt gets the time of a far node.
+	mayBeFar := false
 	for fails := 0; ctx.Err() == nil; fails++ {
-		conn, err := p.connect(ctx)
+		conn, err := p.connect(ctx, mayBeFar)
+		mayBeFar = errors.Is(err, errSlowHandshake)
 		p.set(conn, err)
 		if err == nil {
 			p.n.log.Debug("connected to node", "peer", p.name)
@@ -148,8 +152,8 @@ func (p *Peer) run() {
 }
 
 // connect opens the connection for commands and calls.
-func (p *Peer) connect(ctx context.Context) (*mux.Conn, error) {
-	c, err := p.n.dial(ctx, p.name, kindForward)
+func (p *Peer) connect(ctx context.Context, mayBeFar bool) (*mux.Conn, error) {
+	c, err := p.n.dialAs(ctx, p.name, kindForward, mayBeFar || p.n.isFar(p.name))
 	if err != nil {
 		return nil, err
 	}
