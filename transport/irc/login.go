@@ -209,6 +209,7 @@ func credentials(user, secret, address string) parley.Credentials {
 
 // logIn authenticates the client. From then on, its commands run with the rights of that user.
 func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
+	c.warnIfLeaderless()
 	var svc parley.Service
 	ctx, cancel := context.WithTimeout(c.ctx, c.commandTimeout())
 	defer cancel()
@@ -224,6 +225,17 @@ func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
 	c.protected, c.readOnly = id.Protected, id.Scope == parley.ScopeRead
 	c.hasToken = who.Token != ""
 	return id, nil
+}
+
+// warnIfLeaderless tells the client at once why its login will wait. It would hear nothing until the timeout.
+func (c *conn) warnIfLeaderless() {
+	if c.g.cfg.Leadership == nil {
+		return
+	}
+	if leader, _ := c.g.cfg.Leadership(); leader.Missing > 0 {
+		c.send(c.numeric("NOTICE", "This node has lost the other nodes, and a login needs them. "+
+			"Try another node. If most are down, try the web client, which can read without them."))
+	}
 }
 
 // registerAccount runs REGISTER: it sets the password of a user that has none.
