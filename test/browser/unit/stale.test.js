@@ -1,9 +1,11 @@
-import { isLoginProvisional, logInProvisionally, whenLoginSettled } from '../page/api/account.js';
+import {
+  isLoginProvisional, logInProvisionally, renewLogin, wasLoginProvisional, whenLoginSettled,
+} from '../page/api/account.js';
 import { call, checkCluster, cluster, login, majorityRegained } from '../page/api/cluster.js';
 import { watch } from '../page/api/watch.js';
 import { load } from '../page/lib/storage.js';
 import {
-  conversationNamed, loadConversations, loadUnlistedMail, markRead, setReady, setVisible,
+  conversationNamed, loadConversations, loadUnlistedMail, markRead, noteMessage, setReady, setVisible,
 } from '../page/model/conversations.js';
 import { id, until } from './node.js';
 import { equal, ok, test } from './testing.js';
@@ -122,6 +124,14 @@ test('mail is not acknowledged until a majority has confirmed that the tab has a
   await until(() => calls().includes('n1 Ack'));
 });
 
+test('mail that a stale read has missed is loaded, also if it has brought other mail of that sender', async () => {
+  const [first, missed] = [1, 2].map(n => ({ id: id(n), from: 'sensor', body: `alarm ${n}` }));
+  await setNodes({ n1: { asOf: LATER, answers: { Inbox: { messages: [first] } } } });
+  (await loadUnlistedMail()).forEach(noteMessage);
+  await setNodes({ n1: { answers: { Inbox: { messages: [first, missed] } } } });
+  equal((await loadUnlistedMail()).at(-1), missed);
+});
+
 test('a stale answer that arrives after the majority is back is asked for again', async () => {
   const slow = Promise.withResolvers();
   await setNodes({ n1: { asOf: LATER, answers: { History: slow.promise } } });
@@ -149,10 +159,13 @@ test('a provisional login stores no password, and gets a token when the majority
   await setNodes({ n1: { asOf: LATER, answers } });
   ok(await logInProvisionally('mara', 'a password'));
   equal([isLoginProvisional(), load('login')], [true, { user: 'Mara', authorization: '' }]);
+  ok(wasLoginProvisional());
   await setNodes({ n1: { answers } });
   await whenLoginSettled();
   const want = { user: 'Mara', authorization: 'Bearer T', tokenId: '7' };
   equal([isLoginProvisional(), login, load('login')], [false, want, want]);
+  await renewLogin('Bearer T');
+  ok(!wasLoginProvisional(), 'this login has expired');
 });
 
 test('the reason why a node refuses stale reads is passed on', async () => {

@@ -33,6 +33,9 @@ export function restoreLogin() {
 /** Reports whether the browser is logged in. A tab keeps its own copy of a login that has ended until it reloads. */
 export const isLoginStored = () => Boolean(load('login')?.authorization);
 
+/** Reports whether the last login was provisional. It leaves an empty header behind, and an expired one none. */
+export const wasLoginProvisional = () => load('login')?.authorization === '';
+
 /** @param {Partial<typeof login>} changes */
 function updateLogin(changes) {
   // After a login has expired, somebody else may enter.

@@ -355,7 +355,8 @@ export async function loadUnlistedMail() {
   }
   await Promise.all(mail.map(message => whenListed(conversationOf(message))));
   mailIsStale = isStale;
-  return mail.filter(message => !conversations.has(conversationOf(message)));
+  // After a stale read, the list has the anonymous senders that it brought, but maybe not all their mail.
+  return mail.filter(message => !conversations.has(conversationOf(message)) || isAnonymous(conversationOf(message)));
 }
 
 /** Reports whether loadUnlistedMail must be repeated when the majority is back. Nothing is acknowledged until then. */

@@ -1,6 +1,6 @@
 // The form in which people sign up or log in.
 
-import { logIn, logInByName, logInProvisionally, signUp } from '../api/account.js';
+import { logIn, logInByName, logInProvisionally, signUp, wasLoginProvisional } from '../api/account.js';
 import { call, checkCluster, cluster, clusterChanged, login, majorityRegained } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { sentence } from '../lib/format.js';
@@ -42,7 +42,8 @@ export function initEnter(onEntered) {
 export async function showEnter() {
   $('#enter h1 span').textContent = `at ${location.host}`;
   nameInput.value ||= login.user;
-  if (login.user) $('#wrong').textContent = 'Your login has expired. Log in again.';
+  const ended = wasLoginProvisional() ? 'A login without a majority is only for one tab.' : 'Your login has expired.';
+  if (login.user) $('#wrong').textContent = `${ended} Log in again.`;
   nameInput.focus();
   registrationClosed = !invitationCode() && Boolean((await call('GetPolicy')).invitationRequired);
   // A late answer must not take away a password that the user is typing.
