@@ -65,5 +65,5 @@ func suggestStale(err error) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%w; with --stale, you can read what the remaining nodes have", err)
+	return fmt.Errorf("%w; try --stale to read what the remaining nodes have", err)
 }

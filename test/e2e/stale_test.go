@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -69,6 +70,18 @@ func TestLastNodeCanBeRead(t *testing.T) {
 		})
 	}
 
+	harness.Eventually(t, func() error {
+		res, err := http.Post("http://"+last.Client+"/parley.v1.ChatService/ListUsers", "application/json", strings.NewReader("{}"))
+		if err != nil {
+			return err
+		}
+		defer res.Body.Close()
+		if body, _ := io.ReadAll(res.Body); !strings.Contains(string(body), "add ?stale") {
+			return fmt.Errorf("without ?stale: %s", body)
+		}
+		return nil
+	})
+
 	conn, err := grpc.NewClient(last.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +107,7 @@ func TestLastNodeCanBeRead(t *testing.T) {
 	harness.Eventually(t, func() error {
 		status, stdout, stderr := run("history carl", timeout)
 		timeout *= 2 // on a busy machine, the node needs longer to say that it has no leader
-		if status != 3 || stdout != "" || !strings.Contains(stderr, "with --stale, ") {
+		if status != 3 || stdout != "" || !strings.Contains(stderr, "try --stale ") {
 			return fmt.Errorf("without --stale: status %d: %s%s", status, stdout, stderr)
 		}
 		return nil

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"fmt"
 	"hash/maphash"
 
 	"github.com/parley-chat/parley"
@@ -80,6 +81,9 @@ func (g *Gateway) get(ctx context.Context, q parley.Query) (r parley.Result, err
 			r, err = c.caller.svc.Get(ctx, q)
 			return err
 		})
+	}
+	if parley.CodeOf(err) == parley.CodeNoQuorum && parley.MayBeStale(q) && parley.StaleReadsOf(ctx) == nil {
+		err = fmt.Errorf("%w; a stale read may still work: add ?stale, or the gRPC metadata parley-stale: true", err)
 	}
 	return outcome(ctx, r, err)
 }
