@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -69,18 +68,6 @@ func TestLastNodeCanBeRead(t *testing.T) {
 			return err
 		})
 	}
-
-	harness.Eventually(t, func() error {
-		res, err := http.Post("http://"+last.Client+"/parley.v1.ChatService/ListUsers", "application/json", strings.NewReader("{}"))
-		if err != nil {
-			return err
-		}
-		defer res.Body.Close()
-		if body, _ := io.ReadAll(res.Body); !strings.Contains(string(body), "add ?stale") {
-			return fmt.Errorf("without ?stale: %s", body)
-		}
-		return nil
-	})
 
 	conn, err := grpc.NewClient(last.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

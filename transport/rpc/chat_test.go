@@ -363,3 +363,13 @@ func TestListConversationsHasFirstMentionAndActive(t *testing.T) {
 		}
 	}
 }
+
+func TestReadWithoutAMajorityNamesStaleReads(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})
+	w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNoQuorum, "injected") })
+	wait.Until(t, "the error names stale reads", func() bool { // on a busy machine, time can run out before the first try
+		_, err := w.chat().ListUsers(w.ctx, &parleyv1.ListUsersRequest{})
+		return strings.Contains(status.Convert(err).Message(), "add ?stale")
+	})
+}
