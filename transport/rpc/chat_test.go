@@ -369,7 +369,7 @@ func TestReadWithoutAMajorityNamesStaleReads(t *testing.T) {
 	w := newWorld(t, Config{CommandTimeout: 300 * time.Millisecond})
 	w.fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNoQuorum, "injected") })
 	wait.Until(t, "the error names stale reads", func() bool { // on a busy machine, time can run out before the first try
-		_, err := w.chat().ListUsers(w.ctx, &parleyv1.ListUsersRequest{})
+		_, err := w.chat().ListUsers(t.Context(), &parleyv1.ListUsersRequest{}) // a deadline would replace CommandTimeout
 		return strings.Contains(status.Convert(err).Message(), "add ?stale")
 	})
 }
