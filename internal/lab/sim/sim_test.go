@@ -149,7 +149,8 @@ func run(t *testing.T, s uint64, only []int) (*Simulation, Outcome) {
 func report(t *testing.T, e *Simulation, o Outcome) {
 	kept, err := os.MkdirTemp(*keep, fmt.Sprintf("parley-sim-seed-%d-", e.Seed))
 	if err != nil {
-		t.Fatal(err)
+		t.Errorf("seed %d:\n%s\nnothing is kept: %v", e.Seed, strings.Join(o.Violations, "\n"), err)
+		return
 	}
 	command := fmt.Sprintf("go test ./internal/lab/sim -run '^TestSim$' -count=1 -v -seed %d -topology %s",
 		e.Seed, e.topology.Name)
