@@ -7,7 +7,10 @@ import (
 	"io"
 	"os"
 	"slices"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/pause"
@@ -116,22 +119,37 @@ func (r *Replicator) fetchMissing(ctx context.Context) {
 	}
 	r.updateHealth(referenced, c)
 	defer r.updateHealth(referenced, c)
-	pace := &pacedReader{ctx: ctx, began: time.Now()}
+	pace := &pacer{began: time.Now()}
+	var copies errgroup.Group
+	copies.SetLimit(parallelCopies)
 	for i, f := range lacking {
 		if ctx.Err() != nil || time.Since(pace.began) > copyTurn {
-			return
+			break
 		}
 		if _, found := c.holder(i); !found || r.pending.isArriving(f.ID) || r.store.has(f.ID) || r.cfg.Space() < f.Bytes() {
 			continue
 		}
-		var err error
-		if f, pace.r, err = r.open(ctx, f.ID, partSize); err == nil {
-			err = r.store.add(f, pace)
-		}
-		if err != nil {
-			r.cfg.Logger.Debug("cannot copy a file, retrying", "file", lacking[i].ID, "error", err) // 'parley status' shows what is missing
-		}
+		copies.Go(func() error { return r.fetch(ctx, f.ID, pace) })
 	}
+	if err := copies.Wait(); err != nil {
+		r.cfg.Logger.Debug("cannot copy a file, retrying", "error", err) // 'parley status' shows what is missing
+	}
+}
+
+// parallelCopies is how many missing files a node copies at a time. Each takes at least two round trips,
+// which limits a far node more than its line does. More would take the connections that clients' files need.
+const parallelCopies = 3
+
+// fetch copies one file from another node.
+func (r *Replicator) fetch(ctx context.Context, id parley.FileID, pace *pacer) error {
+	f, content, err := r.open(ctx, id, partSize)
+	if err == nil {
+		err = r.store.add(f, &pacedReader{ctx, content, pace})
+	}
+	if err != nil {
+		return fmt.Errorf("file %v: %w", id, err)
+	}
+	return nil
 }
 
 // updateHealth recomputes Health from an inventory of the files that this node lacked.
@@ -150,19 +168,25 @@ func (r *Replicator) updateHealth(referenced Amount, c *inventory) {
 	r.health = h
 }
 
-// pacedReader limits a reader to copyRate.
-type pacedReader struct {
-	ctx   context.Context
-	r     io.Reader
+// pacer counts the bytes that several pacedReaders have read since it began.
+type pacer struct {
 	began time.Time
-	bytes int
+	bytes atomic.Int64
+}
+
+// pacedReader limits a reader, together with the others of its pacer, to copyRate.
+type pacedReader struct {
+	ctx  context.Context
+	r    io.Reader
+	pace *pacer
 }
 
 func (p *pacedReader) Read(b []byte) (int, error) {
-	if !pause.For(p.ctx, time.Duration(p.bytes)*(time.Second/copyRate)-time.Since(p.began)) {
+	due := p.pace.began.Add(time.Duration(p.pace.bytes.Load()) * (time.Second / copyRate))
+	if !pause.For(p.ctx, time.Until(due)) {
 		return 0, p.ctx.Err()
 	}
 	n, err := p.r.Read(b)
-	p.bytes += n
+	p.pace.bytes.Add(int64(n))
 	return n, err
 }

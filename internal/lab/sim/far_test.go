@@ -3,12 +3,14 @@ package sim
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/lab/check"
 )
 
 const ms = time.Millisecond
@@ -288,4 +290,31 @@ func TestDeposedFarLeaderAnswersNoRead(t *testing.T) {
 func leaderAt(c *Cluster, name string) string {
 	l, _ := c.node(name).Leadership()
 	return l.ID
+}
+
+// A far node that has missed many small files does not spend two round trips on each of them in turn.
+func TestFarNodeCopiesFilesInParallel(t *testing.T) {
+	t.Parallel()
+	withLeader(t, 3, OneFar, func(t *testing.T, c *Cluster) {
+		const count, roundTrip = 100, 200 * ms
+		timeCommand(t, c, "n1", parley.CreateUser{Name: uploader})
+		c.Crash("n3", true)
+		var files check.Files
+		client := NewClient(c.net, "client", []string{"n1"}, rand.New(rand.NewPCG(1, 0)))
+		session := parley.NewSession(client)
+		for range count {
+			if err := client.sendFile(session, &files, 100); err != nil {
+				t.Fatal(err)
+			}
+		}
+		startNodes(t, c, "n3")
+		var err error
+		copied := func() bool {
+			err = c.checkFiles(&files)
+			return err == nil
+		}
+		if !within(count*roundTrip*3/2, copied) {
+			t.Error(err)
+		}
+	})
 }
