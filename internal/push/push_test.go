@@ -5,6 +5,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -187,7 +188,16 @@ func TestNewLeaderRetriesForTenMinutes(t *testing.T) {
 			w.crash()
 			w.serveOther(w.service.ServeHTTP)
 			w.lead()
-			w.want(2, want...) // Bob's device is not notified again
+			var got []string // Bob's device is not notified again
+			for _, n := range w.pass(2) {
+				// Whether the notice about Cy's failing device is pending, too, depends on the jitter of the retries.
+				if n.Title != "Parley" {
+					got = append(got, fmt.Sprintf("%s < %s: %s", n.Device, n.Title, n.Body))
+				}
+			}
+			if !slices.Equal(got, want) {
+				w.Fatalf("after %d minutes: got %q, want %q", minutes, got, want)
+			}
 			w.wantIdle()
 		}
 	})
