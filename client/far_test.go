@@ -66,7 +66,7 @@ func TestClientStaysOnlyAtAFollowerThatIsMuchNearerThanTheLeader(t *testing.T) {
 				c := open(t, Config{Servers: cl.addrs(1), Dial: cl.dialAt(tc.toLeader, tc.toFollower)})
 				must(t, c.Session(), parley.CreateUser{Name: "bob"})
 				first, _ := c.Node()
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // the client must not change its mind later
 				if later, _ := c.Node(); first != tc.want || later != tc.want {
 					t.Errorf("the client is on %s, and later on %s; want %s", first, later, tc.want)
 				}
@@ -82,7 +82,7 @@ func TestFarClientMovesToTheNewLeader(t *testing.T) {
 		c := open(t, Config{Servers: cl.addrs(), Dial: cl.dialAt(0, 2*far, 2*far)}) // as slow as with TLS
 		must(t, c.Session(), parley.CreateUser{Name: "bob"})
 		cl.lead(2)
-		time.Sleep(3 * time.Second)
+		time.Sleep(3 * time.Second) // enough to connect to a far server
 		if id, _ := c.Node(); id != "n3" {
 			t.Errorf("the client is on %s", id)
 		}

@@ -30,8 +30,8 @@ func (a slowAnswer) serve(nc net.Conn, r *http.Request) {
 	}
 	io.WriteString(nc, "HTTP/1.1 202 Accepted\r\nConnection: close\r\n\r\n") //nolint:errcheck // as above
 	for range a.copying / (2 * time.Second) {
-		time.Sleep(2 * time.Second)
-		io.WriteString(nc, "\n") //nolint:errcheck // as above
+		time.Sleep(2 * time.Second) // a node reports its progress this often
+		io.WriteString(nc, "\n")    //nolint:errcheck // as above
 	}
 	if a.result != nil {
 		json.NewEncoder(nc).Encode(a.result) //nolint:errcheck // as above

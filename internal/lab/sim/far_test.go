@@ -19,10 +19,10 @@ const ms = time.Millisecond
 func withLeader(t *testing.T, nodes int, topology Topology, test func(t *testing.T, c *Cluster)) {
 	t.Helper()
 	withCluster(t, nodes, topology, func(t *testing.T, c *Cluster) {
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // until the nodes have measured their round trips
 		makeLeader(t, c, "n1")
 		timeCommand(t, c, "n1", parley.CreateUser{Name: "ann"})
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // until the pipelines are open
 		test(t, c)
 	})
 }
@@ -104,7 +104,7 @@ func TestFarRequestsTakeTheLeastRoundTrips(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // until the watches have begun
 		for i := range 90 {
 			name := c.names[i%3]
 			send := parley.Send{To: "ann", Body: "hello"}
@@ -119,7 +119,7 @@ func TestFarRequestsTakeTheLeastRoundTrips(t *testing.T) {
 				}
 				record("read at "+name, d)
 			})
-			time.Sleep(23 * ms)
+			time.Sleep(23 * ms) // shorter than any round trip, so that requests overlap
 		}
 		requests.Wait()
 		stopWatches()
@@ -143,7 +143,7 @@ func TestFarSurvivorsKeepTheirLeader(t *testing.T) {
 		defer c.net.Lose("n2", "n3", 0.01)()
 		defer c.net.Lose("n3", "n2", 0.01)()
 		for range 10 {
-			time.Sleep(6 * time.Second)
+			time.Sleep(6 * time.Second) // a minute in all, mostly with nothing but heartbeats
 			sendAt(t, c, "n3")
 		}
 		if now := termOf(t, c, "n2"); now != term {
@@ -192,7 +192,7 @@ func TestNobodyWaitsForACandidateThatIsDown(t *testing.T) {
 	t.Parallel()
 	withLeader(t, 5, World, func(t *testing.T, c *Cluster) {
 		c.Crash("n2", true)
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // until the others have noticed that n2 is down
 		defer isolate(c, "n1")()
 		if took, limit := sendAt(t, c, "n3"), 1800*ms; took > limit {
 			t.Errorf("a send took %v, limit %v", took, limit)
@@ -205,12 +205,12 @@ func TestEntriesArePipelinedWhenTheNearFollowerIsDown(t *testing.T) {
 	t.Parallel()
 	withLeader(t, 3, OneFar, func(t *testing.T, c *Cluster) {
 		c.Crash("n2", true)
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // until n1 has noticed that n2 is down
 		took := make([]time.Duration, 50)
 		var sends sync.WaitGroup
 		for i := range took {
 			sends.Go(func() { took[i] = sendAt(t, c, "n1") })
-			time.Sleep(23 * ms)
+			time.Sleep(23 * ms) // shorter than the round trip, so that sends overlap
 		}
 		sends.Wait()
 		slices.Sort(took)
@@ -226,7 +226,7 @@ func TestOneDeafFollowerCausesNoElection(t *testing.T) {
 	withLeader(t, 3, World, func(t *testing.T, c *Cluster) {
 		term := termOf(t, c, "n1")
 		repair := c.net.Cut("n1", "n2")
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // many election timeouts
 		repair()
 		sendAt(t, c, "n2")
 		if now := termOf(t, c, "n1"); now != term {
@@ -240,7 +240,7 @@ func TestIsolatedFarLeaderStepsDown(t *testing.T) {
 	t.Parallel()
 	withLeader(t, 3, World, func(t *testing.T, c *Cluster) {
 		defer isolate(c, "n1")()
-		time.Sleep(1500 * ms)
+		time.Sleep(1500 * ms) // longer than the extended lease
 		if l, _ := c.node("n1").Leadership(); l.Self {
 			t.Error("n1 still leads")
 		}
@@ -259,7 +259,7 @@ func TestDeposedFarLeaderAnswersNoRead(t *testing.T) {
 		time.Sleep(15 * time.Second) // until n1 has noticed the distance
 		makeLeader(t, c, "n1")
 		sendAt(t, c, "n1")
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // until all logs are equal
 
 		for _, name := range majority {
 			for _, behind := range []string{"n1", "n5"} {
