@@ -46,6 +46,9 @@ x-environment: &environment
   PARLEY_PEER_LISTEN: 0.0.0.0:7000
   PARLEY_OPS_LISTEN: 127.0.0.1:8080
   PARLEY_MEMBERS: n1=n1.peers:7000,n2=n2.peers:7000,n3=n3.peers:7000
+  # For this demo only. Whoever knows the secret and reaches port 7000 can join as a node, so
+  # a real cluster needs a random one, such as the output of 'openssl rand -hex 16'.
+  PARLEY_JOIN_SECRET: not-secret-for-the-demo-only
   GOMEMLIMIT: 900MiB # below mem_limit: so the garbage collector runs before the OOM killer
 
 services:

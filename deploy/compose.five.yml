@@ -41,6 +41,7 @@ x-node: &node
 
 x-environment: &environment
   <<: *members
+  PARLEY_JOIN_SECRET: not-secret-for-the-demo-only # as in docker-compose.yml
   PARLEY_DATA: /data
   PARLEY_CERTS: /certs
   PARLEY_CLIENT_LISTEN: 0.0.0.0:3000

@@ -4,6 +4,7 @@
 #     parley-0 parley-1 parley-2
 #   mv certs/ca-key.pem .         # keep it, but not in the secret: it can issue certificates for new nodes
 #   kubectl create secret generic parley-certs --from-file=certs
+#   kubectl create secret generic parley-join --from-literal=secret=$(openssl rand -hex 16)
 #
 # Build the image as the Dockerfile says, and write its name below. Clients in the same namespace use
 # the cluster as parley:3000, with TLS and ca.pem.
@@ -81,6 +82,9 @@ spec:
             - {name: PARLEY_CERTS, value: /certs}
             - name: PARLEY_MEMBERS
               value: parley-0=parley-0.parley-nodes:7000,parley-1=parley-1.parley-nodes:7000,parley-2=parley-2.parley-nodes:7000
+            - name: PARLEY_JOIN_SECRET
+              valueFrom:
+                secretKeyRef: {name: parley-join, key: secret}
             - {name: PARLEY_CLIENT_ADVERTISE, value: $(PARLEY_NAME).parley-nodes:3000}
             - {name: PARLEY_OPS_LISTEN, value: ":8080"} # for the probe and Prometheus
             # for commands such as: kubectl exec parley-0 -- /bin/parley status

@@ -6,8 +6,10 @@ package local
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"os/exec"
@@ -62,6 +64,7 @@ type Exit struct {
 type Cluster struct {
 	cfg    Config
 	nodes  []*Node
+	secret string      // the nodes' --join-secret
 	starts chan func() // run on the one thread whose death kills the processes
 
 	close      sync.Once
@@ -111,6 +114,10 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err := c.makeCerts(ctx); err != nil {
 		return nil, err
 	}
+	var err error
+	if c.secret, err = loadJoinSecret(filepath.Join(cfg.Dir, "join-secret")); err != nil {
+		return nil, err
+	}
 	c.goroutines.Go(c.starter)
 	return c, nil
 }
@@ -158,6 +165,20 @@ func (c *Cluster) layOut() error {
 		}
 	}
 	return nil
+}
+
+// loadJoinSecret returns the secret in file. If the file is missing or empty, it stores a random
+// secret there.
+func loadJoinSecret(file string) (string, error) {
+	text, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	if secret := strings.TrimSpace(string(text)); secret != "" {
+		return secret, nil
+	}
+	secret := rand.Text()
+	return secret, os.WriteFile(file, []byte(secret+"\n"), 0o600)
 }
 
 // makeCerts creates missing certificates. Each one is valid for the addresses of all nodes,
@@ -240,6 +261,10 @@ func (c *Cluster) Members() string {
 	}
 	return strings.Join(s, ",")
 }
+
+// JoinSecret is the value of the nodes' --join-secret flag. The nodes get it in their environment,
+// because every user of the machine can read their command lines.
+func (c *Cluster) JoinSecret() string { return c.secret }
 
 // Start starts all nodes that are not running.
 func (c *Cluster) Start() error {

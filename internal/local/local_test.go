@@ -88,6 +88,23 @@ func supervise(dir string) {
 	select {}
 }
 
+// A cluster keeps its join secret when it is started again, and shares it with no other cluster.
+func TestJoinSecretBelongsToTheDirectory(t *testing.T) {
+	secret := func(dir string) string {
+		c, err := local.New(t.Context(), local.Config{Dir: dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		return c.JoinSecret()
+	}
+	dir := t.TempDir()
+	first, again, other := secret(dir), secret(dir), secret(t.TempDir())
+	if len(first) < 16 || again != first || other == first {
+		t.Errorf("secret %q, then %q, and %q in another directory", first, again, other)
+	}
+}
+
 func newCluster(t *testing.T, cfg local.Config) *local.Cluster {
 	t.Helper()
 	cfg.Dir = t.TempDir()

@@ -69,7 +69,7 @@ func (n *Node) Start(args ...string) error {
 	defer log.Close() // the process has its own descriptor
 	argv := n.argv(args)
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Env = environ()
+	cmd.Env = append(environ(), "PARLEY_JOIN_SECRET="+n.c.secret)
 	cmd.Stdout, cmd.Stderr = log, log
 	tieToParent(cmd)
 	if err := n.c.startOnThread(cmd); err != nil {

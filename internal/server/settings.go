@@ -17,6 +17,9 @@ type Settings struct {
 	Node  node.Config
 	Peers map[string]string // peer address of every node in the cluster, by name
 	Certs string            // directory with ca.pem and the node's certificate and key
+	// JoinSecret lets the nodes in Peers learn each other's keys while they have no data. It is
+	// never logged.
+	JoinSecret string
 
 	ClientListen    string
 	ClientPlaintext bool     // serve clients without TLS

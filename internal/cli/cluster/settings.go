@@ -47,6 +47,9 @@ func (s *settings) addNode(f *pflag.FlagSet) {
 		"`directory` with ca.pem and the certificate and key of this node; see 'parley certs'")
 	f.StringSliceVar(&s.members, "members", nil,
 		"every node of the cluster as `name=host:port`, separated by commas; the port is that of --peer-listen")
+	f.StringVar(&s.JoinSecret, "join-secret", "",
+		"`secret` with which the nodes in --members create or join the cluster, at least 16 characters; "+
+			"set it in the environment or the config file, where other users cannot see it")
 	f.BoolVar(&s.Node.Join, "join", false, "add this node to an existing cluster; ignored if the node has data")
 	f.StringVar(&s.PeerListen, "peer-listen", s.PeerListen, "`address` to listen on for the other nodes")
 	f.DurationVar(&s.Node.HeartbeatTimeout, "heartbeat-timeout", s.Node.HeartbeatTimeout,
