@@ -8,8 +8,6 @@
 //	ca-key.pem   its private key, which signs certificates. Do not copy it to the nodes
 //	n1.pem       certificate of node n1
 //	n1-key.pem   its private key
-//	ann.pem      certificate of an operator or a client, see [IssueClient]
-//	ann-key.pem  its private key
 //
 // A node's certificate has the name of the node twice: as the common name, and as a DNS name,
 // which TLS verifies. Its other DNS names and addresses are those under which clients reach

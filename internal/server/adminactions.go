@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/parley-chat/parley/internal/certs"
 )
 
 // AdminSocketName is the name of the admin socket in the data directory.
@@ -69,10 +67,10 @@ type AdminUnapplied struct {
 	Nodes []string `json:"nodes"` // those that may lack a command that was acknowledged before the action
 }
 
-// listenAdmin starts the admin API on its Unix socket and, if configured, on a TLS port. Failing to
-// open the default socket is only a warning, because some file systems do not support sockets and
-// the data directory's path can be too long for one.
-func (v *server) listenAdmin(files certs.Files) error {
+// listenAdmin starts the admin API on its Unix socket. Failing to open the default socket is only a
+// warning, because some file systems do not support sockets and the data directory's path can be
+// too long for one.
+func (v *server) listenAdmin() error {
 	actions := v.nodeActions()
 	maps.Copy(actions, v.userActions())
 	v.admin = newAdminServer(v.log, actions, v.backup)
@@ -88,15 +86,7 @@ func (v *server) listenAdmin(files certs.Files) error {
 		v.log.Warn("cannot open the admin socket, running without it; choose another path with --admin-socket",
 			"path", path, "error", err)
 	}
-	if v.settings.AdminListen == "" {
-		return nil
-	}
-	source, err := certs.NewSource(files, v.log)
-	if err != nil {
-		return err
-	}
-	v.certs.add("admin", source)
-	return v.admin.listenTLS(v.settings.AdminListen, source)
+	return nil
 }
 
 // lastBackupFile is a file in the data directory whose modification time records the last complete

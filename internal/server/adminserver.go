@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,10 +18,7 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/netutil"
-
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/progress"
 )
 
@@ -101,8 +97,7 @@ type adminAction func(ctx context.Context, a AdminArgs) (result any, err error)
 type backupAction func(ctx context.Context, w io.Writer, r BackupRequest) error
 
 // adminServer serves the admin API over HTTP. A request is POST /v1/ACTION with AdminArgs as its
-// JSON body. It listens on a Unix socket that only root and the node's user can open and, with
-// --admin-listen, on a port with mutual TLS that requires an administrator's certificate. Each
+// JSON body. It listens on a Unix socket that only root and the node's user can open. Each
 // action writes an audit line to the log: who, what, and the result.
 //
 // POST /v1/backup streams a backup instead of JSON; its body is a BackupRequest or empty. A client
@@ -114,12 +109,10 @@ type adminServer struct {
 	closing context.Context // canceled on shutdown, to abort running backups
 	server  *http.Server
 	socket  string         // path; "" if there is none
-	source  *certs.Source  // certificates of the TLS port; nil if there is none
-	serving sync.WaitGroup // one goroutine for each listener
+	serving sync.WaitGroup // the goroutine that accepts connections
 }
 
 const (
-	maxAdminConns    = 64               // maximum connections of administrators on other hosts
 	maxAdminRequest  = 64 << 10         // maximum bytes of a request
 	maxBackupRequest = 256 << 20        // maximum bytes of a BackupRequest; enough for a state of 128 GiB
 	AdminTimeout     = 30 * time.Second // maximum time of an action
@@ -163,30 +156,15 @@ func (a *adminServer) listenSocket(path string) error {
 		return err
 	}
 	a.socket = path
-	a.serve(ln)
-	return nil
-}
-
-// listenTLS opens the port for administrators on other hosts.
-func (a *adminServer) listenTLS(addr string, source *certs.Source) error {
-	ln, err := net.Listen("tcp", addr)
-	if err != nil {
-		return err
-	}
-	a.source = source
-	a.serve(tls.NewListener(netutil.LimitListener(ln, maxAdminConns), source.Admin()))
-	return nil
-}
-
-func (a *adminServer) serve(ln net.Listener) {
 	a.serving.Go(func() {
 		if err := a.server.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
 			a.log.Error("admin listener failed", "error", err)
 		}
 	})
+	return nil
 }
 
-// close waits for pending actions, until ctx ends, and closes the listeners.
+// close waits for pending actions, until ctx ends, and closes the socket.
 func (a *adminServer) close(ctx context.Context) {
 	if a.server.Shutdown(ctx) != nil {
 		a.server.Close()
@@ -201,9 +179,6 @@ func (a *adminServer) close(ctx context.Context) {
 func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := filepath.Base(r.URL.Path)
 	who, err := authenticateAdmin(r)
-	if err == nil && r.TLS != nil { // verify again: ca.pem may have changed since the handshake
-		err = a.source.Trust()(*r.TLS)
-	}
 	if err == nil && strings.HasPrefix(r.URL.Path, "/debug/pprof/") {
 		a.log.Info("audit", "who", who, "what", "profile "+name)
 		http.DefaultServeMux.ServeHTTP(w, r)
@@ -306,13 +281,9 @@ func (a *adminServer) run(w http.ResponseWriter, r *http.Request, name string, a
 // authenticateAdmin returns the identity of a request's sender for the audit log, and an error if
 // the sender is not an administrator.
 func authenticateAdmin(r *http.Request) (string, error) {
-	if r.TLS != nil { // the handshake has checked that it is an administrator
-		name, err := certs.AdminName(*r.TLS)
-		return "certificate " + name, err
-	}
 	nc, ok := r.Context().Value(connKey{}).(*net.UnixConn)
 	if !ok {
-		return "unknown", errors.New("neither a Unix socket nor TLS")
+		return "unknown", errors.New("not a Unix socket")
 	}
 	uid, known, err := peerUser(nc)
 	who := fmt.Sprintf("uid %d", uid)

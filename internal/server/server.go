@@ -143,7 +143,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	var n opsNode = v.node
 	v.ops.node.Store(&n)
 	v.serveClients(clients, ircListeners)
-	if err := v.listenAdmin(files); err != nil {
+	if err := v.listenAdmin(); err != nil {
 		return fmt.Errorf("admin listener: %w", err)
 	}
 	return nil

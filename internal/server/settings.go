@@ -39,7 +39,6 @@ type Settings struct {
 	PeerListen  string
 	OpsListen   string
 	AdminSocket string // "" means admin.sock in Node.Dir
-	AdminListen string // "" means no listener, only the socket
 
 	// CommandTimeout is how long a client waits for an answer. It should be longer
 	// than the election of a leader.

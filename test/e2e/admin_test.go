@@ -168,59 +168,6 @@ func TestRemoveLeader(t *testing.T) {
 	}
 }
 
-// The remote admin port accepts only an administrator's certificate from the cluster's own CA.
-func TestRemoteAdminNeedsAdminCertificate(t *testing.T) {
-	t.Parallel()
-	port, err := local.FreePort("127.0.0.1", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := fmt.Sprintf("127.0.0.1:%d", port)
-	c := harness.StartCluster(t, 1, "--admin-listen", addr)
-	n := c.Nodes()[0]
-	attacker := t.TempDir()
-	for _, args := range [][]string{
-		{"certs", "client", "ann", "--admin", "--dir", c.Certs()}, {"certs", "client", "bot", "--dir", c.Certs()},
-		{"certs", "init", "--dir", attacker}, {"certs", "client", "ann", "--admin", "--dir", attacker},
-	} {
-		if status, out, errs := harness.RunParley(t, args...); status != 0 {
-			t.Fatalf("%v: %s%s", args, out, errs)
-		}
-	}
-	// The attacker trusts the cluster's CA, so that only the node can refuse the handshake.
-	ca, err := os.ReadFile(filepath.Join(c.Certs(), "ca.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	own, err := os.ReadFile(filepath.Join(attacker, "ca.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(attacker, "ca.pem"), append(ca, own...), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	as := func(dir, name string) int {
-		t.Helper()
-		status, out, errs := harness.RunParley(t, "admin", "status", "--admin-server", addr, "--certs", dir, "--as", name)
-		t.Logf("as %s: %s%s", name, out, errs)
-		return status
-	}
-	if as(c.Certs(), "ann") != 0 {
-		t.Error("an administrator is refused")
-	}
-	for what, status := range map[string]int{
-		"a client": as(c.Certs(), "bot"), "a node": as(c.Certs(), n.Name), "another cluster's administrator": as(attacker, "ann"),
-	} {
-		if status == 0 {
-			t.Errorf("%s may administer the cluster", what)
-		}
-	}
-	lines := logLines(t, n, "msg=audit")
-	if len(lines) != 1 || !strings.Contains(lines[0], `who="certificate ann" what=status`) {
-		t.Errorf("audit log:\n%s", strings.Join(lines, "\n"))
-	}
-}
-
 // Only the node's own user can read its data and keys.
 func TestNodeFilesArePrivate(t *testing.T) {
 	t.Parallel()

@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/server"
 )
@@ -25,43 +24,28 @@ import (
 // admin API.
 type adminCmd struct {
 	*cli.App
-	socket, server, certs, as string
-	timeout                   time.Duration
-	json                      bool
+	socket  string
+	timeout time.Duration
+	json    bool
 }
 
 func (r *adminCmd) addFlags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
 	f.StringVar(&r.socket, "admin-socket", "parley-data/n1/"+server.AdminSocketName,
 		"admin `socket` in the data directory of the node")
-	f.StringVar(&r.server, "admin-server", "", "`address` of the node's --admin-listen, instead of the socket")
-	f.StringVar(&r.certs, "certs", "certs", "for --admin-server: `directory` with ca.pem and your certificate and key")
-	f.StringVar(&r.as, "as", "", "for --admin-server: your `name` in the certificate")
 	f.DurationVar(&r.timeout, "timeout", server.AdminTimeout, cli.TimeoutUsage)
 	f.BoolVar(&r.json, "json", false, "print one JSON object")
 }
 
-// client returns an HTTP client for the node, and the base of its URLs.
-func (r *adminCmd) client() (*http.Client, string, error) {
-	t := &http.Transport{DisableKeepAlives: true, ResponseHeaderTimeout: r.timeout}
-	if r.server == "" {
-		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", r.socket)
-		}
-		return &http.Client{Transport: t}, "http://node", nil
-	}
-	if r.as == "" {
-		return nil, "", cli.Usagef("--as is missing: the administrator's name, as in its certificate")
-	}
-	if err := certs.CheckName(r.as); err != nil {
-		return nil, "", cli.Usagef("--as: %w", err)
-	}
-	var err error
-	if t.TLSClientConfig, err = certs.DialAs(certs.Paths(r.certs, r.as)); err != nil {
-		return nil, "", err
-	}
-	t.TLSClientConfig.NextProtos = []string{"http/1.1"}
-	return &http.Client{Transport: t}, "https://" + r.server, nil
+// client returns an HTTP client that connects to the node's socket, whatever the host in the URL.
+func (r *adminCmd) client() *http.Client {
+	return &http.Client{Transport: &http.Transport{
+		DisableKeepAlives:     true,
+		ResponseHeaderTimeout: r.timeout,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", r.socket)
+		},
+	}}
 }
 
 // call runs an admin action on the node, within --timeout, and decodes its JSON response into
@@ -86,19 +70,15 @@ const maxResponseBytes = 16 << 20
 // post sends a request for an admin action and returns the response body, which the caller must
 // close. It converts an error response to a *parley.Error.
 func (r *adminCmd) post(ctx context.Context, action string, args any) (io.ReadCloser, error) {
-	client, base, err := r.client()
-	if err != nil {
-		return nil, err
-	}
 	body, err := json.Marshal(args)
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/v1/"+action, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node/v1/"+action, bytes.NewReader(body))
 	if err != nil {
-		return nil, cli.Usagef("--admin-server: %w", err)
+		return nil, err
 	}
-	res, err := client.Do(req)
+	res, err := r.client().Do(req)
 	if err != nil {
 		return nil, r.explainNoAnswer(err)
 	}
@@ -123,13 +103,8 @@ func (r *adminCmd) post(ctx context.Context, action string, args any) (io.ReadCl
 func (r *adminCmd) explainNoAnswer(err error) error {
 	var dial *net.OpError
 	switch {
-	case errors.As(err, &dial) && dial.Op == "remote error": // a TLS alert
-		return fmt.Errorf("the node refuses the certificate; "+
-			"'parley certs client NAME --admin' makes one for an administrator: %w", err)
-	case dial == nil || dial.Op != "dial":
+	case !errors.As(err, &dial) || dial.Op != "dial":
 		return parley.Errorf(parley.CodeNoQuorum, "the node has not answered, and may still carry out the command: %v", err)
-	case r.server != "":
-		return parley.Errorf(parley.CodeNoQuorum, "the node cannot be reached: %v", err)
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("only root and the node's user can use %s", r.socket)
 	}
@@ -169,8 +144,7 @@ func newAdminCmd(a *cli.App) *cobra.Command {
 		Use:   "admin",
 		Short: "Administer a node and its cluster",
 		Long: `Admin runs administrative commands on a node. It uses the Unix socket in the data
-directory, which only root and the node's user can open. From another machine, use
---admin-server and the certificate of an administrator: see 'parley certs client'.
+directory, which only root and the node's user can open. From another machine, use ssh.
 The node logs who did what.`,
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,

@@ -31,9 +31,7 @@ for each node (n1.pem, n1-key.pem). It keeps valid files, so you can repeat it.
   parley certs n1 n2 n3 --hosts host1,host2,host3
 
 --hosts names the addresses that clients use. Each node needs ca.pem and its own two
-files. Keep ca-key.pem away from the nodes.
-
-'parley certs client ann --admin' creates a certificate for an administrator.`,
+files. Keep ca-key.pem away from the nodes.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, names []string) error {
 			if len(names) == 0 {
@@ -77,7 +75,6 @@ files. Keep ca-key.pem away from the nodes.
 			RunE:  func(*cobra.Command, []string) error { return initCerts(a, dir) },
 		},
 		node,
-		newCertsClientCmd(a, &dir),
 		newCertsRenewCmd(a, &dir),
 		newCertsShowCmd(a, &dir),
 	)
@@ -111,35 +108,6 @@ func issueCerts(a *cli.App, dir string, names, hosts []string) error {
 		}
 	}
 	return nil
-}
-
-func newCertsClientCmd(a *cli.App, dir *string) *cobra.Command {
-	var admin bool
-	cmd := &cobra.Command{
-		Use:   "client NAME...",
-		Short: "Create or renew the certificates of administrators and clients",
-		Args:  cli.MinArgs("the client's name"),
-		RunE: func(_ *cobra.Command, names []string) error {
-			if err := checkNames(names); err != nil {
-				return err
-			}
-			role := certs.RoleClient
-			if admin {
-				role = certs.RoleAdmin
-			}
-			for _, name := range names {
-				if err := certs.IssueClient(*dir, name, admin); err != nil {
-					return err
-				}
-				if _, err := fmt.Fprintf(a.Stdout, "%s %s %s\n", role, name, certs.Paths(*dir, name).Cert); err != nil {
-					return err
-				}
-			}
-			return nil
-		},
-	}
-	cmd.Flags().BoolVar(&admin, "admin", false, "allow the holder to administer the cluster")
-	return cmd
 }
 
 func newCertsRenewCmd(a *cli.App, dir *string) *cobra.Command {

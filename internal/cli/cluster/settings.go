@@ -89,8 +89,6 @@ func (s *settings) addOperators(f *pflag.FlagSet) {
 		"`address` to listen on for /metrics, /healthz, /readyz and /digest; they have no TLS and no login")
 	f.StringVar(&s.AdminSocket, "admin-socket", "",
 		"Unix `socket` for 'parley admin' on this host (default: admin.sock in --data)")
-	f.StringVar(&s.AdminListen, "admin-listen", "",
-		"`address` to listen on for 'parley admin' on other hosts; see 'parley certs client --help' (default: none)")
 	f.DurationVar(&s.DrainTimeout, "drain-timeout", s.DrainTimeout,
 		"maximum `time` to stop after SIGTERM: to finish commands and to transfer leadership")
 	f.StringVar(&s.logLevel, "log-level", "info", "minimum `level` of log messages: debug, info, warn or error")
