@@ -91,6 +91,7 @@ func levels() map[string]int {
 		"internal/lab/proxy":       0,  // TCP connections with faults
 		"internal/lab/faultfs":     0,  // disks with faults
 		"internal/lab/check":       1,  // the checkers
+		"internal/lab/pebble":      1,  // an ACME certificate authority
 		"internal/lab/bench/load":  1,  // what load generators share
 		"internal/lab/chaos":       2,  // load, failures and verdict
 		"internal/lab/bench":       2,  // the load generator
