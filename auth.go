@@ -81,7 +81,7 @@ var (
 		Detail: "the login has ended, because the password has changed, the token was revoked or has expired, or the user was deleted or disabled: log in again"}
 )
 
-// Actor is the user or the administrator that makes a request. The [Service] of a
+// Actor is who makes a request: a user, or root. The [Service] of a
 // login sets it and ignores what the client sent. Nodes trust each other's actors.
 type Actor struct {
 	User        string // the display name
@@ -89,7 +89,8 @@ type Actor struct {
 	// Credential identifies the password or token that was used to log in, so that the cluster can
 	// tell when it is no longer valid. It is [Account.Changed] or the [TokenID].
 	Credential uint64
-	Admin      bool // an administrator, who is not a user
+	// Root stands for whoever can open the admin socket of a node, and for the cluster itself. It is no user.
+	Root bool
 }
 
 // AuthMode says what a client may do without a login.
@@ -108,8 +109,7 @@ const (
 
 	// RegistrationOpen: every client may create users.
 	RegistrationOpen RegistrationMode = 0
-	// RegistrationInvite: creating a user needs an invitation code. Administrators need
-	// none.
+	// RegistrationInvite: creating a user needs an invitation code. Root needs none.
 	RegistrationInvite RegistrationMode = 1
 )
 
@@ -257,7 +257,7 @@ type Account struct {
 // SetPassword changes a password. Logins with the old password end. Tokens stay
 // valid.
 //
-// An administrator may leave Current empty. So may any client if the user has no
+// Root may leave Current empty. So may any client if the user has no
 // password yet and the policy is [AuthOpen].
 //
 // Result: [CodeOK], [CodeUnauthenticated] if Current is wrong, [CodeBadPassword],
@@ -267,8 +267,8 @@ type SetPassword struct {
 	Current, New Secret
 }
 
-// AddToken registers a token from [Token.Issue]. It needs a login with a password, or an
-// administrator. For a webhook, a login with a token of [ScopeFull] is enough, too. The creator of
+// AddToken registers a token from [Token.Issue]. It needs a login with a password, or
+// root. For a webhook, a login with a token of [ScopeFull] is enough, too. The creator of
 // a webhook must be allowed to post in its room.
 //
 // Result: [CodeOK], [CodeTooManyTokens], [CodePermissionDenied],
@@ -300,7 +300,7 @@ type SetDisabled struct {
 	Disabled bool
 }
 
-// SetPolicy replaces the policy of the cluster. It needs an administrator.
+// SetPolicy replaces the policy of the cluster. It needs root.
 //
 // Result: [CodeOK], [CodePermissionDenied].
 type SetPolicy struct{ Policy Policy }

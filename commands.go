@@ -9,24 +9,24 @@ import "reflect"
 // The numbers never change, and 16 is reserved for the actor in a frame.
 var commandTable = []CommandSpec{
 	{Number: 1, Command: CreateUser{}, Access: AccessPublic},
-	{Number: 2, Command: DeleteUser{}, Access: AccessUserOrAdmin},
+	{Number: 2, Command: DeleteUser{}, Access: AccessUserOrRoot},
 	{Number: 3, Command: Send{}, Access: AccessSender, Scope: ScopeSend},
 	{Number: 4, Command: Ack{}, Access: AccessUser, Scope: ScopeRead},
-	{Number: 7, Command: SetPassword{}, Access: AccessUserOrAdmin},
-	{Number: 8, Command: AddToken{}, Access: AccessUserOrAdmin, NeedsPassword: true},
-	{Number: 9, Command: RevokeToken{}, Access: AccessUserOrAdmin},
-	{Number: 10, Command: SetPolicy{}, Access: AccessAdmin},
-	{Number: 11, Command: AddInvite{}, Access: AccessAdmin},
-	{Number: 12, Command: RevokeInvite{}, Access: AccessAdmin},
+	{Number: 7, Command: SetPassword{}, Access: AccessUserOrRoot},
+	{Number: 8, Command: AddToken{}, Access: AccessUserOrRoot, NeedsPassword: true},
+	{Number: 9, Command: RevokeToken{}, Access: AccessUserOrRoot},
+	{Number: 10, Command: SetPolicy{}, Access: AccessRoot},
+	{Number: 11, Command: AddInvite{}, Access: AccessRoot},
+	{Number: 12, Command: RevokeInvite{}, Access: AccessRoot},
 	{Number: 14, Command: StoreUser{}, Access: AccessPublic, Internal: true},
-	{Number: 15, Command: StorePassword{}, Access: AccessUserOrAdmin, Internal: true},
+	{Number: 15, Command: StorePassword{}, Access: AccessUserOrRoot, Internal: true},
 	{Number: 17, Command: Refuse{}, Access: AccessPublic, Internal: true},
 	{Number: 18, Command: CreateRoom{}, Access: AccessRoomRole},
 	{Number: 19, Command: SetRoom{}, Access: AccessRoomRole},
 	{Number: 20, Command: DeleteRoom{}, Access: AccessRoomRole},
 	{Number: 21, Command: SetRole{}, Access: AccessRoomRole},
 	{Number: 22, Command: Mark{}, Access: AccessUser, Scope: ScopeRead},
-	{Number: 23, Command: SetDisabled{}, Access: AccessAdmin},
+	{Number: 23, Command: SetDisabled{}, Access: AccessRoot},
 	{Number: 27, Command: SetProfile{}, Access: AccessUser},
 	{Number: 30, Command: ConfirmByLink{}, Access: AccessPublic},
 }
@@ -56,15 +56,15 @@ const (
 	AccessPublic Access = iota + 1
 	// AccessSender allows the user or the webhook that the message names as its sender.
 	AccessSender
-	// AccessUser allows only the user whom [Command.Key] names, and no administrator.
+	// AccessUser allows only the user whom [Command.Key] names, and not root.
 	AccessUser
-	// AccessUserOrAdmin allows the user whom [Command.Key] names, and administrators.
-	AccessUserOrAdmin
+	// AccessUserOrRoot allows the user whom [Command.Key] names, and root.
+	AccessUserOrRoot
 	// AccessRoomRole allows the user whom the field By names, as far as that user's [RoomRole]
-	// permits. Administrators count as owners of every room.
+	// permits. Root counts as an owner of every room.
 	AccessRoomRole
-	// AccessAdmin allows only administrators.
-	AccessAdmin
+	// AccessRoot allows only root; see [Actor].
+	AccessRoot
 )
 
 var specsByType, specsByNumber = indexCommands()

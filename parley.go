@@ -197,7 +197,7 @@ type Request struct {
 	// effect. Answered is less than Seq.
 	Answered uint64
 	Command  Command
-	// As is the user or administrator that makes the request, or nil for an anonymous client.
+	// As is who makes the request, or nil for an anonymous client.
 	// The [Service] of a login sets it. A session belongs to the user that opened it; anybody
 	// else is told that it is over.
 	As *Actor
@@ -209,7 +209,7 @@ type Command interface {
 	command()
 	// Key returns the name of the user or room that the command is about. A few commands
 	// return something else, as their Key methods document. Under [AccessUser] and
-	// [AccessUserOrAdmin], it names the user whose rights the command needs.
+	// [AccessUserOrRoot], it names the user whose rights the command needs.
 	Key() string
 }
 

@@ -34,7 +34,7 @@ func TestLogsInAgain(t *testing.T) {
 			parley.CreateUser{Name: "ann", Password: "ann's password"},
 			parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}},
 		} {
-			if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
+			if r, err := parley.Do(ctx, g.Root(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
 				t.Fatalf("%T: %+v, %v", c, r, err)
 			}
 		}
@@ -115,7 +115,7 @@ func TestRefusedLoginAfterLostAnswer(t *testing.T) {
 		g := cl.guarded()
 		ctx := testContext(t)
 		run := func(c parley.Command) {
-			if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil {
+			if r, err := parley.Do(ctx, g.Root(), parley.Request{Command: c}); err != nil {
 				t.Errorf("%T: %+v, %v", c, r, err)
 			}
 		}
@@ -153,7 +153,7 @@ func TestTicket(t *testing.T) {
 		defer cancel()
 		run := func(c parley.Command) {
 			t.Helper()
-			if r, err := parley.Do(ctx, g.Admin(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
+			if r, err := parley.Do(ctx, g.Root(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
 				t.Fatalf("%T: %+v, %v", c, r, err)
 			}
 		}
@@ -221,7 +221,7 @@ func TestOneUser(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		for _, name := range []string{"ann", "bob"} {
-			if _, err := parley.Do(ctx, g.Admin(), parley.Request{Command: parley.CreateUser{Name: name, Password: "a password"}}); err != nil {
+			if _, err := parley.Do(ctx, g.Root(), parley.Request{Command: parley.CreateUser{Name: name, Password: "a password"}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -257,7 +257,7 @@ func TestRedirectDuringLogin(t *testing.T) {
 	g := cl.guarded()
 	cl.fake.SetNodes(cl.nodeList())
 	who := parley.Credentials{User: "ann", Password: "ann's password"}
-	if _, err := parley.Do(t.Context(), g.Admin(), parley.Request{Command: parley.CreateUser{Name: who.User, Password: who.Password}}); err != nil {
+	if _, err := parley.Do(t.Context(), g.Root(), parley.Request{Command: parley.CreateUser{Name: who.User, Password: who.Password}}); err != nil {
 		t.Fatal(err)
 	}
 	var redirect sync.Once

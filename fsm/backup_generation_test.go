@@ -14,7 +14,7 @@ func TestBeginGeneration(t *testing.T) {
 	l := newTestLog(t, f)
 	l.cmd(parley.StoreUser{Name: "ann", Verifier: "v"})
 	addToken := parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{1}}}
-	l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: addToken})
+	l.do(parley.Request{As: &parley.Actor{Root: true}, Command: addToken})
 	var b Batch
 	b.AddSetTicketKey("key")
 	b.AddSetNode(parley.Node{ID: "n1"})

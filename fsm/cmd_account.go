@@ -178,7 +178,7 @@ func (c *revokeTokenCmd) apply(st *state, from origin) reply {
 func (c *revokeTokenCmd) dropDevices(st *state, as actor) {
 	for _, it := range slices.Clone(st.profiles.of[c.User].deviceItems()) {
 		switch token := it.device.token; {
-		case c.ID == 0 && as.kind == asAdmin: // the account may be stolen, so stop notifying all its devices
+		case c.ID == 0 && as.kind == asRoot: // the account may be stolen, so stop notifying all its devices
 			st.dropItem(c.User, it.key)
 			st.tellAboutDevice(c.User, it, "was removed, because an administrator has revoked all your tokens. Add it again if you need it.")
 		case token != 0 && (c.ID == 0 || c.ID == token):

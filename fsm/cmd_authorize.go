@@ -29,14 +29,14 @@ func authorize(st *state, o *op) reply {
 	switch rights := rowOf(c).rights; rights.Access {
 	case parley.AccessPublic:
 		return reply{}
-	case parley.AccessUser, parley.AccessUserOrAdmin:
+	case parley.AccessUser, parley.AccessUserOrRoot:
 		return authorizeAsUser(st, &o.as, c.Key(), rights)
 	case parley.AccessRoomRole:
 		if c, ok := c.(roomCommand); ok {
 			return authorizeInRoom(st, &o.as, c.issuer())
 		}
-	case parley.AccessAdmin:
-		if o.as.kind == asAdmin {
+	case parley.AccessRoot:
+		if o.as.kind == asRoot {
 			return reply{}
 		}
 		return reply{code: parley.CodePermissionDenied, reason: reasonAdmin}
@@ -67,9 +67,9 @@ func (st *state) isUnprotected(user string) bool {
 // authorizeAsUser checks a command that concerns the account or the data of one user.
 func authorizeAsUser(st *state, as *actor, user string, rights parley.CommandSpec) reply {
 	switch {
-	case as.kind == asAdmin && rights.Access == parley.AccessUserOrAdmin:
+	case as.kind == asRoot && rights.Access == parley.AccessUserOrRoot:
 		return reply{}
-	case as.kind == asAdmin:
+	case as.kind == asRoot:
 		return refusedNotOwner
 	case as.kind == asUser && as.name == user, !rights.NeedsPassword && st.isUnprotected(user):
 		return reply{}
@@ -85,7 +85,7 @@ func authorizeAsUser(st *state, as *actor, user string, rights parley.CommandSpe
 // The command itself checks that user's role.
 func authorizeInRoom(st *state, as *actor, issuer string) reply {
 	switch {
-	case as.kind == asAdmin:
+	case as.kind == asRoot:
 		return reply{}
 	case as.kind == asUser && as.name != issuer:
 		return refusedNotOwner
@@ -105,7 +105,7 @@ func authorizeSend(st *state, send *sendCmd, as *actor) reply {
 		return refusedRoomRole
 	case as.kind == asUser:
 		return reply{}
-	case as.kind == asAdmin:
+	case as.kind == asRoot:
 		return refusedNotOwner
 	case st.policy.Auth == parley.AuthRequired:
 		return refusedLogin

@@ -146,7 +146,7 @@ func (c *clients) batch() *Batch {
 		}
 		switch c.roll(8) {
 		case 1:
-			r.As = &parley.Actor{Admin: true}
+			r.As = &parley.Actor{Root: true}
 		case 2, 3:
 			a, _ := c.state.Account(c.name())
 			r.As = &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: a.Changed}

@@ -12,8 +12,7 @@ import (
 // roomCommand is a command that requires its issuer to have a certain role in a room; see
 // [parley.AccessRoomRole].
 type roomCommand interface {
-	// issuer returns the key of the user in whose name the command is made. It may be "" for an
-	// administrator.
+	// issuer returns the key of the user in whose name the command is made. It may be "" for root.
 	issuer() string
 }
 
@@ -22,9 +21,9 @@ func (c *setRoomCmd) issuer() string    { return c.By }
 func (c *deleteRoomCmd) issuer() string { return c.By }
 func (c *setRoleCmd) issuer() string    { return c.By }
 
-// foldIssuer case-folds the name of the user who issues a command. An administrator needs none.
+// foldIssuer case-folds the name of the user who issues a command. Root needs none.
 func foldIssuer(by *string, as actor) reply {
-	if *by == "" && as.kind == asAdmin {
+	if *by == "" && as.kind == asRoot {
 		return reply{}
 	}
 	return foldUserName(by)
@@ -64,9 +63,9 @@ func (st *state) displayed(s parley.RoomSettings) parley.RoomSettings {
 	return s
 }
 
-// issuerRole returns the role with which a command is made in the room. Administrators count as owners.
+// issuerRole returns the role with which a command is made in the room. Root counts as an owner.
 func (r *room) issuerRole(as actor, issuer string) parley.RoomRole {
-	if as.kind == asAdmin {
+	if as.kind == asRoot {
 		return parley.RoomOwner
 	}
 	return r.members[issuer].role

@@ -112,7 +112,7 @@ func (s *script) line(line string) string {
 	}
 	if w[0] == "as" { // "as admin", or "as USER INCARNATION CREDENTIAL"
 		if w[1] == "admin" {
-			r.As = &parley.Actor{Admin: true}
+			r.As = &parley.Actor{Root: true}
 			w = w[2:]
 		} else {
 			r.As = &parley.Actor{User: w[1], Incarnation: parley.Incarnation(s.pos(w[2])), Credential: s.credential(w[3])}

@@ -65,7 +65,7 @@ func checkTexts(c parley.Send) reply {
 // its room.
 func (c *checkedSend) checkSender(as *parley.Actor) reply {
 	parse := name.User
-	if as != nil && !as.Admin && isRoom(as.User) {
+	if as != nil && !as.Root && isRoom(as.User) {
 		c.From, parse = as.User, name.Room
 	}
 	if c.From == "" {

@@ -40,7 +40,7 @@ func TestEveryRequestHasARow(t *testing.T) {
 func TestChecksFoldTheNamesThatDecideRights(t *testing.T) {
 	g := generator{rand.New(rand.NewPCG(1, 1)), "BOB", 3}
 	for request, row := range commandTable.byRequest {
-		if access := row.rights.Access; access == parley.AccessPublic || access == parley.AccessAdmin {
+		if access := row.rights.Access; access == parley.AccessPublic || access == parley.AccessRoot {
 			continue
 		}
 		accepted := 0
@@ -70,7 +70,7 @@ func TestChecksFoldTheNamesThatDecideRights(t *testing.T) {
 type unlistedRequest struct{ parley.DeleteUser }
 
 func TestCommandWithoutARowIsRefused(t *testing.T) {
-	admin := &parley.Actor{Admin: true}
+	admin := &parley.Actor{Root: true}
 	r, answered := new(Batch).Add(parley.Request{As: admin, Command: unlistedRequest{}})
 	if !answered || r.Code != parley.CodeUnsupported {
 		t.Errorf("without a row in either table: %+v", r)
@@ -80,7 +80,7 @@ func TestCommandWithoutARowIsRefused(t *testing.T) {
 	row := rowOf(new(deleteUserCmd))
 	defer func(rights parley.CommandSpec) { row.rights = rights }(row.rights)
 	row.rights = parley.CommandSpec{}
-	for _, as := range []actor{{}, {kind: asAdmin}} {
+	for _, as := range []actor{{}, {kind: asRoot}} {
 		o := op{origin: origin{as: as}, command: new(deleteUserCmd)}
 		if rep := authorize(newScript(t).f.st, &o); rep.code != parley.CodePermissionDenied {
 			t.Errorf("without rights, as %s: %v", as.describe(), rep.code)

@@ -49,7 +49,7 @@ func (c *storeUserCmd) apply(st *state, from origin) reply {
 // needsInvite reports whether the actor needs an invitation to create a user: the policy says so,
 // or the quota of users without an invitation is used up.
 func (st *state) needsInvite(as actor) bool {
-	if as.kind == asAdmin {
+	if as.kind == asRoot {
 		return false
 	}
 	return st.policy.Registration == parley.RegistrationInvite || st.users() >= st.limits.uninvitedQuota()
@@ -63,7 +63,7 @@ func (st *state) admitUser(c *storeUserCmd, as actor, invitation string) reply {
 		return reply{code: parley.CodeNameTaken}
 	case st.limits.DiskFull:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
-	case st.users() >= st.limits.Users && as.kind != asAdmin:
+	case st.users() >= st.limits.Users && as.kind != asRoot:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonUsers, value: st.limits.Users}
 	case c.Verifier == "" && st.policy.Auth == parley.AuthRequired:
 		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
@@ -101,7 +101,7 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	st.events = append(st.events, Event{Kind: EventDeleted, Key: c.Name, Incarnation: box.incarnation})
-	if from.as.kind != asAdmin { // otherwise one person could leave any number of webhooks behind
+	if from.as.kind != asRoot { // otherwise one person could leave any number of webhooks behind
 		st.revokeWebhooks(st.copyTokens(c.Name))
 	}
 	st.abortUrgent("its sender was deleted", func(u *urgentMessage) bool { return u.Sender == c.Name })

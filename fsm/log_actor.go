@@ -8,7 +8,7 @@ import (
 )
 
 // actor identifies who issued a command: an anonymous client, a user or webhook that has logged in,
-// or an administrator. It is the form of [parley.Actor] that the log stores.
+// or root. It is the form of [parley.Actor] that the log stores.
 type actor struct {
 	kind        actorKind
 	name        string             // the user's case-folded name; for a webhook, that of its room
@@ -21,26 +21,26 @@ type actorKind uint8
 const (
 	anonymous actorKind = iota
 	asUser
-	asAdmin
+	asRoot
 )
 
-// ownerAdmin is the owner ID of all sessions that administrators open. A user's sessions have the
+// ownerRoot is the owner ID of all sessions that root opens. A user's sessions have the
 // user's incarnation as their owner ID, which is always greater.
-const ownerAdmin = 1
+const ownerRoot = 1
 
 // owner returns the owner ID for the sessions that the actor opens. It is 0 for anonymous clients.
 func (a *actor) owner() uint64 {
 	switch a.kind {
 	case asUser:
 		return uint64(a.incarnation)
-	case asAdmin:
-		return ownerAdmin
+	case asRoot:
+		return ownerRoot
 	}
 	return 0
 }
 
-// append encodes the actor for a log entry: a user as name, incarnation and credential, and an
-// administrator as an empty name. Anonymous actors are never encoded.
+// append encodes the actor for a log entry: a user as name, incarnation and credential, and
+// root as an empty name. Anonymous actors are never encoded.
 func (a *actor) append(dst []byte) []byte {
 	dst = appendString(dst, a.name)
 	if a.kind == asUser {
@@ -50,12 +50,12 @@ func (a *actor) append(dst []byte) []byte {
 	return dst
 }
 
-// readActor decodes the user or administrator who issued a command. It is the inverse of
+// readActor decodes who issued a command. It is the inverse of
 // [actor.append].
 func readActor(r *reader) actor {
 	if len(r.s) > 0 && r.s[0] == 0 {
 		r.byte()
-		return actor{kind: asAdmin}
+		return actor{kind: asRoot}
 	}
 	a := actor{kind: asUser, name: readName(r)}
 	a.incarnation = parley.Incarnation(r.uvarint())
@@ -72,8 +72,8 @@ func checkActor(as *parley.Actor) (actor, reply) {
 	switch {
 	case as == nil:
 		return actor{}, reply{}
-	case as.Admin:
-		return actor{kind: asAdmin}, reply{}
+	case as.Root:
+		return actor{kind: asRoot}, reply{}
 	}
 	key, _, rep := foldWith(name.Parse, as.User, parley.CodeUnauthenticated)
 	switch {

@@ -49,8 +49,8 @@ func (a *actor) describe() string {
 	switch a.kind {
 	case asUser:
 		return "login " + a.name
-	case asAdmin:
-		return "administrator"
+	case asRoot:
+		return "root"
 	}
 	return "no login"
 }

@@ -22,7 +22,7 @@ const (
 
 // policyMeta is the checkpoint's record of cluster-wide authentication state.
 type policyMeta struct {
-	policy    parley.Policy // as the administrator set it, without defaults filled in
+	policy    parley.Policy // as it was set, without defaults filled in
 	accounts  uint64        // number of users who have a password or are disabled
 	invites   uint64        // number of stored invitations
 	ticketKey string        // key that signs login tickets; "" until the first leader sets it

@@ -114,7 +114,7 @@ func (s *script) invites() string {
 func TestRevisionChanges(t *testing.T) {
 	f := start(t, Config{})
 	l := newTestLog(t, f)
-	admin := &parley.Actor{Admin: true}
+	admin := &parley.Actor{Root: true}
 	for _, r := range []parley.Request{
 		{Command: parley.StoreUser{Name: "ann", Verifier: "v"}},
 		{As: admin, Command: parley.StorePassword{User: "ann", Verifier: "w", Was: 1 << 16}},

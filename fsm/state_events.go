@@ -132,7 +132,7 @@ func (st *state) lastEvent(room string) parley.MessageID {
 // roomEvent returns an event in a room that the user with the key issuer has caused.
 func (st *state) roomEvent(kind parley.EventKind, room string, as actor, issuer string) *parley.Event {
 	e := &parley.Event{Kind: kind, Conversation: st.displayName(room, room), Previous: st.lastEvent(room)}
-	if as.kind != asAdmin {
+	if as.kind != asRoot {
 		e.By = st.displayName(issuer, issuer)
 	}
 	return e

@@ -13,7 +13,7 @@ type Limits struct {
 	DMHistory       uint64 // direct messages that a user keeps for each peer; default 1,000
 	Users           uint64 // users in the cluster; default 1,000,000
 	// SessionBytes is the memory quota for the sessions of logged-in users; default 64 MiB. On top
-	// of that, anonymous clients get half as much, and administrators a sixteenth.
+	// of that, anonymous clients get half as much, and root a sixteenth.
 	SessionBytes uint64
 	// DiskFull makes the cluster refuse new messages, users and rooms. The leader sets it when too
 	// few nodes have enough free disk space.

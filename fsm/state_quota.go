@@ -11,12 +11,12 @@ import (
 // can exhaust, and reserves the rest for more trusted ones. See ADR 83.
 
 // quota returns how much of a cluster-wide limit the actor may fill. Anonymous clients must leave
-// a quarter for logged-in users. Administrators are exempt.
+// a quarter for logged-in users. Root is exempt.
 func (a *actor) quota(limit uint64) uint64 {
 	switch a.kind {
 	case anonymous:
 		return limit - limit/4
-	case asAdmin:
+	case asRoot:
 		return math.MaxUint64
 	}
 	return limit
@@ -24,7 +24,7 @@ func (a *actor) quota(limit uint64) uint64 {
 
 // sessionQuota returns the memory quota, in bytes, for all sessions of one class of clients.
 func (l *Limits) sessionQuota(class int) uint64 {
-	return l.SessionBytes / [numClasses]uint64{classAnonymous: 2, classUser: 1, classAdmin: 16}[class]
+	return l.SessionBytes / [numClasses]uint64{classAnonymous: 2, classUser: 1, classRoot: 16}[class]
 }
 
 // uninvitedQuota returns the number of users beyond which registering requires an invitation.

@@ -17,7 +17,7 @@ type room struct {
 	onCall   string                    // the folded form of settings.OnCall
 	members  map[string]member         // keyed by folded name; includes invited and banned users
 	count    [parley.RoomOwner + 1]int // number of members with each role
-	creator  parley.Incarnation        // the user who created the room; 0 for an administrator
+	creator  parley.Incarnation        // the user who created the room; 0 for root
 	created  int64                     // time of creation, in Unix seconds
 	evicted  hourlyEviction
 }
@@ -105,7 +105,7 @@ func (st *state) clearOnCall(name string, r *room) {
 	st.putRoom(name, r)
 	st.followUp(func(uint64) {
 		if st.rooms[name] == r {
-			e := st.roomEvent(parley.EventSettings, name, actor{kind: asAdmin}, "")
+			e := st.roomEvent(parley.EventSettings, name, actor{kind: asRoot}, "")
 			e.Settings = r.settings
 			st.tellMembers(name, "", e)
 		}

@@ -21,7 +21,7 @@ type session struct {
 	id         parley.SessionID
 	answered   uint64        // the client has received the replies up to this sequence number
 	lastUsed   uint64        // position of the session's latest command
-	owner      uint64        // who opened the session: a user's incarnation, ownerAdmin, or 0 if anonymous
+	owner      uint64        // who opened the session: a user's incarnation, ownerRoot, or 0 if anonymous
 	delta      uint64        // number of the delta that owns this copy; a later delta must clone it
 	lruElement *list.Element // the session's entry in the LRU list of its class
 	replies    queue[reply]  // replies to the commands after answered, in sequence order
@@ -40,7 +40,7 @@ func (s *session) cost() uint64 { return costSession + costReply*uint64(s.replie
 const (
 	classAnonymous = iota
 	classUser
-	classAdmin
+	classRoot
 	numClasses
 )
 
@@ -54,8 +54,8 @@ func classOf(owner uint64) int {
 	switch owner {
 	case 0:
 		return classAnonymous
-	case ownerAdmin:
-		return classAdmin
+	case ownerRoot:
+		return classRoot
 	}
 	return classUser
 }

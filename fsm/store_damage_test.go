@@ -37,7 +37,7 @@ func sampleCheckpoint(t testing.TB) (file []byte, digest string) {
 		l.cmd(parley.StoreUser{Name: name, Verifier: strings.Repeat("v", 97)})
 	}
 	addInvite := parley.AddInvite{Invite: parley.Invite{Hash: parley.Hash{1}}}
-	l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: addInvite})
+	l.do(parley.Request{As: &parley.Actor{Root: true}, Command: addInvite})
 	l.cmd(parley.Send{From: "ann", To: "bob", Body: strings.Repeat("large ", 3000)}) // needs bbolt's overflow pages
 	s := l.session()
 	l.do(in(s, 1, 0, parley.Ack{User: "bob", UpTo: sent["bob"][6]}))
@@ -154,7 +154,7 @@ func checkpointWithStalePages(t *testing.T, users int) (file []byte, digest stri
 		for i := round % 5; i < users; i += 37 {
 			was, _ := f.Account(name(i))
 			change := parley.StorePassword{User: name(i), Was: was.Changed, Verifier: verifier(round + 1)}
-			r := l.do(parley.Request{As: &parley.Actor{Admin: true}, Command: change})
+			r := l.do(parley.Request{As: &parley.Actor{Root: true}, Command: change})
 			if r[0].Code != parley.CodeOK {
 				t.Fatal(r)
 			}

@@ -30,11 +30,11 @@ func TestLoginOfPreviousUser(t *testing.T) {
 	}
 	const password = "ann's password"
 	for _, name := range []string{"ann", "bob"} {
-		if r := do(there.Admin(), parley.CreateUser{Name: name, Password: password}); r.Code != parley.CodeOK {
+		if r := do(there.Root(), parley.CreateUser{Name: name, Password: password}); r.Code != parley.CodeOK {
 			t.Fatalf("%+v", r)
 		}
 	}
-	do(there.Admin(), parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}})
+	do(there.Root(), parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}})
 	login := func(g *auth.Authorizer) parley.Service {
 		t.Helper()
 		svc, _, err := g.Login(ctx, parley.Credentials{User: "ann", Password: password})
@@ -48,8 +48,8 @@ func TestLoginOfPreviousUser(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	for range 5 {
-		do(there.Admin(), parley.DeleteUser{Name: "ann"})
-		do(there.Admin(), parley.CreateUser{Name: "ann", Password: password})
+		do(there.Root(), parley.DeleteUser{Name: "ann"})
+		do(there.Root(), parley.CreateUser{Name: "ann", Password: password})
 		for _, cmd := range []parley.Command{
 			parley.Send{To: "bob", Body: "from beyond"}, parley.Ack{User: "ann", UpTo: 1}, parley.DeleteUser{Name: "ann"},
 			parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{1}}},

@@ -22,7 +22,7 @@ func TestConformanceFollower(t *testing.T) {
 func TestRoomRights(t *testing.T) {
 	t.Parallel()
 	g := auth.New(auth.Config{Cluster: newCluster(t, 1, nil).leader()})
-	parleytest.RunRoomRights(t, g.Anonymous(""), g.Admin())
+	parleytest.RunRoomRights(t, g.Anonymous(""), g.Root())
 }
 
 func TestConformanceLimits(t *testing.T) {

@@ -85,7 +85,7 @@ func (d *duties) run(ctx context.Context) {
 	if err == nil && n.fsm.TicketKey() == "" { // a new cluster, which has no older binary to roll back to
 		running = 0
 		err = n.proposer.admin(ctx, func(b *fsm.Batch) {
-			b.Add(parley.Request{Command: parley.CreateRoom{Name: lobby}, As: &parley.Actor{Admin: true}})
+			b.Add(parley.Request{Command: parley.CreateRoom{Name: lobby}, As: &parley.Actor{Root: true}})
 		})
 		if err == nil {
 			err = n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddSetTicketKey(rand.Text()) })

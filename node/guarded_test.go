@@ -56,11 +56,11 @@ func newGuarded(t testing.TB) *fullStack {
 	n := newCluster(t, 1, nil).leader()
 	g := &fullStack{reg: prometheus.NewRegistry()}
 	g.guard = auth.New(auth.Config{Cluster: n, MaxDelay: time.Millisecond, Metrics: g.reg, Logger: slog.New(slog.NewTextHandler(&g.log, &slog.HandlerOptions{Level: slog.LevelError}))})
-	must(t, g.guard.Admin(), parley.CreateUser{Name: "ann", Password: "ann's password"})
-	must(t, g.guard.Admin(), parley.CreateUser{Name: "bob"})
+	must(t, g.guard.Root(), parley.CreateUser{Name: "ann", Password: "ann's password"})
+	must(t, g.guard.Root(), parley.CreateUser{Name: "bob"})
 	var hash parley.Hash
 	g.token, hash = parley.NewToken("ann")
-	must(t, g.guard.Admin(), parley.AddToken{User: "ann", Token: parley.Token{Hash: hash}})
+	must(t, g.guard.Root(), parley.AddToken{User: "ann", Token: parley.Token{Hash: hash}})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func newGuarded(t testing.TB) *fullStack {
 // that its client has abandoned.
 func (g *fullStack) checkHealthy(t *testing.T) {
 	t.Helper()
-	if _, err := g.guard.Admin().Get(deadline(t, patience), parley.Users{}); err != nil {
+	if _, err := g.guard.Root().Get(deadline(t, patience), parley.Users{}); err != nil {
 		t.Fatal("the node does not answer any more:", err)
 	}
 	value := func(name string) (v float64) {
@@ -249,7 +249,7 @@ func (d *dice) frame() *wire.Frame {
 			f.Request.Session, f.Request.Seq, f.Request.Answered = parley.SessionID{}, 0, 0
 		}
 		if d.roll(4) == 1 {
-			f.Request.As = &parley.Actor{User: d.text(), Incarnation: parley.Incarnation(d.number()), Admin: d.roll(2) == 1}
+			f.Request.As = &parley.Actor{User: d.text(), Incarnation: parley.Incarnation(d.number()), Root: d.roll(2) == 1}
 		}
 	case 2:
 		f.Kind, f.Query = wire.KindGet, d.query()
@@ -382,7 +382,7 @@ func FuzzGuarded(f *testing.F) {
 func (g *fullStack) play(t *testing.T, in []byte) {
 	d := &dice{b: in[:min(len(in), 400)], g: g}
 	policy := parley.Policy{Auth: pick(d, parley.AuthOpen, parley.AuthOpen, parley.AuthRequired), Registration: pick(d, parley.RegistrationOpen, parley.RegistrationInvite)}
-	must(t, g.guard.Admin(), parley.SetPolicy{Policy: policy})
+	must(t, g.guard.Root(), parley.SetPolicy{Policy: policy})
 	switch protocol := d.roll(3); protocol {
 	case 2:
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)

@@ -64,7 +64,7 @@ func samples() []sample {
 		{"do refuse", do(parley.Refuse{Code: parley.CodeInviteNeeded})},
 		{"do as", Frame{Kind: KindDo, ID: 1, Request: parley.Request{
 			As: &parley.Actor{User: "ann", Incarnation: 7, Credential: 300}, Command: parley.Send{From: "ann", To: "bob", Body: "hi"}}}},
-		{"do as administrator", Frame{Kind: KindDo, ID: 1, Request: parley.Request{As: &parley.Actor{Admin: true}, Command: parley.DeleteUser{Name: "ann"}}}},
+		{"do as administrator", Frame{Kind: KindDo, ID: 1, Request: parley.Request{As: &parley.Actor{Root: true}, Command: parley.DeleteUser{Name: "ann"}}}},
 		{"login by password", Frame{Kind: KindLogin, ID: 4, Login: parley.Credentials{User: "ann", Password: "sesame"}}},
 		{"login by token", Frame{Kind: KindLogin, ID: 4, Login: parley.Credentials{Token: "parley_abc"}}},
 		{"get policy", Frame{Kind: KindGet, ID: 7, Query: parley.GetPolicy{}}},

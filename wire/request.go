@@ -149,11 +149,11 @@ func appendActor(b []byte, a *parley.Actor) []byte {
 	b = appendRaw(b, a.User)
 	b = binary.AppendUvarint(b, uint64(a.Incarnation))
 	b = binary.AppendUvarint(b, a.Credential)
-	return appendBool(b, a.Admin)
+	return appendBool(b, a.Root)
 }
 
 func (d *fields) actor() *parley.Actor {
-	return &parley.Actor{User: d.raw(), Incarnation: parley.Incarnation(d.uvarint()), Credential: d.uvarint(), Admin: d.bool()}
+	return &parley.Actor{User: d.raw(), Incarnation: parley.Incarnation(d.uvarint()), Credential: d.uvarint(), Root: d.bool()}
 }
 
 func appendSend(b []byte, c parley.Send) []byte {

@@ -135,7 +135,7 @@ func (f *Fake) ForgetSessions() {
 	small.SessionBytes = 1 // leaves room for one session per class, which the loop below fills
 	f.batch.AddSetLimits(small)
 	f.commit()
-	for _, as := range []*parley.Actor{nil, {Admin: true}, {User: "nobody", Incarnation: math.MaxUint64}} {
+	for _, as := range []*parley.Actor{nil, {Root: true}, {User: "nobody", Incarnation: math.MaxUint64}} {
 		_, _ = f.apply(parley.Request{As: as, Session: parley.NewSessionID(f.state.Applied()), Seq: 1, Command: parley.Refuse{Code: parley.CodeNoSuchUser}})
 	}
 	f.batch.AddSetLimits(limits)

@@ -1,5 +1,5 @@
 // Package auth does authentication and authorization. Its [Authorizer] returns one service for
-// each caller: anonymous, a user, or an administrator. Gateways have no other service, so no
+// each caller: anonymous, a user, or root. Gateways have no other service, so no
 // gateway can skip a check.
 //
 // The state machine checks commands once more, at their position in the log, so a command
@@ -130,11 +130,10 @@ func (auth *Authorizer) Anonymous(address string) parley.Service {
 	return &service{auth: auth, address: address}
 }
 
-// Admin returns the service for an administrator. It can change users, the policy and
-// invitations, but cannot read messages. The caller must have checked that the client is an
-// administrator.
-func (auth *Authorizer) Admin() parley.Service {
-	return &service{auth: auth, actor: &parley.Actor{Admin: true}}
+// Root returns the service for the admin socket. It can change users, the policy and invitations,
+// but cannot read messages. The caller must have checked that the client is root.
+func (auth *Authorizer) Root() parley.Service {
+	return &service{auth: auth, actor: &parley.Actor{Root: true}}
 }
 
 var _ parley.Login = (*Authorizer)(nil).Login
@@ -294,9 +293,9 @@ func (auth *Authorizer) rehash(ctx context.Context, a parley.Account, password p
 	}
 	verifier, err := auth.hasher.hash(ctx, false, password)
 	if err == nil {
-		admin := &parley.Actor{Admin: true}
+		root := &parley.Actor{Root: true}
 		c := parley.StorePassword{User: a.Name, Verifier: verifier, Was: a.Changed, Rehash: true}
-		_, err = parley.Do(ctx, auth.cluster, parley.Request{Command: c, As: admin})
+		_, err = parley.Do(ctx, auth.cluster, parley.Request{Command: c, As: root})
 	}
 	if err != nil {
 		auth.cfg.Logger.Debug("password not hashed anew", "user", a.Name, "error", err)

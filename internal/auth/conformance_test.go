@@ -20,5 +20,5 @@ func TestRoomRights(t *testing.T) {
 	fake := parleytest.NewFake()
 	t.Cleanup(fake.Close)
 	g := quick(Config{Cluster: fake})
-	parleytest.RunRoomRights(t, g.Anonymous(""), g.Admin())
+	parleytest.RunRoomRights(t, g.Anonymous(""), g.Root())
 }

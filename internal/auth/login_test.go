@@ -356,7 +356,7 @@ func TestFailuresSlowDown(t *testing.T) {
 		g := quick(Config{Cluster: fake})
 		keepApart(g.limiter, []string{"ann", "bob", "cy"}, "", "10.0.0.1", "10.0.0.2", "10.0.0.3")
 		ctx := context.Background()
-		if _, err := parley.Do(ctx, g.Admin(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
+		if _, err := parley.Do(ctx, g.Root(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
 			t.Fatal(err)
 		}
 		took := func(c parley.Credentials) time.Duration {
@@ -404,7 +404,7 @@ func TestKnownPasswordWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := quick(Config{Cluster: parleytest.NewFake()})
 		keepApart(g.limiter, []string{"ann"}, "10.0.0.1", "10.0.0.2")
-		if _, err := parley.Do(t.Context(), g.Admin(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
+		if _, err := parley.Do(t.Context(), g.Root(), parley.Request{Command: parley.CreateUser{Name: "ann", Password: annsPassword}}); err != nil {
 			t.Fatal(err)
 		}
 		took := func(ctx context.Context, password parley.Secret, address string) time.Duration {
@@ -542,7 +542,7 @@ func TestNewUsers(t *testing.T) {
 		if err != nil || r.Code != parley.CodeTooManyUsers {
 			t.Errorf("a room: %+v, %v", r, err)
 		}
-		for name, svc := range map[string]parley.Service{"another address": there, "an administrator": g.Admin()} {
+		for name, svc := range map[string]parley.Service{"another address": there, "an administrator": g.Root()} {
 			if r := create(svc); r.Code != parley.CodeOK {
 				t.Errorf("%s: %+v", name, r)
 			}

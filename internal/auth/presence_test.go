@@ -14,7 +14,7 @@ func TestPresenceOfOthers(t *testing.T) {
 	defer fake.Close()
 	told := &queries{Cluster: fake}
 	guard := quick(Config{Cluster: told})
-	if r, err := parley.NewSession(guard.Admin()).Do(t.Context(), parley.CreateUser{Name: "ann", Password: annsPassword}); err != nil || r.Code != parley.CodeOK {
+	if r, err := parley.NewSession(guard.Root()).Do(t.Context(), parley.CreateUser{Name: "ann", Password: annsPassword}); err != nil || r.Code != parley.CodeOK {
 		t.Fatal(r, err)
 	}
 	told.last = nil

@@ -68,10 +68,10 @@ func splitError(err error) (parley.Result, error) {
 }
 
 // setReader overwrites the fields of a query that say who is asking, so that a client that has logged
-// in cannot claim another name, and only administrators see hidden rooms.
+// in cannot claim another name, and only root sees hidden rooms.
 func (s *service) setReader(q parley.Query) parley.Query {
 	by := func(name string) string {
-		if s.anonymous() || s.admin() {
+		if s.anonymous() || s.root() {
 			return name
 		}
 		return s.actor.User
@@ -79,11 +79,11 @@ func (s *service) setReader(q parley.Query) parley.Query {
 	switch q := q.(type) {
 	case parley.Rooms:
 		q.By = by(q.By)
-		q.All = s.admin()
+		q.All = s.root()
 		return q
 	case parley.ShowRoom:
 		q.By = by(q.By)
-		q.All = s.admin()
+		q.All = s.root()
 		return q
 	case parley.History:
 		q.By = by(q.By)
@@ -123,7 +123,7 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner stri
 	case parley.GetPolicy, parley.OpenSession:
 		return parley.Result{}, ""
 	case parley.Invites:
-		if !s.admin() {
+		if !s.root() {
 			return parley.NeedsAdmin, ""
 		}
 		return parley.Result{}, ""
@@ -159,7 +159,7 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner stri
 	case parley.Presence:
 		return s.permitReading(q.By)
 	case parley.MaySend:
-		if s.admin() {
+		if s.root() {
 			return parley.NeedsOwner, ""
 		}
 		return s.permitRoom(q.To, parley.ScopeSend), s.claimedName(q.From)
@@ -169,7 +169,7 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner stri
 		}
 		return s.permitQuery(parley.History{Of: q.Conversation, By: q.By})
 	case parley.PreviewReport: // it is for those who may page, and tells about members
-		if s.anonymous() || s.admin() {
+		if s.anonymous() || s.root() {
 			return parley.UrgentNeedsLogin, ""
 		}
 		return s.permitScope(parley.ScopeFull), ""
@@ -181,7 +181,7 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner stri
 		switch {
 		case q.Room != "":
 			return s.permitReading(q.User)
-		case s.admin():
+		case s.root():
 			return parley.Result{}, ""
 		case s.anonymous():
 			return parley.NeedsLogin, ""
@@ -212,7 +212,7 @@ func (s *service) permitReading(user string) (refusal parley.Result, owner strin
 		return parley.Result{}, user
 	case s.isSelf(user):
 		user = ""
-	case s.admin() || s.auth.cluster.Policy().Auth == parley.AuthRequired:
+	case s.root() || s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsOwner, user
 	}
 	return s.permitScope(parley.ScopeRead), user
@@ -231,7 +231,7 @@ func (s *service) mayRead(owner string, inc parley.Incarnation) error {
 		refusal = parley.NeedsLogin
 	}
 	switch {
-	case s.admin(), owner == "" && !s.anonymous():
+	case s.root(), owner == "" && !s.anonymous():
 		return nil
 	case s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return refusal.Err()

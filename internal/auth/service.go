@@ -40,7 +40,7 @@ var _ parley.Subscriber = (*service)(nil)
 
 func (s *service) anonymous() bool { return s.actor == nil }
 
-func (s *service) admin() bool { return s.actor != nil && s.actor.Admin }
+func (s *service) root() bool { return s.actor != nil && s.actor.Root }
 
 func (s *service) identity() parley.Identity {
 	return parley.Identity{
@@ -56,7 +56,7 @@ func (s *service) identity() parley.Identity {
 
 // isSelf reports whether the caller has logged in as the user with this name.
 func (s *service) isSelf(user string) bool {
-	return !s.anonymous() && !s.admin() && name.Same(user, s.actor.User)
+	return !s.anonymous() && !s.root() && name.Same(user, s.actor.User)
 }
 
 var needsPasswordLogin = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
@@ -76,7 +76,7 @@ func (s *service) scopeRefusal() parley.Result {
 // has expired or the password has changed. It looks up the account only if the cluster's revision
 // has changed since the last successful check.
 func (s *service) checkLogin() error {
-	if s.anonymous() || s.admin() {
+	if s.anonymous() || s.root() {
 		return nil
 	}
 	revision := s.auth.cluster.Revision()
@@ -164,7 +164,7 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 			r.Command = c
 		}
 	case parley.CreateRoom, parley.SetRoom, parley.DeleteRoom, parley.SetRole:
-		if !s.anonymous() && !s.admin() {
+		if !s.anonymous() && !s.root() {
 			r.Command = withIssuer(c, s.actor.User)
 		}
 		if _, creates := c.(parley.CreateRoom); creates {
@@ -203,9 +203,9 @@ func (s *service) refuseInSession(ctx context.Context, r parley.Request, refusal
 }
 
 // limitNewSessions charges a session that the cluster does not know yet to the caller's rate limit
-// for new sessions. It returns an error if that is exceeded. Administrators are exempt.
+// for new sessions. It returns an error if that is exceeded. Root is exempt.
 func (s *service) limitNewSessions(id parley.SessionID) error {
-	if id == (parley.SessionID{}) || s.admin() {
+	if id == (parley.SessionID{}) || s.root() {
 		return nil
 	}
 	if last := s.session.Load(); last != nil && *last == id {
@@ -243,7 +243,7 @@ func withIssuer(c parley.Command, user string) parley.Command {
 	return c
 }
 
-// permit enforces the part of a command's rights that depends only on the login: administrator or
+// permit enforces the part of a command's rights that depends only on the login: root or
 // not, and the scope of the token. The state machine enforces the rest, from the same table.
 func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Result {
 	switch {
@@ -252,7 +252,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	case rights.Internal:
 		return parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonNodesOnly,
 			Detail: "only nodes may use this command"}
-	case rights.Access == parley.AccessAdmin && !s.admin():
+	case rights.Access == parley.AccessRoot && !s.root():
 		return parley.NeedsAdmin
 	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin
@@ -299,7 +299,7 @@ func (s *service) permitRoom(conversation string, needed parley.Scope) parley.Re
 // limitCreation applies the rate limit on new users and rooms to the client's address. The cluster
 // can hold only so many, so without it one client could keep all others from creating any.
 func (s *service) limitCreation() parley.Result {
-	if s.admin() {
+	if s.root() {
 		return parley.Result{}
 	}
 	wait := s.auth.limiter.newUser(s.address)
@@ -352,10 +352,10 @@ func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.C
 }
 
 // hashPassword returns the verifier for a new password. Hashing is expensive, so it takes a slot of
-// the login rate limiter, unless the caller is an administrator.
+// the login rate limiter, unless the caller is root.
 func (s *service) hashPassword(ctx context.Context, password parley.Secret) (string, error) {
 	suspect := false
-	if !s.admin() {
+	if !s.root() {
 		c := parley.Credentials{Address: s.address}
 		if !s.anonymous() {
 			c.User = s.actor.User
@@ -371,7 +371,7 @@ func (s *service) hashPassword(ctx context.Context, password parley.Secret) (str
 }
 
 // setPassword converts a change of password to the command that stores the new hash. A user who
-// already has a password must be logged in and give the current one. Administrators need not.
+// already has a password must be logged in and give the current one. Root need not.
 func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley.Command, parley.Result, error) {
 	if refusal := s.auth.checkPassword(c.New); refusal.Code != parley.CodeOK {
 		return nil, refusal, nil
@@ -384,7 +384,7 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 	switch {
 	case a.Key == "":
 		return nil, parley.Result{Code: parley.CodeNoSuchUser, Detail: fmt.Sprintf("no user is named %.80q", c.User)}, nil
-	case s.admin():
+	case s.root():
 	case a.Verifier == "": // a first password: the state machine checks who may set it
 	case s.anonymous():
 		return nil, parley.NeedsLogin, nil

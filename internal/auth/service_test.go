@@ -28,7 +28,7 @@ func TestFirstCommandOfANewNodeMayHaveAPassword(t *testing.T) {
 		Command: parley.CreateUser{Name: "ann", Password: annsPassword},
 	}
 	answers := make(chan parley.Result, 1)
-	quick(Config{Cluster: newNode{fake}}).Admin().Start(t.Context(), first, func(r parley.Result, err error) {
+	quick(Config{Cluster: newNode{fake}}).Root().Start(t.Context(), first, func(r parley.Result, err error) {
 		if err != nil {
 			t.Error(err)
 		}

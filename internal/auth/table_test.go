@@ -317,7 +317,7 @@ func newStage(t *testing.T, policy parley.Policy, about string) *stage {
 	fake := parleytest.NewFake()
 	t.Cleanup(func() { cancel(); fake.Close() })
 	s := &stage{t: t, ctx: ctx, fake: fake, guard: quick(Config{Cluster: fake}), about: about}
-	admin := s.guard.Admin()
+	admin := s.guard.Root()
 	s.as = map[string]parley.Service{"any": s.guard.Anonymous("10.0.0.9"), "adm": admin}
 	s.creds = make(map[string]parley.Credentials)
 	for name, password := range map[string]parley.Secret{"ann": annsPassword, "bob": bobsPassword, "guest": ""} {

@@ -218,7 +218,7 @@ func (w *world) do(commands ...parley.Command) {
 	for _, c := range commands {
 		r := parley.Request{Command: c}
 		if _, ok := c.(parley.SetPolicy); ok {
-			r.As = &parley.Actor{Admin: true}
+			r.As = &parley.Actor{Root: true}
 		}
 		b.Add(r)
 	}

@@ -127,7 +127,7 @@ func newSchedule(t *testing.T, seed uint64) *schedule {
 	return s
 }
 
-var admin = &parley.Actor{Admin: true}
+var admin = &parley.Actor{Root: true}
 
 func (s *schedule) open(dir string, onEvents func([]fsm.Event)) *fsm.FSM {
 	state, err := fsm.Open(fsm.Config{Dir: dir, OnEvents: onEvents, CheckpointEvery: 24 * time.Hour})

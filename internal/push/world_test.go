@@ -44,7 +44,7 @@ func inWorld(t *testing.T, test func(*world)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w := &world{T: t, state: state, service: pushservice.New(t), actors: map[string]*parley.Actor{"admin": {Admin: true}}}
+		w := &world{T: t, state: state, service: pushservice.New(t), actors: map[string]*parley.Actor{"admin": {Root: true}}}
 		w.sender = New(Config{State: state, Now: time.Now, WebURL: "https://chat.test", Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: w})
 		w.policy("push.test other.test", true)
 		w.do("admin", parley.CreateRoom{Name: "#Ops"})

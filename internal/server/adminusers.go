@@ -423,13 +423,13 @@ func (v *server) rooms(ctx context.Context, pattern string) (any, error) {
 	}
 }
 
-// ask runs a query with an administrator's rights, and returns a refusal as an error. It retries
+// ask runs a query with the rights of root, and returns a refusal as an error. It retries
 // for long enough to ride out an election.
 func (v *server) ask(ctx context.Context, q parley.Query) (r parley.Result, err error) {
 	election, cancel := context.WithTimeout(ctx, v.node.FailoverTimeout())
 	defer cancel()
 	err = transport.Retry(election, func() error {
-		r, err = v.auth.Admin().Get(ctx, q)
+		r, err = v.auth.Root().Get(ctx, q)
 		return err
 	})
 	if err == nil {

@@ -133,7 +133,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	v.auth = auth.New(auth.Config{
 		Cluster: v.node, Logger: v.log, Metrics: v.reg,
 	})
-	v.adminSession = parley.NewSession(v.auth.Admin())
+	v.adminSession = parley.NewSession(v.auth.Root())
 	v.budget = transport.NewBudget(v.node.Leadership)
 	v.irc = v.newIRC()
 	v.peers.Serve(peer.Handler{

@@ -303,7 +303,7 @@ func TestRefusalsAreRateLimited(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, classic.Config{})
 	policy := parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}
-	if _, err := parley.Do(t.Context(), w.fake, parley.Request{Command: policy, As: &parley.Actor{Admin: true}}); err != nil {
+	if _, err := parley.Do(t.Context(), w.fake, parley.Request{Command: policy, As: &parley.Actor{Root: true}}); err != nil {
 		t.Fatal(err)
 	}
 	c := w.dial()

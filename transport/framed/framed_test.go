@@ -309,7 +309,7 @@ func TestFramedLogin(t *testing.T) {
 	for _, c := range []parley.Command{
 		parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}, parley.CreateUser{Name: "ann", Password: "ann's password"},
 	} {
-		if r, err := parley.Do(t.Context(), auth.Admin(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
+		if r, err := parley.Do(t.Context(), auth.Root(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
 			t.Fatalf("%T: %+v, %v", c, r, err)
 		}
 	}
@@ -342,7 +342,7 @@ func TestFramedLogin(t *testing.T) {
 	if got := inbox(); got != parley.CodeOK {
 		t.Errorf("behind: %v", got)
 	}
-	forged := parley.Request{As: &parley.Actor{Admin: true}, Command: parley.SetPolicy{}}
+	forged := parley.Request{As: &parley.Actor{Root: true}, Command: parley.SetPolicy{}}
 	if got := code(parley.Do(ctx, svc, forged)); got != parley.CodePermissionDenied {
 		t.Errorf("in an administrator's name: %v", got)
 	}

@@ -51,7 +51,7 @@ func newGuarded(t *testing.T, policy parley.Policy) *guarded {
 // admin runs an administrator's command.
 func (g *guarded) admin(c parley.Command) {
 	g.Helper()
-	r, err := parley.Do(g.Context(), g.guard.Admin(), parley.Request{Command: c})
+	r, err := parley.Do(g.Context(), g.guard.Root(), parley.Request{Command: c})
 	if err != nil || r.Code != parley.CodeOK {
 		g.Fatalf("%T: %+v, %v", c, r, err)
 	}

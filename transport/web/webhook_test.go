@@ -26,7 +26,7 @@ func newRoom(t *testing.T) (w *world, hook, own string) {
 // issue gives ann a token, and returns its text.
 func (w *world) issue(t parley.Token) string {
 	text := t.Issue("ann")
-	r, err := parley.Do(w.ctx, w.auth.Admin(), parley.Request{Command: parley.AddToken{User: "ann", Token: t}})
+	r, err := parley.Do(w.ctx, w.auth.Root(), parley.Request{Command: parley.AddToken{User: "ann", Token: t}})
 	if err = errors.Join(err, r.Err()); err != nil {
 		w.Fatal(err)
 	}

@@ -87,7 +87,7 @@ func (c *lastNode) auth() *auth.Authorizer {
 // must runs a command, and returns as soon as the last node has applied it.
 func (c *lastNode) must(command parley.Command) parley.Result {
 	c.t.Helper()
-	var s parley.Service = c.auth().Admin()
+	var s parley.Service = c.auth().Root()
 	if _, ok := command.(parley.Send); ok { // administrators cannot send
 		s = c.node(c.last)
 	}
