@@ -72,6 +72,9 @@ func (s *Source) Trust() func(tls.ConnectionState) error {
 // Leaf returns the current certificate.
 func (s *Source) Leaf() *x509.Certificate { return s.current().pair.Leaf }
 
+// Certificate returns the current chain and key. The caller must not change them.
+func (s *Source) Certificate() *tls.Certificate { return &s.current().pair }
+
 // Server returns the configuration of a server that asks its clients for no certificate,
 // such as the client port.
 func (s *Source) Server() *tls.Config {

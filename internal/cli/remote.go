@@ -37,7 +37,7 @@ func (r *Remote) AddFlags(cmd *cobra.Command, timeout string) {
 	r.Login.addFlags(cmd)
 	r.addCompletion(cmd)
 	f.StringVar(&r.CA, "ca", "",
-		"use TLS, and trust the certificate authorities in this `file`; usually ca.pem of the cluster")
+		"use TLS, and trust the certificates in this `file`, such as those from 'parley admin certificate --pem'")
 }
 
 // TimeoutUsage is the usual help text of --timeout.

@@ -8,14 +8,11 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/server"
 )
 
@@ -133,31 +130,15 @@ func (r *Remote) hintForServer(addr string, err error) hint {
 	case errors.As(err, &dns) && dns.IsNotFound:
 		return hint{text: "check --servers"}
 	case errors.As(err, &name):
-		return hint{hostnameAdvice(name), true}
+		return hint{"name the nodes in --servers as their certificate does", true}
 	case errors.As(err, &authority):
-		return hint{"--ca must name the ca.pem of this cluster", true}
+		return hint{"if the certificate is self-signed, --ca must name a file from 'parley admin certificate --pem'", true}
 	case errors.As(err, &noTLS):
 		return hint{"this port does not use TLS: leave out --ca and --tls", true}
 	case !r.UsesTLS() && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && speaksTLS(addr):
-		return hint{"this port uses TLS: name the cluster's ca.pem with --ca", true}
+		return hint{"this port uses TLS: add --tls, or --ca for a self-signed certificate", true}
 	}
 	return hint{}
-}
-
-// hostnameAdvice says how to reissue a node's certificate so that it covers the host that was
-// dialed.
-func hostnameAdvice(err x509.HostnameError) string {
-	node, nodeErr := certs.NodeName(err.Certificate)
-	if nodeErr != nil {
-		return "name the nodes in --servers as their certificates do"
-	}
-	hosts := slices.DeleteFunc(slices.Clone(err.Certificate.DNSNames), func(name string) bool { return name == node })
-	for _, ip := range err.Certificate.IPAddresses {
-		hosts = append(hosts, ip.String())
-	}
-	hosts = append(hosts, err.Host)
-	return fmt.Sprintf("run 'parley certs node %s --hosts %s' and copy %s.pem to the node",
-		node, strings.Join(hosts, ","), node)
 }
 
 // speaksTLS reports whether a server answers a TLS handshake, with whatever certificate.

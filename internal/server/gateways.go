@@ -44,7 +44,7 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 		Generation: v.node.Generation, Memory: b.Memory, Logger: v.log, Metrics: v.reg,
 	})
 	pages := web.New(web.Config{
-		Calls: calls, Login: login, Cluster: v.node, Nodes: v.clientAddresses, Origins: v.settings.WebOrigins,
+		Calls: calls, Login: login, Cluster: v.node, Nodes: v.clientAddresses, Origins: v.settings.webOrigins(),
 		IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(), Logger: v.log, Kill: v.killFunc(),
 		MaxBody: int(v.settings.Node.Limits.BodyBytes), Memory: b.Memory,
 	})
@@ -116,15 +116,33 @@ func (v *server) newIRC() *irc.Gateway {
 	})
 }
 
-// webClientURL returns the URL of this node's web client.
+// webClientURL returns the origin with which links to the web client begin.
 func (v *server) webClientURL() string {
-	switch {
-	case len(v.settings.WebOrigins) > 0:
-		return v.settings.WebOrigins[0]
-	case v.settings.ClientPlaintext:
-		return "http://" + v.settings.Node.ClientAddr
+	if origins := v.settings.webOrigins(); len(origins) > 0 {
+		return origins[0]
 	}
-	return "https://" + v.settings.Node.ClientAddr
+	return v.settings.scheme() + v.settings.Node.ClientAddr
+}
+
+// webOrigins returns the origins of the web client in addition to the nodes' own addresses: those
+// of --web-origin, and then the domain.
+func (s *Settings) webOrigins() []string {
+	origins := slices.Clone(s.WebOrigins)
+	if s.Domain == "" {
+		return origins
+	}
+	if _, port, _ := net.SplitHostPort(s.Node.ClientAddr); port != "443" {
+		origins = append(origins, s.scheme()+net.JoinHostPort(s.Domain, port))
+	}
+	return append(origins, "https://"+s.Domain)
+}
+
+// scheme returns how the URLs of the client port begin.
+func (s *Settings) scheme() string {
+	if s.ClientPlaintext {
+		return "http://"
+	}
+	return "https://"
 }
 
 // handleCall answers a call from another node.

@@ -49,6 +49,8 @@ type server struct {
 	node  *node.Node
 	auth  *auth.Authorizer // gives each client the service that it may use
 
+	clientCert *certs.Source // what clients get; nil if no port for clients uses TLS
+
 	budget *transport.Budget // quotas that all gateways share
 	irc    *irc.Gateway
 
@@ -111,11 +113,11 @@ func (v *server) start(ctx context.Context) (err error) {
 	if v.ops, err = listenOps(s.OpsListen, v.reg, v.log); err != nil {
 		return err
 	}
-	clients, err := v.listenClients(files)
+	clients, err := v.listenClients()
 	if err != nil {
 		return err
 	}
-	ircListeners, err := v.listenIRC(files)
+	ircListeners, err := v.listenIRC()
 	if err != nil {
 		return err
 	}
@@ -130,6 +132,9 @@ func (v *server) start(ctx context.Context) (err error) {
 		return err
 	}
 	v.manageBallast() // again, because a new node's directory exists only now
+	if err := v.loadClientCert(); err != nil {
+		return fmt.Errorf("certificate for clients: %w", err)
+	}
 	v.auth = auth.New(auth.Config{
 		Cluster: v.node, Logger: v.log, Metrics: v.reg,
 	})
@@ -180,7 +185,7 @@ func (v *server) stop() error {
 }
 
 // listenClients opens the client port, with TLS unless plain text is allowed.
-func (v *server) listenClients(files certs.Files) (net.Listener, error) {
+func (v *server) listenClients() (net.Listener, error) {
 	ln, err := transport.Listen(v.settings.ClientListen)
 	if err != nil {
 		return nil, fmt.Errorf("client listener: %w", err)
@@ -189,32 +194,14 @@ func (v *server) listenClients(files certs.Files) (net.Listener, error) {
 		warnPlaintext(v.log, v.settings.ClientListen)
 		return ln, nil
 	}
-	cfg, err := v.clientTLS(files, "client")
-	if err != nil {
-		return nil, err
-	}
+	cfg := v.clientTLS()
 	// gRPC clients require h2. Browsers and curl know both, and take the first.
 	cfg.NextProtos = []string{"http/1.1", "h2"}
 	return tls.NewListener(ln, cfg), nil
 }
 
-// clientTLS returns the TLS configuration of a client port. listener is the port's name in metrics
-// and warnings.
-func (v *server) clientTLS(files certs.Files, listener string) (*tls.Config, error) {
-	files.CA = "" // clients need no certificate
-	if v.settings.ClientCert != "" {
-		files.Cert, files.Key = v.settings.ClientCert, v.settings.ClientKey
-	}
-	source, err := certs.NewSource(files, v.log)
-	if err != nil {
-		return nil, err
-	}
-	v.certs.add(listener, source)
-	return source.Server(), nil
-}
-
 // listenIRC opens the ports for IRC, if there are any.
-func (v *server) listenIRC(files certs.Files) (all []net.Listener, err error) {
+func (v *server) listenIRC() (all []net.Listener, err error) {
 	for _, port := range []struct {
 		addr string
 		tls  bool
@@ -227,11 +214,7 @@ func (v *server) listenIRC(files certs.Files) (all []net.Listener, err error) {
 			return nil, fmt.Errorf("IRC listener: %w", err)
 		}
 		if port.tls {
-			cfg, err := v.clientTLS(files, "irc")
-			if err != nil {
-				return nil, err
-			}
-			ln = tls.NewListener(ln, cfg)
+			ln = tls.NewListener(ln, v.clientTLS())
 		} else {
 			warnPlaintext(v.log, port.addr)
 		}

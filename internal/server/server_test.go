@@ -17,7 +17,7 @@ import (
 // the kernel report how much a client has received.
 func TestClientsUsePlainTCP(t *testing.T) {
 	v := &server{settings: Settings{ClientListen: "127.0.0.1:0", ClientPlaintext: true}, log: slog.New(slog.DiscardHandler)}
-	ln, err := v.listenClients(certs.Files{})
+	ln, err := v.listenClients()
 	if err != nil {
 		t.Fatal(err)
 	}

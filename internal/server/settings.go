@@ -10,6 +10,12 @@ import (
 	"github.com/parley-chat/parley/wire"
 )
 
+// Values of Settings.ACME.
+const (
+	DefaultACME = "https://acme-v02.api.letsencrypt.org/directory" // Let's Encrypt
+	NoACME      = "none"                                           // order nothing
+)
+
 // Settings configure a node and its listeners. Start with [DefaultSettings].
 type Settings struct {
 	// Node configures the replicated part. [Run] sets PeerAddr, Public, WebURL, Members, Network,
@@ -21,10 +27,17 @@ type Settings struct {
 	// never logged.
 	JoinSecret string
 
+	// Domain is the cluster's DNS name in lower case, such as chat.example.org, or "". The web client
+	// is served under it, and the certificate for clients names it.
+	Domain string
+	// ACME is the directory URL of the authority from which the cluster orders that certificate, or
+	// [NoACME]. Nothing is ordered without Domain, or with ClientCert or ClientPlaintext.
+	ACME string
+
 	ClientListen    string
 	ClientPlaintext bool     // serve clients without TLS
 	KillButton      bool     // let local users kill the node from the web client; for 'parley dev'
-	ClientCert      string   // file with the certificate shown to clients; "" means the node's own
+	ClientCert      string   // file with the certificate shown to clients; "" means client.pem in Node.Dir
 	ClientKey       string   // file with the private key for ClientCert
 	IRCListen       string   // "" means no IRC
 	IRCTLSListen    string   // "" means no IRC over TLS
@@ -51,6 +64,7 @@ type Settings struct {
 func DefaultSettings() Settings {
 	return Settings{
 		Node:           node.Config{Limits: fsm.Limits{}.WithDefaults(), HeartbeatTimeout: node.DefaultHeartbeatTimeout},
+		ACME:           DefaultACME,
 		ClientListen:   ":3000",
 		PeerListen:     ":7000",
 		OpsListen:      "127.0.0.1:8080",

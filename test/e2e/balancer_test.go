@@ -67,19 +67,11 @@ func startBalancer(t *testing.T, c *local.Cluster, language string, command ...s
 	}
 	b.web, b.clients, b.irc = port(), port(), port()
 	dir := t.TempDir()
-	certificate := filepath.Join(dir, "chat.pem")
-	var both []byte
-	for _, file := range []string{"n1.pem", "n1-key.pem"} {
-		part, err := os.ReadFile(filepath.Join(c.Certs(), file))
-		if err != nil {
-			t.Fatal(err)
-		}
-		both = append(both, part...)
-	}
+	certificate, trusted := filepath.Join(c.Nodes()[0].Data, certs.ClientFileName), filepath.Join(dir, "nodes.pem")
 	names := []string{
 		"60s", fmt.Sprint(60/speedup, "s"), " host1;", " localhost;", "verifyhost host1", "verifyhost localhost",
 		"/etc/" + language + "/chat.example.org.pem", certificate, "/etc/" + language + "/chat.example.org-key.pem", certificate,
-		"/etc/" + language + "/ca.pem", filepath.Join(c.Certs(), "ca.pem"),
+		"/etc/" + language + "/ca.pem", trusted,
 		"http {", "http {\naccess_log off;",
 	}
 	for i, n := range c.Nodes() {
@@ -91,7 +83,7 @@ func startBalancer(t *testing.T, c *local.Cluster, language string, command ...s
 	}
 	config = strings.NewReplacer(names...).Replace(config)
 	file := filepath.Join(dir, "config")
-	if err := errors.Join(os.WriteFile(certificate, both, 0o600), os.WriteFile(file, []byte(config), 0o600)); err != nil {
+	if err := errors.Join(os.WriteFile(trusted, harness.NodeCertificates(t, c), 0o600), os.WriteFile(file, []byte(config), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	log := &strings.Builder{}
@@ -108,9 +100,7 @@ func startBalancer(t *testing.T, c *local.Cluster, language string, command ...s
 			t.Logf("%s\n%s", config, log)
 		}
 	})
-	if b.tls, err = certs.ClientConfig(filepath.Join(c.Certs(), "ca.pem")); err != nil {
-		t.Fatal(err)
-	}
+	b.tls = harness.TrustNodes(t, c)
 	b.tls.ServerName = "localhost"
 	harness.Eventually(t, func() error {
 		nc, err := net.Dial("tcp", b.irc)

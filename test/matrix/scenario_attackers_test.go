@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,7 +25,6 @@ import (
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/check"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/local"
@@ -325,10 +323,7 @@ func (e *env) createLoadUser(withTLS bool) client.Config {
 	e.Helper()
 	cfg := client.Config{Servers: e.Servers()}
 	if withTLS {
-		var err error
-		if cfg.TLS, err = certs.ClientConfig(filepath.Join(e.Certs(), "ca.pem")); err != nil {
-			e.Fatal(err)
-		}
+		cfg.TLS = harness.TrustNodes(e.T, e.Cluster)
 	}
 	setup := harness.NewClientWith(e.T, cfg)
 	defer setup.Close()

@@ -76,7 +76,24 @@ func (s *settings) check() error {
 	if err := certs.CheckName(s.Node.Name); err != nil {
 		return cli.Usagef("--name: %w", err)
 	}
-	return cmp.Or(s.checkMembers(), s.checkRanges(), s.checkAddresses())
+	return cmp.Or(s.checkMembers(), s.checkRanges(), s.checkDomain(), s.checkAddresses())
+}
+
+// checkDomain validates --domain and --acme.
+func (s *settings) checkDomain() error {
+	if err := server.CheckACME(s.ACME); err != nil {
+		return cli.Usagef("--acme: %w", err)
+	}
+	if s.Domain == "" {
+		if s.ACME != server.DefaultACME && s.ACME != server.NoACME {
+			return cli.Usagef("--acme needs --domain: the name for which to order a certificate")
+		}
+		return nil
+	}
+	if err := server.CheckDomain(s.Domain); err != nil {
+		return cli.Usagef("--domain: %w", err)
+	}
+	return nil
 }
 
 // checkMembers parses --members into s.Peers.
@@ -113,6 +130,10 @@ func (s *settings) checkAddresses() error {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
 			return cli.Usagef("--%s: %w", flag, err)
 		}
+	}
+	if s.Node.ClientAddr == "" && s.Domain != "" {
+		_, port, _ := net.SplitHostPort(s.ClientListen)
+		s.Node.ClientAddr = net.JoinHostPort(s.Node.Name+"."+s.Domain, port)
 	}
 	if s.Node.ClientAddr == "" {
 		var err error

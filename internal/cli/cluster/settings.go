@@ -58,9 +58,14 @@ func (s *settings) addNode(f *pflag.FlagSet) {
 }
 
 func (s *settings) addClients(f *pflag.FlagSet) {
+	f.StringVar(&s.Domain, "domain", "",
+		"DNS `name` of the cluster, such as chat.example.org; the cluster gets a certificate for it and for its nodes")
+	f.StringVar(&s.ACME, "acme", s.ACME,
+		"with --domain: directory `URL` of the ACME authority, whose terms you accept, or none to order no certificate")
 	f.StringVar(&s.ClientListen, "client-listen", s.ClientListen, "`address` to listen on for clients")
 	f.StringVar(&s.Node.ClientAddr, "client-advertise", "",
-		"`address` at which clients reach this node (default: the name of this host, and the port of --client-listen)")
+		"`address` at which clients reach this node "+
+			"(default: NAME.DOMAIN or the name of this host, and the port of --client-listen)")
 	f.BoolVar(&s.ClientPlaintext, "client-plaintext", false,
 		"serve clients without TLS: others on the network can read passwords and messages")
 	f.StringVar(&s.IRCListen, "irc-listen", "",
@@ -68,7 +73,7 @@ func (s *settings) addClients(f *pflag.FlagSet) {
 	f.StringVar(&s.IRCTLSListen, "irc-tls-listen", "",
 		"`address` to listen on for IRC clients with TLS, such as :6697 (default: none)")
 	f.StringVar(&s.ClientCert, "client-cert", "",
-		"`file` with the certificate to show to clients (default: that of the node in --certs)")
+		"`file` with the certificate to show to clients (default: that of the cluster, or a self-signed one)")
 	f.StringVar(&s.ClientKey, "client-key", "", "`file` with the private key for --client-cert")
 	f.StringSliceVar(&s.WebOrigins, "web-origin", nil,
 		"further `address` at which browsers open the web client, such as https://chat.example.org; "+

@@ -174,7 +174,7 @@ func TestThreeMachines(t *testing.T) {
 		node := fmt.Sprint("n", i+1)
 		sh(fmt.Sprintf("mkdir -p %[1]s/etc/parley/certs %[1]s/lib/parley; cp certs/ca.pem certs/%[2]s.pem certs/%[2]s-key.pem %[1]s/etc/parley/certs", host, node))
 		own := strings.NewReplacer(`= "n1"`, `= "`+node+`"`, `= "host1:3000"`, `= "`+host+`:3000"`).Replace(config)
-		names := ""
+		names := "127.0.0.1 localhost\n"
 		for _, h := range hosts {
 			names += network.Addr(h) + " " + h + "\n"
 		}
