@@ -43,6 +43,7 @@ x-environment: &environment
   PARLEY_CERTS: /certs
   PARLEY_CLIENT_LISTEN: 0.0.0.0:3000
   PARLEY_CLIENT_PLAINTEXT: "true"
+  PARLEY_OPEN: "true" # no logins and no invitations: only for a demo on loopback
   PARLEY_PEER_LISTEN: 0.0.0.0:7000
   PARLEY_OPS_LISTEN: 127.0.0.1:8080
   PARLEY_MEMBERS: n1=n1.peers:7000,n2=n2.peers:7000,n3=n3.peers:7000

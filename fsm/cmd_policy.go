@@ -34,6 +34,21 @@ func (c *setPolicyCmd) apply(st *state, _ origin) reply {
 	return reply{}
 }
 
+// AddStartClosed appends a command that makes a new cluster require logins and invitations. It has
+// an effect only in the cluster's first entry. So a leader can add it whenever its own state is new
+// (see [FSM.IsNew]), although that state may merely lag behind the log.
+func (b *Batch) AddStartClosed() { b.addLeaderCommand(&startClosedCmd{}) }
+
+type startClosedCmd struct{}
+
+func (c *startClosedCmd) apply(st *state, _ origin) reply {
+	if st.inFirstEntry {
+		st.policy.Auth, st.policy.Registration = parley.AuthRequired, parley.RegistrationInvite
+		st.revision.Add(1)
+	}
+	return reply{}
+}
+
 // addInviteCmd stores the hash of an invitation code, with its number of uses and its expiry.
 type addInviteCmd struct{ parley.AddInvite }
 

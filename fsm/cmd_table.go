@@ -72,6 +72,7 @@ var commandTable = indexCommands(map[opKind]command{
 	25: new(eraseCmd),
 	26: new(barNodeCmd),
 	30: new(notificationProgressCmd),
+	59: new(startClosedCmd),
 })
 
 // commandRow describes one type of command.

@@ -286,6 +286,10 @@ func (f *FSM) Now() time.Time {
 	return time.Unix(0, f.st.now)
 }
 
+// IsNew reports whether the state has applied no entry yet, apart from Raft's configurations. A
+// restored state is never new.
+func (f *FSM) IsNew() bool { return f.Now().UnixNano() == 0 }
+
 // Size counts what the state contains.
 type Size struct {
 	Users, Sessions uint64

@@ -25,6 +25,8 @@ type state struct {
 	// readTx is the read transaction on the checkpoint for the batch that is being applied. It is
 	// nil until a command needs it.
 	readTx *bbolt.Tx
+	// inFirstEntry says whether the entry that is being applied is the first one with a timestamp.
+	inFirstEntry bool
 
 	raftMeta
 	counts

@@ -7,8 +7,17 @@ import (
 // These methods read this node's own state, without asking the leader. That state is at least as
 // new as the result of any earlier Get on this node.
 
-// Policy returns the policy that is in force.
-func (n *Node) Policy() parley.Policy { return n.fsm.Policy() }
+// Policy returns the policy that is in force. Until this node has applied the cluster's first entry,
+// that is the policy with which it would start a cluster.
+func (n *Node) Policy() parley.Policy {
+	if n.startsClosed() {
+		return parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite}.WithDefaults()
+	}
+	return n.fsm.Policy()
+}
+
+// startsClosed reports whether Config.StartClosed still matters, because the state is new.
+func (n *Node) startsClosed() bool { return n.cfg.StartClosed && n.fsm.IsNew() }
 
 // TicketKey returns the cluster's key for signing login tickets, or "" if this node has not
 // received it yet.

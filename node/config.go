@@ -70,6 +70,9 @@ type Config struct {
 	// Join makes a node without data join an existing cluster, which it finds through Members.
 	// It has no effect on a node with data.
 	Join bool
+	// StartClosed makes a new cluster require logins and invitations from its first entry, if this node
+	// is its first leader. An existing or restored cluster keeps its policy. See docs/adr/0121.
+	StartClosed bool
 
 	// LogStageBytes is the size of the staging file, to which new log entries are written first.
 	// The default is 16 MiB. Tests use less.

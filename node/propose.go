@@ -246,6 +246,10 @@ func (p *proposer) take(batch *fsm.Batch) (e entry) {
 		if len(chunk) == 0 {
 			return e
 		}
+		if e.ops == nil && p.n.startsClosed() { // this may become the first entry, and no command may come earlier
+			startClosed := proposal{ctx: context.Background(), admin: (*fsm.Batch).AddStartClosed, done: func(parley.Result, error) {}}
+			chunk = append([]proposal{startClosed}, chunk...)
+		}
 		if e.ops == nil {
 			e.ops = chunk[:0] // filter in place, reusing the chunk's memory
 		}

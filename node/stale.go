@@ -52,7 +52,7 @@ func (n *Node) checkStaleRead(asOf time.Time) *parley.Error {
 		return parley.Errorf(parley.CodeNoQuorum,
 			"%s was removed from the cluster, or its data was replaced by a restore: use another node", n.cfg.Name).
 			WithReason(parley.ReasonNodeRemoved)
-	case asOf.Unix() == 0:
+	case n.fsm.IsNew():
 		return parley.Errorf(parley.CodeNoQuorum, "%s has no data of the cluster yet: use another node", n.cfg.Name)
 	case limit < 0:
 		return parley.Errorf(parley.CodeNoQuorum,

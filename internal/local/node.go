@@ -87,7 +87,7 @@ func (n *Node) argv(args []string) []string {
 		n.c.cfg.Binary, "serve",
 		"--name", n.Name, "--data", n.Data, "--certs", n.c.certs(), "--members", n.c.Members(),
 		"--client-listen", n.Client, "--peer-listen", n.Peer, "--ops-listen", n.Ops,
-		"--client-plaintext",
+		"--client-plaintext", "--open",
 	}
 	if n.IRC != "" {
 		argv = append(argv, "--irc-listen", n.IRC)

@@ -230,6 +230,7 @@ func (v *server) nodeConfig() node.Config {
 	cfg.Network = network{v.peers}
 	cfg.Warnings = v.certs.warnings
 	cfg.Public = slices.ContainsFunc([]string{v.settings.ClientListen, v.settings.IRCListen, v.settings.IRCTLSListen}, isPublic)
+	cfg.StartClosed = !v.settings.Open
 	cfg.WebURL = v.webClientURL()
 	cfg.BinaryVersion = BuildVersion().Version
 	cfg.Logger = v.log

@@ -54,6 +54,7 @@ func TestStopWithoutMajority(t *testing.T) {
 // stopDuringLogin returns what Run returns.
 func stopDuringLogin(t *testing.T, drain time.Duration) error {
 	s := DefaultSettings()
+	s.Open = true
 	s.Node.Name, s.Node.Dir, s.Certs = "n1", t.TempDir(), t.TempDir()
 	if err := errors.Join(certs.Init(s.Certs), certs.Issue(s.Certs, "n1", "127.0.0.1")); err != nil {
 		t.Fatal(err)

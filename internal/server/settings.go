@@ -19,7 +19,7 @@ const (
 // Settings configure a node and its listeners. Start with [DefaultSettings].
 type Settings struct {
 	// Node configures the replicated part. [Run] sets PeerAddr, Public, WebURL, Members, Network,
-	// Warnings, BinaryVersion, Logger and Metrics.
+	// StartClosed, Warnings, BinaryVersion, Logger and Metrics.
 	Node  node.Config
 	Peers map[string]string // peer address of every node in the cluster, by name
 	Certs string            // directory with ca.pem and the node's certificate and key
@@ -33,6 +33,10 @@ type Settings struct {
 	// ACME is the directory URL of the authority from which the cluster orders that certificate, or
 	// [NoACME]. Nothing is ordered without Domain, or with ClientCert or ClientPlaintext.
 	ACME string
+
+	// Open starts a new cluster with the policy that needs neither logins nor invitations. An existing
+	// cluster keeps its policy.
+	Open bool
 
 	ClientListen    string
 	ClientPlaintext bool     // serve clients without TLS

@@ -51,6 +51,7 @@ func serve(args []string) error {
 	ops := f.String("ops-listen", "", "")
 	_ = f.String("certs", "", "not used: these clusters need no certificates")
 	_ = f.Bool("client-plaintext", true, "not used")
+	_ = f.Bool("open", true, "not used")
 	if err := f.Parse(args); err != nil {
 		return err
 	}

@@ -60,6 +60,7 @@ func (c cluster) irc(node string) string { return c.Ports[node][3] }
 func (c cluster) settings(node string) server.Settings {
 	s := server.DefaultSettings()
 	s.Node.Name, s.Node.Dir, s.Certs = node, filepath.Join(c.Dir, node), filepath.Join(c.Dir, "certs")
+	s.Open = true
 	ports := c.Ports[node]
 	s.ClientListen, s.PeerListen, s.OpsListen, s.IRCListen, s.IRCTLSListen = ports[0], ports[1], ports[2], ports[3], ports[4]
 	s.Node.ClientAddr, s.ClientPlaintext = s.ClientListen, true

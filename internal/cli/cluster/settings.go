@@ -68,6 +68,8 @@ func (s *settings) addClients(f *pflag.FlagSet) {
 			"(default: NAME.DOMAIN or the name of this host, and the port of --client-listen)")
 	f.BoolVar(&s.ClientPlaintext, "client-plaintext", false,
 		"serve clients without TLS: others on the network can read passwords and messages")
+	f.BoolVar(&s.Open, "open", false,
+		"let everybody use a new cluster, without a password or an invitation; an existing cluster keeps its policy")
 	f.StringVar(&s.IRCListen, "irc-listen", "",
 		"`address` to listen on for IRC clients without TLS, such as :6667 (default: none)")
 	f.StringVar(&s.IRCTLSListen, "irc-tls-listen", "",

@@ -162,7 +162,7 @@ func TestThreeMachines(t *testing.T) {
 		}
 	}
 	const environment = "PARLEY_CONFIG=/etc/parley/parley.toml\nPARLEY_HEARTBEAT_TIMEOUT=3s\n" +
-		"PARLEY_JOIN_SECRET=0123456789abcdef\n" + longTimeoutEnv // the first as step 1 says
+		"PARLEY_JOIN_SECRET=0123456789abcdef\nPARLEY_OPEN=true\n" + longTimeoutEnv // the first as step 1 says
 	// on returns a command that runs script on a host, with its own /etc and /var/lib bind-mounted.
 	on := func(host, script string) *exec.Cmd {
 		script = fmt.Sprintf("cd %s/%s && mount --bind etc /etc && mount --bind lib /var/lib\nexport $(cat /etc/environment)\n%s", dir, host, script)

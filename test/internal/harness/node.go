@@ -38,6 +38,7 @@ func runNode(args []string) int {
 		return err
 	})
 	f.BoolVar(&s.ClientPlaintext, "client-plaintext", false, "")
+	f.BoolVar(&s.Open, "open", false, "")
 	f.Func("members", "", func(members string) error {
 		s.Peers = map[string]string{}
 		for member := range strings.SplitSeq(members, ",") {
