@@ -1,27 +1,18 @@
 package admin
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"net"
-	"net/http"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/server"
 )
 
-// adminCmd holds the flags of 'parley admin' and 'parley member', and is their client for a node's
-// admin API.
+// adminCmd holds the flags of 'parley admin' and 'parley member'.
 type adminCmd struct {
 	*cli.App
 	socket  string
@@ -37,81 +28,14 @@ func (r *adminCmd) addFlags(cmd *cobra.Command) {
 	f.BoolVar(&r.json, "json", false, "print one JSON object")
 }
 
-// client returns an HTTP client that connects to the node's socket, whatever the host in the URL.
-func (r *adminCmd) client() *http.Client {
-	return &http.Client{Transport: &http.Transport{
-		DisableKeepAlives:     true,
-		ResponseHeaderTimeout: r.timeout,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", r.socket)
-		},
-	}}
+// client returns the client for the node that the flags name.
+func (r *adminCmd) client() cli.AdminClient {
+	return cli.AdminClient{Socket: r.socket, Timeout: r.timeout}
 }
 
-// call runs an admin action on the node, within --timeout, and decodes its JSON response into
-// result.
+// call runs an admin action; see [cli.AdminClient.Call].
 func (r *adminCmd) call(ctx context.Context, action string, args server.AdminArgs, result any) error {
-	ctx, cancel := context.WithTimeout(ctx, r.timeout)
-	defer cancel()
-	answer, err := r.post(ctx, action, args)
-	if err != nil {
-		return err
-	}
-	defer answer.Close()
-	b, err := io.ReadAll(io.LimitReader(answer, maxResponseBytes))
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(b, result)
-}
-
-const maxResponseBytes = 16 << 20
-
-// post sends a request for an admin action and returns the response body, which the caller must
-// close. It converts an error response to a *parley.Error.
-func (r *adminCmd) post(ctx context.Context, action string, args any) (io.ReadCloser, error) {
-	body, err := json.Marshal(args)
-	if err != nil {
-		return nil, err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node/v1/"+action, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	res, err := r.client().Do(req)
-	if err != nil {
-		return nil, r.explainNoAnswer(err)
-	}
-	if res.StatusCode == http.StatusOK {
-		return res.Body, nil
-	}
-	defer res.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
-	if err != nil {
-		return nil, err
-	}
-	var e server.ErrorReply
-	if err := json.Unmarshal(answer, &e); err != nil {
-		return nil, fmt.Errorf("%s: %.200s", res.Status, answer)
-	}
-	detail := strings.TrimPrefix(e.Error.Detail, e.Error.Name+": ") // Error adds the name again
-	return nil, &parley.Error{Code: e.Error.Code, Reason: e.Error.Reason, Detail: detail}
-}
-
-// explainNoAnswer turns a transport error into one that says what to do, and whether the action may
-// still take effect.
-func (r *adminCmd) explainNoAnswer(err error) error {
-	var dial *net.OpError
-	switch {
-	case !errors.As(err, &dial) || dial.Op != "dial":
-		return parley.Errorf(parley.CodeNoQuorum, "the node has not answered, and may still carry out the command: %v", err)
-	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("only root and the node's user can use %s", r.socket)
-	}
-	return parley.Errorf(parley.CodeNoQuorum,
-		"no node answers at %s: name the file %s in the data directory of a running node with --admin-socket, "+
-			"or the node's config file with --config; sudo keeps PARLEY_CONFIG only with -E",
-		r.socket, server.AdminSocketName)
+	return r.client().Call(ctx, action, args, result)
 }
 
 // runAction runs an action and prints its result, as JSON or with show.

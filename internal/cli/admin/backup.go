@@ -106,7 +106,7 @@ func (r *adminCmd) receiveBackup(ctx context.Context, out io.Writer, since fsm.B
 			return fmt.Errorf("--files: %w", err)
 		}
 	}
-	answer, err := r.post(ctx, "backup", request)
+	answer, err := r.client().Post(ctx, "backup", request)
 	if err != nil {
 		return err
 	}
