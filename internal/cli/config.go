@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"slices"
@@ -13,6 +14,17 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// DefaultConfig is the config file that commands read if it exists and --config names no other.
+// 'parley init' and 'parley join' write it.
+const DefaultConfig = "/etc/parley/parley.toml"
+
+// IgnoresDefaultConfig is an annotation for a command that runs a cluster of its own, and so has
+// nothing to do with the node that [DefaultConfig] describes.
+const IgnoresDefaultConfig = "ignores-default-config"
+
+// fromFile is the annotation of a flag whose value is from the config file.
+const fromFile = "from-file"
+
 // LoadSettings sets each flag that was not given on the command line from the environment or,
 // failing that, from the config file.
 func LoadSettings(cmd *cobra.Command) error {
@@ -20,11 +32,28 @@ func LoadSettings(cmd *cobra.Command) error {
 	if err := loadEnv(cmd); err != nil {
 		return err
 	}
-	file := cmd.Flags().Lookup("config")
-	if file == nil || file.Value.String() == "" {
+	if file := cmd.Flags().Lookup("config"); file != nil && file.Value.String() != "" {
+		return LoadFile(cmd, file.Value.String())
+	}
+	if _, ignores := cmd.Annotations[IgnoresDefaultConfig]; ignores {
 		return nil
 	}
-	return loadFile(cmd, file.Value.String())
+	err := LoadFile(cmd, DefaultConfig)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w: run the command with sudo, or without this file: --config %s", err, os.DevNull)
+	}
+	return err
+}
+
+// IsExplicit reports whether a flag was set on the command line or in the environment, and not merely
+// by the config file.
+func IsExplicit(cmd *cobra.Command, name string) bool {
+	f := cmd.Flags().Lookup(name)
+	_, inFile := f.Annotations[fromFile]
+	return f.Changed && !inFile
 }
 
 // EnvName returns the environment variable for a flag: PARLEY_MAX_CONNS for --max-conns.
@@ -98,10 +127,10 @@ func warnMisspelledEnv(cmd *cobra.Command) {
 	}
 }
 
-// loadFile sets flags from the TOML config file. A top-level key sets the flag of that name in
+// LoadFile sets flags from the TOML config file. A top-level key sets the flag of that name in
 // every command that has it. A key in a table such as [serve] applies to that command only, and
 // takes precedence.
-func loadFile(cmd *cobra.Command, path string) error {
+func LoadFile(cmd *cobra.Command, path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return &usageError{fmt.Errorf("config file: %w", err)}
@@ -123,6 +152,7 @@ func loadFile(cmd *cobra.Command, path string) error {
 		if _, table := value.(map[string]any); f.Changed || !ok || table {
 			return
 		}
+		_ = cmd.Flags().SetAnnotation(f.Name, fromFile, nil) // it fails only for an unknown flag
 		if err := setFlag(cmd.Flags(), f, value); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %s: %w", path, f.Name, err))
 		}

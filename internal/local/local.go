@@ -210,9 +210,9 @@ func (c *Cluster) parley(ctx context.Context, args ...string) error {
 }
 
 // environ returns the environment for the nodes. It omits the PARLEY_* variables, which may be
-// meant for this process only.
+// meant for this process only, and keeps the nodes from reading the machine's config file.
 func environ() []string {
-	var env []string
+	env := []string{"PARLEY_CONFIG=" + os.DevNull}
 	for _, kv := range os.Environ() {
 		if !strings.HasPrefix(kv, "PARLEY_") {
 			env = append(env, kv)

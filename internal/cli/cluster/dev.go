@@ -34,8 +34,9 @@ type devCluster struct {
 func newDevCmd(a *cli.App) *cobra.Command {
 	d := &devCluster{App: a}
 	cmd := &cobra.Command{
-		Use:   "dev [-- SERVE-FLAG...]",
-		Short: "Run a whole cluster on this machine",
+		Use:         "dev [-- SERVE-FLAG...]",
+		Annotations: map[string]string{cli.IgnoresDefaultConfig: ""},
+		Short:       "Run a whole cluster on this machine",
 		Long: `Dev runs a cluster on this machine. Each node is a 'parley serve' process. Data,
 certificates and logs are in --dir. Dev prints a line for each node, and a line that
 starts with 'ready' when the cluster can be used. It has the link to the web client.
@@ -193,7 +194,7 @@ func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 		return err
 	}
 	defer s.Close()
-	status, err := cli.AwaitLeader(ctx, s)
+	status, err := cli.AwaitLeader(ctx, cli.StatusOf(s))
 	if err == nil {
 		err = cli.CheckQuorum(status.Members)
 	}

@@ -70,12 +70,13 @@ type chaosCmd struct {
 func newChaosCmd(a *cli.App) *cobra.Command {
 	c := &chaosCmd{App: a}
 	cmd := &cobra.Command{
-		Use:     "chaos",
-		Short:   "Make nodes fail under load, and check that no message is lost, duplicated or reordered",
-		Long:    chaosHelp,
-		Example: chaosExample,
-		Args:    cli.ExactArgs(),
-		RunE:    func(cmd *cobra.Command, _ []string) error { return c.run(cmd.Context()) },
+		Use:         "chaos",
+		Annotations: map[string]string{cli.IgnoresDefaultConfig: ""},
+		Short:       "Make nodes fail under load, and check that no message is lost, duplicated or reordered",
+		Long:        chaosHelp,
+		Example:     chaosExample,
+		Args:        cli.ExactArgs(),
+		RunE:        func(cmd *cobra.Command, _ []string) error { return c.run(cmd.Context()) },
 	}
 	f := cmd.Flags()
 	f.IntVar(&c.nodes, "nodes", 3, "`number` of nodes to start")

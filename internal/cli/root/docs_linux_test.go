@@ -120,7 +120,7 @@ until grep ^ready dev.log; do kill -0 $! && sleep 0.05 || exit; done
 			}
 			cmd := exec.Command("bash", "-c", script)
 			cmd.Dir, cmd.SysProcAttr = dir, onlyLoopback()
-			cmd.Env = []string{longTimeoutEnv, "HOME=" + dir, "PATH=" + dir + ":" + os.Getenv("PATH")}
+			cmd.Env = []string{longTimeoutEnv, noConfigEnv, "HOME=" + dir, "PATH=" + dir + ":" + os.Getenv("PATH")}
 			out, err := cmd.CombinedOutput()
 			if errors.Is(err, syscall.EPERM) {
 				t.Skip("this machine cannot make network namespaces")

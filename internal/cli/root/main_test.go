@@ -27,6 +27,9 @@ import (
 func TestMain(m *testing.M) {
 	wait.Overlap()
 	os.Setenv("GOMAXPROCS", "1") // hundreds of short-lived processes would spend more on threads than on work
+	if filepath.Base(os.Args[0]) != "parley" {
+		os.Setenv("PARLEY_CONFIG", os.DevNull) // this machine may run a real node
+	}
 	testscript.Main(m, map[string]func(){"parley": func() { os.Exit(Main()) }})
 }
 
@@ -71,9 +74,12 @@ func scriptCmds() map[string]func(ts *testscript.TestScript, neg bool, args []st
 	}
 }
 
+// noConfigEnv keeps a command from reading the config file of a real node on this machine.
+const noConfigEnv = "PARLEY_CONFIG=" + os.DevNull
+
 // cleanEnv keeps settings of whoever runs the tests out of the scripts.
 func cleanEnv(env *testscript.Env) error {
-	vars := []string{"GOMAXPROCS=1"} // as in TestMain
+	vars := []string{"GOMAXPROCS=1", noConfigEnv} // as in TestMain
 	for _, kv := range env.Vars {
 		if !strings.HasPrefix(kv, "PARLEY_") {
 			vars = append(vars, kv)

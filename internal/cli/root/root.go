@@ -80,7 +80,8 @@ func newRootCmd(a *cli.App) *cobra.Command {
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return cli.LoadSettings(cmd) },
 	}
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
-	root.PersistentFlags().String("config", "", "TOML `file` with values for flags that are not given")
+	root.PersistentFlags().String("config", "",
+		"TOML `file` with values for flags that are not given (default: "+cli.DefaultConfig+", if it exists)")
 	root.SetFlagErrorFunc(a.FlagError)
 	for _, group := range []struct {
 		title    string

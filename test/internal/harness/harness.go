@@ -38,6 +38,7 @@ func Main(m *testing.M) {
 func runTests(m *testing.M) (status int) {
 	wait.Overlap()
 	flag.Parse()
+	os.Setenv("PARLEY_CONFIG", os.DevNull) // for the commands that tests run: this machine may have a real node
 	dir, err := os.MkdirTemp("", "parley-test-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
