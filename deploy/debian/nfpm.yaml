@@ -11,9 +11,6 @@ depends: [adduser]
 contents:
   - {src: "${PROGRAM}", dst: /usr/bin/parley, expand: true, file_info: {mode: 0755}}
   - {src: deploy/debian/parley.service, dst: /lib/systemd/system/parley.service, file_info: {mode: 0644}}
-  - {src: deploy/debian/parley.toml, dst: /etc/parley/parley.toml, type: config|noreplace, file_info: {mode: 0644}}
-  # Clients on this machine need ca.pem. A node refuses to start if others can read its key.
-  - {dst: /etc/parley/certs, type: dir, file_info: {mode: 0755}}
   - {src: deploy/prometheus/alerts.yml, dst: /usr/share/parley/alerts.yml, file_info: {mode: 0644}}
   - {src: deploy/prometheus/dashboard.json, dst: /usr/share/parley/dashboard.json, file_info: {mode: 0644}}
   # Warnings of the nodes name this page, and the web may be out of reach then.

@@ -17,15 +17,14 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// TestPackageFiles checks the file list of the Debian package: every local user can read ca.pem, and
-// the alert rules and the dashboard are included.
+// TestPackageFiles checks the file list of the Debian package: the alert rules, the dashboard and the
+// manual are included. A config file is not, because the service would start with it.
 func TestPackageFiles(t *testing.T) {
 	list, err := os.ReadFile("../../deploy/debian/nfpm.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"{dst: /etc/parley/certs, type: dir, file_info: {mode: 0755}}",
 		"dst: /usr/share/parley/alerts.yml, file_info: {mode: 0644}}",
 		"dst: /usr/share/parley/dashboard.json, file_info: {mode: 0644}}",
 		"dst: /usr/share/doc/parley/docs/operations.md, file_info: {mode: 0644}}",
@@ -33,6 +32,9 @@ func TestPackageFiles(t *testing.T) {
 		if !strings.Contains(string(list), want) {
 			t.Errorf("the package lacks %s", want)
 		}
+	}
+	if strings.Contains(string(list), "dst: /etc/") {
+		t.Error("the package has files in /etc")
 	}
 	for _, source := range regexp.MustCompile(`src: ([^$,]+),`).FindAllSubmatch(list, -1) {
 		if _, err := os.Stat(filepath.Join("../..", string(source[1]))); err != nil {
@@ -52,6 +54,14 @@ func TestSystemdUnit(t *testing.T) {
 	reload := regexp.MustCompile(`(?m)^ExecReload=(.+)$`).FindSubmatch(unit)
 	if reload == nil || !strings.Contains(string(unit), "\nType=notify\n") {
 		t.Fatalf("the unit cannot reload, or does not wait:\n%s", unit)
+	}
+	for _, line := range []string{
+		"ConditionPathExists=/etc/parley/parley.toml", // it must not fail before 'parley init'
+		"AmbientCapabilities=CAP_NET_BIND_SERVICE", "CapabilityBoundingSet=CAP_NET_BIND_SERVICE",
+	} {
+		if !strings.Contains(string(unit), "\n"+line+"\n") {
+			t.Errorf("the unit lacks %s", line)
+		}
 	}
 	path := filepath.Join(t.TempDir(), "notify")
 	systemd, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})

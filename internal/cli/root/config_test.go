@@ -2,7 +2,6 @@ package root
 
 import (
 	"cmp"
-	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,7 +10,6 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/BurntSushi/toml"
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/internal/cli"
@@ -41,8 +39,8 @@ func TestSharedConfig(t *testing.T) {
 	load(newRootCmd(&cli.App{}))
 }
 
-// TestDeployedSettings: the manifest for Kubernetes and the config file of the Debian package only
-// have settings that exist. The certificates for Kubernetes name all nodes.
+// TestDeployedSettings: the manifest for Kubernetes only
+// has settings that exist. The certificates for Kubernetes name all nodes.
 func TestDeployedSettings(t *testing.T) {
 	root := newRootCmd(&cli.App{})
 	manifest, err := os.ReadFile("../../../deploy/kubernetes.yaml")
@@ -63,14 +61,6 @@ func TestDeployedSettings(t *testing.T) {
 		if !slices.Contains(strings.Split(hosts[1], ","), host[1]) { // OpenSSL accepts no *.parley-nodes
 			t.Errorf("the certificates are not for %s", host[1])
 		}
-	}
-	var file map[string]any
-	config, err := os.ReadFile("../../../deploy/debian/parley.toml")
-	if err == nil {
-		err = errors.Join(toml.Unmarshal(config, &file), cli.CheckConfigKeys(root, file))
-	}
-	if err != nil {
-		t.Error(err)
 	}
 }
 
