@@ -139,7 +139,7 @@ func LoadFile(cmd *cobra.Command, path string) error {
 	if err := toml.Unmarshal(text, &file); err != nil {
 		return Usagef("%s: %w", path, err)
 	}
-	if err := CheckConfigKeys(cmd.Root(), file); err != nil {
+	if err := checkConfigKeys(cmd.Root(), file); err != nil {
 		return Usagef("%s: %w", path, err)
 	}
 	own, _ := file[topCommand(cmd).Name()].(map[string]any)
@@ -172,8 +172,8 @@ func topCommand(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// CheckConfigKeys returns an error if a parsed config file names an unknown flag or command.
-func CheckConfigKeys(root *cobra.Command, file map[string]any) error {
+// checkConfigKeys returns an error if a parsed config file names an unknown flag or command.
+func checkConfigKeys(root *cobra.Command, file map[string]any) error {
 	all := map[string]bool{}
 	of := map[string]map[string]bool{}
 	for _, cmd := range root.Commands() {
