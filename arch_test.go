@@ -93,6 +93,7 @@ func levels() map[string]int {
 		"internal/lab/check":       1,  // the checkers
 		"internal/lab/pebble":      1,  // an ACME certificate authority
 		"internal/lab/bench/load":  1,  // what load generators share
+		"internal/lab/testtls":     2,  // both ends of a TLS connection
 		"internal/lab/chaos":       2,  // load, failures and verdict
 		"internal/lab/bench":       2,  // the load generator
 		"internal/lab/sim":         4,  // simulated clusters with faults

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/lab/testtls"
 	"github.com/parley-chat/parley/transport"
 )
 
@@ -93,31 +93,12 @@ func TestProtocol(t *testing.T) {
 // overTLS serves over TLS, and also returns the client configuration that trusts the server.
 func overTLS(t *testing.T, cfg transport.Config) (*running, *tls.Config) {
 	t.Helper()
-	dir := t.TempDir()
-	if err := certs.Init(dir); err != nil {
-		t.Fatal(err)
-	}
-	if err := certs.Issue(dir, "n1", "127.0.0.1"); err != nil {
-		t.Fatal(err)
-	}
-	files, err := certs.Load(dir, "n1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	source, err := certs.NewSource(files, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	server, client := testtls.Configs(t)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	client, err := certs.ClientConfig(files.CA)
-	if err != nil {
-		t.Fatal(err)
-	}
-	client.ServerName = "127.0.0.1"
-	return start(t, transport.New(cfg), tls.NewListener(ln, source.Server())), client
+	return start(t, transport.New(cfg), tls.NewListener(ln, server)), client
 }
 
 // TestProtocolTLS: with TLS, the first bytes after the handshake tell the protocol.

@@ -26,8 +26,8 @@ import (
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/lab/testtls"
 	"github.com/parley-chat/parley/transport"
 )
 
@@ -384,22 +384,7 @@ func TestHealth(t *testing.T) {
 
 // TestTLS: the gateway works behind TLS, set up as in a real node.
 func TestTLS(t *testing.T) {
-	dir := t.TempDir()
-	if err := certs.Init(dir); err != nil {
-		t.Fatal(err)
-	}
-	if err := certs.Issue(dir, "n1", "127.0.0.1"); err != nil {
-		t.Fatal(err)
-	}
-	files, err := certs.Load(dir, "n1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	source, err := certs.NewSource(files, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg := source.Server()
+	cfg, client := testtls.Configs(t)
 	cfg.NextProtos = []string{"h2"}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -420,10 +405,6 @@ func TestTLS(t *testing.T) {
 		}
 		g.Close()
 	})
-	client, err := certs.ClientConfig(files.CA)
-	if err != nil {
-		t.Fatal(err)
-	}
 	conn, err := grpc.NewClient("passthrough:///"+ln.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(client)))
 	if err != nil {
 		t.Fatal(err)

@@ -27,8 +27,8 @@ import (
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/auth"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/lab/testtls"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/rpc"
@@ -510,23 +510,8 @@ func TestOtherSites(t *testing.T) {
 
 // TestTLS: a web client that was loaded over https may use only https.
 func TestTLS(t *testing.T) {
-	dir := t.TempDir()
-	if err := errors.Join(certs.Init(dir), certs.Issue(dir, "n1", "127.0.0.1")); err != nil {
-		t.Fatal(err)
-	}
-	files, err := certs.Load(dir, "n1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	source, err := certs.NewSource(files, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	trust, err := certs.ClientConfig(files.CA)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := newSecure(t, Config{}, source.Server())
+	server, trust := testtls.Configs(t)
+	w := newSecure(t, Config{}, server)
 	w.client.Transport.(*http.Transport).TLSClientConfig = trust
 	r, err := w.client.Get("https://" + w.addr)
 	if err != nil {
