@@ -64,9 +64,16 @@ func TestOneLineForEachEvent(t *testing.T) {
 // TestLogNamesTheCause: a leader that crashes is the cause of the election, even if the others notice it
 // late. A leader that transfers leadership and then stops is not.
 func TestLogNamesTheCause(t *testing.T) {
-	readLog(t, func(t *testing.T, c *Cluster, leader, _, other string, start func(...string), expect func(string, ...string)) {
+	readLog(t, func(t *testing.T, c *Cluster, leader, here, other string, start func(...string), expect func(string, ...string)) {
 		if err := c.node(leader).HandOver(t.Context(), other); err != nil {
 			t.Fatal(err)
+		}
+		// HandOver returns when the old leader knows its successor, and the third node may hear of it later. If that
+		// node loses its connection first, it cannot tell the transfer from a crash. So all messages get time to arrive,
+		// in virtual time. That is far less than a node waits before it logs an election.
+		time.Sleep(5 * ordinary)
+		if l, _ := c.node(here).Leadership(); l.ID != other {
+			t.Fatalf("%s follows %q after the transfer to %s", here, l.ID, other)
 		}
 		c.Crash(leader, true)
 		expect("leadership is transferred, and the node stops", leader+" no longer leads; "+other+" leads after T", leader+" is gone (process exited)")
