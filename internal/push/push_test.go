@@ -5,7 +5,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -178,26 +177,28 @@ func TestSlowServiceDelaysNoOther(t *testing.T) {
 func TestNewLeaderRetriesForTenMinutes(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.subscribe("Cy", "other.test")
-		for minutes, want := range map[int][]string{9: {"Cy < Ann in #Ops: @all"}, 11: nil} {
+		const notice = "Cy < Parley: Your device phone at other.test is failing (503 Service Unavailable), so you may miss " +
+			"urgent messages. Test it in the web client, or with 'parley notify test'."
+		// The order matters, because Cy gets a notice only when the device begins to fail. The notice is queued
+		// up to a minute after the message, and has ten minutes of its own.
+		for _, outage := range []struct {
+			minutes int
+			want    []string
+		}{
+			{9, []string{"Cy < Ann in #Ops: @all", notice}},
+			{12, nil},
+			{11, nil}, // the device has accepted nothing since the last outage, so there is no new notice
+		} {
 			w.serveOther(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 			w.send("Ann", "#ops", "@all")
-			w.want(60*minutes, "Bob < Ann in #Ops: @all")
+			w.want(60*outage.minutes, "Bob < Ann in #Ops: @all")
 			if said := fmt.Sprint(w.sender.Warnings()); !strings.Contains(said, "other.test accepts no notifications (503 ") {
 				w.Errorf("warnings: %s", said)
 			}
 			w.crash()
 			w.serveOther(w.service.ServeHTTP)
 			w.lead()
-			var got []string // Bob's device is not notified again
-			for _, n := range w.pass(2) {
-				// Whether the notice about Cy's failing device is pending, too, depends on the jitter of the retries.
-				if n.Title != "Parley" {
-					got = append(got, fmt.Sprintf("%s < %s: %s", n.Device, n.Title, n.Body))
-				}
-			}
-			if !slices.Equal(got, want) {
-				w.Fatalf("after %d minutes: got %q, want %q", minutes, got, want)
-			}
+			w.want(2, outage.want...) // Bob's device is not notified again
 			w.wantIdle()
 		}
 	})
