@@ -74,9 +74,11 @@ var (
 	NeedsLogin = Result{Code: CodeUnauthenticated, Reason: ReasonLoginRequired,
 		Detail: "this needs a login: the user has a password or is disabled, or the cluster requires logins"}
 	NeedsOwner = Result{Code: CodePermissionDenied, Reason: ReasonOtherUser,
-		Detail: "only the user or an administrator may do this"}
+		Detail: "only the user, or root on a node, may do this"}
 	NeedsAdmin = Result{Code: CodePermissionDenied, Reason: ReasonAdminRequired,
 		Detail: "only an administrator may do this"}
+	NeedsRoot = Result{Code: CodePermissionDenied, Reason: ReasonRootRequired,
+		Detail: "only root on a node may do this, with 'parley admin'"}
 	LoginEnded = Result{Code: CodeUnauthenticated, Reason: ReasonLoginExpired,
 		Detail: "the login has ended, because the password has changed, the token was revoked or has expired, or the user was deleted or disabled: log in again"}
 )
@@ -185,7 +187,7 @@ func nameOf[T ~uint8](v T, names ...string) string {
 	return fmt.Sprintf("unknown (%d)", uint8(v))
 }
 
-// Hash is the SHA-256 of the random secret in a token or an invitation code. The
+// Hash is the SHA-256 of the random secret in a token, an invitation code or a reset link. The
 // cluster stores the hash only.
 type Hash [sha256.Size]byte
 
@@ -237,9 +239,11 @@ func (t *Token) Issue(user string) (text Secret) {
 
 // Invite describes an invitation. Its code is not stored; see [NewInvite].
 type Invite struct {
-	Hash    Hash      // in a Result, truncated to the bytes that form the ID
-	Uses    uint32    // number of users that can still be created with it
-	Expires time.Time // in the cluster's time; zero: never
+	ID            TokenID
+	Uses          uint32    // number of users that can still be created with it
+	Expires       time.Time `cbor:",omitzero"` // in the cluster's time; zero: never
+	Creator       string    `cbor:",omitzero"` // the administrator who has made it; "" for root
+	Administrator bool      `cbor:",omitzero"` // as in AddInvite
 }
 
 // Account is what a node knows about the credentials of a user. No client sees it.
@@ -252,6 +256,9 @@ type Account struct {
 	Protected   MessageID // as in Identity
 	Disabled    bool      // by an administrator, with SetDisabled
 	Tokens      []Token   // with complete hashes
+
+	Administrator bool  // see SetAdministrator
+	Reset         Reset // the link that sets a new password; zero if there is none
 }
 
 // SetPassword changes a password. Logins with the old password end. Tokens stay
@@ -288,11 +295,13 @@ type RevokeToken struct {
 	Room string // only webhooks of this room; a moderator may also revoke those of other users
 }
 
-// SetDisabled disables a user, or enables it again. It needs an administrator.
+// SetDisabled disables a user, or enables it again. It needs an administrator or root, and only
+// root can disable or enable an administrator.
 //
 // Nobody can log in or act as a disabled user, even one without a password, and existing logins
 // end. Only the user's webhooks stay valid; see [Token.IsWebhook]. The user keeps its messages,
-// its rooms and its other tokens, which work again once it is enabled.
+// its rooms and its other tokens, which work again once it is enabled. Reset links for the user
+// end, and so do the links that the user has made.
 //
 // Result: [CodeOK], [CodePermissionDenied], [CodeNoSuchUser].
 type SetDisabled struct {
@@ -305,12 +314,23 @@ type SetDisabled struct {
 // Result: [CodeOK], [CodePermissionDenied].
 type SetPolicy struct{ Policy Policy }
 
-// AddInvite registers an invitation from [NewInvite]. It needs an administrator.
+// AddInvite registers an invitation from [NewInvite]. It needs an administrator or root.
 //
-// Result: [CodeOK], [CodeTooManyInvites], [CodePermissionDenied].
-type AddInvite struct{ Invite Invite }
+// An administrator can have 100 invitations at a time. Each has at most 1,000 uses, expires within
+// [MaxInviteLifetime], and ends when its creator is disabled or loses the role.
+//
+// Result: [CodeOK] with Expires, [CodeTooManyInvites], [CodePermissionDenied], [CodeBadRequest].
+type AddInvite struct {
+	Hash     Hash
+	Uses     uint32        // how many users it can create; 0 means 1
+	Lifetime time.Duration // in the cluster's time; 0: it never expires
+	// Administrator makes its user an administrator, and an owner of the [Lobby]. That needs root. Such an
+	// invitation has one use, and replaces the previous one.
+	Administrator bool
+}
 
-// RevokeInvite revokes an invitation. It needs an administrator.
+// RevokeInvite revokes an invitation. It needs an administrator or root, and root for an invitation
+// that makes an administrator.
 //
 // Result: [CodeOK], [CodeNoSuchToken], [CodePermissionDenied].
 type RevokeInvite struct{ ID TokenID }
@@ -361,8 +381,8 @@ type Tokens struct {
 	Room string // if set, list all webhooks of this room instead; the user must be a member
 }
 
-// Invites asks for the invitations that have uses left, in the order of their IDs. It
-// needs an administrator.
+// Invites asks for the invitations that can still be used, in the order of their IDs. It
+// needs an administrator or root.
 //
 // Result: [CodeOK] with Invites and More, [CodePermissionDenied].
 type Invites struct{ After TokenID }
@@ -394,7 +414,7 @@ func (c SetDisabled) Key() string { return c.User }
 func (SetPolicy) Key() string { return "" }
 
 // Key returns the ID of the invitation.
-func (c AddInvite) Key() string { return c.Invite.Hash.ID().String() }
+func (c AddInvite) Key() string { return c.Hash.ID().String() }
 
 // Key returns the ID of the invitation.
 func (c RevokeInvite) Key() string { return c.ID.String() }

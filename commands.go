@@ -16,8 +16,8 @@ var commandTable = []CommandSpec{
 	{Number: 8, Command: AddToken{}, Access: AccessUserOrRoot, NeedsPassword: true},
 	{Number: 9, Command: RevokeToken{}, Access: AccessUserOrRoot},
 	{Number: 10, Command: SetPolicy{}, Access: AccessRoot},
-	{Number: 11, Command: AddInvite{}, Access: AccessRoot},
-	{Number: 12, Command: RevokeInvite{}, Access: AccessRoot},
+	{Number: 11, Command: AddInvite{}, Access: AccessAdministrator},
+	{Number: 12, Command: RevokeInvite{}, Access: AccessAdministrator},
 	{Number: 14, Command: StoreUser{}, Access: AccessPublic, Internal: true},
 	{Number: 15, Command: StorePassword{}, Access: AccessUserOrRoot, Internal: true},
 	{Number: 17, Command: Refuse{}, Access: AccessPublic, Internal: true},
@@ -26,9 +26,15 @@ var commandTable = []CommandSpec{
 	{Number: 20, Command: DeleteRoom{}, Access: AccessRoomRole},
 	{Number: 21, Command: SetRole{}, Access: AccessRoomRole},
 	{Number: 22, Command: Mark{}, Access: AccessUser, Scope: ScopeRead},
-	{Number: 23, Command: SetDisabled{}, Access: AccessRoot},
+	{Number: 23, Command: SetDisabled{}, Access: AccessAdministrator},
 	{Number: 27, Command: SetProfile{}, Access: AccessUser},
 	{Number: 30, Command: ConfirmByLink{}, Access: AccessPublic},
+	{Number: 31, Command: SetAdministrator{}, Access: AccessRoot},
+	{Number: 32, Command: EnableBrowserPush{}, Access: AccessAdministrator},
+	{Number: 33, Command: AddReset{}, Access: AccessAdministrator},
+	{Number: 34, Command: ResetPassword{}, Access: AccessPublic},
+	{Number: 35, Command: BeginReset{}, Access: AccessPublic, Internal: true},
+	{Number: 36, Command: FinishReset{}, Access: AccessPublic, Internal: true},
 }
 
 // CommandSpec says how one type of [Command] is identified in a frame, and who may use it.
@@ -63,6 +69,9 @@ const (
 	// AccessRoomRole allows the user whom the field By names, as far as that user's [RoomRole]
 	// permits. Root counts as an owner of every room.
 	AccessRoomRole
+	// AccessAdministrator allows root, and users who are administrators when the command is applied; see
+	// [SetAdministrator]. No token with a limited scope has the role.
+	AccessAdministrator
 	// AccessRoot allows only root; see [Actor].
 	AccessRoot
 )

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -156,6 +157,22 @@ func (h PushHosts) Valid() bool {
 		}
 	}
 	return len(h) <= MaxPushHosts
+}
+
+// HasBrowsers reports whether the list has the entry "browsers".
+func (h PushHosts) HasBrowsers() bool {
+	return slices.Contains(strings.Split(string(h), " "), "browsers")
+}
+
+// WithBrowsers returns the list with the entry "browsers". It may exceed [MaxPushHosts].
+func (h PushHosts) WithBrowsers() PushHosts {
+	switch {
+	case h == "":
+		return "browsers"
+	case h.HasBrowsers():
+		return h
+	}
+	return h + " browsers"
 }
 
 // Service returns the entry of the list that allows host, a [Device.Host], or "" if none does.

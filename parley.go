@@ -45,7 +45,8 @@
 //
 // # Where things are
 //
-// auth.go has logins, passwords, tokens and invitations; room.go has rooms, history and
+// auth.go has logins, passwords, tokens and invitations; administrator.go has that role and reset links;
+// room.go has rooms, history and
 // search; attributes.go has replies, mentions and edits; urgent.go has the reports of
 // urgent messages; file.go has uploads; event.go has the changes that a watch reports; device.go has the
 // settings for push notifications; and stale.go has reading without a majority.
@@ -351,6 +352,9 @@ type Result struct {
 	Tokens  []Token  // Tokens
 	Invites []Invite // Invites
 	Ticket  Secret   // login: see Identity
+
+	Accounts []AccountStatus // Accounts
+	Expires  time.Time       // AddInvite, AddReset: in the cluster's time; zero: never
 
 	// AsOf carries the time of a stale answer in the framed protocol. Callers use [StaleReads].
 	AsOf *time.Time

@@ -11,6 +11,8 @@ type Profile struct {
 	PushKey string
 	// Devices describes the items that are devices, sorted by ID.
 	Devices []DeviceStatus
+	// Administrator is set if the user has that role; see [SetAdministrator].
+	Administrator bool `cbor:",omitzero"`
 }
 
 // SetProfile stores one item of a user's [Profile]. The items have a total quota of 64 KiB.

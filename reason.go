@@ -195,6 +195,8 @@ const (
 	ReasonNoSuchWebhook Reason = "NO_SUCH_WEBHOOK"
 	// There is no invitation with this ID.
 	ReasonNoSuchInvitation Reason = "NO_SUCH_INVITATION"
+	// The administrator has too many invitations, or too many reset links. The code is [CodeTooManyInvites].
+	ReasonTooManyLinks Reason = "TOO_MANY_LINKS"
 )
 
 // Downloads. The code is [CodeNoSuchFile].
@@ -239,6 +241,12 @@ const (
 const (
 	// Only an administrator may do this.
 	ReasonAdminRequired Reason = "ADMIN_REQUIRED"
+	// Only root on a node may do this, through the admin socket.
+	ReasonRootRequired Reason = "ROOT_REQUIRED"
+	// The user is an administrator, whom only root can disable or enable, and who can get no reset link.
+	ReasonTargetIsAdministrator Reason = "TARGET_IS_ADMINISTRATOR"
+	// The reset link is malformed, used, expired or revoked.
+	ReasonBadResetLink Reason = "BAD_RESET_LINK"
 	// The request concerns another user's account or mailbox.
 	ReasonOtherUser Reason = "OTHER_USER"
 	// Only nodes may use this command.
@@ -287,6 +295,10 @@ const (
 const (
 	// Too many logins or password changes are under way.
 	ReasonLoginRateLimit Reason = "LOGIN_RATE_LIMIT"
+	// The administrator sends commands too fast.
+	ReasonAdminRateLimit Reason = "ADMIN_RATE_LIMIT"
+	// A password reset waits until the user's devices have been notified.
+	ReasonResetPending Reason = "RESET_PENDING"
 	// The client opens new sessions too fast.
 	ReasonSessionRateLimit Reason = "SESSION_RATE_LIMIT"
 	// The session has too many results that the client has not declared answered.
@@ -317,6 +329,8 @@ const (
 	ReasonNoSuchDevice Reason = "NO_SUCH_DEVICE"
 	// The user has tested devices too often.
 	ReasonTestRateLimit Reason = "TEST_RATE_LIMIT"
+	// The lifetime or the number of uses of an invitation or a reset link is out of range.
+	ReasonBadLinkLimits Reason = "BAD_LINK_LIMITS"
 	// The edit has no text, or its target is a reaction.
 	ReasonBadEdit Reason = "BAD_EDIT"
 	// The message ID comes from another cluster.

@@ -15,15 +15,16 @@ import (
 //
 // The base32 is in lower case without padding. The checksum covers the prefix, the
 // secret and the name. An invitation code begins with "parleyinvite_". It has a secret
-// of 16 bytes and no name.
+// of 16 bytes and no name. So has the code of a reset link, which begins with "parleyreset_".
 //
 // The prefixes let secret scanners find a leaked token. The checksum catches typos before
 // anything is sent.
 const (
 	tokenPrefix  = "parley_"
 	invitePrefix = "parleyinvite_"
+	resetPrefix  = "parleyreset_"
 	tokenSecret  = 32
-	inviteSecret = 16
+	codeSecret   = 16
 	maxTokenName = 64
 )
 
@@ -52,19 +53,39 @@ func ParseToken(text Secret) (user string, h Hash, err error) {
 
 // NewInvite generates an invitation code. The invitee gets the text, and [AddInvite] takes
 // the hash.
-func NewInvite() (Secret, Hash) {
-	secret := make([]byte, inviteSecret, inviteSecret+4)
-	rand.Read(secret) //nolint:errcheck // it never fails
-	return encodeToken(invitePrefix, secret), sha256.Sum256(secret)
+func NewInvite() (Secret, Hash) { return newCode(invitePrefix) }
+
+// ParseInvite returns the hash of the secret in an invitation code, or in a link that ends with
+// "#invite=" and the code.
+func ParseInvite(text Secret) (Hash, error) {
+	if _, code, isLink := strings.Cut(string(text), "#invite="); isLink {
+		text = Secret(code)
+	}
+	h, ok := parseCode(invitePrefix, text)
+	if !ok {
+		return h, Errorf(CodeInviteNeeded, "this is no invitation code, or it has a typing error or is incomplete")
+	}
+	return h, nil
 }
 
-// ParseInvite returns the hash of the secret in an invitation code.
-func ParseInvite(text Secret) (Hash, error) {
-	b, ok := decodeToken(invitePrefix, text)
-	if !ok || len(b) != inviteSecret {
-		return Hash{}, Errorf(CodeInviteNeeded, "this is no invitation code, or it has a typing error or is incomplete")
+// NewReset generates the code of a reset link. The user gets the text, and [AddReset] takes the hash.
+func NewReset() (Secret, Hash) { return newCode(resetPrefix) }
+
+// ParseReset returns the hash of the secret in the code of a reset link. ok is false if it is malformed.
+func ParseReset(text Secret) (h Hash, ok bool) { return parseCode(resetPrefix, text) }
+
+func newCode(prefix string) (Secret, Hash) {
+	secret := make([]byte, codeSecret, codeSecret+4)
+	rand.Read(secret) //nolint:errcheck // it never fails
+	return encodeToken(prefix, secret), sha256.Sum256(secret)
+}
+
+func parseCode(prefix string, text Secret) (Hash, bool) {
+	b, ok := decodeToken(prefix, text)
+	if !ok || len(b) != codeSecret {
+		return Hash{}, false
 	}
-	return sha256.Sum256(b), nil
+	return sha256.Sum256(b), true
 }
 
 func encodeToken(prefix string, b []byte) Secret {

@@ -86,6 +86,7 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 			return err
 		}
 	}
+	st.dropTakeoverLinks()
 	for id := range st.sessions {
 		st.active.sessions[id] = nil
 	}

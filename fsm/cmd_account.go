@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"unicode"
@@ -35,10 +36,14 @@ func (st *state) saveLogin(user string, l login) {
 type storePasswordCmd struct{ parley.StorePassword }
 
 func (c *storePasswordCmd) check(actor) reply {
-	if c.Verifier == "" || len(c.Verifier) > maxVerifier {
+	return cmp.Or(checkVerifier(c.Verifier), foldUserName(&c.User))
+}
+
+func checkVerifier(verifier string) reply {
+	if verifier == "" || len(verifier) > maxVerifier {
 		return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
 	}
-	return foldUserName(&c.User)
+	return reply{}
 }
 
 func (c *storePasswordCmd) apply(st *state, from origin) reply {
@@ -48,15 +53,26 @@ func (c *storePasswordCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	case l.passwordChanged != c.Was: // another change of the password has won the race
 		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
-	case l.verifier == "":
-		l.firstPassword, l.passwordChanged = from.pos, from.pos
-		st.dropDevices(c.User) // without a password, anybody could have added a device for notifications
-	case !c.Rehash:
-		l.passwordChanged = from.pos
+	case c.Rehash && l.verifier != "":
+		l.verifier = c.Verifier
+		st.putLogin(c.User, &l)
+	default:
+		st.changePassword(c.User, c.Verifier, from.pos)
 	}
-	l.verifier = c.Verifier
-	st.saveLogin(c.User, l)
 	return reply{}
+}
+
+// changePassword gives an existing user a new password. That ends the logins with the old one, and the
+// user's reset link.
+func (st *state) changePassword(user, verifier string, pos uint64) {
+	l, _ := st.copyLogin(user)
+	if l.verifier == "" {
+		l.firstPassword = pos
+		st.dropDevices(user) // without a password, anybody could have added a device for notifications
+	}
+	l.verifier, l.passwordChanged = verifier, pos
+	st.saveLogin(user, l)
+	st.dropReset(user)
 }
 
 // setDisabledCmd disables a user's account, which blocks all its logins, or enables it again.
@@ -64,10 +80,17 @@ type setDisabledCmd struct{ parley.SetDisabled }
 
 func (c *setDisabledCmd) check(actor) reply { return foldUserName(&c.User) }
 
-func (c *setDisabledCmd) apply(st *state, _ origin) reply {
+func (c *setDisabledCmd) apply(st *state, from origin) reply {
 	l, ok := st.copyLogin(c.User)
 	if !ok {
 		return reply{code: parley.CodeNoSuchUser}
+	}
+	if l.administrator && from.as.kind != asRoot {
+		return refusedTargetAdministrator
+	}
+	if c.Disabled {
+		st.dropReset(c.User)
+		st.dropLinksOf(c.User)
 	}
 	if c.Disabled && !l.disabled {
 		st.abortUrgent("its sender was disabled", func(u *urgentMessage) bool { return u.Sender == c.User })

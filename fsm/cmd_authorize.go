@@ -5,6 +5,7 @@ import "github.com/parley-chat/parley"
 var (
 	refusedLogin      = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
 	refusedNotOwner   = reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}
+	refusedNotRoot    = reply{code: parley.CodePermissionDenied, reason: reasonRoot}
 	refusedRoomRole   = reply{code: parley.CodePermissionDenied, reason: reasonRoom}
 	refusedNoPassword = reply{code: parley.CodePasswordNeeded, reason: reasonTokenPassword}
 )
@@ -35,11 +36,16 @@ func authorize(st *state, o *op) reply {
 		if c, ok := c.(roomCommand); ok {
 			return authorizeInRoom(st, &o.as, c.issuer())
 		}
+	case parley.AccessAdministrator:
+		if o.as.kind == asRoot || st.actsAsAdministrator(&o.as) {
+			return reply{}
+		}
+		return reply{code: parley.CodePermissionDenied, reason: reasonAdmin}
 	case parley.AccessRoot:
 		if o.as.kind == asRoot {
 			return reply{}
 		}
-		return reply{code: parley.CodePermissionDenied, reason: reasonAdmin}
+		return refusedNotRoot
 	}
 	return reply{code: parley.CodePermissionDenied} // deny by default: no rule grants this command to anybody
 }
@@ -56,6 +62,16 @@ func (st *state) loginIsValid(a *actor) bool {
 	}
 	t := l.token(parley.TokenID(a.credential))
 	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == a.isWebhook()
+}
+
+// actsAsAdministrator reports whether a valid login is that of an administrator, with the password or a
+// token of the full scope.
+func (st *state) actsAsAdministrator(a *actor) bool {
+	if a.kind != asUser || !st.administrators[a.name] {
+		return false
+	}
+	t := st.login(a.name).token(parley.TokenID(a.credential))
+	return t == nil || t.scope == parley.ScopeFull
 }
 
 // isUnprotected reports whether any client may act as a user without logging in: the policy is

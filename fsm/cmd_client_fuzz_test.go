@@ -226,7 +226,7 @@ func (c *clients) command() parley.Command {
 	case 14, 15:
 		return parley.Ack{User: c.name(), UpTo: c.id(), Rooms: c.roll(2) == 1}
 	case 16:
-		return parley.AddInvite{Invite: parley.Invite{Hash: hash, Uses: uint32(c.number()), Expires: choose(c, time.Time{}, at)}}
+		return parley.AddInvite{Hash: hash, Uses: uint32(c.number()), Lifetime: time.Duration(c.number()), Administrator: c.roll(2) == 1}
 	case 17:
 		return parley.RevokeInvite{ID: hash.ID()}
 	case 18:

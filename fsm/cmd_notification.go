@@ -16,6 +16,8 @@ type NotificationProgress struct {
 	Devices []DeviceReport
 	// Urgent is stored even while notifications are off.
 	Urgent UrgentProgress `cbor:",omitzero"`
+	// Resets are the password resets that may go on. They are also stored while notifications are off.
+	Resets []AnnouncedReset `cbor:",omitzero"`
 }
 
 // UrgentProgress is what the leader has learned or decided about open urgent messages. What concerns a
@@ -78,6 +80,9 @@ func (c *notificationProgressCmd) apply(st *state, _ origin) reply {
 		st.setRecord(keyPushKey, st.pushKey)
 	}
 	c.Urgent.apply(st)
+	for _, reset := range c.Resets {
+		reset.apply(st)
+	}
 	if !st.notificationsOn() {
 		return reply{}
 	}

@@ -31,6 +31,7 @@ const (
 	reasonIncarnation reason = 2
 	reasonMessage     reason = 3
 	reasonEvent       reason = 4
+	reasonExpires     reason = 90 // the value is a time in Unix nanoseconds, or 0 for never
 
 	// The value of the reply is the limit that was reached.
 	reasonUnread       reason = 10
@@ -140,6 +141,15 @@ const (
 	reasonTokenRoom      reason = 61
 	reasonTokenPassword  reason = 174
 	reasonTokenUrgent    reason = 225
+
+	reasonRoot                  reason = 91
+	reasonTargetAdministrator   reason = 92
+	reasonAdministratorPassword reason = 93
+	reasonInviteLimits          reason = 94
+	reasonOwnInvites            reason = 95
+	reasonResetLink             reason = 96
+	reasonResetLifetime         reason = 97
+	reasonOwnResets             reason = 98
 
 	reasonNoUser       reason = 69 // a command about a room names a user who does not exist
 	reasonNoOnCallUser reason = 241
@@ -322,6 +332,20 @@ var reasons = map[reason]reasonInfo{
 	reasonVerifier: {parley.ReasonSecretNotHashed,
 		"passwords and invitation codes must be hashed before they are replicated"},
 
+	reasonRoot: {parley.ReasonRootRequired, parley.NeedsRoot.Detail},
+	reasonTargetAdministrator: {parley.ReasonTargetIsAdministrator,
+		"this user is an administrator: root on a node can use 'parley admin disable', 'enable' or 'passwd'"},
+	reasonAdministratorPassword: {parley.CodePasswordNeeded.Reason(), "an administrator needs a password"},
+	reasonInviteLimits: {parley.ReasonBadLinkLimits, fmt.Sprintf(
+		"an invitation by an administrator must expire within %d days and have at most %d uses; one that makes an administrator has one use",
+		inDays(parley.MaxInviteLifetime), maxInviteUses)},
+	reasonOwnInvites: {parley.ReasonTooManyLinks, "limit of {value} invitations for each administrator reached: revoke one"},
+	reasonResetLink:  {parley.ReasonBadResetLink, parley.BadResetLink.Detail},
+	reasonResetLifetime: {parley.ReasonBadLinkLimits,
+		fmt.Sprintf("a reset link must expire within %d days", inDays(parley.MaxResetLifetime))},
+	reasonOwnResets: {parley.ReasonTooManyLinks,
+		"limit of {value} reset links for each administrator reached: wait until one is used or expires"},
+
 	reasonNoUser:       {parley.ReasonNoSuchUser, ""}, // Explain adds the text, which quotes the request
 	reasonNoOnCallUser: {parley.ReasonNoSuchUser, "the user who is to be on call does not exist: check the name"},
 
@@ -380,6 +404,8 @@ func (p reply) result() parley.Result {
 		}
 	case reasonEvent:
 		r.LastEvent = parley.MessageID(p.value)
+	case reasonExpires:
+		r.Expires = timeOf(int64(p.value))
 	default:
 		info := reasons[p.reason]
 		numbers := strings.NewReplacer("{value}", fmt.Sprint(p.value), "{size}", fmt.Sprint(p.size))

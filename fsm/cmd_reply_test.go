@@ -32,7 +32,7 @@ func TestEveryReasonHasName(t *testing.T) {
 			t.Fatal(err)
 		}
 		r := reason(n)
-		if r == reasonIndex || r == reasonIncarnation || r == reasonMessage || r == reasonEvent {
+		if r == reasonIndex || r == reasonIncarnation || r == reasonMessage || r == reasonEvent || r == reasonExpires {
 			continue
 		}
 		refusals++
@@ -55,7 +55,9 @@ func TestReasonNamesAreDistinct(t *testing.T) {
 		parley.ReasonTargetNotAMember:      {reasonTargetNoMember, reasonOnCall},
 		parley.ReasonNoSuchUser:            {reasonNoUser, reasonNoOnCallUser},
 		parley.ReasonRoleTooLow:            {reasonRoom, reasonManage, reasonOnlyTopic},
-		parley.CodePasswordNeeded.Reason(): {reasonPassword, reasonTokenPassword},
+		parley.CodePasswordNeeded.Reason(): {reasonPassword, reasonAdministratorPassword, reasonTokenPassword},
+		parley.ReasonTooManyLinks:          {reasonOwnInvites, reasonOwnResets},
+		parley.ReasonBadLinkLimits:         {reasonInviteLimits, reasonResetLifetime},
 		parley.ReasonUrgentNeedsLogin:      {reasonUrgentLogin, reasonConfirmLogin},
 		parley.ReasonBadPolicy:             {reasonPolicy, reasonPushHosts, reasonFilePolicy},
 		parley.ReasonTooManyUsers:          {reasonUsers, reasonUsersEarly},

@@ -315,6 +315,10 @@ func (s *script) other(w []string) string {
 		return s.result(s.f.Watched(w[1], parley.MessageID(s.pos(w[2])), 0, 0, nil))
 	case "invites":
 		return s.invites()
+	case "accounts":
+		return s.accounts()
+	case "announce":
+		return s.announceResets()
 	case "checkpoint":
 		if err := s.f.Checkpoint(context.Background()); err != nil {
 			s.t.Fatal(err)

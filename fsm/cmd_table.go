@@ -60,6 +60,11 @@ var commandTable = indexCommands(map[opKind]command{
 	24: new(setDisabledCmd),
 	27: new(setProfileCmd),
 	40: new(confirmByLinkCmd),
+	51: new(setAdministratorCmd),
+	52: new(enableBrowserPushCmd),
+	53: new(addResetCmd),
+	54: new(beginResetCmd),
+	55: new(finishResetCmd),
 
 	// Issued only by the leader.
 	7:  new(refusalCmd),
@@ -127,7 +132,7 @@ func checkRequest(request parley.Command, as actor) (command, reply) {
 		request = parley.StoreUser{Name: c.Name}
 	}
 	row := commandTable.byRequest[reflect.TypeOf(request)]
-	if row == nil { // SetPassword has no row, because it holds secrets
+	if row == nil { // SetPassword and ResetPassword have no rows, because they hold secrets
 		return nil, reply{code: parley.CodeUnsupported}
 	}
 	c := row.newCommand().(clientCommand)

@@ -17,7 +17,7 @@ func TestEveryRequestHasARow(t *testing.T) {
 	for number := range 256 {
 		spec, ok := parley.SpecByNumber(uint8(number))
 		switch spec.Command.(type) {
-		case parley.Send, parley.CreateUser, parley.SetPassword, parley.Refuse:
+		case parley.Send, parley.CreateUser, parley.SetPassword, parley.ResetPassword, parley.Refuse:
 			continue
 		}
 		if ok && commandTable.byRequest[reflect.TypeOf(spec.Command)] == nil {
@@ -40,7 +40,7 @@ func TestEveryRequestHasARow(t *testing.T) {
 func TestChecksFoldTheNamesThatDecideRights(t *testing.T) {
 	g := generator{rand.New(rand.NewPCG(1, 1)), "BOB", 3}
 	for request, row := range commandTable.byRequest {
-		if access := row.rights.Access; access == parley.AccessPublic || access == parley.AccessRoot {
+		if access := row.rights.Access; access == parley.AccessPublic || access >= parley.AccessAdministrator {
 			continue
 		}
 		accepted := 0
@@ -90,8 +90,8 @@ func TestCommandWithoutARowIsRefused(t *testing.T) {
 
 // A command whose check forgets to clamp a time must be refused, and not reach the log.
 func TestCommandThatWouldChangeIsNotProposed(t *testing.T) {
-	c := new(addInviteCmd)
-	c.Invite.Expires = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC)
+	c := new(addTokenCmd)
+	c.Token.Expires = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC)
 	b := new(Batch)
 	b.addLeaderCommand(c)
 	_, ops, err := decodeEntry(b.Encode(epoch), 1, nil)

@@ -22,15 +22,13 @@ func (c *storeUserCmd) check(actor) (rep reply) {
 }
 
 func (c *storeUserCmd) apply(st *state, from origin) reply {
-	key, invitation := inviteKey(c.Invite), ""
-	if st.needsInvite(from.as) {
-		invitation = st.record(key)
-	}
-	if rep := st.admitUser(c, from.as, invitation); rep.refused() {
+	if rep := st.admitUser(c, from.as); rep.refused() {
 		return rep
 	}
-	if invitation != "" {
-		st.useInvite(key, invitation)
+	invitation, invited := st.findInvite(c.Invite)
+	if invited && (invitation.administrator || st.needsInvite(from.as)) {
+		invitation.uses--
+		st.putInvite(invitation)
 	}
 	incarnation := parley.Incarnation(from.pos)
 	if c.Verifier != "" {
@@ -40,9 +38,13 @@ func (c *storeUserCmd) apply(st *state, from origin) reply {
 			verifier:        c.Verifier,
 			passwordChanged: from.pos,
 			firstPassword:   from.pos,
+			administrator:   invitation.administrator,
 		})
 	}
 	st.addMailbox(c.Name, c.DisplayName, incarnation)
+	if invitation.administrator {
+		st.makeLobbyOwner(c.Name, from.pos)
+	}
 	return reply{reason: reasonIncarnation, value: from.pos}
 }
 
@@ -55,9 +57,9 @@ func (st *state) needsInvite(as actor) bool {
 	return st.policy.Registration == parley.RegistrationInvite || st.users() >= st.limits.uninvitedQuota()
 }
 
-// admitUser returns a refusal if the user cannot be created. invitation is the stored record of
-// the invitation that the command names, or "". It changes nothing.
-func (st *state) admitUser(c *storeUserCmd, as actor, invitation string) reply {
+// admitUser returns a refusal if the user cannot be created. It changes nothing.
+func (st *state) admitUser(c *storeUserCmd, as actor) reply {
+	invitation, invited := st.findInvite(c.Invite)
 	switch {
 	case st.directory.get(c.Name) != nil:
 		return reply{code: parley.CodeNameTaken}
@@ -67,8 +69,10 @@ func (st *state) admitUser(c *storeUserCmd, as actor, invitation string) reply {
 		return reply{code: parley.CodeTooManyUsers, reason: reasonUsers, value: st.limits.Users}
 	case c.Verifier == "" && st.policy.Auth == parley.AuthRequired:
 		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
+	case c.Verifier == "" && invitation.administrator:
+		return reply{code: parley.CodePasswordNeeded, reason: reasonAdministratorPassword}
 	}
-	if v, ok := readInvite(invitation); st.needsInvite(as) && (!ok || expired(v.expires, st.now)) {
+	if st.needsInvite(as) && !invited {
 		if st.policy.Registration != parley.RegistrationInvite {
 			return reply{code: parley.CodeTooManyUsers, reason: reasonUninvited, value: st.limits.uninvitedQuota()}
 		}
@@ -77,16 +81,12 @@ func (st *state) admitUser(c *storeUserCmd, as actor, invitation string) reply {
 	return reply{}
 }
 
-// useInvite counts one use of a valid invitation, and deletes it after its last use.
-func (st *state) useInvite(key, invitation string) {
-	v, _ := readInvite(invitation)
-	v.uses--
-	if v.uses == 0 {
-		st.invites--
-		st.setAccountRecord(key, "")
-	} else {
-		st.setAccountRecord(key, string(v.append(nil)))
+// findInvite returns the invitation with this hash, or the zero value if there is none or it has expired.
+func (st *state) findInvite(hash parley.Hash) (invite, bool) {
+	if v := st.invitations[hash.ID()]; v.opensWith(hash, st.now) {
+		return v, true
 	}
+	return invite{}, false
 }
 
 // deleteUserCmd deletes a user with the mailbox, the memberships, the profile and the user's copies
@@ -112,6 +112,8 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 	for _, u := range st.urgent {
 		st.dropReach(u, c.Name) // or it would count for a later user of this name
 	}
+	st.dropReset(c.Name)
+	st.dropLinksOf(c.Name)
 	st.leaveRooms(from.as, c.Name)
 	st.removeMailbox(box)
 	st.dropProfile(c.Name)

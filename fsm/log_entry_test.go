@@ -75,7 +75,12 @@ func everyOp() *Batch {
 		{As: ann, Command: parley.AddToken{User: "ann", Token: parley.Token{Hash: hash, Scope: parley.ScopeRead, Label: "pager", Expires: later}}},
 		{As: ann, Command: parley.RevokeToken{User: "ann", ID: hash.ID()}},
 		{As: admin, Command: parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, Tokens: 3, Invites: 300}}},
-		{As: admin, Command: parley.AddInvite{Invite: parley.Invite{Hash: hash, Uses: 2, Expires: later}}},
+		{As: admin, Command: parley.AddInvite{Hash: hash, Uses: 2, Lifetime: time.Hour}},
+		{As: admin, Command: parley.SetAdministrator{User: "Ann", Administrator: true}},
+		{As: admin, Command: parley.EnableBrowserPush{}},
+		{As: admin, Command: parley.AddReset{User: "Bob", Hash: hash, Lifetime: time.Hour}},
+		{Command: parley.BeginReset{User: "Bob", Hash: hash}},
+		{Command: parley.FinishReset{User: "Bob", Hash: hash, Verifier: "verifier"}},
 		{As: admin, Command: parley.RevokeInvite{ID: hash.ID()}},
 		{As: admin, Command: parley.SetDisabled{User: "ann", Disabled: true}},
 	} {

@@ -70,6 +70,8 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 		r = f.listRooms(q)
 	case parley.Invites:
 		r = f.listInvites(q)
+	case parley.Accounts:
+		r = f.listAccounts(q)
 	case parley.Tokens:
 		r, about = f.listTokens(q), cmp.Or(q.Room, q.User)
 	case parley.ShowRoom:

@@ -1,10 +1,7 @@
 package fsm
 
 import (
-	"bytes"
 	"cmp"
-	"slices"
-	"strings"
 
 	"go.etcd.io/bbolt"
 
@@ -50,6 +47,9 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 		if user := st.directory.get(key); user != nil {
 			a.Key, a.Incarnation = key, user.incarnation
 			_, a.Name = st.directory.names(user)
+		}
+		if r, ok := st.resets[key]; ok {
+			a.Reset = parley.Reset{Hash: r.hash, Expires: timeOf(r.expires), Begun: r.begun, Announced: r.announced}
 		}
 		known = a.Key == "" || st.accounts == 0 && !isRoom(key)
 		if !known {
@@ -108,23 +108,9 @@ func (f *FSM) CheckUser(r parley.Request) parley.Result {
 	if rep.refused() || !ok {
 		return cmp.Or(rep, reply{code: parley.CodeUnsupported}).result()
 	}
-	key := inviteKey(c.Invite)
-	var invitation string
-	known := false
-	answer := f.query(func(st *state) {
-		invitation, known = st.changedRecord(key)
-	}, func(tx *bbolt.Tx) (r parley.Result, err error) {
-		if !known {
-			invitation, err = txRecord(tx, key)
-		}
-		return r, err
-	})
-	if !answer.Code.IsAnswer() {
-		return answer
-	}
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return f.st.admitUser(c, as, invitation).result()
+	return f.st.admitUser(c, as).result()
 }
 
 // fillAccount decodes a login record into a.
@@ -137,6 +123,7 @@ func fillAccount(a *parley.Account, payload string) error {
 	a.Changed = l.passwordChanged
 	a.Protected = parley.MessageID(l.firstPassword)
 	a.Disabled = l.disabled
+	a.Administrator = l.administrator
 	for _, t := range l.tokens {
 		a.Tokens = append(a.Tokens, parley.Token{
 			Hash:    t.hash,
@@ -160,54 +147,4 @@ func txRecord(tx *bbolt.Tx, key string) (string, error) {
 	}
 	payload, err := bucketRecords.open([]byte(key), value)
 	return string(payload), err
-}
-
-// pageInvites is the maximum number of invitations in one result.
-const pageInvites = 512
-
-func (f *FSM) listInvites(q parley.Invites) parley.Result {
-	all := make(map[string]string) // the invitations' records by key; "" for a deleted one
-	return f.query(func(st *state) {
-		for _, g := range [...]*delta{st.older, st.active} {
-			for k, payload := range g.records {
-				if strings.HasPrefix(k, prefixInvite) {
-					all[k] = payload
-				}
-			}
-		}
-	}, func(tx *bbolt.Tx) (r parley.Result, err error) {
-		c := tx.Bucket(bucketRecords.name).Cursor()
-		prefix := []byte(prefixInvite)
-		for k, _ := c.Seek(prefix); bytes.HasPrefix(k, prefix); k, _ = c.Next() {
-			if _, changed := all[string(k)]; !changed {
-				if all[string(k)], err = txRecord(tx, string(k)); err != nil {
-					return r, err
-				}
-			}
-		}
-		return invitesAfter(all, q.After)
-	})
-}
-
-func invitesAfter(all map[string]string, after parley.TokenID) (r parley.Result, err error) {
-	var keys []string
-	for k, payload := range all {
-		if payload != "" && (after == 0 || k >= invitePrefix(after+1)) {
-			keys = append(keys, k)
-		}
-	}
-	slices.Sort(keys)
-	if len(keys) > pageInvites {
-		keys, r.More = keys[:pageInvites], true
-	}
-	for _, k := range keys {
-		v, ok := readInvite(all[k])
-		if !ok {
-			return r, bucketRecords.malformed([]byte(k))
-		}
-		i := parley.Invite{Uses: v.uses, Expires: timeOf(v.expires)}
-		copy(i.Hash[:8], k[1:]) // reveal only the part of the hash that forms the ID
-		r.Invites = append(r.Invites, i)
-	}
-	return r, nil
 }

@@ -52,7 +52,9 @@ type state struct {
 	revision      *atomic.Uint64        // incremented whenever an account or the policy changes
 	version       *atomic.Uint64        // format version of the state, which FSM.Version reads without the lock
 
-	disabled map[string]bool // the users whose logins are disabled, for queries, which cannot use logins
+	disabled       map[string]bool // the users whose logins are disabled, for queries, which cannot use logins
+	administrators map[string]bool // likewise, the users who have that role
+	links
 
 	// These are lost in a restart, and no command depends on them.
 	recent        recentEvents // for watches
@@ -103,6 +105,9 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		version:       version,
 		files:         c.files,
 		filesChanged:  c.index,
+
+		administrators: c.administrators,
+		links:          c.links,
 	}
 	version.Store(c.version)
 	st.older.raftMeta = c.raftMeta

@@ -83,6 +83,7 @@ type login struct {
 	passwordChanged uint64 // position of the command that set the current password
 	firstPassword   uint64 // position of the command that set the first password
 	disabled        bool   // an administrator has disabled the user with parley.SetDisabled
+	administrator   bool   // root has given the user that role; only with a password
 	tokens          []token
 }
 
@@ -103,21 +104,13 @@ type token struct {
 // loginKey returns the key in bucketRecords of a user's or a room's login.
 func loginKey(name string) string { return prefixLogin + name }
 
-// inviteKey returns the key in bucketRecords of the invitation with the given hash.
-func inviteKey(h parley.Hash) string { return prefixInvite + string(h[:]) }
-
-// invitePrefix returns the key prefix of the invitations with the given ID. An ID is the first
-// eight bytes of the hash.
-func invitePrefix(id parley.TokenID) string {
-	return string(binary.BigEndian.AppendUint64([]byte(prefixInvite), uint64(id)))
-}
-
 func (l *login) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(l.incarnation))
 	dst = binary.AppendUvarint(dst, l.passwordChanged)
 	dst = binary.AppendUvarint(dst, l.firstPassword)
 	dst = appendString(dst, l.verifier)
 	dst = appendBool(dst, l.disabled)
+	dst = appendBool(dst, l.administrator)
 	dst = binary.AppendUvarint(dst, uint64(len(l.tokens)))
 	for i := range l.tokens {
 		dst = l.tokens[i].append(dst)
@@ -133,12 +126,13 @@ func readLogin(payload string) (*login, bool) {
 		firstPassword:   r.uvarint(),
 		verifier:        r.string(maxVerifier),
 		disabled:        r.bool(),
+		administrator:   r.bool(),
 	}
 	for range r.uvarintAtMost(maxTokens) {
 		l.tokens = append(l.tokens, readToken(&r))
 	}
 	if l.verifier == "" {
-		return l, r.done() && l.incarnation != 0 && l.firstPassword == 0 && l.passwordChanged == 0
+		return l, r.done() && l.incarnation != 0 && l.firstPassword == 0 && l.passwordChanged == 0 && !l.administrator
 	}
 	return l, r.done() && l.incarnation != 0 && l.firstPassword != 0 && l.passwordChanged >= l.firstPassword
 }
@@ -188,24 +182,6 @@ func readToken(r *reader) (t token) {
 // expired reports whether an expiry time has passed. An expiry time of 0 never does.
 func expired(expires, now int64) bool { return expires != 0 && expires <= now }
 
-// invite is a stored invitation to register a user.
-type invite struct {
-	uses    uint32 // how many more users can register with it
-	expires int64  // Unix nanoseconds, compared with state.now; 0 means never
-}
-
-func (v invite) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(dst, uint64(v.uses))
-	return binary.BigEndian.AppendUint64(dst, uint64(v.expires))
-}
-
-func readInvite(payload string) (v invite, ok bool) {
-	r := reader{s: payload}
-	v.uses = uint32(r.uvarintAtMost(math.MaxUint32))
-	v.expires = r.int64()
-	return v, r.done() && v.uses > 0 && v.expires >= 0
-}
-
 // keyedRecord loads a record of bucketRecords, whose key prefix tells its type. It reports whether
 // the record is well-formed.
 func (v *verifier) keyedRecord(key, payload string) bool {
@@ -219,12 +195,16 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		if l.disabled {
 			v.disabled[key[1:]] = true
 		}
+		if l.administrator {
+			v.administrators[key[1:]] = true
+		}
 		box := v.directory.get(key[1:])
 		return ok && box != nil && box.incarnation == l.incarnation
-	case strings.HasPrefix(key, prefixInvite) && len(key) == len(inviteKey(parley.Hash{})):
+	case strings.HasPrefix(key, prefixInvite):
 		v.foundInvites++
-		_, ok := readInvite(payload)
-		return ok
+		return v.inviteRecord(key, payload)
+	case strings.HasPrefix(key, prefixReset):
+		return v.resetRecord(key, payload)
 	case strings.HasPrefix(key, keyNotifications):
 		return v.notificationRecord(key, payload)
 	case strings.HasPrefix(key, prefixProfile):
@@ -263,14 +243,14 @@ func (st *state) record(key string) (payload string) {
 	return payload
 }
 
-// setRecord stores a record of bucketRecords, or deletes it if the payload is empty. Logins and
-// invitations use setAccountRecord instead.
+// setRecord stores a record of bucketRecords, or deletes it if the payload is empty. Logins
+// use setAccountRecord instead.
 func (st *state) setRecord(key, payload string) {
 	st.active.bytes += costName + int64(len(key)+len(payload))
 	st.active.records[key] = payload
 }
 
-// setAccountRecord is setRecord for a login or an invitation. It also increments FSM.Revision,
+// setAccountRecord is setRecord for a login. It also increments FSM.Revision,
 // which invalidates cached credentials.
 func (st *state) setAccountRecord(key, payload string) {
 	st.setRecord(key, payload)
@@ -316,6 +296,10 @@ func (st *state) putLogin(name string, l *login) {
 	if l.disabled {
 		st.disabled[strings.Clone(name)] = true
 	}
+	delete(st.administrators, name)
+	if l.administrator {
+		st.administrators[strings.Clone(name)] = true
+	}
 }
 
 // dropLogin deletes the login of a user or a room, if there is one.
@@ -328,6 +312,7 @@ func (st *state) dropLogin(name string) {
 	}
 	st.setAccountRecord(loginKey(name), "")
 	st.cacheLogin(name, nil)
+	delete(st.administrators, name)
 	delete(st.disabled, name)
 }
 

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"strings"
@@ -20,15 +21,18 @@ func (s *script) account(w []string) parley.Command {
 		}
 		return h
 	}
+	duration := func(w string) time.Duration {
+		d, err := time.ParseDuration(cmp.Or(w, "0"))
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		return d
+	}
 	until := func(w string) time.Time {
 		if w == "" {
 			return time.Time{}
 		}
-		d, err := time.ParseDuration(w)
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		return epoch.Add(d)
+		return epoch.Add(duration(w))
 	}
 	switch w[0] {
 	case "register": // arguments: NAME VERIFIER [INVITE]
@@ -60,8 +64,18 @@ func (s *script) account(w []string) parley.Command {
 			Auth: parley.AuthMode(s.num(w[1])), Registration: parley.RegistrationMode(s.num(w[2])),
 			Tokens: uint32(s.num(w[3])), Invites: uint32(s.num(w[4])),
 		}}
-	case "invite": // arguments: HASH USES UNTIL
-		return parley.AddInvite{Invite: parley.Invite{Hash: hash(w[1]), Uses: uint32(s.num(w[2])), Expires: until(w[3])}}
+	case "invite": // arguments: HASH USES LIFETIME [administrator]
+		return parley.AddInvite{Hash: hash(w[1]), Uses: uint32(s.num(w[2])), Lifetime: duration(w[3]), Administrator: len(w) > 4}
+	case "promote", "demote": // argument: USER
+		return parley.SetAdministrator{User: w[1], Administrator: w[0] == "promote"}
+	case "browserpush":
+		return parley.EnableBrowserPush{}
+	case "resetlink": // arguments: USER HASH LIFETIME
+		return parley.AddReset{User: w[1], Hash: hash(w[2]), Lifetime: duration(w[3])}
+	case "beginreset": // arguments: USER HASH
+		return parley.BeginReset{User: w[1], Hash: hash(w[2])}
+	case "finishreset": // arguments: USER HASH VERIFIER
+		return parley.FinishReset{User: w[1], Hash: hash(w[2]), Verifier: w[3]}
 	case "uninvite": // argument: HASH
 		return parley.RevokeInvite{ID: hash(w[1]).ID()}
 	}
@@ -105,9 +119,36 @@ func (s *script) tokens(user string) string {
 func (s *script) invites() string {
 	var b strings.Builder
 	for _, i := range s.f.listInvites(parley.Invites{}).Invites {
-		fmt.Fprintf(&b, "  %c uses=%d until %v\n", i.Hash[0], i.Uses, i.Expires)
+		fmt.Fprintf(&b, "  %c uses=%d until %v", byte(i.ID), i.Uses, i.Expires)
+		if i.Creator != "" {
+			b.WriteString(" by " + i.Creator)
+		}
+		if i.Administrator {
+			b.WriteString(" administrator")
+		}
+		b.WriteByte('\n')
 	}
 	return b.String()
+}
+
+func (s *script) accounts() string {
+	var b strings.Builder
+	for _, a := range s.f.listAccounts(parley.Accounts{}).Accounts {
+		b.WriteString(strings.TrimSpace(describeFields(reflect.ValueOf(a))) + "\n")
+	}
+	fmt.Fprintf(&b, "administrators: %s; push hosts: %q", s.f.Administrators(), s.f.Policy().PushHosts)
+	return b.String()
+}
+
+// announceResets reports, as a leader does, that the devices of all begun resets have been notified.
+func (s *script) announceResets() string {
+	var out strings.Builder
+	for _, r := range s.f.BegunResets() {
+		var b Batch
+		b.AddProgress(NotificationProgress{Resets: []AnnouncedReset{r.AnnouncedReset}})
+		fmt.Fprintf(&out, "%d devices of %s, link from %s: %s", len(r.Devices), r.Name, r.Creator, s.apply(&b))
+	}
+	return out.String()
 }
 
 // TestRevisionChanges checks that every command which can invalidate a login changes FSM.Revision.

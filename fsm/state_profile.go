@@ -154,7 +154,7 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 	if box == nil {
 		return parley.Result{Code: parley.CodeNoSuchUser}
 	}
-	p := &parley.Profile{Items: make(map[string]string), PushKey: f.st.publicPushKey()}
+	p := &parley.Profile{Items: make(map[string]string), PushKey: f.st.publicPushKey(), Administrator: f.st.administrators[user]}
 	for _, it := range f.st.profiles.of[user].items {
 		p.Items[it.key] = it.value
 		if it.isDevice() {

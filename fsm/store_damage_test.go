@@ -36,7 +36,7 @@ func sampleCheckpoint(t testing.TB) (file []byte, digest string) {
 	for _, name := range []string{"dan", "eve"} {
 		l.cmd(parley.StoreUser{Name: name, Verifier: strings.Repeat("v", 97)})
 	}
-	addInvite := parley.AddInvite{Invite: parley.Invite{Hash: parley.Hash{1}}}
+	addInvite := parley.AddInvite{Hash: parley.Hash{1}}
 	l.do(parley.Request{As: &parley.Actor{Root: true}, Command: addInvite})
 	l.cmd(parley.Send{From: "ann", To: "bob", Body: strings.Repeat("large ", 3000)}) // needs bbolt's overflow pages
 	s := l.session()

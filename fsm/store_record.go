@@ -45,6 +45,7 @@ const (
 	prefixProfile = "p"
 	prefixRoom    = "r"
 	prefixLogin   = "u"
+	prefixReset   = "w"
 )
 
 // The keys in bucketMeta.

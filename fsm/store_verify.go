@@ -38,6 +38,9 @@ type contents struct {
 	disabled      map[string]bool
 	dmIndex
 	notifications
+
+	administrators map[string]bool
+	links
 }
 
 func newContents() contents {
@@ -55,6 +58,9 @@ func newContents() contents {
 		roomsCreated:  make(map[parley.Incarnation]int),
 		dmIndex:       dmIndex{dmPeers: make(map[string][]string)},
 		files:         newFileIndex(),
+
+		administrators: make(map[string]bool),
+		links:          newLinks(),
 	}
 }
 

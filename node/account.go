@@ -40,3 +40,6 @@ func (n *Node) CheckUser(r parley.Request) parley.Result { return n.fsm.CheckUse
 
 // Account returns the credentials of a user.
 func (n *Node) Account(name string) (parley.Account, error) { return n.fsm.Account(name) }
+
+// Administrators returns the display names of all administrators, sorted without regard to case.
+func (n *Node) Administrators() []string { return n.fsm.Administrators() }

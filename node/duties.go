@@ -85,7 +85,7 @@ func (d *duties) run(ctx context.Context) {
 	if err == nil && n.fsm.TicketKey() == "" { // a new cluster, which has no older binary to roll back to
 		running = 0
 		err = n.proposer.admin(ctx, func(b *fsm.Batch) {
-			b.Add(parley.Request{Command: parley.CreateRoom{Name: lobby}, As: &parley.Actor{Root: true}})
+			b.Add(parley.Request{Command: parley.CreateRoom{Name: parley.Lobby}, As: &parley.Actor{Root: true}})
 		})
 		if err == nil {
 			err = n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddSetTicketKey(rand.Text()) })
@@ -106,9 +106,6 @@ func (d *duties) run(ctx context.Context) {
 		n.log.Warn("a duty of the leader failed, retrying", "error", err)
 	}
 }
-
-// lobby is the room with which every new cluster starts.
-const lobby = "#lobby"
 
 // applyRetention deletes the messages that are older than their rooms' retention. It checks once a
 // minute, and at every poll for as long as it finds such messages.

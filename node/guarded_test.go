@@ -183,7 +183,7 @@ func (d *dice) command() parley.Command {
 	case 10:
 		return parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthMode(d.number()), Tokens: uint32(d.number())}}
 	case 11:
-		return parley.AddInvite{Invite: parley.Invite{Uses: uint32(d.number()), Expires: expires}}
+		return parley.AddInvite{Uses: uint32(d.number()), Lifetime: time.Duration(d.number())}
 	case 12:
 		return parley.RevokeInvite{ID: parley.TokenID(d.number())}
 	case 13:

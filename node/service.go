@@ -105,7 +105,7 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 // limiterFor returns the limiter of processor time for an expensive query, or nil for a cheap one.
 func (n *Node) limiterFor(q parley.Query) *fair.CPULimiter {
 	switch q.(type) {
-	case parley.Users, parley.Rooms:
+	case parley.Users, parley.Rooms, parley.Accounts:
 		return n.lists
 	case parley.ShowRoom, parley.Conversations, parley.GetReport, parley.PreviewReport, parley.ListUrgent:
 		return n.overviews

@@ -44,6 +44,7 @@ var queryTable = map[uint8]parley.Query{
 	20: parley.PreviewReport{},
 	21: parley.ListUrgent{},
 	24: parley.TestDevice{},
+	31: parley.Accounts{},
 }
 
 // appendRequest appends the session numbers, the actor if there is one, and the command.

@@ -76,10 +76,13 @@ func TestLongestResultsFitIntoAFrame(t *testing.T) {
 	settings := parley.RoomSettings{Topic: strings.Repeat("t", 390)}
 	names := slices.Repeat([]string{name}, 1000)
 	for what, r := range map[string]parley.Result{
-		"names":     {Names: names},
-		"members":   {Room: &parley.Room{Members: slices.Repeat([]parley.RoomMembership{{User: name}}, 1000), Removed: names[:256]}},
-		"rooms":     {Names: names[:100], Rooms: slices.Repeat([]parley.RoomSummary{{Name: name, Settings: settings}}, 100)},
-		"invites":   {Invites: slices.Repeat([]parley.Invite{{Uses: 1 << 20, Expires: now}}, 512)},
+		"names":   {Names: names},
+		"members": {Room: &parley.Room{Members: slices.Repeat([]parley.RoomMembership{{User: name}}, 1000), Removed: names[:256]}},
+		"rooms":   {Names: names[:100], Rooms: slices.Repeat([]parley.RoomSummary{{Name: name, Settings: settings}}, 100)},
+		"invites": {Invites: slices.Repeat([]parley.Invite{{ID: 1 << 63, Uses: 1 << 20, Expires: now, Creator: name}}, 256)},
+		"accounts": {Accounts: slices.Repeat([]parley.AccountStatus{{
+			Name: name, Disabled: true, HasPassword: true, Tokens: 1000, Devices: 10, HasWorkingDevice: true, ResetExpires: now,
+		}}, 256)},
 		"tokens":    {Tokens: slices.Repeat([]parley.Token{{Label: name, Expires: now}}, 800)},
 		"webhooks":  {Tokens: slices.Repeat([]parley.Token{{Room: name, Label: name, Creator: name, Expires: now}}, 256)},
 		"elections": {Activity: &parley.Activity{Elections: make([]parley.Election, 100), Minutes: make([]uint32, 1440)}},

@@ -202,6 +202,7 @@ func (f *Fake) apply(r parley.Request) (parley.Result, error) {
 		return parley.Result{}, err
 	}
 	f.advanceUrgent()
+	defer f.releaseResets()
 	answer, answered := f.batch.Add(r)
 	if !answered {
 		answer = f.commit()
@@ -217,6 +218,14 @@ func (f *Fake) apply(r parley.Request) (parley.Result, error) {
 func (f *Fake) advanceUrgent() {
 	if due, ok := f.state.UrgentDue(); ok {
 		f.batch.AddProgress(fsm.NotificationProgress{Urgent: due})
+		f.commit()
+	}
+}
+
+// releaseResets lets password resets go on, as a leader does once it has notified the devices. mu is held.
+func (f *Fake) releaseResets() {
+	for _, r := range f.state.BegunResets() {
+		f.batch.AddProgress(fsm.NotificationProgress{Resets: []fsm.AnnouncedReset{r.AnnouncedReset}})
 		f.commit()
 	}
 }

@@ -103,12 +103,14 @@ func checkRecreate(s *suite) {
 	}
 }
 
-// checkNeedsAdmin: only administrators can disable a user, and change who may do what.
+// checkNeedsAdmin: an anonymous client cannot disable a user, or change who may do what.
 func checkNeedsAdmin(s *suite) {
 	name, _ := s.create("u")
 	for _, c := range []parley.Command{
 		parley.SetDisabled{User: name, Disabled: true}, parley.SetDisabled{User: name},
-		parley.SetPolicy{}, parley.AddInvite{Invite: parley.Invite{Uses: 1}}, parley.RevokeInvite{ID: 1},
+		parley.SetPolicy{}, parley.AddInvite{Uses: 1}, parley.RevokeInvite{ID: 1},
+		parley.SetAdministrator{User: name, Administrator: true}, parley.EnableBrowserPush{},
+		parley.AddReset{User: name, Lifetime: parley.DefaultResetLifetime},
 	} {
 		s.want(parley.CodePermissionDenied, c)
 	}

@@ -615,7 +615,7 @@ func TestManyWatches(t *testing.T) {
 func TestHashedLast(t *testing.T) {
 	s := newStage(t, parley.Policy{Registration: parley.RegistrationInvite}, "ann")
 	code, hash := parley.NewInvite()
-	s.must(s.as["adm"], parley.AddInvite{Invite: parley.Invite{Hash: hash}})
+	s.must(s.as["adm"], parley.AddInvite{Hash: hash})
 	id := parley.NewSessionID(1)
 	create := parley.CreateUser{Name: "cy", Password: "cy is cy", Invite: code}
 	first, err := parley.Do(s.ctx, s.as["any"], parley.Request{Session: id, Seq: 1, Command: create})

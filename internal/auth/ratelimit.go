@@ -47,6 +47,7 @@ type counters struct {
 	pending  int           // slots held
 	users    tokenBucket   // new users of the address
 	sessions tokenBucket   // new sessions of the address or user
+	commands tokenBucket   // commands of the user as an administrator
 }
 
 const (
@@ -64,6 +65,10 @@ const (
 	// could evict the sessions of all other anonymous clients in seconds.
 	newSessionBurst = 20_000
 	newSessionEvery = 10 * time.Millisecond
+
+	// The token bucket for the commands of an administrator, each of which writes a line to the log.
+	administerBurst = 500
+	administerEvery = time.Second
 )
 
 func newRateLimiter(cfg Config) *rateLimiter {
@@ -175,6 +180,14 @@ func (l *rateLimiter) newSession(user, address string) bool {
 	keys := l.keys(parley.Credentials{User: user, Address: address})
 	return l.counts[keys.address].sessions.take(l.now(), newSessionBurst, newSessionEvery) == 0 &&
 		(user == "" || l.counts[keys.user].sessions.take(l.now(), newSessionBurst, newSessionEvery) == 0)
+}
+
+// administer charges a command to an administrator. It reports whether that is within the rate limit.
+func (l *rateLimiter) administer(user string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	keys := l.keys(parley.Credentials{User: user})
+	return l.counts[keys.user].commands.take(l.now(), administerBurst, administerEvery) == 0
 }
 
 // hasFailures reports whether logins of this user from this address have failed often enough to be

@@ -52,6 +52,12 @@ func (s *service) Get(ctx context.Context, q parley.Query) (r parley.Result, err
 	if err := s.mayRead(owner, r.Incarnation); err != nil {
 		return splitError(err)
 	}
+	switch q.(type) {
+	case parley.Invites, parley.Accounts:
+		if err := s.checkRole(); err != nil {
+			return splitError(err)
+		}
+	}
 	if parley.MayBeStale(q) {
 		s.logStaleRead(ctx, owner)
 	}
@@ -122,11 +128,11 @@ func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner stri
 	switch q.(type) {
 	case parley.GetPolicy, parley.OpenSession:
 		return parley.Result{}, ""
-	case parley.Invites:
-		if !s.root() {
+	case parley.Invites, parley.Accounts: // Get checks the role
+		if s.anonymous() {
 			return parley.NeedsAdmin, ""
 		}
-		return parley.Result{}, ""
+		return s.permitScope(parley.ScopeFull), ""
 	}
 	if s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired {
 		return parley.NeedsLogin, ""

@@ -157,6 +157,9 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 	}
 	var refusal parley.Result
 	var err error
+	if rights.Access == parley.AccessAdministrator && !s.root() {
+		refusal, err = s.admitAdministrator(ctx)
+	}
 	switch c := r.Command.(type) {
 	case parley.Send:
 		if !s.anonymous() {
@@ -174,12 +177,14 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		r.Command, refusal, err = s.createUser(parley.WithoutStale(ctx), c)
 	case parley.SetPassword:
 		r.Command, refusal, err = s.setPassword(parley.WithoutStale(ctx), c)
+	case parley.ResetPassword:
+		r.Command, refusal, err = s.resetPassword(parley.WithoutStale(ctx), c)
 	}
 	switch {
 	case err != nil:
 		done(refusal, err)
 	case refusal.Code == parley.CodeOK:
-		s.auth.cluster.Start(ctx, r, done)
+		s.auth.cluster.Start(ctx, r, s.audited(r.Command, done))
 	case r.Seq == 0:
 		done(refusal, nil)
 	default:
@@ -253,6 +258,8 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 		return parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonNodesOnly,
 			Detail: "only nodes may use this command"}
 	case rights.Access == parley.AccessRoot && !s.root():
+		return parley.NeedsRoot
+	case rights.Access == parley.AccessAdministrator && s.anonymous():
 		return parley.NeedsAdmin
 	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin

@@ -18,235 +18,324 @@ import (
 
 // A table says for each command and query, named as in package parley, what each
 // actor is answered: + done, L log in, P permission denied, or another code's
-// number. What concerns a user concerns ann.
+// number. What concerns a user concerns ann. adm is root, at the admin socket.
 const required = `
-                any ann bob snd rd  ful exp rev adm
-CreateUser       +   +   +   P   P   +   L   L   +
-DeleteUser       L   +   P   P   P   +   L   L   +
-Send             L   +   +   +   P   +   L   L   P
-MaySend          L   +   +   +   P   +   L   L   P
-PreviewReport    L   +   P   P   P   +   L   L   P
-Ack              L   +   P   P   +   +   L   L   P
-Mark             L   +   P   P   +   +   L   L   P
-SetProfile       L   +   P   P   P   +   L   L   P
-GetProfile       L   +   P   P   P   +   L   L   P
-TestDevice       L   +   P   P   P   +   L   L   P
-ConfirmByLink    +   +   +   P   P   +   L   L   +
-OpenSession      +   +   +   +   +   +   +   +   +
-SetPassword      L   +   P   P   P   +   L   L   +
-AddToken         L   +   P   P   P   P   P   P   +
-RevokeToken      L   +   P   P   P   +   L   L   +
-SetDisabled      P   P   P   P   P   P   P   P   +
-SetPolicy        P   P   P   P   P   P   P   P   +
-AddInvite        P   P   P   P   P   P   P   P   +
-RevokeInvite     P   P   P   P   P   P   P   P   18
-StoreUser        P   P   P   P   P   P   P   P   P
-StorePassword    P   P   P   P   P   P   P   P   P
-Refuse           P   P   P   P   P   P   P   P   P
-Users            L   +   +   P   +   +   L   L   +
-Inbox            L   +   P   P   +   +   L   L   P
-Conversations    L   +   P   P   +   +   L   L   P
-ListUrgent       L   +   P   P   +   +   L   L   P
-Status           L   +   +   +   +   +   L   L   +
-GetPolicy        +   +   +   +   +   +   +   +   +
-Tokens           L   +   P   P   P   +   L   L   +
-Invites          P   P   P   P   P   P   P   P   +
-CreateRoom       L   +   +   P   P   +   L   L   +
-SetRoom          L   +   P   P   P   +   L   L   +
-DeleteRoom       L   +   P   P   P   +   L   L   +
-SetRole          L   +   +   P   P   +   L   L   +
-Rooms            L   +   +   P   +   +   L   L   +
-ShowRoom         L   +   +   P   +   +   L   L   +
-History          L   +   P   P   +   +   L   L   P
-GetReport        L   +   +   +   +   +   L   L   P
-Search           L   +   P   P   +   +   L   L   P
-Presence         L   +   P   P   +   +   L   L   P
-Watch            L   +   P   P   +   +   L   L   P
+                 any ann bob snd rd  ful exp rev adm
+CreateUser        +   +   +   P   P   +   L   L   +
+DeleteUser        L   +   P   P   P   +   L   L   +
+Send              L   +   +   +   P   +   L   L   P
+MaySend           L   +   +   +   P   +   L   L   P
+PreviewReport     L   +   P   P   P   +   L   L   P
+Ack               L   +   P   P   +   +   L   L   P
+Mark              L   +   P   P   +   +   L   L   P
+SetProfile        L   +   P   P   P   +   L   L   P
+GetProfile        L   +   P   P   P   +   L   L   P
+TestDevice        L   +   P   P   P   +   L   L   P
+ConfirmByLink     +   +   +   P   P   +   L   L   +
+ResetPassword     +   +   +   P   P   +   +   +   +
+OpenSession       +   +   +   +   +   +   +   +   +
+SetPassword       L   +   P   P   P   +   L   L   +
+AddToken          L   +   P   P   P   P   P   P   +
+RevokeToken       L   +   P   P   P   +   L   L   +
+SetDisabled       P   P   P   P   P   P   P   P   +
+SetPolicy         P   P   P   P   P   P   P   P   +
+AddReset          P   P   P   P   P   P   P   P   +
+EnableBrowserPush P   P   P   P   P   P   P   P   +
+SetAdministrator  P   P   P   P   P   P   P   P   +
+AddInvite         P   P   P   P   P   P   P   P   +
+RevokeInvite      P   P   P   P   P   P   P   P   18
+StoreUser         P   P   P   P   P   P   P   P   P
+BeginReset        P   P   P   P   P   P   P   P   P
+FinishReset       P   P   P   P   P   P   P   P   P
+StorePassword     P   P   P   P   P   P   P   P   P
+Refuse            P   P   P   P   P   P   P   P   P
+Users             L   +   +   P   +   +   L   L   +
+Inbox             L   +   P   P   +   +   L   L   P
+Conversations     L   +   P   P   +   +   L   L   P
+ListUrgent        L   +   P   P   +   +   L   L   P
+Status            L   +   +   +   +   +   L   L   +
+GetPolicy         +   +   +   +   +   +   +   +   +
+Tokens            L   +   P   P   P   +   L   L   +
+Invites           P   P   P   P   P   P   L   L   +
+Accounts          P   P   P   P   P   P   L   L   +
+CreateRoom        L   +   +   P   P   +   L   L   +
+SetRoom           L   +   P   P   P   +   L   L   +
+DeleteRoom        L   +   P   P   P   +   L   L   +
+SetRole           L   +   +   P   P   +   L   L   +
+Rooms             L   +   +   P   +   +   L   L   +
+ShowRoom          L   +   +   P   +   +   L   L   +
+History           L   +   P   P   +   +   L   L   P
+GetReport         L   +   +   +   +   +   L   L   P
+Search            L   +   P   P   +   +   L   L   P
+Presence          L   +   P   P   +   +   L   L   P
+Watch             L   +   P   P   +   +   L   L   P
 `
 
 // open is the same for a cluster that is open, about a user that has no password:
 // nobody can have logged in as that user, and everybody may be that user.
 const open = `
-                any bob adm
-CreateUser       +   +   +
-DeleteUser       +   +   +
-Send             +   +   P
-MaySend          +   +   P
-PreviewReport    P   P   P
-Ack              +   +   P
-Mark             +   +   P
-SetProfile       +   +   P
-GetProfile       +   +   P
-TestDevice       +   +   P
-ConfirmByLink    +   +   +
-OpenSession      +   +   +
-SetPassword      +   +   +
-AddToken         14  P   14
-RevokeToken      +   +   +
-SetDisabled      P   P   +
-SetPolicy        P   P   +
-AddInvite        P   P   +
-RevokeInvite     P   P   18
-StoreUser        P   P   P
-StorePassword    P   P   P
-Refuse           P   P   P
-Users            +   +   +
-Inbox            +   +   P
-Conversations    +   +   P
-ListUrgent       +   +   P
-Status           +   +   +
-GetPolicy        +   +   +
-Tokens           L   P   +
-Invites          P   P   +
-CreateRoom       +   +   +
-SetRoom          +   P   +
-DeleteRoom       +   P   +
-SetRole          +   +   +
-Rooms            +   +   +
-ShowRoom         +   +   +
-History          +   P   P
-GetReport        +   +   P
-Search           +   P   P
-Presence         +   P   P
-Watch            +   +   P
+                 any bob adm
+CreateUser        +   +   +
+DeleteUser        +   +   +
+Send              +   +   P
+MaySend           +   +   P
+PreviewReport     P   P   P
+Ack               +   +   P
+Mark              +   +   P
+SetProfile        +   +   P
+GetProfile        +   +   P
+TestDevice        +   +   P
+ConfirmByLink     +   +   +
+ResetPassword     +   +   +
+OpenSession       +   +   +
+SetPassword       +   +   +
+AddToken          14  P   14
+RevokeToken       +   +   +
+SetDisabled       P   P   +
+SetPolicy         P   P   +
+AddReset          P   P   +
+EnableBrowserPush P   P   +
+SetAdministrator  P   P   14
+AddInvite         P   P   +
+RevokeInvite      P   P   18
+StoreUser         P   P   P
+BeginReset        P   P   P
+FinishReset       P   P   P
+StorePassword     P   P   P
+Refuse            P   P   P
+Users             +   +   +
+Inbox             +   +   P
+Conversations     +   +   P
+ListUrgent        +   +   P
+Status            +   +   +
+GetPolicy         +   +   +
+Tokens            L   P   +
+Invites           P   P   +
+Accounts          P   P   +
+CreateRoom        +   +   +
+SetRoom           +   P   +
+DeleteRoom        +   P   +
+SetRole           +   +   +
+Rooms             +   +   +
+ShowRoom          +   +   +
+History           +   P   P
+GetReport         +   +   P
+Search            +   P   P
+Presence          +   P   P
+Watch             +   +   P
 `
 
 // openOwned is the same about ann, who has a password: as if it were required.
 const openOwned = `
-                any ann bob snd rd  ful exp rev adm
-CreateUser       +   +   +   P   P   +   L   L   +
-DeleteUser       L   +   P   P   P   +   L   L   +
-Send             +   +   +   +   P   +   L   L   P
-MaySend          +   +   +   +   P   +   L   L   P
-PreviewReport    P   +   P   P   P   +   L   L   P
-Ack              L   +   P   P   +   +   L   L   P
-Mark             L   +   P   P   +   +   L   L   P
-SetProfile       L   +   P   P   P   +   L   L   P
-GetProfile       L   +   P   P   P   +   L   L   P
-TestDevice       L   +   P   P   P   +   L   L   P
-ConfirmByLink    +   +   +   P   P   +   L   L   +
-OpenSession      +   +   +   +   +   +   +   +   +
-SetPassword      L   +   P   P   P   +   L   L   +
-AddToken         L   +   P   P   P   P   P   P   +
-RevokeToken      L   +   P   P   P   +   L   L   +
-SetDisabled      P   P   P   P   P   P   P   P   +
-SetPolicy        P   P   P   P   P   P   P   P   +
-AddInvite        P   P   P   P   P   P   P   P   +
-RevokeInvite     P   P   P   P   P   P   P   P   18
-StoreUser        P   P   P   P   P   P   P   P   P
-StorePassword    P   P   P   P   P   P   P   P   P
-Refuse           P   P   P   P   P   P   P   P   P
-Users            +   +   +   P   +   +   L   L   +
-Inbox            L   +   P   P   +   +   L   L   P
-Conversations    L   +   P   P   +   +   L   L   P
-ListUrgent       L   +   P   P   +   +   L   L   P
-Status           +   +   +   +   +   +   L   L   +
-GetPolicy        +   +   +   +   +   +   +   +   +
-Tokens           L   +   P   P   P   +   L   L   +
-Invites          P   P   P   P   P   P   P   P   +
-CreateRoom       L   +   +   P   P   +   L   L   +
-SetRoom          L   +   P   P   P   +   L   L   +
-DeleteRoom       L   +   P   P   P   +   L   L   +
-SetRole          L   +   +   P   P   +   L   L   +
-Rooms            +   +   +   P   +   +   L   L   +
-ShowRoom         +   +   +   P   +   +   L   L   +
-History          L   +   P   P   +   +   L   L   P
-GetReport        L   +   +   +   +   +   L   L   P
-Search           L   +   P   P   +   +   L   L   P
-Presence         L   +   P   P   +   +   L   L   P
-Watch            L   +   P   P   +   +   L   L   P
+                 any ann bob snd rd  ful exp rev adm
+CreateUser        +   +   +   P   P   +   L   L   +
+DeleteUser        L   +   P   P   P   +   L   L   +
+Send              +   +   +   +   P   +   L   L   P
+MaySend           +   +   +   +   P   +   L   L   P
+PreviewReport     P   +   P   P   P   +   L   L   P
+Ack               L   +   P   P   +   +   L   L   P
+Mark              L   +   P   P   +   +   L   L   P
+SetProfile        L   +   P   P   P   +   L   L   P
+GetProfile        L   +   P   P   P   +   L   L   P
+TestDevice        L   +   P   P   P   +   L   L   P
+ConfirmByLink     +   +   +   P   P   +   L   L   +
+ResetPassword     +   +   +   P   P   +   +   +   +
+OpenSession       +   +   +   +   +   +   +   +   +
+SetPassword       L   +   P   P   P   +   L   L   +
+AddToken          L   +   P   P   P   P   P   P   +
+RevokeToken       L   +   P   P   P   +   L   L   +
+SetDisabled       P   P   P   P   P   P   P   P   +
+SetPolicy         P   P   P   P   P   P   P   P   +
+AddReset          P   P   P   P   P   P   P   P   +
+EnableBrowserPush P   P   P   P   P   P   P   P   +
+SetAdministrator  P   P   P   P   P   P   P   P   +
+AddInvite         P   P   P   P   P   P   P   P   +
+RevokeInvite      P   P   P   P   P   P   P   P   18
+StoreUser         P   P   P   P   P   P   P   P   P
+BeginReset        P   P   P   P   P   P   P   P   P
+FinishReset       P   P   P   P   P   P   P   P   P
+StorePassword     P   P   P   P   P   P   P   P   P
+Refuse            P   P   P   P   P   P   P   P   P
+Users             +   +   +   P   +   +   L   L   +
+Inbox             L   +   P   P   +   +   L   L   P
+Conversations     L   +   P   P   +   +   L   L   P
+ListUrgent        L   +   P   P   +   +   L   L   P
+Status            +   +   +   +   +   +   L   L   +
+GetPolicy         +   +   +   +   +   +   +   +   +
+Tokens            L   +   P   P   P   +   L   L   +
+Invites           P   P   P   P   P   P   L   L   +
+Accounts          P   P   P   P   P   P   L   L   +
+CreateRoom        L   +   +   P   P   +   L   L   +
+SetRoom           L   +   P   P   P   +   L   L   +
+DeleteRoom        L   +   P   P   P   +   L   L   +
+SetRole           L   +   +   P   P   +   L   L   +
+Rooms             +   +   +   P   +   +   L   L   +
+ShowRoom          +   +   +   P   +   +   L   L   +
+History           L   +   P   P   +   +   L   L   P
+GetReport         L   +   +   +   +   +   L   L   P
+Search            L   +   P   P   +   +   L   L   P
+Presence          L   +   P   P   +   +   L   L   P
+Watch             L   +   P   P   +   +   L   L   P
 `
 
 // disabled is about ann after an administrator has disabled her. hk has her token for a webhook.
 const disabled = `
-                any ann bob snd rd  ful exp rev hk  adm
-CreateUser       +   L   +   P   P   L   L   L   P   +
-DeleteUser       L   L   P   P   P   L   L   L   P   +
-Send             +   L   +   L   P   L   L   L   P   P
-MaySend          +   L   +   L   P   L   L   L   P   P
-PreviewReport    P   L   P   P   P   L   L   L   P   P
-Ack              L   L   P   P   L   L   L   L   P   P
-Mark             L   L   P   P   L   L   L   L   P   P
-SetProfile       L   L   P   P   P   L   L   L   P   P
-GetProfile       L   L   P   P   P   L   L   L   P   P
-TestDevice       L   L   P   P   P   L   L   L   P   P
-ConfirmByLink    +   L   +   P   P   L   L   L   P   +
-OpenSession      +   +   +   +   +   +   +   +   +   +
-SetPassword      L   L   P   P   P   L   L   L   P   +
-AddToken         L   L   P   P   P   P   P   P   P   +
-RevokeToken      L   L   P   P   P   L   L   L   P   +
-SetDisabled      P   P   P   P   P   P   P   P   P   +
-SetPolicy        P   P   P   P   P   P   P   P   P   +
-AddInvite        P   P   P   P   P   P   P   P   P   +
-RevokeInvite     P   P   P   P   P   P   P   P   P   18
-StoreUser        P   P   P   P   P   P   P   P   P   P
-StorePassword    P   P   P   P   P   P   P   P   P   P
-Refuse           P   P   P   P   P   P   P   P   P   P
-Users            +   L   +   P   L   L   L   L   P   +
-Inbox            L   L   P   P   L   L   L   L   P   P
-Conversations    L   L   P   P   L   L   L   L   P   P
-ListUrgent       L   L   P   P   L   L   L   L   P   P
-Status           +   L   +   L   L   L   L   L   +   +
-GetPolicy        +   +   +   +   +   +   +   +   +   +
-Tokens           L   L   P   P   P   L   L   L   P   +
-Invites          P   P   P   P   P   P   P   P   P   +
-CreateRoom       L   L   +   P   P   L   L   L   P   +
-SetRoom          L   L   P   P   P   L   L   L   P   +
-DeleteRoom       L   L   P   P   P   L   L   L   P   +
-SetRole          L   L   +   P   P   L   L   L   P   +
-Rooms            +   L   +   P   L   L   L   L   P   +
-ShowRoom         +   L   +   P   L   L   L   L   P   +
-History          L   L   P   P   L   L   L   L   P   P
-GetReport        L   L   +   L   L   L   L   L   +   P
-Search           L   L   P   P   L   L   L   L   P   P
-Presence         L   L   P   P   L   L   L   L   P   P
-Watch            L   L   P   P   L   L   L   L   P   P
+                 any ann bob snd rd  ful exp rev hk  adm
+CreateUser        +   L   +   P   P   L   L   L   P   +
+DeleteUser        L   L   P   P   P   L   L   L   P   +
+Send              +   L   +   L   P   L   L   L   P   P
+MaySend           +   L   +   L   P   L   L   L   P   P
+PreviewReport     P   L   P   P   P   L   L   L   P   P
+Ack               L   L   P   P   L   L   L   L   P   P
+Mark              L   L   P   P   L   L   L   L   P   P
+SetProfile        L   L   P   P   P   L   L   L   P   P
+GetProfile        L   L   P   P   P   L   L   L   P   P
+TestDevice        L   L   P   P   P   L   L   L   P   P
+ConfirmByLink     +   L   +   P   P   L   L   L   P   +
+ResetPassword     +   +   +   P   P   +   +   +   P   +
+OpenSession       +   +   +   +   +   +   +   +   +   +
+SetPassword       L   L   P   P   P   L   L   L   P   +
+AddToken          L   L   P   P   P   P   P   P   P   +
+RevokeToken       L   L   P   P   P   L   L   L   P   +
+SetDisabled       P   P   P   P   P   P   P   P   P   +
+SetPolicy         P   P   P   P   P   P   P   P   P   +
+AddReset          P   P   P   P   P   P   P   P   P   +
+EnableBrowserPush P   P   P   P   P   P   P   P   P   +
+SetAdministrator  P   P   P   P   P   P   P   P   P   +
+AddInvite         P   P   P   P   P   P   P   P   P   +
+RevokeInvite      P   P   P   P   P   P   P   P   P   18
+StoreUser         P   P   P   P   P   P   P   P   P   P
+BeginReset        P   P   P   P   P   P   P   P   P   P
+FinishReset       P   P   P   P   P   P   P   P   P   P
+StorePassword     P   P   P   P   P   P   P   P   P   P
+Refuse            P   P   P   P   P   P   P   P   P   P
+Users             +   L   +   P   L   L   L   L   P   +
+Inbox             L   L   P   P   L   L   L   L   P   P
+Conversations     L   L   P   P   L   L   L   L   P   P
+ListUrgent        L   L   P   P   L   L   L   L   P   P
+Status            +   L   +   L   L   L   L   L   +   +
+GetPolicy         +   +   +   +   +   +   +   +   +   +
+Tokens            L   L   P   P   P   L   L   L   P   +
+Invites           P   L   P   P   P   L   L   L   P   +
+Accounts          P   L   P   P   P   L   L   L   P   +
+CreateRoom        L   L   +   P   P   L   L   L   P   +
+SetRoom           L   L   P   P   P   L   L   L   P   +
+DeleteRoom        L   L   P   P   P   L   L   L   P   +
+SetRole           L   L   +   P   P   L   L   L   P   +
+Rooms             +   L   +   P   L   L   L   L   P   +
+ShowRoom          +   L   +   P   L   L   L   L   P   +
+History           L   L   P   P   L   L   L   L   P   P
+GetReport         L   L   +   L   L   L   L   L   +   P
+Search            L   L   P   P   L   L   L   L   P   P
+Presence          L   L   P   P   L   L   L   L   P   P
+Watch             L   L   P   P   L   L   L   L   P   P
 `
 
 // disabledGuest is the same in an open cluster, about a user without a password.
 const disabledGuest = `
-                any bob adm
-CreateUser       +   +   +
-DeleteUser       L   P   +
-Send             +   +   P
-MaySend          +   +   P
-PreviewReport    P   P   P
-Ack              L   P   P
-Mark             L   P   P
-SetProfile       L   P   P
-GetProfile       L   P   P
-TestDevice       L   P   P
-ConfirmByLink    +   +   +
-OpenSession      +   +   +
-SetPassword      L   P   +
-AddToken         L   P   14
-RevokeToken      L   P   +
-SetDisabled      P   P   +
-SetPolicy        P   P   +
-AddInvite        P   P   +
-RevokeInvite     P   P   18
-StoreUser        P   P   P
-StorePassword    P   P   P
-Refuse           P   P   P
-Users            +   +   +
-Inbox            L   P   P
-Conversations    L   P   P
-ListUrgent       L   P   P
-Status           +   +   +
-GetPolicy        +   +   +
-Tokens           L   P   +
-Invites          P   P   +
-CreateRoom       L   +   +
-SetRoom          L   P   +
-DeleteRoom       L   P   +
-SetRole          L   +   +
-Rooms            +   +   +
-ShowRoom         +   +   +
-History          L   P   P
-GetReport        L   +   P
-Search           L   P   P
-Presence         L   P   P
-Watch            L   P   P
+                 any bob adm
+CreateUser        +   +   +
+DeleteUser        L   P   +
+Send              +   +   P
+MaySend           +   +   P
+PreviewReport     P   P   P
+Ack               L   P   P
+Mark              L   P   P
+SetProfile        L   P   P
+GetProfile        L   P   P
+TestDevice        L   P   P
+ConfirmByLink     +   +   +
+ResetPassword     +   +   +
+OpenSession       +   +   +
+SetPassword       L   P   +
+AddToken          L   P   14
+RevokeToken       L   P   +
+SetDisabled       P   P   +
+SetPolicy         P   P   +
+AddReset          P   P   +
+EnableBrowserPush P   P   +
+SetAdministrator  P   P   14
+AddInvite         P   P   +
+RevokeInvite      P   P   18
+StoreUser         P   P   P
+BeginReset        P   P   P
+FinishReset       P   P   P
+StorePassword     P   P   P
+Refuse            P   P   P
+Users             +   +   +
+Inbox             L   P   P
+Conversations     L   P   P
+ListUrgent        L   P   P
+Status            +   +   +
+GetPolicy         +   +   +
+Tokens            L   P   +
+Invites           P   P   +
+Accounts          P   P   +
+CreateRoom        L   +   +
+SetRoom           L   P   +
+DeleteRoom        L   P   +
+SetRole           L   +   +
+Rooms             +   +   +
+ShowRoom          +   +   +
+History           L   P   P
+GetReport         L   +   P
+Search            L   P   P
+Presence          L   P   P
+Watch             L   P   P
+`
+
+// administrator is about ann, for the logins of the administrator cy: with the password, a ticket, a full
+// token, limited tokens and a webhook. old has a ticket, and oft a full token, of one who has lost the role.
+const administrator = `
+                 cy  tkt ful snd rd  hk  old oft
+CreateUser        +   +   +   P   P   P   +   +
+DeleteUser        P   P   P   P   P   P   P   P
+Send              +   +   +   +   P   P   +   +
+MaySend           +   +   +   +   P   P   +   +
+PreviewReport     P   P   P   P   P   P   P   P
+Ack               P   P   P   P   P   P   P   P
+Mark              P   P   P   P   P   P   P   P
+SetProfile        P   P   P   P   P   P   P   P
+GetProfile        P   P   P   P   P   P   P   P
+TestDevice        P   P   P   P   P   P   P   P
+ConfirmByLink     +   +   +   P   P   P   +   +
+ResetPassword     +   +   +   P   P   P   +   +
+OpenSession       +   +   +   +   +   +   +   +
+SetPassword       P   P   P   P   P   P   P   P
+AddToken          P   P   P   P   P   P   P   P
+RevokeToken       P   P   P   P   P   P   P   P
+SetDisabled       +   +   +   P   P   P   P   P
+SetPolicy         P   P   P   P   P   P   P   P
+AddReset          +   +   +   P   P   P   P   P
+EnableBrowserPush +   +   +   P   P   P   P   P
+SetAdministrator  P   P   P   P   P   P   P   P
+AddInvite         +   +   +   P   P   P   P   P
+RevokeInvite      18  18  18  P   P   P   P   P
+StoreUser         P   P   P   P   P   P   P   P
+BeginReset        P   P   P   P   P   P   P   P
+FinishReset       P   P   P   P   P   P   P   P
+StorePassword     P   P   P   P   P   P   P   P
+Refuse            P   P   P   P   P   P   P   P
+Users             +   +   +   P   +   P   +   +
+Inbox             P   P   P   P   P   P   P   P
+Conversations     P   P   P   P   P   P   P   P
+ListUrgent        P   P   P   P   P   P   P   P
+Status            +   +   +   +   +   +   +   +
+GetPolicy         +   +   +   +   +   +   +   +
+Tokens            P   P   P   P   P   P   P   P
+Invites           +   +   +   P   P   P   P   P
+Accounts          +   +   +   P   P   P   P   P
+CreateRoom        +   +   +   P   P   P   +   +
+SetRoom           P   P   P   P   P   P   P   P
+DeleteRoom        P   P   P   P   P   P   P   P
+SetRole           +   +   +   P   P   P   +   +
+Rooms             +   +   +   P   +   P   +   +
+ShowRoom          +   +   +   P   +   P   +   +
+History           P   P   P   P   P   P   P   P
+GetReport         +   +   +   +   +   P   +   +
+Search            P   P   P   P   P   P   P   P
+Presence          P   P   P   P   P   P   P   P
+Watch             P   P   P   P   P   P   P   P
 `
 
 // vocabulary lists what package parley has of commands and queries.
@@ -350,6 +439,33 @@ func newStage(t *testing.T, policy parley.Policy, about string) *stage {
 	return s
 }
 
+// castAdministrators adds the actors of the table administrator, in place of those with the same names.
+func (s *stage) castAdministrators() {
+	s.t.Helper()
+	root := s.guard.Root()
+	logins := func(user, ticketColumn string, tokens map[string]parley.Token) {
+		s.must(root, parley.CreateUser{Name: user, Password: annsPassword})
+		s.must(root, parley.SetAdministrator{User: user, Administrator: true})
+		svc, id, err := s.guard.Login(s.ctx, parley.Credentials{User: user, Password: annsPassword})
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		s.must(svc, parley.CreateRoom{Name: "#" + user})
+		s.as[user], s.as[ticketColumn] = svc, s.login(parley.Credentials{Token: id.Ticket})
+		for column, token := range tokens {
+			text := token.Issue(user)
+			s.must(svc, parley.AddToken{User: user, Token: token})
+			s.as[column] = s.login(parley.Credentials{Token: text})
+		}
+	}
+	logins("cy", "tkt", map[string]parley.Token{
+		"ful": {}, "snd": {Scope: parley.ScopeSend}, "rd": {Scope: parley.ScopeRead}, "hk": {Scope: parley.ScopeSend, Room: "#cy"},
+	})
+	logins("dan", "old", map[string]parley.Token{"oft": {}})
+	s.must(s.as["old"], parley.EnableBrowserPush{})
+	s.must(root, parley.SetAdministrator{User: "dan"})
+}
+
 // quick is a guard that spends no more on passwords than it must.
 func quick(cfg Config) *Authorizer {
 	cfg.Sweep = 10 * time.Millisecond
@@ -397,8 +513,8 @@ func (s *stage) try(svc parley.Service, row string) parley.Code {
 		s.t.Fatalf("%s: %v", row, err)
 	}
 	switch r.Reason {
-	case parley.ReasonNoSuchDevice, parley.ReasonBadConfirmLink, parley.ReasonNoSuchReport: // the caller may ask, but there is none
-		return parley.CodeOK
+	case parley.ReasonNoSuchDevice, parley.ReasonBadConfirmLink, parley.ReasonBadResetLink, parley.ReasonNoSuchReport:
+		return parley.CodeOK // the caller may ask, but there is none
 	}
 	return r.Code
 }
@@ -439,7 +555,19 @@ func (s *stage) command(svc parley.Service, row string) parley.Command {
 	case "SetPolicy":
 		return parley.SetPolicy{}
 	case "AddInvite":
-		return parley.AddInvite{Invite: parley.Invite{Hash: hash}}
+		return parley.AddInvite{Hash: hash, Lifetime: time.Hour}
+	case "SetAdministrator":
+		return parley.SetAdministrator{User: s.about, Administrator: true}
+	case "EnableBrowserPush":
+		return parley.EnableBrowserPush{}
+	case "AddReset":
+		return parley.AddReset{User: s.about, Hash: hash, Lifetime: time.Hour}
+	case "ResetPassword":
+		return parley.ResetPassword{User: s.about, Code: "forged", New: "a new password"}
+	case "BeginReset":
+		return parley.BeginReset{User: s.about, Hash: hash}
+	case "FinishReset":
+		return parley.FinishReset{User: s.about, Hash: hash, Verifier: "x"}
 	case "RevokeInvite":
 		return parley.RevokeInvite{ID: 7}
 	case "StoreUser":
@@ -478,6 +606,8 @@ func (s *stage) query(row string) parley.Query {
 		return parley.Tokens{User: s.about}
 	case "Invites":
 		return parley.Invites{}
+	case "Accounts":
+		return parley.Accounts{}
 	case "OpenSession":
 		return parley.OpenSession{}
 	case "Rooms":
@@ -506,6 +636,7 @@ func TestWhoMayDoWhat(t *testing.T) {
 		disabled          bool
 	}{
 		{"required", required, "ann", parley.Policy{Auth: parley.AuthRequired}, false},
+		{"administrator", administrator, "ann", parley.Policy{Auth: parley.AuthRequired}, false},
 		{"open", open, "guest", parley.Policy{}, false},
 		{"open, a user with a password", openOwned, "ann", parley.Policy{}, false},
 		{"open, a disabled user with a password", disabled, "ann", parley.Policy{}, true},
@@ -519,6 +650,9 @@ func TestWhoMayDoWhat(t *testing.T) {
 				}
 				for i, want := range cells {
 					s := newStage(t, c.policy, c.about)
+					if c.text == administrator {
+						s.castAdministrators()
+					}
 					if c.disabled {
 						s.must(s.as["adm"], parley.SetDisabled{User: c.about, Disabled: true})
 					}

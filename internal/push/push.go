@@ -11,6 +11,8 @@
 // Urgent messages do not wait for that. When one has changed, or a push service has answered for one, it
 // takes an early step, which does only what concerns them.
 //
+// It also notifies the devices of a user before a password reset removes them (reset.go).
+//
 // Delivery is at least once. Nothing is sent before its pending delivery is replicated, and that
 // stays until the push service has answered. So a new leader loses no notification, and repeats
 // only those of the last second. See ADR 99.
@@ -86,7 +88,7 @@ func New(cfg Config) *Sender {
 func (s *Sender) count(o outcome) { s.outcomes.WithLabelValues(string(o)).Inc() }
 
 // term is the state of a Sender during one term of leadership. It belongs to the goroutine that
-// calls Run, except for results, to which the goroutines of attempts append.
+// calls Run, except for results and announced, to which other goroutines append.
 type term struct {
 	*Sender
 	store func(fsm.NotificationProgress) error
@@ -105,8 +107,11 @@ type term struct {
 	probing  map[deviceKey]bool           // the failing devices that have an attempt in flight
 	sentAt   map[notificationID]time.Time // recently delivered notifications, for deduplication
 
-	mu      sync.Mutex
-	results []*attempt // finished attempts that the next step collects; guarded by mu
+	announcing map[fsm.AnnouncedReset]bool // the password resets whose devices are being notified
+
+	mu        sync.Mutex
+	results   []*attempt           // finished attempts that the next step collects; guarded by mu
+	announced []fsm.AnnouncedReset // those of announcing that are finished; guarded by mu
 }
 
 // Run sends notifications until ctx is done or store fails. The state must have applied all entries
@@ -122,6 +127,7 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 		sending:      make(map[notificationID]bool),
 		probing:      make(map[deviceKey]bool),
 		sentAt:       make(map[notificationID]time.Time),
+		announcing:   make(map[fsm.AnnouncedReset]bool),
 	}
 	defer s.client.CloseIdleConnections()
 	defer t.running.Wait()
@@ -147,6 +153,9 @@ func (t *term) step(ctx context.Context) error {
 	a := t.State.NotificationState()
 	if a.Key == "" && t.State.Policy().PushHosts != "" {
 		return t.createVAPIDKeys()
+	}
+	if err := t.announceResets(ctx, a.Key); err != nil {
+		return err
 	}
 	if !a.On {
 		t.pending = loadPending(nil) // the state drops the pending deliveries when notifications are turned off

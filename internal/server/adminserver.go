@@ -31,6 +31,11 @@ type AdminArgs struct {
 	ID   string `json:"id,omitempty"`   // of the token or invitation to revoke
 	Uses uint32 `json:"uses,omitempty"` // how many users a new invitation can create
 
+	Admin bool `json:"admin,omitempty"` // the user of a new invitation becomes an administrator
+	// Expires is the lifetime of a new invitation or reset link, such as "7d" or "12h". "" means 7 days for
+	// an invitation, and a day for a reset link. An invitation with "0" never expires.
+	Expires string `json:"expires,omitempty"`
+
 	Key   string `json:"key,omitempty"`   // the policy setting to change
 	Value string `json:"value,omitempty"` // the new value of that setting
 
@@ -69,7 +74,7 @@ func (a AdminArgs) LogValue() slog.Value {
 	var attrs []slog.Attr
 	for _, f := range []struct{ name, value string }{
 		{"node", a.Node}, {"room", a.Room}, {"user", a.User}, {"role", a.Role}, {"id", a.ID},
-		{"key", a.Key}, {"value", a.Value}, {"pattern", a.Pattern}, {"after", a.After},
+		{"key", a.Key}, {"value", a.Value}, {"pattern", a.Pattern}, {"after", a.After}, {"expires", a.Expires},
 	} {
 		if f.value != "" {
 			attrs = append(attrs, slog.String(f.name, f.value))
@@ -77,6 +82,9 @@ func (a AdminArgs) LogValue() slog.Value {
 	}
 	if a.Force {
 		attrs = append(attrs, slog.Bool("force", true))
+	}
+	if a.Admin {
+		attrs = append(attrs, slog.Bool("admin", true))
 	}
 	if a.Uses > 0 {
 		attrs = append(attrs, slog.Uint64("uses", uint64(a.Uses)))

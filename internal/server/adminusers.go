@@ -58,14 +58,18 @@ func (v *server) userActions() map[string]adminAction {
 		},
 		"users-count":  func(ctx context.Context, a AdminArgs) (any, error) { return v.matchUsers(ctx, a, false) },
 		"users-delete": func(ctx context.Context, a AdminArgs) (any, error) { return v.matchUsers(ctx, a, true) },
-		"invite-add": func(ctx context.Context, a AdminArgs) (any, error) {
-			if a.Uses == 0 {
-				return nil, parley.Errorf(parley.CodeBadRequest, "uses: must be at least 1")
-			}
-			code, hash := parley.NewInvite()
-			err := run(ctx, parley.AddInvite{Invite: parley.Invite{Hash: hash, Uses: a.Uses}})
-			return AdminInvite{ID: hash.ID().String(), Uses: a.Uses, Code: string(code)}, err
+		"user-promote": func(ctx context.Context, a AdminArgs) (any, error) {
+			return map[string]string{"user": a.User}, run(ctx, parley.SetAdministrator{User: a.User, Administrator: true})
 		},
+		"user-demote": func(ctx context.Context, a AdminArgs) (any, error) {
+			return map[string]string{"user": a.User}, run(ctx, parley.SetAdministrator{User: a.User})
+		},
+		"administrators": func(ctx context.Context, _ AdminArgs) (any, error) {
+			_, err := v.ask(ctx, parley.GetPolicy{}) // makes this node catch up with the leader
+			return AdminAdministrators{v.node.Administrators()}, err
+		},
+		"reset-add":   func(ctx context.Context, a AdminArgs) (any, error) { return v.addReset(ctx, a) },
+		"invite-add":  func(ctx context.Context, a AdminArgs) (any, error) { return v.addInvite(ctx, a) },
 		"invite-list": func(ctx context.Context, _ AdminArgs) (any, error) { return v.invites(ctx) },
 		"invite-revoke": func(ctx context.Context, a AdminArgs) (any, error) {
 			id, err := parley.ParseTokenID(a.ID)
@@ -109,11 +113,9 @@ type AdminPolicy struct {
 	WithoutPassword uint64 `json:"users_without_password"`
 }
 
-// AdminInvite is an invitation in the result of an action.
-type AdminInvite struct {
-	ID   string `json:"id"`
-	Uses uint32 `json:"uses"`
-	Code string `json:"code,omitempty"` // only in the result of "invite-add"
+// AdminAdministrators is the result of the action "administrators".
+type AdminAdministrators struct {
+	Administrators []string `json:"administrators"` // their names, also of disabled ones
 }
 
 // AdminUser is a user in the result of the action "user-list".
@@ -122,6 +124,10 @@ type AdminUser struct {
 	Password bool   `json:"password"` // whether the user has a password
 	Disabled bool   `json:"disabled"`
 	Tokens   int    `json:"tokens"` // number of tokens, including expired ones
+
+	Administrator bool `json:"administrator"`
+	Devices       int  `json:"devices"`        // number of devices for notifications
+	WorkingDevice bool `json:"working_device"` // the policy allows one of them, and it is not known to fail
 }
 
 // AdminUsers is the result of the action "user-list".
@@ -200,25 +206,17 @@ func (v *server) disable(ctx context.Context, a AdminArgs) (any, error) {
 // listUsers returns one page of the users that match a.Pattern, starting after a.After.
 func (v *server) listUsers(ctx context.Context, a AdminArgs) (m AdminUsers, err error) {
 	m.Users = []AdminUser{}
-	r, err := v.ask(ctx, parley.Users{Pattern: a.Pattern, After: a.After})
-	if err != nil {
-		return m, err
-	}
-	for _, name := range r.Names {
-		u, err := v.node.Account(name)
-		if err != nil {
-			return m, err
-		}
-		if u.Key != "" { // it was not deleted meanwhile
-			m.Users = append(m.Users, AdminUser{
-				Name: name, Password: u.Verifier != "", Disabled: u.Disabled, Tokens: len(u.Tokens),
-			})
-		}
+	r, err := v.ask(ctx, parley.Accounts{Pattern: a.Pattern, After: a.After})
+	for _, u := range r.Accounts {
+		m.Users = append(m.Users, AdminUser{
+			Name: u.Name, Password: u.HasPassword, Disabled: u.Disabled, Tokens: u.Tokens,
+			Administrator: u.Administrator, Devices: u.Devices, WorkingDevice: u.HasWorkingDevice,
+		})
 		if r.More {
-			m.Next = name
+			m.Next = u.Name
 		}
 	}
-	return m, nil
+	return m, err
 }
 
 // AdminErased is the result of the action "user-erase".
@@ -364,15 +362,21 @@ func setPolicy(p *parley.Policy, key, value string) error {
 
 const day = 24 * time.Hour
 
-// parseStaleAge parses the policy "stale-reads": whole days such as 7d, a duration such as 12h, or 0.
-func parseStaleAge(value string) (time.Duration, error) {
-	age, err := time.ParseDuration(value)
-	if number, ok := strings.CutSuffix(value, "d"); ok {
+// parseDuration parses whole days such as 7d, a duration such as 12h, or 0. It refuses negative ones.
+func parseDuration(value string) (d time.Duration, ok bool) {
+	d, err := time.ParseDuration(value)
+	if number, inDays := strings.CutSuffix(value, "d"); inDays {
 		var days uint64
 		days, err = strconv.ParseUint(number, 10, 16)
-		age = time.Duration(days) * day
+		d = time.Duration(days) * day
 	}
-	if err != nil || age < 0 {
+	return d, err == nil && d >= 0
+}
+
+// parseStaleAge parses the policy "stale-reads", as parseDuration does.
+func parseStaleAge(value string) (time.Duration, error) {
+	age, ok := parseDuration(value)
+	if !ok {
 		return 0, parley.Errorf(parley.CodeBadRequest,
 			"%.20q is no age for stale-reads: use one such as 7d or 12h, or 0 for no stale reads", value).
 			WithReason(parley.ReasonBadPolicy)
@@ -389,23 +393,6 @@ func formatStaleAge(age time.Duration) string {
 		return strconv.Itoa(int(age/day)) + "d"
 	}
 	return age.String()
-}
-
-func (v *server) invites(ctx context.Context) (any, error) {
-	list := []AdminInvite{}
-	for q := (parley.Invites{}); ; {
-		r, err := v.ask(ctx, q)
-		if err != nil {
-			return nil, err
-		}
-		for _, i := range r.Invites {
-			q.After = i.Hash.ID()
-			list = append(list, AdminInvite{ID: q.After.String(), Uses: i.Uses})
-		}
-		if !r.More {
-			return map[string]any{"invites": list}, nil
-		}
-	}
 }
 
 // rooms returns the rooms that match a pattern, also hidden ones.

@@ -20,7 +20,7 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	n := c.Nodes()[0]
 	harness.MustAdmin(t, n, "admin", "policy", "registration", "invite")
 	defer harness.MustAdmin(t, n, "admin", "policy", "registration", "open")
-	link := "#invite=" + strings.TrimSpace(harness.MustAdmin(t, n, "admin", "invite", "add"))
+	link := fragmentOf(harness.MustAdmin(t, n, "admin", "invite", "add"))
 	follow := script(fmt.Sprintf(`location.hash = '%s'`, link))
 
 	ines := open(t, browser, n.Client)
@@ -49,7 +49,7 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	ines.Do(typeInto("#text", "a draft"), revokeToken, visible("#wrong:not(:empty)"))
 	second := openTab(t, ines.Ctx, n.Client)
 	second.Do(visible("#password"))
-	another := "#invite=" + strings.TrimSpace(harness.MustAdmin(t, n, "admin", "invite", "add"))
+	another := fragmentOf(harness.MustAdmin(t, n, "admin", "invite", "add"))
 	ines.Do(script(fmt.Sprintf(`location.hash = '%s', document.querySelector('#name').value = ''`, another)), hidden("#password"))
 	ines.Enter("Iris")
 	second.wantText("#me", "Iris")
@@ -94,3 +94,6 @@ func (p person) token() (id string) {
 var revokeToken = script(`(({ user, tokenId, authorization }) => { fetch('/parley.v1.ChatService/RevokeToken', {
 	method: 'POST', headers: { 'Content-Type': 'application/json', authorization }, body: JSON.stringify({ user, tokenId }),
 }); })(JSON.parse(localStorage['parley.login']))`)
+
+// fragmentOf returns the part of a link from the # on.
+func fragmentOf(link string) string { return strings.TrimSpace(link[strings.Index(link, "#"):]) }

@@ -110,7 +110,7 @@ func (g *guarded) allGone(user string) {
 func TestClassicInvite(t *testing.T) {
 	w := newGuarded(t, parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite})
 	code, hash := parley.NewInvite()
-	w.admin(parley.AddInvite{Invite: parley.Invite{Hash: hash, Uses: 1}})
+	w.admin(parley.AddInvite{Hash: hash, Uses: 1})
 	c := w.dial()
 	c.ask("create", "ann,a password", "notok")
 	c.ask("create", "ann,a password,parleyinvite_x", "notok")

@@ -37,7 +37,7 @@ func (s *sessions) forCommand(c parley.Command) *parley.Session {
 		if c.Password != "" {
 			return parley.NewSession(s.svc)
 		}
-	case parley.SetPassword:
+	case parley.SetPassword, parley.ResetPassword:
 		return parley.NewSession(s.svc)
 	}
 	return s.all[maphash.String(s.seed, c.Key())%uint64(len(s.all))]

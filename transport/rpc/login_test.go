@@ -199,7 +199,7 @@ func TestTypedAccounts(t *testing.T) {
 	_, err = chat.CreateUser(g.ctx, &parleyv1.CreateUserRequest{Name: "cy", Password: "cy is cy"})
 	g.want(err, codes.PermissionDenied, "INVITATION_NEEDED")
 	code, hash := parley.NewInvite()
-	g.admin(parley.AddInvite{Invite: parley.Invite{Hash: hash}})
+	g.admin(parley.AddInvite{Hash: hash})
 	if _, err = chat.CreateUser(g.ctx, &parleyv1.CreateUserRequest{Name: "cy", Password: "cy is cy", InvitationCode: string(code)}); err != nil {
 		t.Fatal(err)
 	}

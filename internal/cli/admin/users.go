@@ -16,22 +16,9 @@ import (
 
 // userCmds returns the commands for users, the policy, invitations and rooms.
 func (r *adminCmd) userCmds() []*cobra.Command {
-	invite := &cobra.Command{
-		Use:   "invite",
-		Short: "Create, list and revoke invitation codes",
-		Args:  cli.OnlySubcommands,
-		RunE:  cli.ShowHelp,
-	}
-	invite.AddCommand(r.inviteAddCmd(), r.inviteListCmd(), &cobra.Command{
-		Use:   "revoke ID",
-		Short: "Revoke an invitation code",
-		Args:  cli.ExactArgs("the invitation's id"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "invite-revoke", server.AdminArgs{ID: args[0]}, r.printValue("revoked %s"))
-		},
-	})
 	return []*cobra.Command{
-		r.policyCmd(), r.passwdCmd(), invite, r.deleteCmd(), r.eraseCmd(), r.roomCmd(), r.usersCmd(), r.disableCmd(),
+		r.policyCmd(), r.passwdCmd(), r.inviteCmd(), r.deleteCmd(), r.eraseCmd(), r.roomCmd(), r.usersCmd(), r.disableCmd(),
+		r.promoteCmd(), r.demoteCmd(), r.resetCmd(),
 		&cobra.Command{
 			Use:   "enable USER",
 			Short: "Let a disabled user log in again",
@@ -64,7 +51,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 func (r *adminCmd) usersCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "users [PATTERN]",
-		Short: "List all users, or those that match a regular expression, and who is disabled",
+		Short: "List all users, or those that match a regular expression, with their roles and devices",
 		Args:  cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			all := []server.AdminUser{}
@@ -93,6 +80,9 @@ func (r *adminCmd) usersCmd() *cobra.Command {
 
 func describeUser(u server.AdminUser) string {
 	var is []string
+	if u.Administrator {
+		is = append(is, "administrator")
+	}
 	if u.Disabled {
 		is = append(is, "disabled")
 	}
@@ -102,7 +92,39 @@ func describeUser(u server.AdminUser) string {
 	if u.Tokens > 0 {
 		is = append(is, fmt.Sprintf("tokens: %d", u.Tokens))
 	}
+	if u.WorkingDevice {
+		is = append(is, fmt.Sprintf("devices: %d", u.Devices))
+	} else if u.Devices > 0 {
+		is = append(is, "no working device")
+	}
 	return cmp.Or(strings.Join(is, ", "), "-")
+}
+
+func (r *adminCmd) promoteCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "promote USER",
+		Short: "Make a user an administrator",
+		Long: `Promote makes a user an administrator. The user needs a password.
+
+In the web client, an administrator makes invitations and password-reset links, disables
+users, and turns notifications for browsers on. With a reset link, an administrator can
+take over the account of any user who is none.`,
+		Args: cli.ExactArgs("the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAction(cmd, r, "user-promote", server.AdminArgs{User: args[0]}, r.printValue("%s is an administrator"))
+		},
+	}
+}
+
+func (r *adminCmd) demoteCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "demote USER",
+		Short: "Take the role from an administrator, which also ends that user's links",
+		Args:  cli.ExactArgs("the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAction(cmd, r, "user-demote", server.AdminArgs{User: args[0]}, r.printValue("%s is no administrator"))
+		},
+	}
 }
 
 func (r *adminCmd) disableCmd() *cobra.Command {
@@ -359,40 +381,4 @@ All logins with the old password end. Tokens stay valid, unless you give --token
 		"`file` with the new password, instead of PARLEY_NEW_PASSWORD")
 	cmd.Flags().BoolVar(&tokens, "tokens", false, "also revoke all tokens of the user")
 	return cmd
-}
-
-func (r *adminCmd) inviteAddCmd() *cobra.Command {
-	var uses uint32
-	cmd := &cobra.Command{
-		Use:   "add",
-		Short: "Create an invitation code and print it, once",
-		Args:  cli.ExactArgs(),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAction(cmd, r, "invite-add", server.AdminArgs{Uses: uses}, func(i server.AdminInvite) error {
-				_, err := fmt.Fprintln(r.Stdout, i.Code)
-				return err
-			})
-		},
-	}
-	cmd.Flags().Uint32Var(&uses, "uses", 1, "`number` of users that can be created with it")
-	return cmd
-}
-
-func (r *adminCmd) inviteListCmd() *cobra.Command {
-	return &cobra.Command{
-		Use:   "list",
-		Short: "List the ids of unused invitation codes",
-		Args:  cli.ExactArgs(),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAction(cmd, r, "invite-list", server.AdminArgs{}, func(res struct {
-				Invites []server.AdminInvite `json:"invites"`
-			}) error {
-				w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
-				for _, i := range res.Invites {
-					fmt.Fprintf(w, "%s\t%d left\n", i.ID, i.Uses)
-				}
-				return w.Flush()
-			})
-		},
-	}
 }

@@ -1,0 +1,88 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/parley-chat/parley"
+)
+
+// admitAdministrator refuses a user who is no administrator, and applies the rate limit to one who is. The
+// state machine checks the role again. This check keeps other users from writing to the audit log, and the
+// rate limit keeps an administrator from flooding it.
+func (s *service) admitAdministrator(ctx context.Context) (parley.Result, error) {
+	a, err := s.auth.cluster.Account(s.actor.User)
+	if err == nil && !a.Administrator { // this node may not know of the role yet
+		a, err = s.auth.account(parley.WithoutStale(ctx), s.actor.User)
+	}
+	switch {
+	case err != nil:
+		return parley.Result{}, err
+	case !a.Administrator || a.Incarnation != s.actor.Incarnation:
+		return parley.NeedsAdmin, nil
+	case !s.auth.limiter.administer(s.key):
+		return parley.Result{}, parley.Errorf(parley.CodeOverloaded,
+			"too many commands of this administrator: limit %d, and then one each %v",
+			administerBurst, administerEvery).WithReason(parley.ReasonAdminRateLimit)
+	}
+	return parley.Result{}, nil
+}
+
+// checkRole returns an error unless the caller is root, or an administrator in this node's state.
+func (s *service) checkRole() error {
+	if s.root() {
+		return nil
+	}
+	a, err := s.auth.cluster.Account(s.actor.User)
+	if err == nil && (!a.Administrator || a.Incarnation != s.actor.Incarnation) {
+		return parley.NeedsAdmin.Err()
+	}
+	return err
+}
+
+// audited returns a done function that first writes the audit line for a command, in the format of the
+// admin socket's. Commands of root are left out, because that socket logs them.
+func (s *service) audited(c parley.Command, done func(parley.Result, error)) func(parley.Result, error) {
+	what, args := describeForAudit(c)
+	if what == "" || s.root() {
+		return done
+	}
+	who := "holder of a link"
+	if !s.anonymous() {
+		who = "user " + s.actor.User
+	}
+	return func(r parley.Result, err error) {
+		outcome := "ok"
+		switch {
+		case err != nil:
+			outcome = "unknown: " + err.Error()
+		case r.Code != parley.CodeOK:
+			outcome = r.Err().Error()
+		}
+		s.auth.cfg.Logger.With("who", who, "address", s.address, "what", what).With(args...).Info("audit", "result", outcome)
+		done(r, err)
+	}
+}
+
+// describeForAudit returns the name and the arguments of a command, or "" if it is not logged.
+func describeForAudit(c parley.Command) (what string, args []any) {
+	user := func() string { return fmt.Sprintf("%.80s", c.Key()) }
+	switch c := c.(type) {
+	case parley.AddInvite:
+		return "invite-add", []any{"id", c.Key(), "uses", c.Uses, "lifetime", c.Lifetime.String()}
+	case parley.RevokeInvite:
+		return "invite-revoke", []any{"id", c.Key()}
+	case parley.SetDisabled:
+		if c.Disabled {
+			return "user-disable", []any{"user", user()}
+		}
+		return "user-enable", []any{"user", user()}
+	case parley.EnableBrowserPush:
+		return "browser-push-enable", nil
+	case parley.AddReset:
+		return "reset-add", []any{"user", user(), "id", c.Hash.ID().String(), "lifetime", c.Lifetime.String()}
+	case parley.FinishReset:
+		return "reset-use", []any{"user", user(), "id", c.Hash.ID().String()}
+	}
+	return "", nil
+}
