@@ -42,6 +42,7 @@ func levels() map[string]int {
 
 		"internal/transcript": 1, // a conversation as a document
 
+		"internal/acme":  2, // orders the certificate for clients
 		"internal/auth":  2, // who may do what
 		"internal/push":  2, // notifications to the devices of users
 		"internal/files": 2, // the bytes of files, on all nodes
@@ -266,6 +267,7 @@ func foldsText() map[string]string {
 	return map[string]string{
 		"transport/irc/urgent.go":               "the word that confirms",
 		"internal/certs/certs.go":               "domain names",
+		"internal/acme/plan.go":                 "domain names",
 		"internal/cli/terminal.go":              "yes and no",
 		"internal/cli/chat/chatline.go":         "commands",
 		"fsm/query_search.go":                   "words to search for",

@@ -110,6 +110,9 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, attached *[]p
 	// cluster as any user. A restored cluster generates a new key anyway.
 	meta.ticketKey = ""
 	err = walkTx(tx, func(b bucket, key, value []byte) error {
+		if b.seed == bucketRecords.seed && string(key) == keyCertificates {
+			return nil // its private keys would let the reader pose as the running cluster
+		}
 		if b.seed == bucketMeta.seed && bytes.Equal(key, keyPolicy) {
 			value = b.seal(key, meta.policyMeta.append(make([]byte, checksumLen)))
 		}

@@ -103,6 +103,7 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 		}
 	}
 	st.ticketKey = "" // invalidates all tickets; the first leader sets a new key
+	st.exposeCertificates()
 	st.now = now.UnixNano()
 	st.generation = index
 	conf := raft.Configuration{Servers: []raft.Server{server}}

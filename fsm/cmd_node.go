@@ -82,6 +82,7 @@ type barNodeCmd struct {
 
 func (c *barNodeCmd) apply(st *state, _ origin) reply {
 	st.ticketKey = c.TicketKey
+	st.exposeCertificates()
 	st.mutableNodes()[c.ID] = parley.Node{ID: c.ID, Server: c.Server, Barred: timeOf(st.now)}
 	return reply{}
 }

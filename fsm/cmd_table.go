@@ -77,6 +77,11 @@ var commandTable = indexCommands(map[opKind]command{
 	25: new(eraseCmd),
 	26: new(barNodeCmd),
 	30: new(notificationProgressCmd),
+	46: new(setCertificateCmd),
+	47: new(setACMEAccountCmd),
+	48: new(setOrderProgressCmd),
+	49: new(forgetExposedCmd),
+	50: new(requestOrderCmd),
 	59: new(startClosedCmd),
 })
 

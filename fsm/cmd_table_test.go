@@ -135,6 +135,9 @@ func FuzzProposals(f *testing.F) {
 		b.AddSetTicketKey(g.string())
 		b.AddSetLimits(randomValue[Limits](g))
 		b.AddApplyRetention(g.string())
+		b.AddSetOrderProgress(0, randomValue[OrderProgress](g))
+		b.AddSetACMEAccount(1, g.string())
+		b.AddSetCertificate(2, randomValue[Certificate](g))
 
 		_, got, err := decodeEntry(b.Encode(epoch), 1, nil)
 		if err != nil || len(got) != b.Len() {

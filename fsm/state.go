@@ -46,6 +46,7 @@ type state struct {
 	unreadIndexes unreadIndexes
 	editIndexes   editIndexes
 	alerts        alertIndex
+	certificates  Certificates
 	editCount     uint64                // number of edits in all rooms and DM histories
 	redacted      map[uint64]*redaction // the redactions of both deltas, by position
 	logins        map[string]*login     // cache of decoded logins, by folded name; nil for a user without one
@@ -97,6 +98,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		unreadIndexes: c.unreadIndexes,
 		editIndexes:   c.editIndexes,
 		alerts:        c.alerts,
+		certificates:  c.certificates,
 		editCount:     c.editCount,
 		redacted:      make(map[uint64]*redaction),
 		logins:        make(map[string]*login),

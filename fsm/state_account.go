@@ -205,6 +205,8 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		return v.inviteRecord(key, payload)
 	case strings.HasPrefix(key, prefixReset):
 		return v.resetRecord(key, payload)
+	case key == keyCertificates:
+		return v.certificatesRecord(payload)
 	case strings.HasPrefix(key, keyNotifications):
 		return v.notificationRecord(key, payload)
 	case strings.HasPrefix(key, prefixProfile):

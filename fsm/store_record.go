@@ -36,7 +36,8 @@ var (
 // buckets lists all buckets of the checkpoint file, sorted by name.
 var buckets = []bucket{bucketRecords, bucketMail, bucketMeta, bucketNodes, bucketSessions, bucketMailboxes}
 
-// The one-byte key prefixes in bucketRecords. keyNotifications is one more.
+// The one-byte key prefixes in bucketRecords. keyNotifications is one more, and keyCertificates
+// is a whole key.
 const (
 	prefixAlert   = "a"
 	prefixFile    = "f"

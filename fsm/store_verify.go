@@ -32,6 +32,7 @@ type contents struct {
 	unreadIndexes unreadIndexes
 	editIndexes   editIndexes
 	alerts        alertIndex
+	certificates  Certificates
 	files         fileIndex
 	editCount     uint64
 	profiles      profiles

@@ -62,11 +62,19 @@ func (s *Server) sniff(ctx context.Context, nc net.Conn) (p *Protocol, conn net.
 	return p, conn, err
 }
 
-// handshake completes a TLS handshake.
+// acmeProtocol is the ALPN name with which a certificate authority validates a challenge (RFC 8737).
+const acmeProtocol = "acme-tls/1"
+
+// handshake completes a TLS handshake. It returns io.EOF for an ACME validation, which consists of
+// nothing else and must not reach a gateway.
 func (s *Server) handshake(ctx context.Context, nc *tls.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.HandshakeTimeout)
 	defer cancel()
-	return nc.HandshakeContext(ctx)
+	err := nc.HandshakeContext(ctx)
+	if err == nil && nc.ConnectionState().NegotiatedProtocol == acmeProtocol {
+		return io.EOF
+	}
+	return err
 }
 
 // sniffByPeek identifies the protocol without consuming any bytes.

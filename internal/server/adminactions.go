@@ -73,6 +73,7 @@ type AdminUnapplied struct {
 func (v *server) listenAdmin() error {
 	actions := v.nodeActions()
 	maps.Copy(actions, v.userActions())
+	maps.Copy(actions, v.certificateActions())
 	v.admin = newAdminServer(v.log, actions, v.backup)
 	v.registerBackupMetric()
 	path := v.settings.AdminSocket

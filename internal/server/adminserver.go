@@ -48,6 +48,9 @@ type AdminArgs struct {
 	RevokeWebhooks bool `json:"revoke_webhooks,omitempty"` // when disabling a user
 
 	Password string `json:"password,omitempty"` // never logged
+
+	Chain      string `json:"chain,omitempty"`       // of a certificate to upload, as PEM
+	PrivateKey string `json:"private_key,omitempty"` // of that certificate, as PEM; never logged
 }
 
 // ErrorReply is the JSON object for an error.
@@ -69,7 +72,7 @@ func NewErrorReply(err error) (e ErrorReply) {
 	return e
 }
 
-// LogValue implements [slog.LogValuer] for the audit log. It omits the password.
+// LogValue implements [slog.LogValuer] for the audit log. It omits passwords and keys.
 func (a AdminArgs) LogValue() slog.Value {
 	var attrs []slog.Attr
 	for _, f := range []struct{ name, value string }{

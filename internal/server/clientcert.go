@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/parley-chat/parley/internal/acme"
 	"github.com/parley-chat/parley/internal/certs"
 )
 
@@ -39,6 +40,11 @@ func CheckACME(directory string) error {
 // clientFile returns the file with the certificate for clients, which is used without --client-cert.
 func (s *Settings) clientFile() certs.ClientFile {
 	return certs.ClientFile(filepath.Join(s.Node.Dir, certs.ClientFileName))
+}
+
+// usesClientFile reports whether a port for clients serves the clientFile.
+func (s *Settings) usesClientFile() bool {
+	return s.ClientCert == "" && (!s.ClientPlaintext || s.IRCTLSListen != "")
 }
 
 // selfSignedHosts returns all names under which clients may reach this node.
@@ -76,12 +82,37 @@ func (v *server) loadClientCert() (err error) {
 		if err := s.clientFile().Ensure(s.Node.Name, s.selfSignedHosts()); err != nil {
 			return err
 		}
+		v.storeCertificate()
 	}
 	if v.clientCert, err = certs.NewSource(files, v.log); err != nil {
 		return err
 	}
 	v.certs.add("client", v.clientCert)
 	return nil
+}
+
+// certificateWarnings returns this node's problems with certificates. The leader adds those of the
+// cluster, so that 'parley status' shows them once.
+func (v *server) certificateWarnings() []string {
+	lines := v.certs.warnings()
+	if !v.opened.Load() || !v.settings.usesClientFile() {
+		return lines
+	}
+	if err := v.stored.Load().err; err != nil {
+		lines = append(lines, fmt.Sprintf("cannot write the new certificate for clients (%v): check the disk", err))
+	}
+	host, _, _ := net.SplitHostPort(v.settings.Node.ClientAddr)
+	if v.clientCert.Leaf().VerifyHostname(host) != nil {
+		advice := "upload one that has it by 'parley admin certificate CHAIN KEY'"
+		if v.settings.orders() {
+			advice = "it must be a name in DNS, and then the leader orders one"
+		}
+		lines = append(lines, fmt.Sprintf("the certificate for clients is not valid for this node's address %s: %s", host, advice))
+	}
+	if leader, _ := v.node.Leadership(); leader.Self {
+		lines = append(lines, acme.Warnings(v.acmeConfig())...)
+	}
+	return lines
 }
 
 // clientTLS returns the TLS configuration of a port for clients. Handshakes begin only after

@@ -147,8 +147,11 @@ func (s *Settings) scheme() string {
 
 // handleCall answers a call from another node.
 func (v *server) handleCall(ctx context.Context, from, method string, body []byte) ([]byte, error) {
-	if method == callIRC {
+	switch method {
+	case callIRC:
 		return v.irc.HandleCall(from, body)
+	case callCertificateReport, callCertificateChange:
+		return v.handleCertificateCall(ctx, method, body)
 	}
 	return v.node.HandleCall(ctx, from, method, body)
 }

@@ -11,12 +11,15 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/acme"
 	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/node"
@@ -50,6 +53,9 @@ type server struct {
 	auth  *auth.Authorizer // gives each client the service that it may use
 
 	clientCert *certs.Source // what clients get; nil if no port for clients uses TLS
+	stored     atomic.Pointer[storedCertificate]
+	responder  *acme.Responder
+	opened     atomic.Bool // node and clientCert are set
 
 	budget *transport.Budget // quotas that all gateways share
 	irc    *irc.Gateway
@@ -68,7 +74,8 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 	log = log.With("node", s.Node.Name)
 	redirectGRPCLog(log)
 	reg := newRegistry()
-	srv := &server{settings: s, log: log, reg: reg, certs: certificates{reg: reg}}
+	srv := &server{settings: s, log: log, reg: reg, certs: certificates{reg: reg}, responder: acme.NewResponder()}
+	srv.stored.Store(new(storedCertificate))
 	running, stopped := context.WithCancel(ctx)
 	defer stopped()
 	go srv.certs.reload(running, log)
@@ -78,6 +85,9 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 		}
 		return err
 	}
+	var certificateWork sync.WaitGroup
+	certificateWork.Go(func() { srv.followCertificate(running) })
+	certificateWork.Go(func() { srv.orderCertificates(running) })
 	go tuneGC(running)
 	go srv.notifySystemd(running)
 	log.Info("serving", "version", BuildVersion().Version,
@@ -86,6 +96,7 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 	for {
 		select {
 		case <-ctx.Done():
+			certificateWork.Wait() // the file may be written only while the data directory is locked
 			return srv.stop()
 		case <-srv.node.Done():
 			// Fail-stop: skip the graceful shutdown. The data cannot be trusted, and clients fail
@@ -135,6 +146,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	if err := v.loadClientCert(); err != nil {
 		return fmt.Errorf("certificate for clients: %w", err)
 	}
+	v.opened.Store(true)
 	v.auth = auth.New(auth.Config{
 		Cluster: v.node, Logger: v.log, Metrics: v.reg,
 	})
@@ -195,6 +207,7 @@ func (v *server) listenClients() (net.Listener, error) {
 		return ln, nil
 	}
 	cfg := v.clientTLS()
+	cfg.GetConfigForClient = v.responder.ConfigForClient
 	// gRPC clients require h2. Browsers and curl know both, and take the first.
 	cfg.NextProtos = []string{"http/1.1", "h2"}
 	return tls.NewListener(ln, cfg), nil
@@ -228,7 +241,7 @@ func (v *server) nodeConfig() node.Config {
 	cfg.PeerAddr = v.settings.Peers[cfg.Name]
 	cfg.Members = slices.Sorted(maps.Keys(v.settings.Peers))
 	cfg.Network = network{v.peers}
-	cfg.Warnings = v.certs.warnings
+	cfg.Warnings = v.certificateWarnings
 	cfg.Public = slices.ContainsFunc([]string{v.settings.ClientListen, v.settings.IRCListen, v.settings.IRCTLSListen}, isPublic)
 	cfg.StartClosed = !v.settings.Open
 	cfg.WebURL = v.webClientURL()
