@@ -217,7 +217,8 @@ func (s *story) end() {
 	}
 	if !within(time.Minute, func() bool {
 		s.endFailed()
-		return stopped() || s.do(parley.Send{To: "ann", Body: "the end"}) && agree()
+		// A far node applies the message later than the client gets its answer.
+		return stopped() || s.do(parley.Send{To: "ann", Body: "the end"}) && within(2*time.Second, agree)
 	}) {
 		s.wrong = "the nodes do not agree, or have no leader"
 	}
