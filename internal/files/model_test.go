@@ -13,7 +13,7 @@ import (
 
 var (
 	schedules = flag.Uint64("schedules", 100, "number of random schedules in TestModel")
-	seed      = flag.Uint64("seed", 0, "of the first schedule (0 = random)")
+	seed      = flag.Uint64("seed", 1, "of the first schedule (0 = random)")
 )
 
 // TestRaces runs the shortest schedule for each race of ADR 102. The world checks the invariants at each step.

@@ -22,7 +22,7 @@ import (
 var (
 	scenarioFlag = flag.String("scenario", "", "comma-separated scenarios to run; all: every one; list: only print them; empty: the quick sample")
 	runsFlag     = flag.Int("runs", 1, "how often each scenario runs")
-	seedFlag     = flag.Uint64("seed", 0, "seed of a scenario's first run, the others follow; 0: a random one")
+	seedFlag     = flag.Uint64("seed", 0, "seed of a scenario's first run, the others follow; 0: a random one, but 1 in the quick sample")
 	keepFlag     = flag.String("keep", "", "directory for the data and logs of failed runs; empty: the temporary directory")
 	attackFlag   = flag.String("attack", "", "run only this attack of scenario attackers, such as deaf-history, all or protocols; empty: each")
 )
@@ -109,7 +109,9 @@ func TestMatrix(t *testing.T) {
 	t.Cleanup(func() { say("%v", sum) }) // runs after all scenarios, also parallel ones
 	for _, r := range scenarios {
 		seed := *seedFlag
-		if seed == 0 {
+		if seed == 0 && isQuickSample() {
+			seed = 1 // so that a failure points to the change under test; make matrix searches with random seeds
+		} else if seed == 0 {
 			seed = 1 + rand.Uint64N(1<<40)
 		}
 		for i := range uint64(*runsFlag) {

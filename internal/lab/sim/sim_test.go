@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 0, "number of simulations (0 = a few)")
+	seeds = flag.Int("seeds", 0, "number of simulations (0 = a few with fixed seeds)")
 	seed  = flag.Uint64("seed", 0, "seed of the first simulation; the others count up (0 = random)")
 	only  = flag.String("only", "", "numbers of the faults that happen, with commas (default: all)")
 	where = flag.String("where", "", "directory for the nodes' data (default: in memory if possible)")
@@ -34,17 +34,16 @@ var (
 // checkpoint on a failing disk, and a leader whose messages to all others were lost.
 var regressions = []uint64{298105081787, 275561955533, 762454297553}
 
+// isSample reports whether no seeds were asked for, as in a plain go test. Then the seeds are fixed, so that a failure
+// points to the change under test: the regressions, and two with long lines. make sim searches with random seeds.
+func isSample() bool { return *seeds == 0 && *seed == 0 }
+
 func TestSim(t *testing.T) {
-	first, list := *seed, []uint64{}
-	if first == 0 {
+	first, n, list := *seed, max(*seeds, 1), []uint64{}
+	if isSample() {
+		first, n, list = 1, 2, regressions
+	} else if first == 0 {
 		first = 1 + rand.Uint64N(1<<40)
-	}
-	n := *seeds
-	if n == 0 && *seed != 0 {
-		n = 1
-	}
-	if n == 0 {
-		n, list = 2, regressions
 	}
 	for i := range uint64(n) {
 		list = append(list, first+i)
@@ -133,6 +132,8 @@ func run(t *testing.T, s uint64, only []int) (*Simulation, Outcome) {
 	name := *topology
 	if slices.Contains(regressions, s) {
 		name = cmp.Or(name, LAN.Name)
+	} else if isSample() {
+		name = cmp.Or(name, "far")
 	}
 	e, err := New(s, dir, name)
 	if err != nil {
