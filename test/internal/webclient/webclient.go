@@ -4,8 +4,12 @@ package webclient
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
+	"syscall"
 	"testing"
 	"time"
 
@@ -41,7 +45,7 @@ func StartChromium(t *testing.T, binary string, options ...chromedp.ExecAllocato
 	t.Cleanup(func() { <-browsers })
 	// These flags reduce the number of processes, which is faster. By default, each window would also
 	// load two web pages for its address bar.
-	options = append(options, chromedp.ExecPath(path), chromedp.NoSandbox,
+	options = append(options, chromedp.ExecPath(withoutPriority(t, path)), chromedp.NoSandbox,
 		chromedp.Flag("in-process-gpu", true), chromedp.Flag("enable-features", "NetworkServiceInProcess2"),
 		chromedp.Flag("disable-features", "Translate,WebUIOmniboxPopup,WebUIOmniboxAimPopup,SpareRendererForSitePerProcess"))
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(chromedp.DefaultExecAllocatorOptions[:], options...)...)
@@ -52,6 +56,26 @@ func StartChromium(t *testing.T, binary string, options ...chromedp.ExecAllocato
 		t.Fatal(err)
 	}
 	return ctx
+}
+
+// withoutPriority returns a program that runs the Chromium at path without the capability CAP_SYS_NICE. As root,
+// Chromium raises its threads to nice -8, and then starves the nodes and the tests of other packages. If the
+// capability cannot be dropped, as for other users, withoutPriority returns path.
+func withoutPriority(t *testing.T, path string) string {
+	t.Helper()
+	const drop = "setpriv --bounding-set=-sys_nice --inh-caps=-sys_nice"
+	if exec.Command("sh", "-c", drop+" true").Run() != nil {
+		return path
+	}
+	wrapper := filepath.Join(t.TempDir(), "chromium")
+	// While the script is open for writing, a fork would inherit it, and running it would fail with ETXTBSY.
+	syscall.ForkLock.RLock()
+	err := os.WriteFile(wrapper, fmt.Appendf(nil, "#!/bin/sh\nexec %s %q \"$@\"\n", drop, path), 0o755)
+	syscall.ForkLock.RUnlock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return wrapper
 }
 
 // Tab is a browser tab that has the web client open.
