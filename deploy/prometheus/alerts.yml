@@ -56,11 +56,12 @@ groups:
         annotations:
           summary: The clock of the node at {{ $labels.instance }} is wrong by {{ $value | humanizeDuration }}.
           runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#clock-wrong
-      - alert: ParleyCertificateEnds
-        expr: parley_certificate_expiry_seconds - time() < 21 * 86400
+      - alert: ParleyCertificateExpires
+        # Renewals begin when a third of the lifetime is left.
+        expr: parley_certificate_expiry_seconds - time() < parley_certificate_lifetime_seconds / 4
         labels: {severity: warning}
         annotations:
-          summary: The certificate of the {{ $labels.listener }} listener at {{ $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}.
+          summary: The certificate for clients at {{ $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}.
           runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates
       - alert: ParleyBackupOld
         # A node that was restored or replaced does not know of earlier backups.

@@ -28,6 +28,7 @@ tests:
       - {series: 'parley_node_flush_seconds_count{instance="n1"}', values: 0+400x3000}
       - {series: 'parley_node_clock_difference_seconds{instance="n1"}', values: -60x3000}
       - {series: 'parley_certificate_expiry_seconds{instance="n1"}', values: 1000000x3000}
+      - {series: 'parley_certificate_lifetime_seconds{instance="n1"}', values: 7776000x3000}
       - {series: 'parley_backup_time_seconds{instance="n1"}', values: 0x3000}
       - {series: 'parley_connections_refused_total{instance="n1"}', values: 0+5x3000}
     promql_expr_test:

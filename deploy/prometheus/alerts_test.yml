@@ -16,7 +16,8 @@ tests:
       - {series: 'parley_node_flush_seconds_sum{instance="n1"}', values: 0+1x200}
       - {series: 'parley_node_flush_seconds_count{instance="n1"}', values: 0+600x200}
       - {series: 'parley_node_clock_difference_seconds{instance="n1"}', values: -0.01x200}
-      - {series: 'parley_certificate_expiry_seconds{instance="n1"}', values: 31536000x200}
+      - {series: 'parley_certificate_expiry_seconds{instance="n1"}', values: 1296000x200} # a third of 45 days
+      - {series: 'parley_certificate_lifetime_seconds{instance="n1"}', values: 3888000x200}
       - {series: 'parley_backup_time_seconds{instance="n1"}', values: 0x200}
       - {series: 'parley_connections_refused_total{instance="n1"}', values: 5x200}
     promql_expr_test:
@@ -39,20 +40,22 @@ tests:
             exp_annotations:
               summary: The disk of the node at n1 needs 125ms to store an entry.
               runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#disk-slow
-  - name: certificates end
+  - name: certificates expire
     interval: 1m
     input_series:
-      - {series: 'parley_certificate_expiry_seconds{instance="n1", listener="client"}', values: 60x5}
-      - {series: 'parley_certificate_expiry_seconds{instance="n1", listener="peer"}', values: 86520x5}
+      - {series: 'parley_certificate_expiry_seconds{instance="n1"}', values: 60x5}
+      - {series: 'parley_certificate_expiry_seconds{instance="n2"}', values: 86520x5}
+      - {series: 'parley_certificate_lifetime_seconds{instance="n1"}', values: 518400x5}
+      - {series: 'parley_certificate_lifetime_seconds{instance="n2"}', values: 518400x5}
     alert_rule_test:
-      - alertname: ParleyCertificateEnds
+      - alertname: ParleyCertificateExpires
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: warning, instance: n1, listener: client}
+          - exp_labels: {severity: warning, instance: n1}
             exp_annotations:
-              summary: The certificate of the client listener at n1 has expired.
+              summary: The certificate for clients at n1 has expired.
               runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates
-          - exp_labels: {severity: warning, instance: n1, listener: peer}
+          - exp_labels: {severity: warning, instance: n2}
             exp_annotations:
-              summary: The certificate of the peer listener at n1 expires in 1d 0h 0m 0s.
+              summary: The certificate for clients at n2 expires in 1d 0h 0m 0s.
               runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 func TestCertificateFollowsTheNodes(t *testing.T) {
 	c := newClusterWithPebble(t)
 	n2 := c.join("n2")
-	c.wantWarnings("self-signed until the first order")
+	c.wantWarnings("wait for its first order")
 	c.settle(2)
 	first := c.wantCertificate("n1")
 	c.wantWarnings("leave out n2.chat.test")
@@ -258,7 +258,7 @@ func TestUploadIsChecked(t *testing.T) {
 		return [2][]byte{chain, key}
 	}
 	good, other := pair(-day, day, domain, "*."+domain), pair(-day, day, domain, "*."+domain)
-	c.wantWarnings("self-signed, so browsers warn")
+	c.wantWarnings("browsers refuse self-signed ones")
 	cert, err := CheckUpload(c.cfg, append(good[1], good[0]...), good[1])
 	if err != nil || string(cert.Chain) != string(good[0]) {
 		t.Fatalf("a chain in one file with its key: %v, stored as\n%s", err, cert.Chain)
@@ -280,7 +280,7 @@ func TestUploadIsChecked(t *testing.T) {
 		}
 	}
 	c.recoverAlone()
-	c.wantWarnings("upload one with a new key")
+	c.wantWarnings("upload one for a new key")
 	if _, err := CheckUpload(c.cfg, good[0], good[1]); err == nil {
 		t.Error("the exposed key was accepted again")
 	}

@@ -104,10 +104,10 @@ func Warnings(cfg Config) (lines []string) {
 	if cfg.Directory == "" {
 		switch {
 		case s.Current.Exposed:
-			return []string{"a removed node knows the key of the certificate for clients: upload one with a new key by " +
+			return []string{"a removed node knows the key of the certificate for clients: upload one for a new key with " +
 				upload + ", and have the old one revoked"}
 		case s.leaf == nil && cfg.Domain != "":
-			return []string{"the certificate for clients is self-signed, so browsers warn and get no notifications: upload one by " + upload}
+			return []string{"the cluster has no certificate for clients, and browsers refuse self-signed ones: upload one with " + upload}
 		}
 		return nil
 	}
@@ -120,7 +120,7 @@ func Warnings(cfg Config) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%d orders of a certificate were interrupted by a change of the leader: "+
 			"the next attempt is at %s, or run %s", p.Interrupted, formatTime(p.NextAttempt), retry))
 	case s.leaf == nil:
-		lines = append(lines, "the certificate for clients is self-signed until the first order has passed: wait for it")
+		lines = append(lines, "the cluster has no certificate for clients yet: wait for its first order")
 	}
 	for _, r := range p.Refused {
 		lines = append(lines, fmt.Sprintf("orders of the certificate leave out %s until %s (%s): check its DNS record and port 443, then run %s",

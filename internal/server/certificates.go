@@ -2,71 +2,78 @@ package server
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"os"
 	"os/signal"
-	"sync"
 	"syscall"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/acme"
 )
 
-// certificates tracks the TLS certificates of a node's listeners, to reload them and to warn before
-// they expire. It is safe for concurrent use.
-type certificates struct {
-	reg prometheus.Registerer
-
-	mu      sync.Mutex
-	names   []string // names[i] is the listener that uses sources[i]
-	sources []*certs.Source
+// registerCertificateMetrics adds the metrics of the certificate for clients.
+func (v *server) registerCertificateMetrics() {
+	v.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "parley_certificate_expiry_seconds", Help: "Unix time at which the certificate for clients expires.",
+	}, func() float64 { return float64(v.clientCert.Leaf().NotAfter.Unix()) }))
+	v.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "parley_certificate_lifetime_seconds", Help: "For how long the certificate for clients is valid in all.",
+	}, func() float64 { return acme.Lifetime(v.clientCert.Leaf()).Seconds() }))
 }
 
-// add registers a listener's certificate, and a metric for its expiry time.
-func (c *certificates) add(listener string, s *certs.Source) {
-	c.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name:        "parley_certificate_expiry_seconds",
-		Help:        "Unix time at which a listener's certificate expires.",
-		ConstLabels: prometheus.Labels{"listener": listener},
-	}, func() float64 { return float64(s.Leaf().NotAfter.Unix()) }))
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.names = append(c.names, listener)
-	c.sources = append(c.sources, s)
-}
-
-// warnings returns a line for each certificate that must be renewed within 30 days.
-func (c *certificates) warnings() (lines []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for i, s := range c.sources {
-		leaf := s.Leaf()
-		if !certs.Due(leaf) {
-			continue
-		}
-		days := int(time.Until(leaf.NotAfter).Hours() / 24)
-		date := leaf.NotAfter.Format(time.DateOnly)
-		when := fmt.Sprintf("expires on %s, in %d days", date, days)
-		if time.Now().After(leaf.NotAfter) {
-			when = "expired on " + date
-		}
-		line := fmt.Sprintf("the certificate of the %s listener %s: renew it with 'parley certs renew'", c.names[i], when)
-		lines = append(lines, line)
+// certificateWarnings returns this node's problems with the certificate for clients. The leader adds
+// those of the cluster, so that 'parley status' shows them once.
+func (v *server) certificateWarnings() []string {
+	if !v.clientCertLoaded.Load() {
+		return nil
+	}
+	lines := v.settings.checkServed(v.clientCert.Leaf(), time.Now())
+	if err := v.stored.Load().err; err != nil {
+		lines = append(lines, fmt.Sprintf("cannot write the new certificate for clients (%v): check the disk", err))
+	}
+	if leader, _ := v.node.Leadership(); leader.Self && v.settings.usesClientFile() {
+		lines = append(lines, acme.Warnings(v.acmeConfig())...)
 	}
 	return lines
 }
 
-// reload rereads changed certificate files on SIGHUP and once a minute, until ctx is done. TLS
-// handshakes also pick up changes, but this way the log promptly tells an operator whether a new
+// checkServed returns warnings if the certificate that this node serves has less than a quarter of its
+// lifetime left, or lacks the node's name. Renewals begin at a third, so they have failed by then.
+func (s *Settings) checkServed(leaf *x509.Certificate, now time.Time) (lines []string) {
+	advice := "upload a new one with 'parley admin certificate CHAIN KEY'"
+	switch {
+	case s.ClientCert != "":
+		advice = "replace the files of --client-cert and --client-key"
+	case s.orders():
+		advice = "'parley admin certificate' shows the state of the leader's orders"
+	}
+	if left := leaf.NotAfter.Sub(now); left < acme.Lifetime(leaf)/4 {
+		verb := "expires"
+		if left < 0 {
+			verb = "expired"
+		}
+		lines = append(lines, fmt.Sprintf("the certificate for clients %s at %s UTC, %s: %s", verb,
+			leaf.NotAfter.UTC().Format(time.DateTime), humanize.RelTime(leaf.NotAfter, now, "ago", "from now"), advice))
+	}
+	if host, _, _ := net.SplitHostPort(s.Node.ClientAddr); leaf.VerifyHostname(host) != nil {
+		lines = append(lines, fmt.Sprintf("the certificate for clients is not valid for %s, the host of --client-advertise: %s", host, advice))
+	}
+	return lines
+}
+
+// reloadCertificate rereads changed certificate files on SIGHUP and once a minute, until ctx is done.
+// TLS handshakes also pick up changes, but this way the log promptly tells an operator whether a new
 // file works. It must run before the node opens its data, which can take long: an unhandled SIGHUP
 // would kill the process.
-func (c *certificates) reload(ctx context.Context, log *slog.Logger) {
+func (v *server) reloadCertificate(ctx context.Context) {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
@@ -75,16 +82,14 @@ func (c *certificates) reload(ctx context.Context, log *slog.Logger) {
 	for {
 		select {
 		case <-hup:
-			log.Info("SIGHUP: reading changed certificates")
+			v.log.Info("SIGHUP: reading changed certificates")
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		c.mu.Lock()
-		for _, s := range c.sources {
-			s.Check()
+		if v.clientCertLoaded.Load() {
+			v.clientCert.Check()
 		}
-		c.mu.Unlock()
 	}
 }
 

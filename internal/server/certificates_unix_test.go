@@ -3,23 +3,17 @@ package server
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"log/slog"
 	"os"
 	"os/signal"
-	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
@@ -37,43 +31,35 @@ func TestPlaintextCausesWarning(t *testing.T) {
 	}
 }
 
-// TestExpiringCertificateIsReported checks the warning and the metric for a certificate that
-// expires soon, and that renewing it clears the warning.
-func TestExpiringCertificateIsReported(t *testing.T) {
-	dir := t.TempDir()
-	if err := certs.Init(dir); err != nil {
-		t.Fatal(err)
+func TestWarningsBeginAtAQuarterOfTheLifetime(t *testing.T) {
+	const day = 24 * time.Hour
+	issued := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	leaf := &x509.Certificate{DNSNames: []string{"n1.example.org"}, NotBefore: issued, NotAfter: issued.Add(40 * day)}
+	for _, c := range []struct {
+		age        time.Duration
+		addr, cert string
+		want       string
+	}{
+		{30 * day, "n1.example.org:443", "", ""},
+		{35 * day, "n1.example.org:443", "", "expires at 2030-02-10 00:00:00 UTC, 5 days from now: upload"},
+		{42 * day, "n1.example.org:443", "file", "expired at 2030-02-10 00:00:00 UTC, 2 days ago: replace the files"},
+		{day, "n2.example.org:443", "", "not valid for n2.example.org"},
+	} {
+		s := Settings{ClientCert: c.cert}
+		s.Node.ClientAddr = c.addr
+		if got := strings.Join(s.checkServed(leaf, issued.Add(c.age)), "\n"); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("after %v: %q, want %q", c.age, got, c.want)
+		}
 	}
-	if err := certs.Issue(dir, "n1"); err != nil {
-		t.Fatal(err)
-	}
-	files := certs.Paths(dir, "n1")
-	good, err := os.ReadFile(files.Cert)
-	if err != nil {
-		t.Fatal(err)
-	}
-	shorten(t, dir, "n1", 20*24*time.Hour+time.Hour)
-	source, err := certs.NewSource(files, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	reg := prometheus.NewRegistry()
-	tr := certificates{reg: reg}
-	tr.add("peer", source)
-	if w := tr.warnings(); len(w) != 1 || !strings.Contains(w[0], "in 20 days") || !strings.Contains(w[0], "peer listener") {
-		t.Errorf("warnings %q", w)
-	}
-	if families, err := reg.Gather(); len(families) != 1 || families[0].GetMetric()[0].GetGauge().GetValue() != float64(source.Leaf().NotAfter.Unix()) || err != nil {
-		t.Errorf("metrics %v, %v", families, err)
-	}
-	if err := os.WriteFile(files.Cert+".new", good, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(files.Cert+".new", files.Cert); err != nil {
-		t.Fatal(err)
-	}
-	if w := tr.warnings(); len(w) != 0 {
-		t.Errorf("after the renewal: %q", w)
+}
+
+func TestDomainIsAWebOriginAndTheBaseOfLinks(t *testing.T) {
+	for addr, want := range map[string]string{"n1.example.org:443": "https://example.org", "n1.example.org:3000": "https://example.org:3000"} {
+		v := &server{settings: Settings{Domain: "example.org"}}
+		v.settings.Node.ClientAddr = addr
+		if got := v.webClientURL(); got != want || !slices.Contains(v.settings.webOrigins(), want) {
+			t.Errorf("%s: links begin with %s, and the origins are %v", addr, got, v.settings.webOrigins())
+		}
 	}
 }
 
@@ -83,12 +69,12 @@ func TestSIGHUPReloadsCertificates(t *testing.T) {
 	// The tests must not die of a signal that comes before reload listens, or after this test. So this is never stopped.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	var out syncBuffer
-	tr := certificates{reg: prometheus.NewRegistry()}
+	v := &server{log: slog.New(slog.NewTextHandler(&out, nil))}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		tr.reload(ctx, slog.New(slog.NewTextHandler(&out, nil)))
+		v.reloadCertificate(ctx)
 	}()
 	wait.Until(t, "SIGHUP is noticed", func() bool {
 		if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
@@ -116,27 +102,4 @@ func (b *syncBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.buf.String()
-}
-
-// shorten replaces a certificate by one that has only so much time left.
-func shorten(t *testing.T, dir, name string, left time.Duration) {
-	t.Helper()
-	ca, err := tls.LoadX509KeyPair(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "ca-key.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	f := certs.Paths(dir, name)
-	own, err := tls.LoadX509KeyPair(f.Cert, f.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := *own.Leaf
-	c.NotAfter = time.Now().Add(left)
-	der, err := x509.CreateCertificate(rand.Reader, &c, ca.Leaf, own.Leaf.PublicKey, ca.PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(f.Cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
-		t.Fatal(err)
-	}
 }

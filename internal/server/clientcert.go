@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/parley-chat/parley/internal/acme"
 	"github.com/parley-chat/parley/internal/certs"
 )
 
@@ -87,32 +86,9 @@ func (v *server) loadClientCert() (err error) {
 	if v.clientCert, err = certs.NewSource(files, v.log); err != nil {
 		return err
 	}
-	v.certs.add("client", v.clientCert)
+	v.registerCertificateMetrics()
+	v.clientCertLoaded.Store(true)
 	return nil
-}
-
-// certificateWarnings returns this node's problems with certificates. The leader adds those of the
-// cluster, so that 'parley status' shows them once.
-func (v *server) certificateWarnings() []string {
-	lines := v.certs.warnings()
-	if !v.opened.Load() || !v.settings.usesClientFile() {
-		return lines
-	}
-	if err := v.stored.Load().err; err != nil {
-		lines = append(lines, fmt.Sprintf("cannot write the new certificate for clients (%v): check the disk", err))
-	}
-	host, _, _ := net.SplitHostPort(v.settings.Node.ClientAddr)
-	if v.clientCert.Leaf().VerifyHostname(host) != nil {
-		advice := "upload one that has it by 'parley admin certificate CHAIN KEY'"
-		if v.settings.orders() {
-			advice = "it must be a name in DNS, and then the leader orders one"
-		}
-		lines = append(lines, fmt.Sprintf("the certificate for clients is not valid for this node's address %s: %s", host, advice))
-	}
-	if leader, _ := v.node.Leadership(); leader.Self {
-		lines = append(lines, acme.Warnings(v.acmeConfig())...)
-	}
-	return lines
 }
 
 // clientTLS returns the TLS configuration of a port for clients. Handshakes begin only after

@@ -46,16 +46,15 @@ type server struct {
 	log      *slog.Logger
 	reg      *prometheus.Registry
 
-	certs certificates
 	ops   *ops
 	peers *peer.Network
 	node  *node.Node
 	auth  *auth.Authorizer // gives each client the service that it may use
 
-	clientCert *certs.Source // what clients get; nil if no port for clients uses TLS
-	stored     atomic.Pointer[storedCertificate]
-	responder  *acme.Responder
-	opened     atomic.Bool // node and clientCert are set
+	clientCert       *certs.Source // what clients get; nil if no port for clients uses TLS
+	stored           atomic.Pointer[storedCertificate]
+	responder        *acme.Responder
+	clientCertLoaded atomic.Bool // node and clientCert are set
 
 	budget *transport.Budget // quotas that all gateways share
 	irc    *irc.Gateway
@@ -74,11 +73,11 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 	log = log.With("node", s.Node.Name)
 	redirectGRPCLog(log)
 	reg := newRegistry()
-	srv := &server{settings: s, log: log, reg: reg, certs: certificates{reg: reg}, responder: acme.NewResponder()}
+	srv := &server{settings: s, log: log, reg: reg, responder: acme.NewResponder()}
 	srv.stored.Store(new(storedCertificate))
 	running, stopped := context.WithCancel(ctx)
 	defer stopped()
-	go srv.certs.reload(running, log)
+	go srv.reloadCertificate(running)
 	if err := srv.start(ctx); err != nil { // the process is about to exit, so there is no cleanup
 		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 			return nil // stopped while it started
@@ -137,7 +136,6 @@ func (v *server) start(ctx context.Context) (err error) {
 	}); err != nil {
 		return err
 	}
-	v.certs.add("peer", v.peers.Certs())
 	v.manageBallast()
 	if v.node, err = node.Open(ctx, v.nodeConfig()); err != nil {
 		return err
@@ -146,7 +144,6 @@ func (v *server) start(ctx context.Context) (err error) {
 	if err := v.loadClientCert(); err != nil {
 		return fmt.Errorf("certificate for clients: %w", err)
 	}
-	v.opened.Store(true)
 	v.auth = auth.New(auth.Config{
 		Cluster: v.node, Logger: v.log, Metrics: v.reg,
 	})

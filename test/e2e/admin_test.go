@@ -252,7 +252,6 @@ func TestStatusOfExpiredNode(t *testing.T) {
 	}
 	for asked, want := range map[*local.Node]string{
 		c.Nodes()[0]: n.Name + " cannot join the others, because its certificate has expired",
-		n:            n.Name + ": the certificate of the peer listener expired on ",
 	} {
 		harness.Eventually(t, func() error {
 			if _, _, errs := harness.RunAdmin(t, asked, "admin", "status"); !strings.Contains(errs, want) || strings.Contains(errs, "empty") {

@@ -33,7 +33,7 @@ func TestPrometheusAlerts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := harness.StartCluster(t, 3)
+	c := harness.StartCluster(t, 3, "--irc-tls-listen", "127.0.0.1:0") // without TLS there is no certificate
 	harness.MustAdmin(t, c.Nodes()[0], "admin", "backup", t.TempDir()+"/backup")
 	named := regexp.MustCompile(`parley_[a-z_]+[a-z]`).FindAllString(string(alerts)+string(dashboard)+string(docs), -1)
 	if len(named) < 10 {
