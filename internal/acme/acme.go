@@ -109,9 +109,7 @@ func (m *Manager) step(ctx context.Context) error {
 		}
 	}
 	if p := s.Progress; (p.Ordering || p.Error != "") && p.NextAttempt.Before(s.now) {
-		// The reason for the last attempt is gone, such as a new node that is down by now.
-		p.Ordering, p.Error, p.NextAttempt = false, "", time.Time{}
-		return m.setProgress(ctx, s, p)
+		return m.setProgress(ctx, s, s.abandon())
 	}
 	m.pollRenewalInfo(ctx, s)
 	return nil

@@ -69,6 +69,24 @@ func TestAuthoritySuggestsRenewal(t *testing.T) {
 	c.ahead = day
 	c.settle(0)
 	c.ahead = 4 * day
+
+	// Each new leader must ask for the advice again. That must not hide a crash loop.
+	for range freeInterruptions + 1 {
+		ctx, crash := context.WithTimeout(t.Context(), wait.Timeout)
+		c.intercept(func(r *http.Request) {
+			if r.URL.Path == pebble.PathNewOrder {
+				crash()
+				<-r.Context().Done()
+			}
+		})
+		for m := NewManager(c.cfg); ctx.Err() == nil; {
+			m.step(ctx)
+		}
+	}
+	c.intercept(func(*http.Request) {})
+	c.settle(0)
+	c.wantWarnings("2 orders of a certificate were interrupted")
+	c.ahead += 2 * time.Minute
 	c.settle(1)
 	if c.wantCertificate("n1").Equal(first) {
 		t.Error("not renewed")

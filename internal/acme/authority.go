@@ -198,7 +198,9 @@ func (a *authority) authorize(ctx context.Context, account protocol.Account, pla
 }
 
 // finalize has the authority issue the certificate of an authorized order.
-func (a *authority) finalize(ctx context.Context, account protocol.Account, placed protocol.Order, names []string) (fsm.Certificate, error) {
+func (a *authority) finalize(
+	ctx context.Context, account protocol.Account, placed protocol.Order, names []string,
+) (fsm.Certificate, error) {
 	key, keyPEM, err := newKey()
 	if err != nil {
 		return fsm.Certificate{}, err

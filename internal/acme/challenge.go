@@ -115,9 +115,11 @@ func (m *Manager) diagnose(ctx context.Context, c Challenge) string {
 	case 0:
 		return ""
 	case len(addrs):
-		return fmt.Sprintf("; the leader finds no node on port %s of %s: check the DNS records of %s, and the firewall", port, list, c.Name)
+		return fmt.Sprintf("; the leader finds no node on port %s of %s: check the DNS records of %s, and the firewall",
+			port, list, c.Name)
 	}
-	return fmt.Sprintf("; no node answers on port %s of %s: start it, or delete that address from the DNS records of %s", port, list, c.Name)
+	return fmt.Sprintf("; no node answers on port %s of %s: start it, or delete that address from the DNS records of %s",
+		port, list, c.Name)
 }
 
 // answers reports whether the server at addr knows a challenge.

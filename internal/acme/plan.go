@@ -159,6 +159,17 @@ func (s *situation) refuse(refused []fsm.RefusedName) fsm.OrderProgress {
 	return p
 }
 
+// abandon returns the progress when the next attempt could begin, but nothing is due any more: a new
+// node is down by now, or this leader has yet to ask the authority when to renew. The counts stay.
+func (s *situation) abandon() fsm.OrderProgress {
+	p := s.Progress
+	if p.Ordering {
+		p.Interrupted++
+	}
+	p.Ordering, p.Error, p.NextAttempt = false, "", time.Time{}
+	return p
+}
+
 // retryWait returns the wait after failure n, counted from 0. For certificates that live less than
 // half a day it is shorter, so that four attempts fit into the last third of their life.
 func (s *situation) retryWait(n int) time.Duration {

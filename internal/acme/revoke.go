@@ -75,7 +75,8 @@ func (m *Manager) deactivate(ctx context.Context, accountKey string) error {
 	defer cancel()
 	account, err := a.client.GetAccount(ctx, protocol.Account{PrivateKey: key})
 	if err == nil {
-		_, err = a.client.UpdateAccount(ctx, protocol.Account{PrivateKey: key, Location: account.Location, Status: protocol.StatusDeactivated})
+		closed := protocol.Account{PrivateKey: key, Location: account.Location, Status: protocol.StatusDeactivated}
+		_, err = a.client.UpdateAccount(ctx, closed)
 	}
 	if hasProblem(err, protocol.ProblemTypeAccountDoesNotExist, protocol.ProblemTypeUnauthorized) {
 		return nil

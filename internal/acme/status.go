@@ -26,7 +26,7 @@ func parsePair(chain, key []byte, hosts []string) (fsm.Certificate, *x509.Certif
 	}
 	pair, err := tls.X509KeyPair(chain, key)
 	if err != nil {
-		return fsm.Certificate{}, nil, fmt.Errorf("want a PEM chain that begins with the server's certificate, and its unencrypted key: %w", err)
+		return fsm.Certificate{}, nil, fmt.Errorf("want a PEM chain, leaf first, and its unencrypted key: %w", err)
 	}
 	for i, der := range pair.Certificate {
 		if _, err := x509.ParseCertificate(der); err != nil { // clients would refuse the whole chain
@@ -59,13 +59,20 @@ func CheckUpload(cfg Config, chain, key []byte) (fsm.Certificate, error) {
 	switch {
 	case err != nil:
 	case s.now.Before(leaf.NotBefore) || s.now.After(leaf.NotAfter):
-		err = fmt.Errorf("the certificate is valid from %s to %s, but it is %s", formatTime(leaf.NotBefore), formatTime(leaf.NotAfter), formatTime(s.now))
-	case len(leaf.ExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageServerAuth) && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny):
+		err = fmt.Errorf("the certificate is valid from %s to %s, but it is %s",
+			formatTime(leaf.NotBefore), formatTime(leaf.NotAfter), formatTime(s.now))
+	case !isForServers(leaf):
 		err = errors.New("the certificate is not for servers: its extended key usage lacks serverAuth")
 	case s.Current.Exposed && bytes.Equal(cert.Key, s.Current.Key):
 		err = errors.New("a removed node knows this key: get a certificate for a new one")
 	}
 	return cert, err
+}
+
+// isForServers reports whether a certificate's extended key usage, if it has one, allows TLS servers.
+func isForServers(leaf *x509.Certificate) bool {
+	usage := leaf.ExtKeyUsage
+	return len(usage) == 0 || slices.Contains(usage, x509.ExtKeyUsageServerAuth) || slices.Contains(usage, x509.ExtKeyUsageAny)
 }
 
 // Status is the state of the orders, as far as a node knows it.
@@ -117,13 +124,14 @@ func Warnings(cfg Config) (lines []string) {
 		lines = append(lines, fmt.Sprintf("the last order of a certificate failed: %s; the next attempt is at %s, or run %s",
 			p.Error, formatTime(p.NextAttempt), retry))
 	case p.Ordering && p.Interrupted >= freeInterruptions:
-		lines = append(lines, fmt.Sprintf("%d orders of a certificate were interrupted by a change of the leader: "+
-			"the next attempt is at %s, or run %s", p.Interrupted, formatTime(p.NextAttempt), retry))
+		lines = append(lines, fmt.Sprintf("%d orders of a certificate were interrupted by a change of the leader, "+
+			"and one more has not ended: the next attempt is at %s, or run %s", p.Interrupted, formatTime(p.NextAttempt), retry))
 	case s.leaf == nil:
 		lines = append(lines, "the cluster has no certificate for clients yet: wait for its first order")
 	}
 	for _, r := range p.Refused {
-		lines = append(lines, fmt.Sprintf("orders of the certificate leave out %s until %s (%s): check its DNS record and port 443, then run %s",
+		lines = append(lines, fmt.Sprintf("orders of the certificate leave out %s until %s (%s): "+
+			"check its DNS record and port 443, then run %s",
 			r.Name, formatTime(r.Until), r.Reason, retry))
 	}
 	if s.Current.Exposed || len(s.ExposedAccounts) > 0 || len(s.unrevoked()) > 0 {

@@ -149,7 +149,7 @@ func (v *server) reportCertificate(ctx context.Context, r reportRequest) (report
 	if v.clientCert != nil {
 		report.Chain = certs.EncodeChain(v.clientCert.Certificate().Certificate)
 	}
-	switch stored := v.stored.Load(); {
+	switch {
 	case s.ClientCert != "":
 		report.Problem = "it serves the file of --client-cert: restart it without that flag"
 	case !s.usesClientFile():
@@ -157,8 +157,8 @@ func (v *server) reportCertificate(ctx context.Context, r reportRequest) (report
 	case v.ops.drained.Load() || v.ops.stopping.Load():
 		report.Problem = "it is drained or stops, and will serve it after its next start"
 	default:
-		if stored.err != nil {
-			report.Problem = fmt.Sprintf("it cannot write the file: %v", stored.err)
+		if err := v.stored.Load().err; err != nil {
+			report.Problem = fmt.Sprintf("it cannot write the file: %v", err)
 		}
 		if !s.ClientPlaintext {
 			report.Responder = v.responder.ID

@@ -48,7 +48,8 @@ func (v *server) certificateActions() map[string]adminAction {
 
 func (v *server) certificateStatus(context.Context, AdminArgs) (any, error) {
 	if v.clientCert == nil {
-		return nil, parley.Errorf(parley.CodeBadRequest, "this node has no certificate for clients, because it runs with --client-plaintext")
+		return nil, parley.Errorf(parley.CodeBadRequest,
+			"this node has no certificate for clients, because it runs with --client-plaintext")
 	}
 	leaf := v.clientCert.Leaf()
 	return CertificateStatus{

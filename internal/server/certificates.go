@@ -64,7 +64,8 @@ func (s *Settings) checkServed(leaf *x509.Certificate, now time.Time) (lines []s
 			leaf.NotAfter.UTC().Format(time.DateTime), humanize.RelTime(leaf.NotAfter, now, "ago", "from now"), advice))
 	}
 	if host, _, _ := net.SplitHostPort(s.Node.ClientAddr); leaf.VerifyHostname(host) != nil {
-		lines = append(lines, fmt.Sprintf("the certificate for clients is not valid for %s, the host of --client-advertise: %s", host, advice))
+		lines = append(lines, fmt.Sprintf("the certificate for clients is not valid for %s, the host of --client-advertise: %s",
+			host, advice))
 	}
 	return lines
 }

@@ -41,7 +41,8 @@ The exit status is 0 only if all nodes serve it. A node that is down gets it whe
 				return r.printChains(cmd)
 			case order:
 				return runAction(cmd, r, "certificate-order", server.AdminArgs{}, func(struct{}) error {
-					_, err := fmt.Fprintln(r.Stdout, "the leader orders a certificate now, if one is due; 'parley admin certificate' shows the outcome")
+					_, err := fmt.Fprintln(r.Stdout,
+						"the leader orders a certificate now, if one is due; 'parley admin certificate' shows the outcome")
 					return err
 				})
 			}
