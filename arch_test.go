@@ -27,6 +27,7 @@ func levels() map[string]int {
 		"internal/fair":  -1, // quotas, slots and CPU limits
 		"internal/disk":  -1, // crash-safe files, for the log and the state
 		"internal/photo": -1, // strips the location from photographs
+		"internal/trust": -1, // the keys of nodes, and join tokens
 
 		"internal/progress": -1, // timeouts that measure the progress of a transfer
 

@@ -374,8 +374,8 @@ const (
 
 // Node describes one node of the cluster.
 type Node struct {
-	ID        string `json:"id"`        // name of the node, as in its certificate
-	Server    string `json:"server"`    // Raft server ID (UUID); it names the data directory
+	ID        string `json:"id"`        // name of the node
+	Server    string `json:"server"`    // Raft server ID, which is a hash of the node's public key
 	Role      Role   `json:"role"`      // as the node itself reports
 	Client    string `json:"client"`    // host:port for clients
 	Peer      string `json:"peer"`      // host:port for other nodes
@@ -386,10 +386,6 @@ type Node struct {
 	BinaryVersion string `json:"binary_version"` // version of the node's binary, such as v1.2.0
 	MaxVersion    uint64 `json:"max_version"`    // highest version of the replicated state that the binary supports
 	Version       uint64 `json:"version"`        // version of the replicated state, as the node knows it
-
-	// Barred is when a node of this name was last removed from the cluster. Certificates that were
-	// issued for the name before then are refused. It is never sent to clients.
-	Barred time.Time `json:"-"`
 }
 
 // RoundTrip is the round-trip time between two nodes, without delays from load or lost packets.

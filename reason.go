@@ -356,6 +356,10 @@ const (
 const (
 	// No node of the cluster has this name.
 	ReasonNoSuchNode Reason = "NO_SUCH_NODE"
+	// The name for a new node is invalid, or a node has it already.
+	ReasonBadNodeName Reason = "BAD_NODE_NAME"
+	// Too many names have a join token.
+	ReasonTooManyJoinTokens Reason = "TOO_MANY_JOIN_TOKENS"
 	// The node that should lead is down, drained or behind.
 	ReasonNodeNotReady Reason = "NODE_NOT_READY"
 	// The cluster would be left without a majority, or without a leader.

@@ -109,9 +109,13 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, attached *[]p
 	// Leave out the ticket key: with it, anybody who reads the backup could log in to the running
 	// cluster as any user. A restored cluster generates a new key anyway.
 	meta.ticketKey = ""
+	meta.admissions = nil // an unused join token would let the reader add a node to the running cluster
 	err = walkTx(tx, func(b bucket, key, value []byte) error {
 		if b.seed == bucketRecords.seed && string(key) == keyCertificates {
 			return nil // its private keys would let the reader pose as the running cluster
+		}
+		if b.seed == bucketMeta.seed && bytes.Equal(key, keyJoin) {
+			value = b.seal(key, meta.joinMeta.append(make([]byte, checksumLen)))
 		}
 		if b.seed == bucketMeta.seed && bytes.Equal(key, keyPolicy) {
 			value = b.seal(key, meta.policyMeta.append(make([]byte, checksumLen)))

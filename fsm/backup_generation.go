@@ -67,8 +67,8 @@ func (st *state) nextGeneration(now time.Time) uint64 {
 }
 
 // BeginGeneration turns the state into that of a new cluster whose only node is server. It ends
-// all sessions and tickets, and optionally revokes all tokens. The new cluster's log is empty, and
-// continues after the index of the new generation. See ADR 72.
+// all sessions and tickets, deletes the join tokens, and optionally revokes the tokens of users. The new
+// cluster's log is empty, and continues after the index of the new generation. See ADR 72.
 func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bool) error {
 	if err := f.checkpoint(); err != nil { // so that revokeTokens finds every login in the checkpoint
 		return err
@@ -95,15 +95,9 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	for i := range st.sessionFloors {
 		st.sessionFloors[i] = index
 	}
-	for id, m := range st.mutableNodes() {
-		if m.Barred.IsZero() {
-			delete(st.nodes, id)
-		} else {
-			st.nodes[id] = parley.Node{ID: id, Barred: m.Barred}
-		}
-	}
+	clear(st.mutableNodes())
+	st.keepOnlyKey(string(server.ID), index)
 	st.ticketKey = "" // invalidates all tickets; the first leader sets a new key
-	st.exposeCertificates()
 	st.now = now.UnixNano()
 	st.generation = index
 	conf := raft.Configuration{Servers: []raft.Server{server}}
@@ -111,6 +105,17 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	st.resetNotifications() // the previous cluster has already notified about these messages
 	f.applied.advance(index)
 	return nil
+}
+
+// keepOnlyKey treats all nodes but one as removed at the given index, because they may have been stolen.
+func (st *state) keepOnlyKey(key string, index uint64) {
+	removed := slices.Clone(st.removedKeys)
+	for _, s := range st.servers() {
+		removed = append(removed, string(s.ID))
+	}
+	removed = slices.DeleteFunc(removed, func(other string) bool { return other == key })
+	st.joinMeta = joinMeta{removedKeys: removed, exposedAt: index}
+	st.nodesChanged = index
 }
 
 // revokeTokens deletes all tokens and webhooks, and the devices registered with those tokens. It

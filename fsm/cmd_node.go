@@ -36,54 +36,22 @@ type setNodeCmd struct {
 	MaxVersion                              uint64
 }
 
-func (c *setNodeCmd) apply(st *state, _ origin) reply {
-	old := st.nodes[c.ID]
-	if isRemoved(old) && old.Server == c.Server { // a server that was removed for good cannot register again
-		return reply{}
-	}
+func (c *setNodeCmd) apply(st *state, from origin) reply {
+	st.nodesChanged = from.index()
 	st.mutableNodes()[c.ID] = parley.Node{
 		ID: c.ID, Server: c.Server, Client: c.Client, Peer: c.Peer,
-		BinaryVersion: c.BinaryVersion, MaxVersion: c.MaxVersion, Barred: old.Barred,
+		BinaryVersion: c.BinaryVersion, MaxVersion: c.MaxVersion,
 	}
 	return reply{}
 }
 
-// isRemoved reports whether a node was removed for good. Its entry stays in the table of nodes
-// only so that its old certificates are still rejected.
-func isRemoved(n parley.Node) bool { return !n.Barred.IsZero() && n.MaxVersion == 0 }
-
-// AddRemoveNode appends a command that deletes a node from the table of nodes. Its certificates
-// stay valid, so it can join again.
+// AddRemoveNode appends a command that deletes a node from the table of nodes.
 func (b *Batch) AddRemoveNode(id string) { b.addNodeCommand(&removeNodeCmd{id}, id) }
 
 type removeNodeCmd struct{ ID string }
 
 func (c *removeNodeCmd) apply(st *state, _ origin) reply {
-	switch old := st.nodes[c.ID]; {
-	case old.Barred.IsZero():
-		delete(st.mutableNodes(), c.ID)
-	case !isRemoved(old): // certificates that were barred earlier stay barred
-		st.mutableNodes()[c.ID] = parley.Node{ID: c.ID, Barred: old.Barred}
-	}
-	return reply{}
-}
-
-// AddBarNode appends a command that removes a node for good, and bars all certificates that were
-// issued for its name until now; see [FSM.Barred]. server is its Raft server ID. ticketKey replaces
-// the key for login tickets, because the removed node could forge tickets with the old one.
-func (b *Batch) AddBarNode(id, server, ticketKey string) {
-	b.addNodeCommand(&barNodeCmd{id, server, ticketKey}, id, server, ticketKey)
-}
-
-type barNodeCmd struct {
-	ID, Server string
-	TicketKey  string `log:"secret"`
-}
-
-func (c *barNodeCmd) apply(st *state, _ origin) reply {
-	st.ticketKey = c.TicketKey
-	st.exposeCertificates()
-	st.mutableNodes()[c.ID] = parley.Node{ID: c.ID, Server: c.Server, Barred: timeOf(st.now)}
+	delete(st.mutableNodes(), c.ID)
 	return reply{}
 }
 

@@ -235,18 +235,12 @@ func (s *script) other(w []string) string {
 	case "unmember":
 		b.AddRemoveNode(w[1])
 		return s.apply(&b)
-	case "bar": // arguments: NODE SERVER
-		b.AddBarNode(w[1], w[2], "key after "+w[1])
-		return s.apply(&b)
 	case "members":
 		var out strings.Builder
 		for _, m := range s.f.Nodes() {
 			fmt.Fprintf(&out, "%s server=%s\n", m.ID, m.Server)
 		}
-		for _, m := range s.f.Barred() {
-			fmt.Fprintf(&out, "barred %s server=%s until %s\n", m.ID, m.Server, m.Barred.Format("15:04:05"))
-		}
-		return out.String() + s.f.TicketKey()
+		return out.String()
 	case "users":
 		q := parley.Users{Pattern: w[1]}
 		if len(w) > 2 {

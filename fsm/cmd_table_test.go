@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 // The two tables must agree: each command of package parley is logged, or is replaced before that.
@@ -131,7 +132,9 @@ func FuzzProposals(f *testing.F) {
 		want = append(want, op{command: &notificationProgressCmd{progress}}, op{command: &eraseCmd{erasure.Copies, erasure.Stored}})
 		b.AddSetNode(randomValue[parley.Node](g))
 		b.AddRemoveNode(g.string())
-		b.AddBarNode(g.string(), g.string(), g.string())
+		b.AddJoinToken(trust.Token{Name: g.string(), Secret: g.string(), Expires: time.Unix(1<<31, 0)})
+		b.AddAdmit(trust.Node{Name: g.string(), Key: g.string(), Addr: g.string()}, g.string())
+		b.AddReplaceSecrets(1, g.string())
 		b.AddSetTicketKey(g.string())
 		b.AddSetLimits(randomValue[Limits](g))
 		b.AddApplyRetention(g.string())

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -249,33 +250,9 @@ func (f *FSM) WaitApplied(ctx context.Context, index uint64) error { return f.ap
 func (f *FSM) Nodes() []parley.Node {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	nodes := make([]parley.Node, 0, len(f.st.nodes))
-	for _, n := range f.st.nodes {
-		if !isRemoved(n) {
-			n.Barred = time.Time{}
-			nodes = append(nodes, n)
-		}
-	}
+	nodes := slices.AppendSeq(make([]parley.Node, 0, len(f.st.nodes)), maps.Values(f.st.nodes))
 	slices.SortFunc(nodes, func(a, b parley.Node) int { return strings.Compare(a.ID, b.ID) })
 	return nodes
-}
-
-// Barred returns the node IDs under which a node was permanently removed, so that its certificates
-// are rejected. Only ID, Server and Barred are set. Server is that of the removed node, or "" if a
-// new node has since taken the ID.
-func (f *FSM) Barred() (barred []parley.Node) {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	for _, n := range f.st.nodes {
-		if !n.Barred.IsZero() {
-			b := parley.Node{ID: n.ID, Barred: n.Barred}
-			if isRemoved(n) {
-				b.Server = n.Server
-			}
-			barred = append(barred, b)
-		}
-	}
-	return barred
 }
 
 // Now returns the state's clock: the latest timestamp of any applied entry. Unlike the wall clock,

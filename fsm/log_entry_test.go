@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files in testdata")
@@ -90,7 +91,9 @@ func everyOp() *Batch {
 	}
 	b.AddSetNode(parley.Node{ID: "n1", Server: "uuid", Client: "h:3000", Peer: "h:7000", BinaryVersion: "v1.2.0", MaxVersion: 3, Role: parley.RoleLeader, Term: 9})
 	b.AddRemoveNode("n2")
-	b.AddBarNode("n3", "uuid", "another key")
+	b.AddJoinToken(trust.Token{Name: "n4", Secret: "a secret", Expires: time.Unix(1<<31, 0).UTC()})
+	b.AddAdmit(trust.Node{Name: "n4", Key: "its key", Addr: "h:7000"}, "a token")
+	b.AddReplaceSecrets(7, "another key")
 	b.AddSetTicketKey("a key")
 	b.AddSetLimits(Limits{Users: 7})
 	b.AddSetACMEAccount(1, "a key")

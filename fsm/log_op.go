@@ -32,6 +32,9 @@ type origin struct {
 	pos uint64 // the command's log position, as returned by position
 }
 
+// index returns the log index of the command's entry.
+func (o origin) index() uint64 { return o.pos >> 16 }
+
 // sessionNumbers are the fields of a [parley.Request] by which the state recognises a retry.
 type sessionNumbers struct {
 	session  parley.SessionID // zero for a command without a session

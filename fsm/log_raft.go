@@ -173,7 +173,7 @@ func (f *FSM) applyEntry(st *state, e decoded) (response any, err error) {
 		return ErrApplied, nil
 	}
 	if e.log.Type == raft.LogConfiguration {
-		st.confIndex, st.conf = e.log.Index, string(e.log.Data)
+		st.applyConfiguration(e.log.Index, string(e.log.Data))
 	} else {
 		st.inFirstEntry = st.now == 0
 		st.now = max(st.now, e.stamp)

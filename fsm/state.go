@@ -29,6 +29,7 @@ type state struct {
 	inFirstEntry bool
 
 	raftMeta
+	joinMeta
 	counts
 	policyMeta
 	limits       Limits
@@ -61,6 +62,7 @@ type state struct {
 	recent        recentEvents // for watches
 	recentUrgent  recentEvents // each parley.EventUrgent; apart, so that they evict no other events
 	urgentChanges uint64       // the latest Urgent.Revision
+	nodesChanged  uint64       // a log index since which the configuration and its addresses are unchanged
 	lastUse       lastUse
 
 	files        fileIndex
@@ -83,6 +85,8 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 		older:         newDelta(0),
 		active:        newDelta(1),
 		raftMeta:      c.raftMeta,
+		joinMeta:      c.joinMeta,
+		nodesChanged:  c.index,
 		counts:        c.counts,
 		policyMeta:    c.policyMeta,
 		limits:        c.limits,
@@ -132,6 +136,7 @@ func (st *state) rotate() *delta {
 	st.counts.sessions = uint64(len(st.sessions))
 	st.counts.nodes = uint64(len(st.nodes))
 	d.raftMeta = st.raftMeta
+	d.joinMeta = st.joinMeta
 	d.counts = st.counts
 	d.limits = st.limits
 	d.policyMeta = st.policyMeta

@@ -30,6 +30,7 @@ type delta struct {
 
 	// The state's metadata at the end of the delta, which state.rotate copies here.
 	raftMeta
+	joinMeta
 	counts
 	policyMeta
 	limits  Limits

@@ -237,10 +237,7 @@ func (f *FSM) FileOf(d parley.Download) (parley.File, error) {
 // Commands may depend on that index, because it is the same on all nodes at any point of the log.
 func (f *FSM) Servers() (servers []raft.Server, index uint64) {
 	f.mu.RLock()
-	conf, index := f.st.conf, f.st.confIndex
+	meta := f.st.raftMeta
 	f.mu.RUnlock()
-	if conf == "" {
-		return nil, 0
-	}
-	return raft.DecodeConfiguration([]byte(conf)).Servers, index
+	return meta.servers(), meta.confIndex
 }

@@ -52,6 +52,7 @@ const (
 // The keys in bucketMeta.
 var (
 	keyFormat = []byte("format") // format version of the state; must sort first, to be read first
+	keyJoin   = []byte("join")   // its value is the encoded joinMeta
 	keyLimits = []byte("limits") // its value is the encoded Limits
 	keyRaft   = []byte("raft")   // its value is the encoded raftMeta
 	keyState  = []byte("state")  // its value is the encoded counts
@@ -59,7 +60,7 @@ var (
 )
 
 // numMetaKeys is the number of keys that bucketMeta must have.
-const numMetaKeys = 5
+const numMetaKeys = 6
 
 // seal computes the checksum of a value, and writes it into the value's first four bytes.
 func (b bucket) seal(key, value []byte) []byte {
@@ -162,8 +163,7 @@ func appendNode(dst []byte, n parley.Node) []byte {
 	for _, text := range [...]string{n.Server, n.Client, n.Peer, n.BinaryVersion} {
 		dst = appendString(dst, text)
 	}
-	dst = binary.AppendUvarint(dst, n.MaxVersion)
-	return binary.AppendUvarint(dst, uint64(stampOf(n.Barred)))
+	return binary.AppendUvarint(dst, n.MaxVersion)
 }
 
 func readNode(id string, r *reader) parley.Node {
@@ -174,7 +174,6 @@ func readNode(id string, r *reader) parley.Node {
 		Peer:          r.string(maxNodeText),
 		BinaryVersion: r.string(maxNodeText),
 		MaxVersion:    r.uvarint(),
-		Barred:        timeOf(int64(r.uvarint())),
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 // state with the same names.
 type contents struct {
 	raftMeta
+	joinMeta
 	counts
 	policyMeta
 	version       uint64
@@ -254,6 +255,9 @@ func (v *verifier) metaRecord(key string, payload []byte) (ok bool, err error) {
 		return true, nil
 	case string(keyPolicy):
 		v.policyMeta, ok = readPolicyMeta(string(payload))
+		return ok, nil
+	case string(keyJoin):
+		v.joinMeta, ok = readJoinMeta(string(payload))
 		return ok, nil
 	case string(keyLimits):
 		r := reader{s: string(payload)}

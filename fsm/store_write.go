@@ -38,6 +38,7 @@ func (d *delta) write(tx *bbolt.Tx) error {
 	}
 	w.records(d.records)
 	w.put(meta, bucketMeta, keyFormat, append(w.value(), byte(d.version)))
+	w.put(meta, bucketMeta, keyJoin, d.joinMeta.append(w.value()))
 	w.put(meta, bucketMeta, keyLimits, appendLimits(w.value(), d.limits))
 	w.put(meta, bucketMeta, keyPolicy, d.policyMeta.append(w.value()))
 	w.put(meta, bucketMeta, keyRaft, d.raftMeta.append(w.value()))

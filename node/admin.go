@@ -2,18 +2,16 @@ package node
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 // adminRequest is the body of an administrator's call that only the leader can carry out.
@@ -22,6 +20,7 @@ type adminRequest struct {
 	Forwarded bool   `json:"forwarded"` // a follower has forwarded the call, so it must not be forwarded again
 
 	Erasure fsm.Erasure `json:"erasure,omitzero"`
+	Token   trust.Token `json:"token,omitzero"`
 }
 
 // HandOver transfers leadership to the named node, or to the voter with the longest log if name is
@@ -30,14 +29,57 @@ func (n *Node) HandOver(ctx context.Context, name string) error {
 	return n.runOnLeader(ctx, callTransfer, adminRequest{Name: name})
 }
 
-// Remove removes a node from the cluster for good, and revokes the certificates issued for its name
-// so far. The node must not be started again with its data, but the name may rejoin with an empty
-// data directory and a new certificate (see docs/adr/0006). If the node is the leader, it first
-// transfers leadership. The removal is refused unless a majority of the remaining voters is reachable.
-func (n *Node) Remove(ctx context.Context, name string) error {
-	n.keepConnected(name, duringRemoval)
-	defer n.keepConnected(name, 0) // until then, the response may come through the removed node, if that was the leader
-	return n.runOnLeader(ctx, callRemove, adminRequest{Name: name})
+// Removal is the outcome of [Node.Remove]. The names are sorted.
+type Removal struct {
+	Remaining []string // all nodes of the cluster; the removed one may have added some
+	// Unaware are the remaining nodes that have not confirmed that they have stored the removal. Until they
+	// have, they still trust the removed node's key, and its holder can take over the cluster through them.
+	Unaware []string
+}
+
+// Remove removes a node from the cluster for good: its key is never trusted again, all unused join tokens
+// are deleted, and the cluster replaces its secrets (see docs/adr/0118). The name can join again with an empty data
+// directory. If the node is the leader, it first transfers leadership. The removal is refused unless a
+// majority of the remaining voters is reachable.
+func (n *Node) Remove(ctx context.Context, name string) (Removal, error) {
+	err := n.runOnLeader(ctx, callRemove, adminRequest{Name: name})
+	if parley.CodeOf(err) == parley.CodeNotLeader { // the transfer may have used up the time for retries
+		err = n.runOnLeader(ctx, callRemove, adminRequest{Name: name})
+	}
+	if name == n.cfg.Name && parley.CodeOf(err) != parley.CodeBadRequest {
+		return n.awaitOwnRemoval(ctx, err)
+	}
+	if err != nil {
+		return Removal{}, err
+	}
+	for {
+		unaware, err := n.Unapplied(ctx)
+		if err == nil && n.fsm.SecretsExposedAt() == 0 {
+			return Removal{n.trusted().Names(), unaware}, nil
+		}
+		if !pause.For(ctx, tick) {
+			return Removal{}, parley.Errorf(parley.CodeNoQuorum, "%s is removed, but the cluster has not confirmed that it has "+
+				"replaced its secrets; its next leader does that: check with 'parley status' that all nodes run", name)
+		}
+	}
+}
+
+// awaitOwnRemoval returns the outcome of this node's own removal. The leader closes its connections as
+// it applies the removal, so the call may have failed with err. But each node that has stored the removal
+// says so when it refuses this one.
+func (n *Node) awaitOwnRemoval(ctx context.Context, err error) (Removal, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*n.roundTimeout())
+	defer cancel()
+	var r Removal
+	for again := true; again; again = len(r.Unaware) > 0 && pause.For(ctx, tick/4) {
+		r.Remaining = slices.DeleteFunc(n.trusted().Names(), func(name string) bool { return name == n.cfg.Name })
+		r.Unaware = slices.DeleteFunc(slices.Clone(r.Remaining), n.hasRemovedThisNode)
+	}
+	if err != nil && len(r.Unaware) == len(r.Remaining) {
+		return Removal{}, err
+	}
+	n.setReplaced(true)
+	return r, nil
 }
 
 // runOnLeader carries out a request if this node is the leader, and otherwise forwards it to the
@@ -60,6 +102,8 @@ func (n *Node) tryOnLeader(ctx context.Context, method string, a adminRequest) e
 		return n.remove(ctx, a.Name)
 	case l.Self && method == callUpgrade:
 		return n.upgrade(ctx, n.identifyAll(ctx, serverNames(n.servers())), 0)
+	case l.Self && method == callAddToken:
+		return n.addToken(ctx, a.Token)
 	case l.Self && method == callErase:
 		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddErase(a.Erasure) })
 	case l.Self:
@@ -142,7 +186,7 @@ func (n *Node) remove(ctx context.Context, name string) error {
 	if err := n.checkQuorumWithout(ctx, removed); err != nil {
 		return err
 	}
-	// Check now that no file would be lost, because revoking the certificates cannot be undone.
+	// Check now that no file would be lost, before leadership is transferred for nothing.
 	if _, err := n.files.CheckVoters(ctx, removed.ID, false); err != nil {
 		return parley.Errorf(parley.CodeBadRequest, "cannot remove %s: %s", name, parley.Refusal(err).Detail).
 			WithReason(parley.ReasonFilesNotReplicated)
@@ -151,113 +195,9 @@ func (n *Node) remove(ctx context.Context, name string) error {
 		if err := n.Transfer(ctx); err != nil {
 			return parley.Errorf(parley.CodeInterrupted, "%s leads, and cannot transfer leadership: %v", name, err)
 		}
-		return n.runOnLeader(ctx, callRemove, adminRequest{Name: name})
+		return n.notLeader() // the caller asks the new leader, because this node is about to lose its connections
 	}
-	// Record the revocation before Raft's configuration changes. If that change then fails,
-	// finishRemovals finds the record and completes the removal.
-	n.keepConnected(name, duringRemoval)
-	if err := n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddBarNode(name, string(removed.ID), rand.Text()) }); err != nil {
-		n.keepConnected(name, 0)
-		return err
-	}
-	return n.removeServer(ctx, removed)
-}
-
-// departure is the grace period of a node that is being removed. Its certificates stay valid until
-// then, so that it can learn of its removal. Meanwhile, no node can join under its name.
-type departure struct {
-	name  string
-	until time.Time
-}
-
-// duringRemoval is the grace period while a removal is in progress. It is longer than any removal takes.
-const duringRemoval = time.Hour
-
-// keepConnected puts off revoking the certificates of a node that is being removed until d from now.
-func (n *Node) keepConnected(name string, d time.Duration) {
-	n.departure.Store(&departure{name, time.Now().Add(d)})
-}
-
-// removeServer takes a server out of Raft's configuration, and tells that server about it.
-func (n *Node) removeServer(ctx context.Context, removed raft.Server) error {
-	name := string(removed.Address)
-	n.keepConnected(name, duringRemoval)
-	defer n.keepConnected(name, n.roundTimeout()) // the removed node may still be waiting for a response
-	index, err := n.changeVoters(ctx, removed, false)
-	if err != nil {
-		return err
-	}
-	if err := n.sendRemoval(ctx, removed, index); err != nil {
-		n.log.Warn(name+" does not know that it has been removed: stop it", "error", err)
-	}
-	return nil
-}
-
-// sendRemoval replicates the log to a removed node up to index, the committed entry that removes it.
-// Raft itself stops replicating to the node as soon as the leader has appended that entry, and a
-// node that never receives it would keep starting elections. The requests are those that this
-// node's Raft would have sent as the leader of the entry's term.
-func (n *Node) sendRemoval(ctx context.Context, removed raft.Server, index uint64) error {
-	var last raft.Log
-	if err := n.entries.GetLog(index, &last); err != nil {
-		return err
-	}
-	from := index
-	for ctx.Err() == nil {
-		req, err := n.entriesFrom(from, index)
-		if err != nil {
-			return err
-		}
-		req.Term = last.Term
-		var resp raft.AppendEntriesResponse
-		if err := n.link.AppendEntries(removed.ID, removed.Address, &req, &resp); err != nil {
-			return err
-		}
-		sent := from + uint64(len(req.Entries)) - 1
-		switch {
-		case resp.Term > last.Term:
-			return fmt.Errorf("it is already in term %d, the removal is of term %d", resp.Term, last.Term)
-		case resp.Success && sent == index:
-			return nil
-		case resp.Success:
-			from = sent + 1
-		case from == 1:
-			return fmt.Errorf("it refuses the log from its beginning")
-		default:
-			from = min(from-1, resp.LastLog+1)
-		}
-	}
-	return context.Cause(ctx)
-}
-
-// entriesFrom builds an AppendEntries request with the committed entries in [from, to], or with as
-// many of them as one request may carry.
-func (n *Node) entriesFrom(from, to uint64) (req raft.AppendEntriesRequest, err error) {
-	req = raft.AppendEntriesRequest{
-		RPCHeader:         n.rpcHeader(),
-		LeaderCommitIndex: to,
-	}
-	req.PrevLogEntry = from - 1
-	if from > 1 {
-		var prev raft.Log
-		if err := n.entries.GetLog(from-1, &prev); err != nil {
-			return req, fmt.Errorf("log entry %d: %w", from-1, err)
-		}
-		req.PrevLogTerm = prev.Term
-	}
-	for i := from; i <= min(to, from+maxAppendEntries-1); i++ {
-		var entry raft.Log
-		if err := n.entries.GetLog(i, &entry); err != nil {
-			return req, fmt.Errorf("log entry %d: %w", i, err)
-		}
-		req.Entries = append(req.Entries, &entry)
-	}
-	return req, nil
-}
-
-// rpcHeader returns the header that this node's Raft puts on its requests.
-func (n *Node) rpcHeader() raft.RPCHeader {
-	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.server), Addr: []byte(n.cfg.Name)}
+	return n.changeVoters(ctx, removed, false)
 }
 
 // checkQuorumWithout returns an error unless a majority of the voters that remain after a removal

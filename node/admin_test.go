@@ -10,7 +10,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/fsm"
 )
 
 // isMember reports whether the leader's configuration has a node of that name.
@@ -45,7 +44,7 @@ func TestRemove(t *testing.T) {
 				gone = c.third(asked)
 			}
 			former := c.nodes[gone]
-			if err := asked.Remove(deadline(t, patience), gone); err != nil {
+			if _, err := asked.Remove(deadline(t, patience), gone); err != nil {
 				t.Fatal(err)
 			}
 			eventually(t, "it is forgotten", func() bool {
@@ -69,7 +68,7 @@ func TestRemove(t *testing.T) {
 			// Restarted with its old data, the removed node has no vote and no leader, and disturbs nobody.
 			term := c.leader().raft.CurrentTerm()
 			n := c.start(gone)
-			if err := n.Ready(); err == nil || n.inCluster() {
+			if err := n.Ready(); err == nil || !n.removed() {
 				t.Errorf("started again, it says that it is a member: %v", err)
 			}
 			if err := n.notLeader(); !strings.Contains(err.Error(), "has been removed") {
@@ -81,52 +80,6 @@ func TestRemove(t *testing.T) {
 				t.Errorf("term %d became %d", term, now)
 			}
 		})
-	}
-}
-
-// The leader completes a removal that was interrupted. It also removes the server again if it
-// reappears, which happens when a learner is promoted at the moment of its removal.
-func TestRemovalIsFinished(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, nil)
-	leader := c.leader()
-	gone, _ := leader.findServer(c.follower().cfg.Name)
-	isGone := func() bool { _, ok := leader.findServer(string(gone.Address)); return !ok }
-	err := leader.proposer.admin(deadline(t, patience), func(b *fsm.Batch) { b.AddBarNode(string(gone.Address), string(gone.ID), "another key") })
-	if err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the removal is finished", isGone)
-	c.kill(string(gone.Address))
-	if err := leader.raft.AddVoter(gone.ID, gone.Address, 0, patience).Error(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the server is removed again", func() bool {
-		if p := leader.departure.Load(); p != nil && time.Until(p.until) <= leader.roundTimeout() {
-			leader.keepConnected(p.name, 0) // skip the grace period
-		}
-		return isGone()
-	})
-	if barred := leader.fsm.Barred(); len(barred) != 1 || barred[0].Barred.IsZero() {
-		t.Errorf("barred: %+v", barred)
-	}
-}
-
-// A follower may forward a join request before it has revoked a removed node's certificate. The
-// leader cannot connect to a node with that certificate, and must not add it.
-func TestLeaderChecksRemovedNodeThatJoins(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, nil)
-	leader, gone := c.leader(), c.follower()
-	thief := joinRequest{Node: gone.nodeInfo()}
-	thief.Server = "another one"
-	if err := leader.Remove(deadline(t, patience), thief.ID); err != nil {
-		t.Fatal(err)
-	}
-	c.kill(thief.ID)
-	eventually(t, "the leader has barred the certificate", func() bool { return leader.departure.Load() == nil })
-	if err := c.follower().handleJoin(deadline(t, patience), thief); err == nil || c.isMember(thief.ID) {
-		t.Errorf("%v; the servers are %v", err, c.leader().servers())
 	}
 }
 
@@ -142,7 +95,7 @@ func TestRemovedNodeDoesNotLag(t *testing.T) {
 		return len(metrics)
 	}
 	eventually(t, "both followers are measured", func() bool { return measured() == 2 })
-	if err := leader.Remove(deadline(t, patience), c.follower().cfg.Name); err != nil {
+	if _, err := leader.Remove(deadline(t, patience), c.follower().cfg.Name); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "one follower is measured", func() bool { return measured() == 1 })
@@ -157,7 +110,7 @@ func TestRemoveKeepsQuorum(t *testing.T) {
 	alive := c.third(c.nodes[dead])
 	refused := func(name, why string) {
 		t.Helper()
-		err := c.leader().Remove(deadline(t, patience), name)
+		_, err := c.leader().Remove(deadline(t, patience), name)
 		if parley.CodeOf(err) != parley.CodeBadRequest || !strings.Contains(err.Error(), why) {
 			t.Errorf("removing %s: %v, want a refusal with %q", name, err, why)
 		}
@@ -169,10 +122,10 @@ func TestRemoveKeepsQuorum(t *testing.T) {
 	if len(leader.servers()) != 3 {
 		t.Fatalf("a refused removal changed the members: %v", leader.servers())
 	}
-	if err := leader.Remove(deadline(t, patience), dead); err != nil {
+	if _, err := leader.Remove(deadline(t, patience), dead); err != nil {
 		t.Fatalf("removing the dead one: %v", err)
 	}
-	if err := leader.Remove(deadline(t, patience), alive); err != nil {
+	if _, err := leader.Remove(deadline(t, patience), alive); err != nil {
 		t.Fatalf("two become one: %v", err)
 	}
 	c.kill(alive)

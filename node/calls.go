@@ -20,7 +20,8 @@ import (
 const (
 	callIdentify   = "identify"    // nothing → identity
 	callAnnounce   = "announce"    // parley.Node → nothing; leader only
-	callJoin       = "join"        // joinRequest → nothing; forwarded to the leader
+	callAdmit      = "admit"       // admitRequest → joinAnswer; leader only
+	callAddToken   = "add-token"   // adminRequest → nothing; forwarded to the leader
 	callTransfer   = "transfer"    // adminRequest → nothing; forwarded to the leader
 	callRemove     = "remove"      // adminRequest → nothing; forwarded to the leader
 	callUpgrade    = "upgrade"     // adminRequest → nothing; forwarded to the leader
@@ -37,11 +38,10 @@ const (
 // identity is a node's report of its own status. Any node can give it, even without a quorum.
 type identity struct {
 	parley.Node
-	Members []string          `json:"members"` // its --members flag, sorted
-	Servers map[string]string `json:"servers"` // its Raft configuration, name → server ID; empty outside a cluster
-	Leader  string            `json:"leader"`  // the name of the leader, as far as it knows
-	Last    uint64            `json:"last"`    // the last index in its log
-	Commit  uint64            `json:"commit"`  // the last index that it knows to be committed
+	Keys   []string `json:"keys"`   // the IDs of the keys that it has stored as trusted
+	Leader string   `json:"leader"` // the name of the leader, as far as it knows
+	Last   uint64   `json:"last"`   // the last index in its log
+	Commit uint64   `json:"commit"` // the last index that it knows to be committed
 
 	LastEntry store.EntryID `json:"last_entry"` // its newest entry that may have been acknowledged to a client
 	Committed store.EntryID `json:"committed"`  // the newest entry that it has applied
@@ -103,13 +103,13 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 			return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
 		}
 		return nil, n.handleAnnounce(ctx, m)
-	case callJoin:
-		var j joinRequest
-		if err := json.Unmarshal(body, &j); err != nil || j.ID != from && !j.Forwarded {
+	case callAdmit:
+		var a admitRequest
+		if err := json.Unmarshal(body, &a); err != nil {
 			return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
 		}
-		return nil, n.handleJoin(ctx, j)
-	case callTransfer, callRemove, callUpgrade, callErase:
+		return json.Marshal(newJoinAnswer(n.admit(ctx, a)))
+	case callTransfer, callRemove, callUpgrade, callErase, callAddToken:
 		return nil, n.handleAdmin(ctx, from, method, body)
 	}
 	return nil, parley.Errorf(parley.CodeUnsupported, "call %q", method)
@@ -119,8 +119,6 @@ func (n *Node) identity() identity {
 	l := n.leader.Load()
 	id := identity{
 		Node:         n.nodeInfo(),
-		Members:      sorted(n.cfg.Members),
-		Servers:      make(map[string]string),
 		Leader:       l.ID,
 		Last:         n.raft.LastIndex(),
 		Commit:       n.raft.CommitIndex(),
@@ -140,9 +138,11 @@ func (n *Node) identity() identity {
 	id.Version = n.fsm.Version()
 	id.LastEntry = n.store.EntryID(id.Last)
 	id.Committed = n.store.Committed()
+	for _, m := range n.trusted().Nodes {
+		id.Keys = append(id.Keys, m.Key)
+	}
 	suffrage := raft.Nonvoter
 	for _, s := range n.servers() {
-		id.Servers[string(s.Address)] = string(s.ID)
 		if s.ID == n.server {
 			suffrage = s.Suffrage
 		}

@@ -28,6 +28,8 @@ type cluster struct {
 
 const patience = wait.Timeout
 
+const joinSecret = "the secret of the tests"
+
 // calm is the heartbeat timeout in tests. It is long, so that a busy machine causes no elections.
 const calm = 5 * time.Second
 
@@ -55,7 +57,7 @@ func newCluster(t testing.TB, size int, tune func(*Config)) *cluster {
 func (c *cluster) config(name string) Config {
 	cfg := Config{
 		Name: name, Dir: filepath.Join(c.dir, name), Members: c.names, Network: c.f.port(name),
-		ClientAddr: name + ":3000", PeerAddr: name + ":7000", HeartbeatTimeout: calm,
+		ClientAddr: name + ":3000", PeerAddr: name + ":7000", HeartbeatTimeout: calm, JoinSecret: joinSecret,
 	}
 	if os.Getenv("PARLEY_TEST_LOG") != "" {
 		cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", name)
@@ -234,4 +236,9 @@ func inbox(t *testing.T, s parley.Service, user string) []parley.Message {
 		}
 		q.After = r.Messages[len(r.Messages)-1].ID
 	}
+}
+
+// rpcHeader returns the header that this node's Raft puts on its requests.
+func (n *Node) rpcHeader() raft.RPCHeader {
+	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.server), Addr: []byte(n.cfg.Name)}
 }

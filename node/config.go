@@ -14,6 +14,7 @@ import (
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/disk"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 // Network connects a node with the others. Nodes are addressed by name, and the network knows
@@ -27,11 +28,18 @@ type Network interface {
 	// Crashed delivers the name of a node whose process seems to have crashed: its connection was
 	// closed, and its port refuses new ones. A report may be late or wrong. The channel is never closed.
 	Crashed() <-chan string
-	// SetAddr tells the network the address of a node.
-	SetAddr(name, addr string)
-	// RevokeCerts makes the network refuse the named node's certificates that were issued before the
-	// given time. On that node, and on no other, Peer.Err then has CodePermissionDenied.
-	RevokeCerts(name string, before time.Time)
+	// SetKey sets the key with which this node identifies itself. It is called once, before the methods below.
+	SetKey(key trust.Key)
+	// SetNodes sets the keys and addresses of the other nodes. A connection exists only while each end's list
+	// has the other's key; those that no longer do are closed when SetNodes returns. If only the other
+	// end's list lacks the key, Peer.Err wraps a [trust.UnknownKeyError].
+	SetNodes(list trust.List)
+	// Join sends a request to a node whose key is not known, at to.Addr or at the address that is configured
+	// for to.Name. At the other end it reaches [Node.HandleJoin], if [Node.JoinSecret] has the secret of
+	// cred. Otherwise the error wraps trust.ErrCredential.
+	Join(ctx context.Context, to trust.Node, cred trust.Credential, request []byte) ([]byte, error)
+	// Probe returns nil if a process with the key of the given node accepts connections, whatever the lists say.
+	Probe(ctx context.Context, to trust.Node) error
 }
 
 // Peer is the connection to one other node.
@@ -54,7 +62,7 @@ type Peer interface {
 
 // Config configures a Node. Fields that are not marked as required may be left zero.
 type Config struct {
-	Name string // the node's name, as in its certificate; required
+	Name string // the node's name; required
 	Dir  string // the data directory, which is created if it is missing; required
 
 	// The node announces these to the rest of the cluster.
@@ -73,6 +81,12 @@ type Config struct {
 	// StartClosed makes a new cluster require logins and invitations from its first entry, if this node
 	// is its first leader. An existing or restored cluster keeps its policy. See docs/adr/0121.
 	StartClosed bool
+	// JoinSecret lets nodes without data learn each other's keys. It is a permanent token for the names in
+	// Members and in the cluster, of at least trust.MinSecretBytes. A node with data only checks it, so it can
+	// change at any time. If it is "", nodes can join only with a token; see [Node.AddToken].
+	JoinSecret string
+	// JoinSettings are passed to a node that joins, as the result of [Join].
+	JoinSettings map[string]string
 
 	// LogStageBytes is the size of the staging file, to which new log entries are written first.
 	// The default is 16 MiB. Tests use less.
@@ -179,6 +193,8 @@ func (c Config) validate() error {
 		return errors.New("node: Config.Dir is empty")
 	case c.Network == nil:
 		return errors.New("node: Config.Network is nil")
+	case c.JoinSecret != "":
+		return trust.CheckSecret(c.JoinSecret)
 	}
 	return nil
 }

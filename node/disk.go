@@ -43,7 +43,7 @@ func (n *Node) housekeeping(ctx context.Context) {
 		_ = n.store.FlushCommitted() // an error makes the node exit anyway
 		n.store.ReleasePages()
 		n.fsm.ReleasePages()
-		n.checkReplaced(ctx)
+		n.checkReplaced()
 		n.logWarnings(logged, time.Now())
 		n.activity.tick(time.Now())
 		keep := n.store.EntriesWithin(limit)

@@ -21,6 +21,7 @@ type durable struct {
 		WriteCommitted() error
 		SetSnapshot(index, term uint64)
 	}
+	storeNodes func() error // stores the list of trusted nodes if the state has another one
 }
 
 var (
@@ -37,6 +38,9 @@ func (d durable) ApplyBatch(logs []*raft.Log) []any {
 		return slices.Repeat([]any{err}, len(logs))
 	}
 	responses, onlyMessages := d.FSM.ApplyEntries(logs)
+	if err := d.storeNodes(); err != nil {
+		return slices.Repeat([]any{err}, len(logs))
+	}
 	if onlyMessages {
 		return responses
 	}
@@ -58,5 +62,5 @@ func (d durable) Restore(r io.ReadCloser) error {
 		return errors.Join(err, errors.New("the restored snapshot is missing"))
 	}
 	d.store.SetSnapshot(snapshots[0].Index, snapshots[0].Term)
-	return nil
+	return d.storeNodes()
 }

@@ -33,7 +33,7 @@ func TestNothingBeforeTheDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	d := durable{f, fakeDisk{make(chan error), make(chan uint64, 2)}}
+	d := durable{f, fakeDisk{make(chan error), make(chan uint64, 2)}, storeNoNodes}
 	log := &raft.Log{Index: 3, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{})}
 	done := make(chan any)
 	go func() { done <- d.Apply(log) }()
@@ -91,9 +91,11 @@ func TestRevocationIsRecordedBeforeItsResult(t *testing.T) {
 			}
 		}
 		disk := new(countingDisk)
-		durable{f, disk}.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Data: batch.Encode(time.Now())})
+		durable{f, disk, storeNoNodes}.Apply(&raft.Log{Index: uint64(i + 1), Term: 1, Data: batch.Encode(time.Now())})
 		if disk.writes != x.writes {
 			t.Errorf("%+v: %d writes, want %d", x.commands, disk.writes, x.writes)
 		}
 	}
 }
+
+func storeNoNodes() error { return nil }

@@ -15,23 +15,22 @@ import (
 )
 
 // runDuties does the leader's periodic work while this node leads. On a follower, it announces the
-// node's addresses to the leader. On every node, it keeps the network in step with the node table.
+// node's addresses to the leader.
 func (n *Node) runDuties(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	var learned []parley.Node
 	var d *duties
 	for {
 		l := n.leader.Load()
-		learned = n.updateAddrs(learned)
-		n.revokeRemoved()
 		switch {
 		case !l.Self:
 			d = nil
 			n.announce(ctx, l)
 		case d == nil:
 			n.lags.reset()
-			d = &duties{n: n, caughtUp: make(map[raft.ServerID]int), diskFull: n.fsm.Limits().DiskFull}
+			d = &duties{
+				n: n, caughtUp: make(map[raft.ServerID]int), keys: make(storedKeys), diskFull: n.fsm.Limits().DiskFull,
+			}
 			fallthrough
 		default:
 			d.run(ctx)
@@ -54,6 +53,7 @@ type duties struct {
 	nextRetention time.Time
 	catchUpIndex  uint64                // the commit index at the last poll, which a learner must reach
 	caughtUp      map[raft.ServerID]int // consecutive polls in which each learner had caught up
+	keys          storedKeys            // the keys that each server trusts
 	diskFull      bool                  // too few voters have disk space, so new messages are refused
 	shortPolls    int                   // consecutive polls with a full disk and no reachable majority with space
 }
@@ -87,15 +87,15 @@ func (d *duties) run(ctx context.Context) {
 		err = n.proposer.admin(ctx, func(b *fsm.Batch) {
 			b.Add(parley.Request{Command: parley.CreateRoom{Name: parley.Lobby}, As: &parley.Actor{Root: true}})
 		})
-		if err == nil {
+		if err == nil && n.fsm.SecretsExposedAt() == 0 { // after a recovery, replaceSecrets sets the key
 			err = n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddSetTicketKey(rand.Text()) })
 		}
 	}
 	if err == nil {
-		err = d.pruneNodeTable(ctx)
+		err = n.replaceSecrets(ctx)
 	}
 	if err == nil {
-		err = d.finishRemovals(ctx)
+		err = d.pruneNodeTable(ctx)
 	}
 	if err == nil && time.Now().After(d.nextPoll) {
 		d.nextPoll = time.Now().Add(pollInterval)
@@ -161,31 +161,6 @@ func (d *duties) pruneNodeTable(ctx context.Context) error {
 	return nil
 }
 
-// finishRemovals completes interrupted removals: of servers whose certificates are revoked, but that
-// are still in Raft's configuration. That happens if leadership changed during the removal, or if
-// the node was promoted to a voter at the same moment.
-func (d *duties) finishRemovals(ctx context.Context) error {
-	for _, m := range d.n.fsm.Barred() {
-		s, ok := d.n.findServer(m.ID)
-		switch {
-		case !ok:
-			d.n.metrics.behind.DeleteLabelValues(m.ID)
-			continue
-		case string(s.ID) != m.Server || d.n.departure.Load() != nil:
-			continue
-		case s.ID == d.n.server:
-			return d.n.Transfer(ctx)
-		}
-		if err := d.n.checkQuorumWithout(ctx, s); err != nil {
-			return err
-		}
-		if err := d.n.removeServer(ctx, s); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // poll asks all nodes for their progress, and promotes the learners that have caught up. If all
 // nodes have been running a newer binary for the given time, it upgrades the version of the state.
 // It also logs a warning if a follower stays behind.
@@ -193,6 +168,7 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 	n := d.n
 	servers := n.servers()
 	identities := n.identifyAll(ctx, serverNames(servers))
+	d.keys.record(identities)
 	for _, s := range servers {
 		id, ok := identities[string(s.Address)]
 		if s.ID == n.server {
@@ -213,10 +189,13 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 		if now, _ := n.findServer(id.ID); now != s { // it was removed or replaced in the meantime
 			continue
 		}
+		if len(d.keys.lacking(s.ID, servers)) > 0 { // "parley status" names them
+			continue
+		}
 		d.caughtUp[s.ID]++
 		if polls := d.caughtUp[s.ID]; polls >= promoteAfter {
 			// The promotion fails until the learner has copied the files, which can take long.
-			if _, err := n.changeVoters(ctx, s, true); err != nil && polls%promoteWarnEvery == promoteAfter {
+			if err := n.changeVoters(ctx, s, true); err != nil && polls%promoteWarnEvery == promoteAfter {
 				n.log.Warn("cannot make the learner a voter, retrying", "peer", id.ID, "error", err)
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"os"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/node"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/peer"
@@ -23,18 +22,19 @@ func Example() {
 	stop := func(name string) { nodes[name].Shutdown(ctx); peers[name].Close() }
 	dir, _ := os.MkdirTemp("", "parley-example-")
 	defer os.RemoveAll(dir)
-	certs.Init(dir)
+	addrs := make(map[string]string)
 	for _, name := range names {
-		certs.Issue(dir, name, "127.0.0.1")
-		peers[name], _ = peer.Listen(peer.Config{Name: name, Listen: "127.0.0.1:0", Certs: certs.Paths(dir, name)})
+		peers[name], _ = peer.Listen(peer.Config{Name: name, Listen: "127.0.0.1:0"})
+		addrs[name] = peers[name].Addr().String()
 	}
 	for _, name := range names {
-		for other, p := range peers {
-			peers[name].SetAddr(other, p.Addr().String())
+		for other, addr := range addrs {
+			peers[name].SetAddr(other, addr)
 		}
-		nodes[name], _ = node.Open(ctx, node.Config{Name: name, Dir: dir + "/" + name, Members: names,
-			Network: network{peers[name]}, PeerAddr: peers[name].Addr().String()})
-		peers[name].Serve(peer.Handler{Service: nodes[name].Local(), Call: nodes[name].HandleCall})
+		n, _ := node.Open(ctx, node.Config{Name: name, Dir: dir + "/" + name, Members: names,
+			JoinSecret: "a secret of 16 bytes or more", Network: network{peers[name]}, PeerAddr: addrs[name]})
+		peers[name].Serve(peer.Handler{Service: n.Local(), Call: n.HandleCall, JoinSecret: n.JoinSecret, Join: n.HandleJoin})
+		nodes[name] = n
 		defer stop(name)
 	}
 	session := parley.NewSession(nodes["n3"]) // every node forwards commands to the leader

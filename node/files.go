@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -101,30 +102,38 @@ func (n *Node) fileWarnings() (all []warning) {
 	return all
 }
 
-// changeVoters promotes a server to a voter if votes is set, and otherwise removes it. It refuses a
-// change after which a file could be lost, and returns the log index of the new configuration.
-func (n *Node) changeVoters(ctx context.Context, s raft.Server, votes bool) (index uint64, err error) {
+// changeVoters promotes a learner to a voter if votes is set, and otherwise removes a server. It refuses a
+// change after which a file could be lost.
+func (n *Node) changeVoters(ctx context.Context, s raft.Server, votes bool) error {
 	for {
 		// Waiting for an unreachable node may already have used up ctx's deadline.
 		prevIndex, err := n.files.CheckVoters(context.WithoutCancel(ctx), s.ID, votes)
 		if err != nil {
-			return 0, err
+			return err
 		}
-		var done raft.IndexFuture
 		if votes {
-			done = n.raft.AddVoter(s.ID, s.Address, prevIndex, n.roundTimeout())
-		} else {
-			done = n.raft.RemoveServer(s.ID, prevIndex, n.roundTimeout())
+			return n.promote(s, prevIndex)
 		}
-		if err = done.Error(); err == nil {
-			return done.Index(), nil
+		err = n.raft.RemoveServer(s.ID, prevIndex, n.roundTimeout()).Error()
+		if err == nil {
+			return nil
 		}
-		// Only a removal is retried after a concurrent change. A retried promotion could bring back
-		// a learner that the other change has removed.
-		if votes || !n.changedSince(ctx, prevIndex) {
-			return 0, n.proposeError(err)
+		if !n.changedSince(ctx, prevIndex) {
+			return n.proposeError(err)
 		}
 	}
+}
+
+// promote gives a learner its vote, if the configuration is still the one at prevIndex, and has the learner.
+// Raft would also add a server that is missing, and so bring back a key that has just been removed.
+func (n *Node) promote(learner raft.Server, prevIndex uint64) error {
+	if servers, index := n.fsm.Servers(); index != prevIndex || !slices.Contains(servers, learner) {
+		return errMembersChanged
+	}
+	if err := n.raft.AddVoter(learner.ID, learner.Address, prevIndex, n.roundTimeout()).Error(); err != nil {
+		return n.proposeError(err)
+	}
+	return nil
 }
 
 // changedSince reports whether Raft's configuration has changed since the one at the given log index.

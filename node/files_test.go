@@ -120,12 +120,15 @@ func TestRemovalWaitsForFiles(t *testing.T) {
 		return strings.Contains(r.Detail, "n3 lacks 1 file (5 B)") && strings.Contains(r.Detail, "too full for files")
 	})
 	remove := func(name string, left int) {
-		eventually(t, "the removal", func() bool { return n3.Remove(t.Context(), name) == nil || len(n3.servers()) == left })
+		eventually(t, "the removal", func() bool {
+			_, err := n3.Remove(t.Context(), name)
+			return err == nil || len(n3.servers()) == left
+		})
 		c.kill(name)
 	}
 	remove("n2", 2)
 	eventually(t, "the refusal", func() bool {
-		err := n3.Remove(t.Context(), "n1")
+		_, err := n3.Remove(t.Context(), "n1")
 		if err == nil {
 			t.Fatal("the only node with the file was removed")
 		}

@@ -206,36 +206,3 @@ func (n *Node) announce(ctx context.Context, l *leadership) {
 		n.log.Debug("cannot announce this node, retrying", "leader", leader, "error", err)
 	}
 }
-
-// updateAddrs passes the peer addresses in the node table on to the network, if the table differs
-// from learned. It returns the table, for the next call.
-func (n *Node) updateAddrs(learned []parley.Node) []parley.Node {
-	now := n.fsm.Nodes()
-	if slices.Equal(now, learned) {
-		return learned
-	}
-	for _, m := range now {
-		if m.ID != n.cfg.Name && m.Peer != "" {
-			n.cfg.Network.SetAddr(m.ID, m.Peer)
-		}
-	}
-	return now
-}
-
-// revokeRemoved has the network refuse the certificates of removed nodes. It spares a node whose
-// removal is still in progress, or that is in its grace period.
-func (n *Node) revokeRemoved() {
-	barred := n.fsm.Barred()
-	p := n.departure.Load() // read second, because a removal sets this before it records the revocation
-	held := p != nil && time.Now().Before(p.until)
-	for _, m := range barred {
-		s, ok := n.findServer(m.ID)
-		if ok && string(s.ID) == m.Server || held && p.name == m.ID {
-			continue
-		}
-		n.cfg.Network.RevokeCerts(m.ID, m.Barred)
-	}
-	if !held {
-		n.departure.CompareAndSwap(p, nil)
-	}
-}

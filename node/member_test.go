@@ -14,7 +14,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/auth"
 )
 
@@ -49,7 +48,8 @@ func TestWipedMember(t *testing.T) {
 
 	n = c.start(wiped, func(cfg *Config) { cfg.Join = true })
 	eventually(t, "the new server is a voter", func() bool {
-		return slices.ContainsFunc(c.leader().servers(), func(s raft.Server) bool { return s.ID == n.server && s.Suffrage == raft.Voter })
+		committed, _ := n.fsm.Servers()
+		return slices.ContainsFunc(committed, func(s raft.Server) bool { return s.ID == n.server && s.Suffrage == raft.Voter })
 	})
 	for _, s := range c.leader().servers() {
 		if string(s.ID) == former {
@@ -71,36 +71,21 @@ func TestWipedMember(t *testing.T) {
 	c.start(other[0])
 	c.kill(wiped)
 	n = c.start(wiped, func(cfg *Config) { cfg.Dir = old })
-	for _, asked := range c.all() {
-		eventually(t, "a warning that it has old data", func() bool {
-			r, err := asked.Get(deadline(t, patience), parley.Status{})
-			return err == nil && strings.Contains(r.Detail, wiped+": "+removedText)
-		})
-	}
+	eventually(t, "a warning that it has old data", func() bool {
+		r, err := n.Get(deadline(t, patience), parley.Status{})
+		return err == nil && strings.Contains(r.Detail, wiped+": "+removedText)
+	})
 	if err := n.Ready(); err == nil || err.Error() != removedText {
 		t.Errorf("health with old data: %v", err)
 	}
 }
 
-// A node cannot join under another node's name, or with a binary that is too old.
-func TestJoinIsRefusedToAnImpostor(t *testing.T) {
+// A node cannot announce another one, or make an unknown call.
+func TestBadCallsAreRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	leader := c.leader()
-	request := func(newest int) []byte {
-		return fmt.Appendf(nil, `{"id":%q,"server":"another","max_version":%d}`, c.follower().cfg.Name, newest)
-	}
-	if _, err := leader.HandleCall(deadline(t, patience), c.follower().cfg.Name, callJoin, request(fsm.Version-1)); parley.CodeOf(err) != parley.CodeUnsupported {
-		t.Errorf("joining with a program that is too old: %v", err)
-	}
-	body := request(fsm.Version)
-	_, err := leader.HandleCall(deadline(t, patience), c.follower().cfg.Name, callJoin, body)
-	if parley.CodeOf(err) != parley.CodeBadRequest || !strings.Contains(err.Error(), "alive") {
-		t.Errorf("joining under the name of a member that is alive: %v", err)
-	}
-	if _, err := leader.HandleCall(deadline(t, patience), "n9", callJoin, body); parley.CodeOf(err) != parley.CodeBadRequest {
-		t.Errorf("joining under the name of somebody else: %v", err)
-	}
+	body := fmt.Appendf(nil, `{"id":%q,"server":"another"}`, c.follower().cfg.Name)
 	if _, err := leader.HandleCall(deadline(t, patience), "n9", callAnnounce, body); parley.CodeOf(err) != parley.CodeBadRequest {
 		t.Errorf("announcing somebody else: %v", err)
 	}
@@ -121,10 +106,10 @@ func TestBootstrapNeedsAll(t *testing.T) {
 		}
 		time.Sleep(bootInterval) // there is no event to wait for, since nothing should happen
 	}
-	r, err := c.nodes["n1"].Get(deadline(t, patience), parley.Status{})
-	if err != nil || !strings.HasPrefix(r.Detail, "n1 is not in a cluster yet") || !strings.Contains(r.Detail, "n3 does not answer") {
-		t.Errorf("warnings: %q, %v", r.Detail, err)
-	}
+	eventually(t, "a warning that names the missing member", func() bool {
+		r, err := c.nodes["n1"].Get(deadline(t, patience), parley.Status{})
+		return err == nil && r.Detail == "n1 is not in a cluster yet: no link to n3"
+	})
 	odd := c.start("n3", func(cfg *Config) { cfg.Members = []string{"n1", "n3"} })
 	for _, n := range []*Node{c.nodes["n1"], c.nodes["n2"], odd} {
 		if err := n.bootstrap(context.Background()); err == nil || !strings.Contains(err.Error(), "was told") {
@@ -279,30 +264,4 @@ func TestStatusWarns(t *testing.T) {
 	check([]string{"n1", "n2"}, "n3 does not answer (interrupted: no link to n3): start it, or check its network; ", "n2: its certificate", "n2: the disk", "the nodes run different")
 	c.kill("n2")
 	check([]string{"n1"}, "nobody can write here, and only stale reads work: n1 reaches 1 of 3 nodes with a vote, 2 are needed; check its network, and start 1 of n2, n3; if", "n2 does not answer", "n3 does not answer")
-}
-
-// A node that is still catching up has an old configuration, or none. That lacks the node itself, and
-// others that have joined since. Neither of them has been removed.
-func TestCatchingUpIsNoRemoval(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, nil)
-	leader, name := c.leader(), c.follower().cfg.Name
-	c.kill(name)
-	joiner := c.start(name, patient, func(cfg *Config) {
-		cfg.Dir, cfg.Members = t.TempDir(), []string{name, "n9"} // it waits for n9, so only the test sends it entries
-	})
-	old := raft.Configuration{Servers: []raft.Server{{ID: "a founder", Address: "n8"}}}
-	joiner.link.Inject(&raft.AppendEntriesRequest{
-		RPCHeader: leader.rpcHeader(), Term: 1,
-		Entries: []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(old)}},
-	}, nil)
-	eventually(t, "it has a leader and an entry", func() bool {
-		return joiner.leader.Load().ID != "" && joiner.raft.LastIndex() == 1
-	})
-	if joiner.removed() {
-		t.Error("the joining node believes that it was removed")
-	}
-	if leader.othersSayReplaced(deadline(t, patience)) {
-		t.Error("a member believes that it was replaced")
-	}
 }

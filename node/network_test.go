@@ -1,15 +1,18 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"io"
+	"strings"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 // fabric is an in-memory network between the nodes of a test cluster. Tests cut and heal its links by
@@ -27,7 +30,10 @@ type port struct {
 	trans   *raft.InmemTransport
 	crashed chan string
 
-	node *Node // nil while the node is not running; guarded by f.mu
+	// These are guarded by f.mu.
+	node  *Node // nil while the node is not running
+	key   string
+	nodes trust.List
 }
 
 func newFabric() *fabric {
@@ -61,14 +67,34 @@ func (f *fabric) wire() {
 	}
 }
 
-func (f *fabric) up(a, b string) bool {
-	return !f.cut[[2]string{a, b}] && !f.cut[[2]string{b, a}] && f.ports[a].node != nil && f.ports[b].node != nil
+func (f *fabric) up(a, b string) bool { return f.check(a, b) == nil }
+
+// check returns why a has no connection to b, or nil. f.mu must be held.
+func (f *fabric) check(a, b string) error {
+	p, q := f.ports[a], f.ports[b]
+	if !f.reaches(a, b) || p.node == nil || q.node == nil {
+		return parley.Errorf(parley.CodeInterrupted, "no link to %s", b)
+	}
+	if err := p.nodes.Check(b, q.key); err != nil {
+		return err
+	}
+	if q.nodes.Check(a, p.key) != nil {
+		return &trust.UnknownKeyError{Index: q.nodes.Index}
+	}
+	return nil
+}
+
+func (f *fabric) reaches(a, b string) bool {
+	return f.ports[b] != nil && !f.cut[[2]string{a, b}] && !f.cut[[2]string{b, a}]
 }
 
 func (f *fabric) setNode(name string, n *Node) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ports[name].node = n
+	if n == nil {
+		f.ports[name].key = "" // a stopped node answers no probe
+	}
 	f.wire()
 }
 
@@ -106,11 +132,52 @@ func (f *fabric) tellCrash(name string) {
 	}
 }
 
-func (p *port) Transport() raft.Transport     { return p.trans }
-func (p *port) Crashed() <-chan string        { return p.crashed }
-func (p *port) SetAddr(string, string)        {}
-func (p *port) RevokeCerts(string, time.Time) {}
-func (p *port) Peer(name string) Peer         { return wirePeer{p.f, p.name, name} }
+func (p *port) Transport() raft.Transport { return p.trans }
+func (p *port) Crashed() <-chan string    { return p.crashed }
+func (p *port) Peer(name string) Peer     { return wirePeer{p.f, p.name, name} }
+
+func (p *port) SetKey(key trust.Key) {
+	p.f.mu.Lock()
+	defer p.f.mu.Unlock()
+	p.key = key.ID()
+}
+
+func (p *port) SetNodes(list trust.List) {
+	p.f.mu.Lock()
+	defer p.f.mu.Unlock()
+	p.nodes = list
+	p.f.wire()
+}
+
+// find returns the running node and the key at an address, or else of a name, whatever the lists say.
+func (p *port) find(to trust.Node) (n *Node, key string) {
+	host := cmp.Or(strings.TrimSuffix(to.Addr, ":7000"), to.Name)
+	p.f.mu.Lock()
+	defer p.f.mu.Unlock()
+	if !p.f.reaches(p.name, host) {
+		return nil, ""
+	}
+	return p.f.ports[host].node, p.f.ports[host].key
+}
+
+func (p *port) Join(ctx context.Context, to trust.Node, cred trust.Credential, request []byte) ([]byte, error) {
+	n, _ := p.find(to)
+	if n == nil {
+		return nil, fmt.Errorf("no link to %s", cmp.Or(to.Addr, to.Name))
+	}
+	if secret, ok := n.JoinSecret(cred.TokenID); !ok || secret != cred.Secret {
+		return nil, trust.ErrCredential
+	}
+	_, key := p.find(trust.Node{Name: p.name})
+	return n.HandleJoin(ctx, key, cred.TokenID, request), nil
+}
+
+func (p *port) Probe(_ context.Context, to trust.Node) error {
+	if _, key := p.find(to); key != to.Key {
+		return trust.ErrWrongKey
+	}
+	return nil
+}
 
 // wirePeer implements Peer for the link from one node to another.
 type wirePeer struct {
@@ -121,17 +188,16 @@ type wirePeer struct {
 func (w wirePeer) target() (*Node, bool) {
 	w.f.mu.Lock()
 	defer w.f.mu.Unlock()
-	if w.f.ports[w.to] == nil || !w.f.up(w.from, w.to) {
+	if !w.f.up(w.from, w.to) {
 		return nil, false
 	}
 	return w.f.ports[w.to].node, true
 }
 
 func (w wirePeer) Err() error {
-	if _, ok := w.target(); !ok {
-		return parley.Errorf(parley.CodeInterrupted, "no link to %s", w.to)
-	}
-	return nil
+	w.f.mu.Lock()
+	defer w.f.mu.Unlock()
+	return w.f.check(w.from, w.to)
 }
 
 func (w wirePeer) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {

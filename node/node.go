@@ -12,7 +12,7 @@
 //	trackLeader         keeps track of who leads (leader.go)
 //	runDuties           does the leader's periodic work: quotas, learners, retention (duties.go)
 //	sendNotifications   sends push notifications from the leader (notifications.go, package push)
-//	boot                forms or joins a cluster, and then exits (boot.go)
+//	boot                forms or joins a cluster, and then exits (boot.go; the other side is in admit.go)
 //	watchLeader         starts an election when the leader has crashed or is silent (crash.go, silence.go)
 //	pingNode            measures the round trip to one other node, for the timeouts (roundtrip.go, timeouts.go)
 //	housekeeping        compacts the log, and monitors disk space (disk.go)
@@ -93,7 +93,8 @@ type Node struct {
 	startedAfter  time.Time // the cluster's time had reached this before the node started
 
 	failedTransfers failedTransfers
-	departure       atomic.Pointer[departure] // the node that is being removed, or nil
+	nodes           trustedNodes
+	bootErr         atomic.Pointer[error] // why the last attempt to form or join a cluster failed, or nil
 
 	flushes    flushStats // the latency of log flushes
 	roundTrips roundTrips
@@ -160,6 +161,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.server = raft.ServerID(n.dir.Server)
+	n.cfg.Network.SetKey(n.dir.Key)
 	n.link, err = link.New(link.Config{
 		Inner:          n.cfg.Network.Transport(),
 		Server:         n.server,
@@ -201,13 +203,15 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.link.SetApplied(n.fsm.Applied)
 	n.link.SetVersion(n.fsm.Version)
 	n.link.SetDurable(n.store.Durable)
-	empty, err := n.reconcileLog()
-	if err != nil {
+	if err := n.reconcileLog(); err != nil {
 		return err
 	}
 	// Raft applies nothing until a leader says what is committed. A node that stays alone would be left at
 	// its checkpoint, and accept a token whose revocation it had already applied.
 	if err := applyLog(n.fsm, n.store.Log(), n.store.Committed().Index); err != nil {
+		return err
+	}
+	if err := n.loadNodes(); err != nil {
 		return err
 	}
 	if err := n.loadContact(); err != nil {
@@ -226,27 +230,26 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.startRaft(); err != nil {
 		return err
 	}
-	n.start(empty)
+	n.start()
 	return nil
 }
 
-// reconcileLog checks at startup that the log continues the checkpoint, and compacts it. It reports
-// whether the node has neither a checkpoint nor a log nor a vote.
-func (n *Node) reconcileLog() (empty bool, err error) {
+// reconcileLog checks at startup that the log continues the checkpoint, and compacts it.
+func (n *Node) reconcileLog() error {
 	snapshots, err := n.fsm.Snapshots().List()
 	if err != nil {
-		return false, err
+		return err
 	}
 	if len(snapshots) == 0 {
 		if err := n.store.Reconcile(0, 0); err != nil {
-			return false, err
+			return err
 		}
-		return n.store.Empty()
+		return n.store.ResetUnusedTerm()
 	}
 	if err := n.store.Reconcile(snapshots[0].Index, snapshots[0].Term); err != nil {
-		return false, err
+		return err
 	}
-	return false, n.compact(n.cfg.TrailingLogs)
+	return n.compact(n.cfg.TrailingLogs)
 }
 
 func (n *Node) startRaft() (err error) {
@@ -255,7 +258,7 @@ func (n *Node) startRaft() (err error) {
 	started := make(chan struct{})
 	go func() { // in its own goroutine, because a storage error terminates the goroutine that hits it
 		defer close(started)
-		n.raft, err = raft.NewRaft(n.raftConfig(), durable{n.fsm, n.store},
+		n.raft, err = raft.NewRaft(n.raftConfig(), durable{n.fsm, n.store, n.storeAppliedNodes},
 			n.entries, n.store.Stable(), n.fsm.Snapshots(), n.link)
 	}()
 	<-started
@@ -301,7 +304,7 @@ func (n *Node) raftConfig() *raft.Config {
 }
 
 // start runs the background goroutines.
-func (n *Node) start(empty bool) {
+func (n *Node) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	n.leaderReads = &readRounds{
@@ -320,7 +323,6 @@ func (n *Node) start(empty bool) {
 	n.push = push.New(push.Config{State: n.fsm, Now: n.Now, WebURL: n.cfg.WebURL, Logger: n.log, Metrics: n.metrics.reg})
 	n.metrics.registerNode(n)
 	n.refreshLeader()
-	n.revokeRemoved()
 	n.background(n.proposer.propose)
 	n.background(n.proposer.deliverResults)
 	n.background(func() { n.noticesOut.run(ctx) })
@@ -333,7 +335,7 @@ func (n *Node) start(empty bool) {
 	n.background(func() { n.trackContact(ctx) })
 	n.background(func() { n.reconcileFiles(ctx) })
 	n.background(func() { n.askPeers(ctx) })
-	if empty {
+	if n.needsBoot() {
 		n.background(func() { n.boot(ctx) })
 	}
 }
@@ -434,10 +436,19 @@ func (n *Node) withAdvice(err error) error {
 		return &adviceError{err,
 			"install the binary that the other nodes run, which 'parley status' shows, and start the node again"}
 	case errors.Is(err, ErrDamaged), errors.Is(err, fsm.ErrEntry):
-		return &adviceError{err, fmt.Sprintf("check this host's disk and memory; then move %s away and start node %s "+
-			"again with --join and an empty data directory, while the other nodes run", n.cfg.Dir, n.cfg.Name)}
+		return &adviceError{err, fmt.Sprintf("check this host's disk and memory; then move %s away, and %s, "+
+			"while the other nodes run", n.cfg.Dir, n.cfg.rejoinAdvice())}
 	}
 	return err
+}
+
+// rejoinAdvice says how this node can join again once its data directory is empty.
+func (c Config) rejoinAdvice() string {
+	if c.JoinSecret != "" {
+		return "start this node with --join"
+	}
+	return fmt.Sprintf("let this machine join again: on a member, run 'parley member remove %s' "+
+		"if it is still listed, and 'parley member add %[1]s'", c.Name)
 }
 
 // adviceError is an error together with what the operator should do about it.

@@ -92,7 +92,12 @@ func (g *voteGuard) learn(id identity) {
 // It retries with exponential backoff until each has answered once. It makes this node exit if a
 // majority has committed entries that conflict with its log.
 func (n *Node) askPeers(ctx context.Context) {
-	peers := n.peerNames() // also without a configuration: the data may be a copy from before this node joined
+	for n.trusted().Index == 0 { // nobody can be asked yet, and nobody can ask for a vote
+		if !pause.For(ctx, bootInterval/10) {
+			return
+		}
+	}
+	peers := n.peerNames() // also without a log: the data may be a copy from before this node got one
 	majority := (len(peers)+1)/2 + 1
 	conflicts := 0
 	for wait := 10 * time.Millisecond; ; wait = min(2*wait, time.Second) {
@@ -159,8 +164,8 @@ func (n *Node) errMissing(own store.EntryID, name string, theirs store.EntryID) 
 			"but %s has another log, with entry %d of term %d. Probably another node runs with an old copy of its data",
 			own.Index, own.Term, name, theirs.Index, theirs.Term),
 		fmt.Sprintf("keep %s, which has the messages. "+
-			"To go on with the data of the cluster, move it away and start this node with --join. "+
-			"To go back to the data of this node, stop the others and use 'parley recover' here", n.cfg.Dir),
+			"To go on with the data of the cluster, move it away and %s. "+
+			"To go back to the data of this node, stop the others and use 'parley recover' here", n.cfg.Dir, n.cfg.rejoinAdvice()),
 	}
 }
 

@@ -31,8 +31,9 @@ type RecoverConfig struct {
 }
 
 // Recover makes a node the only member of a new generation of its cluster. It applies the whole log,
-// including entries that may not have been committed. It returns the directory in which the previous
-// data remains, or "" if there was none. See docs/adr/0072.
+// including entries that may not have been committed. The node keeps its key, and trusts no other one
+// and no join token. It returns the directory in which the previous data remains, or "" if there was none.
+// See docs/adr/0072.
 func Recover(cfg RecoverConfig) (previous string, err error) {
 	if cfg.Clock == nil {
 		cfg.Clock = time.Now
@@ -106,6 +107,10 @@ func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 	}
 	server := raft.Server{ID: raft.ServerID(next.Server), Address: raft.ServerAddress(cfg.Name)}
 	if err := f.BeginGeneration(server, cfg.Clock(), cfg.RevokeTokens); err != nil {
+		return err
+	}
+	list, _ := f.TrustedNodes()
+	if err := next.SetNodes(list); err != nil {
 		return err
 	}
 	s, err := next.OpenStore(store.Config{Timeout: diskTimeout})
@@ -184,7 +189,7 @@ func (n *Node) CheckGeneration(other string, generation uint64) error {
 	err := &adviceError{
 		fmt.Errorf("%s has data of generation %d, this node of generation %d: this data was replaced by a restore",
 			other, generation, n.Generation()),
-		fmt.Sprintf("move %s away, and start this node with --join", n.cfg.Dir),
+		fmt.Sprintf("move %s away, and %s", n.cfg.Dir, n.cfg.rejoinAdvice()),
 	}
 	n.exitReplaced(err)
 	return err

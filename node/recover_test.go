@@ -71,7 +71,7 @@ func TestRecover(t *testing.T) {
 
 	last := c.nodes["n1"]
 	for _, name := range c.names[1:] {
-		if err := last.Remove(deadline(t, patience), name); err != nil {
+		if _, err := last.Remove(deadline(t, patience), name); err != nil {
 			t.Fatal(err)
 		}
 		c.kill(name)

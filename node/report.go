@@ -108,7 +108,7 @@ func (r *reporter) pollServers() {
 func (r *reporter) pollLinks(now time.Time) {
 	names := slices.Collect(maps.Keys(r.servers))
 	if len(names) == 0 {
-		names = r.n.cfg.Members
+		names = r.n.trusted().Names()
 	}
 	links := make(map[string]*linkReport)
 	for _, name := range names {

@@ -120,7 +120,7 @@ func (r *roundTrips) record(name string, sample time.Duration) bool {
 func (n *Node) peerNames() []string {
 	names := serverNames(n.servers())
 	if len(names) == 0 {
-		names = slices.Clone(n.cfg.Members)
+		names = n.trusted().Names()
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return name == n.cfg.Name })
 }

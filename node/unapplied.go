@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"sync"
 
 	"github.com/parley-chat/parley"
@@ -46,7 +47,7 @@ func (n *Node) Unapplied(ctx context.Context) ([]string, error) {
 }
 
 // handleApplied returns nil once this node has applied the entry whose index is in body, and would apply
-// it again after a power loss.
+// it again after a power loss. If the entry removes a node, this one no longer trusts it.
 func (n *Node) handleApplied(ctx context.Context, body []byte) error {
 	var index uint64
 	if err := json.Unmarshal(body, &index); err != nil {
@@ -59,7 +60,7 @@ func (n *Node) handleApplied(ctx context.Context, body []byte) error {
 	}
 	// In a goroutine that Shutdown waits for, and that a disk error may terminate.
 	flushed := make(chan error, 1)
-	if !n.background(func() { flushed <- n.store.FlushCommitted() }) {
+	if !n.background(func() { flushed <- errors.Join(n.storeAppliedNodes(), n.store.FlushCommitted()) }) {
 		return errStopping
 	}
 	select {

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 // warning is a problem that needs an operator's attention. "parley status" shows it.
@@ -92,16 +92,37 @@ func (n *Node) aloneSinceRecovery() bool {
 // error, if any. The warning never advises deleting the node's data, which may well be intact.
 // A node with damaged data says so itself when it starts.
 func unreachableWarning(name string, err error) string {
-	if bad, ok := errors.AsType[x509.CertificateInvalidError](err); ok && bad.Reason == x509.Expired {
-		return name + " cannot join the others, because its certificate has expired or its clock is wrong: " +
-			"renew it with 'parley certs renew'"
+	if _, ok := errors.AsType[*trust.UnknownKeyError](err); ok {
+		return name + " runs, but does not know the key of this node: if that lasts and this node is a member, " +
+			name + " has an old copy of its data; let a node lead that it knows, with 'parley admin transfer', or replace it"
 	}
 	reason := ""
 	if err != nil {
-		reason = " (" + strings.ReplaceAll(err.Error(), "\n", "; ") + ")" // each warning is one line
+		reason = " (" + oneLine(err) + ")"
 	}
 	return name + " does not answer" + reason + ": start it, or check its network; " +
 		`if its machine is lost, see "Replace a node" in docs/operations.md`
+}
+
+// oneLine returns the text of an error without line breaks, which separate warnings.
+func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
+
+// learnerWarnings names the nodes that keep a running learner from getting its vote; see storedKeys.lacking.
+func learnerWarnings(servers []raft.Server, identities map[string]identity) (all []warning) {
+	keys := make(storedKeys)
+	keys.record(identities)
+	for _, s := range servers {
+		if _, runs := identities[string(s.Address)]; s.Suffrage == raft.Voter || !runs {
+			continue
+		}
+		for _, name := range keys.lacking(s.ID, servers) {
+			if _, runs := identities[name]; !runs { // one that runs stores the key in a moment
+				all = append(all, warning{nodeDown, fmt.Sprintf("%s gets no vote until %s has stored its key: "+
+					"start %[2]s, or run 'parley member remove %[2]s' if it is lost", s.Address, name)})
+			}
+		}
+	}
+	return all
 }
 
 // clusterWarnings returns the problems that show only when the nodes' reports are compared, such as
@@ -136,17 +157,22 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 				`if their machines are lost for good, see "Recover" in docs/operations.md; its data is as of %s UTC`,
 			n.describeAlone(), n.cfg.Name, up, voters, need, need-up, strings.Join(missing, ", "),
 			n.upToDate().UTC().Format(time.DateTime))})
+	case n.trusted().Index == 0: // it has no connections, so it knows nothing about the others
+		why := "it is looking for the other members"
+		if err := n.bootErr.Load(); err != nil {
+			why = oneLine(*err)
+		}
+		return []warning{{noMajority, n.cfg.Name + " is not in a cluster yet: " + why}}
 	case voters == 0:
-		all = append(all, warning{noMajority, n.cfg.Name + " is not in a cluster yet: its log says what it waits for"})
+		all = append(all, warning{noMajority, n.cfg.Name + " is not in a cluster yet: it waits for its leader"})
 	}
 	if n.aloneSinceRecovery() {
-		for _, name := range sorted(n.cfg.Members) {
-			if name != n.cfg.Name {
-				all = append(all, warning{nodeDown,
-					name + " is in --members, but not in the cluster: start it with an empty data directory and --join"})
-			}
+		for _, name := range n.otherMembers() {
+			all = append(all, warning{nodeDown,
+				name + " is in --members, but not in the cluster: start it with an empty data directory and --join"})
 		}
 	}
+	all = append(all, learnerWarnings(n.servers(), identities)...)
 	for _, name := range names {
 		id, ok := identities[name]
 		switch {

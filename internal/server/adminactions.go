@@ -28,8 +28,13 @@ func (v *server) nodeActions() map[string]adminAction {
 			// A far follower may not have heard of the new leader yet.
 			return map[string]string{"leader": cmp.Or(a.Node, leader.ID)}, err
 		},
+		"member-add": func(ctx context.Context, a AdminArgs) (any, error) {
+			token, err := v.node.AddToken(ctx, a.Node)
+			return AdminJoinToken{a.Node, token.Text(), token.Expires}, err
+		},
 		"member-remove": func(ctx context.Context, a AdminArgs) (any, error) {
-			return map[string]string{"removed": a.Node}, v.node.Remove(ctx, a.Node)
+			removal, err := v.node.Remove(ctx, a.Node)
+			return AdminRemoval{a.Node, removal.Remaining, append([]string{}, removal.Unaware...)}, err // [] in JSON
 		},
 		"unapplied": func(ctx context.Context, _ AdminArgs) (any, error) {
 			nodes, err := v.node.Unapplied(ctx)
@@ -60,6 +65,20 @@ type AdminStatus struct {
 	Version string `json:"version"`
 	Drained bool   `json:"drained"`
 	ClusterStatus
+}
+
+// AdminJoinToken is the result of the action "member-add".
+type AdminJoinToken struct {
+	Node    string    `json:"node"`
+	Token   string    `json:"token"` // for [ParseJoinToken]
+	Expires time.Time `json:"expires"`
+}
+
+// AdminRemoval is the result of the action "member-remove"; see [node.Removal].
+type AdminRemoval struct {
+	Removed   string   `json:"removed"`
+	Remaining []string `json:"remaining"`
+	Unaware   []string `json:"unaware"` // remaining nodes that may still trust the removed one
 }
 
 // AdminUnapplied is the result of the action "unapplied".

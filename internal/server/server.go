@@ -116,10 +116,6 @@ func Run(ctx context.Context, log *slog.Logger, s Settings) error {
 // start opens the listeners and the node. It serves clients only once the node is open.
 func (v *server) start(ctx context.Context) (err error) {
 	s := v.settings
-	files, err := certs.Load(s.Certs, s.Node.Name)
-	if err != nil {
-		return err
-	}
 	if v.ops, err = listenOps(s.OpsListen, v.reg, v.log); err != nil {
 		return err
 	}
@@ -132,7 +128,7 @@ func (v *server) start(ctx context.Context) (err error) {
 		return err
 	}
 	if v.peers, err = peer.Listen(peer.Config{
-		Name: s.Node.Name, Listen: s.PeerListen, Certs: files, Addrs: s.Peers, MaxFrame: s.maxFrame(), Logger: v.log,
+		Name: s.Node.Name, Listen: s.PeerListen, Addrs: s.Peers, MaxFrame: s.maxFrame(), Logger: v.log,
 	}); err != nil {
 		return err
 	}
@@ -152,6 +148,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	v.irc = v.newIRC()
 	v.peers.Serve(peer.Handler{
 		Service: v.node.Local(), Call: v.handleCall, Files: v.node.HandleFiles,
+		JoinSecret: v.node.JoinSecret, Join: v.node.HandleJoin,
 		Generation: v.node.Generation, CheckGeneration: v.node.CheckGeneration,
 	})
 	var n opsNode = v.node
@@ -237,6 +234,8 @@ func (v *server) nodeConfig() node.Config {
 	cfg := v.settings.Node
 	cfg.PeerAddr = v.settings.Peers[cfg.Name]
 	cfg.Members = slices.Sorted(maps.Keys(v.settings.Peers))
+	cfg.JoinSecret = v.settings.JoinSecret
+	cfg.JoinSettings = map[string]string{settingDomain: v.settings.Domain, settingACME: v.settings.ACME}
 	cfg.Network = network{v.peers}
 	cfg.Warnings = v.certificateWarnings
 	cfg.Public = slices.ContainsFunc([]string{v.settings.ClientListen, v.settings.IRCListen, v.settings.IRCTLSListen}, isPublic)

@@ -19,7 +19,7 @@ const (
 // Settings configure a node and its listeners. Start with [DefaultSettings].
 type Settings struct {
 	// Node configures the replicated part. [Run] sets PeerAddr, Public, WebURL, Members, Network,
-	// StartClosed, Warnings, BinaryVersion, Logger and Metrics.
+	// JoinSecret, JoinSettings, StartClosed, Warnings, BinaryVersion, Logger and Metrics.
 	Node  node.Config
 	Peers map[string]string // peer address of every node in the cluster, by name
 	Certs string            // directory with ca.pem and the node's certificate and key

@@ -8,13 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
 	"syscall"
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/certs"
+	"github.com/parley-chat/parley/internal/trust"
 	"github.com/parley-chat/parley/wire/mux"
 
 	"github.com/parley-chat/parley/internal/pause"
@@ -92,6 +93,17 @@ func (n *Network) endHandshake(raw net.Conn) error {
 // serve does the handshake of a connection, and then serves it.
 func (n *Network) serve(raw net.Conn) {
 	c, err := n.handshake(raw)
+	if err == nil && c.kind == kindJoin {
+		err = n.serveJoin(c.Conn)
+		raw.Close()
+		if err = cmp.Or(n.endHandshake(raw), err); err != nil {
+			n.logRefusal(raw.RemoteAddr(), err)
+		}
+		return
+	}
+	if err == nil {
+		err = raw.SetDeadline(time.Time{})
+	}
 	err = cmp.Or(n.endHandshake(raw), err)
 	if err == nil && !n.track(c) {
 		err = net.ErrClosed
@@ -116,7 +128,8 @@ func (n *Network) serve(raw net.Conn) {
 }
 
 // handshake authenticates the other node and reads what the connection is for. It reads no
-// byte of Raft and no frame before it has checked the certificate and the preface.
+// byte of Raft and no frame before it has checked the key and the preface. It leaves the
+// deadline of the handshake in place.
 func (n *Network) handshake(raw net.Conn) (*conn, error) {
 	if err := raw.SetDeadline(time.Now().Add(n.cfg.HandshakeTimeout)); err != nil {
 		return nil, err
@@ -125,46 +138,46 @@ func (n *Network) handshake(raw net.Conn) (*conn, error) {
 		return nil, err
 	}
 	s := &socket{Conn: raw}
-	t := tls.Server(s, n.source.Accept())
+	t := tls.Server(s, n.tls)
 	if err := t.HandshakeContext(n.ctx); err != nil {
 		return nil, err
 	}
-	name, err := certs.PeerName(t.ConnectionState())
-	if err != nil {
-		return nil, err
-	}
+	key := remoteKey(t)
 	p, err := readPreface(t)
-	if err == nil {
-		err = errors.Join(n.checkPreface(p, name), n.checkCert(name, t.ConnectionState()))
-	}
 	if err == nil && p.kind != kindRaft {
-		if err = n.awaitServe(); err == nil {
-			err = n.handler.CheckGeneration(name, p.generation)
-		}
+		err = n.awaitServe()
 	}
-	if err := errors.Join(err, writeAnswer(t, n.generation(), err)); err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
+	list := n.trusted()
+	if err == nil && p.kind != kindJoin {
+		err = n.checkPreface(p, key, list)
 	}
-	if err := raw.SetDeadline(time.Time{}); err != nil {
-		return nil, err
+	if err := errors.Join(err, writeAnswer(t, n.generation(), list.Index, err)); err != nil {
+		return nil, fmt.Errorf("%.80q with key %s: %w", p.from, key, err)
 	}
-	return &conn{Conn: t, raw: s, n: n, node: name, kind: p.kind, inbound: true}, nil
+	return &conn{Conn: t, raw: s, n: n, node: p.from, key: key, kind: p.kind, inbound: true}, nil
 }
 
-// checkPreface returns an error if the connection is refused. name is from the certificate.
-func (n *Network) checkPreface(p preface, name string) error {
-	switch {
-	case p.from != name:
-		return fmt.Errorf("the node says that it is %q, but its certificate is for %s", p.from, name)
-	case name == n.cfg.Name:
-		return fmt.Errorf("another node uses the name of this one, %s", name)
-	case p.kind != kindRaft && p.kind != kindForward && p.kind != kindFiles:
+// checkPreface returns an error if the connection of the node with the given key is refused.
+func (n *Network) checkPreface(p preface, key string, list trust.List) error {
+	switch node, ok := list.ByKey(key); {
+	case list.Index == 0:
+		return errStarting
+	case !ok:
+		return errUnknownKey
+	case p.from != node.Name:
+		return fmt.Errorf("the node says that it is %q, but its key is that of %s", p.from, node.Name)
+	case node.Name == n.cfg.Name:
+		return fmt.Errorf("another node uses the key of this one, %s", node.Name)
+	case p.kind == kindRaft:
+		return nil
+	case p.kind != kindForward && p.kind != kindFiles:
 		return fmt.Errorf("unknown kind of connection (%v): that node may have a newer version", p.kind)
 	}
-	return nil
+	return n.handler.CheckGeneration(p.from, p.generation)
 }
 
-// errStarting refuses forwarding connections until Serve is called.
+// errStarting refuses all connections until this node has its key and a list of nodes, and those that
+// are not for Raft until Serve is called.
 var errStarting = errors.New("the node is still starting")
 
 // awaitServe waits until Serve is called.
@@ -226,7 +239,11 @@ func (n *Network) logRefusal(from net.Addr, err error) {
 		n.log.Debug("connection to the peer port refused", "from", from, "error", err)
 		return
 	}
+	level := slog.LevelWarn
+	if errors.Is(err, errUnknownKey) { // normal for a moment after every join and removal
+		level = slog.LevelInfo
+	}
 	if ok, dropped := n.logLines.Allow(time.Now()); ok {
-		n.log.Warn("connection to the peer port refused", "from", from, "error", err, "unlogged_before", dropped)
+		n.log.Log(n.ctx, level, "connection to the peer port refused", "from", from, "error", err, "unlogged_before", dropped)
 	}
 }

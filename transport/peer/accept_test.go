@@ -17,8 +17,7 @@ import (
 // of a node.
 func TestAttackersKeepNoNodeOut(t *testing.T) {
 	const most = 8
-	dir := authority(t, "n1", "n2")
-	n1, log := listen(t, dir, "n1", func(c *Config) { c.MaxHandshakes, c.HandshakeTimeout = most, time.Hour })
+	n1, log := listen(t, "n1", func(c *Config) { c.MaxHandshakes, c.HandshakeTimeout = most, time.Hour })
 	connect := func(from byte) net.Conn {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, from)}}
 		c, err := d.Dial("tcp", n1.Addr().String())
@@ -44,7 +43,7 @@ func TestAttackersKeepNoNodeOut(t *testing.T) {
 	connect(4)
 	drainUntilClosed(t, greedy[0])
 	eventually(t, "a line about it", func() bool { return len(log.lines("limit 8 for all")) == 1 })
-	n2, _ := listen(t, dir, "n2")
+	n2, _ := listen(t, "n2")
 	introduced(n1, n2)
 	n1.Serve(Handler{})
 	eventually(t, "the node is connected", func() bool { return n2.Peer("n1").Err() == nil })
@@ -58,10 +57,9 @@ func TestAttackersKeepNoNodeOut(t *testing.T) {
 func TestForwardingWaitsForServe(t *testing.T) {
 	t.Parallel()
 	const limit = time.Second
-	dir := authority(t, "n1", "n2")
 	eventually(t, "a try in which no handshake is late", func() bool {
-		n1, _ := listen(t, dir, "n1")
-		n2, log := listen(t, dir, "n2", func(c *Config) { c.HandshakeTimeout = limit })
+		n1, _ := listen(t, "n1")
+		n2, log := listen(t, "n2", func(c *Config) { c.HandshakeTimeout = limit })
 		began := time.Now()
 		n1.SetAddr("n2", n2.Addr().String())
 		_, err := n1.Peer("n2").Call(t.Context(), "m", nil)
@@ -82,9 +80,8 @@ func TestForwardingWaitsForServe(t *testing.T) {
 // TestGenerations wants both nodes to hear of the other one's generation, whoever connects, and also
 // if the connection was made before Serve.
 func TestGenerations(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	heard := make(chan string, 64)
 	handler := func(name string, generation uint64) Handler {
 		h := fake()
@@ -110,8 +107,7 @@ func TestGenerations(t *testing.T) {
 }
 
 func TestProbesAreNotLogged(t *testing.T) {
-	dir := authority(t, "n1")
-	n1, log := listen(t, dir, "n1")
+	n1, log := listen(t, "n1")
 	c, err := net.Dial("tcp", n1.Addr().String())
 	must(t, err)
 	c.Close()
@@ -138,7 +134,7 @@ func TestPreface(t *testing.T) {
 			t.Errorf("%d bytes of %d were enough", i, len(whole))
 		}
 	}
-	must(t, writeAnswer(&buf, 7, errors.New(strings.Repeat("because ", 99))))
+	must(t, writeAnswer(&buf, 7, 1, errors.New(strings.Repeat("because ", 99))))
 	buf.Next(len("rest"))
 	if generation, err := readAnswer(&buf); generation != 7 || err == nil ||
 		!strings.Contains(err.Error(), "because because") || buf.Len() != 0 {

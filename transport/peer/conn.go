@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -21,6 +22,7 @@ type conn struct {
 	raw     *socket // beneath TLS
 	n       *Network
 	node    string
+	key     string // the ID of the key that the node has proved
 	kind    kind
 	inbound bool // the other node has dialed
 
@@ -142,18 +144,25 @@ func (n *Network) dial(ctx context.Context, name string, k kind) (*conn, error) 
 	return n.dialAs(ctx, name, k, n.isFar(name))
 }
 
+// farFactor multiplies Config.DialTimeout for a node that is far away, or whose distance is unknown. Long
+// lines lose packets, and TCP resends a lost SYN only after a second.
+const farFactor = 3
+
 // errSlowHandshake means that an address has accepted the connection, but TLS and the preface took too long.
 var errSlowHandshake = fmt.Errorf("no handshake in time: %w", context.DeadlineExceeded)
 
 // dialAs is like dial, but the caller says whether the node gets the time of a far one.
 func (n *Network) dialAs(ctx context.Context, name string, k kind, far bool) (*conn, error) {
+	if _, ok := n.trusted().ByName(name); !ok {
+		return nil, fmt.Errorf("%s is not in this node's list of nodes", name)
+	}
 	addrs := n.addrs.addrs(name)
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("no address known for %s", name)
 	}
 	timeout := n.cfg.DialTimeout
 	if far {
-		timeout *= 3 // long lines lose packets, and TCP resends a lost SYN only after a second
+		timeout *= farFactor
 	}
 	var errs []error
 	for _, addr := range addrs {
@@ -167,32 +176,16 @@ func (n *Network) dialAs(ctx context.Context, name string, k kind, far bool) (*c
 	return nil, errors.Join(errs...)
 }
 
-// dialAddr tries one address. TCP's handshake must end within timeout, and shows how far away the node is. TLS
-// and the preface need two more round trips, so they get four on top of timeout.
+// dialAddr tries one address of a node.
 func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, timeout time.Duration) (*conn, error) {
-	begun := time.Now()
-	d := net.Dialer{Timeout: timeout, KeepAliveConfig: keepAlive()}
-	tcp, err := d.DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	timeout = min(timeout+4*time.Since(begun), n.cfg.HandshakeTimeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errSlowHandshake)
-	defer cancel()
-	raw := &socket{Conn: tcp}
-	stop := context.AfterFunc(ctx, func() { raw.Close() })
-	t := tls.Client(raw, n.source.Dial(name))
-	if err = failFast(tcp); err == nil {
-		err = n.sendPreface(ctx, t, name, k)
-	}
-	if !stop() {
-		err = context.Cause(ctx)
+	t, raw, err := n.connect(ctx, addr, timeout, func(t *tls.Conn) error { return n.sendPreface(t, name, k) })
+	if op, ok := err.(*net.OpError); ok && op.Op == "dial" {
+		return nil, err // it names the address
 	}
 	if err != nil {
-		raw.Close()
 		return nil, fmt.Errorf("%s at %s: %w", name, addr, err)
 	}
-	c := &conn{Conn: t, raw: raw, n: n, node: name, kind: k}
+	c := &conn{Conn: t, raw: raw, n: n, node: name, key: remoteKey(t), kind: k}
 	if !n.track(c) {
 		raw.Close()
 		return nil, net.ErrClosed
@@ -200,24 +193,52 @@ func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, timeo
 	return c, nil
 }
 
-// sendPreface authenticates both ends, sends the preface, and waits for the answer.
-func (n *Network) sendPreface(ctx context.Context, t *tls.Conn, name string, k kind) error {
-	if err := t.HandshakeContext(ctx); err != nil {
-		return err
+// connect opens a TLS connection with any key, and calls greet, which decides whether to keep it. TCP's
+// handshake must end within timeout, and shows how far away the node is. TLS and greet need up to three more
+// round trips, so they get four on top of timeout.
+func (n *Network) connect(
+	ctx context.Context, addr string, timeout time.Duration, greet func(*tls.Conn) error,
+) (*tls.Conn, *socket, error) {
+	begun := time.Now()
+	d := net.Dialer{Timeout: timeout, KeepAliveConfig: keepAlive()}
+	tcp, err := d.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, nil, err
 	}
-	if err := n.checkCert(name, t.ConnectionState()); err != nil {
-		// Not wrapped: CodePermissionDenied from a dial means that this node's own certificate is revoked.
-		return errors.New(err.Error())
+	timeout = min(timeout+4*time.Since(begun), n.cfg.HandshakeTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errSlowHandshake)
+	defer cancel()
+	raw := &socket{Conn: tcp}
+	stop := context.AfterFunc(ctx, func() { raw.Close() })
+	t := tls.Client(raw, n.tls)
+	if err = failFast(tcp); err == nil {
+		err = t.HandshakeContext(ctx)
+	}
+	if err == nil {
+		err = greet(t)
+	}
+	if !stop() {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		raw.Close()
+		return nil, nil, err
+	}
+	return t, raw, nil
+}
+
+// sendPreface checks the key of the other end, sends the preface, and waits for the answer.
+func (n *Network) sendPreface(t *tls.Conn, name string, k kind) error {
+	if err := n.trusted().Check(name, remoteKey(t)); err != nil {
+		return err
 	}
 	werr := preface{generation: n.generation(), kind: k, from: n.cfg.Name}.write(t)
 	generation, err := readAnswer(t)
-	if err != nil {
-		return err // more exact than werr: TLS 1.3 reports a rejected certificate here
+	err = cmp.Or(err, werr) // the first is more exact: TLS 1.3 reports a rejected certificate there
+	if k == kindForward {   // also after a refusal: a recovered node trusts none of the old ones
+		err = cmp.Or(n.checkGeneration(name, generation), err)
 	}
-	if k == kindForward {
-		werr = errors.Join(werr, n.checkGeneration(name, generation))
-	}
-	return werr
+	return err
 }
 
 // generation returns the generation of this node's data, or 0 before Serve.
@@ -233,6 +254,9 @@ func (n *Network) generation() uint64 {
 func (n *Network) checkGeneration(node string, generation uint64) error {
 	if n.isServing() {
 		return n.handler.CheckGeneration(node, generation)
+	}
+	if generation == 0 { // it cannot be later than this node's
+		return nil
 	}
 	n.spawn(func() {
 		select {
@@ -254,7 +278,7 @@ func (n *Network) isServing() bool {
 }
 
 // track adds a connection to the Network. It returns false if the Network is closed, or if the other
-// node's certificate has become invalid since the handshake.
+// node has left the list since the handshake.
 func (n *Network) track(c *conn) bool {
 	n.mu.Lock()
 	open := !n.closed
@@ -262,7 +286,7 @@ func (n *Network) track(c *conn) bool {
 		n.conns[c] = struct{}{}
 	}
 	n.mu.Unlock()
-	if open && n.checkCert(c.node, c.ConnectionState()) != nil { // closeConns catches any later revocation
+	if open && n.trusted().Check(c.node, c.key) != nil { // SetNodes catches any later removal
 		c.Close()
 		return false
 	}

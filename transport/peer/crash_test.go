@@ -15,7 +15,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
@@ -56,10 +55,9 @@ func suspected(t testing.TB, n *Network, node string) {
 }
 
 func TestCrashIsReportedOnce(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
+	n1, _ := listen(t, "n1")
 	n1.Serve(fake())
-	n2, _ := listen(t, dir, "n2")
+	n2, _ := listen(t, "n2")
 	addr := n2.Addr()
 	for round := range 3 {
 		introduced(n1, n2)
@@ -75,15 +73,14 @@ func TestCrashIsReportedOnce(t *testing.T) {
 		}
 		n1.raft.CloseStreams()
 		none(t, n1)
-		n2, _ = listen(t, dir, "n2", at(addr))
+		n2, _ = listen(t, "n2", at(addr))
 	}
 }
 
 // A follower may have only connections that the leader has made.
 func TestCrashSeenOnInboundConnectionOnly(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2") // nobody calls Serve: it takes no forwarding connections
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2") // nobody calls Serve: it takes no forwarding connections
 	answerRaft(t, n1)
 	introduced(n1, n2)
 	must(t, vote(n2, "n1"))
@@ -98,9 +95,8 @@ func TestCrashSeenOnInboundConnectionOnly(t *testing.T) {
 
 // A follower may have only the idle forwarding connection that it has made.
 func TestCrashSeenOnIdleForwardingConnectionOnly(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	n2.Serve(fake())
 	n1.SetAddr("n2", n2.Addr().String())
 	connected(t, n1, "n2")
@@ -111,9 +107,8 @@ func TestCrashSeenOnIdleForwardingConnectionOnly(t *testing.T) {
 }
 
 func TestLostConnectionIsNoCrash(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	n2.Serve(fake())
 	p := newProxy(t, n2.Addr())
 	n1.SetAddr("n2", p.addr())
@@ -129,9 +124,8 @@ func TestLostConnectionIsNoCrash(t *testing.T) {
 }
 
 func TestOwnCloseIsNoCrash(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	n1.Serve(fake())
 	n2.Serve(fake())
 	answerRaft(t, n2)
@@ -146,9 +140,8 @@ func TestOwnCloseIsNoCrash(t *testing.T) {
 
 // A node that is frozen, or whose host has vanished, has not crashed.
 func TestSilenceIsNoCrash(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1", func(c *Config) { c.PingEvery, c.IdleTimeout = 20*time.Millisecond, 100*time.Millisecond })
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1", func(c *Config) { c.PingEvery, c.IdleTimeout = 20*time.Millisecond, 100*time.Millisecond })
+	n2, _ := listen(t, "n2")
 	n2.Serve(fake())
 	p := newProxy(t, n2.Addr())
 	n1.SetAddr("n2", p.addr())
@@ -168,8 +161,7 @@ func TestSilenceIsNoCrash(t *testing.T) {
 
 // Crash reports must not block if nobody reads the channel of Network.Crashed.
 func TestCrashesNeverBlock(t *testing.T) {
-	dir := authority(t, "n1")
-	n1, log := listen(t, dir, "n1")
+	n1, log := listen(t, "n1")
 	const more = 10
 	for i := range cap(n1.crashes.crashed) + more {
 		name := fmt.Sprint("m", i)
@@ -232,8 +224,7 @@ func TestProbe(t *testing.T) {
 // A host that stopped with its process does not answer. That is a crash only if the other
 // end had closed a connection.
 func TestClosedAndSilent(t *testing.T) {
-	dir := authority(t, "n1")
-	n1, _ := listen(t, dir, "n1", func(c *Config) { c.ProbeTimeout = 100 * time.Millisecond })
+	n1, _ := listen(t, "n1", func(c *Config) { c.ProbeTimeout = 100 * time.Millisecond })
 	n1.addrs.setFixed("n2", noHost)
 	n1.crashes.connectionLost("n2", false)
 	none(t, n1)
@@ -245,17 +236,16 @@ func TestClosedAndSilent(t *testing.T) {
 
 // After kill -9, a follower with one connection of each kind must notice the crash without a timeout.
 func TestKilledProcess(t *testing.T) {
-	if dir := os.Getenv("PARLEY_TEST_MEMBER"); dir != "" {
-		runNode(dir, os.Getenv("PARLEY_TEST_PEER"))
+	if addr := os.Getenv("PARLEY_TEST_PEER"); addr != "" {
+		runNode(addr)
 		return
 	}
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1", patient)
+	n1, _ := listen(t, "n1", patient)
 	n1.Serve(fake())
 	answerRaft(t, n1)
 	for range 3 {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestKilledProcess$")
-		cmd.Env = append(os.Environ(), "PARLEY_TEST_MEMBER="+dir, "PARLEY_TEST_PEER="+n1.Addr().String())
+		cmd.Env = append(os.Environ(), "PARLEY_TEST_PEER="+n1.Addr().String())
 		_, err := cmd.StdinPipe()
 		must(t, err)
 		out, err := cmd.StdoutPipe()
@@ -274,14 +264,15 @@ func TestKilledProcess(t *testing.T) {
 
 // runNode runs node n2 in a process of its own, with all kinds of connections to the node at
 // addr.
-func runNode(dir, addr string) {
+func runNode(addr string) {
 	n, err := Listen(Config{
-		Name: "n2", Listen: "127.0.0.1:0", Certs: certs.Paths(dir, "n2"),
+		Name: "n2", Listen: "127.0.0.1:0",
 		Addrs: map[string]string{"n1": addr}, DialTimeout: wait.Timeout, IdleTimeout: wait.Timeout,
 	})
 	if err != nil {
 		panic(err)
 	}
+	equip(n)
 	n.Serve(fake())
 	if err := vote(n, "n1"); err != nil {
 		panic(err)
@@ -296,9 +287,8 @@ func runNode(dir, addr string) {
 
 // TestFrozenSnapshot: while Raft reads a snapshot, it does not vote. So it must not wait for a frozen sender.
 func TestFrozenSnapshot(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2", func(c *Config) { c.IdleTimeout = 100 * time.Millisecond })
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2", func(c *Config) { c.IdleTimeout = 100 * time.Millisecond })
 	introduced(n1, n2)
 	sender, content := io.Pipe()
 	defer content.Close()

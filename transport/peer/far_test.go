@@ -11,16 +11,14 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
 // A near proxy accepts at once, so TCP's handshake does not show that the node behind it is far away.
 func TestFarNodeBehindANearProxyIsReached(t *testing.T) {
 	const dialTimeout = 400 * time.Millisecond
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1", func(cfg *Config) { cfg.DialTimeout = dialTimeout })
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1", func(cfg *Config) { cfg.DialTimeout = dialTimeout })
+	n2, _ := listen(t, "n2")
 	n2.Serve(fake())
 	p := newProxy(t, n2.Addr())
 	p.setDelay(dialTimeout * 5 / 4)
@@ -30,9 +28,8 @@ func TestFarNodeBehindANearProxyIsReached(t *testing.T) {
 
 // A far node has spare connections, so Raft's first request needs no handshake.
 func TestFarNodeHasSpareConnections(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	line := newProxy(t, n2.Addr())
 	n1.SetAddr("n2", line.addr())
 	n2.Serve(fake())
@@ -53,7 +50,7 @@ func TestFarNodeHasSpareConnections(t *testing.T) {
 
 // The port of a far node may only seem silent, because the line is long or has lost a packet.
 func TestSilentFarNodeHasNotCrashed(t *testing.T) {
-	n1, _ := listen(t, authority(t, "n1"), "n1")
+	n1, _ := listen(t, "n1")
 	n1.addrs.setFixed("n2", noHost)
 	n1.Peer("n2").SetFar(true)
 	n1.crashes.connectionLost("n2", true)
@@ -62,9 +59,8 @@ func TestSilentFarNodeHasNotCrashed(t *testing.T) {
 
 // Interrupt fails forwarded commands, but keeps the connection, on which an administrator's call may be pending.
 func TestInterruptKeepsTheConnection(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2", soon)
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2", soon)
 	introduced(n1, n2)
 	n2.Serve(Handler{Service: &recorder{}, Call: fake().Call})
 	connected(t, n1, "n2")
@@ -83,15 +79,12 @@ func TestInterruptKeepsTheConnection(t *testing.T) {
 
 // A large Raft request may take any time while it makes progress, and fails when it stalls.
 func TestRaftDeadlineFollowsProgress(t *testing.T) {
-	files := certs.Paths(authority(t, "n1"), "n1")
-	cert, err := tls.LoadX509KeyPair(files.Cert, files.Key)
-	must(t, err)
 	synctest.Test(t, func(t *testing.T) {
 		const pieces, perPiece = 10, raftTimeout / 2
 		here, there := net.Pipe()
 		defer here.Close()
 		go func() {
-			follower := tls.Server(there, &tls.Config{Certificates: []tls.Certificate{cert}})
+			follower := tls.Server(there, tlsOf("n2"))
 			for range pieces {
 				if _, err := io.CopyN(io.Discard, follower, progressBytes); err != nil {
 					return
@@ -99,7 +92,7 @@ func TestRaftDeadlineFollowsProgress(t *testing.T) {
 				time.Sleep(perPiece)
 			}
 		}()
-		c := &conn{Conn: tls.Client(here, &tls.Config{InsecureSkipVerify: true}), kind: kindRaft}
+		c := &conn{Conn: tls.Client(here, tlsOf("n1")), kind: kindRaft}
 		must(t, c.SetDeadline(time.Now().Add(raftTimeout)))
 		written, err := c.Write(make([]byte, 2*pieces*progressBytes))
 		if written < pieces*progressBytes || !errors.Is(err, os.ErrDeadlineExceeded) {

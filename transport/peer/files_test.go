@@ -92,9 +92,8 @@ func TestWaitingFileCallSharesTheProgressOfThoseAhead(t *testing.T) {
 }
 
 func TestFileCallWithDeadlineDoesNotWaitBehindTransfers(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1", patient)
-	n2, _ := listen(t, dir, "n2", patient)
+	n1, _ := listen(t, "n1", patient)
+	n2, _ := listen(t, "n2", patient)
 	introduced(n1, n2)
 	handler := fake()
 	handler.Files = func(head []byte, _ io.Reader) []byte { return head }

@@ -2,14 +2,16 @@ package peer
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/internal/certs"
+	"errors"
 )
 
 // A preface that can be read must be written as the same bytes. No byte after it is read.
@@ -37,15 +39,18 @@ func FuzzPreface(f *testing.F) {
 
 // Any bytes can answer a preface, but only one answer accepts it.
 func FuzzAnswer(f *testing.F) {
-	f.Add([]byte{version, accepted, 0})
-	f.Add([]byte{version, refused, 3, 'w', 'h', 'y'})
+	for _, why := range []error{nil, errUnknownKey, errors.New("why")} {
+		var b bytes.Buffer
+		must(f, writeAnswer(&b, 7, 9, why))
+		f.Add(b.Bytes())
+	}
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r := bytes.NewReader(in)
 		_, err := readAnswer(r)
-		if used := len(in) - r.Len(); used > 3+255 {
+		if used := len(in) - r.Len(); used > answerHead+255 {
 			t.Fatalf("%d bytes read", used)
 		}
-		if err == nil && in[1] != accepted {
+		if err == nil && in[answerHead-2] != accepted {
 			t.Fatalf("%x was taken for a yes", in)
 		}
 	})
@@ -54,21 +59,64 @@ func FuzzAnswer(f *testing.F) {
 // Without a key, no bytes get through the TLS handshake, and the answer has nothing of a
 // preface.
 func FuzzHandshake(f *testing.F) {
-	dir := authority(f, "n1", "n2")
-	source, err := certs.NewSource(certs.Paths(dir, "n1"), nil)
-	must(f, err)
-	node, err := certs.NewSource(certs.Paths(dir, "n2"), nil)
-	must(f, err)
-	f.Add(flight(f, node.Dial("n1")))
+	server := tlsOf("n1")
+	f.Add(flight(f, tlsOf("n2")))
 	f.Add(flight(f, &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}))
 	f.Add([]byte(magic + "\x01"))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		c := &script{in: in}
-		if err := tls.Server(c, source.Accept()).HandshakeContext(t.Context()); err == nil {
+		if err := tls.Server(c, server).HandshakeContext(t.Context()); err == nil {
 			t.Fatalf("%x was let in", in)
 		}
 		if bytes.Contains(c.out.Bytes(), []byte(magic)) {
 			t.Fatalf("%x was told %x", in, c.out.Bytes())
+		}
+	})
+}
+
+// FuzzJoin sends any bytes to the real port, after a TLS handshake with an unknown key. Without the secret,
+// they must reach neither Raft nor a handler, and get nothing but refusals.
+func FuzzJoin(f *testing.F) {
+	n1, _ := listen(f, "n1", func(c *Config) { c.Logger = nil })
+	h := joinHandler()
+	var reached atomic.Bool
+	h.Join = func(context.Context, string, string, []byte) []byte {
+		reached.Store(true)
+		return nil
+	}
+	h.Call = func(context.Context, string, string, []byte) ([]byte, error) {
+		reached.Store(true)
+		return nil, nil
+	}
+	n1.Serve(h)
+	rpcs := answerRaft(f, n1)
+	for _, k := range []kind{kindJoin, kindRaft, kindForward, kindFiles} {
+		for _, id := range []string{"", token.TokenID, "unknown"} {
+			var b bytes.Buffer
+			must(f, preface{kind: k, from: "n2"}.write(&b))
+			for _, message := range [][]byte{[]byte(id), proof("", roleDialer, nil), []byte("{}")} {
+				must(f, writeMessage(&b, message))
+			}
+			f.Add(b.Bytes())
+		}
+	}
+	attacker := tlsOf("n9")
+	f.Fuzz(func(t *testing.T, in []byte) {
+		raw, err := net.Dial("tcp", n1.Addr().String())
+		must(t, err)
+		defer raw.Close()
+		must(t, raw.(*net.TCPConn).SetLinger(0)) // otherwise a long run uses up the ports
+		c := tls.Client(raw, attacker)
+		must(t, c.Handshake())
+		c.Write(in) // fails if the node has had enough
+		c.CloseWrite()
+		r := bytes.NewReader(drainUntilClosed(t, c))
+		readAnswer(r) // a join is accepted up to here
+		if rest, _ := io.ReadAll(r); len(rest) > 0 && !bytes.Equal(rest, []byte{0, 0}) {
+			t.Errorf("%x was told %x", in, rest)
+		}
+		if reached.Load() || rpcs() > 0 {
+			t.Errorf("%x was let in", in)
 		}
 	})
 }

@@ -3,6 +3,9 @@ package peer
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"crypto/tls"
 	"io"
 	"log/slog"
 	"net"
@@ -16,8 +19,8 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 func TestMain(m *testing.M) {
@@ -34,15 +37,39 @@ func must(t testing.TB, err error) {
 
 var eventually = wait.Until
 
-// authority makes a directory with an authority and certificates for names.
-func authority(t testing.TB, names ...string) string {
-	t.Helper()
-	dir := t.TempDir()
-	must(t, certs.Init(dir))
+// keyOf returns the key of a node, which is the same in every process.
+func keyOf(name string) trust.Key {
+	seed := sha256.Sum256([]byte(name))
+	return trust.Key{PrivateKey: ed25519.NewKeyFromSeed(seed[:])}
+}
+
+// listOf returns a list of nodes without addresses.
+func listOf(index uint64, names ...string) trust.List {
+	list := trust.List{Index: index}
 	for _, name := range names {
-		must(t, certs.Issue(dir, name))
+		list.Nodes = append(list.Nodes, trust.Node{Name: name, Key: keyOf(name).ID()})
 	}
-	return dir
+	return list
+}
+
+// equip gives a network its key, and the list of n1, n2 and n3. Unlike SetNodes, it connects only to the nodes
+// in Config.Addrs, so that no attempt without an address is under way when a test sets one.
+func equip(n *Network) {
+	n.SetKey(keyOf(n.cfg.Name))
+	list := listOf(1, "n1", "n2", "n3")
+	n.nodes.Store(&list)
+	for name := range n.cfg.Addrs {
+		if name != n.cfg.Name {
+			n.Peer(name)
+		}
+	}
+}
+
+// tlsOf returns the TLS configuration of a process with the key of a name.
+func tlsOf(name string) *tls.Config {
+	n := &Network{}
+	n.SetKey(keyOf(name))
+	return n.tlsConfig()
 }
 
 // logs is where a network under test logs to.
@@ -75,16 +102,17 @@ func (l *logs) logger() *slog.Logger {
 }
 
 // listen opens the network of a node on a free port of this machine.
-func listen(t testing.TB, dir, name string, edit ...func(*Config)) (*Network, *logs) {
+func listen(t testing.TB, name string, edit ...func(*Config)) (*Network, *logs) {
 	t.Helper()
 	log := &logs{}
-	cfg := Config{Name: name, Listen: "127.0.0.1:0", Certs: certs.Paths(dir, name), Logger: log.logger()}
+	cfg := Config{Name: name, Listen: "127.0.0.1:0", Logger: log.logger()}
 	cfg.DialTimeout, cfg.ProbeTimeout, cfg.IdleTimeout = wait.Timeout, wait.Timeout, wait.Timeout // a busy machine misses the defaults
 	for _, e := range edit {
 		e(&cfg)
 	}
 	n, err := Listen(cfg)
 	must(t, err)
+	equip(n)
 	t.Cleanup(func() {
 		if err := n.Close(); err != nil {
 			t.Errorf("%s: Close: %v", name, err)

@@ -1,6 +1,7 @@
 // Package peer connects the nodes of a cluster. Each node has one port, with mutual TLS 1.3.
-// The name in the certificate is the name of the node. The port serves Raft's own
-// connections, and one connection from each node for forwarded commands and calls.
+// A node accepts the keys in its list of nodes, and no others; there is no certificate authority.
+// The port serves Raft's own connections, and one connection from each node for forwarded commands
+// and calls. It also serves nodes that want to join, whatever their key (join.go).
 //
 // Nodes are addressed by name. A node can have an address from the command line and another
 // one from the cluster. Both are tried.
@@ -9,30 +10,29 @@ package peer
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 // Config configures a [Network].
 type Config struct {
-	// Name is this node's name, as in its certificate. Required.
+	// Name is this node's name. Required.
 	Name string
 	// Listen is the host:port to listen on; port 0 picks a free one. Required.
 	Listen string
-	// Certs are this node's certificate files. All are required. They are read again when
-	// they change.
-	Certs certs.Files
 	// Addrs are the host:port of nodes by name, from the command line. The one of this node
 	// is ignored.
 	Addrs map[string]string
@@ -94,21 +94,28 @@ const (
 type Handler struct {
 	// Service runs forwarded commands. It must not forward them again.
 	Service parley.Service
-	// Call answers calls. from is the name in the caller's certificate; nil: calls are
+	// Call answers calls. from is the name that has the caller's key; nil: calls are
 	// refused with CodeUnsupported.
 	Call func(ctx context.Context, from, method string, body []byte) ([]byte, error)
 	// Files answers [Peer.CallFiles]. If it is nil, such calls fail.
 	Files func(head []byte, body io.Reader) []byte
+	// JoinSecret returns the secret of the token with an ID, or the join secret for the ID "". ok is false
+	// if there is none. If it is nil, no node can join.
+	JoinSecret func(tokenID string) (secret string, ok bool)
+	// Join answers [Network.Join], once the caller has proved that secret, and that it has the key with the
+	// ID key. It is required with JoinSecret.
+	Join func(ctx context.Context, key, tokenID string, request []byte) (answer []byte)
 	// Generation returns the generation of this node's data. If it is nil, the generation is 0.
 	Generation func() uint64
 	// CheckGeneration is called with the generation of another node, before a connection for
-	// commands and calls is used. An error closes the connection. nil: all are accepted.
+	// commands and calls is used, and also if that node refuses it. An error closes the connection.
+	// nil: all are accepted.
 	CheckGeneration func(node string, generation uint64) error
 }
 
 // Network has the connections of a node with the other nodes.
 //
-// It keeps one forwarding connection open to every node whose address is known. So commands
+// It keeps one forwarding connection open to every node in its list. So commands
 // do not wait for a connection, and a crash is always noticed. Raft dials its own
 // connections when it needs them.
 //
@@ -117,7 +124,10 @@ type Handler struct {
 type Network struct {
 	cfg      Config
 	log      *slog.Logger
-	source   *certs.Source
+	tls      *tls.Config
+	cert     atomic.Pointer[tls.Certificate] // nil until SetKey
+	nodes    atomic.Pointer[trust.List]
+	guesses  guessLimiter
 	ln       net.Listener
 	addrs    addrBook
 	crashes  *crashDetector
@@ -132,24 +142,19 @@ type Network struct {
 	serving chan struct{} // closed once handler is set
 	handler Handler
 
-	mu            sync.Mutex
-	closed        bool
-	handshakes    []handshake        // the oldest one first
-	conns         map[*conn]struct{} // authenticated, both directions
-	peers         map[string]*Peer
-	revokedBefore map[string]time.Time // by node: certificates issued before this time are refused
+	mu         sync.Mutex
+	closed     bool
+	handshakes []handshake        // the oldest one first
+	conns      map[*conn]struct{} // authenticated, both directions
+	peers      map[string]*Peer
 }
 
-// Listen opens the port, accepts Raft connections, and starts to connect to the nodes in
-// cfg.Addrs. Forwarded commands and calls wait until Serve is called.
+// Listen opens the port. There are no connections until SetKey and SetNodes are called. Forwarded
+// commands, calls and joins also wait for Serve.
 func Listen(cfg Config) (*Network, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
-	}
-	source, err := openCerts(cfg)
-	if err != nil {
-		return nil, fmt.Errorf("peer port: %w", err)
 	}
 	lc := net.ListenConfig{KeepAliveConfig: keepAlive()}
 	ln, err := lc.Listen(context.Background(), "tcp", cfg.Listen)
@@ -157,14 +162,15 @@ func Listen(cfg Config) (*Network, error) {
 		return nil, fmt.Errorf("peer port: %w", err)
 	}
 	n := &Network{
-		cfg: cfg, log: cfg.Logger, source: source, ln: ln,
-		logLines:      fair.LogLines{PerMinute: 60},
-		serving:       make(chan struct{}),
-		conns:         make(map[*conn]struct{}),
-		peers:         make(map[string]*Peer),
-		revokedBefore: make(map[string]time.Time),
+		cfg: cfg, log: cfg.Logger, ln: ln,
+		logLines: fair.LogLines{PerMinute: 60},
+		serving:  make(chan struct{}),
+		conns:    make(map[*conn]struct{}),
+		peers:    make(map[string]*Peer),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.tls = n.tlsConfig()
+	n.nodes.Store(&trust.List{})
 	n.crashes = newCrashDetector(n)
 	n.stream = newStream(n)
 	n.raft = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -174,12 +180,10 @@ func Listen(cfg Config) (*Network, error) {
 		MaxPool:         raftMaxPool,
 		MaxRPCsInFlight: raftInFlight,
 	})
-	source.OnReload(func() { n.spawn(n.closeUntrusted) })
 	n.spawn(n.accept)
 	for name, addr := range cfg.Addrs {
 		if name != cfg.Name {
 			n.addrs.setFixed(name, addr)
-			n.Peer(name)
 		}
 	}
 	return n, nil
@@ -193,6 +197,9 @@ func (n *Network) Serve(h Handler) {
 	if h.CheckGeneration == nil {
 		h.CheckGeneration = func(string, uint64) error { return nil }
 	}
+	if h.JoinSecret == nil {
+		h.JoinSecret = func(string) (string, bool) { return "", false }
+	}
 	n.handler = h
 	close(n.serving)
 }
@@ -203,15 +210,12 @@ func (n *Network) Transport() raft.Transport { return n.raft }
 // Addr returns the address of the port.
 func (n *Network) Addr() net.Addr { return n.ln.Addr() }
 
-// Certs returns the certificate of this node.
-func (n *Network) Certs() *certs.Source { return n.source }
-
 // Crashed returns a channel with the names of nodes whose process has crashed: a connection has ended,
 // and the port refuses new ones. Each crash is reported once. A host that has vanished silently is not
 // reported. The channel buffers 64 names, and further ones are dropped.
 func (n *Network) Crashed() <-chan string { return n.crashes.crashed }
 
-// SetAddr sets the address that the cluster knows for a node. It is tried beside the one in
+// SetAddr sets the address of a node, until SetNodes sets another. It is tried beside the one in
 // Config.Addrs. "" deletes it.
 func (n *Network) SetAddr(name, addr string) {
 	if name == n.cfg.Name || !n.addrs.setLearned(name, addr) {
@@ -286,34 +290,15 @@ func (n *Network) spawnLocked(f func()) bool {
 	return true
 }
 
-// openCerts reads the certificate files, and checks that the certificate is for this node.
-func openCerts(cfg Config) (*certs.Source, error) {
-	source, err := certs.NewSource(cfg.Certs, cfg.Logger)
-	if err != nil {
-		return nil, err
-	}
-	name, err := certs.NodeName(source.Leaf())
-	if err == nil && name != cfg.Name {
-		err = fmt.Errorf("it is for node %s, but this node is %s", name, cfg.Name)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("certificate %s: %w", cfg.Certs.Cert, err)
-	}
-	return source, nil
-}
-
 func (c Config) withDefaults() (Config, error) {
-	if err := certs.CheckName(c.Name); err != nil {
+	if err := trust.CheckName(c.Name); err != nil {
 		return c, err
-	}
-	if c.Certs.Cert == "" || c.Certs.Key == "" || c.Certs.CA == "" {
-		return c, errors.New("peer port: certificate, key and authority are all needed")
 	}
 	if c.Listen == "" {
 		return c, errors.New("peer port: no address to listen on")
 	}
 	for name, addr := range c.Addrs {
-		if err := certs.CheckName(name); err != nil {
+		if err := trust.CheckName(name); err != nil {
 			return c, fmt.Errorf("--members: %w", err)
 		}
 		if _, _, err := net.SplitHostPort(addr); err != nil {

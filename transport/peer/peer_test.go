@@ -15,14 +15,12 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
 func TestRaftTransport(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	introduced(n1, n2)
 	count := answerRaft(t, n2)
 	if got := n1.Transport().LocalAddr(); got != "n1" {
@@ -34,15 +32,14 @@ func TestRaftTransport(t *testing.T) {
 	if count() != 3 {
 		t.Errorf("%d RPCs arrived, want 3", count())
 	}
-	if err := vote(n1, "n9"); err == nil || !strings.Contains(err.Error(), "no address known") {
+	if err := vote(n1, "n9"); err == nil || !strings.Contains(err.Error(), "not in this node's list") {
 		t.Errorf("to an unknown node: %v", err)
 	}
 }
 
 func TestForwarding(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	introduced(n1, n2)
 	n2.Serve(fake())
 	ctx := t.Context()
@@ -97,9 +94,8 @@ func (r *recorder) started() []string {
 }
 
 func TestStartKeepsOrder(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	introduced(n1, n2)
 	rec := &recorder{answer: true}
 	n2.Serve(Handler{Service: rec})
@@ -137,8 +133,7 @@ func start(p *Peer, name string) <-chan error {
 }
 
 func TestStartWithoutConnection(t *testing.T) {
-	dir := authority(t, "n1")
-	n1, _ := listen(t, dir, "n1", func(c *Config) { c.Addrs = map[string]string{"n2": "127.0.0.1:1"} })
+	n1, _ := listen(t, "n1", func(c *Config) { c.Addrs = map[string]string{"n2": "127.0.0.1:1"} })
 	for _, name := range []string{"n2", "n9"} {
 		select {
 		case err := <-start(n1.Peer(name), "u"):
@@ -155,9 +150,8 @@ func TestStartWithoutConnection(t *testing.T) {
 }
 
 func TestLostConnectionInterruptsAndIsReplaced(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2", soon)
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2", soon)
 	p := newProxy(t, n2.Addr())
 	n1.SetAddr("n2", p.addr())
 	rec := &recorder{}
@@ -187,9 +181,8 @@ func TestLostConnectionInterruptsAndIsReplaced(t *testing.T) {
 
 func TestFrozenNodeInterrupts(t *testing.T) {
 	t.Parallel()
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1", func(c *Config) { c.PingEvery, c.IdleTimeout = 100*time.Millisecond, 2*time.Second })
-	n2, _ := listen(t, dir, "n2", soon)
+	n1, _ := listen(t, "n1", func(c *Config) { c.PingEvery, c.IdleTimeout = 100*time.Millisecond, 2*time.Second })
+	n2, _ := listen(t, "n2", soon)
 	p := newProxy(t, n2.Addr())
 	n1.SetAddr("n2", p.addr())
 	n2.Serve(Handler{Service: &recorder{}})
@@ -211,15 +204,14 @@ func TestFrozenNodeInterrupts(t *testing.T) {
 }
 
 func TestBothAddressesAreTried(t *testing.T) {
-	dir := authority(t, "n1", "n2", "n3")
-	n2, _ := listen(t, dir, "n2")
-	n3, _ := listen(t, dir, "n3")
+	n2, _ := listen(t, "n2")
+	n3, _ := listen(t, "n3")
 	n2.Serve(fake())
 	n3.Serve(fake())
 	right := n2.Addr().String()
 	for _, wrong := range []string{"127.0.0.1:1", n3.Addr().String(), noHost} {
 		for _, c := range [][2]string{{wrong, right}, {right, wrong}} {
-			n1, _ := listen(t, dir, "n1", func(cfg *Config) {
+			n1, _ := listen(t, "n1", func(cfg *Config) {
 				cfg.Addrs = map[string]string{"n1": "127.0.0.1:1", "n2": c[0]}
 				cfg.DialTimeout = 5 * time.Second
 			})
@@ -234,9 +226,8 @@ func TestBothAddressesAreTried(t *testing.T) {
 }
 
 func TestNothingInClear(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1")
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
 	p := newProxy(t, n2.Addr())
 	n1.SetAddr("n2", p.addr())
 	svc := parleytest.NewFake()
@@ -269,9 +260,8 @@ func TestNothingInClear(t *testing.T) {
 }
 
 func TestCloseEndsEverything(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	n1, _ := listen(t, dir, "n1", patient)
-	n2, _ := listen(t, dir, "n2")
+	n1, _ := listen(t, "n1", patient)
+	n2, _ := listen(t, "n2")
 	introduced(n1, n2)
 	n1.Serve(fake())
 	n2.Serve(fake())
@@ -302,18 +292,14 @@ func TestCloseEndsEverything(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
-	dir := authority(t, "n1", "n2")
 	for want, edit := range map[string]func(*Config){
 		"node name":         func(c *Config) { c.Name = "N1" },
-		"it is for node n2": func(c *Config) { c.Certs = certs.Paths(dir, "n2") },
 		"no address":        func(c *Config) { c.Listen = "" },
-		"all needed":        func(c *Config) { c.Certs.CA = "" },
-		"no such file":      func(c *Config) { c.Certs.Key += "x" },
 		"--members: n2":     func(c *Config) { c.Addrs = map[string]string{"n2": "nowhere"} },
 		"--members: node n": func(c *Config) { c.Addrs = map[string]string{"N 2": "a:1"} },
 		"peer port: listen": func(c *Config) { c.Listen = "127.0.0.1:x" },
 	} {
-		cfg := Config{Name: "n1", Listen: "127.0.0.1:0", Certs: certs.Paths(dir, "n1")}
+		cfg := Config{Name: "n1", Listen: "127.0.0.1:0"}
 		edit(&cfg)
 		n, err := Listen(cfg)
 		if err == nil {

@@ -41,13 +41,12 @@ func (c *counter) Release()                            {}
 func TestRaftOverTheNetwork(t *testing.T) {
 	t.Parallel()
 	names := []string{"n1", "n2", "n3"}
-	dir := authority(t, names...)
 	var nets []*Network
 	var rafts []*raft.Raft
 	var fsms []*counter
 	var servers []raft.Server
 	for _, name := range names {
-		n, log := listen(t, dir, name)
+		n, log := listen(t, name)
 		cfg := raft.DefaultConfig()
 		cfg.LocalID = raft.ServerID("id-" + name)
 		cfg.Logger = hclogger(log.logger())

@@ -2,64 +2,50 @@ package peer
 
 import (
 	"bytes"
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
-// forged is a certificate that the authority in dir signed, after edit.
-func forged(t testing.TB, dir string, edit func(*x509.Certificate)) tls.Certificate {
+// forged returns a certificate with the given public key. Its holder signs with another key.
+func forged(t testing.TB, public crypto.PublicKey, signer crypto.Signer) *tls.Config {
 	t.Helper()
-	ca, err := tls.LoadX509KeyPair(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "ca-key.pem"))
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, signer)
 	must(t, err)
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(t, err)
-	c := &x509.Certificate{
-		Subject:     pkix.Name{CommonName: "n2"},
-		DNSNames:    []string{"n2"},
-		NotBefore:   time.Now().Add(-2 * time.Hour),
-		NotAfter:    time.Now().Add(time.Hour),
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	return &tls.Config{
+		Certificates:       []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: signer}},
+		InsecureSkipVerify: true, ClientAuth: tls.RequestClientCert,
 	}
-	edit(c)
-	der, err := x509.CreateCertificate(rand.Reader, c, ca.Leaf, &key.PublicKey, ca.PrivateKey)
-	must(t, err)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// badCerts are certificates that do not prove that the bearer is n2.
-func badCerts(t testing.TB, dir string) map[string][]tls.Certificate {
-	one := func(dir string, edit func(*x509.Certificate)) []tls.Certificate {
-		return []tls.Certificate{forged(t, dir, edit)}
-	}
-	return map[string][]tls.Certificate{
-		"none":            nil,
-		"expired":         one(dir, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }),
-		"not yet valid":   one(dir, func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Minute) }),
-		"other authority": one(authority(t), func(*x509.Certificate) {}),
-		"for clients":     one(dir, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }),
-		"for servers":     one(dir, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] }),
-		"no common name":  one(dir, func(c *x509.Certificate) { c.Subject.CommonName = "" }),
-		"other name":      one(dir, func(c *x509.Certificate) { c.Subject.CommonName, c.DNSNames = "n3", []string{"n3"} }),
-		"name as host":    one(dir, func(c *x509.Certificate) { c.Subject.CommonName, c.DNSNames = "n3", []string{"n2", "n3"} }),
+// impostors are TLS configurations that do not prove that their holder is n2.
+func impostors(t testing.TB) map[string]*tls.Config {
+	p256, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	tls12 := tlsOf("n2")
+	tls12.MinVersion, tls12.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
+	return map[string]*tls.Config{
+		"unknown key":         tlsOf("n9"),
+		"key of another node": tlsOf("n3"),
+		"only the public key": forged(t, keyOf("n2").Public(), keyOf("n9").PrivateKey),
+		"another kind of key": forged(t, p256.Public(), p256),
+		"TLS 1.2":             tls12,
 	}
 }
 
@@ -119,16 +105,8 @@ func knock(t testing.TB, n *Network, cfg *tls.Config, send []byte) {
 // A connection that is not from a node must reach neither Raft nor the handler. It is
 // closed, and the log gets one line.
 func TestNonNodesAreRefused(t *testing.T) {
-	dir := authority(t, "n1", "n2")
 	raftBytes := rpc(t)
-	pool := x509.NewCertPool()
-	pem, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
-	must(t, err)
-	pool.AppendCertsFromPEM(pem)
-	as := func(c ...tls.Certificate) *tls.Config {
-		return &tls.Config{RootCAs: pool, ServerName: "n1", Certificates: c}
-	}
-	good := forged(t, dir, func(*x509.Certificate) {})
+	good, bad := tlsOf("n2"), impostors(t)
 	intro := func(p preface) []byte {
 		var b bytes.Buffer
 		must(t, p.write(&b))
@@ -141,36 +119,34 @@ func TestNonNodesAreRefused(t *testing.T) {
 		send []byte
 		want string // in the log line
 	}
-	tls12 := as(good)
-	tls12.MaxVersion = tls.VersionTLS12
 	newer := bytes.Clone(hello)
 	newer[len(magic)] = version + 1
 	knockers := map[string]knocker{
-		"clear text":      {nil, append([]byte("create u2\n"), raftBytes...), "not look like a TLS handshake"},
-		"TLS 1.2":         {tls12, hello, "version"},
-		"no preface":      {as(good), append(bytes.Clone(raftBytes), make([]byte, 20)...), "not that of a Parley node"},
-		"newer version":   {as(good), newer, "version 2"},
-		"unknown purpose": {as(good), intro(preface{kind: 77, from: "n2"}), "kind 77"},
-		"claims other":    {as(good), intro(preface{kind: kindRaft, from: "n3"}), "says that it is"},
-		"our own name": {
-			as(forged(t, dir, func(c *x509.Certificate) { c.Subject.CommonName, c.DNSNames = "n1", []string{"n1"} })),
-			intro(preface{kind: kindRaft, from: "n1"}), "uses the name of this one",
-		},
-		"nothing claimed":  {as(good), intro(preface{kind: kindRaft}), "says that it is"},
-		"forward, unnamed": {as(good), intro(preface{kind: kindForward, from: "n3"}), "says that it is"},
-	}
-	for name, c := range badCerts(t, dir) {
-		knockers["certificate: "+name] = knocker{as(c...), hello, "certificate"}
+		"clear text":           {nil, append([]byte("create u2\n"), raftBytes...), "not look like a TLS handshake"},
+		"no certificate":       {&tls.Config{InsecureSkipVerify: true}, hello, "certificate"},
+		"TLS 1.2":              {bad["TLS 1.2"], hello, "version"},
+		"unknown key":          {bad["unknown key"], hello, "not in the list of nodes"},
+		"key of another node":  {bad["key of another node"], hello, "says that it is"},
+		"only the public key":  {bad["only the public key"], hello, "invalid signature"},
+		"another kind of key":  {bad["another kind of key"], hello, "not have the key of a Parley node"},
+		"no preface":           {good, append(bytes.Clone(raftBytes), make([]byte, 20)...), "not that of a Parley node"},
+		"newer version":        {good, newer, "version 2"},
+		"unknown purpose":      {good, intro(preface{kind: 77, from: "n2"}), "kind 77"},
+		"our own key":          {tlsOf("n1"), intro(preface{kind: kindRaft, from: "n1"}), "uses the key of this one"},
+		"nothing claimed":      {good, intro(preface{kind: kindRaft}), "says that it is"},
+		"forward, unknown key": {bad["unknown key"], intro(preface{kind: kindForward, from: "n2"}), "not in the list of nodes"},
+		"files, unknown key":   {bad["unknown key"], intro(preface{kind: kindFiles, from: "n2"}), "not in the list of nodes"},
+		"Raft after a join":    {bad["unknown key"], append(intro(preface{kind: kindJoin}), make([]byte, 64)...), "join"},
 	}
 	for name, k := range knockers {
 		t.Run(name, func(t *testing.T) {
-			n1, log := listen(t, dir, "n1")
+			n1, log := listen(t, "n1")
 			rec := &recorder{}
 			n1.Serve(Handler{Service: rec})
 			count := answerRaft(t, n1)
 			knock(t, n1, k.cfg, k.send)
-			eventually(t, "a line in the log", func() bool { return len(log.lines("level=WARN")) > 0 })
-			if lines := log.lines("level=WARN"); len(lines) != 1 || !strings.Contains(lines[0], k.want) {
+			eventually(t, "a line in the log", func() bool { return len(log.lines("peer port refused")) > 0 })
+			if lines := log.lines("peer port refused"); len(lines) != 1 || !strings.Contains(lines[0], k.want) {
 				t.Errorf("logged %q, want one line with %q", lines, k.want)
 			}
 			must(t, n1.Close())
@@ -181,12 +157,12 @@ func TestNonNodesAreRefused(t *testing.T) {
 	}
 
 	t.Run("a node is accepted", func(t *testing.T) { // or all of the above would mean nothing
-		n1, log := listen(t, dir, "n1")
+		n1, log := listen(t, "n1")
 		count := answerRaft(t, n1)
 		raw, err := net.Dial("tcp", n1.Addr().String())
 		must(t, err)
 		defer raw.Close()
-		c := tls.Client(raw, as(good))
+		c := tls.Client(raw, good)
 		_, err = c.Write(hello)
 		must(t, err)
 		_, err = readAnswer(c)
@@ -198,20 +174,20 @@ func TestNonNodesAreRefused(t *testing.T) {
 	})
 }
 
-// A server without the certificate of the node must get nothing, not even the preface.
+// A server without the key of the node must get nothing, not even the preface.
 func TestImpostorsAreNotSpokenTo(t *testing.T) {
-	dir := authority(t, "n1", "n2")
-	impostors := badCerts(t, dir)
-	delete(impostors, "none") // cannot even begin
-	for name, pair := range impostors {
+	for name, cfg := range impostors(t) {
 		t.Run(name, func(t *testing.T) {
-			heard, addr := impostor(t, &tls.Config{Certificates: pair, ClientAuth: tls.RequestClientCert})
-			n1, _ := listen(t, dir, "n1", func(c *Config) { c.Addrs = map[string]string{"n2": addr} })
-			if err := vote(n1, "n2"); err == nil || !strings.Contains(err.Error(), "certificate") {
-				t.Errorf("Raft: %v, want an error about the certificate", err)
+			heard, addr := impostor(t, cfg)
+			n1, _ := listen(t, "n1", func(c *Config) { c.Addrs = map[string]string{"n2": addr} })
+			if err := vote(n1, "n2"); err == nil {
+				t.Error("Raft got an answer")
 			}
 			if _, err := n1.Peer("n2").Call(t.Context(), "m", []byte("secret")); err == nil {
 				t.Error("a call was answered")
+			}
+			if err := n1.Probe(t.Context(), trust.Node{Name: "n2", Key: keyOf("n2").ID()}); err == nil {
+				t.Error("the probe has found n2")
 			}
 			must(t, n1.Close())
 			if got := heard(); len(got) != 0 {
@@ -220,27 +196,11 @@ func TestImpostorsAreNotSpokenTo(t *testing.T) {
 		})
 	}
 	t.Run("the node gets a preface", func(t *testing.T) {
-		heard, addr := impostor(t, &tls.Config{
-			Certificates: []tls.Certificate{forged(t, dir, func(*x509.Certificate) {})},
-			ClientAuth:   tls.RequestClientCert,
-		})
-		n1, _ := listen(t, dir, "n1", func(c *Config) { c.Addrs = map[string]string{"n2": addr} })
+		heard, addr := impostor(t, tlsOf("n2"))
+		n1, _ := listen(t, "n1", func(c *Config) { c.Addrs = map[string]string{"n2": addr} })
 		eventually(t, "a preface", func() bool { return bytes.HasPrefix(heard(), []byte(magic)) })
+		must(t, n1.Probe(t.Context(), trust.Node{Name: "n2", Key: keyOf("n2").ID()}))
 		must(t, n1.Close())
-	})
-	t.Run("TLS 1.2", func(t *testing.T) {
-		heard, addr := impostor(t, &tls.Config{
-			Certificates: []tls.Certificate{forged(t, dir, func(*x509.Certificate) {})},
-			MaxVersion:   tls.VersionTLS12,
-		})
-		n1, _ := listen(t, dir, "n1", func(c *Config) { c.Addrs = map[string]string{"n2": addr} })
-		if err := vote(n1, "n2"); err == nil || !strings.Contains(err.Error(), "version") {
-			t.Errorf("Raft: %v, want an error about the version", err)
-		}
-		must(t, n1.Close())
-		if got := heard(); len(got) != 0 {
-			t.Errorf("it was told %q", got)
-		}
 	})
 }
 
@@ -272,50 +232,44 @@ func impostor(t testing.TB, cfg *tls.Config) (heard func() []byte, addr string) 
 	}, ln.Addr().String()
 }
 
-// Running nodes move to another authority, one after the other.
-func TestAuthorityIsReplacedWithoutRestart(t *testing.T) {
-	base, next := authority(t, "n1", "n2"), authority(t, "n1", "n2")
-	n1, _ := listen(t, base, "n1")
-	n2, _ := listen(t, base, "n2")
-	introduced(n1, n2)
+// A key that leaves the list loses its open connections, in both directions. The refusal tells its node the
+// index of the list, and the generation.
+func TestRemovedKeyIsCutOff(t *testing.T) {
+	n1, _ := listen(t, "n1")
+	n2, _ := listen(t, "n2")
+	recovered, old := fake(), fake()
+	var heard atomic.Uint64
+	var generation atomic.Uint64
+	recovered.Generation = generation.Load
+	old.CheckGeneration = func(_ string, generation uint64) error {
+		if generation > 0 {
+			heard.Store(generation)
+		}
+		return nil
+	}
+	n1.Serve(recovered)
+	n2.Serve(old)
 	answerRaft(t, n1)
 	answerRaft(t, n2)
-	check := func(step string) {
-		t.Helper()
-		n1.raft.CloseStreams() // so that each vote takes a new connection
-		n2.raft.CloseStreams()
-		if err := errors.Join(vote(n1, "n2"), vote(n2, "n1")); err != nil {
-			t.Errorf("%s: %v", step, err)
+	introduced(n1, n2)
+	connected(t, n1, "n2")
+	connected(t, n2, "n1")
+	must(t, errors.Join(vote(n1, "n2"), vote(n2, "n1"))) // Raft keeps these connections
+
+	n1.SetNodes(listOf(9, "n1", "n3"))
+	generation.Store(7)
+	for from, to := range map[*Network]string{n1: "n2", n2: "n1"} {
+		for range 2 { // on the old connection, and on a new one
+			if err := vote(from, to); err == nil {
+				t.Errorf("%s still gets Raft's messages", to)
+			}
+			if _, err := from.Peer(to).Call(t.Context(), "m", nil); err == nil {
+				t.Errorf("%s still answers calls", to)
+			}
 		}
 	}
-	check("at first")
-	old, fresh := read(t, certs.Paths(base, "n1").CA), read(t, certs.Paths(next, "n1").CA)
-	write(t, certs.Paths(base, "n1").CA, append(bytes.Clone(old), fresh...))
-	check("both authorities trusted")
-	for _, name := range []string{"n1", "n2"} {
-		from, to := certs.Paths(next, name), certs.Paths(base, name)
-		write(t, to.Key, read(t, from.Key))
-		write(t, to.Cert, read(t, from.Cert))
-		check(name + " has a new certificate")
-	}
-	write(t, certs.Paths(base, "n1").CA, fresh)
-	check("the old authority is gone")
-	block, _ := pem.Decode(read(t, certs.Paths(next, "n1").Cert))
-	if !bytes.Equal(n1.source.Leaf().Raw, block.Bytes) {
-		t.Error("n1 still uses its old certificate")
-	}
-}
-
-func read(t testing.TB, file string) []byte {
-	t.Helper()
-	data, err := os.ReadFile(file)
-	must(t, err)
-	return data
-}
-
-// write replaces a file.
-func write(t testing.TB, file string, data []byte) {
-	t.Helper()
-	must(t, os.WriteFile(file+".new", data, 0o600))
-	must(t, os.Rename(file+".new", file))
+	eventually(t, "n2 learns why", func() bool {
+		refusal, ok := errors.AsType[*trust.UnknownKeyError](n2.Peer("n1").Err())
+		return ok && refusal.Index == 9 && heard.Load() == 7
+	})
 }

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 const serveHelp = `Serve runs one node of a cluster until it gets SIGTERM or Ctrl-C. An example:
@@ -73,8 +73,11 @@ func (s *settings) check() error {
 	case (s.ClientCert == "") != (s.ClientKey == ""):
 		return cli.Usagef("--client-cert and --client-key belong together")
 	}
-	if err := certs.CheckName(s.Node.Name); err != nil {
+	if err := trust.CheckName(s.Node.Name); err != nil {
 		return cli.Usagef("--name: %w", err)
+	}
+	if err := trust.CheckSecret(s.JoinSecret); err != nil && s.JoinSecret != "" {
+		return cli.Usagef("--join-secret: %w", err)
 	}
 	return cmp.Or(s.checkMembers(), s.checkRanges(), s.checkDomain(), s.checkAddresses())
 }
@@ -104,7 +107,7 @@ func (s *settings) checkMembers() error {
 		if !ok {
 			return cli.Usagef("--members: %q is not name=host:port", m)
 		}
-		if err := certs.CheckName(name); err != nil {
+		if err := trust.CheckName(name); err != nil {
 			return cli.Usagef("--members: %w", err)
 		}
 		if err := checkDialable(addr); err != nil {

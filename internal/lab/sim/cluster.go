@@ -51,6 +51,9 @@ type host struct {
 	join   bool       // it has lost its data once: it must join
 }
 
+// joinSecret is the --join-secret of all nodes.
+const joinSecret = "the secret of the simulation"
+
 // spareHosts is how many nodes can be added to a cluster.
 const spareHosts = 2
 
@@ -87,7 +90,7 @@ func (c *Cluster) config(m *host) node.Config {
 	}
 	return node.Config{
 		Name: m.name, Dir: m.dir, Members: c.names, Join: m.join, Network: m.port, LogStageBytes: 1 << 20, // small, so that it gets full
-		ClientAddr: m.name + ":3000", PeerAddr: m.name + ":7000",
+		JoinSecret: joinSecret, ClientAddr: m.name + ":3000", PeerAddr: m.name + ":7000",
 		SnapshotInterval: 2 * time.Second, TrailingLogs: c.trailing, Clock: clock,
 		LogBytes: 64 << 10, // little, so that old entries are deleted all the time
 		Logger:   c.log.With("node", m.name, "start", m.starts),

@@ -30,7 +30,7 @@ type conn struct {
 // dial returns the connection to a node. It makes one if there is none.
 func (p *Port) dial(to string) (*conn, error) {
 	q := p.net.port(to)
-	there := q != nil && q.served() != nil
+	there := q != nil && q.served() != nil && p.checkKeys(q) == nil
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c := p.conns[to]; c != nil && !c.isClosed() {
@@ -39,11 +39,15 @@ func (p *Port) dial(to string) (*conn, error) {
 	if !there || p.dead() {
 		return nil, parley.Errorf(parley.CodeNotLeader, "no connection to %s", to)
 	}
-	c := &conn{from: p, to: q, closed: make(chan struct{}), reset: p.net.broken(p.name, to)}
-	c.commands = p.net.newStream(p.name, to)
+	p.conns[to] = p.newConn(q)
+	return p.conns[to], nil
+}
+
+func (p *Port) newConn(q *Port) *conn {
+	c := &conn{from: p, to: q, closed: make(chan struct{}), reset: p.net.broken(p.name, q.name)}
+	c.commands = p.net.newStream(p.name, q.name)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.waiting, c.stopWaiting = context.WithCancel(c.ctx)
-	p.conns[to] = c
 	go func() {
 		select {
 		case <-c.closed:
@@ -53,7 +57,7 @@ func (p *Port) dial(to string) (*conn, error) {
 		}
 		c.close()
 	}()
-	return c, nil
+	return c
 }
 
 func (c *conn) target() *node.Node { return c.to.served() }

@@ -9,19 +9,52 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/trust"
+	"github.com/parley-chat/parley/node"
 )
 
 // changesWithin is how long one step of a membership change may take while a majority is connected.
 const changesWithin = time.Minute
 
-// Add starts a node on a spare host, and returns its name. The node joins as a learner.
+// Add lets a spare host join with a token, starts its node, and returns its name. The node is a learner
+// until all other nodes have stored its key.
 func (c *Cluster) Add() (name string, err error) {
 	c.mu.Lock()
 	name, c.spares = c.spares[0], c.spares[1:]
+	c.mu.Unlock()
+	var token trust.Token
+	err = retry(changesWithin, func(ctx context.Context) (err error) {
+		leader := c.node(c.leader())
+		if leader == nil {
+			return errors.New("there is no leader")
+		}
+		token, err = leader.AddToken(ctx, name)
+		return err
+	})
+	if err == nil {
+		err = c.Join(name, token)
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s does not join within %v: %w", name, changesWithin, err)
+	}
+	c.mu.Lock()
 	c.names = append(slices.Clone(c.names), name) // running nodes still read the old slice
-	c.host(name).join = true
 	c.mu.Unlock()
 	return name, c.Start(name)
+}
+
+// Join does what 'parley join' does before it starts the node, on a host without a process.
+func (c *Cluster) Join(host string, token trust.Token) error {
+	port := c.net.Listen(host, nil)
+	defer port.Kill()
+	c.mu.Lock()
+	cfg := c.config(c.host(host))
+	c.mu.Unlock()
+	cfg.Network = port
+	ctx, cancel := context.WithTimeout(context.Background(), changesWithin)
+	defer cancel()
+	_, err := node.Join(ctx, cfg, token)
+	return err
 }
 
 // Remove removes a node from the cluster, by a request to the node via. The removed node keeps running.
@@ -30,7 +63,7 @@ func (c *Cluster) Remove(name, via string) error {
 		if err := c.commit(ctx, via); err != nil {
 			return err
 		}
-		err := c.node(via).Remove(ctx, name)
+		_, err := c.node(via).Remove(ctx, name)
 		if err != nil && parley.Refusal(err).Reason == parley.ReasonNoSuchNode { // an earlier attempt has worked
 			return c.commit(ctx, via)
 		}
@@ -47,8 +80,8 @@ func (c *Cluster) Remove(name, via string) error {
 
 // AwaitRole waits until a node that has joined has one of the given roles, and the configuration
 // that says so is committed.
-func (c *Cluster) AwaitRole(name string, roles ...parley.Role) error {
-	err := retry(changesWithin, func(ctx context.Context) error {
+func (c *Cluster) AwaitRole(limit time.Duration, name string, roles ...parley.Role) error {
+	err := retry(limit, func(ctx context.Context) error {
 		status, err := c.node(name).Get(ctx, parley.Status{})
 		if err != nil {
 			return err
@@ -60,14 +93,14 @@ func (c *Cluster) AwaitRole(name string, roles ...parley.Role) error {
 		return c.commit(ctx, name)
 	})
 	if err != nil {
-		return fmt.Errorf("%s is none of %v within %v: %w", name, roles, changesWithin, err)
+		return fmt.Errorf("%s is none of %v within %v: %w", name, roles, limit, err)
 	}
 	return nil
 }
 
 // AwaitVoter waits until a node that has joined is a voter.
 func (c *Cluster) AwaitVoter(name string) error {
-	return c.AwaitRole(name, parley.RoleFollower, parley.RoleLeader)
+	return c.AwaitRole(changesWithin, name, parley.RoleFollower, parley.RoleLeader)
 }
 
 // AwaitService waits until each of the nodes commits a command and answers a linearizable read. That
@@ -115,10 +148,11 @@ type missedChange struct {
 	*injector
 	rng *rand.Rand
 
-	absent  []string // the nodes that miss the changes
-	returns []func() // each brings one of them back
-	joined  []string // the nodes with a server ID that the absent ones do not know as a voter
-	removed []string // they keep running until the end, and clients keep using them
+	absent   []string // the nodes that miss the changes
+	returns  []func() // each brings one of them back
+	joined   []string // the nodes with a server ID that the absent ones do not know as a voter
+	learners []string // the nodes that get no vote, because the absent ones have not stored their keys
+	removed  []string // they keep running until the end, and clients keep using them
 }
 
 // missChange runs a missedChange. Afterwards all members run, and are voters.
@@ -141,15 +175,19 @@ func (s *injector) missChange(f Fault) error {
 	if err != nil {
 		return err
 	}
-	defer func() {
-		for _, name := range dead {
-			m.start(name)
-		}
-	}()
 	alive := without(m.c.names, dead...)
-	if err := m.c.AwaitService(electsWithin, alive...); err != nil {
+	err = m.c.AwaitService(electsWithin, alive...)
+	for _, name := range dead {
+		m.start(name)
+	}
+	if err != nil {
 		return fmt.Errorf("%v are a connected majority of %v, and %v missed a change of the members; after %v, %w",
 			alive, m.c.names, m.absent, electsWithin, err)
+	}
+	for _, name := range m.learners {
+		if err := m.c.AwaitVoter(name); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -186,11 +224,21 @@ func (m *missedChange) missPromotion(minority []string) error {
 		time.Sleep(2 * time.Second)
 		repair()
 	}
-	m.record("promote", name)
+	time.Sleep(pollsWithin) // so that the leader learns that the minority has stored the key
 	m.leave(minority)
+	if m.c.AwaitRole(promotesWithin, name, parley.RoleFollower, parley.RoleLeader) != nil {
+		m.learners = append(m.learners, name) // the leader has changed, and the new one cannot ask the minority
+		return nil
+	}
+	m.record("promote", name)
 	m.joined = append(m.joined, name)
-	return m.c.AwaitVoter(name)
+	return nil
 }
+
+const (
+	pollsWithin    = 1300 * time.Millisecond // a leader on a LAN asks all nodes once, but promotes nobody yet
+	promotesWithin = 15 * time.Second
+)
 
 // leave crashes or isolates each of the nodes.
 func (m *missedChange) leave(names []string) {
@@ -211,7 +259,7 @@ func (m *missedChange) leave(names []string) {
 
 // changeOne makes a random change that is possible without the absent nodes, if there is one.
 func (m *missedChange) changeOne() error {
-	present, voters := m.present(), len(m.c.names)
+	present, voters := m.present(), len(m.voters())
 	var possible []func() error
 	if len(m.c.spares) > 0 {
 		possible = append(possible, m.add)
@@ -234,9 +282,16 @@ func (m *missedChange) add() error {
 		return err
 	}
 	m.record("add", name)
-	m.joined = append(m.joined, name)
-	return m.c.AwaitVoter(name)
+	return m.awaitLearner(name)
 }
+
+// awaitLearner waits until a node that has joined serves. It must have no vote.
+func (m *missedChange) awaitLearner(name string) error {
+	m.learners = append(m.learners, name)
+	return m.c.AwaitRole(changesWithin, name, parley.RoleLearner)
+}
+
+func (m *missedChange) voters() []string { return without(m.c.names, m.learners...) }
 
 func (m *missedChange) remove(name, via string) error {
 	m.record("remove", name)
@@ -254,14 +309,13 @@ func (m *missedChange) replace(name string) error {
 	if err := errors.Join(m.c.Wipe(name), m.c.Start(name)); err != nil {
 		return err
 	}
-	m.joined = append(m.joined, name)
-	return m.c.AwaitVoter(name)
+	return m.awaitLearner(name)
 }
 
 // leaveBareMajority crashes nodes until the others are a majority only with all absent ones, and
 // returns their names.
 func (m *missedChange) leaveBareMajority() (dead []string) {
-	dead = m.present()[:(len(m.c.names)-1)/2]
+	dead = m.present()[:(len(m.voters())-1)/2]
 	m.note("%v crash", dead)
 	for _, name := range dead {
 		m.c.Crash(name, m.rng.IntN(2) == 0)
@@ -269,10 +323,10 @@ func (m *missedChange) leaveBareMajority() (dead []string) {
 	return dead
 }
 
-// present returns the members that are not absent, in random order. Mostly those come first that the
+// present returns the voters that are not absent, in random order. Mostly those come first that the
 // absent nodes know as voters, because the election is hardest without them.
 func (m *missedChange) present() []string {
-	present := m.shuffled(without(m.c.names, m.absent...))
+	present := m.shuffled(without(m.voters(), m.absent...))
 	if m.rng.IntN(4) == 0 {
 		return present
 	}

@@ -76,7 +76,7 @@ func (p *pipeline) AppendEntries(
 		if there == lost || p.from.powerLost.Load() {
 			return
 		}
-		r := p.to.consume(rpc)
+		r := p.from.deliver(p.to, rpc)
 		p.responses.send(func(back fate) {
 			if back != lost && !p.to.powerLost.Load() {
 				f.answer <- r

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/trust"
 	"github.com/parley-chat/parley/node"
 )
 
@@ -30,6 +32,8 @@ type Port struct {
 
 	mu     sync.Mutex
 	node   *node.Node // nil for clients, and before it is set
+	key    string     // the ID of the node's key; "" for clients
+	nodes  trust.List
 	conns  map[string]*conn
 	writes chan struct{} // closed when log entries are sent or received; nil: nobody waits
 }
@@ -131,12 +135,6 @@ func (p *Port) Peer(name string) node.Peer { return peer{p, name} }
 
 // Crashed implements node.Network.
 func (p *Port) Crashed() <-chan string { return p.crashed }
-
-// SetAddr implements node.Network. Names are addresses here.
-func (p *Port) SetAddr(string, string) {}
-
-// RevokeCerts has no effect, because the simulation has no certificates.
-func (p *Port) RevokeCerts(string, time.Time) {}
 
 // Consumer implements raft.Transport.
 func (p *Port) Consumer() <-chan raft.RPC { return p.consumer }
@@ -254,10 +252,19 @@ func (p *Port) send(to string, rpc raft.RPC, answer chan<- raft.RPCResponse) {
 		answer <- raft.RPCResponse{Error: errRefused}
 		return
 	}
-	r := q.consume(rpc)
+	r := p.deliver(q, rpc)
 	if p.net.carry(to, p.name) != lost && !q.powerLost.Load() {
 		answer <- r
 	}
+}
+
+// deliver hands a message to the node at q and waits for its answer, if the two trust each other.
+func (p *Port) deliver(q *Port, rpc raft.RPC) raft.RPCResponse {
+	if err := p.checkKeys(q); err != nil {
+		p.net.count("refused for its key")
+		return raft.RPCResponse{Error: err}
+	}
+	return q.consume(rpc)
 }
 
 // consume hands a message to the node at this port, and waits for its answer.
@@ -289,6 +296,9 @@ func (w peer) Err() error {
 		return syscall.ECONNREFUSED
 	}
 	_, err := w.p.dial(w.to)
+	if q := w.p.net.port(w.to); err != nil && q != nil {
+		return cmp.Or(w.p.checkKeys(q), err)
+	}
 	return err
 }
 

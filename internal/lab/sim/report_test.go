@@ -52,7 +52,7 @@ func TestOneLineForEachEvent(t *testing.T) {
 			start(name)
 			expect("it has lost its data", name+" is back", name+" joins again with an empty directory, without a vote until it has all data",
 				name+" has all data, and a vote from now on")
-			if err := c.node(here).Remove(ctx, name); err != nil {
+			if _, err := c.node(here).Remove(ctx, name); err != nil {
 				t.Fatal(err)
 			}
 			expect("it is removed", name+" has been removed from the cluster")

@@ -294,7 +294,7 @@ func TestStaleAnswerIsAsOfTheLastContact(t *testing.T) {
 func TestRemovedNodeServesNoStaleReads(t *testing.T) {
 	runLastNode(t, func(t *testing.T, c *lastNode) {
 		c.crash(c.last)
-		if err := c.node(c.leader()).Remove(t.Context(), c.last); err != nil {
+		if _, err := c.node(c.leader()).Remove(t.Context(), c.last); err != nil {
 			t.Fatal(err)
 		}
 		c.start(c.last)

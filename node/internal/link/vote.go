@@ -14,8 +14,6 @@ type Membership interface {
 	Servers() []raft.Server
 	// LastEntry returns the ID of the last entry in this node's log.
 	LastEntry() store.EntryID
-	// Removed reports whether an administrator is known to have removed a server for good.
-	Removed(raft.ServerID) bool
 }
 
 // admitCandidate lets Raft consider a request for a vote or a pre-vote from a candidate that is no
@@ -40,7 +38,7 @@ func (t *Transport) admitCandidate(h *raft.RPCHeader, last store.EntryID) {
 	}
 	// Only a newer log can have a newer configuration. Raft would compare the logs, too, but only after
 	// it has entered the candidate's term, so a former member could disrupt elections.
-	if !m.LastEntry().Before(last) || m.Removed(candidate) {
+	if !m.LastEntry().Before(last) {
 		return
 	}
 	// Raft records its vote by address, and repeats it for the same address without further checks.

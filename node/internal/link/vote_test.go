@@ -14,9 +14,8 @@ import (
 // fixedMembership is the Membership of a node whose log has only its first entry.
 type fixedMembership []raft.Server
 
-func (m fixedMembership) Servers() []raft.Server      { return m }
-func (fixedMembership) LastEntry() store.EntryID      { return sameLog }
-func (fixedMembership) Removed(id raft.ServerID) bool { return id == "removed" }
+func (m fixedMembership) Servers() []raft.Server { return m }
+func (fixedMembership) LastEntry() store.EntryID { return sameLog }
 
 var (
 	sameLog  = store.EntryID{Index: 1, Term: 1}
@@ -102,7 +101,6 @@ func TestCandidateThatIsNoKnownVoterNeedsANewerLog(t *testing.T) {
 		{"the successor of a known voter", "new", "n2", newerLog, true},
 		{"an unknown server with the same log", "new", "n4", sameLog, false},
 		{"an unknown server with an older log", "new", "n4", store.EntryID{}, false},
-		{"a removed server with a newer log", "removed", "n4", newerLog, false},
 	} {
 		for _, suffrage := range []raft.ServerSuffrage{raft.Voter, raft.Nonvoter} { // it may have missed its own promotion
 			t.Run(c.what+" asks a "+suffrage.String(), func(t *testing.T) {

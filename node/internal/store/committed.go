@@ -42,7 +42,7 @@ type committed struct {
 func (c *committed) open(dir string, fresh bool) error {
 	path := filepath.Join(dir, committedFile)
 	if fresh {
-		if err := writeSynced(path, sealCommitted(&EntryID{})); err != nil {
+		if err := replaceFile(path, sealCommitted(&EntryID{})); err != nil {
 			return err
 		}
 	}

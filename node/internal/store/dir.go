@@ -8,19 +8,23 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/google/uuid"
 
 	"github.com/parley-chat/parley/internal/disk"
+	"github.com/parley-chat/parley/internal/trust"
 )
 
 // The layout of a data directory:
 //
 //	node.json               the node's name and server ID; written last, so that a
-//	                        directory without it has never been part of a cluster
+//	                        directory without it has never had a log
 //	ballast                 the ballast file, see package server; may be missing
 //	last-backup             its modification time is that of this node's newest backup; may be missing
 //	lock                    locked while a process uses the directory
+//	group-0/key             the node's private key, whose hash is its server ID
+//	group-0/nodes           the nodes that it trusts; missing until it has formed or joined a cluster
 //	group-0/raft.db         Raft's log, term and vote
 //	group-0/raft.db.stage   the staging file, with the newest entries of the log
 //	group-0/committed       identifies the newest entry that was applied
@@ -46,8 +50,9 @@ type Dir struct {
 	name string
 	data string // the subdirectory with the log and the state, such as "group-0"
 
-	Server string // the Raft server ID, a UUID that is generated at the first start
-	Fresh  bool   // there was no identity file, so this data has never been part of a cluster
+	Key    trust.Key // generated when the directory is first opened
+	Server string    // the Raft server ID, which is the ID of Key
+	Fresh  bool      // there was no identity file, so no node has ever run with this data
 }
 
 // identity is the content of node.json.
@@ -76,12 +81,15 @@ func OpenDir(path, name string) (*Dir, error) {
 	}
 	switch {
 	case d.Fresh:
-		d.Server, d.name, d.data = uuid.NewString(), name, firstData
+		d.name, d.data = name, firstData
 	case d.name != name:
 		err := fmt.Errorf("data directory %s belongs to node %q, not %q", path, d.name, name)
 		return nil, errors.Join(err, d.Close())
 	}
 	if err := makeDir(d.dataPath()); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	if err := d.loadKey(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
@@ -140,11 +148,7 @@ func (d *Dir) Commit() error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(d.path, identityFile)
-	if err := writeSynced(path+".new", append(b, '\n')); err != nil {
-		return err
-	}
-	return disk.Rename(path+".new", path)
+	return replaceFile(filepath.Join(d.path, identityFile), append(b, '\n'))
 }
 
 // OpenStore opens the log, term and vote. It sets cfg.Path and cfg.Fresh.
@@ -170,28 +174,49 @@ func (d *Dir) StatePath() (string, error) {
 // FilesPath returns the directory for the attachments of messages.
 func (d *Dir) FilesPath() string { return filepath.Join(d.dataPath(), "files") }
 
-// Replace prepares an empty subdirectory with a new server ID, for a restore or a recovery. The node
+// Replace prepares a subdirectory that has only the node's key, for a restore or a recovery. The node
 // switches to it atomically with next.Commit. old is where the current data remains, or "" if there
 // is none. next shares d's lock, so only d must be closed.
 func (d *Dir) Replace() (next *Dir, old string, err error) {
-	server := uuid.NewString()
-	next = &Dir{path: d.path, lock: d.lock, name: d.name, data: "data-" + server, Server: server, Fresh: true}
-	if d.Fresh {
-		// This removes the empty subdirectory that OpenDir has created, and fails if there is data in it.
-		if err := os.Remove(d.dataPath()); err != nil {
-			return nil, "", fmt.Errorf("%s has data, but %s is missing: use an empty directory: %w",
-				d.path, identityFile, err)
-		}
-		return next, "", makeDir(next.dataPath())
+	next = &Dir{
+		path: d.path, lock: d.lock, name: d.name, data: "data-" + uuid.NewString(),
+		Key: d.Key, Server: d.Server, Fresh: true,
 	}
-	b, err := os.ReadFile(filepath.Join(d.path, identityFile))
+	if d.Fresh {
+		err = d.removeUnused()
+	} else {
+		old, err = d.dataPath(), d.copyIdentity()
+	}
+	if err == nil {
+		err = makeDir(next.dataPath())
+	}
 	if err != nil {
 		return nil, "", err
 	}
-	if err := errors.Join(writeSynced(filepath.Join(d.dataPath(), identityFile), b), disk.Sync(d.dataPath())); err != nil {
-		return nil, "", err
+	return next, old, next.writeKey()
+}
+
+// removeUnused deletes the subdirectory of a fresh directory. It fails if that has a log or a state.
+func (d *Dir) removeUnused() error {
+	entries, err := os.ReadDir(d.dataPath())
+	if err != nil {
+		return err
 	}
-	return next, d.dataPath(), makeDir(next.dataPath())
+	for _, e := range entries {
+		if name := strings.TrimSuffix(e.Name(), newSuffix); name != keyFile && name != nodesFile {
+			return fmt.Errorf("%s has data, but %s is missing: use an empty directory", d.path, identityFile)
+		}
+	}
+	return os.RemoveAll(d.dataPath())
+}
+
+// copyIdentity copies the identity file into the subdirectory.
+func (d *Dir) copyIdentity() error {
+	b, err := os.ReadFile(filepath.Join(d.path, identityFile))
+	if err != nil {
+		return err
+	}
+	return replaceFile(filepath.Join(d.dataPath(), identityFile), b)
 }
 
 // Discard deletes a subdirectory that Replace has prepared. It must not be called after Commit.
@@ -200,13 +225,20 @@ func (d *Dir) Discard() error { return os.RemoveAll(d.dataPath()) }
 // Close unlocks the directory.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-func writeSynced(path string, b []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+// newSuffix ends the name of a file that replaceFile has not finished.
+const newSuffix = ".new"
+
+// replaceFile writes a file atomically and durably. Only its owner can read it.
+func replaceFile(path string, b []byte) error {
+	f, err := os.OpenFile(path+newSuffix, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(b)
-	return errors.Join(err, f.Sync(), f.Close())
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return disk.Rename(path+newSuffix, path)
 }
 
 // makeDir makes a directory and its missing parents, and syncs each parent. Otherwise, a power loss

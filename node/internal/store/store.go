@@ -258,13 +258,13 @@ func (s *Store) SetSnapshot(index, term uint64) {
 	s.log.snapshot = raft.Log{Index: index, Term: term, Type: raft.LogNoop, Extensions: []byte{0}}
 }
 
-// Empty reports whether there is no log and no vote. If so, it resets the stored term, so that an
-// interrupted bootstrap can be repeated. That is safe, because a term alone promises nothing.
-func (s *Store) Empty() (bool, error) {
+// ResetUnusedTerm resets the stored term if there is no log and no vote, so that an interrupted bootstrap
+// can be repeated. That is safe, because a term alone promises nothing.
+func (s *Store) ResetUnusedTerm() error {
 	if s.log.last != 0 || s.stable.voted {
-		return false, nil
+		return nil
 	}
-	return true, s.stable.SetUint64([]byte(keyTerm), 0)
+	return s.stable.SetUint64([]byte(keyTerm), 0)
 }
 
 // Log returns the log for Raft.
