@@ -26,7 +26,7 @@ func (c *storeUserCmd) apply(st *state, from origin) reply {
 		return rep
 	}
 	invitation, invited := st.findInvite(c.Invite)
-	if invited && (invitation.administrator || st.needsInvite(from.as)) {
+	if invited { // also if the policy needs none, so that the list of invitations shows which were used
 		invitation.uses--
 		st.putInvite(invitation)
 	}
