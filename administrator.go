@@ -49,7 +49,7 @@ type AddReset struct {
 // which takes about a second, and up to 15 seconds if a push service is down. Then the password changes,
 // and the user loses all devices, and all tokens but webhooks.
 //
-// If the context ends before that, the error is [CodeOverloaded] with [ReasonResetPending], and the link
+// An attempt waits for 3 seconds. Then the error is [CodeOverloaded] with [ReasonResetPending], and the link
 // is still valid. Wrong codes are rate-limited like failed logins.
 //
 // Result: [CodeOK], [CodeBadPassword], [CodePermissionDenied] with [ReasonBadResetLink].

@@ -8,8 +8,13 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// resetPollInterval is how often a reset looks whether the leader has notified the user's devices.
-const resetPollInterval = 100 * time.Millisecond
+const (
+	// resetPollInterval is how often a reset looks whether the leader has notified the user's devices.
+	resetPollInterval = 100 * time.Millisecond
+	// resetWait is how long one attempt waits for that. It is below the default command timeout, so that
+	// the client learns why it must try again.
+	resetWait = 3 * time.Second
+)
 
 var errResetPending = parley.Errorf(parley.CodeOverloaded,
 	"the user's devices are still being notified of the reset, which can take 15 seconds: try again with the same link").
@@ -64,6 +69,8 @@ func (s *service) announceReset(ctx context.Context, user string, reset parley.R
 			return err
 		}
 	}
+	ctx, cancel := context.WithTimeout(ctx, resetWait)
+	defer cancel()
 	for {
 		a, err := s.auth.cluster.Account(user)
 		switch {

@@ -28,6 +28,7 @@ type Notification struct {
 	Urgent       bool             `json:"urgent,omitempty"`
 	Renotify     bool             `json:"renotify,omitempty"` // sound again, even if a notification with this tag is still shown
 	Silent       bool             `json:"silent,omitempty"`
+	Reset        bool             `json:"reset,omitempty"` // it announces a password reset, so it must outlast the login
 
 	// These are for ntfy only.
 	reminder      int    // see record.Reminder

@@ -58,6 +58,7 @@ func (s *Sender) announceReset(ctx context.Context, r fsm.BegunReset, keys strin
 	defer cancel()
 	n := &Notification{
 		Tag:   parley.MessageID(r.Link), // so that no other notification replaces it
+		Reset: true,
 		Title: "Your password is being reset",
 		Body: fmt.Sprintf("Somebody uses a link from %s to set a new password for %s. "+
 			"This device is logged out, and gets no more notifications.", r.Creator, r.Name),

@@ -2295,7 +2295,9 @@ type GetPolicyResponse struct {
 	// The maximum size of a message's body in bytes.
 	MaxBodyBytes uint32 `protobuf:"varint,3,opt,name=max_body_bytes,json=maxBodyBytes,proto3" json:"max_body_bytes,omitempty"`
 	// The maximum size of a file in bytes; 0 if files are turned off.
-	MaxFileBytes  uint32 `protobuf:"varint,10,opt,name=max_file_bytes,json=maxFileBytes,proto3" json:"max_file_bytes,omitempty"`
+	MaxFileBytes uint32 `protobuf:"varint,10,opt,name=max_file_bytes,json=maxFileBytes,proto3" json:"max_file_bytes,omitempty"`
+	// The cluster may send notifications to the push services of the known browsers.
+	BrowserPush   bool `protobuf:"varint,4,opt,name=browser_push,json=browserPush,proto3" json:"browser_push,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2356,6 +2358,13 @@ func (x *GetPolicyResponse) GetMaxFileBytes() uint32 {
 		return x.MaxFileBytes
 	}
 	return 0
+}
+
+func (x *GetPolicyResponse) GetBrowserPush() bool {
+	if x != nil {
+		return x.BrowserPush
+	}
+	return false
 }
 
 // ClusterStatusRequest asks for the nodes.
@@ -5099,7 +5108,9 @@ type GetProfileResponse struct {
 	// the cluster sends none.
 	PushKey string `protobuf:"bytes,3,opt,name=push_key,json=pushKey,proto3" json:"push_key,omitempty"`
 	// The items that are devices, sorted by id. A change of their state causes the event "profile".
-	Devices       []*Device `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
+	Devices []*Device `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
+	// The user is an administrator. A change causes the event "profile".
+	Administrator bool `protobuf:"varint,5,opt,name=administrator,proto3" json:"administrator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5153,6 +5164,13 @@ func (x *GetProfileResponse) GetDevices() []*Device {
 		return x.Devices
 	}
 	return nil
+}
+
+func (x *GetProfileResponse) GetAdministrator() bool {
+	if x != nil {
+		return x.Administrator
+	}
+	return false
 }
 
 // Device is a destination for notifications. SetProfile adds and removes it.
@@ -5587,6 +5605,1005 @@ func (x *SearchResponse) GetNextBefore() string {
 	return ""
 }
 
+// CreateInvitationRequest describes a new invitation.
+type CreateInvitationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How many users it can create, at most 1,000. 0 means 1.
+	Uses uint32 `protobuf:"varint,1,opt,name=uses,proto3" json:"uses,omitempty"`
+	// When it expires, in seconds from now, at most 30 days. 0 means 7 days.
+	LifetimeSeconds uint32 `protobuf:"varint,2,opt,name=lifetime_seconds,json=lifetimeSeconds,proto3" json:"lifetime_seconds,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *CreateInvitationRequest) Reset() {
+	*x = CreateInvitationRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateInvitationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateInvitationRequest) ProtoMessage() {}
+
+func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateInvitationRequest.ProtoReflect.Descriptor instead.
+func (*CreateInvitationRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *CreateInvitationRequest) GetUses() uint32 {
+	if x != nil {
+		return x.Uses
+	}
+	return 0
+}
+
+func (x *CreateInvitationRequest) GetLifetimeSeconds() uint32 {
+	if x != nil {
+		return x.LifetimeSeconds
+	}
+	return 0
+}
+
+// CreateInvitationResponse has the secret of a new invitation.
+type CreateInvitationResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The invitation_code for CreateUser. The web client takes it as /#invite=CODE.
+	Code string `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`
+	// Identifies the invitation. It is not secret.
+	InvitationId string `protobuf:"bytes,2,opt,name=invitation_id,json=invitationId,proto3" json:"invitation_id,omitempty"`
+	// In the cluster's time.
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateInvitationResponse) Reset() {
+	*x = CreateInvitationResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateInvitationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateInvitationResponse) ProtoMessage() {}
+
+func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateInvitationResponse.ProtoReflect.Descriptor instead.
+func (*CreateInvitationResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *CreateInvitationResponse) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *CreateInvitationResponse) GetInvitationId() string {
+	if x != nil {
+		return x.InvitationId
+	}
+	return ""
+}
+
+func (x *CreateInvitationResponse) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+// ListInvitationsRequest asks for a page of invitations.
+type ListInvitationsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// next_page_token of the previous page. Empty: the first page.
+	PageToken     string `protobuf:"bytes,1,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListInvitationsRequest) Reset() {
+	*x = ListInvitationsRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListInvitationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListInvitationsRequest) ProtoMessage() {}
+
+func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListInvitationsRequest.ProtoReflect.Descriptor instead.
+func (*ListInvitationsRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *ListInvitationsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// ListInvitationsResponse is a page of invitations.
+type ListInvitationsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 256.
+	Invitations []*Invitation `protobuf:"bytes,1,rep,name=invitations,proto3" json:"invitations,omitempty"`
+	// The token for the next page. Empty: this is the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListInvitationsResponse) Reset() {
+	*x = ListInvitationsResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListInvitationsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListInvitationsResponse) ProtoMessage() {}
+
+func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListInvitationsResponse.ProtoReflect.Descriptor instead.
+func (*ListInvitationsResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *ListInvitationsResponse) GetInvitations() []*Invitation {
+	if x != nil {
+		return x.Invitations
+	}
+	return nil
+}
+
+func (x *ListInvitationsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// Invitation describes an invitation, without its code.
+type Invitation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Identifies the invitation.
+	InvitationId string `protobuf:"bytes,1,opt,name=invitation_id,json=invitationId,proto3" json:"invitation_id,omitempty"`
+	// How many users it can still create.
+	Uses uint32 `protobuf:"varint,2,opt,name=uses,proto3" json:"uses,omitempty"`
+	// Absent if it never expires, which only root can choose.
+	Expires *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
+	// The administrator who has made it. Empty for root.
+	Creator string `protobuf:"bytes,4,opt,name=creator,proto3" json:"creator,omitempty"`
+	// Its user becomes an administrator.
+	Administrator bool `protobuf:"varint,5,opt,name=administrator,proto3" json:"administrator,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Invitation) Reset() {
+	*x = Invitation{}
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Invitation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Invitation) ProtoMessage() {}
+
+func (x *Invitation) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
+func (*Invitation) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *Invitation) GetInvitationId() string {
+	if x != nil {
+		return x.InvitationId
+	}
+	return ""
+}
+
+func (x *Invitation) GetUses() uint32 {
+	if x != nil {
+		return x.Uses
+	}
+	return 0
+}
+
+func (x *Invitation) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *Invitation) GetCreator() string {
+	if x != nil {
+		return x.Creator
+	}
+	return ""
+}
+
+func (x *Invitation) GetAdministrator() bool {
+	if x != nil {
+		return x.Administrator
+	}
+	return false
+}
+
+// RevokeInvitationRequest names an invitation.
+type RevokeInvitationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in Invitation.
+	InvitationId string `protobuf:"bytes,1,opt,name=invitation_id,json=invitationId,proto3" json:"invitation_id,omitempty"`
+	// Makes a retry safe.
+	Once          *Once `protobuf:"bytes,2,opt,name=once,proto3" json:"once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeInvitationRequest) Reset() {
+	*x = RevokeInvitationRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeInvitationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeInvitationRequest) ProtoMessage() {}
+
+func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeInvitationRequest.ProtoReflect.Descriptor instead.
+func (*RevokeInvitationRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *RevokeInvitationRequest) GetInvitationId() string {
+	if x != nil {
+		return x.InvitationId
+	}
+	return ""
+}
+
+func (x *RevokeInvitationRequest) GetOnce() *Once {
+	if x != nil {
+		return x.Once
+	}
+	return nil
+}
+
+// RevokeInvitationResponse confirms that the invitation has ended.
+type RevokeInvitationResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeInvitationResponse) Reset() {
+	*x = RevokeInvitationResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeInvitationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeInvitationResponse) ProtoMessage() {}
+
+func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeInvitationResponse.ProtoReflect.Descriptor instead.
+func (*RevokeInvitationResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
+}
+
+// ListAccountsRequest asks for a page of accounts.
+type ListAccountsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in ListUsersRequest.
+	Pattern string `protobuf:"bytes,1,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// next_page_token of the previous page, with the same pattern. Empty: the first page.
+	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAccountsRequest) Reset() {
+	*x = ListAccountsRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAccountsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAccountsRequest) ProtoMessage() {}
+
+func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAccountsRequest.ProtoReflect.Descriptor instead.
+func (*ListAccountsRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *ListAccountsRequest) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *ListAccountsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// ListAccountsResponse is a page of accounts.
+type ListAccountsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 256.
+	Accounts []*Account `protobuf:"bytes,1,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	// The token for the next page. Empty: this is the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAccountsResponse) Reset() {
+	*x = ListAccountsResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAccountsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAccountsResponse) ProtoMessage() {}
+
+func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAccountsResponse.ProtoReflect.Descriptor instead.
+func (*ListAccountsResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
+}
+
+func (x *ListAccountsResponse) GetAccounts() []*Account {
+	if x != nil {
+		return x.Accounts
+	}
+	return nil
+}
+
+func (x *ListAccountsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// Account describes a user to an administrator.
+type Account struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name as it was created.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The user is an administrator.
+	Administrator bool `protobuf:"varint,2,opt,name=administrator,proto3" json:"administrator,omitempty"`
+	// The user cannot log in.
+	Disabled bool `protobuf:"varint,3,opt,name=disabled,proto3" json:"disabled,omitempty"`
+	// The user has a password.
+	HasPassword bool `protobuf:"varint,4,opt,name=has_password,json=hasPassword,proto3" json:"has_password,omitempty"`
+	// The number of the user's devices for notifications, including failing ones.
+	Devices uint32 `protobuf:"varint,5,opt,name=devices,proto3" json:"devices,omitempty"`
+	// The policy allows one of these devices, and it is not known to fail.
+	HasWorkingDevice bool `protobuf:"varint,6,opt,name=has_working_device,json=hasWorkingDevice,proto3" json:"has_working_device,omitempty"`
+	// When the user's reset link expires. Absent if there is none.
+	ResetExpires  *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=reset_expires,json=resetExpires,proto3" json:"reset_expires,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Account) Reset() {
+	*x = Account{}
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Account) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Account) ProtoMessage() {}
+
+func (x *Account) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Account.ProtoReflect.Descriptor instead.
+func (*Account) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
+}
+
+func (x *Account) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Account) GetAdministrator() bool {
+	if x != nil {
+		return x.Administrator
+	}
+	return false
+}
+
+func (x *Account) GetDisabled() bool {
+	if x != nil {
+		return x.Disabled
+	}
+	return false
+}
+
+func (x *Account) GetHasPassword() bool {
+	if x != nil {
+		return x.HasPassword
+	}
+	return false
+}
+
+func (x *Account) GetDevices() uint32 {
+	if x != nil {
+		return x.Devices
+	}
+	return 0
+}
+
+func (x *Account) GetHasWorkingDevice() bool {
+	if x != nil {
+		return x.HasWorkingDevice
+	}
+	return false
+}
+
+func (x *Account) GetResetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ResetExpires
+	}
+	return nil
+}
+
+// SetDisabledRequest names a user.
+type SetDisabledRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// True ends the user's logins and refuses new ones. False undoes that.
+	Disabled bool `protobuf:"varint,2,opt,name=disabled,proto3" json:"disabled,omitempty"`
+	// Makes a retry safe.
+	Once          *Once `protobuf:"bytes,3,opt,name=once,proto3" json:"once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetDisabledRequest) Reset() {
+	*x = SetDisabledRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetDisabledRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetDisabledRequest) ProtoMessage() {}
+
+func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetDisabledRequest.ProtoReflect.Descriptor instead.
+func (*SetDisabledRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
+}
+
+func (x *SetDisabledRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *SetDisabledRequest) GetDisabled() bool {
+	if x != nil {
+		return x.Disabled
+	}
+	return false
+}
+
+func (x *SetDisabledRequest) GetOnce() *Once {
+	if x != nil {
+		return x.Once
+	}
+	return nil
+}
+
+// SetDisabledResponse confirms the change.
+type SetDisabledResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetDisabledResponse) Reset() {
+	*x = SetDisabledResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetDisabledResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetDisabledResponse) ProtoMessage() {}
+
+func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetDisabledResponse.ProtoReflect.Descriptor instead.
+func (*SetDisabledResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
+}
+
+// EnableBrowserPushRequest has no arguments: only root names other hosts.
+type EnableBrowserPushRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EnableBrowserPushRequest) Reset() {
+	*x = EnableBrowserPushRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EnableBrowserPushRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EnableBrowserPushRequest) ProtoMessage() {}
+
+func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EnableBrowserPushRequest.ProtoReflect.Descriptor instead.
+func (*EnableBrowserPushRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
+}
+
+// EnableBrowserPushResponse confirms the change.
+type EnableBrowserPushResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EnableBrowserPushResponse) Reset() {
+	*x = EnableBrowserPushResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EnableBrowserPushResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EnableBrowserPushResponse) ProtoMessage() {}
+
+func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EnableBrowserPushResponse.ProtoReflect.Descriptor instead.
+func (*EnableBrowserPushResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
+}
+
+// CreateResetLinkRequest describes a new reset link.
+type CreateResetLinkRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user whose password it sets.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// When it expires, in seconds from now, at most 7 days. 0 means one day.
+	LifetimeSeconds uint32 `protobuf:"varint,2,opt,name=lifetime_seconds,json=lifetimeSeconds,proto3" json:"lifetime_seconds,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *CreateResetLinkRequest) Reset() {
+	*x = CreateResetLinkRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateResetLinkRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateResetLinkRequest) ProtoMessage() {}
+
+func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateResetLinkRequest.ProtoReflect.Descriptor instead.
+func (*CreateResetLinkRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
+}
+
+func (x *CreateResetLinkRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *CreateResetLinkRequest) GetLifetimeSeconds() uint32 {
+	if x != nil {
+		return x.LifetimeSeconds
+	}
+	return 0
+}
+
+// CreateResetLinkResponse has the secret of a new reset link.
+type CreateResetLinkResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The code for ResetPassword. The web client takes it as /#reset=CODE&user=NAME.
+	Code string `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`
+	// In the cluster's time.
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expires,proto3" json:"expires,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateResetLinkResponse) Reset() {
+	*x = CreateResetLinkResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateResetLinkResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateResetLinkResponse) ProtoMessage() {}
+
+func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateResetLinkResponse.ProtoReflect.Descriptor instead.
+func (*CreateResetLinkResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *CreateResetLinkResponse) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *CreateResetLinkResponse) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+// ResetPasswordRequest presents a reset link.
+type ResetPasswordRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user for whom the link was made.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// As in CreateResetLinkResponse.
+	Code string `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"`
+	// The new password.
+	NewPassword string `protobuf:"bytes,3,opt,name=new_password,json=newPassword,proto3" json:"new_password,omitempty"`
+	// Makes a retry safe.
+	Once          *Once `protobuf:"bytes,4,opt,name=once,proto3" json:"once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResetPasswordRequest) Reset() {
+	*x = ResetPasswordRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResetPasswordRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResetPasswordRequest) ProtoMessage() {}
+
+func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResetPasswordRequest.ProtoReflect.Descriptor instead.
+func (*ResetPasswordRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *ResetPasswordRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ResetPasswordRequest) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *ResetPasswordRequest) GetNewPassword() string {
+	if x != nil {
+		return x.NewPassword
+	}
+	return ""
+}
+
+func (x *ResetPasswordRequest) GetOnce() *Once {
+	if x != nil {
+		return x.Once
+	}
+	return nil
+}
+
+// ResetPasswordResponse confirms the new password.
+type ResetPasswordResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResetPasswordResponse) Reset() {
+	*x = ResetPasswordResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResetPasswordResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResetPasswordResponse) ProtoMessage() {}
+
+func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResetPasswordResponse.ProtoReflect.Descriptor instead.
+func (*ResetPasswordResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
+}
+
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
 
 const file_parley_v1_chat_proto_rawDesc = "" +
@@ -5727,13 +6744,14 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10GetTicketRequest\"+\n" +
 	"\x11GetTicketResponse\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"\x12\n" +
-	"\x10GetPolicyRequest\"\xbd\x01\n" +
+	"\x10GetPolicyRequest\"\xe0\x01\n" +
 	"\x11GetPolicyResponse\x12+\n" +
 	"\x11password_required\x18\x01 \x01(\bR\x10passwordRequired\x12/\n" +
 	"\x13invitation_required\x18\x02 \x01(\bR\x12invitationRequired\x12$\n" +
 	"\x0emax_body_bytes\x18\x03 \x01(\rR\fmaxBodyBytes\x12$\n" +
 	"\x0emax_file_bytes\x18\n" +
-	" \x01(\rR\fmaxFileBytes\"2\n" +
+	" \x01(\rR\fmaxFileBytes\x12!\n" +
+	"\fbrowser_push\x18\x04 \x01(\bR\vbrowserPush\"2\n" +
 	"\x14ClusterStatusRequest\x12\x1a\n" +
 	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xc6\x02\n" +
 	"\x15ClusterStatusResponse\x12\x12\n" +
@@ -5925,11 +6943,12 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
 	"\x12SetProfileResponse\"'\n" +
 	"\x11GetProfileRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\"\xd6\x01\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\"\xfc\x01\n" +
 	"\x12GetProfileResponse\x12>\n" +
 	"\x05items\x18\x01 \x03(\v2(.parley.v1.GetProfileResponse.ItemsEntryR\x05items\x12\x19\n" +
 	"\bpush_key\x18\x03 \x01(\tR\apushKey\x12+\n" +
-	"\adevices\x18\x04 \x03(\v2\x11.parley.v1.DeviceR\adevices\x1a8\n" +
+	"\adevices\x18\x04 \x03(\v2\x11.parley.v1.DeviceR\adevices\x12$\n" +
+	"\radministrator\x18\x05 \x01(\bR\radministrator\x1a8\n" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -5960,7 +6979,65 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x0eSearchResponse\x12.\n" +
 	"\bmessages\x18\x01 \x03(\v2\x12.parley.v1.MessageR\bmessages\x12\x1f\n" +
 	"\vnext_before\x18\x02 \x01(\tR\n" +
-	"nextBefore*X\n" +
+	"nextBefore\"X\n" +
+	"\x17CreateInvitationRequest\x12\x12\n" +
+	"\x04uses\x18\x01 \x01(\rR\x04uses\x12)\n" +
+	"\x10lifetime_seconds\x18\x02 \x01(\rR\x0flifetimeSeconds\"\x89\x01\n" +
+	"\x18CreateInvitationResponse\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\tR\x04code\x12#\n" +
+	"\rinvitation_id\x18\x02 \x01(\tR\finvitationId\x124\n" +
+	"\aexpires\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"7\n" +
+	"\x16ListInvitationsRequest\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x01 \x01(\tR\tpageToken\"z\n" +
+	"\x17ListInvitationsResponse\x127\n" +
+	"\vinvitations\x18\x01 \x03(\v2\x15.parley.v1.InvitationR\vinvitations\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xbb\x01\n" +
+	"\n" +
+	"Invitation\x12#\n" +
+	"\rinvitation_id\x18\x01 \x01(\tR\finvitationId\x12\x12\n" +
+	"\x04uses\x18\x02 \x01(\rR\x04uses\x124\n" +
+	"\aexpires\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x18\n" +
+	"\acreator\x18\x04 \x01(\tR\acreator\x12$\n" +
+	"\radministrator\x18\x05 \x01(\bR\radministrator\"c\n" +
+	"\x17RevokeInvitationRequest\x12#\n" +
+	"\rinvitation_id\x18\x01 \x01(\tR\finvitationId\x12#\n" +
+	"\x04once\x18\x02 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x1a\n" +
+	"\x18RevokeInvitationResponse\"N\n" +
+	"\x13ListAccountsRequest\x12\x18\n" +
+	"\apattern\x18\x01 \x01(\tR\apattern\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\tR\tpageToken\"n\n" +
+	"\x14ListAccountsResponse\x12.\n" +
+	"\baccounts\x18\x01 \x03(\v2\x12.parley.v1.AccountR\baccounts\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x8b\x02\n" +
+	"\aAccount\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
+	"\radministrator\x18\x02 \x01(\bR\radministrator\x12\x1a\n" +
+	"\bdisabled\x18\x03 \x01(\bR\bdisabled\x12!\n" +
+	"\fhas_password\x18\x04 \x01(\bR\vhasPassword\x12\x18\n" +
+	"\adevices\x18\x05 \x01(\rR\adevices\x12,\n" +
+	"\x12has_working_device\x18\x06 \x01(\bR\x10hasWorkingDevice\x12?\n" +
+	"\rreset_expires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\fresetExpires\"i\n" +
+	"\x12SetDisabledRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
+	"\bdisabled\x18\x02 \x01(\bR\bdisabled\x12#\n" +
+	"\x04once\x18\x03 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x15\n" +
+	"\x13SetDisabledResponse\"\x1a\n" +
+	"\x18EnableBrowserPushRequest\"\x1b\n" +
+	"\x19EnableBrowserPushResponse\"W\n" +
+	"\x16CreateResetLinkRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12)\n" +
+	"\x10lifetime_seconds\x18\x02 \x01(\rR\x0flifetimeSeconds\"c\n" +
+	"\x17CreateResetLinkResponse\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\tR\x04code\x124\n" +
+	"\aexpires\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"\x86\x01\n" +
+	"\x14ResetPasswordRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
+	"\x04code\x18\x02 \x01(\tR\x04code\x12!\n" +
+	"\fnew_password\x18\x03 \x01(\tR\vnewPassword\x12#\n" +
+	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x17\n" +
+	"\x15ResetPasswordResponse*X\n" +
 	"\x05Scope\x12\x15\n" +
 	"\x11SCOPE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -5979,7 +7056,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\xe0\x12\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\xa1\x18\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -6022,7 +7099,15 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"GetProfile\x12\x1c.parley.v1.GetProfileRequest\x1a\x1d.parley.v1.GetProfileResponse\x12I\n" +
 	"\n" +
 	"TestDevice\x12\x1c.parley.v1.TestDeviceRequest\x1a\x1d.parley.v1.TestDeviceResponse\x12R\n" +
-	"\rConfirmByLink\x12\x1f.parley.v1.ConfirmByLinkRequest\x1a .parley.v1.ConfirmByLinkResponse\x12R\n" +
+	"\rConfirmByLink\x12\x1f.parley.v1.ConfirmByLinkRequest\x1a .parley.v1.ConfirmByLinkResponse\x12[\n" +
+	"\x10CreateInvitation\x12\".parley.v1.CreateInvitationRequest\x1a#.parley.v1.CreateInvitationResponse\x12X\n" +
+	"\x0fListInvitations\x12!.parley.v1.ListInvitationsRequest\x1a\".parley.v1.ListInvitationsResponse\x12[\n" +
+	"\x10RevokeInvitation\x12\".parley.v1.RevokeInvitationRequest\x1a#.parley.v1.RevokeInvitationResponse\x12O\n" +
+	"\fListAccounts\x12\x1e.parley.v1.ListAccountsRequest\x1a\x1f.parley.v1.ListAccountsResponse\x12L\n" +
+	"\vSetDisabled\x12\x1d.parley.v1.SetDisabledRequest\x1a\x1e.parley.v1.SetDisabledResponse\x12^\n" +
+	"\x11EnableBrowserPush\x12#.parley.v1.EnableBrowserPushRequest\x1a$.parley.v1.EnableBrowserPushResponse\x12X\n" +
+	"\x0fCreateResetLink\x12!.parley.v1.CreateResetLinkRequest\x1a\".parley.v1.CreateResetLinkResponse\x12R\n" +
+	"\rResetPassword\x12\x1f.parley.v1.ResetPasswordRequest\x1a .parley.v1.ResetPasswordResponse\x12R\n" +
 	"\rClusterStatus\x12\x1f.parley.v1.ClusterStatusRequest\x1a .parley.v1.ClusterStatusResponseB6Z4github.com/parley-chat/parley/api/parley/v1;parleyv1b\x06proto3"
 
 var (
@@ -6038,7 +7123,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -6123,136 +7208,179 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*TestDeviceResponse)(nil),        // 80: parley.v1.TestDeviceResponse
 	(*SearchRequest)(nil),             // 81: parley.v1.SearchRequest
 	(*SearchResponse)(nil),            // 82: parley.v1.SearchResponse
-	nil,                               // 83: parley.v1.Message.AttributesEntry
-	nil,                               // 84: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 85: parley.v1.Report.CountsEntry
-	nil,                               // 86: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 87: google.protobuf.Timestamp
+	(*CreateInvitationRequest)(nil),   // 83: parley.v1.CreateInvitationRequest
+	(*CreateInvitationResponse)(nil),  // 84: parley.v1.CreateInvitationResponse
+	(*ListInvitationsRequest)(nil),    // 85: parley.v1.ListInvitationsRequest
+	(*ListInvitationsResponse)(nil),   // 86: parley.v1.ListInvitationsResponse
+	(*Invitation)(nil),                // 87: parley.v1.Invitation
+	(*RevokeInvitationRequest)(nil),   // 88: parley.v1.RevokeInvitationRequest
+	(*RevokeInvitationResponse)(nil),  // 89: parley.v1.RevokeInvitationResponse
+	(*ListAccountsRequest)(nil),       // 90: parley.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),      // 91: parley.v1.ListAccountsResponse
+	(*Account)(nil),                   // 92: parley.v1.Account
+	(*SetDisabledRequest)(nil),        // 93: parley.v1.SetDisabledRequest
+	(*SetDisabledResponse)(nil),       // 94: parley.v1.SetDisabledResponse
+	(*EnableBrowserPushRequest)(nil),  // 95: parley.v1.EnableBrowserPushRequest
+	(*EnableBrowserPushResponse)(nil), // 96: parley.v1.EnableBrowserPushResponse
+	(*CreateResetLinkRequest)(nil),    // 97: parley.v1.CreateResetLinkRequest
+	(*CreateResetLinkResponse)(nil),   // 98: parley.v1.CreateResetLinkResponse
+	(*ResetPasswordRequest)(nil),      // 99: parley.v1.ResetPasswordRequest
+	(*ResetPasswordResponse)(nil),     // 100: parley.v1.ResetPasswordResponse
+	nil,                               // 101: parley.v1.Message.AttributesEntry
+	nil,                               // 102: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 103: parley.v1.Report.CountsEntry
+	nil,                               // 104: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 105: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	87, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	83, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
-	3,  // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
-	3,  // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
-	3,  // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	84, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
-	4,  // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
-	3,  // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
-	4,  // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
-	19, // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	87, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
-	2,  // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
-	2,  // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
-	40, // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
-	0,  // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	87, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
-	0,  // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	87, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	26, // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
-	39, // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
-	38, // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	37, // 21: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
-	87, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
-	1,  // 23: parley.v1.Member.role:type_name -> parley.v1.Role
-	2,  // 24: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
-	40, // 25: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
-	3,  // 26: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
-	40, // 27: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomSettings
-	3,  // 28: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
-	3,  // 29: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
-	2,  // 30: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
-	3,  // 31: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
-	52, // 32: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
-	40, // 33: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
-	40, // 34: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
-	41, // 35: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
-	4,  // 36: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
-	4,  // 37: parley.v1.Conversation.last:type_name -> parley.v1.Message
-	58, // 38: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
-	3,  // 39: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
-	4,  // 40: parley.v1.Report.message:type_name -> parley.v1.Message
-	63, // 41: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
-	85, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
-	87, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
-	62, // 44: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
-	62, // 45: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
-	62, // 46: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
-	3,  // 47: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	86, // 48: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	76, // 49: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	87, // 50: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
-	4,  // 51: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	5,  // 52: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,  // 53: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,  // 54: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11, // 55: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13, // 56: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15, // 57: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17, // 58: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	20, // 59: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	22, // 60: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	24, // 61: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	27, // 62: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	29, // 63: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	31, // 64: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	33, // 65: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	42, // 66: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	44, // 67: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	46, // 68: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	48, // 69: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	50, // 70: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	53, // 71: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	55, // 72: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	81, // 73: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	57, // 74: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	70, // 75: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	60, // 76: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	64, // 77: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
-	66, // 78: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
-	68, // 79: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
-	72, // 80: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	74, // 81: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	79, // 82: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
-	77, // 83: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
-	35, // 84: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,  // 85: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,  // 86: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10, // 87: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12, // 88: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14, // 89: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16, // 90: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18, // 91: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21, // 92: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23, // 93: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25, // 94: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28, // 95: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30, // 96: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32, // 97: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	34, // 98: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	43, // 99: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	45, // 100: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	47, // 101: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	49, // 102: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	51, // 103: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	54, // 104: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	56, // 105: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	82, // 106: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	59, // 107: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	71, // 108: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	61, // 109: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	65, // 110: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
-	67, // 111: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
-	69, // 112: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
-	73, // 113: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	75, // 114: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	80, // 115: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	78, // 116: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	36, // 117: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	85, // [85:118] is the sub-list for method output_type
-	52, // [52:85] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	105, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	101, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	3,   // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
+	3,   // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
+	3,   // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
+	102, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	4,   // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
+	3,   // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
+	4,   // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
+	19,  // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
+	105, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	2,   // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
+	2,   // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
+	40,  // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
+	0,   // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
+	105, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	0,   // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
+	105, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	26,  // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
+	39,  // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
+	38,  // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
+	37,  // 21: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
+	105, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	1,   // 23: parley.v1.Member.role:type_name -> parley.v1.Role
+	2,   // 24: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
+	40,  // 25: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	3,   // 26: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
+	40,  // 27: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	3,   // 28: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
+	3,   // 29: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
+	2,   // 30: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
+	3,   // 31: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
+	52,  // 32: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
+	40,  // 33: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
+	40,  // 34: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
+	41,  // 35: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
+	4,   // 36: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
+	4,   // 37: parley.v1.Conversation.last:type_name -> parley.v1.Message
+	58,  // 38: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
+	3,   // 39: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
+	4,   // 40: parley.v1.Report.message:type_name -> parley.v1.Message
+	63,  // 41: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
+	103, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	105, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	62,  // 44: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
+	62,  // 45: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
+	62,  // 46: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
+	3,   // 47: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
+	104, // 48: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	76,  // 49: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
+	105, // 50: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	4,   // 51: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	105, // 52: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
+	87,  // 53: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
+	105, // 54: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
+	3,   // 55: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
+	92,  // 56: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
+	105, // 57: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
+	3,   // 58: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
+	105, // 59: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
+	3,   // 60: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
+	5,   // 61: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,   // 62: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,   // 63: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11,  // 64: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13,  // 65: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15,  // 66: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17,  // 67: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	20,  // 68: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	22,  // 69: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	24,  // 70: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	27,  // 71: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	29,  // 72: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	31,  // 73: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	33,  // 74: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	42,  // 75: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	44,  // 76: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	46,  // 77: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	48,  // 78: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	50,  // 79: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	53,  // 80: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	55,  // 81: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	81,  // 82: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	57,  // 83: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	70,  // 84: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	60,  // 85: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	64,  // 86: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
+	66,  // 87: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
+	68,  // 88: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
+	72,  // 89: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	74,  // 90: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	79,  // 91: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	77,  // 92: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
+	83,  // 93: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
+	85,  // 94: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
+	88,  // 95: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
+	90,  // 96: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
+	93,  // 97: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
+	95,  // 98: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
+	97,  // 99: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
+	99,  // 100: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
+	35,  // 101: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,   // 102: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,   // 103: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10,  // 104: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12,  // 105: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14,  // 106: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16,  // 107: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18,  // 108: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21,  // 109: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23,  // 110: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25,  // 111: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28,  // 112: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30,  // 113: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32,  // 114: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	34,  // 115: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	43,  // 116: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	45,  // 117: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	47,  // 118: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	49,  // 119: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	51,  // 120: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	54,  // 121: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	56,  // 122: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	82,  // 123: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	59,  // 124: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	71,  // 125: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	61,  // 126: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	65,  // 127: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	67,  // 128: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	69,  // 129: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	73,  // 130: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	75,  // 131: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	80,  // 132: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	78,  // 133: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	84,  // 134: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
+	86,  // 135: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
+	89,  // 136: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
+	91,  // 137: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
+	94,  // 138: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
+	96,  // 139: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
+	98,  // 140: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
+	100, // 141: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
+	36,  // 142: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	102, // [102:143] is the sub-list for method output_type
+	61,  // [61:102] is the sub-list for method input_type
+	61,  // [61:61] is the sub-list for extension type_name
+	61,  // [61:61] is the sub-list for extension extendee
+	0,   // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -6266,7 +7394,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   84,
+			NumMessages:   102,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

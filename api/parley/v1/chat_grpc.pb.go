@@ -147,6 +147,14 @@ const (
 	ChatService_GetProfile_FullMethodName        = "/parley.v1.ChatService/GetProfile"
 	ChatService_TestDevice_FullMethodName        = "/parley.v1.ChatService/TestDevice"
 	ChatService_ConfirmByLink_FullMethodName     = "/parley.v1.ChatService/ConfirmByLink"
+	ChatService_CreateInvitation_FullMethodName  = "/parley.v1.ChatService/CreateInvitation"
+	ChatService_ListInvitations_FullMethodName   = "/parley.v1.ChatService/ListInvitations"
+	ChatService_RevokeInvitation_FullMethodName  = "/parley.v1.ChatService/RevokeInvitation"
+	ChatService_ListAccounts_FullMethodName      = "/parley.v1.ChatService/ListAccounts"
+	ChatService_SetDisabled_FullMethodName       = "/parley.v1.ChatService/SetDisabled"
+	ChatService_EnableBrowserPush_FullMethodName = "/parley.v1.ChatService/EnableBrowserPush"
+	ChatService_CreateResetLink_FullMethodName   = "/parley.v1.ChatService/CreateResetLink"
+	ChatService_ResetPassword_FullMethodName     = "/parley.v1.ChatService/ResetPassword"
 	ChatService_ClusterStatus_FullMethodName     = "/parley.v1.ChatService/ClusterStatus"
 )
 
@@ -271,6 +279,29 @@ type ChatServiceClient interface {
 	// confirms one urgent message as the owner of one device, and needs no login.
 	// Errors: PERMISSION_DENIED, BAD_REQUEST if the message has ended.
 	ConfirmByLink(ctx context.Context, in *ConfirmByLinkRequest, opts ...grpc.CallOption) (*ConfirmByLinkResponse, error)
+	// CreateInvitation returns the code of a new invitation, once. Like the next six calls, it
+	// needs an administrator, with the password, a ticket or a token of the full scope.
+	// Errors: PERMISSION_DENIED, TOO_MANY_INVITATIONS, BAD_REQUEST.
+	CreateInvitation(ctx context.Context, in *CreateInvitationRequest, opts ...grpc.CallOption) (*CreateInvitationResponse, error)
+	// ListInvitations returns the invitations that can still be used, sorted by id.
+	ListInvitations(ctx context.Context, in *ListInvitationsRequest, opts ...grpc.CallOption) (*ListInvitationsResponse, error)
+	// RevokeInvitation ends an invitation, unless it makes an administrator. Error: NO_SUCH_TOKEN.
+	RevokeInvitation(ctx context.Context, in *RevokeInvitationRequest, opts ...grpc.CallOption) (*RevokeInvitationResponse, error)
+	// ListAccounts returns the state of users' accounts, sorted as by ListUsers. Error: BAD_PATTERN.
+	ListAccounts(ctx context.Context, in *ListAccountsRequest, opts ...grpc.CallOption) (*ListAccountsResponse, error)
+	// SetDisabled disables or enables a user who is no administrator. Error: NO_SUCH_USER.
+	SetDisabled(ctx context.Context, in *SetDisabledRequest, opts ...grpc.CallOption) (*SetDisabledResponse, error)
+	// EnableBrowserPush lets the cluster send notifications to the push services of the known browsers.
+	EnableBrowserPush(ctx context.Context, in *EnableBrowserPushRequest, opts ...grpc.CallOption) (*EnableBrowserPushResponse, error)
+	// CreateResetLink returns, once, a code with which ResetPassword sets the password of a user who
+	// is no administrator. It replaces that user's previous code.
+	// Errors: NO_SUCH_USER, TOO_MANY_INVITATIONS, BAD_REQUEST.
+	CreateResetLink(ctx context.Context, in *CreateResetLinkRequest, opts ...grpc.CallOption) (*CreateResetLinkResponse, error)
+	// ResetPassword uses the code of a reset link, and needs no login. It first notifies the user's
+	// devices. That can take 15 s if a push service is down: repeat the call while it is UNAVAILABLE.
+	// Then it sets the password, and removes the user's devices, and all tokens but webhooks.
+	// Errors: PERMISSION_DENIED, BAD_PASSWORD.
+	ResetPassword(ctx context.Context, in *ResetPasswordRequest, opts ...grpc.CallOption) (*ResetPasswordResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error)
@@ -613,6 +644,86 @@ func (c *chatServiceClient) ConfirmByLink(ctx context.Context, in *ConfirmByLink
 	return out, nil
 }
 
+func (c *chatServiceClient) CreateInvitation(ctx context.Context, in *CreateInvitationRequest, opts ...grpc.CallOption) (*CreateInvitationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CreateInvitationResponse)
+	err := c.cc.Invoke(ctx, ChatService_CreateInvitation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) ListInvitations(ctx context.Context, in *ListInvitationsRequest, opts ...grpc.CallOption) (*ListInvitationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListInvitationsResponse)
+	err := c.cc.Invoke(ctx, ChatService_ListInvitations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) RevokeInvitation(ctx context.Context, in *RevokeInvitationRequest, opts ...grpc.CallOption) (*RevokeInvitationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevokeInvitationResponse)
+	err := c.cc.Invoke(ctx, ChatService_RevokeInvitation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) ListAccounts(ctx context.Context, in *ListAccountsRequest, opts ...grpc.CallOption) (*ListAccountsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListAccountsResponse)
+	err := c.cc.Invoke(ctx, ChatService_ListAccounts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) SetDisabled(ctx context.Context, in *SetDisabledRequest, opts ...grpc.CallOption) (*SetDisabledResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetDisabledResponse)
+	err := c.cc.Invoke(ctx, ChatService_SetDisabled_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) EnableBrowserPush(ctx context.Context, in *EnableBrowserPushRequest, opts ...grpc.CallOption) (*EnableBrowserPushResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EnableBrowserPushResponse)
+	err := c.cc.Invoke(ctx, ChatService_EnableBrowserPush_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) CreateResetLink(ctx context.Context, in *CreateResetLinkRequest, opts ...grpc.CallOption) (*CreateResetLinkResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CreateResetLinkResponse)
+	err := c.cc.Invoke(ctx, ChatService_CreateResetLink_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) ResetPassword(ctx context.Context, in *ResetPasswordRequest, opts ...grpc.CallOption) (*ResetPasswordResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResetPasswordResponse)
+	err := c.cc.Invoke(ctx, ChatService_ResetPassword_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chatServiceClient) ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClusterStatusResponse)
@@ -744,6 +855,29 @@ type ChatServiceServer interface {
 	// confirms one urgent message as the owner of one device, and needs no login.
 	// Errors: PERMISSION_DENIED, BAD_REQUEST if the message has ended.
 	ConfirmByLink(context.Context, *ConfirmByLinkRequest) (*ConfirmByLinkResponse, error)
+	// CreateInvitation returns the code of a new invitation, once. Like the next six calls, it
+	// needs an administrator, with the password, a ticket or a token of the full scope.
+	// Errors: PERMISSION_DENIED, TOO_MANY_INVITATIONS, BAD_REQUEST.
+	CreateInvitation(context.Context, *CreateInvitationRequest) (*CreateInvitationResponse, error)
+	// ListInvitations returns the invitations that can still be used, sorted by id.
+	ListInvitations(context.Context, *ListInvitationsRequest) (*ListInvitationsResponse, error)
+	// RevokeInvitation ends an invitation, unless it makes an administrator. Error: NO_SUCH_TOKEN.
+	RevokeInvitation(context.Context, *RevokeInvitationRequest) (*RevokeInvitationResponse, error)
+	// ListAccounts returns the state of users' accounts, sorted as by ListUsers. Error: BAD_PATTERN.
+	ListAccounts(context.Context, *ListAccountsRequest) (*ListAccountsResponse, error)
+	// SetDisabled disables or enables a user who is no administrator. Error: NO_SUCH_USER.
+	SetDisabled(context.Context, *SetDisabledRequest) (*SetDisabledResponse, error)
+	// EnableBrowserPush lets the cluster send notifications to the push services of the known browsers.
+	EnableBrowserPush(context.Context, *EnableBrowserPushRequest) (*EnableBrowserPushResponse, error)
+	// CreateResetLink returns, once, a code with which ResetPassword sets the password of a user who
+	// is no administrator. It replaces that user's previous code.
+	// Errors: NO_SUCH_USER, TOO_MANY_INVITATIONS, BAD_REQUEST.
+	CreateResetLink(context.Context, *CreateResetLinkRequest) (*CreateResetLinkResponse, error)
+	// ResetPassword uses the code of a reset link, and needs no login. It first notifies the user's
+	// devices. That can take 15 s if a push service is down: repeat the call while it is UNAVAILABLE.
+	// Then it sets the password, and removes the user's devices, and all tokens but webhooks.
+	// Errors: PERMISSION_DENIED, BAD_PASSWORD.
+	ResetPassword(context.Context, *ResetPasswordRequest) (*ResetPasswordResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error)
@@ -852,6 +986,30 @@ func (UnimplementedChatServiceServer) TestDevice(context.Context, *TestDeviceReq
 }
 func (UnimplementedChatServiceServer) ConfirmByLink(context.Context, *ConfirmByLinkRequest) (*ConfirmByLinkResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ConfirmByLink not implemented")
+}
+func (UnimplementedChatServiceServer) CreateInvitation(context.Context, *CreateInvitationRequest) (*CreateInvitationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateInvitation not implemented")
+}
+func (UnimplementedChatServiceServer) ListInvitations(context.Context, *ListInvitationsRequest) (*ListInvitationsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListInvitations not implemented")
+}
+func (UnimplementedChatServiceServer) RevokeInvitation(context.Context, *RevokeInvitationRequest) (*RevokeInvitationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevokeInvitation not implemented")
+}
+func (UnimplementedChatServiceServer) ListAccounts(context.Context, *ListAccountsRequest) (*ListAccountsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListAccounts not implemented")
+}
+func (UnimplementedChatServiceServer) SetDisabled(context.Context, *SetDisabledRequest) (*SetDisabledResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetDisabled not implemented")
+}
+func (UnimplementedChatServiceServer) EnableBrowserPush(context.Context, *EnableBrowserPushRequest) (*EnableBrowserPushResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EnableBrowserPush not implemented")
+}
+func (UnimplementedChatServiceServer) CreateResetLink(context.Context, *CreateResetLinkRequest) (*CreateResetLinkResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateResetLink not implemented")
+}
+func (UnimplementedChatServiceServer) ResetPassword(context.Context, *ResetPasswordRequest) (*ResetPasswordResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResetPassword not implemented")
 }
 func (UnimplementedChatServiceServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
@@ -1446,6 +1604,150 @@ func _ChatService_ConfirmByLink_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChatService_CreateInvitation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateInvitationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).CreateInvitation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_CreateInvitation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).CreateInvitation(ctx, req.(*CreateInvitationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_ListInvitations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListInvitationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).ListInvitations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_ListInvitations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).ListInvitations(ctx, req.(*ListInvitationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_RevokeInvitation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevokeInvitationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).RevokeInvitation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_RevokeInvitation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).RevokeInvitation(ctx, req.(*RevokeInvitationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_ListAccounts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListAccountsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).ListAccounts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_ListAccounts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).ListAccounts(ctx, req.(*ListAccountsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_SetDisabled_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetDisabledRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).SetDisabled(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_SetDisabled_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).SetDisabled(ctx, req.(*SetDisabledRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_EnableBrowserPush_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EnableBrowserPushRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).EnableBrowserPush(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_EnableBrowserPush_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).EnableBrowserPush(ctx, req.(*EnableBrowserPushRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_CreateResetLink_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateResetLinkRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).CreateResetLink(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_CreateResetLink_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).CreateResetLink(ctx, req.(*CreateResetLinkRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_ResetPassword_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResetPasswordRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).ResetPassword(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_ResetPassword_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).ResetPassword(ctx, req.(*ResetPasswordRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChatService_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClusterStatusRequest)
 	if err := dec(in); err != nil {
@@ -1594,6 +1896,38 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ConfirmByLink",
 			Handler:    _ChatService_ConfirmByLink_Handler,
+		},
+		{
+			MethodName: "CreateInvitation",
+			Handler:    _ChatService_CreateInvitation_Handler,
+		},
+		{
+			MethodName: "ListInvitations",
+			Handler:    _ChatService_ListInvitations_Handler,
+		},
+		{
+			MethodName: "RevokeInvitation",
+			Handler:    _ChatService_RevokeInvitation_Handler,
+		},
+		{
+			MethodName: "ListAccounts",
+			Handler:    _ChatService_ListAccounts_Handler,
+		},
+		{
+			MethodName: "SetDisabled",
+			Handler:    _ChatService_SetDisabled_Handler,
+		},
+		{
+			MethodName: "EnableBrowserPush",
+			Handler:    _ChatService_EnableBrowserPush_Handler,
+		},
+		{
+			MethodName: "CreateResetLink",
+			Handler:    _ChatService_CreateResetLink_Handler,
+		},
+		{
+			MethodName: "ResetPassword",
+			Handler:    _ChatService_ResetPassword_Handler,
 		},
 		{
 			MethodName: "ClusterStatus",
