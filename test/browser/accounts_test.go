@@ -14,35 +14,40 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-// testAccounts registers through an invitation link. When its token is revoked, the web client must
+// testAccounts registers with and without an invitation link. When its token is revoked, the web client must
 // log in again as long as it knows the password, and otherwise show an error.
 func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	n := c.Nodes()[0]
+	// Without an invitation, the web client makes a password that only it knows.
+	ida := open(t, browser, n.Client)
+	ida.Enter("Ida")
+	first := ida.token()
+	ida.Do(revokeToken)
+	harness.Eventually(t, func() error {
+		if now := ida.token(); now == "" || now == first {
+			return fmt.Errorf("the page has not logged in again")
+		}
+		return nil
+	})
+	ida.Do(visible("#text"))
+	file := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(file, []byte("correct horse"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	harness.MustAdmin(t, n, "admin", "passwd", "Ida", "--new-password-file", file)
+	ida.Do(revokeToken, visible("#wrong:not(:empty)"))
+
 	harness.MustAdmin(t, n, "admin", "policy", "registration", "invite")
 	defer harness.MustAdmin(t, n, "admin", "policy", "registration", "open")
 	link := fragmentOf(harness.MustAdmin(t, n, "admin", "invite", "add"))
 	follow := script(fmt.Sprintf(`location.hash = '%s'`, link))
 
 	ines := open(t, browser, n.Client)
-	ines.Do(visible("#password"), follow, hidden("#password"))
-	ines.Enter("Ines")
 	inLobby := visible("#text[placeholder='Write to #lobby']")
+	ines.Do(visible("#password"), follow)
+	ines.acceptInvitation("Ines", "correct horse")
 	ines.Do(inLobby, follow, chromedp.Reload(), inLobby)
-
-	first := ines.token()
-	ines.Do(revokeToken)
-	harness.Eventually(t, func() error {
-		if now := ines.token(); now == "" || now == first {
-			return fmt.Errorf("the page has not logged in again")
-		}
-		return nil
-	})
-	ines.Do(inLobby)
-	file := filepath.Join(t.TempDir(), "password")
-	if err := os.WriteFile(file, []byte("correct horse"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	harness.MustAdmin(t, n, "admin", "passwd", "Ines", "--new-password-file", file)
+	ines.wantNoStoredPassword("correct horse")
 	ines.Do(revokeToken, visible("#wrong:not(:empty)"))
 	ines.Do(typeInto("#password", "correct horse\r"), inLobby) // the web client remembers the name
 
@@ -50,14 +55,14 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	second := openTab(t, ines.Ctx, n.Client)
 	second.Do(visible("#password"))
 	another := fragmentOf(harness.MustAdmin(t, n, "admin", "invite", "add"))
-	ines.Do(script(fmt.Sprintf(`location.hash = '%s', document.querySelector('#name').value = ''`, another)), hidden("#password"))
-	ines.Enter("Iris")
+	ines.Do(script(fmt.Sprintf(`location.hash = '%s'`, another)))
+	ines.acceptInvitation("Iris", "battery staple")
 	second.wantText("#me", "Iris")
 	second.until(`text.value === ''`) // the draft was somebody else's
 
 	ivan := open(t, browser, n.Client)
-	ivan.Do(visible("#password"), follow, hidden("#password"),
-		typeInto("#name", "Ivan\r"), visible("#wrong:not(:empty)"))
+	ivan.Do(visible("#password"), follow, visible("#purpose"),
+		typeInto("#name", "Ivan"), typeInto("#password", "a long password\r"), visible("#wrong:not(:empty)"))
 	if why, err := chromedp.Run(ivan.Ctx, chromedp.TextContent(chromedp.CSS("#wrong"))); err != nil || !strings.Contains(why, "used up") {
 		t.Errorf("the page says %q about a link that was used, %v", why, err)
 	}
@@ -78,6 +83,13 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	third := open(t, browser, n.Client)
 	third.Do(visible("#password"), typeInto("#name", "Ines"), typeInto("#password", "correct horse\r"))
 	third.sees("#wrong", "log out on another device")
+}
+
+// acceptInvitation fills in the form that an invitation link shows, and waits for the chat.
+func (p person) acceptInvitation(name, password string) {
+	p.T.Helper()
+	p.Do(visible("#password[autocomplete=new-password]"),
+		typeInto("#name", name), typeInto("#password", password+"\r"), visible("#text:focus"))
 }
 
 // token returns the ID of the token that the web client is logged in with.

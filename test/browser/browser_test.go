@@ -35,6 +35,7 @@ func TestWebClient(t *testing.T) {
 	t.Run("away", func(t *testing.T) { testAway(t, browser, c) })
 	t.Run("members", func(t *testing.T) { testMembers(t, browser, c) })
 	t.Run("mentions", func(t *testing.T) { testMentions(t, browser, c) })
+	t.Run("administration", func(t *testing.T) { testAdministration(t, browser, c) })
 }
 
 // TestWebClientWhileNodesDie uses the web client during failovers. With -long, a node dies 20 times.

@@ -103,8 +103,8 @@ func TestPaging(t *testing.T) {
 
 	// Monitoring can page.
 	mara.Do(click(".fold"), click("#hooks summary"), typeInto("#hooks [name=label]", "Grafana"), click("#hooks [name=urgent]"), click("#hooks .go"))
-	mara.sees(".webhook", "The new webhook")
-	r, err := http.Post(mara.text(`document.querySelector('.webhook input').value`), "", strings.NewReader(`{"text": "@Mara no route"}`))
+	mara.sees(".new-url", "The new webhook")
+	r, err := http.Post(mara.text(`document.querySelector('.new-url input').value`), "", strings.NewReader(`{"text": "@Mara no route"}`))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -277,8 +277,8 @@ func (m team) alerts() {
 	m.Do(click("#hooks summary"), typeInto("#hooks [name=label]", "Grafana"), click("#hooks .go"))
 	m.sees("#hooks li", "Grafanacreated by Mara")
 	m.checkView("webhook")
-	url := m.text(`document.querySelector('.webhook input').value`)
-	m.Do(click(".webhook .quiet"))
+	url := m.text(`document.querySelector('.new-url input').value`)
+	m.Do(click(".new-url .quiet"))
 	post := func(body string) {
 		r, err := http.Post(url, "application/json", strings.NewReader(body))
 		if err != nil || r.StatusCode != http.StatusOK {

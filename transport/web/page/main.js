@@ -26,6 +26,7 @@ import { addEventToTimeline, addToTimeline } from './model/timeline.js';
 import { noteUrgentEvent, reloadUrgent } from './model/urgent.js';
 import { initAbout, showAbout } from './ui/about.js';
 import { initAccount } from './ui/account.js';
+import { initAdministration } from './ui/administration.js';
 import { initAlarm } from './ui/alarm.js';
 import { focusComposer, initComposer, showComposer, showHint } from './ui/composer.js';
 import { $ } from './ui/dom.js';
@@ -34,7 +35,7 @@ import { initFiles } from './ui/files.js';
 import { initList, showInList } from './ui/list.js';
 import { initLog, showArrival, showLog } from './ui/log.js';
 import { initNotices, notify } from './ui/notices.js';
-import { initRouter, invitationCode, navigated } from './ui/router.js';
+import { followedLink, forgetLink, initRouter, navigated } from './ui/router.js';
 import { initSearch } from './ui/search.js';
 import { initStatus, isStatusView } from './ui/status.js';
 
@@ -46,6 +47,7 @@ const MAX_MEMBERS_FOR_EVENTS = 500;
 
 /** The name of the open conversation. */
 let current = '';
+let chatStarted = false;
 
 function isSupported() {
   const features = ['groupBy' in Map, 'withResolvers' in Promise, 'any' in AbortSignal, 'showPopover' in document.body];
@@ -63,6 +65,7 @@ function main() {
   initList();
   initSearch();
   initAccount();
+  initAdministration();
   initFiles();
   initComposer();
   initLog();
@@ -73,7 +76,7 @@ function main() {
   onChangedElsewhere('login', () => (load('login')?.user ?? '') !== login.user && location.reload());
   document.addEventListener('visibilitychange', saveOfflineCopy);
 
-  if (login.authorization) startChat(false);
+  if (login.authorization && !followedLink().reset) startChat(false);
   else showAddress();
   checkCluster();
 }
@@ -90,8 +93,10 @@ function deleteUserData() {
 }
 
 function showAddress() {
-  const loggedIn = Boolean(login.authorization);
-  if (loggedIn && invitationCode()) history.replaceState(null, '', '/'); // the user has followed it before
+  // Somebody who has forgotten the password may still be logged in. The reset ends that login, so no chat may run.
+  const loggedIn = Boolean(login.authorization) && !followedLink().reset;
+  if (loggedIn !== chatStarted) return location.reload();
+  if (loggedIn && followedLink().invite) forgetLink(); // the user has followed it before
   $('#wait').hidden = true;
   $('#status').hidden = !isStatusView();
   $('#enter').hidden = isStatusView() || loggedIn;
@@ -114,13 +119,14 @@ function showConversation() {
 }
 
 async function enterChat() {
-  if (invitationCode() || !location.hash) history.replaceState(null, '', '/' + FIRST_ROOM);
+  if (!location.hash) forgetLink('/' + FIRST_ROOM);
   startChat(true);
 }
 
 /** @param {boolean} justEntered the user has just signed up or logged in */
 async function startChat(justEntered) {
   let { authorization } = login;
+  chatStarted = true;
   majorityRegained.listen(() => ready.then(resync));
   $('#me').textContent = login.user;
   showAddress();

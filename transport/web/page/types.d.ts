@@ -119,6 +119,25 @@ interface Device {
   tokenId?: string;
 }
 
+interface Invitation {
+  invitationId: string;
+  uses: number;
+  expires?: string;
+  /** Absent for root. */
+  creator?: string;
+  administrator?: boolean;
+}
+
+interface Account {
+  name: string;
+  administrator?: boolean;
+  disabled?: boolean;
+  hasPassword?: boolean;
+  devices?: number;
+  hasWorkingDevice?: boolean;
+  resetExpires?: string;
+}
+
 /** parley.v1.Member. */
 interface ClusterNode {
   name: string;

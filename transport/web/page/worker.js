@@ -78,9 +78,10 @@ async function getPage(event) {
  * @property {string} title
  * @property {string} body
  * @property {string} tag the ID of the message
- * @property {string} [conversation] absent in a test
+ * @property {string} [conversation] absent in a test, and for a reset
  * @property {boolean} [urgent]
  * @property {boolean} [renotify]
+ * @property {boolean} [reset] it announces a password reset
  */
 
 worker.addEventListener('push', event => event.waitUntil(show(event.data?.json())));
@@ -90,7 +91,7 @@ const show = push => worker.registration.showNotification(push.title, {
   ...push,
   data: push,
   icon: '/mark.png',
-  requireInteraction: push.urgent,
+  requireInteraction: push.urgent || push.reset,
   actions: push.urgent ? [{ action: 'confirm', title: 'Confirm' }] : [],
 });
 

@@ -10,6 +10,8 @@ import { randomHex } from './outbox.js';
 /** The label of the tokens with which browsers are logged in. */
 const TOKEN_LABEL = 'browser';
 
+export const MIN_PASSWORD_LENGTH = 8;
+
 /**
  * Settles when the login is no longer being changed. A change can end the watch, which must not be
  * taken for an expired login.
@@ -60,13 +62,12 @@ export async function displayNameOf(name, by = login.user, options = undefined) 
  * Creates a user with a random password, so that nobody else can take the name. If the user exists and
  * has no password, it logs in as that user.
  * @param {string} user
- * @param {string} invitationCode
  * @returns {Promise<boolean>} false if the name needs its password
  */
-export async function signUp(user, invitationCode) {
+export async function signUp(user) {
   const password = randomHex(16);
   try {
-    await command('CreateUser', { name: user, password, invitationCode }, { authorization: '' });
+    await command('CreateUser', { name: user, password }, { authorization: '' });
   } catch (error) {
     if (asRefusal(error).reason !== 'NAME_TAKEN') throw error;
     return logInByName(user);
@@ -74,6 +75,43 @@ export async function signUp(user, invitationCode) {
   await logIn(user, password);
   updateLogin({ password });
   return true;
+}
+
+/**
+ * Creates a user with an invitation, and logs in. Somebody who has an account already just logs in.
+ * @param {string} user
+ * @param {string} password
+ * @param {string} invitationCode
+ * @returns {Promise<boolean>} false if the name is somebody else's
+ */
+export async function acceptInvitation(user, password, invitationCode) {
+  try {
+    await command('CreateUser', { name: user, password, invitationCode }, { authorization: '' });
+  } catch (error) {
+    if (asRefusal(error).reason !== 'NAME_TAKEN') throw error;
+  }
+  return logIn(user, password);
+}
+
+/**
+ * Sets a password with a reset link, and logs in, unless the browser is logged in as somebody else. The caller
+ * must then reload the tab.
+ * @param {string} user
+ * @param {string} newPassword
+ * @param {string} code
+ * @returns {Promise<string>} why the browser is not logged in as that user, or ''
+ */
+export async function resetPassword(user, newPassword, code) {
+  await command('ResetPassword', { user, code, newPassword }, { authorization: '' });
+  const authorization = basicAuth(user, newPassword);
+  try {
+    const name = await displayNameOf(user, user, { authorization, withoutMajority: 'wait' });
+    if (login.authorization && name !== login.user) return `this browser stays logged in as ${login.user}`;
+    updateLogin({ password: undefined }); // a random one has just been replaced
+    return await logIn(user, newPassword) ? '' : 'it has been changed again';
+  } catch (error) {
+    return asRefusal(error).message;
+  }
 }
 
 /**

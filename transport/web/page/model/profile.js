@@ -23,6 +23,7 @@ let items = {};
 let pushKey = '';
 /** @type {Device[]} */
 let devices = [];
+let administrator = false;
 let loads = 0;
 let lastSubscribed = 0;
 /** @type {Signal} */
@@ -35,9 +36,12 @@ export async function loadProfile() {
   items = answer.items ?? {};
   pushKey = answer.pushKey ?? '';
   devices = answer.devices ?? [];
+  administrator = Boolean(answer.administrator);
   profileChanged.emit();
   renewSubscription();
 }
+
+export const isAdministrator = () => administrator;
 
 /**
  * @param {string} key
@@ -92,8 +96,13 @@ export function removeWorker() {
 async function unregisterWorker() {
   const registration = await navigator.serviceWorker?.getRegistration();
   const notifications = await registration?.getNotifications?.().catch(() => []); // it may not be active yet
-  for (const notification of notifications ?? []) notification.close();
-  await registration?.unregister();
+  // The notification of a password reset says why the login has ended, so it stays. It would go with the worker,
+  // which the next visit removes.
+  const resets = notifications?.filter(notification => notification.data?.reset) ?? [];
+  for (const notification of notifications ?? []) {
+    if (!resets.includes(notification)) notification.close();
+  }
+  if (!resets.length) await registration?.unregister();
 }
 
 /* Push notifications */

@@ -21,7 +21,7 @@ import { needsSecondLook, previewReport } from '../model/urgent.js';
 import { makeCombobox, suggestNames } from './combobox.js';
 import {
   $, beforePaint, button, checkbox, classes, confirmAction, disclosure, drawRows, field, form, iconButton, make,
-  setChildren, showDialog, submitButton, targetOf,
+  setChildren, showSecretURL, submitButton, targetOf,
 } from './dom.js';
 import { confirmAndLeave, sigil } from './list.js';
 import { menuItem } from './menu.js';
@@ -435,19 +435,7 @@ function drawWebhooks({ name, moderates, speaks, pages }) {
  * @param {string} url
  */
 function showWebhookURL(room, url) {
-  const dialog = make('dialog', { className: 'sheet webhook', ariaLabel: 'The new webhook' });
-  const onfocus = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select();
-  const copyButton = button('Copy', async () => {
-    await navigator.clipboard.writeText(url);
-    copyButton.textContent = 'Copied';
-  }, { className: 'go' });
-  dialog.append(make('div', {},
-    make('h2', {}, 'The new webhook'),
+  showSecretURL('The new webhook', url,
     make('p', {}, `Whoever has its URL can post in ${room}. It takes JSON as for Slack, or from Alertmanager:`),
-    make('pre', {}, `curl -d '{"text": "Hello"}' URL`),
-    make('div', { className: 'ask' }, field('The URL is shown only now.', { value: url, readOnly: true, onfocus })),
-    make('p', { className: 'choices' },
-      button('Close', () => dialog.close(), { className: 'quiet' }),
-      navigator.clipboard && copyButton)));
-  showDialog(dialog);
+    make('pre', {}, `curl -d '{"text": "Hello"}' URL`));
 }

@@ -1,19 +1,18 @@
 // The card behind the user's name: notifications, password and logging out.
 
-import { isLoginProvisional, logOut, logOutOtherBrowsers, setPassword } from '../api/account.js';
+import { isLoginProvisional, logOut, logOutOtherBrowsers, MIN_PASSWORD_LENGTH, setPassword } from '../api/account.js';
 import { login } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { formatClock, formatDay, listOf, sentence } from '../lib/format.js';
 import {
-  addDevice, allDevices, deviceSubscribed, isThisDevice, profileChanged, pushEnabled, quietHours, removeDevice,
-  setQuietHours, subscribeDevice, testDevice,
+  addDevice, allDevices, deviceSubscribed, isAdministrator, isThisDevice, profileChanged, pushEnabled, quietHours,
+  removeDevice, setQuietHours, subscribeDevice, testDevice,
 } from '../model/profile.js';
+import { showAdministration } from './administration.js';
 import { showHint } from './composer.js';
 import {
   $, button, classes, confirmAction, disclosure, drawRows, field, form, make, setChildren, submitButton, targetOf,
 } from './dom.js';
-
-const MIN_PASSWORD_LENGTH = 8;
 
 const SERVICE_NAMES = { browser: 'A browser', ntfy: 'ntfy', gotify: 'Gotify' };
 
@@ -42,11 +41,15 @@ function draw(news = '') {
     news && make('p', { className: 'ask', role: 'status' }, news),
     deviceList,
     pushEnabled() && [!deviceSubscribed() && subscribeButton(), addDeviceForm(), quietHoursForm()],
-    !pushEnabled() && make('p', { className: 'ask soft' }, 'Notifications are off. An administrator can turn them on.'),
+    !pushEnabled() && make('p', { className: 'ask soft' }, notificationsOff()),
+    isAdministrator() && button('Administration', showAdministration, { id: 'administer' }),
     hasPassword ? [changePasswordForm(), button('Log out other devices', logOutOthers)] : firstPasswordForm(),
     button(login.password ? 'Log out and give up this name' : 'Log out', confirmAndLogOut));
   drawDevices();
 }
+
+const notificationsOff = () => 'Notifications are off. ' +
+  (isAdministrator() ? 'Turn them on under Administration.' : 'An administrator can turn them on.');
 
 /** @param {Device} device */
 const nameOf = ({ label, service }) => label ?? SERVICE_NAMES[service];

@@ -5,6 +5,7 @@ import { isRoom, toHash } from '../lib/names.js';
 import { load, save } from '../lib/storage.js';
 import { authorText, summaryOf } from '../model/message.js';
 import { confirmUrgent, pendingConfirmation, urgentChanged, urgentForMe } from '../model/urgent.js';
+import { closeAdministration } from './administration.js';
 import { $, button, drawRows, make } from './dom.js';
 
 /** Further messages are only counted, so that the bar leaves room for the chat. */
@@ -36,7 +37,9 @@ function draw() {
   drawRows($('#alarm ul'), rows.slice(0, MAX_SHOWN), drawRow);
   const more = rows.length - MAX_SHOWN;
   $('#alarm-more').textContent = more > 0 ? `${more} more ${more === 1 ? 'waits' : 'wait'} for you.` : '';
-  updateSound(rows.filter(row => !row.confirming).map(row => row.key));
+  const unconfirmed = rows.filter(row => !row.confirming).map(row => row.key);
+  if (unconfirmed.some(id => !announced.has(id))) closeAdministration(); // on a phone, it covers the alarm
+  updateSound(unconfirmed);
 }
 
 /** @param {UrgentReport} report */

@@ -175,6 +175,29 @@ export async function confirmAction(question, consequence, action) {
   return await showDialog(dialog) === 'yes';
 }
 
+/**
+ * Shows a URL that the cluster does not keep, so that the user can copy it.
+ * @param {string} title
+ * @param {string} url
+ * @param {Child[]} explanation
+ */
+export function showSecretURL(title, url, ...explanation) {
+  const dialog = make('dialog', { className: 'sheet new-url', ariaLabel: title });
+  const onfocus = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select();
+  const copyButton = button('Copy', async () => {
+    await navigator.clipboard.writeText(url);
+    copyButton.textContent = 'Copied';
+  }, { className: 'go' });
+  dialog.append(make('div', {},
+    make('h2', {}, title),
+    explanation,
+    make('div', { className: 'ask' }, field('The URL is shown only now.', { value: url, readOnly: true, onfocus })),
+    make('p', { className: 'choices' },
+      button('Close', () => dialog.close(), { className: 'quiet' }),
+      navigator.clipboard && copyButton)));
+  showDialog(dialog);
+}
+
 /* Drawing */
 
 /** @type {WeakMap<Element, {key: string}>} the data from which each child of a list was drawn */

@@ -1,26 +1,33 @@
-// The form in which people sign up or log in.
+// The form in which people sign up, log in, accept an invitation or use a reset link.
 
-import { logIn, logInByName, logInProvisionally, signUp, wasLoginProvisional } from '../api/account.js';
+import {
+  acceptInvitation, logIn, logInByName, logInProvisionally, MIN_PASSWORD_LENGTH, resetPassword, signUp,
+  wasLoginProvisional,
+} from '../api/account.js';
 import { call, checkCluster, cluster, clusterChanged, login, majorityRegained } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { sentence } from '../lib/format.js';
 import { toName } from '../lib/names.js';
 import { $, $input, onSubmit } from './dom.js';
-import { invitationCode } from './router.js';
+import { followedLink, forgetLink } from './router.js';
 
 const NO_PASSWORD_YET = 'No password yet? On your first device, press your name below the list, and choose one.';
 
 const nameInput = $input('#name');
 const passwordInput = $input('#password');
+const submit = $input('#enter .go');
 /** A new name is not enough, because the cluster wants an invitation. */
 let registrationClosed = false;
 
 /** @param {() => Promise<void>} onEntered */
 export function initEnter(onEntered) {
-  const submit = $input('#enter .go');
   nameInput.oninput = () => askForPassword(registrationClosed);
+  $('#reveal input').onchange = () => {
+    passwordInput.type = $input('#reveal input').checked ? 'text' : 'password';
+  };
+  $('#leave-link').onclick = leaveLink;
   clusterChanged.listen(() => {
-    submit.textContent = cluster.alone ? 'Log in to read' : 'Join';
+    labelSubmit();
     if (cluster.alone) $('.secret').hidden = false;
   });
   // What has failed without a majority is tried again with one, unless the user has typed something since.
@@ -31,27 +38,65 @@ export function initEnter(onEntered) {
   majorityRegained.listen(() => awaitsMajority && submit.click());
   $('#enter form').onsubmit = onSubmit(async () => {
     submit.disabled = true;
+    const { reset } = followedLink();
     const problem = await enter(toName(nameInput.value), passwordInput.value).catch(explain);
     $('#wrong').textContent = problem;
     awaitsMajority = Boolean(problem) && cluster.alone;
-    if (!problem) await onEntered();
+    if (!problem) await (reset ? leaveLink() : onEntered());
     submit.disabled = false;
   });
 }
 
+function leaveLink() {
+  forgetLink();
+  location.reload();
+}
+
+/** Reports whether the user has followed a link, and so chooses a new password. */
+const choosesPassword = () => Boolean(followedLink().invite || followedLink().reset);
+
+function labelSubmit() {
+  if (followedLink().reset) submit.textContent = 'Set the password';
+  else submit.textContent = cluster.alone && !choosesPassword() ? 'Log in to read' : 'Join';
+}
+
+/** Adapts the form to the link that the user has followed, or to none. */
+function showLink() {
+  const { reset, user = '' } = followedLink();
+  const isNew = choosesPassword();
+  $('#purpose').hidden = $('#reveal').hidden = $('#leave-link').hidden = !isNew;
+  $('#purpose').textContent = reset
+    ? 'A new password logs you out everywhere else, and your devices get no notifications until you add them again.'
+    : 'You are invited. Choose a name and a password, with which you log in on all your devices.';
+  $('#leave-link').textContent = reset ? 'Cancel' : 'I have an account';
+  $('.secret label').textContent = isNew ? `New password, at least ${MIN_PASSWORD_LENGTH} characters` : 'Password';
+  passwordInput.setAttribute('autocomplete', isNew ? 'new-password' : 'current-password');
+  passwordInput.minLength = isNew ? MIN_PASSWORD_LENGTH : 0;
+  nameInput.readOnly = Boolean(reset && user);
+  labelSubmit();
+  if (!isNew) return;
+  nameInput.value = user;
+  $('#wrong').textContent = '';
+  askForPassword(true);
+  (nameInput.readOnly ? passwordInput : nameInput).focus();
+}
+
 export async function showEnter() {
   $('#enter h1 span').textContent = `at ${location.host}`;
+  showLink();
+  if (choosesPassword()) return;
   nameInput.value ||= login.user;
   const ended = wasLoginProvisional() ? 'A login without a majority is only for one tab.' : 'Your login has expired.';
   if (login.user) $('#wrong').textContent = `${ended} Log in again.`;
   nameInput.focus();
-  registrationClosed = !invitationCode() && Boolean((await call('GetPolicy')).invitationRequired);
+  registrationClosed = Boolean((await call('GetPolicy')).invitationRequired);
   // A late answer must not take away a password that the user is typing.
-  if (registrationClosed || invitationCode()) askForPassword(registrationClosed);
+  if (registrationClosed) askForPassword(true);
 }
 
 /** @param {boolean} needed */
 function askForPassword(needed) {
+  needed ||= choosesPassword();
   const isShown = needed || cluster.alone; // without a majority, nobody can sign up
   $('.secret').hidden = !isShown;
   passwordInput.required = needed;
@@ -65,16 +110,34 @@ function askForPassword(needed) {
  */
 async function enter(user, password) {
   await checkCluster(); // this screen has no watch, so it does not hear of nodes that come or go
+  const { invite, reset } = followedLink();
+  if (reset) return enterWithReset(user, password, reset);
+  if (invite) return await acceptInvitation(user, password, invite) ? '' : `The name ${user} is taken. Choose another.`;
   if (cluster.alone) return enterToRead(user, password);
   if (password) {
     if (await logIn(user, password)) return '';
-    return `This is not the password of ${user}. ${NO_PASSWORD_YET} An administrator can set a new one, too.` +
+    return `This is not the password of ${user}. ${NO_PASSWORD_YET} An administrator can send you a reset link.` +
       (registrationClosed ? ' New users need an invitation link.' : '');
   }
-  if (await signUp(user, invitationCode())) return '';
+  if (await signUp(user)) return '';
   askForPassword(true);
   passwordInput.focus();
   return `The name ${user} was made on another device. Type its password, or choose another name. ${NO_PASSWORD_YET}`;
+}
+
+/**
+ * Like enter, with the code of a reset link.
+ * @param {string} user
+ * @param {string} password
+ * @param {string} code
+ */
+async function enterWithReset(user, password, code) {
+  $('#wrong').textContent = 'Your devices are being told. That can take a few seconds…';
+  const problem = await resetPassword(user, password, code);
+  if (!problem) return '';
+  submit.hidden = true; // the link is used up
+  $('#leave-link').textContent = 'Continue';
+  return sentence(`The password of ${user} is saved, but ${problem}`);
 }
 
 /**

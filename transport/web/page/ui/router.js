@@ -1,5 +1,5 @@
-// The address says what is shown: /#room, /#@person, /#room/MESSAGE, /#invite=CODE or /status. On a
-// phone, / is the list.
+// The address says what is shown: /#room, /#@person, /#room/MESSAGE or /status. On a phone, / is the
+// list. The links /#invite=CODE and /#reset=CODE&user=NAME leave the address bar at once.
 
 import { Signal } from '../lib/async.js';
 import { toHash } from '../lib/names.js';
@@ -20,11 +20,30 @@ export function navigate(url) {
  */
 export const goToConversation = (name, messageId) => navigate('/' + toHash(name, messageId));
 
-/** Returns the code in an invitation link, or ''. */
-export const invitationCode = () => location.hash.match(/^#invite=(.*)/)?.[1] ?? '';
+/**
+ * Returns the parts of the invitation or reset link that the user has followed, if any.
+ * @returns {{invite?: string, reset?: string, user?: string}}
+ */
+export const followedLink = () => history.state?.link ?? {};
+
+/**
+ * Forgets the link that the user has followed.
+ * @param {string} url what the address bar shows from now on
+ */
+export const forgetLink = (url = '/') => history.replaceState(null, '', url);
+
+/** Moves the code of a link from the address bar, where others can see it, into a state that survives a reload. */
+function hideLink() {
+  if (!/^#(invite|reset)=/.test(location.hash)) return;
+  history.replaceState({ link: Object.fromEntries(new URLSearchParams(location.hash.slice(1))) }, '', '/');
+}
 
 export function initRouter() {
-  addEventListener('popstate', () => navigated.emit());
+  hideLink();
+  addEventListener('popstate', () => {
+    hideLink();
+    navigated.emit();
+  });
   // Internal links make no request, because the node that served the web client may be down.
   addEventListener('click', event => {
     const link = targetOf(event).closest('a[href^="/"], a[href^="#"]');
