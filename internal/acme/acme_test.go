@@ -181,7 +181,7 @@ func TestExposedSecretsAreReplacedAndThenRevoked(t *testing.T) {
 	c.pebble.ClearA(domain)
 	c.settle(1)
 	c.wantWarnings("the last order", "a removed node still has")
-	if c.pebble.Revoked(current) {
+	if c.pebble.Revoked(previous) || c.pebble.Revoked(current) {
 		t.Error("revoked before there was a new certificate")
 	}
 	thief := newAuthority(c.cfg.Directory, c.cfg.TLS)
