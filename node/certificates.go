@@ -10,6 +10,9 @@ import (
 // It needs no majority, and may be out of date.
 func (n *Node) Certificates() fsm.Certificates { return n.fsm.Certificates() }
 
+// SecretsExposedAt returns [fsm.FSM.SecretsExposedAt] of this node's state.
+func (n *Node) SecretsExposedAt() uint64 { return n.fsm.SecretsExposedAt() }
+
 // MemberNames returns the names of the voters and learners in Raft's latest configuration.
 func (n *Node) MemberNames() []string { return serverNames(n.servers()) }
 

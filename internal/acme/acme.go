@@ -35,6 +35,8 @@ type Cluster interface {
 	Certificates() fsm.Certificates
 	Nodes() []parley.Node
 	Now() time.Time
+	// SecretsExposedAt is not 0 between a removal or a recovery and the entry that marks the keys as exposed.
+	SecretsExposedAt() uint64
 	// Propose commits the command that add appends, and returns its refusal as an error.
 	Propose(ctx context.Context, add func(*fsm.Batch)) error
 	// Present gives challenges, which may be none, to the [Responder] of every node. It returns the
@@ -97,6 +99,9 @@ func (m *Manager) Run(ctx context.Context) {
 // step does what is due. It returns only errors of the cluster; those of the authority are recorded.
 // A new leader's state may be behind, but then its first proposal fails before anything is ordered.
 func (m *Manager) step(ctx context.Context) error {
+	if m.cfg.Cluster.SecretsExposedAt() != 0 { // a certificate from now would have to be revoked at once
+		return nil
+	}
 	if err := m.revokeExposed(ctx); err != nil {
 		return err
 	}

@@ -176,6 +176,9 @@ func TestExposedSecretsAreReplacedAndThenRevoked(t *testing.T) {
 	current, stolen := c.wantCertificate("n1", "n2"), c.Certificates()
 	c.kill("n2")
 	c.recoverAlone()
+	c.joinWithDNS("n3")
+	c.settle(0) // although a name is missing
+	c.replaceSecrets()
 
 	// While no order passes, clients need the old certificate. The account goes at once.
 	c.pebble.ClearA(domain)
@@ -194,7 +197,7 @@ func TestExposedSecretsAreReplacedAndThenRevoked(t *testing.T) {
 	c.pebble.AddA(domain, c.nodes["n1"].ip)
 	c.ahead += 2 * time.Minute
 	c.settle(1) // with Replaces, pebble would refuse the first request
-	fresh := c.wantCertificate()
+	fresh := c.wantCertificate("n3")
 	if !c.pebble.Revoked(previous) || !c.pebble.Revoked(current) || c.pebble.Revoked(fresh) {
 		t.Error("exactly the two old certificates must be revoked")
 	}
@@ -217,7 +220,7 @@ func TestClosedAccountIsReplaced(t *testing.T) {
 
 func TestOrderDoesNotOutlastARemoval(t *testing.T) {
 	c := newClusterWithPebble(t)
-	if err := c.duringOrder(pebble.PathFinalize, func(func()) { c.recoverAlone() }); err == nil || c.Certificates().Current.Index != 0 {
+	if err := c.duringOrder(pebble.PathFinalize, func(func()) { c.recoverAlone(); c.replaceSecrets() }); err == nil || c.Certificates().Current.Index != 0 {
 		t.Errorf("the certificate of an exposed account was stored: %v", err)
 	}
 }
@@ -298,6 +301,7 @@ func TestUploadIsChecked(t *testing.T) {
 		}
 	}
 	c.recoverAlone()
+	c.replaceSecrets()
 	c.wantWarnings("upload one for a new key")
 	if _, err := CheckUpload(c.cfg, good[0], good[1]); err == nil {
 		t.Error("the exposed key was accepted again")

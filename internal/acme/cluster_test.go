@@ -124,6 +124,11 @@ func (c *testCluster) recoverAlone() {
 	}
 }
 
+// replaceSecrets does what the leader does after a recovery or a removal.
+func (c *testCluster) replaceSecrets() {
+	c.must(func(b *fsm.Batch) { b.AddReplaceSecrets(c.SecretsExposedAt(), "ticket key") })
+}
+
 func (c *testCluster) Now() time.Time { return time.Now().Add(c.ahead) }
 
 func (c *testCluster) Propose(ctx context.Context, add func(*fsm.Batch)) error {

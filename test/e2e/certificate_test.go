@@ -66,7 +66,7 @@ func TestClusterOrdersItsCertificate(t *testing.T) {
 	harness.WaitReady(t, c)
 	// On a busy machine, a challenge can reach n1 too late. The test cannot wait for the next attempt.
 	poll := func() string {
-		out := harness.MustAdmin(t, n1, "admin", "certificate")
+		_, out, _ := harness.RunAdmin(t, n1, "admin", "certificate") // the socket opens a moment after the node is ready
 		if strings.Contains(out, "next attempt") || strings.Contains(out, "left out") {
 			harness.RunAdmin(t, n1, "admin", "certificate", "--order")
 		}
@@ -100,15 +100,32 @@ func TestClusterOrdersItsCertificate(t *testing.T) {
 		poll()
 		return authority.Revoked(stolen)
 	})
-	wait.Until(t, "n2 serves a new certificate", func() bool { return !servedCertificate(t, n2, authority.Roots).Equal(stolen) })
+	for _, n := range []*local.Node{n1, n2} {
+		wait.Until(t, n.Name+" serves a new certificate", func() bool { return !servedCertificate(t, n, authority.Roots).Equal(stolen) })
+	}
 
 	c.Kill()
 	if err := n2.Start(); err != nil {
 		t.Fatal(err)
 	}
-	if servedCertificate(t, n2, authority.Roots).Equal(stolen) {
-		t.Error("after a restart without a majority, n2 serves the old certificate")
+	second := servedCertificate(t, n2, authority.Roots)
+	if second.Equal(stolen) {
+		t.Fatal("after a restart without a majority, n2 serves the old certificate")
 	}
+
+	// A recovery treats n2 as stolen.
+	n2.Kill()
+	if status, _, stderr := harness.RunParley(t, "recover", "--data", n1.Data, "--name", "n1"); status != 0 {
+		t.Fatal(stderr)
+	}
+	if err := n1.Start(); err != nil {
+		t.Fatal(err)
+	}
+	harness.WaitReady(t, c)
+	wait.Until(t, "the certificate that n2 has is revoked", func() bool {
+		poll()
+		return authority.Revoked(second)
+	})
 }
 
 func TestUploadedCertificateReachesAllNodes(t *testing.T) {
