@@ -22,15 +22,15 @@ COPY . .
 #   docker build --build-arg VERSION="$(git describe --tags --always)" .
 ARG VERSION
 
-# What a node writes belongs to its user (65532); volumes that are mounted over
-# these directories inherit owner and mode. The binary itself belongs to root.
-RUN mkdir -p /out/program/bin /out/state/data /out/state/certs \
- && chmod 0700 /out/state/data /out/state/certs \
+# What a node writes belongs to its user (65532); a volume that is mounted over
+# /data inherits owner and mode. The binary itself belongs to root.
+RUN mkdir -p /out/program/bin /out/state/data \
+ && chmod 0700 /out/state/data \
  && CGO_ENABLED=0 go build -trimpath -ldflags="-s -w -X github.com/parley-chat/parley/internal/server.version=$VERSION" -o /out/program/bin/parley ./cmd/parley
 
 FROM scratch
 COPY --from=build /out/program/ /
-# The root CAs that sign the certificates of push services.
+# The root CAs that sign the certificates of push services and of the ACME authority.
 COPY --from=build /etc/ssl/certs/ /etc/ssl/certs/
 COPY --from=build --chown=65532:65532 /out/state/ /
 USER 65532:65532

@@ -6,11 +6,11 @@
 #
 # Clients reach the nodes on 127.0.0.1:3000–3002, in plain text: the ports are
 # published on the loopback interface only. The links between the nodes are
-# mutual TLS with certificates that the one-shot service "certs" makes.
+# mutual TLS. Each node makes its own key, and learns the others' with the join secret.
 
 x-node: &node
   image: parley:local
-  build: &build
+  build:
     context: .
     args: # version, and module settings of this machine; empty means Go's defaults
       VERSION: ${VERSION:-}
@@ -21,9 +21,6 @@ x-node: &node
       GOPRIVATE: ${GOPRIVATE:-}
       GOINSECURE: ${GOINSECURE:-}
   command: ["serve"]
-  depends_on:
-    certs:
-      condition: service_completed_successfully
   restart: unless-stopped
   stop_grace_period: 20s
   read_only: true
@@ -40,7 +37,6 @@ x-node: &node
 
 x-environment: &environment
   PARLEY_DATA: /data
-  PARLEY_CERTS: /certs
   PARLEY_CLIENT_LISTEN: 0.0.0.0:3000
   PARLEY_CLIENT_PLAINTEXT: "true"
   PARLEY_OPEN: "true" # no logins and no invitations: only for a demo on loopback
@@ -53,21 +49,6 @@ x-environment: &environment
   GOMEMLIMIT: 900MiB # below mem_limit: so the garbage collector runs before the OOM killer
 
 services:
-  # Makes the private certificate authority and one certificate per node, and
-  # keeps those that are there already. In this demo all nodes share the volume,
-  # the authority's key included; on machines of its own each node gets ca.pem and
-  # its own certificate and key, and nothing else.
-  certs:
-    image: parley:local
-    build: *build
-    command: ["certs", "--dir", "/certs", "n1", "n2", "n3"]
-    volumes: ["certs:/certs"]
-    network_mode: none
-    read_only: true
-    cap_drop: ["ALL"]
-    security_opt: ["no-new-privileges:true"]
-    mem_limit: 128m
-
   n1:
     <<: *node
     environment:
@@ -75,7 +56,7 @@ services:
       PARLEY_NAME: n1
       PARLEY_CLIENT_ADVERTISE: 127.0.0.1:3000
     ports: ["127.0.0.1:3000:3000"]
-    volumes: ["n1:/data", "certs:/certs:ro"]
+    volumes: ["n1:/data"]
     networks:
       clients:
       peers: { aliases: ["n1.peers"] }
@@ -87,7 +68,7 @@ services:
       PARLEY_NAME: n2
       PARLEY_CLIENT_ADVERTISE: 127.0.0.1:3001
     ports: ["127.0.0.1:3001:3000"]
-    volumes: ["n2:/data", "certs:/certs:ro"]
+    volumes: ["n2:/data"]
     networks:
       clients:
       peers: { aliases: ["n2.peers"] }
@@ -99,7 +80,7 @@ services:
       PARLEY_NAME: n3
       PARLEY_CLIENT_ADVERTISE: 127.0.0.1:3002
     ports: ["127.0.0.1:3002:3000"]
-    volumes: ["n3:/data", "certs:/certs:ro"]
+    volumes: ["n3:/data"]
     networks:
       clients:
       peers: { aliases: ["n3.peers"] }
@@ -112,7 +93,6 @@ networks:
     internal: true
 
 volumes:
-  certs:
   n1:
   n2:
   n3:

@@ -22,9 +22,6 @@ x-node: &node
       GOPRIVATE: ${GOPRIVATE:-}
       GOINSECURE: ${GOINSECURE:-}
   command: ["serve"]
-  depends_on:
-    certs:
-      condition: service_completed_successfully
   restart: unless-stopped
   stop_grace_period: 20s
   read_only: true
@@ -43,7 +40,6 @@ x-environment: &environment
   <<: *members
   PARLEY_JOIN_SECRET: not-secret-for-the-demo-only # as in docker-compose.yml
   PARLEY_DATA: /data
-  PARLEY_CERTS: /certs
   PARLEY_CLIENT_LISTEN: 0.0.0.0:3000
   PARLEY_CLIENT_PLAINTEXT: "true"
   PARLEY_OPEN: "true"
@@ -52,9 +48,6 @@ x-environment: &environment
   GOMEMLIMIT: 900MiB
 
 services:
-  certs:
-    command: ["certs", "--dir", "/certs", "n1", "n2", "n3", "n4", "n5"]
-
   n1: { environment: *members }
   n2: { environment: *members }
   n3: { environment: *members }
@@ -66,7 +59,7 @@ services:
       PARLEY_NAME: n4
       PARLEY_CLIENT_ADVERTISE: 127.0.0.1:3003
     ports: ["127.0.0.1:3003:3000"]
-    volumes: ["n4:/data", "certs:/certs:ro"]
+    volumes: ["n4:/data"]
     networks:
       clients:
       peers: { aliases: ["n4.peers"] }
@@ -78,7 +71,7 @@ services:
       PARLEY_NAME: n5
       PARLEY_CLIENT_ADVERTISE: 127.0.0.1:3004
     ports: ["127.0.0.1:3004:3000"]
-    volumes: ["n5:/data", "certs:/certs:ro"]
+    volumes: ["n5:/data"]
     networks:
       clients:
       peers: { aliases: ["n5.peers"] }

@@ -1,13 +1,24 @@
-# A cluster of three nodes on Kubernetes. First make the certificates and a secret with them:
+# A cluster of three nodes on Kubernetes. Build the image as the Dockerfile says, and write its name below.
 #
-#   parley certs --hosts parley,parley-0.parley-nodes,parley-1.parley-nodes,parley-2.parley-nodes,localhost \
-#     parley-0 parley-1 parley-2
-#   mv certs/ca-key.pem .         # keep it, but not in the secret: it can issue certificates for new nodes
-#   kubectl create secret generic parley-certs --from-file=certs
+# It needs two secrets. With the first, nodes without data create the cluster or join it:
+#
 #   kubectl create secret generic parley-join --from-literal=secret=$(openssl rand -hex 16)
 #
-# Build the image as the Dockerfile says, and write its name below. Clients in the same namespace use
-# the cluster as parley:3000, with TLS and ca.pem.
+# The second is the certificate for clients, with the names of the service and of each node. Take one
+# from cert-manager or from your own authority, or make a self-signed one as below. The nodes use a
+# renewed certificate without a restart.
+#
+#   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=parley \
+#     -keyout tls.key -out tls.crt -addext basicConstraints=critical,CA:FALSE \
+#     -addext subjectAltName=DNS:parley,DNS:parley-0.parley-nodes,DNS:parley-1.parley-nodes,DNS:parley-2.parley-nodes,DNS:localhost
+#   kubectl create secret tls parley-tls --cert tls.crt --key tls.key
+#
+# The cluster is closed from the start. This prints the invitation of the first user, who is an administrator:
+#
+#   kubectl exec parley-0 -- /bin/parley admin invite add --admin
+#
+# Clients in the same namespace use the cluster as parley:3000, with --ca tls.crt if it is self-signed.
+# If browsers reach it under another name, set PARLEY_WEB_ORIGIN below: links then begin with that.
 apiVersion: v1
 kind: Service
 metadata:
@@ -79,17 +90,16 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - {name: PARLEY_DATA, value: /data/node}
-            - {name: PARLEY_CERTS, value: /certs}
             - name: PARLEY_MEMBERS
               value: parley-0=parley-0.parley-nodes:7000,parley-1=parley-1.parley-nodes:7000,parley-2=parley-2.parley-nodes:7000
             - name: PARLEY_JOIN_SECRET
               valueFrom:
                 secretKeyRef: {name: parley-join, key: secret}
             - {name: PARLEY_CLIENT_ADVERTISE, value: $(PARLEY_NAME).parley-nodes:3000}
+            - {name: PARLEY_CLIENT_CERT, value: /tls/tls.crt}
+            - {name: PARLEY_CLIENT_KEY, value: /tls/tls.key}
             - {name: PARLEY_OPS_LISTEN, value: ":8080"} # for the probe and Prometheus
             # for commands such as: kubectl exec parley-0 -- /bin/parley status
-            - {name: PARLEY_SERVERS, value: "localhost:3000"}
-            - {name: PARLEY_CA, value: /certs/ca.pem}
             - {name: PARLEY_ADMIN_SOCKET, value: /data/node/admin.sock}
           ports:
             - {name: clients, containerPort: 3000}
@@ -108,10 +118,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
-            - {name: certs, mountPath: /certs, readOnly: true}
+            - {name: tls, mountPath: /tls, readOnly: true}
       volumes:
-        - name: certs
-          secret: {secretName: parley-certs, defaultMode: 0400}
+        - name: tls
+          secret: {secretName: parley-tls, defaultMode: 0400}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -12,9 +12,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,7 +22,7 @@ import (
 // Config says which processes to run and where.
 type Config struct {
 	Binary string // the parley binary; "": the running one
-	Dir    string // holds certificates, data and logs of all nodes; made if missing
+	Dir    string // holds the join secret, and the data and logs of all nodes; made if missing
 	Nodes  int    // number of nodes, named n1, n2, …; 0: 3
 
 	// The ports of the first node; the other nodes get the following ones. 0 picks free ports
@@ -74,7 +72,7 @@ type Cluster struct {
 	goroutines sync.WaitGroup
 }
 
-// New prepares the directory, the certificates and the ports. It starts no process.
+// New prepares the directory, the join secret and the ports. It starts no process.
 func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	if cfg.Nodes == 0 {
 		cfg.Nodes = 3
@@ -109,9 +107,6 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 		closing: make(chan struct{}), noStarts: make(chan struct{}), killed: make(chan struct{}),
 	}
 	if err := c.layOut(); err != nil {
-		return nil, err
-	}
-	if err := c.makeCerts(ctx); err != nil {
 		return nil, err
 	}
 	var err error
@@ -181,34 +176,6 @@ func loadJoinSecret(file string) (string, error) {
 	return secret, os.WriteFile(file, []byte(secret+"\n"), 0o600)
 }
 
-// makeCerts creates missing certificates. Each one is valid for the addresses of all nodes,
-// so a single run of 'parley certs' is enough.
-func (c *Cluster) makeCerts(ctx context.Context) error {
-	hosts := []string{"localhost"}
-	args := []string{"certs", "--dir", c.certs()}
-	for _, n := range c.nodes {
-		if host, _, _ := net.SplitHostPort(n.Client); !slices.Contains(hosts, host) {
-			hosts = append(hosts, host)
-		}
-		args = append(args, n.Name)
-	}
-	return c.parley(ctx, append(args, "--hosts", strings.Join(hosts, ","))...)
-}
-
-// parley runs the binary with args, and waits for it to exit.
-func (c *Cluster) parley(ctx context.Context, args ...string) error {
-	cmd := exec.CommandContext(ctx, c.cfg.Binary, args...)
-	cmd.Env = environ()
-	out, err := cmd.CombinedOutput()
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	if err != nil {
-		return fmt.Errorf("parley %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(out)))
-	}
-	return nil
-}
-
 // environ returns the environment for the nodes. It omits the PARLEY_* variables, which may be
 // meant for this process only, and keeps the nodes from reading the machine's config file.
 func environ() []string {
@@ -220,11 +187,6 @@ func environ() []string {
 	}
 	return env
 }
-
-func (c *Cluster) certs() string { return filepath.Join(c.cfg.Dir, "certs") }
-
-// Certs returns the directory with ca.pem and the certificates of the nodes.
-func (c *Cluster) Certs() string { return c.certs() }
 
 // Nodes returns the nodes n1, n2, ….
 func (c *Cluster) Nodes() []*Node { return c.nodes }

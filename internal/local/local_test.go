@@ -25,8 +25,6 @@ import (
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
-		case "certs":
-			os.Exit(0)
 		case "serve":
 			os.Exit(fakeServe(os.Args[2:]))
 		case "supervise": // for TestNothingOutlivesTheParent

@@ -85,7 +85,7 @@ func (n *Node) Start(args ...string) error {
 func (n *Node) argv(args []string) []string {
 	argv := []string{
 		n.c.cfg.Binary, "serve",
-		"--name", n.Name, "--data", n.Data, "--certs", n.c.certs(), "--members", n.c.Members(),
+		"--name", n.Name, "--data", n.Data, "--members", n.c.Members(),
 		"--client-listen", n.Client, "--peer-listen", n.Peer, "--ops-listen", n.Ops,
 		"--client-plaintext", "--open",
 	}
@@ -219,8 +219,8 @@ func (n *Node) Resume() error {
 	return err
 }
 
-// Wipe deletes the data of a node that does not run, as after a replacement of its disk. The
-// certificate stays.
+// Wipe deletes the data of a node that does not run, as after a replacement of its disk. Its
+// key goes, too, so it must join again.
 func (n *Node) Wipe() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

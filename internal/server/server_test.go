@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/local"
 )
 
@@ -55,10 +54,7 @@ func TestStopWithoutMajority(t *testing.T) {
 func stopDuringLogin(t *testing.T, drain time.Duration) error {
 	s := DefaultSettings()
 	s.Open = true
-	s.Node.Name, s.Node.Dir, s.Certs = "n1", t.TempDir(), t.TempDir()
-	if err := errors.Join(certs.Init(s.Certs), certs.Issue(s.Certs, "n1", "127.0.0.1")); err != nil {
-		t.Fatal(err)
-	}
+	s.Node.Name, s.Node.Dir = "n1", t.TempDir()
 	taken := map[int]bool{}
 	for _, addr := range []*string{&s.ClientListen, &s.PeerListen, &s.OpsListen, &s.IRCListen} {
 		port, err := local.FreePort("127.0.0.1", taken)
@@ -70,6 +66,7 @@ func stopDuringLogin(t *testing.T, drain time.Duration) error {
 	}
 	s.Node.ClientAddr, s.ClientPlaintext, s.DrainTimeout = s.ClientListen, true, drain
 	s.Peers = map[string]string{"n1": s.PeerListen, "n2": "127.0.0.1:1"}
+	s.JoinSecret = "the secret of this test"
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	ended := make(chan error, 1)

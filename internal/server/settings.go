@@ -22,7 +22,6 @@ type Settings struct {
 	// JoinSecret, JoinSettings, StartClosed, Warnings, BinaryVersion, Logger and Metrics.
 	Node  node.Config
 	Peers map[string]string // peer address of every node in the cluster, by name
-	Certs string            // directory with ca.pem and the node's certificate and key
 	// JoinSecret lets the nodes in Peers learn each other's keys while they have no data. It is
 	// never logged.
 	JoinSecret string
@@ -63,8 +62,7 @@ type Settings struct {
 	DrainTimeout   time.Duration // maximum time from the signal to stop until the node has stopped
 }
 
-// DefaultSettings returns the settings of a node that has no name, data and
-// certificates yet.
+// DefaultSettings returns the settings of a node that has no name and no data directory yet.
 func DefaultSettings() Settings {
 	return Settings{
 		Node:           node.Config{Limits: fsm.Limits{}.WithDefaults(), HeartbeatTimeout: node.DefaultHeartbeatTimeout},

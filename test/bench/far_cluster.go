@@ -94,6 +94,7 @@ type farCluster struct {
 	dir     string
 	logf    func(format string, args ...any) // reports progress
 	clients []farClient                      // one beside each initial node
+	formed  bool                             // the initial nodes have formed the cluster
 	opened  []farClient                      // all that close must close
 }
 
@@ -134,13 +135,16 @@ func startFarCluster(
 func (c *farCluster) form(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("no working cluster within a minute"))
 	defer cancel()
-	for _, i := range initialNodes {
-		if err := c.Nodes()[i].Start(); err != nil {
+	// The second start is with n4 in --members, because Parley's join secret admits only those names.
+	for _, c.formed = range []bool{false, true} {
+		for _, i := range initialNodes {
+			if err := c.Nodes()[i].Restart(); err != nil {
+				return err
+			}
+		}
+		if err := c.WaitReady(ctx); err != nil {
 			return err
 		}
-	}
-	if err := c.WaitReady(ctx); err != nil {
-		return err
 	}
 	for _, i := range initialNodes {
 		cl, err := c.newClient(i)
@@ -152,9 +156,9 @@ func (c *farCluster) form(ctx context.Context) error {
 	return retry(ctx, "preparing the rooms", c.clients[n1].prepare)
 }
 
-// wrap runs a node on its host. The initial nodes do not know n4.
+// wrap runs a node on its host. The initial nodes form the cluster without n4.
 func (c *farCluster) wrap(node string, argv []string) []string {
-	if spare := c.Nodes()[n4]; node != spare.Name {
+	if spare := c.Nodes()[n4]; node != spare.Name && !c.formed {
 		members := slices.Index(argv, "--members") + 1
 		argv[members] = strings.TrimSuffix(argv[members], ","+spare.Name+"="+spare.Peer)
 	}

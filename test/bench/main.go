@@ -23,9 +23,6 @@ import (
 )
 
 func main() {
-	if len(os.Args) > 1 && os.Args[1] == "certs" { // internal/local runs this, but the other systems need none
-		return
-	}
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
 		fmt.Fprintln(os.Stderr, "parley:", serve(os.Args[2:])) // internal/local looks for this prefix
 		os.Exit(1)

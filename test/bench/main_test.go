@@ -15,7 +15,7 @@ import (
 
 // TestMain lets the test binary run the servers of the other systems.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && (os.Args[1] == "certs" || os.Args[1] == "serve") {
+	if len(os.Args) > 1 && os.Args[1] == "serve" {
 		main()
 		return
 	}

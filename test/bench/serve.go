@@ -49,7 +49,6 @@ func serve(args []string) error {
 	f.StringVar(&cfg.members, "members", "", "")
 	f.BoolVar(&cfg.join, "join", false, "")
 	ops := f.String("ops-listen", "", "")
-	_ = f.String("certs", "", "not used: these clusters need no certificates")
 	_ = f.Bool("client-plaintext", true, "not used")
 	_ = f.Bool("open", true, "not used")
 	if err := f.Parse(args); err != nil {

@@ -3,12 +3,7 @@ package e2e
 import (
 	"bufio"
 	"context"
-	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
-	"errors"
 	"fmt"
 	"io/fs"
 	"net"
@@ -16,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/certs"
@@ -136,12 +130,10 @@ func TestAdmin(t *testing.T) {
 
 // TestRemoveLeader removes the leader, first through a follower and then through the leader itself.
 // The administrator must get an answer both times, and the other nodes must then refuse the removed
-// node's certificate.
+// node's key.
 func TestRemoveLeader(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, 5)
-	// Certificate times have whole seconds, and these must predate the removal.
-	time.Sleep(time.Second)
 	for _, itself := range []bool{false, true} {
 		gone := harness.Leader(t, c)
 		asked := gone
@@ -149,21 +141,11 @@ func TestRemoveLeader(t *testing.T) {
 			asked = harness.OtherNodes(c, gone)[0]
 		}
 		harness.MustAdmin(t, asked, "member", "remove", gone.Name)
-		harness.Eventually(t, func() error {
-			if err := gone.Ready(t.Context()); err == nil || !strings.Contains(err.Error(), "removed") {
-				return fmt.Errorf("the removed node says that it is %v", err)
-			}
-			return nil
-		})
+		harness.WaitRemoved(t, gone)
 		if err := gone.Restart(); err != nil {
 			t.Fatal(err)
 		}
-		harness.Eventually(t, func() error {
-			if len(logLines(t, gone, "its certificate is older")) == 0 {
-				return errors.New("nobody refuses the certificate of the removed node")
-			}
-			return nil
-		})
+		harness.WaitRemoved(t, gone)
 		gone.Kill()
 	}
 }
@@ -171,93 +153,36 @@ func TestRemoveLeader(t *testing.T) {
 // Only the node's own user can read its data and keys.
 func TestNodeFilesArePrivate(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, 1)
+	c := harness.StartCluster(t, 1, "--irc-tls-listen", "127.0.0.1:0") // so that it has a certificate for clients
 	n := c.Nodes()[0]
 	s := harness.NewClient(t, n.Client).Session()
 	harness.MustDo(t, s, parley.CreateUser{Name: "ann"})
 	harness.MustDo(t, s, parley.Send{To: "ann", Body: "hello"})
-	for _, dir := range []string{n.Data, c.Certs()} {
-		files := 0
-		err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-			if err != nil {
-				return err
-			}
-			info, err := d.Info()
-			if err != nil {
-				return err
-			}
-			want := fs.FileMode(0o600)
-			switch {
-			case d.IsDir():
-				want = 0o700
-			case dir == c.Certs() && !strings.HasSuffix(path, "-key.pem"): // certificates are public: clients need the CA's
-				want = 0o644
-			}
-			if got := info.Mode().Perm(); got != want {
-				t.Errorf("%s: mode %04o, want %04o", path, got, want)
-			}
-			files++
-			return nil
-		})
-		if err != nil || files < 4 {
-			t.Errorf("%s: %d files, %v", dir, files, err)
+	harness.Eventually(t, func() error { // the socket is the last file that a starting node makes
+		_, err := os.Stat(harness.AdminSocket(n))
+		return err
+	})
+	n.Kill() // no file may vanish during the walk
+	seen := make(map[string]bool)
+	err := filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
 		}
-	}
-
-	// A key that others can read keeps the node from starting.
-	key := filepath.Join(c.Certs(), n.Name+"-key.pem")
-	n.Kill()
-	if err := os.Chmod(key, 0o640); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.Start(); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case <-n.Exited():
-	case <-t.Context().Done():
-	}
-	if why := n.LastLog(); !strings.Contains(why, "can be read or changed by others") {
-		t.Errorf("with a key of mode 0640 it said %q", why)
-	}
-}
-
-// TestStatusOfExpiredNode: a node with an expired certificate has all its data. Nothing may advise to
-// delete it, neither on the node itself nor on the others.
-func TestStatusOfExpiredNode(t *testing.T) {
-	t.Parallel()
-	c := harness.StartCluster(t, 3)
-	n := c.Nodes()[2]
-	n.Kill()
-	ca, err := tls.LoadX509KeyPair(filepath.Join(c.Certs(), "ca.pem"), filepath.Join(c.Certs(), "ca-key.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	files := certs.Paths(c.Certs(), n.Name)
-	own, err := tls.LoadX509KeyPair(files.Cert, files.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	expired := *own.Leaf
-	expired.NotAfter = time.Now().Add(-time.Minute)
-	der, err := x509.CreateCertificate(rand.Reader, &expired, ca.Leaf, own.Leaf.PublicKey, ca.PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(files.Cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.Start(); err != nil {
-		t.Fatal(err)
-	}
-	for asked, want := range map[*local.Node]string{
-		c.Nodes()[0]: n.Name + " cannot join the others, because its certificate has expired",
-	} {
-		harness.Eventually(t, func() error {
-			if _, _, errs := harness.RunAdmin(t, asked, "admin", "status"); !strings.Contains(errs, want) || strings.Contains(errs, "empty") {
-				return fmt.Errorf("warnings of %s: %s", asked.Name, errs)
-			}
-			return nil
-		})
+		info, err := d.Info()
+		if err != nil {
+			return err
+		}
+		want := fs.FileMode(0o600)
+		if d.IsDir() {
+			want = 0o700
+		}
+		if got := info.Mode().Perm(); got != want {
+			t.Errorf("%s: mode %04o, want %04o", path, got, want)
+		}
+		seen[d.Name()] = true
+		return nil
+	})
+	if err != nil || !seen["key"] || !seen[certs.ClientFileName] {
+		t.Errorf("files %v: %v", seen, err)
 	}
 }

@@ -69,14 +69,14 @@ func startBalancer(t *testing.T, c *local.Cluster, language string, command ...s
 	dir := t.TempDir()
 	certificate, trusted := filepath.Join(c.Nodes()[0].Data, certs.ClientFileName), filepath.Join(dir, "nodes.pem")
 	names := []string{
-		"60s", fmt.Sprint(60/speedup, "s"), " host1;", " localhost;", "verifyhost host1", "verifyhost localhost",
+		"60s", fmt.Sprint(60/speedup, "s"),
 		"/etc/" + language + "/chat.example.org.pem", certificate, "/etc/" + language + "/chat.example.org-key.pem", certificate,
-		"/etc/" + language + "/ca.pem", trusted,
+		"/etc/ssl/certs/ca-certificates.crt", trusted,
 		"http {", "http {\naccess_log off;",
 	}
 	for i, n := range c.Nodes() {
 		host := fmt.Sprint("host", i+1)
-		names = append(names, host+":3000", n.Client, host+":6697", n.IRC)
+		names = append(names, host+":443", n.Client, host+":6697", n.IRC)
 	}
 	for port, own := range map[string]string{"443": b.web, "3000": b.clients, "6697": b.irc} {
 		names = append(names, "bind :"+port, "bind "+own, "listen "+port, "listen "+own)

@@ -71,9 +71,9 @@ func TestOneNodeLeftOfThree(t *testing.T) {
 	}
 }
 
-// n3 is off while n4 takes the place of n2. Then n1 dies, and n3 starts. It knows neither the server ID
-// nor the address of n4, but the two are a majority.
-func TestNodeThatMissedAJoinVotesForTheNewNode(t *testing.T) {
+// n4 joins with a token while n3 is off, and gets its vote once n3 is back. Then n3 misses the removal of
+// n2, and n1 dies. n3 and n4 are a majority, although n3 counts four voters, and its --members lack n4.
+func TestNodeThatMissedARemovalVotesForTheNewNode(t *testing.T) {
 	t.Parallel()
 	hideN4 := func(node string, argv []string) []string {
 		if node != "n4" {
@@ -84,9 +84,9 @@ func TestNodeThatMissedAJoinVotesForTheNewNode(t *testing.T) {
 	}
 	c := harness.NewCluster(t, local.Config{Nodes: 4, Wrap: hideN4})
 	n1, n2, n3, n4 := c.Node("n1"), c.Node("n2"), c.Node("n3"), c.Node("n4")
-	start := func(n *local.Node, args ...string) {
+	start := func(n *local.Node) {
 		t.Helper()
-		if err := n.Start(args...); err != nil {
+		if err := n.Start(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -101,8 +101,15 @@ func TestNodeThatMissedAJoinVotesForTheNewNode(t *testing.T) {
 	harness.MustDo(t, harness.NewClient(t, n1.Client).Session(), parley.CreateUser{Name: "ann"})
 
 	n3.Kill()
-	start(n4, "--join")
-	// The removal is refused until n4 is a voter, because n1 alone is no majority of n1 and n3.
+	if err := harness.JoinWithToken(t, n4, harness.AddToken(t, n1, n4.Name)); err != nil {
+		t.Fatal(err)
+	}
+	start(n4)
+	awaitReady(n4)
+	start(n3)
+	harness.WaitVoters(t, c.Servers(), 4)
+
+	n3.Kill()
 	harness.Eventually(t, func() error {
 		status, _, stderr := harness.RunAdmin(t, n1, "member", "remove", "n2")
 		if status != 0 && !strings.Contains(stderr, "no node is named") { // an interrupted attempt may have worked

@@ -2,10 +2,8 @@ package matrix
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,10 +14,10 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/certs"
 	loadgen "github.com/parley-chat/parley/internal/lab/bench/load"
 	"github.com/parley-chat/parley/internal/lab/chaos"
 	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/internal/trust"
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
@@ -29,8 +27,9 @@ func yearScenarios() []scenario {
 		{
 			name: "year",
 			fault: "all that an operator does in a year, with 400 messages per second: nodes are upgraded from an " +
-				"earlier commit, join, restart, lead, are stolen and replaced; a user leaves and is erased; a " +
-				"machine is rolled back; a full and an incremental backup, a lost majority with `recover`, a restore",
+				"earlier commit, join with tokens, restart with a new join secret, lead, are stolen and replaced; a " +
+				"user leaves and is erased; a machine is rolled back; a full and an incremental backup, a lost " +
+				"majority with `recover`, a restore",
 			expect: "no client gets an error, except without a majority; the longest pause of each step is printed",
 			needs:  []requirement{needGo, needEarlier},
 			run:    yearOfWork,
@@ -85,11 +84,13 @@ func yearOfWork(e *env) {
 		e.Fatal(err)
 	}
 	binaries, members := nodeBinaries{"n1": earlier, "n2": earlier, "n3": earlier}, 3
+	secret := "the secret of the first months"
 	e.start(setup{nodes: 5, startNodes: members, rate: 400, linearizability: true, configure: func(cfg *local.Config) {
 		cfg.Wrap = func(node string, argv []string) []string {
 			i := slices.Index(argv, "--members") + 1
 			argv[i] = strings.Join(strings.Split(argv[i], ",")[:members], ",")
-			return binaries.wrap(node, argv)
+			// Flags that are given to Start come later, and so override this one.
+			return binaries.wrap(node, slices.Insert(argv, i+1, "--join-secret", secret))
 		}
 	}})
 	e.load.Strict.Store(true)
@@ -115,7 +116,17 @@ func yearOfWork(e *env) {
 		}
 	})
 	members = 5
-	act("join", func() { e.join(nodes[3:]...) })
+	act("join", func() {
+		for _, n := range nodes[3:] {
+			if err := harness.JoinWithToken(e.T, n, harness.AddToken(e.T, nodes[0], n.Name)); err != nil {
+				e.Fatal(err)
+			}
+			e.startNode(n)
+			e.awaitVote(n)
+		}
+	})
+	oldSecret := secret
+	secret = "the secret of the later months"
 	act("restart", func() { e.restart(nodes...) })
 	act("transfer", func() {
 		for range 10 {
@@ -127,8 +138,7 @@ func yearOfWork(e *env) {
 			n := e.leader()
 			nodes = slices.DeleteFunc(nodes, func(other *local.Node) bool { return other == n })
 			harness.MustAdmin(e.T, nodes[0], "member", "remove", n.Name)
-			e.stopAndWipe(n)
-			e.wantCertificateRevoked(n)
+			e.wantLockedOut(n, oldSecret)
 		}
 	})
 	const written, private = 400, "what carl has written" // with all copies, enough for an erasure of several steps
@@ -257,24 +267,22 @@ func (e *env) stopAndWipe(nodes ...*local.Node) {
 	}
 }
 
-// wantCertificateRevoked checks that a removed node, which may have been stolen, cannot join with its
-// old certificate. Then it issues a new one.
-func (e *env) wantCertificateRevoked(n *local.Node) {
+// wantLockedOut checks that a removed node, which may have been stolen, gets back in neither with its key
+// nor with a join secret that has been changed. It leaves the node stopped, and without data.
+func (e *env) wantLockedOut(n *local.Node, oldSecret string) {
 	e.Helper()
+	n.Kill()
 	e.startNode(n, "--join")
+	harness.WaitRemoved(e.T, n)
+	e.stopAndWipe(n)
+	e.startNode(n, "--join", "--join-secret", oldSecret)
 	harness.Eventually(e.T, func() error {
-		log, err := os.ReadFile(n.Log)
-		if err == nil && !strings.Contains(string(log), "its certificate is older") {
-			err = fmt.Errorf("%s does not say that its certificate is refused", n.Name)
+		if err := n.Ready(e.Context()); err == nil || !strings.Contains(err.Error(), trust.ErrCredential.Error()) {
+			return fmt.Errorf("with the old join secret, %s says: %v", n.Name, err)
 		}
-		return err
+		return nil
 	})
 	e.stopAndWipe(n)
-	files := certs.Paths(e.Certs(), n.Name)
-	host, _, _ := net.SplitHostPort(n.Client)
-	if err := errors.Join(os.Remove(files.Cert), os.Remove(files.Key), certs.Issue(e.Certs(), n.Name, "localhost", host)); err != nil {
-		e.Fatal(err)
-	}
 }
 
 // join starts nodes without data, one after the other, and waits until they have a vote.
@@ -282,18 +290,27 @@ func (e *env) join(nodes ...*local.Node) {
 	e.Helper()
 	for _, n := range nodes {
 		e.startNode(n, "--join")
-		harness.Eventually(e.T, func() error {
-			ctx, cancel := context.WithTimeout(e.Context(), 2*time.Second)
-			defer cancel()
-			r, err := e.monitor.client.Get(ctx, parley.Status{})
-			for _, m := range r.Nodes {
-				if m.ID == n.Name && m.Role == parley.RoleFollower {
-					return nil
-				}
-			}
-			return fmt.Errorf("%s has no vote: %v, %v", n.Name, r.Nodes, err)
-		})
+		e.awaitVote(n)
 	}
+}
+
+// awaitVote waits until a node that has just been started is a reachable voter.
+func (e *env) awaitVote(n *local.Node) {
+	e.Helper()
+	harness.Eventually(e.T, func() error {
+		ctx, cancel := context.WithTimeout(e.Context(), 2*time.Second)
+		defer cancel()
+		if err := n.Ready(ctx); err != nil { // until then, the status may show the node that it replaces
+			return err
+		}
+		r, err := e.monitor.client.Get(ctx, parley.Status{})
+		for _, m := range r.Nodes {
+			if m.ID == n.Name && m.Reachable && (m.Role == parley.RoleFollower || m.Role == parley.RoleLeader) {
+				return nil
+			}
+		}
+		return fmt.Errorf("%s has no vote: %v, %v", n.Name, r.Nodes, err)
+	})
 }
 
 // startNewGeneration stops n, runs parley recover or parley restore on its data, and starts it as the

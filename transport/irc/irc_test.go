@@ -29,7 +29,6 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/internal/server"
@@ -59,7 +58,7 @@ func (c cluster) irc(node string) string { return c.Ports[node][3] }
 
 func (c cluster) settings(node string) server.Settings {
 	s := server.DefaultSettings()
-	s.Node.Name, s.Node.Dir, s.Certs = node, filepath.Join(c.Dir, node), filepath.Join(c.Dir, "certs")
+	s.Node.Name, s.Node.Dir, s.JoinSecret = node, filepath.Join(c.Dir, node), "the secret of these tests"
 	s.Open = true
 	ports := c.Ports[node]
 	s.ClientListen, s.PeerListen, s.OpsListen, s.IRCListen, s.IRCTLSListen = ports[0], ports[1], ports[2], ports[3], ports[4]
@@ -120,15 +119,6 @@ func run(m *testing.M) int {
 			taken[port] = true
 			nodes.Ports[node] = append(nodes.Ports[node], fmt.Sprint("127.0.0.1:", port))
 		}
-	}
-	certificates := nodes.settings("n1").Certs
-	err = errors.Join(
-		certs.Init(certificates),
-		certs.Issue(certificates, "n1", "127.0.0.1"),
-		certs.Issue(certificates, "n2", "127.0.0.1"),
-	)
-	if err != nil {
-		panic(err)
 	}
 	text, err := json.Marshal(nodes)
 	if err != nil {

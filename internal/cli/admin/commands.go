@@ -1,5 +1,5 @@
 // Package admin implements the commands for administrators. 'parley admin' and 'parley member' call
-// a node's admin API; 'parley backup' and 'parley certs' work on local files.
+// a node's admin API; 'parley backup' works on local files.
 package admin
 
 import (
@@ -11,6 +11,6 @@ import (
 // Commands returns the top-level commands of this package.
 func Commands(a *cli.App) []*cobra.Command {
 	return []*cobra.Command{
-		newAdminCmd(a), newMemberCmd(a), newBackupCmd(a), newCertsCmd(a),
+		newAdminCmd(a), newMemberCmd(a), newBackupCmd(a),
 	}
 }

@@ -37,8 +37,8 @@ func newDevCmd(a *cli.App) *cobra.Command {
 		Use:         "dev [-- SERVE-FLAG...]",
 		Annotations: map[string]string{cli.IgnoresDefaultConfig: ""},
 		Short:       "Run a whole cluster on this machine",
-		Long: `Dev runs a cluster on this machine. Each node is a 'parley serve' process. Data,
-certificates and logs are in --dir. Dev prints a line for each node, and a line that
+		Long: `Dev runs a cluster on this machine. Each node is a 'parley serve' process. Data
+and logs are in --dir. Dev prints a line for each node, and a line that
 starts with 'ready' when the cluster can be used. It has the link to the web client.
 
 Kill a node and see what happens: dev starts it again after --restart-after. Ctrl-C
@@ -59,7 +59,7 @@ Every node gets --config and the flags after --, as in 'parley dev -- --max-user
 	}
 	f := cmd.Flags()
 	f.IntVar(&d.cfg.Nodes, "nodes", 3, "`number` of nodes")
-	f.StringVar(&d.cfg.Dir, "dir", "parley-data", "`directory` for data, certificates and logs")
+	f.StringVar(&d.cfg.Dir, "dir", "parley-data", "`directory` for data and logs")
 	f.IntVar(&d.cfg.ClientPort, "client-port", 3000,
 		"client `port` of the first node; the next nodes have the next ports (0 = any free ports)")
 	f.IntVar(&d.cfg.PeerPort, "peer-port", 7000, "peer `port` of the first node (0 = any free ports)")

@@ -19,14 +19,15 @@ import (
 
 const serveHelp = `Serve runs one node of a cluster until it gets SIGTERM or Ctrl-C. An example:
 
-  parley serve --name n1 --data /var/lib/parley --certs /etc/parley \
+  export PARLEY_JOIN_SECRET=...    # the same on every node; make it with: openssl rand -hex 16
+  parley serve --name n1 --data /var/lib/parley \
     --members n1=host1:7000,n2=host2:7000,n3=host3:7000 --client-advertise host1:3000
 
-To create a cluster, start every node with the same --members. The nodes wait for
-each other. Use the same flags at every later start; then a majority is enough.
+To create a cluster, start every node with the same --members and join secret. The nodes wait for
+each other, and learn each other's keys. At every later start, a majority is enough.
 
-To add a node, or to replace one whose disk was lost, start it with an empty --data
-directory and --join.
+To replace a node whose disk was lost, start it with an empty --data directory and --join.
+To add one, first restart the others with its name in --members.
 
 If the disk fails or its contents are damaged, the node exits with status 1
 and says what to do.`
@@ -61,11 +62,9 @@ func newServeCmd(a *cli.App) *cobra.Command {
 func (s *settings) check() error {
 	switch {
 	case s.Node.Name == "":
-		return cli.Usagef("--name is missing: the name of this node, as in its certificate")
+		return cli.Usagef("--name is missing: the name of this node, such as n1")
 	case s.Node.Dir == "":
 		return cli.Usagef("--data is missing: the directory for the data of this node")
-	case s.Certs == "":
-		return cli.Usagef("--certs is missing: the directory that 'parley certs %s' made", s.Node.Name)
 	case len(s.members) == 0:
 		return cli.Usagef("--members is missing: the nodes of the cluster, such as n1=host1:7000,n2=host2:7000,n3=host3:7000")
 	case s.ClientPlaintext && (s.ClientCert != "" || s.ClientKey != ""):

@@ -41,10 +41,8 @@ func (s *settings) flagGroups() []*pflag.FlagSet {
 }
 
 func (s *settings) addNode(f *pflag.FlagSet) {
-	f.StringVar(&s.Node.Name, "name", "", "`name` of this node, as in its certificate")
+	f.StringVar(&s.Node.Name, "name", "", "`name` of this node, such as n1")
 	f.StringVar(&s.Node.Dir, "data", "", "`directory` for the data of this node; created if missing")
-	f.StringVar(&s.Certs, "certs", "",
-		"`directory` with ca.pem and the certificate and key of this node; see 'parley certs'")
 	f.StringSliceVar(&s.members, "members", nil,
 		"every node of the cluster as `name=host:port`, separated by commas; the port is that of --peer-listen")
 	f.StringVar(&s.JoinSecret, "join-secret", "",

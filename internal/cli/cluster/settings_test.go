@@ -17,7 +17,7 @@ func TestSettings(t *testing.T) {
 		for _, g := range s.flagGroups() {
 			cmd.Flags().AddFlagSet(g)
 		}
-		base := []string{"--name", "n1", "--data", "d", "--certs", "c", "--members", "n2=h2:7000,n1=h1:7000"}
+		base := []string{"--name", "n1", "--data", "d", "--members", "n2=h2:7000,n1=h1:7000"}
 		if err := cmd.ParseFlags(append(base, args...)); err != nil {
 			return s.Settings, err
 		}

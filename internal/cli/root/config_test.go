@@ -40,7 +40,7 @@ func TestSharedConfig(t *testing.T) {
 }
 
 // TestDeployedSettings: the manifest for Kubernetes only
-// has settings that exist. The certificates for Kubernetes name all nodes.
+// has settings that exist. The certificate in its header names all nodes.
 func TestDeployedSettings(t *testing.T) {
 	root := newRootCmd(&cli.App{})
 	manifest, err := os.ReadFile("../../../deploy/kubernetes.yaml")
@@ -56,10 +56,10 @@ func TestDeployedSettings(t *testing.T) {
 			t.Errorf("%s is no setting", name[1])
 		}
 	}
-	hosts := regexp.MustCompile(`--hosts (\S+)`).FindStringSubmatch(string(manifest))
+	hosts := regexp.MustCompile(`subjectAltName=(\S+)`).FindStringSubmatch(string(manifest))
 	for _, host := range regexp.MustCompile(`=([a-z0-9.-]+):7000`).FindAllStringSubmatch(string(manifest), -1) {
-		if !slices.Contains(strings.Split(hosts[1], ","), host[1]) { // OpenSSL accepts no *.parley-nodes
-			t.Errorf("the certificates are not for %s", host[1])
+		if !slices.Contains(strings.Split(hosts[1], ","), "DNS:"+host[1]) { // OpenSSL accepts no *.parley-nodes
+			t.Errorf("the certificate is not for %s", host[1])
 		}
 	}
 }

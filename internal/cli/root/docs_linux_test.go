@@ -1,20 +1,14 @@
 package root
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
-
-	"github.com/parley-chat/parley/internal/lab/netns"
-	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
 // docBlock is a block of code in a page of documentation.
@@ -131,136 +125,4 @@ until grep ^ready dev.log; do kill -0 $! && sleep 0.05 || exit; done
 			t.Logf("%s: %d shell blocks were run, %d skipped", file, run, skipped)
 		})
 	}
-}
-
-// TestThreeMachines does what docs/operations.md says in "Three machines", on three
-// hosts with files of their own.
-func TestThreeMachines(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts a cluster")
-	}
-	hosts := []string{"host1", "host2", "host3"}
-	network, err := netns.New(hosts...)
-	if errors.Is(err, netns.ErrUnavailable) {
-		t.Skip(err)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer network.Close()
-	blocks := docBlocks(t, "../../../docs/operations.md")
-	config, certificates, serve, status, closeChat := blocks[0].text, blocks[1].text, blocks[2].text, blocks[3].text, blocks[4].text
-
-	dir := t.TempDir()
-	sh := func(script string) {
-		t.Helper()
-		cmd := exec.Command("bash", "-e", "-c", script)
-		cmd.Dir = dir
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
-	}
-	const environment = "PARLEY_CONFIG=/etc/parley/parley.toml\nPARLEY_HEARTBEAT_TIMEOUT=3s\n" +
-		"PARLEY_JOIN_SECRET=0123456789abcdef\nPARLEY_OPEN=true\n" + longTimeoutEnv // the first as step 1 says
-	// on returns a command that runs script on a host, with its own /etc and /var/lib bind-mounted.
-	on := func(host, script string) *exec.Cmd {
-		script = fmt.Sprintf("cd %s/%s && mount --bind etc /etc && mount --bind lib /var/lib\nexport $(cat /etc/environment)\n%s", dir, host, script)
-		argv := network.Command(host, []string{"unshare", "--mount", "bash", "-e", "-c", script})
-		return exec.Command(argv[0], argv[1:]...)
-	}
-	sh(certificates)
-	for i, host := range hosts {
-		node := fmt.Sprint("n", i+1)
-		sh(fmt.Sprintf("mkdir -p %[1]s/etc/parley/certs %[1]s/lib/parley; cp certs/ca.pem certs/%[2]s.pem certs/%[2]s-key.pem %[1]s/etc/parley/certs", host, node))
-		own := strings.NewReplacer(`= "n1"`, `= "`+node+`"`, `= "host1:3000"`, `= "`+host+`:3000"`).Replace(config)
-		names := "127.0.0.1 localhost\n"
-		for _, h := range hosts {
-			names += network.Addr(h) + " " + h + "\n"
-		}
-		for file, text := range map[string]string{"parley/parley.toml": own, "hosts": names, "environment": environment} {
-			if err := os.WriteFile(filepath.Join(dir, host, "etc", file), []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		running := on(host, strings.Replace(serve, "parley serve", "exec parley serve", 1))
-		if err := running.Start(); err != nil {
-			t.Fatal(err)
-		}
-		pid := filepath.Join(dir, host, "lib/pid")
-		if err := os.WriteFile(pid, fmt.Append(nil, running.Process.Pid), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		ended := make(chan struct{})
-		go func() { running.Wait(); close(ended) }()
-		defer func() { sh("kill -9 $(cat " + pid + ")"); running.Process.Kill(); <-ended }()
-	}
-	const open = "everybody who reaches n1, n2, n3 can join the chat"
-	var out []byte
-	for end := time.Now().Add(wait.Timeout); strings.Count(string(out), " yes\n") < 3 || !strings.Contains(string(out), open); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("parley status: %s", out)
-		}
-		out, _ = on("host2", status).CombinedOutput()
-	}
-	if out, err := on("host3", closeChat+"parley admin status").CombinedOutput(); err != nil || strings.Contains(string(out), open) {
-		t.Errorf("after the chat was closed: %v\n%s", err, out)
-	}
-
-	// The rolling restart, with an ssh, an scp and a systemctl for these hosts.
-	with := func(text string) string {
-		return blocks[slices.IndexFunc(blocks, func(b docBlock) bool { return strings.Contains(b.text, text) })].text
-	}
-	script := `set -e
-scp() {
-  to=${@: -1}
-  cp "${@:1:$#-1}" ${to/://}
-}
-ssh() {
-  case $1 in
-`
-	for _, host := range hosts {
-		cmd := on(host, `systemctl() {
-  old=$(cat /var/lib/pid)
-  kill $old
-  while grep -q serve /proc/$old/cmdline; do sleep 0.1; done 2> /dev/null
-  parley serve > /var/lib/log 2>&1 &
-  echo $! > /var/lib/pid
-}
-"$@"`)
-		script += host + ") command"
-		for _, arg := range cmd.Args {
-			script += " '" + arg + "'"
-		}
-		script += ` "$@";;` + "\n"
-	}
-	script += "  esac\n}\n"
-	remote := func(commands string) string {
-		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*wait.Timeout)
-		defer cancel()
-		cmd := exec.CommandContext(ctx, "bash", "-c", script+commands)
-		cmd.Dir, cmd.WaitDelay = dir, time.Second
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Fatalf("%v\n%s\n%s", err, commands, out)
-		}
-		return string(out)
-	}
-	if out := remote(with("systemctl restart") + "[ $host = host3 ] && echo restarted\n"); strings.Count(out, "ready\n") != 3 {
-		t.Errorf("rolling restart: %s", out)
-	}
-
-	remote(with("both.pem") + `until ssh host1 parley admin status | grep -c ' yes$' | grep 3; do sleep 0.1; done`)
-
-	// An attacker who has stolen host3 starts its node without data, and must be refused, while the
-	// replacement machine must get in. Certificate times have a resolution of one second, so the
-	// sleep makes the old certificate strictly older than the removal.
-	remote("sleep 1\n" + with("parley member remove") + `
-ssh host3 bash -c 'kill -9 $(cat /var/lib/pid); rm -rf /var/lib/parley; parley serve --join > /var/lib/log 2>&1 & echo $! > /var/lib/pid'
-until grep 'n3 was removed at .* and its certificate is older' host3/lib/log; do sleep 0.1; done
-ssh host1 parley admin status | grep -q n3 && exit 1
-scp certs/n3.pem certs/n3-key.pem host3:/etc/parley/certs/
-until ssh host1 parley admin status | grep 'n3 .*follower'; do sleep 0.1; done
-`)
 }

@@ -129,9 +129,8 @@ func WaitVoters(t *testing.T, servers []string, n int) {
 	})
 }
 
-// SetNodeBinary makes the nodes run another binary than cfg.Binary, which still creates their
-// certificates. If that is the test binary, os.Args[0], the nodes accept the test-only flags of
-// runNode.
+// SetNodeBinary makes the nodes run another binary than cfg.Binary. If that is the test binary,
+// os.Args[0], the nodes accept the test-only flags of runNode.
 func SetNodeBinary(cfg *local.Config, binary string) {
 	wrap := cfg.Wrap
 	cfg.Wrap = func(node string, argv []string) []string {

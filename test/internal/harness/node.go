@@ -22,7 +22,6 @@ func runNode(args []string) int {
 	f := flag.NewFlagSet("serve", flag.ExitOnError)
 	f.StringVar(&s.Node.Name, "name", "", "")
 	f.StringVar(&s.Node.Dir, "data", "", "")
-	f.StringVar(&s.Certs, "certs", "", "")
 	f.StringVar(&s.JoinSecret, "join-secret", os.Getenv("PARLEY_JOIN_SECRET"), "")
 	f.BoolVar(&s.Node.Join, "join", false, "")
 	f.StringVar(&s.Node.ClientAddr, "client-listen", "", "")
