@@ -37,7 +37,7 @@ func levels() map[string]int {
 		"wire":            1, // encoding of the classic and the framed protocol
 		"fsm":             1, // deterministic state
 		"internal/markup": 1, // markup in messages
-		"internal/certs":  1, // the private certificate authority
+		"internal/certs":  1, // the certificate that clients get
 		"api/helloworld":  1, // the exercise's gRPC service, generated
 		"api/parley/v1":   1, // the typed gRPC service, generated
 
@@ -267,7 +267,6 @@ func listImports(t *testing.T) map[string][]string {
 func foldsText() map[string]string {
 	return map[string]string{
 		"transport/irc/urgent.go":               "the word that confirms",
-		"internal/certs/certs.go":               "domain names",
 		"internal/acme/plan.go":                 "domain names",
 		"internal/cli/terminal.go":              "yes and no",
 		"internal/cli/chat/chatline.go":         "commands",
