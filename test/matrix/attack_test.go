@@ -40,6 +40,7 @@ type attack struct {
 	Conns     int      // number of connections, divided evenly among the attack's functions
 	Addresses int      // number of source addresses; default 100
 	TLS       bool
+	Leak      joinLeak
 }
 
 // attackEnv is the environment variable that turns the test binary into an attacker process. Its
@@ -58,6 +59,7 @@ var attacks = map[string][]func(*attacker){
 	"grpc":    {halfRequests, endlessHeaders, idleStreams, deafReflection, guessRPC, registerRPC},
 	"irc":     {halfIRC, guessIRC, registerIRC, floodIRC, comeAndGoIRC, deafIRC},
 	"http":    {halfPost, endlessHeader, deafWatch, deafWebClient, guessHTTP, registerHTTP},
+	"joins":   {guessJoinSecret, replayProof, impersonateNode, halfJoin, slowJoin, oversizedJoin, randomJoin},
 
 	"deaf-history":     {deafHistory},
 	"greedy-history":   {greedyHistory},
@@ -74,9 +76,10 @@ var attacks = map[string][]func(*attacker){
 // attacker is one connection of an attack.
 type attacker struct {
 	net.Conn
-	tcp *net.TCPConn // the connection below TLS
-	n   int          // index of this attacker
-	try int          // how often it has reconnected
+	tcp  *net.TCPConn // the connection below TLS
+	n    int          // index of this attacker
+	try  int          // how often it has reconnected
+	leak joinLeak
 }
 
 // user returns the name of one of the attackers' registered users.
@@ -107,7 +110,7 @@ func runAttack(spec string) int {
 					if plan.TLS {
 						nc = tls.Client(nc, &tls.Config{InsecureSkipVerify: true})
 					}
-					ways[n%len(ways)](&attacker{nc, tcp, n, try})
+					ways[n%len(ways)](&attacker{nc, tcp, n, try, plan.Leak})
 					nc.Close()
 				}
 				time.Sleep(100 * time.Millisecond) // then reconnect
@@ -139,6 +142,9 @@ func startAttack(t *testing.T, a attack) (stop func()) {
 	stop = sync.OnceFunc(func() {
 		cmd.Process.Kill()
 		cmd.Wait()
+		if cmd.ProcessState.Exited() { // and not killed
+			t.Errorf("the attack %s has ended on its own: %v", a.Name, cmd.ProcessState)
+		}
 	})
 	t.Cleanup(stop)
 	return stop

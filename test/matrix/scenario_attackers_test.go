@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,6 +26,7 @@ import (
 	"github.com/parley-chat/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/check"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/local"
@@ -36,11 +38,12 @@ import (
 func attackerScenarios() []scenario {
 	return []scenario{{
 		name: "attackers",
-		fault: "the attacks of `test/matrix/attack_*_test.go`: first each one that once harmed a cluster, then all " +
-			"of these at once, and then, with logins required, the abuse of all protocols on 2,000 connections " +
-			"from 100 addresses",
+		fault: "the attacks of `test/matrix/attack_*_test.go`: first joins without a secret on 1,050 connections, " +
+			"then each attack that once harmed a cluster, then all of these at once, and then, with logins " +
+			"required, the abuse of all protocols on 2,000 connections from 100 addresses",
 		expect: "a user who stays connected, one who logs in for each message, and one whose password is being " +
-			"guessed can always send; an administrator's commands work; no node ever uses more than 500 MiB",
+			"guessed can always send; an administrator's commands work; real nodes join, and no attacker does; " +
+			"no node ever uses more than 500 MiB",
 		needs: []requirement{needProc, needDescriptors(4096)},
 		run:   runAttackers,
 	}}
@@ -54,6 +57,7 @@ type attackPlan struct {
 	conns, addresses int                      // numbers of connections and of source addresses
 	port             func(*local.Node) string // the address to attack; default the client port
 	meanwhile        func(*env)               // an extra check that runs during the attack; may be nil
+	leak             joinLeak                 // for the attack on joins
 }
 
 // harmfulAttacks each once harmed a cluster. They run one by one, and then all at the same time.
@@ -94,6 +98,80 @@ func restartFollower(e *env) {
 	e.startNode(n)
 	e.awaitReady()
 	e.remarks = append(e.remarks, fmt.Sprintf("%s was back after %v", n.Name, time.Since(began).Round(time.Millisecond)))
+}
+
+// attackJoins attacks the peer ports with joins, while a real node joins with a token and another one is
+// replaced with the join secret.
+func (e *env) attackJoins() {
+	var leak joinLeak
+	harness.Eventually(e.T, func() (err error) {
+		leak, err = recordJoin(e.Nodes()[0].Peer, e.JoinSecret())
+		return err
+	})
+	port, err := local.FreePort("127.0.0.1", nil)
+	if err != nil {
+		e.Fatal(err)
+	}
+	n4 := &local.Node{Name: "n4", Data: filepath.Join(e.dir, "n4"), Peer: fmt.Sprint("127.0.0.1:", port)}
+	token := harness.AddToken(e.T, e.Nodes()[0], n4.Name)
+	leak.TokenID = token.Credential().TokenID
+	e.underAttack("joins", 30*time.Second, attackPlan{
+		name: "joins", conns: 1050, addresses: 200, port: peerPort, leak: leak,
+		meanwhile: func(e *env) {
+			checkHandshakeDescriptors(e)
+			began := time.Now()
+			if err := harness.JoinWithToken(e.T, n4, token); err != nil {
+				e.Errorf("a real node cannot join: %v", err)
+				return
+			}
+			e.remarks = append(e.remarks, fmt.Sprintf("n4 joined in %v", time.Since(began).Round(time.Millisecond)))
+			harness.MustAdmin(e.T, e.Nodes()[0], "member", "remove", n4.Name)
+			replaceFollower(e)
+		},
+	})
+	r, err := e.monitor.client.Get(e.Context(), parley.Status{})
+	if err != nil || len(r.Nodes) != len(e.Nodes()) {
+		e.Errorf("the members after the attack: %v, %v", r.Nodes, err)
+	}
+}
+
+// checkHandshakeDescriptors samples the nodes' file descriptors for a while. The attackers must reach the
+// limit for unauthenticated connections on the peer port, and not exceed it.
+func checkHandshakeDescriptors(e *env) {
+	const maxHandshakes, otherClients = 128, 16 // the first as in SECURITY.md
+	peak := 0
+	for end := time.Now().Add(stateAttackDuration); time.Now().Before(end); pause.For(e.Context(), 100*time.Millisecond) {
+		for _, n := range e.Nodes() {
+			open, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.PID()))
+			peak = max(peak, len(open))
+		}
+	}
+	e.remarks = append(e.remarks, fmt.Sprintf("at most %d descriptors", peak))
+	if most := maxHandshakes + maxDescriptors + e.load.NumClients + otherClients; peak < maxHandshakes || peak > most {
+		e.Errorf("a node had %d open descriptors, want %d to %d", peak, maxHandshakes, most)
+	}
+}
+
+// replaceFollower wipes a follower, and reports how long it takes to join again and get its vote.
+func replaceFollower(e *env) {
+	n := e.Nodes()[1] // the administrator works on the first node
+	if e.monitor.leader() == n.Name {
+		n = e.Nodes()[2]
+	}
+	e.fault("replace", "%s", n.Name)
+	n.Kill()
+	entries, err := os.ReadDir(n.Data)
+	for _, entry := range entries {
+		if entry.Name() != certs.ClientFileName { // the clients trust only this certificate
+			err = errors.Join(err, os.RemoveAll(filepath.Join(n.Data, entry.Name())))
+		}
+	}
+	if err != nil {
+		e.Fatal(err)
+	}
+	began := time.Now()
+	e.join(n)
+	e.remarks = append(e.remarks, fmt.Sprintf("%s was replaced in %v", n.Name, time.Since(began).Round(time.Millisecond)))
 }
 
 // stateAttackDuration is how long the attacks on the state go on before their effect is checked.
@@ -226,6 +304,9 @@ func runAttackers(e *env) {
 	e.remarks = append(e.remarks, fmt.Sprintf("\n  calm: %v", e.runLegitimateClients(10*time.Second)))
 	restartFollower(e)
 	chosen := func(name string) bool { return *attackFlag == "" || *attackFlag == name }
+	if chosen("joins") {
+		e.attackJoins()
+	}
 	for _, p := range harmfulAttacks {
 		if chosen(p.name) {
 			e.underAttack(p.name, 15*time.Second, p)
@@ -253,6 +334,7 @@ func (e *env) underAttack(name string, d time.Duration, plans ...attackPlan) {
 	var stops []func()
 	for _, p := range plans {
 		a := attack{Name: p.name, Conns: p.conns, Addresses: p.addresses, TLS: e.load.Client.TLS != nil && p.port == nil}
+		a.Leak = p.leak
 		for _, n := range e.Nodes() {
 			port := n.Client
 			if p.port != nil {
