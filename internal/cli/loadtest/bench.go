@@ -166,11 +166,11 @@ func (b *benchCmd) run(cmd *cobra.Command) (err error) {
 		defer func() { err = errors.Join(err, stop()) }()
 	}
 	debug.SetGCPercent(400) // collect less often, to leave the CPU to nodes on the same machine
-	progress := newStatusLine(b.Stderr)
-	progress.set("connecting")
-	b.cfg.Progress = func(p bench.Point) { progress.set(progressLine(b.cfg, p)) }
+	progress := cli.NewStatusLine(b.Stderr)
+	progress.Set("connecting")
+	b.cfg.Progress = func(p bench.Point) { progress.Set(progressLine(b.cfg, p)) }
 	report, err := bench.Run(cmd.Context(), b.cfg)
-	progress.clear()
+	progress.Clear()
 	if report.Done > 0 || report.Errors > 0 {
 		if printErr := b.print(report); printErr != nil {
 			return printErr

@@ -157,7 +157,7 @@ func (c *chaosCmd) run(ctx context.Context) (err error) {
 	if c.json {
 		view.out = c.Stderr
 	}
-	view.progress = newStatusLine(view.out)
+	view.progress = cli.NewStatusLine(view.out)
 	c.cfg.Events = view.event
 	c.cfg.Dial = func() (load.Client, error) { return c.Dial(nil) }
 	c.Timeout = c.cfg.Timeout
@@ -193,7 +193,7 @@ func (c *chaosCmd) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, burning.close()) }()
 
 	report, err := chaos.Run(ctx, c.cfg)
-	view.progress.clear()
+	view.progress.Clear()
 	err = errors.Join(err, deaths())
 	if printErr := c.printVerdict(report, err); printErr != nil {
 		return printErr

@@ -14,20 +14,20 @@ import (
 // chaosView prints the live output of 'parley chaos': a line for each event, and a status line.
 type chaosView struct {
 	out      io.Writer
-	progress *statusLine
+	progress *cli.StatusLine
 	duration time.Duration
 }
 
 func (v *chaosView) event(e chaos.Event) {
 	if e.Kind == chaos.EventProgress {
-		v.progress.set(fmt.Sprintf("%s of %s   sent %s   acknowledged %s   delivered %s",
+		v.progress.Set(fmt.Sprintf("%s of %s   sent %s   acknowledged %s   delivered %s",
 			formatElapsed(e.At), formatElapsed(v.duration),
 			formatThousands(int64(e.Verdict.Sent)),
 			formatThousands(int64(e.Verdict.Acknowledged)),
 			formatThousands(int64(e.Verdict.Delivered))))
 		return
 	}
-	v.progress.clear()
+	v.progress.Clear()
 	fmt.Fprintf(v.out, "%s  %s\n", formatElapsed(e.At), describeEvent(e))
 }
 
