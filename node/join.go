@@ -22,9 +22,12 @@ const (
 	unknownTokenRounds = 3
 )
 
-// MemberName returns the name under which the data directory dir has formed or joined a cluster, or "" if
-// it has not. It changes nothing, and the node may be running.
-func MemberName(dir string) (string, error) { return store.MemberName(dir) }
+// StoredNodes returns the name under which the data directory dir has formed or joined a cluster, and the
+// nodes that it trusts. The name is "" if it has not, or does not exist. It changes nothing, and the node
+// may be running.
+func StoredNodes(dir string) (name string, nodes trust.List, err error) {
+	return store.StoredNodes(dir)
+}
 
 // Join makes the data directory cfg.Dir a member of the cluster that has issued token. It makes the node's
 // key and stores the list of nodes, so that [Open] then waits for the leader. It returns the

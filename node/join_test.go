@@ -124,7 +124,7 @@ func TestTokenWorksForOneMachine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if name, err := MemberName(filepath.Join(c.dir, "first")); name != "n4" || err != nil {
+	if name, _, err := StoredNodes(filepath.Join(c.dir, "first")); name != "n4" || err != nil {
 		t.Errorf("the directory is that of %q: %v", name, err)
 	}
 	wantError(t, "a second machine", c.join("second", token), "another machine has used the token")

@@ -58,10 +58,3 @@ func Join(ctx context.Context, log *slog.Logger, s Settings, token JoinToken) (_
 	}
 	return Joined{Domain: settings[settingDomain], ACME: settings[settingACME]}, err
 }
-
-// HasCluster reports whether the data directory dir has formed or joined a cluster, and under which name.
-// It changes nothing, and the node may be running. The directory need not exist.
-func HasCluster(dir string) (name string, ok bool, err error) {
-	name, err = node.MemberName(dir)
-	return name, name != "", err
-}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"time"
@@ -15,11 +16,12 @@ import (
 const recoverHelp = `Recover begins a new cluster with the data of one node. Use it when a majority of the
 nodes is lost for good, or to go back to a copy of a data directory:
 
-  parley recover --data /var/lib/parley --name n1
+  parley recover
 
 First stop all nodes for good. Everything that the cluster has stored after the data of
-this node is lost. Then start this node as before, and the others with --join and empty
-data directories.
+this node is lost. Then run 'parley init', which keeps the data, and 'parley join' on the
+other machines. With --join-secret, start this node as before instead, and the others with
+--join and empty data directories.
 
 On a terminal, the command asks before it changes anything. The previous data stays in
 the data directory until you delete it.`
@@ -39,11 +41,10 @@ func newRecoverCmd(a *cli.App) *cobra.Command {
 
 const restoreHelp = `Restore begins a new cluster with a backup from 'parley admin backup':
 
-  parley restore backup.parley --data /var/lib/parley --name n1
+  parley restore backup.parley
 
 First stop all nodes for good. Everything that the cluster has stored after the backup is
-lost. Then start this node as before, and the others with --join and empty data
-directories.
+lost. Then go on as after 'parley recover': with 'parley init', which keeps the data.
 
 An incremental backup needs all backups that it is based on, back to the full one. Name them in
 any order. Passwords, tokens and invitations are those of the newest one.
@@ -68,8 +69,8 @@ func newRestoreCmd(a *cli.App) *cobra.Command {
 }
 
 func addRecoverFlags(cmd *cobra.Command, cfg *node.RecoverConfig) {
-	cmd.Flags().StringVar(&cfg.Dir, "data", "", "data `directory` of the node")
-	cmd.Flags().StringVar(&cfg.Name, "name", "", "`name` of the node")
+	cmd.Flags().StringVar(&cfg.Dir, "data", defaultData, "data `directory` of the node")
+	cmd.Flags().StringVar(&cfg.Name, "name", "", "`name` of the node (default: that in the data directory, or "+firstName+")")
 	cmd.Flags().StringVar(&cfg.Files, "files", "",
 		"`directory` with the files of messages, from 'parley admin backup --files'")
 	cmd.Flags().BoolVar(&cfg.RevokeTokens, "revoke-tokens", false, "revoke the tokens of all users")
@@ -78,8 +79,12 @@ func addRecoverFlags(cmd *cobra.Command, cfg *node.RecoverConfig) {
 // recoverCluster implements 'parley recover' and 'parley restore'; command says which, for errors.
 // It prints what will be lost and, on a terminal, asks before it changes anything.
 func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
-	if cfg.Dir == "" || cfg.Name == "" {
-		return cli.Usagef("parley %s: --data and --name are needed: the data directory and the name of the node", command)
+	if cfg.Dir == "" {
+		return cli.Usagef("parley %s: --data is empty: it must be the data directory of the node", command)
+	}
+	if cfg.Name == "" {
+		stored, _, _ := node.StoredNodes(cfg.Dir) // Recover reports a directory that cannot be read
+		cfg.Name = cmp.Or(stored, firstName)
 	}
 	if _, err := os.Stat(cfg.Files); err != nil && cfg.Files != "" {
 		return cli.Usagef("--files: %w", err)
@@ -105,12 +110,20 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 		}
 		return cli.Confirm(a.Stdin, a.Stderr, "Are all nodes stopped for good, and do you want to continue?")
 	}
+	if cfg.Dir == defaultData && cfg.Backup != nil { // Recover gives its files to the directory's owner
+		if err := makeDataDir(cfg.Dir); err != nil {
+			return err
+		}
+	}
 	previous, err := node.Recover(cfg)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(a.Stdout, "%s is ready. Start it, then start the others with --join and empty data directories.\n",
-		cli.Escape(cfg.Name))
+	next := "Start it, then start the others with --join and empty data directories."
+	if cfg.Dir == defaultData {
+		next = "Run 'parley init --domain DOMAIN', which starts it and prints the commands for the other machines."
+	}
+	fmt.Fprintf(a.Stdout, "%s is ready. %s\n", cli.Escape(cfg.Name), next)
 	if previous != "" {
 		fmt.Fprintf(a.Stdout, "The previous data is in %s.\n", cli.Escape(previous))
 	}

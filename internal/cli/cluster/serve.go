@@ -32,8 +32,7 @@ To add one, first restart the others with its name in --members.
 If the disk fails or its contents are damaged, the node exits with status 1
 and says what to do.`
 
-func newServeCmd(a *cli.App) *cobra.Command {
-	s := &settings{}
+func newServeCmd(a *cli.App, s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run one node",

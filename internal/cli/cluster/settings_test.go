@@ -12,7 +12,7 @@ import (
 func TestSettings(t *testing.T) {
 	parse := func(args ...string) (server.Settings, error) {
 		s := &settings{}
-		cmd := newServeCmd(&cli.App{})
+		cmd := newServeCmd(&cli.App{}, new(settings))
 		cmd.ResetFlags()
 		for _, g := range s.flagGroups() {
 			cmd.Flags().AddFlagSet(g)

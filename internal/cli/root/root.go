@@ -59,7 +59,7 @@ const rootHelp = `Parley is a chat server for three or five machines. It keeps e
 message, even if a minority of the machines is destroyed.
 
 Start with 'parley dev', which runs three nodes on this machine. Then run 'parley chat'
-in a second terminal.
+in a second terminal. 'parley init' begins a real cluster.
 
 Every flag can also be an environment variable or a line of the TOML file --config:
 --log-level debug is PARLEY_LOG_LEVEL=debug or log-level = "debug". The command line

@@ -112,13 +112,13 @@ func (d *Dir) SetNodes(list trust.List) error {
 	return replaceFile(filepath.Join(d.dataPath(), nodesFile), storedNodes{Self: d.name, List: list}.encode())
 }
 
-// MemberName returns the name under which the data directory at path has formed or joined a cluster, or
-// "" if it has not, or does not exist. It changes nothing, and a node may be running.
-func MemberName(path string) (string, error) {
+// StoredNodes returns the node's name and its list of nodes from the data directory at path. The name is ""
+// if the directory has not formed or joined a cluster, or does not exist. It changes nothing, and a node may be running.
+func StoredNodes(path string) (name string, nodes trust.List, err error) {
 	d := &Dir{path: path, data: firstData}
 	if err := d.readIdentity(); err != nil {
-		return "", err
+		return "", trust.List{}, err
 	}
 	s, err := d.readNodes()
-	return s.Self, err
+	return s.Self, s.List, err
 }
