@@ -265,9 +265,9 @@ func (n *Node) checkJoiner(ctx context.Context, joiner trust.Node, a admitReques
 		return err
 	}
 	if version := n.fsm.Version(); a.Request.MaxVersion < version {
-		return refuseForGood("the state has version %d, and the binary of %s supports version %d: "+
+		return refuseForGood("%v: the state has version %d, and the binary of %s supports version %d: "+
 			"install the binary that the other nodes run, which 'parley status' shows",
-			version, joiner.Name, a.Request.MaxVersion)
+			fsm.ErrVersion, version, joiner.Name, a.Request.MaxVersion)
 	}
 	if now := n.Now(); a.TokenID != "" && now.Sub(a.Request.Clock).Abs() > maxJoinSkew {
 		return refuseForGood("the clock of this machine shows %s UTC, and that of the cluster %s UTC; they may differ by %v: "+

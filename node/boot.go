@@ -84,11 +84,6 @@ func (n *Node) otherMembers() []string {
 	return slices.DeleteFunc(sorted(n.cfg.Members), func(name string) bool { return name == n.cfg.Name })
 }
 
-var errNoJoinSecret = &adviceError{
-	errors.New("this node has no data, and --members names other nodes, but there is no --join-secret"),
-	"start all members with the same --join-secret, or add this node with 'parley member add' and 'parley join'",
-}
-
 // askWithSecret sends a joinRequest to one of Config.Members.
 func (n *Node) askWithSecret(ctx context.Context, name string, add bool) (joinAnswer, error) {
 	answer, err := n.cfg.askMember(ctx, trust.Node{Name: name}, trust.Credential{Secret: n.cfg.JoinSecret}, add)
@@ -112,7 +107,10 @@ func (n *Node) bootstrap(ctx context.Context) error {
 			"give all members of the new cluster, the same on each of them, or use --join",
 		}
 	case len(others) > 0 && n.cfg.JoinSecret == "":
-		return errNoJoinSecret
+		return &adviceError{
+			errors.New("this node has no data, and --members names other nodes, but there is no --join-secret"),
+			"start all members with the same --join-secret, or add this node with 'parley member add' and 'parley join'",
+		}
 	}
 	answers, errs := make([]joinAnswer, len(others)), make([]error, len(others))
 	var calls sync.WaitGroup
@@ -181,10 +179,12 @@ func (n *Node) createCluster(ctx context.Context, list trust.List) error {
 func (n *Node) join(ctx context.Context) error {
 	others := n.otherMembers()
 	switch {
+	case n.cfg.JoinSecret == "":
+		return &adviceError{
+			errors.New("this node has no data, and no --join-secret with which it could join"), n.cfg.rejoinAdvice(),
+		}
 	case len(others) == 0:
 		return &adviceError{errors.New("there is no node to join"), "name at least one other node in --members"}
-	case n.cfg.JoinSecret == "":
-		return errNoJoinSecret
 	}
 	var errs []error
 	mayBeInCluster := false
@@ -194,7 +194,7 @@ func (n *Node) join(ctx context.Context) error {
 		case err == nil:
 			return n.storeNodes(answer.Nodes)
 		case isFinal(err):
-			return &adviceError{fmt.Errorf("%s refuses this node: %w", name, err), "then start it again"}
+			return &adviceError{fmt.Errorf("%s refuses this node: %w", name, err), "start it again when that is done"}
 		}
 		mayBeInCluster = mayBeInCluster || answer.Started || answer.Refusal == nil
 		errs = append(errs, err)

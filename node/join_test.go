@@ -87,17 +87,17 @@ func TestOneNodeGrowsToThreeWithTokens(t *testing.T) {
 	for _, name := range []string{"n2", "n3"} {
 		c.awaitVoter(c.add(name))
 	}
-	for _, name := range c.names { // each finds the others through its file
-		c.kill(name)
-	}
-	c.start("n2", hasty)
-	c.start("n3", hasty)
-	must(t, c.leader(), parley.Send{To: "anna", Body: "without n1"})
 	for _, name := range []string{"n1", "N 4"} {
 		if _, err := c.follower().AddToken(deadline(t, patience), name); parley.Refusal(err).Reason != parley.ReasonBadNodeName {
 			t.Errorf("a token for %q: %v", name, err)
 		}
 	}
+	for _, name := range c.names {
+		c.kill(name)
+	}
+	c.start("n2", alone, hasty) // each knows the others only from its file
+	c.start("n3", alone, hasty)
+	must(t, c.leader(), parley.Send{To: "anna", Body: "without n1"})
 }
 
 func TestTokenWorksForOneMachine(t *testing.T) {
@@ -317,4 +317,34 @@ func TestMembersNeedTheSameSecret(t *testing.T) {
 	c.start("n2")
 	n1 = c.start("n1", func(cfg *Config) { cfg.JoinSecret += "!" })
 	wantError(t, "another secret", n1.bootstrap(t.Context()), "the same --join-secret")
+}
+
+// A node that is cut off misses a join and a new address. It gets both only in a snapshot, and stores them.
+func TestSnapshotBringsTheListOfNodes(t *testing.T) {
+	t.Parallel()
+	const limit = 200 << 10
+	c := newCluster(t, 3, func(cfg *Config) { cfg.LogBytes, cfg.CheckpointBytes = limit, limit/4 })
+	leader, behind := c.leader(), c.follower()
+	must(t, leader, parley.CreateUser{Name: "box"})
+	c.f.isolate(behind.cfg.Name, true)
+	if err := c.join("n4", c.token(leader, "n4")); err != nil {
+		t.Fatal(err)
+	}
+	c.names = append(slices.Clone(c.names), "n4")
+	n4 := c.start("n4", alone, func(cfg *Config) { cfg.PeerAddr = "moved:7000" })
+	knowsN4 := func(n *Node) bool {
+		stored, err := n.dir.Nodes()
+		return err == nil && slices.Contains(stored.Nodes, n4.self())
+	}
+	eventually(t, "the leader has the new address", func() bool { return knowsN4(leader) })
+	changed := leader.raft.LastIndex()
+	for range 50 {
+		must(t, leader, parley.Send{To: "box", Body: strings.Repeat("x", 10<<10)})
+	}
+	eventually(t, "the leader has deleted these entries", func() bool {
+		first, err := leader.store.Log().FirstIndex()
+		return err == nil && first > changed
+	})
+	c.f.isolate(behind.cfg.Name, false)
+	eventually(t, "the list is stored", func() bool { return knowsN4(behind) })
 }

@@ -448,7 +448,7 @@ func (c Config) rejoinAdvice() string {
 		return "start this node with --join"
 	}
 	return fmt.Sprintf("let this machine join again: on a member, run 'parley member remove %s' "+
-		"if it is still listed, and 'parley member add %[1]s'", c.Name)
+		"if it is still listed, and 'parley member add %[1]s'; then run the printed 'parley join' here", c.Name)
 }
 
 // adviceError is an error together with what the operator should do about it.

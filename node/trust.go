@@ -47,18 +47,18 @@ func (n *Node) trusted() trust.List {
 // loadNodes reads the list at startup, and brings it up to the state. The network gets only the result,
 // because the process may have died between applying a removal and storing it.
 func (n *Node) loadNodes() error {
-	list, err := n.dir.Nodes()
+	stored, err := n.dir.Nodes()
 	if err != nil {
 		return err
 	}
-	n.nodes.list.Store(&list)
+	n.nodes.list.Store(&stored)
 	if err := n.storeAppliedNodes(); err != nil {
 		return err
 	}
 	var first raft.Log
 	if n.trusted().Index == 0 && n.store.Log().GetLog(bootstrapIndex, &first) == nil {
 		// The process died in the middle of bootstrap. Nobody else can have written another first entry.
-		list.Index = bootstrapIndex
+		list := trust.List{Index: bootstrapIndex}
 		for _, s := range raft.DecodeConfiguration(first.Data).Servers {
 			list.Nodes = append(list.Nodes, trust.Node{Name: string(s.Address), Key: string(s.ID)})
 		}
@@ -100,7 +100,11 @@ func (n *Node) storeAppliedNodes() error {
 func (n *Node) storeNodes(list trust.List) error {
 	n.nodes.mu.Lock()
 	defer n.nodes.mu.Unlock()
-	if list.Index < n.trusted().Index {
+	stored := n.trusted()
+	if list.Index < stored.Index {
+		return nil
+	}
+	if list.Index == stored.Index && slices.Equal(list.Nodes, stored.Nodes) {
 		return nil
 	}
 	if err := n.dir.SetNodes(list); err != nil {

@@ -77,7 +77,7 @@ func FuzzHandshake(f *testing.F) {
 // FuzzJoin sends any bytes to the real port, after a TLS handshake with an unknown key. Without the secret,
 // they must reach neither Raft nor a handler, and get nothing but refusals.
 func FuzzJoin(f *testing.F) {
-	n1, _ := listen(f, "n1", func(c *Config) { c.Logger = nil })
+	n1, _ := listen(f, "n1", slowHandshakes, func(c *Config) { c.Logger = nil })
 	h := joinHandler()
 	var reached atomic.Bool
 	h.Join = func(context.Context, string, string, []byte) []byte {

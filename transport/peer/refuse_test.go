@@ -197,7 +197,7 @@ func TestImpostorsAreNotSpokenTo(t *testing.T) {
 	}
 	t.Run("the node gets a preface", func(t *testing.T) {
 		heard, addr := impostor(t, tlsOf("n2"))
-		n1, _ := listen(t, "n1", func(c *Config) { c.Addrs = map[string]string{"n2": addr} })
+		n1, _ := listen(t, "n1", slowHandshakes, func(c *Config) { c.Addrs = map[string]string{"n2": addr} })
 		eventually(t, "a preface", func() bool { return bytes.HasPrefix(heard(), []byte(magic)) })
 		must(t, n1.Probe(t.Context(), trust.Node{Name: "n2", Key: keyOf("n2").ID()}))
 		must(t, n1.Close())

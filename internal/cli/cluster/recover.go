@@ -99,7 +99,8 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 		if lost.Files > 0 {
 			fmt.Fprintf(a.Stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", lost)
 		}
-		fmt.Fprintln(a.Stderr, "This begins a new cluster. Nodes of the old one exit when they connect to it.")
+		fmt.Fprintln(a.Stderr, "This begins a new cluster, which trusts no other node and no join token. Stop all nodes of the old one:\n"+
+			"they exit by themselves only if they know this node. If one was stolen, change the --join-secret, if there is one.")
 		if cfg.RevokeTokens {
 			fmt.Fprintln(a.Stderr, "Passwords and invitations will be those of that time. All tokens will be revoked.")
 		} else {
