@@ -210,7 +210,7 @@ var reasons = map[reason]reasonInfo{
 	reasonDevice: {parley.ReasonBadDevice,
 		"a device must be JSON of at most 2048 bytes, with an http or https URL as its endpoint, and with valid keys or none"},
 	reasonDeviceHost: {parley.ReasonPushHostNotAllowed,
-		"the cluster may not send notifications to this host: an administrator can allow it with 'parley admin policy push-hosts'"},
+		"the cluster may not send notifications to this host: root on a node can allow it with 'parley admin policy push-hosts'"},
 	reasonDevices: {parley.ReasonTooManyDevices,
 		"limit of {value} devices for each user reached: remove one with 'parley notify remove'"},
 	reasonNoDevice: {parley.ReasonNoSuchDevice, "the user has no such device: 'parley notify list' shows the IDs"},
@@ -451,7 +451,7 @@ func Explain(r parley.Result, q parley.Request) parley.Result {
 // allows it.
 func refuseHost(d parley.Device) parley.Result {
 	r := reply{code: parley.CodePermissionDenied, reason: reasonDeviceHost}.result()
-	r.Detail = "the cluster may not send notifications to this host: an administrator can allow it with " +
+	r.Detail = "the cluster may not send notifications to this host: root on a node can allow it with " +
 		"'parley admin policy push-hosts " + d.Host() + "'. A port is part of the host. " +
 		"The command replaces the list, so add the hosts that are allowed already"
 	return r
