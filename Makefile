@@ -63,6 +63,10 @@ sbom: ## the software bill of materials, as CycloneDX JSON: parley.cdx.json
 e2e: ## clusters of real processes: test/e2e, test/browser and a sample of test/matrix
 	$(GO) test -count=1 -v ./test/...
 
+.PHONY: setup-test
+setup-test: ## the manual on machines in namespaces, with an ACME authority and Chromium; as root, in five minutes
+	$(GO) test -count=1 -v -timeout 30m ./test/setup -long
+
 .PHONY: senders
 senders: ## the real Alertmanager and slack-go post to a cluster whose nodes die
 	cd test/senders && ./build.sh && $(GO) test -mod=mod -count=1 -v .

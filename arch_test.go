@@ -72,6 +72,7 @@ func levels() map[string]int {
 		"test/e2e":     8, // end to end
 		"test/browser": 8, // the web client in Chromium
 		"test/matrix":  8, // faults under load
+		"test/setup":   8, // the manual, with an ACME authority
 
 		"internal/cli/chat":     8, // commands for users and bots
 		"internal/cli/admin":    8, // commands for administrators

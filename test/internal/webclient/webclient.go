@@ -94,6 +94,12 @@ func Open(t *testing.T, browser context.Context, address string) Tab {
 // browser profile of parent.
 func OpenTab(t *testing.T, parent context.Context, address string, options ...chromedp.ContextOption) Tab {
 	t.Helper()
+	return OpenURL(t, parent, "http://"+address, options...)
+}
+
+// OpenURL is like OpenTab, but takes a URL.
+func OpenURL(t *testing.T, parent context.Context, url string, options ...chromedp.ContextOption) Tab {
+	t.Helper()
 	tab, cancel := chromedp.NewContext(parent, options...)
 	t.Cleanup(cancel)
 	if err := chromedp.Do(tab); err != nil {
@@ -103,7 +109,7 @@ func OpenTab(t *testing.T, parent context.Context, address string, options ...ch
 		t.Fatal(err)
 	}
 	p := Tab{t, tab}
-	p.Do(chromedp.Navigate("http://" + address))
+	p.Do(chromedp.Navigate(url))
 	return p
 }
 
