@@ -65,7 +65,7 @@ func (c *initCmd) run(cmd *cobra.Command) error {
 	if err := c.checkMachine(); err != nil {
 		return err
 	}
-	agreedBefore := c.node.Domain != "" && c.node.ACME == c.acme
+	agreedBefore := c.member != "" && c.node.Domain != "" && c.node.ACME == c.acme
 	c.node.Domain, c.node.ACME = c.domain, c.acme
 	if err := c.setAddress(cmp.Or(c.member, firstName), defaultRoute); err != nil {
 		return err

@@ -23,7 +23,7 @@ const (
 )
 
 // agreeToTerms shows the terms of service of the certificate authority, and returns an error unless the
-// user agrees. The node later tells the authority that he has.
+// user agrees. The node later tells the authority that they were accepted.
 func (c *initCmd) agreeToTerms(ctx context.Context) error {
 	terms, err := fetchTerms(ctx, http.DefaultClient, c.acme)
 	if err != nil || terms == "" {

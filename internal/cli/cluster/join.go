@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -90,20 +91,36 @@ func (c *joinCmd) run(cmd *cobra.Command) error {
 // checkMachine refuses a machine with the data of another node. If the node does not run, [server.Join]
 // asks the cluster.
 func (c *joinCmd) checkMachine(ctx context.Context) error {
-	if c.member == "" || c.member == c.token.Name && (!c.running || c.reachesIssuer(ctx)) {
+	advice := "if this data is no longer needed, run " + c.emptyDataAdvice() + " and repeat this command"
+	switch {
+	case c.member == "":
+		return nil
+	case c.member != c.token.Name:
+		return fmt.Errorf("this machine has the data of a node %s, and the token is for %s: use it on another machine; %s",
+			c.member, c.token.Name, advice)
+	case !c.running:
 		return nil
 	}
-	return fmt.Errorf("this machine has the data of a node %s, and the token is for a new node %s: use it on another machine; "+
-		"or, if this data is no longer needed, run %s and repeat this command", c.member, c.token.Name, c.emptyDataAdvice())
+	_, err := c.awaitStatus(ctx, issuerTimeout, c.missingIssuer)
+	if err != nil && ctx.Err() == nil {
+		return fmt.Errorf("this machine already runs a node %s, which does not reach the cluster of the token: "+
+			"it was removed, has the data of another cluster, or is cut off, see 'parley status'; %s", c.member, advice)
+	}
+	return err
 }
 
-// reachesIssuer reports whether the running node is in the cluster that has issued the token. A removed
-// node, or one from before a restore, may have the same addresses, but gets no answer there.
-func (c *joinCmd) reachesIssuer(ctx context.Context) bool {
-	status, err := c.admin.Status(ctx)
-	return err == nil && slices.ContainsFunc(status.Members, func(n parley.Node) bool {
+// issuerTimeout is how long a running node may take to reach the nodes in a token.
+const issuerTimeout = 30 * time.Second
+
+// missingIssuer is an argument for awaitStatus. It returns nil if the node is in the cluster that has issued
+// the token. A removed node, or one from before a restore, may know the same addresses, but gets no answer there.
+func (c *joinCmd) missingIssuer(status server.ClusterStatus) []string {
+	if slices.ContainsFunc(status.Members, func(n parley.Node) bool {
 		return n.Reachable && n.ID != c.member && slices.Contains(c.token.Addrs, n.Peer)
-	})
+	}) {
+		return nil
+	}
+	return []string{"checking whether the node on this machine belongs to the cluster of the token"}
 }
 
 // join spends the token, and learns the cluster's settings. What can be checked comes first, so that a
@@ -129,12 +146,23 @@ func (c *joinCmd) join(ctx context.Context) error {
 	return nil
 }
 
-// missingVote is an argument for awaitStatus.
-func (c *joinCmd) missingVote(status server.ClusterStatus) string {
-	if text := missingLeader(status); text != "" || votes(status, c.token.Name) {
-		return text
+// missingVote is an argument for awaitStatus. It names the nodes that do not answer, because they keep a
+// learner from getting its vote.
+func (c *joinCmd) missingVote(status server.ClusterStatus) []string {
+	if lines := missingLeader(status); lines != nil {
+		return lines
 	}
-	return c.token.Name + " is still a learner; 'parley status' shows how far it is"
+	lines := []string{c.token.Name + " is still a learner ('parley status' shows how far it is)"}
+	for _, n := range status.Members {
+		switch {
+		case n.ID == c.token.Name && (n.Role == parley.RoleFollower || n.Role == parley.RoleLeader):
+			return nil
+		case !n.Reachable:
+			lines = append(lines, fmt.Sprintf("%s does not answer at %s: start it or open its port, "+
+				"or run 'parley member remove %[1]s' if it is lost", n.ID, n.Peer))
+		}
+	}
+	return lines
 }
 
 // finishNames waits for the certificate, and then prints the record for the domain if it is missing. That

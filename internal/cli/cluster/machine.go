@@ -17,7 +17,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/server"
 	"github.com/parley-chat/parley/node"
@@ -224,21 +223,27 @@ func makeDataDir(dir string) error {
 	if err != nil || !ok || os.Geteuid() != 0 || int(info.Sys().(*syscall.Stat_t).Uid) == uid {
 		return err
 	}
-	root, err := os.OpenRoot(dir) // so that no symbolic link leads out of it
+	if dir == defaultData { // a directory that the operator has chosen may have other files, too
+		if err := chownContents(dir, uid, gid); err != nil {
+			return err
+		}
+	}
+	return os.Chown(dir, uid, gid) // last, so that an interrupted call is repeated in full
+}
+
+// chownContents changes the owner of everything below dir. It follows no symbolic links.
+func chownContents(dir string, uid, gid int) error {
+	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	err = fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
+	return fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || path == "." {
 			return err
 		}
 		return root.Lchown(path, uid, gid)
 	})
-	if err != nil {
-		return err
-	}
-	return os.Chown(dir, uid, gid) // last, so that an interrupted call is repeated in full
 }
 
 // serviceUser returns the IDs of the user that the package has created, if it has.
@@ -312,9 +317,9 @@ func systemctl(ctx context.Context, args ...string) (string, error) {
 	return text, nil
 }
 
-// awaitStatus polls the node's status until missing returns "", and returns that status. Otherwise
+// awaitStatus polls the node's status until missing returns nothing, and returns that status. Otherwise
 // missing says what there is to wait for.
-func (m *machine) awaitStatus(ctx context.Context, limit time.Duration, missing func(server.ClusterStatus) string) (
+func (m *machine) awaitStatus(ctx context.Context, limit time.Duration, missing func(server.ClusterStatus) []string) (
 	status server.ClusterStatus, err error,
 ) {
 	err = m.await(ctx, limit, func(ctx context.Context) []string {
@@ -322,42 +327,17 @@ func (m *machine) awaitStatus(ctx context.Context, limit time.Duration, missing 
 		if status, err = m.admin.Status(ctx); err != nil {
 			return []string{"the node does not answer; " + seeLog}
 		}
-		if text := missing(status); text != "" {
-			return append([]string{text}, unreachableNodes(status)...)
-		}
-		return nil
+		return missing(status)
 	})
 	return status, err
 }
 
 // missingLeader is an argument for awaitStatus.
-func missingLeader(status server.ClusterStatus) string {
+func missingLeader(status server.ClusterStatus) []string {
 	if cli.LeaderOf(status.Members) == "" {
-		return "the node has no leader yet; 'parley status' says why"
+		return []string{"the node has no leader yet ('parley status' says why)"}
 	}
-	return ""
-}
-
-// unreachableNodes returns a line for each node that does not answer. Such a node keeps a learner from
-// getting its vote.
-func unreachableNodes(status server.ClusterStatus) (lines []string) {
-	for _, n := range status.Members {
-		if !n.Reachable {
-			lines = append(lines, fmt.Sprintf("%s does not answer at %s: start it or open its port, "+
-				"or run 'parley member remove %[1]s' if it is lost", n.ID, n.Peer))
-		}
-	}
-	return lines
-}
-
-// votes reports whether the named node has a vote.
-func votes(status server.ClusterStatus, name string) bool {
-	for _, n := range status.Members {
-		if n.ID == name {
-			return n.Role == parley.RoleFollower || n.Role == parley.RoleLeader
-		}
-	}
-	return false
+	return nil
 }
 
 // emptyDataAdvice says how to make this machine ready for another cluster.

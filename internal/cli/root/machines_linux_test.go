@@ -18,7 +18,7 @@ import (
 )
 
 // TestThreeMachines runs the commands of docs/operations.md: setup, restart, replacement, recover and
-// restore. It has no certificate authority; test/e2e has one.
+// restore. It has no certificate authority; test/setup has one.
 func TestThreeMachines(t *testing.T) {
 	t.Parallel()
 	runOnMachines(t, "manual.sh")

@@ -16,7 +16,7 @@ eventually ssh host1 parley health --ops-listen :2
 run 1 init host1
 says 'port 443 is in use'
 kill $!
-wait $!
+wait $! || true
 
 # Without systemd, the operator starts the node. His own settings stay.
 mkdir host1/etc/parley

@@ -22,7 +22,8 @@ eventually has_voters host1 3
 run 0 ssh host1 parley admin policy
 says '^auth required'
 says '^registration invite'
-ssh host1 parley admin certificate --pem > nodes.pem
+eventually ssh host1 parley admin certificate --pem
+cp out nodes.pem
 printf '%s n%s.chat.example.org chat.example.org\n' "$host1" 1 "$host2" 2 "$host3" 3 > host1/etc/hosts
 create() { ssh host1 env PARLEY_PASSWORD='correct horse' "$@" parley create ann --ca nodes.pem; }
 run 1 create
