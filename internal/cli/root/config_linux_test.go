@@ -16,7 +16,7 @@ func TestDefaultConfig(t *testing.T) {
 	for _, c := range []struct{ script, want string }{
 		{"parley admin status", "no node answers at /of/the/file"},
 		{"parley status", "no node answers at /of/the/file"},
-		{"parley status --servers 127.0.0.1:1 --timeout 1ms", "no server reachable"},
+		{"parley status --servers a:b:c", "is not host:port"}, // so it would not have used the socket
 		{"parley admin status --config /dev/null", "no node answers at parley-data"},
 		{"rm /etc/parley/parley.toml; parley admin status", "no node answers at parley-data"},
 		{"echo = >> /etc/parley/parley.toml; parley status", "parley: /etc/parley/parley.toml: toml: line 2"},
