@@ -269,6 +269,8 @@ func foldsText() map[string]string {
 	return map[string]string{
 		"transport/irc/urgent.go":               "the word that confirms",
 		"internal/acme/plan.go":                 "domain names",
+		"internal/cli/cluster/init.go":          "domain names",
+		"internal/cli/cluster/machine_dns.go":   "domain names",
 		"internal/cli/terminal.go":              "yes and no",
 		"internal/cli/chat/chatline.go":         "commands",
 		"fsm/query_search.go":                   "words to search for",

@@ -37,7 +37,7 @@ run 0 manual/restart
 # The data of n3 is lost. Its service must not begin a cluster of its own.
 run 0 ssh host3 manual/move-data
 run 1 ssh host3 parley serve
-says 'what to do: .*(--members|parley member add)'
+says 'parley member add'
 eventually has_voters host1 2
 run 0 ssh host1 manual/replace
 run 0 ssh host3 manual/join "$(token n3)"
