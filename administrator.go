@@ -50,7 +50,7 @@ type AddReset struct {
 // and the user loses all devices, and all tokens but webhooks.
 //
 // An attempt waits for 3 seconds. Then the error is [CodeOverloaded] with [ReasonResetPending], and the link
-// is still valid. Wrong codes are rate-limited like failed logins.
+// is valid for 15 more minutes at most. Wrong codes are rate-limited like failed logins.
 //
 // Result: [CodeOK], [CodeBadPassword], [CodePermissionDenied] with [ReasonBadResetLink].
 type ResetPassword struct {

@@ -3,12 +3,17 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"time"
 
 	"github.com/parley-chat/parley"
 )
 
 // A reset link is used in three steps, so that the user's devices hear of it while they still exist:
 // beginResetCmd, the leader's AnnouncedReset, and finishResetCmd. See ADR 120.
+
+// begunResetLifetime is how long a link works once it has been presented. The devices are notified only then,
+// so its holder must not be able to finish days later, when the user has other devices or has forgotten it.
+const begunResetLifetime = 15 * time.Minute
 
 var refusedResetLink = reply{code: parley.CodePermissionDenied, reason: reasonResetLink}
 
@@ -61,7 +66,7 @@ func (c *beginResetCmd) apply(st *state, _ origin) reply {
 		return refusedResetLink
 	}
 	if !r.begun {
-		r.begun = true
+		r.begun, r.expires = true, min(r.expires, st.now+int64(begunResetLifetime))
 		r.announced = !st.notificationsOn() || st.profiles.devices[c.User] == 0
 		st.putReset(c.User, r)
 	}
