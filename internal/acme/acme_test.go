@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -14,6 +15,7 @@ import (
 
 	protocol "github.com/mholt/acmez/v3/acme"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/pebble"
@@ -106,6 +108,19 @@ func TestWarningNamesTheDeadAddress(t *testing.T) {
 	c.settle(1)
 	c.wantCertificate("n1", "n2")
 	c.wantWarnings()
+}
+
+func TestWarningNamesTheWrongPort(t *testing.T) {
+	c := newCluster(t)
+	c.must(func(b *fsm.Batch) {
+		b.AddSetNode(parley.Node{ID: "n1", Client: "n1." + domain + ":3000", MaxVersion: 1})
+	})
+	c.cfg.Resolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("the tests in test/e2e rely on it that nothing is looked up")
+	}}
+	if advice := NewManager(c.cfg).diagnose(t.Context(), Challenge{Name: domain}); !strings.Contains(advice, "no node advertises") {
+		t.Errorf("got %q", advice)
+	}
 }
 
 // If the domain has no DNS record yet, the nodes have none either. They must not lose a day over it.

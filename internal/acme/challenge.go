@@ -17,6 +17,8 @@ import (
 
 	"github.com/mholt/acmez/v3"
 	protocol "github.com/mholt/acmez/v3/acme"
+
+	"github.com/parley-chat/parley"
 )
 
 // Challenge is a TLS-ALPN-01 challenge for one DNS name.
@@ -90,6 +92,10 @@ const (
 // diagnose tries a failed challenge at each address of its name. It returns advice to append to the
 // error, or "" if all addresses answer. An authority tries only one address, and may not say which.
 func (m *Manager) diagnose(ctx context.Context, c Challenge) string {
+	if !slices.ContainsFunc(m.cfg.Cluster.Nodes(), func(n parley.Node) bool { return strings.HasSuffix(n.Client, ":443") }) {
+		return "; the authority connects only to port 443, which no node advertises: " +
+			"use it in --client-listen, or check that it is forwarded to the nodes"
+	}
 	lookup, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	addrs, err := m.cfg.Resolver.LookupHost(lookup, c.Name+".")

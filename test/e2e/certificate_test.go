@@ -22,7 +22,7 @@ import (
 )
 
 // The names of these tests have no address, except at pebble. So they use only the admin socket, and
-// connections that follow no redirect.
+// connections that follow no redirect. No node has port 443, so none looks a name up after a failed order.
 const testDomain = "chat.test"
 
 // servedCertificate waits until a node serves a certificate that roots trust for all of names, and returns it.
