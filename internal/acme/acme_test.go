@@ -262,6 +262,18 @@ func TestRefusalOfTheAuthorityIsBoundedAndObeyed(t *testing.T) {
 	}
 }
 
+func TestLinkThatResumesAPausedAccountIsNotCut(t *testing.T) {
+	names := strings.Repeat("n1.chat.example.org, ", 8)
+	link := "https://portal.letsencrypt.org/sfe/v1/unpause?jwt=" + strings.Repeat("x", 300+len(names)*4/3)
+	err := fmt.Errorf("creating the order: attempt 1: https://acme-v02.api.letsencrypt.org/acme/new-order: %w", protocol.Problem{
+		Status: http.StatusTooManyRequests, Type: protocol.ProblemTypeRateLimited,
+		Detail: "Your account is temporarily prevented from requesting certificates for " + names + "and possibly others. Please visit: " + link,
+	})
+	if got := printable(err.Error()); !strings.Contains(got, link) {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestRejectedNames(t *testing.T) {
 	names := []string{domain, "n1.chat.test", "n2.internal"}
 	for _, c := range []struct {

@@ -27,7 +27,10 @@ import (
 const (
 	requestTimeout   = 30 * time.Second
 	maxResponseBytes = 1 << 20
-	maxErrorText     = 400 // characters of an authority's text that are kept
+	// maxErrorText is how many characters of an authority's text are kept. Let's Encrypt pauses an account
+	// after weeks of failures, and the text then ends with the only link that resumes it. That link grows
+	// with the names, from about 400 characters.
+	maxErrorText = 1500
 )
 
 // authority is a client of an ACME server, for one goroutine and one piece of work.
