@@ -80,11 +80,11 @@ func (s *situation) plan(hosts []string) plan {
 }
 
 // progress returns Progress without the refusals that have expired. If root has asked for an attempt
-// since the last one began, it has nothing that would delay or narrow the next.
+// since the last one began, it has nothing that would delay or narrow the next, and the waits start over.
 func (s *situation) progress() fsm.OrderProgress {
 	p := s.Progress
 	if p.Requests != s.Requests {
-		return fsm.OrderProgress{Failures: p.Failures, Tried: p.Tried, Requests: s.Requests}
+		return fsm.OrderProgress{Tried: p.Tried, Requests: s.Requests}
 	}
 	p.Refused = slices.DeleteFunc(slices.Clone(p.Refused), func(r fsm.RefusedName) bool { return !s.now.Before(r.Until) })
 	return p

@@ -111,6 +111,18 @@ func TestWaitsBetweenAttempts(t *testing.T) {
 	}
 }
 
+// A new cluster fails a few times before its DNS records exist. If the attempt that 'parley init' then asks
+// for meets the authority's rate limit, the next one must not be an hour away.
+func TestWaitsStartOverAfterARequest(t *testing.T) {
+	s := justIssued(t, 45*day)
+	s.Progress.Failures = 5
+	s.Requests++
+	s.Progress = s.begin(nil)
+	if wait := s.fail("why", 5*time.Minute).NextAttempt.Sub(s.now); wait != 5*time.Minute {
+		t.Errorf("waits %v", wait)
+	}
+}
+
 func TestOrderableHost(t *testing.T) {
 	for client, want := range map[string]string{
 		"N1.Example.org:443": "n1.example.org", "host1:3000": "", "192.0.2.1:443": "", "[::1]:443": "", "": "",
