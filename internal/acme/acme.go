@@ -206,7 +206,7 @@ func (m *Manager) attempt(ctx context.Context, s *situation, p plan, responders 
 	}
 	reason := printable(err.Error())
 	if invalid, ok := errors.AsType[invalidNames](err); ok {
-		if refused := m.refusedNodes(ctx, invalid, responders); len(refused) > 0 {
+		if refused := m.refusedNodes(ctx, invalid, responders); len(refused) > 0 && !s.deservesRetry(refused) {
 			m.cfg.Logger.Warn("leaving names of nodes out of the certificate for a day", "error", reason)
 			s.now = m.cfg.Cluster.Now()
 			return m.setProgress(ctx, s, s.refuse(refused))

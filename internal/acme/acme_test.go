@@ -63,6 +63,23 @@ func TestCertificateFollowsTheNodes(t *testing.T) {
 	c.wantCertificate("n1", "n2")
 }
 
+func TestRenewalIsRepeatedBeforeItDropsAName(t *testing.T) {
+	c := newClusterWithPebble(t)
+	c.joinWithDNS("n2")
+	c.settle(1)
+	c.must(func(b *fsm.Batch) { b.AddSetACMEAccount(c.Certificates().Revision, "") }) // so that no authorization is reused
+	c.pebble.ClearA("n2." + domain)
+	c.ahead += 60 * day
+	for _, wait := range retryWaits[:secondChances] {
+		c.settle(1)
+		c.wantCertificate("n1", "n2")
+		c.wantWarnings("the authority refuses n2.chat.test")
+		c.ahead += wait
+	}
+	c.settle(2)
+	c.wantCertificate("n1")
+}
+
 func TestAuthoritySuggestsRenewal(t *testing.T) {
 	c := newClusterWithPebble(t)
 	c.settle(1)

@@ -24,6 +24,8 @@ const (
 	// freeInterruptions is how many attempts the next leader repeats at once. Further ones wait like
 	// failures, in case the order is what makes the leaders crash.
 	freeInterruptions = 2
+	// secondChances is how often an order is repeated before it drops a name of the current certificate.
+	secondChances = 2
 	// Let's Encrypt issues five certificates a week for the same names. Nodes that come and go may
 	// use up maxDuplicates of them, which leaves one for a renewal.
 	maxDuplicates   = 4
@@ -144,6 +146,15 @@ func (s *situation) fail(reason string, retryAfter time.Duration) fsm.OrderProgr
 	p.Ordering, p.Error = false, reason
 	p.Failures++
 	return p
+}
+
+// deservesRetry reports whether to repeat an order before it leaves out these names. Validation can fail by
+// chance, and a node that clients reach today would then have no valid name for a day.
+func (s *situation) deservesRetry(refused []fsm.RefusedName) bool {
+	if s.leaf == nil || s.Current.Exposed || s.now.After(s.leaf.NotAfter) || s.Progress.Failures >= secondChances {
+		return false
+	}
+	return slices.ContainsFunc(refused, func(r fsm.RefusedName) bool { return s.leaf.VerifyHostname(r.Name) == nil })
 }
 
 // refuse returns the progress after an attempt in which only names of nodes have failed. The next
