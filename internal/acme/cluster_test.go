@@ -46,6 +46,12 @@ type testNode struct {
 	listener net.Listener
 }
 
+// All nodes listen on the same port, so clusters that run at the same time need different subnets.
+var (
+	firstSubnet = rand.Uint32N(1 << 16)
+	clusters    atomic.Uint32
+)
+
 // newCluster returns a cluster without nodes and without an authority.
 func newCluster(t *testing.T) *testCluster {
 	state, err := fsm.Open(fsm.Config{Dir: t.TempDir()})
@@ -54,7 +60,8 @@ func newCluster(t *testing.T) *testCluster {
 	}
 	t.Cleanup(func() { state.Close() })
 	c := &testCluster{FSM: state, t: t, nodes: make(map[string]*testNode)}
-	c.subnet = fmt.Sprintf("127.%d.%d.", 1+rand.N(254), rand.N(256))
+	n := firstSubnet + clusters.Add(1)
+	c.subnet = fmt.Sprintf("127.%d.%d.", 1+n/256%254, n%256)
 	c.cfg = Config{Cluster: c, Domain: domain, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), ChallengePort: "14443"}
 	return c
 }
