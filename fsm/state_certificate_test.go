@@ -36,6 +36,11 @@ func TestCertificatesAreInCheckpointsButNotInBackups(t *testing.T) {
 		t.Errorf("the backup has a private key, or is damaged: %v", err)
 	}
 	want := l.f.Certificates()
+	follower := start(t, Config{})
+	install(t, l.f, follower)
+	if got := follower.Certificates(); !reflect.DeepEqual(got, want) {
+		t.Errorf("after a snapshot: %+v, want %+v", got, want)
+	}
 	if err := l.f.Close(); err != nil {
 		t.Fatal(err)
 	}
