@@ -19,7 +19,7 @@ import (
 // and indexes on their own are eight big-endian bytes each.
 const (
 	callIdentify   = "identify"    // nothing → identity
-	callAnnounce   = "announce"    // parley.Node → nothing; leader only
+	callAnnounce   = "announce"    // parley.Node → nothing; forwarded to the leader
 	callAdmit      = "admit"       // admitRequest → joinAnswer; leader only
 	callAddToken   = "add-token"   // adminRequest → nothing; forwarded to the leader
 	callTransfer   = "transfer"    // adminRequest → nothing; forwarded to the leader
@@ -98,11 +98,7 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 		}
 		return json.Marshal(r)
 	case callAnnounce:
-		var m parley.Node
-		if err := json.Unmarshal(body, &m); err != nil || m.ID != from {
-			return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
-		}
-		return nil, n.handleAnnounce(ctx, m)
+		return nil, n.handleAnnounce(ctx, from, body)
 	case callAdmit:
 		var a admitRequest
 		if err := json.Unmarshal(body, &a); err != nil {
@@ -217,10 +213,19 @@ func (n *Node) identifyAllWithin(ctx context.Context, names []string, timeout ti
 	return all
 }
 
-// handleAnnounce stores a member's addresses and version in the replicated node table.
-func (n *Node) handleAnnounce(ctx context.Context, m parley.Node) error {
-	if !n.leader.Load().Self {
-		return n.notLeader()
+// handleAnnounce stores a member's addresses and version in the replicated node table. A follower
+// forwards the announcement if it comes from that member itself, so it takes at most two steps.
+func (n *Node) handleAnnounce(ctx context.Context, from string, body []byte) error {
+	var m parley.Node
+	if err := json.Unmarshal(body, &m); err != nil {
+		return parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", callAnnounce, from, err)
+	}
+	if l := n.leader.Load(); !l.Self {
+		if l.ID == "" || m.ID != from {
+			return n.notLeader()
+		}
+		_, err := n.cfg.Network.Peer(l.ID).Call(ctx, callAnnounce, body)
+		return err
 	}
 	for _, s := range n.servers() {
 		if string(s.ID) == m.Server && string(s.Address) == m.ID {

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -183,26 +182,34 @@ func (n *Node) nodeInfo() parley.Node {
 // announce sends this node's addresses and version to the leader, unless the replicated node table
 // already has them.
 func (n *Node) announce(ctx context.Context, l *leadership) {
-	if slices.Contains(n.fsm.Nodes(), n.nodeInfo()) || !n.inCluster() {
+	// The leader may be dialing an address that this node has announced and given up again, such as a mistyped
+	// one. This node's own copy of the table then never got that address.
+	cutOff := l.ID == "" && time.Since(l.since) > leaderlessAfter
+	if slices.Contains(n.fsm.Nodes(), n.nodeInfo()) && !cutOff || !n.inCluster() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
+	ctx, stop := l.whileCurrent(ctx) // this node may become the leader, whose duties must not wait
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, 2*n.roundTimeout()) // a silent node uses up one round
 	defer cancel()
-	leader := l.ID
-	if leader == "" {
-		// If this node's address has changed, the leader cannot reach it. Ask the others who leads.
-		for _, id := range n.identifyAll(ctx, serverNames(n.servers())) {
-			leader = cmp.Or(leader, id.Leader)
+	via := l.ID
+	if via == "" {
+		// If this node's address has changed, the leader cannot reach it. The leader may have moved, too, so
+		// any node that knows it passes the announcement on.
+		for name, id := range n.identifyAll(ctx, n.peerNames()) {
+			if id.Leader != "" {
+				via = name
+			}
 		}
 	}
-	if leader == "" || leader == n.cfg.Name {
+	if via == "" {
 		return
 	}
 	body, err := json.Marshal(n.nodeInfo())
 	if err == nil {
-		_, err = n.cfg.Network.Peer(leader).Call(ctx, callAnnounce, body)
+		_, err = n.cfg.Network.Peer(via).Call(ctx, callAnnounce, body)
 	}
 	if err != nil && ctx.Err() == nil {
-		n.log.Debug("cannot announce this node, retrying", "leader", leader, "error", err)
+		n.log.Debug("cannot announce this node, retrying", "peer", via, "error", err)
 	}
 }

@@ -80,14 +80,38 @@ func TestWipedMember(t *testing.T) {
 	}
 }
 
-// A node cannot announce another one, or make an unknown call.
+// A node has announced a mistyped address, at which the leader could not send it that entry. Now it is back at
+// the address in its own table. It cannot reach the leader either, as if that had moved meanwhile.
+func TestCutOffNodeAnnouncesItsAddress(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, nil)
+	leader := c.leader()
+	c.announced()
+	others := c.others(leader.cfg.Name)
+	right := c.nodes[others[0]].nodeInfo()
+	c.stop(right.ID)
+	mistyped := right
+	mistyped.Peer = "mistyped:7000"
+	if err := leader.storeNode(deadline(t, patience), mistyped); err != nil {
+		t.Fatal(err)
+	}
+	c.f.isolate(right.ID, true)
+	c.f.heal(right.ID, others[1])
+	c.start(right.ID)
+	eventually(t, "the leader has the right address", func() bool {
+		listed, _ := leader.trusted().ByName(right.ID)
+		return listed.Addr == right.Peer
+	})
+}
+
+// A node cannot announce a key that is no member's, or make an unknown call.
 func TestBadCallsAreRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
 	leader := c.leader()
 	body := fmt.Appendf(nil, `{"id":%q,"server":"another"}`, c.follower().cfg.Name)
 	if _, err := leader.HandleCall(deadline(t, patience), "n9", callAnnounce, body); parley.CodeOf(err) != parley.CodeBadRequest {
-		t.Errorf("announcing somebody else: %v", err)
+		t.Errorf("announcing another key: %v", err)
 	}
 	if _, err := leader.HandleCall(deadline(t, patience), "n9", "nonsense", nil); parley.CodeOf(err) != parley.CodeUnsupported {
 		t.Errorf("unknown call: %v", err)
