@@ -208,7 +208,17 @@ func TestNodeRemovesItself(t *testing.T) {
 	n := c.leader()
 	removal, err := n.Remove(deadline(t, patience), n.cfg.Name)
 	if err != nil || !slices.Equal(removal.Remaining, c.others(n.cfg.Name)) || len(removal.Unaware) > 0 || !n.removed() {
-		t.Errorf("%+v, %v", removal, err)
+		t.Fatalf("%+v, %v", removal, err)
+	}
+	n.checkReplaced()
+	if !n.removed() {
+		t.Error("it has forgotten its removal, because it still knows a leader")
+	}
+
+	// Rarely, a node applies its own removal before it is cut off. Then all have the same list.
+	other := c.nodes[removal.Remaining[0]]
+	if err := n.storeNodes(other.trusted()); err != nil || !n.hasRemovedThisNode(other.cfg.Name) {
+		t.Errorf("with the same list, %s seems not to have stored the removal: %v", other.cfg.Name, err)
 	}
 }
 

@@ -159,25 +159,27 @@ func (n *Node) removed() bool {
 const removedText = "this node was removed or replaced: stop it; " +
 	"to use the machine again, move its data directory away and let it join as a new node"
 
-// checkReplaced finds out, if this node knows no leader, whether the others have removed or replaced it.
-// Their verdict stands, also across restarts and when they no longer answer, until this node has a leader.
+// checkReplaced finds out whether the others have removed or replaced this node. Their verdict stands, also
+// across restarts and when they no longer answer, until this node has a leader and nobody repeats it.
 func (n *Node) checkReplaced() {
 	switch {
+	case slices.ContainsFunc(n.trusted().Names(), n.hasRemovedThisNode): // Raft names the leader until it times out
+		n.setReplaced(true)
 	case n.leader.Load().ID != "":
 		n.setReplaced(false)
-	case slices.ContainsFunc(n.trusted().Names(), n.hasRemovedThisNode):
-		n.setReplaced(true)
 	}
 }
 
-// hasRemovedThisNode reports whether the named node refuses this node's key, although its list is newer
-// than this node's, which has the key. With an older list, it has merely not yet learned of this node's joining.
+// hasRemovedThisNode reports whether the named node refuses this node's key because it has stored its removal.
+// With an older list than this node's, it has merely not yet learned of this node's joining.
 func (n *Node) hasRemovedThisNode(name string) bool {
 	if name == n.cfg.Name {
 		return false
 	}
 	refusal, ok := errors.AsType[*trust.UnknownKeyError](n.cfg.Network.Peer(name).Err())
-	return ok && refusal.Index > n.trusted().Index
+	list := n.trusted()
+	_, listed := list.ByKey(string(n.server)) // it is not if this node has applied its own removal
+	return ok && (refusal.Index > list.Index || refusal.Index == list.Index && !listed)
 }
 
 // replaceSecrets has the cluster replace the secrets that a removed node knows, if that is still to do.
