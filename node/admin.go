@@ -16,8 +16,7 @@ import (
 
 // adminRequest is the body of an administrator's call that only the leader can carry out.
 type adminRequest struct {
-	Name      string `json:"name"`      // the node to remove or to make the leader; "" picks any successor
-	Forwarded bool   `json:"forwarded"` // a follower has forwarded the call, so it must not be forwarded again
+	Name string `json:"name"` // the node to remove or to make the leader; "" picks any successor
 
 	Erasure fsm.Erasure `json:"erasure,omitzero"`
 	Token   trust.Token `json:"token,omitzero"`
@@ -89,7 +88,7 @@ func (n *Node) runOnLeader(ctx context.Context, method string, a adminRequest) e
 	defer cancel()
 	for {
 		err := n.tryOnLeader(ctx, method, a)
-		if a.Forwarded || parley.CodeOf(err) != parley.CodeNotLeader || !pause.For(election, tick/4) {
+		if parley.CodeOf(err) != parley.CodeNotLeader || !pause.For(election, tick/4) {
 			return err
 		}
 	}
@@ -97,21 +96,9 @@ func (n *Node) runOnLeader(ctx context.Context, method string, a adminRequest) e
 
 func (n *Node) tryOnLeader(ctx context.Context, method string, a adminRequest) error {
 	l := n.leader.Load()
-	switch {
-	case l.Self && method == callRemove:
-		return n.remove(ctx, a.Name)
-	case l.Self && method == callUpgrade:
-		return n.upgrade(ctx, n.identifyAll(ctx, serverNames(n.servers())), 0)
-	case l.Self && method == callAddToken:
-		return n.addToken(ctx, a.Token)
-	case l.Self && method == callErase:
-		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddErase(a.Erasure) })
-	case l.Self:
-		return n.handOver(ctx, a.Name)
-	case l.ID == "" || a.Forwarded:
-		return n.notLeader()
+	if l.Self || l.ID == "" {
+		return n.runAsLeader(ctx, method, a)
 	}
-	a.Forwarded = true
 	body, err := json.Marshal(a)
 	if err == nil {
 		_, err = n.cfg.Network.Peer(l.ID).Call(ctx, method, body)
@@ -119,12 +106,31 @@ func (n *Node) tryOnLeader(ctx context.Context, method string, a adminRequest) e
 	return err
 }
 
+// runAsLeader carries out a request, or fails with CodeNotLeader.
+func (n *Node) runAsLeader(ctx context.Context, method string, a adminRequest) error {
+	switch {
+	case !n.leader.Load().Self:
+		return n.notLeader()
+	case method == callRemove:
+		return n.remove(ctx, a.Name)
+	case method == callUpgrade:
+		return n.upgrade(ctx, n.identifyAll(ctx, serverNames(n.servers())), 0)
+	case method == callAddToken:
+		return n.addToken(ctx, a.Token)
+	case method == callErase:
+		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddErase(a.Erasure) })
+	}
+	return n.handOver(ctx, a.Name)
+}
+
+// handleAdmin serves another node's request. It never forwards it: a removed node could otherwise get a
+// token through a follower that is a moment late in storing the removal.
 func (n *Node) handleAdmin(ctx context.Context, from, method string, body []byte) error {
 	var a adminRequest
 	if err := json.Unmarshal(body, &a); err != nil {
 		return parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
 	}
-	return n.runOnLeader(ctx, method, a)
+	return n.runAsLeader(ctx, method, a)
 }
 
 // handOver is the leader's side of HandOver.

@@ -104,7 +104,7 @@ func TestCutOffNodeAnnouncesItsAddress(t *testing.T) {
 	})
 }
 
-// A node cannot announce a key that is no member's, or make an unknown call.
+// A node cannot announce a key that is no member's, get a token through a follower, or make an unknown call.
 func TestBadCallsAreRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, nil)
@@ -112,6 +112,10 @@ func TestBadCallsAreRefused(t *testing.T) {
 	body := fmt.Appendf(nil, `{"id":%q,"server":"another"}`, c.follower().cfg.Name)
 	if _, err := leader.HandleCall(deadline(t, patience), "n9", callAnnounce, body); parley.CodeOf(err) != parley.CodeBadRequest {
 		t.Errorf("announcing another key: %v", err)
+	}
+	body = []byte(`{"token":{"Name":"n4","Secret":"known to the thief"}}`)
+	if _, err := c.follower().HandleCall(deadline(t, patience), "n9", callAddToken, body); parley.CodeOf(err) != parley.CodeNotLeader {
+		t.Errorf("a token through a follower: %v", err)
 	}
 	if _, err := leader.HandleCall(deadline(t, patience), "n9", "nonsense", nil); parley.CodeOf(err) != parley.CodeUnsupported {
 		t.Errorf("unknown call: %v", err)
