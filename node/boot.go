@@ -124,7 +124,8 @@ func (n *Node) bootstrap(ctx context.Context) error {
 	if n.trusted().Index > 0 {
 		return nil
 	}
-	if i := slices.IndexFunc(answers, func(a joinAnswer) bool { return a.Started }); i >= 0 {
+	// A refusal, as of a member that is stopping, does not say that the cluster lacks this node.
+	if i := slices.IndexFunc(answers, func(a joinAnswer) bool { return a.Started && a.Refusal == nil }); i >= 0 {
 		return &adviceError{
 			fmt.Errorf("%s is in a cluster already, and this node has no data of it", others[i]),
 			"to add this node, or to replace the one of this name whose data is lost, start it with --join",

@@ -310,6 +310,19 @@ func TestBootstrapIsInterrupted(t *testing.T) {
 	}
 }
 
+// A member that is stopping refuses everybody. That is no reason for a node without data to exit.
+func TestRefusalDoesNotEndBootstrap(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	n1 := c.leader()
+	n1.stopping.Store(true)
+	c.names = []string{"n1", "n2"}
+	err := c.start("n2").bootstrap(t.Context())
+	if _, exits := errors.AsType[*adviceError](err); exits || err == nil {
+		t.Errorf("the attempt ends with %v", err)
+	}
+}
+
 func TestMembersNeedTheSameSecret(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t, f: newFabric(), dir: t.TempDir(), nodes: make(map[string]*Node), names: []string{"n1", "n2"}}
