@@ -67,6 +67,20 @@ func TestJoinNeedsTheSecret(t *testing.T) {
 	}
 }
 
+// A machine joins again under its name, but gives a wrong address. Its former one must not make up for that.
+func TestProbeIgnoresTheAddressOfARemovedNode(t *testing.T) {
+	n1, _ := listen(t, "n1", slowHandshakes)
+	n2, _ := listen(t, "n2", slowHandshakes)
+	joiner := trust.Node{Name: "n2", Key: keyOf("n2").ID(), Addr: n2.Addr().String()}
+	n1.SetNodes(trust.List{Index: 2, Nodes: []trust.Node{{Name: "n2", Key: "its former key", Addr: joiner.Addr}}})
+	n1.SetNodes(listOf(3, "n1"))
+	must(t, n1.Probe(t.Context(), joiner))
+	joiner.Addr = n1.Addr().String()
+	if err := n1.Probe(t.Context(), joiner); !errors.Is(err, trust.ErrWrongKey) {
+		t.Errorf("at the address of another node: %v", err)
+	}
+}
+
 // serveOnce accepts one TLS connection with an unknown key, and returns the address.
 func serveOnce(t *testing.T, serve func(*tls.Conn)) trust.Node {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")

@@ -24,9 +24,14 @@ func (n *Network) SetKey(key trust.Key) {
 }
 
 // SetNodes sets the nodes that may connect, and starts to connect to them. When it returns, the
-// connections with all other keys are closed. A node's address is tried beside the one in Config.Addrs.
+// connections with all other keys are closed. A node's address is tried beside the one in Config.Addrs,
+// and is forgotten when the node leaves the list.
 func (n *Network) SetNodes(list trust.List) {
-	n.nodes.Store(&list)
+	for _, m := range n.nodes.Swap(&list).Nodes {
+		if _, stays := list.ByName(m.Name); !stays {
+			n.addrs.setLearned(m.Name, "") // or Probe would accept a successor there that gives another address
+		}
+	}
 	n.closeConns(func(c *conn) bool { return list.Check(c.node, c.key) != nil })
 	for _, m := range list.Nodes {
 		if m.Name == n.cfg.Name {
