@@ -70,8 +70,10 @@ func (r *adminCmd) showToken(t server.AdminJoinToken) error {
 
 // stolenAdvice is what is left to do after the removal of a stolen node, whose name is its argument.
 const stolenAdvice = `Stop %[1]s and delete its data. If its machine was stolen:
-  - Check that you know all remaining nodes. The thief may have added one.
+  - Check the remaining nodes, and the roles in 'parley admin users'. The thief may have added his own.
   - Delete the DNS records that point to %[1]s.
+  - Discard the join commands that were not used yet. They lead to %[1]s, which knows their tokens.
+  - Replace and revoke a certificate that you have uploaded or given with --client-cert.
   - If the nodes have a --join-secret, change it on all of them. With it, the thief can join again.
   - The thief still has all messages and files up to now, the password hashes, the URLs of
     devices, and the key for Web Push. Tell the users to change their passwords.
