@@ -10,6 +10,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"syscall"
 	"time"
@@ -39,15 +40,23 @@ func (n *Network) accept() {
 
 // handshake is an inbound connection that is not authenticated yet.
 type handshake struct {
-	raw  net.Conn
-	host string // the address of the other end
+	raw    net.Conn
+	source netip.Prefix // see sourceOf
+}
+
+// sourceOf returns what counts as one address in the limits of the peer port: an IPv4 address, or an IPv6 /64,
+// because one host can use all of it. An address that is not IP gets the zero prefix.
+func sourceOf(from net.Addr) netip.Prefix {
+	addr, _ := netip.ParseAddrPort(from.String())
+	ip := addr.Addr().Unmap()
+	source, _ := ip.Prefix(min(ip.BitLen(), 64))
+	return source
 }
 
 // startHandshake starts the handshake of an inbound connection. If too many are in progress, it evicts
 // one from the address that has the most. A real node needs only milliseconds, so attackers cannot keep
 // it out by holding connections open.
 func (n *Network) startHandshake(raw net.Conn) {
-	host, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.handshakes) >= n.cfg.MaxHandshakes {
@@ -59,18 +68,18 @@ func (n *Network) startHandshake(raw net.Conn) {
 		raw.Close()
 		return
 	}
-	n.handshakes = append(n.handshakes, handshake{raw, host})
+	n.handshakes = append(n.handshakes, handshake{raw, sourceOf(raw.RemoteAddr())})
 }
 
 // handshakeToEvictLocked returns the index of the oldest handshake of the address that has the most.
 // The caller holds mu.
 func (n *Network) handshakeToEvictLocked() (oldest int) {
-	count := make(map[string]int)
+	count := make(map[netip.Prefix]int)
 	for _, h := range n.handshakes {
-		count[h.host]++
+		count[h.source]++
 	}
 	for i, h := range n.handshakes {
-		if count[h.host] > count[n.handshakes[oldest].host] {
+		if count[h.source] > count[n.handshakes[oldest].source] {
 			oldest = i
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
@@ -50,6 +51,36 @@ func TestAttackersKeepNoNodeOut(t *testing.T) {
 	must(t, first.SetReadDeadline(time.Now().Add(10*time.Millisecond)))
 	if _, err := first.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the address with one connection has lost it: %v", err)
+	}
+}
+
+// connFrom is a connection with any remote address.
+type connFrom struct {
+	net.Conn
+	addr string
+}
+
+func (c connFrom) RemoteAddr() net.Addr {
+	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(c.addr))
+}
+
+// One host has a whole IPv6 /64, and must not push a node out by using each address once.
+func TestIPv6PrefixIsOneAttacker(t *testing.T) {
+	n1, _ := listen(t, "n1", func(c *Config) { c.MaxHandshakes, c.HandshakeTimeout = 4, time.Hour })
+	connect := func(from string) net.Conn {
+		c, _ := net.Pipe()
+		raw := connFrom{c, from}
+		n1.startHandshake(raw)
+		return raw
+	}
+	node := connect("192.0.2.1:1")
+	for i := range 8 {
+		connect(fmt.Sprintf("[2001:db8::%x]:1", i))
+	}
+	n1.mu.Lock()
+	defer n1.mu.Unlock()
+	if n1.handshakes[0].raw != node {
+		t.Error("the node has lost its connection")
 	}
 }
 

@@ -221,8 +221,8 @@ const (
 	maxGuessSources = 1024
 )
 
-// guessLimiter limits the wrong join secrets of each source, in fixed windows of a minute. A source is an
-// IPv4 address or an IPv6 /64. The zero value is ready, and safe for concurrent use.
+// guessLimiter limits the wrong join secrets of each source (see sourceOf), in fixed windows of a minute.
+// The zero value is ready, and safe for concurrent use.
 type guessLimiter struct {
 	mu    sync.Mutex
 	since time.Time
@@ -232,9 +232,7 @@ type guessLimiter struct {
 // allow counts a guess, and reports whether its source is within the limit. Beyond it, the correct secret
 // must be refused, too, or the attacker would still learn which guess it is.
 func (g *guessLimiter) allow(from net.Addr, correct bool, now time.Time) bool {
-	addr, _ := netip.ParseAddrPort(from.String()) // an address that is not IP gets the zero prefix
-	ip := addr.Addr().Unmap()
-	source, _ := ip.Prefix(min(ip.BitLen(), 64))
+	source := sourceOf(from)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if now.Sub(g.since) > time.Minute {
