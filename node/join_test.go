@@ -133,6 +133,24 @@ func TestTokenWorksForOneMachine(t *testing.T) {
 	}
 }
 
+// A machine gets another address between its join and its first start, so its leader cannot reach it.
+func TestNodeMovesBeforeItHasALog(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, nil)
+	leader := c.leader()
+	if err := c.join("n3", c.token(leader, "n3")); err != nil {
+		t.Fatal(err)
+	}
+	c.f.isolate("n3", true)
+	c.f.heal("n3", c.follower().cfg.Name)
+	c.names = append(slices.Clone(c.names), "n3")
+	c.start("n3", alone, func(cfg *Config) { cfg.PeerAddr = "moved:7000" })
+	eventually(t, "the leader has the new address", func() bool {
+		listed, _ := leader.trusted().ByName("n3")
+		return listed.Addr == "moved:7000"
+	})
+}
+
 // A directory with the data of one cluster must not get into another one.
 func TestJoinKeepsExistingData(t *testing.T) {
 	t.Parallel()

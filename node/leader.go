@@ -182,10 +182,10 @@ func (n *Node) nodeInfo() parley.Node {
 // announce sends this node's addresses and version to the leader, unless the replicated node table
 // already has them.
 func (n *Node) announce(ctx context.Context, l *leadership) {
-	// The leader may be dialing an address that this node has announced and given up again, such as a mistyped
-	// one. This node's own copy of the table then never got that address.
+	// A node that the leader cannot reach must not rely on its own log. That lacks an address which it has
+	// announced and given up again, such as a mistyped one, and it is empty if the node has moved since its join.
 	cutOff := l.ID == "" && time.Since(l.since) > leaderlessAfter
-	if slices.Contains(n.fsm.Nodes(), n.nodeInfo()) && !cutOff || !n.inCluster() {
+	if !cutOff && (slices.Contains(n.fsm.Nodes(), n.nodeInfo()) || !n.inCluster()) {
 		return
 	}
 	ctx, stop := l.whileCurrent(ctx) // this node may become the leader, whose duties must not wait
