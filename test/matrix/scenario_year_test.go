@@ -277,10 +277,11 @@ func (e *env) wantLockedOut(n *local.Node, oldSecret string) {
 	e.stopAndWipe(n)
 	e.startNode(n, "--join", "--join-secret", oldSecret)
 	harness.Eventually(e.T, func() error {
-		if err := n.Ready(e.Context()); err == nil || !strings.Contains(err.Error(), trust.ErrCredential.Error()) {
-			return fmt.Errorf("with the old join secret, %s says: %v", n.Name, err)
+		log, err := os.ReadFile(n.Log)
+		if err == nil && !strings.Contains(string(log), trust.ErrCredential.Error()) {
+			err = fmt.Errorf("%s does not say that its join secret is refused", n.Name)
 		}
-		return nil
+		return err
 	})
 	e.stopAndWipe(n)
 }
