@@ -73,7 +73,7 @@ type Cluster struct {
 }
 
 // New prepares the directory, the join secret and the ports. It starts no process.
-func New(ctx context.Context, cfg Config) (*Cluster, error) {
+func New(cfg Config) (*Cluster, error) {
 	if cfg.Nodes == 0 {
 		cfg.Nodes = 3
 	}
@@ -120,7 +120,7 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 // Run is [New] for a cluster that is to start at once. It waits until all nodes are
 // ready, for a minute at most.
 func Run(ctx context.Context, cfg Config) (*Cluster, error) {
-	c, err := New(ctx, cfg)
+	c, err := New(cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -71,7 +71,7 @@ func fakeServe(args []string) int {
 }
 
 func supervise(dir string) {
-	c, err := local.New(context.Background(), local.Config{Dir: dir, Nodes: 1})
+	c, err := local.New(local.Config{Dir: dir, Nodes: 1})
 	if err == nil {
 		err = c.Start()
 	}
@@ -89,7 +89,7 @@ func supervise(dir string) {
 // A cluster keeps its join secret when it is started again, and shares it with no other cluster.
 func TestJoinSecretBelongsToTheDirectory(t *testing.T) {
 	secret := func(dir string) string {
-		c, err := local.New(t.Context(), local.Config{Dir: dir})
+		c, err := local.New(local.Config{Dir: dir})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,7 +106,7 @@ func TestJoinSecretBelongsToTheDirectory(t *testing.T) {
 func newCluster(t *testing.T, cfg local.Config) *local.Cluster {
 	t.Helper()
 	cfg.Dir = t.TempDir()
-	c, err := local.New(t.Context(), cfg)
+	c, err := local.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -287,10 +287,10 @@ func TestPorts(t *testing.T) {
 	if got := c.Members(); got != "n1=127.0.0.1:7000,n2=127.0.0.1:7001,n3=127.0.0.1:7002" {
 		t.Errorf("members %s", got)
 	}
-	if _, err := local.New(t.Context(), local.Config{Dir: t.TempDir(), ClientPort: 3000, PeerPort: 3002, OpsPort: 1}); err == nil {
+	if _, err := local.New(local.Config{Dir: t.TempDir(), ClientPort: 3000, PeerPort: 3002, OpsPort: 1}); err == nil {
 		t.Error("overlapping ports accepted")
 	}
-	if _, err := local.New(t.Context(), local.Config{Dir: t.TempDir(), ClientPort: 65535}); err == nil {
+	if _, err := local.New(local.Config{Dir: t.TempDir(), ClientPort: 65535}); err == nil {
 		t.Error("port 65536 accepted")
 	}
 }

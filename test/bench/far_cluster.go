@@ -118,7 +118,7 @@ func startFarCluster(
 	for _, host := range farHosts {
 		cfg.Hosts = append(cfg.Hosts, c.wan.Addr(host))
 	}
-	if c.Cluster, err = local.New(ctx, cfg); err != nil {
+	if c.Cluster, err = local.New(cfg); err != nil {
 		return nil, errors.Join(err, c.wan.Close())
 	}
 	err = c.form(ctx)

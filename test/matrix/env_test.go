@@ -94,7 +94,7 @@ func (e *env) start(s setup) {
 	if len(s.args) > 0 {
 		harness.SetNodeBinary(&cfg, os.Args[0])
 	}
-	c, err := local.New(e.Context(), cfg)
+	c, err := local.New(cfg)
 	if err != nil {
 		e.Fatal(err)
 	}

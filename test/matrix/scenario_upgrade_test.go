@@ -159,7 +159,7 @@ func upgrade(e *env) {
 	e.healed()
 
 	// A new cluster starts at the newest version, because it has no older binary to roll back to.
-	c, err := local.New(e.Context(), local.Config{Binary: newer, Dir: filepath.Join(e.dir, "new"), Nodes: 1})
+	c, err := local.New(local.Config{Binary: newer, Dir: filepath.Join(e.dir, "new"), Nodes: 1})
 	if err != nil {
 		e.Fatal(err)
 	}

@@ -89,7 +89,7 @@ func (d *devCluster) run(ctx context.Context) error {
 	// Sends never block, because a node is restarted only after its previous exit was received.
 	d.exits = make(chan local.Exit, 2*d.cfg.Nodes)
 	d.cfg.OnExit = func(e local.Exit) { d.exits <- e }
-	c, err := local.New(ctx, d.cfg)
+	c, err := local.New(d.cfg)
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func StartClusterWith(t *testing.T, cfg local.Config) *local.Cluster {
 func NewCluster(t *testing.T, cfg local.Config) *local.Cluster {
 	t.Helper()
 	cfg.Binary, cfg.Dir, cfg.Args = Binary, t.TempDir(), append(SlowElectionFlags(), cfg.Args...)
-	c, err := local.New(t.Context(), cfg)
+	c, err := local.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
