@@ -21,6 +21,7 @@ type failStop struct {
 	fatal   func(error) // called once with the first failure, if the store is attached
 
 	once     sync.Once
+	cause    error // the first failure; valid once failed is set
 	failed   atomic.Bool
 	attached atomic.Bool // Raft is using the store
 }
@@ -33,7 +34,7 @@ var errFailed = errors.New("storage has failed")
 // return after a failure. It terminates the calling goroutine with runtime.Goexit.
 func (s *failStop) do(what string, op func() error) error {
 	if s.failed.Load() {
-		return s.stop(errFailed)
+		return s.stop(fmt.Errorf("%w: %w", errFailed, s.cause))
 	}
 	done := make(chan struct{})
 	go s.watch(what, done)
@@ -45,7 +46,7 @@ func (s *failStop) do(what string, op func() error) error {
 		return s.stop(err)
 	}
 	if s.failed.Load() {
-		return s.stop(errFailed)
+		return s.stop(fmt.Errorf("%w: %w", errFailed, s.cause))
 	}
 	return err
 }
@@ -68,6 +69,7 @@ func (s *failStop) watch(what string, done <-chan struct{}) {
 
 func (s *failStop) fail(err error) {
 	s.once.Do(func() {
+		s.cause = err
 		s.failed.Store(true)
 		if s.attached.Load() {
 			s.fatal(err)
