@@ -86,12 +86,17 @@ var protocolAttacks = []attackPlan{
 func ircPort(n *local.Node) string  { return n.IRC }
 func peerPort(n *local.Node) string { return n.Peer }
 
+// spareFollower returns a follower other than the first node, on which the administrator works.
+func (e *env) spareFollower() *local.Node {
+	if n := e.Nodes()[1]; e.monitor.leader() != n.Name {
+		return n
+	}
+	return e.Nodes()[2]
+}
+
 // restartFollower kills and restarts a follower, and reports how long it takes to become ready.
 func restartFollower(e *env) {
-	n := e.Nodes()[0]
-	if e.monitor.leader() == n.Name {
-		n = e.Nodes()[1]
-	}
+	n := e.spareFollower()
 	e.fault("restart", "%s", n.Name)
 	n.Kill()
 	began := time.Now()
@@ -154,10 +159,7 @@ func checkHandshakeDescriptors(e *env) {
 
 // replaceFollower wipes a follower, and reports how long it takes to join again and get its vote.
 func replaceFollower(e *env) {
-	n := e.Nodes()[1] // the administrator works on the first node
-	if e.monitor.leader() == n.Name {
-		n = e.Nodes()[2]
-	}
+	n := e.spareFollower()
 	e.fault("replace", "%s", n.Name)
 	n.Kill()
 	entries, err := os.ReadDir(n.Data)
