@@ -9,8 +9,8 @@ import (
 // The commands with which the leader lets nodes join, and cleans up after their removal.
 
 // AddJoinToken appends a command that stores a token, in place of an earlier one for the same name.
-// It has no effect if the name is in the configuration, or if MaxAdmissions other names have a token.
-// [FSM.Token] shows the outcome.
+// It has no effect if the name is in the configuration, if MaxAdmissions other names have a token, or
+// while [FSM.SecretsExposedAt] is not 0. [FSM.Token] shows the outcome.
 func (b *Batch) AddJoinToken(t trust.Token) {
 	c := &joinTokenCmd{t.Name, t.Credential().TokenID, t.Secret, t.Expires.UTC()}
 	b.addNodeCommand(c, c.Name, c.Secret)
@@ -23,6 +23,11 @@ type joinTokenCmd struct {
 }
 
 func (c *joinTokenCmd) apply(st *state, _ origin) reply {
+	// Rule 5 of ADR 118: a removed node is connected until its removal is applied. So it may have seen, or
+	// asked for, a token that follows the removal in the log.
+	if st.exposedAt != 0 {
+		return reply{}
+	}
 	servers := st.servers()
 	for _, s := range servers {
 		if string(s.Address) == c.Name {

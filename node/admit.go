@@ -14,6 +14,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/internal/trust"
 )
 
@@ -36,8 +37,8 @@ func (n *Node) AddToken(ctx context.Context, name string) (trust.Token, error) {
 	if err := trust.CheckName(name); err != nil {
 		return trust.Token{}, parley.Errorf(parley.CodeBadRequest, "%v", err).WithReason(parley.ReasonBadNodeName)
 	}
-	token := trust.NewToken(name, nil, time.Time{})
-	if err := n.runOnLeader(ctx, callAddToken, adminRequest{Token: token}); err != nil {
+	token, err := n.requestToken(ctx, name)
+	if err != nil {
 		return trust.Token{}, err
 	}
 	if err := n.waitReadIndex(ctx, true); err != nil {
@@ -56,14 +57,36 @@ func (n *Node) AddToken(ctx context.Context, name string) (trust.Token, error) {
 	return token, nil
 }
 
-// addToken is the leader's side of AddToken.
+// requestToken has the leader store a new token. After a removal, the leader refuses that until it has replaced
+// the secrets. Each attempt has another token, because the removed node may have seen the earlier ones.
+func (n *Node) requestToken(ctx context.Context, name string) (trust.Token, error) {
+	retries, cancel := context.WithTimeout(ctx, 2*n.roundTimeout())
+	defer cancel()
+	for {
+		token := trust.NewToken(name, nil, time.Time{})
+		err := n.runOnLeader(ctx, callAddToken, adminRequest{Token: token})
+		if parley.CodeOf(err) != parley.CodeInterrupted || !pause.For(retries, tick) {
+			return token, err
+		}
+	}
+}
+
+// addToken is the leader's side of AddToken. It does not wait for new secrets, because the request may be
+// that of the removed node.
 func (n *Node) addToken(ctx context.Context, token trust.Token) error {
+	_, confBefore := n.fsm.Servers()
+	if n.fsm.SecretsExposedAt() != 0 {
+		return errMembersChanged
+	}
 	token.Expires = n.Now().Add(TokenLifetime).Truncate(time.Second)
 	if err := n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddJoinToken(token) }); err != nil {
 		return err
 	}
 	if _, ok := n.fsm.Token(token.Credential().TokenID); ok {
 		return nil
+	}
+	if _, conf := n.fsm.Servers(); conf != confBefore {
+		return errMembersChanged
 	}
 	if _, ok := n.findServer(token.Name); ok {
 		return parley.Errorf(parley.CodeBadRequest, "%s is a member already: choose another name, "+
@@ -131,6 +154,9 @@ func newJoinAnswer(nodes trust.List, err error) joinAnswer {
 func (n *Node) JoinSecret(tokenID string) (secret string, ok bool) {
 	if tokenID == "" {
 		return n.cfg.JoinSecret, n.cfg.JoinSecret != ""
+	}
+	if n.removed() { // the removal has deleted the tokens, but this node has not got that far
+		return "", false
 	}
 	token, ok := n.fsm.Token(tokenID)
 	return token.Secret, ok
