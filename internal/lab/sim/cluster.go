@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -25,6 +26,7 @@ type Cluster struct {
 	dir            string
 	names          []string // the members; a change replaces the slice, under mu
 	spares         []string // the hosts on which Add can start further nodes
+	members        []string // --members, if it differs from names
 	log            *slog.Logger
 	replicas       *check.Replicas
 	flushes        *flushes // nil if fsync cannot be intercepted on this machine
@@ -36,6 +38,7 @@ type Cluster struct {
 
 	mu       sync.Mutex
 	hosts    map[string]*host
+	secret   string // the join secret of hosts that begin without data
 	problems []string
 	ending   sync.WaitGroup // killed processes that have not shut down yet
 	copies   copies
@@ -49,10 +52,14 @@ type host struct {
 	port   *Port      // nil: no process
 	node   *node.Node // nil: no process
 	join   bool       // it has lost its data once: it must join
+	secret string     // its --join-secret
 }
 
-// joinSecret is the --join-secret of all nodes.
+// joinSecret is the --join-secret of all nodes, until Recover changes it.
 const joinSecret = "the secret of the simulation"
+
+// logBytes is the limit of each log. It is low, so that old entries are deleted all the time.
+const logBytes = 64 << 10
 
 // spareHosts is how many nodes can be added to a cluster.
 const spareHosts = 2
@@ -62,7 +69,7 @@ const spareHosts = 2
 func NewCluster(seed uint64, dir string, nodes int, topology Topology, log *slog.Logger) *Cluster {
 	c := &Cluster{
 		net: NewNet(rand.New(rand.NewPCG(seed, 3))), dir: dir, log: log, replicas: check.NewReplicas(),
-		hosts:  make(map[string]*host),
+		hosts: make(map[string]*host), secret: joinSecret,
 		copies: copies{rng: rand.New(rand.NewPCG(seed, 2)), tries: make(map[string]int)},
 	}
 	for i := range nodes {
@@ -88,11 +95,15 @@ func (c *Cluster) config(m *host) node.Config {
 	if m.name == c.wrongClockHost {
 		clock = wrongClock
 	}
+	members := c.members
+	if members == nil {
+		members = c.names
+	}
 	return node.Config{
-		Name: m.name, Dir: m.dir, Members: c.names, Join: m.join, Network: m.port, LogStageBytes: 1 << 20, // small, so that it gets full
-		JoinSecret: joinSecret, ClientAddr: m.name + ":3000", PeerAddr: m.name + ":7000",
+		Name: m.name, Dir: m.dir, Members: members, Join: m.join, Network: m.port, LogStageBytes: 1 << 20, // small, so that it gets full
+		JoinSecret: m.secret, ClientAddr: m.name + ":3000", PeerAddr: m.name + peerPort,
 		SnapshotInterval: 2 * time.Second, TrailingLogs: c.trailing, Clock: clock,
-		LogBytes: 64 << 10, // little, so that old entries are deleted all the time
+		LogBytes: logBytes,
 		Logger:   c.log.With("node", m.name, "start", m.starts),
 	}
 }
@@ -101,7 +112,7 @@ func (c *Cluster) config(m *host) node.Config {
 func (c *Cluster) host(name string) *host {
 	m := c.hosts[name]
 	if m == nil {
-		m = &host{name: name, dir: filepath.Join(c.dir, name+".0")}
+		m = &host{name: name, dir: filepath.Join(c.dir, name+".0"), secret: c.secret}
 		c.hosts[name] = m
 	}
 	return m
@@ -193,15 +204,7 @@ func (c *Cluster) Crash(name string, report bool) {
 // that they have just sent do not arrive. The synced parts of their files are left, and a random
 // part of the rest. PowerLoss returns false if fsync cannot be intercepted on this machine.
 func (c *Cluster) PowerLoss(rng *rand.Rand, report bool, names ...string) bool {
-	var ports []*Port
-	for _, name := range names {
-		ports = append(ports, c.net.port(name))
-	}
-	disks := c.track(rng, names, &outage{onBegin: func() {
-		for _, p := range ports {
-			p.powerLost.Store(true)
-		}
-	}})
+	disks := c.track(rng, names, &outage{left: rng.IntN(12), onBegin: c.cutPower(names)})
 	if disks == nil {
 		return false
 	}
@@ -215,20 +218,50 @@ func (c *Cluster) PowerLoss(rng *rand.Rand, report bool, names ...string) bool {
 	for i := 0; i < 100 && !disks[0].over(); i++ {
 		time.Sleep(time.Duration(rng.Int64N(int64(4 * time.Millisecond))))
 	}
+	c.finishPowerLoss(names, disks, report)
+	return true
+}
+
+// PowerLossAfter is like PowerLoss, but cuts the power when wait returns. Nothing is left of what the hosts
+// have written meanwhile without syncing it. No node may start or stop during wait.
+func (c *Cluster) PowerLossAfter(rng *rand.Rand, names []string, wait func()) bool {
+	disks := c.track(rng, names, &outage{left: math.MaxInt, total: true, onBegin: c.cutPower(names)})
+	if disks == nil {
+		return false
+	}
+	wait()
+	c.finishPowerLoss(names, disks, false)
+	return true
+}
+
+// cutPower returns a function after which no message of the hosts' current processes arrives.
+func (c *Cluster) cutPower(names []string) func() {
+	var ports []*Port
+	for _, name := range names {
+		ports = append(ports, c.net.port(name))
+	}
+	return func() {
+		for _, p := range ports {
+			p.powerLost.Store(true)
+		}
+	}
+}
+
+// finishPowerLoss ends the processes on the hosts, and leaves them what has survived on their disks.
+func (c *Cluster) finishPowerLoss(names []string, disks []*disk, report bool) {
 	c.flushes.finish(disks...)
 	for i, name := range names {
 		m, n := c.disconnect(name)
 		c.copies.note("as a loss of power leaves it", disks[i].lost)
 		c.replace(m, n, disks[i].after, disks[i].err, report)
 	}
-	return true
 }
 
 // DiskError makes one of a node's next fsyncs fail, and all later ones. The node must then exit
 // (fail-stop), and its data are left as after a power loss. The returned function ends the
 // fault, and reports whether the node has exited.
 func (c *Cluster) DiskError(rng *rand.Rand, report bool, name string) (ended func() bool) {
-	disks := c.track(rng, []string{name}, &outage{refuse: syscall.EIO})
+	disks := c.track(rng, []string{name}, &outage{left: rng.IntN(12), refuse: syscall.EIO})
 	if disks == nil {
 		return nil
 	}
@@ -266,7 +299,6 @@ func (c *Cluster) track(rng *rand.Rand, names []string, what *outage) (disks []*
 	if c.flushes == nil {
 		return nil
 	}
-	what.left = rng.IntN(12)
 	for _, name := range names {
 		disks = append(disks, &disk{
 			dir: c.dirOf(name) + string(filepath.Separator), outage: what, rng: rand.New(rand.NewPCG(rng.Uint64(), 0)),
@@ -380,7 +412,7 @@ func (c *Cluster) Wipe(name string) error {
 	if m.node != nil {
 		return errors.New("it runs")
 	}
-	m.join = true
+	m.join, m.secret = true, c.secret
 	return os.RemoveAll(m.dir)
 }
 
@@ -399,14 +431,30 @@ func (c *Cluster) Restore(name string, copied image) error {
 	if _, err := node.Recover(node.RecoverConfig{Dir: dir, Name: name}); err != nil {
 		return err
 	}
-	c.mu.Lock()
-	c.replicas = check.NewReplicas() // terms begin again
-	c.mu.Unlock()
 	for _, name := range c.names {
 		if err := c.Start(name); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// Recover kills a node, makes it the only member of a new generation, and starts it. The others keep running,
+// with the old join secret. With the same one, a node whose answer is lost could join both clusters.
+func (c *Cluster) Recover(name string) error {
+	_, before := c.net.port(name).Trusted()
+	c.Crash(name, true)
+	c.mu.Lock()
+	c.secret += "!"
+	c.hosts[name].secret = c.secret
+	c.mu.Unlock()
+	if _, err := node.Recover(node.RecoverConfig{Dir: c.dirOf(name), Name: name}); err != nil {
+		return err
+	}
+	if err := c.Start(name); err != nil {
+		return err
+	}
+	c.net.keys.recordRecovery(before)
 	return nil
 }
 
@@ -444,7 +492,7 @@ func (c *Cluster) problem(format string, args ...any) {
 func (c *Cluster) Problems() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Clone(c.problems)
+	return slices.Concat(c.problems, c.net.keys.violations())
 }
 
 // compare records the digest of a node's state, for comparison with the other nodes.

@@ -35,6 +35,7 @@ type outage struct {
 	disks   []*disk
 	left    int           // fsyncs that still succeed before the outage begins
 	refuse  syscall.Errno // error of all later flushes; 0 for a loss of power
+	total   bool          // nothing that was not flushed survives, instead of a random part
 	onBegin func()        // called when it begins, by any goroutine; may be nil
 	over    atomic.Bool
 }
@@ -201,6 +202,12 @@ func (d *disk) lose() {
 	now, err := d.current()
 	d.note(err)
 	d.after = make(image)
+	if d.outage.total {
+		for name, was := range d.names {
+			d.after[name] = d.base[was]
+		}
+		return
+	}
 	for name, was := range d.names {
 		if is, ok := now.names[name]; ok && is == was || d.rng.IntN(2) == 0 {
 			d.after[name] = d.torn(was, now)

@@ -7,6 +7,8 @@
 // the order in which goroutines run, nor the random timeouts of Raft. So the same seed gives
 // nearly the same simulation, not always the same result.
 //
+// [NewChurn] makes a simulation without clients, in which nodes join and leave all the time.
+//
 // A directed test gets a cluster of any topology from withCluster, and injects its own faults.
 //
 // A simulated disk is never slow, because system calls take no virtual time. The matrix covers

@@ -61,17 +61,7 @@ func termOf(t *testing.T, c *Cluster, name string) uint64 {
 }
 
 // isolate cuts all lines of a node, without closing any connection.
-func isolate(c *Cluster, name string) (repair func()) {
-	var repairs []func()
-	for _, other := range c.names {
-		repairs = append(repairs, c.net.Cut(name, other), c.net.Cut(other, name))
-	}
-	return func() {
-		for _, f := range repairs {
-			f()
-		}
-	}
-}
+func isolate(c *Cluster, name string) (repair func()) { return c.net.Isolate(name, c.names) }
 
 // Under load, a request does not wait for those before it. A send takes the round trip to the leader and the
 // leader's to a majority, a read at a follower only the first, and delivery only the way from the leader on top.

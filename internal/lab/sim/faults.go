@@ -30,11 +30,14 @@ func (f Fault) String() string {
 	return fmt.Sprintf("%d: %v after %v, for %v", f.Number, f.Kind, f.At.Round(time.Millisecond), f.For.Round(time.Millisecond))
 }
 
-// kinds are the kinds of faults. Those with higher odds happen more often.
-var kinds = []struct {
+// kindOdds is a kind of fault. Those with higher odds happen more often.
+type kindOdds struct {
 	kind string
 	odds int
-}{
+}
+
+// faultKinds are the kinds of faults in a simulation with clients.
+var faultKinds = []kindOdds{
 	{"crash", 20}, // kill -9 of a node
 	{"crash leader", 12},
 	{"crash all", 4},   // at about the same time
@@ -59,7 +62,7 @@ var kinds = []struct {
 }
 
 // schedule chooses the faults within a time.
-func schedule(rng *rand.Rand, within time.Duration) []Fault {
+func schedule(rng *rand.Rand, kinds []kindOdds, within time.Duration) []Fault {
 	total := 0
 	for _, k := range kinds {
 		total += k.odds
@@ -106,6 +109,14 @@ type injector struct {
 	dataLost bool            // a node has lost its data and has not joined again yet
 	note     func(format string, args ...any)
 	done     map[string]int
+	repairs  []func() // of all faults so far; only the first call of each has an effect
+}
+
+// repairAll ends all faults before their time.
+func (s *injector) repairAll() {
+	for _, repair := range s.repairs {
+		repair()
+	}
 }
 
 // inject injects a fault, and returns the function that repairs it. It returns nil if the fault

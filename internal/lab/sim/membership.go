@@ -22,37 +22,50 @@ func (c *Cluster) Add() (name string, err error) {
 	c.mu.Lock()
 	name, c.spares = c.spares[0], c.spares[1:]
 	c.mu.Unlock()
-	var token trust.Token
+	token, err := c.Token(name)
+	if err != nil {
+		return "", err
+	}
+	return name, c.AddWith(token)
+}
+
+// Token makes a join token through the leader.
+func (c *Cluster) Token(name string) (token trust.Token, err error) {
 	err = retry(changesWithin, func(ctx context.Context) (err error) {
-		leader := c.node(c.leader())
+		leader := c.net.port(c.leader())
 		if leader == nil {
 			return errors.New("there is no leader")
 		}
-		token, err = leader.AddToken(ctx, name)
+		token, err = leader.addToken(ctx, name)
 		return err
 	})
-	if err == nil {
-		err = c.Join(name, token)
-	}
 	if err != nil {
-		return "", fmt.Errorf("%s does not join within %v: %w", name, changesWithin, err)
+		return token, fmt.Errorf("no token for %s within %v: %w", name, changesWithin, err)
+	}
+	return token, nil
+}
+
+// AddWith lets the host of a token's name join, and starts its node.
+func (c *Cluster) AddWith(token trust.Token) error {
+	ctx, cancel := context.WithTimeout(context.Background(), changesWithin)
+	defer cancel()
+	if err := c.Join(ctx, token.Name, token); err != nil {
+		return fmt.Errorf("%s does not join within %v: %w", token.Name, changesWithin, err)
 	}
 	c.mu.Lock()
-	c.names = append(slices.Clone(c.names), name) // running nodes still read the old slice
+	c.names = append(slices.Clone(c.names), token.Name) // running nodes still read the old slice
 	c.mu.Unlock()
-	return name, c.Start(name)
+	return c.Start(token.Name)
 }
 
 // Join does what 'parley join' does before it starts the node, on a host without a process.
-func (c *Cluster) Join(host string, token trust.Token) error {
+func (c *Cluster) Join(ctx context.Context, host string, token trust.Token) error {
 	port := c.net.Listen(host, nil)
 	defer port.Kill()
 	c.mu.Lock()
 	cfg := c.config(c.host(host))
 	c.mu.Unlock()
 	cfg.Network = port
-	ctx, cancel := context.WithTimeout(context.Background(), changesWithin)
-	defer cancel()
 	_, err := node.Join(ctx, cfg, token)
 	return err
 }
@@ -117,6 +130,24 @@ func (c *Cluster) AwaitService(limit time.Duration, names ...string) error {
 		}
 		return nil
 	})
+}
+
+// checkSecrets returns an error if a removed node has a secret that the named node accepts. A cluster
+// replaces them a moment after each removal.
+func (c *Cluster) checkSecrets(name string) error {
+	n, keys := c.node(name), c.net.keys
+	if n.TicketKey() == "" {
+		return fmt.Errorf("%s has no ticket key", name)
+	}
+	if keys.hasLeaked(n.TicketKey()) {
+		return fmt.Errorf("a removed node has the ticket key of %s", name)
+	}
+	for _, token := range keys.unusedTokens() {
+		if _, valid := n.JoinSecret(token.Credential().TokenID); valid && keys.hasLeaked(token.Secret) {
+			return fmt.Errorf("a removed node has the token for %s, and %s accepts it", token.Name, name)
+		}
+	}
+	return nil
 }
 
 // commit commits a command without an effect through the named node.

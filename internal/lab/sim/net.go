@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,12 +18,16 @@ import (
 // cut may arrive after the cut, long after its sender has timed out. Each message of Raft
 // has a connection of its own, and may arrive twice.
 type Net struct {
+	keys *ledger
+	trap atomic.Pointer[trap]
+
 	mu    sync.Mutex
 	rng   *rand.Rand
 	ports map[string]*Port
 	links map[[2]string]*link
 	sites map[string]string // maps a host to the one beside which it stands
 	stats map[string]int    // messages by fate
+	deaf  map[string]bool   // the hosts that get no answers to their joins
 }
 
 // link is one direction between two hosts.
@@ -52,7 +57,7 @@ const jitter = 0.05
 func NewNet(rng *rand.Rand) *Net {
 	return &Net{
 		rng: rng, ports: make(map[string]*Port), links: make(map[[2]string]*link),
-		sites: make(map[string]string), stats: make(map[string]int),
+		sites: make(map[string]string), stats: make(map[string]int), deaf: make(map[string]bool), keys: newLedger(),
 	}
 }
 
@@ -107,6 +112,36 @@ func (n *Net) Cut(from, to string) (repair func()) {
 			l.held = nil
 		}
 	})
+}
+
+// Isolate cuts the links between a host and some others, in both directions.
+func (n *Net) Isolate(host string, others []string) (repair func()) {
+	var repairs []func()
+	for _, other := range others {
+		repairs = append(repairs, n.Cut(host, other), n.Cut(other, host))
+	}
+	return func() {
+		for _, repair := range repairs {
+			repair()
+		}
+	}
+}
+
+// LoseJoinAnswers loses the answers to a host's requests to join, after these have had their effect.
+func (n *Net) LoseJoinAnswers(host string) (repair func()) {
+	set := func(deaf bool) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.deaf[host] = deaf
+	}
+	set(true)
+	return func() { set(false) }
+}
+
+func (n *Net) losesJoinAnswers(host string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.deaf[host]
 }
 
 // Slow makes one direction slower by up to d until the returned function is called.

@@ -58,7 +58,7 @@ func (s *Simulation) Judge() Outcome {
 	if strings.Contains(s.trace.b.String(), "old copy of its data") { // see TestOldCopy
 		o.Violations = append(o.Violations, "a node is said to run with an old copy of its data, but none does")
 	}
-	if o.Delivery.Acknowledged == 0 {
+	if o.Delivery.Acknowledged == 0 && !s.churn {
 		o.Violations = append(o.Violations, "nothing was acknowledged, so this simulation proves nothing")
 	}
 	j := s.history.Check(checkLimit)
@@ -133,10 +133,12 @@ func (o Outcome) String() string {
 	fmt.Fprintf(&b, "%d simulations, %v of virtual time, %d terms, %d faults, %d violations\n",
 		o.Runs, o.Virtual.Round(time.Second), o.Compared.Terms, faults, len(o.Violations))
 	fmt.Fprintf(&b, "topology/nodes: %s\n", counts(o.Clusters))
-	fmt.Fprintf(&b, "linearizability: %d operations checked in %d parts, the largest of %d\n", o.Operations, o.Parts, o.Largest)
-	fmt.Fprintf(&b, "probes: %d reads checked for staleness\n", o.Probes)
-	fmt.Fprintf(&b, "mail: %v\n", o.Delivery)
-	fmt.Fprintf(&b, "files: %d acknowledged, and read from every node\n", o.Files)
+	if o.Operations > 0 { // a churn simulation has no clients
+		fmt.Fprintf(&b, "linearizability: %d operations checked in %d parts, the largest of %d\n", o.Operations, o.Parts, o.Largest)
+		fmt.Fprintf(&b, "probes: %d reads checked for staleness\n", o.Probes)
+		fmt.Fprintf(&b, "mail: %v\n", o.Delivery)
+		fmt.Fprintf(&b, "files: %d acknowledged, and read from every node\n", o.Files)
+	}
 	fmt.Fprintf(&b, "compared: states at %d log indexes, %d log entries\n", o.Compared.States, o.Compared.Entries)
 	fmt.Fprintf(&b, "faults: %s\n", counts(o.Faults))
 	fmt.Fprintf(&b, "messages between hosts: %s\n", counts(o.Messages))

@@ -69,7 +69,7 @@ func (p *pipeline) AppendEntries(
 	case <-p.closed:
 		return nil, raft.ErrPipelineShutdown
 	}
-	p.from.leads(p.from.name, args.Term)
+	p.from.recordLeads(args.Term)
 	p.from.wrote(args)
 	rpc := raft.RPC{Command: copyEntries(args)}
 	p.requests.send(func(there fate) {

@@ -96,11 +96,19 @@ func (p *Port) nextWrite() <-chan struct{} {
 	return p.writes
 }
 
-// wrote closes the channel of nextWrite if a message has log entries.
+// wrote is called for each message of Raft that is sent or received. If it has log entries, wrote tells the
+// ledger and the trap, and closes the channel of nextWrite.
 func (p *Port) wrote(command any) {
 	a, ok := command.(*raft.AppendEntriesRequest)
 	if !ok || len(a.Entries) == 0 {
 		return
+	}
+	key, _ := p.Trusted()
+	for _, e := range a.Entries {
+		p.net.keys.recordData(key, e.Data)
+		if e.Type == raft.LogConfiguration && e.Index > a.LeaderCommitIndex && string(a.ID) == key && !p.dead() {
+			p.net.reach(sendsConfiguration, p.name)
+		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,9 +161,17 @@ func (p *Port) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // AppendEntries implements raft.Transport.
 func (p *Port) AppendEntries(_ raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	p.leads(p.name, args.Term)
+	p.recordLeads(args.Term)
 	p.wrote(args)
 	return rpc(p, to, func() raft.RPC { return raft.RPC{Command: copyEntries(args)} }, resp)
+}
+
+// recordLeads records that this node acts as the leader of a term. Terms begin again after a recovery,
+// while the old nodes may still run, so they count from the generation.
+func (p *Port) recordLeads(term uint64) {
+	if n := p.served(); n != nil {
+		p.leads(p.name, n.Generation()+term)
+	}
 }
 
 // copyEntries returns a copy of a request and of its entries, which the receiver may change.
@@ -188,8 +204,14 @@ func (p *Port) InstallSnapshot(_ raft.ServerID, to raft.ServerAddress, args *raf
 	p.net.count("snapshots")
 	return rpc(p, to, func() raft.RPC {
 		copied := *args
-		return raft.RPC{Command: &copied, Reader: bytes.NewReader(all)}
+		return raft.RPC{Command: &copied, Reader: snapshot{bytes.NewReader(all), all}}
 	}, resp)
+}
+
+// snapshot is the body of an InstallSnapshotRequest.
+type snapshot struct {
+	io.Reader
+	data []byte
 }
 
 // TimeoutNow implements raft.Transport.
@@ -274,6 +296,10 @@ func (p *Port) consume(rpc raft.RPC) raft.RPCResponse {
 	select {
 	case p.consumer <- rpc:
 		p.wrote(rpc.Command)
+		if s, ok := rpc.Reader.(snapshot); ok {
+			key, _ := p.Trusted()
+			p.net.keys.recordData(key, s.data)
+		}
 	case <-p.gone:
 		return raft.RPCResponse{Error: errReset}
 	}

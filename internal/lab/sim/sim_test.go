@@ -39,9 +39,34 @@ var regressions = []uint64{298105081787, 275561955533, 762454297553}
 func isSample() bool { return *seeds == 0 && *seed == 0 }
 
 func TestSim(t *testing.T) {
+	search(t, regressions, func(seed uint64, dir string) (*Simulation, error) {
+		name := *topology
+		if slices.Contains(regressions, seed) {
+			name = cmp.Or(name, LAN.Name)
+		} else if isSample() {
+			name = cmp.Or(name, "far")
+		}
+		return New(seed, dir, name)
+	})
+}
+
+func TestChurn(t *testing.T) {
+	search(t, nil, func(seed uint64, dir string) (*Simulation, error) {
+		if isSample() {
+			return NewChurn(seed, dir, cmp.Or(*topology, LAN.Name))
+		}
+		return NewChurn(seed, dir, *topology)
+	})
+}
+
+// maker makes the simulation of a seed.
+type maker func(seed uint64, dir string) (*Simulation, error)
+
+// search runs the simulations that the flags ask for. Without flags, it runs the seeds 1 and 2, and the fixed ones.
+func search(t *testing.T, fixed []uint64, newSim maker) {
 	first, n, list := *seed, max(*seeds, 1), []uint64{}
 	if isSample() {
-		first, n, list = 1, 2, regressions
+		first, n, list = 1, 2, fixed
 	} else if first == 0 {
 		first = 1 + rand.Uint64N(1<<40)
 	}
@@ -75,7 +100,7 @@ func TestSim(t *testing.T) {
 				if *lasts > 0 && time.Since(began) > *lasts {
 					t.Skip("the time is over")
 				}
-				o := simulate(t, s)
+				o := simulate(t, newSim, s)
 				mu.Lock()
 				defer mu.Unlock()
 				all.Add(o)
@@ -89,8 +114,8 @@ func TestSim(t *testing.T) {
 }
 
 // simulate runs one simulation. If it fails, simulate repeats it with fewer faults.
-func simulate(t *testing.T, s uint64) Outcome {
-	e, o := run(t, s, numbers(t, *only))
+func simulate(t *testing.T, newSim maker, s uint64) Outcome {
+	e, o := run(t, newSim, s, numbers(t, *only))
 	defer os.RemoveAll(e.Dir)
 	if len(o.Violations) == 0 {
 		return o
@@ -104,7 +129,7 @@ func simulate(t *testing.T, s uint64) Outcome {
 	var small *Simulation
 	var smaller Outcome
 	Shrink(list, *tries, func(only []int) bool {
-		e, o := run(t, s, only)
+		e, o := run(t, newSim, s, only)
 		if len(o.Violations) == 0 {
 			os.RemoveAll(e.Dir)
 			return false
@@ -124,18 +149,12 @@ func simulate(t *testing.T, s uint64) Outcome {
 }
 
 // run runs one simulation and leaves its directory.
-func run(t *testing.T, s uint64, only []int) (*Simulation, Outcome) {
+func run(t *testing.T, newSim maker, s uint64, only []int) (*Simulation, Outcome) {
 	dir, err := os.MkdirTemp(place(), "parley-sim-")
 	if err != nil {
 		t.Fatal(err)
 	}
-	name := *topology
-	if slices.Contains(regressions, s) {
-		name = cmp.Or(name, LAN.Name)
-	} else if isSample() {
-		name = cmp.Or(name, "far")
-	}
-	e, err := New(s, dir, name)
+	e, err := newSim(s, dir)
 	if err != nil {
 		os.Remove(dir)
 		t.Fatal(err)
@@ -153,8 +172,9 @@ func report(t *testing.T, e *Simulation, o Outcome) {
 		t.Errorf("seed %d:\n%s\nnothing is kept: %v", e.Seed, strings.Join(o.Violations, "\n"), err)
 		return
 	}
-	command := fmt.Sprintf("go test ./internal/lab/sim -run '^TestSim$' -count=1 -v -seed %d -topology %s",
-		e.Seed, e.topology.Name)
+	test, _, _ := strings.Cut(t.Name(), "/")
+	command := fmt.Sprintf("go test ./internal/lab/sim -run '^%s$' -count=1 -v -seed %d -topology %s",
+		test, e.Seed, e.topology.Name)
 	if e.Only != nil {
 		command += " -only " + listed(e.Only)
 	}

@@ -20,6 +20,7 @@ type Simulation struct {
 	Dir  string // for the nodes' data; must exist
 	Only []int  // numbers of the faults that happen; nil: all
 
+	churn    bool // the members change instead of clients sending; see churn.go
 	nodes    int
 	topology Topology
 	trailing uint64 // log entries that are kept after a snapshot; 0: all
@@ -34,7 +35,6 @@ type Simulation struct {
 	log      *check.Log
 	replicas *check.Replicas
 	trace    *trace
-	began    time.Time
 	took     time.Duration
 	applied  uint64         // log index of the states at the end
 	done     map[string]int // faults that happened, by kind
@@ -57,19 +57,29 @@ const farStretch = 3
 // "far" for any with long lines, or "" to let the seed decide.
 func New(seed uint64, dir, topology string) (*Simulation, error) {
 	rng := rand.New(rand.NewPCG(seed, 0))
-	s := &Simulation{Seed: seed, Dir: dir, nodes: 3, done: make(map[string]int)}
+	s := &Simulation{Seed: seed, Dir: dir, nodes: 3}
 	if rng.IntN(3) == 0 {
 		s.nodes = 5
 	}
 	s.length = 3*time.Second + time.Duration(rng.Int64N(int64(9*time.Second)))
-	s.faults = schedule(rng, s.length)
+	s.faults = schedule(rng, faultKinds, s.length)
 	if rng.IntN(2) == 0 {
 		s.trailing = 20 + rng.Uint64N(200)
 	}
 	s.faults = append(s.faults, depositions(rng, s.length, len(s.faults)+1)...)
-	var err error
-	if s.topology, err = chooseTopology(rng, topology); err != nil {
+	if err := s.prepare(rng, topology); err != nil {
 		return nil, err
+	}
+	if rng.IntN(4) == 0 {
+		s.faults = append(s.faults, Fault{Number: len(s.faults) + 1, Kind: kindMissedChange, Seed: rng.Uint64()})
+	}
+	return s, nil
+}
+
+// prepare chooses the topology, stretches the faults to it, and makes the checkers.
+func (s *Simulation) prepare(rng *rand.Rand, topology string) (err error) {
+	if s.topology, err = chooseTopology(rng, topology); err != nil {
+		return err
 	}
 	if s.topology.isFar() {
 		s.length *= farStretch
@@ -78,13 +88,10 @@ func New(seed uint64, dir, topology string) (*Simulation, error) {
 			s.faults[i].For *= farStretch
 		}
 	}
-	if rng.IntN(4) == 0 {
-		s.faults = append(s.faults, Fault{Number: len(s.faults) + 1, Kind: kindMissedChange, Seed: rng.Uint64()})
-	}
 	s.history, s.log, s.replicas = check.NewHistory(), check.NewLog(), check.NewReplicas()
-	s.trace = &trace{}
+	s.trace, s.done = &trace{}, make(map[string]int)
 	s.flushes, _ = interceptFlushes() // nil on error: then no power is lost and no disk fails
-	return s, nil
+	return nil
 }
 
 // Faults returns the faults that will happen.
@@ -112,7 +119,9 @@ func (s *Simulation) Run() {
 	logger := slog.New(slog.NewTextHandler(s.trace, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	s.cluster = NewCluster(s.Seed, s.Dir, s.nodes, s.topology, logger)
 	s.cluster.flushes, s.cluster.trailing = s.flushes, s.trailing
-	s.cluster.wrongClockHost, s.cluster.upload = "n1", make(chan struct{}, 1)
+	if !s.churn { // n1 may be alone there, and its tokens would expire at once
+		s.cluster.wrongClockHost, s.cluster.upload = "n1", make(chan struct{}, 1)
+	}
 	s.cluster.replicas, s.net = s.replicas, s.cluster.net
 	stop, stopWriting := context.WithCancel(context.Background())
 	end, stopReading := context.WithCancel(context.Background())
@@ -146,12 +155,17 @@ func (s *Simulation) Run() {
 		s.problem("no leader within %v of the first start", startsWithin)
 		return
 	}
+	in := &injector{c: s.cluster, busy: make(map[string]bool), done: s.done}
+	in.note = func(format string, args ...any) { logger.Info("lab: " + fmt.Sprintf(format, args...)) }
+	defer func() { s.took = time.Since(start) }()
+	if s.churn {
+		s.runChurn(in)
+		return
+	}
 	if err := s.load.Run(); err != nil {
 		s.problem("creating the mailboxes: %v", err)
 		return
 	}
-	in := &injector{c: s.cluster, busy: make(map[string]bool), done: s.done}
-	in.note = func(format string, args ...any) { logger.Info("lab: " + fmt.Sprintf(format, args...)) }
 	for _, f := range changes {
 		in.note("fault %v", f)
 		s.done[f.Kind]++
@@ -159,25 +173,27 @@ func (s *Simulation) Run() {
 			s.problem("%v", err)
 		}
 	}
-	s.began = time.Now()
-	s.injectFaults(in, scheduled)
+	s.injectFaults(in, in.inject, scheduled)
 	s.awaitRecovery(stopWriting)
-	s.took = time.Since(start)
 }
 
-// injectFaults injects and repairs each fault at its scheduled time.
-func (s *Simulation) injectFaults(in *injector, faults []Fault) {
+// injectFaults injects and repairs each fault at its scheduled time. In a churn simulation, a step that takes
+// time postpones the later ones.
+func (s *Simulation) injectFaults(in *injector, inject func(Fault) (repair func()), faults []Fault) {
 	type event struct {
 		at  time.Duration
 		do  func()
 		say string
 	}
+	began := time.Now()
 	in.clients = s.net.Hosts(s.cluster.names)
 	var events []event
 	for _, f := range faults {
 		events = append(events, event{f.At, func() {
-			if repair := in.inject(f); repair != nil {
+			if repair := inject(f); repair != nil {
 				s.done[f.Kind]++
+				repair = sync.OnceFunc(repair)
+				in.repairs = append(in.repairs, repair)
 				events = append(events, event{f.At + f.For, repair, fmt.Sprintf("fault %v is over", f)})
 			} else {
 				in.note("it cannot happen now")
@@ -188,11 +204,14 @@ func (s *Simulation) injectFaults(in *injector, faults []Fault) {
 		slices.SortStableFunc(events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 		next := events[0]
 		events = events[1:]
-		time.Sleep(time.Until(s.began.Add(next.at)))
+		time.Sleep(time.Until(began.Add(next.at)))
 		in.note("%s", next.say)
 		next.do()
+		if s.churn {
+			began = time.Now().Add(-next.at)
+		}
 	}
-	if rest := time.Until(s.began.Add(s.length)); rest > 0 {
+	if rest := time.Until(began.Add(s.length)); rest > 0 {
 		time.Sleep(rest)
 	}
 	in.note("all faults are over")
@@ -222,6 +241,12 @@ func (s *Simulation) awaitRecovery(stopWriting func()) {
 	}
 	if last == "" && !within(recoversWithin, hasAllFiles) {
 		s.problem("%v", err)
+	}
+	if last == "" {
+		hasNewSecrets := func(context.Context) error { return s.cluster.checkSecrets(s.cluster.names[0]) }
+		if err := retry(recoversWithin, hasNewSecrets); err != nil {
+			s.problem("%v", err)
+		}
 	}
 	if err := s.load.Final(); err != nil {
 		s.problem("%v", err)

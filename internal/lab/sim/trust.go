@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/parley-chat/parley/internal/trust"
 )
@@ -15,15 +16,23 @@ import (
 // SetKey implements node.Network.
 func (p *Port) SetKey(key trust.Key) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.key = key.ID()
+	p.mu.Unlock()
+	p.net.keys.recordKey(p.name, key.ID())
 }
 
 // SetNodes implements node.Network.
 func (p *Port) SetNodes(list trust.List) {
 	p.mu.Lock()
+	key, changed := p.key, p.nodes.Index > 0 && len(p.nodes.Nodes) != len(list.Nodes)
 	p.nodes = list
 	p.mu.Unlock()
+	if !p.dead() && !p.powerLost.Load() { // otherwise the next process may not find the list
+		p.net.keys.recordList(p.name, key, list)
+		if changed {
+			p.net.reach(storesList, p.name)
+		}
+	}
 	for _, host := range p.net.Hosts([]string{p.name}) {
 		if q := p.net.port(host); q != nil && q.isNode() && p.checkKeys(q) != nil {
 			p.closeConn(q)
@@ -70,6 +79,16 @@ func (p *Port) checkKeys(q *Port) error {
 	return nil
 }
 
+const peerPort = ":7000"
+
+// peerAddrs returns the addresses of the hosts' peer ports.
+func peerAddrs(hosts ...string) (addrs []string) {
+	for _, host := range hosts {
+		addrs = append(addrs, host+peerPort)
+	}
+	return addrs
+}
+
 // hostOf returns the host of a node, by its address or else by its name.
 func hostOf(n trust.Node) string {
 	if host, _, ok := strings.Cut(n.Addr, ":"); ok {
@@ -92,7 +111,8 @@ func (p *Port) callOnce(ctx context.Context, host string, answer func(context.Co
 // Join implements node.Network.
 func (p *Port) Join(ctx context.Context, to trust.Node, cred trust.Credential, request []byte) ([]byte, error) {
 	key, _ := p.Trusted()
-	return p.callOnce(ctx, hostOf(to), func(ctx context.Context, q *Port) ([]byte, error) {
+	p.net.keys.recordJoin(key, cred.TokenID)
+	answer, err := p.callOnce(ctx, hostOf(to), func(ctx context.Context, q *Port) ([]byte, error) {
 		n := q.served()
 		if n == nil {
 			return nil, errors.New("the node is still starting")
@@ -102,6 +122,23 @@ func (p *Port) Join(ctx context.Context, to trust.Node, cred trust.Credential, r
 		}
 		return n.HandleJoin(ctx, key, cred.TokenID, request), nil
 	})
+	if p.net.losesJoinAnswers(p.name) {
+		return nil, errReset
+	}
+	return answer, err
+}
+
+// addToken makes a join token through the node at this port, and tells the ledger.
+func (p *Port) addToken(ctx context.Context, name string) (trust.Token, error) {
+	token, err := p.served().AddToken(ctx, name)
+	if err != nil {
+		return token, err
+	}
+	time.Sleep(time.Nanosecond) // in a bubble, until the node has stored the list of the entries before the token
+	if _, nodes := p.Trusted(); !p.dead() {
+		p.net.keys.recordToken(token, nodes)
+	}
+	return token, nil
 }
 
 // Probe implements node.Network.
