@@ -50,6 +50,10 @@ func TestRemove(t *testing.T) {
 			eventually(t, "it is forgotten", func() bool {
 				return former.Ready() != nil && strings.Contains(former.Ready().Error(), "removed")
 			})
+			eventually(t, "its status says so", func() bool {
+				r, err := former.Get(deadline(t, patience), parley.Status{})
+				return err == nil && strings.Contains(r.Detail, gone+": "+removedText)
+			})
 			if err := former.waitApplied(deadline(t, patience), former.fsm.Applied()+1000); parley.CodeOf(err) != parley.CodeNoQuorum {
 				t.Errorf("a read that waits for an entry after the removal: %v", err)
 			}

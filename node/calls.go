@@ -267,6 +267,10 @@ func (n *Node) status(ctx context.Context) (parley.Result, error) {
 		identities[n.cfg.Name] = n.identity()
 	}
 	r := parley.Result{Code: parley.CodeOK, Detail: n.formatWarnings(names, identities)}
+	if n.removed() && !slices.Contains(names, n.cfg.Name) {
+		// The others refuse this node, so the usual warnings would advise to recover a cluster that is well.
+		r.Detail = n.cfg.Name + ": " + removedText
+	}
 	newest := uint64(0) // the highest term of any leader; a leader of an older term has been deposed
 	for _, id := range identities {
 		if id.Role == parley.RoleLeader {
