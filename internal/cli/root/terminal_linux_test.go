@@ -134,14 +134,15 @@ func TestChatOnATerminal(t *testing.T) {
 	}
 	d := startDev(t, t.TempDir(), "--restart-after", "0")
 	p := onTerminal(t, "parley", "chat", "--servers", d.servers())
-	node := p.expect(`\r?\n?(n[123])> `)
+	p.expect(`n[123]> `)
 	p.send("crX\x7feate term\r") // a typo, fixed with backspace
 	p.expect(`ok: created term`)
 	p.send("conn\tterm\r")
 	p.expect(`ok: connected as term, 0 unread`)
-	p.expect(`term@` + node + `> `)
+	p.expect(`term@n[123]> `)
 	p.send("send term one\r")
 	p.expect(`ok: sent to term`)
+	node := p.expect(`term@(n[123])> `) // the latest prompt, because the client follows the leader
 
 	victim := int(node[1] - '1')
 	if err := exec.Command("kill", "-9", d.pids[victim]).Run(); err != nil {
