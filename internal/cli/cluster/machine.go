@@ -342,5 +342,5 @@ func missingLeader(status server.ClusterStatus) []string {
 
 // emptyDataAdvice says how to make this machine ready for another cluster.
 func (m *machine) emptyDataAdvice() string {
-	return fmt.Sprintf("'systemctl stop %s; mv %s %[2]s.old'", serviceName, m.node.Node.Dir)
+	return fmt.Sprintf("'systemctl stop %s; mv -T %s %[2]s.old'", serviceName, m.node.Node.Dir)
 }

@@ -145,7 +145,9 @@ func (m *machine) describeOrder(cert server.CertificateStatus, dns dnsCheck) []s
 	if dns.behindNAT() {
 		advice += " and the NAT"
 	}
-	return []string{"the order has failed: " + reason, advice + ", and then run 'parley admin certificate --order'"}
+	// The authority's resolver may still remember that a new name did not exist.
+	advice += ", or wait two minutes if a DNS record is new; then run 'parley admin certificate --order'"
+	return []string{"the order has failed: " + reason, advice}
 }
 
 // finish waits for the certificate if there is one to wait for, and says whether the chat is ready.

@@ -33,7 +33,7 @@ func TestSetupFailures(t *testing.T) {
 // manualBlocks names the blocks of docs/operations.md that the scripts use. Each is the first one with the text.
 var manualBlocks = map[string]string{
 	"init": "parley init", "join": "parley join", "restart": "systemctl restart", "replace": "parley member remove",
-	"move-data": "mv /var/lib/parley", "restore": "parley restore", "recover": "parley recover",
+	"move-data": "mv -T /var/lib/parley", "restore": "parley restore", "recover": "parley recover",
 }
 
 // runOnMachines runs a script of testdata/machines. It reaches the hosts host1 to host4 with "ssh". Each has its
