@@ -187,6 +187,8 @@ var rpcRows = map[string]string{
 	"ListRooms": "Rooms", "GetRoom": "ShowRoom", "History": "History", "Mark": "Mark", "ListConversations": "Conversations", "GetPresence": "Presence",
 	"GetReport": "GetReport", "PreviewReport": "PreviewReport", "ListUrgent": "ListUrgent",
 	"SetProfile": "SetProfile", "GetProfile": "GetProfile", "TestDevice": "TestDevice", "ConfirmByLink": "ConfirmByLink", "Search": "Search",
+	"CreateInvitation": "AddInvite", "ListInvitations": "Invites", "RevokeInvitation": "RevokeInvite", "ListAccounts": "Accounts",
+	"SetDisabled": "SetDisabled", "EnableBrowserPush": "EnableBrowserPush", "CreateResetLink": "AddReset", "ResetPassword": "ResetPassword",
 }
 
 // authorize puts a column's credentials into a call's metadata.
@@ -290,6 +292,25 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 		_, err = c.GetTicket(ctx, &parleyv1.GetTicketRequest{})
 	case "GetPolicy":
 		_, err = c.GetPolicy(ctx, &parleyv1.GetPolicyRequest{})
+	case "CreateInvitation":
+		_, err = c.CreateInvitation(ctx, &parleyv1.CreateInvitationRequest{})
+	case "ListInvitations":
+		_, err = c.ListInvitations(ctx, &parleyv1.ListInvitationsRequest{})
+	case "RevokeInvitation":
+		_, err = c.RevokeInvitation(ctx, &parleyv1.RevokeInvitationRequest{InvitationId: "0123456789abcdef"})
+	case "ListAccounts":
+		_, err = c.ListAccounts(ctx, &parleyv1.ListAccountsRequest{})
+	case "SetDisabled":
+		_, err = c.SetDisabled(ctx, &parleyv1.SetDisabledRequest{User: "ann", Disabled: true})
+	case "EnableBrowserPush":
+		_, err = c.EnableBrowserPush(ctx, &parleyv1.EnableBrowserPushRequest{})
+	case "CreateResetLink":
+		_, err = c.CreateResetLink(ctx, &parleyv1.CreateResetLinkRequest{User: "ann"})
+	case "ResetPassword":
+		_, err = c.ResetPassword(ctx, &parleyv1.ResetPasswordRequest{User: "ann", Code: "forged", NewPassword: "a new password"})
+		if strings.Contains(status.Convert(err).Message(), parley.BadResetLink.Detail) { // the caller may present a link
+			err = nil
+		}
 	case "ClusterStatus":
 		_, err = c.ClusterStatus(ctx, &parleyv1.ClusterStatusRequest{})
 	}
