@@ -1,6 +1,7 @@
 package faultfs
 
 import (
+	"errors"
 	"log"
 	"sync"
 	"syscall"
@@ -14,8 +15,8 @@ import (
 //
 // A process that is killed while the disk is frozen exits only after Thaw or Fail.
 type Mount struct {
-	server *fuse.Server
-	slow   sync.Mutex // serializes delayed operations
+	unmount func() error // runs once
+	slow    sync.Mutex   // serializes delayed operations
 
 	mu       sync.Mutex
 	thawed   sync.Cond
@@ -40,7 +41,7 @@ func Open(d *Disk, dir string) (*Mount, error) {
 	if err != nil {
 		return nil, err
 	}
-	m.server = server
+	m.unmount = sync.OnceValue(func() error { return unmount(server, dir) })
 	go server.Serve()
 	if err := server.WaitMount(); err != nil {
 		return nil, err
@@ -53,10 +54,20 @@ type quiet struct{}
 
 func (quiet) Write(p []byte) (int, error) { return len(p), nil }
 
-// Close unmounts the disk. No process may use it at this time.
+// Close fails the disk, so that nothing can change it any more, and unmounts it. It can be called again.
 func (m *Mount) Close() error {
 	m.Fail()
-	return m.server.Unmount()
+	return m.unmount()
+}
+
+// unmount frees dir. Any process on the machine can keep a mount busy, for example one that searches
+// the temporary directory. Such a mount is detached, and ends with its last user.
+func unmount(server *fuse.Server, dir string) error {
+	err := server.Unmount()
+	if errors.Is(err, syscall.EBUSY) {
+		return syscall.Unmount(dir, syscall.MNT_DETACH)
+	}
+	return err
 }
 
 // Disk returns the disk.

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
+	"golang.org/x/sys/unix"
 )
 
 // The test binary runs itself as a child process to write to the disk, and to check what is left,
@@ -175,6 +176,22 @@ func holds(path, upTo string) error {
 		}
 		return nil
 	})
+}
+
+func TestBusyDiskCanBeClosed(t *testing.T) {
+	m, dir := mount(t, New())
+	// O_PATH keeps the mount busy, and sends no request that this process would have to answer.
+	fd, err := unix.Open(dir, unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(fd)
+	if err := m.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o600); err != nil {
+		t.Errorf("the failed disk is still mounted: %v", err)
+	}
 }
 
 // The disk has the errors and delays of Set.
