@@ -15,6 +15,9 @@ contents:
   - {src: deploy/prometheus/dashboard.json, dst: /usr/share/parley/dashboard.json, file_info: {mode: 0644}}
   # Warnings of the nodes name this page, and the web may be out of reach then.
   - {src: docs/operations.md, dst: /usr/share/doc/parley/docs/operations.md, file_info: {mode: 0644}}
+  # It sends administrators to these two for invitations, passwords and devices.
+  - {src: docs/accounts.md, dst: /usr/share/doc/parley/docs/accounts.md, file_info: {mode: 0644}}
+  - {src: docs/paging.md, dst: /usr/share/doc/parley/docs/paging.md, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/parley/copyright, file_info: {mode: 0644}}
 scripts:
   postinstall: deploy/debian/postinst

@@ -28,6 +28,7 @@ func TestPackageFiles(t *testing.T) {
 		"dst: /usr/share/parley/alerts.yml, file_info: {mode: 0644}}",
 		"dst: /usr/share/parley/dashboard.json, file_info: {mode: 0644}}",
 		"dst: /usr/share/doc/parley/docs/operations.md, file_info: {mode: 0644}}",
+		"dst: /usr/share/doc/parley/docs/accounts.md, file_info: {mode: 0644}}",
 	} {
 		if !strings.Contains(string(list), want) {
 			t.Errorf("the package lacks %s", want)
