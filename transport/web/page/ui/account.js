@@ -20,6 +20,9 @@ const card = $('#account');
 const deviceList = make('ul', { className: 'devices', ariaLabel: 'Your devices' });
 /** @type {Map<string, string>} what the tests have shown since the card was opened, by the ID of the device */
 const testResults = new Map();
+/** Returns the parts of the profile that decide which controls the card has, in a form that can be compared. */
+const offers = () => `${isAdministrator()} ${pushEnabled()}`;
+let drawnFor = '';
 
 export function initAccount() {
   card.addEventListener('beforetoggle', () => {
@@ -27,11 +30,13 @@ export function initAccount() {
     testResults.clear();
     draw();
   });
-  profileChanged.listen(drawDevices);
+  // The card can be opened before the profile has loaded. Other changes must not clear what is typed into it.
+  profileChanged.listen(() => card.matches(':popover-open') && drawnFor !== offers() ? draw() : drawDevices());
 }
 
 /** @param {string} news what has just happened */
 function draw(news = '') {
+  drawnFor = offers();
   if (isLoginProvisional()) {
     const note = 'Until a majority of the nodes has confirmed your login, it lasts only as long as this tab.';
     return setChildren(card, make('p', { className: 'ask soft' }, note), button('Log out', confirmAndLogOut));

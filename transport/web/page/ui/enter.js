@@ -116,7 +116,8 @@ async function enter(user, password) {
   if (cluster.alone) return enterToRead(user, password);
   if (password) {
     if (await logIn(user, password)) return '';
-    return `This is not the password of ${user}. ${NO_PASSWORD_YET} An administrator can send you a reset link.` +
+    return `This is not the password of ${user}, or the user is disabled. ${NO_PASSWORD_YET} ` +
+      'An administrator can send you a reset link.' +
       (registrationClosed ? ' New users need an invitation link.' : '');
   }
   if (await signUp(user)) return '';

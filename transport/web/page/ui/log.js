@@ -12,12 +12,14 @@ import {
 } from '../model/conversations.js';
 import { conversationOf, isAnnotation, isMe, isText } from '../model/message.js';
 import { copyMessages, OFFLINE_AFTER_MS, offlineMessages } from '../model/offline.js';
+import { isAdministrator } from '../model/profile.js';
 import { createRoom, joinRoom, rightsIn, roomChanged, roomNamed } from '../model/rooms.js';
 import { buildRows } from '../model/rows.js';
 import {
   addToTimeline, dropTimeline, openTimeline, refreshTimelines, Timeline, timelineChanged,
 } from '../model/timeline.js';
 import { followReport, reportOf, urgentChanged, urgentForMe } from '../model/urgent.js';
+import { showAdministration } from './administration.js';
 import { editMessage, focusComposer, prefill } from './composer.js';
 import {
   $, $all, $input, beforePaint, button, childWithKey, controlsIn, drawRows, keyOf, make, targetOf, timeElement,
@@ -286,7 +288,7 @@ function drawContent(row) {
     case 'divider':
       return make('li', { className: `mid ${row.style}` }, make('span', {}, row.text));
     case 'invite':
-      return make('li', { className: 'mid' }, make('span', {}, button('Invite people', () => prefill('/invite '))));
+      return make('li', { className: 'mid' }, make('span', {}, button('Invite people', invitePeople)));
     case 'events':
       return make('li', { className: 'mid' }, make('details', {},
         make('summary', {}, row.summary),
@@ -294,6 +296,12 @@ function drawContent(row) {
     case 'refusal':
       return drawRefusal(row);
   }
+}
+
+/** New users arrive in the lobby. So there, an administrator needs an invitation link, not the name of a user. */
+function invitePeople() {
+  if (isAdministrator() && visit.timeline.name === '#lobby') showAdministration();
+  else prefill('/invite ');
 }
 
 /**
