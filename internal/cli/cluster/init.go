@@ -168,6 +168,11 @@ func (c *initCmd) printNextSteps(ctx context.Context, status server.ClusterStatu
 	if len(c.dnsProblems(ctx, dns)) > 0 {
 		fmt.Fprintln(c.Stdout, "\nCreate these DNS records, and open port 443 of this machine:")
 		c.printRecords(dns, c.domain, c.hostName())
+		if len(status.Members) == 1 && dns.pointsElsewhere(ctx, c.hostName()) {
+			fmt.Fprintf(c.Stdout, "\nBut %s already points to another machine. If your cluster runs there, change no record:\n"+
+				"init has begun a second cluster here. To join the first one, run\n%s, and then 'parley join TOKEN'.\n",
+				c.hostName(), c.emptyDataAdvice())
+		}
 	}
 	if err := c.printJoinCommands(ctx, status); err != nil {
 		return err

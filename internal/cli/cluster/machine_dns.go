@@ -124,6 +124,12 @@ func (d dnsCheck) problem(ctx context.Context, name string, others []netip.Addr)
 	return ""
 }
 
+// pointsElsewhere reports whether a name has records, and none of them is for this machine.
+func (d dnsCheck) pointsElsewhere(ctx context.Context, name string) bool {
+	found := d.lookup(ctx, name)
+	return len(found) > 0 && !slices.ContainsFunc(found, d.mayBeOwn)
+}
+
 func recordType(ip netip.Addr) string {
 	if ip.Is4() {
 		return "A"

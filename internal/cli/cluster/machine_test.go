@@ -109,6 +109,12 @@ func TestDNSProblems(t *testing.T) {
 		check := dnsCheck{parse(c.own), func(context.Context, string) []netip.Addr { return parse(c.records) }}
 		checkMatch(t, c.own+" and "+c.records, check.problem(t.Context(), "chat.example.org", parse(otherNode)), c.want)
 	}
+	for records, want := range map[string]bool{"": false, "203.0.113.1 " + otherNode: false, otherNode: true} {
+		check := dnsCheck{parse("203.0.113.1"), func(context.Context, string) []netip.Addr { return parse(records) }}
+		if got := check.pointsElsewhere(t.Context(), "n1.chat.example.org"); got != want {
+			t.Errorf("pointsElsewhere with the records %q is %v", records, got)
+		}
+	}
 }
 
 func TestFetchTerms(t *testing.T) {

@@ -106,6 +106,7 @@ func (m *machine) awaitCertificate(ctx context.Context, dns dnsCheck) error {
 	}
 	fmt.Fprintln(m.Stderr, "\nWaiting for DNS and the certificate. Ctrl-C ends only the wait: the node keeps trying.")
 	ordered := false
+	watched := false // an order has run while DNS was right, so its failure is news
 	err := m.await(ctx, m.wait, func(ctx context.Context) []string {
 		cert, err := m.certificate(ctx)
 		switch {
@@ -115,7 +116,7 @@ func (m *machine) awaitCertificate(ctx context.Context, dns dnsCheck) error {
 			return nil
 		}
 		if problems := m.dnsProblems(ctx, dns); len(problems) > 0 {
-			ordered = false
+			ordered, watched = false, false
 			return problems
 		}
 		if !ordered && !cert.Ordering {
@@ -123,8 +124,12 @@ func (m *machine) awaitCertificate(ctx context.Context, dns dnsCheck) error {
 				return []string{err.Error()}
 			}
 			ordered = true
+			if reason := cmp.Or(cert.Refused[m.hostName()], cert.Error); watched && reason != "" {
+				return []string{"trying once more, after this failure: " + reason}
+			}
 			return []string{ordering}
 		}
+		watched = watched || cert.Ordering
 		return m.describeOrder(cert, dns)
 	})
 	if err != nil && ctx.Err() == nil {
