@@ -126,7 +126,7 @@ func (r *Remote) hintForServer(addr string, err error) hint {
 	var dns *net.DNSError
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return hint{text: "is a cluster running? Try 'parley dev', or name its nodes with --servers"}
+		return hint{text: "is a cluster running? Try 'parley dev' or 'parley init', or name its nodes with --servers"}
 	case errors.As(err, &dns) && dns.IsNotFound:
 		return hint{text: "check --servers"}
 	case errors.As(err, &name):
