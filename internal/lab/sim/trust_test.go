@@ -155,7 +155,7 @@ func TestVoterThatMissedAJoinFindsALeader(t *testing.T) {
 	withSettled(t, 3, func(t *testing.T, c *Cluster) {
 		c.Crash("n3", true)
 		addNode(t, c, "n4")
-		time.Sleep(promotesWithin)
+		time.Sleep(promotesWithin) // virtual time, in which a wrong promotion would happen
 		_, err := c.node("n1").Remove(t.Context(), "n2")
 		t.Log("removing n2:", err)
 		c.Crash("n1", true)
@@ -170,7 +170,7 @@ func TestLearnerThatMissedAJoinFollowsTheLeader(t *testing.T) {
 		succeed(t, c.AddWith(makeToken(t, c, "n2")))
 		c.Crash("n2", true)
 		addNode(t, c, "n3")
-		time.Sleep(promotesWithin)
+		time.Sleep(promotesWithin) // virtual time, in which a wrong promotion would happen
 		t.Log("making n3 the leader:", c.node("n1").HandOver(t.Context(), "n3"))
 		startNodes(t, c, "n2")
 		succeed(t, c.AwaitService(changesWithin, "n2"))
