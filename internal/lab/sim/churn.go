@@ -199,7 +199,8 @@ func (ch *churn) issueToken(rng *rand.Rand) (repair func()) {
 			return err
 		}
 		for range 1 + rng.IntN(4)/3 {
-			if m := ch.newMachine(token, nil); rng.IntN(6) > 0 {
+			m := ch.newMachine(token, nil)
+			if rng.IntN(6) > 0 {
 				ch.join(m, rng)
 			}
 		}

@@ -135,7 +135,8 @@ func (p *Port) addToken(ctx context.Context, name string) (trust.Token, error) {
 		return token, err
 	}
 	time.Sleep(time.Nanosecond) // in a bubble, until the node has stored the list of the entries before the token
-	if _, nodes := p.Trusted(); !p.dead() {
+	_, nodes := p.Trusted()
+	if !p.dead() {
 		p.net.keys.recordToken(token, nodes)
 	}
 	return token, nil
