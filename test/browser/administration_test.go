@@ -15,6 +15,7 @@ import (
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
 // testAdministration makes Ada the first administrator. She invites Ben, turns notifications on, resets
@@ -38,7 +39,7 @@ func testAdministration(t *testing.T, browser context.Context, c *local.Cluster)
 
 	takeLink := func() string {
 		ada.Do(visible(".new-url input"))
-		ada.screenshot("new-link.png")
+		ada.Screenshot("new-link.png")
 		link := ada.text(`document.querySelector('.new-url input').value`)
 		ada.Do(click(".new-url .quiet"))
 		return link
@@ -80,7 +81,7 @@ func testAdministration(t *testing.T, browser context.Context, c *local.Cluster)
 	ada.Do(script(`document.querySelector('#find-person').value = ''`), typeInto("#find-person", "a"))
 	ada.sees("#people", "Administrator")
 	ada.sees("#invitations", "By Ada")
-	ada.checkView("administration")
+	ada.CheckView("administration")
 	ada.Do(script(`void (self.revoked = invitations.querySelector('button'))`), click("#invitations button"))
 	ada.until(`!revoked.isConnected`)
 
@@ -88,11 +89,11 @@ func testAdministration(t *testing.T, browser context.Context, c *local.Cluster)
 	ada.until(`!administration.open`)
 }
 
-// screenshotView is checkView if -screenshots names a directory. It is for views that differ little
+// screenshotView is CheckView if -screenshots names a directory. It is for views that differ little
 // from one that is always checked.
 func (p person) screenshotView(name string) {
-	if *screenshotsFlag != "" {
-		p.checkView(name)
+	if *webclient.Screenshots != "" {
+		p.CheckView(name)
 	}
 }
 

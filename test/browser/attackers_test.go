@@ -16,6 +16,7 @@ import (
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
 // testAttackers checks that a page of another origin can neither read from a node nor write to it,
@@ -61,7 +62,7 @@ func testAttackers(t *testing.T, browser context.Context, c *local.Cluster) {
 	texts[3] = strings.ReplaceAll(texts[3], "\u202e", "")                                                 // right-to-left override
 	texts[4] = "e" + strings.Repeat("\u0301", 10) + " \U0001f44b" + strings.Repeat("\U0001f3fd\u200d", 5) // thousands of combining marks would freeze the browser
 	reader.wantMessages(texts...)
-	faults, err := chromedp.Run(reader.Ctx, chromedp.Evaluate[[]string](findFaults))
+	faults, err := chromedp.Run(reader.Ctx, chromedp.Evaluate[[]string](webclient.FindFaults))
 	if err != nil || len(faults) > 0 {
 		t.Errorf("texts of attackers spoil the page: %q, %v", faults, err)
 	}

@@ -165,7 +165,7 @@ func testTabs(t *testing.T, browser context.Context, c *local.Cluster) {
 	}
 	see("alone")
 	first.TypeLine("alone")
-	first.checkView("alone")
+	first.CheckView("alone")
 	for _, n := range harness.OtherNodes(c, n) {
 		if err := n.Start(); err != nil {
 			t.Fatal(err)

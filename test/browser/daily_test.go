@@ -73,7 +73,7 @@ func (d dailyUse) search() {
 	d.sees("#filters", "from:Priya")
 	d.Do(chromedp.KeyEvent(kb.Tab))
 	d.sees("#hits li:first-child", "starts the orders database")
-	d.checkView("search", toList)
+	d.CheckView("search", toList)
 	d.Do(click("#hits li:last-child a"))
 	d.sees("#log .aim", "The orders database does not answer")
 	d.Do(click("#clear"), typeInto("#find", "hurry"))
@@ -116,7 +116,7 @@ func (d dailyUse) times() {
 	d.until("!" + timeIsVisible)
 	d.Do(click(".more .text"))
 	d.until(timeIsVisible)
-	d.screenshot("tapped.png")
+	d.Screenshot("tapped.png")
 	at := d.middleOf(".msg:last-child .text")
 	touch := func(kind string, points ...map[string]float64) {
 		command := cdp.Command[map[string]any, cdp.Empty]{Method: "Input.dispatchTouchEvent"}
@@ -127,7 +127,7 @@ func (d dailyUse) times() {
 	touch("touchStart", map[string]float64{"x": at[0], "y": at[1]})
 	d.sees("#menu", "Reply")
 	touch("touchEnd")
-	d.Do(script(nextFrame), visible("#menu"), chromedp.KeyEvent(kb.Escape))
+	d.Do(script(webclient.NextFrame), visible("#menu"), chromedp.KeyEvent(kb.Escape))
 	d.Do(chromedp.EmulateViewport(1440, 940))
 }
 
@@ -147,7 +147,7 @@ func (d dailyUse) names() {
 	d.until(`invitees.offsetTop < online.offsetTop`)
 	d.Do(typeInto("#invitees", "an"))
 	d.sees("#invitees + ul", "Anouk")
-	d.screenshot("invite.png")
+	d.Screenshot("invite.png")
 	d.Do(click("#invitees + ul [role=option]"), click("#invitees ~ .go"))
 	d.sees("#invited", "You have invited Anouk.")
 }
@@ -164,7 +164,7 @@ func (d dailyUse) browse() {
 	harness.MustDo(d.T, d.others, parley.CreateRoom{Name: "#closed", By: "Jonas", Settings: parley.RoomSettings{InviteOnly: true}})
 	d.Do(click("#browse"))
 	d.sees("#found li:first-child", "1 member · At ten")
-	d.checkView("browse", toList, script(`start.hidePopover()`), click("#add"))
+	d.CheckView("browse", toList, script(`start.hidePopover()`), click("#add"))
 	d.Do(script(`start.hidePopover()`))
 	d.Do(click("#found a"), click(".outside .go"))
 	d.writesTo("#coffee")
@@ -185,7 +185,7 @@ func (d dailyUse) list() {
 	d.Do(script(`Object.keys(localStorage).forEach(key => key === 'parley.login' || delete localStorage[key])`), chromedp.Reload()) // as on another device
 	d.sees("#favourites .new", "incidents")
 	d.sees("#muted .row:not(.new)", "operations")
-	d.screenshot("favourites.png")
+	d.Screenshot("favourites.png")
 	d.Do(click("#read"))
 	d.until(`!document.querySelector('.list .new')`)
 	d.until(exports + `.then(({ call }) => call('ListConversations', { user: 'Mara' })).then(all => all.conversations.every(one => !one.unread))`)
@@ -205,7 +205,7 @@ func (d dailyUse) logs() {
 	harness.MustDo(d.T, d.others, parley.Send{From: "Mara", To: "#logs", Body: strings.Repeat("02:13:58 db-2 postgres[4127]: out of memory\n", 40)})
 	const lines = `Math.floor(log.querySelector('.long').clientHeight / parseFloat(getComputedStyle(log.querySelector('pre')).lineHeight))`
 	d.until(lines + ` === 10`)
-	d.checkView("log")
+	d.CheckView("log")
 	d.Do(click(".long + button"))
 	d.until(lines + ` >= 40`)
 }
@@ -222,7 +222,7 @@ func (d dailyUse) join() {
 func (d dailyUse) private() {
 	d.Do(click("#add"), click("#start [name=inviteOnly]"), chromedp.KeyEvent("plans"))
 	d.pointAt("#start .go")
-	d.until(`document.querySelector('#start .go:hover') && !` + findFaults + `.length`)
+	d.until(`document.querySelector('#start .go:hover') && !` + webclient.FindFaults + `.length`)
 	d.Do(click("#start .go"))
 	d.sees("#about > .rows > p", "Only invited people can join.")
 	d.sees("#topic", "Invited people only")
@@ -308,7 +308,7 @@ func (d dailyUse) passwords() {
 
 	desk.Do(click("#account summary"), typeInto("[name=currentPassword]", "first password?"), typeInto("[name=newPassword]", "second password\r"))
 	desk.sees("#refused", "The old password is wrong")
-	desk.screenshot("password.png")
+	desk.Screenshot("password.png")
 	desk.Do(typeInto("[name=currentPassword]", kb.End+kb.Backspace+"\r"), click("#account details:not([open]) + button"))
 	phone.sees("#wrong", "Your login has expired")
 	phone.Do(typeInto("#name", "\r"), typeInto("#password", "second password\r"))

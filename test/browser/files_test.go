@@ -92,7 +92,7 @@ func TestWebClientFiles(t *testing.T) {
 	ben.sees("#log .msg:last-child", "afterwards")
 	ben.sees("#log .msg:nth-last-child(2)", "look at p99pasted.png")
 	ben.Do(click("#log .msg:nth-last-child(2) .file"), visible(".full img"))
-	ben.checkView("picture")
+	ben.CheckView("picture")
 	ben.Do(click(".full .icon"))
 
 	// HTML is not shown as an image, and a text that is too long is sent as a file.
@@ -100,7 +100,7 @@ func TestWebClientFiles(t *testing.T) {
 	ben.sees("#log .msg:last-child", "cat.png 31 B · text/html")
 	ann.Do(script(`document.querySelector('#text').value = 'disk full\n'.repeat(9000) + 'the end'`), click(".send"))
 	ben.sees("#log .msg:last-child", "text.txt 90 KB")
-	ben.checkView("files")
+	ben.CheckView("files")
 	ben.Do(click("#log .msg:last-child .file"))
 	ben.sees(".full pre", "the end")
 

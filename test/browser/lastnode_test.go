@@ -47,7 +47,7 @@ func TestLastNodeCanBeRead(t *testing.T) {
 
 	ann := open(t, browser, last.Client)
 	ann.sees("#nodes", "Read-only, as of ")
-	ann.checkView("last-node-login")
+	ann.CheckView("last-node-login")
 	ann.Do(typeInto("#name", "ann\r"))
 	ann.sees("#wrong", "Type your password")
 	ann.Do(typeInto("#password", "mistyped\r"))
@@ -63,13 +63,13 @@ func TestLastNodeCanBeRead(t *testing.T) {
 	ann.Do(typeInto("#text", "/topic Outage\r"))
 	ann.sees("#hint", "This needs a majority")
 	ann.Do(script(`text.value = ''`))
-	ann.checkView("last-node")
+	ann.CheckView("last-node")
 	ann.Do(toList, typeInto("#find", "runbook"))
 	ann.sees("#hits", "restart the database")
-	ann.checkView("last-node-search")
+	ann.CheckView("last-node-search")
 	ann.Do(click("#clear"), click(".foot .node"))
 	ann.sees("#status header", "Read-only, as of ")
-	ann.checkView("last-node-status")
+	ann.CheckView("last-node-status")
 	ann.Do(click("#status .back"), click(".list .row"))
 	ann.sees(".list .row.new", "lobby") // nothing is marked as read
 	ann.wantNoStoredPassword(password)
@@ -107,7 +107,7 @@ func TestLastNodeCanBeRead(t *testing.T) {
 	harness.MustAdmin(t, last, "admin", "policy", "stale-reads", "0")
 	second.Kill()
 	ann.sees(".news", "turned stale reads off")
-	ann.checkView("last-node-off")
+	ann.CheckView("last-node-off")
 }
 
 // sendFileThroughOwnNode sends a file to #lobby. It is uploaded to the node that has served the page, even if the tab

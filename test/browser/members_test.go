@@ -11,6 +11,7 @@ import (
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/internal/webclient"
 )
 
 // testMembers has Wilma remove Xaver from her room while he has it open. He must be able to join
@@ -30,7 +31,7 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 
 	wilma := open(t, browser, c.Nodes()[0].Client)
 	wilma.Enter("Wilma")
-	wilma.Do(script(`location.hash = '#team'`), chromedp.EmulateViewport(1440, 940), script(nextFrame), visible("#about summary"))
+	wilma.Do(script(`location.hash = '#team'`), chromedp.EmulateViewport(1440, 940), script(webclient.NextFrame), visible("#about summary"))
 	harness.MustDo(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Xaver"})
 	wilma.wantText("#log summary", "Xaver was removed by Wilma")
 	xaver.sees(".outside", "You were removed from #team.")

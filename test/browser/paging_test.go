@@ -33,7 +33,7 @@ func TestPaging(t *testing.T) {
 
 	anouk.Do(toList, click(".me"), click("#add-device summary"), typeInto("[name=endpoint]", ntfy.URL+"/anouk"), click("#add-device .go"))
 	anouk.sees(".devices", "has taken the test")
-	anouk.screenshot("devices.png")
+	anouk.Screenshot("devices.png")
 	anouk.Do(chromedp.KeyEvent(kb.Escape))
 
 	mara.Do(toList, click("#add"), typeInto("#start [name=room]", "oncall"), click("#start .go"))
@@ -49,17 +49,17 @@ func TestPaging(t *testing.T) {
 	mara.sees("#preview:not(.failing)", "Anouk")
 	mara.Do(chromedp.KeyEvent(" @benn."))
 	mara.sees("#preview.failing", "benn is not in this room")
-	mara.screenshot("preview.png")
+	mara.Screenshot("preview.png")
 	mara.Do(click(".send"))
 	mara.sees(".paging .urgent", "Sent to Anouk")
 	mara.sees(".paging .urgent", "Tomasz has no device")
-	mara.checkView("report")
+	mara.CheckView("report")
 	mara.Do(chromedp.EmulateViewport(390, 844))
 
 	// Kenji is in another room, and only invited.
 	kenji.sees("#alarm", "Urgent from Mara in #oncall")
 	kenji.until(`document.title.startsWith('URGENT') && tones > 0`)
-	kenji.checkView("alarm")
+	kenji.CheckView("alarm")
 	anouk.sees("#alarm", "db-1 is down") // over the list, too
 	kenji.Do(click("#alarm a"))
 	kenji.sees(".aim", "db-1 is down")
@@ -76,7 +76,7 @@ func TestPaging(t *testing.T) {
 	mara.Do(click("#on-call summary"), script(`document.querySelector('[name=onCall]').value = 'Anouk'`), click("#on-call .go"))
 	mara.sees("#paging", "Anouk is on call.")
 	mara.sees("#paging .preview", "Everybody")
-	mara.screenshot("on-call.png")
+	mara.Screenshot("on-call.png")
 	mara.Do(click(".fold"), typeInto("#text", "disk full"), click("#urgent"), click(".send"))
 	anouk.sees("#alarm", "disk full")
 	mara.sees(".paging .urgent", "Sent to Anouk")
@@ -92,7 +92,7 @@ func TestPaging(t *testing.T) {
 	ntfyStatus.Store(http.StatusNotFound)
 	anouk.Do(toList, click(".me"), click(".devices button"))
 	anouk.sees(".devices .failing", "404")
-	anouk.screenshot("device-fails.png")
+	anouk.Screenshot("device-fails.png")
 	anouk.Do(chromedp.KeyEvent(kb.Escape))
 	anouk.sees("#device-fails", "A device fails")
 

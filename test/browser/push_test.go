@@ -48,7 +48,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.Do(click(".me"), click("#account .notifications"))
 	ann.sees("#account", "This device notifies you")
 	ann.Do(click("#add-device + details summary"))
-	ann.screenshot("notifications.png")
+	ann.Screenshot("notifications.png")
 	ann.Do(script(`['22:00', '07:00'].forEach((time, i) => account.querySelectorAll('[type=time]')[i].value = time)`), click("#add-device + details .go"))
 	ann.sees("#account", "Only urgent messages notify you during 22:00-07:00")
 	chromedp.Cancel(ann.Ctx)
@@ -68,10 +68,10 @@ func TestPushToChromium(t *testing.T) {
 	ann.sees(".urgent", "Confirmed by Ann")
 
 	ann.Do(typeInto("#text", "db-2, too"), click("#urgent"))
-	ann.screenshot("urgent-field.png")
+	ann.Screenshot("urgent-field.png")
 	ann.Do(click(".send"))
 	ann.sees(".urgent button", "Cancel it")
-	ann.checkView("urgent")
+	ann.CheckView("urgent")
 	ann.Do(click(".urgent button"))
 	ann.sees(".mine .urgent", "Canceled by Ann")
 
@@ -100,7 +100,7 @@ func TestPushToChromium(t *testing.T) {
 	ann.Do(typeInto("#text", "in a tunnel\r"), chromedp.Reload())
 	ann.sees(".msg", "in a tunnel")
 	ann.sees(".msg", "db-1 is down")
-	ann.screenshot("offline.png")
+	ann.Screenshot("offline.png")
 
 	if err := c.Start(); err != nil {
 		t.Fatal(err)

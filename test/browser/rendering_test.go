@@ -92,7 +92,7 @@ func testSenders(t *testing.T, browser context.Context, n *local.Node) {
 	if _, out, errs := harness.RunParley(t, "token", "list", "--room", "#ops", "--user", "reader", "--servers", n.Client); !strings.HasSuffix(out, "alerts  created by maker\n") {
 		t.Errorf("token list: %s%s", out, errs)
 	}
-	p.checkView("alerts")
+	p.CheckView("alerts")
 }
 
 func testEdits(t *testing.T, browser context.Context, n *local.Node) {

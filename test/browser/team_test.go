@@ -183,7 +183,7 @@ func (m team) firstUnread() {
 	m.hasInView("New since you left")
 	m.hasInView("new 1")
 	m.sees(rowOf("#night")+" .count.you", "99+") // only what is in the window has been read
-	m.screenshot("first-unread.png")
+	m.Screenshot("first-unread.png")
 
 	// A jump to the end passes no mention.
 	m.Do(click("#newest"))
@@ -248,7 +248,7 @@ func (m team) askFirst() {
 	deleteIt := []chromedp.Action[chromedp.Void]{click(".msg .do"), click("#menu > button:last-child")}
 	m.Do(deleteIt...)
 	m.sees(".confirm", "Delete this message of Jonas?")
-	m.checkView("confirm")
+	m.CheckView("confirm")
 	m.Do(click(".confirm .quiet"), typeInto("#text", "still there\r"))
 	m.wantMessages("the password is hunter2", "still there")
 	m.Do(append(deleteIt, click(".confirm .go"))...)
@@ -276,7 +276,7 @@ func (m team) alerts() {
 	m.ownRoom("#alerts")
 	m.Do(click("#hooks summary"), typeInto("#hooks [name=label]", "Grafana"), click("#hooks .go"))
 	m.sees("#hooks li", "Grafanacreated by Mara")
-	m.checkView("webhook")
+	m.CheckView("webhook")
 	url := m.text(`document.querySelector('.new-url input').value`)
 	m.Do(click(".new-url .quiet"))
 	post := func(body string) {
@@ -300,7 +300,7 @@ func (m team) alerts() {
 	post(`{"attachments": [{"color": "danger", "text": "db-1 is down"}, {"text": "since 03:12"}]}`)
 	m.sees(".msg:last-child .alert", "Firing")
 	m.until(isRed(".msg:last-child .alert"))
-	m.checkView("firing")
+	m.CheckView("firing")
 	post(strings.ReplaceAll(string(firing), `"firing"`, `"resolved"`))
 	m.sees(".msg", "RESOLVED")
 	m.until("!" + isRed(".msg .text a"))
@@ -444,7 +444,7 @@ func (m team) emoji() {
 	m.say("#emoji", "it is back")
 	another := []chromedp.Action[chromedp.Void]{click(".msg .do"), click("#menu [aria-label='Another emoji']"), visible(".picker input:focus")}
 	m.Do(another...)
-	m.screenshot("emoji.png")
+	m.Screenshot("emoji.png")
 	m.Do(chromedp.KeyEvent(kb.Tab + kb.ArrowRight + " "))
 	m.wantText(".msg .marks", "👎 1")
 	m.Do(another...)
@@ -479,13 +479,13 @@ func (m team) keyboard() {
 	focusIs("#menu button")
 	m.Do(chromedp.KeyEvent(kb.Escape))
 
-	if n := m.countNodes("StaticText", "Jonas"); n < 67 {
+	if n := m.CountNodes("StaticText", "Jonas"); n < 67 {
 		m.T.Errorf("a screen reader finds the author of %d messages of 67", n)
 	}
 	m.Do(typeInto("#text", "@jo"))
 	m.until(`text.role === 'combobox' && text.ariaExpanded === 'true' &&
 		document.getElementById(text.getAttribute('aria-activedescendant')).textContent.includes('@Jonas')`)
-	if m.countNodes("listbox", "Suggestions") == 0 || m.countNodes("option", "@Jonas") != 1 {
+	if m.CountNodes("listbox", "Suggestions") == 0 || m.CountNodes("option", "@Jonas") != 1 {
 		m.T.Error("a screen reader finds no list with the option @Jonas")
 	}
 	m.Do(chromedp.KeyEvent(kb.Tab))
