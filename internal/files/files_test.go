@@ -273,7 +273,9 @@ func TestTypeComesFromContent(t *testing.T) {
 
 func TestCleanName(t *testing.T) {
 	for name, want := range map[string]string{
-		"": "file", "..": "file", "../../.bashrc": "bashrc", `C:\a\größe 1.png`: "größe 1.png", "-rf": "rf",
+		"": "file", "..": "file", "../../.bashrc": ".bashrc", `C:\a\größe 1.png`: "größe 1.png", "-rf": "-rf",
+		".gitlab-ci.yml": ".gitlab-ci.yml", ".": "file", " . ": "file", "\u200d": "file", "a\u00a0\u2003 .exe": "a .exe",
+		"Screenshot at 9.41\u202fAM.png": "Screenshot at 9.41\u202fAM.png", "نامه\u200cها.txt": "نامه\u200cها.txt",
 		"a\nkind=redacted": "akind=redacted", "a\u202egnp.exe": "agnp.exe", "a.png      .exe": "a.png .exe", "a\xff": "a\ufffd",
 		strings.Repeat("ä", 200) + ".exe": strings.Repeat("ä", 88) + "…" + strings.Repeat("ä", 8) + ".exe",
 	} {

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -387,18 +388,26 @@ func isAVIF(start []byte) bool {
 // maxName is the maximum size of a file's name in bytes.
 const maxName = 200
 
-// cleanName returns a name that is safe to show, and to save a file under. It has no directory, is not
-// hidden, and cannot disguise its extension.
+// spaces matches a run of spaces, which could push an extension out of sight.
+var spaces = regexp.MustCompile(`\pZ{2,}`)
+
+// cleanName returns a name that is safe to show: it has no directory, and cannot disguise its
+// extension. An ordinary name stays as it is, also if it begins with a dot or a dash. So whoever
+// saves a file under this name must consider that its sender chose it.
 func cleanName(name string) string {
+	const zeroWidthNonJoiner, zeroWidthJoiner = '\u200c', '\u200d' // Persian and emoji need them
 	name = strings.Map(func(r rune) rune {
-		if !unicode.IsGraphic(r) {
+		if !unicode.IsGraphic(r) && r != zeroWidthNonJoiner && r != zeroWidthJoiner {
 			return -1
 		}
 		return r
 	}, name[strings.LastIndexAny(name, `/\`)+1:])
-	name = strings.Join(strings.Fields(name), " ")
+	name = strings.TrimSpace(spaces.ReplaceAllString(name, " "))
 	if len(name) > maxName {
 		name = strings.ToValidUTF8(name[:maxName-23]+"…"+name[len(name)-20:], "")
 	}
-	return cmp.Or(strings.TrimLeft(name, ".- "), "file")
+	if strings.Trim(name, ". \u200c\u200d") == "" { // such as "..", which is a directory
+		return "file"
+	}
+	return name
 }

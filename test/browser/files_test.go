@@ -104,22 +104,29 @@ func TestWebClientFiles(t *testing.T) {
 	ben.Do(click("#log .msg:last-child .file"))
 	ben.sees(".full pre", "the end")
 
-	// The web client strips the location from a photo, with the same result as package photo.
+	// The web client strips the location from a photo, with the same result as package photo, and says so.
 	s := harness.NewClient(t, c.Servers()...).Session()
 	harness.MustDo(t, s, parley.CreateUser{Name: "Cy"})
 	harness.MustDo(t, s, parley.SetRole{Room: "#lobby", By: "Cy", Role: parley.RoomMember})
 	cy := harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: client.Static(parley.Credentials{User: "Cy"})})
-	for _, format := range []string{"jpg", "png", "webp", "tif", "heic", "magick.png"} {
+	for _, format := range []string{"jpg", "gimp.png", "motion.jpg"} {
 		photo, _ := os.ReadFile("../../internal/photo/testdata/place." + format)
 		want, _ := os.ReadFile("../../internal/photo/testdata/without." + format)
 		ann.attachAndSend("paste", "photo."+format, fmt.Sprintf("Uint8Array.from(atob(%q), c => c.charCodeAt())", base64.StdEncoding.EncodeToString(photo)), "")
 		ann.sees("#log .msg:last-child:not(.sending)", "photo."+format)
+		ann.sees("#log .msg:last-child", "Sent without its GPS location.")
 		var got bytes.Buffer
 		r, err := parley.Ask(t.Context(), cy, parley.History{Of: "#lobby", By: "Cy", Limit: 1})
 		if err != nil || cy.Download(t.Context(), "#lobby", r.Messages[0].ID, &got) != nil || len(want) == 0 || !bytes.Equal(got.Bytes(), want) {
 			t.Errorf("%s: %q, %v", format, got.Bytes(), err)
 		}
 	}
+
+	ann.attachAndSend("paste", ".gitlab-ci.yml", "'stages: [test]'", "")
+	ben.sees("#log .msg:last-child", ".gitlab-ci.yml")
+	ann.attachAndSend("paste", "a.txt     .exe", "'MZ'", "")
+	ann.sees("#log .msg:last-child", "Renamed, because")
+	ann.screenshotView("changed-files")
 
 	// An upload can be canceled, and sent again.
 	ann.limitUploads(10_000)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -29,8 +30,8 @@ type draft struct {
 // maxUploads limits how often a file is uploaded when the cluster keeps asking for it again.
 const maxUploads = 3
 
-// sendDraft uploads the draft's file, if it has one, and sends the message. ctx carries --timeout,
-// which does not apply to reading and uploading the file.
+// sendDraft uploads the draft's file, if it has one, and sends the message. It tells the user if the
+// file arrives changed. ctx carries --timeout, which does not apply to reading and uploading the file.
 func sendDraft(
 	ctx context.Context, q *cli.ClientCmd, cmd *cobra.Command, c *client.Client, s cli.Session, m draft,
 ) (parley.Result, error) {
@@ -49,6 +50,7 @@ func sendDraft(
 	if err != nil {
 		return parley.Result{}, parley.NotSent(err)
 	}
+	content, hadLocation := photo.StripLocation(content)
 	for try := 1; ; try++ {
 		f, err := c.Upload(cmd.Context(), m.fileName, content)
 		if err != nil {
@@ -58,9 +60,17 @@ func sendDraft(
 		ctx, cancel := q.WithTimeout(cmd.Context(), c)
 		r, err := s.Do(ctx, m.Send)
 		cancel()
-		if r.Code != parley.CodeUploadAgain || try == maxUploads {
-			return r, err
+		if r.Code == parley.CodeUploadAgain && try < maxUploads {
+			continue
 		}
+		if err == nil && hadLocation {
+			fmt.Fprintf(q.Stderr, "parley: %s was sent without its GPS location\n", cli.Escape(m.fileName))
+		}
+		if err == nil && f.Name != m.fileName {
+			fmt.Fprintf(q.Stderr, "parley: %q was sent as %q, because its name is too long or could mislead\n",
+				m.fileName, f.Name)
+		}
+		return r, err
 	}
 }
 
@@ -74,8 +84,8 @@ func openFile(a *cli.App, path string) (file io.ReadCloser, name string, err err
 	return file, filepath.Base(path), err
 }
 
-// readFile reads the attachment and strips the GPS location from photos. It stops at the cluster's
-// file size limit, because a device or a pipe may never reach EOF.
+// readFile reads the attachment. It stops at the cluster's file size limit, because a device or a
+// pipe may never reach EOF.
 func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 	r, err := parley.Ask(ctx, s, parley.GetPolicy{})
 	if err != nil {
@@ -88,7 +98,7 @@ func (m draft) readFile(ctx context.Context, s parley.Service) ([]byte, error) {
 	}
 	content, err := io.ReadAll(io.LimitReader(m.file, limit+1))
 	if int64(len(content)) <= limit {
-		return photo.StripLocation(content), err
+		return content, err
 	}
 	size := fmt.Sprint("more than ", limit)
 	if f, ok := m.file.(*os.File); ok {
@@ -110,7 +120,8 @@ func newFileCmd(a *cli.App) *cobra.Command {
 		Long: `Get saves the newest file in a room, or in your direct messages with a user. For another one,
 give the ID of its message, which 'parley history --ids' shows.
 
-Without --output, the file gets its own name in this directory, and replaces no other file.`,
+Without --output, the file gets its own name in this directory, and replaces no other file.
+A name that begins with a dot or a dash needs --output, since the sender chose it.`,
 		Example: "  parley file get '#ops' -o graph.png --user ann",
 		Args:    cobra.MatchAll(cli.MinArgs(cli.RoomArg+" or the user's name"), cli.MaxArgs(2)),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -133,6 +144,11 @@ Without --output, the file gets its own name in this directory, and replaces no 
 					return download(q.Stdout)
 				}
 				to := cmp.Or(path, filepath.Base(f.Name))
+				// A shell runs a new .bash_profile unasked, and takes a file named -rf for options.
+				if path == "" && strings.IndexAny(to, ".-") == 0 {
+					return fmt.Errorf("the file is named %q, and programs may take that for their settings or options: "+
+						"to save it, name a file with -o", to)
+				}
 				err = saveFile(to, path != "", download)
 				result := map[string]any{"id": id, "file": f, "path": to}
 				return q.PrintResult(err, result, "saved %s, %s", cli.Escape(to), parley.FormatSize(f.Size))

@@ -26,3 +26,7 @@ declare class OffscreenCanvas {
   getContext(type: '2d'): CanvasRenderingContext2D;
   convertToBlob(options?: { type?: string; quality?: number }): Promise<Blob>;
 }
+
+declare class DecompressionStream extends TransformStream<Uint8Array, Uint8Array> {
+  constructor(format: 'deflate');
+}

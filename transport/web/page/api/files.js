@@ -1,6 +1,6 @@
 // Uploads and downloads, and the files that wait for their upload.
 
-import { stripLocation } from '../lib/exif.js';
+import { stripLocation } from '../lib/photo.js';
 import { withFiles } from '../lib/storage.js';
 import { allNodes, basicAuth, cluster, login, parseAnswer, withFailover } from './cluster.js';
 import { Refusal, toError, TransientError } from './errors.js';
@@ -53,17 +53,25 @@ export function releaseFile(key) {
  */
 
 /**
- * Uploads a file, without the location that a photo may have.
+ * How this tab's uploads differ from the files that the user chose, by the ID of the upload.
+ * @type {Map<string, {locationRemoved: boolean, renamed: boolean}>}
+ */
+export const uploadChanges = new Map();
+
+/**
+ * Uploads a file, without the location that a photo or a video may have.
  * @param {File} file
  * @param {TransferOptions} options
  * @returns {Promise<string>} the value for the attribute "file"
  */
 export async function upload(file, options) {
   const preview = await makePreview(file).catch(() => undefined) ?? new Blob();
-  const body = new Blob([preview, ...stripLocation(new Uint8Array(await file.arrayBuffer()))]);
+  const { parts, found } = await stripLocation(new Uint8Array(await file.arrayBuffer()));
   const query = new URLSearchParams({ name: file.name, preview: String(preview.size), progress: '' });
-  const answer = await transfer(`?${query}`, body, options);
-  return JSON.parse(await answer.text()).id;
+  const answer = await transfer(`?${query}`, new Blob([preview, ...parts]), options);
+  const { id, name } = JSON.parse(await answer.text());
+  if (found || name !== file.name) uploadChanges.set(id, { locationRemoved: found, renamed: name !== file.name });
+  return id;
 }
 
 /**

@@ -1,65 +1,23 @@
-// Strips the GPS location from images, with the same results as Go's internal/photo. It changes nothing else, so an
-// image keeps its quality and orientation.
+// Blanks the GPS location in Exif, XMP and the tags of videos. It is a copy of Go's internal/photo, whose comments
+// describe the formats.
 
-// The starts of JPEG, TIFF, WebP, HEIF and AVIF files. They have no checksums.
-const imageMagic = /^(?:\xff\xd8\xff|II\*\0|MM\0\*|RIFF.{4}WEBP|.{4}ftyp(?:hei|mif|avi))/s;
-const pngMagic = '\x89PNG\r\n\x1a\n';
-const tiffMagic = /II\*\0|MM\0\*/g;
-
-// The name of an XMP property with location data. Older drones omit the "GPS" prefix.
-const field = /(?<![\w-])[\w-]+:(?:GPS\w+|L\w+itude)/.source;
-const xmpLocation = new RegExp(`<${field}>[^<]*</[^>]*>|${field}=(?:"[^"]*"|'[^']*')`, 'gi');
-
-// The PNG text chunks whose location cannot be blanked in place, because they are compressed or in ImageMagick's
-// formats. They are dropped.
-const packedChunks = [
-  /^...tRaw profile type (?:exif|APP1|xmp)|^zTXtXML:|^iTXtXML:com.adobe.xmp\0\x01/,
-  /^...t[\w-]+:(?:GPS\w|L\w+itude)/i,
-];
+/** The name of an XMP property with location data. Older drones omit the "GPS" prefix. */
+export const locationProperty = /(?<![\w-])[\w-]+:(?:GPS\w+|L\w+itude)/.source;
+const xmpLocation = new RegExp(`<${locationProperty}>[^<]*</[^>]*>|${locationProperty}=(?:"[^"]*"|'[^']*')`, 'gi');
+/** A video can be longer than the longest string. So it is searched in windows, which overlap by this many bytes. */
+const windowStep = 32 << 20;
 
 /**
- * stripLocation removes the GPS data from an image's Exif and XMP metadata. It may change bytes in place.
- * @param {Uint8Array} bytes any file; if it is not an image, it stays as it is
- * @returns {Uint8Array[]} the parts of the resulting file
- */
-export function stripLocation(bytes) {
-  const start = String.fromCharCode(...bytes.subarray(0, 12));
-  if (start.startsWith(pngMagic)) return stripPNG(bytes);
-  if (imageMagic.test(start)) wipe(bytes);
-  return [bytes];
-}
-
-const chunkOverhead = 12; // a chunk has its length, type, data and checksum
-const chunkHead = 99; // enough for the type and the keyword of a text chunk
-
-/** @param {Uint8Array} bytes */
-function stripPNG(bytes) {
-  const view = viewOf(bytes);
-  const parts = [bytes.subarray(0, pngMagic.length)];
-  let at = pngMagic.length;
-  while (at + chunkOverhead <= bytes.length) {
-    const end = Math.min(at + chunkOverhead + view.getUint32(at), bytes.length);
-    const chunk = bytes.subarray(at + 4, end - 4); // the type and the data
-    const isPixels = toText(chunk.subarray(0, 1)) === 'I'; // IDAT
-    if (!isPixels && wipe(chunk)) view.setUint32(end - 4, crc32(chunk));
-    const head = toText(chunk.subarray(0, chunkHead));
-    if (!packedChunks.some(pattern => pattern.test(head))) parts.push(bytes.subarray(at, end));
-    at = end;
-  }
-  return [...parts, bytes.subarray(at)];
-}
-
-/**
- * wipe blanks all location data, and reports whether it found any. It scans the raw bytes rather than parsing the
- * container, because a file can hold several images and each format nests them differently.
+ * wipeLocation blanks all location data in place, and reports whether it found any. It scans the raw bytes rather than
+ * parsing the container, because a file can hold several images and videos, and each format nests them differently.
  * @param {Uint8Array} bytes
  */
-function wipe(bytes) {
-  const text = toText(bytes);
-  let found = wipeXMP(bytes, text);
-  for (const { 0: magic, index } of text.matchAll(tiffMagic)) {
-    const tiff = new Tiff(bytes.subarray(index), magic.startsWith('II'));
-    if (tiff.wipe()) found = true;
+export function wipeLocation(bytes) {
+  let found = false;
+  for (let at = 0; at < bytes.length; at += windowStep) {
+    const rest = bytes.subarray(at);
+    const text = bytesToText(rest.subarray(0, 2 * windowStep));
+    if ([wipeXMP(rest, text), wipeExif(rest, text), wipeVideo(rest, text)].includes(true)) found = true;
   }
   return found;
 }
@@ -67,7 +25,7 @@ function wipe(bytes) {
 /**
  * wipeXMP overwrites location properties with spaces, and reports whether there were any.
  * @param {Uint8Array} bytes
- * @param {string} text the same bytes as text
+ * @param {string} text the start of the bytes, as text
  */
 function wipeXMP(bytes, text) {
   const space = 0x20;
@@ -84,7 +42,45 @@ function wipeXMP(bytes, text) {
   }
 }
 
+const boxHeaderSize = 8; // its size and its type
+const maxTagSize = 1024; // any four bytes occur in compressed video by chance, but hardly ever after so small a number
+// From its type on: a box that holds only a location, or a text value that is a location in ISO 6709.
+const locationBox = /\xa9xyz|@xyz|loci|data\0\0\0\x01.{4}[+-]\d[\d.]*[+-]\d/gs;
+
+/**
+ * wipeVideo blanks the location tags of MP4 and QuickTime videos, and reports whether there were any.
+ * @param {Uint8Array} bytes
+ * @param {string} text the start of the bytes, as text
+ */
+function wipeVideo(bytes, text) {
+  let found = false;
+  for (const { 0: match, index = 0 } of text.matchAll(locationBox)) {
+    const start = index - 4 - (match.startsWith('data') ? boxHeaderSize : 0); // a value goes with the tag around it
+    const size = start < 0 ? 0 : viewOf(bytes).getUint32(start);
+    if (size <= boxHeaderSize || size > maxTagSize || start + size > bytes.length) continue;
+    bytes.set(new TextEncoder().encode('free'), start + 4); // a box that readers skip
+    bytes.fill(0, start + boxHeaderSize, start + size);
+    found = true;
+  }
+  return found;
+}
+
+/**
+ * wipeExif empties the GPS directories of all Exif data, and reports whether there were any.
+ * @param {Uint8Array} bytes
+ * @param {string} text the start of the bytes, as text
+ */
+function wipeExif(bytes, text) {
+  let found = false;
+  for (const { 0: magic, index } of text.matchAll(/II\*\0|MM\0\*/g)) {
+    const tiff = new Tiff(bytes.subarray(index), magic.startsWith('II'));
+    if (tiff.wipe()) found = true;
+  }
+  return found;
+}
+
 const tagGPS = 0x8825;
+const tagGPSVersion = 0;
 const tiffHeaderSize = 8;
 const entrySize = 12; // an entry has its tag, type, count, and the value or its offset
 const valueSizes = [0, 1, 1, 2, 4, 8, 1, 1, 2, 4, 8, 4, 8, 0, 0, 0]; // by type
@@ -135,38 +131,27 @@ class Tiff {
     let found = false;
     for (const pointer of this.entries(this.long(4))) {
       const gps = this.long(pointer + 8);
-      if (this.short(pointer) !== tagGPS || gps < tiffHeaderSize || this.short(gps) > maxEntries) continue;
-      for (const entry of this.entries(gps)) {
+      if (this.short(pointer) !== tagGPS || gps < tiffHeaderSize) continue;
+      const entries = this.entries(gps);
+      // A camera without a position still writes the directory, with only its version.
+      if (entries.every(entry => this.short(entry) === tagGPSVersion)) continue;
+      for (const entry of entries) {
         const size = valueSizes[this.short(entry + 2) % valueSizes.length] * this.long(entry + 4);
         if (size > 4) this.clear(this.long(entry + 8), size);
         this.clear(entry, entrySize);
-        found = true;
       }
       this.clear(gps, 2);
+      found = true;
     }
     return found;
   }
 }
 
 /** @param {Uint8Array} bytes */
-const viewOf = bytes => new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+export const viewOf = bytes => new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 
 /**
- * toText returns one character for each byte, so that ASCII can be searched for.
+ * bytesToText returns one character for each byte, so that ASCII can be searched for.
  * @param {Uint8Array} bytes
  */
-const toText = bytes => new TextDecoder('latin1').decode(bytes);
-
-/**
- * crc32 returns the checksum of a PNG chunk (CRC-32, IEEE).
- * @param {Uint8Array} bytes
- */
-function crc32(bytes) {
-  const polynomial = 0xedb88320;
-  let crc = ~0;
-  for (const byte of bytes) {
-    crc ^= byte;
-    for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? (crc >>> 1) ^ polynomial : crc >>> 1;
-  }
-  return ~crc >>> 0;
-}
+export const bytesToText = bytes => new TextDecoder('latin1').decode(bytes);

@@ -2,7 +2,7 @@
 
 import { majorityRegained } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
-import { download, heldFile } from '../api/files.js';
+import { download, heldFile, uploadChanges } from '../api/files.js';
 import { uploadProgressed } from '../api/outbox.js';
 import { formatSize, sanitize, sentence } from '../lib/format.js';
 import { $, button, iconButton, make, showDialog } from './dom.js';
@@ -145,6 +145,17 @@ function drawHeldFile({ key, name, size, type }) {
 }
 
 /**
+ * Tells the sender how the file differs from the one that they chose.
+ * @param {string} uploadId
+ */
+function drawChanges(uploadId) {
+  const changes = uploadChanges.get(uploadId);
+  return changes && make('small', { className: 'changes' },
+    changes.locationRemoved && 'Sent without its GPS location. ',
+    changes.renamed && 'Renamed, because its name was too long or could mislead.');
+}
+
+/**
  * @param {string} conversation
  * @param {string} id
  * @param {Attributes} attributes
@@ -180,7 +191,7 @@ function drawStoredFile(conversation, id, attributes) {
 
   const open = async () => openFile(await fetchFile(false), name);
   const opener = button(drawCaption(name, note), open, { className: 'file' });
-  const view = make('div', {}, opener);
+  const view = make('div', {}, opener, drawChanges(attributes.file));
   const ownImage = views.get(attributes.file)?.querySelector('img');
   const fitsInline = Number(size) < MAX_INLINE_BYTES && (isImage(type) || isVideo(type));
   // A preview is a still image, so a GIF uses it only if the GIF itself is too large.
