@@ -101,7 +101,7 @@ func lockDir(path string) (*Dir, error) {
 	if err := makeDir(path); err != nil {
 		return nil, err
 	}
-	lock, err := lockFile(filepath.Join(path, lockName), os.O_CREATE|os.O_RDWR)
+	lock, err := disk.Lock(filepath.Join(path, lockName), os.O_CREATE|os.O_RDWR)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
+
+	"github.com/parley-chat/parley/internal/disk"
 )
 
 // Read calls f with each entry of the log in a data directory, in order, and checks them. An entry
@@ -24,7 +26,7 @@ func Read(path string, f func(*raft.Log)) error {
 	if d.Fresh {
 		return fmt.Errorf("%s does not hold a node's data: it has no %s", path, identityFile)
 	}
-	switch lock, err := lockFile(filepath.Join(path, lockName), os.O_RDONLY); {
+	switch lock, err := disk.Lock(filepath.Join(path, lockName), os.O_RDONLY); {
 	case err == nil:
 		defer lock.Close()
 	case !errors.Is(err, fs.ErrNotExist): // a copy of the directory may lack the lock file
