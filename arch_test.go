@@ -56,6 +56,8 @@ func levels() map[string]int {
 		"transport/peer":    3, // mutual TLS between nodes
 		"client/parleytest": 3, // the fake and the conformance suite
 
+		"internal/backupdir": 3, // a directory of backups
+
 		"transport/classic": 4, // the gateway for classic clients
 		"transport/framed":  4, // the gateway for framed clients
 		"transport/rpc":     4, // the gateway for gRPC

@@ -7,10 +7,12 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"os"
 	"slices"
+	"time"
 
 	"go.etcd.io/bbolt"
 
@@ -38,6 +40,10 @@ type backupHeader struct {
 	BaseTime int64     // Time of the base backup, to help people find its file
 }
 
+func (h backupHeader) formatBaseTime() string {
+	return time.Unix(0, h.BaseTime).UTC().Format(time.DateTime + " UTC")
+}
+
 type chunkHeader struct {
 	ID   chunkID
 	Size uint32 // bytes of chunk data that follow; 0 if an earlier backup has the data
@@ -56,6 +62,9 @@ type BackupSummary struct {
 	Chunks []byte // the concatenated IDs of the backup's chunks, in order
 }
 
+// IsFull reports whether the backup is a full one, which has no base.
+func (s *BackupSummary) IsFull() bool { return s.Head.Base == backupSum{} }
+
 func (s *BackupSummary) chunkIDs() (ids []chunkID) {
 	for id := range slices.Chunk(s.Chunks, len(chunkID{})) {
 		if len(id) == len(chunkID{}) {
@@ -63,6 +72,24 @@ func (s *BackupSummary) chunkIDs() (ids []chunkID) {
 		}
 	}
 	return ids
+}
+
+// BackupOrigin describes the node and the cluster that a backup is about to be taken from.
+type BackupOrigin struct {
+	Now        time.Time `json:"now"`        // the cluster's time, which one wrong clock does not affect
+	Index      uint64    `json:"index"`      // of the last applied log entry
+	Generation uint64    `json:"generation"` // see [FSM.Generation]
+	Server     string    `json:"server"`     // the node's server ID
+	// Servers has the IDs of all present and former nodes, also of those before a restore. No other
+	// cluster has any of them, so they identify this one.
+	Servers []string `json:"servers"`
+}
+
+// BackupOrigin returns the origin of a backup that the given node takes at the cluster's time now.
+func (f *FSM) BackupOrigin(server string, now time.Time) BackupOrigin {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return BackupOrigin{Now: now, Index: f.st.index, Generation: f.st.generation, Server: server, Servers: f.st.allKeys()}
 }
 
 // Backup writes the latest checkpoint to w, without blocking later checkpoints. If since is zero,
@@ -213,6 +240,41 @@ func ReadBackup(r io.Reader) (BackupSummary, error) {
 	return readBackup(r, func(chunkHeader, int64) {})
 }
 
+// PeekBackup returns the summary of a backup file without Chunks, and without verifying the checksum. The
+// error wraps ErrDamaged if the file is no backup.
+func PeekBackup(path string) (s BackupSummary, err error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return s, err
+	}
+	smallest := int64(len(backupMagic) + binary.Size(s.Head) + len(s.Sum))
+	if !info.Mode().IsRegular() || info.Size() < smallest { // opening a named pipe would block
+		return s, fmt.Errorf("%s: %w", path, damaged("this is no backup"))
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return s, err
+	}
+	defer f.Close()
+	if s.Head, err = readBackupHeader(f); err != nil {
+		return s, fmt.Errorf("%s: %w", path, err)
+	}
+	_, err = f.ReadAt(s.Sum[:], info.Size()-int64(len(s.Sum)))
+	return s, err
+}
+
+func readBackupHeader(r io.Reader) (h backupHeader, err error) {
+	magic, err := io.ReadAll(io.LimitReader(r, int64(len(backupMagic))))
+	if err != nil {
+		return h, err
+	}
+	if string(magic) != backupMagic {
+		return h, damaged("this is no backup: it does not begin with %q", backupMagic)
+	}
+	err = binary.Read(r, binary.BigEndian, &h)
+	return h, err
+}
+
 // readBackup is like ReadBackup. It also calls found with the header and the file offset of each
 // chunk whose data is in this file.
 func readBackup(r io.Reader, found func(c chunkHeader, offset int64)) (s BackupSummary, err error) {
@@ -224,14 +286,7 @@ func readBackup(r io.Reader, found func(c chunkHeader, offset int64)) (s BackupS
 	var offset counter
 	sum := sha256.New()
 	in := io.TeeReader(bufio.NewReaderSize(r, maxChunk), io.MultiWriter(sum, &offset))
-	magic, err := io.ReadAll(io.LimitReader(in, int64(len(backupMagic))))
-	if err != nil {
-		return s, err
-	}
-	if string(magic) != backupMagic {
-		return s, damaged("this is no backup: it does not begin with %q", backupMagic)
-	}
-	if err := binary.Read(in, binary.BigEndian, &s.Head); err != nil {
+	if s.Head, err = readBackupHeader(in); err != nil {
 		return s, err
 	}
 	for {

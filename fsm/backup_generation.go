@@ -109,13 +109,18 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 
 // keepOnlyKey treats all nodes but one as removed at the given index, because they may have been stolen.
 func (st *state) keepOnlyKey(key string, index uint64) {
-	removed := slices.Clone(st.removedKeys)
-	for _, s := range st.servers() {
-		removed = append(removed, string(s.ID))
-	}
-	removed = slices.DeleteFunc(removed, func(other string) bool { return other == key })
+	removed := slices.DeleteFunc(st.allKeys(), func(other string) bool { return other == key })
 	st.joinMeta = joinMeta{removedKeys: removed, exposedAt: index}
 	st.nodesChanged = index
+}
+
+// allKeys returns the IDs of the keys of all former and present nodes, in a new slice.
+func (st *state) allKeys() []string {
+	keys := slices.Clone(st.removedKeys)
+	for _, s := range st.servers() {
+		keys = append(keys, string(s.ID))
+	}
+	return keys
 }
 
 // revokeTokens deletes all tokens and webhooks, and the devices registered with those tokens. It

@@ -20,23 +20,22 @@ import (
 type BackupSet []string
 
 // walk verifies the backup files, and then calls visit with each record of the newest state, in
-// the same order as walkFile.
-func (c BackupSet) walk(visit recordVisitor) error {
-	var newest BackupSummary
+// the same order as walkFile. It returns the summary of the newest backup.
+func (c BackupSet) walk(visit recordVisitor) (newest BackupSummary, err error) {
 	var heads []backupHeader
 	sums := make(map[backupSum]bool)
 	chunks := make(map[chunkID]*io.SectionReader)
 	for _, path := range c {
 		f, err := os.Open(path)
 		if err != nil {
-			return err
+			return newest, err
 		}
 		defer f.Close()
 		s, err := readBackup(f, func(c chunkHeader, offset int64) {
 			chunks[c.ID] = io.NewSectionReader(f, offset, int64(c.Size))
 		})
 		if err != nil {
-			return fmt.Errorf("%s: %w", path, err)
+			return newest, fmt.Errorf("%s: %w", path, err)
 		}
 		heads = append(heads, s.Head)
 		sums[s.Sum] = true
@@ -45,20 +44,20 @@ func (c BackupSet) walk(visit recordVisitor) error {
 		}
 	}
 	if err := c.checkBases(heads, sums); err != nil {
-		return err
+		return newest, err
 	}
 	if newest.Head.Version > Version {
-		return TooOld(newest.Head.Version)
+		return newest, TooOld(newest.Head.Version)
 	}
 	for _, id := range newest.chunkIDs() {
 		if chunks[id] == nil {
-			return damaged("no backup has chunk %x", id)
+			return newest, damaged("no backup has chunk %x", id)
 		}
 		if err := walkChunk(chunks[id], visit); err != nil {
-			return err
+			return newest, err
 		}
 	}
-	return nil
+	return newest, nil
 }
 
 // checkBases checks that the set has the base of every incremental backup, and only one full
@@ -70,8 +69,7 @@ func (c BackupSet) checkBases(heads []backupHeader, sums map[backupSum]bool) err
 		case sums[h.Base]:
 		case h.Base != backupSum{}:
 			return fmt.Errorf("%s is an incremental backup, and its base is missing (newest entry: %s): "+
-				"name that file too, and all back to the full backup",
-				c[i], time.Unix(0, h.BaseTime).UTC().Format(time.DateTime+" UTC"))
+				"name that file too, and all back to the full backup", c[i], h.formatBaseTime())
 		case full != "":
 			return fmt.Errorf("%s and %s are both full backups: name only one, and its incremental backups", full, c[i])
 		default:
@@ -102,31 +100,89 @@ func walkChunk(chunk *io.SectionReader, visit recordVisitor) error {
 	return nil
 }
 
+// Check verifies the checksums of the backup files, and that together they have the whole state. It
+// returns the summary of the newest one. It is much cheaper than Verify, because it loads no records.
+func (c BackupSet) Check() (BackupSummary, error) {
+	return c.walk(func(bucket, []byte, []byte) error { return nil })
+}
+
+// FindBackupSet returns the backup in path and all that it is based on, the full one first. It looks
+// for them in the same directory, under any name. It reads only the first and last bytes of files, so
+// it does not detect all damage.
+func FindBackupSet(path string) (BackupSet, error) {
+	s, err := PeekBackup(path)
+	if err != nil {
+		return nil, err
+	}
+	dir := filepath.Dir(path)
+	unread, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	type candidate struct {
+		BackupSummary
+		path string
+	}
+	candidates := make(map[backupSum]candidate)
+	set := BackupSet{path}
+	for !s.IsFull() {
+		base, found := candidates[s.Head.Base]
+		switch {
+		case found:
+			delete(candidates, base.Sum) // so that crafted files cannot form a cycle
+			s = base.BackupSummary
+			set = append(set, base.path)
+		case len(unread) == 0:
+			return nil, fmt.Errorf("%s is an incremental backup, and its base (newest entry: %s) is not in %s, or damaged",
+				set[len(set)-1], s.Head.formatBaseTime(), dir)
+		default: // names usually sort by age, so the last ones are the likeliest
+			other := filepath.Join(dir, unread[len(unread)-1].Name())
+			unread = unread[:len(unread)-1]
+			if summary, err := PeekBackup(other); err == nil {
+				candidates[summary.Sum] = candidate{summary, other}
+			}
+		}
+	}
+	slices.Reverse(set)
+	return set, nil
+}
+
+// FilesOfBackup verifies the checksum of one backup file. It returns its summary, and the uploaded
+// files that its messages refer to. For an incremental backup, those that its bases list may be left out.
+func FilesOfBackup(path string) (BackupSummary, []parley.File, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return BackupSummary{}, nil, err
+	}
+	defer f.Close()
+	var chunks []*io.SectionReader
+	s, err := readBackup(f, func(c chunkHeader, offset int64) {
+		chunks = append(chunks, io.NewSectionReader(f, offset, int64(c.Size)))
+	})
+	if err == nil && s.Head.Version > Version {
+		err = TooOld(s.Head.Version)
+	}
+	files := make(fileSet)
+	for i := 0; i < len(chunks) && err == nil; i++ {
+		err = walkChunk(chunks[i], files.add)
+	}
+	if err != nil {
+		return s, nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return s, slices.Collect(maps.Keys(files)), nil
+}
+
 // FilesOfBackups returns the uploaded files that messages in any of these backups refer to. The
 // backups may belong to several sets, but the base of each incremental backup must be among them.
-func FilesOfBackups(paths []string) ([]parley.File, error) {
-	files := make(fileSet)
+func FilesOfBackups(paths []string) (all []parley.File, err error) {
 	sums := map[backupSum]bool{{}: true} // the zero sum is the base of a full backup
 	bases := make(map[backupSum]string)  // each required base, with a file that requires it
 	for _, path := range paths {
-		f, err := os.Open(path)
+		s, files, err := FilesOfBackup(path)
 		if err != nil {
 			return nil, err
 		}
-		var chunks []*io.SectionReader
-		s, err := readBackup(f, func(c chunkHeader, offset int64) {
-			chunks = append(chunks, io.NewSectionReader(f, offset, int64(c.Size)))
-		})
-		for i := 0; i < len(chunks) && err == nil; i++ {
-			err = walkChunk(chunks[i], files.add)
-		}
-		f.Close()
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
-		}
-		if s.Head.Version > Version {
-			return nil, TooOld(s.Head.Version)
-		}
+		all = append(all, files...)
 		sums[s.Sum] = true
 		bases[s.Head.Base] = path
 	}
@@ -136,7 +192,7 @@ func FilesOfBackups(paths []string) ([]parley.File, error) {
 				"name that file too, and all back to the full backup", path)
 		}
 	}
-	return slices.Collect(maps.Keys(files)), nil
+	return all, nil
 }
 
 // BackupInfo describes the state in a backup.
@@ -164,7 +220,7 @@ func (i BackupInfo) Has(name string) bool {
 func (c BackupSet) Verify(found func(parley.Message)) (BackupInfo, error) {
 	v := newVerifier()
 	var last parley.MessageID
-	err := c.walk(func(b bucket, key, value []byte) error {
+	_, err := c.walk(func(b bucket, key, value []byte) error {
 		if err := v.value(b, key, value); err != nil || string(b.name) != string(bucketMail.name) {
 			return err
 		}
@@ -217,7 +273,7 @@ func (c BackupSet) Restore(dir string) (err error) {
 	defer func() { err = errors.Join(err, db.Close()) }()
 	var records []record
 	size := 0
-	err = c.walk(func(b bucket, key, value []byte) (err error) {
+	_, err = c.walk(func(b bucket, key, value []byte) (err error) {
 		records = append(records, record{b, key, value})
 		size += len(key) + len(value)
 		if size >= restoreBytes {

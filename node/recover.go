@@ -168,6 +168,14 @@ func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary,
 	return n.fsm.Backup(w, since, named)
 }
 
+// BackupOrigin describes this node and its cluster, for choosing the base of a backup. It needs a majority.
+func (n *Node) BackupOrigin(ctx context.Context) (fsm.BackupOrigin, error) {
+	if err := n.waitReadIndex(ctx, true); err != nil {
+		return fsm.BackupOrigin{}, err
+	}
+	return n.fsm.BackupOrigin(string(n.server), n.Now()), nil
+}
+
 // checkpointAcknowledged writes a checkpoint that includes every command that any node acknowledged
 // before the call.
 func (n *Node) checkpointAcknowledged(ctx context.Context) error {

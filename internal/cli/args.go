@@ -85,6 +85,14 @@ func addBoolFlags(flags *pflag.FlagSet, cmd *cobra.Command) {
 // shell treats an unquoted # as the start of a comment.
 const RoomArg = "the room ('#ops' in quotes)"
 
+// BackupArg describes, in usage errors, the arguments of a command that reads a backup.
+const BackupArg = "the directory or file with the backup"
+
+// BackupArgsHelp explains these arguments in the command's help.
+const BackupArgsHelp = `A directory from 'parley admin backup --dir' stands for its newest backup. To go further back,
+name one file in it. Its bases and the files of messages are found there. For an incremental
+backup from --since, also name all backups that it is based on, in any order.`
+
 // ExactArgs requires exactly one non-empty argument for each name. The names describe the arguments
 // in usage errors.
 func ExactArgs(names ...string) cobra.PositionalArgs {

@@ -10,6 +10,9 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
+	"syscall"
+	"time"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/disk"
@@ -17,6 +20,29 @@ import (
 
 // A backup stores its files in a directory with the same layout as a node's. The functions in this
 // file that take a directory must not be given one that a running node manages.
+
+// extLost ends the name of an empty marker, ID.lost, for a file that could not be backed up because no
+// node had it. The marker distinguishes that from a copy that has disappeared from the backup.
+const extLost = "lost"
+
+func (s *store) isMarkedLost(id parley.FileID) bool {
+	_, err := os.Stat(s.path(id, extLost))
+	return err == nil
+}
+
+func (s *store) markLost(id parley.FileID) error {
+	if err := s.writeAt(s.path(id, extLost), nil, 0); err != nil {
+		return err
+	}
+	return s.flush(s.dir)
+}
+
+func (s *store) unmarkLost(id parley.FileID) error {
+	if err := os.Remove(s.path(id, extLost)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
 
 // content returns a file's metadata, and a reader for its bytes followed by its preview.
 func (s *store) content(f parley.File) (parley.File, io.Reader, error) {
@@ -29,9 +55,10 @@ func (s *store) content(f parley.File) (parley.File, io.Reader, error) {
 
 // Report summarizes how many of the files in a copy or verification were intact.
 type Report struct {
-	Whole   Amount
-	Lost    Amount   // missing or damaged
-	Damaged []string // file names of the damaged ones
+	Whole     Amount
+	Lost      Amount   // missing or damaged
+	KnownLost Amount   // the part of Lost that an earlier [Import] could get from no node
+	Damaged   []string // file names of the damaged ones
 }
 
 // add records the outcome err of reading a file. It returns err if that means neither that the file
@@ -86,7 +113,7 @@ func (r *Replicator) Export(ctx context.Context, w io.Writer, referenced []parle
 			err = lines.Encode(exported{f, true})
 		case err == nil:
 			if err = lines.Encode(exported{found, false}); err == nil {
-				_, err = io.Copy(w, content)
+				err = copyOrPad(w, content)
 			}
 		}
 		if err != nil {
@@ -96,7 +123,25 @@ func (r *Replicator) Export(ctx context.Context, w io.Writer, referenced []parle
 	return nil
 }
 
-// Import stores the files from a stream that [Replicator.Export] has written.
+// copyOrPad copies a file to w. If all its copies turn out to be damaged halfway, zeros take the place
+// of the rest. [Import] then rejects this file by its hash, and still gets the following ones.
+// The hash does not cover the preview, so a file whose damage is only there is saved without a usable one.
+func copyOrPad(w io.Writer, content *io.SectionReader) error {
+	copied, err := io.Copy(w, content)
+	if !errors.Is(err, errLost) {
+		return err
+	}
+	zeros := make([]byte, blockSize)
+	for rest := content.Size() - copied; rest > 0; rest -= blockSize {
+		if _, err := w.Write(zeros[:min(rest, blockSize)]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Import stores the files from a stream that [Replicator.Export] has written. For a file that no node
+// has, it stores a marker.
 func Import(dir string, from io.Reader) (r Report, err error) {
 	s := newStore(dir)
 	in := bufio.NewReaderSize(from, maxJSON)
@@ -110,12 +155,18 @@ func Import(dir string, from io.Reader) (r Report, err error) {
 			err = s.add(e.File, in)
 		}
 		switch {
-		case err != nil:
-			return r, err
-		case e.Lost:
+		case e.Lost, errors.Is(err, disk.ErrDamaged):
 			r.Lost.add(e.File)
-		default:
+			if s.isMarkedLost(e.File.ID) {
+				r.KnownLost.add(e.File)
+			}
+			err = s.markLost(e.File.ID)
+		case err == nil:
 			r.Whole.add(e.File)
+			err = s.unmarkLost(e.File.ID)
+		}
+		if err != nil {
+			return r, err
 		}
 	}
 }
@@ -157,12 +208,9 @@ func Link(dir string, referenced []parley.File, from string) (Report, error) {
 // Verify reads the referenced files in dir in full, and checks their checksums and hashes.
 func Verify(dir string, referenced []parley.File) (r Report, err error) {
 	for _, f := range referenced {
-		_, content, err := newStore(dir).content(f)
-		if err == nil {
-			err = checkHash(f, content, func(r io.Reader) error {
-				_, err := io.Copy(io.Discard, r)
-				return err
-			})
+		err := Extract(io.Discard, dir, f)
+		if errors.Is(err, errLost) && newStore(dir).isMarkedLost(f.ID) {
+			r.KnownLost.add(f)
 		}
 		if err := r.add(f, err); err != nil {
 			return r, err
@@ -171,14 +219,59 @@ func Verify(dir string, referenced []parley.File) (r Report, err error) {
 	return r, nil
 }
 
+// Extract writes the file in dir that has the ID and hash of f to w, as it was sent. If the file is
+// missing or damaged, [IsLost] is true for the error, and w may have received a part of it.
+func Extract(w io.Writer, dir string, f parley.File) error {
+	f, content, err := newStore(dir).content(f)
+	if err != nil {
+		return err
+	}
+	return checkHash(f, content, func(r io.Reader) error {
+		if _, err := io.CopyN(w, r, f.Size); err != nil {
+			return err
+		}
+		_, err := io.Copy(io.Discard, r) // the preview
+		return err
+	})
+}
+
+// IsLost reports whether err means that a file is missing or damaged.
+func IsLost(err error) bool { return errors.Is(err, errLost) || errors.Is(err, disk.ErrDamaged) }
+
+// Scrub reads the files in dir that were not modified before since, and deletes the damaged ones, so
+// that the next [Import] replaces them. It returns how many it has deleted.
+func Scrub(dir string, since time.Time) (deleted int, err error) {
+	s := newStore(dir)
+	if err := s.open(); err != nil {
+		return 0, err
+	}
+	for _, id := range s.list() {
+		f, _ := s.find(id)
+		if info, err := os.Stat(s.pathOf(f)); err != nil || info.ModTime().Before(since) {
+			continue
+		}
+		err := Extract(io.Discard, dir, f)
+		if IsLost(err) || errors.Is(err, syscall.EIO) {
+			deleted++
+			err = s.remove(id)
+		}
+		if err != nil {
+			return deleted, err
+		}
+	}
+	return deleted, nil
+}
+
 // Prune deletes all files from dir except the referenced ones.
 func Prune(dir string, referenced []parley.File) (deleted Amount, err error) {
 	s := newStore(dir)
 	if err := s.open(); err != nil {
 		return deleted, err
 	}
+	needed := make(map[parley.FileID]bool)
 	for _, f := range referenced {
 		delete(s.complete, f.ID)
+		needed[f.ID] = true
 	}
 	for _, id := range s.list() {
 		f, _ := s.find(id)
@@ -188,5 +281,13 @@ func Prune(dir string, referenced []parley.File) (deleted Amount, err error) {
 		}
 		deleted.add(f)
 	}
-	return deleted, nil
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		var id parley.FileID
+		name, isMarker := strings.CutSuffix(e.Name(), "."+extLost)
+		if isMarker && id.UnmarshalText([]byte(name)) == nil && !needed[id] {
+			err = errors.Join(err, s.unmarkLost(id))
+		}
+	}
+	return deleted, err
 }

@@ -44,6 +44,9 @@ func (v *server) nodeActions() map[string]adminAction {
 			version, err := v.node.Upgrade(ctx)
 			return map[string]uint64{"version": version}, err
 		},
+		"backup-origin": func(ctx context.Context, _ AdminArgs) (any, error) {
+			return v.node.BackupOrigin(ctx)
+		},
 		// The client reports that it has stored a backup. The node cannot know that by itself.
 		"backup-done": func(context.Context, AdminArgs) (any, error) {
 			now := time.Now().UTC().Format(time.RFC3339)

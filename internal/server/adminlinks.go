@@ -33,7 +33,7 @@ func (a AdminArgs) lifetime(fallback time.Duration) (time.Duration, error) {
 	if a.Expires == "" {
 		return fallback, nil
 	}
-	d, ok := parseDuration(a.Expires)
+	d, ok := ParseDuration(a.Expires)
 	if !ok {
 		return 0, parley.Errorf(parley.CodeBadRequest, "expires: %.20q is no duration: use one such as 7d or 12h", a.Expires).
 			WithReason(parley.ReasonBadLinkLimits)

@@ -362,8 +362,8 @@ func setPolicy(p *parley.Policy, key, value string) error {
 
 const day = 24 * time.Hour
 
-// parseDuration parses whole days such as 7d, a duration such as 12h, or 0. It refuses negative ones.
-func parseDuration(value string) (d time.Duration, ok bool) {
+// ParseDuration parses whole days such as 7d, a duration such as 12h, or 0. It refuses negative ones.
+func ParseDuration(value string) (d time.Duration, ok bool) {
 	d, err := time.ParseDuration(value)
 	if number, inDays := strings.CutSuffix(value, "d"); inDays {
 		var days uint64
@@ -373,9 +373,9 @@ func parseDuration(value string) (d time.Duration, ok bool) {
 	return d, err == nil && d >= 0
 }
 
-// parseStaleAge parses the policy "stale-reads", as parseDuration does.
+// parseStaleAge parses the policy "stale-reads", as ParseDuration does.
 func parseStaleAge(value string) (time.Duration, error) {
-	age, ok := parseDuration(value)
+	age, ok := ParseDuration(value)
 	if !ok {
 		return 0, parley.Errorf(parley.CodeBadRequest,
 			"%.20q is no age for stale-reads: use one such as 7d or 12h, or 0 for no stale reads", value).

@@ -162,7 +162,7 @@ func TestBackupIsRestoredOnNewMachines(t *testing.T) {
 	if out, err := exec.Command("cp", "-r", lost[1].dir+"/lib/backup", fresh[0].dir+"/lib").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	restore := strings.Replace(s.manual("Restore", "parley restore"), "2026-12-17", "*", 1)
+	restore := s.manual("Restore", "parley restore")
 	printed(t, linkLine, s.setUp(restore, fresh), 0) // Ann is still the administrator
 	s.awaitCertificate(old, fresh, allNodes...)
 	s.wantClosed(fresh)

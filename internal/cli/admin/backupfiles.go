@@ -17,29 +17,26 @@ import (
 
 // receiveWithFiles reads a multipart backup response. It passes the first part, the state, to
 // readState, and stores the files from the second part in dir.
-func (r *adminCmd) receiveWithFiles(answer io.Reader, boundary, dir string, readState func(io.Reader) error) error {
+func receiveWithFiles(answer io.Reader, boundary, dir string, readState func(io.Reader) error) (files.Report, error) {
 	parts := multipart.NewReader(answer, boundary)
 	state, err := parts.NextPart()
 	if err == nil {
 		err = readState(state)
 	}
 	if err != nil {
-		return err
+		return files.Report{}, err
 	}
 	rest, err := parts.NextPart()
 	if err != nil {
-		return err
+		return files.Report{}, err
 	}
-	report, err := files.Import(dir, rest)
-	if report.Lost.Files > 0 {
-		fmt.Fprintf(r.Stderr, "warning: the backup lacks %v that no node has\n", report.Lost)
-	}
-	return err
+	return files.Import(dir, rest)
 }
 
 // verifyFiles checks that dir has intact copies of the files that a backup refers to, and returns a
-// summary line. If dir is "", the line says that they were not checked.
-func verifyFiles(dir string, named []parley.File) (line string, err error) {
+// summary line. If dir is "", the line says that they were not checked. Files that the cluster had lost
+// before the backup cause only a warning, because no backup can have them.
+func verifyFiles(warnings io.Writer, dir string, named []parley.File) (line string, err error) {
 	switch {
 	case dir == "" && len(named) == 0:
 		return "", nil
@@ -53,8 +50,10 @@ func verifyFiles(dir string, named []parley.File) (line string, err error) {
 	case len(r.Damaged) > 0:
 		err = fmt.Errorf("missing or damaged in %s: %v; make a new backup after you have deleted %s",
 			dir, r.Lost, strings.Join(r.Damaged, " "))
-	case r.Lost.Files > 0:
+	case r.Lost.Files > r.KnownLost.Files:
 		err = fmt.Errorf("missing in %s: %v; 'parley restore' can use the rest", dir, r.Lost)
+	case r.Lost.Files > 0:
+		fmt.Fprintf(warnings, "warning: the backup lacks %v that no node had\n", r.Lost)
 	}
 	return fmt.Sprintf("complete: %v\n", r.Whole), err
 }
@@ -64,8 +63,9 @@ func newPruneCmd(a *cli.App) *cobra.Command {
 		Use:   "prune DIR FILE...",
 		Short: "Delete the files that none of these backups needs",
 		Long: `Prune deletes from the directory of 'parley admin backup --files' all that none of the given
-backups names. Give every backup that you keep. Do not prune while a backup is made.`,
-		Example: "  parley backup prune /backup/files /backup/*.parley",
+backups names. Give every backup that you keep. Do not prune while a backup is made.
+'parley admin backup --dir' does not need this command.`,
+		Example: "  parley backup prune files *.parley",
 		Args:    cli.MinArgs("the directory with the files", "the file with a backup"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if _, err := os.Stat(args[0]); err != nil {

@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley"
-	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/backupdir"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/transcript"
@@ -24,6 +25,11 @@ but as much memory as a node.
 --room exports a room. --user exports what a user has written anywhere, and the direct
 messages to the user. With both, it exports what the user has written in the room.
 
+--files writes the files of these messages to a new directory, as they were sent. Each becomes
+ID/NAME there; the output has both. If one is missing, the exit status is 1.
+
+` + cli.BackupArgsHelp + `
+
 A time is ` + transcript.TimeExamples + `.
 Without Z, it is local time. A day in --until is included. The output has times in UTC.`
 
@@ -31,18 +37,21 @@ Without Z, it is local time. A day in --until is included. The output has times 
 type exportCmd struct {
 	*cli.App
 	room, user, since, until, format string
+
+	files     string // where to write the files of messages; "" for nowhere
+	filesFrom string // where the backup has them
 }
 
 func newExportCmd(a *cli.App) *cobra.Command {
 	e := &exportCmd{App: a}
 	cmd := &cobra.Command{
-		Use:   "export FILE...",
+		Use:   "export DIR | FILE...",
 		Short: "Print the messages of a room or a user from a backup",
 		Long:  exportHelp,
-		Example: `  parley backup export night.parley --room '#ops' --since 2026-11-01 --until 2026-11-30
-  parley backup export night.parley --user carl --format json`,
-		Args: cli.MinArgs("the file with the backup"),
-		RunE: func(_ *cobra.Command, files []string) error { return e.run(files) },
+		Example: `  parley backup export /backup --room '#ops' --since 2026-11-01 --until 2026-11-30
+  parley backup export night.parley --user carl --format json --files carl`,
+		Args: cli.MinArgs(cli.BackupArg),
+		RunE: func(_ *cobra.Command, args []string) error { return e.run(args) },
 	}
 	f := cmd.Flags()
 	f.StringVar(&e.room, "room", "", "`name` of the room")
@@ -51,12 +60,15 @@ func newExportCmd(a *cli.App) *cobra.Command {
 	f.StringVar(&e.until, "until", "", "only messages up to this `time`")
 	f.StringVar(&e.format, "format", "markdown",
 		"`format` of the output: markdown, or json with one message in each line")
+	f.StringVar(&e.files, "files", "", "write the files of the messages to this new `directory`")
+	f.StringVar(&e.filesFrom, "files-from", "", "`directory` with the backup's files (default: files, beside the backup)")
+	f.Lookup("files").Annotations = map[string][]string{cli.CommandLineOnly: nil} // other commands read from it
 	// An administrator's own PARLEY_USER must not silently restrict the export to that user.
 	f.Lookup("user").Annotations = map[string][]string{cli.CommandLineOnly: nil}
 	return cmd
 }
 
-func (e *exportCmd) run(files fsm.BackupSet) error {
+func (e *exportCmd) run(args []string) error {
 	period, err := transcript.ParsePeriod(e.since, e.until, time.Now())
 	writers := map[string]func(io.Writer, []parley.Message) error{"markdown": exportMarkdown, "json": exportJSON}
 	write := writers[e.format]
@@ -72,9 +84,18 @@ func (e *exportCmd) run(files fsm.BackupSet) error {
 	case name.IsRoom(e.user):
 		return cli.Usagef("--user: %q is a room: give it as --room", e.user)
 	}
+	if e.files != "" {
+		if err := checkEmpty(e.files); err != nil {
+			return err
+		}
+	}
+	backup, err := backupdir.Select(args)
+	if err != nil {
+		return err
+	}
 	var messages []parley.Message
 	matched := false // a deleted user has no account in the backup, but may have messages
-	info, err := files.Verify(func(m parley.Message) {
+	info, err := backup.Set.Verify(func(m parley.Message) {
 		if !e.matches(m) {
 			return
 		}
@@ -91,13 +112,20 @@ func (e *exportCmd) run(files fsm.BackupSet) error {
 			return fmt.Errorf("the backup has no %s: check the name, or take another backup", wanted)
 		}
 	}
+	attached := attachments(messages)
+	if e.files != "" && e.format == "markdown" { // JSON has the IDs anyway
+		messages = withExportPaths(messages)
+	}
 	out := bufio.NewWriter(e.Stdout)
 	if err := cmp.Or(write(out, messages), out.Flush()); err != nil {
 		return err
 	}
 	fmt.Fprintf(e.Stderr, "exported messages: %d; the newest entry of the backup is from %s\n",
 		len(messages), info.Time.Format(time.DateTime+" UTC"))
-	return nil
+	if e.files == "" {
+		return nil
+	}
+	return e.exportFiles(attached, cmp.Or(e.filesFrom, backup.Files, backupdir.FilesDir(filepath.Dir(args[0]))))
 }
 
 func (e *exportCmd) matches(m parley.Message) bool {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/internal/backupdir"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/node"
@@ -41,13 +42,14 @@ func newRecoverCmd(a *cli.App) *cobra.Command {
 
 const restoreHelp = `Restore begins a new cluster with a backup from 'parley admin backup':
 
-  parley restore backup.parley
+  parley restore /backup
 
 First stop all nodes for good. Everything that the cluster has stored after the backup is
 lost. Then go on as after 'parley recover': with 'parley init', which keeps the data.
 
-An incremental backup needs all backups that it is based on, back to the full one. Name them in
-any order. Passwords, tokens and invitations are those of the newest one.
+` + cli.BackupArgsHelp + `
+
+Passwords, tokens and invitations are those of the backup.
 
 On a terminal, the command asks before it changes anything. If the data directory has
 data, it stays there until you delete it.`
@@ -55,12 +57,22 @@ data, it stays there until you delete it.`
 func newRestoreCmd(a *cli.App) *cobra.Command {
 	var cfg node.RecoverConfig
 	cmd := &cobra.Command{
-		Use:   "restore FILE...",
+		Use:   "restore DIR | FILE...",
 		Short: "Begin a new cluster with a backup",
 		Long:  restoreHelp,
-		Args:  cli.MinArgs("the file with the backup"),
+		Args:  cli.MinArgs(cli.BackupArg),
 		RunE: func(_ *cobra.Command, args []string) error {
-			cfg.Backup = args
+			backup, err := backupdir.Select(args)
+			if err != nil {
+				return err
+			}
+			if backup.Dir != "" {
+				fmt.Fprintf(a.Stderr, "The newest backup is %s.\n", cli.Escape(backup.Set[len(backup.Set)-1]))
+			}
+			if _, err := os.Stat(backup.Files); err == nil && cfg.Files == "" {
+				cfg.Files = backup.Files
+			}
+			cfg.Backup = backup.Set
 			return recoverCluster(a, "restore", cfg)
 		},
 	}

@@ -34,6 +34,7 @@ func TestSetupFailures(t *testing.T) {
 var manualBlocks = map[string]string{
 	"init": "parley init", "join": "parley join", "restart": "systemctl restart", "replace": "parley member remove",
 	"move-data": "mv -T /var/lib/parley", "restore": "parley restore", "recover": "parley recover",
+	"backup": "parley admin backup",
 }
 
 // runOnMachines runs a script of testdata/machines. It reaches the hosts host1 to host4 with "ssh". Each has its
@@ -67,7 +68,7 @@ func runOnMachines(t *testing.T, script string) {
 		if i < 0 {
 			t.Fatalf("the manual has no block with %q", text)
 		}
-		write("manual/"+name, "#!/bin/bash -e\n"+strings.NewReplacer("TOKEN", `"$1"`, "/backup/", "backup/").Replace(blocks[i].text))
+		write("manual/"+name, "#!/bin/bash -e\n"+strings.NewReplacer("TOKEN", `"$1"`, "/backup", "backup").Replace(blocks[i].text))
 	}
 	env := []string{"PATH=" + dir + "/bin:" + os.Getenv("PATH"), "PARLEY_ACME=none", "PARLEY_HEARTBEAT_TIMEOUT=3s", longTimeoutEnv}
 	for _, host := range hosts {

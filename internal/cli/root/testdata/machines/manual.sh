@@ -43,8 +43,8 @@ run 0 ssh host1 manual/replace
 run 0 ssh host3 manual/join "$(token n3)"
 eventually has_voters host1 3
 
-mkdir backup
-run 0 ssh host1 parley admin backup backup/2026-12-17.parley --files backup/files
+run 0 ssh host1 manual/backup
+run 0 ssh host2 manual/backup
 
 # Only n2 is left, and the cluster grows again from it.
 ssh host1 systemctl stop parley
