@@ -3,6 +3,7 @@ package parley
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
@@ -47,6 +48,18 @@ func NewFileID(now time.Time) (id FileID) {
 	rand.Read(id[6:]) //nolint:errcheck // never fails
 	return id
 }
+
+// NewFileAlias returns the alias for an upload that a user will know by a name of the user's choice. A
+// [Send] can have the alias in place of the ID. That serves Slack's API, in which a file gets its name
+// before it is uploaded. An alias has the time 0, so it never equals an ID.
+func NewFileAlias(user, name string) (alias FileID) {
+	sum := sha256.Sum256([]byte(user + "\x00" + name))
+	copy(alias[6:], sum[:])
+	return alias
+}
+
+// IsAlias reports whether id comes from [NewFileAlias].
+func (id FileID) IsAlias() bool { return id != FileID{} && id.Time().UnixMilli() == 0 }
 
 // Time returns when the upload began.
 func (id FileID) Time() time.Time { return time.UnixMilli(int64(binary.BigEndian.Uint64(id[:]) >> 16)) }
@@ -145,6 +158,7 @@ type Upload struct {
 	Body    io.Reader
 	Size    int64  // length of Body, so that an oversized file is refused early; 0: unknown
 	Preview []byte // an optional thumbnail of at most MaxPreview bytes
+	Alias   FileID // optional, from [NewFileAlias]; a node forgets it when it restarts
 
 	// The [Service] of a login sets these.
 	By      string // the user who will send the message

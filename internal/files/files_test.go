@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
 )
 
 // attach uploads a file and sends it to #ops.
@@ -283,4 +284,32 @@ func TestCleanName(t *testing.T) {
 			t.Errorf("%q becomes %q, want %q", name, got, want)
 		}
 	}
+}
+
+func TestAnAliasStandsForTheNewestUpload(t *testing.T) {
+	t.Parallel()
+	inWorld(t, 3, func(w *world) {
+		alias := parley.NewFileAlias("ann", "F1")
+		count := func(id parley.FileID) *fsm.ReplicatedFile {
+			f, err := w.servers[2].replicator.Count(w.t.Context(), id)
+			w.must(err)
+			return f
+		}
+		for size := range 2 {
+			u := ofAnn(size)
+			u.Alias = alias
+			f, err := w.try(w.servers[0], u, w.servers[2])
+			w.must(err)
+			if got := count(alias); got == nil || got.File != f {
+				w.fail("the alias stands for %v, want %v", got, f)
+			}
+			w.now = w.now.Add(time.Second)
+		}
+		w.upload(w.servers[0])
+		for _, id := range []parley.FileID{parley.NewFileAlias("bob", "F1"), {}} {
+			if got := count(id); got != nil {
+				w.fail("%v stands for %v", id, got)
+			}
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package files
 
 import (
+	"bytes"
 	"sync"
 	"time"
 
@@ -28,6 +29,7 @@ type pending struct {
 type pendingUpload struct {
 	owner   parley.Incarnation
 	address string
+	alias   parley.FileID
 	bytes   int64 // received so far, rather than announced
 	touched time.Time
 	syncing errgroup.Group // fsync of the previous part; only the writer uses it
@@ -53,12 +55,12 @@ func newPending(state *fsm.FSM) *pending {
 }
 
 // begin gives the caller the exclusive right to write to an upload from offset at, until it calls end.
-func (p *pending) begin(f parley.File, address string, at int64) (*pendingUpload, error) {
+func (p *pending) begin(f parley.File, alias parley.FileID, address string, at int64) (*pendingUpload, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	u := p.uploads[f.ID]
 	if u == nil && at == 0 {
-		u = &pendingUpload{owner: f.Owner, address: address}
+		u = &pendingUpload{owner: f.Owner, address: address, alias: alias}
 		p.uploads[f.ID] = u
 	}
 	if u == nil || u.writing || u.complete || at > u.bytes {
@@ -139,6 +141,22 @@ func (p *pending) recount() {
 	// The files of deleted messages come back without passing a quota, so they could crowd out all new
 	// uploads. They are charged to the unused space for referenced files first.
 	p.all -= min(redacted, p.state.FreeForFiles())
+}
+
+// resolve returns the ID of the newest complete upload with this alias. Anything else is returned as it is.
+func (p *pending) resolve(alias parley.FileID) parley.FileID {
+	if !alias.IsAlias() {
+		return alias
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	newest := alias
+	for id, u := range p.uploads {
+		if u.alias == alias && u.complete && bytes.Compare(id[:], newest[:]) > 0 {
+			newest = id
+		}
+	}
+	return newest
 }
 
 // isArriving reports whether an upload is incomplete, and receives a part or has recently done so.

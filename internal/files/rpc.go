@@ -22,6 +22,7 @@ type call struct {
 	Method string        `json:"method"`
 	Server raft.ServerID `json:"server"` // the intended server; a node that has lost its data keeps its name, but not its ID
 	File   parley.File   `json:"file,omitzero"`
+	Alias  parley.FileID `json:"alias,omitzero"` // of the upload
 
 	At      int64  `json:"at,omitempty"`
 	Bytes   int64  `json:"bytes,omitempty"`
@@ -31,7 +32,7 @@ type call struct {
 const (
 	callPut      = "put"      // stores a part of an upload, in the on-disk format; the last part has the hash
 	callDrop     = "drop"     // deletes the parts of a failed upload
-	callDescribe = "describe" // returns the parley.File
+	callDescribe = "describe" // returns the parley.File with this ID or alias
 	callHas      = "has"      // takes file IDs, and returns a byte for each: 1 if the node has it
 	callRead     = "read"     // returns blocks of a file
 )
@@ -66,7 +67,7 @@ func (r *Replicator) handle(c call, body io.Reader) ([]byte, error) {
 		r.drop(c.File.ID)
 		return nil, nil
 	case callDescribe:
-		f, err := r.describeLocal(c.File.ID)
+		f, err := r.describeLocal(r.pending.resolve(c.File.ID))
 		if err != nil {
 			return nil, err
 		}

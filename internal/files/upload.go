@@ -163,7 +163,7 @@ func noMajority(sent []answer[int64]) error {
 func (u *upload) receive() (f parley.File, err error) {
 	r := u.replicator
 	f = parley.File{ID: u.id, Owner: u.owner}
-	if u.pending, err = r.pending.begin(f, u.from.Address, 0); err != nil {
+	if u.pending, err = r.pending.begin(f, u.from.Alias, u.from.Address, 0); err != nil {
 		return f, err
 	}
 	defer func() { r.pending.end(u.pending, err == nil) }()
@@ -251,7 +251,7 @@ func (u *upload) send(ctx context.Context, to raft.Server) (at int64, err error)
 			}
 			continue
 		}
-		c := call{Method: callPut, File: f, At: at, Bytes: min(stored-at, partSize), Address: u.from.Address}
+		c := call{Method: callPut, File: f, At: at, Bytes: min(stored-at, partSize), Address: u.from.Address, Alias: u.from.Alias}
 		if at += c.Bytes; at < stored {
 			c.File = parley.File{ID: f.ID, Owner: f.Owner}
 		}
@@ -308,7 +308,7 @@ func (r *Replicator) put(c call, body io.Reader) (err error) {
 	if now := r.cfg.Now(); id.Expired(now) || id.Time().After(now.Add(time.Minute)) { // with such an ID, it might never be deleted
 		return parley.Errorf(parley.CodeNoQuorum, "the upload is from %v, but the cluster's time is %v", id.Time().UTC(), now.UTC())
 	}
-	u, err := r.pending.begin(c.File, c.Address, c.At)
+	u, err := r.pending.begin(c.File, c.Alias, c.Address, c.At)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func votersOf(servers []raft.Server) []raft.Server {
 func majority(voters []raft.Server) int { return len(voters)/2 + 1 }
 
 // Count checks whether a majority of the voters has the same file for an upload, and returns nil if not.
-// The leader calls it before it proposes a message with that file.
+// The leader calls it before it proposes a message with that file. id can be an alias.
 //
 // It fails if no majority answers, because uploading again would not help then. Otherwise a silent voter
 // counts as not having the file: it may never return, and only a new upload gets the file to the others.
