@@ -281,6 +281,7 @@ func foldsText() map[string]string {
 		"transport/irc/history.go":              "commands",
 		"transport/irc/login.go":                "SASL mechanisms",
 		"transport/rpc/login.go":                "HTTP schemes",
+		"transport/web/internal/post/fields.go": "names of JSON fields",
 		"transport/web/internal/post/paging.go": "priorities and severities",
 		"transport/web/guard.go":                "domain names",
 		"internal/auth/password.go":             "passwords",

@@ -71,6 +71,8 @@ func TestFiles(t *testing.T) {
 		return err
 	})
 
+	testFilesOfBots(t, c.Nodes(), own, hook.Login, token(parley.ScopeSend, "").Login)
+
 	// IRC clients get files as links, and attach an upload by sending its link.
 	nc, err := net.Dial("tcp", n.IRC)
 	if err != nil {

@@ -151,17 +151,19 @@ func encode(m proto.Message) ([]byte, error) {
 
 // callError is the JSON form of a gRPC status.
 type callError struct {
-	status  int           // the HTTP status
+	status int // the HTTP status
+
+	// For webhook senders and bots that were written for Slack. Error must precede Message: the ZFS Event
+	// Daemon ignores the status, and searches the answer for these two names in this order.
+	OK    *bool  `json:"ok,omitempty"`
+	Error string `json:"error,omitempty"`
+
 	Code    string        `json:"code"`             // the gRPC code, as the Connect protocol spells it
 	Class   string        `json:"class,omitempty"`  // the name of the parley.Code
 	Reason  parley.Reason `json:"reason,omitempty"` // the exact cause
 	Message string        `json:"message,omitempty"`
 	Applied string        `json:"applied,omitempty"` // whether a failed command has taken effect: "no" or "unknown"
-
-	// Fields for webhook senders and bots that were written for Slack.
-	OK     *bool  `json:"ok,omitempty"`
-	Error  string `json:"error,omitempty"`
-	Detail string `json:"detail,omitempty"` // replaces Message for bots, whose libraries expect "message" to be an object
+	Detail  string        `json:"detail,omitempty"`  // replaces Message for bots, whose libraries expect "message" to be an object
 }
 
 func (e callError) retryable() bool {

@@ -71,7 +71,13 @@ func (g *Gateway) guard(next http.Handler) http.Handler {
 // its Host header, because a foreign site has no token.
 func needsToken(r *http.Request) bool {
 	path := r.URL.EscapedPath()
-	return r.Method == http.MethodPost && (strings.HasPrefix(path, "/hooks/") || strings.HasPrefix(path, "/api/"))
+	switch r.Method {
+	case http.MethodPost, http.MethodPut:
+		return strings.HasPrefix(path, "/hooks/") || strings.HasPrefix(path, "/api/")
+	case http.MethodGet:
+		return path == "/api/"+methodGetUploadURL
+	}
+	return false
 }
 
 // sites returns the origins that serve the web client, such as https://n1.example.org:3000. The first

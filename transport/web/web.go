@@ -89,10 +89,15 @@ func New(cfg Config) *Gateway {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /parley.v1.ChatService/{method}", g.serveCall)
 	mux.HandleFunc("GET /watch", g.serveWatch)
-	mux.HandleFunc("POST /hooks/{token}", g.serveHook)
-	mux.HandleFunc("POST /hooks/{token}/", g.serveHook) // some senders add a path
+	for _, method := range []string{"POST", "PUT"} {
+		mux.HandleFunc(method+" /hooks/{token}", g.serveHook)
+		mux.HandleFunc(method+" /hooks/{token}/", g.serveHook) // some senders add a path
+		mux.HandleFunc(method+" /hooks/{$}", g.serveHook)      // to refuse it in a form that senders notice
+	}
 	mux.HandleFunc("POST "+confirmPath+"{secret}", g.serveConfirm)
 	mux.HandleFunc("POST /api/{method}", g.serveBot)
+	mux.HandleFunc("GET /api/"+methodGetUploadURL, g.serveBot)
+	mux.HandleFunc("POST "+botUploadPath+"{file}", g.serveBotUpload)
 	mux.HandleFunc("POST /files", g.withFiles(uploadMemory, g.upload))
 	mux.HandleFunc("GET /files/{conversation}/{message}", g.withFiles(downloadMemory, g.download))
 	if cfg.Kill != nil {

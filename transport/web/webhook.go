@@ -2,16 +2,20 @@ package web
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -43,16 +47,20 @@ type postRequest struct {
 	sum   [sha256.Size]byte // the hash of the body
 	held  int64             // bytes reserved in Config.Memory
 
-	warning string // why the message could not page, or ""
+	warning     string // why the message could not page, or why a file is missing; or ""
+	editRefused bool   // the cluster has refused a chat.update
 }
 
-// serveHook posts a message to the webhook's room. It accepts the format of Slack's incoming webhooks,
-// Alertmanager's own, and plain text.
+// serveHook posts a message to the webhook's room. It accepts whatever package post can show.
 func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
 	p := &postRequest{g: g, w: w, r: r}
 	defer p.release()
 	if err := p.hook(); err != nil {
 		g.refuse(w, toSlackError(err))
+		return
+	}
+	if p.post.ForNtfy || strings.HasSuffix(r.URL.Path, "/message") { // the clients of ntfy and Gotify expect JSON
+		p.answer(make(map[string]any))
 		return
 	}
 	g.limitWrite(w)
@@ -63,7 +71,23 @@ func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
 	io.WriteString(w, answer) //nolint:errcheck // the client has gone
 }
 
+// answer reports success as a JSON object with these fields.
+func (p *postRequest) answer(fields map[string]any) {
+	fields["ok"] = true
+	if p.warning != "" {
+		fields["warning"] = p.warning
+	}
+	p.g.limitWrite(p.w)
+	p.w.Header().Set("Content-Type", "application/json")
+	json.NewEncoder(p.w).Encode(fields) //nolint:errcheck // the client has gone
+}
+
+func (p *postRequest) isHook() bool { return strings.HasPrefix(p.r.URL.Path, "/hooks/") }
+
 func (p *postRequest) hook() error {
+	if p.r.PathValue("token") == "" {
+		return refusal(parley.CodeUnauthenticated, parley.ReasonLoginRequired, "the token is missing: post to /hooks/TOKEN")
+	}
 	if err := p.login(p.r.PathValue("token")); err != nil {
 		return err
 	}
@@ -74,7 +98,7 @@ func (p *postRequest) hook() error {
 	if err := p.read(maxPost); err != nil {
 		return err
 	}
-	_, err := p.send(p.id.Room, parley.KindNotice, p.post.Thread)
+	_, err := p.sendWithFiles(p.id.Room)
 	return err
 }
 
@@ -117,6 +141,10 @@ func (p *postRequest) read(limit int64) error {
 		return refusal(parley.CodeBadRequest, "", "cannot read the request: %v", err)
 	}
 
+	if len(body) == 0 && !p.isHook() { // Slack's API also takes its arguments in the URL
+		body = []byte(p.r.URL.RawQuery)
+	}
+
 	// Log in before parsing, so that anonymous clients cannot keep the parser busy.
 	if p.token == "" {
 		if err := p.login(post.Token(body, p.r.Header.Get("Content-Type"))); err != nil {
@@ -132,13 +160,17 @@ func (p *postRequest) read(limit int64) error {
 	}
 	defer parser.Release(p.address(), 1)
 	p.sum = sha256.Sum256(body)
-	p.post, err = post.Parse(body, post.Options{
+	options := post.Options{
 		ContentType: p.r.Header.Get("Content-Type"),
 		MaxText:     p.g.cfg.MaxBody,
-		PlainText:   strings.HasPrefix(p.r.URL.Path, "/hooks/"),
+		Webhook:     p.isHook(),
+		Token:       p.token,
 		Paging:      post.ParsePaging(p.r.URL.Query(), p.r.Header),
-	})
-	if err != nil {
+	}
+	if p.isHook() {
+		options.Parameters = post.ParseParameters(p.r.URL.Query(), p.r.Header)
+	}
+	if p.post, err = post.Parse(body, options); err != nil {
 		return refusal(parley.CodeBadRequest, "", "%v", err)
 	}
 	return nil
@@ -174,16 +206,11 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 	if p.post.Text == "" {
 		return "", refusal(parley.CodeBadText, parley.ReasonEmptyPost, "the message has no text, title, field or image")
 	}
-	attributes := map[string]string{
-		parley.AttrName:   cmp.Or(p.post.Name, p.id.Label, "bot"),
-		parley.AttrAlert:  p.post.Alert,
-		parley.AttrAlerts: parley.FormatAlerts(p.post.Alerts),
-	}
+	attributes := p.attributes(re)
+	attributes[parley.AttrAlert] = p.post.Alert
+	attributes[parley.AttrAlerts] = parley.FormatAlerts(p.post.Alerts)
 	if p.post.Urgent && kind != parley.KindEdit {
 		attributes[parley.AttrUrgent] = "true"
-	}
-	if _, err := parley.ParseMessageID(re); err == nil { // with an invalid ID, it is sent as an ordinary message
-		attributes[parley.AttrRe] = re
 	}
 	switch {
 	case p.post.Group != "":
@@ -194,54 +221,104 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 		// senders repeat a text on purpose.
 		attributes[parley.AttrKey] = hex.EncodeToString(p.sum[:8])
 	}
-	// Some senders disconnect without waiting for the response. That must not cancel the message.
-	ctx := withAuthorization(context.WithoutCancel(p.r.Context()), []string{"Bearer " + p.token})
 	request := &parleyv1.SendRequest{To: to, Body: p.post.Text, Kind: kind, Attributes: attributes}
 	if p.post.Whole != "" && kind != parley.KindEdit {
-		attributes[parley.AttrFile] = p.upload(ctx)
+		// The alert must not wait long for its full text, and is sent without it if the upload fails.
+		attributes[parley.AttrFile], _ = p.upload("message.txt", strings.NewReader(p.post.Whole), p.g.cfg.RequestTimeout/2)
 	}
-	id, err = p.invoke(ctx, request)
+	id, err = p.invoke(request)
 	class := toError(err).Class
 	fileRefused := class == parley.CodeUploadAgain.Name() || class == parley.CodeMailboxFull.Name()
 	if attributes[parley.AttrFile] != "" && fileRefused {
 		delete(attributes, parley.AttrFile)
-		return p.invoke(ctx, request)
+		return p.invoke(request)
 	}
 	return id, err
 }
 
-// upload stores the full text of a truncated post as a file, and returns its ID. It returns "" if that
-// fails or takes long, even with progress, because the alert must not wait for it.
-func (p *postRequest) upload(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, p.g.cfg.RequestTimeout/2)
-	defer cancel()
-	f, err := parley.FilesOf(p.svc).Upload(ctx, parley.Upload{Name: "message.txt", Body: strings.NewReader(p.post.Whole)})
-	if err != nil {
-		return ""
+// attributes returns the attributes that all messages of a post have. re is as for send.
+func (p *postRequest) attributes(re string) map[string]string {
+	attributes := map[string]string{parley.AttrName: cmp.Or(p.post.Name, p.id.Label, "bot")}
+	if _, err := parley.ParseMessageID(re); err == nil { // with an invalid ID, it is sent as an ordinary message
+		attributes[parley.AttrRe] = re
 	}
-	return f.ID.String()
+	return attributes
 }
 
-// invoke calls Send. If the message could not page, it also says so in a header of the response.
-func (p *postRequest) invoke(ctx context.Context, request *parleyv1.SendRequest) (id string, err error) {
-	err = p.g.cfg.Calls.Invoke(ctx, "Send", func(_ context.Context, in proto.Message) error {
+// sendWithFiles sends the post as a new message, and returns its ID. Each of its files follows as a reply,
+// so that no alert waits for an upload. If one cannot be stored, the reply says so. The post still
+// succeeds then, because a retry would repeat the message.
+func (p *postRequest) sendWithFiles(to string) (id string, err error) {
+	if id, err = p.send(to, parley.KindNotice, p.post.Thread); err != nil {
+		return "", err
+	}
+	for _, f := range p.post.Files {
+		upload, err := p.upload(f.Name, bytes.NewReader(f.Content), 4*p.g.cfg.RequestTimeout)
+		if err == nil {
+			err = p.sendFile(to, id, "", upload)
+		}
+		if err != nil {
+			warning := fmt.Sprintf("Could not store the file %.80q: %s", f.Name, toError(err).Message)
+			p.warn(warning)
+			if err := p.sendFile(to, id, warning, ""); err != nil {
+				return "", err
+			}
+		}
+	}
+	return id, nil
+}
+
+// sendFile sends a text with the upload that has the ID file. Either can be empty. re is as for send.
+func (p *postRequest) sendFile(to, re, text, file string) error {
+	attributes := p.attributes(re)
+	attributes[parley.AttrFile] = file
+	_, err := p.invoke(&parleyv1.SendRequest{To: to, Body: text, Kind: parley.KindNotice, Attributes: attributes})
+	return err
+}
+
+// context returns the context for the calls of a post. Some senders disconnect without waiting for the
+// response, and that must not cancel the message.
+func (p *postRequest) context() context.Context {
+	return withAuthorization(context.WithoutCancel(p.r.Context()), []string{"Bearer " + p.token})
+}
+
+// upload stores a file, and returns its ID. It gives up after timeout, even with progress.
+func (p *postRequest) upload(name string, content io.Reader, timeout time.Duration) (id string, err error) {
+	ctx, cancel := context.WithTimeout(p.context(), timeout)
+	defer cancel()
+	f, err := parley.FilesOf(p.svc).Upload(ctx, parley.Upload{Name: name, Body: content})
+	if err != nil {
+		return "", rpc.StatusOf(err)
+	}
+	return f.ID.String(), nil
+}
+
+// invoke calls Send, and passes on the warning of a message that could not page.
+func (p *postRequest) invoke(request *parleyv1.SendRequest) (id string, err error) {
+	err = p.g.cfg.Calls.Invoke(p.context(), "Send", func(_ context.Context, in proto.Message) error {
 		proto.Merge(in, request)
 		return nil
 	}, func(out proto.Message) {
 		response := out.(*parleyv1.SendResponse)
-		id, p.warning = response.GetMessageId(), response.GetWarning()
+		id = response.GetMessageId()
+		p.warn(response.GetWarning())
 	})
-	if p.warning != "" {
-		p.w.Header().Set("Parley-Warning", p.warning)
-	}
 	return id, err
+}
+
+// warn puts the first warning that is not empty into the response.
+func (p *postRequest) warn(warning string) {
+	if p.warning == "" && warning != "" {
+		p.warning = warning
+		p.w.Header().Set("Parley-Warning", warning)
+	}
 }
 
 // slackErrors maps the name of a parley.Code to Slack's name for such an error.
 var slackErrors = map[string]string{
 	"UNAUTHENTICATED": "invalid_auth", "PERMISSION_DENIED": "restricted_action", "NO_SUCH_USER": "channel_not_found",
 	"BAD_REQUEST": "invalid_payload", "BAD_TEXT": "no_text", "BODY_TOO_LARGE": "msg_too_long", "MAILBOX_FULL": "ratelimited",
-	"UNSUPPORTED": "unknown_method",
+	"UNSUPPORTED": "unknown_method", "UPLOAD_AGAIN": "file_not_found",
 }
 
 // toSlackError converts a status to an error response in Slack's format. What Slack has no name for gets

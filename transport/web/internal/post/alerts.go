@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -32,7 +33,7 @@ func (w *writer) alerts(m gjson.Result) (alert string) {
 		if url := text(a.Get("generatorURL")); url != "" && count < maxSources {
 			source = link("source", url)
 		}
-		fire.line("• " + row(own, "firing"+formatTime(" since ", a.Get("startsAt")), source))
+		fire.line("• " + row(own, "firing"+formatTime(" since ", a.Get("startsAt")), source, image("", text(a.Get("imageURL")))))
 		count++
 	}
 	alert, state := parley.AlertResolved, "[RESOLVED]"
@@ -45,6 +46,7 @@ func (w *writer) alerts(m gjson.Result) (alert string) {
 	}
 	title := cmp.Or(text(labels.Get("alertname")), text(m.Get("groupLabels.alertname")), text(m.Get("receiver")))
 	w.line(bold(link(state+" "+escape(title), text(m.Get("externalURL")))))
+	w.ownTexts(m)
 	w.line(annotations(notes, nil, "\n"))
 	w.line(formatLabels(labels, map[string]bool{"alertname": true}))
 	w.line(fire.String() + resolved.String())
@@ -52,6 +54,22 @@ func (w *writer) alerts(m gjson.Result) (alert string) {
 		w.line(fmt.Sprintf("• and %d more that the sender has left out, and that may be firing", more))
 	}
 	return alert
+}
+
+// grafanaDefault matches the title and the message that Grafana makes if its user has written none.
+var grafanaDefault = regexp.MustCompile(`^\s*(\[FIRING:\d|\[RESOLVED\]|\*\*(Firing|Resolved)\*\*\s+(Value|Labels):)`)
+
+// ownTexts writes the title and the message that come with a group of alerts, unless they only repeat it.
+func (w *writer) ownTexts(m gjson.Result) {
+	unlessDefault := func(text string) string {
+		if grafanaDefault.MatchString(text) {
+			return ""
+		}
+		return text
+	}
+	shown := make(map[string]bool)
+	w.texts(m, titleFields, shown, unlessDefault)
+	w.texts(m, textFields, shown, unlessDefault)
 }
 
 func isResolved(alert gjson.Result) bool { return alert.Get("status").String() == "resolved" }

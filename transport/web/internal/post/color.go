@@ -2,6 +2,7 @@ package post
 
 import (
 	"encoding/hex"
+	"fmt"
 	"math"
 	"strings"
 
@@ -10,18 +11,28 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// alertOfAttachments returns the value for parley.AttrAlert that the colours of a Slack message's
-// attachments stand for: firing if any is red, and resolved if all are green.
-func alertOfAttachments(m gjson.Result) string {
+// appriseColors maps Apprise's types of notification to Slack's names of colours.
+var appriseColors = map[string]string{"failure": "danger", "success": "good"}
+
+// alertOfColors returns the value for parley.AttrAlert that the colours of a message stand for: firing if
+// any is red, and resolved if all are green.
+func alertOfColors(m gjson.Result) string {
 	seen := make(map[string]bool)
-	note := func(attachment gjson.Result) {
-		if color := attachment.Get("color").Str; color != "" {
+	note := func(color string) {
+		if color != "" {
 			seen[alertOfColor(color)] = true
 		}
 	}
-	note(m) // old senders put the fields of an attachment into the message itself
+	note(appriseColors[m.Get("type").Str])
+	note(m.Get("themeColor").Str) // Teams
+	note(m.Get("color").Str)      // old senders put the fields of an attachment into the message itself
 	for a := range each(m.Get("attachments")) {
-		note(a)
+		note(a.Get("color").Str)
+	}
+	for embed := range values(m.Get("embeds")) { // Discord
+		if color := embed.Get("color"); color.Exists() {
+			note(fmt.Sprintf("%06x", color.Int()))
+		}
 	}
 	switch {
 	case seen[parley.AlertFiring]:

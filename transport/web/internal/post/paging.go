@@ -11,19 +11,15 @@ import (
 
 // Paging says what a request wants to page for. The zero value pages for nothing.
 type Paging struct {
-	priority   bool     // a header marks this very post as urgent
+	priority   bool     // the priority marks this very post as urgent
 	all        bool     // the URL asks to page for any severity
 	severities []string // the URL asks to page for these, in lower case
 }
 
-// ParsePaging reads the parameter "urgent" of a URL, and ntfy's header X-Priority. The parameter is
+// ParsePaging reads the parameter "urgent" of a URL, and ntfy's parameter "priority". The former is
 // empty, a truth value, or a comma-separated list of severities.
 func ParsePaging(query url.Values, header http.Header) Paging {
-	var p Paging
-	switch strings.ToLower(header.Get("X-Priority")) {
-	case "urgent", "max", "5":
-		p.priority = true
-	}
+	p := Paging{priority: isUrgentPriority(parameter(query, header, "priority", "prio", "p"))}
 	for _, value := range query["urgent"] {
 		switch value = strings.ToLower(value); value {
 		case "", "1", "true", "yes":
@@ -35,6 +31,11 @@ func ParsePaging(query url.Values, header http.Header) Paging {
 	}
 	p.severities = p.severities[:min(len(p.severities), maxFields)] // each alert is compared with all of them
 	return p
+}
+
+// isUrgentPriority reports whether a priority is the highest of ntfy.
+func isUrgentPriority(priority string) bool {
+	return slices.Contains([]string{"urgent", "max", "5"}, strings.ToLower(priority))
 }
 
 func isSeparator(r rune) bool { return r == ',' || r == ' ' }

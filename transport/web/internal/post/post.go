@@ -1,21 +1,19 @@
-// Package post parses what webhook senders and bots post, in Slack's formats or in Alertmanager's, and
-// converts it to the text of a message in the syntax of package markup.
+// Package post parses what webhook senders and bots post, and converts it to the text of a message in
+// the syntax of package markup. It knows the formats of Slack, Alertmanager, Discord, Teams and ntfy, and
+// shows any other JSON or form field by field.
 //
-// Most senders never retry a refused post, so parsing is lenient: a value of an unexpected type is used
-// as text if possible, and else ignored.
+// Most senders never retry a refused post, so parsing is lenient: a value of an unexpected type is shown
+// like an unknown field.
 package post
 
 import (
 	"bytes"
 	"cmp"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"mime"
-	"mime/multipart"
 	"slices"
-	"strconv"
 	"strings"
 	"unicode"
 
@@ -31,28 +29,54 @@ type Post struct {
 	Name   string // the sender's display name: one line of at most maxName bytes, or ""
 	Alert  string // the value for parley.AttrAlert, or ""
 	Urgent bool   // the sender asks to page
+	Files  []File // at most MaxFiles
 
 	// Fields of Slack's methods for bots.
 	Channel, Thread, TS string
+	Filename            string
+	Uploads             []Upload // cut after MaxFiles+1
+
 	// LikeSlack is true if the post is JSON or a form in any format but Alertmanager's, so that its
 	// sender may expect exactly the answer that Slack gives.
 	LikeSlack bool
+	// ForNtfy is true if the post names a topic, as ntfy's JSON does.
+	ForNtfy bool
 
 	// Fields that only Alertmanager's format has.
 	Group  string         // the same for all posts about one group of alerts
 	Alerts []parley.Alert // at most parley.MaxAlerts
 }
 
+// File is a file that a post contains.
+type File struct {
+	Name    string
+	Content []byte
+}
+
+// Upload refers to a file that a bot has uploaded before.
+type Upload struct {
+	ID    string `json:"id"`
+	Title string `json:"title"`
+}
+
+// MaxFiles is how many files a post can have. Each becomes a message.
+const MaxFiles = 10
+
 // Options say how a post is read.
 type Options struct {
 	ContentType string
-	MaxText     int  // a text of more bytes is truncated
-	PlainText   bool // a body in none of the known formats is the text itself
+	MaxText     int    // a text of more bytes is truncated
+	Webhook     bool   // plain text and unknown fields are shown; in Slack's API, those fields are options
+	Token       string // the sender's credential, which must not appear in the text
+	Parameters  Parameters
 	Paging      Paging
 }
 
 const (
-	maxName = 80
+	maxName  = 80
+	maxTitle = 1000 // of an Upload
+	// maxFields is how many labels of an alert, or severities of a URL, are compared with others.
+	maxFields = 64
 	// maxAlertText limits the text of a group of alerts, in bytes, so that it fits into one frame
 	// together with parley.AttrAlerts.
 	maxAlertText = 64 << 10
@@ -60,38 +84,89 @@ const (
 	warningSpace = 128
 )
 
-// Parse reads JSON, a form with JSON in its field "payload", or a form with the fields of a message. It
-// detects the format from the body, because many scripts send the wrong Content-Type.
+// Parse reads JSON, a form with JSON in its field "payload", a form with the fields of a message, or
+// plain text. It detects the format from the body, because many scripts send the wrong Content-Type.
 func Parse(body []byte, o Options) (Post, error) {
-	m, plain, err := message(body, o)
+	m, p, err := decode(body, o)
 	if err != nil {
 		return Post{}, err
 	}
-	p := Post{
-		Name:    m.Get("username").String(),
-		Channel: m.Get("channel").String(), Thread: m.Get("thread_ts").String(), TS: m.Get("ts").String(),
+	if p.Files, err = appendEncodedFiles(p.Files, m); err != nil {
+		return Post{}, err
 	}
-	var w writer
+	p.readArguments(m)
+	w := writer{onlyTexts: !o.Webhook}
+	w.beforeBody(o.Parameters)
 	if group := m.Get("groupKey"); group.Exists() && m.Get("alerts").IsArray() {
 		p.Group = m.Get("receiver").String() + "\x00" + group.String()
 		p.Alert = w.alerts(m)
 		p.Alerts = listAlerts(m, o.Paging)
 		p.Urgent = slices.ContainsFunc(p.Alerts, func(a parley.Alert) bool { return a.State == parley.AlertStateUrgent })
+		p.LikeSlack = false
 		o.MaxText = min(o.MaxText, maxAlertText)
 	} else {
 		w.message(m)
-		p.Alert = alertOfAttachments(m)
-		p.Urgent = o.Paging.pagesForMessage(p.Alert)
-		p.LikeSlack = !plain
+		p.Alert = alertOfColors(m)
+		p.ForNtfy = m.Get("topic").Exists()
+		// Gotify has a priority too, but its 5 is the usual one.
+		p.Urgent = o.Paging.pagesForMessage(p.Alert) || p.ForNtfy && isUrgentPriority(text(m.Get("priority")))
+	}
+	w.afterBody(o.Parameters)
+	if len(p.Uploads) > 0 && !o.Webhook {
+		w.line(escape(p.Uploads[0].Title))
+	}
+	if w.Len() == 0 && len(p.Files) > 0 {
+		w.line(escape(p.Files[0].Name))
 	}
 	if p.Urgent {
 		o.MaxText -= min(warningSpace, o.MaxText/4)
 	}
-	p.Text, p.Whole = finish(w.String(), o.MaxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
-	isBlank := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
-	p.Name = strings.Join(strings.FieldsFunc(prefix(p.Name, maxName), isBlank), " ")
+	slack := w.String()
+	if o.Token != "" { // some senders report the URL that they post to
+		slack = strings.ReplaceAll(slack, o.Token, "TOKEN")
+	}
+	p.Text, p.Whole = finish(slack, o.MaxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
 	return p, nil
 }
+
+// readArguments reads the fields that say where a message goes, and in whose name.
+func (p *Post) readArguments(m gjson.Result) {
+	isBlank := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
+	p.Name = strings.Join(strings.FieldsFunc(prefix(m.Get("username").String(), maxName), isBlank), " ")
+	p.Channel = cmp.Or(m.Get("channel").String(), m.Get("channel_id").String(), m.Get("channels").String())
+	p.Thread = m.Get("thread_ts").String()
+	p.TS = m.Get("ts").String()
+	p.Filename = m.Get("filename").String()
+	for f := range each(m.Get("files")) {
+		if len(p.Uploads) > MaxFiles {
+			break
+		}
+		title, _ := finish(escape(text(f.Get("title"))), maxTitle, false)
+		p.Uploads = append(p.Uploads, Upload{ID: f.Get("id").String(), Title: title})
+	}
+}
+
+// appendEncodedFiles appends the files that Apprise puts into the attachments of a message. It fails if
+// there are more than MaxFiles then.
+func appendEncodedFiles(files []File, m gjson.Result) ([]File, error) {
+	for a := range values(m.Get("attachments")) {
+		if !isEncodedFile(a) || len(files) > MaxFiles {
+			continue
+		}
+		name := text(a.Get("filename"))
+		content, err := base64.StdEncoding.DecodeString(a.Get("base64").Str)
+		if err != nil {
+			return nil, fmt.Errorf("the attachment %.80q: %w", name, err)
+		}
+		files = append(files, File{Name: name, Content: content})
+	}
+	if len(files) > MaxFiles {
+		return nil, fmt.Errorf("the post has too many files: limit %d", MaxFiles)
+	}
+	return files, nil
+}
+
+func isEncodedFile(attachment gjson.Result) bool { return attachment.Get("base64").Exists() }
 
 // Token returns the field "token" of a post, or "". It is much cheaper than Parse, so it can run before
 // the sender is authenticated.
@@ -99,57 +174,48 @@ func Token(body []byte, contentType string) string {
 	if body = trim(body); bytes.HasPrefix(body, []byte("{")) {
 		return gjson.GetBytes(body, "token").Str
 	}
-	return form(body, contentType)["token"]
+	f, _ := parseForm(body, contentType) // Parse reports the error
+	return f.get("token")
 }
 
-// message returns the JSON object in a body. For plain text, it makes one, and plain is true.
-func message(body []byte, o Options) (m gjson.Result, plain bool, err error) {
-	if body = trim(body); !bytes.HasPrefix(body, []byte("{")) {
-		fields := form(body, o.ContentType)
-		payload, hasPayload := fields["payload"]
+// decode returns the JSON object in a body. For a form or plain text, it makes one. Of the post, it sets
+// Files and LikeSlack.
+func decode(body []byte, o Options) (m gjson.Result, p Post, err error) {
+	body = trim(body)
+	mayBeText := o.Webhook && bytes.IndexByte(body, 0) < 0
+	object := body
+	if bytes.HasPrefix(body, []byte("{")) {
+		// What begins like JSON and is none is refused, unless the sender calls it something else.
+		mayBeText = mayBeText && o.ContentType != "" && !strings.Contains(o.ContentType, "json")
+	} else {
+		f, err := parseForm(body, o.ContentType)
 		switch {
-		case hasPayload:
-			body = trim([]byte(payload))
-		case o.PlainText && isPlainText(body, o.ContentType, fields):
-			body, plain = object(map[string]string{"text": escape(string(body))}), true
-		case len(fields) > 0:
-			body = object(fields)
-		default:
-			return m, false, errors.New(`this is no JSON object, and no form with one in its field payload: send {"text": "…"}`)
+		case err != nil:
+			return m, p, err
+		case mayBeText && !f.isMessage():
+			return plainText(body), p, nil
+		case !f.isMessage() && (o.Webhook || len(f.fields) == 0):
+			return m, p, errors.New(`this is no JSON object, and no form with one in its field payload: send {"text": "…"}`)
 		}
+		object, p.Files, mayBeText = f.object(), f.files, false
 	}
-	body = repair(body)
-	if err := json.Unmarshal(body, &struct{}{}); err != nil {
-		return m, false, fmt.Errorf("this is no JSON object: %w", err)
+	object = repair(object)
+	switch err := json.Unmarshal(object, &struct{}{}); {
+	case err == nil:
+		p.LikeSlack = true
+		return gjson.ParseBytes(object), p, nil
+	case mayBeText:
+		return plainText(body), p, nil
+	default:
+		return m, p, fmt.Errorf("this is no JSON object: %w", err)
 	}
-	return gjson.ParseBytes(body), plain, nil
 }
 
-// formFields are the fields by which a form is told from a text such as "load=5 is high".
-var formFields = append([]string{"text", "markdown_text", "blocks", "attachments", "title", "token", "channel"}, otherTextFields...)
-
-// isPlainText reports whether a body that is no JSON object is a text for people. fields are the result
-// of reading it as a form.
-func isPlainText(body []byte, contentType string, fields map[string]string) bool {
-	isBinary := bytes.IndexByte(body, 0) >= 0
-	isForm := strings.HasPrefix(contentType, "multipart/") || slices.ContainsFunc(formFields, func(name string) bool {
-		_, found := fields[name]
-		return found
-	})
-	return !isBinary && !isForm
+// plainText returns a message that shows a text as it is.
+func plainText(text []byte) gjson.Result {
+	f := form{fields: []formField{{"text", escape(string(text))}}}
+	return gjson.ParseBytes(repair(f.object()))
 }
-
-// object encodes form fields as sloppy JSON that repair must fix. It avoids json.Marshal, whose
-// escaping can make a text six times as large.
-func object(fields map[string]string) []byte {
-	b := []byte("{")
-	for key, value := range fields {
-		b = fmt.Appendf(b, `"%s":"%s",`, quote(key), quote(value))
-	}
-	return append(b, '}')
-}
-
-var quote = strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace
 
 func trim(b []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\ufeff"))) }
 
@@ -182,54 +248,6 @@ func repair(b []byte) []byte {
 // hasHex reports whether b begins with n hexadecimal digits.
 func hasHex(b []byte, n int) bool {
 	return len(b) >= n && len(bytes.Trim(b[:n], "0123456789abcdefABCDEF")) == 0
-}
-
-// maxFields is how many fields of a form are read.
-const maxFields = 64
-
-// form returns the fields of a form.
-func form(body []byte, contentType string) map[string]string {
-	fields := make(map[string]string)
-	if _, params, _ := mime.ParseMediaType(contentType); params["boundary"] != "" {
-		parts := multipart.NewReader(bytes.NewReader(body), params["boundary"])
-		for part, err := parts.NextPart(); err == nil && len(fields) < maxFields; part, err = parts.NextPart() {
-			value, _ := io.ReadAll(part) // after an error, use what was read
-			fields[part.FormName()] = string(value)
-		}
-		return fields
-	}
-	// The payload may not be URL-encoded at all, as with curl -d 'payload={"text": "R&D"}'.
-	if _, payload, _ := bytes.Cut(body, []byte("payload=")); json.Valid(repair(payload)) {
-		fields["payload"] = string(payload)
-		if !bytes.ContainsRune(payload, ' ') {
-			fields["payload"] = unescape(payload)
-		}
-		return fields
-	}
-	for field := range bytes.SplitSeq(body, []byte("&")) {
-		if key, value, ok := bytes.Cut(field, []byte("=")); ok && len(fields) < maxFields {
-			fields[string(key)] = unescape(value)
-		}
-	}
-	return fields
-}
-
-// unescape is url.QueryUnescape, but keeps a % that starts no escape sequence, as in "95% full".
-func unescape(b []byte) string {
-	var out strings.Builder
-	for i := 0; i < len(b); i++ {
-		switch c := b[i]; {
-		case c == '+':
-			out.WriteByte(' ')
-		case c == '%' && hasHex(b[i+1:], 2):
-			code, _ := strconv.ParseUint(string(b[i+1:i+3]), 16, 8)
-			out.WriteByte(byte(code))
-			i += 2
-		default:
-			out.WriteByte(c)
-		}
-	}
-	return out.String()
 }
 
 // prefix returns at most the first n bytes of a text, without invalid or partial UTF-8 sequences.

@@ -37,7 +37,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		const limit = 300
-		p, _ := Parse(body, Options{MaxText: limit, PlainText: true})
+		p, _ := Parse(body, Options{MaxText: limit, Webhook: true})
 		if a := parley.MakeAttributes(map[string]string{parley.AttrName: p.Name, parley.AttrAlerts: parley.FormatAlerts(p.Alerts)}); len(p.Text) > limit || !utf8.ValidString(p.Text) || !a.Valid() {
 			t.Errorf("%#v", p)
 		}

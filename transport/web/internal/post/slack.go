@@ -12,7 +12,10 @@ import (
 
 // writer collects the lines of a message in Slack's markup. Its methods render the JSON of Block Kit
 // (https://docs.slack.dev/reference/block-kit) and of Slack's legacy attachments.
-type writer struct{ strings.Builder }
+type writer struct {
+	strings.Builder
+	onlyTexts bool // unknown fields are left out
+}
 
 // line adds a line, unless it is empty.
 func (w *writer) line(text string) {
@@ -22,26 +25,44 @@ func (w *writer) line(text string) {
 	}
 }
 
-// otherTextFields hold the text in the formats of other services: ntfy and Gotify, Apprise, and Discord.
-var otherTextFields = []string{"message", "body", "content"}
+// The fields that message and attachment render, for writer.rest.
+var (
+	attachmentScalars = set("pretext author_name author_link title_link fallback image_url thumb_url footer id")
+	attachmentLists   = set("blocks fields actions")
+	messageScalars    = set("pretext author_name author_link title_link fallback image_url thumb_url footer")
+	messageLists      = set("blocks fields actions attachments")
+)
 
+// message writes a whole post. Old senders put the fields of an attachment into the message itself.
 func (w *writer) message(m gjson.Result) {
-	w.withBlocks(cmp.Or(text(m.Get("text")), fromMarkdown(text(m.Get("markdown_text")))), m)
+	if isCard(m) {
+		w.card(m, 0)
+		return
+	}
+	before, shown := w.head(m)
+	summary := flat(m.Get("text"))
+	if shown[summary] {
+		summary = ""
+	}
+	w.withBlocks(summary, m)
+	markdown := flat(m.Get("markdown_text"))
+	if markdown != summary {
+		w.line(fromMarkdown(markdown))
+	}
+	shown[summary], shown[markdown] = true, true
+	w.texts(m, textFields, shown, unchanged)
 	for a := range each(m.Get("attachments")) {
 		w.attachment(a)
 	}
-	hasText := w.Len() > 0
-	if !hasText { // old senders put the fields of an attachment into the message itself
-		w.attachment(m)
-	} else {
-		w.fields(m)
+	w.fields(m)
+	if w.Len() == before {
+		w.line(flat(m.Get("fallback")))
 	}
-	if !hasText {
-		for _, name := range otherTextFields {
-			w.line(text(m.Get(name)))
-		}
-	}
+	w.tail(m, before)
+	w.rest(m, messageScalars, messageLists)
 }
+
+func unchanged(text string) string { return text }
 
 // withBlocks writes the blocks of v. summary is Slack's fallback for clients without blocks. It is
 // written only if the blocks hold mere additions, such as buttons, or if only the summary has a mention.
@@ -61,32 +82,66 @@ func (w *writer) withBlocks(summary string, v gjson.Result) {
 }
 
 func (w *writer) attachment(a gjson.Result) {
-	get := func(key string) string { return text(a.Get(key)) }
-	w.line(get("pretext"))
-	w.line(link(get("author_name"), get("author_link")))
-	before := w.Len()
-	w.line(bold(link(get("title"), get("title_link"))))
-	w.line(text(a))
+	switch {
+	case isEncodedFile(a):
+		return
+	case !a.IsObject() || isCard(a):
+		w.card(a, 0)
+		return
+	}
+	before, shown := w.head(a)
+	w.texts(a, textFields, shown, unchanged)
 	w.fields(a)
 	summary := ""
-	if w.Len() == before && !strings.Contains(w.String()[max(0, before-4096):], get("fallback")) {
-		summary = get("fallback")
+	if fallback := flat(a.Get("fallback")); w.Len() == before && !strings.Contains(w.String()[max(0, before-4096):], fallback) {
+		summary = fallback
 	}
 	w.withBlocks(summary, a)
-	if url := get("image_url"); url != "" || w.Len() == before {
-		w.line(image("", cmp.Or(url, get("thumb_url"))))
-	}
-	w.line(join(a.Get("actions"), " · ", element))
-	w.line(get("footer"))
+	w.tail(a, before)
+	w.rest(a, attachmentScalars, attachmentLists)
 }
+
+// head writes what precedes the text of an attachment. It returns the length of the message before the
+// title, and the titles.
+func (w *writer) head(a gjson.Result) (before int, shown map[string]bool) {
+	w.line(flat(a.Get("pretext")))
+	w.line(link(flat(a.Get("author_name")), flat(a.Get("author_link"))))
+	before = w.Len()
+	title := flat(a.Get("title"))
+	w.line(bold(link(title, flat(a.Get("title_link")))))
+	shown = map[string]bool{title: true}
+	w.texts(a, titleFields, shown, bold)
+	return before, shown
+}
+
+// tail writes what follows the text of an attachment. before is the result of head.
+func (w *writer) tail(a gjson.Result, before int) {
+	if url := flat(a.Get("image_url")); url != "" || w.Len() == before {
+		w.line(image("", cmp.Or(url, flat(a.Get("thumb_url")))))
+	}
+	actions := a.Get("actions")
+	if buttons := join(actions, " · ", element); buttons != "" {
+		w.line(buttons)
+	} else {
+		w.flatten("actions.", actions, 0)
+	}
+	w.line(flat(a.Get("footer")))
+}
+
+// fieldScalars are the parts of a field that fields renders.
+var fieldScalars = set("value")
 
 func (w *writer) fields(a gjson.Result) {
 	for f := range each(a.Get("fields")) {
-		title, value := text(f.Get("title")), cmp.Or(join(f.Get("value"), ", ", text), text(f))
-		if title != "" && value != "" {
-			title = strings.TrimSuffix(title, ":") + ":"
+		if !f.IsObject() {
+			w.card(f, 0)
+			continue
 		}
-		w.line(strings.TrimSpace(bold(title) + " " + value))
+		title := flat(f.Get("title"))
+		w.field(title, flat(f.Get("value")))
+		w.texts(f, titleFields, map[string]bool{title: true}, bold)
+		w.texts(f, textFields, make(map[string]bool), unchanged)
+		w.rest(f, fieldScalars, nil)
 	}
 }
 
@@ -109,13 +164,16 @@ func (w *writer) block(b gjson.Result) (main bool) {
 		w.line(element(b))
 	case "context":
 		w.line(cmp.Or(join(b.Get("elements"), " ", text), join(b.Get("elements"), " ", element))) // images beside text are only icons
-	default: // section, actions, video, and those that Slack will add
+	case "section", "actions", "video":
 		w.line(link(text(b.Get("title")), cmp.Or(text(b.Get("title_url")), text(b.Get("video_url")))))
 		w.line(text(b.Get("text")))
+		w.line(text(b.Get("description")))
 		w.fields(b)
 		w.line(element(b.Get("accessory")))
 		w.line(join(b.Get("elements"), " · ", element))
 		return kind == "section"
+	default:
+		w.card(b, 0)
 	}
 	return false
 }
@@ -125,7 +183,7 @@ func element(e gjson.Result) string {
 	if url := cmp.Or(text(e.Get("image_url")), text(e.Get("slack_file.url"))); url != "" {
 		return image(cmp.Or(text(e.Get("title")), text(e.Get("alt_text"))), url)
 	}
-	return link(cmp.Or(text(e.Get("text")), text(e.Get("alt_text"))), text(e.Get("url")))
+	return link(cmp.Or(text(e.Get("text")), text(e.Get("alt_text")), text(e.Get("label")), flat(e)), text(e.Get("url")))
 }
 
 // image renders an image as a link, so that neither a node nor a browser fetches it automatically.
