@@ -68,7 +68,7 @@ setup-test: ## the manual on machines in namespaces, with an ACME authority and 
 	$(GO) test -count=1 -v -timeout 30m ./test/setup -long
 
 .PHONY: senders
-senders: ## the real Alertmanager and slack-go post to a cluster whose nodes die
+senders: ## the real Alertmanager, slack-go, shoutrrr, Apprise, borgmatic and ZFS post to a cluster; needs Debian 12
 	cd test/senders && ./build.sh && $(GO) test -mod=mod -count=1 -v .
 
 .PHONY: chaos
