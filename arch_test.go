@@ -38,6 +38,7 @@ func levels() map[string]int {
 		"fsm":             1, // deterministic state
 		"internal/markup": 1, // markup in messages
 		"internal/certs":  1, // the certificate that clients get
+		"internal/openid": 1, // the client of the company's OpenID Connect provider
 		"api/helloworld":  1, // the exercise's gRPC service, generated
 		"api/parley/v1":   1, // the typed gRPC service, generated
 
@@ -87,22 +88,23 @@ func levels() map[string]int {
 		"examples/go": 5, // how to use the gRPC services
 
 		// The test tools.
-		"internal/lab/wait":        -1, // how tests wait for events
-		"internal/lab/overlay":     -1, // builds variants of the binary
-		"internal/lab/pages":       -1, // bbolt files with wrong page numbers
-		"internal/lab/iflint":      -1, // a check of make lint
-		"internal/lab/pushservice": -1, // checks and decrypts Web Push
-		"internal/lab/netns":       0,  // networks of namespaces, whose links can be cut or long
-		"internal/lab/proxy":       0,  // TCP connections with faults
-		"internal/lab/faultfs":     0,  // disks with faults
-		"internal/lab/check":       1,  // the checkers
-		"internal/lab/pebble":      1,  // an ACME certificate authority
-		"internal/lab/bench/load":  1,  // what load generators share
-		"internal/lab/testtls":     2,  // both ends of a TLS connection
-		"internal/lab/chaos":       2,  // load, failures and verdict
-		"internal/lab/bench":       2,  // the load generator
-		"internal/lab/sim":         4,  // simulated clusters with faults
-		"internal/lab/mutants":     5,  // mutation testing
+		"internal/lab/wait":         -1, // how tests wait for events
+		"internal/lab/overlay":      -1, // builds variants of the binary
+		"internal/lab/pages":        -1, // bbolt files with wrong page numbers
+		"internal/lab/iflint":       -1, // a check of make lint
+		"internal/lab/pushservice":  -1, // checks and decrypts Web Push
+		"internal/lab/oidcprovider": -1, // an OpenID Connect provider that can misbehave
+		"internal/lab/netns":        0,  // networks of namespaces, whose links can be cut or long
+		"internal/lab/proxy":        0,  // TCP connections with faults
+		"internal/lab/faultfs":      0,  // disks with faults
+		"internal/lab/check":        1,  // the checkers
+		"internal/lab/pebble":       1,  // an ACME certificate authority
+		"internal/lab/bench/load":   1,  // what load generators share
+		"internal/lab/testtls":      2,  // both ends of a TLS connection
+		"internal/lab/chaos":        2,  // load, failures and verdict
+		"internal/lab/bench":        2,  // the load generator
+		"internal/lab/sim":          4,  // simulated clusters with faults
+		"internal/lab/mutants":      5,  // mutation testing
 	}
 }
 
@@ -284,6 +286,7 @@ func foldsText() map[string]string {
 		"transport/web/internal/post/fields.go": "names of JSON fields",
 		"transport/web/internal/post/paging.go": "priorities and severities",
 		"transport/web/guard.go":                "domain names",
+		"internal/server/admincompany.go":       "domain names",
 		"internal/auth/password.go":             "passwords",
 
 		"internal/transcript/time.go": "weekdays",

@@ -89,7 +89,7 @@ type Actor struct {
 	User        string // the display name
 	Incarnation Incarnation
 	// Credential identifies the password or token that was used to log in, so that the cluster can
-	// tell when it is no longer valid. It is [Account.Changed] or the [TokenID].
+	// tell when it is no longer valid. It is [Account.Changed], [Account.CompanyCredential] or the [TokenID].
 	Credential uint64
 	// Root stands for whoever can open the admin socket of a node, and for the cluster itself. It is no user.
 	Root bool
@@ -251,7 +251,7 @@ type Account struct {
 	Key         string // the case-folded name, "" if the user does not exist
 	Name        string // the display name
 	Incarnation Incarnation
-	Verifier    string    // salted hash of the password, "" if the user has none
+	Verifier    string    // salted hash of the password, "" or [NoPassword] if the user has none
 	Changed     uint64    // changes with every new password; 0 if the user has none
 	Protected   MessageID // as in Identity
 	Disabled    bool      // by an administrator, with SetDisabled
@@ -259,13 +259,23 @@ type Account struct {
 
 	Administrator bool  // see SetAdministrator
 	Reset         Reset // the link that sets a new password; zero if there is none
+
+	CompanyLinked  bool   // the user is linked to a person at the current issuer
+	CompanySubject string // that person's "sub"
+	CompanyAddress string // the address by which the company knows the user, also if it is only reserved
+	// CompanyCredential identifies the user's company logins, and changes when they end. It is 0 if
+	// company login is off, or the user is not linked.
+	CompanyCredential uint64
 }
+
+// HasPassword reports whether some password opens the account.
+func (a *Account) HasPassword() bool { return a.Verifier != "" && a.Verifier != NoPassword }
 
 // SetPassword changes a password. Logins with the old password end. Tokens stay
 // valid.
 //
 // Root may leave Current empty. So may any client if the user has no
-// password yet and the policy is [AuthOpen].
+// password yet and the policy is [AuthOpen], and a login with a [CompanyTicket] if its user has none.
 //
 // Result: [CodeOK], [CodeUnauthenticated] if Current is wrong, [CodeBadPassword],
 // [CodePermissionDenied], [CodeNoSuchUser].
@@ -274,7 +284,7 @@ type SetPassword struct {
 	Current, New Secret
 }
 
-// AddToken registers a token from [Token.Issue]. It needs a login with a password, or
+// AddToken registers a token from [Token.Issue]. It needs a login with a password or a [CompanyTicket], or
 // root. For a webhook, a login with a token of [ScopeFull] is enough, too. The creator of
 // a webhook must be allowed to post in its room.
 //
@@ -311,7 +321,7 @@ type SetDisabled struct {
 
 // SetPolicy replaces the policy of the cluster. It needs root.
 //
-// Result: [CodeOK], [CodePermissionDenied].
+// Result: [CodeOK], [CodePermissionDenied], [CodeBadRequest].
 type SetPolicy struct{ Policy Policy }
 
 // AddInvite registers an invitation from [NewInvite]. It needs an administrator or root.
@@ -369,7 +379,7 @@ type Refuse struct {
 
 // GetPolicy asks for the policy of the cluster.
 //
-// Result: [CodeOK] with Policy and MaxBody.
+// Result: [CodeOK] with Policy, MaxBody and CompanyLogin.
 type GetPolicy struct{}
 
 // Tokens asks for the tokens of a user.

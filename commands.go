@@ -35,6 +35,14 @@ var commandTable = []CommandSpec{
 	{Number: 34, Command: ResetPassword{}, Access: AccessPublic},
 	{Number: 35, Command: BeginReset{}, Access: AccessPublic, Internal: true},
 	{Number: 36, Command: FinishReset{}, Access: AccessPublic, Internal: true},
+	{Number: 50, Command: SetCompanyLogin{}, Access: AccessRoot},
+	{Number: 51, Command: Vouch{}, Access: AccessPublic, Internal: true},
+	{Number: 52, Command: LinkCompanyLogin{}, Access: AccessUser, NeedsPassword: true},
+	{Number: 53, Command: StoreCompanyLink{}, Access: AccessUser, NeedsPassword: true, Internal: true},
+	{Number: 54, Command: SetCompanyAddress{}, Access: AccessRoot},
+	{Number: 55, Command: UnlinkCompanyLogin{}, Access: AccessRoot},
+	{Number: 56, Command: RecordSync{}, Access: AccessRoot},
+	{Number: 57, Command: RevokeSince{}, Access: AccessRoot},
 }
 
 // CommandSpec says how one type of [Command] is identified in a frame, and who may use it.
@@ -46,7 +54,7 @@ type CommandSpec struct {
 	// [ScopeFull], means that no limited token does.
 	Scope Scope
 	// NeedsPassword requires a login with the password. A token, a ticket or the name of a user
-	// without a password is not enough. [AddToken] describes the one exception.
+	// without a password is not enough. [AddToken] describes the exceptions.
 	NeedsPassword bool
 	// Internal marks a command that a node derives from a client's command. No client may send it.
 	Internal bool

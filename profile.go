@@ -13,6 +13,10 @@ type Profile struct {
 	Devices []DeviceStatus
 	// Administrator is set if the user has that role; see [SetAdministrator].
 	Administrator bool `cbor:",omitzero"`
+	// CompanyLinked is set if the user is linked to a person at the company's provider.
+	CompanyLinked bool `cbor:",omitzero"`
+	// NoPassword is set if the user's verifier is [NoPassword], and so needs the provider to log in.
+	NoPassword bool `cbor:",omitzero"`
 }
 
 // SetProfile stores one item of a user's [Profile]. The items have a total quota of 64 KiB.

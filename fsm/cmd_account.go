@@ -53,7 +53,7 @@ func (c *storePasswordCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	case l.passwordChanged != c.Was: // another change of the password has won the race
 		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
-	case c.Rehash && l.verifier != "":
+	case c.Rehash && l.hasPassword():
 		l.verifier = c.Verifier
 		st.putLogin(c.User, &l)
 	default:
@@ -70,7 +70,11 @@ func (st *state) changePassword(user, verifier string, pos uint64) {
 		l.firstPassword = pos
 		st.dropDevices(user) // without a password, anybody could have added a device for notifications
 	}
+	if l.verifier == parley.NoPassword {
+		st.tellProfileChanged(user)
+	}
 	l.verifier, l.passwordChanged = verifier, pos
+	l.passwordCreated = st.now
 	st.saveLogin(user, l)
 	st.dropReset(user)
 }
@@ -142,6 +146,7 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 		room:    c.Token.Room,
 		label:   c.Token.Label,
 		expires: stampOf(c.Token.Expires),
+		created: st.now,
 		urgent:  c.Token.Urgent,
 	}
 	// Replacing a webhook's token would hide the webhook from its creator.

@@ -17,7 +17,7 @@ func (c *setAdministratorCmd) apply(st *state, _ origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	case l.administrator == c.Administrator:
 		return reply{}
-	case l.verifier == "":
+	case c.Administrator && !l.hasPassword():
 		return reply{code: parley.CodePasswordNeeded, reason: reasonAdministratorPassword}
 	}
 	st.dropReset(c.User)

@@ -50,18 +50,21 @@ func authorize(st *state, o *op) reply {
 	return reply{code: parley.CodePermissionDenied} // deny by default: no rule grants this command to anybody
 }
 
-// loginIsValid reports whether the password or the token with which a user or a webhook has logged
-// in is still valid.
+// loginIsValid reports whether the password, the company login or the token with which a user or a
+// webhook has logged in is still valid.
 func (st *state) loginIsValid(a *actor) bool {
 	l := st.login(a.name)
 	if l == nil || l.incarnation != a.incarnation {
 		return false
 	}
-	if l.passwordChanged == a.credential && !a.isWebhook() {
+	if l.passwordChanged == a.credential && l.hasPassword() {
 		return !l.disabled
 	}
 	t := l.token(parley.TokenID(a.credential))
-	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == a.isWebhook()
+	if t == nil {
+		return a.credential != 0 && a.credential == st.company.credential(a.name) && !l.disabled
+	}
+	return !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == a.isWebhook()
 }
 
 // actsAsAdministrator reports whether a valid login is that of an administrator, with the password or a

@@ -18,6 +18,9 @@ func (c *setPolicyCmd) check(actor) reply {
 }
 
 func (c *setPolicyCmd) apply(st *state, _ origin) reply {
+	if st.company.settings.On() && !isClosed(c.Policy) {
+		return refusedCompanyPolicy
+	}
 	st.putPolicy(c.Policy)
 	return reply{}
 }

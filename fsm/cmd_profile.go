@@ -68,7 +68,7 @@ func (c *setProfileCmd) apply(st *state, from origin) reply {
 // deviceState returns the state of the device that the command stores. A device that is stored again
 // unchanged keeps its state: that does not show that it works.
 func (c *setProfileCmd) deviceState(st *state, from origin) deviceState {
-	d := deviceState{host: c.DeviceHost, added: from.pos}
+	d := deviceState{host: c.DeviceHost, added: from.pos, created: st.now}
 	if old := st.profiles.of[c.User].item(c.Item); old.value == c.Value {
 		d = *old.device
 	}

@@ -65,6 +65,13 @@ var commandTable = indexCommands(map[opKind]command{
 	53: new(addResetCmd),
 	54: new(beginResetCmd),
 	55: new(finishResetCmd),
+	70: new(setCompanyLoginCmd),
+	71: new(vouchCmd),
+	72: new(storeCompanyLinkCmd),
+	73: new(setCompanyAddressCmd),
+	74: new(unlinkCompanyLoginCmd),
+	75: new(recordSyncCmd),
+	76: new(revokeSinceCmd),
 
 	// Issued only by the leader.
 	7:  new(refusalCmd),
@@ -139,7 +146,7 @@ func checkRequest(request parley.Command, as actor) (command, reply) {
 		request = parley.StoreUser{Name: c.Name}
 	}
 	row := commandTable.byRequest[reflect.TypeOf(request)]
-	if row == nil { // SetPassword and ResetPassword have no rows, because they hold secrets
+	if row == nil { // SetPassword, ResetPassword and LinkCompanyLogin have no rows, because they hold secrets
 		return nil, reply{code: parley.CodeUnsupported}
 	}
 	c := row.newCommand().(clientCommand)

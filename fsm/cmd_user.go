@@ -36,6 +36,7 @@ func (c *storeUserCmd) apply(st *state, from origin) reply {
 		st.putLogin(c.Name, &login{
 			incarnation:     incarnation,
 			verifier:        c.Verifier,
+			passwordCreated: st.now,
 			passwordChanged: from.pos,
 			firstPassword:   from.pos,
 			administrator:   invitation.administrator,
@@ -59,14 +60,11 @@ func (st *state) needsInvite(as actor) bool {
 
 // admitUser returns a refusal if the user cannot be created. It changes nothing.
 func (st *state) admitUser(c *storeUserCmd, as actor) reply {
+	if rep := st.admitName(c.Name, as); rep.refused() {
+		return rep
+	}
 	invitation, invited := st.findInvite(c.Invite)
 	switch {
-	case st.directory.get(c.Name) != nil:
-		return reply{code: parley.CodeNameTaken}
-	case st.limits.DiskFull:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
-	case st.users() >= st.limits.Users && as.kind != asRoot:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonUsers, value: st.limits.Users}
 	case c.Verifier == "" && st.policy.Auth == parley.AuthRequired:
 		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
 	case c.Verifier == "" && invitation.administrator:
@@ -77,6 +75,19 @@ func (st *state) admitUser(c *storeUserCmd, as actor) reply {
 			return reply{code: parley.CodeTooManyUsers, reason: reasonUninvited, value: st.limits.uninvitedQuota()}
 		}
 		return reply{code: parley.CodeInviteNeeded, reason: reasonInvite}
+	}
+	return reply{}
+}
+
+// admitName returns a refusal if a name is taken, or there is no space for another user.
+func (st *state) admitName(user string, as actor) reply {
+	switch {
+	case st.directory.get(user) != nil:
+		return reply{code: parley.CodeNameTaken}
+	case st.limits.DiskFull:
+		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
+	case st.users() >= st.limits.Users && as.kind != asRoot:
+		return reply{code: parley.CodeTooManyUsers, reason: reasonUsers, value: st.limits.Users}
 	}
 	return reply{}
 }
@@ -114,6 +125,7 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 	}
 	st.dropReset(c.Name)
 	st.dropLinksOf(c.Name)
+	st.dropCompanyLink(c.Name)
 	st.leaveRooms(from.as, c.Name)
 	st.removeMailbox(box)
 	st.dropProfile(c.Name)

@@ -82,6 +82,13 @@ func everyOp() *Batch {
 		{As: admin, Command: parley.AddReset{User: "Bob", Hash: hash, Lifetime: time.Hour}},
 		{Command: parley.BeginReset{User: "Bob", Hash: hash}},
 		{Command: parley.FinishReset{User: "Bob", Hash: hash, Verifier: "verifier"}},
+		{As: admin, Command: parley.SetCompanyLogin{Provider: parley.CompanyProvider{Name: "Acme", Issuer: "https://id", ClientID: "c", ClientSecret: "secret", Group: "g"}}},
+		{Command: parley.Vouch{Person: parley.CompanyPerson{Setup: 7, Subject: "1", Address: "ann@example.org"}, NewUser: "Ann"}},
+		{Command: parley.StoreCompanyLink{User: "Ann", Person: parley.CompanyPerson{Setup: 7, Subject: "1"}}},
+		{As: admin, Command: parley.SetCompanyAddress{User: "Bob", Address: "Bob@example.org"}},
+		{As: admin, Command: parley.UnlinkCompanyLogin{User: "Bob"}},
+		{As: admin, Command: parley.RecordSync{}},
+		{As: admin, Command: parley.RevokeSince{Since: time.Unix(1_800_000_000, 0)}},
 		{As: admin, Command: parley.RevokeInvite{ID: hash.ID()}},
 		{As: admin, Command: parley.SetDisabled{User: "ann", Disabled: true}},
 	} {

@@ -64,6 +64,9 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 	case parley.GetPolicy:
 		policy := f.Policy()
 		r.Policy, r.MaxBody = &policy, f.Limits().BodyBytes
+		if s := f.CompanySettings(); s.On() {
+			r.CompanyLogin = s.Provider.Name
+		}
 	case parley.Users:
 		r = f.listUsers(q)
 	case parley.Rooms:

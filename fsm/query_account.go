@@ -51,6 +51,10 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 		if r, ok := st.resets[key]; ok {
 			a.Reset = parley.Reset{Hash: r.hash, Expires: timeOf(r.expires), Begun: r.begun, Announced: r.announced}
 		}
+		a.CompanyAddress, a.CompanyCredential = st.company.links[key].address, st.company.credential(key)
+		if st.company.isLinked(key) {
+			a.CompanyLinked, a.CompanySubject = true, st.company.links[key].person.subject
+		}
 		known = a.Key == "" || st.accounts == 0 && !isRoom(key)
 		if !known {
 			payload, known = st.changedRecord(loginKey(key))

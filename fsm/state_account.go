@@ -72,20 +72,24 @@ func readPolicy(r *reader) parley.Policy {
 }
 
 // login holds a user's credentials: the password hash and the tokens. Anonymous clients cannot act
-// as a user who has a login. A user without a password has one only while disabled.
+// as a user who has a login. A user without a password has one only while disabled, or with
+// the verifier parley.NoPassword.
 //
 // A room can have a login, too. It holds the room's webhooks, and does not count as an account.
 //
 // A login in the state is immutable: a change replaces it.
 type login struct {
 	incarnation     parley.Incarnation
-	verifier        string // the password hash; "" if the user has no password
+	verifier        string // the password hash; "" or parley.NoPassword if the user has no password
+	passwordCreated int64  // when the current password was set, in Unix nanoseconds
 	passwordChanged uint64 // position of the command that set the current password
 	firstPassword   uint64 // position of the command that set the first password
 	disabled        bool   // an administrator has disabled the user with parley.SetDisabled
 	administrator   bool   // root has given the user that role; only with a password
 	tokens          []token
 }
+
+func (l *login) hasPassword() bool { return l.verifier != "" && l.verifier != parley.NoPassword }
 
 // token is a stored API token or webhook. Only the hash of its secret is kept.
 type token struct {
@@ -94,6 +98,7 @@ type token struct {
 	room    string // folded name of the room that the token is restricted to; "" if none
 	label   string
 	expires int64 // Unix nanoseconds, compared with state.now; 0 means never
+	created int64 // Unix nanoseconds
 	urgent  bool  // the token is a webhook that may send urgent messages
 
 	// These are set only for a webhook in the login of its room.
@@ -109,6 +114,7 @@ func (l *login) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, l.passwordChanged)
 	dst = binary.AppendUvarint(dst, l.firstPassword)
 	dst = appendString(dst, l.verifier)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(l.passwordCreated))
 	dst = appendBool(dst, l.disabled)
 	dst = appendBool(dst, l.administrator)
 	dst = binary.AppendUvarint(dst, uint64(len(l.tokens)))
@@ -125,6 +131,7 @@ func readLogin(payload string) (*login, bool) {
 		passwordChanged: r.uvarint(),
 		firstPassword:   r.uvarint(),
 		verifier:        r.string(maxVerifier),
+		passwordCreated: r.int64(),
 		disabled:        r.bool(),
 		administrator:   r.bool(),
 	}
@@ -152,6 +159,7 @@ func (t *token) append(dst []byte) []byte {
 	dst = append(append(dst, t.hash[:]...), byte(t.scope))
 	dst = appendString(appendString(dst, t.room), t.label)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(t.expires))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(t.created))
 	if t.isWebhook() {
 		dst = appendString(dst, t.creator)
 		dst = append(dst, byte(t.member.role))
@@ -167,6 +175,7 @@ func readToken(r *reader) (t token) {
 	t.room = r.string(maxName)
 	t.label = r.string(maxLabel)
 	t.expires = r.int64()
+	t.created = r.int64()
 	if t.isWebhook() {
 		t.creator = r.string(maxName)
 		t.member.role = parley.RoomRole(r.uvarintAtMost(uint64(parley.RoomOwner)))
@@ -205,6 +214,10 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		return v.inviteRecord(key, payload)
 	case strings.HasPrefix(key, prefixReset):
 		return v.resetRecord(key, payload)
+	case strings.HasPrefix(key, prefixCompanyLink):
+		return v.companyLinkRecord(key, payload)
+	case key == keyCompany:
+		return v.companyRecord(payload)
 	case key == keyCertificates:
 		return v.certificatesRecord(payload)
 	case strings.HasPrefix(key, keyNotifications):
@@ -252,7 +265,7 @@ func (st *state) setRecord(key, payload string) {
 	st.active.records[key] = payload
 }
 
-// setAccountRecord is setRecord for a login. It also increments FSM.Revision,
+// setAccountRecord is setRecord for a record on which logins depend. It also increments FSM.Revision,
 // which invalidates cached credentials.
 func (st *state) setAccountRecord(key, payload string) {
 	st.setRecord(key, payload)

@@ -12,9 +12,10 @@ import (
 // deviceState is what the cluster knows about a device, beside the profile item that describes it.
 // A stored deviceState never changes; see [state.putDevice].
 type deviceState struct {
-	host  string         // of its endpoint, as the leader has parsed it
-	added uint64         // position of the command that added it; tells it from an earlier device with its ID
-	token parley.TokenID // the token that added it, or 0
+	host    string         // of its endpoint, as the leader has parsed it
+	added   uint64         // position of the command that added it; tells it from an earlier device with its ID
+	created int64          // time of that command, in Unix nanoseconds
+	token   parley.TokenID // the token that added it, or 0
 	// unprotected is true if its owner has no password. That never changes: the first one removes all devices.
 	unprotected bool
 
@@ -31,6 +32,7 @@ const (
 func (d *deviceState) append(dst []byte) []byte {
 	dst = appendString(dst, d.host)
 	dst = binary.AppendUvarint(dst, d.added)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(d.created))
 	dst = binary.AppendUvarint(dst, uint64(d.token))
 	dst = appendBool(dst, d.unprotected)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(d.failingSince))
@@ -42,6 +44,7 @@ func readDeviceState(r *reader) *deviceState {
 	return &deviceState{
 		host:         r.string(maxDeviceHost),
 		added:        r.uvarint(),
+		created:      r.int64(),
 		token:        parley.TokenID(r.uvarint()),
 		unprotected:  r.bool(),
 		failingSince: r.int64(),

@@ -148,6 +148,10 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 	if rep.code != parley.CodeOK {
 		return rep.result()
 	}
+	account, err := f.Account(user)
+	if err != nil {
+		return parley.Refusal(err)
+	}
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	box := f.st.directory.get(user)
@@ -155,6 +159,7 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 		return parley.Result{Code: parley.CodeNoSuchUser}
 	}
 	p := &parley.Profile{Items: make(map[string]string), PushKey: f.st.publicPushKey(), Administrator: f.st.administrators[user]}
+	p.CompanyLinked, p.NoPassword = account.CompanyLinked, account.Verifier == parley.NoPassword
 	for _, it := range f.st.profiles.of[user].items {
 		p.Items[it.key] = it.value
 		if it.isDevice() {

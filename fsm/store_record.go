@@ -37,16 +37,17 @@ var (
 var buckets = []bucket{bucketRecords, bucketMail, bucketMeta, bucketNodes, bucketSessions, bucketMailboxes}
 
 // The one-byte key prefixes in bucketRecords. keyNotifications is one more, and keyCertificates
-// is a whole key.
+// and keyCompany are whole keys.
 const (
-	prefixAlert   = "a"
-	prefixFile    = "f"
-	prefixInvite  = "i"
-	prefixMember  = "m"
-	prefixProfile = "p"
-	prefixRoom    = "r"
-	prefixLogin   = "u"
-	prefixReset   = "w"
+	prefixAlert       = "a"
+	prefixFile        = "f"
+	prefixInvite      = "i"
+	prefixCompanyLink = "l"
+	prefixMember      = "m"
+	prefixProfile     = "p"
+	prefixRoom        = "r"
+	prefixLogin       = "u"
+	prefixReset       = "w"
 )
 
 // The keys in bucketMeta.

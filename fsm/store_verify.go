@@ -43,6 +43,7 @@ type contents struct {
 
 	administrators map[string]bool
 	links
+	company company
 }
 
 func newContents() contents {
@@ -63,6 +64,7 @@ func newContents() contents {
 
 		administrators: make(map[string]bool),
 		links:          newLinks(),
+		company:        newCompany(),
 	}
 }
 

@@ -290,5 +290,6 @@ func (n *Node) status(ctx context.Context) (parley.Result, error) {
 	}
 	r.RoundTrips = listRoundTrips(names, identities)
 	r.Advice = adviseLeader(serverNames(n.voters()), identities)
+	r.Sync = n.SyncStatus()
 	return r, nil
 }

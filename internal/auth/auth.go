@@ -38,6 +38,10 @@ type Cluster interface {
 	HasSession(id parley.SessionID) bool
 	// TicketKey returns the key that signs tickets, or "" if there is none yet.
 	TicketKey() string
+	// CompanySettings returns the settings of company login.
+	CompanySettings() parley.CompanySettings
+	// CompanyUser returns the display name of a person's user, or "" if there is none.
+	CompanyUser(p parley.CompanyPerson) string
 	// Revision changes when an account or the policy changes.
 	Revision() uint64
 	// Now returns the cluster's time, which does not depend on the clock of one node. It is at least
@@ -177,8 +181,7 @@ func (auth *Authorizer) login(ctx context.Context, c parley.Credentials) (svc pa
 var errWrong = parley.Errorf(parley.CodeUnauthenticated, "the user, the password or the token is wrong, or a password is needed").
 	WithReason(parley.ReasonWrongCredentials)
 
-var errDisabled = parley.Errorf(parley.CodeUnauthenticated, "an administrator has disabled this user").
-	WithReason(parley.ReasonUserDisabled)
+var errDisabled = parley.UserDisabled.Err()
 
 // checkEnabled returns errDisabled for a disabled account. Call it only once the credentials are
 // verified, so that it reveals nothing to an attacker.

@@ -9,7 +9,7 @@ import (
 )
 
 type metrics struct {
-	logins *prometheus.CounterVec
+	logins, company *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer) metrics {
@@ -17,9 +17,12 @@ func newMetrics(reg prometheus.Registerer) metrics {
 		logins: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "parley_logins_total", Help: "Logins by outcome: ok, wrong, or overloaded and other failures.",
 		}, []string{"outcome"}),
+		company: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "parley_company_logins_total", Help: "Company logins by outcome: ok, refused, or unavailable if the provider was.",
+		}, []string{"outcome"}),
 	}
 	if reg != nil {
-		reg.MustRegister(m.logins)
+		reg.MustRegister(m.logins, m.company)
 	}
 	return m
 }

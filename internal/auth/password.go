@@ -73,10 +73,10 @@ func (h *hasher) hash(ctx context.Context, suspect bool, password parley.Secret)
 	return formatVerifier(h.params, salt, key), nil
 }
 
-// verify reports whether the password matches the verifier. If verifier is "", it takes just as
+// verify reports whether the password matches the verifier. If there is no password, it takes just as
 // long to report false.
 func (h *hasher) verify(ctx context.Context, suspect bool, verifier string, password parley.Secret) (bool, error) {
-	hasPassword := verifier != ""
+	hasPassword := verifier != "" && verifier != parley.NoPassword
 	if !hasPassword {
 		verifier = h.dummy
 	}

@@ -48,6 +48,7 @@ type counters struct {
 	users    tokenBucket   // new users of the address
 	sessions tokenBucket   // new sessions of the address or user
 	commands tokenBucket   // commands of the user as an administrator
+	company  tokenBucket   // steps of company login from the address
 }
 
 const (
@@ -69,6 +70,11 @@ const (
 	// The token bucket for the commands of an administrator, each of which writes a line to the log.
 	administerBurst = 500
 	administerEvery = time.Second
+
+	// The token bucket for the steps of company login from an address, which make the node ask the provider.
+	// A login has three steps, and a whole office can share one address.
+	companyLoginBurst = 600
+	companyLoginEvery = 200 * time.Millisecond
 )
 
 func newRateLimiter(cfg Config) *rateLimiter {
@@ -188,6 +194,14 @@ func (l *rateLimiter) administer(user string) bool {
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{User: user})
 	return l.counts[keys.user].commands.take(l.now(), administerBurst, administerEvery) == 0
+}
+
+// companyLogin charges a step of company login to an address. It reports whether that is within the rate limit.
+func (l *rateLimiter) companyLogin(address string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	keys := l.keys(parley.Credentials{Address: address})
+	return l.counts[keys.address].company.take(l.now(), companyLoginBurst, companyLoginEvery) == 0
 }
 
 // hasFailures reports whether logins of this user from this address have failed often enough to be

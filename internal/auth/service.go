@@ -22,10 +22,11 @@ type service struct {
 	token    bool   // whether the login used a token
 	ticket   bool   // whether the login used a ticket
 	readOnly bool   // whether that ticket is from a stale login
+	company  bool   // whether that ticket is from a company login
 	scope    parley.Scope
 	room     string    // the room to which the token is restricted, or ""
 	label    string    // the token's label
-	expires  time.Time // when the token or the read-only ticket expires; zero if the login never does
+	expires  time.Time // when the token, or a read-only or company ticket, expires; zero if the login never does
 
 	protected parley.MessageID // the log position at which the user first got a password, or 0
 
@@ -60,7 +61,10 @@ func (s *service) isSelf(user string) bool {
 }
 
 var needsPasswordLogin = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
-	Detail: "a new token needs a login with the password; a token with the scope full can create only webhooks"}
+	Detail: "this needs a login with the password; a token with the scope full can create only webhooks"}
+
+var needsCompanyLogin = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
+	Detail: "a first password needs a company login of the last 10 minutes, or a reset link from an administrator"}
 
 // scopeRefusal returns the refusal for a request that the scope of the caller's token does not allow.
 func (s *service) scopeRefusal() parley.Result {
@@ -97,9 +101,12 @@ func (s *service) checkLogin() error {
 	return nil
 }
 
-// credentialIsValid reports whether the account is enabled, and still has the password or the
-// unexpired token with which the caller logged in.
+// credentialIsValid reports whether the account is enabled, and still has the password, the company login
+// or the unexpired token with which the caller logged in.
 func (s *service) credentialIsValid(a *parley.Account) bool {
+	if s.company {
+		return a.CompanyCredential == s.actor.Credential && !a.Disabled
+	}
 	if !s.token {
 		return a.Changed == s.actor.Credential && !a.Disabled
 	}
@@ -177,6 +184,8 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		r.Command, refusal, err = s.createUser(parley.WithoutStale(ctx), c)
 	case parley.SetPassword:
 		r.Command, refusal, err = s.setPassword(parley.WithoutStale(ctx), c)
+	case parley.LinkCompanyLogin:
+		r.Command, refusal = s.linkCompanyLogin(c)
 	case parley.ResetPassword:
 		r.Command, refusal, err = s.resetPassword(parley.WithoutStale(ctx), c)
 	}
@@ -263,7 +272,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 		return parley.NeedsAdmin
 	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin
-	case rights.NeedsPassword && (s.token || s.ticket) && !s.addsWebhookWithToken(c):
+	case rights.NeedsPassword && (s.token || s.ticket) && !s.addsTokenWithoutPassword(c):
 		return needsPasswordLogin
 	}
 	send, ok := c.(parley.Send)
@@ -277,12 +286,12 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	return s.permitRoom(send.To, rights.Scope)
 }
 
-// addsWebhookWithToken reports whether the command creates a webhook, and the caller has logged in
-// with a token of the scope full. That is the one exception to NeedsPassword: the web client holds
+// addsTokenWithoutPassword reports whether the command is one of the exceptions to NeedsPassword. A company
+// login can create any token. A token of the scope full can create webhooks: the web client holds
 // such a token and no password, and a webhook can do nothing that this token cannot.
-func (s *service) addsWebhookWithToken(c parley.Command) bool {
+func (s *service) addsTokenWithoutPassword(c parley.Command) bool {
 	add, ok := c.(parley.AddToken)
-	return ok && add.Token.IsWebhook() && s.token && s.scope == parley.ScopeFull
+	return ok && (s.company || add.Token.IsWebhook() && s.token && s.scope == parley.ScopeFull)
 }
 
 // permitScope refuses a request unless the caller's token has the needed scope, or the full one. It
@@ -397,6 +406,9 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 		return nil, parley.NeedsLogin, nil
 	case a.Key != s.key:
 		return nil, parley.NeedsOwner, nil
+	case !a.HasPassword() && !s.company: // or a stolen token could be turned into a password
+		return nil, needsCompanyLogin, nil
+	case !a.HasPassword():
 	default:
 		_, err := s.auth.verify(ctx, parley.Credentials{User: c.User, Password: c.Current, Address: s.address})
 		if parley.CodeOf(err) == parley.CodeUnauthenticated {

@@ -39,6 +39,14 @@ AddToken          L   +   P   P   P   P   P   P   +
 RevokeToken       L   +   P   P   P   +   L   L   +
 SetDisabled       P   P   P   P   P   P   P   P   +
 SetPolicy         P   P   P   P   P   P   P   P   +
+SetCompanyLogin   P   P   P   P   P   P   P   P   +
+SetCompanyAddress P   P   P   P   P   P   P   P   +
+UnlinkCompanyLogin P   P   P   P   P   P   P   P   +
+RecordSync        P   P   P   P   P   P   P   P   +
+RevokeSince       P   P   P   P   P   P   P   P   +
+Vouch             P   P   P   P   P   P   P   P   P
+LinkCompanyLogin  L   +   +   P   P   P   P   P   +
+StoreCompanyLink  P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   +
@@ -93,6 +101,14 @@ AddToken          14  P   14
 RevokeToken       +   +   +
 SetDisabled       P   P   +
 SetPolicy         P   P   +
+SetCompanyLogin   P   P   +
+SetCompanyAddress P   P   +
+UnlinkCompanyLogin P   P   +
+RecordSync        P   P   +
+RevokeSince       P   P   +
+Vouch             P   P   P
+LinkCompanyLogin  +   +   +
+StoreCompanyLink  P   P   P
 AddReset          P   P   +
 EnableBrowserPush P   P   +
 SetAdministrator  P   P   14
@@ -146,6 +162,14 @@ AddToken          L   +   P   P   P   P   P   P   +
 RevokeToken       L   +   P   P   P   +   L   L   +
 SetDisabled       P   P   P   P   P   P   P   P   +
 SetPolicy         P   P   P   P   P   P   P   P   +
+SetCompanyLogin   P   P   P   P   P   P   P   P   +
+SetCompanyAddress P   P   P   P   P   P   P   P   +
+UnlinkCompanyLogin P   P   P   P   P   P   P   P   +
+RecordSync        P   P   P   P   P   P   P   P   +
+RevokeSince       P   P   P   P   P   P   P   P   +
+Vouch             P   P   P   P   P   P   P   P   P
+LinkCompanyLogin  +   +   +   P   P   P   P   P   +
+StoreCompanyLink  P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   +
@@ -199,6 +223,14 @@ AddToken          L   L   P   P   P   P   P   P   P   +
 RevokeToken       L   L   P   P   P   L   L   L   P   +
 SetDisabled       P   P   P   P   P   P   P   P   P   +
 SetPolicy         P   P   P   P   P   P   P   P   P   +
+SetCompanyLogin   P   P   P   P   P   P   P   P   P   +
+SetCompanyAddress P   P   P   P   P   P   P   P   P   +
+UnlinkCompanyLogin P   P   P   P   P   P   P   P   P   +
+RecordSync        P   P   P   P   P   P   P   P   P   +
+RevokeSince       P   P   P   P   P   P   P   P   P   +
+Vouch             P   P   P   P   P   P   P   P   P   P
+LinkCompanyLogin  +   +   +   P   P   P   P   P   P   +
+StoreCompanyLink  P   P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   P   +
@@ -252,6 +284,14 @@ AddToken          L   P   14
 RevokeToken       L   P   +
 SetDisabled       P   P   +
 SetPolicy         P   P   +
+SetCompanyLogin   P   P   +
+SetCompanyAddress P   P   +
+UnlinkCompanyLogin P   P   +
+RecordSync        P   P   +
+RevokeSince       P   P   +
+Vouch             P   P   P
+LinkCompanyLogin  +   +   +
+StoreCompanyLink  P   P   P
 AddReset          P   P   +
 EnableBrowserPush P   P   +
 SetAdministrator  P   P   14
@@ -306,6 +346,14 @@ AddToken          P   P   P   P   P   P   P   P
 RevokeToken       P   P   P   P   P   P   P   P
 SetDisabled       +   +   +   P   P   P   P   P
 SetPolicy         P   P   P   P   P   P   P   P
+SetCompanyLogin   P   P   P   P   P   P   P   P
+SetCompanyAddress P   P   P   P   P   P   P   P
+UnlinkCompanyLogin P   P   P   P   P   P   P   P
+RecordSync        P   P   P   P   P   P   P   P
+RevokeSince       P   P   P   P   P   P   P   P
+Vouch             P   P   P   P   P   P   P   P
+LinkCompanyLogin  +   P   P   P   P   P   P   P
+StoreCompanyLink  P   P   P   P   P   P   P   P
 AddReset          +   +   +   P   P   P   P   P
 EnableBrowserPush +   +   +   P   P   P   P   P
 SetAdministrator  P   P   P   P   P   P   P   P
@@ -513,7 +561,8 @@ func (s *stage) try(svc parley.Service, row string) parley.Code {
 		s.t.Fatalf("%s: %v", row, err)
 	}
 	switch r.Reason {
-	case parley.ReasonNoSuchDevice, parley.ReasonBadConfirmLink, parley.ReasonBadResetLink, parley.ReasonNoSuchReport:
+	case parley.ReasonNoSuchDevice, parley.ReasonBadConfirmLink, parley.ReasonBadResetLink, parley.ReasonNoSuchReport,
+		parley.ReasonBadCompanyProof:
 		return parley.CodeOK // the caller may ask, but there is none
 	}
 	return r.Code
@@ -568,6 +617,23 @@ func (s *stage) command(svc parley.Service, row string) parley.Command {
 		return parley.BeginReset{User: s.about, Hash: hash}
 	case "FinishReset":
 		return parley.FinishReset{User: s.about, Hash: hash, Verifier: "x"}
+	case "SetCompanyLogin":
+		return parley.SetCompanyLogin{}
+	case "SetCompanyAddress":
+		return parley.SetCompanyAddress{User: s.about, Address: "ann@example.org"}
+	case "UnlinkCompanyLogin":
+		s.must(s.guard.Root(), parley.SetCompanyAddress{User: s.about, Address: "ann@example.org"})
+		return parley.UnlinkCompanyLogin{User: s.about}
+	case "RecordSync":
+		return parley.RecordSync{}
+	case "RevokeSince":
+		return parley.RevokeSince{}
+	case "Vouch":
+		return parley.Vouch{Person: parley.CompanyPerson{Subject: "1"}, NewUser: "new"}
+	case "LinkCompanyLogin":
+		return parley.LinkCompanyLogin{User: s.about, Proof: "forged"}
+	case "StoreCompanyLink":
+		return parley.StoreCompanyLink{User: s.about, Person: parley.CompanyPerson{Subject: "1"}}
 	case "RevokeInvite":
 		return parley.RevokeInvite{ID: 7}
 	case "StoreUser":

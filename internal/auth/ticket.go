@@ -12,20 +12,28 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// A ticket proves that its user has recently logged in with a password. Its text is
+// A ticket proves that its user has recently logged in with a password, or at the company's provider. Its text is
 //
 //	"parleyticket_" | base64 of: HMAC-SHA256, 32 bytes | expiry | incarnation | version | kind | user's name
 //
 // The HMAC covers the rest. Its key is in the replicated state, so every node can check a
 // ticket without hashing a password. The three numbers have 8 bytes each. The expiry is in
-// seconds since 1970, in the cluster's time. The kind is one byte: 1 for a ticket that only reads, else 0.
+// seconds since 1970, in the cluster's time. The kind is one byte.
 type ticket struct {
 	expires     time.Time
 	incarnation parley.Incarnation
-	version     uint64 // Account.Changed
-	readOnly    bool
+	version     uint64 // Account.Changed; for a companyTicket, Account.CompanyCredential
+	kind        ticketKind
 	user        string
 }
+
+type ticketKind byte
+
+const (
+	passwordTicket ticketKind = 0
+	readOnlyTicket ticketKind = 1 // from a stale login with the password
+	companyTicket  ticketKind = 2 // see parley.CompanyTicket
+)
 
 const (
 	ticketPrefix   = "parleyticket_"
@@ -44,20 +52,26 @@ func (auth *Authorizer) newTicket(s *service, readOnly bool) parley.Secret {
 	if key == "" || s.token || s.ticket {
 		return ""
 	}
-	issued, kind := auth.cluster.Now(), byte(0)
+	issued, kind := auth.cluster.Now(), passwordTicket
 	now := auth.cluster.ExpiryTime()
 	if readOnly {
-		issued, kind = now, 1
+		issued, kind = now, readOnlyTicket
 	}
 	expires := issued.Add(ticketLifetime)
 	if !now.Before(expires) {
 		return ""
 	}
-	b := binary.BigEndian.AppendUint64(nil, uint64(expires.Unix()))
-	b = binary.BigEndian.AppendUint64(b, uint64(s.actor.Incarnation))
-	b = binary.BigEndian.AppendUint64(b, s.actor.Credential)
-	b = append(b, kind)
-	b = append(b, s.actor.User...)
+	t := ticket{expires: expires, incarnation: s.actor.Incarnation, version: s.actor.Credential, kind: kind, user: s.actor.User}
+	return t.sign(key)
+}
+
+// sign returns the text of a ticket.
+func (t *ticket) sign(key string) parley.Secret {
+	b := binary.BigEndian.AppendUint64(nil, uint64(t.expires.Unix()))
+	b = binary.BigEndian.AppendUint64(b, uint64(t.incarnation))
+	b = binary.BigEndian.AppendUint64(b, t.version)
+	b = append(b, byte(t.kind))
+	b = append(b, t.user...)
 	return parley.Secret(ticketPrefix + ticketText.EncodeToString(append(signTicket(key, b), b...)))
 }
 
@@ -90,7 +104,7 @@ func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t t
 		expires:     time.Unix(int64(binary.BigEndian.Uint64(b)), 0),
 		incarnation: parley.Incarnation(binary.BigEndian.Uint64(b[8:])),
 		version:     binary.BigEndian.Uint64(b[16:]),
-		readOnly:    b[24] != 0,
+		kind:        ticketKind(b[24]),
 		user:        string(b[head:]),
 	}
 	if !hmac.Equal(sum, signTicket(key, b)) {
@@ -120,10 +134,10 @@ func (auth *Authorizer) checkTicketTime(ctx context.Context, t *ticket) error {
 // validAt reports whether the ticket has not expired. A read-only ticket is dated by one node's clock, so
 // it is also refused if that clock was so far ahead that the ticket would last for hours.
 func (t *ticket) validAt(now time.Time) bool {
-	return now.Before(t.expires) && (!t.readOnly || t.expires.Sub(now) <= 2*ticketLifetime)
+	return now.Before(t.expires) && (t.kind != readOnlyTicket || t.expires.Sub(now) <= 2*ticketLifetime)
 }
 
-// byTicket logs in with a ticket, provided that the password has not changed since it was issued.
+// byTicket logs in with a ticket, provided that the login for which it was issued has not ended.
 func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ticket) (*service, error) {
 	a, err := auth.cluster.Account(t.user)
 	if err == nil && !t.fits(&a) { // perhaps this node is not up to date
@@ -140,12 +154,19 @@ func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ti
 	}
 	s := auth.passwordService(c, &a)
 	s.ticket = true
-	if t.readOnly {
+	switch t.kind {
+	case readOnlyTicket:
 		s.readOnly, s.expires = true, t.expires
+	case companyTicket:
+		s.company, s.expires = true, t.expires
+		s.actor.Credential = t.version
 	}
 	return s, nil
 }
 
 func (t *ticket) fits(a *parley.Account) bool {
+	if t.kind == companyTicket {
+		return a.Incarnation == t.incarnation && a.CompanyCredential == t.version
+	}
 	return a.Incarnation == t.incarnation && a.Changed == t.version
 }

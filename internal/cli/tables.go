@@ -53,11 +53,23 @@ func PrintStatus(out io.Writer, status server.ClusterStatus) error {
 	if len(status.RoundTrips) > 0 {
 		lines += "round trips: " + formatRoundTrips(status.RoundTrips) + "\n"
 	}
+	if status.Sync != nil {
+		lines += "company login: " + DescribeSync(*status.Sync) + "\n"
+	}
 	if status.Advice != "" {
 		lines += "advice: " + Escape(status.Advice) + "\n"
 	}
 	_, err := io.WriteString(out, lines)
 	return err
+}
+
+// DescribeSync says how old the last list of 'parley admin sync' is.
+func DescribeSync(s parley.SyncStatus) string {
+	if s.Time.IsZero() {
+		return "no list of staff yet, so nobody who leaves is disabled; see 'parley admin sync --help'"
+	}
+	return fmt.Sprintf("the last list of staff is %v old, from %s UTC",
+		time.Duration(s.AgeSeconds)*time.Second, s.Time.UTC().Format(time.DateTime))
 }
 
 // formatRoundTrips lists the round trips, or names only the longest one if all are those of a LAN.

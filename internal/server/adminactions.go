@@ -96,8 +96,10 @@ func (v *server) listenAdmin() error {
 	actions := v.nodeActions()
 	maps.Copy(actions, v.userActions())
 	maps.Copy(actions, v.certificateActions())
+	maps.Copy(actions, v.companyActions())
 	v.admin = newAdminServer(v.log, actions, v.backup)
 	v.registerBackupMetric()
+	v.registerSyncMetric()
 	path := v.settings.AdminSocket
 	if path == "" {
 		path = filepath.Join(v.settings.Node.Dir, AdminSocketName)

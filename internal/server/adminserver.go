@@ -51,6 +51,18 @@ type AdminArgs struct {
 
 	Chain      string `json:"chain,omitempty"`       // of a certificate to upload, as PEM
 	PrivateKey string `json:"private_key,omitempty"` // of that certificate, as PEM; never logged
+
+	// The provider for company login; see [parley.CompanyProvider].
+	ProviderName string `json:"provider_name,omitempty"` // "": the issuer's host
+	Issuer       string `json:"issuer,omitempty"`
+	ClientID     string `json:"client_id,omitempty"`
+	ClientSecret string `json:"client_secret,omitempty"` // never logged
+	Group        string `json:"group,omitempty"`
+
+	Address string    `json:"address,omitempty"` // the email address of a user
+	Staff   []string  `json:"staff,omitempty"`   // the address or the "sub" of all who work at the company
+	Since   time.Time `json:"since,omitzero"`    // when a break-in may have begun
+	Yes     bool      `json:"yes,omitempty"`     // confirms an action that affects many users
 }
 
 // ErrorReply is the JSON object for an error.
@@ -78,10 +90,20 @@ func (a AdminArgs) LogValue() slog.Value {
 	for _, f := range []struct{ name, value string }{
 		{"node", a.Node}, {"room", a.Room}, {"user", a.User}, {"role", a.Role}, {"id", a.ID},
 		{"key", a.Key}, {"value", a.Value}, {"pattern", a.Pattern}, {"after", a.After}, {"expires", a.Expires},
+		{"issuer", a.Issuer}, {"client_id", a.ClientID}, {"group", a.Group}, {"address", a.Address},
 	} {
 		if f.value != "" {
 			attrs = append(attrs, slog.String(f.name, f.value))
 		}
+	}
+	if len(a.Staff) > 0 {
+		attrs = append(attrs, slog.Int("staff", len(a.Staff)))
+	}
+	if !a.Since.IsZero() {
+		attrs = append(attrs, slog.Time("since", a.Since))
+	}
+	if a.Yes {
+		attrs = append(attrs, slog.Bool("yes", true))
 	}
 	if a.Force {
 		attrs = append(attrs, slog.Bool("force", true))
@@ -124,7 +146,7 @@ type adminServer struct {
 }
 
 const (
-	maxAdminRequest  = 64 << 10         // maximum bytes of a request
+	maxAdminRequest  = 32 << 20         // maximum bytes of a request; enough for the addresses of a million people
 	maxBackupRequest = 256 << 20        // maximum bytes of a BackupRequest; enough for a state of 128 GiB
 	AdminTimeout     = 30 * time.Second // maximum time of an action
 )

@@ -65,7 +65,7 @@ func (v *server) userActions() map[string]adminAction {
 			return map[string]string{"user": a.User}, run(ctx, parley.SetAdministrator{User: a.User})
 		},
 		"administrators": func(ctx context.Context, _ AdminArgs) (any, error) {
-			_, err := v.ask(ctx, parley.GetPolicy{}) // makes this node catch up with the leader
+			err := v.catchUp(ctx)
 			return AdminAdministrators{v.node.Administrators()}, err
 		},
 		"reset-add":   func(ctx context.Context, a AdminArgs) (any, error) { return v.addReset(ctx, a) },
@@ -128,6 +128,9 @@ type AdminUser struct {
 	Administrator bool `json:"administrator"`
 	Devices       int  `json:"devices"`        // number of devices for notifications
 	WorkingDevice bool `json:"working_device"` // the policy allows one of them, and it is not known to fail
+
+	CompanyLinked  bool   `json:"company_linked,omitempty"`  // to a person at the company's provider
+	CompanyAddress string `json:"company_address,omitempty"` // without a link: the user is reserved for it
 }
 
 // AdminUsers is the result of the action "user-list".
@@ -211,6 +214,7 @@ func (v *server) listUsers(ctx context.Context, a AdminArgs) (m AdminUsers, err 
 		m.Users = append(m.Users, AdminUser{
 			Name: u.Name, Password: u.HasPassword, Disabled: u.Disabled, Tokens: u.Tokens,
 			Administrator: u.Administrator, Devices: u.Devices, WorkingDevice: u.HasWorkingDevice,
+			CompanyLinked: u.CompanyLinked, CompanyAddress: u.CompanyAddress,
 		})
 		if r.More {
 			m.Next = u.Name
@@ -262,11 +266,19 @@ func (v *server) matchUsers(ctx context.Context, a AdminArgs, remove bool) (m Ad
 	return m, nil
 }
 
-// deleteUsers deletes users with pipelined commands. A user that no longer exists is not an error.
 func (v *server) deleteUsers(ctx context.Context, names []string) error {
-	errs := make(chan error, len(names))
+	var commands []parley.Command
 	for _, name := range names {
-		v.adminSession.Start(ctx, parley.DeleteUser{Name: name}, func(r parley.Result, err error) {
+		commands = append(commands, parley.DeleteUser{Name: name})
+	}
+	return v.runForUsers(ctx, commands)
+}
+
+// runForUsers runs pipelined commands about users. A user that no longer exists is not an error.
+func (v *server) runForUsers(ctx context.Context, commands []parley.Command) error {
+	errs := make(chan error, len(commands))
+	for _, c := range commands {
+		v.adminSession.Start(ctx, c, func(r parley.Result, err error) {
 			if err == nil && r.Code != parley.CodeNoSuchUser {
 				err = r.Err()
 			}
@@ -274,7 +286,7 @@ func (v *server) deleteUsers(ctx context.Context, names []string) error {
 		})
 	}
 	var all error
-	for range names {
+	for range commands {
 		all = cmp.Or(all, <-errs)
 	}
 	return all

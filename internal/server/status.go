@@ -15,6 +15,7 @@ type ClusterStatus struct {
 	RoundTrips []parley.RoundTrip `json:"round_trips,omitempty"`
 	Advice     string             `json:"advice,omitempty"` // needs no attention, unlike a warning
 	Warnings   []string           `json:"warnings,omitempty"`
+	Sync       *parley.SyncStatus `json:"company_sync,omitempty"`
 }
 
 // GetStatus gets the status from a node. The nodes are in the order of their names.
@@ -27,6 +28,7 @@ func GetStatus(ctx context.Context, s parley.Service) (ClusterStatus, error) {
 		Members:    append([]parley.Node{}, res.Nodes...), // [] in JSON if there is none
 		RoundTrips: res.RoundTrips,
 		Advice:     res.Advice,
+		Sync:       res.Sync,
 	}
 	slices.SortFunc(status.Members, func(x, y parley.Node) int { return cmp.Compare(x.ID, y.ID) })
 	if res.Detail != "" {

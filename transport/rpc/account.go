@@ -128,6 +128,7 @@ func (c *chat) GetPolicy(ctx context.Context, _ *parleyv1.GetPolicyRequest) (*pa
 		MaxFileBytes:       uint32(max(0, min(r.Policy.FileSize, r.Policy.FilesPerUser, r.Policy.Files))),
 		MaxBodyBytes:       uint32(r.MaxBody),
 		BrowserPush:        r.Policy.PushHosts.HasBrowsers(),
+		CompanyLogin:       r.CompanyLogin,
 	}, nil
 }
 
@@ -141,7 +142,10 @@ func (c *chat) GetProfile(ctx context.Context, in *parleyv1.GetProfileRequest) (
 	if err != nil {
 		return nil, err
 	}
-	out := &parleyv1.GetProfileResponse{Items: r.Profile.Items, PushKey: r.Profile.PushKey, Administrator: r.Profile.Administrator}
+	out := &parleyv1.GetProfileResponse{
+		Items: r.Profile.Items, PushKey: r.Profile.PushKey, Administrator: r.Profile.Administrator,
+		CompanyLinked: r.Profile.CompanyLinked, NoPassword: r.Profile.NoPassword,
+	}
 	for _, d := range r.Profile.Devices {
 		device := &parleyv1.Device{Id: d.ID, Label: d.Label, Service: d.Service, Host: d.Host, Problem: d.Problem}
 		if !d.FailingSince.IsZero() {

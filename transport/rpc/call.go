@@ -56,6 +56,9 @@ func (g *Gateway) begin(ctx context.Context, info *tap.Info) (context.Context, e
 		timeout:     g.cfg.CommandTimeout,
 		reservation: reservation{memory: g.cfg.Memory, quotaKey: SourceOf(ctx).QuotaKey()},
 	}
+	if asksProvider(c.method) {
+		c.timeout = max(c.timeout, providerCallTime)
+	}
 	if deadline, ok := ctx.Deadline(); ok {
 		c.timeout = min(time.Until(deadline), maxCallTime) + time.Second // the extra second lets the client's deadline fire first
 	}

@@ -1619,7 +1619,8 @@ type SetPasswordRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// The current password. Empty if the user has none, in an open cluster.
+	// The current password. Empty if the user has none: in an open cluster, or with the ticket
+	// of CompanyLogin.
 	CurrentPassword string `protobuf:"bytes,2,opt,name=current_password,json=currentPassword,proto3" json:"current_password,omitempty"`
 	// The new password.
 	NewPassword   string `protobuf:"bytes,3,opt,name=new_password,json=newPassword,proto3" json:"new_password,omitempty"`
@@ -2297,7 +2298,9 @@ type GetPolicyResponse struct {
 	// The maximum size of a file in bytes; 0 if files are turned off.
 	MaxFileBytes uint32 `protobuf:"varint,10,opt,name=max_file_bytes,json=maxFileBytes,proto3" json:"max_file_bytes,omitempty"`
 	// The cluster may send notifications to the push services of the known browsers.
-	BrowserPush   bool `protobuf:"varint,4,opt,name=browser_push,json=browserPush,proto3" json:"browser_push,omitempty"`
+	BrowserPush bool `protobuf:"varint,4,opt,name=browser_push,json=browserPush,proto3" json:"browser_push,omitempty"`
+	// The name of the company's provider, as in "Log in with ...". Empty: company login is off.
+	CompanyLogin  string `protobuf:"bytes,5,opt,name=company_login,json=companyLogin,proto3" json:"company_login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2365,6 +2368,13 @@ func (x *GetPolicyResponse) GetBrowserPush() bool {
 		return x.BrowserPush
 	}
 	return false
+}
+
+func (x *GetPolicyResponse) GetCompanyLogin() string {
+	if x != nil {
+		return x.CompanyLogin
+	}
+	return ""
 }
 
 // ClusterStatusRequest asks for the nodes.
@@ -5111,6 +5121,10 @@ type GetProfileResponse struct {
 	Devices []*Device `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
 	// The user is an administrator. A change causes the event "profile".
 	Administrator bool `protobuf:"varint,5,opt,name=administrator,proto3" json:"administrator,omitempty"`
+	// The user is linked to a person at the company's provider.
+	CompanyLinked bool `protobuf:"varint,6,opt,name=company_linked,json=companyLinked,proto3" json:"company_linked,omitempty"`
+	// The user has no password, and so cannot log in while that provider is down.
+	NoPassword    bool `protobuf:"varint,7,opt,name=no_password,json=noPassword,proto3" json:"no_password,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5169,6 +5183,20 @@ func (x *GetProfileResponse) GetDevices() []*Device {
 func (x *GetProfileResponse) GetAdministrator() bool {
 	if x != nil {
 		return x.Administrator
+	}
+	return false
+}
+
+func (x *GetProfileResponse) GetCompanyLinked() bool {
+	if x != nil {
+		return x.CompanyLinked
+	}
+	return false
+}
+
+func (x *GetProfileResponse) GetNoPassword() bool {
+	if x != nil {
+		return x.NoPassword
 	}
 	return false
 }
@@ -6125,9 +6153,14 @@ type Account struct {
 	// The policy allows one of these devices, and it is not known to fail.
 	HasWorkingDevice bool `protobuf:"varint,6,opt,name=has_working_device,json=hasWorkingDevice,proto3" json:"has_working_device,omitempty"`
 	// When the user's reset link expires. Absent if there is none.
-	ResetExpires  *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=reset_expires,json=resetExpires,proto3" json:"reset_expires,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ResetExpires *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=reset_expires,json=resetExpires,proto3" json:"reset_expires,omitempty"`
+	// The user is linked to a person at the company's provider.
+	CompanyLinked bool `protobuf:"varint,8,opt,name=company_linked,json=companyLinked,proto3" json:"company_linked,omitempty"`
+	// The email address by which the company knows the user. It may be empty. Without company_linked,
+	// root has reserved the user for it.
+	CompanyAddress string `protobuf:"bytes,9,opt,name=company_address,json=companyAddress,proto3" json:"company_address,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Account) Reset() {
@@ -6207,6 +6240,20 @@ func (x *Account) GetResetExpires() *timestamppb.Timestamp {
 		return x.ResetExpires
 	}
 	return nil
+}
+
+func (x *Account) GetCompanyLinked() bool {
+	if x != nil {
+		return x.CompanyLinked
+	}
+	return false
+}
+
+func (x *Account) GetCompanyAddress() string {
+	if x != nil {
+		return x.CompanyAddress
+	}
+	return ""
 }
 
 // SetDisabledRequest names a user.
@@ -6604,6 +6651,482 @@ func (*ResetPasswordResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
 }
 
+// BeginCompanyLoginRequest says where the provider shall send the browser back to.
+type BeginCompanyLoginRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An origin of the web client with the path "/", as "parley admin company-login" lists them.
+	RedirectUri   string `protobuf:"bytes,1,opt,name=redirect_uri,json=redirectUri,proto3" json:"redirect_uri,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginCompanyLoginRequest) Reset() {
+	*x = BeginCompanyLoginRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginCompanyLoginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginCompanyLoginRequest) ProtoMessage() {}
+
+func (x *BeginCompanyLoginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginCompanyLoginRequest.ProtoReflect.Descriptor instead.
+func (*BeginCompanyLoginRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
+}
+
+func (x *BeginCompanyLoginRequest) GetRedirectUri() string {
+	if x != nil {
+		return x.RedirectUri
+	}
+	return ""
+}
+
+// BeginCompanyLoginResponse is a new attempt to log in.
+type BeginCompanyLoginResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The provider's login page, where the browser goes.
+	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
+	// The provider sends it back. It tells which attempt an answer belongs to.
+	State string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	// The secret of this attempt. Keep it in the browser, and never put it into a URL.
+	Verifier string `protobuf:"bytes,3,opt,name=verifier,proto3" json:"verifier,omitempty"`
+	// All URLs of the web client. If this node dies, finish at the origin of another one.
+	RedirectUris  []string `protobuf:"bytes,4,rep,name=redirect_uris,json=redirectUris,proto3" json:"redirect_uris,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginCompanyLoginResponse) Reset() {
+	*x = BeginCompanyLoginResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginCompanyLoginResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginCompanyLoginResponse) ProtoMessage() {}
+
+func (x *BeginCompanyLoginResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginCompanyLoginResponse.ProtoReflect.Descriptor instead.
+func (*BeginCompanyLoginResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
+}
+
+func (x *BeginCompanyLoginResponse) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *BeginCompanyLoginResponse) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *BeginCompanyLoginResponse) GetVerifier() string {
+	if x != nil {
+		return x.Verifier
+	}
+	return ""
+}
+
+func (x *BeginCompanyLoginResponse) GetRedirectUris() []string {
+	if x != nil {
+		return x.RedirectUris
+	}
+	return nil
+}
+
+// FinishCompanyLoginRequest has the provider's answer.
+type FinishCompanyLoginRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in BeginCompanyLoginRequest.
+	RedirectUri string `protobuf:"bytes,1,opt,name=redirect_uri,json=redirectUri,proto3" json:"redirect_uri,omitempty"`
+	// As in BeginCompanyLoginResponse.
+	Verifier string `protobuf:"bytes,2,opt,name=verifier,proto3" json:"verifier,omitempty"`
+	// The parameter "code" that the provider has added to the redirect URI.
+	Code string `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"`
+	// The parameter "state" that the provider has added to the redirect URI.
+	State         string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishCompanyLoginRequest) Reset() {
+	*x = FinishCompanyLoginRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishCompanyLoginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishCompanyLoginRequest) ProtoMessage() {}
+
+func (x *FinishCompanyLoginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishCompanyLoginRequest.ProtoReflect.Descriptor instead.
+func (*FinishCompanyLoginRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
+}
+
+func (x *FinishCompanyLoginRequest) GetRedirectUri() string {
+	if x != nil {
+		return x.RedirectUri
+	}
+	return ""
+}
+
+func (x *FinishCompanyLoginRequest) GetVerifier() string {
+	if x != nil {
+		return x.Verifier
+	}
+	return ""
+}
+
+func (x *FinishCompanyLoginRequest) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *FinishCompanyLoginRequest) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+// FinishCompanyLoginResponse says who has logged in at the provider.
+type FinishCompanyLoginResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A secret for CompanyLogin and LinkCompanyLogin, which every node accepts for 10 minutes.
+	Proof string `protobuf:"bytes,1,opt,name=proof,proto3" json:"proof,omitempty"`
+	// The person's email address. Empty if the provider has verified none.
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// The person's user. Empty: there is none yet, so create one or link one.
+	User string `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
+	// A name for a new user. It may be empty, or taken.
+	SuggestedName string `protobuf:"bytes,4,opt,name=suggested_name,json=suggestedName,proto3" json:"suggested_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishCompanyLoginResponse) Reset() {
+	*x = FinishCompanyLoginResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishCompanyLoginResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishCompanyLoginResponse) ProtoMessage() {}
+
+func (x *FinishCompanyLoginResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishCompanyLoginResponse.ProtoReflect.Descriptor instead.
+func (*FinishCompanyLoginResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
+}
+
+func (x *FinishCompanyLoginResponse) GetProof() string {
+	if x != nil {
+		return x.Proof
+	}
+	return ""
+}
+
+func (x *FinishCompanyLoginResponse) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *FinishCompanyLoginResponse) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *FinishCompanyLoginResponse) GetSuggestedName() string {
+	if x != nil {
+		return x.SuggestedName
+	}
+	return ""
+}
+
+// CompanyLoginRequest names a person.
+type CompanyLoginRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in FinishCompanyLoginResponse.
+	Proof string `protobuf:"bytes,1,opt,name=proof,proto3" json:"proof,omitempty"`
+	// The name of the user to create. It is ignored if the person has a user.
+	NewUser       string `protobuf:"bytes,2,opt,name=new_user,json=newUser,proto3" json:"new_user,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompanyLoginRequest) Reset() {
+	*x = CompanyLoginRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompanyLoginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompanyLoginRequest) ProtoMessage() {}
+
+func (x *CompanyLoginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompanyLoginRequest.ProtoReflect.Descriptor instead.
+func (*CompanyLoginRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
+}
+
+func (x *CompanyLoginRequest) GetProof() string {
+	if x != nil {
+		return x.Proof
+	}
+	return ""
+}
+
+func (x *CompanyLoginRequest) GetNewUser() string {
+	if x != nil {
+		return x.NewUser
+	}
+	return ""
+}
+
+// CompanyLoginResponse is a short login.
+type CompanyLoginResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The person's user.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// A bearer token for 10 minutes. It allows IssueToken, and SetPassword for a first password.
+	Ticket string `protobuf:"bytes,2,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	// The user has a password. If not, ask for one: it is the way in while the provider is down.
+	HasPassword   bool `protobuf:"varint,3,opt,name=has_password,json=hasPassword,proto3" json:"has_password,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompanyLoginResponse) Reset() {
+	*x = CompanyLoginResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompanyLoginResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompanyLoginResponse) ProtoMessage() {}
+
+func (x *CompanyLoginResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompanyLoginResponse.ProtoReflect.Descriptor instead.
+func (*CompanyLoginResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
+}
+
+func (x *CompanyLoginResponse) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *CompanyLoginResponse) GetTicket() string {
+	if x != nil {
+		return x.Ticket
+	}
+	return ""
+}
+
+func (x *CompanyLoginResponse) GetHasPassword() bool {
+	if x != nil {
+		return x.HasPassword
+	}
+	return false
+}
+
+// LinkCompanyLoginRequest names a user and a person.
+type LinkCompanyLoginRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user, who has logged in with the password.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// As in FinishCompanyLoginResponse.
+	Proof         string `protobuf:"bytes,2,opt,name=proof,proto3" json:"proof,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinkCompanyLoginRequest) Reset() {
+	*x = LinkCompanyLoginRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkCompanyLoginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkCompanyLoginRequest) ProtoMessage() {}
+
+func (x *LinkCompanyLoginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkCompanyLoginRequest.ProtoReflect.Descriptor instead.
+func (*LinkCompanyLoginRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
+}
+
+func (x *LinkCompanyLoginRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *LinkCompanyLoginRequest) GetProof() string {
+	if x != nil {
+		return x.Proof
+	}
+	return ""
+}
+
+// LinkCompanyLoginResponse confirms the link.
+type LinkCompanyLoginResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinkCompanyLoginResponse) Reset() {
+	*x = LinkCompanyLoginResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkCompanyLoginResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkCompanyLoginResponse) ProtoMessage() {}
+
+func (x *LinkCompanyLoginResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkCompanyLoginResponse.ProtoReflect.Descriptor instead.
+func (*LinkCompanyLoginResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
+}
+
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
 
 const file_parley_v1_chat_proto_rawDesc = "" +
@@ -6744,14 +7267,15 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10GetTicketRequest\"+\n" +
 	"\x11GetTicketResponse\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"\x12\n" +
-	"\x10GetPolicyRequest\"\xe0\x01\n" +
+	"\x10GetPolicyRequest\"\x85\x02\n" +
 	"\x11GetPolicyResponse\x12+\n" +
 	"\x11password_required\x18\x01 \x01(\bR\x10passwordRequired\x12/\n" +
 	"\x13invitation_required\x18\x02 \x01(\bR\x12invitationRequired\x12$\n" +
 	"\x0emax_body_bytes\x18\x03 \x01(\rR\fmaxBodyBytes\x12$\n" +
 	"\x0emax_file_bytes\x18\n" +
 	" \x01(\rR\fmaxFileBytes\x12!\n" +
-	"\fbrowser_push\x18\x04 \x01(\bR\vbrowserPush\"2\n" +
+	"\fbrowser_push\x18\x04 \x01(\bR\vbrowserPush\x12#\n" +
+	"\rcompany_login\x18\x05 \x01(\tR\fcompanyLogin\"2\n" +
 	"\x14ClusterStatusRequest\x12\x1a\n" +
 	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xc6\x02\n" +
 	"\x15ClusterStatusResponse\x12\x12\n" +
@@ -6943,12 +7467,15 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
 	"\x12SetProfileResponse\"'\n" +
 	"\x11GetProfileRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\"\xfc\x01\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\"\xc4\x02\n" +
 	"\x12GetProfileResponse\x12>\n" +
 	"\x05items\x18\x01 \x03(\v2(.parley.v1.GetProfileResponse.ItemsEntryR\x05items\x12\x19\n" +
 	"\bpush_key\x18\x03 \x01(\tR\apushKey\x12+\n" +
 	"\adevices\x18\x04 \x03(\v2\x11.parley.v1.DeviceR\adevices\x12$\n" +
-	"\radministrator\x18\x05 \x01(\bR\radministrator\x1a8\n" +
+	"\radministrator\x18\x05 \x01(\bR\radministrator\x12%\n" +
+	"\x0ecompany_linked\x18\x06 \x01(\bR\rcompanyLinked\x12\x1f\n" +
+	"\vno_password\x18\a \x01(\bR\n" +
+	"noPassword\x1a8\n" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -7010,7 +7537,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\"n\n" +
 	"\x14ListAccountsResponse\x12.\n" +
 	"\baccounts\x18\x01 \x03(\v2\x12.parley.v1.AccountR\baccounts\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x8b\x02\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdb\x02\n" +
 	"\aAccount\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\radministrator\x18\x02 \x01(\bR\radministrator\x12\x1a\n" +
@@ -7018,7 +7545,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fhas_password\x18\x04 \x01(\bR\vhasPassword\x12\x18\n" +
 	"\adevices\x18\x05 \x01(\rR\adevices\x12,\n" +
 	"\x12has_working_device\x18\x06 \x01(\bR\x10hasWorkingDevice\x12?\n" +
-	"\rreset_expires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\fresetExpires\"i\n" +
+	"\rreset_expires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\fresetExpires\x12%\n" +
+	"\x0ecompany_linked\x18\b \x01(\bR\rcompanyLinked\x12'\n" +
+	"\x0fcompany_address\x18\t \x01(\tR\x0ecompanyAddress\"i\n" +
 	"\x12SetDisabledRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
 	"\bdisabled\x18\x02 \x01(\bR\bdisabled\x12#\n" +
@@ -7037,7 +7566,35 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12!\n" +
 	"\fnew_password\x18\x03 \x01(\tR\vnewPassword\x12#\n" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x17\n" +
-	"\x15ResetPasswordResponse*X\n" +
+	"\x15ResetPasswordResponse\"=\n" +
+	"\x18BeginCompanyLoginRequest\x12!\n" +
+	"\fredirect_uri\x18\x01 \x01(\tR\vredirectUri\"\x84\x01\n" +
+	"\x19BeginCompanyLoginResponse\x12\x10\n" +
+	"\x03url\x18\x01 \x01(\tR\x03url\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1a\n" +
+	"\bverifier\x18\x03 \x01(\tR\bverifier\x12#\n" +
+	"\rredirect_uris\x18\x04 \x03(\tR\fredirectUris\"\x84\x01\n" +
+	"\x19FinishCompanyLoginRequest\x12!\n" +
+	"\fredirect_uri\x18\x01 \x01(\tR\vredirectUri\x12\x1a\n" +
+	"\bverifier\x18\x02 \x01(\tR\bverifier\x12\x12\n" +
+	"\x04code\x18\x03 \x01(\tR\x04code\x12\x14\n" +
+	"\x05state\x18\x04 \x01(\tR\x05state\"\x87\x01\n" +
+	"\x1aFinishCompanyLoginResponse\x12\x14\n" +
+	"\x05proof\x18\x01 \x01(\tR\x05proof\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04user\x18\x03 \x01(\tR\x04user\x12%\n" +
+	"\x0esuggested_name\x18\x04 \x01(\tR\rsuggestedName\"F\n" +
+	"\x13CompanyLoginRequest\x12\x14\n" +
+	"\x05proof\x18\x01 \x01(\tR\x05proof\x12\x19\n" +
+	"\bnew_user\x18\x02 \x01(\tR\anewUser\"e\n" +
+	"\x14CompanyLoginResponse\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
+	"\x06ticket\x18\x02 \x01(\tR\x06ticket\x12!\n" +
+	"\fhas_password\x18\x03 \x01(\bR\vhasPassword\"C\n" +
+	"\x17LinkCompanyLoginRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x14\n" +
+	"\x05proof\x18\x02 \x01(\tR\x05proof\"\x1a\n" +
+	"\x18LinkCompanyLoginResponse*X\n" +
 	"\x05Scope\x12\x15\n" +
 	"\x11SCOPE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -7056,7 +7613,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\xa1\x18\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\x92\x1b\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -7107,7 +7664,11 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\vSetDisabled\x12\x1d.parley.v1.SetDisabledRequest\x1a\x1e.parley.v1.SetDisabledResponse\x12^\n" +
 	"\x11EnableBrowserPush\x12#.parley.v1.EnableBrowserPushRequest\x1a$.parley.v1.EnableBrowserPushResponse\x12X\n" +
 	"\x0fCreateResetLink\x12!.parley.v1.CreateResetLinkRequest\x1a\".parley.v1.CreateResetLinkResponse\x12R\n" +
-	"\rResetPassword\x12\x1f.parley.v1.ResetPasswordRequest\x1a .parley.v1.ResetPasswordResponse\x12R\n" +
+	"\rResetPassword\x12\x1f.parley.v1.ResetPasswordRequest\x1a .parley.v1.ResetPasswordResponse\x12^\n" +
+	"\x11BeginCompanyLogin\x12#.parley.v1.BeginCompanyLoginRequest\x1a$.parley.v1.BeginCompanyLoginResponse\x12a\n" +
+	"\x12FinishCompanyLogin\x12$.parley.v1.FinishCompanyLoginRequest\x1a%.parley.v1.FinishCompanyLoginResponse\x12O\n" +
+	"\fCompanyLogin\x12\x1e.parley.v1.CompanyLoginRequest\x1a\x1f.parley.v1.CompanyLoginResponse\x12[\n" +
+	"\x10LinkCompanyLogin\x12\".parley.v1.LinkCompanyLoginRequest\x1a#.parley.v1.LinkCompanyLoginResponse\x12R\n" +
 	"\rClusterStatus\x12\x1f.parley.v1.ClusterStatusRequest\x1a .parley.v1.ClusterStatusResponseB6Z4github.com/parley-chat/parley/api/parley/v1;parleyv1b\x06proto3"
 
 var (
@@ -7123,139 +7684,147 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
 var file_parley_v1_chat_proto_goTypes = []any{
-	(Scope)(0),                        // 0: parley.v1.Scope
-	(Role)(0),                         // 1: parley.v1.Role
-	(RoomRole)(0),                     // 2: parley.v1.RoomRole
-	(*Once)(nil),                      // 3: parley.v1.Once
-	(*Message)(nil),                   // 4: parley.v1.Message
-	(*CreateUserRequest)(nil),         // 5: parley.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),        // 6: parley.v1.CreateUserResponse
-	(*DeleteUserRequest)(nil),         // 7: parley.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 8: parley.v1.DeleteUserResponse
-	(*ListUsersRequest)(nil),          // 9: parley.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 10: parley.v1.ListUsersResponse
-	(*SendRequest)(nil),               // 11: parley.v1.SendRequest
-	(*SendResponse)(nil),              // 12: parley.v1.SendResponse
-	(*InboxRequest)(nil),              // 13: parley.v1.InboxRequest
-	(*InboxResponse)(nil),             // 14: parley.v1.InboxResponse
-	(*AckRequest)(nil),                // 15: parley.v1.AckRequest
-	(*AckResponse)(nil),               // 16: parley.v1.AckResponse
-	(*WatchRequest)(nil),              // 17: parley.v1.WatchRequest
-	(*WatchResponse)(nil),             // 18: parley.v1.WatchResponse
-	(*Event)(nil),                     // 19: parley.v1.Event
-	(*OpenSessionRequest)(nil),        // 20: parley.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),       // 21: parley.v1.OpenSessionResponse
-	(*SetPasswordRequest)(nil),        // 22: parley.v1.SetPasswordRequest
-	(*SetPasswordResponse)(nil),       // 23: parley.v1.SetPasswordResponse
-	(*IssueTokenRequest)(nil),         // 24: parley.v1.IssueTokenRequest
-	(*IssueTokenResponse)(nil),        // 25: parley.v1.IssueTokenResponse
-	(*Token)(nil),                     // 26: parley.v1.Token
-	(*ListTokensRequest)(nil),         // 27: parley.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 28: parley.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),        // 29: parley.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 30: parley.v1.RevokeTokenResponse
-	(*GetTicketRequest)(nil),          // 31: parley.v1.GetTicketRequest
-	(*GetTicketResponse)(nil),         // 32: parley.v1.GetTicketResponse
-	(*GetPolicyRequest)(nil),          // 33: parley.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),         // 34: parley.v1.GetPolicyResponse
-	(*ClusterStatusRequest)(nil),      // 35: parley.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),     // 36: parley.v1.ClusterStatusResponse
-	(*RoundTrip)(nil),                 // 37: parley.v1.RoundTrip
-	(*Election)(nil),                  // 38: parley.v1.Election
-	(*Member)(nil),                    // 39: parley.v1.Member
-	(*RoomSettings)(nil),              // 40: parley.v1.RoomSettings
-	(*RoomMember)(nil),                // 41: parley.v1.RoomMember
-	(*CreateRoomRequest)(nil),         // 42: parley.v1.CreateRoomRequest
-	(*CreateRoomResponse)(nil),        // 43: parley.v1.CreateRoomResponse
-	(*SetRoomRequest)(nil),            // 44: parley.v1.SetRoomRequest
-	(*SetRoomResponse)(nil),           // 45: parley.v1.SetRoomResponse
-	(*DeleteRoomRequest)(nil),         // 46: parley.v1.DeleteRoomRequest
-	(*DeleteRoomResponse)(nil),        // 47: parley.v1.DeleteRoomResponse
-	(*SetRoleRequest)(nil),            // 48: parley.v1.SetRoleRequest
-	(*SetRoleResponse)(nil),           // 49: parley.v1.SetRoleResponse
-	(*ListRoomsRequest)(nil),          // 50: parley.v1.ListRoomsRequest
-	(*ListRoomsResponse)(nil),         // 51: parley.v1.ListRoomsResponse
-	(*RoomSummary)(nil),               // 52: parley.v1.RoomSummary
-	(*GetRoomRequest)(nil),            // 53: parley.v1.GetRoomRequest
-	(*GetRoomResponse)(nil),           // 54: parley.v1.GetRoomResponse
-	(*HistoryRequest)(nil),            // 55: parley.v1.HistoryRequest
-	(*HistoryResponse)(nil),           // 56: parley.v1.HistoryResponse
-	(*ListConversationsRequest)(nil),  // 57: parley.v1.ListConversationsRequest
-	(*Conversation)(nil),              // 58: parley.v1.Conversation
-	(*ListConversationsResponse)(nil), // 59: parley.v1.ListConversationsResponse
-	(*MarkRequest)(nil),               // 60: parley.v1.MarkRequest
-	(*MarkResponse)(nil),              // 61: parley.v1.MarkResponse
-	(*Report)(nil),                    // 62: parley.v1.Report
-	(*Recipient)(nil),                 // 63: parley.v1.Recipient
-	(*GetReportRequest)(nil),          // 64: parley.v1.GetReportRequest
-	(*GetReportResponse)(nil),         // 65: parley.v1.GetReportResponse
-	(*PreviewReportRequest)(nil),      // 66: parley.v1.PreviewReportRequest
-	(*PreviewReportResponse)(nil),     // 67: parley.v1.PreviewReportResponse
-	(*ListUrgentRequest)(nil),         // 68: parley.v1.ListUrgentRequest
-	(*ListUrgentResponse)(nil),        // 69: parley.v1.ListUrgentResponse
-	(*GetPresenceRequest)(nil),        // 70: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),       // 71: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),         // 72: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),        // 73: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),         // 74: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),        // 75: parley.v1.GetProfileResponse
-	(*Device)(nil),                    // 76: parley.v1.Device
-	(*ConfirmByLinkRequest)(nil),      // 77: parley.v1.ConfirmByLinkRequest
-	(*ConfirmByLinkResponse)(nil),     // 78: parley.v1.ConfirmByLinkResponse
-	(*TestDeviceRequest)(nil),         // 79: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),        // 80: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),             // 81: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 82: parley.v1.SearchResponse
-	(*CreateInvitationRequest)(nil),   // 83: parley.v1.CreateInvitationRequest
-	(*CreateInvitationResponse)(nil),  // 84: parley.v1.CreateInvitationResponse
-	(*ListInvitationsRequest)(nil),    // 85: parley.v1.ListInvitationsRequest
-	(*ListInvitationsResponse)(nil),   // 86: parley.v1.ListInvitationsResponse
-	(*Invitation)(nil),                // 87: parley.v1.Invitation
-	(*RevokeInvitationRequest)(nil),   // 88: parley.v1.RevokeInvitationRequest
-	(*RevokeInvitationResponse)(nil),  // 89: parley.v1.RevokeInvitationResponse
-	(*ListAccountsRequest)(nil),       // 90: parley.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),      // 91: parley.v1.ListAccountsResponse
-	(*Account)(nil),                   // 92: parley.v1.Account
-	(*SetDisabledRequest)(nil),        // 93: parley.v1.SetDisabledRequest
-	(*SetDisabledResponse)(nil),       // 94: parley.v1.SetDisabledResponse
-	(*EnableBrowserPushRequest)(nil),  // 95: parley.v1.EnableBrowserPushRequest
-	(*EnableBrowserPushResponse)(nil), // 96: parley.v1.EnableBrowserPushResponse
-	(*CreateResetLinkRequest)(nil),    // 97: parley.v1.CreateResetLinkRequest
-	(*CreateResetLinkResponse)(nil),   // 98: parley.v1.CreateResetLinkResponse
-	(*ResetPasswordRequest)(nil),      // 99: parley.v1.ResetPasswordRequest
-	(*ResetPasswordResponse)(nil),     // 100: parley.v1.ResetPasswordResponse
-	nil,                               // 101: parley.v1.Message.AttributesEntry
-	nil,                               // 102: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 103: parley.v1.Report.CountsEntry
-	nil,                               // 104: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 105: google.protobuf.Timestamp
+	(Scope)(0),                         // 0: parley.v1.Scope
+	(Role)(0),                          // 1: parley.v1.Role
+	(RoomRole)(0),                      // 2: parley.v1.RoomRole
+	(*Once)(nil),                       // 3: parley.v1.Once
+	(*Message)(nil),                    // 4: parley.v1.Message
+	(*CreateUserRequest)(nil),          // 5: parley.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),         // 6: parley.v1.CreateUserResponse
+	(*DeleteUserRequest)(nil),          // 7: parley.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),         // 8: parley.v1.DeleteUserResponse
+	(*ListUsersRequest)(nil),           // 9: parley.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),          // 10: parley.v1.ListUsersResponse
+	(*SendRequest)(nil),                // 11: parley.v1.SendRequest
+	(*SendResponse)(nil),               // 12: parley.v1.SendResponse
+	(*InboxRequest)(nil),               // 13: parley.v1.InboxRequest
+	(*InboxResponse)(nil),              // 14: parley.v1.InboxResponse
+	(*AckRequest)(nil),                 // 15: parley.v1.AckRequest
+	(*AckResponse)(nil),                // 16: parley.v1.AckResponse
+	(*WatchRequest)(nil),               // 17: parley.v1.WatchRequest
+	(*WatchResponse)(nil),              // 18: parley.v1.WatchResponse
+	(*Event)(nil),                      // 19: parley.v1.Event
+	(*OpenSessionRequest)(nil),         // 20: parley.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),        // 21: parley.v1.OpenSessionResponse
+	(*SetPasswordRequest)(nil),         // 22: parley.v1.SetPasswordRequest
+	(*SetPasswordResponse)(nil),        // 23: parley.v1.SetPasswordResponse
+	(*IssueTokenRequest)(nil),          // 24: parley.v1.IssueTokenRequest
+	(*IssueTokenResponse)(nil),         // 25: parley.v1.IssueTokenResponse
+	(*Token)(nil),                      // 26: parley.v1.Token
+	(*ListTokensRequest)(nil),          // 27: parley.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),         // 28: parley.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),         // 29: parley.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),        // 30: parley.v1.RevokeTokenResponse
+	(*GetTicketRequest)(nil),           // 31: parley.v1.GetTicketRequest
+	(*GetTicketResponse)(nil),          // 32: parley.v1.GetTicketResponse
+	(*GetPolicyRequest)(nil),           // 33: parley.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),          // 34: parley.v1.GetPolicyResponse
+	(*ClusterStatusRequest)(nil),       // 35: parley.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),      // 36: parley.v1.ClusterStatusResponse
+	(*RoundTrip)(nil),                  // 37: parley.v1.RoundTrip
+	(*Election)(nil),                   // 38: parley.v1.Election
+	(*Member)(nil),                     // 39: parley.v1.Member
+	(*RoomSettings)(nil),               // 40: parley.v1.RoomSettings
+	(*RoomMember)(nil),                 // 41: parley.v1.RoomMember
+	(*CreateRoomRequest)(nil),          // 42: parley.v1.CreateRoomRequest
+	(*CreateRoomResponse)(nil),         // 43: parley.v1.CreateRoomResponse
+	(*SetRoomRequest)(nil),             // 44: parley.v1.SetRoomRequest
+	(*SetRoomResponse)(nil),            // 45: parley.v1.SetRoomResponse
+	(*DeleteRoomRequest)(nil),          // 46: parley.v1.DeleteRoomRequest
+	(*DeleteRoomResponse)(nil),         // 47: parley.v1.DeleteRoomResponse
+	(*SetRoleRequest)(nil),             // 48: parley.v1.SetRoleRequest
+	(*SetRoleResponse)(nil),            // 49: parley.v1.SetRoleResponse
+	(*ListRoomsRequest)(nil),           // 50: parley.v1.ListRoomsRequest
+	(*ListRoomsResponse)(nil),          // 51: parley.v1.ListRoomsResponse
+	(*RoomSummary)(nil),                // 52: parley.v1.RoomSummary
+	(*GetRoomRequest)(nil),             // 53: parley.v1.GetRoomRequest
+	(*GetRoomResponse)(nil),            // 54: parley.v1.GetRoomResponse
+	(*HistoryRequest)(nil),             // 55: parley.v1.HistoryRequest
+	(*HistoryResponse)(nil),            // 56: parley.v1.HistoryResponse
+	(*ListConversationsRequest)(nil),   // 57: parley.v1.ListConversationsRequest
+	(*Conversation)(nil),               // 58: parley.v1.Conversation
+	(*ListConversationsResponse)(nil),  // 59: parley.v1.ListConversationsResponse
+	(*MarkRequest)(nil),                // 60: parley.v1.MarkRequest
+	(*MarkResponse)(nil),               // 61: parley.v1.MarkResponse
+	(*Report)(nil),                     // 62: parley.v1.Report
+	(*Recipient)(nil),                  // 63: parley.v1.Recipient
+	(*GetReportRequest)(nil),           // 64: parley.v1.GetReportRequest
+	(*GetReportResponse)(nil),          // 65: parley.v1.GetReportResponse
+	(*PreviewReportRequest)(nil),       // 66: parley.v1.PreviewReportRequest
+	(*PreviewReportResponse)(nil),      // 67: parley.v1.PreviewReportResponse
+	(*ListUrgentRequest)(nil),          // 68: parley.v1.ListUrgentRequest
+	(*ListUrgentResponse)(nil),         // 69: parley.v1.ListUrgentResponse
+	(*GetPresenceRequest)(nil),         // 70: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),        // 71: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),          // 72: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),         // 73: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),          // 74: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),         // 75: parley.v1.GetProfileResponse
+	(*Device)(nil),                     // 76: parley.v1.Device
+	(*ConfirmByLinkRequest)(nil),       // 77: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),      // 78: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),          // 79: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),         // 80: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),              // 81: parley.v1.SearchRequest
+	(*SearchResponse)(nil),             // 82: parley.v1.SearchResponse
+	(*CreateInvitationRequest)(nil),    // 83: parley.v1.CreateInvitationRequest
+	(*CreateInvitationResponse)(nil),   // 84: parley.v1.CreateInvitationResponse
+	(*ListInvitationsRequest)(nil),     // 85: parley.v1.ListInvitationsRequest
+	(*ListInvitationsResponse)(nil),    // 86: parley.v1.ListInvitationsResponse
+	(*Invitation)(nil),                 // 87: parley.v1.Invitation
+	(*RevokeInvitationRequest)(nil),    // 88: parley.v1.RevokeInvitationRequest
+	(*RevokeInvitationResponse)(nil),   // 89: parley.v1.RevokeInvitationResponse
+	(*ListAccountsRequest)(nil),        // 90: parley.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),       // 91: parley.v1.ListAccountsResponse
+	(*Account)(nil),                    // 92: parley.v1.Account
+	(*SetDisabledRequest)(nil),         // 93: parley.v1.SetDisabledRequest
+	(*SetDisabledResponse)(nil),        // 94: parley.v1.SetDisabledResponse
+	(*EnableBrowserPushRequest)(nil),   // 95: parley.v1.EnableBrowserPushRequest
+	(*EnableBrowserPushResponse)(nil),  // 96: parley.v1.EnableBrowserPushResponse
+	(*CreateResetLinkRequest)(nil),     // 97: parley.v1.CreateResetLinkRequest
+	(*CreateResetLinkResponse)(nil),    // 98: parley.v1.CreateResetLinkResponse
+	(*ResetPasswordRequest)(nil),       // 99: parley.v1.ResetPasswordRequest
+	(*ResetPasswordResponse)(nil),      // 100: parley.v1.ResetPasswordResponse
+	(*BeginCompanyLoginRequest)(nil),   // 101: parley.v1.BeginCompanyLoginRequest
+	(*BeginCompanyLoginResponse)(nil),  // 102: parley.v1.BeginCompanyLoginResponse
+	(*FinishCompanyLoginRequest)(nil),  // 103: parley.v1.FinishCompanyLoginRequest
+	(*FinishCompanyLoginResponse)(nil), // 104: parley.v1.FinishCompanyLoginResponse
+	(*CompanyLoginRequest)(nil),        // 105: parley.v1.CompanyLoginRequest
+	(*CompanyLoginResponse)(nil),       // 106: parley.v1.CompanyLoginResponse
+	(*LinkCompanyLoginRequest)(nil),    // 107: parley.v1.LinkCompanyLoginRequest
+	(*LinkCompanyLoginResponse)(nil),   // 108: parley.v1.LinkCompanyLoginResponse
+	nil,                                // 109: parley.v1.Message.AttributesEntry
+	nil,                                // 110: parley.v1.SendRequest.AttributesEntry
+	nil,                                // 111: parley.v1.Report.CountsEntry
+	nil,                                // 112: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),      // 113: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	105, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	101, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	113, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	109, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,   // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,   // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,   // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	102, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	110, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,   // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,   // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,   // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19,  // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	105, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	113, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,   // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,   // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
 	40,  // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,   // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	105, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	113, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,   // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	105, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	113, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26,  // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	39,  // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	38,  // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
 	37,  // 21: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
-	105, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	113, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,   // 23: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,   // 24: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	40,  // 25: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
@@ -7275,24 +7844,24 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	3,   // 39: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
 	4,   // 40: parley.v1.Report.message:type_name -> parley.v1.Message
 	63,  // 41: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
-	103, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
-	105, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	111, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	113, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
 	62,  // 44: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
 	62,  // 45: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
 	62,  // 46: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
 	3,   // 47: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	104, // 48: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	112, // 48: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
 	76,  // 49: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	105, // 50: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	113, // 50: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
 	4,   // 51: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	105, // 52: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
+	113, // 52: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
 	87,  // 53: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
-	105, // 54: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
+	113, // 54: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
 	3,   // 55: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
 	92,  // 56: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
-	105, // 57: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
+	113, // 57: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
 	3,   // 58: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
-	105, // 59: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
+	113, // 59: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
 	3,   // 60: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
 	5,   // 61: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
 	7,   // 62: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
@@ -7334,50 +7903,58 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	95,  // 98: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
 	97,  // 99: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
 	99,  // 100: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
-	35,  // 101: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,   // 102: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,   // 103: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10,  // 104: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12,  // 105: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14,  // 106: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16,  // 107: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18,  // 108: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21,  // 109: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23,  // 110: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25,  // 111: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28,  // 112: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30,  // 113: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32,  // 114: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	34,  // 115: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	43,  // 116: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	45,  // 117: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	47,  // 118: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	49,  // 119: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	51,  // 120: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	54,  // 121: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	56,  // 122: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	82,  // 123: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	59,  // 124: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	71,  // 125: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	61,  // 126: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	65,  // 127: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
-	67,  // 128: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
-	69,  // 129: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
-	73,  // 130: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	75,  // 131: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	80,  // 132: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	78,  // 133: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	84,  // 134: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
-	86,  // 135: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
-	89,  // 136: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
-	91,  // 137: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
-	94,  // 138: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
-	96,  // 139: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
-	98,  // 140: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
-	100, // 141: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
-	36,  // 142: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	102, // [102:143] is the sub-list for method output_type
-	61,  // [61:102] is the sub-list for method input_type
+	101, // 101: parley.v1.ChatService.BeginCompanyLogin:input_type -> parley.v1.BeginCompanyLoginRequest
+	103, // 102: parley.v1.ChatService.FinishCompanyLogin:input_type -> parley.v1.FinishCompanyLoginRequest
+	105, // 103: parley.v1.ChatService.CompanyLogin:input_type -> parley.v1.CompanyLoginRequest
+	107, // 104: parley.v1.ChatService.LinkCompanyLogin:input_type -> parley.v1.LinkCompanyLoginRequest
+	35,  // 105: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,   // 106: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,   // 107: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10,  // 108: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12,  // 109: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14,  // 110: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16,  // 111: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18,  // 112: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21,  // 113: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23,  // 114: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25,  // 115: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28,  // 116: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30,  // 117: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32,  // 118: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	34,  // 119: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	43,  // 120: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	45,  // 121: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	47,  // 122: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	49,  // 123: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	51,  // 124: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	54,  // 125: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	56,  // 126: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	82,  // 127: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	59,  // 128: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	71,  // 129: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	61,  // 130: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	65,  // 131: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	67,  // 132: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	69,  // 133: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	73,  // 134: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	75,  // 135: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	80,  // 136: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	78,  // 137: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	84,  // 138: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
+	86,  // 139: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
+	89,  // 140: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
+	91,  // 141: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
+	94,  // 142: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
+	96,  // 143: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
+	98,  // 144: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
+	100, // 145: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
+	102, // 146: parley.v1.ChatService.BeginCompanyLogin:output_type -> parley.v1.BeginCompanyLoginResponse
+	104, // 147: parley.v1.ChatService.FinishCompanyLogin:output_type -> parley.v1.FinishCompanyLoginResponse
+	106, // 148: parley.v1.ChatService.CompanyLogin:output_type -> parley.v1.CompanyLoginResponse
+	108, // 149: parley.v1.ChatService.LinkCompanyLogin:output_type -> parley.v1.LinkCompanyLoginResponse
+	36,  // 150: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	106, // [106:151] is the sub-list for method output_type
+	61,  // [61:106] is the sub-list for method input_type
 	61,  // [61:61] is the sub-list for extension type_name
 	61,  // [61:61] is the sub-list for extension extendee
 	0,   // [0:61] is the sub-list for field type_name
@@ -7394,7 +7971,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   102,
+			NumMessages:   110,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

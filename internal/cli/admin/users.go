@@ -86,6 +86,11 @@ func describeUser(u server.AdminUser) string {
 	if u.Disabled {
 		is = append(is, "disabled")
 	}
+	if u.CompanyLinked {
+		is = append(is, "company login: "+cmp.Or(cli.Escape(u.CompanyAddress), "no verified address"))
+	} else if u.CompanyAddress != "" {
+		is = append(is, "company address: "+cli.Escape(u.CompanyAddress))
+	}
 	if !u.Password {
 		is = append(is, "no password")
 	}

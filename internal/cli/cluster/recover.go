@@ -118,6 +118,9 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 		} else {
 			fmt.Fprintln(a.Stderr, "Passwords, invitations and tokens will be those of that time. --revoke-tokens revokes all tokens.")
 		}
+		if cfg.Backup != nil {
+			fmt.Fprintln(a.Stderr, "Company login will be off, because no backup has its secret. 'parley admin company-login set' turns it on.")
+		}
 		if !cli.IsTerminal(a.Stdin) {
 			return nil
 		}

@@ -1,0 +1,218 @@
+package parley
+
+import (
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+// With company login, an OpenID Connect provider lets people in. Nothing else depends on the provider: a
+// person who is in has a password and tokens like any other user. See docs/company-login.md and ADR 128.
+
+// NoPassword is the [Account].Verifier of a user who has no password and is protected nevertheless, such
+// as one who has only used company login. As in /etc/shadow, it matches nothing.
+const NoPassword = "!"
+
+// CompanyProvider describes an OpenID Connect provider, and the cluster as its client. Each text has at
+// most [MaxProviderText] bytes of UTF-8 without control characters.
+type CompanyProvider struct {
+	Name         string // for people: "Log in with Name"; not empty
+	Issuer       string // the provider's URL, exactly as in its ID tokens; not empty
+	ClientID     string // not empty
+	ClientSecret Secret `log:"secret"` // "" for a public client
+	Group        string // only people with it in their claim "groups" get in; "": everybody
+}
+
+// The limits of the texts in company login, in bytes.
+const (
+	MaxProviderText = 512
+	MaxSubject      = 255 // OpenID Connect Core 1.0, section 2
+	MaxAddress      = 254 // RFC 5321, section 4.5.3.1.3
+)
+
+// CompanySettings is what a node knows about company login. No client sees it, because it has the secret.
+type CompanySettings struct {
+	Provider CompanyProvider // while company login is off, the last one without its secret
+	// Setup is the log position of the [SetCompanyLogin] that is in force, or 0 while company login is off.
+	// Proofs and tickets name it, so they end with it.
+	Setup  uint64
+	Synced time.Time // of the last [RecordSync]; zero if there was none
+}
+
+// On reports whether people can log in at the provider.
+func (s CompanySettings) On() bool { return s.Setup != 0 }
+
+// CompanyPerson is somebody for whom the provider has vouched.
+type CompanyPerson struct {
+	Setup   uint64 // as in CompanySettings; it selects the issuer
+	Subject string // the claim "sub", which alone identifies the person at that issuer
+	Address string // the verified email address, from [FoldAddress]; "" if there is none
+}
+
+// FoldAddress returns the form in which email addresses are compared, and reports whether text is one.
+// Only ASCII letters are folded: by the rules of Unicode, the Kelvin sign would stand in for a k.
+func FoldAddress(text string) (address string, ok bool) {
+	local, domain, _ := strings.Cut(text, "@")
+	isForbidden := func(r rune) bool {
+		return !unicode.IsGraphic(r) || unicode.IsSpace(r) || strings.ContainsRune(`@,;"<>`, r)
+	}
+	if local == "" || domain == "" || len(text) > MaxAddress || !utf8.ValidString(text) ||
+		strings.ContainsFunc(local+domain, isForbidden) {
+		return "", false
+	}
+	return strings.Map(func(r rune) rune {
+		if r < utf8.RuneSelf {
+			return unicode.ToLower(r)
+		}
+		return r
+	}, text), true
+}
+
+// CompanyAttempt is one attempt to log in at the provider. No node remembers it, so any node can finish it.
+type CompanyAttempt struct {
+	URL      string // of the provider's login page, where the browser goes
+	State    string // the provider sends it back with the code
+	Verifier Secret // for PKCE (RFC 7636); the client keeps it until it is back
+	// RedirectURIs are all URLs of the web client. They tell a client without a login where it can finish.
+	RedirectURIs []string
+}
+
+// CompanyCallback is what a client has when the provider has sent it back.
+type CompanyCallback struct {
+	RedirectURI string // as at the start of the attempt
+	Verifier    Secret // from the CompanyAttempt
+	State       string // from the provider
+	Code        Secret // from the provider
+}
+
+// CompanyProof is a node's word that the provider has vouched for a person.
+type CompanyProof struct {
+	Text          Secret // every node accepts it for 10 minutes
+	Address       string // as in CompanyPerson
+	User          string // the display name of the person's user; "" if there is none yet
+	SuggestedName string // for a new user; valid or "", but perhaps taken
+}
+
+// CompanyTicket is the outcome of a company login.
+type CompanyTicket struct {
+	User string // the display name
+	// Ticket is a login for 10 minutes. Unlike other tickets, it can create tokens and set a first password.
+	Ticket      Secret
+	HasPassword bool
+}
+
+// SyncStatus says when root has last given the cluster the list of all who work at the company.
+type SyncStatus struct {
+	Time       time.Time `json:"time,omitzero"`        // in the cluster's time; zero: never
+	AgeSeconds int64     `json:"age_seconds,omitzero"` // how long ago that is
+}
+
+// SetCompanyLogin turns company login on, or off if Provider is zero. It needs root. The proofs and
+// tickets of earlier company logins end. Links, passwords and tokens stay.
+//
+// While company login is on, the policy must be [AuthRequired] and [RegistrationInvite]. Otherwise
+// anybody could take a colleague's name first, or come back after leaving the company.
+//
+// Result: [CodeOK], [CodePermissionDenied], [CodeBadRequest].
+type SetCompanyLogin struct{ Provider CompanyProvider }
+
+// Vouch records that the provider has vouched for a person, and stores the person's address. The person's user
+// is the linked one, or else the one that root has reserved for that address, or else a new one.
+// A name or an address never selects a user by being equal.
+//
+// Result: [CodeOK], [CodeUnauthenticated] if the user is disabled, [CodePermissionDenied], and the
+// refusals of [CreateUser].
+type Vouch struct {
+	Person  CompanyPerson
+	NewUser string // the name for a new user; "" to create none
+}
+
+// LinkCompanyLogin lets a person log in as an existing user from now on. It needs that user's login with
+// the password, so that a stolen token cannot be turned into lasting access.
+//
+// Result: [CodeOK], [CodeUnauthenticated], [CodePermissionDenied].
+type LinkCompanyLogin struct {
+	User  string
+	Proof Secret // the text of a [CompanyProof]
+}
+
+// StoreCompanyLink is the replicated form of [LinkCompanyLogin].
+//
+// Result: as for LinkCompanyLogin.
+type StoreCompanyLink struct {
+	User   string
+	Person CompanyPerson
+}
+
+// SetCompanyAddress sets the address by which the company knows a user. It needs root. If the user is not
+// linked to a person at the current issuer, the first person without a user who logs in with that verified
+// address gets this one.
+//
+// Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadRequest].
+type SetCompanyAddress struct{ User, Address string }
+
+// UnlinkCompanyLogin deletes a user's link and address. It needs root.
+//
+// Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadRequest] if the user has no link.
+type UnlinkCompanyLogin struct{ User string }
+
+// RecordSync records that the linked users have just been compared with the list of all who work at the
+// company. It needs root.
+//
+// Result: [CodeOK], [CodePermissionDenied].
+type RecordSync struct{}
+
+// RevokeSince locks out an intruder who has controlled the provider. It needs root. In one step, it turns
+// company login off, and ends all passwords, tokens, webhooks and devices that were made since a time, and
+// all invitations and reset links of administrators.
+//
+// It concerns users without a link, too, because an intruder can reach them through an administrator.
+//
+// Result: [CodeOK], [CodePermissionDenied].
+type RevokeSince struct {
+	Since time.Time // in the cluster's time
+}
+
+// Refusals of company login.
+var (
+	CompanyLoginOff = Result{Code: CodePermissionDenied, Reason: ReasonCompanyLoginOff,
+		Detail: "company login is turned off: log in with your Parley password"}
+	BadCompanyProof = Result{Code: CodePermissionDenied, Reason: ReasonBadCompanyProof,
+		Detail: "this company login has expired: begin it again"}
+	UserDisabled = Result{Code: CodeUnauthenticated, Reason: ReasonUserDisabled,
+		Detail: "an administrator has disabled this user"}
+)
+
+func (SetCompanyLogin) command()    {}
+func (Vouch) command()              {}
+func (LinkCompanyLogin) command()   {}
+func (StoreCompanyLink) command()   {}
+func (SetCompanyAddress) command()  {}
+func (UnlinkCompanyLogin) command() {}
+func (RecordSync) command()         {}
+func (RevokeSince) command()        {}
+
+// Key returns "", because the provider belongs to no user.
+func (SetCompanyLogin) Key() string { return "" }
+
+// Key returns the name for a new user as given, not case-folded.
+func (c Vouch) Key() string { return c.NewUser }
+
+// Key returns the user as given, not case-folded.
+func (c LinkCompanyLogin) Key() string { return c.User }
+
+// Key returns the user as given, not case-folded.
+func (c StoreCompanyLink) Key() string { return c.User }
+
+// Key returns the user as given, not case-folded.
+func (c SetCompanyAddress) Key() string { return c.User }
+
+// Key returns the user as given, not case-folded.
+func (c UnlinkCompanyLogin) Key() string { return c.User }
+
+// Key returns "", because the command concerns all users.
+func (RecordSync) Key() string { return "" }
+
+// Key returns "", because the command concerns all users.
+func (RevokeSince) Key() string { return "" }

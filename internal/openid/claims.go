@@ -1,0 +1,131 @@
+package openid
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
+
+	"github.com/parley-chat/parley"
+)
+
+// algorithms are the signatures that an ID token may have: those with a public key.
+var algorithms = []string{
+	oidc.RS256, oidc.RS384, oidc.RS512, oidc.PS256, oidc.PS384, oidc.PS512, oidc.ES256, oidc.ES384, oidc.ES512, oidc.EdDSA,
+}
+
+// claims is what an ID token or the UserInfo endpoint says; see OpenID Connect Core 1.0, sections 2 and 5.1.
+type claims struct {
+	Subject         string     `json:"sub"`
+	AuthorizedParty string     `json:"azp"`
+	Username        string     `json:"preferred_username"`
+	Email           string     `json:"email"`
+	EmailVerified   any        `json:"email_verified"` // some providers send a string
+	Groups          stringList `json:"groups"`
+}
+
+// stringList is a list in JSON that some providers send as a string if it has one element.
+type stringList []string
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (l *stringList) UnmarshalJSON(data []byte) error {
+	var one string
+	if json.Unmarshal(data, &one) == nil {
+		*l = stringList{one}
+		return nil
+	}
+	return json.Unmarshal(data, (*[]string)(l))
+}
+
+// verifiedAddress returns the folded email address, or "" unless the provider says that it has verified it.
+func (c *claims) verifiedAddress() string {
+	if c.EmailVerified != true && c.EmailVerified != "true" {
+		return ""
+	}
+	address, _ := parley.FoldAddress(c.Email)
+	return address
+}
+
+func (c *claims) person() Person {
+	username, _, _ := strings.Cut(c.Username, "@") // it is often an address, too
+	mailbox, _, _ := strings.Cut(c.Email, "@")
+	return Person{Subject: c.Subject, Address: c.verifiedAddress(), Names: []string{username, mailbox}}
+}
+
+// redeem trades a code for an ID token, and returns its verified claims, completed by the UserInfo endpoint.
+func (m *metadata) redeem(ctx context.Context, p parley.CompanyProvider, cb parley.CompanyCallback, now time.Time) (*claims, error) {
+	token, err := m.oauthConfig(p, cb.RedirectURI).Exchange(ctx, string(cb.Code), oauth2.VerifierOption(string(cb.Verifier)))
+	if err != nil {
+		return nil, describeTokenError(err)
+	}
+	provider := m.NewProvider(ctx)
+	text, _ := token.Extra("id_token").(string)
+	verifier := provider.Verifier(&oidc.Config{ClientID: p.ClientID, SupportedSigningAlgs: algorithms, Now: func() time.Time { return now }})
+	idToken, err := verifier.Verify(ctx, text) // checks signature, issuer, audience and expiry
+	if err != nil {
+		return nil, err
+	}
+	c := new(claims)
+	switch err := idToken.Claims(c); {
+	case err != nil:
+		return nil, err
+	case idToken.Nonce != derive("nonce", p, cb.Verifier):
+		return nil, errors.New("the nonce of the ID token is not that of this attempt")
+	case c.AuthorizedParty != "" && c.AuthorizedParty != p.ClientID:
+		return nil, fmt.Errorf("the ID token was issued to the client %q", c.AuthorizedParty)
+	case c.Subject == "" || len(c.Subject) > parley.MaxSubject:
+		return nil, fmt.Errorf("the sub of the ID token has %d bytes: 1 to %d are allowed", len(c.Subject), parley.MaxSubject)
+	}
+	isComplete := c.verifiedAddress() != "" && (p.Group == "" || slices.Contains(c.Groups, p.Group))
+	if isComplete || m.UserInfoURL == "" {
+		return c, nil
+	}
+	return c, c.addUserInfo(ctx, provider, token)
+}
+
+// addUserInfo adds what the UserInfo endpoint says. A provider may leave all that out of the ID token;
+// see OpenID Connect Core 1.0, section 5.4.
+func (c *claims) addUserInfo(ctx context.Context, provider *oidc.Provider, token *oauth2.Token) error {
+	info, err := provider.UserInfo(ctx, oauth2.StaticTokenSource(token))
+	if err != nil {
+		return err
+	}
+	var more claims
+	if err := info.Claims(&more); err != nil {
+		return err
+	}
+	if more.Subject != c.Subject { // section 5.3.2
+		return fmt.Errorf("the UserInfo endpoint describes %q, and the ID token %q", more.Subject, c.Subject)
+	}
+	if c.verifiedAddress() == "" && more.Email != "" { // an address counts only with its own flag
+		c.Email, c.EmailVerified = more.Email, more.EmailVerified
+	}
+	c.Username = cmp.Or(c.Username, more.Username)
+	c.Groups = append(c.Groups, more.Groups...)
+	return nil
+}
+
+// describeTokenError returns an error without the free text of the token endpoint's answer, which may
+// quote the request and so the client's secret. The codes are those of RFC 6749, section 5.2.
+func describeTokenError(err error) error {
+	refusal, ok := errors.AsType[*oauth2.RetrieveError](err)
+	if !ok {
+		return err
+	}
+	switch refusal.ErrorCode {
+	case "invalid_grant":
+		return errors.New("the provider says invalid_grant: the code is wrong, used or expired")
+	case "invalid_client", "unauthorized_client":
+		return fmt.Errorf("the provider says %s: check the client's ID and secret", refusal.ErrorCode)
+	case "invalid_request", "invalid_scope", "unsupported_grant_type":
+		return fmt.Errorf("the provider says %s", refusal.ErrorCode)
+	}
+	return fmt.Errorf("the token endpoint refuses the code, with status %d", refusal.Response.StatusCode)
+}

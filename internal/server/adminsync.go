@@ -1,0 +1,154 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/fsm"
+)
+
+// AdminSync is the result of the action "company-sync".
+type AdminSync struct {
+	Staying  int           `json:"staying"`  // the number of enabled linked users who are in the list
+	Disabled []AdminLeaver `json:"disabled"` // by this action
+	// Shared are the addresses in the list that several enabled users have. One of them may have left.
+	Shared []string `json:"shared_addresses,omitempty"`
+}
+
+// AdminLeaver is a user whom the action "company-sync" has disabled.
+type AdminLeaver struct {
+	User     string       `json:"user"`
+	Address  string       `json:"address"`  // "" if the provider has verified none
+	Webhooks []AdminToken `json:"webhooks"` // they are still valid
+}
+
+// syncStaff disables the linked users who are not in a.Staff. It enables nobody, and needs no provider.
+func (v *server) syncStaff(ctx context.Context, a AdminArgs) (AdminSync, error) {
+	if err := v.catchUp(ctx); err != nil {
+		return AdminSync{}, err
+	}
+	plan, err := planSync(v.node.CompanyLinks(), a.Staff, a.Yes)
+	if err != nil {
+		return plan, err
+	}
+	if err := v.disableLeavers(ctx, plan.Disabled); err != nil {
+		return plan, parley.Errorf(parley.CodeOf(err), "some of %d users may not be disabled, so run the command again: %v",
+			len(plan.Disabled), err).WithReason(parley.ReasonOf(err))
+	}
+	_, err = do(ctx, v.adminSession, parley.RecordSync{})
+	return plan, err
+}
+
+// disableLeavers disables users, and fills in their webhooks.
+func (v *server) disableLeavers(ctx context.Context, leavers []AdminLeaver) error {
+	var commands []parley.Command
+	for _, l := range leavers {
+		commands = append(commands, parley.SetDisabled{User: l.User, Disabled: true})
+	}
+	if err := cmp.Or(v.runForUsers(ctx, commands), v.catchUp(ctx)); err != nil {
+		return err
+	}
+	for i := range leavers {
+		account, err := v.node.Account(leavers[i].User)
+		if err != nil {
+			return err
+		}
+		leavers[i].Webhooks = DescribeTokens(slices.DeleteFunc(account.Tokens, func(t parley.Token) bool { return !t.IsWebhook() }))
+	}
+	return nil
+}
+
+// fewLeavers is how many users a list can always disable without a confirmation. More need one if they
+// are over a tenth, because then the list is probably incomplete.
+const fewLeavers = 3
+
+// planSync decides whom a list of addresses and subjects disables. It refuses a list that looks like the
+// output of a failed script. yes confirms one that disables many.
+func planSync(links []fsm.CompanyLink, staff []string, yes bool) (AdminSync, error) {
+	plan := AdminSync{Disabled: []AdminLeaver{}}
+	addresses, subjects, err := parseStaff(staff)
+	if err != nil {
+		return plan, err
+	}
+	if len(addresses) == 0 && !slices.ContainsFunc(links, func(l fsm.CompanyLink) bool { return subjects[l.Subject] }) {
+		return plan, parley.Errorf(parley.CodeBadRequest, "the list has no email address, and no sub of a linked user: nobody was disabled")
+	}
+	holders := make(map[string]int)
+	for _, l := range links {
+		switch {
+		case l.Disabled:
+		case subjects[l.Subject]:
+			plan.Staying++
+		case addresses[l.Address]:
+			plan.Staying++
+			holders[l.Address]++
+			if holders[l.Address] == 2 {
+				plan.Shared = append(plan.Shared, l.Address)
+			}
+		default:
+			plan.Disabled = append(plan.Disabled, AdminLeaver{User: l.User, Address: l.Address})
+		}
+	}
+	leaving := len(plan.Disabled)
+	if all := leaving + plan.Staying; leaving > fewLeavers && 10*leaving > all && !yes {
+		return plan, parley.Errorf(parley.CodeBadRequest,
+			"the list lacks %d of %d linked users, which is more than %d and over a tenth: %s. Nobody was disabled; if the list is right, add --yes",
+			leaving, all, fewLeavers, nameSome(plan.Disabled))
+	}
+	return plan, nil
+}
+
+// parseStaff returns the sets of folded addresses and of subjects in a list. An address can be a subject, too.
+func parseStaff(staff []string) (addresses, subjects map[string]bool, err error) {
+	if len(staff) == 0 {
+		return nil, nil, parley.Errorf(parley.CodeBadRequest, "the list is empty: nobody was disabled")
+	}
+	addresses, subjects = make(map[string]bool), make(map[string]bool)
+	for _, entry := range staff {
+		address, isAddress := parley.FoldAddress(entry)
+		isSubject := entry != "" && len(entry) <= parley.MaxSubject && !strings.Contains(entry, "@") &&
+			!strings.ContainsFunc(entry, func(r rune) bool { return r <= ' ' || r >= unicode.MaxASCII })
+		if !isAddress && !isSubject {
+			return nil, nil, parley.Errorf(parley.CodeBadRequest,
+				"%.80q is neither one email address nor one sub: nobody was disabled", entry).WithReason(parley.ReasonBadAddress)
+		}
+		subjects[entry] = true
+		if isAddress {
+			addresses[address] = true
+		}
+	}
+	return addresses, subjects, nil
+}
+
+// nameSome names the first leavers, and counts the others.
+func nameSome(leavers []AdminLeaver) string {
+	const most = 20
+	var names []string
+	for _, l := range leavers[:min(most, len(leavers))] {
+		names = append(names, l.User)
+	}
+	if len(leavers) > most {
+		names = append(names, fmt.Sprintf("and %d more", len(leavers)-most))
+	}
+	return strings.Join(names, ", ")
+}
+
+// registerSyncMetric adds the metric for the age of the last list.
+func (v *server) registerSyncMetric() {
+	v.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "parley_company_sync_time_seconds", Help: "Unix time of the last 'parley admin sync' in the cluster, or 0.",
+	}, func() float64 {
+		synced := v.node.CompanySettings().Synced
+		if synced.IsZero() {
+			return 0
+		}
+		return float64(synced.Unix())
+	}))
+}
