@@ -22,6 +22,7 @@ const module = "github.com/parley-chat/parley"
 func levels() map[string]int {
 	return map[string]int{
 		"internal/name":  -1, // which names are valid, and which are the same
+		"internal/fold":  -1, // which texts are the same for a search
 		"internal/codec": -1, // CBOR for frames and log entries
 		"internal/pause": -1, // context-aware waiting
 		"internal/fair":  -1, // quotas, slots and CPU limits
@@ -277,7 +278,8 @@ func foldsText() map[string]string {
 		"internal/cli/cluster/machine_dns.go":   "domain names",
 		"internal/cli/terminal.go":              "yes and no",
 		"internal/cli/chat/chatline.go":         "commands",
-		"fsm/query_search.go":                   "words to search for",
+		"internal/fold/fold.go":                 "words to search for",
+		"internal/transcript/search.go":         "filters",
 		"fsm/query_pattern.go":                  "patterns",
 		"fsm/log_describe.go":                   "names of fields",
 		"transport/irc/history.go":              "commands",
