@@ -250,15 +250,18 @@ type History struct {
 // Search finds messages in all conversations that a user can read, newest first. They look as
 // they do in [History]. Reactions, replaced texts and deleted messages are not searched.
 //
+// Texts that look the same match: case, accents, ligatures, width, invisible characters, and the
+// kinds of quotes, dashes and spaces make no difference.
+//
 // A node searches for at most a tenth of a second per query. If More is set, ask again with
 // Before set to Last, even if no messages were found.
 //
 // Result: [CodeOK] with Messages, More and Last, [CodeBadPattern], or a refusal of In as for History.
 type Search struct {
 	By     string    // the reader. The [Service] of a login sets it
-	Words  []string  // all must occur in the body or file name, ignoring case; at most 16, of 256 bytes each
-	From   string    // only from this user, or from a webhook with this AttrName; "": from anybody
-	In     string    // only in this conversation; "": in all
+	Words  []string  // all must occur in the body or file name; at most 16, of 256 bytes each
+	From   string    // only from this user, or from a webhook with this AttrName; "me": from By; "": from anybody
+	In     string    // only in "#room", with "@user", or in both for a name without a sign; "": in all
 	Since  time.Time // only from this time on
 	Until  time.Time // only before this time; zero: no such limit
 	Before MessageID // only messages before it; 0: no such limit

@@ -1,20 +1,19 @@
 package fsm
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/fold"
 	"github.com/parley-chat/parley/internal/name"
 )
 
@@ -32,6 +31,7 @@ const (
 type search struct {
 	parley.Search
 	matcher
+	from   senderFilter
 	boxes  map[parley.Incarnation]searchedMailbox // the mailboxes to search, by incarnation
 	edited map[uint64]bool                        // IDs of messages with an edit that may match
 	before uint64                                 // the scan's cursor: only messages with a lower ID remain to be scanned
@@ -62,7 +62,7 @@ type candidate struct {
 func (f *FSM) search(q parley.Search, limit time.Duration) parley.Result {
 	end := time.Now().Add(limit)
 	s, r := f.newSearch(q)
-	if r.Code != parley.CodeOK {
+	if s == nil {
 		return r
 	}
 	var others fair.Yielder
@@ -102,7 +102,7 @@ func continueAt(r parley.Result, before uint64) parley.Result {
 }
 
 // newSearch validates a query, and prepares its scan. It returns the search with an empty result,
-// or nil with a refusal.
+// or nil with the final result.
 func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 	tooLong := func(word string) bool { return len(word) > maxWord }
 	if len(q.Words) > maxWords || tooLong(q.From) || slices.ContainsFunc(q.Words, tooLong) {
@@ -114,7 +114,7 @@ func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 	}
 	s := &search{
 		Search:  q,
-		matcher: newMatcher(q),
+		matcher: newMatcher(q.Words),
 		boxes:   make(map[parley.Incarnation]searchedMailbox),
 		edited:  make(map[uint64]bool),
 		floor:   math.MaxUint64,
@@ -127,15 +127,20 @@ func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 		return nil, parley.Refusal(NoSuchUser(q.By))
 	}
 	if q.In != "" {
-		if r := f.history(parley.History{Of: q.In, By: q.By, Limit: 1}); r.Code != parley.CodeOK {
-			return nil, r
-		}
-		conversations = []string{name.Key(q.In)}
+		conversations = conversationsMeant(q.In, conversations)
 	}
+	s.from = f.newSenderFilter(q.From, user)
+	readable := 0
 	for _, c := range conversations {
-		f.mu.RLock() // lock once per conversation, so that commands are not blocked for long
-		s.add(f.st, f.st.mailboxOf(user, c), c)
+		f.mu.RLock()                                    // lock once per conversation, so that commands are not blocked for long
+		if box := f.st.mailboxOf(user, c); box != nil { // nil if the user is only invited
+			s.add(f.st, box, c)
+			readable++
+		}
 		f.mu.RUnlock()
+	}
+	if q.In != "" && readable == 0 {
+		return nil, f.explainNoConversation(q)
 	}
 	return s, parley.Result{Incarnation: incarnation}
 }
@@ -152,12 +157,45 @@ func (f *FSM) conversationsOf(user string) (parley.Incarnation, []string) {
 	return box.incarnation, slices.Concat(f.st.joined[user], f.st.dmPeers[user])
 }
 
-// add includes a mailbox in the search, and widens the scan's range to cover its messages. box may
-// be nil.
-func (s *search) add(st *state, box *mailbox, conversation string) {
-	if box == nil {
-		return
+// conversationsMeant returns those of a user's conversations that [parley.Search.In] stands for.
+func conversationsMeant(in string, all []string) []string {
+	keys := []string{name.Key(strings.TrimPrefix(in, "@"))}
+	isBare := !strings.HasPrefix(in, "@") && !isRoom(in)
+	if isBare {
+		keys = append(keys, name.Key("#"+in))
 	}
+	meant := slices.DeleteFunc(slices.Clone(all), func(c string) bool { return !slices.Contains(keys, c) })
+	// A name with # must be exact, because a token that is restricted to a room was checked against it.
+	if len(meant) > 0 || !isBare {
+		return meant
+	}
+	folded := fold.String(in)
+	return slices.DeleteFunc(all, func(c string) bool { return fold.String(strings.TrimPrefix(c, "#")) != folded })
+}
+
+// explainNoConversation returns the result of a search whose In is none of the user's conversations.
+// That is a refusal as for a history, or no messages if the user has never written with that peer.
+func (f *FSM) explainNoConversation(q parley.Search) parley.Result {
+	in, isUser := strings.CutPrefix(q.In, "@")
+	names, unknown := []string{in}, NoSuchUser(in)
+	if !isUser && !isRoom(in) {
+		names = []string{"#" + in, in}
+		unknown = parley.Errorf(parley.CodeNoSuchUser, "no room or user is named %.80q", in)
+	}
+	for _, of := range names {
+		r := f.history(parley.History{Of: of, By: q.By, Limit: 1})
+		if r.Code == parley.CodeOK {
+			return parley.Result{}
+		}
+		if r.Code != parley.CodeNoSuchUser {
+			return r
+		}
+	}
+	return parley.Refusal(unknown)
+}
+
+// add includes a mailbox in the search, and widens the scan's range to cover its messages.
+func (s *search) add(st *state, box *mailbox, conversation string) {
 	n := st.directory.countUpTo(box, uint64(s.Before)-1) // an unset Before wraps around to the greatest position
 	if n == 0 {
 		return
@@ -234,108 +272,33 @@ func (s *search) scan(pos uint64, h *messageHeader, text []byte) bool {
 	}
 	s.before, s.bytes = id, s.bytes+maxHeaderLen+len(text)
 	box, readable := s.boxes[h.box]
-	body := int(h.senderLen) + int(h.attrLen)
+	sender, attributes, body := text[:h.senderLen], text[h.senderLen:][:h.attrLen], text[h.senderLen:][h.attrLen:]
 	switch {
-	case !readable || !s.hasSender(text[:body]):
+	case !readable:
 	case h.editOf != 0:
-		if s.hasWords(text[body:]) {
+		if s.hasWords(body) {
 			s.edited[h.editOf] = true
 		}
-	case s.until != 0 && h.time >= s.until:
-	case id <= box.maybeEditedUpTo, s.edited[id], s.hasWords(text[body:]),
-		h.attrLen > 0 && s.fileHasWord(text[h.senderLen:body]):
-		s.candidates = append(s.candidates, candidate{parley.MessageID(id), box.conversation})
+	case s.until != 0 && h.time >= s.until, !s.from.accepts(sender, attributes):
+	case id <= box.maybeEditedUpTo, s.edited[id], s.hasWords(body), s.hasAnyWord(attributeOf(attributes, parley.AttrFileName)):
+		if isSearched(parley.Attributes(attributes)) {
+			s.candidates = append(s.candidates, candidate{parley.MessageID(id), box.conversation})
+		}
 	}
 	return true
 }
 
 // matches reports whether a candidate really matches the search, with its latest edit applied.
 func (s *search) matches(m parley.Message) bool {
-	switch m.Attributes.Kind() {
+	const apart = "\x00" // no phrase reaches from the body into the file name
+	return isSearched(m.Attributes) && s.hasWords([]byte(m.Body+apart+m.Attributes.Get(parley.AttrFileName)))
+}
+
+// isSearched reports whether a message is of a kind that a search finds.
+func isSearched(attributes parley.Attributes) bool {
+	switch attributes.Kind() {
 	case parley.KindReaction, parley.KindConfirm, parley.KindRedaction, parley.KindRedacted:
 		return false
 	}
-	// A webhook sends in the name of its room, and has its own name in an attribute.
-	fromWebhook := isRoom(m.From) && bytes.Equal(s.fold([]byte(m.Attributes.Get(parley.AttrName))), s.sender)
-	senderMatches := s.From == "" || fromWebhook || name.Same(m.From, s.From)
-	return senderMatches && s.hasWords([]byte(m.Body+"\n"+m.Attributes.Get(parley.AttrFileName)))
-}
-
-// matcher does case-insensitive substring matching for a search. It processes millions of texts
-// per second, so it reuses one buffer instead of allocating.
-type matcher struct {
-	words  [][]byte // the search words, in lower case
-	sender []byte   // the sender to search for, in lower case; empty matches any
-	buf    []byte
-}
-
-func newMatcher(q parley.Search) (m matcher) {
-	for _, w := range q.Words {
-		m.words = append(m.words, bytes.Clone(m.fold([]byte(w))))
-	}
-	if n, err := name.Parse(q.From); err == nil {
-		q.From = n.DisplayName
-	}
-	m.sender = bytes.Clone(m.fold([]byte(q.From)))
-	return m
-}
-
-// hasSender reports whether a text contains the sender to search for. It is a cheap prefilter.
-func (m *matcher) hasSender(text []byte) bool {
-	return len(m.sender) == 0 || bytes.Contains(m.fold(text), m.sender)
-}
-
-func (m *matcher) hasWords(text []byte) bool {
-	text = m.fold(text)
-	for _, w := range m.words {
-		if !bytes.Contains(text, w) {
-			return false
-		}
-	}
 	return true
 }
-
-// fileHasWord reports whether a message's attributes have a file name that contains any search
-// word. One is enough for a candidate, because the body or an edit can contain the others.
-func (m *matcher) fileHasWord(attributes []byte) bool {
-	_, rest, ok := bytes.Cut(attributes, []byte("\n"+parley.AttrFileName+"="))
-	if !ok {
-		return false
-	}
-	file, _, _ := bytes.Cut(rest, []byte("\n"))
-	file = m.fold(file)
-	return slices.ContainsFunc(m.words, func(w []byte) bool { return bytes.Contains(file, w) })
-}
-
-// fold converts a text to lower case. The result is valid until the next call.
-func (m *matcher) fold(text []byte) []byte {
-	const each, high = 0x0101010101010101, 0x8080808080808080
-	out := m.buf[:0]
-	for len(text) > 0 {
-		if len(text) >= 8 {
-			if x := binary.LittleEndian.Uint64(text); x&high == 0 { // fast path: convert eight ASCII bytes at once (SWAR)
-				capitals := (x + each*(0x80-'A')) &^ (x + each*(0x7f-'Z')) & high
-				out, text = binary.LittleEndian.AppendUint64(out, x|capitals>>2), text[8:]
-				continue
-			}
-		}
-		r, n := utf8.DecodeRune(text)
-		if int(r) < len(lowerCase) {
-			r = lowerCase[r]
-		} else {
-			r = unicode.ToLower(r)
-		}
-		out, text = utf8.AppendRune(out, r), text[n:]
-	}
-	m.buf = out
-	return out
-}
-
-// lowerCase is a lookup table with the lower case of all characters that take one or two bytes in
-// UTF-8, which include Latin, Greek and Cyrillic.
-var lowerCase = func() (all [0x800]rune) {
-	for r := range all {
-		all[r] = unicode.ToLower(unicode.ToUpper(rune(r))) // going through upper case maps both ς and σ to σ
-	}
-	return all
-}()

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unicode"
 
 	"github.com/parley-chat/parley"
 )
@@ -98,6 +97,60 @@ func TestSearchFindsNamesOfFiles(t *testing.T) {
 	}
 }
 
+// bodiesFound returns the bodies of the messages that a search finds, oldest first.
+func bodiesFound(t *testing.T, f *FSM, q parley.Search) string {
+	var bodies []string
+	for _, m := range slices.Backward(searchAll(t, f, q, time.Hour)) {
+		bodies = append(bodies, m.Body)
+	}
+	return strings.Join(bodies, ",")
+}
+
+func TestSearchFindsPhrasesAcrossMarkup(t *testing.T) {
+	s := newScript(t)
+	for _, line := range []string{"create ann", "send ann ann **Status**: `disk_full` again", "send ann ann SELECT a"} {
+		s.line(line)
+	}
+	for phrase, want := range map[string]int{"status: disk_full again": 1, "**status**: `disk": 1, "select *": 0, "diskfull": 0} {
+		if got := searchAll(t, s.f, parley.Search{By: "ann", Words: []string{phrase}}, time.Hour); len(got) != want {
+			t.Errorf("%s: found %d, want %d", phrase, len(got), want)
+		}
+	}
+}
+
+func TestSearchTakesNamesAsPeopleWriteThem(t *testing.T) {
+	s := newScript(t)
+	for _, line := range []string{
+		"create ann", "create ops", "create José", "create Rene", "create René", "create quiet",
+		"room ann #ops open 0", "room ann #Zürich open 0", "room ops #closed invite 0", "role ops #closed ann invited",
+		"send ann #ops room", "send ops ann dm", "send ann #Zürich city", "send ops #closed secret",
+		"send José ann josé", "send Rene ann rene", "send René ann rené",
+	} {
+		s.line(line)
+	}
+	for in, want := range map[string]string{
+		"#ops": "room", "@ops": "dm", "OPS": "room,dm", "zurich": "city", "jose": "josé", "rene": "rene", "quiet": "",
+	} {
+		if got := bodiesFound(t, s.f, parley.Search{By: "ann", In: in}); got != want {
+			t.Errorf("in:%s finds %q, want %q", in, got, want)
+		}
+	}
+	for from, want := range map[string]string{"jose": "josé", "rene": "rene", "RENÉ": "rené", "me": "room,city", "an": ""} {
+		if got := bodiesFound(t, s.f, parley.Search{By: "ann", From: from}); got != want {
+			t.Errorf("from:%s finds %q, want %q", from, got, want)
+		}
+	}
+	for in, want := range map[string]string{
+		"closed": "only members", "nobody": "no room or user is named", "@closed": "no user is named",
+		"#zurich": "no room is named", // or a token for a deleted room could read another one
+	} {
+		r, _ := s.f.Get(parley.Search{By: "ann", In: in})
+		if !strings.Contains(fmt.Sprint(r.Err()), want) {
+			t.Errorf("in:%s: %v, want %q", in, r.Err(), want)
+		}
+	}
+}
+
 func TestSearchTakesTimesFarAway(t *testing.T) {
 	s := newScript(t)
 	s.line("create ann")
@@ -140,36 +193,4 @@ func searchByBruteForce(f *FSM, q parley.Search, conversations []string) (all []
 		return m.Attributes.Kind() != "" || q.From != "" && !strings.EqualFold(m.From, q.From) ||
 			m.Time.Before(q.Since) || !q.Until.IsZero() && !m.Time.Before(q.Until) || slices.ContainsFunc(q.Words, lacks)
 	})
-}
-
-func TestFoldChangesOnlyCapitals(t *testing.T) {
-	var m matcher
-	for r := range rune(0x80) {
-		if got := string(m.fold([]byte(strings.Repeat(string(r), 9)))); got != strings.Repeat(string(unicode.ToLower(r)), 9) {
-			t.Errorf("%q becomes %q", r, got)
-		}
-	}
-}
-
-func BenchmarkSearch(b *testing.B) {
-	const rooms, messages = 200, 1 << 19
-	w := newWorld(b, 1)
-	for i := range rooms {
-		w.batch.Add(parley.Request{Command: parley.CreateRoom{Name: fmt.Sprint("#r", i), By: w.name(0)}})
-	}
-	const text = "The database answers again after the deploy of orders-api on web-17.example.org. " +
-		"Priya checks why disk 3 is full, see INC-4711."
-	for range messages / 4096 {
-		for range 4096 {
-			room := fmt.Sprint("#r", w.rng.IntN(rooms))
-			body := text[w.rng.IntN(50) : 70+w.rng.IntN(50)]
-			w.batch.Add(parley.Request{Command: parley.Send{From: w.name(0), To: room, Body: body}})
-		}
-		w.apply(w.encode())
-		w.checkpoint()
-	}
-	for b.Loop() {
-		w.f.search(parley.Search{By: w.name(0), Words: []string{"db-2", "timeout"}}, time.Hour)
-	}
-	b.ReportMetric(float64(b.Elapsed())/float64(b.N)/messages, "ns/message")
 }

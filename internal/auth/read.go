@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // Get implements [parley.Service]. It checks the caller's login after the query has run, because only
@@ -96,7 +96,9 @@ func (s *service) setReader(q parley.Query) parley.Query {
 		return q
 	case parley.Search:
 		q.By = by(q.By)
-		q.In = cmp.Or(q.In, s.room)
+		if s.room != "" && (q.In == "" || name.Same("#"+q.In, s.room)) {
+			q.In = s.room
+		}
 		return q
 	case parley.Presence:
 		q.By = by(q.By)

@@ -775,6 +775,12 @@ func TestTokenForOneRoom(t *testing.T) {
 				t.Errorf("%v token reads %s: %v, %v", scope, room, read.Code, err)
 			}
 		}
+		for in, here := range map[string]bool{"": true, "room": true, "#room": true, "other": false, "@room": false, "röom": false} {
+			found, err := bot.Get(s.ctx, parley.Search{In: in})
+			if err != nil || found.Code.String() != want(here && allowed == "read") {
+				t.Errorf("%v token searches in %q: %v, %v", scope, in, found.Code, err)
+			}
+		}
 		takeBack := parley.Send{To: "#room", Attributes: parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedaction})}
 		if r, err := parley.Do(s.ctx, bot, parley.Request{Command: takeBack}); err != nil || r.Code != parley.CodePermissionDenied {
 			t.Errorf("%v token deletes a message: %v, %v", scope, r.Code, err)

@@ -23,10 +23,11 @@ func newSearchCmd(a *cli.App) *cobra.Command {
 		Use:   "search WORDS...",
 		Short: "Find messages in all your rooms and direct messages",
 		Long: `Search prints the messages that have all the words, the newest first. It also finds parts of
-words, and ignores case. Double quotes keep words together. These words are filters:
+words, and ignores case, accents, and the kinds of quotes, dashes and spaces. Quotes keep words
+together. These words are filters:
 
   from:ann       sent by this user or webhook
-  in:#ops        in this room; in:bob means direct messages with bob
+  in:#ops        in this room; in:@bob means direct messages with bob
   since:monday   from this time on
   until:14:00    before this time
 
