@@ -1,6 +1,6 @@
 import { coalesce, Signal, throttle } from '../page/lib/async.js';
 import { deepEqual } from '../page/lib/equal.js';
-import { escapeRegExp, fromHash, ignoringCase, toHash, toName } from '../page/lib/names.js';
+import { escapeRegExp, fromHash, toHash, toName } from '../page/lib/names.js';
 import { clearStorage, keysWith, load, save, withFiles } from '../page/lib/storage.js';
 import { equal, ok, test } from './testing.js';
 
@@ -15,7 +15,7 @@ test('a conversation survives its URL', () => {
 
 test('typed text becomes a name, or a pattern for itself', () => {
   equal(toName(' Noor  Ali '), 'Noor-Ali');
-  ok(ignoringCase(`^${escapeRegExp('A-[b]/(c)+')}$`).test('a-[B]/(c)+'));
+  ok(new RegExp(`^${escapeRegExp('a-[b]/(c)+')}$`, 'u').test('a-[b]/(c)+'));
 });
 
 test('data is equal by value', () => {

@@ -1,5 +1,6 @@
 // What an administrator can do. The cluster checks the role with each call.
 
+import { foldText, ignoringAccents } from '../lib/search.js';
 import { call, command } from './cluster.js';
 
 /**
@@ -33,13 +34,14 @@ export const revokeInvitation = invitationId => command('RevokeInvitation', { in
  * @param {number} pages
  */
 export async function listAccounts(text, pages) {
-  const pattern = text && '(?i)' + text.replace(/[!-/:-@[-`{-~]/g, '\\$&');
+  const pattern = text && '(?i)' + ignoringAccents(text);
   /** @type {Account[]} */
   const all = [];
   let pageToken = '';
   do {
-    const { accounts = [], nextPageToken } = await call('ListAccounts', { pattern, pageToken });
-    all.push(...accounts);
+    /** @type {{accounts?: Account[], nextPageToken?: string}} */
+    const { accounts = [], nextPageToken = '' } = await call('ListAccounts', { pattern, pageToken });
+    all.push(...accounts.filter(account => foldText(account.name).includes(foldText(text))));
     pageToken = nextPageToken;
   } while (pageToken && --pages > 0);
   return { accounts: all, more: Boolean(pageToken) };

@@ -60,9 +60,6 @@ export const escapeRegExp = text => text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&')
  */
 export const escapeRE2 = text => text.replace(/[!-/:-@[-`{-~]/g, '\\$&');
 
-/** @param {string} pattern */
-export const ignoringCase = pattern => new RegExp(pattern, 'iu');
-
 /**
  * Reports whether two typed names are the same.
  * @param {string} a

@@ -1,6 +1,7 @@
 // The list of the user's rooms and people.
 
-import { escapeRegExp, ignoringCase, isRoom, titleOf, toHash, toName } from '../lib/names.js';
+import { isRoom, titleOf, toHash, toName } from '../lib/names.js';
+import { foldText } from '../lib/search.js';
 import { save } from '../lib/storage.js';
 import {
   allConversations, conversationsChanged, markAllRead, mentionToOpen, needsAttention, nextUnread, shownUnread,
@@ -92,8 +93,7 @@ export const drawList = beforePaint(() => {
   const loaded = allConversations();
   if (loaded.length) copyList(loaded);
   const query = toName(searchInput.value);
-  const pattern = ignoringCase(escapeRegExp(query).replace(/^@/, '^(?!#).*')); // @ finds only people
-  const shown = (loaded.length ? loaded : offlineList()).filter(({ name }) => query !== '#' && pattern.test(name));
+  const shown = (loaded.length ? loaded : offlineList()).filter(({ name }) => !query || isFoundBy(query, name));
   const sections = Map.groupBy(shown, sectionOf);
   for (const id of ['favourites', 'mine', 'rooms', 'muted']) {
     drawRows($('#' + id), sections.get(id)?.map(toRow) ?? [], drawRow);
@@ -107,6 +107,17 @@ export const drawList = beforePaint(() => {
   const prefix = urgentForMe().length ? 'URGENT · ' : waiting ? `(${waiting}) ` : '';
   document.title = prefix + (current ? `${current} · ` : '') + 'Parley';
 });
+
+/**
+ * Reports whether the list shows a conversation during a search. @ finds only people, and # alone lists all rooms
+ * elsewhere.
+ * @param {string} query
+ * @param {string} name
+ */
+function isFoundBy(query, name) {
+  if (query === '#' || query.startsWith('@') && isRoom(name)) return false;
+  return foldText(name).includes(foldText(query.replace(/^@/, '')));
+}
 
 /**
  * Returns the id of the list in index.html in which a conversation stands.

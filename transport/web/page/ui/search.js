@@ -4,7 +4,8 @@ import { call, login, majorityRegained } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { sleep } from '../lib/async.js';
 import { formatDay, sentence, withFile } from '../lib/format.js';
-import { escapeRE2, escapeRegExp, fromHash, ignoringCase, isRoom, sameName, toHash, toName } from '../lib/names.js';
+import { escapeRE2, fromHash, isRoom, sameName, toHash, toName } from '../lib/names.js';
+import { foldText, ignoringAccents, searchWords, splitAtWords } from '../lib/search.js';
 import { conversationNamed } from '../model/conversations.js';
 import { authorText, conversationOf, isMe, summaryOf } from '../model/message.js';
 import { isOnline } from '../model/presence.js';
@@ -57,8 +58,12 @@ export function initSearch() {
 
 /** @param {string} word */
 async function suggestFilter(word) {
-  const [, filter, text] = /^(from:|in:)@?(.*)/.exec(word) ?? [];
-  return filter ? suggestNames(await namesStartingWith(filter === 'in:' ? text || '#' : text), filter) : [];
+  const [, filter, text] = /^(from:|in:)@?(.*)/i.exec(word) ?? [];
+  if (!filter) return [];
+  const mayBeRoom = /^in:(?![#@])/i.test(word);
+  const beginnings = mayBeRoom ? ['#' + text, text].filter(Boolean) : [text];
+  const names = await Promise.all(beginnings.map(namesStartingWith));
+  return suggestNames(names.flat(), filter);
 }
 
 /**
@@ -119,8 +124,9 @@ async function browseRooms(isOutdated, pageToken) {
  */
 async function findNames(query, isOutdated) {
   // Names that begin with the text come first. Otherwise, longer names could hide the one that was typed.
-  const text = escapeRE2(query.replace(/^@/, ''));
-  const requests = [`(?i)^#?${text}`, `(?i)${text}`].map(pattern => ({ pattern, pageSize: NAMES_PER_QUERY }));
+  const text = query.replace(/^@/, '');
+  const patterns = [`(?i)^#?${escapeRE2(text)}`, `(?i)${ignoringAccents(text)}`];
+  const requests = patterns.map(pattern => ({ pattern, pageSize: NAMES_PER_QUERY }));
   const answers = await Promise.all(requests.flatMap(request => [
     !query.startsWith('@') && call('ListRooms', { ...request, summaries: true, by: login.user }),
     !isRoom(query) && call('ListUsers', request),
@@ -131,7 +137,8 @@ async function findNames(query, isOutdated) {
   for (const { rooms, names = [] } of answers.filter(Boolean)) {
     for (const [index, name] of names.entries()) found.set(name, rooms?.[index] ?? { name });
   }
-  const unlisted = [...found.values()].filter(({ name }) => !conversationNamed(name) && !isMe(name));
+  const unlisted = [...found.values()]
+    .filter(({ name }) => foldText(name).includes(foldText(text)) && !conversationNamed(name) && !isMe(name));
   foundNames.append(...unlisted.map(drawFoundName));
   if (isRoom(query) && ![...found.keys()].some(name => sameName(name, query))) foundNames.append(drawStartRoom(query));
 }
@@ -162,7 +169,7 @@ function drawStartRoom(room) {
  */
 async function findMessages(query, isOutdated, before = '') {
   const utcOffsetMinutes = -new Date().getTimezoneOffset();
-  const pattern = highlightPattern(query);
+  const words = searchWords(query);
   status.textContent = 'Searching…';
   let pageSize = MESSAGES_PER_PAGE;
   do {
@@ -170,7 +177,7 @@ async function findMessages(query, isOutdated, before = '') {
     const { messages = [], nextBefore = '' } =
       await call('Search', { query, before, pageSize, utcOffsetMinutes, by: login.user });
     if (isOutdated()) return;
-    foundMessages.append(...messages.map(message => drawHit(message, pattern)));
+    foundMessages.append(...messages.map(message => drawHit(message, words)));
     pageSize -= messages.length;
     before = nextBefore;
   } while (before && pageSize > 0);
@@ -182,31 +189,29 @@ async function findMessages(query, isOutdated, before = '') {
 }
 
 /**
- * Returns a pattern with one group that matches the words and phrases of a query, but not its filters.
- * @param {string} query
+ * Returns the part of a message around its first match, with the matches marked.
+ * @param {Message} message
+ * @param {string[]} words
  */
-function highlightPattern(query) {
-  const terms = (query.match(/\S*["“„][^"“”]+["“”]?|\S+/g) ?? [])
-    .filter(term => !/^(from|in|since|until):/.test(term))
-    .map(term => escapeRegExp(term.replace(/["“„”]/g, '')))
-    .filter(Boolean);
-  return ignoringCase(`(${terms.join('|') || '(?!)'})`);
+function drawExcerpt(message, words) {
+  let parts = splitAtWords(summaryOf(message), words); // without markup, but it has only the beginning
+  if (parts.length === 1 && words.length) parts = splitAtWords(withFile(message), words);
+  const body = parts.join('');
+  const start = parts.length > 1 ? Math.max(0, parts[0].length - EXCERPT_LEAD) : 0;
+  const end = start + EXCERPT_LENGTH;
+  const excerpt = splitAtWords(body.slice(start, end), words).map((part, i) => i % 2 ? make('mark', {}, part) : part);
+  return make('p', { dir: 'auto' }, start > 0 && '…', excerpt, body.length > end && '…');
 }
 
 /**
  * @param {Message} message
- * @param {RegExp} pattern
+ * @param {string[]} words
  */
-function drawHit(message, pattern) {
-  const plain = summaryOf(message); // but it has only the beginning
-  const body = pattern.test(plain) ? plain : withFile(message);
+function drawHit(message, words) {
   const conversation = conversationOf(message);
-  const start = Math.max(0, body.search(pattern) - EXCERPT_LEAD);
-  const end = start + EXCERPT_LENGTH;
-  const excerpt = (start > 0 ? '…' : '') + body.slice(start, end) + (body.length > end ? '…' : '');
   const place = isRoom(conversation) ? ` in ${conversation}` : isMe(message.from) ? ` to ${conversation}` : '';
   return make('li', {}, make('a', { className: 'row hit', href: toHash(conversation, message.id) },
     make('small', {},
       make('bdi', {}, authorText(message)), place, ` · ${formatDay(message.time)} `, timeElement(message.time)),
-    make('p', { dir: 'auto' }, excerpt.split(pattern).map((part, i) => i % 2 ? make('mark', {}, part) : part))));
+    drawExcerpt(message, words)));
 }
