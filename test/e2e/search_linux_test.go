@@ -21,7 +21,11 @@ import (
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 
-var searchedFlag = flag.Int("searched", 0, "number of messages for TestSearchSpeed; 0: skip it")
+var (
+	searchedFlag      = flag.Int("searched", 0, "number of messages for TestSearchSpeed; 0: skip it")
+	searchedWordsFlag = flag.String("searched-words", "The database answers again after deploy of orders-api on "+
+		"web-17.example.org, Priya checks why disk 3 is full: timeout INC-4711 10.0.3.12", "what these messages are made of")
+)
 
 const (
 	searchRooms = 200
@@ -113,11 +117,11 @@ func TestSearchSpeed(t *testing.T) {
 func fillRooms(t *testing.T, s *parley.Session, n int) {
 	harness.MustDo(t, s, parley.CreateUser{Name: "ann"})
 	harness.MustDo(t, s, parley.CreateUser{Name: "bob"})
+	harness.MustDo(t, s, parley.CreateRoom{Name: "#other", By: "bob"})
 	for room := range searchRooms {
 		harness.MustDo(t, s, parley.CreateRoom{Name: fmt.Sprint("#room-", room), By: "ann"})
 	}
-	words := strings.Fields("The database answers again after deploy of orders-api on web-17.example.org, " +
-		"Priya checks why disk 3 is full: timeout INC-4711 10.0.3.12")
+	words := strings.Fields(*searchedWordsFlag)
 	var sent sync.WaitGroup
 	for i := range n {
 		var body []byte
@@ -126,6 +130,9 @@ func fillRooms(t *testing.T, s *parley.Session, n int) {
 		}
 		if i%needleEvery == needleEvery/2 {
 			body = append(body, "Timeouts at DB-2"...)
+		}
+		if i > 0 && i%1_000_000 == 0 {
+			t.Logf("%d of %d messages are sent", i, n)
 		}
 		sent.Add(1)
 		send := parley.Send{From: "ann", To: fmt.Sprint("#room-", rand.N(searchRooms)), Body: string(body)}
@@ -159,7 +166,8 @@ func dropPageCache(t *testing.T, dir string) {
 	}
 }
 
-// sendDuring sends up to 200 messages a second during work, and returns the time for each.
+// sendDuring sends up to 200 messages a second during work, and returns the time for each. They
+// go to a room, which drops its oldest messages. A user's mailbox would be full after six minutes.
 func sendDuring(t *testing.T, s *parley.Session, work func()) (times []time.Duration) {
 	ctx, stop := context.WithCancel(t.Context())
 	var sending sync.WaitGroup
@@ -168,7 +176,7 @@ func sendDuring(t *testing.T, s *parley.Session, work func()) (times []time.Dura
 	sending.Go(func() {
 		for tick := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-tick {
 			began := time.Now()
-			if r, err := s.Do(t.Context(), parley.Send{To: "bob", Body: "hello"}); err != nil || r.Err() != nil {
+			if r, err := s.Do(t.Context(), parley.Send{From: "bob", To: "#other", Body: "hello"}); err != nil || r.Err() != nil {
 				t.Error(r.Err(), err)
 			}
 			times = append(times, time.Since(began))
