@@ -1,5 +1,6 @@
 # Starts a new cluster on Kubernetes from a backup. Everything that is newer than the backup is lost.
 # docs/operations.md says more about that. First write the name of your image below.
+# backup.parley must be a full backup. The files of its messages are not restored this way.
 #
 #   kubectl scale statefulset parley --replicas 0
 #   kubectl wait --for delete pod -l app=parley

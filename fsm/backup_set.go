@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -31,8 +32,12 @@ func (c BackupSet) walk(visit recordVisitor) (newest BackupSummary, err error) {
 			return newest, err
 		}
 		defer f.Close()
-		s, err := readBackup(f, func(c chunkHeader, offset int64) {
-			chunks[c.ID] = io.NewSectionReader(f, offset, int64(c.Size))
+		content, err := randomAccess(f)
+		if err != nil {
+			return newest, err
+		}
+		s, err := readBackup(content, func(c chunkHeader, offset int64) {
+			chunks[c.ID] = io.NewSectionReader(content, offset, int64(c.Size))
 		})
 		if err != nil {
 			return newest, fmt.Errorf("%s: %w", path, err)
@@ -58,6 +63,20 @@ func (c BackupSet) walk(visit recordVisitor) (newest BackupSummary, err error) {
 		}
 	}
 	return newest, nil
+}
+
+// randomAccess returns a reader for all of a file. A pipe is read into memory, because a container that
+// restores from stdin may have no place for temporary files.
+func randomAccess(f *os.File) (*io.SectionReader, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if info.Mode()&(os.ModeNamedPipe|os.ModeSocket) == 0 {
+		return io.NewSectionReader(f, 0, info.Size()), nil
+	}
+	content, err := io.ReadAll(f)
+	return io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content))), err
 }
 
 // checkBases checks that the set has the base of every incremental backup, and only one full
