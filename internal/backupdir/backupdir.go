@@ -64,19 +64,16 @@ func parseName(path string) (b backup, ok bool) {
 	return backup{path: path, number: number, time: began, node: m[3], full: m[4] != ""}, err == nil
 }
 
-// list returns the backups in dir, oldest first, and the paths of all other entries.
-func list(dir string) (backups []backup, others []string, err error) {
+// list returns the backups in dir, oldest first.
+func list(dir string) (backups []backup, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		path := filepath.Join(dir, e.Name())
-		if b, ok := parseName(path); ok && !e.IsDir() {
+		if b, ok := parseName(filepath.Join(dir, e.Name())); ok && !e.IsDir() {
 			backups = append(backups, b)
-		} else {
-			others = append(others, path)
 		}
 	}
 	slices.SortStableFunc(backups, func(a, b backup) int { return cmp.Compare(a.number, b.number) })
-	return backups, others, err
+	return backups, err
 }
 
 // FilesDir returns the directory for the files of messages in a directory of backups.
@@ -96,23 +93,27 @@ type Selection struct {
 // If a directory's newest backup cannot be restored, the error names the newest that can. Select does not
 // fall back on that one, because the user must decide to lose the difference.
 func Select(args []string) (Selection, error) {
-	if len(args) > 1 {
-		return Selection{Set: args}, nil
-	}
 	path := args[0]
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		if len(args) > 1 {
+			return Selection{}, fmt.Errorf("%s is a directory: name either one directory, or files", path)
+		}
 		set, err := newestSet(path)
 		return Selection{Set: set, Files: FilesDir(path), Dir: path}, err
 	}
 	if _, ok := parseName(path); !ok {
 		return Selection{Set: args}, nil
 	}
+	filesDir := FilesDir(filepath.Dir(path))
+	if len(args) > 1 {
+		return Selection{Set: args, Files: filesDir}, nil
+	}
 	set, err := fsm.FindBackupSet(path)
-	return Selection{Set: set, Files: FilesDir(filepath.Dir(path))}, err
+	return Selection{Set: set, Files: filesDir}, err
 }
 
 func newestSet(dir string) (fsm.BackupSet, error) {
-	backups, _, err := list(dir)
+	backups, err := list(dir)
 	if err != nil {
 		return nil, err
 	}

@@ -67,7 +67,7 @@ func (j Job) Run() (r Result, err error) {
 	if err != nil {
 		return r, err
 	}
-	all, _, err := list(j.Dir)
+	all, err := list(j.Dir)
 	if err != nil {
 		return r, err
 	}

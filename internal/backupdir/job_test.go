@@ -82,7 +82,7 @@ func (c *cluster) usersIn(path string) uint64 {
 // want checks the backups in the directory, as in "1F 2 3": their numbers, with F for a full one.
 func (c *cluster) want(want string) {
 	c.t.Helper()
-	backups, _, err := list(c.job.Dir)
+	backups, err := list(c.job.Dir)
 	c.must(err)
 	var got []string
 	for _, b := range backups {

@@ -3,7 +3,9 @@ package backupdir
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -17,7 +19,7 @@ import (
 // refers to. It reads all backups, and warns of those that cannot be restored.
 func (j Job) prune(origin fsm.BackupOrigin) (deleted int, deletedFiles files.Amount, err error) {
 	j.Progress("checking the older backups")
-	all, others, err := list(j.Dir)
+	all, err := list(j.Dir)
 	if err != nil {
 		return 0, deletedFiles, err
 	}
@@ -40,7 +42,7 @@ func (j Job) prune(origin fsm.BackupOrigin) (deleted int, deletedFiles files.Amo
 	if err := found.summarize(kept); err != nil {
 		j.Warn(err.Error())
 	}
-	referenced, err := referencedFiles(kept, found, others)
+	referenced, err := referencedFiles(j.Dir, kept, found)
 	if err != nil {
 		return deleted, deletedFiles, err
 	}
@@ -65,17 +67,23 @@ func countExpired(backups []backup, found findings, now time.Time, keep time.Dur
 	return expired
 }
 
-// referencedFiles returns the files of messages that the kept backups refer to, or any backup among the
-// other paths: one that was made by hand may share the directory. It fails if it cannot read a backup
-// for a reason that may pass.
-func referencedFiles(kept []backup, found findings, others []string) (referenced []parley.File, err error) {
+// referencedFiles returns the files of messages that the kept backups refer to, or any other backup in
+// dir or one level below: one that was made by hand, or set aside, shares the directory of files. It fails
+// if it cannot read a backup for a reason that may pass.
+func referencedFiles(dir string, kept []backup, found findings) (referenced []parley.File, err error) {
 	for _, b := range kept {
 		if err := found.faults[b.path]; err != nil && !errors.Is(err, fsm.ErrDamaged) && !errors.Is(err, errNoBase) {
 			return nil, err
 		}
 		referenced = append(referenced, found.files[b.path]...)
 	}
-	for _, path := range others {
+	beside, _ := fs.Glob(os.DirFS(dir), "*") // it fails only for a malformed pattern
+	below, _ := fs.Glob(os.DirFS(dir), "*/*.parley")
+	for _, name := range slices.Concat(beside, below) {
+		path := filepath.Join(dir, name)
+		if _, surveyed := found.files[path]; surveyed {
+			continue
+		}
 		if _, err := fsm.PeekBackup(path); err != nil {
 			continue
 		}

@@ -52,7 +52,7 @@ func (f findings) summarize(backups []backup) error {
 // CheckAll verifies the checksums and bases of all backups in dir. The error says how many cannot be
 // restored, and why not the oldest of them.
 func CheckAll(dir string) error {
-	backups, _, err := list(dir)
+	backups, err := list(dir)
 	if err != nil {
 		return err
 	}

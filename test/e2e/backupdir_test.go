@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -63,13 +64,18 @@ func TestBackupDirectoryOutlivesLostFiles(t *testing.T) {
 	want(0, "incremental backup", "damaged files in", backup...)
 	want(0, "complete: 2 files", "lacks 2 files", verify...)
 
-	// A backup that was made by hand keeps its files.
+	// A backup that was made by hand, or set aside, keeps its files.
 	byHand := filepath.Join(dir, "by-hand")
 	want(0, "", "", "admin", "backup", byHand, "--files", filepath.Join(dir, "files"))
 	redaction := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindRedaction, parley.AttrRe: deleted.String()})
 	harness.MustDo(t, s, parley.Send{From: "ann", To: "ann", Attributes: redaction})
 	want(0, "expired backups deleted: 4, with 0 files", "", append(backup, "--keep", "0")...)
-	if err := os.Remove(byHand); err != nil {
+	aside := filepath.Join(dir, "old", "aside.parley")
+	if err := errors.Join(os.Mkdir(filepath.Dir(aside), 0o700), os.Rename(byHand, aside)); err != nil {
+		t.Fatal(err)
+	}
+	want(0, "expired backups deleted: 1, with 0 files", "", append(backup, "--keep", "0")...)
+	if err := os.Remove(aside); err != nil {
 		t.Fatal(err)
 	}
 	want(0, "expired backups deleted: 1, with 1 file (7 B)", "", append(backup, "--keep", "0")...)

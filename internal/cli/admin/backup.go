@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -76,8 +77,11 @@ func (b *backupCmd) run(cmd *cobra.Command, args []string) error {
 		}
 		return b.toDirectory(cmd.Context())
 	}
-	if err := cli.ExactArgs("--dir, a file for the backup, or - for stdout")(cmd, args); err != nil {
-		return err
+	if len(args) == 0 || args[0] == "" {
+		return cli.Usagef("%s: give --dir DIR, a file for the backup, or - for stdout", cmd.CommandPath())
+	}
+	if info, err := os.Stat(args[0]); err == nil && info.IsDir() {
+		return cli.Usagef("%s is a directory: write --dir before it, or name a file", args[0])
 	}
 	if cli.IsExplicit(cmd, "keep") {
 		return cli.Usagef("--keep needs --dir")
