@@ -21,7 +21,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,8 +35,7 @@ import (
 
 const patience = wait.Timeout
 
-// cluster is the cluster of all tests. The node n1 runs in the process of the tests, and n2 in
-// another one.
+// cluster is a cluster of two real nodes. n1 runs in the process of the tests, and n2 in another one.
 type cluster struct {
 	Dir   string
 	Ports map[string][]string // addresses of each node
@@ -51,8 +49,6 @@ var (
 
 // clusterVariable is an environment variable. The process of n2 finds the cluster there.
 const clusterVariable = "PARLEY_TEST_CLUSTER"
-
-var nodes cluster
 
 func (c cluster) irc(node string) string { return c.Ports[node][3] }
 
@@ -73,19 +69,12 @@ func TestMain(m *testing.M) {
 		os.Exit(runSecondNode(text))
 	}
 	wait.Overlap()
-	flag.Parse()
-	if flag.Lookup("test.fuzz").Value.String() != "" {
-		os.Exit(m.Run()) // fuzzing needs no nodes
-	}
-	if all := strings.Split(*servers, ","); len(all) == 3 {
-		nodes.Ports = map[string][]string{"n1": {0: all[2], 3: all[0]}, "n2": {3: all[1]}}
-		os.Exit(m.Run())
-	}
-	os.Exit(run(m))
+	os.Exit(m.Run())
 }
 
-// runSecondNode runs n2 until the tests end.
+// runSecondNode runs n2 until its standard input is closed.
 func runSecondNode(text string) int {
+	var nodes cluster
 	if err := json.Unmarshal([]byte(text), &nodes); err != nil {
 		panic(err)
 	}
@@ -101,20 +90,24 @@ func runSecondNode(text string) int {
 	return 0
 }
 
-// run runs the tests.
-func run(m *testing.M) int {
-	dir, err := os.MkdirTemp("", "parley-irc")
-	if err != nil {
-		panic(err)
+// startCluster starts a cluster that lasts as long as the test. So a repeated test finds no users and
+// rooms of its first run.
+func startCluster(t *testing.T) cluster {
+	if all := strings.Split(*servers, ","); len(all) == 3 {
+		return cluster{Ports: map[string][]string{"n1": {0: all[2], 3: all[0]}, "n2": {3: all[1]}}}
 	}
-	defer os.RemoveAll(dir)
-	nodes = cluster{Dir: dir, Ports: make(map[string][]string)}
+	dir, err := os.MkdirTemp("", "parley-irc") // t.TempDir can be too long for the admin socket
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	nodes := cluster{Dir: dir, Ports: make(map[string][]string)}
 	taken := map[int]bool{}
 	for _, node := range []string{"n1", "n2"} {
 		for range 5 {
 			port, err := local.FreePort("127.0.0.1", taken)
 			if err != nil {
-				panic(err)
+				t.Fatal(err)
 			}
 			taken[port] = true
 			nodes.Ports[node] = append(nodes.Ports[node], fmt.Sprint("127.0.0.1:", port))
@@ -122,28 +115,33 @@ func run(m *testing.M) int {
 	}
 	text, err := json.Marshal(nodes)
 	if err != nil {
-		panic(err)
+		t.Fatal(err)
 	}
 	second := exec.Command(os.Args[0])
 	second.Env, second.Stderr = append(os.Environ(), clusterVariable+"="+string(text)), os.Stderr
 	alive, err := second.StdinPipe()
 	if err != nil {
-		panic(err)
+		t.Fatal(err)
 	}
 	if err := second.Start(); err != nil {
-		panic(err)
+		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- server.Run(ctx, slog.New(slog.DiscardHandler), nodes.settings("n1")) }()
-	code := m.Run()
-	stop()
-	alive.Close()
-	if err := errors.Join(<-ended, second.Wait()); err != nil {
-		fmt.Println(err)
-		return 1
-	}
-	return code
+	t.Cleanup(func() {
+		stop()
+		alive.Close()
+		if err := errors.Join(<-ended, second.Wait()); err != nil {
+			t.Error(err)
+		}
+	})
+	return nodes
+}
+
+// script returns an empty script for this cluster.
+func (c cluster) script(t *testing.T) *script {
+	return &script{t: t, nodes: c, clients: make(map[string]*client)}
 }
 
 // TestScripts runs the scripts in testdata. Their lines are:
@@ -174,15 +172,14 @@ func TestScripts(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no scripts: %v", err)
 	}
+	nodes := startCluster(t)
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
 			t.Parallel()
 			if strings.HasSuffix(file, ".virtual.txt") {
 				synctest.Test(t, func(t *testing.T) { virtualScript(t).run(file) })
-			} else if _, again := ran.LoadOrStore(file, true); again {
-				t.Skip("the node still knows the users and rooms of the first run")
 			} else {
-				(&script{t: t}).run(file)
+				nodes.script(t).run(file)
 			}
 		})
 	}
@@ -230,10 +227,28 @@ func (s *script) run(file string) {
 	}
 }
 
-// TestLongMessages: a message or a response that is larger than the outbox must not close the connection.
+// TestCluster runs the tests that need real nodes, and more than a script can say.
+func TestCluster(t *testing.T) {
+	nodes := startCluster(t)
+	for name, test := range map[string]func(*script){
+		"long messages":      testLongMessages,
+		"read-only token":    testReadOnlyToken,
+		"ban elsewhere":      testBanElsewhere,
+		"password elsewhere": testPasswordElsewhere,
+		"disabled user":      testDisabledUser,
+		"TLS":                testTLS,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(nodes.script(t))
+		})
+	}
+}
+
+// testLongMessages: a message or a response that is larger than the outbox must not close the connection.
 // Otherwise one message would lock all members out of a room, because each new connection gets it again.
-func TestLongMessages(t *testing.T) {
-	c := (&script{t: t}).dial("n1")
+func testLongMessages(s *script) {
+	c := s.dial("n1")
 	c.register("patient", []string{"batch", "draft/chathistory"})
 	c.send("JOIN #long")
 	for !strings.Contains(c.next(), " 366 ") {
@@ -241,7 +256,7 @@ func TestLongMessages(t *testing.T) {
 	for _, text := range []string{"a\n", "0123456789abcdef "} {
 		body := strings.Repeat(text, 60_000/len(text))
 		for range 20 {
-			call(t, "", "Send", map[string]string{"from": "patient", "to": "#long", "body": body})
+			s.call("", "Send", map[string]string{"from": "patient", "to": "#long", "body": body})
 		}
 	}
 	c.send("CHATHISTORY LATEST #long * 40")
@@ -250,128 +265,100 @@ func TestLongMessages(t *testing.T) {
 }
 
 // call makes a JSON call over HTTP. login is empty, or "user:password@".
-func call(t *testing.T, login, method string, request map[string]string) (answer map[string]string) {
-	t.Helper()
+func (s *script) call(login, method string, request map[string]string) (answer map[string]string) {
+	s.t.Helper()
 	b, _ := json.Marshal(request)
-	r, err := http.Post("http://"+login+nodes.Ports["n1"][0]+"/parley.v1.ChatService/"+method, "application/json", bytes.NewReader(b))
+	r, err := http.Post("http://"+login+s.nodes.Ports["n1"][0]+"/parley.v1.ChatService/"+method, "application/json", bytes.NewReader(b))
 	if err != nil || r.StatusCode != http.StatusOK {
-		t.Fatal(r, err)
+		s.t.Fatal(r, err)
 	}
 	defer r.Body.Close()
 	json.NewDecoder(r.Body).Decode(&answer) //nolint:errcheck // most answers have no texts
 	return answer
 }
 
-// TestReadOnlyToken: a client with a read-only token cannot make any text visible to others.
-func TestReadOnlyToken(t *testing.T) {
-	s := &script{t: t, clients: make(map[string]*client)}
-	run := func(lines ...string) {
-		t.Helper()
-		for _, s.at = range lines {
-			s.step(s.at)
-		}
-	}
-	run("connect elk", "connect owl away-notify message-tags", "owl > JOIN #desk", "owl < *JOIN #desk", "owl < * 353 *", "owl < * 366 *")
-	call(t, "", "CreateUser", map[string]string{"name": "spy", "password": "spys-password"})
+// testReadOnlyToken: a client with a read-only token cannot make any text visible to others.
+func testReadOnlyToken(s *script) {
+	s.steps("connect elk", "connect owl away-notify message-tags", "owl > JOIN #desk", "owl < *JOIN #desk", "owl < * 353 *", "owl < * 366 *")
+	s.call("", "CreateUser", map[string]string{"name": "spy", "password": "spys-password"})
 	const login = "spy:spys-password@"
-	call(t, login, "SetRole", map[string]string{"room": "#desk", "role": "ROOM_ROLE_MEMBER"})
-	token := call(t, login, "IssueToken", map[string]string{"user": "spy", "scope": "SCOPE_READ_ONLY"})["token"]
-	run("open spy", "spy > CAP REQ message-tags", "spy > PASS spy:"+token,
+	s.call(login, "SetRole", map[string]string{"room": "#desk", "role": "ROOM_ROLE_MEMBER"})
+	token := s.call(login, "IssueToken", map[string]string{"user": "spy", "scope": "SCOPE_READ_ONLY"})["token"]
+	s.steps("open spy", "spy > CAP REQ message-tags", "spy > PASS spy:"+token,
 		"spy > NICK spy", "spy > USER spy 0 * :buy this", "spy > CAP END",
 		"spy << * 366 *", "owl < :spy!~spy@user/spy JOIN #desk")
 	for _, l := range []string{
 		"PRIVMSG owl :\x01VERSION\x01", "@+typing=active TAGMSG owl", "PRIVMSG #desk :\x01VERSION\x01",
 		"INVITE elk #desk", "PART #desk :buy this",
 	} {
-		run("spy > "+l, "spy < * the token is read-only and does not allow this")
+		s.steps("spy > "+l, "spy < * the token is read-only and does not allow this")
 	}
-	run("spy > SETNAME :buy this", "spy < *can only read", "spy > AWAY :buy this", "spy < * 306 *", "owl < :spy!~spy@user/spy AWAY away",
+	s.steps("spy > SETNAME :buy this", "spy < *can only read", "spy > AWAY :buy this", "spy < * 306 *", "owl < :spy!~spy@user/spy AWAY away",
 		"owl > WHOIS spy", "owl < * 311 owl spy ~spy user/spy * spy", "owl << * 318 *",
 		"spy > QUIT :buy this", "spy < ERROR *", "owl < :spy!~spy@user/spy QUIT :Quit: ", "owl .", "elk .")
 }
 
-// TestBanElsewhere: a removal or a ban through another protocol must not look as if the user had left.
-func TestBanElsewhere(t *testing.T) {
-	t.Parallel()
-	s := &script{t: t, clients: make(map[string]*client)}
-	for _, l := range []string{
+// testBanElsewhere: a removal or a ban through another protocol must not look as if the user had left.
+func testBanElsewhere(s *script) {
+	s.steps(
 		"connect gil", "connect guy",
 		"gil > JOIN #calm", "gil < *JOIN #calm", "gil < * 353 *", "gil < * 366 *",
 		"guy > JOIN #calm", "guy < *JOIN #calm", "guy < * 353 *", "guy < * 366 *", "gil < *JOIN #calm",
-	} {
-		s.step(l)
-	}
-	call(t, "", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy"})
-	for _, l := range []string{
+	)
+	s.call("", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy"})
+	s.steps(
 		"guy < :gil!~gil@user/gil KICK #calm guy removed", "gil < :gil!~gil@user/gil KICK #calm guy removed",
 		"guy > JOIN #calm", "guy < *JOIN #calm", "guy < * 353 *", "guy < * 366 *", "gil < *JOIN #calm",
-	} {
-		s.at = l
-		s.step(l)
-	}
-	call(t, "", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy", "role": "ROOM_ROLE_BANNED"})
-	for _, l := range []string{
+	)
+	s.call("", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy", "role": "ROOM_ROLE_BANNED"})
+	s.steps(
 		"guy < :gil!~gil@user/gil KICK #calm guy banned", "gil < :gil!~gil@user/gil KICK #calm guy banned",
 		"gil < :gil!~gil@user/gil MODE #calm +b guy!*@*",
-	} {
-		s.at = l
-		s.step(l)
-	}
+	)
 }
 
-// TestPasswordElsewhere: a password set through another protocol disconnects the client. It reconnects
+// testPasswordElsewhere: a password set through another protocol disconnects the client. It reconnects
 // within the grace period, and must then be shown as logged in.
-func TestPasswordElsewhere(t *testing.T) {
-	s := &script{t: t, clients: make(map[string]*client)}
+func testPasswordElsewhere(s *script) {
 	s.step("connect quail")
-	call(t, "", "SetPassword", map[string]string{"user": "quail", "newPassword": "quails-password"})
-	for _, s.at = range []string{
+	s.call("", "SetPassword", map[string]string{"user": "quail", "newPassword": "quails-password"})
+	s.steps(
 		"quail << ERROR *", "open quail", "quail > PASS quails-password",
 		"quail > NICK quail", "quail > USER u 0 * u", "quail << * 376 *",
 		"quail > WHOIS quail", "quail << * 312 *", "quail < * 330 quail quail quail *",
-	} {
-		s.step(s.at)
-	}
+	)
 }
 
-// TestDisabledUser: the clients of a disabled user end on all nodes, also without a password.
-func TestDisabledUser(t *testing.T) {
-	if nodes.Dir == "" {
-		t.Skip("needs the admin socket")
+// testDisabledUser: the clients of a disabled user end on all nodes, also without a password.
+func testDisabledUser(s *script) {
+	if s.nodes.Dir == "" {
+		s.t.Skip("needs the admin socket")
 	}
-	s := &script{t: t, clients: make(map[string]*client)}
-	run := func(lines ...string) {
-		t.Helper()
-		for _, s.at = range lines {
-			s.step(s.at)
-		}
-	}
-	run("connect mole", "connect mole/phone@n2")
+	s.steps("connect mole", "connect mole/phone@n2")
 	admin := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(nodes.Dir, "n1", server.AdminSocketName))
+		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(s.nodes.Dir, "n1", server.AdminSocketName))
 	}}}
 	r, err := admin.Post("http://node/v1/user-disable", "application/json", strings.NewReader(`{"user":"mole"}`))
 	if err != nil || r.StatusCode != http.StatusOK {
-		t.Fatal(r, err)
+		s.t.Fatal(r, err)
 	}
 	r.Body.Close()
-	run("mole << ERROR *", "mole/phone << ERROR *",
+	s.steps("mole << ERROR *", "mole/phone << ERROR *",
 		"open mole", "mole > NICK mole", "mole > USER mole 0 * :mole", "mole < * 433 * mole :*disabled*")
 }
 
-func TestTLS(t *testing.T) {
-	(&script{t: t}).dial("n1") // the node is ready
-	nc, err := tls.Dial("tcp", nodes.Ports["n1"][4], &tls.Config{InsecureSkipVerify: true})
+func testTLS(s *script) {
+	s.dial("n1") // the node is ready
+	nc, err := tls.Dial("tcp", s.nodes.Ports["n1"][4], &tls.Config{InsecureSkipVerify: true})
 	if err != nil {
-		t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	c := &client{s: &script{t: t}, nc: nc, in: bufio.NewReader(nc)}
+	c := &client{s: s, nc: nc, in: bufio.NewReader(nc)}
 	c.register("secure", nil)
 	nc.Close()
 }
 
 var (
-	ran      sync.Map // the scripts that have run
 	repeated = regexp.MustCompile(`\{(\d+)\*([^}]+)\}`)
 	oneByte  = regexp.MustCompile(`\{[0-9a-f]{2}\}`)
 	variable = regexp.MustCompile(`\$\w+`)
@@ -381,6 +368,7 @@ var (
 type script struct {
 	t       *testing.T
 	at      string
+	nodes   cluster // unused in virtual time
 	clients map[string]*client
 	values  map[string]string             // of variables
 	cluster parley.Service                // for api steps; nil before the first
@@ -480,8 +468,8 @@ func (s *script) dial(node string) *client {
 	if s.virtual != nil {
 		nc = s.virtual.dial(s.t.Context(), node)
 	}
-	for end := time.Now().Add(patience); nc == nil; time.Sleep(10 * time.Millisecond) { // the node starts with the first test
-		if nc, err = net.Dial("tcp", nodes.irc(node)); err == nil {
+	for end := time.Now().Add(patience); nc == nil; time.Sleep(10 * time.Millisecond) { // the node may still be starting
+		if nc, err = net.Dial("tcp", s.nodes.irc(node)); err == nil {
 			break
 		}
 		if time.Now().After(end) {

@@ -77,12 +77,14 @@ type addressed struct {
 
 func (a addressed) RemoteAddr() net.Addr { return &a.from }
 
-// steps runs lines of a script in virtual time.
+// steps runs lines of a script.
 func (s *script) steps(lines ...string) {
 	s.t.Helper()
 	for _, s.at = range lines {
 		s.step(s.at)
-		synctest.Wait()
+		if s.virtual != nil {
+			synctest.Wait()
+		}
 	}
 }
 
@@ -100,7 +102,7 @@ func (s *script) steps(lines ...string) {
 //	opens, closes       a watch, as the web client does
 func (s *script) apiStep(words []string) {
 	if s.cluster == nil {
-		c, err := framed.New(framed.Config{Servers: nodes.Ports["n1"][:1]})
+		c, err := framed.New(framed.Config{Servers: s.nodes.Ports["n1"][:1]})
 		if err != nil {
 			s.fatalf("%v", err)
 		}
@@ -168,7 +170,7 @@ func (s *script) page(user, to, text string) {
 	if err = cmp.Or(err, created.Err()); err != nil && created.Code != parley.CodeNameTaken {
 		s.fatalf("%v", err)
 	}
-	c, err := framed.New(framed.Config{Servers: nodes.Ports["n1"][:1], Credentials: framed.Static(who)})
+	c, err := framed.New(framed.Config{Servers: s.nodes.Ports["n1"][:1], Credentials: framed.Static(who)})
 	if err != nil {
 		s.fatalf("%v", err)
 	}
