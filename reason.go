@@ -265,7 +265,7 @@ const (
 	ReasonTargetNotAMember Reason = "TARGET_NOT_A_MEMBER"
 	// The user is not a member of the room.
 	ReasonNotAMember Reason = "NOT_A_MEMBER"
-	// Only moderators and owners may send to the room.
+	// Only speakers, moderators and owners may send to the room.
 	ReasonRoomModerated Reason = "ROOM_MODERATED"
 	// Only invited users may join the room.
 	ReasonRoomInviteOnly Reason = "ROOM_INVITE_ONLY"

@@ -18,13 +18,14 @@ const (
 	RoomBanned    RoomRole = 1 // cannot join, post or read
 	RoomInvited   RoomRole = 2 // may join
 	RoomMember    RoomRole = 3 // may post and read; see also [RoomSettings.MayManage]
-	RoomModerator RoomRole = 4 // may also invite, remove and ban users, and change most settings
-	RoomOwner     RoomRole = 5 // may do everything
+	RoomSpeaker   RoomRole = 4 // may also post in a moderated room, like a voiced user (+v) on IRC
+	RoomModerator RoomRole = 5 // may also invite, remove and ban users, and change most settings
+	RoomOwner     RoomRole = 6 // may do everything
 )
 
 // String returns the name of the role, such as "member".
 func (r RoomRole) String() string {
-	return nameOf(r, "nobody", "banned", "invited", "member", "moderator", "owner")
+	return nameOf(r, "nobody", "banned", "invited", "member", "speaker", "moderator", "owner")
 }
 
 // RoomSettings are what the owner and the moderators of a room choose.
@@ -32,12 +33,13 @@ type RoomSettings struct {
 	Topic             string // at most 390 bytes
 	InviteOnly        bool   // only users who were invited can join
 	Hidden            bool   // only members and invited users can see that the room exists
-	Moderated         bool   // only moderators and owners can post
+	Moderated         bool   // only speakers, moderators and owners can post
 	RetentionMessages uint32 // maximum number of retained messages; 0 means the maximum of the cluster
 	RetentionDays     uint32 // messages are deleted after this many days; 0: no age limit
 
 	ModeratorsMentionAll bool // only moderators and owners can mention everybody with "@all"
 	ModeratorsUrgent     bool // only moderators and owners can send urgent messages
+	ModeratorsTopic      bool `cbor:",omitzero"` // only moderators and owners can set the topic
 	MembersManage        bool // members can invite and set the topic even if InviteOnly or Hidden is set
 
 	// OnCall is the member whom an urgent message notifies first if it names nobody, or "". When that
@@ -58,15 +60,26 @@ func (s RoomSettings) EscalationDelay() time.Duration {
 	return cmp.Or(time.Duration(s.EscalateAfter)*time.Second, DefaultEscalation)
 }
 
-// MayManage reports whether a user with this role may invite users and set the topic. Moderators
-// and owners always may. Members may if they can post, and the room is either open (neither
-// InviteOnly nor Hidden) or has MembersManage.
+// MaySpeak reports whether a user with this role may post in the room.
+func (s RoomSettings) MaySpeak(role RoomRole) bool {
+	return role >= RoomSpeaker || role == RoomMember && !s.Moderated
+}
+
+// MayManage reports whether a user with this role may invite users. Moderators
+// and owners always may. Members and speakers may if the room is not Moderated, and is either open
+// (neither InviteOnly nor Hidden) or has MembersManage.
 func (s RoomSettings) MayManage(role RoomRole) bool {
-	if role != RoomMember {
-		return role > RoomMember
+	if role >= RoomModerator {
+		return true
 	}
 	open := !s.InviteOnly && !s.Hidden
-	return !s.Moderated && (open || s.MembersManage)
+	return role >= RoomMember && !s.Moderated && (open || s.MembersManage)
+}
+
+// MaySetTopic reports whether a user with this role may set the topic. Those who may invite users can,
+// unless the room has ModeratorsTopic.
+func (s RoomSettings) MaySetTopic(role RoomRole) bool {
+	return role >= RoomModerator || s.MayManage(role) && !s.ModeratorsTopic
 }
 
 // Room describes a room.
@@ -105,7 +118,7 @@ type CreateRoom struct {
 }
 
 // SetRoom replaces the settings of a room. That needs a moderator, and a change of the retention an
-// owner. If only the topic differs, [RoomSettings.MayManage] decides.
+// owner. If only the topic differs, [RoomSettings.MaySetTopic] decides.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadText].
 type SetRoom struct {
@@ -128,6 +141,7 @@ type DeleteRoom struct {
 //
 // [RoomSettings.MayManage] decides who may invite. A member who is no moderator cannot lift a ban
 // or revoke an invitation, and can invite only while the room has fewer than 100 invited users.
+// Moderators make members speakers, and back. Only owners give and take higher roles.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeTooManyUsers].
 type SetRole struct {

@@ -121,6 +121,7 @@ const (
 	reasonBanned      reason = 66
 
 	reasonManage       reason = 170
+	reasonTopicLocked  reason = 169
 	reasonOnlyTopic    reason = 171
 	reasonTargetBanned reason = 172
 	reasonInvitedUsers reason = 173
@@ -287,9 +288,12 @@ var reasons = map[reason]reasonInfo{
 	reasonRoom:           {parley.ReasonRoleTooLow, "the user's role in the room does not allow this"},
 	reasonTargetNoMember: {parley.ReasonTargetNotAMember, "the user must join the room before getting this role: invite them"},
 	reasonNoMember:       {parley.ReasonNotAMember, "only members can speak and read in a room: join it first"},
-	reasonModerated:      {parley.ReasonRoomModerated, "only moderators and owners can speak in this room"},
-	reasonInvited:        {parley.ReasonRoomInviteOnly, "the room is by invitation only: ask one of its moderators"},
-	reasonBanned:         {parley.ReasonBanned, "the user is banned from the room"},
+	reasonModerated: {parley.ReasonRoomModerated,
+		"only moderators and owners can speak in this room, unless one of them makes you a speaker"},
+	reasonInvited: {parley.ReasonRoomInviteOnly, "the room is by invitation only: ask one of its moderators"},
+	reasonBanned:  {parley.ReasonBanned, "the user is banned from the room"},
+	reasonTopicLocked: {parley.ReasonRoleTooLow,
+		"only moderators and owners can set the topic in this room: ask one of them"},
 	reasonManage: {parley.ReasonRoleTooLow,
 		"only moderators and owners can invite users and set the topic in this room: ask one of them"},
 	reasonOnlyTopic: {parley.ReasonRoleTooLow,

@@ -54,7 +54,7 @@ func TestReasonNamesAreDistinct(t *testing.T) {
 		parley.ReasonNotAuthor:             {reasonNotSender, reasonNotAuthor, reasonCancel},
 		parley.ReasonTargetNotAMember:      {reasonTargetNoMember, reasonOnCall},
 		parley.ReasonNoSuchUser:            {reasonNoUser, reasonNoOnCallUser},
-		parley.ReasonRoleTooLow:            {reasonRoom, reasonManage, reasonOnlyTopic},
+		parley.ReasonRoleTooLow:            {reasonRoom, reasonManage, reasonTopicLocked, reasonOnlyTopic},
 		parley.CodePasswordNeeded.Reason(): {reasonPassword, reasonAdministratorPassword, reasonTokenPassword},
 		parley.ReasonTooManyLinks:          {reasonOwnInvites, reasonOwnResets},
 		parley.ReasonBadLinkLimits:         {reasonInviteLimits, reasonResetLifetime},

@@ -71,6 +71,11 @@ func (r *room) issuerRole(as actor, issuer string) parley.RoomRole {
 	return r.members[issuer].role
 }
 
+// isPlainMember reports whether role is that of a member who does not moderate.
+func isPlainMember(role parley.RoomRole) bool {
+	return role == parley.RoomMember || role == parley.RoomSpeaker
+}
+
 // createRoomCmd creates a room whose owner is the issuer, if there is one.
 type createRoomCmd struct {
 	parley.CreateRoom
@@ -141,10 +146,12 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	retentionChanges := c.Settings.RetentionMessages != r.settings.RetentionMessages ||
 		c.Settings.RetentionDays != r.settings.RetentionDays
 	switch {
-	case role == parley.RoomMember && !sameButForTopic(c.Settings, r.settings):
+	case isPlainMember(role) && !sameButForTopic(c.Settings, r.settings):
 		return reply{code: parley.CodePermissionDenied, reason: reasonOnlyTopic}
 	case !r.settings.MayManage(role):
 		return refuseManaging(role)
+	case !r.settings.MaySetTopic(role):
+		return reply{code: parley.CodePermissionDenied, reason: reasonTopicLocked}
 	case retentionChanges && role < parley.RoomOwner:
 		return refusedRoomRole
 	case onCall != "" && r.members[onCall].role < parley.RoomMember:
@@ -268,7 +275,7 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 		return reply{code: parley.CodePermissionDenied, reason: reasonBanned}
 	case !allowed && joins:
 		return reply{code: parley.CodePermissionDenied, reason: reasonInvited}
-	case !allowed && by == parley.RoomOwner && was.role < parley.RoomMember && role >= parley.RoomMember:
+	case !allowed && by >= parley.RoomModerator && was.role < parley.RoomMember && role >= parley.RoomMember:
 		return reply{code: parley.CodePermissionDenied, reason: reasonTargetNoMember}
 	case !allowed && role == parley.RoomInvited && !r.settings.MayManage(by):
 		return refuseManaging(by)
@@ -280,7 +287,7 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 		return reply{}
 	case role > parley.RoomBanned && st.directory.get(user) == nil:
 		return reply{code: parley.CodeNoSuchUser, reason: reasonNoUser}
-	case role == parley.RoomInvited && by == parley.RoomMember && r.count[parley.RoomInvited] >= maxInvited:
+	case role == parley.RoomInvited && isPlainMember(by) && r.count[parley.RoomInvited] >= maxInvited:
 		// Otherwise one member could fill the room with invitations, so that nobody can join or be banned.
 		return reply{code: parley.CodeTooManyUsers, reason: reasonInvitedUsers, value: maxInvited}
 	}
@@ -340,10 +347,10 @@ func mayChangeRole(r *room, by, was, role parley.RoomRole, self bool) bool {
 		return false // users join by themselves, and an owner cannot lock the room by banning themselves
 	case by == parley.RoomOwner:
 		return true
-	case by == parley.RoomMember:
+	case isPlainMember(by):
 		return role == parley.RoomInvited && was != parley.RoomBanned && r.settings.MayManage(by)
 	}
-	return by == parley.RoomModerator && was < parley.RoomModerator && role < parley.RoomMember
+	return by == parley.RoomModerator && was < parley.RoomModerator && role < parley.RoomModerator
 }
 
 // AddApplyRetention appends a command that deletes messages which are older than the retention of

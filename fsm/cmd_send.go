@@ -262,14 +262,14 @@ func (send *sendCmd) setAttributes(changes map[string]string) {
 	send.attrLen = len(attrs)
 }
 
-// checkCanSend refuses a sender who is not a member of the room, or who is not a moderator while
+// checkCanSend refuses a sender who is not a member of the room, or who is not even a speaker while
 // the room is moderated. bypassModeration skips the second check, because ordinary members may
 // delete and confirm messages even in a moderated room.
 func (r *room) checkCanSend(sender member, bypassModeration bool) reply {
 	switch {
 	case sender.role < parley.RoomMember:
 		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
-	case r.settings.Moderated && sender.role < parley.RoomModerator && !bypassModeration:
+	case !r.settings.MaySpeak(sender.role) && !bypassModeration:
 		return reply{code: parley.CodePermissionDenied, reason: reasonModerated}
 	}
 	return reply{}

@@ -51,7 +51,7 @@ func (r *room) set(user string, m member) {
 
 // size returns the number of members, without users who are invited or banned.
 func (r *room) size() int {
-	return r.count[parley.RoomMember] + r.count[parley.RoomModerator] + r.count[parley.RoomOwner]
+	return len(r.members) - r.count[parley.RoomBanned] - r.count[parley.RoomInvited]
 }
 
 // lockedWithout reports whether an invite-only room could become inaccessible for good if a user
@@ -196,6 +196,7 @@ const (
 	flagModeratorsUrgent
 	flagMembersManage
 	flagNoEscalation
+	flagModeratorsTopic
 	allRoomFlags = 1<<iota - 1
 )
 
@@ -213,6 +214,9 @@ func appendSettings(dst []byte, s parley.RoomSettings) []byte {
 	}
 	if s.ModeratorsUrgent {
 		flags |= flagModeratorsUrgent
+	}
+	if s.ModeratorsTopic {
+		flags |= flagModeratorsTopic
 	}
 	if s.MembersManage {
 		flags |= flagMembersManage
@@ -237,6 +241,7 @@ func readSettings(r *reader) parley.RoomSettings {
 		Moderated:            flags&flagModerated != 0,
 		ModeratorsMentionAll: flags&flagModeratorsMentionAll != 0,
 		ModeratorsUrgent:     flags&flagModeratorsUrgent != 0,
+		ModeratorsTopic:      flags&flagModeratorsTopic != 0,
 		MembersManage:        flags&flagMembersManage != 0,
 		RetentionMessages:    uint32(r.uvarintAtMost(math.MaxUint32)),
 		RetentionDays:        uint32(r.uvarintAtMost(math.MaxUint32)),

@@ -14,40 +14,45 @@ import (
 // what a user with that role gets: yes, no, or the answer that there is no such room. A dash marks
 // combinations that make no sense.
 const roomRights = `
-                               owner moderator member invited other  banned administrator
-speak                          yes   yes       yes    no      no     no     no
-speak if moderated             yes   yes       no     no      no     no     no
-ask to speak                   yes   yes       yes    no      no     no     no
-ask if moderated               yes   yes       no     no      no     no     no
-read the history               yes   yes       yes    no      no     no     no
-join                           -     -         -      yes     yes    no     -
-join by invitation             -     -         -      yes     no     no     -
-see                            yes   yes       yes    yes     yes    yes    yes
-see if hidden                  yes   yes       yes    yes     unseen unseen yes
-invite a user                  yes   yes       yes    no      no     no     yes
-invite if moderated            yes   yes       no     no      no     no     yes
-invite if invite-only          yes   yes       no     no      no     no     yes
-invite if hidden               yes   yes       no     no      no     no     yes
-invite if members manage       yes   yes       yes    no      no     no     yes
-invite a banned user           yes   yes       no     no      no     no     yes
-revoke an invitation           yes   yes       no     no      no     no     yes
-set the topic                  yes   yes       yes    no      no     no     yes
-topic if moderated             yes   yes       no     no      no     no     yes
-topic if invite-only           yes   yes       no     no      no     no     yes
-topic if hidden                yes   yes       no     no      no     no     yes
-topic if members manage        yes   yes       yes    no      no     no     yes
-kick a member                  yes   yes       no     no      no     no     yes
-kick a moderator               yes   no        no     no      no     no     yes
-ban a member                   yes   yes       no     no      no     no     yes
-ban a moderator                yes   no        no     no      no     no     yes
-ban themselves                 no    no        no     no      no     no     -
-unban a user                   yes   yes       no     no      no     no     yes
-delete a message of others     yes   yes       no     no      no     no     no
-change the settings            yes   yes       no     no      no     no     yes
-change how much is kept        yes   no        no     no      no     no     yes
-make a member a moderator      yes   no        no     no      no     no     yes
-make a member an owner         yes   no        no     no      no     no     yes
-delete the room                yes   no        no     no      no     no     yes
+                               owner moderator speaker member invited other  banned administrator
+speak                          yes   yes       yes     yes    no      no     no     no
+speak if moderated             yes   yes       yes     no     no      no     no     no
+ask to speak                   yes   yes       yes     yes    no      no     no     no
+ask if moderated               yes   yes       yes     no     no      no     no     no
+read the history               yes   yes       yes     yes    no      no     no     no
+join                           -     -         -       -      yes     yes    no     -
+join by invitation             -     -         -       -      yes     no     no     -
+see                            yes   yes       yes     yes    yes     yes    yes    yes
+see if hidden                  yes   yes       yes     yes    yes     unseen unseen yes
+invite a user                  yes   yes       yes     yes    no      no     no     yes
+invite if moderated            yes   yes       no      no     no      no     no     yes
+invite if invite-only          yes   yes       no      no     no      no     no     yes
+invite if hidden               yes   yes       no      no     no      no     no     yes
+invite if members manage       yes   yes       yes     yes    no      no     no     yes
+invite a banned user           yes   yes       no      no     no      no     no     yes
+revoke an invitation           yes   yes       no      no     no      no     no     yes
+set the topic                  yes   yes       yes     yes    no      no     no     yes
+topic if moderated             yes   yes       no      no     no      no     no     yes
+topic if invite-only           yes   yes       no      no     no      no     no     yes
+topic if hidden                yes   yes       no      no     no      no     no     yes
+topic if members manage        yes   yes       yes     yes    no      no     no     yes
+topic if for moderators        yes   yes       no      no     no      no     no     yes
+kick a member                  yes   yes       no      no     no      no     no     yes
+kick a moderator               yes   no        no      no     no      no     no     yes
+ban a member                   yes   yes       no      no     no      no     no     yes
+ban a moderator                yes   no        no      no     no      no     no     yes
+ban themselves                 no    no        no      no     no      no     no     -
+unban a user                   yes   yes       no      no     no      no     no     yes
+delete a message of others     yes   yes       no      no     no      no     no     no
+change the settings            yes   yes       no      no     no      no     no     yes
+change how much is kept        yes   no        no      no     no      no     no     yes
+make a member a speaker        yes   yes       no      no     no      no     no     yes
+make a speaker a member        yes   yes       no      no     no      no     no     yes
+make a moderator a speaker     yes   no        no      no     no      no     no     yes
+make an outsider a speaker     no    no        no      no     no      no     no     no
+make a member a moderator      yes   no        no      no     no      no     no     yes
+make a member an owner         yes   no        no      no     no      no     no     yes
+delete the room                yes   no        no      no     no      no     no     yes
 `
 
 // rightsCodes are the codes for the words in roomRights.
@@ -105,6 +110,7 @@ var rightsRows = map[string]struct {
 	"topic if invite-only":     {settings: parley.RoomSettings{InviteOnly: true}, do: setTopic},
 	"topic if hidden":          {settings: parley.RoomSettings{Hidden: true}, do: setTopic},
 	"topic if members manage":  {settings: managedByMembers, do: setTopic},
+	"topic if for moderators":  {settings: parley.RoomSettings{ModeratorsTopic: true}, do: setTopic},
 	"kick a member":            {other: parley.RoomMember, do: setRole(parley.RoomNobody)},
 	"kick a moderator":         {other: parley.RoomModerator, do: setRole(parley.RoomNobody)},
 	"ban a member":             {other: parley.RoomMember, do: setRole(parley.RoomBanned)},
@@ -119,9 +125,13 @@ var rightsRows = map[string]struct {
 	"change how much is kept": {do: func(c rightsCell) any {
 		return parley.SetRoom{Name: c.room, By: c.by, Settings: parley.RoomSettings{RetentionMessages: 5}}
 	}},
-	"delete the room":           {do: func(c rightsCell) any { return parley.DeleteRoom{Name: c.room, By: c.by} }},
-	"make a member a moderator": {other: parley.RoomMember, do: setRole(parley.RoomModerator)},
-	"make a member an owner":    {other: parley.RoomMember, do: setRole(parley.RoomOwner)},
+	"delete the room":            {do: func(c rightsCell) any { return parley.DeleteRoom{Name: c.room, By: c.by} }},
+	"make a member a speaker":    {other: parley.RoomMember, do: setRole(parley.RoomSpeaker)},
+	"make a speaker a member":    {other: parley.RoomSpeaker, do: setRole(parley.RoomMember)},
+	"make a moderator a speaker": {other: parley.RoomModerator, do: setRole(parley.RoomSpeaker)},
+	"make an outsider a speaker": {do: setRole(parley.RoomSpeaker)},
+	"make a member a moderator":  {other: parley.RoomMember, do: setRole(parley.RoomModerator)},
+	"make a member an owner":     {other: parley.RoomMember, do: setRole(parley.RoomOwner)},
 	"delete a message of others": {other: parley.RoomMember, do: func(c rightsCell) any {
 		return parley.Send{From: c.by, To: c.room, Attributes: parley.MakeAttributes(map[string]string{
 			parley.AttrKind: parley.KindRedaction, parley.AttrRe: c.said.String(),
@@ -140,8 +150,8 @@ func RunRoomRights(t *testing.T, anonymous, admin parley.Service) {
 	lines := strings.Split(strings.TrimSpace(roomRights), "\n")
 	columns := strings.Fields(lines[0])
 	roles := map[string]parley.RoomRole{
-		"owner": parley.RoomOwner, "moderator": parley.RoomModerator, "member": parley.RoomMember,
-		"invited": parley.RoomInvited, "banned": parley.RoomBanned,
+		"owner": parley.RoomOwner, "moderator": parley.RoomModerator, "speaker": parley.RoomSpeaker,
+		"member": parley.RoomMember, "invited": parley.RoomInvited, "banned": parley.RoomBanned,
 	}
 	for _, line := range lines[1:] {
 		const width = 29 // of the first column

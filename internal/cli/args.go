@@ -130,19 +130,22 @@ func MinArgs(names ...string) cobra.PositionalArgs {
 // admin room' have. It parses the arguments and passes them to grant.
 func NewGrantCmd(grant func(cmd *cobra.Command, room, user string, role parley.RoomRole) error) *cobra.Command {
 	return &cobra.Command{
-		Use:   "grant ROOM USER [member|moderator|owner]",
+		Use:   "grant ROOM USER [member|speaker|moderator|owner]",
 		Short: "Change the role of a member (default: moderator)",
-		Args:  cobra.MatchAll(MinArgs(RoomArg, "the user's name"), MaxArgs(3)),
+		Long: `Grant changes the role of a member, by default to moderator. A speaker can post even if the
+room is moderated. Moderators can make members speakers, and back. The other roles need an owner.`,
+		Args: cobra.MatchAll(MinArgs(RoomArg, "the user's name"), MaxArgs(3)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := "moderator"
 			if len(args) > 2 {
 				name = args[2]
 			}
 			role, ok := map[string]parley.RoomRole{
-				"member": parley.RoomMember, "moderator": parley.RoomModerator, "owner": parley.RoomOwner,
+				"member": parley.RoomMember, "speaker": parley.RoomSpeaker,
+				"moderator": parley.RoomModerator, "owner": parley.RoomOwner,
 			}[name]
 			if !ok {
-				return Usagef("%s: %q is not a role: use member, moderator or owner", cmd.CommandPath(), name)
+				return Usagef("%s: %q is not a role: use member, speaker, moderator or owner", cmd.CommandPath(), name)
 			}
 			return grant(cmd, args[0], args[1], role)
 		},

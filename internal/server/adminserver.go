@@ -27,7 +27,7 @@ type AdminArgs struct {
 	Node string `json:"node,omitempty"`
 	User string `json:"user,omitempty"`
 	Room string `json:"room,omitempty"`
-	Role string `json:"role,omitempty"` // in the room: member, moderator or owner
+	Role string `json:"role,omitempty"` // in the room: member, speaker, moderator or owner
 	ID   string `json:"id,omitempty"`   // of the token or invitation to revoke
 	Uses uint32 `json:"uses,omitempty"` // how many users a new invitation can create
 

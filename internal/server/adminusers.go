@@ -83,13 +83,13 @@ func (v *server) userActions() map[string]adminAction {
 			return map[string]string{"room": a.Room}, run(ctx, parley.DeleteRoom{Name: a.Room})
 		},
 		"room-grant": func(ctx context.Context, a AdminArgs) (any, error) {
-			for _, role := range []parley.RoomRole{parley.RoomMember, parley.RoomModerator, parley.RoomOwner} {
+			for role := parley.RoomMember; role <= parley.RoomOwner; role++ {
 				if role.String() == a.Role {
 					err := run(ctx, parley.SetRole{Room: a.Room, User: a.User, Role: role})
 					return map[string]string{"room": a.Room, "user": a.User, "role": a.Role}, err
 				}
 			}
-			return nil, parley.Errorf(parley.CodeBadRequest, "%.20q is not a role: use member, moderator or owner", a.Role)
+			return nil, parley.Errorf(parley.CodeBadRequest, "%.20q is not a role: use member, speaker, moderator or owner", a.Role)
 		},
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // testMembers has Wilma remove Xaver from her room while he has it open. He must be able to join
 // again, and her web client must show that. Then she revokes an invitation that Yara has just
-// accepted. Yara must stay in the room.
+// accepted. Yara must stay in the room. When that is moderated, Wilma lets her speak.
 func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	s := harness.NewClientWith(t, client.Config{Servers: c.Servers()}).Session()
 	for _, name := range []string{"Wilma", "Xaver", "Yara"} {
@@ -51,6 +51,15 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	wilma.Do(click("#menu button"))
 	wilma.wantText("#refused", "Yara is in #team already.")
 	wilma.wantText("#away + ul .name", "Yara")
+
+	harness.MustDo(t, s, parley.SetRoom{Name: "#team", By: "Wilma", Settings: parley.RoomSettings{Moderated: true, Topic: "quiet"}})
+	wilma.sees(".conversation", "quiet") // so her web client has the settings
+	wilma.Do(click("#away + ul button"))
+	wilma.wantText("#menu button:nth-child(3)", "Make speaker")
+	wilma.Screenshot("speaker.png")
+	wilma.Do(click("#menu button:nth-child(3)"))
+	wilma.wantText("#away + ul small", "speaker")
+	harness.MustDo(t, s, parley.Send{From: "Yara", To: "#team", Body: "thank you"})
 }
 
 // wantText waits until an element has exactly this text.

@@ -199,7 +199,7 @@ func (c *conn) topic(m *ircmsg.Message) error {
 		}
 		return nil
 	}
-	r := c.requireRight("TOPIC", name, parley.RoomSettings.MayManage)
+	r := c.requireRight("TOPIC", name, parley.RoomSettings.MaySetTopic)
 	if r == nil {
 		return nil
 	}

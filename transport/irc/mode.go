@@ -17,7 +17,7 @@ func (c *conn) mode(m *ircmsg.Message) error {
 	switch {
 	case !strings.HasPrefix(name, "#"):
 		c.userMode(m)
-	case len(m.Params) == 1:
+	case !namesModes(m):
 		r, err := c.get(parley.ShowRoom{Name: name, By: c.nick})
 		switch {
 		case err != nil:
@@ -25,7 +25,7 @@ func (c *conn) mode(m *ircmsg.Message) error {
 		case r.Room == nil:
 			c.reply(c.numeric(errNoSuchChannel, name, "No such channel"))
 		default:
-			c.reply(c.numeric(rplChannelModeIs, r.Room.Name, modesOf(&r.Room.Settings)))
+			c.reply(c.numeric(rplChannelModeIs, r.Room.Name, modesOf(r.Room.Settings)))
 			c.reply(c.numeric(rplCreationTime, r.Room.Name, strconv.FormatInt(r.Room.Created.Unix(), 10)))
 		}
 	default:
@@ -34,22 +34,33 @@ func (c *conn) mode(m *ircmsg.Message) error {
 	return nil
 }
 
+// namesModes reports whether a MODE command names any mode. Otherwise it asks for the current ones.
+func namesModes(m *ircmsg.Message) bool {
+	return len(m.Params) > 1 && strings.Trim(m.Params[1], "+-") != ""
+}
+
 // modesOf returns a room's settings as channel modes. +n is always set, because only members can
 // send to a room.
-func modesOf(s *parley.RoomSettings) string {
+func modesOf(s parley.RoomSettings) string {
+	s.ModeratorsTopic = !s.MaySetTopic(parley.RoomMember) // other settings lock the topic, too
 	modes := "+n"
-	if !s.MayManage(parley.RoomMember) {
-		modes += "t"
-	}
 	for _, flag := range roomFlags {
-		if *flag.value(s) {
+		if *flag.value(&s) {
 			modes += flag.sign
 		}
 	}
 	return modes
 }
 
-// roleModeArg is a channel mode with a parameter that changes a user's role: o, b or I.
+// roleOfMode maps the channel modes that name a user to the role that they give.
+var roleOfMode = map[string]parley.RoomRole{
+	"b": parley.RoomBanned,
+	"I": parley.RoomInvited,
+	"v": parley.RoomSpeaker,
+	"o": parley.RoomModerator,
+}
+
+// roleModeArg is a change of one of the modes in roleOfMode.
 type roleModeArg struct {
 	sign string
 	on   bool
@@ -68,15 +79,17 @@ func (c *conn) roomMode(name, modes string, params []string) {
 		case "i", "m", "s", "t":
 			flags[sign] = on
 		case "n":
-			if !on {
+			if on {
+				flags[sign] = on
+			} else {
 				c.reply(c.numeric(errUnknownMode, sign, "is always on in this chat"))
 			}
-		case "o", "b", "I":
+		case "o", "v", "b", "I":
 			switch {
 			case len(params) > 0 && params[0] != "":
 				roles = append(roles, roleModeArg{sign, on, params[0]})
 				params = params[1:]
-			case sign == "o":
+			case sign == "o" || sign == "v":
 				c.reply(c.numeric(errInvalidModeParam, name, sign, "*", "You must specify a parameter"))
 			default:
 				c.listRole(name, sign)
@@ -84,7 +97,7 @@ func (c *conn) roomMode(name, modes string, params []string) {
 		default:
 			c.reply(c.numeric(errUnknownMode, sign, "is unknown mode char to me"))
 			// Skip the parameter that these modes take on other servers.
-			if len(params) > 0 && (strings.Contains("aehkqv", sign) || sign == "l" && on) {
+			if len(params) > 0 && (strings.Contains("aehkq", sign) || sign == "l" && on) {
 				params = params[1:]
 			}
 		}
@@ -103,22 +116,34 @@ func (c *conn) roomMode(name, modes string, params []string) {
 	}
 	defer r.release()
 	if len(flags) > 0 {
-		c.changeSettings("MODE", r, func(s *parley.RoomSettings) {
-			for _, flag := range roomFlags {
-				if value, change := flags[flag.sign]; change {
-					*flag.value(s) = value
-				}
-			}
-			// No setting stands for t alone. MembersManage comes closest, but it also lets members
-			// invite, which an operator who types -t does not expect.
-			if locked, change := flags["t"]; change && locked == s.MayManage(parley.RoomMember) {
-				const text = "cannot be set: it comes with +m, and with +i or +s unless the room has --members-manage"
-				c.reply(c.numeric(errUnknownMode, "t", text))
-			}
-		})
+		c.setFlags(r, flags)
 	}
 	for _, change := range limitTargets(c, maxModes, "MODE", roles) {
 		c.roleMode(r, change)
+	}
+}
+
+// setFlags turns modes without a parameter on or off. If all stay as they are, no event follows, so it
+// replies with the room's modes.
+func (c *conn) setFlags(r *room, flags map[string]bool) {
+	var was, now string
+	ok := c.changeSettings("MODE", r, func(s *parley.RoomSettings) {
+		was = modesOf(*s)
+		for _, flag := range roomFlags {
+			if value, change := flags[flag.sign]; change {
+				*flag.value(s) = value
+			}
+		}
+		now = modesOf(*s)
+	})
+	switch locked, change := flags["t"]; {
+	case !ok:
+	case change && !locked && strings.Contains(now, "t"):
+		// MembersManage would lift it, but also lets members invite, which -t must not do.
+		const text = "stays on: it comes with +m, and with +i or +s unless the room has --members-manage"
+		c.reply(c.numeric(errUnknownMode, "t", text))
+	case was == now:
+		c.reply(c.numeric(rplChannelModeIs, r.name, now))
 	}
 }
 
@@ -133,32 +158,62 @@ func (c *conn) roleMode(r *room, m roleModeArg) {
 	c.g.mu.RLock()
 	was := r.role(nick)
 	c.g.mu.RUnlock()
+	if m.sign == "o" || m.sign == "v" {
+		c.setStatus(r, m, nick, was)
+	} else {
+		c.setListed(r, m, nick, was)
+	}
+}
+
+// setStatus gives a member +o or +v, or takes it away. was is the member's role.
+func (c *conn) setStatus(r *room, m roleModeArg, nick string, was parley.RoomRole) {
+	has, _ := statusOf(was)
+	role := parley.RoomMember
+	if m.on {
+		role = roleOfMode[m.sign]
+	}
+	switch {
+	case was < parley.RoomMember:
+		c.reply(c.numeric(errUserNotInChannel, nick, r.name, "They aren't on that channel"))
+	case m.on == (has == m.sign): // nothing changes, so no event confirms it
+		c.confirmMode(r, m, nick)
+	case m.on && role < was:
+		c.reply(c.numeric(errInvalidModeParam, r.name, m.sign, nick, "is an operator, and can speak already: use -o+v"))
+	default:
+		c.setRole("MODE", r, parley.SetRole{User: nick, Role: role})
+	}
+}
+
+// setListed adds a user to the bans (+b) or the invitations (+I), or removes the user from them. was is
+// the user's role.
+func (c *conn) setListed(r *room, m roleModeArg, nick string, was parley.RoomRole) {
+	listed := was == roleOfMode[m.sign]
 	role := parley.RoomNobody
-	switch m.sign {
-	case "o":
-		if was < parley.RoomMember {
-			c.reply(c.numeric(errUserNotInChannel, nick, r.name, "They aren't on that channel"))
-			return
-		}
-		role = parley.RoomMember
-		if m.on {
-			role = max(was, parley.RoomModerator)
-		}
-	case "b":
-		if m.on {
-			role = parley.RoomBanned
-		} else if was != parley.RoomBanned {
-			return
-		}
-	case "I":
-		if m.on {
-			role = parley.RoomInvited
-		}
-		if m.on == (was >= parley.RoomInvited) || was >= parley.RoomMember {
-			return
+	if m.on {
+		role = roleOfMode[m.sign]
+	}
+	switch {
+	case m.on && listed:
+		c.reply(c.numeric(errListModeSet, r.name, nick+anyHost, m.sign, "is on the list already"))
+	case !m.on && !listed:
+		c.reply(c.numeric(errListModeNotSet, r.name, nick+anyHost, m.sign, "is not on the list"))
+	case role == parley.RoomInvited && was >= parley.RoomMember:
+		c.reply(c.numeric(errUserOnChannel, nick, r.name, "is already on channel"))
+	default:
+		ok := c.setRole("MODE", r, parley.SetRole{User: nick, Role: role})
+		if ok && m.sign == "I" { // its event is that of an INVITE, which shows no mode
+			c.confirmMode(r, m, nick+anyHost)
 		}
 	}
-	c.setRole("MODE", r, parley.SetRole{User: nick, Role: role})
+}
+
+// confirmMode replies with the MODE line of a change. No other client gets it.
+func (c *conn) confirmMode(r *room, m roleModeArg, param string) {
+	signs := "-" + m.sign
+	if m.on {
+		signs = "+" + m.sign
+	}
+	c.reply(line{source: c.g.mask(c.nick), command: "MODE", params: []string{r.name, signs, param}})
 }
 
 // maskedNick returns the user that a ban or invite mask names, by nick or by host. ok is false if the
@@ -174,9 +229,9 @@ func maskedNick(mask string) (nick string, ok bool) {
 
 // listRole lists the banned or the invited users of a room.
 func (c *conn) listRole(name, sign string) {
-	role, item, end, text := parley.RoomBanned, rplBanList, rplEndOfBanList, "End of channel ban list"
+	item, end, text := rplBanList, rplEndOfBanList, "End of channel ban list"
 	if sign == "I" {
-		role, item, end, text = parley.RoomInvited, rplInvexList, rplEndOfInvexList, "End of Channel Invite Exception List"
+		item, end, text = rplInvexList, rplEndOfInvexList, "End of Channel Invite Exception List"
 	}
 	r, err := c.get(parley.ShowRoom{Name: name, By: c.nick})
 	if err != nil {
@@ -188,16 +243,16 @@ func (c *conn) listRole(name, sign string) {
 		return
 	}
 	for _, m := range r.Room.Members {
-		if m.Role == role {
+		if m.Role == roleOfMode[sign] {
 			c.reply(c.numeric(item, r.Room.Name, m.User+anyHost))
 		}
 	}
 	c.reply(c.numeric(end, r.Room.Name, text))
 }
 
-// userModes are the supported user modes: bot, invisible, operator and WALLOPS. Nobody can become an
-// IRC operator, because administrators use 'parley admin'.
-const userModes = "Biow"
+// userModes are the supported user modes: bot, invisible and WALLOPS. There are no IRC operators,
+// because administrators use 'parley admin'.
+const userModes = "Biw"
 
 // userMode runs MODE for a user.
 func (c *conn) userMode(m *ircmsg.Message) {
@@ -208,7 +263,7 @@ func (c *conn) userMode(m *ircmsg.Message) {
 			return
 		}
 		c.reply(c.numeric(errUsersDontMatch, "Can't change mode for other users"))
-	case len(m.Params) == 1:
+	case !namesModes(m):
 		c.reply(c.numeric(rplUserModeIs, "+"+c.userModes))
 	default:
 		on, unknown := true, false
@@ -234,6 +289,8 @@ func (c *conn) userMode(m *ircmsg.Message) {
 		}))
 		if signs := formatModes(added, removed); signs != "" {
 			c.reply(line{source: c.g.mask(c.nick), command: "MODE", params: []string{c.currentNick(), signs}})
+		} else if !unknown {
+			c.reply(c.numeric(rplUserModeIs, "+"+c.userModes))
 		}
 		if unknown {
 			c.reply(c.numeric(errUModeUnknownFlag, "Unknown MODE flag"))

@@ -21,9 +21,11 @@ import (
 
 // channelView is what a client believes about a channel.
 type channelView struct {
-	operators map[string]bool // by nick; has all members
-	topic     string
+	prefixes map[string]string // "@", "+" or "", by nick; has all members
+	topic    string
 }
+
+var prefixOfRole = map[parley.RoomRole]string{parley.RoomSpeaker: "+", parley.RoomModerator: "@", parley.RoomOwner: "@"}
 
 // follower is an IRC client that keeps its channels up to date from the lines that it gets.
 type follower struct {
@@ -74,7 +76,7 @@ func (f *follower) handle(m ircmsg.Message, text string) {
 		name = m.Params[i]
 	}
 	if m.Command == "JOIN" && m.Nick() == f.nick {
-		f.channels[name] = &channelView{operators: make(map[string]bool)}
+		f.channels[name] = &channelView{prefixes: make(map[string]string)}
 	}
 	if m.Command == "PRIVMSG" {
 		n, _ := strconv.Atoi(m.Params[1]) // 0 for the texts that only fill the outbox
@@ -88,7 +90,7 @@ func (f *follower) handle(m ircmsg.Message, text string) {
 		return
 	}
 	leave := func(nick string) {
-		delete(view.operators, nick)
+		delete(view.prefixes, nick)
 		if nick == f.nick {
 			delete(f.channels, name)
 		}
@@ -96,7 +98,7 @@ func (f *follower) handle(m ircmsg.Message, text string) {
 	last := m.Params[len(m.Params)-1]
 	switch m.Command {
 	case "JOIN":
-		view.operators[m.Nick()] = false
+		view.prefixes[m.Nick()] = ""
 	case "PART":
 		leave(m.Nick())
 	case "KICK":
@@ -104,18 +106,25 @@ func (f *follower) handle(m ircmsg.Message, text string) {
 	case "TOPIC", "332":
 		view.topic = last
 	case "MODE":
-		if _, in := view.operators[last]; in && strings.HasSuffix(m.Params[1], "o") {
-			view.operators[last] = m.Params[1] == "+o"
+		has, in := view.prefixes[last]
+		prefix := map[string]string{"o": "@", "v": "+"}[m.Params[1][1:]]
+		if in {
+			has = strings.ReplaceAll(has, prefix, "")
+			if m.Params[1][0] == '+' {
+				has += prefix
+			}
+			view.prefixes[last] = has
 		}
 	case "353":
-		for nick := range strings.FieldsSeq(last) {
-			view.operators[strings.TrimPrefix(nick, "@")] = nick[0] == '@'
+		for entry := range strings.FieldsSeq(last) {
+			nick := strings.TrimLeft(entry, "@+")
+			view.prefixes[nick] = strings.TrimSuffix(entry, nick)
 		}
 	}
 }
 
 // Rooms change at random, while clients stall, watches are interrupted and events are evicted. In the
-// end, each client must have the right channels, with the right members, operators and topics.
+// end, each client must have the right channels, with the right members, prefixes and topics.
 func TestChannelsConverge(t *testing.T) {
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -157,7 +166,7 @@ func converge(t *testing.T, seed uint64) {
 		case n < 33:
 			do(parley.SetRole{Room: room, By: user})
 		case n < 53:
-			do(parley.SetRole{Room: room, By: user, User: other, Role: parley.RoomRole(random.IntN(6))})
+			do(parley.SetRole{Room: room, By: user, User: other, Role: parley.RoomRole(random.IntN(int(parley.RoomOwner) + 1))})
 		case n < 63:
 			do(parley.SetRoom{Name: room, By: user, Settings: parley.RoomSettings{Topic: fmt.Sprint(step), Hidden: random.IntN(3) == 0}})
 		case n < 66:
@@ -199,18 +208,18 @@ func converge(t *testing.T, seed uint64) {
 		f.mu.Lock()
 		for _, room := range rooms {
 			r, _ := v.Get(t.Context(), parley.ShowRoom{Name: room, All: true})
-			want := &channelView{operators: make(map[string]bool)}
+			want := &channelView{prefixes: make(map[string]string)}
 			if r.Room != nil {
 				want.topic = r.Room.Settings.Topic
 				for _, m := range r.Room.Members {
 					if m.Role >= parley.RoomMember {
-						want.operators[m.User] = m.Role > parley.RoomMember
+						want.prefixes[m.User] = prefixOfRole[m.Role]
 					}
 				}
 			}
-			_, in := want.operators[f.nick]
+			_, in := want.prefixes[f.nick]
 			got := f.channels[room]
-			if in != (got != nil) || in && (got.topic != want.topic || !maps.Equal(got.operators, want.operators)) {
+			if in != (got != nil) || in && (got.topic != want.topic || !maps.Equal(got.prefixes, want.prefixes)) {
 				f.problems = append(f.problems, fmt.Sprintf("%s is %+v, want %+v", room, got, want))
 			}
 		}

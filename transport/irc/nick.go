@@ -104,8 +104,8 @@ func (e clientReplaced) applyTo(ro *roster) {
 			next.reply(r.partLine(roleChange{user: next.nick}))
 		} else {
 			r.add(next)
-			if role == parley.RoomMember && r.role(old.nick) > role {
-				next.reply(r.roster.lineBy("", "MODE", r.name, "-o", next.nick))
+			for _, signs := range statusChanges(r.role(old.nick), role) {
+				next.reply(r.roster.lineBy("", "MODE", r.name, signs, next.nick))
 			}
 		}
 		r.refs--

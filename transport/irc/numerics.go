@@ -99,6 +99,8 @@ const (
 	errUsersDontMatch   = "502"
 	errHelpNotFound     = "524"
 	errInvalidModeParam = "696"
+	errListModeSet      = "697"
+	errListModeNotSet   = "698"
 	rplHelpStart        = "704"
 	rplHelpTxt          = "705"
 	rplEndOfHelp        = "706"

@@ -167,10 +167,10 @@ func (r *room) setRole(key string, e roleChange) {
 		for c := range r.roster.clientsOf(key) {
 			r.remove(c)
 		}
-	case was.Role == parley.RoomMember:
-		mode(listed, "+o", r.roster.nickLocked(now.User))
-	case now.Role == parley.RoomMember:
-		mode(listed, "-o", r.roster.nickLocked(now.User))
+	default:
+		for _, signs := range statusChanges(was.Role, now.Role) {
+			mode(listed, signs, r.roster.nickLocked(now.User))
+		}
 	}
 	if now.Role == parley.RoomBanned {
 		mode(!r.isLarge(), "+b", now.User+anyHost)
@@ -204,7 +204,7 @@ func (r *room) announce(l line) {
 	}
 }
 
-// announceJoin announces that a member has joined or come online, with away status and operator mode.
+// announceJoin announces that a member has joined or come online, with away status and +o or +v.
 func (r *room) announceJoin(m parley.RoomMembership) {
 	if r.isLarge() {
 		return
@@ -218,8 +218,8 @@ func (r *room) announceJoin(m parley.RoomMembership) {
 			}
 		}
 	}
-	if m.Role >= parley.RoomModerator {
-		r.announce(r.roster.lineBy("", "MODE", r.name, "+o", r.roster.nickLocked(m.User)))
+	for _, signs := range statusChanges(parley.RoomMember, m.Role) {
+		r.announce(r.roster.lineBy("", "MODE", r.name, signs, r.roster.nickLocked(m.User)))
 	}
 }
 
@@ -228,6 +228,7 @@ var roomFlags = []struct {
 	sign  string
 	value func(*parley.RoomSettings) *bool
 }{
+	{"t", func(s *parley.RoomSettings) *bool { return &s.ModeratorsTopic }},
 	{"i", func(s *parley.RoomSettings) *bool { return &s.InviteOnly }},
 	{"m", func(s *parley.RoomSettings) *bool { return &s.Moderated }},
 	{"s", func(s *parley.RoomSettings) *bool { return &s.Hidden }},
@@ -242,7 +243,7 @@ func (r *room) setSettings(now parley.RoomSettings, by string) {
 	r.settings = now
 	added, removed := "", ""
 	for sign := range strings.SplitSeq("imst", "") {
-		switch was, is := strings.Contains(modesOf(&was), sign), strings.Contains(modesOf(&now), sign); {
+		switch was, is := strings.Contains(modesOf(was), sign), strings.Contains(modesOf(now), sign); {
 		case !was && is:
 			added += sign
 		case was && !is:
@@ -356,10 +357,8 @@ func (r *room) topic(c *conn) []line {
 	return lines
 }
 
-// canSpeak reports whether a member may send to the room. In a moderated room, only operators may.
-func (r *room) canSpeak(name string) bool {
-	return !r.settings.Moderated || r.role(name) >= parley.RoomModerator
-}
+// canSpeak reports whether a member may send to the room. In a moderated room, that needs +o or +v.
+func (r *room) canSpeak(name string) bool { return r.settings.MaySpeak(r.role(name)) }
 
 // visibleLine returns the version of a line about a user that the room may see. If the user cannot
 // speak there, any text that the user chose is removed, so that it cannot bypass moderation.
@@ -382,10 +381,35 @@ func (r *room) visibleLine(l line, name string) line {
 // anyHost is appended to a nick to form a mask that matches it on any host.
 const anyHost = "!*@*"
 
-// prefixOf returns the membership prefix for a role: "@" for channel operators.
-func prefixOf(role parley.RoomRole) string {
-	if role >= parley.RoomModerator {
-		return "@"
+// statusOf returns the channel mode that shows a role, and its prefix in lists of members. A user has
+// one role, and so never both modes.
+func statusOf(role parley.RoomRole) (mode, prefix string) {
+	switch {
+	case role >= parley.RoomModerator:
+		return "o", "@"
+	case role == parley.RoomSpeaker:
+		return "v", "+"
 	}
-	return ""
+	return "", ""
+}
+
+func prefixOf(role parley.RoomRole) string {
+	_, prefix := statusOf(role)
+	return prefix
+}
+
+// statusChanges returns the mode changes that show a member's new role, such as "+o" and "-v".
+func statusChanges(was, now parley.RoomRole) (changes []string) {
+	removed, _ := statusOf(was)
+	added, _ := statusOf(now)
+	if added == removed {
+		return nil
+	}
+	if added != "" {
+		changes = append(changes, "+"+added)
+	}
+	if removed != "" {
+		changes = append(changes, "-"+removed)
+	}
+	return changes
 }

@@ -33,7 +33,7 @@ var features = []string{
 	"NAMELEN=" + fmt.Sprint(maxRealname),
 	"NETWORK=Parley",
 	"NICKLEN=" + fmt.Sprint(name.Max),
-	"PREFIX=(o)@",
+	"PREFIX=(ov)@+",
 	"SAFELIST",
 	"TARGMAX=JOIN:,KICK:4,LIST:,MONITOR:,NAMES:4,NOTICE:4,PART:,PRIVMSG:4,TAGMSG:4,WHOIS:1",
 	"TOPICLEN=" + fmt.Sprint(maxTopic),
@@ -65,7 +65,7 @@ func (c *conn) welcome() error {
 		c.numeric(rplWelcome, "Welcome to the Parley chat, "+c.nick),
 		c.numeric(rplYourHost, "Your host is "+c.g.server+", running version "+c.g.version()),
 		c.numeric(rplCreated, "This server was started "+c.g.started.UTC().Format(time.RFC1123)),
-		c.numeric(rplMyInfo, c.g.server, c.g.version(), userModes, "Ibinost", "Ibo"),
+		c.numeric(rplMyInfo, c.g.server, c.g.version(), userModes, "Ibimnostv", "Ibov"),
 	} {
 		c.reply(l)
 	}

@@ -248,10 +248,12 @@ const (
 	RoomRole_ROOM_ROLE_INVITED RoomRole = 2
 	// May speak and read.
 	RoomRole_ROOM_ROLE_MEMBER RoomRole = 3
-	// May also invite, remove and ban users, and change the settings.
-	RoomRole_ROOM_ROLE_MODERATOR RoomRole = 4
+	// May also speak in a moderated room.
+	RoomRole_ROOM_ROLE_SPEAKER RoomRole = 4
+	// May also invite, remove and ban users, make members speakers, and change the settings.
+	RoomRole_ROOM_ROLE_MODERATOR RoomRole = 5
 	// May do everything.
-	RoomRole_ROOM_ROLE_OWNER RoomRole = 5
+	RoomRole_ROOM_ROLE_OWNER RoomRole = 6
 )
 
 // Enum value maps for RoomRole.
@@ -261,16 +263,18 @@ var (
 		1: "ROOM_ROLE_BANNED",
 		2: "ROOM_ROLE_INVITED",
 		3: "ROOM_ROLE_MEMBER",
-		4: "ROOM_ROLE_MODERATOR",
-		5: "ROOM_ROLE_OWNER",
+		4: "ROOM_ROLE_SPEAKER",
+		5: "ROOM_ROLE_MODERATOR",
+		6: "ROOM_ROLE_OWNER",
 	}
 	RoomRole_value = map[string]int32{
 		"ROOM_ROLE_UNSPECIFIED": 0,
 		"ROOM_ROLE_BANNED":      1,
 		"ROOM_ROLE_INVITED":     2,
 		"ROOM_ROLE_MEMBER":      3,
-		"ROOM_ROLE_MODERATOR":   4,
-		"ROOM_ROLE_OWNER":       5,
+		"ROOM_ROLE_SPEAKER":     4,
+		"ROOM_ROLE_MODERATOR":   5,
+		"ROOM_ROLE_OWNER":       6,
 	}
 )
 
@@ -2802,7 +2806,7 @@ type RoomSettings struct {
 	Hidden bool `protobuf:"varint,4,opt,name=hidden,proto3" json:"hidden,omitempty"`
 	// Retention: messages are deleted after this many days. 0: never because of their age.
 	RetentionDays uint32 `protobuf:"varint,5,opt,name=retention_days,json=retentionDays,proto3" json:"retention_days,omitempty"`
-	// Only moderators and owners can speak.
+	// Only speakers, moderators and owners can speak.
 	Moderated bool `protobuf:"varint,6,opt,name=moderated,proto3" json:"moderated,omitempty"`
 	// Only moderators and owners can mention everybody with "@all".
 	ModeratorsMentionAll bool `protobuf:"varint,7,opt,name=moderators_mention_all,json=moderatorsMentionAll,proto3" json:"moderators_mention_all,omitempty"`
@@ -2818,9 +2822,11 @@ type RoomSettings struct {
 	// first can be reached. Less than 1,800. 0: 300.
 	EscalateAfterSeconds uint32 `protobuf:"varint,11,opt,name=escalate_after_seconds,json=escalateAfterSeconds,proto3" json:"escalate_after_seconds,omitempty"`
 	// Urgent messages never escalate.
-	NoEscalation  bool `protobuf:"varint,12,opt,name=no_escalation,json=noEscalation,proto3" json:"no_escalation,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NoEscalation bool `protobuf:"varint,12,opt,name=no_escalation,json=noEscalation,proto3" json:"no_escalation,omitempty"`
+	// Only moderators and owners can set the topic, whatever members_manage says.
+	ModeratorsTopic bool `protobuf:"varint,13,opt,name=moderators_topic,json=moderatorsTopic,proto3" json:"moderators_topic,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RoomSettings) Reset() {
@@ -2933,6 +2939,13 @@ func (x *RoomSettings) GetEscalateAfterSeconds() uint32 {
 func (x *RoomSettings) GetNoEscalation() bool {
 	if x != nil {
 		return x.NoEscalation
+	}
+	return false
+}
+
+func (x *RoomSettings) GetModeratorsTopic() bool {
+	if x != nil {
+		return x.ModeratorsTopic
 	}
 	return false
 }
@@ -7308,7 +7321,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fpeer_address\x18\x05 \x01(\tR\vpeerAddress\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x1c\n" +
-	"\treachable\x18\b \x01(\bR\treachable\"\xcf\x03\n" +
+	"\treachable\x18\b \x01(\bR\treachable\"\xfa\x03\n" +
 	"\fRoomSettings\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1f\n" +
 	"\vinvite_only\x18\x02 \x01(\bR\n" +
@@ -7323,7 +7336,8 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\aon_call\x18\n" +
 	" \x01(\tR\x06onCall\x124\n" +
 	"\x16escalate_after_seconds\x18\v \x01(\rR\x14escalateAfterSeconds\x12#\n" +
-	"\rno_escalation\x18\f \x01(\bR\fnoEscalation\"I\n" +
+	"\rno_escalation\x18\f \x01(\bR\fnoEscalation\x12)\n" +
+	"\x10moderators_topic\x18\r \x01(\bR\x0fmoderatorsTopic\"I\n" +
 	"\n" +
 	"RoomMember\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12'\n" +
@@ -7606,14 +7620,15 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\vROLE_LEADER\x10\x01\x12\x11\n" +
 	"\rROLE_FOLLOWER\x10\x02\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x03\x12\x10\n" +
-	"\fROLE_LEARNER\x10\x04*\x96\x01\n" +
+	"\fROLE_LEARNER\x10\x04*\xad\x01\n" +
 	"\bRoomRole\x12\x19\n" +
 	"\x15ROOM_ROLE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ROOM_ROLE_BANNED\x10\x01\x12\x15\n" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
-	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x17\n" +
-	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\x92\x1b\n" +
+	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x15\n" +
+	"\x11ROOM_ROLE_SPEAKER\x10\x04\x12\x17\n" +
+	"\x13ROOM_ROLE_MODERATOR\x10\x05\x12\x13\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x062\x92\x1b\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +

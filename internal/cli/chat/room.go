@@ -24,8 +24,9 @@ it in quotes: '#ops'. Post with 'parley send', and read with 'parley listen' and
 'parley history'.
 
 The user that creates a room is its owner, and may do everything. Moderators may invite,
-kick and ban users, and change most settings. Members who can post may invite users and set
-the topic, too. In a room that is hidden or by invitation, that needs --members-manage.`,
+kick and ban users, and change most settings. Unless the room is moderated, members may invite
+users and set the topic, too. In a room that is hidden or by invitation, that needs
+--members-manage.`,
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
 	}
@@ -58,11 +59,12 @@ func (s *roomSettings) addFlags(cmd *cobra.Command) {
 	f.StringVar(&s.topic, "topic", "", "what the room is about")
 	f.StringVar(&s.join, "join", "open", "`who` can join: open (everybody) or invite (users who were invited)")
 	f.BoolVar(&s.hidden, "hidden", false, "only members and invited users see that there is the room")
-	f.BoolVar(&s.moderated, "moderated", false, "only moderators and owners can post")
+	f.BoolVar(&s.moderated, "moderated", false, "only speakers, moderators and owners can post; see 'parley room grant'")
 	f.BoolVar(&s.membersManage, "members-manage", false,
 		"members can invite users and set the topic even if the room is hidden or by invitation")
 	f.String("mention-all", "members", "`who` can mention everybody with @all: members or moderators")
 	f.String("send-urgent", "members", "`who` can send urgent messages: members or moderators")
+	f.String("set-topic", "members", "`who` can set the topic: members (if they can invite users) or moderators")
 	f.StringVar(&s.onCall, "on-call", "", "the `member` whom an urgent message notifies first if it names nobody ('' = all members)")
 	f.DurationVar(&s.escalateAfter, "escalate-after", parley.DefaultEscalation,
 		"`time` after which an unconfirmed urgent message notifies all members (0 = never)")
@@ -111,6 +113,7 @@ func (s *roomSettings) apply(cmd *cobra.Command, old parley.RoomSettings) (parle
 	for flag, moderatorsOnly := range map[string]*bool{
 		"mention-all": &old.ModeratorsMentionAll,
 		"send-urgent": &old.ModeratorsUrgent,
+		"set-topic":   &old.ModeratorsTopic,
 	} {
 		if !f.Changed(flag) {
 			continue
@@ -392,6 +395,9 @@ func formatRoom(r *parley.Room) string {
 	if s.ModeratorsUrgent {
 		b.WriteString(", send-urgent moderators")
 	}
+	if s.ModeratorsTopic {
+		b.WriteString(", set-topic moderators")
+	}
 	if s.OnCall != "" {
 		b.WriteString(", on-call " + cli.Escape(s.OnCall))
 	}
@@ -426,6 +432,7 @@ func roomJSON(r *parley.Room) map[string]any {
 		"members_manage":         r.Settings.MembersManage,
 		"moderators_mention_all": r.Settings.ModeratorsMentionAll,
 		"moderators_urgent":      r.Settings.ModeratorsUrgent,
+		"moderators_topic":       r.Settings.ModeratorsTopic,
 		"on_call":                r.Settings.OnCall,
 		"escalate_after_seconds": escalateAfter(r.Settings).Seconds(),
 		"retention_messages":     r.Settings.RetentionMessages,

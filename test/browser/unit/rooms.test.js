@@ -27,6 +27,11 @@ test('the user\'s own role decides whether a room is in the list', () => {
   ok(conversationNamed('#ops'));
 });
 
+test('a speaker can write in a moderated room, and a member cannot', () => {
+  const speaks = role => rightsIn({ settings: { moderated: true }, members: [member('Mara', role)] }).speaks;
+  equal([Role.member, Role.speaker, Role.moderator].map(speaks), [false, true, true]);
+});
+
 test('who may invite and set the topic', () => {
   for (const [role, settings, want] of [
     [Role.member, {}, true],
@@ -36,6 +41,8 @@ test('who may invite and set the topic', () => {
     [Role.member, { inviteOnly: true }, false],
     [Role.member, { inviteOnly: true, membersManage: true }, true],
     [Role.member, { moderated: true, membersManage: true }, false],
+    [Role.speaker, {}, true],
+    [Role.speaker, { moderated: true }, false],
     [Role.moderator, { inviteOnly: true, moderated: true }, true],
   ]) {
     equal(rightsIn({ settings, members: [member('Mara', role)] }).manages, want, `${role}, ${JSON.stringify(settings)}`);

@@ -39,6 +39,7 @@ type RoomRole =
   | 'ROOM_ROLE_BANNED'
   | 'ROOM_ROLE_INVITED'
   | 'ROOM_ROLE_MEMBER'
+  | 'ROOM_ROLE_SPEAKER'
   | 'ROOM_ROLE_MODERATOR'
   | 'ROOM_ROLE_OWNER';
 
@@ -50,6 +51,7 @@ interface RoomSettings {
   membersManage?: boolean;
   moderatorsMentionAll?: boolean;
   moderatorsUrgent?: boolean;
+  moderatorsTopic?: boolean;
   retentionMessages?: number;
   retentionDays?: number;
   onCall?: string;

@@ -18,12 +18,16 @@ export const MAX_LISTED_MEMBERS = 1000;
 const MAX_CACHED_ROOMS = 20;
 const MAX_SUGGESTIONS = 20;
 
-/** @type {Record<'none' | 'banned' | 'invited' | 'member' | 'moderator' | 'owner', RoomRole>} in ascending order */
+/**
+ * In ascending order.
+ * @type {Record<'none' | 'banned' | 'invited' | 'member' | 'speaker' | 'moderator' | 'owner', RoomRole>}
+ */
 export const Role = {
   none: 'ROOM_ROLE_UNSPECIFIED',
   banned: 'ROOM_ROLE_BANNED',
   invited: 'ROOM_ROLE_INVITED',
   member: 'ROOM_ROLE_MEMBER',
+  speaker: 'ROOM_ROLE_SPEAKER',
   moderator: 'ROOM_ROLE_MODERATOR',
   owner: 'ROOM_ROLE_OWNER',
 };
@@ -110,7 +114,7 @@ export function rightsIn(room) {
   const role = room?.members.find(member => isMe(member.user))?.role;
   const { inviteOnly, hidden, moderated, membersManage, moderatorsUrgent } = room?.settings ?? {};
   const moderates = rankOf(role) >= rankOf(Role.moderator);
-  const speaks = moderates || isMember(role) && !moderated;
+  const speaks = rankOf(role) >= rankOf(moderated ? Role.speaker : Role.member);
   const isOpen = !inviteOnly && !hidden;
   return {
     invited: role === Role.invited,
@@ -119,8 +123,8 @@ export function rightsIn(room) {
     moderates,
     speaks,
     pages: moderates || speaks && !moderatorsUrgent,
-    /** May invite, and set the topic. */
-    manages: moderates || speaks && (isOpen || Boolean(membersManage)),
+    /** May invite, and set the topic unless the room has moderatorsTopic. */
+    manages: moderates || isMember(role) && !moderated && (isOpen || Boolean(membersManage)),
   };
 }
 

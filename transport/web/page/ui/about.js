@@ -39,7 +39,8 @@ const SWITCHES = [
   ['inviteOnly', 'Only invited people can join'],
   ['hidden', 'Others do not see this room'],
   ['membersManage', 'Members can invite and set the topic, as in an open room'],
-  ['moderated', 'Only owners and moderators can write'],
+  ['moderated', 'Only owners, moderators and speakers can write'],
+  ['moderatorsTopic', 'Only owners and moderators can set the topic'],
   ['moderatorsMentionAll', 'Only owners and moderators can mention @all'],
   ['moderatorsUrgent', 'Only owners and moderators can send urgent messages'],
 ];
@@ -155,7 +156,7 @@ function sectionsOf(name, room) {
     room && moderates && section(drawPagingForm, { name, settings, members: namesOfMembers(room) }),
     room && section(drawRetention, settings),
     moderates && section(drawSettingsForm, { name, settings, owns }),
-    manages && !moderates && section(drawTopicForm, { name, topic: settings.topic }),
+    manages && !moderates && !settings.moderatorsTopic && section(drawTopicForm, { name, topic: settings.topic }),
     takesPart && section(drawExportForm, name),
     room && takesPart && section(drawLeaveButton, name),
     room && section(drawMemberLists, name),
@@ -371,8 +372,9 @@ function openRoleMenu({ key: user, room, role, owns }) {
   // The user may have joined since the menu was opened, and must then stay.
   const clearRole = () => requireOutsider(room, user).then(() => setRole(room, Role.none, user));
   setChildren($('#menu'),
-    isMember(role) && owns &&
-      [change('Make owner', Role.owner), change('Make moderator', Role.moderator), change('Make member', Role.member)],
+    isMember(role) && owns && [change('Make owner', Role.owner), change('Make moderator', Role.moderator)],
+    isMember(role) && roomNamed(room)?.settings.moderated && change('Make speaker', Role.speaker),
+    isMember(role) && change('Make member', Role.member),
     isMember(role) && menuItem('Remove', () => confirmAndRemove(room, user)),
     role === Role.invited && menuItem('Revoke the invitation', clearRole),
     role === Role.banned && menuItem('Unban', clearRole),
