@@ -282,6 +282,7 @@ func foldsText() map[string]string {
 		"internal/transcript/search.go":         "filters",
 		"fsm/query_pattern.go":                  "patterns",
 		"fsm/log_describe.go":                   "names of fields",
+		"transport/irc/files.go":                "domain names",
 		"transport/irc/history.go":              "commands",
 		"transport/irc/login.go":                "SASL mechanisms",
 		"transport/rpc/login.go":                "HTTP schemes",

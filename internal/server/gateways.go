@@ -103,7 +103,7 @@ func (v *server) newIRC() *irc.Gateway {
 		Node: v.settings.Node.Name, Version: BuildVersion().Version,
 		Service: v.budget.Service(v.auth.Anonymous), Login: v.budget.Login(v.auth.Login),
 		CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout, Memory: v.budget.Memory, Logger: v.log,
-		Leadership: v.node.Leadership, WebURL: v.webClientURL(),
+		Leadership: v.node.Leadership, WebURL: v.webClientURL(), Origins: v.allOrigins,
 		Nodes: func() []string {
 			names := maps.Clone(v.settings.Peers)
 			for _, n := range v.node.Nodes() {
@@ -123,6 +123,15 @@ func (v *server) webClientURL() string {
 		return origins[0]
 	}
 	return v.settings.scheme() + v.settings.Node.ClientAddr
+}
+
+// allOrigins returns the origins at which clients reach this node or another one.
+func (v *server) allOrigins() []string {
+	origins := v.settings.webOrigins()
+	for _, address := range append(v.clientAddresses(), v.settings.Node.ClientAddr) {
+		origins = append(origins, v.settings.scheme()+address)
+	}
+	return origins
 }
 
 // webOrigins returns the origins of the web client in addition to the nodes' own addresses: those

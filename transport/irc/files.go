@@ -20,14 +20,31 @@ func (g *Gateway) features() []string {
 
 var uploadLink = regexp.MustCompile(`(https?://[^\s/]+)/files/([0-9a-f]{32})\b ?`)
 
-// cutUpload removes the link to an uploaded file from text, and returns the file's ID. The link
+// cutUpload removes the first link to an uploaded file from text, and returns the file's ID. The link
 // cannot be opened, so the file is attached to the message instead.
 func (g *Gateway) cutUpload(text string) (rest, id string) {
-	m := uploadLink.FindStringSubmatch(text)
-	if m == nil || m[1] != g.cfg.WebURL {
-		return text, ""
+	for _, m := range uploadLink.FindAllStringSubmatch(text, -1) {
+		if g.isOwnOrigin(m[1]) {
+			return strings.TrimSpace(strings.Replace(text, m[0], "", 1)), m[2]
+		}
 	}
-	return strings.TrimSpace(strings.Replace(text, m[0], "", 1)), m[2]
+	return text, ""
+}
+
+// isOwnOrigin reports whether origin is that of any node. The client may have come from another node
+// since its upload.
+func (g *Gateway) isOwnOrigin(origin string) bool {
+	return g.cfg.Origins != nil && slices.ContainsFunc(g.cfg.Origins(), func(own string) bool {
+		return strings.EqualFold(trimDefaultPort(own), trimDefaultPort(origin))
+	})
+}
+
+// trimDefaultPort removes the port that some clients leave out when they resolve a URL.
+func trimDefaultPort(origin string) string {
+	if strings.HasPrefix(origin, "https:") {
+		return strings.TrimSuffix(origin, ":443")
+	}
+	return strings.TrimSuffix(origin, ":80")
 }
 
 // textOf returns a message as plain text. An attached file becomes a link to the message in the web

@@ -29,6 +29,9 @@ type Config struct {
 	// WebURL is the base URL of the web client, such as https://chat.example.org. IRC clients get
 	// files as links to it.
 	WebURL string
+	// Origins returns the base URLs at which any node takes uploads, including WebURL. A link to such an
+	// upload in a message becomes its file. If Origins is nil, no link does.
+	Origins func() []string
 	// Service returns the service for an anonymous client at an address. Required.
 	Service func(address string) parley.Service
 	// Login returns the service for a user. Required.

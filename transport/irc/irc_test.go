@@ -236,6 +236,7 @@ func TestCluster(t *testing.T) {
 		"ban elsewhere":      testBanElsewhere,
 		"password elsewhere": testPasswordElsewhere,
 		"disabled user":      testDisabledUser,
+		"upload":             testUpload,
 		"TLS":                testTLS,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -345,6 +346,22 @@ func testDisabledUser(s *script) {
 	r.Body.Close()
 	s.steps("mole << ERROR *", "mole/phone << ERROR *",
 		"open mole", "mole > NICK mole", "mole > USER mole 0 * :mole", "mole < * 433 * mole :*disabled*")
+}
+
+// testUpload: a client uploads with the token of its login, and says the link at another node.
+func testUpload(s *script) {
+	s.steps("connect pia", "pia > REGISTER * * pias-password", "pia << * 900 *", "pia > JOIN #files", "pia << * 366 *")
+	token := s.call("pia:pias-password@", "IssueToken", map[string]string{"user": "pia"})["token"]
+	node := s.nodes.Ports["n1"][0]
+	r, err := http.Post("http://pia:"+token+"@"+node+"/files?name=a.txt", "text/plain", strings.NewReader("x"))
+	if err != nil || r.StatusCode != http.StatusCreated {
+		s.t.Fatal(r, err)
+	}
+	r.Body.Close()
+	path := r.Header.Get("Location")
+	s.steps("open pia/phone@n2", "pia/phone > PASS pia:"+token, "pia/phone > NICK pia", "pia/phone > USER pia 0 * :Pia",
+		"pia/phone << * 366 *", "pia/phone > PRIVMSG #files :not https://example.org"+path+" but http://"+node+path,
+		"pia < * PRIVMSG #files :not https://example.org"+path+" but [file a.txt, 1 B] http://"+node+"/#files/*")
 }
 
 func testTLS(s *script) {

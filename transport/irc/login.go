@@ -182,7 +182,7 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 	if err != nil || len(parts) != 3 || len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1]) {
 		return failed(errSASLFail, "SASL authentication failed: this is no PLAIN message")
 	}
-	who := credentials(string(parts[1]), string(parts[2]), transport.SourceOf(c.nc.RemoteAddr()).QuotaKey())
+	who := transport.Credentials(string(parts[1]), string(parts[2]))
 	id, err := c.logIn(who)
 	if err != nil {
 		return failed(errSASLFail, "SASL authentication failed: "+err.Error())
@@ -195,20 +195,9 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 	return nil
 }
 
-// credentials returns the credentials for a login. secret is a token if it parses as one, and a
-// password otherwise.
-func credentials(user, secret, address string) parley.Credentials {
-	who := parley.Credentials{User: user, Address: address}
-	if _, _, err := parley.ParseToken(parley.Secret(secret)); err == nil {
-		who.Token = parley.Secret(secret)
-	} else {
-		who.Password = parley.Secret(secret)
-	}
-	return who
-}
-
 // logIn authenticates the client. From then on, its commands run with the rights of that user.
 func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
+	who.Address = transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()
 	c.warnIfLeaderless()
 	var svc parley.Service
 	ctx, cancel := context.WithTimeout(c.ctx, c.commandTimeout())
@@ -267,8 +256,7 @@ func (c *conn) registerAccount(m *ircmsg.Message) error {
 	case r.Code != parley.CodeOK:
 		return refuse("ACCOUNT_EXISTS", r.Err().Error())
 	}
-	address := transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()
-	if _, err := c.logIn(parley.Credentials{User: c.nick, Password: password, Address: address}); err != nil {
+	if _, err := c.logIn(parley.Credentials{User: c.nick, Password: password}); err != nil {
 		return quitError(err.Error())
 	}
 	text := "Your nick has a password now. Set it in your client, too: as the server password " +
@@ -314,7 +302,7 @@ func (c *conn) logInByNick() (ok bool, err error) {
 	if before, after, found := strings.Cut(secret, ":"); found {
 		user, secret = before, after
 	}
-	who := credentials(user, secret, transport.SourceOf(c.nc.RemoteAddr()).QuotaKey())
+	who := transport.Credentials(user, secret)
 	id, err := c.logIn(who)
 	switch code := parley.CodeOf(err); {
 	case err == nil:

@@ -124,8 +124,7 @@ func CredentialsOf(ctx context.Context) (who parley.Credentials, found bool, err
 		if err != nil || !ok {
 			return who, true, bad
 		}
-		who.User, who.Password = user, parley.Secret(password)
-		return who, true, nil
+		return transport.Credentials(user, password), true, nil
 	}
 	return who, true, bad
 }

@@ -78,6 +78,7 @@ func TestAuthorization(t *testing.T) {
 	for name, ctx := range map[string]context.Context{
 		"password": g.basic("ann", annsPassword), "password again": g.basic("ann", annsPassword),
 		"token": g.with("Bearer " + string(token)), "in lower case": g.with("bearer " + string(token)),
+		"token as the password": g.basic("ann", string(token)),
 	} {
 		if err := send(ctx); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -98,7 +99,7 @@ func TestAuthorization(t *testing.T) {
 	_, err = chat.Inbox(g.basic("bob", "bob's password"), &parleyv1.InboxRequest{User: "ann"})
 	g.want(err, codes.PermissionDenied, "PERMISSION_DENIED")
 	r, err := g.fake.Get(g.ctx, parley.Inbox{User: "guest"})
-	if err != nil || len(r.Messages) != 4 {
+	if err != nil || len(r.Messages) != 5 {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	for _, m := range r.Messages {
