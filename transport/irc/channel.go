@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ergochat/irc-go/ircmsg"
 
@@ -15,14 +16,14 @@ import (
 
 // join runs JOIN. A room that does not exist is created.
 func (c *conn) join(m *ircmsg.Message) error {
-	if m.Params[0] == "0" {
+	if m.Params[0] == "0" { // leave all rooms
 		for _, name := range c.roomNames() {
 			c.leaveRoom(name, "")
 		}
 		return nil
 	}
-	for _, name := range strings.Split(m.Params[0], ",") { // ignore channel keys: rooms have none
-		if name != "" && c.checkRoomName(name) {
+	for _, name := range splitTargets(m.Params[0]) { // ignore channel keys: rooms have none
+		if c.checkRoomName(name) {
 			c.joinRoom(name)
 		}
 	}
@@ -55,10 +56,11 @@ func (c *conn) joinedRoom(name string) *room {
 }
 
 func (c *conn) joinRoom(name string) {
-	if c.joinedRoom(name) != nil {
+	c.rateLimit.charge(1) // one JOIN can name many rooms
+	if r := c.joinedRoom(name); r != nil {
+		c.repeatJoin(r)
 		return
 	}
-	c.rateLimit.charge(1) // one JOIN can name many rooms
 	// Only members can read the history, so this query tests membership. A user who is a member
 	// already needs no entry in the Raft log.
 	result, err := c.get(parley.History{Of: name, By: c.nick, Limit: 1, AsSent: true})
@@ -76,6 +78,23 @@ func (c *conn) joinRoom(name string) {
 	if err != nil || result.Code != parley.CodeOK {
 		c.refuseJoin(name, result, err)
 	}
+}
+
+// repeatJoin answers a JOIN for a room that the client is in, as it answered the first one. Clients are put
+// back into their rooms when they connect, and some, such as matterbridge, notice only a JOIN that they
+// have asked for.
+//
+// irssi gets no answer. It needs none, and a second JOIN would close its window, with the messages that
+// it has just been sent.
+func (c *conn) repeatJoin(r *room) {
+	if c.isIrssi || c.out.wait(c.ctx) != nil { // the lists of members can be long
+		return
+	}
+	var marker time.Time
+	if c.has(capReadMarker) {
+		marker, _ = (&history{c: c, target: r.key}).currentMarker() // if it is unknown, the client keeps its own
+	}
+	c.g.apply(c, joinRepeated{r, formatMarker(marker)})
 }
 
 // refuseJoin replies to a failed JOIN with the numeric that best explains the failure.
@@ -101,8 +120,8 @@ func (c *conn) part(m *ircmsg.Message) error {
 	if len(m.Params) > 1 {
 		reason = ircmsg.TruncateUTF8Safe(m.Params[1], maxTopic)
 	}
-	for _, name := range strings.Split(m.Params[0], ",") {
-		if name != "" && c.checkRoomName(name) {
+	for _, name := range splitTargets(m.Params[0]) {
+		if c.checkRoomName(name) {
 			c.leaveRoom(name, reason)
 		}
 	}
@@ -166,6 +185,15 @@ func (c *conn) requireRight(command, name string, may func(parley.RoomSettings, 
 	}
 	r.release()
 	return nil
+}
+
+// splitTargets returns the names in a list with commas, without empty ones. A list that has none is
+// returned as a name, so that the command is refused rather than ignored.
+func splitTargets(list string) []string {
+	if strings.Trim(list, ",") == "" {
+		return []string{list}
+	}
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 }
 
 // limitTargets returns at most limit items, and replies with an error if it had to drop some.

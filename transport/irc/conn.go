@@ -55,6 +55,7 @@ type conn struct {
 	hasToken    bool             // the client logged in with a token
 	readOnly    bool             // the client logged in with a read-only token
 	account     string           // the user who logged in with SASL
+	isIrssi     bool             // the client has sent JOIN with an empty name before the registration, as only irssi does
 	refusedNick string           // a nick that was refused because it needs a password
 
 	createdUser        bool        // the user was created by this connection's registration
@@ -271,6 +272,7 @@ func (c *conn) run(m *ircmsg.Message) error {
 	case !known:
 		c.reply(c.numeric(errUnknownCommand, m.Command, "Unknown command"))
 	case !c.registered && !cmd.beforeRegistration:
+		c.isIrssi = c.isIrssi || m.Command == "JOIN" && slices.Equal(m.Params, []string{""})
 		c.reply(c.numeric(errNotRegistered, "You have not registered"))
 	case len(m.Params) < cmd.minParams || slices.Contains(m.Params[:cmd.minParams], ""):
 		c.reply(c.numeric(errNeedMoreParams, m.Command, "Not enough parameters"))

@@ -35,19 +35,11 @@ func (c *conn) markread(m *ircmsg.Message) error {
 			return nil
 		}
 	}
-	upTo := parley.MessageID(0)
-	err := c.eachConversation(func(v parley.Conversation) bool {
-		if fold(v.Name) != fold(h.target) {
-			return true
-		}
-		upTo = v.ReadUpTo
-		return false
-	})
+	marker, err := h.currentMarker()
 	if err != nil {
 		c.fail("MARKREAD", "INTERNAL_ERROR", h.target, "The read timestamp could not be found: "+err.Error())
 		return nil
 	}
-	marker := h.markerTime(upTo)
 	if now := time.Now(); t.After(now) {
 		t = now
 	}
@@ -134,6 +126,22 @@ func (h *history) setClusterMarker(t time.Time) error {
 		return err
 	}
 	return r.Err()
+}
+
+// currentMarker returns the conversation's read marker, or the zero time if there is none.
+func (h *history) currentMarker() (time.Time, error) {
+	var upTo parley.MessageID
+	err := h.c.eachConversation(func(v parley.Conversation) bool {
+		if fold(v.Name) != fold(h.target) {
+			return true
+		}
+		upTo = v.ReadUpTo
+		return false
+	})
+	if err != nil {
+		return time.Time{}, err
+	}
+	return h.markerTime(upTo), nil
 }
 
 // markerTime converts the read marker upTo to a timestamp: the time of the last message up to that

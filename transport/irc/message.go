@@ -46,14 +46,11 @@ func (c *conn) message(m *ircmsg.Message) error {
 	default:
 		text = m.Params[1]
 	}
-	targets := strings.Split(m.Params[0], ",")
+	targets := splitTargets(m.Params[0])
 	if len(targets) > maxTargets {
 		return refuse(c.numeric(errTooManyTargets, m.Params[0], "Too many targets: limit 4"))
 	}
 	for _, to := range targets {
-		if to == "" {
-			continue
-		}
 		if l := c.sendTo(m, to, text); l.command != "" {
 			refuse(l) //nolint:errcheck // always nil
 		}

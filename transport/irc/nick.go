@@ -23,7 +23,7 @@ func (c *conn) rename(nick string) error {
 	next.memory = c.memory
 	next.setContext(c.parent) // not c.ctx, or each nick change would keep the previous context alive
 	next.caps.Store(c.caps.Load())
-	next.capVersion = c.capVersion
+	next.capVersion, next.isIrssi = c.capVersion, c.isIrssi
 	next.nick, next.username, next.realname = nick, c.username, c.realname
 	ok, err := next.logInByNick()
 	for _, l := range next.response.lines {

@@ -97,8 +97,7 @@ func (r *room) remove(c *conn) {
 	r.dropIfUnused()
 }
 
-// clientAdmitted is the event that a member's client enters a room. The client is sent its JOIN, the
-// topic, the read marker and the list of members.
+// clientAdmitted is the event that a member's client enters a room.
 type clientAdmitted struct {
 	room   *room
 	conn   *conn
@@ -111,13 +110,31 @@ func (e clientAdmitted) applyTo(ro *roster) {
 		return
 	}
 	r.add(c)
+	r.greet(c, e.marker)
+}
+
+// joinRepeated is the event that the acting client has sent a JOIN for a room that it is in.
+type joinRepeated struct {
+	room   *room
+	marker string // as in clientAdmitted
+}
+
+func (e joinRepeated) applyTo(ro *roster) {
+	if _, in := e.room.conns[ro.actor]; in {
+		e.room.greet(ro.actor, e.marker)
+	}
+}
+
+// greet sends a client its JOIN, the topic, the read marker and the list of members.
+func (r *room) greet(c *conn, marker string) {
+	ro := r.roster
 	c.mail.releaseAll() // the JOIN cannot wait behind other lines, because messages of the room follow
 	lines := []line{r.joinLine(c.nick)}
 	if r.settings.Topic != "" {
 		lines = append(lines, r.topic(c)...)
 	}
 	if c.has(capReadMarker) {
-		lines = append(lines, line{source: ro.server, command: "MARKREAD", params: []string{r.name, e.marker}})
+		lines = append(lines, line{source: ro.server, command: "MARKREAD", params: []string{r.name, marker}})
 	}
 	if !c.has(capNoNames) {
 		lines = append(lines, r.names(c)...)
