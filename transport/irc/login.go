@@ -157,7 +157,7 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 	switch {
 	case !c.has(capSASL):
 		return failed(errSASLFail, "ask for the capability sasl first")
-	case c.registered || c.account != "":
+	case c.account != "":
 		return failed(errSASLAlready, "You have already authenticated using SASL")
 	case text == "*":
 		return failed(errSASLAborted, "SASL authentication aborted")
@@ -183,23 +183,55 @@ func (c *conn) authenticate(m *ircmsg.Message) error {
 		return failed(errSASLFail, "SASL authentication failed: this is no PLAIN message")
 	}
 	who := transport.Credentials(string(parts[1]), string(parts[2]))
-	id, err := c.logIn(who)
-	if err != nil {
-		return failed(errSASLFail, "SASL authentication failed: "+err.Error())
-	}
 	c.saslStarted, c.sasl = false, nil
-	c.account = id.User
+	return c.logInWithSASL(who)
+}
+
+// logInWithSASL ends a SASL exchange. After the registration, a client without a password becomes the
+// user who has logged in, as with NICK.
+func (c *conn) logInWithSASL(who parley.Credentials) error {
+	refuse := func(why string) error {
+		c.reply(c.numeric(errSASLFail, "SASL authentication failed: "+why))
+		return nil
+	}
+	if c.registered && who.Password == "" && who.Token == "" {
+		return refuse("the password is empty. To be a user without one, change your nick")
+	}
+	svc, id, err := c.checkCredentials(who)
+	if err != nil {
+		return refuse(err.Error())
+	}
+	next := c
+	if c.registered && fold(id.User) != c.key {
+		if c.protected != 0 {
+			return refuse("you are logged in as " + c.nick + ": connect again to be another user")
+		}
+		next = c.successor(id.User)
+	}
+	next.setLogin(svc, id, who)
+	next.account = id.User
 	mask := id.User + "!" + safeParam(c.username) + "@" + hostPrefix + id.User
 	c.reply(c.numeric(rplLoggedIn, mask, id.User, "You are now logged in as "+id.User))
 	c.reply(c.numeric(rplSASLSuccess, "SASL authentication successful"))
+	if next != c {
+		return c.continueAs(next)
+	}
 	return nil
 }
 
 // logIn authenticates the client. From then on, its commands run with the rights of that user.
-func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
+func (c *conn) logIn(who parley.Credentials) (parley.Identity, error) {
+	svc, id, err := c.checkCredentials(who)
+	if err == nil {
+		c.setLogin(svc, id, who)
+	}
+	return id, err
+}
+
+// checkCredentials returns the service of the user whom who authenticates. It retries until the timeout.
+func (c *conn) checkCredentials(who parley.Credentials) (svc parley.Service, id parley.Identity, err error) {
 	who.Address = transport.SourceOf(c.nc.RemoteAddr()).QuotaKey()
 	c.warnIfLeaderless()
-	var svc parley.Service
 	ctx, cancel := context.WithTimeout(c.ctx, c.commandTimeout())
 	defer cancel()
 	err = transport.Retry(ctx, func() error {
@@ -207,13 +239,14 @@ func (c *conn) logIn(who parley.Credentials) (id parley.Identity, err error) {
 		return err
 	})
 	c.refusals.Count(parley.CodeOf(err).Forbidden())
-	if err != nil {
-		return id, err
-	}
+	return svc, id, err
+}
+
+// setLogin makes the client use what checkCredentials has returned for who.
+func (c *conn) setLogin(svc parley.Service, id parley.Identity, who parley.Credentials) {
 	c.login.Store(newLogin(svc))
 	c.protected, c.readOnly = id.Protected, id.Scope == parley.ScopeRead
 	c.hasToken = who.Token != ""
-	return id, nil
 }
 
 // warnIfLeaderless tells the client at once why its login will wait. It would hear nothing until the timeout.

@@ -132,7 +132,7 @@ func (m *mailWatcher) resume(ctx context.Context, login *login, err error) {
 	}
 }
 
-// hasNewLogin reports whether REGISTER has replaced the login old.
+// hasNewLogin reports whether REGISTER or SASL has replaced the login old.
 func (m *mailWatcher) hasNewLogin(old *login) bool {
 	m.sending.Lock()
 	defer m.sending.Unlock()

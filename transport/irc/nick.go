@@ -8,7 +8,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// connReplaced is returned by a NICK command to make serve continue the connection with a new conn.
+// connReplaced is returned by NICK or AUTHENTICATE to make serve continue the connection with a new conn.
 type connReplaced struct{ conn *conn }
 
 func (connReplaced) Error() string { return "the client has another nick" }
@@ -17,14 +17,7 @@ func (connReplaced) Error() string { return "the client has another nick" }
 // client logs in as another user, who joins the same rooms. The old user is left as it is. Other IRC
 // clients see an ordinary nick change.
 func (c *conn) rename(nick string) error {
-	next := newConn(c.g, c.nc)
-	next.in, next.out = c.in, c.out
-	next.rateLimit = c.rateLimit
-	next.memory = c.memory
-	next.setContext(c.parent) // not c.ctx, or each nick change would keep the previous context alive
-	next.caps.Store(c.caps.Load())
-	next.capVersion, next.isIrssi = c.capVersion, c.isIrssi
-	next.nick, next.username, next.realname = nick, c.username, c.realname
+	next := c.successor(nick)
 	ok, err := next.logInByNick()
 	for _, l := range next.response.lines {
 		l.params[0] = c.nick
@@ -34,6 +27,25 @@ func (c *conn) rename(nick string) error {
 	if !ok || err != nil {
 		return err
 	}
+	return c.continueAs(next)
+}
+
+// successor returns a conn for the same client under another nick. It has not logged in yet.
+func (c *conn) successor(nick string) *conn {
+	next := newConn(c.g, c.nc)
+	next.in, next.out = c.in, c.out
+	next.rateLimit = c.rateLimit
+	next.memory = c.memory
+	next.setContext(c.parent) // not c.ctx, or each nick change would keep the previous context alive
+	next.caps.Store(c.caps.Load())
+	next.capVersion, next.isIrssi = c.capVersion, c.isIrssi
+	next.nick, next.username, next.realname, next.userModes = nick, c.username, c.realname, c.userModes
+	return next
+}
+
+// continueAs hands the connection and its rooms over to a successor that has logged in. It returns
+// connReplaced, or an error that ends the connection.
+func (c *conn) continueAs(next *conn) error {
 	joined := make(map[string]parley.MessageID)
 	c.mail.collect(func() { // and discard the lines, because the client sees a NICK instead
 		for _, name := range c.roomNames() {
@@ -85,6 +97,9 @@ type clientReplaced struct {
 
 func (e clientReplaced) applyTo(ro *roster) {
 	old, next := e.old, ro.actor
+	if ro.isOnline(next.key) { // with another client; this one must not list the nick twice
+		next.reply(ro.lineOf(next.nick, "QUIT", "Logged in here"))
+	}
 	next.reply(ro.lineOf(old.nick, "NICK", next.nick))
 	rooms, monitored := maps.Clone(old.rooms), old.monitored
 	for _, r := range rooms {
@@ -137,9 +152,21 @@ func (e nickChanged) applyTo(ro *roster) {
 		for r := range roles {
 			r.members[key] = parley.RoomMembership{User: e.Now.Name, Role: r.role(e.Was)}
 		}
+		ro.announceIdentity(old.profile, e.Now)
 	}
 	for r, role := range roles {
 		r.setRole(key, roleChange{user: e.Now.Name, role: role})
+	}
+}
+
+// announceIdentity tells the neighbours of a user what has changed together with the nick: the host, and
+// after a login the account.
+func (ro *roster) announceIdentity(was, now profile) {
+	host := ro.lineOf(now.Name, "CHGHOST", now.Username, hostPrefix+now.Name)
+	host.source = now.Name + "!" + was.Username + "@" + hostPrefix + was.Name
+	ro.notifyNeighbours(now.Name, host, capChghost)
+	if now.Protected != 0 {
+		ro.notifyNeighbours(now.Name, ro.lineOf(now.Name, "ACCOUNT", now.Name), capAccountNotify)
 	}
 }
 

@@ -3,6 +3,7 @@ package irc
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -48,6 +49,8 @@ func (c *conn) profile() profile {
 		Realname:  cmp.Or(c.publicText(c.realname), c.nick),
 		Protected: c.protected,
 		Since:     time.Now(),
+		Bot:       strings.Contains(c.userModes, "B"),
+		Hidden:    strings.Contains(c.userModes, "i"),
 	}
 }
 
