@@ -141,7 +141,9 @@ func startCluster(t *testing.T) cluster {
 
 // script returns an empty script for this cluster.
 func (c cluster) script(t *testing.T) *script {
-	return &script{t: t, nodes: c, clients: make(map[string]*client)}
+	s := newScript(t)
+	s.nodes = c
+	return s
 }
 
 // TestScripts runs the scripts in testdata. Their lines are:
@@ -205,7 +207,6 @@ func (s *script) run(file string) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.clients, s.values, s.watches = make(map[string]*client), make(map[string]string), make(map[string]context.CancelFunc)
 	for i, l := range strings.Split(string(text), "\n") {
 		if l = strings.TrimSpace(l); l == "" || strings.HasPrefix(l, "#") {
 			continue
@@ -216,15 +217,20 @@ func (s *script) run(file string) {
 		} else {
 			synctest.Wait()
 		}
-		l = repeated.ReplaceAllStringFunc(l, func(text string) string {
-			m := repeated.FindStringSubmatch(text)
-			return strings.Repeat(m[2], s.number(m[1]))
-		})
-		s.step(oneByte.ReplaceAllStringFunc(l, func(text string) string {
-			b, _ := hex.DecodeString(text[1:3])
-			return string(b)
-		}))
+		s.step(s.expand(l))
 	}
+}
+
+// expand replaces {3*ab} and {ff} in a line of a script.
+func (s *script) expand(l string) string {
+	l = repeated.ReplaceAllStringFunc(l, func(text string) string {
+		m := repeated.FindStringSubmatch(text)
+		return strings.Repeat(m[2], s.number(m[1]))
+	})
+	return oneByte.ReplaceAllStringFunc(l, func(text string) string {
+		b, _ := hex.DecodeString(text[1:3])
+		return string(b)
+	})
 }
 
 // TestCluster runs the tests that need real nodes, and more than a script can say.
@@ -391,6 +397,12 @@ type script struct {
 	cluster parley.Service                // for api steps; nil before the first
 	watches map[string]context.CancelFunc // cancel the watches of api steps, by user
 	virtual *virtual                      // nil: the time is real
+}
+
+func newScript(t *testing.T) *script {
+	return &script{
+		t: t, clients: make(map[string]*client), values: make(map[string]string), watches: make(map[string]context.CancelFunc),
+	}
 }
 
 type client struct {

@@ -289,6 +289,7 @@ func (p *presencePolled) applyTo(ro *roster) {
 			if p.online[key] && !ro.hasJustLeft(key, p.began) {
 				ro.external[key] = &externalUser{name: m.User, seen: p.began}
 				ro.announceOnline(key, nil)
+				ro.notifyMonitors(m.User)
 			}
 		case p.online[key]:
 			g.seen, g.missing = p.began, time.Time{}
@@ -307,6 +308,7 @@ func (ro *roster) removeExternalUser(key string) {
 	name := ro.external[key].name
 	ro.notifyNeighbours(name, ro.lineOf(name, "QUIT", "Connection closed"), 0)
 	delete(ro.external, key)
+	ro.notifyMonitors(name)
 }
 
 // profileChanged is the event that the acting client edits its user's profile with this function.
@@ -395,6 +397,9 @@ func (ro *roster) notifyMonitors(name string) {
 func (ro *roster) monitorLine(c *conn, name string) line {
 	if u := ro.users[fold(name)]; u != nil {
 		return c.numeric(rplMonOnline, ro.maskLocked(u.Name))
+	}
+	if u := ro.external[fold(name)]; u != nil {
+		return c.numeric(rplMonOnline, ro.maskLocked(u.name))
 	}
 	return c.numeric(rplMonOffline, name)
 }

@@ -61,7 +61,9 @@ func virtualScript(t *testing.T) *script {
 		time.Sleep(time.Minute) // the timers of the gateways end
 		v.Close()
 	})
-	return &script{t: t, cluster: v.Fake, virtual: v, clients: make(map[string]*client)}
+	s := newScript(t)
+	s.cluster, s.virtual = v.Fake, v
+	return s
 }
 
 func (v *virtual) dial(ctx context.Context, node string) net.Conn {
@@ -81,7 +83,7 @@ func (a addressed) RemoteAddr() net.Addr { return &a.from }
 func (s *script) steps(lines ...string) {
 	s.t.Helper()
 	for _, s.at = range lines {
-		s.step(s.at)
+		s.step(s.expand(s.at))
 		if s.virtual != nil {
 			synctest.Wait()
 		}
@@ -92,6 +94,7 @@ func (s *script) steps(lines ...string) {
 //
 //	joins ROOM          the user is created, too
 //	fills ROOM N        so many new users join; their names begin with that of the user
+//	creates ROOM N      so many rooms, whose names begin with ROOM
 //	says ROOM TEXT…
 //	pages TO TEXT…      an urgent message; the user, who has a password, and a room are created, too
 //	counts ROOM N       the messages 1 to N, all at once
@@ -132,6 +135,10 @@ func (s *script) apiStep(words []string) {
 	case "fills":
 		for i := range s.number(args[1]) {
 			join(fmt.Sprint(user, i))
+		}
+	case "creates":
+		for i := range s.number(args[1]) {
+			start(parley.CreateRoom{Name: fmt.Sprint(args[0], i), By: user})
 		}
 	case "says":
 		start(parley.Send{From: user, To: args[0], Body: strings.Join(args[1:], " ")})

@@ -277,12 +277,12 @@ func (c *conn) userhost(m *ircmsg.Message) error {
 
 func (c *conn) monitor(m *ircmsg.Message) error {
 	var names []string
-	if len(m.Params) > 1 {
-		names = strings.FieldsFunc(m.Params[1], func(r rune) bool { return r == ',' })
+	if len(m.Params) > 1 && m.Params[1] != "" {
+		names = splitTargets(m.Params[1])
 	}
 	is := func(name string) func(string) bool { return func(s string) bool { return fold(s) == fold(name) } }
 	sub := strings.ToUpper(m.Params[0])
-	if !strings.Contains("+ - C L S", sub) || strings.Contains("+-", sub) && len(names) == 0 {
+	if len(sub) != 1 || !strings.Contains("+-CLS", sub) || strings.Contains("+-", sub) && len(names) == 0 {
 		c.reply(c.numeric(errNeedMoreParams, m.Command, "Not enough parameters: use + or - with nicks, or C, L, S"))
 		return nil
 	}
@@ -292,7 +292,9 @@ func (c *conn) monitor(m *ircmsg.Message) error {
 	case "+":
 		for _, name := range names {
 			switch {
-			case !canBeNick(name) || slices.ContainsFunc(e.names, is(name)):
+			case slices.ContainsFunc(e.report, is(name)):
+			case !canBeNick(name) || slices.ContainsFunc(e.names, is(name)): // the list stays, but the client waits for the status
+				e.report = append(e.report, name)
 			case len(e.names) >= maxMonitored:
 				refused = append(refused, name)
 			default:
