@@ -51,7 +51,7 @@ func (n *Node) housekeeping(ctx context.Context) {
 			// Once the log has hit its limit, aim lower. The free pages keep the file from growing again.
 			limit = n.cfg.LogBytes / 8 * 7
 		}
-		if err := n.compact(keep); err != nil && ctx.Err() == nil {
+		if err := n.trimLog(keep); err != nil && ctx.Err() == nil {
 			n.log.Warn("cannot delete old log entries, retrying", "error", err)
 		}
 	}

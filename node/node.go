@@ -249,7 +249,7 @@ func (n *Node) reconcileLog() error {
 	if err := n.store.Reconcile(snapshots[0].Index, snapshots[0].Term); err != nil {
 		return err
 	}
-	return n.compact(n.cfg.TrailingLogs)
+	return n.trimLog(n.cfg.TrailingLogs)
 }
 
 func (n *Node) startRaft() (err error) {

@@ -1,11 +1,11 @@
 package node
 
-// compact deletes the log entries that the checkpoint covers, but leaves the newest keep entries.
+// trimLog deletes the log entries that the checkpoint covers, but leaves the newest keep entries.
 //
 // Raft's own compaction is not enough. It runs only when the log has grown by snapshotThreshold
 // entries since the last snapshot, which a node that restarts often may never reach. It also counts
 // entries and not bytes, so it does not bound the size of the log.
-func (n *Node) compact(keep uint64) error {
+func (n *Node) trimLog(keep uint64) error {
 	snapshots, err := n.fsm.Snapshots().List()
 	if err != nil || len(snapshots) == 0 {
 		return err
