@@ -331,7 +331,7 @@ var reasons = map[reason]reasonInfo{
 		"the attributes of the message are malformed, have more than 512 bytes, or have a kind that only the cluster uses"},
 
 	reasonUploadAgain: {parley.CodeUploadAgain.Reason(),
-		"the sender has no such upload, it is older than 2 hours, or too few nodes have it: upload the file again"},
+		"the sender has no such upload, it is deleted or older than 2 hours, or too few nodes have it: upload the file again"},
 	reasonNoFiles:  {parley.ReasonFilesDisabled, "an administrator has turned files off"},
 	reasonFileSize: {parley.ReasonFileTooLarge, "the file is too large: limit {value} bytes (policy file-size)"},
 	reasonFilesOfUser: {parley.ReasonUserFileQuota,

@@ -288,6 +288,9 @@ func (s *script) other(w []string) string {
 		}
 		s.apply(&b)
 		return fmt.Sprint("erased ", messages)
+	case "revokefiles": // as a compaction does
+		b.AddRevokeDetachedFiles()
+		return s.apply(&b)
 	case "trim": // applies retention to all rooms, as the leader does periodically
 		for _, name := range s.f.RoomsPastRetention(10) {
 			b.AddApplyRetention(name)

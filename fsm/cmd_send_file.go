@@ -21,8 +21,8 @@ func (st *state) admitFile(send *sendCmd) reply {
 	case f.Configuration != st.confIndex:
 		// Raft's configuration has changed, so the nodes with the file may no longer be a majority.
 		return refusedUploadAgain
-	case f.ID.Expired(timeOf(st.now)):
-		// Nodes may already have deleted an upload that stayed unused for this long.
+	case !st.mayAttach(f.ID):
+		// Nodes may already have deleted an upload that has expired or is revoked.
 		return refusedUploadAgain
 	case st.files.byID[f.ID] != nil:
 		// The file is already attached to another message, so its bytes are not charged again.

@@ -92,6 +92,7 @@ var commandTable = indexCommands(map[opKind]command{
 	49: new(forgetExposedCmd),
 	50: new(requestOrderCmd),
 	59: new(startClosedCmd),
+	64: new(revokeDetachedFilesCmd),
 })
 
 // commandRow describes one type of command.

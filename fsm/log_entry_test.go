@@ -110,6 +110,7 @@ func everyOp() *Batch {
 	b.AddRequestOrder()
 	b.AddSetVersion(Version)
 	b.AddStartClosed()
+	b.AddRevokeDetachedFiles()
 	b.AddProgress(NotificationProgress{Key: "a key"})
 	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Devices: []DeviceReport{{User: "ann", Device: Item{"device:1", "a key"}, Gone: true}}})
 	b.Add(parley.Request{Command: parley.ConfirmByLink{Secret: "a key"}})

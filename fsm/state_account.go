@@ -226,6 +226,8 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		return v.profileRecord(key, payload)
 	case strings.HasPrefix(key, prefixAlert):
 		return v.alertRecord(key, payload)
+	case strings.HasPrefix(key, prefixDetached):
+		return v.detachedRecord(key, payload)
 	case strings.HasPrefix(key, prefixFile):
 		return v.fileRecord(key, payload)
 	case strings.HasPrefix(key, prefixRoom), strings.HasPrefix(key, prefixMember):

@@ -25,6 +25,8 @@ type fileIndex struct {
 	byID   map[parley.FileID]*attachedFile
 	usedBy map[parley.Incarnation]fileUse // quota use of each uploader
 	used   fileUse                        // quota use of the whole cluster
+
+	detached []detachedFile // sorted by ID
 }
 
 // attachedFile is a file with a reference count.
@@ -70,6 +72,7 @@ func (x *fileIndex) count(owner parley.Incarnation, bytes, messages int64) {
 // attachFile records that a file is attached to the message at pos.
 func (st *state) attachFile(pos uint64, f parley.File) {
 	st.files.add(pos, f)
+	st.removeDetached(f.ID)
 	st.filesChanged = st.index + 1
 	st.setRecord(fileKey(pos), string(appendFile(nil, f)))
 }
@@ -87,6 +90,7 @@ func (st *state) detachFile(pos uint64) {
 	if f.messages == 0 {
 		delete(x.byID, f.ID)
 		x.count(f.Owner, -f.Bytes(), 0)
+		st.addDetached(f.ID)
 	}
 	st.filesChanged = st.index + 1
 	st.setRecord(fileKey(pos), "")
@@ -187,12 +191,12 @@ func (f *FSM) FreeForFiles() int64 {
 }
 
 // NamesFile reports whether a stored message refers to a file now, and whether one ever can. Once
-// an upload has expired, no new message can attach it.
+// an upload has expired or is revoked, no new message can attach it.
 func (f *FSM) NamesFile(id parley.FileID) (now, ever bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	now = f.st.files.byID[id] != nil
-	return now, now || !id.Expired(timeOf(f.st.now))
+	return now, now || f.st.mayAttach(id)
 }
 
 // MayUpload checks the quotas before a user uploads a file of the given size. It returns the

@@ -40,6 +40,7 @@ var buckets = []bucket{bucketRecords, bucketMail, bucketMeta, bucketNodes, bucke
 // and keyCompany are whole keys.
 const (
 	prefixAlert       = "a"
+	prefixDetached    = "d"
 	prefixFile        = "f"
 	prefixInvite      = "i"
 	prefixCompanyLink = "l"
