@@ -101,7 +101,7 @@ func (f *FSM) Backup(w io.Writer, since BackupSummary, attached *[]parley.File) 
 		return parley.Errorf(parley.CodeBadRequest, "the older backup is not of this cluster: make a backup without --since")
 	}
 	r, err := f.snaps.stream(func(tx *bbolt.Tx, out io.Writer) error {
-		return writeBackup(out, tx, since, attached)
+		return writeBackup(out, f.path, tx, since, attached)
 	})
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (f *FSM) Backup(w io.Writer, since BackupSummary, attached *[]parley.File) 
 	return err
 }
 
-func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, attached *[]parley.File) error {
+func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since BackupSummary, attached *[]parley.File) error {
 	meta := newVerifier()
 	err := tx.Bucket(bucketMeta.name).ForEach(func(k, v []byte) error { return meta.value(bucketMeta, k, v) })
 	if err != nil {
@@ -137,7 +137,7 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, attached *[]p
 	// cluster as any user. A restored cluster generates a new key anyway.
 	meta.ticketKey = ""
 	meta.admissions = nil // an unused join token would let the reader add a node to the running cluster
-	err = walkTx(tx, func(b bucket, key, value []byte) error {
+	err = walkTx(path, tx, func(b bucket, key, value []byte) error {
 		if b.seed == bucketRecords.seed && string(key) == keyCertificates {
 			return nil // its private keys would let the reader pose as the running cluster
 		}
@@ -172,9 +172,9 @@ func writeBackup(out io.Writer, tx *bbolt.Tx, since BackupSummary, attached *[]p
 }
 
 // walkTx calls visit with every record of the checkpoint as of a transaction. It reads the file
-// directly, because the kernel does no readahead for bbolt's memory map.
-func walkTx(tx *bbolt.Tx, visit recordVisitor) error {
-	f, err := os.Open(tx.DB().Path())
+// at path directly, because the kernel does no readahead for bbolt's memory map.
+func walkTx(path string, tx *bbolt.Tx, visit recordVisitor) error {
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}

@@ -35,8 +35,8 @@
 //   - cmd_: what each command does to the state, and who may run it. cmd_table.go lists them all.
 //   - query_: read-only requests, such as history, search and lists of users.
 //   - state_: the data structures in memory, with their limits, quotas and retention.
-//   - store_: the checkpoint file: its records, how it is written and verified, and its use as
-//     Raft's snapshot.
+//   - store_: the checkpoint file: its records, how it is written, verified and compacted, and
+//     its use as Raft's snapshot.
 //   - backup_: full and incremental backups, restoring them, and the generations that tell a
 //     restored cluster from its predecessor.
 package fsm

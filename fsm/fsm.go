@@ -96,6 +96,7 @@ type FSM struct {
 	// checkpoints is held while a checkpoint is written or a snapshot replaces the state. It must
 	// be locked before mu.
 	checkpoints sync.Mutex
+	rewrite     *rewrite      // the new file while Compact runs, or nil; protected by checkpoints
 	wake        chan struct{} // asks the checkpointer for a checkpoint
 	stop        chan struct{} // closed by Close to stop the checkpointer
 	stopped     chan struct{} // closed when the checkpointer has exited

@@ -39,19 +39,29 @@ func (f *FSM) begin(collect func(*state)) (tx *bbolt.Tx, err error) {
 // query runs a query in two phases: collect copies from memory under the lock, and then read
 // reads the checkpoint without it. A storage error is fatal to the FSM.
 func (f *FSM) query(collect func(*state), read func(*bbolt.Tx) (parley.Result, error)) (r parley.Result) {
+	err := f.view(collect, func(tx *bbolt.Tx) (err error) {
+		r, err = read(tx)
+		return err
+	})
+	if err != nil {
+		return parley.Result{Code: parley.CodeShuttingDown, Detail: err.Error()}
+	}
+	return r
+}
+
+// view is query for a caller that needs no parley.Result.
+func (f *FSM) view(collect func(*state), read func(*bbolt.Tx) error) error {
 	tx, err := f.begin(collect)
 	if err == nil {
 		err = disk.CatchPanic(func() error {
 			defer tx.Rollback()
-			r, err = read(tx)
-			return err
+			return read(tx)
 		})
 	}
 	if err != nil {
 		f.fail(err) // no effect if the FSM has failed before
-		return parley.Result{Code: parley.CodeShuttingDown, Detail: err.Error()}
 	}
-	return r
+	return err
 }
 
 // Get answers a query from the local state. The caller must have authorized it.

@@ -61,10 +61,8 @@ func createDB(path string) error {
 	empty := newDelta(0)
 	empty.limits, empty.version = firstLimits(), firstVersion
 	err = db.Update(func(tx *bbolt.Tx) error {
-		for _, b := range buckets {
-			if _, err := tx.CreateBucket(b.name); err != nil {
-				return err
-			}
+		if err := createBuckets(tx); err != nil {
+			return err
 		}
 		return empty.write(tx)
 	})
@@ -72,6 +70,15 @@ func createDB(path string) error {
 		return fmt.Errorf("create %s: %w", path, err)
 	}
 	return disk.Rename(tmp, path)
+}
+
+func createBuckets(tx *bbolt.Tx) error {
+	for _, b := range buckets {
+		if _, err := tx.CreateBucket(b.name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // tempSuffix ends the names of temporary files, which Open deletes after a crash.

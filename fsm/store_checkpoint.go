@@ -63,6 +63,9 @@ func (f *FSM) checkpoint() error {
 	d.stored = true
 	f.mu.Unlock()
 	f.stored.advance(d.index)
+	if f.rewrite != nil {
+		f.rewrite.update(d.write)
+	}
 	f.cfg.Logger.Debug("checkpoint",
 		"index", d.index, "sessions", len(d.sessions), "bytes", d.memory(), "took", time.Since(start))
 	return nil

@@ -32,6 +32,8 @@ type snapshots struct {
 	streams  map[*stream]struct{} // snapshots and backups that are being sent
 	received *received            // a snapshot that is verified but not yet restored, or nil
 	closed   bool
+
+	compacted bool // see FSM.IsCompacted
 }
 
 var _ raft.SnapshotStore = (*snapshots)(nil)
@@ -257,11 +259,22 @@ func (f *FSM) advanceRaftMeta(m raftMeta) bool {
 // another node sends.
 func (s *sink) Write(p []byte) (n int, err error) {
 	if s.file == nil {
-		if s.file, err = os.CreateTemp(s.snaps.fsm.cfg.Dir, checkpointName+".*"+tempSuffix); err != nil {
+		if s.file, err = s.snaps.createIncoming(); err != nil {
 			return 0, err
 		}
 	}
 	return s.file.Write(p)
+}
+
+// incomingPattern matches the names of the temporary files for received snapshots.
+const incomingPattern = checkpointName + ".*" + tempSuffix
+
+// createIncoming creates the temporary file for a snapshot that begins to arrive.
+func (s *snapshots) createIncoming() (*os.File, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.compacted = false
+	return os.CreateTemp(s.fsm.cfg.Dir, incomingPattern)
 }
 
 // Close implements raft.SnapshotSink. If it returns nil, a received snapshot has been fsynced and
@@ -361,6 +374,9 @@ func (f *FSM) Restore(io.ReadCloser) error {
 	if err != nil {
 		f.fail(err)
 		return err
+	}
+	if f.rewrite != nil {
+		f.rewrite.err = ErrReplaced
 	}
 	f.mu.Lock()
 	f.st = newState(db, r.contents, &f.revision, &f.version)

@@ -14,7 +14,7 @@ import (
 // cursor skips keys when its bucket shrinks.
 func (d *delta) write(tx *bbolt.Tx) error {
 	meta := tx.Bucket(bucketMeta.name)
-	w := writer{tx: tx, sum: uint32(meta.Sequence())}
+	w := newWriter(tx)
 	boxes := tx.Bucket(bucketMailboxes.name)
 	for _, c := range d.byName() {
 		w.key = append(w.key[:0], c.name...)
@@ -43,10 +43,7 @@ func (d *delta) write(tx *bbolt.Tx) error {
 	w.put(meta, bucketMeta, keyPolicy, d.policyMeta.append(w.value()))
 	w.put(meta, bucketMeta, keyRaft, d.raftMeta.append(w.value()))
 	w.put(meta, bucketMeta, keyState, d.counts.append(w.value()))
-	if w.err == nil {
-		w.err = meta.SetSequence(checkpointStamp(uint64(tx.ID()), w.sum))
-	}
-	return w.err
+	return w.stamp()
 }
 
 // checkpointStamp returns the integrity stamp of a checkpoint, which is stored as the sequence
@@ -58,6 +55,9 @@ func (d *delta) write(tx *bbolt.Tx) error {
 // differs from that in the file's header.
 func checkpointStamp(tx uint64, sum uint32) uint64 { return tx<<32 | uint64(sum) }
 
+// storedSum returns the sum of all values' checksums from the checkpointStamp.
+func storedSum(tx *bbolt.Tx) uint32 { return uint32(tx.Bucket(bucketMeta.name).Sequence()) }
+
 // writer writes checksummed records to a transaction. After the first error, it does nothing.
 type writer struct {
 	tx    *bbolt.Tx
@@ -65,6 +65,16 @@ type writer struct {
 	key   []byte // reused buffer for keys
 	sum   uint32 // running sum of the checksums of all values in the file
 	err   error
+}
+
+func newWriter(tx *bbolt.Tx) *writer { return &writer{tx: tx, sum: storedSum(tx)} }
+
+// stamp stores the checkpointStamp, as the last write of a transaction. It returns the writer's first error.
+func (w *writer) stamp() error {
+	if w.err == nil {
+		w.err = w.tx.Bucket(bucketMeta.name).SetSequence(checkpointStamp(uint64(w.tx.ID()), w.sum))
+	}
+	return w.err
 }
 
 // value returns a buffer in the arena to which the caller appends a payload. It already contains
