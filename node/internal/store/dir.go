@@ -41,6 +41,8 @@ const (
 	identityFile = "node.json"
 	lockName     = "lock"
 	firstData    = "group-0"
+
+	laterDataPrefix = "data-" // followed by a UUID
 )
 
 // Dir is a node's data directory. It is locked against other processes until Close.
@@ -179,7 +181,7 @@ func (d *Dir) FilesPath() string { return filepath.Join(d.dataPath(), "files") }
 // is none. next shares d's lock, so only d must be closed.
 func (d *Dir) Replace() (next *Dir, old string, err error) {
 	next = &Dir{
-		path: d.path, lock: d.lock, name: d.name, data: "data-" + uuid.NewString(),
+		path: d.path, lock: d.lock, name: d.name, data: laterDataPrefix + uuid.NewString(),
 		Key: d.Key, Server: d.Server, Fresh: true,
 	}
 	if d.Fresh {
@@ -219,13 +221,24 @@ func (d *Dir) copyIdentity() error {
 	return replaceFile(filepath.Join(d.dataPath(), identityFile), b)
 }
 
+// PreviousData returns the paths of the subdirectories that Replace has left behind.
+func (d *Dir) PreviousData() (paths []string, err error) {
+	entries, err := os.ReadDir(d.path)
+	for _, e := range entries {
+		if name := e.Name(); name != d.data && (name == firstData || strings.HasPrefix(name, laterDataPrefix)) {
+			paths = append(paths, filepath.Join(d.path, name))
+		}
+	}
+	return paths, err
+}
+
 // Discard deletes a subdirectory that Replace has prepared. It must not be called after Commit.
 func (d *Dir) Discard() error { return os.RemoveAll(d.dataPath()) }
 
 // Close unlocks the directory.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-// newSuffix ends the name of a file that replaceFile has not finished.
+// newSuffix ends the name of a file that is not finished yet.
 const newSuffix = ".new"
 
 // replaceFile writes a file atomically and durably. Only its owner can read it.

@@ -35,7 +35,10 @@ type log struct {
 
 	appending sync.Mutex // held while entries are written to the staging file
 	stage     *stage
-	moving    sync.Mutex // held while raft-boltdb changes
+	moving    sync.Mutex // held while the entries in raft-boltdb change
+	// replacing is held, after moving, while Compact replaces bolt. Whoever uses bolt without holding
+	// moving needs the read lock.
+	replacing sync.RWMutex
 
 	mu          sync.Mutex  // guards the fields below; acquired after appending and moving
 	first, last uint64      // the range of indexes in the log; both 0 if it is empty
@@ -101,6 +104,8 @@ func (l *log) GetLog(index uint64, entry *raft.Log) error {
 	if l.inMemory(index, entry) {
 		return nil
 	}
+	l.replacing.RLock()
+	defer l.replacing.RUnlock()
 	return l.failStop.do("reading the log", func() error {
 		switch err := l.bolt.GetLog(index, entry); {
 		case errors.Is(err, raft.ErrLogNotFound):

@@ -31,7 +31,7 @@ func TestReleasePages(t *testing.T) {
 	}
 	db.GetLog(1, &raft.Log{})
 	before := mapped()
-	(&Store{bolt: db}).ReleasePages()
+	(&Store{log: log{bolt: db}}).ReleasePages()
 	if after := mapped(); after >= before/2 {
 		t.Errorf("%d KiB are mapped, and %d before", after, before)
 	}

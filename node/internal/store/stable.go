@@ -19,6 +19,9 @@ const (
 	keyVote = "Vote" // our own key, for the term and the candidate of a vote in a single value
 )
 
+// stableKeys are all keys that the stable store can have on disk.
+var stableKeys = []string{keyTerm, keyVote, keyStage, keyContact}
+
 // errNotFound is returned for a missing key. Raft recognizes it by this exact text.
 var errNotFound = errors.New("not found")
 
@@ -56,9 +59,11 @@ func (t *stable) load() error {
 }
 
 func (t *stable) read(key string) ([]byte, error) {
+	t.s.log.replacing.RLock()
+	defer t.s.log.replacing.RUnlock()
 	var value []byte
 	err := t.s.failStop.do("reading "+key, func() error {
-		sealed, err := t.s.bolt.Get([]byte(key))
+		sealed, err := t.s.log.bolt.Get([]byte(key))
 		if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 			return errNotFound
 		}
@@ -72,8 +77,10 @@ func (t *stable) read(key string) ([]byte, error) {
 }
 
 func (t *stable) write(key string, value []byte) error {
+	t.s.log.replacing.RLock()
+	defer t.s.log.replacing.RUnlock()
 	return t.s.failStop.do("writing "+key, func() error {
-		return t.s.bolt.Set([]byte(key), sealValue([]byte(key), value))
+		return t.s.log.bolt.Set([]byte(key), sealValue([]byte(key), value))
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -41,7 +42,7 @@ type Config struct {
 // Store provides Raft's log store and stable store. After Attach, a disk error terminates the
 // goroutine that hits it, so that Raft cannot continue.
 type Store struct {
-	bolt      *raftboltdb.BoltStore
+	path      string // of raft-boltdb's file
 	failStop  *failStop
 	log       log
 	stable    stable
@@ -50,19 +51,21 @@ type Store struct {
 
 // Open opens the store's files, and verifies all of their contents.
 func Open(cfg Config) (*Store, error) {
+	if err := removeUnfinished(cfg.Path); err != nil {
+		return nil, err
+	}
 	if err := checkStable(cfg.Path, cfg.Fresh); err != nil {
 		return nil, err
 	}
-	s := &Store{failStop: &failStop{timeout: cfg.Timeout, fatal: cfg.Fatal}}
+	s := &Store{path: cfg.Path, failStop: &failStop{timeout: cfg.Timeout, fatal: cfg.Fatal}}
 	err := disk.CatchPanic(func() (err error) {
-		s.bolt, err = openBolt(cfg.Path)
+		s.log.bolt, err = openBolt(cfg.Path)
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("opening %s: %w", cfg.Path, err)
 	}
 	s.stable.s = s
-	s.log.bolt = s.bolt
 	s.log.failStop = s.failStop
 	s.log.synced.L = &s.log.mu
 	s.committed.failStop = s.failStop
@@ -134,8 +137,7 @@ func walkFile(path string, conf, logs func(key, value []byte) error) error {
 		return fmt.Errorf("%w: term and vote are not in the list of buckets", ErrDamaged)
 	}
 	err = b.Walk("conf", func(key, value []byte) error {
-		switch string(key) {
-		case keyTerm, keyVote, keyStage, keyContact:
+		if slices.Contains(stableKeys, string(key)) {
 			return conf(key, value)
 		}
 		return fmt.Errorf("%w: a value has the unknown name %q", ErrDamaged, key)
@@ -149,10 +151,7 @@ func walkFile(path string, conf, logs func(key, value []byte) error) error {
 // create creates raft-boltdb's file under a temporary name, and then renames it. A power loss while
 // bbolt writes its first pages would otherwise leave a file that cannot be opened.
 func create(path string) error {
-	temp := path + ".new"
-	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
+	temp := path + newSuffix
 	db, err := openBolt(temp)
 	if err != nil {
 		return err
@@ -177,12 +176,16 @@ func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	})
 }
 
-// ReleasePages calls [disk.ReleasePages] for the log's memory-mapped file. It needs reflection, because
-// raft-boltdb does not expose its database.
-func (s *Store) ReleasePages() {
-	db := reflect.ValueOf(s.bolt).Elem().FieldByName("conn")
+// ReleasePages calls [disk.ReleasePages] for the log's memory-mapped file.
+func (s *Store) ReleasePages() { s.withDB(disk.ReleasePages) }
+
+// withDB calls f with raft-boltdb's database. It needs reflection, because raft-boltdb does not expose that.
+func (s *Store) withDB(f func(*bbolt.DB)) {
+	s.log.replacing.RLock()
+	defer s.log.replacing.RUnlock()
+	db := reflect.ValueOf(s.log.bolt).Elem().FieldByName("conn")
 	if db.IsValid() && db.Type() == reflect.TypeFor[*bbolt.DB]() {
-		disk.ReleasePages((*bbolt.DB)(db.UnsafePointer()))
+		f((*bbolt.DB)(db.UnsafePointer()))
 	}
 }
 
@@ -300,5 +303,5 @@ func (s *Store) Durable(commit uint64) uint64 { return s.log.durable(commit) }
 
 // Close closes the files. Raft must have been shut down.
 func (s *Store) Close() error {
-	return errors.Join(s.log.close(), s.bolt.Close(), s.committed.close())
+	return errors.Join(s.log.close(), s.log.bolt.Close(), s.committed.close())
 }

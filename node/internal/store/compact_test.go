@@ -1,0 +1,51 @@
+package store
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+func TestCompactKeepsConcurrentAppendsAndVotes(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), stableFile)
+	s := open(t, path, true)
+	term, last := uint64(50), uint64(300)
+	vote(t, s, term, "n1")
+	for i := range last { // fills both segments, and raft-boltdb
+		if err := s.log.add([]*raft.Log{{Index: i + 1, Term: 1, Data: bytes.Repeat([]byte("secret"), 50)}}, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	appendEntries(t, s, last+1, last+10)
+	keep := last + 1
+	last += 10
+	err := s.Compact(keep, func() error {
+		term++
+		vote(t, s, term, "n2")
+		appendEntries(t, s, last+1, last+3)
+		last += 3
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ends(t, s, keep, last)
+	appendEntries(t, s, last+1, last+200) // enough to be moved to the new file
+	s.Close()
+
+	for _, name := range []string{path, stagePath(path)} {
+		if b, err := os.ReadFile(name); err != nil || bytes.Contains(b, []byte("secret")) {
+			t.Errorf("%s still has the text: %v", name, err)
+		}
+	}
+	s = open(t, path, false)
+	defer s.Close()
+	ends(t, s, keep, last+200)
+	if got, err := s.stable.GetUint64([]byte(keyTerm)); got != term || s.Voted() != term {
+		t.Errorf("term %d and a vote in term %d, want %d: %v", got, s.Voted(), term, err)
+	}
+}
