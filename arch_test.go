@@ -92,6 +92,7 @@ func levels() map[string]int {
 		"internal/lab/wait":         -1, // how tests wait for events
 		"internal/lab/overlay":      -1, // builds variants of the binary
 		"internal/lab/pages":        -1, // bbolt files with wrong page numbers
+		"internal/lab/grep":         -1, // searches the files of nodes
 		"internal/lab/iflint":       -1, // a check of make lint
 		"internal/lab/pushservice":  -1, // checks and decrypts Web Push
 		"internal/lab/oidcprovider": -1, // an OpenID Connect provider that can misbehave

@@ -119,6 +119,8 @@ func (n *Node) runAsLeader(ctx context.Context, method string, a adminRequest) e
 		return n.addToken(ctx, a.Token)
 	case method == callErase:
 		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddErase(a.Erasure) })
+	case method == callRevoke:
+		return n.proposer.admin(ctx, (*fsm.Batch).AddRevokeDetachedFiles)
 	}
 	return n.handOver(ctx, a.Name)
 }

@@ -26,6 +26,8 @@ const (
 	callRemove     = "remove"      // adminRequest → nothing; forwarded to the leader
 	callUpgrade    = "upgrade"     // adminRequest → nothing; forwarded to the leader
 	callErase      = "erase"       // adminRequest → nothing; forwarded to the leader
+	callRevoke     = "revoke"      // adminRequest → nothing; forwarded to the leader
+	callCompact    = "compact"     // log index → Compaction
 	callApplied    = "applied"     // log index → nothing, once that entry is applied for good
 	callPresence   = "presence"    // presenceCall → presenceCall
 	callTestDevice = "test-device" // parley.TestDevice → parley.Result; leader only
@@ -79,6 +81,8 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 		return n.handleSilence(ctx, string(body))
 	case callApplied:
 		return nil, n.handleApplied(ctx, body)
+	case callCompact:
+		return n.handleCompact(ctx, body)
 	case callIdentify:
 		return json.Marshal(n.identity())
 	case callPresence:
@@ -105,7 +109,7 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 			return nil, parley.Errorf(parley.CodeBadRequest, "%s from %s: %v", method, from, err)
 		}
 		return json.Marshal(newJoinAnswer(n.admit(ctx, a)))
-	case callTransfer, callRemove, callUpgrade, callErase, callAddToken:
+	case callTransfer, callRemove, callUpgrade, callErase, callRevoke, callAddToken:
 		return nil, n.handleAdmin(ctx, from, method, body)
 	}
 	return nil, parley.Errorf(parley.CodeUnsupported, "call %q", method)

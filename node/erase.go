@@ -11,21 +11,23 @@ import (
 // Erase erases one batch of a user's messages, beginning at the position from. The first call passes
 // 0, and the result says where the next call begins. Erase retries across a change of leader.
 func (n *Node) Erase(ctx context.Context, user string, from parley.MessageID) (e fsm.Erasure, err error) {
-	retry := func(f func() error) error {
-		election, cancel := context.WithTimeout(ctx, leaderlessStep)
-		defer cancel()
-		for {
-			err := f()
-			if err == nil || n.stopping.Load() || !parley.CodeOf(err).Retryable() || !pause.For(election, tick) {
-				return err
-			}
-		}
-	}
-	if err := retry(func() error { return n.checkpointAcknowledged(ctx) }); err != nil {
+	if err := n.retry(ctx, func() error { return n.checkpointAcknowledged(ctx) }); err != nil {
 		return e, err
 	}
 	if e, err = n.fsm.FindErasure(user, from); err != nil || e.Messages == 0 {
 		return e, err
 	}
-	return e, retry(func() error { return n.tryOnLeader(ctx, callErase, adminRequest{Erasure: e}) })
+	return e, n.retry(ctx, func() error { return n.tryOnLeader(ctx, callErase, adminRequest{Erasure: e}) })
+}
+
+// retry calls f until it succeeds or fails for good, but for no longer than an election may take.
+func (n *Node) retry(ctx context.Context, f func() error) error {
+	election, cancel := context.WithTimeout(ctx, leaderlessStep)
+	defer cancel()
+	for {
+		err := f()
+		if err == nil || n.stopping.Load() || !parley.CodeOf(err).Retryable() || !pause.For(election, tick) {
+			return err
+		}
+	}
 }

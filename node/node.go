@@ -15,9 +15,10 @@
 //	boot                forms or joins a cluster, and then exits (boot.go; the other side is in admit.go)
 //	watchLeader         starts an election when the leader has crashed or is silent (crash.go, silence.go)
 //	pingNode            measures the round trip to one other node, for the timeouts (roundtrip.go, timeouts.go)
-//	housekeeping        compacts the log, and monitors disk space (disk.go)
+//	housekeeping        trims the log, and monitors disk space (disk.go)
 //	trackContact        records when this node was last up to date, for stale reads (contact.go, stale.go)
 //	reconcileFiles      deletes unused attachments, and copies missing ones (files.go)
+//	compactJob          rewrites the data directory while 'parley admin compact' runs (compactor.go)
 //	askPeers            compares logs with the other nodes at startup, and then exits (oldcopy.go)
 package node
 
@@ -90,6 +91,7 @@ type Node struct {
 	voteGuard     voteGuard
 	oldCopies     oldCopies
 	contact       contact
+	compactor     compactor
 	startedAfter  time.Time // the cluster's time had reached this before the node started
 
 	failedTransfers failedTransfers
@@ -106,7 +108,8 @@ type Node struct {
 	draining  atomic.Bool        // PrepareStop has been called
 	stopping  atomic.Bool        // the node is shutting down or has failed, and refuses requests
 	quit      chan struct{}      // closed when the background goroutines must exit
-	cancel    context.CancelFunc // cancels the context of the background goroutines
+	lifetime  context.Context    // the context of the background goroutines
+	cancel    context.CancelFunc // cancels lifetime
 	runningMu sync.Mutex
 	running   sync.WaitGroup // the background goroutines; none is added once quit is closed
 
@@ -306,7 +309,7 @@ func (n *Node) raftConfig() *raft.Config {
 // start runs the background goroutines.
 func (n *Node) start() {
 	ctx, cancel := context.WithCancel(context.Background())
-	n.cancel = cancel
+	n.lifetime, n.cancel = ctx, cancel
 	n.leaderReads = &readRounds{
 		n:        n,
 		find:     func() (uint64, error) { return n.leaderReadIndex(ctx, nil) },

@@ -58,6 +58,7 @@ type Replicator struct {
 	starting  *fair.Semaphore // limits the uploads that have just started
 	lingering chan struct{}   // semaphore for uploads that are answered, but still being sent to slow voters
 	holds     atomic.Int32    // number of active calls of Hold
+	fetching  chan struct{}   // semaphore that keeps Purge from missing a file that is about to be fetched
 
 	mu         sync.Mutex
 	health     Health
@@ -80,5 +81,6 @@ func Open(cfg Config) (*Replicator, error) {
 	return &Replicator{
 		cfg: cfg, store: s, pending: newPending(cfg.State),
 		starting: fair.NewSemaphore(maxStarting, "new uploads"), lingering: make(chan struct{}, maxLingering),
+		fetching: make(chan struct{}, 1),
 	}, nil
 }

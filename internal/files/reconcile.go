@@ -3,10 +3,13 @@ package files
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -106,8 +109,46 @@ func (r *Replicator) sweep() (needsEntry bool) {
 	return needsEntry
 }
 
+// ErrHeld is returned by Purge while a backup keeps files from being deleted.
+var ErrHeld = errors.New("a backup is reading the files")
+
+// Purge durably deletes the files that no message can refer to any more, including incomplete and damaged
+// copies. Unlike Reconcile, it returns an error if one of them stays.
+func (r *Replicator) Purge(ctx context.Context) error {
+	select {
+	case r.fetching <- struct{}{}:
+		defer func() { <-r.fetching }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	entries, err := os.ReadDir(r.store.dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		var id parley.FileID
+		text, ext, _ := strings.Cut(e.Name(), ".")
+		if id.UnmarshalText([]byte(text)) != nil {
+			continue
+		}
+		if _, ever := r.cfg.State.NamesFile(id); ever {
+			continue
+		}
+		if r.holds.Load() > 0 { // checked after the state, as in sweep
+			return ErrHeld
+		}
+		_ = r.store.remove(id) // if the file stays, the next line says why
+		if err := os.Remove(r.store.path(id, ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return r.store.flush(r.store.dir)
+}
+
 // fetchMissing copies referenced files that this node lacks from other nodes, newest first.
 func (r *Replicator) fetchMissing(ctx context.Context) {
+	r.fetching <- struct{}{}
+	defer func() { <-r.fetching }()
 	all := r.cfg.State.Files()
 	referenced := Sum(all)
 	lacking := slices.DeleteFunc(all, func(f parley.File) bool { return r.store.has(f.ID) })
