@@ -98,6 +98,7 @@ func (v *server) listenAdmin() error {
 	maps.Copy(actions, v.certificateActions())
 	maps.Copy(actions, v.companyActions())
 	v.admin = newAdminServer(v.log, actions, v.backup)
+	v.admin.compact = v.node.Compact
 	v.registerBackupMetric()
 	v.registerSyncMetric()
 	path := v.settings.AdminSocket

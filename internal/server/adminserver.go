@@ -134,11 +134,13 @@ type backupAction func(ctx context.Context, w io.Writer, r BackupRequest) error
 // action writes an audit line to the log: who, what, and the result.
 //
 // POST /v1/backup streams a backup instead of JSON; its body is a BackupRequest or empty. A client
-// that has stored the backup then posts "backup-done". Go's profiles are under /debug/pprof/.
+// that has stored the backup then posts "backup-done". POST /v1/compact streams JSON lines; see
+// [AdminCompaction]. Go's profiles are under /debug/pprof/.
 type adminServer struct {
 	log     *slog.Logger
 	actions map[string]adminAction
 	backup  backupAction
+	compact compactAction
 	closing context.Context // canceled on shutdown, to abort running backups
 	server  *http.Server
 	socket  string         // path; "" if there is none
@@ -221,6 +223,10 @@ func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.sendBackup(w, r, who)
 		return
 	}
+	if err == nil && r.Method == http.MethodPost && r.URL.Path == "/v1/compact" {
+		a.sendCompaction(w, r, who)
+		return
+	}
 	var args AdminArgs
 	var result any
 	if err == nil {
@@ -246,7 +252,7 @@ func writeJSON(w http.ResponseWriter, result any, err error) {
 // sendBackup streams a backup, with no limit on its total duration. If the backup fails after its
 // first byte, the connection is aborted so that the client sees a truncated response.
 func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who string) {
-	out := &backupWriter{out: w, conn: http.NewResponseController(w), closing: a.closing}
+	out := &streamWriter{out: w, conn: http.NewResponseController(w), closing: a.closing}
 	var request BackupRequest
 	body := progress.NewReader(http.MaxBytesReader(w, r.Body, maxBackupRequest), out.conn.SetReadDeadline, AdminTimeout)
 	err := json.NewDecoder(body).Decode(&request)
@@ -268,25 +274,25 @@ func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who str
 	}
 }
 
-// backupWriter writes a backup to an HTTP response. It fails if the node shuts down or if the
+// streamWriter writes a long HTTP response. It fails if the node shuts down or if the
 // client reads nothing for AdminTimeout. A stalled backup must not last forever, because its read
 // transaction keeps the state database from reusing free pages.
-type backupWriter struct {
+type streamWriter struct {
 	out     io.Writer
 	conn    *http.ResponseController
 	closing context.Context
 	sent    int64
 }
 
-func (b *backupWriter) Write(p []byte) (int, error) {
-	if b.closing.Err() != nil {
+func (s *streamWriter) Write(p []byte) (int, error) {
+	if s.closing.Err() != nil {
 		return 0, errStopping
 	}
-	if err := b.conn.SetWriteDeadline(time.Now().Add(AdminTimeout)); err != nil {
+	if err := s.conn.SetWriteDeadline(time.Now().Add(AdminTimeout)); err != nil {
 		return 0, err
 	}
-	n, err := b.out.Write(p)
-	b.sent += int64(n)
+	n, err := s.out.Write(p)
+	s.sent += int64(n)
 	return n, err
 }
 

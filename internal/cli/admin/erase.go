@@ -19,8 +19,9 @@ func (r *adminCmd) eraseCmd() *cobra.Command {
 in mailboxes, and in the direct message histories of others. Readers still see the name and the
 time. The user may have been deleted. On a terminal, the command asks first.
 
-The user stays: see 'parley admin disable' and 'parley admin delete'. Older backups still
-have the texts. If the command is interrupted, run it again.`,
+The user stays: see 'parley admin disable' and 'parley admin delete'. The nodes' disks have the
+texts until 'parley admin compact' has run, and older backups keep them.
+If the command is interrupted, run it again.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return r.ReportJSON(r.json, r.erase(cmd.Context(), args[0]))
@@ -54,7 +55,8 @@ func (r *adminCmd) erase(ctx context.Context, user string) error {
 		}
 	}
 	return r.printRestriction(ctx, all, func() error {
-		_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n",
+		_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n"+
+			"to remove them from the nodes' disks too, run 'parley admin compact'\n",
 			cli.Escape(user), all.Messages, all.Bytes)
 		return err
 	})
