@@ -133,7 +133,11 @@ const (
 	ReasonAllMailboxesFull Reason = "ALL_MAILBOXES_FULL"
 	// The histories of all rooms together hold too many bytes.
 	ReasonHistoryFull Reason = "HISTORY_FULL"
+	// A member has written too much this hour into a room that is more than half full.
+	ReasonRoomRateLimit Reason = "ROOM_RATE_LIMIT"
 	// New members have evicted too many messages of a full room this hour.
+	ReasonNewMemberEvictionLimit Reason = "NEW_MEMBER_EVICTION_LIMIT"
+	// New members have together written too much this hour into a room that is more than half full.
 	ReasonNewMemberRateLimit Reason = "NEW_MEMBER_RATE_LIMIT"
 	// The message has been edited too often.
 	ReasonTooManyEdits Reason = "TOO_MANY_EDITS"

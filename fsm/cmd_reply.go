@@ -48,6 +48,9 @@ const (
 	reasonUninvited    reason = 22
 	reasonRoomsMade    reason = 23
 
+	reasonMemberWrites    reason = 110
+	reasonNewMemberWrites reason = 111
+
 	reasonOrder        reason = 30 // the value is the session's last sequence number
 	reasonNumbers      reason = 31
 	reasonNameEmpty    reason = 32
@@ -193,8 +196,14 @@ var reasons = map[reason]reasonInfo{
 		"limit of {value} bytes of unread messages in all mailboxes reached"},
 	reasonHistory: {parley.ReasonHistoryFull,
 		"limit of {value} bytes of kept messages in all rooms reached, and this room has too few to make space"},
-	reasonNewMember: {parley.ReasonNewMemberRateLimit,
+	reasonNewMember: {parley.ReasonNewMemberEvictionLimit,
 		"the room is full, and all its new members together can push out at most {value} of its messages in an hour: try again later"},
+	reasonNewMemberWrites: {parley.ReasonNewMemberRateLimit,
+		"the room is more than half full, so all its new members together can write {size} messages or {value} bytes in an hour: " +
+			"try again after the full hour, or ask to be made a moderator"},
+	reasonMemberWrites: {parley.ReasonRoomRateLimit,
+		"the room is more than half full, so this member can write {size} messages or {value} bytes in an hour: " +
+			"try again after the full hour, or ask to be made a moderator"},
 	reasonUsers: {parley.ReasonTooManyUsers, "limit of {value} users reached"},
 	reasonUninvited: {parley.ReasonTooManyUninvitedUsers,
 		"limit of {value} users without an invitation reached: ask an administrator for one"},

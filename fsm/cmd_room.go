@@ -216,6 +216,7 @@ func (c *deleteRoomCmd) apply(st *state, from origin) reply {
 		st.putMember(c.Name, r, user, member{})
 	}
 	st.removeWebhooks(c.Name, func(token) bool { return true })
+	st.dropWrites(c.Name, r)
 	delete(st.rooms, c.Name)
 	st.roomsCreated[r.creator]--
 	if st.roomsCreated[r.creator] <= 0 {

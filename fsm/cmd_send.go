@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"time"
 
 	"github.com/parley-chat/parley"
 )
@@ -68,8 +67,8 @@ func (send *sendCmd) store(st *state) reply {
 	evict, rep := st.planSpace(send, box, r)
 	// Nothing that is full may keep an urgent message notifying. Each of them is stopped only once.
 	mustFit := send.attrLen > 0 && st.urgentStoppedBy(send) != nil
-	if !mustFit && !rep.refused() {
-		rep = st.chargeEviction(send, box, r, evict)
+	if !mustFit && !rep.refused() && r != nil {
+		rep = st.limitFlood(send, box, r, evict)
 	}
 	if !mustFit && rep.refused() {
 		return rep
@@ -273,48 +272,4 @@ func (r *room) checkCanSend(sender member, bypassModeration bool) reply {
 		return reply{code: parley.CodePermissionDenied, reason: reasonModerated}
 	}
 	return reply{}
-}
-
-// chargeEviction rate-limits how fast new members can evict a room's history. Without it, anybody
-// could join a room and flood it until all earlier messages are gone. evict is the number of
-// messages that the room must drop for this one. Those from before the sender joined are charged to
-// an hourly quota, and the message is refused if they exceed it. Moderators are exempt.
-//
-// All new members of a room share one quota, because one person can register many users. An
-// eviction counts as a fraction of the history, by messages or by bytes, whichever is greater.
-func (st *state) chargeEviction(send *sendCmd, box *mailbox, r *room, evict int) reply {
-	if evict == 0 {
-		return reply{}
-	}
-	sender := st.senderMembership(r, send)
-	beforeJoin := st.directory.countUpTo(box, sender.since)
-	charged := min(evict, beforeJoin)
-	if charged == 0 || sender.role >= parley.RoomModerator || !st.isNewMember(box, beforeJoin) {
-		return reply{}
-	}
-	messages, bytes := st.sizeWithoutEdits(box, int(box.count()))
-	lostMessages, lostBytes := st.sizeWithoutEdits(box, charged)
-	fraction := max(roomFraction(lostMessages, messages), roomFraction(lostBytes, bytes))
-	hour := uint64(st.now / int64(time.Hour))
-	if hour == r.evicted.hour {
-		fraction += r.evicted.fraction
-	}
-	quota := send.as.newMemberQuota(messages, messages == uint64(r.settings.RetentionMessages))
-	if fraction > roomFraction(quota, messages) {
-		return reply{code: parley.CodeMailboxFull, reason: reasonNewMember, value: quota}
-	}
-	r.evicted = hourlyEviction{hour, fraction}
-	st.putRoom(send.to, r)
-	return reply{}
-}
-
-// isNewMember reports whether a member of a room is still subject to the quotas for new members.
-// That lasts until the first message sent after the member joined is an hour old. beforeJoin is the
-// number of the room's messages from before the member joined.
-func (st *state) isNewMember(box *mailbox, beforeJoin int) bool {
-	if beforeJoin == int(box.count()) {
-		return true
-	}
-	first := st.loadMessage(st.directory.position(box, beforeJoin), nil)
-	return first.time > st.now-int64(time.Hour)
 }

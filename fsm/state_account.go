@@ -232,6 +232,8 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		return v.fileRecord(key, payload)
 	case strings.HasPrefix(key, prefixRoom), strings.HasPrefix(key, prefixMember):
 		return v.roomRecord(key, payload)
+	case strings.HasPrefix(key, prefixWrites):
+		return v.writesRecord(key, payload)
 	}
 	return false
 }

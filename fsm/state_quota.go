@@ -78,19 +78,32 @@ func (st *state) mailboxQuota(send *sendCmd, history bool, box uint64) uint64 {
 	return send.as.quota(half - half/4)
 }
 
-// newMemberQuota returns how many messages from before they joined all new members of a room may
-// together evict in one clock hour. That is a sixteenth of the room. Any 60 minutes span at most
-// two clock hours, so seven eighths of a full room survive them.
+// writeQuotas returns how much the sender of a message may write in one clock hour into a room that is
+// more than half full, and how much all new members may together. That is a 32nd of the room's capacity,
+// and a sixteenth. Any 60 minutes span at most two clock hours, so seven eighths of a full room survive
+// them.
 //
-// atRetentionLimit is true if the room is full because of its own retention setting, which can be
-// tiny. The quota is then at least 100, so that new members can take part at all.
-func (a *actor) newMemberQuota(messages uint64, atRetentionLimit bool) uint64 {
-	quota := max(messages/16, 1)
-	if atRetentionLimit {
-		quota = max(quota, 100)
+// A room can be tiny, and people must still be able to talk in it, so there are minimums. Webhooks leave
+// a quarter for their creator and for urgent messages.
+func (st *state) writeQuotas(send *sendCmd, r *room, isNew bool) (own, shared volume) {
+	capacity := st.capacity(r)
+	own = volume{max(capacity.messages/32, 1), capacity.bytes / 32}
+	switch {
+	case !isNew:
+		own = volume{max(own.messages, 1000), max(own.bytes, 1<<20)}
+	case capacity.messages == uint64(r.settings.RetentionMessages):
+		own.messages = max(own.messages, 60)
 	}
-	return a.quota(quota)
+	shared = volume{send.as.quota(2 * own.messages), send.as.quota(2 * own.bytes)}
+	if send.as.isWebhook() && !send.attributes().Urgent() {
+		own = volume{own.messages - own.messages/4, own.bytes - own.bytes/4}
+	}
+	return own, shared
 }
+
+// evictionQuota returns how many of the messages from before they joined all new members of a room may
+// together evict in one clock hour: a sixteenth.
+func (a *actor) evictionQuota(messages uint64) uint64 { return a.quota(max(messages/16, 1)) }
 
 // editQuota returns how many bytes the edits in a room or a DM history may use, in addition to its
 // other messages. A room's new members may fill only a quarter of that.

@@ -12,14 +12,20 @@ import (
 // oldest ones when it is over the count or the size. For age, the leader periodically asks
 // RoomsPastRetention, and proposes a command that runs applyRetention.
 
+// capacity returns how much a room can hold, without edits.
+func (st *state) capacity(r *room) volume {
+	limits := volume{st.limits.MailboxMessages, st.limits.MailboxBytes}
+	if keep := uint64(r.settings.RetentionMessages); keep > 0 {
+		limits.messages = min(limits.messages, keep)
+	}
+	return limits
+}
+
 // countOverRetention returns how many of its oldest messages a room must drop, so that new
 // messages of the given count and total size fit its retention setting and the mailbox limits.
 // Edits do not count against these.
 func (st *state) countOverRetention(box *mailbox, r *room, messages, size uint64) int {
-	limit := st.limits.MailboxMessages
-	if keep := uint64(r.settings.RetentionMessages); keep > 0 {
-		limit = min(limit, keep)
-	}
+	limit := st.capacity(r).messages
 	_, bytes := st.sizeWithoutEdits(box, int(box.count()))
 	l := st.editIndexes[box.incarnation]
 	n := l.countOverLimit(box, limit-messages)

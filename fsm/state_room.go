@@ -3,7 +3,6 @@ package fsm
 import (
 	"encoding/binary"
 	"math"
-	"math/bits"
 	"slices"
 	"strings"
 
@@ -19,24 +18,8 @@ type room struct {
 	count    [parley.RoomOwner + 1]int // number of members with each role
 	creator  parley.Incarnation        // the user who created the room; 0 for root
 	created  int64                     // time of creation, in Unix seconds
+	writes   hourlyWrites
 	evicted  hourlyEviction
-}
-
-// hourlyEviction counts how much of a full room's history was dropped in one clock hour to make
-// space for messages from new members. newMemberQuota limits it.
-type hourlyEviction struct {
-	hour     uint64 // the hour that is being counted, in hours since the Unix epoch
-	fraction uint64 // part of the history that was dropped, in units of 1/wholeRoom
-}
-
-// wholeRoom is 1 in the fixed-point fractions that measure parts of a room's history.
-const wholeRoom = 1 << 32
-
-// roomFraction returns n/all as a fixed-point fraction of wholeRoom.
-func roomFraction(n, all uint64) uint64 {
-	high, low := bits.Mul64(n, wholeRoom)
-	part, _ := bits.Div64(high, low, max(all, 1))
-	return part
 }
 
 // set updates a user's membership in memory. The role RoomNobody removes it.

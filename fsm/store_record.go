@@ -48,6 +48,7 @@ const (
 	prefixProfile     = "p"
 	prefixRoom        = "r"
 	prefixLogin       = "u"
+	prefixWrites      = "v"
 	prefixReset       = "w"
 )
 
