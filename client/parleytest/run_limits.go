@@ -26,6 +26,7 @@ func RunLimits(t *testing.T, limits fsm.Limits, newService func(t *testing.T) pa
 			{"Body", checkLimitBody},
 			{"MailboxMessages", checkLimitMailboxMessages},
 			{"MailboxBytes", checkLimitMailboxBytes},
+			{"Flood", checkLimitFlood},
 			{"Users", checkLimitUsers},
 		} {
 			t.Run(check.name, func(t *testing.T) { check.run(newSuite(t, svc), limits) })
@@ -75,6 +76,30 @@ func checkLimitMailboxBytes(s *suite, l fsm.Limits) {
 	s.ok(text(user, body))
 	s.wantLimit(parley.CodeMailboxFull, l.MailboxBytes, text(user, body))
 	s.ok(parley.DeleteUser{Name: user})
+}
+
+func checkLimitFlood(s *suite, l fsm.Limits) {
+	owner, _ := s.create("owner")
+	flooder, _ := s.create("flooder")
+	room := "#" + s.name("room")
+	s.ok(parley.CreateRoom{Name: room, By: owner})
+	first := s.ok(parley.Send{From: owner, To: room, Body: "x"}).Message
+	s.ok(parley.SetRole{Room: room, By: flooder, Role: parley.RoomMember})
+	var last parley.Result
+	for range 2 * l.MailboxMessages {
+		if last = s.do(parley.Send{From: flooder, To: room, Body: "y"}); last.Code != parley.CodeOK {
+			break
+		}
+	}
+	if last.Reason != parley.ReasonRoomRateLimit {
+		s.Errorf("the flood ends with %v, want %s", last.Err(), parley.ReasonRoomRateLimit)
+	}
+	if kept := s.get(parley.History{Of: room, By: owner}).Messages; len(kept) == 0 || kept[0].ID != first {
+		s.Errorf("the flood has evicted the history: %v", kept)
+	}
+	s.ok(parley.DeleteRoom{Name: room, By: owner})
+	s.ok(parley.DeleteUser{Name: owner})
+	s.ok(parley.DeleteUser{Name: flooder})
 }
 
 func checkLimitUsers(s *suite, l fsm.Limits) {
