@@ -20,6 +20,7 @@ const (
 	AttrRe   = "re"   // the ID of the message that this one replies to, edits, reacts to and so on
 	AttrName = "name" // the name that a bot wants shown, next to its room or user
 	AttrTags = "tags" // the tags of an IRC client, for other IRC clients
+	AttrOf   = "of"   // what a redaction deletes: "message" or "reaction"; optional
 
 	// AttrKey deduplicates a webhook's messages: one with the key and the text of a message of the last
 	// 15 seconds is a retry, and is dropped. With AttrAlerts, it identifies the group of the alerts instead.
@@ -80,12 +81,16 @@ const Everybody = "all"
 
 // The kinds of messages.
 const (
-	KindNotice    = "notice"    // sent by a bot; other bots must not reply to it
-	KindAction    = "action"    // what the sender does, as with /me
-	KindReaction  = "reaction"  // the body is an emoji, such as 👍, for the message in AttrRe
-	KindRedaction = "redaction" // deletes the message in AttrRe
+	KindNotice   = "notice"   // sent by a bot; other bots must not reply to it
+	KindAction   = "action"   // what the sender does, as with /me
+	KindReaction = "reaction" // the body is an emoji, such as 👍, for the message in AttrRe
+	// KindRedaction deletes the message in AttrRe. Its body is an optional reason, which is dropped if its
+	// sender may not speak in the room. Redacting a redaction deletes only that reason. It keeps no other
+	// attribute but AttrOf.
+	KindRedaction = "redaction"
 	// KindEdit replaces the text of the sender's message in AttrRe. A message has at most 20 edits.
-	// An edit that changes nothing is ignored. Deleting a message also erases the bodies of its edits.
+	// An edit that changes nothing is ignored. When a message is deleted or no longer retained, its edits
+	// lose their bodies.
 	KindEdit = "edit"
 	// KindConfirm confirms the urgent message in AttrRe. The sender needs a login. The body becomes "confirmed".
 	KindConfirm = "confirm"

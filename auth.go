@@ -300,7 +300,7 @@ type AddToken struct {
 // Result: [CodeOK], [CodeNoSuchToken], [CodePermissionDenied],
 // [CodeUnauthenticated], [CodeNoSuchUser].
 type RevokeToken struct {
-	User string
+	User string // root may leave it empty with a Room, and then acts as a moderator
 	ID   TokenID
 	Room string // only webhooks of this room; a moderator may also revoke those of other users
 }

@@ -98,7 +98,7 @@ func (c *setDisabledCmd) apply(st *state, from origin) reply {
 	}
 	if c.Disabled && !l.disabled {
 		st.abortUrgent("its sender was disabled", func(u *urgentMessage) bool { return u.Sender == c.User })
-		st.announceWebhooksOfDisabled(c.User)
+		st.announceWebhooksLeftBehind(c.User, "disabled")
 	}
 	st.announceUrgentFor(c.User)
 	l.disabled = c.Disabled
@@ -173,11 +173,12 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 // revokeTokenCmd revokes one or all of a user's tokens, or of a room's webhooks.
 type revokeTokenCmd struct{ parley.RevokeToken }
 
-func (c *revokeTokenCmd) check(actor) reply {
+func (c *revokeTokenCmd) check(as actor) reply {
 	if c.Room != "" {
 		if rep := foldRoomName(&c.Room); rep.refused() {
 			return rep
 		}
+		return foldIssuer(&c.User, as)
 	}
 	return foldUserName(&c.User)
 }
@@ -186,7 +187,7 @@ func (c *revokeTokenCmd) check(actor) reply {
 func (c *revokeTokenCmd) selects(t token) bool { return c.ID == 0 || t.hash.ID() == c.ID }
 
 func (c *revokeTokenCmd) apply(st *state, from origin) reply {
-	if st.directory.get(c.User) == nil {
+	if st.directory.get(cmp.Or(c.User, c.Room)) == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	if c.Room != "" {
@@ -219,10 +220,10 @@ func (c *revokeTokenCmd) dropDevices(st *state, as actor) {
 }
 
 // revokeInRoom revokes the selected webhooks that the user has created. A moderator also revokes
-// those of others.
+// those of others, and so does root, which names no user.
 func (c *revokeTokenCmd) revokeInRoom(st *state) reply {
 	r := st.rooms[c.Room]
-	moderates := r != nil && r.members[c.User].role >= parley.RoomModerator
+	moderates := c.User == "" || r != nil && r.members[c.User].role >= parley.RoomModerator
 	found := st.removeWebhooks(c.Room, func(t token) bool {
 		return c.selects(t) && (moderates || st.isCreatedBy(&t, c.User))
 	})

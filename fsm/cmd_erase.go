@@ -44,10 +44,26 @@ func (f *FSM) FindErasure(user string, from parley.MessageID) (e Erasure, err er
 	if rep.refused() {
 		return e, rep.result().Err()
 	}
-	err = f.query(func(*state) {}, func(tx *bbolt.Tx) (parley.Result, error) {
+	err = f.query(func(st *state) {
+		if from == 0 {
+			e.addEvictedUrgent(st, key)
+		}
+	}, func(tx *bbolt.Tx) (parley.Result, error) {
 		return parley.Result{}, e.scan(tx.Bucket(bucketMail.name).Cursor(), key, uint64(from))
 	}).Err()
 	return e, err
+}
+
+// addEvictedUrgent adds the user's open urgent messages that no mailbox has any more. The state still has
+// the beginning of their texts, for the reminders.
+func (e *Erasure) addEvictedUrgent(st *state, user string) {
+	for _, u := range st.urgent {
+		if u.Sender == user && !st.isStored(u) {
+			e.Copies = append(e.Copies, StoredCopy{Position: uint64(u.ID)})
+			e.Messages++
+			e.Bytes += len(u.Excerpt)
+		}
+	}
 }
 
 // scan reads stored messages in log order and adds those of the user, until the batch is full or

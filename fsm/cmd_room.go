@@ -252,8 +252,8 @@ func (c *setRoleCmd) apply(st *state, from origin) reply {
 	}
 	user := cmp.Or(c.User, c.By)
 	rep := c.changeRole(st, from, r, user)
-	if !rep.refused() && user != c.By {
-		st.syncWebhooksWithRole(c.Room, user, c.Role)
+	if !rep.refused() && user != c.By && c.Role <= parley.RoomBanned { // a kick or a ban
+		st.removeWebhooks(c.Room, func(t token) bool { return st.isCreatedBy(&t, user) })
 	}
 	if !rep.refused() && c.Role == parley.RoomBanned {
 		st.abortUrgent("its sender was banned", func(u *urgentMessage) bool { return u.To == c.Room && u.Sender == user })

@@ -137,7 +137,11 @@ func (st *state) admitToRoom(send *sendCmd, r *room) reply {
 	if u != nil && st.audienceOf(u).includes(send.sender()) {
 		return reply{}
 	}
-	return r.checkCanSend(st.senderMembership(r, send), send.isRedaction() || u != nil)
+	sender := st.senderMembership(r, send)
+	if send.isRedaction() && r.checkCanSend(sender, false).refused() {
+		send.setBody("") // or the reason would bypass moderation
+	}
+	return r.checkCanSend(sender, send.isRedaction() || u != nil)
 }
 
 // planSpace checks a message against the size limit, the limits of its mailbox and the cluster-wide

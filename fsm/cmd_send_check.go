@@ -32,6 +32,9 @@ func checkSend(c parley.Send, as *parley.Actor, file *ReplicatedFile) (checked c
 		})
 		c.Body = stopBodies[kind]
 	}
+	if c.Attributes.Kind() == parley.KindRedaction {
+		c.Attributes = redactionAttributes(c.Attributes)
+	}
 	fromWebhook := as != nil && isRoom(as.User)
 	if c.Attributes.Get(parley.AttrAlerts) != "" && (!fromWebhook || c.Attributes.Kind() != parley.KindNotice) {
 		c.Attributes = c.Attributes.With(map[string]string{parley.AttrAlerts: ""})

@@ -16,10 +16,21 @@ type redaction struct {
 // isRedaction reports whether a message deletes the text of an earlier one for all readers.
 func (send *sendCmd) isRedaction() bool { return send.attributes().Kind() == parley.KindRedaction }
 
+// redactionAttributes returns the attributes that a redaction keeps. They have no free text, because they
+// outlast an erasure, and get into a moderated room.
+func redactionAttributes(a parley.Attributes) parley.Attributes {
+	kept := map[string]string{parley.AttrKind: parley.KindRedaction, parley.AttrRe: a.Get(parley.AttrRe)}
+	if of := a.Get(parley.AttrOf); of == "message" || of == "reaction" {
+		kept[parley.AttrOf] = of
+	}
+	return parley.MakeAttributes(kept)
+}
+
 // findTarget returns the earlier message that an edit, a redaction or a confirmation refers to. It
 // searches the room, or the sender's own DM history. pos is 0 if the message is not there, or cannot
-// be a target: redacting redactions would let clients write without end to a full disk, and
-// confirmations and notices of the cluster must stay because other people rely on them.
+// be a target. An edit is redacted only with its message. Confirmations and notices of the cluster must
+// stay, because other people rely on them. A redaction can lose only its reason, or clients could write
+// without end to a full disk.
 func (st *state) findTarget(send *sendCmd) (box *mailbox, pos uint64, m parley.Message) {
 	id, _ := parley.ParseMessageID(send.attributes().Get(parley.AttrRe))
 	if send.as.isWebhook() {
@@ -40,13 +51,10 @@ func (st *state) findTarget(send *sendCmd) (box *mailbox, pos uint64, m parley.M
 		return nil, 0, m
 	}
 	switch m.Attributes.Kind() {
-	case parley.KindRedacted, parley.KindRedaction, parley.KindConfirm, parley.KindCancel:
+	case parley.KindRedacted, parley.KindEdit, parley.KindConfirm, parley.KindCancel:
 		return nil, 0, m
-	case parley.KindEdit:
-		// An edit is normally redacted along with its original message. It can be redacted by
-		// itself only after the original has been evicted.
-		alreadyRedacted := m.Body == ""
-		if !send.isRedaction() || alreadyRedacted || st.directory.countUpTo(box, st.loadMessage(pos, nil).editOf) > 0 {
+	case parley.KindRedaction:
+		if !send.isRedaction() || m.Body == "" {
 			return nil, 0, m
 		}
 	}
@@ -88,12 +96,7 @@ func (st *state) redact(send *sendCmd, deletion redaction) {
 	sender, id := send.sender(), deletion.pos
 	edits := st.editIndexes[st.mailboxOf(sender, send.to).incarnation].editsOf(id)
 	versions := append([]editRef{{pos: id}}, edits...)
-	mailboxes := [...]string{
-		0:            send.to,
-		copyReceived: dmName(send.to, sender),
-		copySent:     dmName(sender, send.to),
-	}
-	for offset, name := range mailboxes {
+	for offset, name := range mailboxesOfCopies(sender, send.to) {
 		for _, v := range versions {
 			pos := v.pos&^copyMask | uint64(offset)
 			if box := st.directory.get(name); box != nil && st.directory.has(box, pos) {
@@ -114,6 +117,7 @@ func (st *state) redactAt(in parley.Incarnation, pos uint64, by string) {
 	if u := st.openUrgentMessage(parley.MessageID(pos &^ copyMask)); u != nil {
 		st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentCanceled, By: cmp.Or(by, u.From)})
 	}
+	st.redactReport(parley.MessageID(pos &^ copyMask))
 	st.detachFile(pos)
 	if st.redacted[pos] == nil {
 		r := &redaction{pos, by}

@@ -112,7 +112,9 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	st.events = append(st.events, Event{Kind: EventDeleted, Key: c.Name, Incarnation: box.incarnation})
-	if from.as.kind != asRoot { // otherwise one person could leave any number of webhooks behind
+	if from.as.kind == asRoot {
+		st.announceWebhooksLeftBehind(c.Name, "deleted")
+	} else { // or one person could leave any number of webhooks behind
 		st.revokeWebhooks(st.copyTokens(c.Name))
 	}
 	st.abortUrgent("its sender was deleted", func(u *urgentMessage) bool { return u.Sender == c.Name })

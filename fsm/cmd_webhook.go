@@ -124,34 +124,31 @@ func (st *state) isCreatedBy(t *token, user string) bool {
 	return t.creator == user && (box == nil || t.member.since > uint64(box.incarnation))
 }
 
-// syncWebhooksWithRole updates a user's webhooks in a room after somebody else has changed the
-// user's role there. A kick or a ban revokes them, and a promotion or demotion applies to them, too.
+// syncWebhooksWithRole gives a member's webhooks in a room the role that the member has now.
 func (st *state) syncWebhooksWithRole(room, user string, role parley.RoomRole) {
-	createdByUser := func(t token) bool { return st.isCreatedBy(&t, user) }
+	isOutdated := func(t token) bool { return t.member.role != role && st.isCreatedBy(&t, user) }
 	webhooks := st.copyTokens(room)
-	switch {
-	case role <= parley.RoomBanned:
-		st.removeWebhooks(room, createdByUser)
-	case role >= parley.RoomMember && slices.ContainsFunc(webhooks, createdByUser):
-		for i := range webhooks {
-			if createdByUser(webhooks[i]) {
-				webhooks[i].member.role = role
-			}
-		}
-		st.putWebhooks(room, webhooks)
+	if !slices.ContainsFunc(webhooks, isOutdated) {
+		return
 	}
+	for i := range webhooks {
+		if isOutdated(webhooks[i]) {
+			webhooks[i].member.role = role
+		}
+	}
+	st.putWebhooks(room, webhooks)
 }
 
-// announceWebhooksOfDisabled tells each room that has webhooks of a user who is being disabled. They go on
-// working, so that no alert is lost, but somebody else should take them over.
-func (st *state) announceWebhooksOfDisabled(user string) {
+// announceWebhooksLeftBehind tells each room that has webhooks of a user who is being disabled or deleted, as
+// what says. They go on working, so that no alert is lost, but somebody else should take them over.
+func (st *state) announceWebhooksLeftBehind(user, what string) {
 	var rooms []string
 	for _, t := range st.copyTokens(user) {
 		if t.isWebhook() && !expired(t.expires, st.now) && !slices.Contains(rooms, t.room) {
 			rooms = append(rooms, t.room)
 		}
 	}
-	text := st.displayName(user, user) + " was disabled. The webhooks that this user has created for this room still work. " +
+	text := st.displayName(user, user) + " was " + what + ". The webhooks that this user has created for this room still work. " +
 		"A moderator can replace and revoke them."
 	for _, room := range rooms {
 		st.postNotice(notice{to: room, text: text})

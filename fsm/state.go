@@ -264,10 +264,15 @@ func (st *state) removeOldest(box *mailbox, n int) {
 // removeMessages deletes the n oldest messages of a mailbox, with their files and index entries.
 // end is the end offset of the last of them. The caller updates the mailbox's metadata.
 func (st *state) removeMessages(box *mailbox, n int, end uint64) {
+	st.redactOrphanedEdits(box, n)
+	hasReports := len(st.endedUrgent) > 0 && st.directory.isRoom(box)
 	for i := range n {
 		pos := st.directory.position(box, i)
 		delete(st.redacted, pos)
 		st.detachFile(pos)
+		if hasReports {
+			st.redactReport(parley.MessageID(pos))
+		}
 		if pos >= st.active.from {
 			st.active.mail.remove(pos)
 		} else {

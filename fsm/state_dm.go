@@ -39,6 +39,12 @@ const (
 	copyMask     = 3 // the bits of a position that tell the copies of a direct message apart
 )
 
+// mailboxesOfCopies returns the names of the mailboxes that can have a copy of a message, by the offset of
+// that copy. A message to a room has only the first.
+func mailboxesOfCopies(sender, to string) [3]string {
+	return [...]string{0: to, copyReceived: dmName(to, sender), copySent: dmName(sender, to)}
+}
+
 // dmIndex lists the DM histories of all users.
 type dmIndex struct {
 	dmPeers map[string][]string // for each user, the folded names of the peers
@@ -50,7 +56,8 @@ type dmIndex struct {
 func (st *state) storeDMCopies(send *sendCmd, to *mailbox) {
 	from := send.sender()
 	sender := st.directory.get(from)
-	if st.limits.DMHistory == NoDMHistory || from == "" || sender == nil {
+	isOff := st.limits.DMHistory == NoDMHistory && send.editOf == 0 // an edit goes where its message still is
+	if isOff || from == "" || sender == nil {
 		return
 	}
 	_, recipient := st.directory.names(to)
@@ -78,7 +85,7 @@ func (st *state) storeDMCopy(send *sendCmd, user, other, displayName string, pos
 	}
 	excess, _ := st.spaceToFree(send, true, meta, send.size())
 	if send.editOf != 0 { // the space for an edit was checked before it was accepted
-		if box == nil {
+		if box == nil || !st.directory.has(box, send.editOf|pos&copyMask) {
 			return nil
 		}
 		return new(st.appendMessage(box, pos, send))

@@ -50,6 +50,21 @@ func (all editIndexes) add(pos uint64, h *messageHeader, size uint64) (edits uin
 	return edits
 }
 
+// redactOrphanedEdits redacts the later edits of a mailbox's n oldest messages, which it is about to remove.
+// They cannot be removed as well, because a mailbox has no gaps.
+func (st *state) redactOrphanedEdits(box *mailbox, n int) {
+	l, ok := st.editIndexes[box.incarnation]
+	if !ok || n == 0 {
+		return
+	}
+	last := st.directory.position(box, n-1)
+	for _, edit := range l.byOriginal[:l.countEditsUpTo(last)] {
+		if edit.pos > last {
+			st.redactAt(box.incarnation, edit.pos, "")
+		}
+	}
+}
+
 // trimEditIndex updates the edit index before a mailbox removes its n oldest messages.
 func (st *state) trimEditIndex(box *mailbox, n int) {
 	l, ok := st.editIndexes[box.incarnation]

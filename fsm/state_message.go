@@ -84,15 +84,19 @@ func (h *messageHeader) append(dst []byte) []byte {
 }
 
 // appendRedacted appends an encoded message as it is after a redaction: its attributes and body are
-// zeroed. The sender's name and the size of the text stay.
+// zeroed. The sender's name and the size of the text stay, and so do the attributes of a redaction.
 func appendRedacted(dst, payload []byte, r *redaction) []byte {
 	h, text, ok := readHeader(payload)
 	if !ok {
 		return append(dst, payload...)
 	}
 	h.applyRedaction(r)
-	dst = append(h.append(dst), text[:h.senderLen]...)
-	return append(dst, make([]byte, len(text)-int(h.senderLen))...)
+	kept := int(h.senderLen)
+	if parley.Attributes(text[kept:][:h.attrLen]).Kind() == parley.KindRedaction {
+		kept += int(h.attrLen)
+	}
+	dst = append(h.append(dst), text[:kept]...)
+	return append(dst, make([]byte, len(text)-kept)...)
 }
 
 // message is a stored message: its header and its text.
@@ -153,7 +157,12 @@ func (m *message) public(pos uint64) parley.Message {
 		From:   m.text[:m.senderLen],
 		Time:   time.Unix(0, m.time).UTC(),
 	}
+	rest := m.text[m.senderLen:]
+	attrs := parley.Attributes(rest[:m.attrLen])
 	switch {
+	case m.redacted && attrs.Kind() == parley.KindRedaction: // readers must still learn what it has deleted
+		msg.Attributes = attrs
+		return msg
 	case m.redacted && m.editOf != 0: // stays an edit, so clients do not show it as another deleted message
 		msg.Attributes = parley.MakeAttributes(map[string]string{
 			parley.AttrKind:      parley.KindEdit,
@@ -168,7 +177,6 @@ func (m *message) public(pos uint64) parley.Message {
 		})
 		return msg
 	}
-	rest := m.text[m.senderLen:]
-	msg.Attributes, msg.Body = parley.Attributes(rest[:m.attrLen]), rest[m.attrLen:]
+	msg.Attributes, msg.Body = attrs, rest[m.attrLen:]
 	return msg
 }

@@ -73,8 +73,10 @@ func (r *room) retention() int64 {
 }
 
 // RoomsPastRetention returns the folded names of up to max rooms whose oldest message has outlived
-// the room's retention period.
+// the room's retention period. It goes by [Config.Now], because the state's time stands still while the
+// cluster is idle.
 func (f *FSM) RoomsPastRetention(max int) (names []string) {
+	now := f.cfg.Now().UnixNano()
 	type oldest struct {
 		name   string
 		cutoff int64 // messages from before this time have expired
@@ -84,7 +86,7 @@ func (f *FSM) RoomsPastRetention(max int) (names []string) {
 	answer := f.query(func(st *state) {
 		for name, r := range st.rooms {
 			if box := st.directory.get(name); r.settings.RetentionDays > 0 && box.count() > 0 {
-				o := oldest{name: name, cutoff: st.now - r.retention(), page: page{limit: 1}}
+				o := oldest{name: name, cutoff: now - r.retention(), page: page{limit: 1}}
 				o.page.add(st, box, 0, 1, "")
 				o.page.copyRecent(st)
 				rooms = append(rooms, o)

@@ -76,6 +76,9 @@ func (st *state) changeMember(name, user string, m member, e *parley.Event) {
 	st.tellMembers(name, user, e)
 	st.announceUrgentIn(name, user)
 	st.putMember(name, r, user, m)
+	if m.role >= parley.RoomMember {
+		st.syncWebhooksWithRole(name, user, m.role)
+	}
 	if user == r.onCall && m.role < parley.RoomMember {
 		st.clearOnCall(name, r)
 	}

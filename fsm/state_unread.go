@@ -259,12 +259,6 @@ func (h histories) trimUnread(box *mailbox, n int) {
 		delete(h.unread, box.incarnation)
 		return
 	}
-	// Edits outlive their original, but no history shows them any more.
-	edits := h.edits[box.incarnation]
-	lastID := h.directory.position(box, n-1)
-	for _, edit := range edits.byOriginal[:edits.countEditsUpTo(lastID)] {
-		x.addFlags(h.directory.countUpTo(box, edit.pos)-1, summaryGone)
-	}
 	x.summaries.drop(n)
 	x.summaries.shrink()
 	x.mentions.drop(x.mentionsAmongFirst(box, n))

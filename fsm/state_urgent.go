@@ -116,12 +116,42 @@ func (n *notifications) urgentRecord(key, payload string) bool {
 
 // putUrgent stores a new or changed urgent message, and tells its readers.
 func (st *state) putUrgent(u *urgentMessage) {
+	st.storeUrgent(u)
+	st.announceUrgent(u)
+}
+
+func (st *state) storeUrgent(u *urgentMessage) {
 	payload, err := codec.Marshal(u)
 	if err != nil {
 		panic(fmt.Sprintf("urgentMessage has a field that CBOR cannot encode: %v", err))
 	}
 	st.setRecord(urgentKey(u.ID), string(payload))
-	st.announceUrgent(u)
+}
+
+// isStored reports whether any mailbox still has an urgent message.
+func (st *state) isStored(u *urgentMessage) bool {
+	for offset, name := range mailboxesOfCopies(u.Sender, u.To) {
+		if box := st.directory.get(name); box != nil && st.directory.has(box, uint64(u.ID)|uint64(offset)) {
+			return true
+		}
+	}
+	return false
+}
+
+// redactReport deletes what the report of an urgent message that has ended has taken from its text, because
+// that message is redacted or removed. It does nothing for other messages.
+func (st *state) redactReport(id parley.MessageID) {
+	i, found := searchUrgent(st.endedUrgent, id)
+	if !found {
+		return
+	}
+	u := st.endedUrgent[i]
+	u.Named = nil
+	u.Attributes = u.Attributes.With(map[string]string{parley.AttrName: ""})
+	u.Final.Recipients = slices.DeleteFunc(u.Final.Recipients, func(r parley.Recipient) bool {
+		return r.Status == parley.RecipientNotMember // it can be any word after an @
+	})
+	st.storeUrgent(u)
 }
 
 // putReach records that an open urgent message has reached a user.
@@ -160,6 +190,9 @@ func (st *state) endUrgent(id parley.MessageID, outcome parley.Outcome) {
 
 	i, _ = searchUrgent(st.endedUrgent, id)
 	st.endedUrgent = slices.Insert(st.endedUrgent, i, u)
+	if !st.isStored(u) {
+		st.redactReport(id)
+	}
 	if len(st.endedUrgent) > maxFinalReports {
 		st.setRecord(urgentKey(st.endedUrgent[0].ID), "")
 		st.endedUrgent = slices.Delete(st.endedUrgent, 0, 1)

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/transport"
 )
 
@@ -40,17 +42,25 @@ func (v *server) userActions() map[string]adminAction {
 		},
 		"token-list": func(ctx context.Context, a AdminArgs) (any, error) {
 			tokens, err := v.tokens(ctx, a.User, false)
-			return AdminTokens{User: a.User, Tokens: tokens}, err
+			return AdminTokens{User: a.User, Tokens: tokens}, hintAtRoom(err, a.User)
 		},
 		"token-revoke": func(ctx context.Context, a AdminArgs) (any, error) {
 			id, err := parley.ParseTokenID(a.ID)
+			revoke := parley.RevokeToken{User: a.User, ID: id}
+			if name.IsRoom(a.User) {
+				revoke = parley.RevokeToken{Room: a.User, ID: id}
+			}
 			if err == nil {
-				err = run(ctx, parley.RevokeToken{User: a.User, ID: id})
+				err = hintAtRoom(run(ctx, revoke), a.User)
 			}
 			return map[string]string{"revoked": a.ID}, err
 		},
 		"user-delete": func(ctx context.Context, a AdminArgs) (any, error) {
-			return map[string]string{"user": a.User}, run(ctx, parley.DeleteUser{Name: a.User})
+			webhooks, err := v.tokens(ctx, a.User, true)
+			if err == nil {
+				err = run(ctx, parley.DeleteUser{Name: a.User})
+			}
+			return AdminTokens{User: a.User, Tokens: webhooks}, err
 		},
 		"user-erase": func(ctx context.Context, a AdminArgs) (any, error) {
 			e, err := v.node.Erase(ctx, a.User, a.From)
@@ -139,8 +149,8 @@ type AdminUsers struct {
 	Next  string      `json:"next,omitempty"` // AdminArgs.After for the next page; "" on the last one
 }
 
-// AdminTokens is the result of the actions "token-list" and "user-disable". The latter lists only
-// the user's webhooks.
+// AdminTokens is the result of the actions "token-list", "user-disable" and "user-delete". The last two
+// list only the user's webhooks.
 type AdminTokens struct {
 	User    string       `json:"user"`
 	Tokens  []AdminToken `json:"tokens"`
@@ -181,6 +191,14 @@ func (v *server) tokens(ctx context.Context, user string, onlyWebhooks bool) ([]
 		r.Tokens = slices.DeleteFunc(r.Tokens, func(t parley.Token) bool { return !t.IsWebhook() })
 	}
 	return DescribeTokens(r.Tokens), err
+}
+
+// hintAtRoom adds to the error about an unknown user where the webhooks of a deleted one are.
+func hintAtRoom(err error, user string) error {
+	if parley.CodeOf(err) != parley.CodeNoSuchUser || name.IsRoom(user) {
+		return err
+	}
+	return fmt.Errorf("%w; for the webhooks of a deleted user, give their room instead", err)
 }
 
 // disable disables a user and returns the user's webhooks, which stay valid unless a.RevokeWebhooks

@@ -28,9 +28,9 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			},
 		},
 		&cobra.Command{
-			Use:   "tokens USER",
-			Short: "List a user's tokens",
-			Args:  cli.ExactArgs("the user's name"),
+			Use:   "tokens USER|ROOM",
+			Short: "List a user's tokens, or a room's webhooks",
+			Args:  cli.ExactArgs("the user's or the room's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				return runAction(cmd, r, "token-list", server.AdminArgs{User: args[0]}, func(t server.AdminTokens) error {
 					return cli.PrintTokens(r.Stdout, t.Tokens)
@@ -38,9 +38,9 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			},
 		},
 		&cobra.Command{
-			Use:   "revoke USER TOKEN",
+			Use:   "revoke USER|ROOM TOKEN",
 			Short: "Revoke a token, by the id that 'parley admin tokens' shows",
-			Args:  cli.ExactArgs("the user's name", "the token's id"),
+			Args:  cli.ExactArgs("the user's or the room's name", "the token's id"),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				return runRestriction(cmd, r, "token-revoke", server.AdminArgs{User: args[0], ID: args[1]}, r.printValue("revoked %s"))
 			},
@@ -206,7 +206,10 @@ func (r *adminCmd) deleteCmd() *cobra.Command {
 		Short: "Delete users and their mail",
 		Long: `Delete deletes a user and its mail. With --pattern, it says how many users match, and
 deletes them only with --yes. The pattern can match any part of a name: ^bot matches
-all names that begin with bot.`,
+all names that begin with bot.
+
+Webhooks that a user has created keep working, and their rooms get a notice.
+'parley admin tokens ROOM' lists them, and 'parley admin revoke ROOM ID' revokes one.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			switch byPattern := cmd.Flags().Changed("pattern"); {
 			case byPattern && len(args) > 0:
@@ -220,7 +223,7 @@ all names that begin with bot.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return runRestriction(cmd, r, "user-delete", server.AdminArgs{User: args[0]}, r.printValue("deleted %s"))
+				return runRestriction(cmd, r, "user-delete", server.AdminArgs{User: args[0]}, r.printDeleted)
 			}
 			return r.ReportJSON(r.json, r.deleteMatching(cmd.Context(), pattern, yes))
 		},
@@ -228,6 +231,14 @@ all names that begin with bot.`,
 	cmd.Flags().StringVar(&pattern, "pattern", "", "all users that match this regular `expression` (RE2)")
 	cmd.Flags().BoolVar(&yes, "yes", false, "delete the users that match --pattern")
 	return cmd
+}
+
+func (r *adminCmd) printDeleted(t server.AdminTokens) error {
+	fmt.Fprintf(r.Stdout, "deleted %s\n", cli.Escape(t.User))
+	if len(t.Tokens) > 0 {
+		fmt.Fprintln(r.Stdout, "webhooks that are still valid; revoke each with 'parley admin revoke ROOM ID':")
+	}
+	return cli.PrintTokens(r.Stdout, t.Tokens)
 }
 
 // deleteMatching counts the users that match a pattern, and deletes them if yes is set.

@@ -107,6 +107,13 @@ test('a deleted message says who deleted it', () => {
   equal(summaryOf(amended(message(1), annotation(2, 'redaction', 1))), 'Deleted by Jonas');
 });
 
+test('neither an emptied edit nor the deletion of a reason changes what is shown', () => {
+  const text = message(1);
+  ok(amended(text, annotation(2, 'edit', 1, { body: '' })) === text);
+  const deletion = annotation(3, 'redaction', 1);
+  ok(amended(deletion, annotation(4, 'redaction', 3)) === deletion);
+});
+
 test('an edit replaces the mentions and the state of an alert, and an older edit changes nothing', () => {
   const firing = message(1, { attributes: { alert: 'firing', mentions: 'Mara', name: 'Grafana' } });
   const resolved = amended(firing, annotation(3, 'edit', 1, { attributes: { alert: 'resolved' } }));

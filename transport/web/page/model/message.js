@@ -92,12 +92,13 @@ export const isAmendment = ({ kind }) => kind === 'edit' || kind === 'redaction'
  * @returns {Message}
  */
 export function amended(message, change) {
-  if (message.kind === 'redacted') return message;
+  if (message.kind === 'redacted' || message.kind === 'redaction') return message;
   if (change.kind === 'redaction') {
     /** @type {Attributes} */
     const attributes = change.from === message.from ? {} : { 'deleted-by': change.from ?? '' };
     return { ...message, kind: 'redacted', body: '', attributes };
   }
+  if (!change.body) return message; // the cluster no longer has the message, and has emptied its edits
   if ((message.attributes?.edited ?? '') >= change.id) return message;
   /** @type {Attributes} */
   const attributes = { ...message.attributes, edited: change.id };
