@@ -14,7 +14,7 @@ import (
 
 // FuzzClient applies arbitrary client requests to two nodes, one of which keeps restarting. Both
 // must be able to decode every entry, and must reach the same state. Otherwise a single client
-// could stop the whole cluster for good.
+// could stop the whole cluster for good. Among the requests is a [chat], whose invariants must hold.
 func FuzzClient(f *testing.F) {
 	f.Add([]byte("\x02\x05\x00\x01"), "Ⱥ"+strings.Repeat("x", 61)) // a name that gets longer when it is folded to lower case
 	random := rand.New(rand.NewPCG(1, 2))
@@ -28,27 +28,33 @@ func FuzzClient(f *testing.F) {
 	f.Fuzz(func(t *testing.T, choices []byte, text string) {
 		steady, restarting := newScript(t), newScript(t)
 		c := &clients{b: choices, text: text, state: steady.f}
-		for now := epoch; len(c.b) > 0; now = now.Add(time.Hour) {
+		c.chat = newChat(c, steady, restarting)
+		for len(c.b) > 0 {
+			steady.l.now = steady.l.now.Add(choose(c, 0, time.Minute, time.Hour, 25*time.Hour))
 			switch c.roll(16) {
 			case 0:
 				restarting.line("restart")
 			case 1:
 				restarting.line("checkpoint")
+			case 2:
+				c.chat.checkTextsAreGone()
 			}
 			steady.l.index++
-			entry := &raft.Log{Index: steady.l.index, Term: 1, Type: raft.LogCommand, Data: c.batch().Encode(now)}
+			entry := &raft.Log{Index: steady.l.index, Term: 1, Type: raft.LogCommand, Data: c.batch().Encode(steady.l.now)}
 			one, ok := resultsOf(steady.f.Apply(entry))
 			other, _ := resultsOf(restarting.f.Apply(entry))
 			if !ok {
 				t.Fatal(steady.f.Err())
 			}
 			sameAnswer(t, one, other)
+			c.chat.checkEntry(one)
 			for _, r := range one {
 				if r.Message != 0 {
 					c.sent = append(c.sent, r.Message)
 				}
 			}
 		}
+		c.chat.checkTextsAreGone()
 		for _, name := range c.names() {
 			for _, s := range []func(*FSM) parley.Result{
 				func(f *FSM) parley.Result { return f.Watched(name, 0, 0, 0, nil) },
@@ -57,6 +63,9 @@ func FuzzClient(f *testing.F) {
 				func(f *FSM) parley.Result {
 					r := f.showRoom(parley.ShowRoom{Name: name, All: true})
 					r.LastEvent = 0 // a restart forgets the events
+					if r.Room != nil {
+						r.Room.Removed = nil
+					}
 					return r
 				},
 				func(f *FSM) parley.Result { return f.history(parley.History{Of: name, By: "ann"}) },
@@ -96,6 +105,7 @@ type clients struct {
 	text  string
 	state *FSM
 	sent  []parley.MessageID
+	chat  *chat
 }
 
 func (c *clients) roll(n int) int {
@@ -134,6 +144,10 @@ func (c *clients) id() parley.MessageID {
 func (c *clients) batch() *Batch {
 	var b Batch
 	for range 1 + c.roll(6) {
+		if c.roll(2) == 1 {
+			c.chat.addCommand(&b)
+			continue
+		}
 		r := parley.Request{Command: c.command()}
 		if c.roll(4) == 1 {
 			applied := c.state.Applied()
@@ -173,6 +187,10 @@ func (c *clients) batch() *Batch {
 		for _, name := range c.state.RoomsPastRetention(3) {
 			b.AddApplyRetention(name)
 		}
+	case 9, 10:
+		c.chat.addErasure(&b)
+	case 11:
+		b.AddProgress(NotificationProgress{Urgent: UrgentProgress{Expire: true}})
 	}
 	return &b
 }
@@ -184,6 +202,7 @@ func (c *clients) command() parley.Command {
 		Topic:             choose(c, "", c.text, strings.Repeat("t", 390)),
 		InviteOnly:        c.roll(4) == 1,
 		Hidden:            c.roll(4) == 1,
+		Moderated:         c.roll(4) == 1,
 		RetentionMessages: uint32(c.number()),
 		RetentionDays:     uint32(c.number()),
 	}
@@ -242,7 +261,7 @@ func (c *clients) command() parley.Command {
 		return parley.Refuse{Code: parley.Code(c.number())}
 	case 21, 22:
 		values := map[string]string{
-			parley.AttrKind: choose(c, parley.KindRedaction, parley.KindReaction, c.text),
+			parley.AttrKind: choose(c, parley.KindRedaction, parley.KindReaction, parley.KindEdit, parley.KindConfirm, c.text),
 			parley.AttrRe:   c.id().String(),
 		}
 		return parley.Send{From: c.name(), To: c.name(), Body: choose(c, "", c.body()), Attributes: parley.MakeAttributes(values)}
