@@ -278,6 +278,7 @@ func TestCleanName(t *testing.T) {
 		".gitlab-ci.yml": ".gitlab-ci.yml", ".": "file", " . ": "file", "\u200d": "file", "a\u00a0\u2003 .exe": "a .exe",
 		"Screenshot at 9.41\u202fAM.png": "Screenshot at 9.41\u202fAM.png", "نامه\u200cها.txt": "نامه\u200cها.txt",
 		"a\nkind=redacted": "akind=redacted", "a\u202egnp.exe": "agnp.exe", "a.png      .exe": "a.png .exe", "a\xff": "a\ufffd",
+		"a.png \u200d \u200c \ufe0f .exe": "a.png .exe", "a.png\u2800\u3164\u2800.exe": "a.png .exe",
 		strings.Repeat("ä", 200) + ".exe": strings.Repeat("ä", 88) + "…" + strings.Repeat("ä", 8) + ".exe",
 	} {
 		if got := cleanName(name); got != want {

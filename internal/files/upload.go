@@ -388,8 +388,11 @@ func isAVIF(start []byte) bool {
 // maxName is the maximum size of a file's name in bytes.
 const maxName = 200
 
-// spaces matches a run of spaces, which could push an extension out of sight.
-var spaces = regexp.MustCompile(`\pZ{2,}`)
+// spaces matches a run of spaces, which could push an extension out of sight. Blank letters count as
+// spaces, and so do joiners and marks after one.
+var spaces = regexp.MustCompile(`[` + blanks + `][` + blanks + `\x{200c}\x{200d}\p{Mn}]+`)
+
+const blanks = `\pZ\x{115f}\x{1160}\x{2800}\x{3164}\x{ffa0}` // with Hangul's fillers, and the empty cell of Braille
 
 // cleanName returns a name that is safe to show: it has no directory, and cannot disguise its
 // extension. An ordinary name stays as it is, also if it begins with a dot or a dash. So whoever
