@@ -51,7 +51,7 @@ func (p *postRequest) bot(method string) (answer map[string]any, err error) {
 		return nil, refusal(parley.CodeUnsupported, "", "there is no method %.80q: use one of %s",
 			method, strings.Join(slices.Sorted(maps.Keys(botMethods)), ", "))
 	}
-	if _, token, _ := strings.Cut(p.r.Header.Get("Authorization"), " "); token != "" {
+	if token := headerToken(p.r); token != "" {
 		if err = p.login(token); err == nil {
 			err = p.read(maxPost)
 		}
@@ -62,6 +62,12 @@ func (p *postRequest) bot(method string) (answer map[string]any, err error) {
 		return nil, err
 	}
 	return call(p)
+}
+
+// headerToken returns the token in the header Authorization, or "".
+func headerToken(r *http.Request) string {
+	_, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	return token
 }
 
 // channel returns the channel as the bot knows it.

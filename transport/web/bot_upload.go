@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"crypto/rand"
 	"io"
 	"mime"
@@ -42,9 +43,13 @@ func (g *Gateway) originOf(r *http.Request) string {
 
 // serveBotUpload receives a file at a URL from getUploadURL.
 func (g *Gateway) serveBotUpload(w http.ResponseWriter, r *http.Request) {
-	if token := r.URL.Query().Get("token"); token != "" {
-		r.Header.Set("Authorization", "Bearer "+token)
+	// Only a token counts, never a password: see needsToken.
+	token := cmp.Or(r.URL.Query().Get("token"), headerToken(r))
+	if token == "" {
+		g.refuse(w, toError(errNoToken))
+		return
 	}
+	r.Header.Set("Authorization", "Bearer "+token)
 	g.withFiles(uploadMemory, g.uploadForBot)(w, r)
 }
 

@@ -111,12 +111,14 @@ func (p *postRequest) address() string { return rpc.SourceOf(p.r.Context()).Quot
 
 func (p *postRequest) release() { p.g.cfg.Memory.Release(p.address(), p.held) }
 
+var errNoToken = refusal(parley.CodeUnauthenticated, parley.ReasonLoginRequired,
+	"the token is missing: send the header Authorization: Bearer TOKEN")
+
 // login checks a token.
 func (p *postRequest) login(token string) (err error) {
 	p.token = token
 	if token == "" {
-		return refusal(parley.CodeUnauthenticated, parley.ReasonLoginRequired,
-			"the token is missing: send the header Authorization: Bearer TOKEN")
+		return errNoToken
 	}
 	if p.svc, p.id, err = p.g.login(p.r, parley.Credentials{Token: parley.Secret(token)}); err != nil {
 		return rpc.StatusOf(err)
