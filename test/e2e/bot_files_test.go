@@ -76,4 +76,10 @@ func testFilesOfBots(t *testing.T, nodes []*local.Node, reader *client.Client, h
 	wantNewest("", "panel.png", image)
 	at(0, "").Want(200, "ok", "/hooks/"+hook, `{"message":"failed","attachments":[{"filename":"job.log","base64":"ZXhpdCAy"}]}`)
 	wantNewest("", "job.log", "exit 2")
+
+	// ntfy's attachment, and an image in a field that could hold text.
+	at(0, "").Want(200, "ok", "/hooks/"+hook+"?message=Slow&filename=ntfy.png", image)
+	wantNewest("", "ntfy.png", image)
+	at(0, "").Want(200, "ok", "/hooks/"+hook, part(`name=attachments; filename=a.png`, image)+"--b--\r\n", "Content-Type", formType)
+	wantNewest("", "a.png", image)
 }

@@ -59,6 +59,7 @@ func TestNoTextIsDropped(t *testing.T) {
 		"text=R&D needle", "text=a&text=needle", "text=a&note=needle", "host=db1&needle=1", "channel=needle is down",
 		"needle: see https://a.example/?a=1&title=x", `needle in payload={"text":"a"}`, "payload=needle", `text=needle&payload={"title":"a"}`,
 		"{needle} is down", `{"text":"say "needle""}`, `[{"text":"needle"}]`, "<Message>needle</Message>",
+		"text=see https://a.example/?a=1&channel=2 needle", `{"text":"a","markdown":"needle"}`, `{"title":"a","short":"a needle"}`,
 		strings.Repeat("a=1&", 2000) + "b=needle",
 		strings.Repeat(`{"a":`, 100) + `"needle"` + strings.Repeat("}", 100),
 		`{"embeds":` + strings.Repeat(`[`, 100) + `"needle"` + strings.Repeat("]", 100) + "}",
@@ -73,6 +74,21 @@ func TestNoTextIsDropped(t *testing.T) {
 		w.post(hook, post, "Content-Type", "application/x-www-form-urlencoded") // what curl -d says
 		if got := w.newest().Body; !strings.Contains(got, "needle") {
 			t.Errorf("%.200s is shown as %.200q", post, got)
+		}
+	}
+}
+
+func TestDamagedFormsAreRefused(t *testing.T) {
+	t.Parallel()
+	w, hook, _ := newRoom(t)
+	const title = "--b\r\nContent-Disposition: form-data; name=title\r\n\r\nBackup"
+	for rest, want := range map[string]int{
+		"": http.StatusOK, // only the last boundary is missing
+		"\r\n--b\r\nno header\r\n\r\ndb1 has failed\r\n--b--\r\n":                   http.StatusBadRequest,
+		"\r\n--b\r\nContent-Disposition: form-data; name=f; filename=a\r\n\r\nhalf": http.StatusBadRequest,
+	} {
+		if r, answer := w.do("POST", "/hooks/"+hook, title+rest, "Content-Type", "multipart/form-data; boundary=b"); r.StatusCode != want {
+			t.Errorf("%q: %s %s", rest, r.Status, answer)
 		}
 	}
 }
@@ -125,6 +141,18 @@ func TestNoURLIsFetched(t *testing.T) {
 	server.Close()
 	if got := w.newest().Body; requests.Load() != 0 || strings.Count(got, server.URL) != 4 {
 		t.Errorf("%d requests for %q", requests.Load(), got)
+	}
+}
+
+// The Host header of a bot's upload is not checked, so a foreign site could try passwords there.
+func TestBotUploadTakesNoPassword(t *testing.T) {
+	t.Parallel()
+	w, _, own := newRoom(t)
+	for authorization, refused := range map[string]bool{basic("correct horse"): true, "": true, "Bearer " + own: false} {
+		r, answer := w.do("POST", "/api/uploads/F1", "x", "Authorization", authorization, "Host", "evil.example")
+		if (r.StatusCode == http.StatusUnauthorized) != refused {
+			t.Errorf("%q: %s %s", authorization, r.Status, answer)
+		}
 	}
 }
 

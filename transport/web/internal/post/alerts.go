@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -54,22 +53,6 @@ func (w *writer) alerts(m gjson.Result) (alert string) {
 		w.line(fmt.Sprintf("• and %d more that the sender has left out, and that may be firing", more))
 	}
 	return alert
-}
-
-// grafanaDefault matches the title and the message that Grafana makes if its user has written none.
-var grafanaDefault = regexp.MustCompile(`^\s*(\[FIRING:\d|\[RESOLVED\]|\*\*(Firing|Resolved)\*\*\s+(Value|Labels):)`)
-
-// ownTexts writes the title and the message that come with a group of alerts, unless they only repeat it.
-func (w *writer) ownTexts(m gjson.Result) {
-	unlessDefault := func(text string) string {
-		if grafanaDefault.MatchString(text) {
-			return ""
-		}
-		return text
-	}
-	shown := make(map[string]bool)
-	w.texts(m, titleFields, shown, unlessDefault)
-	w.texts(m, textFields, shown, unlessDefault)
 }
 
 func isResolved(alert gjson.Result) bool { return alert.Get("status").String() == "resolved" }

@@ -18,7 +18,7 @@ var (
 	// cardFields hold cards of Discord and Google Chat.
 	cardFields = set("embeds cards cardsv2")
 	// settings say where and how Slack, Discord, ntfy or Gotify should show a message.
-	settings = set(`channel username ts thread_ts as_user parse link_names mrkdwn mrkdwn_in markdown unfurl_links
+	settings = set(`channel username ts thread_ts as_user parse link_names mrkdwn mrkdwn_in unfurl_links
 		unfurl_media reply_broadcast response_type replace_original delete_original callback_id attachment_type
 		color icon icon_url icon_emoji author_icon footer_icon avatar_url tts short inline emoji verbatim`)
 	// layout is what a card has besides its content.
@@ -26,10 +26,11 @@ var (
 		color themecolor style size weight width height spacing fonttype horizontalalignment verticalcontentalignment
 		icon icon_url iconurl knownicon imageurl imagetype imagestyle activityimage`)
 	// boilerplate has the fields that say nothing if they have these values.
-	boilerplate = set("version=1.0 format=text format=markdown type=info type=message type=mrkdwn type=plain_text")
+	boilerplate = set(`version=1.0 format=text format=markdown type=info type=message type=mrkdwn type=plain_text
+		markdown=true markdown=false`)
 	// secretSuffixes end the names of fields that hold credentials.
-	secretSuffixes = strings.Fields(`token password passwd _pass secret authorization
-		apikey api_key access_key private_key routing_key device_key`)
+	secretSuffixes = strings.Fields(`token password passwd _pass secret authorization cookie
+		apikey api_key accesskey access_key secretkey secret_key privatekey private_key routingkey routing_key device_key`)
 )
 
 const (
@@ -53,7 +54,14 @@ func set(words string) map[string]bool {
 // lower returns the name of a field as the sets above have it.
 func lower(key gjson.Result) string { return strings.ToLower(key.Str) }
 
+// isSetting reports whether a field is one of the settings. Of those, only the sender's name has spaces.
+// In any other, they are a text, such as the rest of a form's value after "&ts=" in a URL.
+func isSetting(name string, value gjson.Result) bool {
+	return settings[name] && (name == "username" || !strings.Contains(strings.TrimSpace(value.Str), " "))
+}
+
 func isSecret(name string) bool {
+	name = strings.ReplaceAll(name, "-", "_")
 	return slices.ContainsFunc(secretSuffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) })
 }
 
@@ -97,7 +105,7 @@ func (w *writer) rest(object gjson.Result, scalars, lists map[string]bool) {
 	for key, value := range object.ForEach {
 		name, s := lower(key), flat(value)
 		switch {
-		case lists[key.Str], settings[name] && s != "", name == "allowed_mentions", boilerplate[name+"="+s]:
+		case lists[key.Str], isSetting(name, value) && s != "", name == "allowed_mentions", boilerplate[name+"="+s]:
 		case s != "" && (scalars[key.Str] || titleFields[name] || textFields[name]):
 		case name == "priority" && len(s) == 1: // a digit of ntfy or Gotify
 		case cardFields[name]:

@@ -3,6 +3,7 @@ package post
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"mime"
@@ -27,15 +28,16 @@ type formField struct{ name, value string }
 
 // isMessageField reports whether a field of this name shows that its form is a message.
 func isMessageField(name string) bool {
-	return textFields[name] || titleFields[name] || isPayload(name) || name == "blocks" || name == "attachments" || name == "token"
+	return textFields[name] || titleFields[name] || isPayload(name) || name == "blocks" || name == "attachments"
 }
 
 // isPayload reports whether Slack or Discord expect JSON in a field of this name.
 func isPayload(name string) bool { return name == "payload" || name == "payload_json" }
 
-// isMessage tells a form from a text such as "load=5 is high".
-func (f form) isMessage() bool {
-	return f.multipart || len(f.fields) > 1 || len(f.fields) == 1 && isMessageField(f.fields[0].name)
+// isMessage tells a form from a text such as "load=5 is high", or "load=5, see /graph?a=1&b=2".
+func (f form) isMessage(contentType string) bool {
+	hasMessageField := slices.ContainsFunc(f.fields, func(field formField) bool { return isMessageField(field.name) })
+	return f.multipart || hasMessageField || len(f.fields) > 1 && !strings.HasPrefix(contentType, "text/plain")
 }
 
 // get returns the value of a field, or "".
@@ -78,19 +80,27 @@ func parseForm(body []byte, contentType string) (form, error) {
 
 func parseMultipart(parts *multipart.Reader) (form, error) {
 	f := form{multipart: true}
-	for part, err := parts.NextPart(); err == nil; part, err = parts.NextPart() {
-		if len(f.fields)+len(f.files) == maxFormFields {
+	for {
+		part, err := parts.NextPart()
+		switch {
+		case errors.Is(err, io.EOF):
+			return f, nil
+		case err != nil:
+			return f, fmt.Errorf("the form is damaged: %.200v", err)
+		case len(f.fields)+len(f.files) == maxFormFields:
 			return f, fmt.Errorf("the form has too many fields: limit %d", maxFormFields)
 		}
-		value, _ := io.ReadAll(part) // after an error, use what was read
-		// With curl -F text=@FILE, even a text has the name of a file.
-		if part.FileName() != "" && !isMessageField(part.FormName()) {
+		value, err := io.ReadAll(part)
+		switch name := part.FormName(); {
+		// With curl -F text=@FILE, even a text has the name of a file. It can do without the last boundary.
+		case part.FileName() == "" || isSecret(name) || isMessageField(name) && isText(value):
+			f.fields = append(f.fields, formField{name, string(value)})
+		case err != nil:
+			return f, fmt.Errorf("the file %.80q is incomplete: %w", part.FileName(), err)
+		default:
 			f.files = append(f.files, File{Name: part.FileName(), Content: value})
-		} else {
-			f.fields = append(f.fields, formField{part.FormName(), string(value)})
 		}
 	}
-	return f, nil
 }
 
 // startsWithField reports whether b begins with the name of a field and an equals sign.

@@ -181,8 +181,11 @@ func Token(body []byte, contentType string) string {
 // decode returns the JSON object in a body. For a form or plain text, it makes one. Of the post, it sets
 // Files and LikeSlack.
 func decode(body []byte, o Options) (m gjson.Result, p Post, err error) {
+	if name := o.Parameters.Filename; name != "" && o.Parameters.Attach == "" && len(body) > 0 {
+		return m, Post{Files: []File{{Name: name, Content: body}}}, nil
+	}
 	body = trim(body)
-	mayBeText := o.Webhook && bytes.IndexByte(body, 0) < 0
+	mayBeText := o.Webhook && isText(body)
 	object := body
 	if bytes.HasPrefix(body, []byte("{")) {
 		// What begins like JSON and is none is refused, unless the sender calls it something else.
@@ -192,9 +195,9 @@ func decode(body []byte, o Options) (m gjson.Result, p Post, err error) {
 		switch {
 		case err != nil:
 			return m, p, err
-		case mayBeText && !f.isMessage():
+		case mayBeText && !f.isMessage(o.ContentType):
 			return plainText(body), p, nil
-		case !f.isMessage() && (o.Webhook || len(f.fields) == 0):
+		case !f.isMessage(o.ContentType) && (o.Webhook || len(f.fields) == 0):
 			return m, p, errors.New(`this is no JSON object, and no form with one in its field payload: send {"text": "…"}`)
 		}
 		object, p.Files, mayBeText = f.object(), f.files, false
@@ -210,6 +213,8 @@ func decode(body []byte, o Options) (m gjson.Result, p Post, err error) {
 		return m, p, fmt.Errorf("this is no JSON object: %w", err)
 	}
 }
+
+func isText(b []byte) bool { return bytes.IndexByte(b, 0) < 0 }
 
 // plainText returns a message that shows a text as it is.
 func plainText(text []byte) gjson.Result {
