@@ -46,6 +46,8 @@ func benchmarkSearch(b *testing.B, words []string) {
 		w.apply(w.encode())
 		w.checkpoint()
 	}
+	// No text has this word, although its letters are as common as they can be.
+	absent := words[1] + words[0]
 	var common []string // the beginnings of words, which many messages have
 	for i := range maxWords - 1 {
 		common = append(common, string([]rune(words[i%3])[:1]))
@@ -55,9 +57,9 @@ func benchmarkSearch(b *testing.B, words []string) {
 		parley.Search
 	}{
 		{"words", parley.Search{Words: []string{"db-2", "timeout"}}},
-		{"many words", parley.Search{Words: append(common, words[0]+"x")}},
-		{"phrase", parley.Search{Words: []string{words[0] + " " + words[1] + "x"}}},
-		{"sender and word", parley.Search{From: user, Words: []string{words[1] + "x"}}},
+		{"many words", parley.Search{Words: append(common, absent)}},
+		{"phrase", parley.Search{Words: []string{words[0] + " " + absent}}},
+		{"sender and word", parley.Search{From: user, Words: []string{absent}}},
 		{"part of a sender", parley.Search{From: user[:len(user)-1]}},
 	} {
 		query.By = user

@@ -16,7 +16,7 @@ const markupMarks = "*_~`"
 // matcher finds the words of a search in texts, as substrings of their folded forms. It processes
 // millions of texts per second, so it reuses its buffers instead of allocating.
 type matcher struct {
-	words            []searchWord
+	words            []*searchWord
 	folded, unmarked []byte // buffers
 }
 
@@ -26,11 +26,30 @@ type searchWord struct {
 	// ignored has the markupMarks that a phrase lacks. They do not count in a text, so that
 	// "disk full" is found in "*disk* full".
 	ignored []byte
+	anchor  int // index of the byte in folded that isIn looks for
+}
+
+// isIn is like [bytes.Contains]. That looks for a word's first byte, which half of all bytes in a
+// Russian text equal. This one goes on to the word's next byte after each false hit, so that it
+// mostly looks for a rare one.
+func (w *searchWord) isIn(text []byte) bool {
+	for !bytes.HasPrefix(text, w.folded) {
+		if len(text) <= len(w.folded) {
+			return false
+		}
+		skip := bytes.IndexByte(text[1+w.anchor:], w.folded[w.anchor])
+		if skip < 0 {
+			return false
+		}
+		text = text[1+skip:]
+		w.anchor = (w.anchor + 1) % len(w.folded)
+	}
+	return true
 }
 
 func newMatcher(words []string) (m matcher) {
 	for _, word := range words {
-		w := searchWord{folded: fold.Append(nil, []byte(word))}
+		w := &searchWord{folded: fold.Append(nil, []byte(word))}
 		if slices.Contains(w.folded, ' ') {
 			w.ignored = slices.DeleteFunc([]byte(markupMarks), func(c byte) bool { return slices.Contains(w.folded, c) })
 		}
@@ -62,17 +81,17 @@ func (m *matcher) hasAnyWord(text []byte) bool {
 		return false
 	}
 	m.folded = fold.Append(m.folded[:0], text)
-	return slices.ContainsFunc(m.words, func(w searchWord) bool { return m.contains(m.folded, w) })
+	return slices.ContainsFunc(m.words, func(w *searchWord) bool { return m.contains(m.folded, w) })
 }
 
-func (m *matcher) contains(folded []byte, w searchWord) bool {
+func (m *matcher) contains(folded []byte, w *searchWord) bool {
 	for _, mark := range w.ignored {
 		if bytes.IndexByte(folded, mark) >= 0 {
 			m.unmarked = slices.DeleteFunc(append(m.unmarked[:0], folded...), func(c byte) bool { return c == mark })
 			folded = m.unmarked
 		}
 	}
-	return bytes.Contains(folded, w.folded)
+	return w.isIn(folded)
 }
 
 // senderFilter selects messages by [parley.Search.From]. Its zero value accepts all.
