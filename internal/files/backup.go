@@ -11,7 +11,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -144,6 +143,9 @@ func copyOrPad(w io.Writer, content *io.SectionReader) error {
 // has, it stores a marker.
 func Import(dir string, from io.Reader) (r Report, err error) {
 	s := newStore(dir)
+	if err := s.open(); err != nil { // so that a new copy replaces a quarantined one
+		return r, err
+	}
 	in := bufio.NewReaderSize(from, maxJSON)
 	for {
 		var e exported
@@ -238,9 +240,10 @@ func Extract(w io.Writer, dir string, f parley.File) error {
 // IsLost reports whether err means that a file is missing or damaged.
 func IsLost(err error) bool { return errors.Is(err, errLost) || errors.Is(err, disk.ErrDamaged) }
 
-// Scrub reads the files in dir that were not modified before since, and deletes the damaged ones, so
-// that the next [Import] replaces them. It returns how many it has deleted.
-func Scrub(dir string, since time.Time) (deleted int, err error) {
+// Scrub reads the files in dir that were not modified before since, and renames the damaged ones to
+// ID.damaged, so that the next [Import] replaces them. It returns their number. They are not deleted, because
+// the cluster may not have them any more, and a read error may pass.
+func Scrub(dir string, since time.Time) (damaged int, err error) {
 	s := newStore(dir)
 	if err := s.open(); err != nil {
 		return 0, err
@@ -250,16 +253,14 @@ func Scrub(dir string, since time.Time) (deleted int, err error) {
 		if info, err := os.Stat(s.pathOf(f)); err != nil || info.ModTime().Before(since) {
 			continue
 		}
-		err := Extract(io.Discard, dir, f)
-		if IsLost(err) || errors.Is(err, syscall.EIO) {
-			deleted++
-			err = s.remove(id)
-		}
-		if err != nil {
-			return deleted, err
+		switch err := Extract(io.Discard, dir, f); {
+		case s.quarantine(f, err):
+			damaged++
+		case err != nil:
+			return damaged, err
 		}
 	}
-	return deleted, nil
+	return damaged, nil
 }
 
 // Prune deletes all files from dir except the referenced ones.
@@ -271,6 +272,7 @@ func Prune(dir string, referenced []parley.File) (deleted Amount, err error) {
 	needed := make(map[parley.FileID]bool)
 	for _, f := range referenced {
 		delete(s.complete, f.ID)
+		delete(s.damaged, f.ID)
 		needed[f.ID] = true
 	}
 	for _, id := range s.list() {

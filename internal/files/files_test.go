@@ -251,6 +251,16 @@ func TestBackupDirectory(t *testing.T) {
 		if r, err := Verify(dir, referenced); err != nil || r.Lost.Files != 2 || len(r.Damaged) != 1 {
 			w.fail("verify: %+v, %v", r, err)
 		}
+		// The damaged copy may be the only one, and most of it can still be read.
+		if damaged, err := Scrub(dir, time.Time{}); err != nil || damaged != 1 {
+			w.fail("scrub: %d, %v", damaged, err)
+		}
+		if deleted, err := Prune(dir, referenced); err != nil || deleted.Files != 0 {
+			w.fail("prune: %v, %v", deleted, err)
+		}
+		if deleted, err := Prune(dir, nil); err != nil || deleted.Files != 1 {
+			w.fail("prune of the damaged copy: %v, %v", deleted, err)
+		}
 		release()
 		w.rest()
 	})
