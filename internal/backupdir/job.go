@@ -1,9 +1,11 @@
 package backupdir
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -54,7 +56,8 @@ type Result struct {
 //
 // Run fails if another Job uses the directory, or if that has only backups of other clusters. After an
 // error, the result's Path says whether the backup was stored. If it was not, no backup was deleted.
-func (j Job) Run() (r Result, err error) {
+// Nor is one if ctx ends before the deletions begin.
+func (j Job) Run(ctx context.Context) (r Result, err error) {
 	if err := os.MkdirAll(j.Dir, 0o700); err != nil {
 		return r, err
 	}
@@ -83,7 +86,7 @@ func (j Job) Run() (r Result, err error) {
 	if r, err = j.add(next, j.chooseBase(own, origin)); err != nil || !r.Full {
 		return r, err
 	}
-	if r.Deleted, r.DeletedFiles, err = j.prune(origin); err != nil {
+	if r.Deleted, r.DeletedFiles, err = j.prune(ctx, origin); err != nil {
 		return r, fmt.Errorf("%s is complete, but pruning failed: %w", r.Path, err)
 	}
 	return r, nil
@@ -143,7 +146,11 @@ func (j Job) chooseBase(own []backup, origin fsm.BackupOrigin) base {
 func (j Job) add(b backup, on base) (Result, error) {
 	b.full = on.set == nil
 	part := filepath.Join(j.Dir, partName)
-	out, err := os.OpenFile(part, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	// An existing file is not reused: it could be a link, or readable by others.
+	if err := os.Remove(part); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Result{}, err
+	}
+	out, err := os.OpenFile(part, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return Result{}, err
 	}
@@ -176,7 +183,7 @@ func (j Job) add(b backup, on base) (Result, error) {
 	return Result{Path: path, Full: b.full, Bytes: size, LostFiles: lost}, nil
 }
 
-// scrubFiles deletes damaged copies among the files of messages that were modified since a time.
+// scrubFiles quarantines damaged copies among the files of messages that were modified since a time.
 func (j Job) scrubFiles(since time.Time) error {
 	j.Progress("checking the files of messages")
 	damaged, err := files.Scrub(FilesDir(j.Dir), since)

@@ -1,6 +1,7 @@
 package backupdir
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -62,7 +63,7 @@ func (c *cluster) backUpAfter(d time.Duration) Result {
 	c.state.Apply(&raft.Log{Index: c.origin.Index, Term: 1, Data: b.Encode(c.origin.Now)})
 	c.must(c.state.Checkpoint(c.t.Context()))
 	c.warnings = ""
-	r, err := c.job.Run()
+	r, err := c.job.Run(c.t.Context())
 	c.must(err)
 	if users := c.usersIn(c.job.Dir); users != c.origin.Index {
 		c.t.Fatalf("the newest backup has %d users, want %d", users, c.origin.Index)
@@ -226,7 +227,7 @@ func TestForeignFilesAreLeftAlone(t *testing.T) {
 	other.backUpAfter(0)
 	foreign := other.backUpAfter(day).Path
 	other.job.Dir = c.job.Dir
-	_, err := other.job.Run()
+	_, err := other.job.Run(t.Context())
 	wantError(t, err, "has the backups of another cluster")
 
 	content, err := os.ReadFile(foreign)
@@ -250,6 +251,47 @@ func TestForeignFilesAreLeftAlone(t *testing.T) {
 	}
 }
 
+func TestRenamedBackupKeepsItsBases(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "aaaaaaaa")
+	made := []Result{c.backUpAfter(0), c.backUpAfter(time.Hour), c.backUpAfter(time.Hour), c.backUpAfter(time.Hour)}
+	renamed := filepath.Join(c.job.Dir, "before-upgrade.parley")
+	c.must(os.Rename(made[2].Path, renamed))
+	c.job.Keep = 0
+	c.backUpAfter(day)
+	c.want("1F 2 5F")
+	if !strings.Contains(c.warnings, renamed+" is based on") {
+		t.Errorf("warnings: %q", c.warnings)
+	}
+
+	// A whole set needs nothing else.
+	c.must(os.Mkdir(filepath.Join(c.job.Dir, "old"), 0o700))
+	for _, r := range made[:2] {
+		c.must(os.Link(r.Path, filepath.Join(c.job.Dir, "old", filepath.Base(r.Path))))
+	}
+	c.must(os.Rename(renamed, filepath.Join(c.job.Dir, "old", filepath.Base(renamed))))
+	c.backUpAfter(day)
+	c.want("6F")
+}
+
+// TestInterruptedRunDeletesNothing has an operator who notices a wrong --keep, and presses Ctrl-C.
+func TestInterruptedRunDeletesNothing(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "aaaaaaaa")
+	c.backUpAfter(0)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	c.job.Keep = 0
+	c.job.Progress = func(step string) {
+		if step == "checking the older backups" {
+			interrupt()
+		}
+	}
+	_, err := c.job.Run(ctx)
+	wantError(t, err, context.Canceled.Error())
+	c.want("1F 2F")
+}
+
 func TestFailedRunChangesNothing(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "aaaaaaaa")
@@ -263,7 +305,7 @@ func TestFailedRunChangesNothing(t *testing.T) {
 			_, err := io.WriteString(w, "half a backup")
 			return files.Amount{}, errors.Join(err, fetchErr)
 		}
-		_, err := job.Run()
+		_, err := job.Run(t.Context())
 		wantError(t, err, want)
 		c.want("1F 2F")
 		if _, err := os.Stat(part); err == nil {

@@ -1,6 +1,8 @@
 package backupdir
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,7 +19,7 @@ import (
 
 // prune deletes the cluster's expired backups, and then the files of messages that no remaining backup
 // refers to. It reads all backups, and warns of those that cannot be restored.
-func (j Job) prune(origin fsm.BackupOrigin) (deleted int, deletedFiles files.Amount, err error) {
+func (j Job) prune(ctx context.Context, origin fsm.BackupOrigin) (deleted int, deletedFiles files.Amount, err error) {
 	j.Progress("checking the older backups")
 	all, err := list(j.Dir)
 	if err != nil {
@@ -28,8 +30,12 @@ func (j Job) prune(origin fsm.BackupOrigin) (deleted int, deletedFiles files.Amo
 	if foreign := len(all) - len(own); foreign > 0 {
 		j.Warn(fmt.Sprintf("backups of another cluster in %s: %d; they never expire, so move them away", j.Dir, foreign))
 	}
-	expired := own[:countExpired(own, found, origin.Now, j.Keep)]
-	for _, b := range slices.Backward(expired) { // newest first, so that a crash leaves no backup without its base
+	others, err := readOthers(j.Dir, own)
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return 0, deletedFiles, err
+	}
+	expired := j.withoutBases(own[:countExpired(own, found, origin.Now, j.Keep)], others, found)
+	for _, b := range expired { // newest first, so that a crash leaves no backup without its base
 		if err := os.Remove(b.path); err != nil {
 			return deleted, deletedFiles, err
 		}
@@ -42,7 +48,7 @@ func (j Job) prune(origin fsm.BackupOrigin) (deleted int, deletedFiles files.Amo
 	if err := found.summarize(kept); err != nil {
 		j.Warn(err.Error())
 	}
-	referenced, err := referencedFiles(j.Dir, kept, found)
+	referenced, err := referencedFiles(kept, others, found)
 	if err != nil {
 		return deleted, deletedFiles, err
 	}
@@ -67,31 +73,67 @@ func countExpired(backups []backup, found findings, now time.Time, keep time.Dur
 	return expired
 }
 
-// referencedFiles returns the files of messages that the kept backups refer to, or any other backup in
-// dir or one level below: one that was made by hand, or set aside, shares the directory of files. It fails
-// if it cannot read a backup for a reason that may pass.
-func referencedFiles(dir string, kept []backup, found findings) (referenced []parley.File, err error) {
+// referencedFiles returns the files of messages that the kept backups or the others refer to. It fails if one
+// of the kept could not be read for a reason that may pass.
+func referencedFiles(kept []backup, others []contents, found findings) (referenced []parley.File, err error) {
 	for _, b := range kept {
 		if err := found.faults[b.path]; err != nil && !errors.Is(err, fsm.ErrDamaged) && !errors.Is(err, errNoBase) {
 			return nil, err
 		}
-		referenced = append(referenced, found.files[b.path]...)
+		referenced = append(referenced, found.contents[b.path].files...)
 	}
-	beside, _ := fs.Glob(os.DirFS(dir), "*") // it fails only for a malformed pattern
-	below, _ := fs.Glob(os.DirFS(dir), "*/*.parley")
-	for _, name := range slices.Concat(beside, below) {
-		path := filepath.Join(dir, name)
-		if _, surveyed := found.files[path]; surveyed {
-			continue
-		}
-		if _, err := fsm.PeekBackup(path); err != nil {
-			continue
-		}
-		_, attached, err := fsm.FilesOfBackup(path)
-		if err != nil && !errors.Is(err, fsm.ErrDamaged) {
-			return nil, err
-		}
-		referenced = append(referenced, attached...)
+	for _, c := range others {
+		referenced = append(referenced, c.files...)
 	}
 	return referenced, nil
+}
+
+// readOthers returns the intact backups in dir, or one level below, that are not among own: those of other
+// clusters, and those that somebody has made by hand, renamed or set aside. It fails if it cannot read a file
+// for a reason that may pass.
+func readOthers(dir string, own []backup) (others []contents, err error) {
+	beside, _ := fs.Glob(os.DirFS(dir), "*")         // it fails only for a malformed pattern
+	below, _ := fs.Glob(os.DirFS(dir), "*/*.parley") // not */*, because an uploaded file can look like a backup
+	for _, name := range slices.Concat(beside, below) {
+		path := filepath.Join(dir, name)
+		if slices.ContainsFunc(own, func(b backup) bool { return b.path == path }) {
+			continue
+		}
+		var c contents
+		_, err := fsm.PeekBackup(path) // refuses directories and pipes
+		if err == nil {
+			c, err = readContents(path)
+		}
+		switch {
+		case err == nil:
+			others = append(others, c)
+		case !errors.Is(err, fsm.ErrDamaged) && !errors.Is(err, fs.ErrNotExist):
+			return nil, fmt.Errorf("make this file readable, or move it away: %w", err)
+		}
+	}
+	return others, nil
+}
+
+// withoutBases returns the expired backups that none of the others needs for a restore, newest first.
+func (j Job) withoutBases(expired []backup, others []contents, found findings) (unneeded []backup) {
+	neededBy := make(map[checksum]string) // the path of one of the others
+	for _, c := range others {
+		neededBy[c.base] = c.path
+	}
+	for _, c := range others {
+		delete(neededBy, c.sum)
+	}
+	for _, b := range slices.Backward(expired) {
+		c := found.contents[b.path]
+		other, needed := neededBy[c.sum]
+		if !needed || c.sum == (checksum{}) { // a damaged backup has no sum
+			unneeded = append(unneeded, b)
+			continue
+		}
+		neededBy[c.base] = other
+		if b.full {
+			j.Warn(fmt.Sprintf("%s has expired, but stays as long as %s is based on it", b.path, other))
+		}
+	}
+	return unneeded
 }

@@ -12,24 +12,43 @@ var errNoBase = errors.New("a backup that it is based on is missing or damaged")
 
 // findings is the result of reading backups in full.
 type findings struct {
-	faults map[string]error         // by path: why a backup cannot be restored
-	files  map[string][]parley.File // by path: see [fsm.FilesOfBackup]
+	faults   map[string]error    // by path: why a backup cannot be restored
+	contents map[string]contents // by path
+}
+
+// checksum identifies a backup file.
+type checksum = [32]byte
+
+// contents is what pruning must know about a backup.
+type contents struct {
+	path      string
+	sum, base checksum      // base is zero for a full backup
+	files     []parley.File // see [fsm.FilesOfBackup]
+}
+
+// readContents reads a backup in full. After an error, the result has only the path.
+func readContents(path string) (contents, error) {
+	s, files, err := fsm.FilesOfBackup(path)
+	if err != nil {
+		return contents{path: path}, err
+	}
+	return contents{path, s.Sum, s.Head.Base, files}, nil
 }
 
 // survey verifies the checksums and bases of backups, which must be sorted oldest first.
 func survey(backups []backup) findings {
-	found := findings{faults: make(map[string]error), files: make(map[string][]parley.File)}
-	restorable := make(map[[32]byte]bool) // by checksum
+	found := findings{faults: make(map[string]error), contents: make(map[string]contents)}
+	restorable := map[checksum]bool{{}: true} // a full backup needs no base
 	for _, b := range backups {
-		s, files, err := fsm.FilesOfBackup(b.path)
-		found.files[b.path] = files
+		c, err := readContents(b.path)
+		found.contents[b.path] = c
 		switch {
 		case err != nil:
 			found.faults[b.path] = err
-		case !s.IsFull() && !restorable[s.Head.Base]:
+		case !restorable[c.base]:
 			found.faults[b.path] = fmt.Errorf("%s: %w", b.path, errNoBase)
 		default:
-			restorable[s.Sum] = true
+			restorable[c.sum] = true
 		}
 	}
 	return found

@@ -32,7 +32,7 @@ func (b *backupCmd) toDirectory(ctx context.Context) error {
 		},
 		Progress: b.status.Set,
 		Warn:     b.warn,
-	}.Run()
+	}.Run(ctx)
 	b.status.Clear()
 	if result.Path != "" {
 		b.confirm(ctx)
