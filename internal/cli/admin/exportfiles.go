@@ -3,7 +3,6 @@ package admin
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -69,11 +68,17 @@ func (e *exportCmd) exportFiles(list []parley.File, from string) error {
 	if err := os.MkdirAll(e.files, 0o700); err != nil {
 		return err
 	}
+	// Senders choose names and contents. If one of them owns the directory, his links must not lead out of it.
+	to, err := os.OpenRoot(e.files)
+	if err != nil {
+		return err
+	}
+	defer to.Close()
 	status := cli.NewStatusLine(e.Stderr)
 	var written, failed []parley.File
 	for i, f := range list {
 		status.Set(fmt.Sprintf("exporting file %d of %d", i+1, len(list)))
-		err := extractFile(filepath.Join(e.files, exportPath(f)), from, f)
+		err := extractFile(to, from, f)
 		status.Clear()
 		if err == nil {
 			written = append(written, f)
@@ -93,15 +98,18 @@ func (e *exportCmd) exportFiles(list []parley.File, from string) error {
 	return nil
 }
 
-// extractFile writes a file to path, in a new directory. After an error, it leaves neither.
-func extractFile(path, from string, f parley.File) error {
-	dir := filepath.Dir(path)
-	if err := os.Mkdir(dir, 0o700); err != nil {
+// extractFile writes a file to its exportPath in to. After an error, it leaves nothing.
+func extractFile(to *os.Root, from string, f parley.File) error {
+	dir := f.ID.String()
+	if err := to.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	err := cli.WriteFileAtomic(path, func(w io.Writer) error { return files.Extract(w, from, f) })
+	out, err := to.OpenFile(exportPath(f), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err == nil {
+		err = errors.Join(files.Extract(out, from, f), out.Sync(), out.Close())
+	}
 	if err != nil {
-		return errors.Join(err, os.Remove(dir))
+		return errors.Join(err, to.RemoveAll(dir))
 	}
 	return nil
 }
