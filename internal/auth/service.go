@@ -263,6 +263,8 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	switch {
 	case s.readOnly:
 		return needsFullLogin
+	case s.company && !s.auth.cluster.ExpiryTime().Before(s.expires): // the state machine does not know when a ticket expires
+		return parley.LoginEnded
 	case rights.Internal:
 		return parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonNodesOnly,
 			Detail: "only nodes may use this command"}

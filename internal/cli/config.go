@@ -112,7 +112,7 @@ func loadEnv(cmd *cobra.Command) error {
 
 // warnMisspelledEnv warns about PARLEY_ variables that look like a typo of a known one.
 func warnMisspelledEnv(cmd *cobra.Command) {
-	known := []string{PasswordEnv, NewPasswordEnv, TokenEnv, InviteEnv}
+	known := []string{PasswordEnv, NewPasswordEnv, TokenEnv, InviteEnv, ClientSecretEnv}
 	for _, flag := range slices.Sorted(maps.Keys(FlagNames(cmd.Root()))) {
 		known = append(known, EnvName(flag))
 	}

@@ -14,10 +14,11 @@ import (
 // Environment variables for secrets. Secrets are never passed as arguments, because every user of
 // the machine can see the arguments of a process.
 const (
-	PasswordEnv    = "PARLEY_PASSWORD"
-	NewPasswordEnv = "PARLEY_NEW_PASSWORD"
-	TokenEnv       = "PARLEY_TOKEN"
-	InviteEnv      = "PARLEY_INVITE"
+	PasswordEnv     = "PARLEY_PASSWORD"
+	NewPasswordEnv  = "PARLEY_NEW_PASSWORD"
+	TokenEnv        = "PARLEY_TOKEN"
+	InviteEnv       = "PARLEY_INVITE"
+	ClientSecretEnv = "PARLEY_CLIENT_SECRET"
 )
 
 // LoginFlags holds the flags that say as whom a command logs in.

@@ -18,9 +18,6 @@ import (
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
-// clientSecretEnv is the environment variable for the client's secret at the provider.
-const clientSecretEnv = "PARLEY_CLIENT_SECRET"
-
 func (r *adminCmd) companyLoginCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "company-login",
@@ -65,9 +62,12 @@ Whoever controls the provider can then log in as any linked user.`,
 			if args.Issuer == "" || args.ClientID == "" {
 				return cli.Usagef("%s: --issuer and --client-id are needed", cmd.CommandPath())
 			}
-			secret, err := cli.ReadSecret(secretFile, clientSecretEnv)
+			secret, err := cli.ReadSecret(secretFile, cli.ClientSecretEnv)
 			if err != nil {
 				return err
+			}
+			if err := r.checkReplacement(cmd, args); err != nil {
+				return r.ReportJSON(r.json, err)
 			}
 			if secret == "" {
 				fmt.Fprintln(r.Stderr, "warning: without --client-secret-file, the provider must know Parley as a public client")
@@ -79,10 +79,27 @@ Whoever controls the provider can then log in as any linked user.`,
 	f := cmd.Flags()
 	f.StringVar(&args.Issuer, "issuer", "", "the provider's `URL`, exactly as it calls itself")
 	f.StringVar(&args.ClientID, "client-id", "", "`ID` of Parley at the provider")
-	f.StringVar(&secretFile, "client-secret-file", "", "`file` with Parley's secret at the provider, instead of "+clientSecretEnv)
+	f.StringVar(&secretFile, "client-secret-file", "", "`file` with Parley's secret at the provider, instead of "+cli.ClientSecretEnv)
 	f.StringVar(&args.Group, "group", "", "let in only the members of this `group` (default: all whom the provider knows)")
 	f.StringVar(&args.ProviderName, "name", "", "`name` on the button \"Log in with ...\" (default: the issuer's host)")
+	f.Lookup("name").Annotations = map[string][]string{cli.CommandLineOnly: nil} // elsewhere, it is the name of the node
 	return cmd
+}
+
+// checkReplacement guards against two mistakes in settings that replace earlier ones: a forgotten group, and
+// another issuer.
+func (r *adminCmd) checkReplacement(cmd *cobra.Command, args server.AdminArgs) error {
+	var old server.AdminCompanyLogin
+	if err := r.call(cmd.Context(), "company-login", server.AdminArgs{}, &old); err != nil {
+		return err
+	}
+	if old.Group != "" && !cmd.Flags().Changed("group") {
+		return cli.Usagef("so far, only the group %q got in: give --group again, or --group '' to let in all whom the provider knows", old.Group)
+	}
+	if old.Issuer != "" && old.Issuer != args.Issuer {
+		fmt.Fprintf(r.Stderr, "warning: the links to %s do not work at another issuer: people link their users again, or root does\n", cli.Escape(old.Issuer))
+	}
+	return nil
 }
 
 func (r *adminCmd) showCompanyLogin(c server.AdminCompanyLogin) error {

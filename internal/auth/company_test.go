@@ -1,0 +1,326 @@
+package auth
+
+import (
+	"testing"
+	"time"
+
+	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/internal/lab/oidcprovider"
+)
+
+const redirectURI, office = "https://chat.example.org/", "192.0.2.1"
+
+// companyStage is a stage with company login.
+type companyStage struct {
+	*stage
+	provider *oidcprovider.Provider
+	logins   *CompanyLogins
+	root     parley.Service
+}
+
+func newCompanyStage(t *testing.T) *companyStage {
+	s := &companyStage{
+		stage:    newStage(t, parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite}, "ann"),
+		provider: oidcprovider.Start(),
+	}
+	t.Cleanup(s.provider.Close)
+	s.root = s.guard.Root()
+	s.logins = s.guard.CompanyLogins(func() []string { return []string{redirectURI} })
+	s.turnOn()
+	return s
+}
+
+func (s *companyStage) turnOn() {
+	s.must(s.root, parley.SetCompanyLogin{Provider: parley.CompanyProvider{
+		Name: "Acme", Issuer: s.provider.URL, ClientID: oidcprovider.ClientID, ClientSecret: oidcprovider.ClientSecret,
+	}})
+}
+
+// prove logs a person with a verified address in at the provider.
+func (s *companyStage) prove(subject, address string) parley.CompanyProof {
+	s.t.Helper()
+	attempt, err := s.logins.Begin(s.ctx, office, redirectURI)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	login := oidcprovider.Person(subject, address)
+	login.IDToken = oidcprovider.Claims{"exp": s.fake.Now().Add(time.Hour).Unix()}
+	code, state := s.provider.Authorize(attempt.URL, login)
+	proof, err := s.logins.Finish(s.ctx, office, parley.CompanyCallback{
+		RedirectURI: redirectURI, Verifier: attempt.Verifier, State: state, Code: parley.Secret(code),
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return proof
+}
+
+// enter trades a proof for a ticket, which must be that of user.
+func (s *companyStage) enter(proof parley.CompanyProof, newUser, user string) parley.Credentials {
+	s.t.Helper()
+	ticket, err := s.logins.LogIn(s.ctx, office, proof.Text, newUser)
+	if err != nil || ticket.User != user {
+		s.t.Fatalf("logged in as %q, %v; want %q", ticket.User, err, user)
+	}
+	return parley.Credentials{Token: ticket.Ticket}
+}
+
+func (s *companyStage) wantNoEntry(proof parley.Secret, newUser string, want parley.Reason) {
+	s.t.Helper()
+	if ticket, err := s.logins.LogIn(s.ctx, office, proof, newUser); parley.ReasonOf(err) != want {
+		s.t.Errorf("logged in as %q, %v; want %s", ticket.User, err, want)
+	}
+}
+
+func (s *companyStage) wantRefused(svc parley.Service, c parley.Command, want parley.Reason) {
+	s.t.Helper()
+	r, err := parley.Do(s.ctx, svc, parley.Request{Command: c})
+	if err == nil {
+		err = r.Err()
+	}
+	if parley.ReasonOf(err) != want {
+		s.t.Errorf("%T: %v, want %s", c, err, want)
+	}
+}
+
+func (s *companyStage) wantNoLogin(c parley.Credentials) {
+	s.t.Helper()
+	if _, id, err := s.guard.Login(s.ctx, c); parley.CodeOf(err) != parley.CodeUnauthenticated {
+		s.t.Errorf("logged in as %q, %v", id.User, err)
+	}
+}
+
+func (s *companyStage) issueToken(svc parley.Service, user string) parley.Credentials {
+	s.t.Helper()
+	var token parley.Token
+	text := token.Issue(user)
+	s.must(svc, parley.AddToken{User: user, Token: token})
+	return parley.Credentials{Token: text}
+}
+
+func (s *companyStage) advance(d time.Duration) {
+	later := s.fake.Now().Add(d)
+	s.fake.Clock = func() time.Time { return later }
+}
+
+func TestOnlyCompanyLoginSetsTheFirstPassword(t *testing.T) {
+	s := newCompanyStage(t)
+	proof := s.prove("1", "Carl@example.org")
+	if proof.User != "" || proof.SuggestedName != "Carl" || proof.Address != "carl@example.org" {
+		t.Errorf("the first login: %+v", proof)
+	}
+	s.wantNoEntry(proof.Text, "", parley.ReasonCompanyNameNeeded)
+	s.wantNoEntry(proof.Text, "#carl", parley.ReasonNameIsRoom)
+	carl := s.login(s.enter(proof, "Carl", "Carl"))
+	token := s.login(s.issueToken(carl, "carl"))
+	for _, password := range []parley.Secret{"", parley.NoPassword} {
+		s.wantNoLogin(parley.Credentials{User: "carl", Password: password})
+	}
+	hasPassword := func() bool {
+		r, err := parley.Ask(s.ctx, s.root, parley.Accounts{Pattern: "Carl"})
+		if err != nil || !r.Accounts[0].CompanyLinked {
+			t.Fatalf("%+v, %v", r.Accounts, err)
+		}
+		return r.Accounts[0].HasPassword
+	}
+	first := parley.SetPassword{User: "carl", New: "for a rainy day"}
+	s.wantRefused(token, first, parley.ReasonPasswordLoginRequired)
+	s.wantRefused(s.as["any"], first, parley.ReasonLoginRequired)
+	s.wantRefused(s.login(s.enter(s.prove("2", "eve@example.org"), "eve", "eve")), first, parley.ReasonOtherUser)
+	s.wantRefused(s.root, parley.SetAdministrator{User: "carl", Administrator: true}, parley.CodePasswordNeeded.Reason())
+	if hasPassword() {
+		t.Error("administrators do not see that carl has no password")
+	}
+	s.must(carl, first)
+	if !hasPassword() {
+		t.Error("administrators do not see that carl has a password")
+	}
+	s.wantRefused(carl, parley.SetPassword{User: "carl", New: "the intruder's"}, parley.ReasonWrongCurrentPassword)
+
+	requests := s.provider.Requests()
+	s.must(s.login(parley.Credentials{User: "carl", Password: first.New}), parley.Send{To: "ann", Body: "by password"})
+	s.must(token, parley.Send{To: "ann", Body: "by token"})
+	if s.provider.Requests() != requests {
+		t.Error("a password or a token has needed the provider")
+	}
+}
+
+func TestEqualNameAndAddressMakeNobodyAnn(t *testing.T) {
+	s := newCompanyStage(t)
+	s.wantNoEntry(s.prove("1", "ann@example.org").Text, "ann", parley.CodeNameTaken.Reason())
+	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "ann@example.org").Text})
+	s.enter(s.prove("1", "married@example.org"), "ignored", "ann")
+	s.enter(s.prove("1", "ann@example.org"), "", "ann")
+
+	impostor := s.prove("2", "ann@example.org")
+	if impostor.User != "" {
+		t.Errorf("another sub is %s", impostor.User)
+	}
+	s.wantNoEntry(impostor.Text, "", parley.ReasonCompanyNameNeeded)
+	s.wantNoEntry(impostor.Text, "ANN", parley.CodeNameTaken.Reason())
+	s.enter(impostor, "ann2", "ann2")
+
+	s.provider = oidcprovider.Start()
+	t.Cleanup(s.provider.Close)
+	s.turnOn()
+	sameSub := s.prove("1", "ann@example.org")
+	s.wantNoEntry(sameSub.Text, "", parley.ReasonCompanyNameNeeded)
+	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: sameSub.Text})
+	s.enter(sameSub, "", "ann")
+}
+
+func TestLinkNeedsThePasswordAndIsUnique(t *testing.T) {
+	s := newCompanyStage(t)
+	link := parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "ann@example.org").Text}
+	s.wantRefused(s.as["any"], link, parley.ReasonLoginRequired)
+	s.wantRefused(s.as["bob"], link, parley.ReasonOtherUser)
+	s.wantRefused(s.as["ful"], link, parley.ReasonPasswordLoginRequired)
+	s.must(s.as["ann"], link)
+	s.must(s.as["ann"], link)
+	s.wantRefused(s.as["bob"], parley.LinkCompanyLogin{User: "bob", Proof: link.Proof}, parley.ReasonAlreadyLinked)
+	s.wantRefused(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("2", "").Text}, parley.ReasonAlreadyLinked)
+}
+
+func TestReservedUserGoesToOneVerifiedAddress(t *testing.T) {
+	s := newCompanyStage(t)
+	s.must(s.root, parley.SetCompanyAddress{User: "guest", Address: "Kim@example.org"})
+	s.wantRefused(s.root, parley.SetCompanyAddress{User: "bob", Address: "kim@example.org"}, parley.ReasonAlreadyLinked)
+	s.wantRefused(s.root, parley.SetCompanyAddress{User: "bob", Address: ""}, parley.ReasonBadAddress)
+	for _, address := range []string{"", "\u212Aim@example.org"} {
+		s.wantNoEntry(s.prove("3", address).Text, "", parley.ReasonCompanyNameNeeded)
+	}
+	second := s.prove("2", "kim@example.org")
+	s.issueToken(s.login(s.enter(s.prove("1", "kim@example.org"), "", "guest")), "guest")
+	s.wantNoEntry(second.Text, "", parley.ReasonCompanyNameNeeded)
+
+	s.must(s.root, parley.DeleteUser{Name: "guest"})
+	s.must(s.root, parley.CreateUser{Name: "guest", Password: "somebody else's"})
+	s.wantNoEntry(s.prove("1", "kim@example.org").Text, "", parley.ReasonCompanyNameNeeded)
+}
+
+func TestDisabledUserStaysDisabled(t *testing.T) {
+	s := newCompanyStage(t)
+	ticket := s.enter(s.prove("1", "carl@example.org"), "carl", "carl")
+	carl := s.login(ticket)
+	s.must(s.root, parley.SetCompanyAddress{User: "bob", Address: "bob@example.org"})
+	for user, subject := range map[string]string{"carl": "1", "bob": "2"} {
+		s.must(s.root, parley.SetDisabled{User: user, Disabled: true})
+		s.wantNoEntry(s.prove(subject, user+"@example.org").Text, "another", parley.ReasonUserDisabled)
+	}
+	s.wantNoLogin(ticket)
+	s.wantRefused(carl, parley.Send{To: "ann", Body: "hello"}, parley.ReasonLoginExpired)
+}
+
+// An intruder may hold a proof, a ticket, and a connection that has logged in with it.
+func TestProofsAndTicketsEnd(t *testing.T) {
+	for name, end := range map[string]func(*companyStage){
+		"after ten minutes": func(s *companyStage) { s.advance(companyLifetime) },
+		"with the settings": func(s *companyStage) {
+			s.must(s.root, parley.SetCompanyLogin{})
+			s.turnOn()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newCompanyStage(t)
+			proof := s.prove("1", "carl@example.org")
+			ticket := s.enter(proof, "carl", "carl")
+			carl := s.login(ticket)
+			end(s)
+			s.wantNoEntry(proof.Text, "", parley.ReasonBadCompanyProof)
+			s.wantNoLogin(ticket)
+			s.wantRefused(carl, parley.AddToken{User: "carl"}, parley.ReasonLoginExpired)
+			s.wantRefused(carl, parley.SetPassword{User: "carl", New: "the intruder's"}, parley.ReasonLoginExpired)
+		})
+	}
+}
+
+func TestProofCannotBeForged(t *testing.T) {
+	s := newCompanyStage(t)
+	proof := s.prove("1", "carl@example.org")
+	ticket := s.enter(proof, "carl", "carl").Token
+	changed := []byte(proof.Text)
+	changed[len(changed)/2] ^= 'A' ^ 'B'
+	for _, forged := range []parley.Secret{"", proofPrefix, parley.Secret(changed), proofPrefix + ticket[len(ticketPrefix):]} {
+		s.wantNoEntry(forged, "eve", parley.ReasonBadCompanyProof)
+	}
+	s.wantNoLogin(parley.Credentials{Token: ticketPrefix + proof.Text[len(proofPrefix):]})
+}
+
+func TestAnonymousClientsCannotFloodTheProvider(t *testing.T) {
+	s := newCompanyStage(t)
+	if _, err := s.logins.Begin(s.ctx, office, "https://evil.example.org/"); parley.ReasonOf(err) != parley.ReasonBadRedirectURI {
+		t.Errorf("a foreign redirect URI: %v", err)
+	}
+	const attacker = "198.51.100.1"
+	limiter := s.guard.limiter
+	limiter.counts[limiter.keys(parley.Credentials{Address: attacker}).address].company.full = 24 * time.Hour
+	_, errBegin := s.logins.Begin(s.ctx, attacker, redirectURI)
+	_, errFinish := s.logins.Finish(s.ctx, attacker, parley.CompanyCallback{RedirectURI: redirectURI})
+	for _, err := range []error{errBegin, errFinish} {
+		if parley.ReasonOf(err) != parley.ReasonLoginRateLimit {
+			t.Errorf("with an empty bucket: %v", err)
+		}
+	}
+	if n := s.provider.Requests(); n != 0 {
+		t.Errorf("the provider got %d requests", n)
+	}
+}
+
+func TestCompanyLoginNeedsAClosedCluster(t *testing.T) {
+	s := newCompanyStage(t)
+	open := parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}
+	s.wantRefused(s.root, open, parley.ReasonBadPolicy)
+	provider := s.fake.CompanySettings().Provider
+	s.must(s.root, parley.SetCompanyLogin{})
+	s.must(s.root, open)
+	s.wantRefused(s.root, parley.SetCompanyLogin{Provider: provider}, parley.ReasonBadPolicy)
+}
+
+func TestRevokeSinceLocksOutAnIntruder(t *testing.T) {
+	s := newCompanyStage(t)
+	s.must(s.root, parley.SetAdministrator{User: "ann", Administrator: true})
+	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "ann@example.org").Text})
+	s.enter(s.prove("3", "carl@example.org"), "carl", "carl")
+	s.advance(time.Hour)
+	since := s.fake.Now()
+
+	// The intruder gives carl a password. As ann, he invites himself, and takes over bob, who has no link.
+	const password = "the intruder's"
+	s.must(s.login(s.enter(s.prove("3", ""), "", "carl")), parley.SetPassword{User: "carl", New: password})
+	ticket := s.enter(s.prove("1", ""), "", "ann")
+	token := s.issueToken(s.login(ticket), "ann")
+	asAnn := s.login(token)
+	webhook := parley.Token{Scope: parley.ScopeSend, Room: "#room"}
+	hook := parley.Credentials{Token: webhook.Issue("ann")}
+	s.must(asAnn, parley.AddToken{User: "ann", Token: webhook})
+	invitation, hash := parley.NewInvite()
+	s.must(asAnn, parley.AddInvite{Hash: hash, Uses: 2, Lifetime: time.Hour})
+	s.must(s.as["any"], parley.CreateUser{Name: "eve", Password: password, Invite: invitation})
+	var spareReset parley.Secret
+	for _, user := range []string{"bob", "guest"} {
+		spareReset, hash = parley.NewReset()
+		s.must(asAnn, parley.AddReset{User: user, Hash: hash, Lifetime: time.Hour})
+		if user == "bob" {
+			s.must(s.as["any"], parley.ResetPassword{User: user, Code: spareReset, New: password})
+		}
+	}
+	stolen := []parley.Credentials{ticket, token, hook}
+	for _, user := range []string{"carl", "eve", "bob"} {
+		byPassword := parley.Credentials{User: user, Password: password}
+		stolen = append(stolen, byPassword, s.issueToken(s.login(byPassword), user))
+	}
+
+	s.must(s.root, parley.RevokeSince{Since: since})
+	for _, c := range stolen {
+		s.wantNoLogin(c)
+	}
+	s.wantRefused(asAnn, parley.Send{To: "bob", Body: "hello"}, parley.ReasonLoginExpired)
+	s.wantRefused(s.as["any"], parley.CreateUser{Name: "eve2", Password: password, Invite: invitation}, parley.CodeInviteNeeded.Reason())
+	s.wantRefused(s.as["any"], parley.ResetPassword{User: "guest", Code: spareReset, New: password}, parley.ReasonBadResetLink)
+	if _, err := s.logins.Begin(s.ctx, office, redirectURI); parley.ReasonOf(err) != parley.ReasonCompanyLoginOff {
+		t.Errorf("company login: %v", err)
+	}
+	for _, older := range []string{"ann", "ful", "hk"} {
+		s.must(s.login(s.creds[older]), parley.Send{To: "#room", Body: "still here"})
+	}
+}

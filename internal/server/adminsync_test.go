@@ -1,0 +1,60 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/parley-chat/parley/fsm"
+)
+
+// staffOf returns n linked users and their addresses.
+func staffOf(n int) (links []fsm.CompanyLink, addresses []string) {
+	for i := range n {
+		links = append(links, fsm.CompanyLink{User: fmt.Sprint("u", i), Subject: fmt.Sprint("sub", i), Address: fmt.Sprintf("u%d@example.org", i)})
+		addresses = append(addresses, links[i].Address)
+	}
+	return links, addresses
+}
+
+func TestSyncNeedsYesForMoreThanThreeAndATenth(t *testing.T) {
+	for _, c := range []struct {
+		users, missing int
+		needsYes       bool
+	}{{4, 3, false}, {5, 4, true}, {39, 4, true}, {40, 4, false}, {100, 10, false}, {100, 11, true}} {
+		links, addresses := staffOf(c.users)
+		for _, yes := range []bool{false, true} {
+			plan, err := planSync(links, addresses[c.missing:], yes)
+			if (err != nil) != (c.needsYes && !yes) || len(plan.Disabled) != c.missing {
+				t.Errorf("%+v, yes %v: %d to disable, %v", c, yes, len(plan.Disabled), err)
+			}
+		}
+	}
+}
+
+func TestSyncRefusesTheOutputOfAFailedScript(t *testing.T) {
+	links, _ := staffOf(2)
+	for _, staff := range [][]string{
+		nil, {""}, {"Unauthorized"}, {"u0", "u1"}, {"u0@example.org", "ldap_bind: Can't contact LDAP server"},
+		{"u0@example.org,u1@example.org"}, {"u0@example.org", `"u1@example.org"`}, {"Ann <u0@example.org>"},
+	} {
+		if _, err := planSync(links, staff, true); err == nil || !strings.Contains(err.Error(), "nobody was disabled") {
+			t.Errorf("%q: %v", staff, err)
+		}
+	}
+}
+
+func TestSyncGoesByAddressOrSubject(t *testing.T) {
+	plan, err := planSync([]fsm.CompanyLink{
+		{User: "ann", Subject: "1", Address: "ann@example.org"},
+		{User: "ann2", Subject: "2", Address: "ann@example.org"},
+		{User: "bob", Subject: "3"},
+		{User: "carl", Subject: "4"}, // an unverified address must not keep him in
+		{User: "dora", Address: "dora@example.org"},
+		{User: "emil", Subject: "5", Disabled: true},
+	}, []string{"ANN@example.org", "3", "carl", "carl@example.org"}, false)
+	if err != nil || nameSome(plan.Disabled) != "carl, dora" || plan.Staying != 3 || !slices.Equal(plan.Shared, []string{"ann@example.org"}) {
+		t.Errorf("%+v, %v", plan, err)
+	}
+}
