@@ -51,7 +51,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 func (r *adminCmd) usersCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "users [PATTERN]",
-		Short: "List all users, or those that match a regular expression, with their roles and devices",
+		Short: "List users with their roles and devices: all, or those that match a pattern",
 		Args:  cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			all := []server.AdminUser{}
