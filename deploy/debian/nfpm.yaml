@@ -18,6 +18,8 @@ contents:
   # It sends administrators to these two for invitations, passwords and devices.
   - {src: docs/accounts.md, dst: /usr/share/doc/parley/docs/accounts.md, file_info: {mode: 0644}}
   - {src: docs/paging.md, dst: /usr/share/doc/parley/docs/paging.md, file_info: {mode: 0644}}
+  # What to do after a break-in at the provider.
+  - {src: docs/company-login.md, dst: /usr/share/doc/parley/docs/company-login.md, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/parley/copyright, file_info: {mode: 0644}}
 scripts:
   postinstall: deploy/debian/postinst

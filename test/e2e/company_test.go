@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -291,4 +293,24 @@ func TestClientSecretStaysInTheCluster(t *testing.T) {
 	c.wantText(c.admin("company-login"), "company login is off", c.provider.URL)
 	c.wantText(c.admin("users"), "company login: married@example.org")
 	c.call(n, token, "ListTokens", object{"user": "ann"}, "")
+	c.runCommandsOfManual()
+}
+
+// runCommandsOfManual runs the commands in docs/company-login.md, which need the user ann.
+func (c *company) runCommandsOfManual() {
+	manual, err := os.ReadFile("../../docs/company-login.md")
+	commands := regexp.MustCompile(`(?m)^ *parley admin ([^#\n]+)`).FindAllSubmatch(manual, -1)
+	if len(commands) == 0 {
+		c.t.Fatal("no commands found: ", err)
+	}
+	examples := map[string]string{
+		"https://login.example.org": c.provider.URL, "secret.txt": c.file("secret"), "staff.txt": c.file("ann@example.org"),
+	}
+	for _, command := range commands {
+		args := strings.Fields(string(command[1]))
+		for i, arg := range args {
+			args[i] = cmp.Or(examples[arg], arg)
+		}
+		c.admin(args...)
+	}
 }
