@@ -28,9 +28,10 @@ import { initAbout, showAbout } from './ui/about.js';
 import { initAccount } from './ui/account.js';
 import { initAdministration } from './ui/administration.js';
 import { initAlarm } from './ui/alarm.js';
+import { completeCompanyLogin, isBackFromProvider } from './ui/company.js';
 import { focusComposer, initComposer, showComposer, showHint } from './ui/composer.js';
 import { $ } from './ui/dom.js';
-import { initEnter, showEnter } from './ui/enter.js';
+import { initEnter, noteCompanyProblem, showEnter } from './ui/enter.js';
 import { initFiles } from './ui/files.js';
 import { initList, showInList } from './ui/list.js';
 import { initLog, showArrival, showLog } from './ui/log.js';
@@ -54,7 +55,7 @@ function isSupported() {
   return features.every(Boolean) && CSS.supports('color: light-dark(red, red)');
 }
 
-function main() {
+async function main() {
   restoreLogin();
   if (!login.authorization) deleteUserData();
   loadOfflineCopy();
@@ -71,14 +72,19 @@ function main() {
   initLog();
   initAbout();
   initAlarm();
-  navigated.listen(showAddress);
   // All tabs are the same user. A second sign-up would overwrite the only copy of the first one's password.
-  onChangedElsewhere('login', () => (load('login')?.user ?? '') !== login.user && location.reload());
+  const followLogin = () => (load('login')?.user ?? '') !== login.user && location.reload();
+  onChangedElsewhere('login', followLogin);
+  addEventListener('pageshow', event => event.persisted && followLogin()); // the Back button has restored an old page
   document.addEventListener('visibilitychange', saveOfflineCopy);
 
-  if (login.authorization && !followedLink().reset) startChat(false);
-  else showAddress();
+  const wasLoggedIn = Boolean(login.authorization);
   checkCluster();
+  if (isBackFromProvider()) noteCompanyProblem(await completeCompanyLogin());
+  navigated.listen(showAddress);
+  if (!login.authorization || followedLink().reset) showAddress();
+  else if (wasLoggedIn) startChat(false);
+  else enterChat();
 }
 
 /**
@@ -89,7 +95,7 @@ function deleteUserData() {
   if (login.user) deleteOfflineCopy(); // the login has only expired, so drafts and unsent messages stay
   else clearStorage();
   save('generation', null); // the next login may be at a new cluster
-  removeWorker();
+  if (!isBackFromProvider()) removeWorker(); // it may be all that serves this address
 }
 
 function showAddress() {

@@ -135,6 +135,8 @@ interface Account {
   administrator?: boolean;
   disabled?: boolean;
   hasPassword?: boolean;
+  companyLinked?: boolean;
+  companyAddress?: string;
   devices?: number;
   hasWorkingDevice?: boolean;
   resetExpires?: string;

@@ -138,16 +138,39 @@ export async function logIn(user, password) {
   /** @type {CallOptions} */
   const options = { authorization: basicAuth(user, password), withoutMajority: 'wait' };
   try {
-    const { token, tokenId } = await call('IssueToken', { user, label: TOKEN_LABEL }, options);
-    updateLogin({ user: await displayNameOf(user, user, options), tokenId, authorization: `Bearer ${token}` });
+    const token = await issueBrowserToken(user, options);
+    updateLogin({ user: await displayNameOf(user, user, options), ...token });
     provisional = false;
     return true;
   } catch (error) {
-    const refusal = asRefusal(error);
-    if (refusal.class === 'UNAUTHENTICATED') return false;
-    if (refusal.reason !== 'TOO_MANY_TOKENS') throw refusal;
+    if (asRefusal(error).class === 'UNAUTHENTICATED') return false;
+    throw error;
+  }
+}
+
+/**
+ * Trades the ticket of a company login for a token.
+ * @param {string} user the display name
+ * @param {string} ticket
+ */
+export async function logInWithTicket(user, ticket) {
+  const token = await issueBrowserToken(user, { authorization: `Bearer ${ticket}`, withoutMajority: 'wait' });
+  updateLogin({ user, ...token });
+}
+
+/**
+ * @param {string} user
+ * @param {CallOptions} options
+ * @returns {Promise<{tokenId: string, authorization: string}>}
+ */
+async function issueBrowserToken(user, options) {
+  try {
+    const { token, tokenId } = await call('IssueToken', { user, label: TOKEN_LABEL }, options);
+    return { tokenId, authorization: `Bearer ${token}` };
+  } catch (error) {
+    if (asRefusal(error).reason !== 'TOO_MANY_TOKENS') throw error;
     await revokeOldestLogin(user, options);
-    return logIn(user, password);
+    return issueBrowserToken(user, options);
   }
 }
 

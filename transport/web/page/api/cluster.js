@@ -100,6 +100,15 @@ let servingAbort = new AbortController();
 /** Returns the origins of all known nodes. */
 export const allNodes = () => origins;
 
+/**
+ * Replaces the known nodes, also for later visits. The one that has served the web client always stays.
+ * @param {string[]} others origins
+ */
+export function setNodes(others) {
+  origins = [...new Set([location.origin, ...others])];
+  save('nodes', origins);
+}
+
 /** Returns the origin of the serving node, and a signal that aborts when another node takes over. */
 export const servingNode = () => ({ origin: serving, replaced: servingAbort.signal });
 
@@ -398,8 +407,7 @@ function adoptStatus({ origin, generation: seen, ...status }) {
   if (generation > load('generation')) save('generation', generation);
   if (status.members.length) {
     const others = status.members.flatMap(({ clientAddress }) => clientAddress ? [originOf(clientAddress)] : []);
-    origins = [...new Set([location.origin, origin, ...others])];
-    save('nodes', origins);
+    setNodes([origin, ...others]);
   }
   useNode(origin);
 }

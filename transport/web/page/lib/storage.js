@@ -12,23 +12,52 @@ let closed = false;
  * @param {string} key
  * @returns {any} null if there is no such value
  */
-export function load(key) {
+export const load = key => read('localStorage', key);
+
+/**
+ * @param {string} key
+ * @param {unknown} value null deletes the key
+ */
+export const save = (key, value) => write('localStorage', key, value);
+
+/**
+ * Like load, for a value that only this tab has. It outlasts a visit to another site.
+ * @param {string} key
+ * @returns {any}
+ */
+export const loadForTab = key => read('sessionStorage', key);
+
+/**
+ * Like save, for a value that only this tab has.
+ * @param {string} key
+ * @param {unknown} value
+ */
+export const saveForTab = (key, value) => write('sessionStorage', key, value);
+
+/** @typedef {'localStorage' | 'sessionStorage'} Area a name, because even the access to a forbidden one throws */
+
+/**
+ * @param {Area} area
+ * @param {string} key
+ */
+function read(area, key) {
   try {
-    return JSON.parse(localStorage.getItem(PREFIX + key) ?? 'null');
+    return JSON.parse(self[area].getItem(PREFIX + key) ?? 'null');
   } catch {
     return null;
   }
 }
 
 /**
+ * @param {Area} area
  * @param {string} key
- * @param {unknown} value null deletes the key
+ * @param {unknown} value
  */
-export function save(key, value) {
+function write(area, key, value) {
   if (closed) return;
   try {
-    if (value === null) localStorage.removeItem(PREFIX + key);
-    else localStorage.setItem(PREFIX + key, JSON.stringify(value));
+    if (value === null) self[area].removeItem(PREFIX + key);
+    else self[area].setItem(PREFIX + key, JSON.stringify(value));
   } catch {
     // See above.
   }

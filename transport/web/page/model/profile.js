@@ -24,6 +24,7 @@ let pushKey = '';
 /** @type {Device[]} */
 let devices = [];
 let administrator = false;
+let company = { provider: '', linked: false, needsPassword: false };
 let loads = 0;
 let lastSubscribed = 0;
 /** @type {Signal} */
@@ -31,17 +32,28 @@ export const profileChanged = new Signal();
 
 export async function loadProfile() {
   const thisLoad = ++loads;
-  const answer = await call('GetProfile', { user: login.user });
+  const [answer, policy] = await Promise.all([call('GetProfile', { user: login.user }), call('GetPolicy')]);
   if (thisLoad !== loads) return;
   items = answer.items ?? {};
   pushKey = answer.pushKey ?? '';
   devices = answer.devices ?? [];
   administrator = Boolean(answer.administrator);
+  company = {
+    provider: policy.companyLogin ?? '',
+    linked: Boolean(answer.companyLinked),
+    needsPassword: Boolean(answer.noPassword),
+  };
   profileChanged.emit();
   renewSubscription();
 }
 
 export const isAdministrator = () => administrator;
+
+/**
+ * Returns the name of the company's login provider, or '' if that login is off; whether the user is linked with it;
+ * and whether the user has come through it, and has not chosen a password.
+ */
+export const companyStatus = () => company;
 
 /**
  * @param {string} key
@@ -81,10 +93,14 @@ export const setQuietHours = hours => setItem('quiet', hours);
 /** @type {Promise<void> | undefined} */
 let removal;
 
-/** Returns the registration, or undefined if the browser refuses, or the user has logged out. */
-export async function installWorker() {
+/**
+ * Returns the registration, or undefined if the browser refuses. A logout must leave nothing behind, so it also
+ * needs a login, unless loggedOut is set.
+ */
+export async function installWorker({ loggedOut = false } = {}) {
   await removal;
-  return isLoginStored() ? navigator.serviceWorker?.register('/worker.js').catch(() => undefined) : undefined;
+  if (!loggedOut && !isLoginStored()) return undefined;
+  return navigator.serviceWorker?.register('/worker.js').catch(() => undefined);
 }
 
 /** Removes the worker, and with it the push subscription, its notifications and its cache. */

@@ -5,10 +5,11 @@ import { login } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { formatClock, formatDay, listOf, sentence } from '../lib/format.js';
 import {
-  addDevice, allDevices, deviceSubscribed, isAdministrator, isThisDevice, profileChanged, pushEnabled, quietHours,
-  removeDevice, setQuietHours, subscribeDevice, testDevice,
+  addDevice, allDevices, companyStatus, deviceSubscribed, isAdministrator, isThisDevice, profileChanged, pushEnabled,
+  quietHours, removeDevice, setQuietHours, subscribeDevice, testDevice,
 } from '../model/profile.js';
 import { showAdministration } from './administration.js';
+import { companyButton } from './company.js';
 import { showHint } from './composer.js';
 import {
   $, button, classes, confirmAction, disclosure, drawRows, field, form, make, setChildren, submitButton, targetOf,
@@ -21,7 +22,7 @@ const deviceList = make('ul', { className: 'devices', ariaLabel: 'Your devices' 
 /** @type {Map<string, string>} what the tests have shown since the card was opened, by the ID of the device */
 const testResults = new Map();
 /** Returns the parts of the profile that decide which controls the card has, in a form that can be compared. */
-const offers = () => `${isAdministrator()} ${pushEnabled()}`;
+const offers = () => JSON.stringify([isAdministrator(), pushEnabled(), companyStatus()]);
 let drawnFor = '';
 
 export function initAccount() {
@@ -32,6 +33,9 @@ export function initAccount() {
   });
   // The card can be opened before the profile has loaded. Other changes must not clear what is typed into it.
   profileChanged.listen(() => card.matches(':popover-open') && drawnFor !== offers() ? draw() : drawDevices());
+  profileChanged.listen(() => {
+    $('#no-password').hidden = !companyStatus().needsPassword;
+  });
 }
 
 /** @param {string} news what has just happened */
@@ -41,17 +45,45 @@ function draw(news = '') {
     const note = 'Until a majority of the nodes has confirmed your login, it lasts only as long as this tab.';
     return setChildren(card, make('p', { className: 'ask soft' }, note), button('Log out', confirmAndLogOut));
   }
-  const hasPassword = Boolean(login.tokenId) && !login.password;
   setChildren(card,
     news && make('p', { className: 'ask', role: 'status' }, news),
     deviceList,
     pushEnabled() && [!deviceSubscribed() && subscribeButton(), addDeviceForm(), quietHoursForm()],
     !pushEnabled() && make('p', { className: 'ask soft' }, notificationsOff()),
     isAdministrator() && button('Administration', showAdministration, { id: 'administer' }),
-    hasPassword ? [changePasswordForm(), button('Log out other devices', logOutOthers)] : firstPasswordForm(),
+    loginControls(),
     button(login.password ? 'Log out and give up this name' : 'Log out', confirmAndLogOut));
   drawDevices();
 }
+
+function loginControls() {
+  if (!login.tokenId || login.password) return [firstPasswordForm()];
+  const { provider, linked, needsPassword } = companyStatus();
+  return [
+    needsPassword ? missingPasswordNote(provider) : changePasswordForm(),
+    provider && !linked && !needsPassword && disclosure(`Link with ${provider}`, companySection(
+      `Then you can log in with ${provider}, too. Your password stays.`, `Continue to ${provider}`, provider)),
+    button('Log out other devices', logOutOthers),
+  ];
+}
+
+/**
+ * A token cannot set the first password, or a stolen one would become lasting access. A new company login can.
+ * @param {string} provider
+ */
+function missingPasswordNote(provider) {
+  if (!provider) return make('p', { className: 'ask' }, 'You have no password. Ask an administrator for a reset link.');
+  const text = `You have no password, so you cannot log in while ${provider} is down.`;
+  return companySection(text, 'Choose a password', provider);
+}
+
+/**
+ * @param {string} text
+ * @param {string} label of the button that leads to the provider
+ * @param {string} provider
+ */
+const companySection = (text, label, provider) =>
+  make('div', { className: 'ask with-company' }, make('p', {}, text), companyButton(label, provider));
 
 const notificationsOff = () => 'Notifications are off. ' +
   (isAdministrator() ? 'Turn them on under Administration.' : 'An administrator can turn them on.');
@@ -198,6 +230,8 @@ async function confirmAndLogOut() {
   const consequence = 'It has no password that you know, so you cannot come back to its rooms and messages. ' +
     'To keep it, choose a password first.';
   if (login.password && !await confirmAction(`Give up the name ${login.user}?`, consequence, 'Give it up')) return;
+  const lockedOut = 'You have no password. While the company login is down, you cannot log in again.';
+  if (companyStatus().needsPassword && !await confirmAction('Log out?', lockedOut, 'Log out')) return;
   if (!login.password && !await confirmLossOfDevices(tokenId => tokenId === login.tokenId, 'Log out?')) return;
   await logOut();
   location.replace('/');

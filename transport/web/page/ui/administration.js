@@ -32,6 +32,7 @@ export function initAdministration() {
     showRefusal(loadAccounts());
   };
   $('#unreachable').onchange = drawAccounts;
+  $('#passwordless').onchange = drawAccounts;
   $('#more-people').onclick = () => {
     pages++;
     showRefusal(loadAccounts());
@@ -140,8 +141,11 @@ async function loadAccounts() {
 
 function drawAccounts() {
   const unreachable = accounts.filter(account => !account.hasWorkingDevice && !account.disabled);
-  const shown = $input('#unreachable').checked ? unreachable : accounts;
+  const passwordless = accounts.filter(account => !account.hasPassword && !account.disabled);
+  let shown = $input('#unreachable').checked ? unreachable : accounts;
+  if ($input('#passwordless').checked) shown = shown.filter(account => passwordless.includes(account));
   $('#unreachable + span').textContent = `Only those without a working device (${unreachable.length})`;
+  $('#passwordless + span').textContent = `Only those without a password (${passwordless.length})`;
   $('#nobody').hidden = shown.length > 0;
   drawRows($('#people'), shown.map(account => ({ key: account.name, ...account })), drawAccount);
 }
@@ -160,12 +164,15 @@ function drawAccount(account) {
 }
 
 /** @param {Account} account */
-function describeAccount({ administrator, disabled, hasPassword, devices, hasWorkingDevice, resetExpires }) {
+function describeAccount(account) {
+  const { administrator, disabled, hasPassword, devices, hasWorkingDevice, resetExpires } = account;
+  const { companyLinked, companyAddress } = account;
   const withoutDevice = devices ? 'no working device' : 'no device';
   const facts = [
     administrator && 'administrator',
     disabled && 'disabled',
     !disabled && (hasWorkingDevice ? 'gets notifications' : withoutDevice),
+    companyLinked && (companyAddress ? `company login as ${companyAddress}` : 'company login'),
     !hasPassword && 'no password',
     resetExpires && `reset link until ${formatMoment(resetExpires)}`,
   ];

@@ -8,16 +8,26 @@ import { call, checkCluster, cluster, clusterChanged, login, majorityRegained } 
 import { asRefusal } from '../api/errors.js';
 import { sentence } from '../lib/format.js';
 import { toName } from '../lib/names.js';
-import { $, $input, onSubmit } from './dom.js';
+import { companyButton } from './company.js';
+import { $, $input, make, onSubmit, setChildren } from './dom.js';
 import { followedLink, forgetLink } from './router.js';
 
 const NO_PASSWORD_YET = 'No password yet? On your first device, press your name below the list, and choose one.';
 
 const nameInput = $input('#name');
 const passwordInput = $input('#password');
-const submit = $input('#enter .go');
+const submit = $input('#enter form > .go');
 /** A new name is not enough, because the cluster wants an invitation. */
 let registrationClosed = false;
+/** The name of the company's login provider, or '' if there is none. */
+let provider = '';
+/** Why the company login from which the user has just come back has failed. */
+let companyProblem = '';
+
+/** @param {string} problem */
+export function noteCompanyProblem(problem) {
+  companyProblem = problem;
+}
 
 /** @param {() => Promise<void>} onEntered */
 export function initEnter(onEntered) {
@@ -57,7 +67,9 @@ const choosesPassword = () => Boolean(followedLink().invite || followedLink().re
 
 function labelSubmit() {
   if (followedLink().reset) submit.textContent = 'Set the password';
-  else submit.textContent = cluster.alone && !choosesPassword() ? 'Log in to read' : 'Join';
+  else if (choosesPassword()) submit.textContent = 'Join';
+  else if (cluster.alone) submit.textContent = 'Log in to read';
+  else submit.textContent = provider ? 'Log in' : 'Join';
 }
 
 /** Adapts the form to the link that the user has followed, or to none. */
@@ -65,6 +77,7 @@ function showLink() {
   const { reset, user = '' } = followedLink();
   const isNew = choosesPassword();
   $('#purpose').hidden = $('#reveal').hidden = $('#leave-link').hidden = !isNew;
+  $('#with-company').hidden = isNew || !provider;
   $('#purpose').textContent = reset
     ? 'A new password logs you out everywhere else, and your devices get no notifications until you add them again.'
     : 'You are invited. Choose a name and a password, with which you log in on all your devices.';
@@ -89,9 +102,22 @@ export async function showEnter() {
   const ended = wasLoginProvisional() ? 'A login without a majority is only for one tab.' : 'Your login has expired.';
   if (login.user) $('#wrong').textContent = `${ended} Log in again.`;
   nameInput.focus();
-  registrationClosed = Boolean((await call('GetPolicy')).invitationRequired);
+  const policy = await call('GetPolicy');
+  registrationClosed = Boolean(policy.invitationRequired);
   // A late answer must not take away a password that the user is typing.
   if (registrationClosed) askForPassword(true);
+  provider = policy.companyLogin ?? '';
+  if (provider) offerCompanyLogin();
+  else if (companyProblem) $('#wrong').textContent = companyProblem;
+  companyProblem = '';
+}
+
+function offerCompanyLogin() {
+  const [control, problem] = companyButton(`Log in with ${provider}`, provider, companyProblem);
+  setChildren($('#with-company'), control, problem, make('p', { className: 'soft' }, 'or with your Parley password'));
+  $('#with-company').hidden = choosesPassword();
+  labelSubmit();
+  if (!nameInput.value && !passwordInput.value) control.focus();
 }
 
 /** @param {boolean} needed */
@@ -117,13 +143,17 @@ async function enter(user, password) {
   if (password) {
     if (await logIn(user, password)) return '';
     return `This is not the password of ${user}, or the user is disabled. ${NO_PASSWORD_YET} ` +
-      'An administrator can send you a reset link.' +
-      (registrationClosed ? ' New users need an invitation link.' : '');
+      'An administrator can send you a reset link.' + adviceForNewUsers();
   }
   if (await signUp(user)) return '';
   askForPassword(true);
   passwordInput.focus();
   return `The name ${user} was made on another device. Type its password, or choose another name. ${NO_PASSWORD_YET}`;
+}
+
+function adviceForNewUsers() {
+  if (provider) return ` New users log in with ${provider}.`;
+  return registrationClosed ? ' New users need an invitation link.' : '';
 }
 
 /**
