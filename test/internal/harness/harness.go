@@ -80,12 +80,12 @@ func buildBinary(path string) error {
 
 	// Even if GOFLAGS asks for instrumentation, it would make the nodes too slow for tests that
 	// measure time.
-	shared := filepath.Join(dir, "parley")
-	build := exec.Command("go", "build", "-race=false", "-cover=false", "-ldflags=-w", "-o", shared, root+"/cmd/parley")
+	build := exec.Command("go", "build", "-race=false", "-cover=false", "-ldflags=-w", "-o", "bin/test/parley", "./cmd/parley")
+	build.Dir = root // the tests may be in another module
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("go build: %w\n%s", err, out)
 	}
-	binary, err := os.ReadFile(shared)
+	binary, err := os.ReadFile(filepath.Join(dir, "parley"))
 	if err != nil {
 		return err
 	}
