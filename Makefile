@@ -71,6 +71,14 @@ setup-test: ## the manual on machines in namespaces, with an ACME authority and 
 senders: ## the real Alertmanager, slack-go, shoutrrr, Apprise, borgmatic and ZFS post to a cluster; needs Debian 12
 	cd test/senders && ./build.sh && $(GO) test -mod=mod -count=1 -v .
 
+.PHONY: login-zitadel
+login-zitadel: ## the company login in Chromium, at the example server of zitadel/oidc
+	cd test/providers && $(GO) test -mod=mod -count=1 -v .
+
+.PHONY: login-dex
+login-dex: ## the same at dex, whose first build takes some minutes
+	cd test/providers && ./build-dex.sh && $(GO) test -mod=mod -count=1 -v . -dex bin/dex
+
 .PHONY: chaos
 chaos: ## kill nodes under load for a minute
 	$(GO) run ./cmd/parley chaos
