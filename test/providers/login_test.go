@@ -21,13 +21,20 @@ import (
 func TestMain(m *testing.M) { harness.Main(m) }
 
 var (
-	ann      = employee{"1001", "ann", "ann@example.org"}
-	otherAnn = employee{"1002", "ANN", "ann@branch.example.org"} // Parley takes both for the same name
-	ben      = employee{"1003", "bbauer", "ben@example.org"}
-	carl     = employee{"1004", "carl", "carl@example.org"}
-	dora     = employee{"1005", "dora", "dora@example.org"}
-	emil     = employee{"1006", "emil", "emil@example.org"}
+	ann  = employee{"1001", "ann", "ann@example.org"}
+	ben  = employee{"1003", "bbauer", "ben@example.org"}
+	carl = employee{"1004", "carl", "carl@example.org"}
+	dora = employee{"1005", "dora", "dora@example.org"}
+	emil = employee{"1006", "emil", "emil@example.org"}
 )
+
+// otherAnn returns somebody else with ann's address, and a name that Parley takes for hers.
+func otherAnn() employee {
+	if *dexFlag != "" { // dex finds accounts by their addresses, so no two can have the same
+		return employee{"1002", "ANN", "ann@branch.example.org"}
+	}
+	return employee{"1002", "ANN", ann.address}
+}
 
 // site is a cluster whose company login is set up, with its provider and a browser.
 type site struct {
@@ -59,7 +66,7 @@ func startSite(t *testing.T) *site {
 		RedirectURIs []string `json:"redirect_uris"`
 	}
 	check(t, json.Unmarshal([]byte(s.admin(t, "company-login", "--json")), &settings))
-	s.provider = startProvider(t, settings.RedirectURIs, []employee{ann, otherAnn, ben, carl, dora, emil})
+	s.provider = startProvider(t, settings.RedirectURIs, []employee{ann, otherAnn(), ben, carl, dora, emil})
 	s.admin(t, "company-login", "set", "--name", "Acme", "--issuer", s.provider.issuer,
 		"--client-id", clientID, "--client-secret-file", writeFile(t, clientSecret))
 	return s
@@ -106,10 +113,10 @@ func (s *site) testFirstLogin(t *testing.T) {
 	again.sees("#text[placeholder='Write to ann']", "") // the link that she had followed
 }
 
-// testNameTaken checks that somebody else with ann's name gets neither her user, nor a link to it.
+// testNameTaken checks that somebody else with ann's name and address gets neither her user, nor a link to it.
 func (s *site) testNameTaken(t *testing.T) {
 	p := s.open(t, s.node(2))
-	p.logIn(otherAnn)
+	p.logIn(otherAnn())
 	p.press("Continue")
 	p.sees("#company-wrong", "is taken. Choose another")
 	p.CheckView("company-name")
