@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"sync"
 	"syscall"
 	"time"
 
@@ -110,8 +111,13 @@ func isPublic(listen string) bool {
 	return err == nil && host != "localhost" && (ip == nil || !ip.IsLoopback())
 }
 
-// redirectGRPCLog sends the errors of gRPC to the node's log, and drops its other messages.
+var grpcLogRedirected sync.Once
+
+// redirectGRPCLog sends the errors of gRPC to the node's log, and drops its other messages. Only the first
+// call has an effect: gRPC has one logger for the process, which must not change once it is in use.
 func redirectGRPCLog(log *slog.Logger) {
-	w := slog.NewLogLogger(log.Handler(), slog.LevelWarn).Writer()
-	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, w))
+	grpcLogRedirected.Do(func() {
+		w := slog.NewLogLogger(log.Handler(), slog.LevelWarn).Writer()
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, w))
+	})
 }
