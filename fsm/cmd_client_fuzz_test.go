@@ -170,6 +170,10 @@ func (c *clients) batch() *Batch {
 		case 4:
 			r.As = &parley.Actor{User: c.name(), Incarnation: parley.Incarnation(c.number()), Credential: c.number()}
 		}
+		if send, ok := r.Command.(parley.Send); ok && r.As != nil {
+			send.From = r.As.User // as package auth does
+			r.Command = send
+		}
 		b.Add(r)
 	}
 	switch c.roll(40) { // sometimes add a command that the leader itself proposes
