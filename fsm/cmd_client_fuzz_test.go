@@ -16,18 +16,19 @@ import (
 // must be able to decode every entry, and must reach the same state. Otherwise a single client
 // could stop the whole cluster for good. Among the requests is a [chat], whose invariants must hold.
 func FuzzClient(f *testing.F) {
-	f.Add([]byte("\x02\x05\x00\x01"), "Ⱥ"+strings.Repeat("x", 61)) // a name that gets longer when it is folded to lower case
+	f.Add([]byte("\x02\x05\x00\x01"), "Ⱥ"+strings.Repeat("x", 61), false) // a name that gets longer when it is folded to lower case
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, text := range []string{"hi", "kind=notice\n", "\uff0a"} {
 		choices := make([]byte, 4000)
 		for i := range choices {
 			choices[i] = byte(random.Uint32())
 		}
-		f.Add(choices, text)
+		f.Add(choices, text, false)
+		f.Add(choices, text, true)
 	}
-	f.Fuzz(func(t *testing.T, choices []byte, text string) {
+	f.Fuzz(func(t *testing.T, choices []byte, text string, onlyChat bool) {
 		steady, restarting := newScript(t), newScript(t)
-		c := &clients{b: choices, text: text, state: steady.f}
+		c := &clients{b: choices, text: text, state: steady.f, onlyChat: onlyChat}
 		c.chat = newChat(c, steady, restarting)
 		for len(c.b) > 0 {
 			steady.l.now = steady.l.now.Add(choose(c, 0, time.Minute, time.Hour, 25*time.Hour))
@@ -105,7 +106,9 @@ type clients struct {
 	text  string
 	state *FSM
 	sent  []parley.MessageID
-	chat  *chat
+
+	chat     *chat
+	onlyChat bool // arbitrary requests soon delete the users and the room of the chat
 }
 
 func (c *clients) roll(n int) int {
@@ -144,7 +147,7 @@ func (c *clients) id() parley.MessageID {
 func (c *clients) batch() *Batch {
 	var b Batch
 	for range 1 + c.roll(6) {
-		if c.roll(2) == 1 {
+		if c.onlyChat || c.roll(2) == 1 {
 			c.chat.addCommand(&b)
 			continue
 		}

@@ -71,3 +71,19 @@ func TestDeletedByIsInBackupsAndCannotBeForged(t *testing.T) {
 		t.Errorf("deleted by %q, %v; want %q", got, err, want)
 	}
 }
+
+// TestReportForgetsTheWordsOfItsMessage: a report names each word after an @, also if it is no user.
+func TestReportForgetsTheWordsOfItsMessage(t *testing.T) {
+	t.Parallel()
+	for _, end := range []string{"by ann say redaction 3.0 ann #ops _", "erase ann", "by ann unroom ann #ops"} {
+		s := newScript(t)
+		for _, line := range []string{
+			"register ann hash", "by ann room ann #ops open 0", "by ann urgent ann #ops @secret", "by ann say cancel 3.0 ann #ops _", end,
+		} {
+			s.line(line)
+		}
+		if _, backup := backUp(s.l, nil); bytes.Contains(backup, []byte("secret")) {
+			t.Errorf("the state has the text after %q", end)
+		}
+	}
+}
