@@ -34,14 +34,14 @@ func TestCompactKeepsConcurrentAppendsAndVotes(t *testing.T) {
 		t.Fatal(err)
 	}
 	ends(t, s, keep, last)
-	appendEntries(t, s, last+1, last+200) // enough to be moved to the new file
-	s.Close()
-
 	for _, name := range []string{path, stagePath(path)} {
 		if b, err := os.ReadFile(name); err != nil || bytes.Contains(b, []byte("secret")) {
 			t.Errorf("%s still has the text: %v", name, err)
 		}
 	}
+
+	appendEntries(t, s, last+1, last+200) // enough to be moved to the new file
+	s.Close()
 	s = open(t, path, false)
 	defer s.Close()
 	ends(t, s, keep, last+200)
