@@ -23,7 +23,7 @@ func TestNoFileHasATextAfterEraseAndCompact(t *testing.T) {
 	s = harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: login}).Session()
 	harness.MustDo(t, s, parley.CreateRoom{By: "carl", Name: "#ops"})
 	send := func(to string, attributes map[string]string) parley.MessageID {
-		m := parley.Send{From: "carl", To: to, Body: text, Attributes: parley.MakeAttributes(attributes)}
+		m := parley.Send{From: "carl", To: to, Body: "for @" + text, Attributes: parley.MakeAttributes(attributes)}
 		return harness.MustDo(t, s, m).Message
 	}
 	files := harness.NewFileClient(t, client.Config{}, n, "carl:"+harness.Password)
