@@ -166,12 +166,15 @@ func TestCompactionsOverlapWhileTheLeaderChanges(t *testing.T) {
 	must(t, leader, parley.CreateUser{Name: "box"})
 	load := startLoad(t, c.all())
 	var other sync.WaitGroup
+	otherBegun, begin := context.WithCancel(t.Context())
 	other.Go(func() {
-		if failures := compact(t, leader, nil); len(failures) > 0 {
+		defer begin()
+		if failures := compact(t, leader, func(Compaction) { begin() }); len(failures) > 0 {
 			t.Errorf("the other compaction: %v", failures)
 		}
 	})
 	transfer := sync.OnceFunc(func() {
+		<-otherBegun.Done() // a compaction needs a leader to begin, and a busy machine may take long to elect one
 		eventually(t, "a new leader", func() bool { return follower.HandOver(deadline(t, patience), follower.cfg.Name) == nil })
 	})
 	failures := compact(t, follower, func(Compaction) { transfer() })
