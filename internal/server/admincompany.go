@@ -61,8 +61,8 @@ func (v *server) setCompanyLogin(ctx context.Context, a AdminArgs) (AdminCompany
 			WithReason(parley.ReasonBadPolicy)
 	}
 	if err := new(openid.Client).Check(ctx, a.Issuer); err != nil {
-		return AdminCompanyLogin{}, parley.Errorf(parley.CodePermissionDenied,
-			"%v; nothing has changed: check the issuer, and that the nodes can reach it", err).WithReason(parley.ReasonProviderUnavailable)
+		return AdminCompanyLogin{}, parley.Errorf(parley.CodeBadRequest,
+			"%v; nothing has changed: check the issuer, and that the nodes can reach it", err).WithReason(parley.ReasonBadPolicy)
 	}
 	return v.changeCompanyLogin(ctx, parley.CompanyProvider{
 		Name: cmp.Or(a.ProviderName, issuer.Hostname()), Issuer: a.Issuer,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -458,6 +459,9 @@ func (v *server) ask(ctx context.Context, q parley.Query) (r parley.Result, err 
 // do runs a command; a refusal is an error.
 func do(ctx context.Context, s *parley.Session, cmd parley.Command) (parley.Result, error) {
 	res, err := s.Do(ctx, cmd)
+	if e, ok := errors.AsType[*parley.Error](err); ok && e.Code == parley.CodeBadRequest {
+		return res, e // it has been refused, and the session's note "not sent" would only confuse
+	}
 	if err == nil {
 		err = res.Err()
 	}
