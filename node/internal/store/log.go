@@ -312,15 +312,21 @@ func (l *log) move() {
 
 // moveSegment moves a full segment's entries to raft-boltdb, and frees the segment for reuse.
 func (l *log) moveSegment(full segment) error {
-	for more := true; more; {
-		var err error
-		if more, err = l.moveSome(full.last); err != nil {
-			return err
-		}
+	if err := l.moveUpTo(full.last); err != nil {
+		return err
 	}
 	l.moving.Lock()
 	defer l.moving.Unlock()
 	return l.stage.release(full)
+}
+
+// moveUpTo moves the recent entries up to index to into raft-boltdb. They must be synced.
+func (l *log) moveUpTo(to uint64) error {
+	for {
+		if more, err := l.moveSome(to); !more {
+			return err
+		}
+	}
 }
 
 // moveBytes is roughly how much one transaction moves to raft-boltdb. A larger one would delay votes,
@@ -409,9 +415,13 @@ func (l *log) unstage() error {
 // cut removes a range from one end of the log in memory, and persists which entries raft-boltdb must
 // still have. Only then may the range be deleted there, or a crash would look like corruption.
 func (l *log) cut(low, high uint64) error {
+	// Even entries that are about to be deleted must be moved. Later ones may follow before raft-boltdb has
+	// deleted the older ones, and a crash would then find a gap.
+	if err := l.moveUpTo(high); err != nil {
+		return err
+	}
 	l.moving.Lock()
 	defer l.moving.Unlock()
-	l.dropRecent(high)
 	err := l.failStop.do("deleting from the log", func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()

@@ -238,10 +238,7 @@ func (l *log) unstageFile(path string, v []byte) (oldest uint32, err error) {
 	if l.recent, err = l.notInBolt(entries); err != nil {
 		return 0, err
 	}
-	for more := true; more && err == nil; {
-		more, err = l.moveSome(math.MaxUint64)
-	}
-	return oldest, err
+	return oldest, l.moveUpTo(math.MaxUint64)
 }
 
 // notInBolt returns the staged entries that are not in raft-boltdb yet. It verifies that those in both

@@ -488,6 +488,18 @@ func TestKilledWhileEmptied(t *testing.T) {
 	}
 }
 
+// Old entries are deleted while new ones are moved to raft-boltdb. A kill must not find a gap between them there.
+func TestKilledWhileDeletingStagedEntries(t *testing.T) {
+	s, dir := stagedLog(t, 1, 60)
+	unstaged(t, s)
+	appendEntries(t, s, 61, 80)
+	if err := s.log.cut(1, 70); err != nil {
+		t.Fatal(err)
+	}
+	unstaged(t, s)
+	image(t, s, dir).holds(t, 71, 80)
+}
+
 // A corrupted page number in bbolt's file may point to an older version of the log, or to a part of it.
 // Each such corruption is either detected or leaves the log intact.
 func TestWrongPageNumber(t *testing.T) {
