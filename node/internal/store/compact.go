@@ -20,15 +20,33 @@ import (
 //
 // Compact calls step between its writes, and gives up if that returns an error. Calls must not overlap.
 func (s *Store) Compact(keep uint64, step func() error) error {
-	if first, _ := s.log.FirstIndex(); first != 0 && first < keep {
-		if err := s.log.DeleteRange(first, keep-1); err != nil {
-			return err
-		}
+	if err := s.log.deleteBefore(keep, step); err != nil {
+		return err
 	}
 	if err := s.log.zeroStage(step); err != nil {
 		return err
 	}
 	return s.rewrite(step)
+}
+
+// deleteStep is the most entries that Compact deletes between two calls of step.
+const deleteStep = 8 * deleteChunk
+
+// deleteBefore deletes the entries before the index keep. It does so in parts, because a long log takes
+// thousands of fsyncs. Neither a shutdown nor a new leader's truncation can wait for all of them.
+func (l *log) deleteBefore(keep uint64, step func() error) error {
+	for {
+		first, _ := l.FirstIndex()
+		if first == 0 || first >= keep {
+			return nil
+		}
+		if err := step(); err != nil {
+			return err
+		}
+		if err := l.DeleteRange(first, min(keep, first+deleteStep)-1); err != nil {
+			return err
+		}
+	}
 }
 
 // zeroStage overwrites both halves of the staging file with zeros, each while the other one takes the appends.

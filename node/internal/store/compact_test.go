@@ -2,12 +2,32 @@ package store
 
 import (
 	"bytes"
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"github.com/hashicorp/raft"
 )
+
+// Deleting a long log takes thousands of fsyncs, for which a node that is stopping cannot wait.
+func TestCompactGivesUpWhileItDeletes(t *testing.T) {
+	t.Parallel()
+	const last = deleteStep + 100
+	s, dir := stagedLog(t, 1, 0)
+	appendEntries(t, s, 1, last)
+	err := s.Compact(last, func() error {
+		if first, _ := s.log.FirstIndex(); first > 1 {
+			return context.Canceled
+		}
+		return nil
+	})
+	if err != context.Canceled {
+		t.Errorf("got %v, want the error of the step", err)
+	}
+	ends(t, s, 1+deleteStep, last)
+	image(t, s, dir).holds(t, 1+deleteStep, last)
+}
 
 func TestCompactKeepsConcurrentAppendsAndVotes(t *testing.T) {
 	t.Parallel()
