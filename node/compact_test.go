@@ -285,6 +285,34 @@ func TestCompactWaitsForABackupAndStopsWithItsCaller(t *testing.T) {
 	c.wantCompacted(t, n, nil)
 }
 
+// Appends may have to wait while the remaining entries are copied, so those must be few.
+func TestCompactDoesNotCopyEntriesFromItsWaitForABackup(t *testing.T) {
+	t.Parallel()
+	n := newCluster(t, 1, smallStage).leader()
+	writeSecrets(t, n)
+	release := n.Files().Hold()
+	eraseCarl(t, n)
+	var sent uint64
+	endBackup := sync.OnceFunc(func() {
+		must(t, n, parley.Send{To: "ann", Body: "during the backup"})
+		sent = n.fsm.Applied()
+		eventually(t, "Raft's applied index", func() bool { return n.raft.AppliedIndex() >= sent })
+		release()
+	})
+	index, err := n.beginCompaction(deadline(t, patience))
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = n.compactData(deadline(t, patience), index, func(now Compaction) {
+		if now.Step == CompactTransfer {
+			endBackup()
+		}
+	})
+	if first, _ := n.store.Log().FirstIndex(); err != nil || sent == 0 || first < sent {
+		t.Errorf("the log begins at %d, want at least %d: %v", first, sent, err)
+	}
+}
+
 func TestCompactReportsDataFromBeforeARecovery(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, smallStage)

@@ -134,11 +134,14 @@ func (n *Node) compactData(ctx context.Context, index uint64, report func(Compac
 		}
 		return n.checkSpaceToCompact()
 	}
-	keep, err := n.prepareLogCut(ctx, index)
-	if err != nil {
+	if err := n.catchUpTo(ctx, index); err != nil {
 		return err
 	}
 	if err := n.purgeFiles(ctx, report); err != nil {
+		return err
+	}
+	keep, err := n.prepareLogCut(ctx) // only now, because the log grows while purgeFiles waits for a backup
+	if err != nil {
 		return err
 	}
 	if err := n.store.Compact(keep, func() error { return proceed(Compaction{Step: CompactLog}) }); err != nil {
@@ -161,21 +164,30 @@ func (n *Node) compactData(ctx context.Context, index uint64, report func(Compac
 	return err
 }
 
-// prepareLogCut waits until this node has applied the entry at index, and writes a checkpoint. It returns
-// the oldest entry that the log must keep, which is that one or a later one.
-func (n *Node) prepareLogCut(ctx context.Context, index uint64) (keep uint64, err error) {
-	catchUp, cancel := context.WithTimeout(ctx, catchUpTimeout)
+// appliedByBoth returns the index of the last entry that both the state and Raft count as applied. Raft lags
+// after a restart, and still reads the entries after its index.
+func (n *Node) appliedByBoth() uint64 { return min(n.fsm.Applied(), n.raft.AppliedIndex()) }
+
+// catchUpTo waits until this node has applied the entry at index, but for no longer than catchUpTimeout.
+func (n *Node) catchUpTo(ctx context.Context, index uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	// Raft's index counts too: it lags after a restart, and Raft still reads the entries after it.
-	applied := func() uint64 { return min(n.fsm.Applied(), n.raft.AppliedIndex()) }
-	for keep = applied(); keep < index; keep = applied() {
-		if !pause.For(catchUp, tick/10) {
-			return 0, fmt.Errorf("it has not caught up, and has applied log entry %d of %d: "+
-				"wait until 'parley status' shows that it has", keep, index)
+	for n.appliedByBoth() < index {
+		if !pause.For(ctx, tick/10) {
+			return fmt.Errorf("it has not caught up, and has applied log entry %d of %d: "+
+				"wait until 'parley status' shows that it has", n.appliedByBoth(), index)
 		}
 	}
+	return nil
+}
+
+// prepareLogCut writes a checkpoint, and returns the oldest entry that the log must keep: the last applied one.
+func (n *Node) prepareLogCut(ctx context.Context) (keep uint64, err error) {
+	keep = n.appliedByBoth()
 	// Give the others a moment to get this far, so that they need no snapshot. The cut is safe without them.
-	_, _ = n.Unapplied(catchUp)
+	others, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	_, _ = n.Unapplied(others)
 	return keep, n.fsm.Checkpoint(ctx)
 }
 
