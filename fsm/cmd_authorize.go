@@ -57,14 +57,12 @@ func (st *state) loginIsValid(a *actor) bool {
 	if l == nil || l.incarnation != a.incarnation {
 		return false
 	}
-	if l.passwordChanged == a.credential && l.hasPassword() {
+	byPassword := a.credential == l.passwordChanged && l.hasPassword()
+	if byPassword || a.credential != 0 && a.credential == st.company.credential(a.name) {
 		return !l.disabled
 	}
 	t := l.token(parley.TokenID(a.credential))
-	if t == nil {
-		return a.credential != 0 && a.credential == st.company.credential(a.name) && !l.disabled
-	}
-	return !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == a.isWebhook()
+	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == a.isWebhook()
 }
 
 // actsAsAdministrator reports whether a valid login is that of an administrator, with the password or a

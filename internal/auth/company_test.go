@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"encoding/binary"
 	"testing"
 	"time"
 
@@ -323,4 +324,36 @@ func TestRevokeSinceLocksOutAnIntruder(t *testing.T) {
 	for _, older := range []string{"ann", "ful", "hk"} {
 		s.must(s.login(s.creds[older]), parley.Send{To: "#room", Body: "still here"})
 	}
+}
+
+// Clients choose the IDs of their tokens, and the log names a login by a token's ID or by a position.
+func TestTokenCannotStandInForAnEndedLogin(t *testing.T) {
+	s := newCompanyStage(t)
+	carl := s.login(s.enter(s.prove("1", "carl@example.org"), "carl", "carl"))
+	plant := func(svc parley.Service, user string, credential uint64) {
+		var token parley.Token
+		binary.BigEndian.PutUint64(token.Hash[:], credential)
+		s.must(svc, parley.AddToken{User: user, Token: token})
+	}
+	account, _ := s.fake.Account("ann")
+	plant(s.as["ann"], "ann", account.Changed)
+	s.must(s.root, parley.SetPassword{User: "ann", New: "the thief does not know it"})
+	s.wantRefused(s.as["ann"], parley.AddToken{User: "ann"}, parley.ReasonLoginExpired)
+	s.wantRefused(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("2", "").Text}, parley.ReasonLoginExpired)
+
+	account, _ = s.fake.Account("carl")
+	plant(carl, "carl", account.CompanyCredential)
+	s.must(s.root, parley.SetCompanyLogin{})
+	s.wantRefused(carl, parley.AddToken{User: "carl"}, parley.ReasonLoginExpired)
+	s.wantRefused(carl, parley.SetPassword{User: "carl", New: "the intruder's"}, parley.ReasonLoginExpired)
+}
+
+func TestWebhookCannotBlockCompanyLogin(t *testing.T) {
+	s := newCompanyStage(t)
+	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "").Text})
+	account, _ := s.fake.Account("ann")
+	webhook := parley.Token{Scope: parley.ScopeSend, Room: "#room"}
+	binary.BigEndian.PutUint64(webhook.Hash[:], account.CompanyCredential)
+	s.must(s.as["ful"], parley.AddToken{User: "ann", Token: webhook})
+	s.issueToken(s.login(s.enter(s.prove("1", ""), "", "ann")), "ann")
 }

@@ -162,6 +162,12 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		done(refusal, nil)
 		return
 	}
+	// The log names a login by a position or by a token's ID, and clients choose those IDs. So the state machine
+	// can take an ended login for that of a token, which must not keep the rights of the password alive.
+	if rights.NeedsPassword && parley.CodeOf(s.checkLogin()) == parley.CodeUnauthenticated {
+		s.refuse(ctx, r, parley.LoginEnded, done)
+		return
+	}
 	var refusal parley.Result
 	var err error
 	if rights.Access == parley.AccessAdministrator && !s.root() {
@@ -194,17 +200,19 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		done(refusal, err)
 	case refusal.Code == parley.CodeOK:
 		s.auth.cluster.Start(ctx, r, s.audited(r.Command, done))
-	case r.Seq == 0:
-		done(refusal, nil)
 	default:
-		s.refuseInSession(ctx, r, refusal, done)
+		s.refuse(ctx, r, refusal, done)
 	}
 }
 
-// refuseInSession refuses a command that is part of a session, by sending the refusal through the log
+// refuse refuses a command. If that is part of a session, it sends the refusal through the log
 // in its place. The command may be a retry of one that has already taken effect. Only the state
 // machine knows that, and it then returns the stored answer instead.
-func (s *service) refuseInSession(ctx context.Context, r parley.Request, refusal parley.Result, done func(parley.Result, error)) {
+func (s *service) refuse(ctx context.Context, r parley.Request, refusal parley.Result, done func(parley.Result, error)) {
+	if r.Seq == 0 {
+		done(refusal, nil)
+		return
+	}
 	r.Command = parley.Refuse{Code: refusal.Code, Reason: refusal.Reason}
 	s.auth.cluster.Start(ctx, r, func(answer parley.Result, err error) {
 		// A stored answer with another reason is that of an earlier attempt, and must stay.
@@ -410,6 +418,8 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 		return nil, parley.NeedsOwner, nil
 	case !a.HasPassword() && !s.company: // or a stolen token could be turned into a password
 		return nil, needsCompanyLogin, nil
+	case !a.HasPassword() && !s.credentialIsValid(&a): // as for NeedsPassword in Start
+		return nil, parley.LoginEnded, nil
 	case !a.HasPassword():
 	default:
 		_, err := s.auth.verify(ctx, parley.Credentials{User: c.User, Password: c.Current, Address: s.address})
