@@ -85,6 +85,13 @@ func (st *state) linkPerson(user string, p parley.CompanyPerson, pos uint64) {
 	}
 }
 
+// announceLink tells a user who else can log in. A link outlasts a new password, so the thief of a password
+// could otherwise keep the account unnoticed. verb is "is now" or "stays".
+func (st *state) announceLink(user, verb, address string) {
+	st.postNotice(notice{to: user, text: "Your account " + verb + " linked to the company login of " +
+		cmp.Or(address, "a person without a verified address") + ". If that is not you, tell an administrator."})
+}
+
 // vouchCmd finds or creates the user of a person.
 type vouchCmd struct {
 	parley.Vouch
@@ -109,8 +116,7 @@ func (c *vouchCmd) apply(st *state, from origin) reply {
 	case st.disabled[user]:
 		return reply{code: parley.CodeUnauthenticated, reason: reasonUserDisabled}
 	case !st.company.isLinked(user):
-		st.postNotice(notice{to: user, text: "Your account is now linked to the company login of " + c.Person.Address +
-			". If that was not you, tell an administrator."})
+		st.announceLink(user, "is now", c.Person.Address)
 	}
 	st.linkPerson(user, c.Person, from.pos)
 	return reply{}
@@ -146,6 +152,8 @@ func (c *storeCompanyLinkCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodePermissionDenied, reason: reasonPersonLinked}
 	case st.company.isLinked(c.User): // or who is about to leave could switch to the login of a colleague
 		return reply{code: parley.CodePermissionDenied, reason: reasonUserLinked}
+	default:
+		st.announceLink(c.User, "is now", c.Person.Address)
 	}
 	st.linkPerson(c.User, c.Person, from.pos)
 	return reply{}

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"encoding/binary"
+	"strings"
 	"testing"
 	"time"
 
@@ -356,4 +357,24 @@ func TestWebhookCannotBlockCompanyLogin(t *testing.T) {
 	binary.BigEndian.PutUint64(webhook.Hash[:], account.CompanyCredential)
 	s.must(s.as["ful"], parley.AddToken{User: "ann", Token: webhook})
 	s.issueToken(s.login(s.enter(s.prove("1", ""), "", "ann")), "ann")
+}
+
+// The thief of a password can link the user to himself, and a link outlasts a reset.
+func TestOwnerHearsOfALink(t *testing.T) {
+	s := newCompanyStage(t)
+	wantNotice := func(svc parley.Service, text string) {
+		t.Helper()
+		r, err := parley.Ask(s.ctx, svc, parley.Inbox{User: "ann"})
+		if err != nil || len(r.Messages) == 0 || !strings.Contains(r.Messages[len(r.Messages)-1].Body, text) {
+			t.Errorf("the last message lacks %q: %+v, %v", text, r.Messages, err)
+		}
+	}
+	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "eve@example.org").Text})
+	wantNotice(s.as["ann"], "now linked to the company login of eve@example.org")
+
+	code, hash := parley.NewReset()
+	s.must(s.root, parley.AddReset{User: "ann", Hash: hash, Lifetime: time.Hour})
+	reset := parley.ResetPassword{User: "ann", Code: code, New: "the thief does not know it"}
+	s.must(s.as["any"], reset)
+	wantNotice(s.login(parley.Credentials{User: "ann", Password: reset.New}), "stays linked to the company login of eve@example.org")
 }
