@@ -31,17 +31,21 @@ type claims struct {
 	Groups          stringList `json:"groups"`
 }
 
-// stringList is a list in JSON that some providers send as a string if it has one element.
+// stringList is a list in JSON that some providers send as a string if it has one element. Any other
+// shape is an empty list: the claim "groups" is no standard, and must not fail a login that needs no group.
 type stringList []string
 
 // UnmarshalJSON implements [json.Unmarshaler].
 func (l *stringList) UnmarshalJSON(data []byte) error {
 	var one string
-	if json.Unmarshal(data, &one) == nil {
+	var many []string
+	switch {
+	case json.Unmarshal(data, &many) == nil:
+		*l = many
+	case json.Unmarshal(data, &one) == nil:
 		*l = stringList{one}
-		return nil
 	}
-	return json.Unmarshal(data, (*[]string)(l))
+	return nil
 }
 
 // verifiedAddress returns the folded email address, or "" unless the provider says that it has verified it.

@@ -156,6 +156,8 @@ func TestGroupLimitsWhoGetsIn(t *testing.T) {
 		{nil, []string{"ops"}, nil},
 		{nil, "ops", nil},
 		{nil, nil, ErrNotInGroup},
+		{[]fake.Claims{{"name": "dev"}}, []string{"ops"}, nil},
+		{fake.Claims{"ops": true}, []int{7}, ErrNotInGroup},
 		{[]string{"OPS"}, []string{"ops-alumni"}, ErrNotInGroup},
 	} {
 		l := annWith(fake.Claims{"groups": c.idToken})
