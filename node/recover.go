@@ -25,9 +25,15 @@ type RecoverConfig struct {
 	Files        string           // the directory with the backup's attachments, or ""
 	RevokeTokens bool             // revoke the tokens of all users
 	Clock        func() time.Time // default time.Now
-	// Confirm, if set, is called before the node's data is replaced, with the time of the newest entry
-	// and the attachments that are missing. If it returns an error, Recover is aborted.
-	Confirm func(newest time.Time, lost files.Amount) error
+	// Confirm, if set, is called before the node's data is replaced. If it returns an error, Recover is aborted.
+	Confirm func(RecoveredData) error
+}
+
+// RecoveredData describes the data with which a new generation would begin.
+type RecoveredData struct {
+	Newest time.Time    // of the newest entry
+	Lost   files.Amount // the attachments that are missing
+	Issuer string       // of company login, even if that is off; "" if it was never set
 }
 
 // Recover makes a node the only member of a new generation of its cluster. It applies the whole log,
@@ -101,7 +107,8 @@ func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 		return err
 	}
 	if cfg.Confirm != nil {
-		if err := cfg.Confirm(f.Now(), found.Lost); err != nil {
+		data := RecoveredData{Newest: f.Now(), Lost: found.Lost, Issuer: f.CompanySettings().Provider.Issuer}
+		if err := cfg.Confirm(data); err != nil {
 			return err
 		}
 	}

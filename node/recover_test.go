@@ -10,7 +10,6 @@ import (
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
 )
 
 // TestRecover recovers a cluster twice from the same copy of a node's data. Each time, the new
@@ -96,9 +95,9 @@ func TestRecoverChangesNothing(t *testing.T) {
 	}
 	c.stop("n1")
 	no, began := errors.New("no"), time.Now()
-	_, err := Recover(RecoverConfig{Dir: dir, Name: "n1", Confirm: func(newest time.Time, _ files.Amount) error {
-		if newest.After(began) || newest.Before(began.Add(-patience)) {
-			t.Errorf("the newest entry is from %v", newest)
+	_, err := Recover(RecoverConfig{Dir: dir, Name: "n1", Confirm: func(data RecoveredData) error {
+		if data.Newest.After(began) || data.Newest.Before(began.Add(-patience)) || data.Issuer != "" {
+			t.Errorf("the data is %+v", data)
 		}
 		return no
 	}})

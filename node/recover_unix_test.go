@@ -9,11 +9,9 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
 )
 
 // TestRecoverKeepsOwner: root recovers the data of another user, and that user can open all files.
@@ -50,7 +48,7 @@ func TestRecoverKeepsOwner(t *testing.T) {
 		cfg  RecoverConfig
 		want error
 	}{
-		{RecoverConfig{Dir: data, Confirm: func(time.Time, files.Amount) error { return no }}, no},
+		{RecoverConfig{Dir: data, Confirm: func(RecoveredData) error { return no }}, no},
 		{RecoverConfig{Dir: data}, nil},
 		{RecoverConfig{Dir: data, Backup: fsm.BackupSet{backup}}, nil},
 		{RecoverConfig{Dir: empty, Backup: fsm.BackupSet{backup}}, nil},

@@ -79,7 +79,8 @@ func TestBackupCommands(t *testing.T) {
 	if status, out := restore(cut); status != 1 || !strings.Contains(out, "the end of the backup is missing") {
 		t.Errorf("restore without the end: status %d, %s", status, out)
 	}
-	if status, out := restore(file, next); status != 0 || !strings.Contains(out, "Passwords, invitations and tokens will be those of that time") {
+	const warning = "Passwords, invitations and tokens will be those of that time"
+	if status, out := restore(file, next); status != 0 || !strings.Contains(out, warning) || strings.Contains(out, "Company login") {
 		t.Fatalf("restore: status %d, %s", status, out)
 	}
 	if err := n.Start(); err != nil {

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/internal/backupdir"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/node"
 )
 
@@ -105,11 +103,11 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 	if cfg.Backup != nil {
 		source = "the backup"
 	}
-	cfg.Confirm = func(newest time.Time, lost files.Amount) error {
+	cfg.Confirm = func(data node.RecoveredData) error {
 		fmt.Fprintf(a.Stderr, "The newest entry in %s is from %s. Later messages and changes are lost, also acknowledged ones.\n",
-			cli.Escape(source), newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
-		if lost.Files > 0 {
-			fmt.Fprintf(a.Stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", lost)
+			cli.Escape(source), data.Newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
+		if data.Lost.Files > 0 {
+			fmt.Fprintf(a.Stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", data.Lost)
 		}
 		fmt.Fprintln(a.Stderr, "This begins a new cluster, which trusts no other node and no join token. Stop all nodes of the old one:\n"+
 			"they exit by themselves only if they know this node. If one was stolen, change the --join-secret, if there is one.")
@@ -118,7 +116,7 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 		} else {
 			fmt.Fprintln(a.Stderr, "Passwords, invitations and tokens will be those of that time. --revoke-tokens revokes all tokens.")
 		}
-		if cfg.Backup != nil {
+		if cfg.Backup != nil && data.Issuer != "" {
 			fmt.Fprintln(a.Stderr, "Company login will be off, because no backup has its secret. 'parley admin company-login set' turns it on.")
 		}
 		if !cli.IsTerminal(a.Stdin) {
