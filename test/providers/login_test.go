@@ -13,6 +13,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
+	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/test/internal/harness"
 	"github.com/parley-chat/parley/test/internal/webclient"
@@ -65,7 +66,10 @@ func startSite(t *testing.T) *site {
 	var settings struct {
 		RedirectURIs []string `json:"redirect_uris"`
 	}
-	check(t, json.Unmarshal([]byte(s.admin(t, "company-login", "--json")), &settings))
+	wait.Until(t, "the addresses of all nodes are known", func() bool {
+		check(t, json.Unmarshal([]byte(s.admin(t, "company-login", "--json")), &settings))
+		return len(settings.RedirectURIs) == len(s.cluster.Nodes())
+	})
 	s.provider = startProvider(t, settings.RedirectURIs, []employee{ann, otherAnn(), ben, carl, dora, emil})
 	s.admin(t, "company-login", "set", "--name", "Acme", "--issuer", s.provider.issuer,
 		"--client-id", clientID, "--client-secret-file", writeFile(t, clientSecret))
