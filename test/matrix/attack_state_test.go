@@ -14,7 +14,9 @@ const (
 	victimsRoom = "#victims" // a room that everybody can join
 	silentRoom  = "#silent"  // a room in which only moderators can speak
 
-	victimsMessages = 1000 // the retention of victimsRoom
+	// victimsMessages is the retention of victimsRoom. In a smaller room, the minimum quota of new members
+	// would let them evict more than an eighth during a run that spans two clock hours.
+	victimsMessages = 2000
 )
 
 // fillMailbox sends long messages to one user.
