@@ -19,22 +19,38 @@ type volume struct{ messages, bytes uint64 }
 
 func (v volume) plus(w volume) volume { return volume{v.messages + w.messages, v.bytes + w.bytes} }
 
+func (v volume) holds(w volume) bool { return w.messages <= v.messages && w.bytes <= v.bytes }
+
 // admits reports whether a message fits into the quota v, of which used is used up. The first one
 // always does, or a small quota would keep large messages out for good.
 func (v volume) admits(used, message volume) bool {
-	after := used.plus(message)
-	return used.messages == 0 || after.messages <= v.messages && after.bytes <= v.bytes
+	return used.messages == 0 || v.holds(used.plus(message))
+}
+
+// incidentReserve is what each person may write in a clock hour beyond the quotas, in messages that cannot
+// wait. Nobody else can use it up. It is small, because an attacker gets it for each user.
+var incidentReserve = volume{messages: 10, bytes: 16 << 10}
+
+// mayUseReserve reports whether a message pages, confirms or deletes. Without a login, anybody could use up
+// the reserve of its sender.
+func (send *sendCmd) mayUseReserve() bool {
+	attrs := send.attributes()
+	return send.as.kind == asUser && (attrs.Urgent() || attrs.Kind() == parley.KindConfirm || send.isRedaction())
 }
 
 // hourlyWrites counts what was written in one clock hour into a room that is more than half full. It is
 // kept by name, so that leaving the room does not reset it. Each entry is a record of its own.
 type hourlyWrites struct {
 	hour uint64            // in hours since the Unix epoch
-	by   map[string]volume // by the folded name of a person, or allNewMembers
+	by   map[string]volume // by the folded name of a person, perhaps with suffixes, or allNewMembers
 }
 
-// allNewMembers is the key in hourlyWrites of the sum for all new members.
-const allNewMembers = ""
+// Keys in hourlyWrites. No name has a space.
+const (
+	allNewMembers = ""         // the sum for all new members
+	suffixDeleted = " deleted" // the webhooks of a deleted user, whose name anybody can take
+	suffixReserve = " reserve" // what a person has used of incidentReserve
+)
 
 // hourlyEviction counts how much of a room's history new members have evicted in one clock hour.
 type hourlyEviction struct {
@@ -106,28 +122,45 @@ func (st *state) isFromLastHour(box *mailbox, i int) bool {
 }
 
 // chargeWrite counts a message against the quota of the person behind it. That of a new member also
-// counts against one that all new members share, because one person can register many users.
+// counts against one that all new members share, because one person can register many users. If
+// either is used up, the message may still fit into the person's incidentReserve.
 func (st *state) chargeWrite(send *sendCmd, r *room, isNew bool) reply {
 	used := r.writes.by
 	if r.writes.hour != st.hour() {
 		used = nil
 	}
-	person, _ := st.makerOf(send)
+	person, gone := st.makerOf(send)
+	if gone {
+		person += suffixDeleted
+	}
 	message := volume{1, send.size()}
-	own, shared := st.writeQuotas(send, r, isNew)
-	switch {
+	if send.attributes().Urgent() {
+		message.messages++ // for the message that ends it, which is never refused
+	}
+	charged := []string{person}
+	if isNew {
+		charged = append(charged, allNewMembers)
+	}
+	var rep reply
+	switch own, shared := st.writeQuotas(send, r, isNew); {
 	case !own.admits(used[person], message):
-		return reply{code: parley.CodeMailboxFull, reason: reasonMemberWrites, value: own.bytes, size: clampUint32(int(own.messages))}
+		rep = reply{code: parley.CodeMailboxFull, reason: reasonMemberWrites, value: own.bytes, size: clampUint32(int(own.messages))}
 	case isNew && !shared.admits(used[allNewMembers], message):
-		return reply{code: parley.CodeMailboxFull, reason: reasonNewMemberWrites, value: shared.bytes, size: clampUint32(int(shared.messages))}
+		rep = reply{code: parley.CodeMailboxFull, reason: reasonNewMemberWrites, value: shared.bytes, size: clampUint32(int(shared.messages))}
+	}
+	if rep.refused() {
+		reserve := person + suffixReserve
+		if !send.mayUseReserve() || !incidentReserve.holds(used[reserve].plus(message)) {
+			return rep
+		}
+		charged = []string{reserve}
 	}
 	if used == nil {
 		st.dropWrites(send.to, r)
 		r.writes = hourlyWrites{st.hour(), make(map[string]volume)}
 	}
-	st.putWrites(send.to, r, person, used[person].plus(message))
-	if isNew {
-		st.putWrites(send.to, r, allNewMembers, used[allNewMembers].plus(message))
+	for _, key := range charged {
+		st.putWrites(send.to, r, key, used[key].plus(message))
 	}
 	return reply{}
 }

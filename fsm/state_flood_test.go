@@ -43,7 +43,7 @@ func (a *flood) join() *parley.Actor {
 // addWebhook returns a new webhook of #ops.
 func (a *flood) addWebhook(creator *parley.Actor) *parley.Actor {
 	_, hash := parley.NewToken("#ops")
-	token := parley.Token{Hash: hash, Scope: parley.ScopeSend, Room: "#ops"}
+	token := parley.Token{Hash: hash, Scope: parley.ScopeSend, Room: "#ops", Urgent: true}
 	if r := a.as(creator, parley.AddToken{User: creator.User, Token: token}); r.Code != parley.CodeOK {
 		a.t.Fatal(r.Err())
 	}
@@ -171,5 +171,83 @@ func TestNewRoomHasNoRateLimit(t *testing.T) {
 	a.as(eve, parley.SetRole{Room: "#new", By: eve.User, Role: parley.RoomMember})
 	if !a.write(eve, "#new", 1000, 1) {
 		t.Error("a member who has seen all messages was refused")
+	}
+}
+
+// crowd makes #ops more than half full of messages that are older than all members but ann.
+func (a *flood) crowd() { a.write(a.ann, "#ops", int(a.f.Limits().MailboxMessages/2), 1) }
+
+// send sends a short message with attributes to #ops.
+func (a *flood) send(who *parley.Actor, attributes string) parley.Result {
+	return a.as(who, parley.Send{From: who.User, To: "#ops", Body: "x", Attributes: parley.Attributes(attributes)})
+}
+
+const urgentAttribute = "urgent=true\n"
+
+func refersTo(kind string, id parley.MessageID) string {
+	return "kind=" + kind + "\nre=" + id.String() + "\n"
+}
+
+func TestFloodStopsNoPageOrDeletion(t *testing.T) {
+	t.Parallel()
+	for name, exhaust := range map[string]func(a *flood, bob *parley.Actor){
+		"by the member's own bot": func(a *flood, bob *parley.Actor) { a.flood(bob) },
+		"by other new members": func(a *flood, _ *parley.Actor) {
+			for range 3 {
+				a.flood(a.join())
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newFlood(t, Limits{MailboxMessages: 3200})
+			a.crowd()
+			bob := a.join()
+			webhook := a.addWebhook(bob)
+			leak := a.say(bob, "#ops", 20).Message
+			page := a.send(a.ann, urgentAttribute).Message
+			a.send(a.ann, refersTo(parley.KindCancel, page))
+			exhaust(a, bob)
+			if a.write(bob, "#ops", 1, 1) {
+				t.Fatal("the quota is not used up")
+			}
+			for what, r := range map[string]parley.Result{
+				"urgent message":           a.send(bob, urgentAttribute),
+				"webhook's urgent message": a.send(webhook, urgentAttribute),
+				"late confirmation":        a.send(bob, refersTo(parley.KindConfirm, page)),
+				"deletion":                 a.send(bob, refersTo(parley.KindRedaction, leak)),
+			} {
+				if r.Code != parley.CodeOK {
+					t.Errorf("%s: %v", what, r.Err())
+				}
+			}
+		})
+	}
+}
+
+func TestUrgentMessagesAreNoWayAroundTheQuota(t *testing.T) {
+	t.Parallel()
+	a := newFlood(t, Limits{MailboxMessages: 3200})
+	a.crowd()
+	eve, before := a.join(), a.f.st.directory.get("#ops").count()
+	for range 1000 {
+		a.send(eve, refersTo(parley.KindCancel, a.send(eve, urgentAttribute).Message))
+	}
+	if added, want := a.f.st.directory.get("#ops").count()-before, 3200/32+incidentReserve.messages; added != want {
+		t.Errorf("eve has added %d messages, want %d", added, want)
+	}
+}
+
+func TestNameOfDeletedCreatorCannotSilenceWebhook(t *testing.T) {
+	t.Parallel()
+	a := newFlood(t, Limits{MailboxMessages: 3200})
+	a.crowd()
+	creator := a.join()
+	webhook := a.addWebhook(creator)
+	a.must(&parley.Actor{Root: true}, parley.DeleteUser{Name: creator.User})
+	eve := a.register(creator.User)
+	a.setRole(eve, parley.RoomMember)
+	a.flood(eve)
+	if r := a.say(webhook, "#ops", 20); r.Code != parley.CodeOK {
+		t.Error(r.Err())
 	}
 }
